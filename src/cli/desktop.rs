@@ -53,7 +53,7 @@ impl SshTarget {
 
 /// Quotes a word for a shell, if that is needed.
 pub(super) fn quote(word: &str) -> String {
-    if word.chars().all(|c| c.is_ascii_alphanumeric() || "@:._-".contains(c)) {
+    if word.chars().all(|c| c.is_ascii_alphanumeric() || "@:._-/".contains(c)) {
         return word.to_owned();
     }
     format!("'{}'", word.replace('\'', r"'\''"))

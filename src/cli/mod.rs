@@ -12,6 +12,7 @@ mod agent_monitor;
 mod agent_settings;
 mod alloc;
 mod alloc_failures;
+mod backup;
 mod check;
 pub mod client;
 mod compat;
@@ -102,6 +103,9 @@ enum Command {
     /// Inspect and control allocations
     #[command(subcommand)]
     Alloc(alloc::Command),
+    /// Back up and restore the cluster state, configuration and volumes
+    #[command(subcommand)]
+    Backup(backup::Command),
     Check(check::Args),
     Completion(completion::Args),
     Compose(Box<compose::Args>),
@@ -372,6 +376,7 @@ async fn run_async(command: Command, connection: &Connection) -> Outcome {
         Command::Acl(command) => acl::run(command, connection).await,
         Command::AgentInfo(args) => agent_info::run(args, connection).await,
         Command::Alloc(command) => alloc::run(command, connection).await,
+        Command::Backup(command) => Box::pin(backup::run(command, connection)).await,
         Command::Check(args) => check::run(args, connection).await,
         Command::Compose(args) => Box::pin(compose::run(*args, connection)).await,
         Command::Deployment(command) => deployment::run(command, connection).await,

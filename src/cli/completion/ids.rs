@@ -1,12 +1,14 @@
-//! Completes the IDs of volumes and plugins, which the agent has to list.
+//! Completes the IDs of volumes, plugins and backups, which the agent has to list.
 
 use std::time::Duration;
 
 use clap::{ArgMatches, Command, FromArgMatches as _};
+use stead_view::{Backup, BackupItem, BackupStatus};
 
 use crate::cli::client::Client;
 use crate::cli::connection::Connection;
-use crate::cli::plugin;
+use crate::cli::request::try_get;
+use crate::cli::{backup, format, plugin};
 use crate::cli::volume::{Kind, resolve};
 
 /// Time for which a key press waits for the agent.
@@ -20,6 +22,9 @@ const CURSOR: &str = "\0";
 enum Subject {
     Volumes(Vec<Kind>),
     Plugins,
+    Backups,
+    BackedUpVolumes,
+    BackedUpJobs,
 }
 
 /// Returns the completions of `current`, which follows `before` (program name first). Any error
@@ -63,6 +68,9 @@ fn subject(program: Command, before: &[String]) -> Option<(Subject, Connection)>
             Subject::Volumes(kind.map_or_else(|| vec![Kind::Host, Kind::Csi], |kind| vec![*kind]))
         }
         ("volume", _) if is_at_cursor(leaf, "volume") => Subject::Volumes(vec![Kind::Csi]),
+        ("backup", _) if is_at_cursor(leaf, "backup") => Subject::Backups,
+        ("backup", _) if is_at_cursor(leaf, "volume") => Subject::BackedUpVolumes,
+        ("backup", _) if is_at_cursor(leaf, "job") => Subject::BackedUpJobs,
         _ => return None,
     };
     Some((subject, Connection::from_arg_matches(leaf).ok()?))
@@ -73,10 +81,34 @@ fn is_at_cursor(matches: &ArgMatches, id: &str) -> bool {
 }
 
 async fn list(client: &Client, subject: Subject) -> Vec<(String, String)> {
-    let Subject::Volumes(kinds) = subject else {
-        let plugins = plugin::list(client).await.unwrap_or_default().into_iter();
-        return plugins.map(|plugin| (plugin.id, "CSI plugin".to_owned())).collect();
-    };
+    match subject {
+        Subject::Volumes(kinds) => volumes(client, kinds).await,
+        Subject::Plugins => {
+            let plugins = plugin::list(client).await.unwrap_or_default().into_iter();
+            plugins.map(|plugin| (plugin.id, "CSI plugin".to_owned())).collect()
+        }
+        Subject::Backups => {
+            let all: Vec<Backup> = try_get(client, backup::list::PATH, &[]).await.unwrap_or_default();
+            let time = |seconds: i64| format::time(seconds.saturating_mul(1_000_000_000));
+            all.into_iter().map(|backup| (backup.id, time(backup.time))).collect()
+        }
+        Subject::BackedUpVolumes => {
+            backed_up(client).await.into_iter().map(|item| (item.name, item.kind)).collect()
+        }
+        Subject::BackedUpJobs => {
+            let jobs = backed_up(client).await.into_iter().flat_map(|item| item.jobs);
+            jobs.map(|job| (job, "Job".to_owned())).collect()
+        }
+    }
+}
+
+/// Returns the volumes and dumps of the newest backup.
+async fn backed_up(client: &Client) -> Vec<BackupItem> {
+    let status: BackupStatus = try_get(client, backup::status::PATH, &[]).await.unwrap_or_default();
+    status.items.into_iter().filter(|item| item.is_data() && item.is_saved()).collect()
+}
+
+async fn volumes(client: &Client, kinds: Vec<Kind>) -> Vec<(String, String)> {
     let mut found = Vec::new();
     for kind in kinds {
         for volume in resolve::list(client, kind).await.unwrap_or_default() {
@@ -96,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_arguments_that_name_a_volume_or_plugin_query_the_agent() {
+    fn only_arguments_that_name_an_object_query_the_agent() {
         let volumes = |kinds: &[Kind]| Some(Subject::Volumes(kinds.to_vec()));
         for (line, expected) in [
             ("volume status", volumes(&[Kind::Host, Kind::Csi])),
@@ -106,6 +138,10 @@ mod tests {
             ("volume snapshot create", volumes(&[Kind::Csi])),
             ("volume snapshot list --plugin", Some(Subject::Plugins)),
             ("--namespace prod plugin status", Some(Subject::Plugins)),
+            ("backup list", Some(Subject::Backups)),
+            ("backup restore --job wiki --backup", Some(Subject::Backups)),
+            ("backup restore --volume", Some(Subject::BackedUpVolumes)),
+            ("backup restore --job", Some(Subject::BackedUpJobs)),
             ("volume detach data", None),
             ("volume status --node", None),
             ("volume create", None),

@@ -19,8 +19,9 @@ pub(super) const CALLBACK: &str = "__complete";
 
 /// Print a shell completion script
 ///
-/// The script completes commands, flags, flag values, volumes and plugins. The Debian package
-/// installs it for all three shells. Otherwise, add the matching line to the shell's startup file:
+/// The script completes commands, flags, flag values, volumes, plugins and backups. The Debian
+/// package installs it for all three shells. Otherwise, add the matching line to the shell's
+/// startup file:
 ///
 ///   source <(stead completion bash)    # ~/.bashrc
 ///

@@ -1,0 +1,84 @@
+//! The `backup` commands. Nomad has no equivalent.
+//!
+//! The leader runs each backup, check, prune and restore as an operation, which continues without
+//! the CLI. Only `restore -all` accesses the target itself.
+
+pub(super) mod list;
+mod operation;
+mod point_in_time;
+mod progress;
+mod prune;
+mod restore;
+mod restore_all;
+mod secrets;
+mod settings;
+pub(super) mod status;
+
+use super::connection::Connection;
+use super::exit::{Failure, Outcome};
+use super::format;
+
+const NANOS_PER_SEC: i64 = 1_000_000_000;
+
+#[derive(Debug, clap::Subcommand)]
+pub(super) enum Command {
+    /// Cancel the running backup, check, prune or restore
+    ///
+    /// Earlier backups stay valid. A cancelled restore leaves the previous data in place.
+    Cancel,
+    Check(operation::CheckArgs),
+    Configure(Box<settings::ConfigureArgs>),
+    Disable(settings::DisableArgs),
+    Init(Box<settings::InitArgs>),
+    /// Print the recovery key
+    ///
+    /// Needs a management token. Only the key is written to stdout.
+    Key,
+    List(list::Args),
+    Prune(prune::Args),
+    Restore(Box<restore::Args>),
+    Run(operation::RunArgs),
+    Status(status::Args),
+}
+
+pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
+    let client = connection.client();
+    let outcome = match command {
+        Command::Cancel => operation::cancel(&client).await,
+        Command::Check(args) => operation::check(&args, &client).await,
+        Command::Configure(args) => settings::configure(*args, &client).await,
+        Command::Disable(args) => settings::disable(&args, &client).await,
+        Command::Init(args) => settings::init(*args, connection).await,
+        Command::Key => settings::key(connection).await,
+        Command::List(args) => list::run(&args, &client).await,
+        Command::Prune(args) => prune::run(&args, &client).await,
+        Command::Restore(args) if args.all => Box::pin(restore_all::run(&args, connection)).await,
+        Command::Restore(args) => restore::run(&args, connection).await,
+        Command::Run(args) => operation::run(&args, &client).await,
+        Command::Status(args) => status::run(&args, &client).await,
+    };
+    outcome.map_err(with_separate_hint)
+}
+
+/// Moves the hint at the end of an error from the agent to its own line.
+fn with_separate_hint(failure: Failure) -> Failure {
+    match failure.text.split_once("; hint: ").filter(|_| failure.hint.is_none()) {
+        Some((text, hint)) => Failure::new(text).hint(hint).code(failure.code),
+        None => failure,
+    }
+}
+
+/// Formats Unix seconds as RFC 3339.
+fn time(seconds: i64) -> String {
+    format::time(seconds.saturating_mul(NANOS_PER_SEC))
+}
+
+/// Formats Unix seconds with their distance from now.
+fn time_and_age(seconds: i64) -> String {
+    let now = stead_sys::clock::unix_nanos() / NANOS_PER_SEC;
+    match now.saturating_sub(seconds) {
+        _ if seconds == 0 => time(0),
+        age @ 0.. => format!("{} ({} ago)", time(seconds), format::span(age)),
+        age => format!("{} (in {})", time(seconds), format::span(age.saturating_neg())),
+    }
+}

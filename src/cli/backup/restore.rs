@@ -1,0 +1,155 @@
+//! The `backup restore` command, for one volume or one job.
+
+use std::path::PathBuf;
+
+use jiff::tz::TimeZone;
+use serde_json::json;
+use stead_model::Timestamp;
+use stead_sys::clock;
+use stead_view::{RestorePlan, RestoreRequest, RestoredVolume};
+
+use super::secrets::AccessFlags;
+use super::{NANOS_PER_SEC, list, operation, point_in_time, restore_all, time_and_age};
+use crate::cli::client::Client;
+use crate::cli::connection::Connection;
+use crate::cli::exit::{Failure, Outcome};
+use crate::cli::output::{self, row};
+use crate::cli::output_format::OutputFormat;
+use crate::cli::request::{decode, put};
+use crate::cli::format;
+
+/// Restore a volume or a job, or rebuild a lost server
+///
+/// By default, the newest backup that has the data replaces it in place. The command shows its
+/// plan and asks for confirmation. The jobs that use the data are stopped and started again, and
+/// the replaced data is kept until the restore has succeeded.
+///
+/// With -all, run it as root on a new host. It needs only the target and the recovery key.
+///
+/// Examples:
+///
+///   stead backup restore -job wiki -time 2026-03-01
+///
+///   stead backup restore -volume wiki-data -beside
+///
+///   stead backup restore -all /mnt/usb/stead
+#[derive(Debug, clap::Args)]
+#[command(verbatim_doc_comment)]
+#[command(group(clap::ArgGroup::new("subject").args(["volume", "job", "all"]).required(true)))]
+#[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
+pub(in crate::cli) struct Args {
+    /// With -all: directory, S3 URL or SFTP URL of the repository
+    #[arg(value_name = "target", conflicts_with_all = ["volume", "job"])]
+    pub(super) target: Option<String>,
+    /// Volume or dump to restore, as `backup status` names it
+    #[arg(long, value_name = "NAME")]
+    volume: Option<String>,
+    /// Job to restore, with its definition and its volumes
+    #[arg(long, value_name = "ID")]
+    job: Option<String>,
+    /// Rebuild a lost server on this host: jobs, secrets, certificates and data
+    #[arg(long, requires = "target")]
+    pub(super) all: bool,
+    /// ID of the backup, or a prefix [default: the newest]
+    #[arg(long, value_name = "ID")]
+    pub(super) backup: Option<String>,
+    /// Use the newest backup up to this time: a date, a local or RFC 3339 time, or an age such as
+    /// 36h or 7d
+    #[arg(long, value_name = "TIME", conflicts_with = "backup", value_parser = parse_time)]
+    pub(super) time: Option<Timestamp>,
+    /// Name of the node whose data is restored, if the backup has several
+    #[arg(long, value_name = "NAME")]
+    pub(super) node: Option<String>,
+    /// Restore into new volumes next to the originals, and change no job
+    #[arg(long, conflicts_with = "all")]
+    beside: bool,
+    /// Print the plan, and change nothing
+    #[arg(long)]
+    pub(super) dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    pub(super) yes: bool,
+    /// Return without waiting for the result
+    #[arg(long, conflicts_with_all = ["all", "dry_run"])]
+    detach: bool,
+    /// With -all: restore although this host already has data
+    #[arg(long, conflicts_with_all = ["volume", "job"])]
+    pub(super) force: bool,
+    /// With -all: file with the recovery key, or - for stdin [default: the value of
+    /// `STEAD_BACKUP_KEY`, else a prompt]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["volume", "job"])]
+    pub(super) key_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(super) access: AccessFlags,
+    #[command(flatten)]
+    pub(super) server: restore_all::Flags,
+    #[command(flatten)]
+    pub(super) format: OutputFormat,
+}
+
+fn parse_time(text: &str) -> Result<Timestamp, String> {
+    point_in_time::parse(text, clock::unix_nanos(), &TimeZone::system())
+}
+
+pub(super) async fn run(args: &Args, connection: &Connection) -> Outcome {
+    if args.access != AccessFlags::default() {
+        return Err(Failure::new("The target's credentials apply only to -all")
+            .hint("omit them; the cluster has those of `stead backup init`"));
+    }
+    let client = connection.client();
+    let mut request = RestoreRequest {
+        volume: args.volume.clone().unwrap_or_default(),
+        job: args.job.clone().unwrap_or_default(),
+        namespace: connection.namespace().unwrap_or_default(),
+        node: args.node.clone().unwrap_or_default(),
+        backup_id: args.backup.clone().unwrap_or_default(),
+        time: args.time.map_or(0, |time| (time.0 / NANOS_PER_SEC).max(1)),
+        beside: args.beside,
+        dry_run: args.dry_run,
+    };
+    let must_confirm = !(args.yes || args.beside || args.dry_run);
+    if must_confirm {
+        let plan = send(&client, &RestoreRequest { dry_run: true, ..request.clone() }).await?;
+        output::note(format!("{}\n", describe(&plan)));
+        if !output::confirm("Replace the current data with that of this backup? (y/N)")? {
+            return Err(Failure::new("Nothing was restored"));
+        }
+        // A backup that completes in the meantime must not change the confirmed plan.
+        (request.backup_id, request.time) = (plan.backup_id, 0);
+    }
+    let mut plan = send(&client, &request).await?;
+    if !args.format.is_given() && !must_confirm {
+        output::line(describe(&plan));
+    }
+    if let Some(started) = plan.operation.as_mut().filter(|_| !args.detach) {
+        *started = operation::wait(&client, &started.id).await?;
+    }
+    match (args.format.render(&json!(plan))?, &plan.operation) {
+        (Some(text), _) => output::line(text),
+        (None, Some(operation)) => operation::print_summary(operation),
+        (None, None) => {}
+    }
+    plan.operation.as_ref().map_or(Ok(0), operation::result)
+}
+
+async fn send(client: &Client, request: &RestoreRequest) -> Result<RestorePlan, Failure> {
+    decode(put(client, "/v1/backup/restore", &[], &json!(request), "Error restoring").await?)
+}
+
+fn describe(plan: &RestorePlan) -> String {
+    let mut rows = vec![("Backup", plan.backup_id.clone()), ("Time", time_and_age(plan.backup_time))];
+    if !plan.job.is_empty() {
+        rows.push(("Job Definition", plan.job.clone()));
+    }
+    rows.push(("Restarted Jobs", format::or_none(&plan.stop_jobs.join(", "))));
+    let line = |volume: &RestoredVolume| {
+        let destination = match volume.new_name.as_str() {
+            "" => "replaces the current data",
+            name => name,
+        };
+        row([&volume.name, &volume.node_name, &format::bytes(volume.size_bytes), destination])
+    };
+    let header = ["Name", "Node", "Size", "Destination"];
+    let volumes = list::with_header(&header, plan.volumes.iter().map(line));
+    list::with_sections(output::pairs(&rows), [("Data", volumes), ("Warnings", plan.warnings.join("\n"))])
+}

@@ -1,0 +1,99 @@
+//! The `backup status` command.
+
+use serde_json::Value;
+use stead_sys::clock;
+use stead_view::{BackupOperation, BackupStatus};
+
+use super::{NANOS_PER_SEC, list, time, time_and_age};
+use crate::cli::client::Client;
+use crate::cli::exit::Outcome;
+use crate::cli::output::{pairs, row, table};
+use crate::cli::output_format::OutputFormat;
+use crate::cli::request::{decode, get};
+use crate::cli::format;
+
+pub(in crate::cli) const PATH: &str = "/v1/backup/status";
+/// Number of operations that are shown without `-verbose`.
+const RECENT_OPERATIONS: usize = 5;
+
+/// Show the state of backups: problems, what is covered and recent operations
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct Args {
+    /// Exit with 2 if backups are not set up or have a problem
+    #[arg(long)]
+    exit_code: bool,
+    /// Show all recorded operations
+    #[arg(long)]
+    verbose: bool,
+    #[command(flatten)]
+    format: OutputFormat,
+}
+
+pub(super) async fn run(args: &Args, client: &Client) -> Outcome {
+    let response: Value = get(client, PATH, &[], "Error reading the backup status").await?;
+    let (status, now): (BackupStatus, _) =
+        (decode(response.clone())?, clock::unix_nanos() / NANOS_PER_SEC);
+    let count = if args.verbose { usize::MAX } else { RECENT_OPERATIONS };
+    args.format.print(response, |status: BackupStatus| describe(&status, count, now))?;
+    let is_healthy = status.configured && status.problems(now).is_empty();
+    Ok(if args.exit_code && !is_healthy { 2 } else { 0 })
+}
+
+fn describe(status: &BackupStatus, operations: usize, now: i64) -> String {
+    if !status.configured {
+        return "Backups are not set up\nhint: run `stead backup init <target>`".to_owned();
+    }
+    let (config, problems) = (&status.config, status.problems(now));
+    let health = match problems.first() {
+        Some(problem) => format!("{} {}", problem.subject, problem.predicate),
+        None if status.last_success.is_none() => "no backup yet".to_owned(),
+        None => "healthy".to_owned(),
+    };
+    let ended = |operation: Option<&BackupOperation>| {
+        let text = |it: &BackupOperation| format!("{}, {}", time_and_age(it.finished), it.status);
+        operation.map_or_else(|| "never".to_owned(), text)
+    };
+    let mut rows = vec![
+        ("Status", health),
+        ("Target", config.target.clone()),
+        ("Schedule", format!("{} ({})", config.schedule, config.time_zone)),
+        ("Retention", config.retention()),
+        ("Last Backup", ended(status.last_success.as_ref())),
+        ("Next Backup", time_and_age(status.next_run)),
+        ("Last Check", ended(status.last_check.as_ref())),
+        ("Next Check", time_and_age(status.next_check)),
+    ];
+    rows.extend(status.running.iter().map(|running| ("Running", in_progress(running))));
+    let problems = problems.iter().map(|it| format!("{}\n  hint: {}", it.text(), it.hint));
+    let sections = [
+        ("Problems", problems.collect::<Vec<_>>().join("\n")),
+        ("Warnings", status.warnings.join("\n")),
+        ("Covered", list::saved_items(&status.items)),
+        ("Not Covered", list::missing_items(&status.items)),
+        ("Operations", history(&status.history, operations)),
+    ];
+    list::with_sections(pairs(&rows), sections)
+}
+
+fn in_progress(operation: &BackupOperation) -> String {
+    let text = format!("{} {}: {}", operation.kind, operation.id, operation.phase);
+    match operation.total_bytes {
+        0 => text,
+        total => {
+            format!("{text}, {} of {}", format::bytes(operation.done_bytes), format::bytes(total))
+        }
+    }
+}
+
+fn history(operations: &[BackupOperation], count: usize) -> String {
+    if operations.is_empty() {
+        return String::new();
+    }
+    let mut rows = vec![row(["ID", "Type", "Started", "Duration", "Status", "Result"])];
+    for it in operations.iter().take(count) {
+        let duration = format::span(it.finished.saturating_sub(it.started));
+        let result = if it.error.is_empty() { &it.summary } else { &it.error };
+        rows.push(row([&it.id, &it.kind, &time(it.started), &duration, &it.status, result]));
+    }
+    table(&rows)
+}
