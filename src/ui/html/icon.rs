@@ -10,6 +10,8 @@ impl Icon {
     pub(crate) const ALERT: Self = Self("M12 4 2.8 19.5h18.4zM12 10v4.5M12 17v.1");
     pub(crate) const ARROW_DOWN: Self = Self("M12 5v14m-5.5-5.5L12 19l5.5-5.5");
     pub(crate) const ARROW_UP: Self = Self("M12 19V5m-5.5 5.5L12 5l5.5 5.5");
+    pub(crate) const BACKUPS: Self = Self("M3.5 4.5h17v4.5h-17zM5 9v10.5h14V9M10 13h4");
+    pub(crate) const BELL: Self = Self("M4.5 17h15L18 14.5V10a6 6 0 0 0-12 0v4.5zM10 20.2h4");
     pub(crate) const CHECK: Self = Self("m5 12.5 4.5 4.5L19 7.5");
     pub(crate) const CLOCK: Self =
         Self("M12 3.5a8.5 8.5 0 1 0 0 17 8.5 8.5 0 0 0 0-17M12 7.5V12l3 2");
@@ -56,6 +58,8 @@ impl Icon {
     pub(crate) const TERMINAL: Self = Self("m5 7 5 5-5 5M12.5 17.5H19");
     pub(crate) const THEME: Self = Self("M19.5 14.5A8 8 0 1 1 9.5 4.5a7.5 7.5 0 0 0 10 10");
     pub(crate) const TRASH: Self = Self("M4.5 7h15M9.5 7V4.5h5V7M6.5 7l1 13h9l1-13");
+    pub(crate) const UPDATES: Self =
+        Self("M12 3.5a8.5 8.5 0 1 0 0 17 8.5 8.5 0 0 0 0-17M12 16V8.5M8.5 11.5 12 8l3.5 3.5");
     pub(crate) const VOLUMES: Self =
         Self("M5 6.5c0-4 14-4 14 0s-14 4-14 0v11c0 4 14 4 14 0v-11M5 12c0 4 14 4 14 0");
 }

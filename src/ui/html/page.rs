@@ -32,13 +32,16 @@ impl Section {
     pub(crate) const VOLUMES: Self = Self::new("Volumes", "/ui/volumes", Icon::VOLUMES, 'u');
     pub(crate) const IMAGES: Self = Self::new("Images", "/ui/images", Icon::IMAGES, 'i');
     pub(crate) const VARIABLES: Self = Self::new("Variables", "/ui/variables", Icon::KEY, 'v');
+    pub(crate) const BACKUPS: Self = Self::new("Backups", "/ui/backups", Icon::BACKUPS, 'b');
+    pub(crate) const UPDATES: Self = Self::new("Updates", "/ui/updates", Icon::UPDATES, 'p');
+    pub(crate) const ALERTS: Self = Self::new("Alerts", "/ui/alerts", Icon::BELL, 'l');
     pub(crate) const NODES: Self = Self::new("Nodes", "/ui/nodes", Icon::NODES, 'n');
     pub(crate) const SERVERS: Self = Self::new("Servers", "/ui/servers", Icon::SERVERS, 'r');
     pub(crate) const ACCESS: Self = Self::new("Access", "/ui/access", Icon::SHIELD, 'a');
     pub(crate) const DOCTOR: Self = Self::new("Doctor", "/ui/doctor", Icon::DOCTOR, 'd');
 
     /// The navigation, by group.
-    pub(crate) const GROUPS: [(&'static str, &'static [Self]); 3] = [
+    pub(crate) const GROUPS: [(&'static str, &'static [Self]); 4] = [
         ("", &[Self::OVERVIEW]),
         (
             "Workloads",
@@ -51,6 +54,7 @@ impl Section {
                 Self::VARIABLES,
             ],
         ),
+        ("Maintenance", &[Self::BACKUPS, Self::UPDATES, Self::ALERTS]),
         ("Cluster", &[Self::NODES, Self::SERVERS, Self::ACCESS, Self::DOCTOR]),
     ];
 

@@ -47,7 +47,7 @@ async fn doctor(cx: &Context) -> Result<Page> {
         }
     };
     Ok(Page::new(Section::DOCTOR, "Doctor")
-        .subtitle(html! { span { "Kernel, disk, network, firewall and configuration of " (cluster::name(name)) } })
+        .subtitle(html! { span { "Kernel, disk, network, firewall, configuration and backups of " (cluster::name(name)) } })
         .actions(html! {
             @if options.len() > 1 { form data-filter { (cluster::node_select(&options, id)) } }
             button.button type="button" data-reload="findings" { (Icon::RESTART) "Run again" }

@@ -1,7 +1,9 @@
 //! The pages, by area. Each area lists its routes in `ROUTES`.
 
 mod access;
+mod alerts;
 pub(crate) mod allocations;
+mod backups;
 mod cluster;
 mod doctor;
 mod editor;
@@ -16,6 +18,7 @@ mod search;
 mod servers;
 mod services;
 pub(crate) mod terminal;
+mod updates;
 mod variables;
 mod volumes;
 
@@ -43,6 +46,9 @@ const AREAS: &[&[Route]] = &[
     volumes::ROUTES,
     images::ROUTES,
     variables::ROUTES,
+    backups::ROUTES,
+    updates::ROUTES,
+    alerts::ROUTES,
     search::ROUTES,
     allocations::NOMAD_ROUTES,
     overview::ROUTES,

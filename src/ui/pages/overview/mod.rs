@@ -23,7 +23,7 @@ const MAX_PROBLEMS: usize = 8;
 /// Interval at which usage figures and countdowns are rendered again.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The most urgent problem of a job, or a problem of a node, a route or the servers.
+/// The most urgent problem of a job, or a problem of the cluster, such as a node or a backup.
 #[derive(Debug)]
 struct Item<'a> {
     id: String,
@@ -41,6 +41,8 @@ async fn overview(cx: &Context) -> Result<Page> {
     let routes = super::ingress::routes(cx, "*", "").await;
     let mut of_cluster = cluster.problems();
     of_cluster.extend(super::ingress::failures(&routes));
+    let (backups, alerts) = tokio::join!(super::backups::failures(cx), super::alerts::failures(cx));
+    of_cluster.extend(backups.into_iter().chain(alerts));
     let mut items: Vec<Item<'_>> = Vec::new();
     for (id, subject, problem) in &of_cluster {
         items.push(Item { id: id.clone(), subject: subject.clone(), problem });

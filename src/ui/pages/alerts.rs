@@ -1,0 +1,190 @@
+//! Active and recent alerts, and the channels that deliver them. The CLI adds channels.
+
+use std::time::Duration;
+
+use axum::http::Method;
+use maud::{Markup, html};
+use serde_json::Value;
+use stead_view::{AlertChannel, AlertEntry, AlertHeartbeat, AlertStatus, AlertTestResult};
+
+use super::cluster;
+use super::jobs::placement::prose;
+use super::jobs::problem::{Problem, Remedy};
+use crate::context::Context;
+use crate::error::{Result, UiError};
+use crate::html::{
+    Action, Icon, Page, Section, Tone, badge, card, command, empty, format, notice, table,
+};
+use crate::link;
+use crate::response::Outcome;
+use crate::route::{Route, action, page};
+
+pub(super) const ROUTES: &[Route] = &[page!("alerts", show), action!("alerts/test", send_test)];
+
+const API_PATH: &str = "/v1/alerts";
+const TEST_PATH: &str = "/v1/alerts/test";
+const REFRESH_INTERVAL: Duration = Duration::from_secs(3);
+const MAX_ENTRIES: usize = 100;
+const MAX_DETAIL_LINES: usize = 8;
+/// Number of active alerts that the overview names.
+const MAX_OVERVIEW_TITLES: usize = 3;
+const NANOS_PER_SEC: i64 = 1_000_000_000;
+
+async fn show(cx: &Context) -> Result<Page> {
+    let status: AlertStatus = cx.api.get(API_PATH).await?;
+    let page = Page::new(Section::ALERTS, "Alerts")
+        .subtitle(html! { span { "Messages about problems, by ntfy, webhook or email" } })
+        .refresh(REFRESH_INTERVAL);
+    if !status.is_configured() {
+        let help = html! {
+            p {
+                "Add a channel, and stead reports crash loops, failed backups, lost nodes, full disks "
+                "and more. It sends another message when the problem has ended."
+            }
+            (command("stead alert add ntfy https://ntfy.sh/<your-topic>"))
+        };
+        return Ok(page.body(empty(Icon::BELL, "No alert channel", &help)));
+    }
+    let may_test = cx.api.may(Method::PUT, TEST_PATH).await;
+    let test = Action::new("Send a test", "/ui/alerts/test").icon(Icon::BELL).allowed(may_test);
+    Ok(page.actions(html! { (test) }).body(html! {
+        @if status.channels.is_empty() {
+            (notice(Tone::Warning, "No alert channel", &html! {
+                p { "Only the heartbeat is sent. " code { "stead alert add" } " adds a channel." }
+            }))
+        } @else if status.active.is_empty() {
+            (notice(Tone::Good, "No active alerts", &Markup::default()))
+        } @else {
+            (card("Active", &entries("Active alerts", &status.active, false, cx.now)))
+        }
+        (channels(&status, may_test, cx.now))
+        @if !status.recent.is_empty() { (card("Recent", &entries("Recent alerts", &status.recent, true, cx.now))) }
+    }))
+}
+
+async fn send_test(cx: &Context) -> Result<Outcome> {
+    let path = link::with_query(TEST_PATH, &[("name", cx.form.get("channel"))]);
+    let results: Vec<AlertTestResult> = cx.api.put(&path, &Value::Null).await?;
+    let failed = results.iter().filter(|result| !result.error.is_empty());
+    let errors: Vec<String> = failed.map(|it| format!("{}: {}", it.name, it.error)).collect();
+    if !errors.is_empty() {
+        return Err(UiError::invalid("The test was not delivered.").hint(errors.join("\n")));
+    }
+    let names: Vec<&str> = results.iter().map(|result| result.name.as_str()).collect();
+    Ok(Outcome::done(format!("Sent a test to {}", names.join(", "))))
+}
+
+/// Returns the element ID, subject and problem of the active alerts together, and of each channel
+/// that fails, for the overview.
+pub(super) async fn failures(cx: &Context) -> Vec<(String, Markup, Problem)> {
+    let status: AlertStatus = cluster::from_node(cx, API_PATH).await.unwrap_or_default();
+    let url = Section::ALERTS.url;
+    let open = || Remedy::link(Icon::BELL, "Open alerts", url);
+    let mut found = Vec::new();
+    if let Some(worst) = status.active.iter().map(tone).max() {
+        let titles = status.active.iter().take(MAX_OVERVIEW_TITLES).map(|it| it.title.as_str());
+        let predicate = if status.active.len() == 1 { "is active" } else { "are active" };
+        let text = titles.collect::<Vec<_>>().join("\n");
+        let problem = Problem::new(worst.max(Tone::Warning), "Active", predicate, text);
+        let subject = html! { a href=(url) { (format::count(status.active.len(), "alert")) } };
+        found.push(("problem-alerts".to_owned(), subject, problem.remedy(open())));
+    }
+    for channel in status.channels.iter().filter(|channel| !channel.error.is_empty()) {
+        let text = format::capitalize(&channel.error);
+        let problem = Problem::new(Tone::Warning, "Failing", "does not deliver", text);
+        let problem = problem.at(nanos(channel.last_failure)).remedy(open());
+        let subject = html! { "Alert channel " a href=(url) { (cluster::name(&channel.name)) } };
+        found.push((format!("problem-channel-{}", channel.name), subject, problem));
+    }
+    found
+}
+
+fn nanos(seconds: i64) -> i64 {
+    seconds.saturating_mul(NANOS_PER_SEC)
+}
+
+fn tone(entry: &AlertEntry) -> Tone {
+    match entry.severity.as_str() {
+        "critical" => Tone::Bad,
+        "warning" => Tone::Warning,
+        _ => Tone::Neutral,
+    }
+}
+
+fn entries(label: &str, entries: &[AlertEntry], have_ended: bool, now: i64) -> Markup {
+    let head = html! {
+        th { "Alert" } th { "Status" } th.optional { "Began" } @if have_ended { th.optional { "Ended" } }
+    };
+    let rows = html! {
+        @for entry in entries.iter().take(MAX_ENTRIES) {
+            tr {
+                td.cluster-name {
+                    strong { (prose(&entry.title)) }
+                    @if entry.count > 1 { " " span.tag { (entry.count) " times" } }
+                    @for line in entry.detail.lines().take(MAX_DETAIL_LINES) { small { (prose(line)) } }
+                }
+                td {
+                    @if entry.resolved_at > 0 { (badge(Tone::Good, "Resolved")) }
+                    @else { (badge(tone(entry), &format::capitalize(&entry.severity))) }
+                }
+                td.optional { (format::ago(nanos(entry.since), now)) }
+                @if have_ended { td.optional { (format::ago(nanos(entry.resolved_at), now)) } }
+            }
+        }
+    };
+    table(label, &head, &rows)
+}
+
+fn delivery(error: &str, last_success: i64) -> Markup {
+    match (error, last_success) {
+        ("", 0) => badge(Tone::Neutral, "Unused"),
+        ("", _) => badge(Tone::Good, "Working"),
+        _ => html! { (badge(Tone::Bad, "Failing")) small { (prose(&format::capitalize(error))) } },
+    }
+}
+
+fn channel_row(channel: &AlertChannel, may_test: bool, now: i64) -> Markup {
+    let test = Action::new("Test", "/ui/alerts/test").field("channel", &channel.name);
+    html! {
+        tr id={ "channel-" (channel.name) } {
+            td.cluster-name {
+                strong { (cluster::name(&channel.name)) }
+                @if channel.kind != channel.name { " " span.tag { (channel.kind) } }
+                small { (cluster::name(&channel.destination)) }
+            }
+            td.cluster-name {
+                (delivery(&channel.error, channel.last_success))
+                @if channel.queued > 0 { small { (format::count(channel.queued, "alert")) " queued" } }
+                @if channel.dropped > 0 { small { (format::count(channel.dropped, "alert")) " discarded" } }
+            }
+            td.optional { @if channel.events.is_empty() { "All" } @else { (channel.events.join(", ")) } }
+            td.optional { (format::ago(nanos(channel.last_success), now)) }
+            td.end { (test.small().allowed(may_test)) }
+        }
+    }
+}
+
+fn heartbeat_row(heartbeat: &AlertHeartbeat, now: i64) -> Markup {
+    let interval = nanos(i64::try_from(heartbeat.interval_seconds).unwrap_or(i64::MAX));
+    html! {
+        tr #heartbeat {
+            td.cluster-name { strong { "Heartbeat" } small { (cluster::name(&heartbeat.destination)) } }
+            td.cluster-name { (delivery(&heartbeat.error, heartbeat.last_success)) }
+            td.optional { "Every " (format::duration(interval)) }
+            td.optional { (format::ago(nanos(heartbeat.last_success), now)) }
+            td {}
+        }
+    }
+}
+
+fn channels(status: &AlertStatus, may_test: bool, now: i64) -> Markup {
+    let head = html! {
+        th { "Channel" } th { "Status" } th.optional { "Events" } th.optional { "Last delivery" }
+        th.end { span.visually-hidden { "Actions" } }
+    };
+    let rows = html! {
+        @for channel in &status.channels { (channel_row(channel, may_test, now)) }
+        @if let Some(heartbeat) = &status.heartbeat { (heartbeat_row(heartbeat, now)) }
+    };
+    card("Channels", &table("Channels", &head, &rows))
+}

@@ -1,0 +1,204 @@
+//! Backups: their state, what they cover, and the operations. The CLI sets them up, so that the
+//! recovery key and the target's credentials never reach a browser.
+
+mod restore;
+mod tables;
+
+use std::time::Duration;
+
+use axum::http::Method;
+use maud::{Markup, html};
+use serde_json::Value;
+use stead_view::{BackupOperation, BackupProblem, BackupStatus};
+
+use super::cluster;
+use super::jobs::placement::prose;
+use super::jobs::problem::{Problem, Remedy};
+use crate::context::Context;
+use crate::error::Result;
+use crate::html::{
+    Action, Icon, Page, Section, Tone, badge, card, command, empty, facts, format, link_button,
+    notice, stat,
+};
+use crate::link;
+use crate::response::Outcome;
+use crate::route::{Route, action, page};
+
+pub(super) const ROUTES: &[Route] = &[
+    page!("backups", show),
+    action!("backups/run", run),
+    action!("backups/check", check),
+    action!("backups/cancel", cancel),
+    action!("backups/plan", restore::plan),
+    action!("backups/restore", restore::start),
+];
+
+const STATUS_PATH: &str = "/v1/backup/status";
+const RUN_PATH: &str = "/v1/backup/run";
+const IDLE_INTERVAL: Duration = Duration::from_secs(3);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
+const NANOS_PER_SEC: i64 = 1_000_000_000;
+
+async fn show(cx: &Context) -> Result<Page> {
+    let status: BackupStatus = cx.api.get(STATUS_PATH).await?;
+    let page = Page::new(Section::BACKUPS, "Backups").refresh(IDLE_INTERVAL);
+    if !status.configured {
+        let subtitle = html! { span { "The cluster state, configuration and volumes of all nodes" } };
+        return Ok(page.subtitle(subtitle).body(empty(Icon::BACKUPS, "No backups", &set_up())));
+    }
+    if cx.query.flag("restore") {
+        return restore::form(cx).await;
+    }
+    let may_run = cx.api.may(Method::PUT, RUN_PATH).await;
+    let problems = status.problems(cx.now / NANOS_PER_SEC);
+    let actions = html! {
+        @if status.running.is_none() {
+            (Action::new("Back up now", "/ui/backups/run").icon(Icon::PLAY).primary().allowed(may_run))
+            (Action::new("Check now", "/ui/backups/check").icon(Icon::CHECK).allowed(may_run))
+            (link_button(Icon::REVERT, "Restore", "/ui/backups?restore=1"))
+        }
+    };
+    let health = match problems.first() {
+        Some(problem) => badge(tone(problem), "Needs attention"),
+        None if status.last_success.is_some() => badge(Tone::Good, "Healthy"),
+        None => Markup::default(),
+    };
+    let page = if status.running.is_some() { page.refresh(PROGRESS_INTERVAL) } else { page };
+    let target = html! { span.cluster-name { (cluster::mono(&status.config.target)) } };
+    Ok(page.badges(health).subtitle(target).actions(actions).body(html! {
+        @if let Some(running) = &status.running { (progress(running, may_run, cx.now)) }
+        @for problem in &problems {
+            @let title = format::capitalize(&format!("{} {}", problem.subject, problem.predicate));
+            (notice(tone(problem), &title, &paragraphs(&[&problem.cause, &problem.hint])))
+        }
+        @if !status.warnings.is_empty() { (notice(Tone::Warning, "Risks", &paragraphs(&status.warnings))) }
+        (figures(&status, cx.now))
+        (tables::missing(&status.items))
+        (tables::covered(&status.items))
+        (tables::history(&status.history, cx.now))
+        (settings(&status))
+    }))
+}
+
+async fn run(cx: &Context) -> Result<Outcome> {
+    cx.api.put::<Value>(RUN_PATH, &Value::Null).await?;
+    Ok(Outcome::done("Started a backup"))
+}
+
+async fn check(cx: &Context) -> Result<Outcome> {
+    cx.api.put::<Value>("/v1/backup/check", &Value::Null).await?;
+    Ok(Outcome::done("Started a check"))
+}
+
+async fn cancel(cx: &Context) -> Result<Outcome> {
+    let path = link::with_query("/v1/backup/cancel", &[("id", cx.form.get("id"))]);
+    let operation: BackupOperation = cx.api.put(&path, &Value::Null).await?;
+    Ok(Outcome::done(format!("Cancelling the {}", operation.kind)))
+}
+
+/// Returns the element ID, subject and problem of each fault that puts data at risk, for the
+/// overview.
+pub(super) async fn failures(cx: &Context) -> Vec<(String, Markup, Problem)> {
+    let status: BackupStatus = cluster::from_node(cx, STATUS_PATH).await.unwrap_or_default();
+    let url = Section::BACKUPS.url;
+    let failure = |it: BackupProblem| {
+        let problem = Problem::new(Tone::Bad, "Failed", it.predicate, format::capitalize(&it.cause));
+        let open = Remedy::link(Icon::BACKUPS, "Open backups", url);
+        let subject = html! { a href=(url) { (format::capitalize(it.subject)) } };
+        let id = format!("problem-{}", it.subject.replace(' ', "-"));
+        (id, subject, problem.at(nanos(it.time)).remedy(open))
+    };
+    let problems = status.problems(cx.now / NANOS_PER_SEC);
+    problems.into_iter().filter(|problem| problem.is_severe).map(failure).collect()
+}
+
+fn nanos(seconds: i64) -> i64 {
+    seconds.saturating_mul(NANOS_PER_SEC)
+}
+
+fn tone(problem: &BackupProblem) -> Tone {
+    if problem.is_severe { Tone::Bad } else { Tone::Warning }
+}
+
+/// Renders a message of the API, in which a hint may follow the cause.
+fn sentence(text: &str) -> Markup {
+    let parts: Vec<String> = text.splitn(2, "; hint: ").map(format::capitalize).collect();
+    prose(&parts.join(". "))
+}
+
+fn paragraphs(texts: &[impl AsRef<str>]) -> Markup {
+    let texts = texts.iter().map(AsRef::<str>::as_ref).filter(|text| !text.is_empty());
+    html! { @for text in texts { p { (sentence(text)) } } }
+}
+
+fn set_up() -> Markup {
+    html! {
+        p {
+            "Without a backup, your jobs, secrets and volumes are lost with the disk. Run one of these "
+            "commands on a server. It sets up encrypted nightly backups, and prints the recovery key."
+        }
+        (command("stead backup init /mnt/usb/stead"))
+        (command("stead backup init s3:https://s3.example.com/bucket/stead"))
+        (command("stead backup init sftp://user@box.example.com:23/stead"))
+    }
+}
+
+fn progress(operation: &BackupOperation, may_cancel: bool, now: i64) -> Markup {
+    let (kind, done, total) = (&operation.kind, operation.done_bytes, operation.total_bytes);
+    let cancel = Action::new(format!("Cancel the {kind}"), "/ui/backups/cancel")
+        .field("id", &operation.id)
+        .confirm(format!("Cancel the {kind}?"), "Earlier backups and the current data are kept.");
+    let ratio = format!("{:.3}", format::ratio(done, total));
+    notice(Tone::Info, &format!("A {kind} is running"), &html! {
+        p {
+            (sentence(&operation.phase))
+            @if total > 0 { ": " (format::bytes(done)) " of " (format::bytes(total)) }
+        }
+        @if total > 0 { progress.meter max="1" value=(ratio) aria-label="Progress" {} }
+        p { "Started " (format::ago(nanos(operation.started), now)) }
+        .buttons { (cancel.small().allowed(may_cancel)) }
+    })
+}
+
+fn figures(status: &BackupStatus, now: i64) -> Markup {
+    let past = |label: &str, operation: Option<&BackupOperation>, detail: Markup| match operation {
+        Some(it) => match now.saturating_sub(nanos(it.finished)) {
+            age if age < 60 * NANOS_PER_SEC => stat(label, "Just now", &detail),
+            age => stat(label, &format!("{} ago", format::duration(age)), &detail),
+        },
+        None => stat(label, "Never", &Markup::default()),
+    };
+    let (last, check) = (status.last_success.as_ref(), status.last_check.as_ref());
+    let next = match nanos(status.next_run) {
+        0 => "Not scheduled".to_owned(),
+        time => format!("In {}", format::duration(time.saturating_sub(now))),
+    };
+    html! {
+        .stats {
+            (past("Last backup", last, format::time(last.map_or(0, |it| nanos(it.finished)))))
+            (stat("Next backup", &next, &format::time(nanos(status.next_run))))
+            (past("Last check", check, html! { @if let Some(it) = check { (format::capitalize(&it.status)) } }))
+            @if let Some(last) = last {
+                (stat("Size", &format::bytes(last.size_bytes), &html! { (format::bytes(last.added_bytes)) " uploaded last time" }))
+            }
+        }
+    }
+}
+
+fn settings(status: &BackupStatus) -> Markup {
+    let config = &status.config;
+    let check = html! { (cluster::mono(&config.check_schedule)) ", with " (config.check_percent) "% of the data" };
+    card("Settings", &html! {
+        (facts(&[
+            ("Backups", cluster::mono(&config.schedule)),
+            ("Checks", check),
+            ("Prunes", cluster::mono(&config.prune_schedule)),
+            ("Time zone", html! { (config.time_zone) }),
+            ("Retention", html! { (format::capitalize(&config.retention())) }),
+        ]))
+        p.muted {
+            code { "stead backup configure" } " changes these settings, and "
+            code { "stead backup key" } " prints the recovery key."
+        }
+    })
+}

@@ -1,0 +1,179 @@
+//! The restore of a volume or a job: a form, then the plan, then a confirmation.
+//!
+//! Listing the backups accesses the target, so this page has no live updates.
+
+use std::collections::BTreeSet;
+
+use axum::http::Method;
+use maud::{Markup, html};
+use serde_json::{Value, json};
+use stead_model::Timestamp;
+use stead_view::{Backup, RestorePlan, RestoreRequest};
+
+use super::{cluster, nanos, paragraphs};
+use crate::context::Context;
+use crate::error::Result;
+use crate::html::{
+    Action, Icon, Page, Section, Tone, card, empty, facts, field, format, notice, table,
+};
+use crate::response::Outcome;
+
+const RESTORE_PATH: &str = "/v1/backup/restore";
+
+/// A volume or a job that can be restored. The form sends it as a JSON array.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Subject<'a> {
+    /// `volume` or `job`.
+    kind: &'static str,
+    name: &'a str,
+    namespace: &'a str,
+    /// Empty for a job.
+    node: &'a str,
+}
+
+pub(super) async fn form(cx: &Context) -> Result<Page> {
+    let page = Page::new(Section::BACKUPS, "Restore").fixed();
+    let backups: Vec<Backup> = cx.api.get("/v1/backup/list").await?;
+    if backups.is_empty() {
+        let help = html! { p { "The repository has no backup yet." } };
+        return Ok(page.body(empty(Icon::BACKUPS, "Nothing to restore", &help)));
+    }
+    let jobs: Vec<Value> = cx.api.optional("/v1/jobs?namespace=*").await?.unwrap_or_default();
+    let may_restore = cx.api.may(Method::PUT, RESTORE_PATH).await;
+    let mode = html! {
+        select name="beside" {
+            option value="" { "In place of the current data" }
+            option value="true" { "Beside it, in new volumes" }
+        }
+    };
+    let fields = html! {
+        form.stack method="post" action="/ui/backups/plan" data-target="restore-plan" {
+            .cluster-fields {
+                (field("Volume or job", &subject_select(&subjects(&backups, &jobs)), ""))
+                (field("Backup", &backup_select(&backups), ""))
+                (field("Destination", &mode, ""))
+            }
+            .form-error role="alert" data-keep {}
+            .buttons {
+                button.button.primary disabled[!may_restore] { "Show the plan" }
+                span.muted { @if may_restore { "Nothing changes yet." } @else { "A restore needs a management token." } }
+            }
+        }
+    };
+    Ok(page.body(html! {
+        (card("Restore a volume or a job", &fields))
+        #restore-plan.cluster-result data-keep aria-live="polite" {}
+        p.muted { code { "stead backup restore -all" } " rebuilds a lost server on a new host." }
+    }))
+}
+
+/// Returns the data in the backups, and the jobs that exist or that the backups name.
+fn subjects<'a>(backups: &'a [Backup], jobs: &'a [Value]) -> BTreeSet<Subject<'a>> {
+    let job = |namespace, name| Subject { kind: "job", name, namespace, node: "" };
+    let mut found = BTreeSet::new();
+    let items = backups.iter().flat_map(|backup| &backup.items);
+    for item in items.filter(|item| item.is_data() && item.is_saved()) {
+        let (name, namespace) = (item.name.as_str(), item.namespace.as_str());
+        found.insert(Subject { kind: "volume", name, namespace, node: &item.node_name });
+        if !namespace.is_empty() {
+            found.extend(item.jobs.iter().map(|id| job(namespace, id.as_str())));
+        }
+    }
+    for stub in jobs.iter().filter(|stub| stub["ParentID"].as_str().is_none_or(str::is_empty)) {
+        if let (Some(namespace), Some(id)) = (stub["Namespace"].as_str(), stub["ID"].as_str()) {
+            found.insert(job(namespace, id));
+        }
+    }
+    found
+}
+
+fn subject_select(subjects: &BTreeSet<Subject<'_>>) -> Markup {
+    html! {
+        select name="subject" required {
+            option value="" { "Choose…" }
+            @for (kind, label) in [("volume", "Volumes"), ("job", "Jobs, with their volumes")] {
+                optgroup label=(label) {
+                    @for it in subjects.iter().filter(|it| it.kind == kind) {
+                        option value=(json!([it.kind, it.name, it.namespace, it.node]).to_string()) {
+                            (cluster::name(it.name))
+                            @if !matches!(it.namespace, "" | "default") { " in " (cluster::name(it.namespace)) }
+                            @if !it.node.is_empty() { " on " (cluster::name(it.node)) }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn backup_select(backups: &[Backup]) -> Markup {
+    html! {
+        select name="backup" {
+            option value="" { "The newest that has the data" }
+            @for backup in backups {
+                option value=(backup.id) {
+                    (Timestamp(nanos(backup.time)).rfc3339().replace('T', " ").replace('Z', " UTC"))
+                    ", " (format::bytes(backup.size_bytes)) @if !backup.complete { ", partial" }
+                }
+            }
+        }
+    }
+}
+
+/// Returns the request of a form. The API rejects one without a valid subject.
+fn request(cx: &Context) -> RestoreRequest {
+    let [kind, name, namespace, node]: [String; 4] =
+        serde_json::from_str(cx.form.get("subject")).unwrap_or_default();
+    let (job, volume) = if kind == "job" { (name, String::new()) } else { (String::new(), name) };
+    let (backup_id, beside) = (cx.form.get("backup").to_owned(), cx.form.flag("beside"));
+    RestoreRequest { volume, job, namespace, node, backup_id, beside, ..RestoreRequest::default() }
+}
+
+pub(super) async fn plan(cx: &Context) -> Result<Outcome> {
+    let request = RestoreRequest { dry_run: true, ..request(cx) };
+    let plan: RestorePlan = cx.api.put(RESTORE_PATH, &json!(request)).await?;
+    let name = cluster::name(if request.job.is_empty() { &request.volume } else { &request.job });
+    // The button names the planned backup, so a newer one cannot take its place.
+    let start = Action::new(format!("Restore {name}"), "/ui/backups/restore")
+        .icon(Icon::REVERT)
+        .field("subject", cx.form.get("subject"))
+        .field("backup", &plan.backup_id)
+        .field("beside", request.beside);
+    let start = if request.beside {
+        start.primary()
+    } else {
+        start.destructive(
+            format!("Replace the current data of {name}?"),
+            "All changes since the backup are lost. If the restore fails, the current data stays.",
+        )
+    };
+    Ok(Outcome::show(card("Plan", &html! { (describe(&plan, cx.now)) .buttons { (start) } })))
+}
+
+pub(super) async fn start(cx: &Context) -> Result<Outcome> {
+    cx.api.put::<Value>(RESTORE_PATH, &json!(request(cx))).await?;
+    Ok(Outcome::done("Started the restore").then_go(Section::BACKUPS.url))
+}
+
+fn describe(plan: &RestorePlan, now: i64) -> Markup {
+    let backup = html! { (cluster::mono(&plan.backup_id)) ", made " (format::ago(nanos(plan.backup_time), now)) };
+    let jobs = if plan.stop_jobs.is_empty() { "None".to_owned() } else { plan.stop_jobs.join(", ") };
+    let head = html! { th { "Data" } th.optional { "Node" } th { "Destination" } th.optional.number { "Size" } };
+    let rows = html! {
+        @for volume in &plan.volumes {
+            tr {
+                td.cluster-name { (cluster::name(&volume.name)) }
+                td.optional.cluster-name { (cluster::name(&volume.node_name)) }
+                td.cluster-name {
+                    @if volume.new_name.is_empty() { "Replaces the current data" } @else { (cluster::mono(&volume.new_name)) }
+                }
+                td.optional.number { (format::bytes(volume.size_bytes)) }
+            }
+        }
+    };
+    html! {
+        (facts(&[("Backup", backup), ("Job definition", html! { (plan.job) }), ("Restarted jobs", html! { (jobs) })]))
+        @if !plan.volumes.is_empty() { (table("Restored data", &head, &rows)) }
+        @if !plan.warnings.is_empty() { (notice(Tone::Warning, "Warnings", &paragraphs(&plan.warnings))) }
+    }
+}
