@@ -24,7 +24,7 @@
 //! - `doctor` runs the host checks in a child process.
 //! - `self_info` serves `/v1/agent/self`, and `admin_socket` locates the root-only API socket.
 
-mod admin_socket;
+pub(crate) mod admin_socket;
 pub mod build;
 mod cluster;
 pub mod config;

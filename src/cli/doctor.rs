@@ -9,7 +9,8 @@ use crate::setup::doctor::{Severity, examine};
 /// Check this host for problems that affect stead
 ///
 /// Checks the kernel, cgroups, ports, clock, disk, DNS, firewall and agent configuration, lists
-/// the ports that the internet can reach, and suggests a fix for each problem.
+/// the ports that the internet can reach, and suggests a fix for each problem. If the agent is
+/// running, also checks the cluster's backups, image updates and alerts.
 /// Run it as root. Exits with 1 if any check reports an error;
 /// warnings do not affect the exit code.
 #[derive(Debug, clap::Args)]

@@ -64,7 +64,9 @@ impl BackupStatus {
                 _ => None,
             };
             let hint = "fix the cause, then run `stead backup run`";
-            found.extend(predicate.map(|it| BackupProblem::new("the last backup", it, hint).of(run)));
+            found.extend(
+                predicate.map(|it| BackupProblem::new("the last backup", it, hint).of(run)),
+            );
         }
         let run = "run `stead backup run`";
         if self.overdue {

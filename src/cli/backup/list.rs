@@ -76,9 +76,8 @@ fn identity(item: &BackupItem) -> Vec<String> {
 /// Formats a table of the saved items, followed by their warnings.
 pub(super) fn saved_items(items: &[BackupItem]) -> String {
     let saved = || items.iter().filter(|item| item.is_saved());
-    let line = |it: &BackupItem| {
-        [identity(it), vec![bytes(it.size_bytes), or_none(&it.method)]].concat()
-    };
+    let line =
+        |it: &BackupItem| [identity(it), vec![bytes(it.size_bytes), or_none(&it.method)]].concat();
     let table = with_header(&["Name", "Type", "Node", "Jobs", "Size", "Method"], saved().map(line));
     let warned = saved().filter(|item| !item.reason.is_empty());
     let warnings = warned.map(|item| format!("warning: {}: {}", item.label(), item.reason));
@@ -100,7 +99,10 @@ pub(super) fn with_header(header: &[&str], rows: impl Iterator<Item = Vec<String
 }
 
 /// Appends the titled sections that are not empty.
-pub(super) fn with_sections<const N: usize>(first: String, sections: [(&str, String); N]) -> String {
+pub(super) fn with_sections<const N: usize>(
+    first: String,
+    sections: [(&str, String); N],
+) -> String {
     let sections = sections.into_iter().filter(|(_, text)| !text.is_empty());
     let sections = sections.map(|(title, text)| format!("{title}\n{text}"));
     std::iter::once(first).chain(sections).collect::<Vec<_>>().join("\n\n")

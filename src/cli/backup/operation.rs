@@ -119,7 +119,8 @@ pub(super) fn result(operation: &BackupOperation) -> Outcome {
 /// Returns the kind and the ID, as in `Backup 3f2a9c11`.
 fn name(operation: &BackupOperation) -> String {
     let mut kind = operation.kind.chars();
-    let kind: String = kind.next().map(|it| it.to_ascii_uppercase()).into_iter().chain(kind).collect();
+    let kind: String =
+        kind.next().map(|it| it.to_ascii_uppercase()).into_iter().chain(kind).collect();
     format!("{kind} {}", operation.id)
 }
 

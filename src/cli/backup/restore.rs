@@ -13,10 +13,10 @@ use super::{NANOS_PER_SEC, list, operation, point_in_time, restore_all, time_and
 use crate::cli::client::Client;
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
+use crate::cli::format;
 use crate::cli::output::{self, row};
 use crate::cli::output_format::OutputFormat;
 use crate::cli::request::{decode, put};
-use crate::cli::format;
 
 /// Restore a volume or a job, or rebuild a lost server
 ///
@@ -137,7 +137,8 @@ async fn send(client: &Client, request: &RestoreRequest) -> Result<RestorePlan, 
 }
 
 fn describe(plan: &RestorePlan) -> String {
-    let mut rows = vec![("Backup", plan.backup_id.clone()), ("Time", time_and_age(plan.backup_time))];
+    let mut rows =
+        vec![("Backup", plan.backup_id.clone()), ("Time", time_and_age(plan.backup_time))];
     if !plan.job.is_empty() {
         rows.push(("Job Definition", plan.job.clone()));
     }
@@ -151,5 +152,8 @@ fn describe(plan: &RestorePlan) -> String {
     };
     let header = ["Name", "Node", "Size", "Destination"];
     let volumes = list::with_header(&header, plan.volumes.iter().map(line));
-    list::with_sections(output::pairs(&rows), [("Data", volumes), ("Warnings", plan.warnings.join("\n"))])
+    list::with_sections(
+        output::pairs(&rows),
+        [("Data", volumes), ("Warnings", plan.warnings.join("\n"))],
+    )
 }

@@ -148,7 +148,9 @@ pub(super) async fn init(args: InitArgs, connection: &Connection) -> Outcome {
     // The key comes before the wait, which may be long or interrupted.
     output::line(match args.format.render(&response)? {
         Some(text) => text,
-        None => format!("{}\n\n{}", describe(&configured), recovery_sheet(&configured, credentials)),
+        None => {
+            format!("{}\n\n{}", describe(&configured), recovery_sheet(&configured, credentials))
+        }
     });
     print_warnings(&configured);
     if args.detach || configured.operation_id.is_empty() {
@@ -207,7 +209,10 @@ fn rows(config: &BackupConfig) -> Vec<(&'static str, String)> {
     vec![
         ("Target", config.target.clone()),
         ("Schedule", config.schedule.clone()),
-        ("Check Schedule", format!("{} ({}% of the data)", config.check_schedule, config.check_percent)),
+        (
+            "Check Schedule",
+            format!("{} ({}% of the data)", config.check_schedule, config.check_percent),
+        ),
         ("Prune Schedule", config.prune_schedule.clone()),
         ("Time Zone", config.time_zone.clone()),
         ("Retention", config.retention()),

@@ -7,10 +7,10 @@ use stead_view::{BackupOperation, BackupStatus};
 use super::{NANOS_PER_SEC, list, time, time_and_age};
 use crate::cli::client::Client;
 use crate::cli::exit::Outcome;
+use crate::cli::format;
 use crate::cli::output::{pairs, row, table};
 use crate::cli::output_format::OutputFormat;
 use crate::cli::request::{decode, get};
-use crate::cli::format;
 
 pub(in crate::cli) const PATH: &str = "/v1/backup/status";
 /// Number of operations that are shown without `-verbose`.

@@ -8,8 +8,8 @@ use stead_view::{Backup, BackupItem, BackupStatus};
 use crate::cli::client::Client;
 use crate::cli::connection::Connection;
 use crate::cli::request::try_get;
-use crate::cli::{backup, format, plugin};
 use crate::cli::volume::{Kind, resolve};
+use crate::cli::{backup, format, plugin};
 
 /// Time for which a key press waits for the agent.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -88,7 +88,8 @@ async fn list(client: &Client, subject: Subject) -> Vec<(String, String)> {
             plugins.map(|plugin| (plugin.id, "CSI plugin".to_owned())).collect()
         }
         Subject::Backups => {
-            let all: Vec<Backup> = try_get(client, backup::list::PATH, &[]).await.unwrap_or_default();
+            let all: Vec<Backup> =
+                try_get(client, backup::list::PATH, &[]).await.unwrap_or_default();
             let time = |seconds: i64| format::time(seconds.saturating_mul(1_000_000_000));
             all.into_iter().map(|backup| (backup.id, time(backup.time))).collect()
         }

@@ -9,6 +9,7 @@ mod data_dir;
 mod exposure;
 mod firewall;
 mod ingress;
+mod maintenance;
 mod probe;
 mod vault;
 
@@ -62,6 +63,7 @@ fn findings(facts: &checks::Facts, config: Option<&Config>) -> Vec<Finding> {
         findings.extend(firewall::findings(config));
         findings.extend(config.into_iter().flat_map(ingress::findings));
         findings.extend(config.into_iter().flat_map(exposure::findings));
+        findings.extend(config.into_iter().flat_map(maintenance::findings));
     }
     findings
 }

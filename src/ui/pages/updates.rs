@@ -178,7 +178,8 @@ fn run_badge(status: &str) -> Markup {
 }
 
 fn history(runs: &[UpdateRun], now: i64) -> Markup {
-    let head = html! { th { "Job" } th.optional { "Change" } th { "Result" } th.optional { "Started" } };
+    let head =
+        html! { th { "Job" } th.optional { "Change" } th { "Result" } th.optional { "Started" } };
     let rows = html! {
         @for run in runs.iter().take(MAX_HISTORY) {
             tr id={ "update-" (run.id) } {

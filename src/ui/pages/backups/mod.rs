@@ -43,7 +43,8 @@ async fn show(cx: &Context) -> Result<Page> {
     let status: BackupStatus = cx.api.get(STATUS_PATH).await?;
     let page = Page::new(Section::BACKUPS, "Backups").refresh(IDLE_INTERVAL);
     if !status.configured {
-        let subtitle = html! { span { "The cluster state, configuration and volumes of all nodes" } };
+        let subtitle =
+            html! { span { "The cluster state, configuration and volumes of all nodes" } };
         return Ok(page.subtitle(subtitle).body(empty(Icon::BACKUPS, "No backups", &set_up())));
     }
     if cx.query.flag("restore") {
@@ -102,7 +103,8 @@ pub(super) async fn failures(cx: &Context) -> Vec<(String, Markup, Problem)> {
     let status: BackupStatus = cluster::from_node(cx, STATUS_PATH).await.unwrap_or_default();
     let url = Section::BACKUPS.url;
     let failure = |it: BackupProblem| {
-        let problem = Problem::new(Tone::Bad, "Failed", it.predicate, format::capitalize(&it.cause));
+        let problem =
+            Problem::new(Tone::Bad, "Failed", it.predicate, format::capitalize(&it.cause));
         let open = Remedy::link(Icon::BACKUPS, "Open backups", url);
         let subject = html! { a href=(url) { (format::capitalize(it.subject)) } };
         let id = format!("problem-{}", it.subject.replace(' ', "-"));
@@ -149,15 +151,19 @@ fn progress(operation: &BackupOperation, may_cancel: bool, now: i64) -> Markup {
         .field("id", &operation.id)
         .confirm(format!("Cancel the {kind}?"), "Earlier backups and the current data are kept.");
     let ratio = format!("{:.3}", format::ratio(done, total));
-    notice(Tone::Info, &format!("A {kind} is running"), &html! {
-        p {
-            (sentence(&operation.phase))
-            @if total > 0 { ": " (format::bytes(done)) " of " (format::bytes(total)) }
-        }
-        @if total > 0 { progress.meter max="1" value=(ratio) aria-label="Progress" {} }
-        p { "Started " (format::ago(nanos(operation.started), now)) }
-        .buttons { (cancel.small().allowed(may_cancel)) }
-    })
+    notice(
+        Tone::Info,
+        &format!("A {kind} is running"),
+        &html! {
+            p {
+                (sentence(&operation.phase))
+                @if total > 0 { ": " (format::bytes(done)) " of " (format::bytes(total)) }
+            }
+            @if total > 0 { progress.meter max="1" value=(ratio) aria-label="Progress" {} }
+            p { "Started " (format::ago(nanos(operation.started), now)) }
+            .buttons { (cancel.small().allowed(may_cancel)) }
+        },
+    )
 }
 
 fn figures(status: &BackupStatus, now: i64) -> Markup {
@@ -188,17 +194,20 @@ fn figures(status: &BackupStatus, now: i64) -> Markup {
 fn settings(status: &BackupStatus) -> Markup {
     let config = &status.config;
     let check = html! { (cluster::mono(&config.check_schedule)) ", with " (config.check_percent) "% of the data" };
-    card("Settings", &html! {
-        (facts(&[
-            ("Backups", cluster::mono(&config.schedule)),
-            ("Checks", check),
-            ("Prunes", cluster::mono(&config.prune_schedule)),
-            ("Time zone", html! { (config.time_zone) }),
-            ("Retention", html! { (format::capitalize(&config.retention())) }),
-        ]))
-        p.muted {
-            code { "stead backup configure" } " changes these settings, and "
-            code { "stead backup key" } " prints the recovery key."
-        }
-    })
+    card(
+        "Settings",
+        &html! {
+            (facts(&[
+                ("Backups", cluster::mono(&config.schedule)),
+                ("Checks", check),
+                ("Prunes", cluster::mono(&config.prune_schedule)),
+                ("Time zone", html! { (config.time_zone) }),
+                ("Retention", html! { (format::capitalize(&config.retention())) }),
+            ]))
+            p.muted {
+                code { "stead backup configure" } " changes these settings, and "
+                code { "stead backup key" } " prints the recovery key."
+            }
+        },
+    )
 }

@@ -157,7 +157,8 @@ pub(super) async fn start(cx: &Context) -> Result<Outcome> {
 
 fn describe(plan: &RestorePlan, now: i64) -> Markup {
     let backup = html! { (cluster::mono(&plan.backup_id)) ", made " (format::ago(nanos(plan.backup_time), now)) };
-    let jobs = if plan.stop_jobs.is_empty() { "None".to_owned() } else { plan.stop_jobs.join(", ") };
+    let jobs =
+        if plan.stop_jobs.is_empty() { "None".to_owned() } else { plan.stop_jobs.join(", ") };
     let head = html! { th { "Data" } th.optional { "Node" } th { "Destination" } th.optional.number { "Size" } };
     let rows = html! {
         @for volume in &plan.volumes {

@@ -30,7 +30,8 @@ fn items_card(
     cells: impl Fn(&BackupItem) -> Markup,
 ) -> Markup {
     let head = html! { th { "Name" } th.optional { "Node" } th.optional { "Jobs" } (head) };
-    let rows = html! { @for item in items.iter().take(MAX_ITEMS) { tr { (name(item)) (cells(item)) } } };
+    let rows =
+        html! { @for item in items.iter().take(MAX_ITEMS) { tr { (name(item)) (cells(item)) } } };
     let body = html! {
         (table(title, &head, &rows))
         @if items.len() > MAX_ITEMS {
@@ -42,12 +43,17 @@ fn items_card(
 
 pub(super) fn covered(items: &[BackupItem]) -> Markup {
     let saved: Vec<&BackupItem> = items.iter().filter(|item| item.is_saved()).collect();
-    items_card("Covered", &saved, &html! { th.optional { "Method" } th.number { "Size" } }, |item| {
-        html! {
-            td.optional { (format::capitalize(&item.method)) }
-            td.number { (format::bytes(item.size_bytes)) }
-        }
-    })
+    items_card(
+        "Covered",
+        &saved,
+        &html! { th.optional { "Method" } th.number { "Size" } },
+        |item| {
+            html! {
+                td.optional { (format::capitalize(&item.method)) }
+                td.number { (format::bytes(item.size_bytes)) }
+            }
+        },
+    )
 }
 
 pub(super) fn missing(items: &[BackupItem]) -> Markup {

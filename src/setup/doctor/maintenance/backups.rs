@@ -1,0 +1,83 @@
+//! Findings about backups.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use stead_view::{BackupItem, BackupStatus};
+
+use super::{Finding, age, bad, good, names, warning};
+
+pub(super) const CHECK: &str = "backups";
+
+const NANOS_PER_SEC: i64 = 1_000_000_000;
+/// Parts of the reasons for skipped items that need no action.
+const INTENDED_SKIPS: [&str; 4] = ["excluded by", "dump is saved", "operating system", "read-only"];
+
+fn is_gap(item: &BackupItem) -> bool {
+    item.status == "skipped" && !INTENDED_SKIPS.iter().any(|part| item.reason.contains(part))
+}
+
+pub(super) fn findings(status: &BackupStatus, now: i64) -> Vec<Finding> {
+    if !status.configured {
+        let found =
+            "no backups are set up, so the jobs, secrets and volumes are lost with the disk";
+        return vec![warning(
+            CHECK,
+            found,
+            "run `stead backup init <target>`; see docs/backups.md",
+        )];
+    }
+    let mut findings = Vec::new();
+    for problem in status.problems(now / NANOS_PER_SEC) {
+        let (found, hint) = (problem.text(), problem.hint);
+        let finding =
+            if problem.is_severe { bad(CHECK, found, hint) } else { warning(CHECK, found, hint) };
+        findings.push(finding);
+    }
+    if findings.is_empty() {
+        let target = &status.config.target;
+        let found = match &status.last_success {
+            Some(last) => {
+                let age = age(last.finished.saturating_mul(NANOS_PER_SEC), now);
+                format!("the last backup to {target} completed {age} ago")
+            }
+            None => format!("the first backup to {target} is running"),
+        };
+        findings.push(good(CHECK, found));
+    }
+    let skipped = status.items.iter().filter(|item| is_gap(item));
+    if let Some(skipped) = names(skipped.map(|item| format!("`{}`", item.label()))) {
+        let hint =
+            "run `stead backup status` for the reasons, and save any that you need otherwise";
+        findings.push(warning(CHECK, format!("the backups do not cover {skipped}"), hint));
+    }
+    for text in &status.warnings {
+        let default = (text.as_str(), "see docs/backups.md");
+        let (found, hint) = text.split_once("; hint: ").unwrap_or(default);
+        findings.push(warning(CHECK, found, hint));
+    }
+    findings
+}
+
+#[cfg(test)]
+mod tests {
+    use stead_view::BackupOperation;
+
+    use super::super::lines;
+    use super::*;
+
+    #[test]
+    fn only_a_configured_backup_can_be_an_error() {
+        let mut status = BackupStatus::default();
+        assert!(lines(&findings(&status, 0))[0].starts_with("Warning: no backups are set up"));
+        status.configured = true;
+        status.overdue = true;
+        status.last_success = Some(BackupOperation::default());
+        for (name, reason) in [("media", "it is on NFS"), ("cache", "excluded by stead_backup")] {
+            let [name, reason, skipped] = [name, reason, "skipped"].map(str::to_owned);
+            status.items.push(BackupItem { name, reason, status: skipped, ..BackupItem::default() });
+        }
+        let expected =
+            ["Bad: the scheduled backup is overdue", "Warning: the backups do not cover `media`"];
+        assert_eq!(lines(&findings(&status, 0)), expected);
+    }
+}

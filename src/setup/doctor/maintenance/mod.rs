@@ -1,0 +1,120 @@
+//! Checks the cluster's backups, image updates and alerts, through the agent's API socket.
+
+mod alerts;
+mod backups;
+mod updates;
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::ensure;
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Empty, Limited};
+use hyper_util::rt::TokioIo;
+use serde::de::DeserializeOwned;
+use stead_sys::clock;
+use tokio::net::UnixStream;
+
+use super::checks::{Finding, Severity};
+use crate::agent::config::Config;
+
+/// Time that the leader has to respond.
+const TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_RESPONSE_BYTES: usize = 16 * 1024 * 1024;
+/// Maximum number of names in one finding.
+const MAX_NAMES: usize = 5;
+
+/// Returns nothing if the agent is not running, or if it may not read the cluster's status.
+pub(super) fn findings(config: &Config) -> Vec<Finding> {
+    let socket = config.data_dir.join(crate::agent::admin_socket::SOCKET);
+    let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
+        return Vec::new();
+    };
+    let (backups, updates, alerts) = runtime.block_on(async {
+        tokio::join!(
+            get(&socket, "/v1/backup/status"),
+            get(&socket, "/v1/updates?namespace=*"),
+            get(&socket, "/v1/alerts"),
+        )
+    });
+    let now = clock::unix_nanos();
+    let mut findings = evaluate(backups::CHECK, backups, |it| backups::findings(it, now));
+    findings.extend(evaluate(updates::CHECK, updates, |it| updates::findings(it, now)));
+    findings.extend(evaluate(alerts::CHECK, alerts, alerts::findings));
+    findings
+}
+
+fn evaluate<T>(
+    check: &'static str,
+    status: anyhow::Result<Option<T>>,
+    findings: impl FnOnce(&T) -> Vec<Finding>,
+) -> Vec<Finding> {
+    match status {
+        Ok(status) => status.as_ref().map(findings).unwrap_or_default(),
+        Err(error) => {
+            let found = format!("failed to read the status: {error:#}");
+            vec![warning(check, found, "check with `stead server members` that a server leads")]
+        }
+    }
+}
+
+/// Returns `None` if no agent listens, or if it denies the request or lacks the route.
+async fn get<T: DeserializeOwned>(socket: &Path, path: &str) -> anyhow::Result<Option<T>> {
+    let Ok(stream) = UnixStream::connect(socket).await else { return Ok(None) };
+    let (mut sender, connection) =
+        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    let request =
+        http::Request::get(path).header("Host", "localhost").body(Empty::<Bytes>::new())?;
+    // Dropping the sender closes the connection.
+    let exchange = async move {
+        let response = sender.send_request(request).await?;
+        let status = response.status();
+        if matches!(status.as_u16(), 403 | 404) {
+            return Ok(None);
+        }
+        let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await;
+        let body = body.map_err(|error| anyhow::anyhow!("{error}"))?.to_bytes();
+        ensure!(status.is_success(), "{}", String::from_utf8_lossy(&body).trim());
+        anyhow::Ok(Some(serde_json::from_slice::<T>(&body)?))
+    };
+    let response = tokio::time::timeout(TIMEOUT, async { tokio::join!(exchange, connection).0 });
+    response.await.map_err(|_| anyhow::anyhow!("no response in {} s", TIMEOUT.as_secs()))?
+}
+
+fn good(check: &'static str, found: impl Into<String>) -> Finding {
+    Finding { check, state: Severity::Good, found: found.into(), cure: None }
+}
+
+fn warning(check: &'static str, found: impl Into<String>, hint: impl Into<String>) -> Finding {
+    Finding { check, state: Severity::Warning, found: found.into(), cure: Some(hint.into()) }
+}
+
+fn bad(check: &'static str, found: impl Into<String>, hint: impl Into<String>) -> Finding {
+    Finding { state: Severity::Bad, ..warning(check, found, hint) }
+}
+
+/// Joins the first few distinct names. Returns `None` if there are none.
+fn names(all: impl Iterator<Item = String>) -> Option<String> {
+    let mut all: Vec<String> = all.collect();
+    all.sort();
+    all.dedup();
+    let more = all.len().saturating_sub(MAX_NAMES);
+    all.truncate(MAX_NAMES);
+    let rest = if more > 0 { format!(" and {more} more") } else { String::new() };
+    (!all.is_empty()).then(|| all.join(", ") + &rest)
+}
+
+/// Formats the time since `nanos` in its largest unit.
+fn age(nanos: i64, now: i64) -> String {
+    match now.saturating_sub(nanos).max(0) / 60_000_000_000 {
+        minutes @ ..120 => format!("{minutes} min"),
+        minutes @ ..2_880 => format!("{} h", minutes / 60),
+        minutes => format!("{} days", minutes / 1_440),
+    }
+}
+
+/// Returns the severity and the text of each finding, for assertions.
+#[cfg(test)]
+fn lines(findings: &[Finding]) -> Vec<String> {
+    findings.iter().map(|finding| format!("{:?}: {}", finding.state, finding.found)).collect()
+}
