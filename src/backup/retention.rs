@@ -1,0 +1,142 @@
+//! Selects the backups that a prune keeps.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use std::collections::BTreeSet;
+
+use jiff::civil::Date;
+use stead_view::BackupConfig;
+
+use crate::manifest::{Item, Kind, Manifest, Status};
+use crate::settings;
+
+/// Maps a date to its day, week or month.
+type Period = fn(Date) -> (i16, i16);
+
+/// Returns the IDs of the backups to keep. `backups` are sorted newest first.
+///
+/// Periods without a backup do not count, so nothing expires while backups fail. Whatever the
+/// settings, these are kept: the newest complete backup, the last copy of each item that the newest
+/// backup failed to save, and the backups of other clusters.
+pub fn kept<'a>(
+    backups: &'a [Manifest],
+    config: &BackupConfig,
+    cluster_id: &str,
+) -> BTreeSet<&'a str> {
+    let (own, mut kept): (Vec<&Manifest>, Vec<&Manifest>) =
+        backups.iter().partition(|backup| backup.cluster_id == cluster_id);
+    let count = |count: u32| usize::try_from(count).unwrap_or(usize::MAX);
+    kept.extend(own.iter().take(count(config.keep_last.max(1))));
+    kept.extend(own.iter().find(|backup| backup.is_complete()));
+
+    let zone = settings::zone(config);
+    let date = |backup: &Manifest| {
+        zone.to_datetime(jiff::Timestamp::from_second(backup.started).unwrap_or_default()).date()
+    };
+    let rules: [(u32, Period); 3] = [
+        (config.keep_daily, |date| (date.year(), date.day_of_year())),
+        (config.keep_weekly, |date| {
+            let week = date.iso_week_date();
+            (week.year(), week.week().into())
+        }),
+        (config.keep_monthly, |date| (date.year(), date.month().into())),
+    ];
+    for (periods, period) in rules {
+        let groups = own.chunk_by(|a, b| period(date(a)) == period(date(b)));
+        for group in groups.take(count(periods)) {
+            kept.extend(group.iter().find(|it| it.is_complete()).or_else(|| group.first()));
+        }
+    }
+    kept.extend(last_copies(&own));
+    kept.into_iter().map(|backup| backup.id.as_str()).collect()
+}
+
+/// Returns the backups with the last copy of an item that the newest backup failed to save.
+fn last_copies<'a>(backups: &[&'a Manifest]) -> Vec<&'a Manifest> {
+    let Some(newest) = backups.first() else { return Vec::new() };
+    let failed: Vec<&Item> = newest.items.iter().filter(|it| it.status == Status::Failed).collect();
+    let is_failing = |item: &Item| {
+        let is_its_node = |it: &Item| it.kind == Kind::Node && it.node_name == item.node_name;
+        failed.iter().any(|it| it.is_same(item) || is_its_node(it))
+    };
+    let (mut seen, mut kept) = (Vec::<&Item>::new(), Vec::new());
+    for backup in backups {
+        for item in backup.saved().filter(|item| is_failing(item)) {
+            if !seen.iter().any(|newer| newer.is_same(item)) {
+                seen.push(item);
+                kept.push(*backup);
+            }
+        }
+    }
+    kept
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    /// Noon on Thursday, 2026-01-01.
+    const START: i64 = 1_767_268_800;
+
+    /// Returns a backup of the volume `data` on a node, which may have been unreachable.
+    fn backup(hour: i64, is_reachable: bool) -> Manifest {
+        let node = Item { kind: Kind::Node, node_name: "a".into(), ..Item::default() };
+        let volume =
+            Item { kind: Kind::Volume, name: "data".into(), status: Status::Saved, ..node.clone() };
+        let items = vec![if is_reachable { volume } else { node }];
+        let (id, started) = (hour.to_string(), START + hour * 3600);
+        Manifest { id, started, items, ..Manifest::default() }
+    }
+
+    fn kept_days(backups: &[Manifest]) -> Vec<i64> {
+        let kept = kept(backups, &settings::defaults("UTC"), "");
+        let kept = backups.iter().filter(|backup| kept.contains(backup.id.as_str()));
+        kept.map(|backup| (backup.started - START) / 86_400).collect()
+    }
+
+    #[test]
+    fn a_year_of_nightly_backups_thins_out() {
+        let backups: Vec<_> = (0..365).rev().map(|day| backup(day * 24, true)).collect();
+        let expected = [364, 363, 362, 361, 360, 359, 358, 353, 346, 333, 303, 272, 242, 211];
+        assert_eq!(kept_days(&backups), expected);
+    }
+
+    #[test]
+    fn the_last_copy_of_an_unreachable_node_is_kept_although_no_backup_is_complete() {
+        let mut backups: Vec<_> = (0..365).rev().map(|day| backup(day * 24, day < 10)).collect();
+        for backup in &mut backups {
+            backup.items.push(Item { name: "broken".into(), ..Item::default() });
+        }
+        assert_eq!(kept_days(&backups).last(), Some(&9));
+    }
+
+    #[test]
+    fn backups_of_another_cluster_are_kept() {
+        let backups: Vec<_> = (0..10).rev().map(|hour| backup(hour, true)).collect();
+        assert_eq!(kept(&backups, &settings::defaults("UTC"), "").len(), 3);
+        assert_eq!(kept(&backups, &settings::defaults("UTC"), "new").len(), 10);
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(30), ..Default::default() })]
+
+        #[test]
+        fn the_newest_and_the_last_good_backup_are_kept_and_a_second_prune_removes_nothing(
+            runs in prop::collection::btree_map(0..5000_i64, any::<bool>(), 1..60),
+            [keep_last, keep_daily, keep_weekly, keep_monthly] in [0..4_u32, 0..4, 0..4, 0..4],
+        ) {
+            let defaults = settings::defaults("UTC");
+            let config = BackupConfig { keep_last, keep_daily, keep_weekly, keep_monthly, ..defaults };
+            let backups: Vec<_> = runs.iter().rev().map(|(hour, ok)| backup(*hour, *ok)).collect();
+            let first = kept(&backups, &config, "");
+            let is_kept = |backup: &&Manifest| first.contains(backup.id.as_str());
+            prop_assert!(is_kept(&&backups[0]));
+            prop_assert!(backups.iter().find(|it| it.is_complete()).is_none_or(|it| is_kept(&it)));
+            let rest: Vec<_> = backups.iter().filter(is_kept).cloned().collect();
+            prop_assert_eq!(&kept(&rest, &config, ""), &first);
+        }
+    }
+}

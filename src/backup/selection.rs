@@ -1,0 +1,195 @@
+//! Selects the backup and the items that a restore request names.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use std::collections::BTreeSet;
+
+use stead_sys::text::excerpt;
+use stead_view::RestoreRequest;
+
+use crate::manifest::{Item, JobRef, Kind, Manifest, Status};
+
+const LIST_HINT: &str =
+    "hint: `stead backup list` shows the backups, and with an ID their contents";
+
+/// A request that selects no backup, or is ambiguous.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SelectionError {
+    /// The request must be changed.
+    #[error("{0}")]
+    Invalid(String),
+    /// No backup has the data.
+    #[error("{0}; {LIST_HINT}")]
+    NotFound(String),
+}
+
+/// The data that a restore reads.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Selection<'a> {
+    /// The backup.
+    pub backup: &'a Manifest,
+    /// Its saved volumes and dumps that the request names.
+    pub items: Vec<&'a Item>,
+    /// The job that the request names.
+    pub job: Option<JobRef>,
+    /// Data that the restore omits, and newer backups that it passes over.
+    pub warnings: Vec<String>,
+}
+
+/// Returns the newest backup that matches the request and has all of its data. `backups` are sorted
+/// newest first. A backup that is named by its ID may lack a part of a job's data.
+pub fn select<'a>(
+    backups: &'a [Manifest],
+    request: &RestoreRequest,
+) -> Result<Selection<'a>, SelectionError> {
+    if request.volume.is_empty() == request.job.is_empty() {
+        return Err(SelectionError::Invalid("expected either a volume or a job".to_owned()));
+    }
+    let namespace = if request.namespace.is_empty() { "default" } else { &request.namespace };
+    let job = (!request.job.is_empty())
+        .then(|| JobRef { namespace: namespace.to_owned(), id: request.job.clone() });
+    let is_named = |item: &&Item| {
+        let is_data = matches!(item.kind, Kind::Volume | Kind::Dump);
+        let matches = match &job {
+            Some(job) => (is_data || item.status == Status::Failed) && item.jobs.contains(job),
+            None => {
+                let is_visible = item.namespace.is_empty() || item.namespace == namespace;
+                is_data && is_visible && item.name == request.volume
+            }
+        };
+        matches && (request.node.is_empty() || item.node_name == request.node)
+    };
+    for (newer, backup) in candidates(backups, request)?.into_iter().enumerate() {
+        let (items, omitted): (Vec<&Item>, Vec<&Item>) =
+            backup.items.iter().filter(is_named).partition(|item| item.status == Status::Saved);
+        let is_usable = if let Some(job) = &job {
+            let is_whole = omitted.iter().all(|item| item.status != Status::Failed);
+            let is_defined = backup.find(Kind::Jobs).is_some_and(|all| all.jobs.contains(job));
+            is_defined && (is_whole || !request.backup_id.is_empty())
+        } else {
+            !items.is_empty()
+        };
+        if !is_usable {
+            continue;
+        }
+        if job.is_none() {
+            check_one_node(items.iter().chain(&omitted).copied())?;
+        }
+        let omit = |item: &&Item| format!("the backup lacks {}: {}", item.label(), item.reason);
+        let mut warnings: Vec<String> = omitted.iter().map(omit).collect();
+        if newer > 0 {
+            warnings
+                .push(format!("this is not the newest backup: {newer} newer ones lack the data"));
+        }
+        return Ok(Selection { backup, items, job, warnings });
+    }
+    let (kind, name) =
+        if job.is_some() { ("job", &request.job) } else { ("volume", &request.volume) };
+    Err(SelectionError::NotFound(format!(
+        "no matching backup holds {kind} `{}` of namespace `{}`",
+        excerpt(name),
+        excerpt(namespace)
+    )))
+}
+
+fn candidates<'a>(
+    backups: &'a [Manifest],
+    request: &RestoreRequest,
+) -> Result<Vec<&'a Manifest>, SelectionError> {
+    let id = &request.backup_id;
+    if !id.is_empty() && request.time != 0 {
+        return Err(SelectionError::Invalid("expected either a backup ID or a time".to_owned()));
+    }
+    let is_early = |backup: &&Manifest| request.time == 0 || backup.started <= request.time;
+    let found: Vec<_> =
+        backups.iter().filter(is_early).filter(|it| it.id.starts_with(id)).collect();
+    let shown = excerpt(id);
+    match (found.len(), id.is_empty()) {
+        (0, false) => Err(SelectionError::NotFound(format!("backup `{shown}` not found"))),
+        (0, true) if backups.is_empty() => {
+            Err(SelectionError::NotFound("the repository has no backup".to_owned()))
+        }
+        (0, true) => Err(SelectionError::NotFound("no backup is as old as that time".to_owned())),
+        (2.., false) => Err(SelectionError::Invalid(format!(
+            "the prefix `{shown}` matches {} backups; {LIST_HINT}",
+            found.len()
+        ))),
+        _ => Ok(found),
+    }
+}
+
+fn check_one_node<'a>(items: impl Iterator<Item = &'a Item>) -> Result<(), SelectionError> {
+    let nodes: BTreeSet<&str> = items.map(|item| item.node_name.as_str()).collect();
+    if nodes.len() < 2 {
+        return Ok(());
+    }
+    Err(SelectionError::Invalid(format!(
+        "several nodes have a volume of this name: {}; hint: select one with -node",
+        Vec::from_iter(nodes).join(", ")
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// Returns three backups of the job `db` on nodes a and b. Node b failed in the newest.
+    fn backups() -> Vec<Manifest> {
+        let jobs = vec![JobRef { namespace: "default".into(), id: "db".into() }];
+        let item = |kind, name: &str, node: &str, status| {
+            let (name, node_name, jobs) = (name.into(), node.into(), jobs.clone());
+            Item { kind, name, node_name, jobs, status, ..Item::default() }
+        };
+        let backup = |(id, started): (&str, i64)| {
+            let mut items = vec![
+                item(Kind::Jobs, "", "", Status::Saved),
+                item(Kind::Volume, "data", "a", Status::Saved),
+            ];
+            items.push(match started {
+                30 => item(Kind::Node, "", "b", Status::Failed),
+                _ => item(Kind::Volume, "data", "b", Status::Saved),
+            });
+            Manifest { id: id.into(), started, items, ..Manifest::default() }
+        };
+        [("c3", 30), ("b2", 20), ("b1", 10)].map(backup).into()
+    }
+
+    fn selected(request: Value) -> String {
+        match select(&backups(), &serde_json::from_value(request).unwrap()) {
+            Ok(it) => format!("{} {} {}", it.backup.id, it.items.len(), it.warnings.len()),
+            Err(error) => error.to_string(),
+        }
+    }
+
+    #[test]
+    fn the_newest_backup_with_all_the_data_is_selected() {
+        for (request, expected) in [
+            (json!({"Volume": "data", "Node": "a"}), "c3 1 0"),
+            (json!({"Volume": "data", "Node": "b"}), "b2 1 1"),
+            (json!({"Volume": "data", "Node": "b", "Time": 19}), "b1 1 0"),
+            (json!({"Job": "db"}), "b2 2 1"),
+            (json!({"Job": "db", "Time": 20}), "b2 2 0"),
+            (json!({"Job": "db", "BackupID": "c"}), "c3 1 1"),
+        ] {
+            assert_eq!(selected(request.clone()), expected, "{request}");
+        }
+    }
+
+    #[test]
+    fn an_ambiguous_or_unmatched_request_is_refused() {
+        for (request, expected) in [
+            (json!({}), "either a volume or a job"),
+            (json!({"Job": "db", "BackupID": "b1", "Time": 1}), "either a backup ID or a time"),
+            (json!({"Job": "db", "BackupID": "b"}), "matches 2 backups"),
+            (json!({"Job": "db", "BackupID": "x"}), "backup `x` not found"),
+            (json!({"Job": "db", "Time": 9}), "as old as"),
+            (json!({"Job": "db", "Namespace": "other"}), "no matching backup holds job `db`"),
+            (json!({"Volume": "data", "BackupID": "b1"}), "a, b; hint: select one with -node"),
+        ] {
+            let error = selected(request);
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+}
