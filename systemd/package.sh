@@ -49,7 +49,7 @@ Architecture: $architecture
 Maintainer: the stead authors <stead@localhost>
 Installed-Size: $(du -sk "$tree" | cut -f1)
 Depends: libc6 (>= 2.36), libgcc-s1
-Recommends: ca-certificates
+Recommends: ca-certificates, openssh-client
 Suggests: containernetworking-plugins
 Section: admin
 Priority: optional
