@@ -20,6 +20,7 @@ fuzz_target!(|bytes: &[u8]| {
     let Ok(text) = text::normalize(bytes) else { return };
     assert!(!text::escape_controls(&text, &[]).contains(char::is_control));
     stead_compose::fuzz::check(&text);
+    stead_backup::target::fuzz::check(&text);
     stead_login::fuzz::parse(&text);
     drop(stead_acme::x509::read_own(&text, &text, 0));
     stead_migrate::vault::fuzz::policy(&text);

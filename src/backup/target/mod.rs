@@ -12,6 +12,8 @@ pub mod fuzz;
 mod location;
 mod s3;
 mod sftp;
+#[cfg(test)]
+mod tests;
 
 use std::fmt;
 use std::path::Path;

@@ -1,3 +1,4 @@
 //! Backups, against real S3 and SFTP servers and the real restic.
 
 pub(crate) mod servers;
+mod targets;

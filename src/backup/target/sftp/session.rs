@@ -319,3 +319,21 @@ fn explain(error: Error) -> TargetError {
         _ => lost(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::{Bytes, chunks};
+
+    proptest! {
+        #[test]
+        fn chunks_are_full_and_in_order(parts in vec(vec(any::<u8>(), 0..20), 0..8), size in 1..9_usize) {
+            let content: Vec<Bytes> = parts.iter().cloned().map(Bytes::from).collect();
+            let found: Vec<Vec<u8>> = chunks(&content, size).map(|it| it.concat()).collect();
+            let all = parts.concat();
+            prop_assert_eq!(found, all.chunks(size).map(<[u8]>::to_vec).collect::<Vec<_>>());
+        }
+    }
+}
