@@ -1,5 +1,25 @@
 //! Alerts: conditions, grouping and delivery.
+//!
+//! ```text
+//! state ──detect──▶ findings ──▶ Ledger ──due──▶ Message ──send──▶ ntfy, webhook, mail server
+//!                                  ▲
+//!            backups, updates ─────┘
+//! ```
+//!
+//! - [`config`]: the channels and the heartbeat, and their validation.
+//! - [`detect`]: finds the problems of jobs, nodes and disks.
+//! - [`ledger`]: decides which alerts are sent to which channel, and when.
+//! - [`message`]: the text and the webhook body of a group of alerts.
+//! - [`send`]: the HTTP and SMTP clients, and the only module with I/O.
+//!
+//! The agent's `maintenance::alert` runs these on the leader, and stores the ledger. Times are Unix
+//! seconds.
 
+pub mod config;
+pub mod detect;
 mod event;
+pub mod ledger;
+pub mod message;
+pub mod send;
 
 pub use event::{Alert, Event, Severity, job_subject};

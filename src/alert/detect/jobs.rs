@@ -1,0 +1,281 @@
+//! Finds crash loops, OOM kills, failed deployments and periodic runs, and missing placements.
+//!
+//! The evidence is that of `GET /v1/jobs/health`. Garbage collection removes evidence, so a problem
+//! ends only when the state shows a success, or the job is stopped.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use std::sync::Arc;
+
+use stead_model::allocation::ClientStatus;
+use stead_model::deployment::DeploymentStatus;
+use stead_model::evaluation::{EvalStatus, SET_ASIDE_PREFIX};
+use stead_model::job::JobStatus;
+use stead_model::{Allocation, Deployment, Evaluation, Job, JobType};
+use stead_state::State;
+
+use super::incidents::{incidents, is_oom_kill};
+use super::seconds;
+use crate::event::{Alert, Event, job_subject};
+use crate::ledger::{Finding, Ledger};
+
+const EVENTS: [Event; 5] = [
+    Event::CrashLoop,
+    Event::OomKill,
+    Event::DeploymentFailed,
+    Event::PeriodicFailed,
+    Event::PlacementFailed,
+];
+/// Time for which a failure counts.
+const WINDOW: i64 = 600;
+/// Number of failures of one task within the window that make a crash loop.
+const CRASHES: usize = 3;
+/// Time without an OOM kill after which that problem ends.
+const OOM_WINDOW: i64 = 3_600;
+/// Time for which a placement must fail. It covers the restart of a node's agent.
+const PLACEMENT_GRACE: i64 = 20;
+/// The part of a deployment's description that marks an automatic revert.
+const ROLLBACK: &str = " - rolling back to ";
+
+/// Records the problems of all jobs. Those of a periodic or dispatched run belong to its parent.
+pub fn scan_jobs(ledger: &mut Ledger, state: &State, now: i64) {
+    let (mut findings, mut rollbacks) = (Vec::new(), Vec::new());
+    for job in state.jobs().filter(|job| !job.stop) {
+        let id = if job.parent_id.is_empty() { &job.id } else { &job.parent_id };
+        let subject = job_subject(&job.namespace, id);
+        let muted_until = ledger.muted_until(&subject);
+        if muted_until < now {
+            let scan = Scan { ledger: &*ledger, state, job, subject, muted_until, now };
+            findings.extend([scan.crash_loop(), scan.oom_kill(), scan.deployment()]);
+            findings.extend([scan.periodic_run(), scan.placement()]);
+            rollbacks.extend(scan.rollbacks());
+        }
+    }
+    // An update stops and starts its job, which ends none of the job's problems.
+    let muted = ledger.firing().filter(|it| ledger.muted_until(&it.subject) >= now);
+    findings.extend(muted.map(|alert| Some(alert.clone().into())));
+    ledger.observe(&EVENTS, findings.into_iter().flatten().collect(), now);
+    for (deployment, alert) in rollbacks {
+        ledger.last_rollback_ns = ledger.last_rollback_ns.max(deployment.modify_time.0);
+        ledger.notify(alert, &deployment.create_index.to_string(), now);
+    }
+}
+
+struct Scan<'a, 'l> {
+    ledger: &'l Ledger,
+    state: &'a State,
+    job: &'a Job,
+    subject: String,
+    muted_until: i64,
+    now: i64,
+}
+
+impl<'a> Scan<'a, '_> {
+    fn crash_loop(&self) -> Option<Finding> {
+        if matches!(self.job.kind, JobType::Batch | JobType::Sysbatch) {
+            return None;
+        }
+        let mut failures = Vec::new();
+        for alloc in self.allocs(self.job) {
+            for (name, task) in &alloc.task_states {
+                let recent = incidents(&task.events).into_iter();
+                let recent = recent.filter(|it| self.is_within(it.time, WINDOW));
+                failures.extend(recent.map(|it| (it, alloc, name, task.restarts)));
+            }
+        }
+        let failed = self.allocs(self.job).find(|alloc| is_failed(alloc));
+        let is_new = |alloc: &&Allocation| seconds(alloc.modify_time) > self.muted_until;
+        let last = failures.iter().max_by_key(|(incident, ..)| incident.time);
+        if let Some((incident, alloc, name, restarts)) = last {
+            let own = failures.iter().filter(|it| it.1.name == alloc.name && it.2 == *name).count();
+            // The retained events can hold as few as two failures.
+            let is_loop = own >= CRASHES || (own > 1 && *restarts >= CRASHES as u64);
+            if is_loop || failed.filter(is_new).is_some() {
+                let title = if own > 1 { "keeps failing" } else { "has failed" };
+                let detail = format!("Task {name} {} on {}.", incident.cause, alloc.node_name);
+                return Some(self.alert(Event::CrashLoop, title, &detail).into());
+            }
+        } else if let Some(alloc) = failed.filter(is_new) {
+            let detail = format!("Group {} failed on {}.", alloc.task_group, alloc.node_name);
+            return Some(self.alert(Event::CrashLoop, "has failed", &detail).into());
+        }
+        self.ongoing(Event::CrashLoop).filter(|_| last.is_some() || failed.is_some())
+    }
+
+    fn oom_kill(&self) -> Option<Finding> {
+        let mut kills = Vec::new();
+        for alloc in self.allocs(self.job) {
+            for (name, task) in &alloc.task_states {
+                let times = task.events.iter().filter(|it| is_oom_kill(it));
+                kills.extend(times.map(|event| (seconds(event.time), alloc, name)));
+            }
+        }
+        let (time, alloc, name) = kills.into_iter().max_by_key(|(time, ..)| *time)?;
+        if !self.is_within(time, WINDOW) {
+            return self.ongoing(Event::OomKill).filter(|_| self.is_within(time, OOM_WINDOW));
+        }
+        let detail = format!(
+            "The kernel killed task {name} on {}. Raise `memory` or `memory_max` in its resources.",
+            alloc.node_name
+        );
+        Some(self.alert(Event::OomKill, "ran out of memory", &detail).into())
+    }
+
+    /// Reports the last finished deployment if it failed and was not reverted.
+    fn deployment(&self) -> Option<Finding> {
+        let is_finished = |it: &&Deployment| {
+            matches!(it.status, DeploymentStatus::Successful | DeploymentStatus::Failed)
+        };
+        let last = self.deployments().filter(is_finished).max_by_key(|it| it.create_index);
+        match last {
+            Some(last) if last.status == DeploymentStatus::Successful => None,
+            Some(last)
+                if last.job_version == self.job.version
+                    && !last.status_description.contains(ROLLBACK)
+                    && seconds(last.modify_time) > self.muted_until =>
+            {
+                let alert = self.alert(Event::DeploymentFailed, "failed to deploy", &cause(last));
+                Some(alert.into())
+            }
+            // A version without a deployment has replaced the failed one.
+            Some(last)
+                if last.job_version < self.job.version
+                    && self.deployments().all(|it| it.job_version < self.job.version)
+                    && self.now - seconds(last.modify_time) > WINDOW =>
+            {
+                None
+            }
+            Some(_) | None => self.ongoing(Event::DeploymentFailed),
+        }
+    }
+
+    /// Returns the new deployments that failed and were reverted, which need no recovery notice.
+    fn rollbacks(&self) -> Vec<(&'a Deployment, Alert)> {
+        let is_new = |it: &&Deployment| {
+            it.status == DeploymentStatus::Failed
+                && it.status_description.contains(ROLLBACK)
+                && it.modify_time.0 > self.ledger.last_rollback_ns
+                && self.is_within(seconds(it.modify_time), WINDOW)
+        };
+        let title = "failed to deploy and was reverted";
+        let describe =
+            |it: &'a Deployment| (it, self.alert(Event::DeploymentFailed, title, &cause(it)));
+        self.deployments().filter(is_new).map(describe).collect()
+    }
+
+    fn periodic_run(&self) -> Option<Finding> {
+        if self.job.periodic.is_none() || !self.job.is_parent() {
+            return None;
+        }
+        let key = self.job.key();
+        let runs = self.state.children(&key).filter(|run| {
+            run.status == JobStatus::Dead && !run.stop && run.create_index > self.job.create_index
+        });
+        let last = runs.max_by_key(|run| run.create_index);
+        let Some(last) = last.filter(|run| self.allocs(run).next().is_some()) else {
+            return self.ongoing(Event::PeriodicFailed);
+        };
+        let is_lost = |it: &Allocation| {
+            it.client_status == ClientStatus::Lost && it.next_allocation.is_empty()
+        };
+        let alloc = self.allocs(last).find(|alloc| is_failed(alloc) || is_lost(alloc))?;
+        if seconds(alloc.modify_time) <= self.muted_until {
+            return self.ongoing(Event::PeriodicFailed);
+        }
+        let mut failed = alloc.task_states.iter().filter(|(_, task)| task.failed);
+        let cause = failed.find_map(|(name, task)| {
+            Some(format!("Task {name} {}", incidents(&task.events).pop()?.cause))
+        });
+        let cause = cause.unwrap_or_else(|| format!("Group {} failed", alloc.task_group));
+        let detail = format!("{cause} on {}.", alloc.node_name);
+        Some(self.alert(Event::PeriodicFailed, "failed in its last run", &detail).into())
+    }
+
+    fn placement(&self) -> Option<Finding> {
+        let key = self.job.key();
+        let evals = || {
+            let all = self.state.evals_by_job(&key).map(Arc::as_ref);
+            all.filter(|eval| eval.modify_index >= self.job.create_index)
+        };
+        let is_processed =
+            |eval: &&Evaluation| matches!(eval.status, EvalStatus::Complete | EvalStatus::Failed);
+        let latest = evals().filter(is_processed).max_by_key(|eval| eval.modify_index);
+        let is_set_aside = latest.is_some_and(|eval| {
+            eval.job_modify_index == self.job.job_modify_index
+                && eval.status_description.starts_with(SET_ASIDE_PREFIX)
+        });
+        let is_system = matches!(self.job.kind, JobType::System | JobType::Sysbatch);
+        let failure = if evals().any(|eval| eval.status == EvalStatus::Blocked) {
+            evals().filter(|it| !it.failed_tg_allocs.is_empty()).max_by_key(|it| it.modify_index)
+        } else {
+            latest.filter(|_| is_system)
+        };
+        // A system job is meant to skip the nodes that its constraints exclude.
+        let mut groups = failure.into_iter().flat_map(|eval| &eval.failed_tg_allocs);
+        let detail = match groups.find(|(_, metric)| !is_system || metric.nodes_exhausted > 0) {
+            _ if is_set_aside => "The scheduler has set the job aside.".to_owned(),
+            Some((group, metric)) => match metric.dimension_exhausted.keys().next() {
+                Some(resource) => format!("No node has capacity for group {group}: {resource}."),
+                None => format!("No available node meets the requirements of group {group}."),
+            },
+            None if evals().any(|eval| eval.status == EvalStatus::Pending) => {
+                return self.ongoing(Event::PlacementFailed);
+            }
+            None => return None,
+        };
+        let alert = self.alert(Event::PlacementFailed, "cannot be placed", &detail);
+        Some(Finding { alert, grace: PLACEMENT_GRACE })
+    }
+
+    /// Returns the allocations of a job that run, or that have its current version.
+    fn allocs(&self, job: &'a Job) -> impl Iterator<Item = &'a Allocation> + use<'a> {
+        let all = self.state.allocs_by_job(&job.key()).map(Arc::as_ref);
+        all.filter(move |alloc| {
+            // Others belong to a purged job with the same ID.
+            alloc.job.as_ref().is_some_and(|own| own.create_index == job.create_index)
+                && (alloc.version() == job.version || !alloc.is_terminal())
+        })
+    }
+
+    fn deployments(&self) -> impl Iterator<Item = &'a Deployment> + use<'a> {
+        let created = self.job.create_index;
+        let all = self.state.deployments_by_job(&self.job.key()).map(Arc::as_ref);
+        all.filter(move |deployment| deployment.job_create_index == created)
+    }
+
+    fn is_within(&self, time: i64, window: i64) -> bool {
+        time > self.muted_until && self.now - time < window
+    }
+
+    fn ongoing(&self, event: Event) -> Option<Finding> {
+        self.ledger.ongoing(event, &self.subject)
+    }
+
+    fn alert(&self, event: Event, predicate: &str, cause: &str) -> Alert {
+        let name = self.subject.trim_start_matches("job ");
+        let namespace = match self.job.namespace.as_str() {
+            "default" => String::new(),
+            namespace => format!("-namespace {namespace} "),
+        };
+        let is_plain = |it: char| it.is_alphanumeric() || "-_./".contains(it);
+        let id = if self.job.id.chars().all(is_plain) { self.job.id.as_str() } else { "JOB" };
+        let detail = format!("{cause}\nRun `stead job status {namespace}{id}`.");
+        Alert::new(event, &self.subject, &format!("Job {name} {predicate}"), &detail)
+    }
+}
+
+/// Whether an allocation has failed and has no replacement.
+fn is_failed(alloc: &Allocation) -> bool {
+    alloc.client_status == ClientStatus::Failed
+        && alloc.next_allocation.is_empty()
+        && !alloc.is_server_terminal()
+}
+
+fn cause(deployment: &Deployment) -> String {
+    let cause = match deployment.status_description.as_str() {
+        text if text.contains("progress deadline") => "did not become healthy in time",
+        text if text.contains("unhealthy") => "had unhealthy allocations",
+        _ => "was marked as failed",
+    };
+    format!("Version {} {cause}.", deployment.job_version)
+}
