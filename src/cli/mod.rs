@@ -10,6 +10,7 @@ mod agent;
 mod agent_info;
 mod agent_monitor;
 mod agent_settings;
+mod alert;
 mod alloc;
 mod alloc_failures;
 mod backup;
@@ -100,6 +101,9 @@ enum Command {
     Acl(acl::Command),
     Agent(Box<agent::Args>),
     AgentInfo(agent_info::Args),
+    /// Send alerts to ntfy, a webhook or email, and show the active ones
+    #[command(subcommand)]
+    Alert(alert::Command),
     /// Inspect and control allocations
     #[command(subcommand)]
     Alloc(alloc::Command),
@@ -375,6 +379,7 @@ async fn run_async(command: Command, connection: &Connection) -> Outcome {
         | Command::Version => Ok(0),
         Command::Acl(command) => acl::run(command, connection).await,
         Command::AgentInfo(args) => agent_info::run(args, connection).await,
+        Command::Alert(command) => alert::run(command, connection).await,
         Command::Alloc(command) => alloc::run(command, connection).await,
         Command::Backup(command) => Box::pin(backup::run(command, connection)).await,
         Command::Check(args) => check::run(args, connection).await,

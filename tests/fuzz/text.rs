@@ -19,6 +19,7 @@ fuzz_target!(|bytes: &[u8]| {
     assert_eq!(stead_model::consul::decode_items(&stored), Ok((bytes.to_vec(), 1)));
     let Ok(text) = text::normalize(bytes) else { return };
     assert!(!text::escape_controls(&text, &[]).contains(char::is_control));
+    stead_alert::config::fuzz(&text);
     stead_compose::fuzz::check(&text);
     stead_backup::target::fuzz::check(&text);
     stead_login::fuzz::parse(&text);

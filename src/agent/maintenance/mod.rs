@@ -139,7 +139,9 @@ impl Maintenance {
             (Some("updates"), _) | (Some("client"), Some("updates")) => {
                 update::serve(self, request).boxed().await
             }
-            (Some("alerts"), _) => alert::serve(self, request).boxed().await,
+            (Some("alerts"), _) | (Some("client"), Some("alerts")) => {
+                alert::serve(self, request).boxed().await
+            }
             _ => Err(unknown_route(&request)),
         }
     }

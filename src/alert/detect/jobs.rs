@@ -53,6 +53,7 @@ pub fn scan_jobs(ledger: &mut Ledger, state: &State, now: i64) {
     }
     // An update stops and starts its job, which ends none of the job's problems.
     let muted = ledger.firing().filter(|it| ledger.muted_until(&it.subject) >= now);
+    let muted = muted.filter(|alert| EVENTS.contains(&alert.event));
     findings.extend(muted.map(|alert| Some(alert.clone().into())));
     ledger.observe(&EVENTS, findings.into_iter().flatten().collect(), now);
     for (deployment, alert) in rollbacks {

@@ -19,15 +19,36 @@ use crate::ledger::{Finding, Ledger};
 /// Time for which a server must be unreachable. It covers a restart of its agent.
 const SERVER_GRACE: i64 = 30;
 
-/// Records the nodes that have missed their heartbeats, and the servers in `unreachable`.
-pub fn scan_nodes(ledger: &mut Ledger, state: &State, unreachable: &[String], now: i64) {
+/// A server, as the leader sees it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServerContact {
+    /// The name, which a node on the same agent shares.
+    pub name: String,
+    /// Whether the last RPC succeeded, or `None` before the first.
+    pub is_reachable: Option<bool>,
+}
+
+/// Records the nodes that have missed their heartbeats, and the unreachable servers.
+pub fn scan_nodes(ledger: &mut Ledger, state: &State, servers: &[ServerContact], now: i64) {
+    let subject = |name: &str| Alert::subject(&format!("node {name}"));
+    // Garbage collection removes a node that stays down, which is no recovery.
+    ledger.discard(|alert| {
+        let mut names = state.nodes().map(|it| &it.name).chain(servers.iter().map(|it| &it.name));
+        alert.event == Event::NodeLost && !names.any(|name| subject(name) == alert.subject)
+    });
     let lost = |name: &str, detail: &str, grace: i64| {
-        let (subject, title) = (format!("node {name}"), format!("Node {name} is unreachable"));
-        Finding { alert: Alert::new(Event::NodeLost, &subject, &title, detail), grace }
+        let title = format!("Node {name} is unreachable");
+        Finding { alert: Alert::new(Event::NodeLost, &subject(name), &title, detail), grace }
     };
-    let detail = "The leader cannot reach this server. Run `stead server members`.";
-    let mut findings: Vec<_> =
-        unreachable.iter().map(|it| lost(it, detail, SERVER_GRACE)).collect();
+    let mut findings = Vec::new();
+    for server in servers {
+        let detail = "The leader cannot reach this server. Run `stead server members`.";
+        match server.is_reachable {
+            Some(true) => {}
+            Some(false) => findings.push(lost(&server.name, detail, SERVER_GRACE)),
+            None => findings.extend(ledger.ongoing(Event::NodeLost, &subject(&server.name))),
+        }
+    }
     for node in state.nodes() {
         // A host that was installed again has a new node with the old name.
         let is_replaced =
@@ -43,4 +64,28 @@ pub fn scan_nodes(ledger: &mut Ledger, state: &State, unreachable: &[String], no
 /// Converts a time of the state to Unix seconds.
 fn seconds(time: stead_model::Timestamp) -> i64 {
     time.0 / 1_000_000_000
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lost_server_recovers_only_when_it_responds() {
+        let (mut ledger, state) = (Ledger::default(), State::default());
+        let server = |is_reachable| vec![ServerContact { name: "a".to_owned(), is_reachable }];
+        let steps = [
+            (0, server(Some(false)), (0, 0)),
+            (30, server(Some(false)), (1, 0)),
+            (40, server(None), (1, 0)),
+            (50, server(Some(true)), (0, 1)),
+            (9_000, server(Some(false)), (0, 1)),
+            (9_030, server(Some(false)), (1, 1)),
+            (9_040, Vec::new(), (0, 1)),
+        ];
+        for (now, servers, expected) in steps {
+            scan_nodes(&mut ledger, &state, &servers, now);
+            assert_eq!((ledger.active().len(), ledger.recent().len()), expected, "at {now}");
+        }
+    }
 }

@@ -174,6 +174,11 @@ impl Ledger {
         self.clear(|alert| alert.event == event && alert.subject == subject, now);
     }
 
+    /// Removes problems without a recovery notice.
+    pub(crate) fn discard(&mut self, is_obsolete: impl Fn(&Alert) -> bool) {
+        self.problems.retain(|problem| !is_obsolete(&problem.alert));
+    }
+
     /// Reports a single event, unless the log has one with the same event, subject and `id`.
     pub fn notify(&mut self, alert: Alert, id: &str, now: i64) {
         // The end of a long ID, such as an image's digest, is the part that differs.

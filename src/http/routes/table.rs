@@ -221,6 +221,8 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
         => features::maintenance(r.cx, r.query, r.request).await;
     Put "alerts/test", Operator(Write), To::Leader
         => features::maintenance(r.cx, r.query, r.request).await;
+    Get "client/alerts/disks", Management, To::Node
+        => features::maintenance(r.cx, r.query, r.request).await;
 
     // Variables.
     Get "vars", Filtered, To::State => variables::list(r.cx, r.query).await;

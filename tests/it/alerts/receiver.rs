@@ -76,9 +76,12 @@ impl Receiver {
     }
 
     /// Returns the alerts in the accepted requests with the default body, except those of
-    /// `stead alert test`. Each has `Event`, `State`, `Subject`, `Title` and `Detail`.
+    /// `stead alert test` and those about disks, which other tests fill. Each has `Event`, `State`,
+    /// `Subject`, `Title` and `Detail`.
     pub(crate) fn alerts(&self) -> Vec<Value> {
-        alerts_in(&self.requests())
+        let mut alerts = alerts_in(&self.requests());
+        alerts.retain(|alert| alert["Event"] != "disk-filling");
+        alerts
     }
 
     /// Returns the first alert of an event in a state: `firing`, `resolved` or `notice`.
@@ -111,7 +114,8 @@ impl Drop for Receiver {
     }
 }
 
-fn alerts_in(requests: &[Received]) -> Vec<Value> {
+/// Returns the alerts in the accepted requests, except those of `stead alert test`.
+pub(crate) fn alerts_in(requests: &[Received]) -> Vec<Value> {
     let accepted = requests.iter().filter(|request| request.status == 200);
     let bodies = accepted.filter_map(|request| serde_json::from_str::<Value>(&request.body).ok());
     let alerts = bodies.flat_map(|body| body["Alerts"].as_array().cloned().unwrap_or_default());

@@ -1,0 +1,196 @@
+//! `/v1/alerts…` and `/v1/client/alerts/disks`. No response contains a credential or a URL's path.
+
+use std::sync::{Arc, PoisonError};
+
+use futures::future::join_all;
+use serde::de::DeserializeOwned;
+use stead_alert::config::{Channel, Config, HEARTBEAT, Heartbeat, Invalid, MAX_CHANNELS};
+use stead_alert::ledger::Ledger;
+use stead_alert::message::Message;
+use stead_alert::send::HeartbeatClient;
+use stead_http::feature_api::{FeatureRequest, FeatureResponse};
+use stead_http::node_api::{NodeApiError, NodeApiResult};
+use stead_sys::error::ErrorKind;
+use stead_view::{AlertHeartbeat, AlertStatus, AlertTestResult};
+
+use super::deliver::{self, LastPing};
+use super::journal::LEDGER_PATH;
+use super::{CONFIG_PATH, Maintenance, Store, disks, now, read_config};
+use crate::agent::maintenance::{fail, respond, unknown_route};
+
+/// Serves a request.
+pub(in crate::agent::maintenance) async fn serve(
+    cx: &Arc<Maintenance>,
+    request: FeatureRequest<'_>,
+) -> NodeApiResult<FeatureResponse> {
+    if request.path == "client/alerts/disks" {
+        let disks = disks::measure(cx).await;
+        return respond(&disks.map_err(|error| fail(ErrorKind::Internal, error.to_string()))?);
+    }
+    let (store, name) = (cx.store()?, request.param("name"));
+    match (request.method.as_str(), request.path) {
+        ("GET", "alerts") => {}
+        ("PUT", "alerts/test") => return respond(&test(cx, &store, name).await?),
+        ("PUT", "alerts/channels") => add(cx, &store, &request).await?,
+        ("DELETE", "alerts/channels") => {
+            let remove = |it: &mut Config| it.channels.remove(name).map(drop);
+            change(cx, &store, |config| remove(config).ok_or_else(|| not_found(name))).await?;
+        }
+        ("PUT", "alerts/heartbeat") => set_heartbeat(cx, &store, &request).await?,
+        ("DELETE", "alerts/heartbeat") => {
+            let missing = || fail(ErrorKind::NotFound, "no heartbeat is configured");
+            change(cx, &store, |it| it.heartbeat.take().map(drop).ok_or_else(missing)).await?;
+        }
+        _ => return Err(unknown_route(&request)),
+    }
+    respond(&status(cx, &store)?)
+}
+
+fn status(cx: &Maintenance, store: &Store) -> NodeApiResult<AlertStatus> {
+    let config = read_config(store)?;
+    let ledger: Ledger = cx.alerts.journal.edit(store, |it| it.clone()).unwrap_or_default();
+    let last = cx.alerts.heartbeat.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    Ok(AlertStatus {
+        channels: config.channels.values().map(|channel| ledger.channel(channel)).collect(),
+        heartbeat: config.heartbeat.map(|heartbeat| AlertHeartbeat {
+            destination: heartbeat.destination(),
+            interval_seconds: heartbeat.interval_seconds,
+            last_success: last.success,
+            error: last.error,
+        }),
+        active: ledger.active(),
+        recent: ledger.recent(),
+    })
+}
+
+async fn add(cx: &Maintenance, store: &Store, request: &FeatureRequest<'_>) -> NodeApiResult<()> {
+    let channel: Channel = decode(request.body)?;
+    channel.validate().map_err(|error| invalid(&error))?;
+    let (name, replaces) = (channel.name.clone(), request.param("replace") == "true");
+    let check = |config: &Config| match config.channels.contains_key(&name) {
+        true if !replaces => Err(fail(
+            ErrorKind::Conflict,
+            format!("channel `{name}` exists; hint: choose another -name, or pass -replace"),
+        )),
+        false if config.channels.len() >= MAX_CHANNELS => {
+            Err(fail(ErrorKind::Invalid, format!("at most {MAX_CHANNELS} channels can be added")))
+        }
+        true | false => Ok(()),
+    };
+    check(&read_config(store)?)?;
+    let is_tested = request.param("test") != "false";
+    if is_tested {
+        let message = Message::test(&cx.config.name, now());
+        if let Some(error) = deliver::attempt(&channel, &message).await {
+            return Err(test_failed(&error));
+        }
+    }
+    let insert = |config: &mut Config| -> NodeApiResult<()> {
+        check(config)?;
+        config.channels.insert(name.clone(), channel);
+        Ok(())
+    };
+    change(cx, store, insert).await?;
+    if is_tested {
+        cx.alerts.journal.edit(store, |ledger| ledger.record(&name, None, None, now()));
+    }
+    Ok(())
+}
+
+async fn set_heartbeat(
+    cx: &Maintenance,
+    store: &Store,
+    request: &FeatureRequest<'_>,
+) -> NodeApiResult<()> {
+    let heartbeat: Heartbeat = decode(request.body)?;
+    heartbeat.validate().map_err(|error| invalid(&error))?;
+    let mut last = LastPing::default();
+    if request.param("test") != "false" {
+        let sent = HeartbeatClient::default().ping(&heartbeat).await;
+        sent.map_err(|error| test_failed(&error.to_string()))?;
+        last.success = now();
+    }
+    let set = |config: &mut Config| {
+        config.heartbeat = Some(heartbeat);
+        Ok(())
+    };
+    change(cx, store, set).await?;
+    *cx.alerts.heartbeat.lock().unwrap_or_else(PoisonError::into_inner) = last;
+    Ok(())
+}
+
+/// Changes the settings. The ledger is deleted with the last channel.
+async fn change(
+    cx: &Maintenance,
+    store: &Store,
+    edit: impl FnOnce(&mut Config) -> NodeApiResult<()>,
+) -> NodeApiResult<()> {
+    let _changing = cx.alerts.changing.lock().await;
+    let mut config = read_config(store)?;
+    edit(&mut config)?;
+    if config == Config::default() {
+        store.delete(CONFIG_PATH).await?;
+    } else {
+        store.put(CONFIG_PATH, &config).await?;
+    }
+    // The ledger gains and loses its outboxes here, before the next change of the settings.
+    cx.alerts.journal.edit(store, |_| ());
+    if config.channels.is_empty() {
+        cx.alerts.journal.clear();
+        // Waits for a write in progress.
+        cx.alerts.journal.save(store).await;
+        store.delete(LEDGER_PATH).await?;
+    }
+    Ok(())
+}
+
+/// Tests the channel `name`, or all channels and the heartbeat.
+async fn test(cx: &Maintenance, store: &Store, name: &str) -> NodeApiResult<Vec<AlertTestResult>> {
+    let config = read_config(store)?;
+    let mut tests = Vec::new();
+    for channel in config.channels.values() {
+        if name.is_empty() || channel.name == name {
+            tests.push(test_channel(cx, store, channel));
+        }
+    }
+    let heartbeat = async {
+        let heartbeat =
+            config.heartbeat.as_ref().filter(|_| name.is_empty() || name == HEARTBEAT)?;
+        let error = deliver::ping(cx, &mut HeartbeatClient::default(), heartbeat).await;
+        Some(AlertTestResult { name: HEARTBEAT.to_owned(), error: error.unwrap_or_default() })
+    };
+    let (mut results, heartbeat) = tokio::join!(join_all(tests), heartbeat);
+    results.extend(heartbeat);
+    match name {
+        _ if !results.is_empty() => Ok(results),
+        "" => Err(fail(ErrorKind::Invalid, "no channel exists; hint: run `stead alert add`")),
+        _ => Err(not_found(name)),
+    }
+}
+
+async fn test_channel(cx: &Maintenance, store: &Store, channel: &Channel) -> AlertTestResult {
+    let error = deliver::attempt(channel, &Message::test(&cx.config.name, now())).await;
+    cx.alerts.journal.edit(store, |it| it.record(&channel.name, None, error.as_deref(), now()));
+    AlertTestResult { name: channel.name.clone(), error: error.unwrap_or_default() }
+}
+
+/// Decodes a request. Omits the parser's message, which can quote a secret.
+fn decode<T: DeserializeOwned>(body: &[u8]) -> NodeApiResult<T> {
+    serde_json::from_slice(body).map_err(|error| {
+        let (line, column) = (error.line(), error.column());
+        fail(ErrorKind::Invalid, format!("invalid request body at line {line}, column {column}"))
+    })
+}
+
+fn invalid(error: &Invalid) -> NodeApiError {
+    fail(ErrorKind::Invalid, error.to_string())
+}
+
+fn test_failed(error: &str) -> NodeApiError {
+    let text = format!("the test failed, so nothing was saved (-no-test skips it): {error}");
+    fail(ErrorKind::Invalid, text)
+}
+
+fn not_found(name: &str) -> NodeApiError {
+    fail(ErrorKind::NotFound, format!("channel {name:?} not found; hint: run `stead alert list`"))
+}

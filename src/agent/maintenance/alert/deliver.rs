@@ -1,0 +1,94 @@
+//! Sends the leader's messages and heartbeats. Each channel has its own loop, so that a slow server
+//! delays no other.
+
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use stead_alert::config::{Channel, Heartbeat};
+use stead_alert::message::Message;
+use stead_alert::send::{self, HeartbeatClient};
+use stead_sys::tasks::CancellationToken;
+
+use super::{Maintenance, Store, now};
+
+/// Longest time for which a loop trusts the wall clock.
+const MAX_SLEEP_SECONDS: u64 = 60;
+/// Longest delay after a failed heartbeat.
+const HEARTBEAT_RETRY_SECONDS: u64 = 10;
+
+/// The result of the heartbeats that this agent has sent.
+#[derive(Debug, Clone, Default)]
+pub(super) struct LastPing {
+    pub success: i64,
+    pub error: String,
+}
+
+/// Delivers the alerts of a channel until `outdated` is cancelled.
+pub(super) async fn channel(
+    cx: &Maintenance,
+    store: &Store,
+    channel: &Channel,
+    outdated: &CancellationToken,
+) {
+    let (journal, name) = (&cx.alerts.journal, channel.name.as_str());
+    let mut changes = journal.subscribe();
+    while !outdated.is_cancelled() {
+        let time = now();
+        let next =
+            journal.edit(store, |it| (it.delay(name, time), it.batch(name, &cx.config.name, time)));
+        let (delay, batch) = next.unwrap_or_default();
+        if let Some(batch) = batch.filter(|_| journal.may_deliver(store)) {
+            let error = attempt(channel, &batch.message).await;
+            journal.edit(store, |it| it.record(name, Some(&batch), error.as_deref(), now()));
+            continue;
+        }
+        let seconds = delay.unwrap_or_default().unsigned_abs().clamp(1, MAX_SLEEP_SECONDS);
+        tokio::select! {
+            () = outdated.cancelled() => {}
+            _ = changes.changed() => {}
+            () = tokio::time::sleep(Duration::from_secs(seconds)), if delay.is_some() => {}
+        }
+    }
+}
+
+/// Sends a message once, and returns the error.
+pub(super) async fn attempt(channel: &Channel, message: &Message) -> Option<String> {
+    let (name, title) = (channel.name.as_str(), message.title.as_str());
+    let error = send::send(channel, message).await.err().map(|error| error.to_string());
+    if let Some(error) = &error {
+        tracing::warn!(channel = name, title, %error, "failed to send an alert");
+    } else {
+        tracing::info!(channel = name, title, "sent an alert");
+    }
+    error
+}
+
+/// Sends heartbeats while this server has a quorum.
+pub(super) async fn heartbeat(cx: &Maintenance, store: &Store, heartbeat: Option<&Heartbeat>) {
+    let Some(heartbeat) = heartbeat else { return };
+    let (mut client, stop) = (HeartbeatClient::default(), cx.tasks.stop_token());
+    while !stop.is_cancelled() {
+        let is_sent = store.0.raft().is_led() && ping(cx, &mut client, heartbeat).await.is_none();
+        let limit = if is_sent { u64::MAX } else { HEARTBEAT_RETRY_SECONDS };
+        tokio::time::sleep(Duration::from_secs(heartbeat.interval_seconds.clamp(1, limit))).await;
+    }
+}
+
+/// Sends one heartbeat, records the result, and returns the error.
+pub(super) async fn ping(
+    cx: &Maintenance,
+    client: &mut HeartbeatClient,
+    heartbeat: &Heartbeat,
+) -> Option<String> {
+    let error = client.ping(heartbeat).await.err().map(|error| error.to_string());
+    let mut last = cx.alerts.heartbeat.lock().unwrap_or_else(PoisonError::into_inner);
+    match &error {
+        Some(error) if last.error.is_empty() => {
+            tracing::warn!(%error, "failed to send a heartbeat")
+        }
+        Some(_) => {}
+        None => last.success = now(),
+    }
+    last.error = error.clone().unwrap_or_default();
+    error
+}
