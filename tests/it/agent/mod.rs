@@ -2,6 +2,7 @@
 //! certificates from a test CA.
 
 mod acl_forwarding;
+mod alerts;
 mod bridge_subnets;
 mod client_join;
 mod cluster;

@@ -1,3 +1,6 @@
-//! Alerts, from the events of a real agent to the servers that receive them.
+//! Alerts, from the events of a real agent to the servers that receive them. The tests with several
+//! hosts are in `agent::alerts`.
 
+mod channels;
+mod jobs;
 pub(crate) mod receiver;
