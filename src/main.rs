@@ -1,10 +1,11 @@
-//! Entry point. Dispatches to the task shim, the DNS standby, the ingress proxy or the agent's host
-//! checks before any thread or async runtime exists, and otherwise runs the CLI.
+//! Entry point. Dispatches to the task shim, the DNS standby, the ingress proxy, the backup worker
+//! or the agent's host checks before any thread or async runtime exists, and otherwise runs the CLI.
 
 use std::process::ExitCode;
 
 use stead::agent::recovery::scratch;
 use stead::setup::doctor;
+use stead_backup::worker;
 use stead_client::dns_standby;
 
 fn main() -> ExitCode {
@@ -16,6 +17,7 @@ fn main() -> ExitCode {
         Some(word) if word == "__shim" => return stead_driver::shim::main(words),
         Some(word) if word == dns_standby::VERB => return dns_standby::main(words),
         Some(word) if word == stead_proxy::VERB => return stead_proxy::main(words),
+        Some(word) if word == worker::VERB => return worker::main(words),
         Some(word) if word == doctor::VERB => return doctor::main(),
         Some(word) if word == scratch::VERB => return scratch::main(),
         Some(_) | None => {}

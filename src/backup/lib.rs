@@ -1,9 +1,22 @@
 //! Backups in restic's repository format.
 
+mod error;
+mod excludes;
 pub mod history;
+mod key;
 pub mod manifest;
+mod repository;
 pub mod retention;
 pub mod schedule;
 pub mod selection;
 pub mod settings;
 pub mod target;
+pub mod worker;
+
+pub use error::{EngineError, Failure};
+pub use excludes::Excludes;
+pub use key::RecoveryKey;
+pub use worker::{
+    Checked, Label, Listing, Options, Origin, Progress, Prune, Pruned, Restored, Saved, Session,
+    Snapshot, Source,
+};

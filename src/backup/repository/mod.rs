@@ -1,0 +1,251 @@
+//! A restic repository, through `rustic_core`. Everything here blocks, and runs in the worker only.
+//!
+//! `rustic_core` chunks, packs, indexes, checks and prunes. Reading and writing directory trees is
+//! done here, because tasks control their content: every access is relative to an open directory,
+//! no symlink is followed, and no error is skipped.
+
+mod attributes;
+mod cache;
+mod cipher;
+mod content;
+mod maintain;
+mod meter;
+mod restore;
+mod save;
+mod store;
+mod walk;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+pub(crate) use meter::Meter;
+use rustic_core::repofile::{BlobType, MasterKey, Node, SnapshotFile, SnapshotId, Tree};
+use rustic_core::{
+    ConfigOptions, Credentials, FileType, Id, IndexedFullStatus, KeyOptions, OpenStatus,
+    RepositoryBackends, RepositoryOptions, TreeId, WriteBackend,
+};
+use stead_sys::http_client::HttpClientConfig;
+
+use self::cache::Cache;
+use self::cipher::{Cipher, sha256};
+use self::store::Store;
+use crate::error::{EngineError, Failure, Result};
+use crate::worker::protocol::{Open, Opened};
+use crate::{Listing, RecoveryKey, Snapshot};
+
+const MIB: u32 = 1024 * 1024;
+
+type Indexed = rustic_core::Repository<IndexedFullStatus>;
+
+/// An open repository.
+pub(crate) struct Repository {
+    store: Arc<Store>,
+    meter: Arc<Meter>,
+    master_key: MasterKey,
+    plain: rustic_core::Repository<OpenStatus>,
+    /// The index, and the index files from which it was loaded.
+    index: Option<(Vec<Id>, Arc<Indexed>)>,
+    /// Snapshots that have been read. Their files never change.
+    known: BTreeMap<Id, SnapshotFile>,
+}
+
+impl Repository {
+    pub(crate) fn open(open: &Open, meter: Arc<Meter>) -> Result<(Self, Opened)> {
+        let target = &open.target;
+        let backend = target.open(&HttpClientConfig {
+            ca_certificates: open.ca_certificates.clone(),
+            proxy: open.proxy.clone(),
+            no_proxy: open.no_proxy.clone(),
+        })?;
+        let cache = open.cache_dir.as_deref().and_then(Cache::open);
+        let store = Arc::new(Store::new(backend, cache.filter(|_| target.directory().is_none())));
+        let created = store.ids(FileType::Config)?.is_empty();
+        if created && (!open.create || open.repository_id.is_some()) {
+            let message = format!("no backup repository at {target}");
+            return Err(EngineError::new(Failure::NotARepository, message)
+                .with_hint("check the target's path, and that its disk is mounted"));
+        }
+        let plain = if created {
+            create(&store, &meter, &open.key)?
+        } else {
+            let password = Credentials::password(open.key.expose());
+            handle(&store, &meter)?.open(&password).map_err(|error| {
+                if !error.is_incorrect_password() {
+                    return store.damage(&error);
+                }
+                let message = format!("wrong recovery key for the repository at {target}");
+                EngineError::new(Failure::WrongKey, message)
+                    .with_hint("use the key that was printed when this repository was created")
+            })?
+        };
+        let repository_id = plain.config().id.to_hex().to_string();
+        if open.repository_id.as_ref().is_some_and(|expected| *expected != repository_id) {
+            let message = format!("{target} holds another repository than the configured one");
+            return Err(EngineError::new(Failure::OtherRepository, message)
+                .with_hint("attach the original storage, or run `stead backup init` again"));
+        }
+        let master_key = plain.key();
+        let this = Self { store, meter, master_key, plain, index: None, known: BTreeMap::new() };
+        if open.create && !created {
+            this.probe()?;
+        }
+        Ok((this, Opened { repository_id, created }))
+    }
+
+    /// Resets the state of the previous request.
+    pub(crate) fn begin(&self) {
+        self.store.reset();
+        self.meter.start(0);
+    }
+
+    /// The probe is a pack file, so that a prune removes it after a crash.
+    pub(crate) fn probe(&self) -> Result<()> {
+        let content = Id::random().to_hex().as_bytes().to_vec();
+        let id = self.store.put(FileType::Pack, content)?;
+        let read = self.store.get(FileType::Pack, &id);
+        self.store.delete(FileType::Pack, &id)?;
+        read.map(drop)
+    }
+
+    pub(crate) fn snapshots(&mut self) -> Result<Listing> {
+        let damaged = self.load_snapshots()?;
+        let mut snapshots: Vec<Snapshot> = (self.known.iter())
+            .map(|(id, file)| Snapshot {
+                id: id.to_hex().to_string(),
+                time: i64::try_from(file.time.timestamp().as_nanosecond()).unwrap_or_default(),
+                host: file.hostname.clone(),
+                tags: file.tags.iter().cloned().collect(),
+                paths: file.paths.iter().cloned().collect(),
+                bytes: file.summary.as_ref().map_or(0, |it| it.total_bytes_processed),
+                added_bytes: file.summary.as_ref().map_or(0, |it| it.data_added_packed),
+            })
+            .collect();
+        snapshots.sort_by_key(|snapshot| snapshot.time);
+        Ok(Listing { snapshots, damaged })
+    }
+
+    /// Updates `known`, and returns the IDs of damaged snapshots.
+    fn load_snapshots(&mut self) -> Result<Vec<String>> {
+        let ids = self.store.ids(FileType::Snapshot)?;
+        self.known.retain(|id, _| ids.binary_search(id).is_ok());
+        let new = ids.iter().filter(|id| !self.known.contains_key(id));
+        let new = new.copied().map(SnapshotId::from).collect();
+        let files = self.plain.stream_files_list::<SnapshotFile>(new);
+        let files = files.map_err(|error| self.store.damage(&error))?;
+        for file in files {
+            match file {
+                Ok((id, file)) => drop(self.known.insert(*id, file)),
+                Err(_) => self.store.tolerate_damage()?,
+            }
+        }
+        let unread = ids.iter().filter(|id| !self.known.contains_key(id));
+        Ok(unread.map(|id| id.to_hex().to_string()).collect())
+    }
+
+    /// Returns the current index.
+    fn indexed(&mut self) -> Result<Arc<Indexed>> {
+        let files = self.store.ids(FileType::Index)?;
+        // Taken first, so that two indexes are never in memory.
+        let index = match self.index.take().filter(|(loaded, _)| *loaded == files) {
+            Some((_, index)) => index,
+            None => Arc::new(
+                handle(&self.store, &self.meter)?
+                    .open(&Credentials::Masterkey(self.master_key.clone()))
+                    .and_then(rustic_core::Repository::to_indexed)
+                    .map_err(|error| self.store.damage(&error))?,
+            ),
+        };
+        self.index = Some((files, Arc::clone(&index)));
+        Ok(index)
+    }
+
+    /// Returns the index, the entry at `path` in a snapshot, and the snapshot's size.
+    fn find(&mut self, snapshot: &str, path: &str) -> Result<(Arc<Indexed>, Node, u64)> {
+        let missing = |what: String| EngineError::new(Failure::NotFound, what);
+        let id = parse_id(snapshot)?;
+        let file = if let Some(file) = self.known.get(&id) {
+            file.clone()
+        } else if self.store.ids(FileType::Snapshot)?.contains(&id) {
+            let file = self.plain.get_file::<SnapshotFile>(&id.into());
+            file.map_err(|error| self.store.damage(&error))?
+        } else {
+            return Err(missing(format!("the repository has no snapshot {id}")));
+        };
+        let index = self.indexed()?;
+        let node_type = rustic_core::repofile::NodeType::Dir;
+        let mut node = Node { node_type, subtree: Some(file.tree), ..Node::default() };
+        for name in Path::new(path).iter().filter(|name| *name != "/") {
+            let children = match node.subtree {
+                Some(tree) => read_tree(&self.store, &index, tree)?,
+                None => Vec::new(),
+            };
+            node = (children.into_iter().find(|child| child.name() == name))
+                .ok_or_else(|| missing(format!("snapshot {id} does not contain `{path}`")))?;
+        }
+        Ok((index, node, file.summary.map_or(0, |it| it.total_bytes_processed)))
+    }
+}
+
+fn parse_id(text: &str) -> Result<Id> {
+    text.parse().map_err(|_| {
+        let message = format!("invalid snapshot ID `{text}`: expected 64 hexadecimal digits");
+        EngineError::new(Failure::Invalid, message)
+    })
+}
+
+fn read_tree(store: &Store, index: &Indexed, id: TreeId) -> Result<Vec<Node>> {
+    let json =
+        index.cat_blob(BlobType::Tree, &id.to_hex()).map_err(|error| store.damage(&error))?;
+    let tree = serde_json::from_slice::<Tree>(&json).ok().filter(|_| sha256(&json) == *id);
+    Ok(tree.ok_or_else(|| EngineError::damaged(format!("tree {id} fails verification")))?.nodes)
+}
+
+fn handle(store: &Arc<Store>, meter: &Arc<Meter>) -> Result<rustic_core::Repository<()>> {
+    let backend: Arc<dyn WriteBackend> = Arc::<Store>::clone(store);
+    rustic_core::Repository::new_with_progress(
+        &RepositoryOptions::default().no_cache(true),
+        &RepositoryBackends::new(backend, None),
+        meter::Bars(Arc::clone(meter)),
+    )
+    .map_err(|error| store.explain(&error))
+}
+
+/// Creates a repository. The config file is written last, and makes it exist.
+fn create(
+    store: &Arc<Store>,
+    meter: &Arc<Meter>,
+    key: &RecoveryKey,
+) -> Result<rustic_core::Repository<OpenStatus>> {
+    if !store.ids(FileType::Snapshot)?.is_empty() || !store.ids(FileType::Index)?.is_empty() {
+        return Err(EngineError::damaged("it has snapshots, but no config file"));
+    }
+    store.create().map_err(|error| store.explain(&error))?;
+    // Keys of an interrupted attempt would open nothing.
+    for id in store.ids(FileType::Key)? {
+        store.delete(FileType::Key, &id)?;
+    }
+    let master_key = MasterKey::new();
+    store.put(FileType::Key, Cipher::key_file(&master_key, key)?)?;
+    let credentials = Credentials::Masterkey(master_key);
+    handle(store, meter)?
+        .init(&credentials, &KeyOptions::default(), &config_options()?)
+        .map_err(|error| store.explain(&error))
+}
+
+/// Several packs and chunks are in memory at once, so both are smaller than by default. Packs grow
+/// with the square root of the repository's size.
+fn config_options() -> Result<ConfigOptions> {
+    let size = |mib: u32| {
+        let bytes = (mib * MIB).to_string();
+        bytes.parse().map(Some).map_err(|error| EngineError::new(Failure::Other, error))
+    };
+    let mut options = ConfigOptions::default();
+    options.set_chunk_max_size = size(4)?;
+    options.set_datapack_size = size(4)?;
+    options.set_datapack_growfactor = Some(32);
+    options.set_datapack_size_limit = size(32)?;
+    options.set_treepack_size = size(2)?;
+    options.set_treepack_growfactor = Some(0);
+    Ok(options)
+}
