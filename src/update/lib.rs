@@ -1,1 +1,35 @@
-//! Policies for automatic image updates.
+//! The decisions of automatic image updates. The leader's runner in the agent performs them.
+//!
+//! - [`policy`] reads a task's `meta` keys, with [`version`] for tags and [`window`] for times.
+//! - [`status`] decides from a registry check whether and when an image is replaced.
+//! - [`spec`] writes digests into a job, and keeps them when the job file is submitted again.
+//! - [`health`] decides whether a deployed update works.
+//! - [`record`] has the journal of the update in progress, and the history of a job.
+//!
+//! Pure: no I/O, clock or randomness.
+
+pub mod health;
+pub mod policy;
+pub mod record;
+pub mod spec;
+pub mod status;
+#[cfg(test)]
+mod tests;
+pub mod version;
+pub mod window;
+
+/// Runs every parser of this crate on `text`, for the fuzzer.
+pub fn fuzz(text: &str) {
+    for key in policy::KEYS {
+        assert_ne!(policy::check_value(key, text), Err(""));
+    }
+    if let Ok(window) = text.parse::<window::Window>() {
+        let now = stead_model::Timestamp(1_800_000_000_000_000_000);
+        assert!(window.next_open(now) >= now);
+    }
+    if let Some(image) = spec::ImageName::parse(text) {
+        let tags: Vec<String> = text.split(':').map(str::to_owned).collect();
+        let newest = version::newest(image.tag, &tags, &version::Follow::Major);
+        assert_ne!(newest, Some(image.tag));
+    }
+}

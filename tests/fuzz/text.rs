@@ -26,6 +26,7 @@ fuzz_target!(|bytes: &[u8]| {
     drop(stead_acme::x509::read_own(&text, &text, 0));
     stead_migrate::vault::fuzz::policy(&text);
     stead_ingress::fuzz::check(&text);
+    stead_update::fuzz(&text);
     stead_docker::fuzz::request(&text);
     drop((
         stead_model::consul::check_key(&text),

@@ -282,3 +282,18 @@ pub(super) fn skopeo(arguments: &[&str]) {
         String::from_utf8_lossy(&output.stderr)
     );
 }
+
+/// Pushes a busybox image with the script `/app` to a test registry, as `user` with the password
+/// `pass`. Returns the digest of its manifest.
+pub(crate) fn push_script(name: &str, script: &str) -> String {
+    static BASE: std::sync::LazyLock<Blob> =
+        std::sync::LazyLock::new(|| busybox().layers.remove(0));
+    let app = Layer::new().file("app", format!("#!/bin/sh\n{script}\n"), 0o755);
+    let image = TestImage::new(vec![BASE.clone(), app.end(Compression::Gzip)]);
+    let dir = TestDir::new();
+    image.write_layout(&dir.path("layout"), "v1");
+    let (from, to) =
+        (format!("oci:{}:v1", dir.path("layout").display()), format!("docker://{name}"));
+    skopeo(&["copy", "--dest-tls-verify=false", "--dest-creds=user:pass", &from, &to]);
+    digest(&image.manifest)
+}

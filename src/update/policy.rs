@@ -1,0 +1,216 @@
+//! The `meta` keys with which a task opts in to updates. A task's key overrides its group's, and
+//! that the job's.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use std::collections::BTreeMap;
+
+use stead_model::{Job, JobType, Nanos, Task, TaskGroup, duration};
+use stead_sys::text::excerpt;
+
+use crate::spec::{self, ImageName};
+use crate::version::{self, Follow};
+use crate::window::Window;
+
+/// The key that opts in. The other keys start with it.
+pub const KEY: &str = "stead_auto_update";
+/// The keys that a job can set.
+pub const KEYS: [&str; 7] = [KEY, NOTIFY_ONLY, MIN_AGE, WINDOW, INTERVAL, OBSERVE, SNAPSHOT];
+
+const NOTIFY_ONLY: &str = "stead_auto_update_notify_only";
+const MIN_AGE: &str = "stead_auto_update_min_age";
+const WINDOW: &str = "stead_auto_update_window";
+const INTERVAL: &str = "stead_auto_update_interval";
+const OBSERVE: &str = "stead_auto_update_observe";
+const SNAPSHOT: &str = "stead_auto_update_snapshot";
+
+const MAX_VALUE_BYTES: usize = 256;
+const HOUR_SECS: i64 = 3600;
+const DAY_SECS: i64 = 24 * HOUR_SECS;
+
+/// The treatment of an available update.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mode {
+    /// The registry is checked only on request.
+    Off,
+    /// An alert reports the update.
+    Notify,
+    /// The update is applied.
+    Auto,
+}
+
+impl Mode {
+    /// Returns the name in the API.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Off => "off",
+            Self::Notify => "notify",
+            Self::Auto => "auto",
+        }
+    }
+}
+
+/// The update settings of one task.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Policy {
+    pub mode: Mode,
+    pub follow: Follow,
+    /// Time for which a digest must have been known.
+    pub min_age: Nanos,
+    pub window: Option<Window>,
+    /// Time between registry checks.
+    pub interval: Nanos,
+    /// Time for which the healthy job must keep running without a restart.
+    pub observe: Nanos,
+    /// Whether the job is stopped for a snapshot of its volumes.
+    pub takes_snapshot: bool,
+}
+
+impl Default for Policy {
+    fn default() -> Self {
+        Self {
+            mode: Mode::Off,
+            follow: Follow::Digest,
+            min_age: Nanos::ZERO,
+            window: None,
+            interval: Nanos::from_secs(HOUR_SECS),
+            observe: Nanos::from_secs(30),
+            takes_snapshot: true,
+        }
+    }
+}
+
+impl Policy {
+    /// Reads the settings of a task, or returns the first problem.
+    pub fn of(job: &Job, group: &TaskGroup, task: &Task) -> Result<Self, String> {
+        let mut policy = Self::default();
+        for key in KEYS {
+            let value = [&task.meta, &group.meta, &job.meta].into_iter().find_map(|it| it.get(key));
+            if let Some(value) = value {
+                policy.set(key, value).map_err(|expected| invalid(key, value, expected))?;
+            }
+        }
+        Ok(policy)
+    }
+
+    /// Applies one key, in the order of [`KEYS`]. Fails with a description of the expected value.
+    fn set(&mut self, key: &str, value: &str) -> Result<(), &'static str> {
+        let flag = || value.parse::<bool>().map_err(|_| "`true` or `false`");
+        match key {
+            _ if value.len() > MAX_VALUE_BYTES => return Err("at most 256 bytes"),
+            KEY => {
+                (self.mode, self.follow) = match value {
+                    "off" | "false" => (Mode::Off, Follow::Digest),
+                    "true" => (Mode::Auto, Follow::Digest),
+                    "notify" => (Mode::Notify, Follow::Digest),
+                    _ => {
+                        let expected = "`digest`, `patch`, `minor`, `major`, a version range such \
+                                        as `>=1.2, <3`, `notify` or `off`";
+                        (Mode::Auto, value.parse().map_err(|_| expected)?)
+                    }
+                };
+            }
+            NOTIFY_ONLY => {
+                if flag()? && self.mode == Mode::Auto {
+                    self.mode = Mode::Notify;
+                }
+            }
+            MIN_AGE => {
+                let expected = "a duration of at most 365 days, such as `12h` or `3d`";
+                self.min_age = parse_duration(value, 0, 365 * DAY_SECS).ok_or(expected)?;
+            }
+            WINDOW => self.window = (!value.is_empty()).then(|| value.parse()).transpose()?,
+            INTERVAL => {
+                let expected = "a duration from `1m` to `30d`";
+                self.interval = parse_duration(value, 60, 30 * DAY_SECS).ok_or(expected)?;
+            }
+            OBSERVE => {
+                let expected = "a duration from `1s` to `1h`";
+                self.observe = parse_duration(value, 1, HOUR_SECS).ok_or(expected)?;
+            }
+            SNAPSHOT => self.takes_snapshot = flag()?,
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+/// Parses Go's durations, and whole days such as `3d`.
+fn parse_duration(text: &str, min_secs: i64, max_secs: i64) -> Option<Nanos> {
+    let parsed = match text.strip_suffix('d') {
+        Some(days) => Nanos::from_secs(i64::from(days.parse::<u16>().ok()?) * DAY_SECS),
+        None => duration::parse(text).ok()?,
+    };
+    (Nanos::from_secs(min_secs)..=Nanos::from_secs(max_secs)).contains(&parsed).then_some(parsed)
+}
+
+fn invalid(key: &str, value: &str, expected: &str) -> String {
+    format!("invalid meta `{key}` value `{}`: expected {expected}", excerpt(value))
+}
+
+/// Checks the value of one of [`KEYS`]. Fails with a description of the expected value.
+pub fn check_value(key: &str, value: &str) -> Result<(), &'static str> {
+    Policy::default().set(key, value)
+}
+
+/// Returns whether updates, and not restarts, change the image of a task.
+pub fn is_automatic(job: &Job, group: &TaskGroup, task: &Task) -> bool {
+    Policy::of(job, group, task).is_ok_and(|policy| policy.mode == Mode::Auto)
+}
+
+/// Returns the `meta` of the job, its groups and its tasks, each with its kind and name.
+fn all_meta(job: &Job) -> impl Iterator<Item = (&'static str, &str, &BTreeMap<String, String>)> {
+    let groups = job.task_groups.iter().flat_map(|group| {
+        let tasks = group.tasks.iter().map(|task| ("task", task.name.as_str(), &task.meta));
+        [("group", group.name.as_str(), &group.meta)].into_iter().chain(tasks)
+    });
+    [("job", job.id.as_str(), &job.meta)].into_iter().chain(groups)
+}
+
+/// Returns whether the job sets [`KEY`] anywhere. It allocates nothing.
+pub fn is_mentioned(job: &Job) -> bool {
+    all_meta(job).any(|(_, _, meta)| meta.contains_key(KEY))
+}
+
+/// Returns the reasons to refuse a job.
+pub fn errors(job: &Job) -> Vec<String> {
+    let mut found = Vec::new();
+    for (kind, name, meta) in all_meta(job) {
+        for (key, value) in meta.iter().filter(|(key, _)| key.starts_with(KEY)) {
+            let problem = if KEYS.contains(&key.as_str()) {
+                check_value(key, value).err().map(|expected| invalid(key, value, expected))
+            } else {
+                let known = KEYS.join("`, `");
+                let text = format!("unknown meta key `{}`: expected one of `{known}`", excerpt(key));
+                (![spec::FROM_META, spec::PAUSED_META].contains(&key.as_str())).then_some(text)
+            };
+            found.extend(problem.map(|problem| format!("{kind} {name:?}: {problem}")));
+        }
+    }
+    found
+}
+
+/// Returns a warning for each task that opts in but cannot be updated as it specifies.
+pub fn warnings(job: &Job) -> Vec<String> {
+    let mut found = Vec::new();
+    for (group, task) in spec::tasks(job) {
+        let policy = Policy::of(job, group, task).unwrap_or_default();
+        if policy.mode == Mode::Off || !(task.is_container() || task.meta.contains_key(KEY)) {
+            continue;
+        }
+        let is_batch = matches!(job.kind, JobType::Batch | JobType::Sysbatch);
+        let problem = match spec::image_of(task).and_then(ImageName::parse) {
+            _ if is_batch && !job.is_parent() => {
+                "has no effect, because an update would run the batch job again"
+            }
+            None => "has no effect: it needs an `image` with a tag in a registry, without `${…}`",
+            Some(image) if policy.follow != Follow::Digest && !version::is_version(image.tag) => {
+                "follows only the digest, because the tag is not a version; hint: use a tag such \
+                 as `1.2.3`"
+            }
+            Some(_) => continue,
+        };
+        found.push(format!("task {:?}: `{KEY}` {problem}", task.name));
+    }
+    found
+}

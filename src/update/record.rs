@@ -1,0 +1,185 @@
+//! The stored state of updates: the journal of the one in progress, and a record per job.
+//!
+//! ```text
+//! Pull ─▶ Stop ─▶ Snapshot ─▶ Deploy ─▶ Watch ──healthy──────────────────────────▶ Finish
+//!   └───── without volumes ─────▲         └─▶ Halt ─▶ Restore ─▶ Revert ─▶ Verify ───▲
+//! ```
+//!
+//! Each phase is journaled before it is performed, and can be repeated. An error before `Deploy`,
+//! or an operator's change of the job before `Restore`, leads to `Finish`, which starts the groups
+//! that are still stopped.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use stead_model::{Index, Job, JobKey, Nanos, NodeId, Timestamp};
+use stead_view::UpdateRun;
+
+use crate::spec::{MAX_TASKS, Pin};
+
+/// Number of finished updates that a record keeps.
+const MAX_HISTORY: usize = 5;
+/// Number of deployed digests that a record keeps.
+const MAX_TRIED: usize = 96;
+/// Number of original images that a record keeps.
+const MAX_ORIGINALS: usize = 32;
+
+/// A step of an update.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Phase {
+    #[default]
+    Pull,
+    Stop,
+    Snapshot,
+    Deploy,
+    Watch,
+    Halt,
+    Restore,
+    Revert,
+    Verify,
+    Finish,
+}
+
+impl Phase {
+    /// Returns the text for the status.
+    pub fn description(self) -> &'static str {
+        match self {
+            Self::Pull => "pulling the images",
+            Self::Stop => "stopping the job for the snapshot",
+            Self::Snapshot => "taking a snapshot of the volumes",
+            Self::Deploy => "deploying the new images",
+            Self::Watch => "waiting for the job to be healthy",
+            Self::Halt => "stopping the new version",
+            Self::Restore => "restoring the volumes",
+            Self::Revert => "deploying the previous images",
+            Self::Verify => "waiting for the previous version to be healthy",
+            Self::Finish => "cleaning up",
+        }
+    }
+}
+
+/// The journal of one update.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Journal {
+    /// The update as the API reports it. In [`Phase::Finish`], it has the result.
+    pub run: UpdateRun,
+    pub phase: Phase,
+    /// Start of the phase. A job version that the phase registers has this submit time, by which
+    /// the next leader recognizes it.
+    pub since: Timestamp,
+    /// The job's create index.
+    pub create_index: Index,
+    /// The job's version at the start of the phase.
+    pub version: u64,
+    /// Time for which the healthy job is observed.
+    pub observe: Nanos,
+    /// The nodes that hold the images.
+    pub nodes: Vec<NodeId>,
+    /// The volumes in the snapshot, by node. Empty if the job is not stopped for one.
+    pub volumes: BTreeMap<NodeId, Vec<String>>,
+    /// Whether the snapshot is kept at the end, because the data may still need a rollback.
+    pub keeps_snapshot: bool,
+    /// The reason for the rollback.
+    pub failure: String,
+}
+
+impl Journal {
+    /// Returns the key of the job.
+    pub fn key(&self) -> JobKey {
+        JobKey::new(&self.run.namespace, self.run.job_id.as_str())
+    }
+
+    /// Returns whether `job` is the version at the start of the phase.
+    pub fn is_unchanged(&self, job: &Job) -> bool {
+        (job.create_index, job.version) == (self.create_index, self.version)
+    }
+
+    /// Returns whether the current phase has registered `job`.
+    pub fn has_registered(&self, job: &Job) -> bool {
+        (job.create_index, job.version, job.submit_time)
+            == (self.create_index, self.version + 1, self.since)
+    }
+
+    /// Ends the update with a result.
+    pub fn conclude(&mut self, status: &str, explanation: impl Into<String>) -> Phase {
+        status.clone_into(&mut self.run.status);
+        self.run.explanation = explanation.into();
+        Phase::Finish
+    }
+}
+
+/// The persistent facts about the updates of one job. It outlives the job, as its volumes do.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Record {
+    pub namespace: String,
+    pub job_id: String,
+    /// The times at which the available digests were first seen.
+    pub first_seen: BTreeMap<String, Timestamp>,
+    /// The digests that were deployed or replaced, oldest first. None is deployed again
+    /// automatically: unless the job still runs it, it has failed or was reverted.
+    pub tried: Vec<String>,
+    /// The available digests that an alert has reported.
+    pub notified: Vec<String>,
+    /// The images that ran before the first update, for a revert to a version without digests.
+    pub originals: Vec<(Timestamp, Pin)>,
+    /// The pins of the latest version, for a job that is purged and submitted again.
+    pub pins: Vec<Pin>,
+    /// Time at which the job was found to be purged, or zero.
+    pub purged_at: Timestamp,
+    /// No update starts automatically before this time, because the last one could not start.
+    pub retry_at: Timestamp,
+    /// An interrupted update whose snapshot still exists.
+    pub kept: Option<Journal>,
+    /// Newest first.
+    pub history: Vec<UpdateRun>,
+}
+
+impl Record {
+    /// Creates the record of a job without updates.
+    pub fn new(key: &JobKey) -> Self {
+        Self { namespace: key.namespace.to_string(), job_id: key.id.to_string(), ..Self::default() }
+    }
+
+    /// Returns the key of the job.
+    pub fn key(&self) -> JobKey {
+        JobKey::new(&self.namespace, self.job_id.as_str())
+    }
+
+    /// Adds a digest to [`Self::tried`].
+    pub fn add_tried(&mut self, digest: &str) {
+        self.tried.retain(|known| known != digest);
+        self.tried.push(digest.to_owned());
+        self.tried.drain(..self.tried.len().saturating_sub(MAX_TRIED));
+    }
+
+    /// Records the image that the versions submitted before `until` have run.
+    pub fn add_original(&mut self, until: Timestamp, pin: Pin) {
+        let original = (until, pin);
+        if !self.originals.contains(&original) {
+            self.originals.push(original);
+            self.originals.drain(..self.originals.len().saturating_sub(MAX_ORIGINALS));
+        }
+    }
+
+    /// Returns the pins for a stored version, in the order of their precedence.
+    pub fn originals_of(&self, job: &Job) -> Vec<Pin> {
+        let later = self.originals.iter().filter(|(until, _)| job.submit_time < *until);
+        later.map(|(_, pin)| pin.clone()).collect()
+    }
+
+    /// Adds a finished update to [`Self::history`], in place of one with the same ID.
+    pub fn add_run(&mut self, run: UpdateRun) {
+        self.history.retain(|known| known.id != run.id);
+        self.history.insert(0, run);
+        let mut changes = 0;
+        self.history.truncate(MAX_HISTORY);
+        self.history.retain(|run| {
+            changes += run.changes.len();
+            changes <= 2 * MAX_TASKS
+        });
+    }
+}

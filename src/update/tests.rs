@@ -1,0 +1,173 @@
+//! Tests of the policies, from a job's JSON to the decision.
+
+use std::sync::Arc;
+
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+use serde_json::{Value, json};
+use stead_model::{Allocation, Job, MonotonicTime, Nanos, Timestamp};
+
+use crate::health::{Observer, Verdict, View};
+use crate::record::Record;
+use crate::status::{self, Check, Subject};
+use crate::window::Window;
+use crate::{policy, spec, version};
+
+fn job(image: &str, meta: &Value) -> Job {
+    let task = json!({ "Name": "t", "Driver": "docker", "Config": { "image": image } });
+    let group = json!({ "Name": "g", "Count": 1, "Tasks": [task] });
+    serde_json::from_value(json!({ "ID": "j", "Meta": meta, "TaskGroups": [group] })).unwrap()
+}
+
+fn time(text: &str) -> Timestamp {
+    Timestamp::parse_rfc3339(text).unwrap()
+}
+
+#[test]
+fn tags_keep_their_form() {
+    let tags = "latest 16 17 20240101 16.4 16.10 17.1 18.0-rc1 16.5-alpine 17.0-alpine v1.2.4 \
+                v1.3.0 v2.0.0 1.9.9 pg17";
+    let tags: Vec<String> = tags.split(' ').map(str::to_owned).collect();
+    for (current, follow, expected) in [
+        ("16.4", "minor", Some("16.10")),
+        ("16.4", "major", Some("17.1")),
+        ("16.4", "patch", None),
+        ("16.4", "digest", None),
+        ("16", "major", Some("17")),
+        ("16.4-alpine", "^16", Some("16.5-alpine")),
+        ("v1.2.3", "patch", Some("v1.2.4")),
+        ("v1.2.3", ">=1.2, <2", Some("v1.3.0")),
+        ("v2.0.0", "<2", None),
+        ("pg16", "major", Some("pg17")),
+        ("latest", "major", None),
+    ] {
+        let found = version::newest(current, &tags, &follow.parse().unwrap());
+        assert_eq!(found, expected, "{current} {follow}");
+    }
+}
+
+#[test]
+fn windows_cross_midnight_and_follow_daylight_saving_time() {
+    let night = "Sat 23:00-02:00 Europe/Berlin";
+    for (window, now, expected) in [
+        (night, "2026-01-07T12:00:00Z", "2026-01-10T22:00:00Z"),
+        (night, "2026-01-11T00:30:00Z", "2026-01-11T00:30:00Z"),
+        (night, "2026-01-11T01:00:00Z", "2026-01-17T22:00:00Z"),
+        (night, "2026-07-01T00:00:00Z", "2026-07-04T21:00:00Z"),
+        ("Sun 02:00-03:00 Europe/Berlin", "2026-03-28T00:00:00Z", "2026-04-05T00:00:00Z"),
+        ("Fri-Mon 00:00-24:00", "2026-01-06T00:00:00Z", "2026-01-09T00:00:00Z"),
+    ] {
+        let window: Window = window.parse().unwrap();
+        assert_eq!(window.next_open(time(now)).rfc3339(), expected, "{now}");
+    }
+    for text in ["", "Sat", "3-5", "03:00", "25:00-26:00", "03:00-05:00 Mars", "1:00-2:00 UTC x"] {
+        assert!(text.parse::<Window>().is_err(), "{text}");
+    }
+}
+
+#[test]
+fn invalid_and_ineffective_settings_are_reported() {
+    let meta = json!({ "stead_auto_update": "weekly", "stead_auto_update_minage": "1d" });
+    let errors = policy::errors(&job("app", &meta));
+    assert!(errors[0].starts_with("job \"j\": invalid meta `stead_auto_update` value `weekly`"));
+    assert!(errors[1].contains("unknown meta key") && errors[1].contains("_min_age"));
+    let warnings = |image| policy::warnings(&job(image, &json!({ "stead_auto_update": "minor" })));
+    assert!(warnings("host:5000/app")[0].contains("not a version"));
+    assert!(warnings("app:${TAG}")[0].contains("no effect"));
+    assert_eq!(warnings("host:5000/app:1.2"), [""; 0]);
+}
+
+#[test]
+fn an_update_waits_for_its_age_and_window_and_is_tried_once() {
+    let meta = json!({
+        "stead_auto_update": "digest",
+        "stead_auto_update_min_age": "2d",
+        "stead_auto_update_window": "03:00-05:00",
+    });
+    let (job, first_seen) = (job("app:1", &meta), time("2026-01-01T12:00:00Z"));
+    let (running, tag, digest) = ("old".to_owned(), "1".to_owned(), "new".to_owned());
+    let check = Check { running, tag, digest, first_seen, ..Check::default() };
+    let of = |record: &Record, now| {
+        status::of(&job, &Subject::all(&job)[0], Some(&check), record, time(now))
+    };
+    let mut record = Record::default();
+    assert_eq!(of(&record, "2026-01-02T04:00:00Z").apply_after, time("2026-01-04T03:00:00Z"));
+    let due = of(&record, "2026-01-04T04:00:00Z");
+    assert_eq!((&*due.status, due.apply_after), ("scheduled", time("2026-01-04T04:00:00Z")));
+    assert_eq!(status::change(&due).to, "app:1@new");
+    record.add_tried("new");
+    assert_eq!(of(&record, "2026-01-04T04:00:00Z").status, "rejected");
+}
+
+#[test]
+fn the_unchanged_job_file_keeps_the_updated_image() {
+    let file = |image| job(image, &json!({}));
+    let mut updated = file("db:16.4");
+    spec::set_image(&mut updated, "g", "t", "db:16.5@sha256:a");
+    spec::set_image(&mut updated, "g", "t", "db:16.7@sha256:b");
+    let (pins, mut same, mut older) = (spec::pins(&updated), file("db:16.4"), file("db:16.6"));
+    assert!(spec::apply_pins(&mut same, &pins)[0].contains("keeps the image"));
+    assert!(spec::apply_pins(&mut older, &pins)[0].contains("downgraded"));
+    assert_eq!((&same, older), (&updated, file("db:16.6")));
+    spec::pause(&mut same);
+    spec::pause(&mut same);
+    assert_eq!((same.task_groups[0].count, spec::max_count(&same)), (0, 1));
+    spec::resume(&mut same, 1);
+    assert_eq!(same, updated);
+}
+
+#[test]
+fn without_a_deployment_a_restart_resets_the_observation() {
+    let job = Arc::new(job("app", &json!({})));
+    let at = |secs| MonotonicTime(0).plus(Nanos::from_secs(secs));
+    let step = |observer: &mut Observer, status: &str, restarts: i64, secs| {
+        let tasks = json!({ "t": { "State": "running", "Restarts": restarts } });
+        let alloc = json!({ "TaskGroup": "g", "ClientStatus": status, "TaskStates": tasks });
+        let alloc = serde_json::from_value::<Allocation>(alloc).unwrap().attached(Arc::clone(&job));
+        observer.step(&View { job: &job, deployment: None, allocs: vec![&alloc] }, at(secs))
+    };
+    let new = || Observer::new(Nanos::from_secs(30), at(0));
+    let mut observer = new();
+    assert_eq!(step(&mut observer, "pending", 0, 0), Verdict::Undecided(at(330)));
+    assert_eq!(step(&mut observer, "running", 0, 5), Verdict::Undecided(at(35)));
+    assert_eq!(step(&mut observer, "running", 1, 35), Verdict::Undecided(at(65)));
+    assert_eq!(step(&mut observer, "running", 1, 65), Verdict::Healthy);
+    let mut looping = new();
+    let last = (0..=17).map(|round| step(&mut looping, "running", round, round * 20)).max_by_key(
+        |verdict| matches!(verdict, Verdict::Failed(_) | Verdict::Healthy),
+    );
+    assert!(matches!(last, Some(Verdict::Failed(_))), "{last:?}");
+    assert!(matches!(step(&mut new(), "failed", 0, 1), Verdict::Failed(_)));
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    #[test]
+    fn no_text_causes_a_panic(text in "[0-9a-dSun:@.,/<^ é-]{0,24}") {
+        crate::fuzz(&text);
+    }
+
+    #[test]
+    fn the_newest_tag_has_no_successor(
+        current in "v?[0-3]\\.[0-3](-a)?",
+        tags in proptest::collection::vec("v?[0-3](\\.[0-3]){0,2}(-a)?", 0..40),
+    ) {
+        if let Some(newest) = version::newest(&current, &tags, &version::Follow::Minor) {
+            prop_assert!(version::is_newer(newest, &current));
+            prop_assert_eq!(newest.split('.').next(), current.split('.').next());
+            prop_assert_eq!(version::newest(newest, &tags, &version::Follow::Minor), None);
+        }
+    }
+
+    #[test]
+    fn a_window_is_open_when_it_opens(
+        text in "(Sun|Fri-Mon) [01][0-9]:[03]0-[01][0-9]:[03]0 (UTC|America/New_York)",
+        secs in 1_700_000_000_i64..1_900_000_000,
+    ) {
+        let (window, now) = (text.parse::<Window>().unwrap(), Timestamp(secs * 1_000_000_000));
+        let open = window.next_open(now);
+        prop_assert!(open >= now && open.since(now) < Nanos::from_secs(15 * 86_400));
+        prop_assert_eq!(window.next_open(open), open);
+    }
+}
