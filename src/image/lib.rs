@@ -36,6 +36,7 @@ mod progress;
 mod pull;
 mod reference;
 mod registry;
+mod remote;
 mod reserve;
 mod store;
 pub mod tar;

@@ -260,7 +260,7 @@ fn is_repository(text: &str) -> bool {
     text.len() <= 255 && text.split('/').all(component)
 }
 
-fn is_tag(text: &str) -> bool {
+pub(crate) fn is_tag(text: &str) -> bool {
     !text.is_empty()
         && text.len() <= 128
         && !text.starts_with(['.', '-'])

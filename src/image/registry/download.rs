@@ -72,14 +72,14 @@ fn verify(registry: &str, bytes: &[u8], expected: &Digest) -> Result<(), Registr
 
 impl RemoteImage {
     /// Returns the source to use next, and its position.
-    fn source(&self) -> (usize, &RepositoryClient) {
+    pub(super) fn source(&self) -> (usize, &RepositoryClient) {
         let position = self.failed_mirrors.load(Ordering::Relaxed);
         (position, self.mirrors.get(position).unwrap_or(&self.registry))
     }
 
     /// Prepares the next attempt after the source at `position` failed, or returns the error if
     /// there is none.
-    async fn recover(
+    pub(super) async fn recover(
         &self,
         position: usize,
         Failure { error, recovery }: Failure,

@@ -27,6 +27,7 @@ mod error;
 mod helper;
 mod hosts;
 mod retry;
+mod tags;
 mod transport;
 
 pub(crate) use blob_stream::BlobReader;
