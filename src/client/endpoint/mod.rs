@@ -6,6 +6,7 @@ mod control;
 mod file_info;
 mod files;
 mod gauges;
+mod image_source;
 mod reconfigure;
 mod stats;
 mod task_counters;

@@ -66,7 +66,7 @@ fn built_by_podman(store: &Store, name: &str) -> Option<Image> {
 /// from garbage collection. Reports a pull, and the use of a stale image, through `emit`.
 async fn ensure(
     client: &ClientContext,
-    TaskRef { job, task, .. }: TaskRef<'_>,
+    TaskRef { job, group, task, .. }: TaskRef<'_>,
     requirement: &ImageRequirement,
     emit: impl Fn(TaskEventKind),
 ) -> Result<Image, PrepareError> {
@@ -84,7 +84,11 @@ async fn ensure(
     if is_podman && let Some(image) = built_by_podman(store, &requirement.reference) {
         return Ok(image);
     }
-    let is_latest = reference.is_latest() && !is_podman && !project::is_project(job);
+    // With automatic updates, a restart must not bypass the snapshot and the rollback.
+    let is_latest = reference.is_latest()
+        && !is_podman
+        && !project::is_project(job)
+        && !stead_update::policy::is_automatic(job, group, task);
     let request = Request::new(reference).for_platform(platform);
     let stored = store.find(&request).filter(|_| !requirement.force_pull);
     let policy = if stored.is_some() && !is_latest {

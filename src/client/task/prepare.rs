@@ -305,6 +305,23 @@ pub(super) async fn pull(
     templates: Option<&TemplateHandle>,
     emit: impl Fn(TaskEventKind),
 ) -> Result<Option<Image>, PrepareError> {
+    let (plan, dirs) = image_plan(client, alloc, task, sandbox, templates).await?;
+    let task_ref = TaskRef::find(alloc, task)?;
+    let image = image::of_plan(client, task_ref, &plan, &dirs.task, &emit).await?;
+    if let (Some(store), Some(image)) = (&client.images, &image) {
+        store.note_task(image);
+    }
+    Ok(image)
+}
+
+/// Returns as much of the driver's plan as the image of `task` depends on, and its directories.
+pub(crate) async fn image_plan(
+    client: &ClientContext,
+    alloc: &Allocation,
+    task: &str,
+    sandbox: &TaskSandbox,
+    templates: Option<&TemplateHandle>,
+) -> Result<(Plan, TaskDirs), PrepareError> {
     let task_ref = TaskRef::find(alloc, task)?;
     let driver = client.drivers.get(&task_ref.task.driver)?;
     let node = Arc::clone(&client.node.borrow());
@@ -319,11 +336,7 @@ pub(super) async fn pull(
     super::network::resolve_mode(task_ref, interpolator, &mut config)?;
     docker_api::take_mounts(client, task_ref, &mut config);
     let plan = driver_plan(client, &driver, task_ref.task, &TaskConfig { config })?;
-    let image = image::of_plan(client, task_ref, &plan, &dirs.task, &emit).await?;
-    if let (Some(store), Some(image)) = (&client.images, &image) {
-        store.note_task(image);
-    }
-    Ok(image)
+    Ok((plan, dirs))
 }
 
 /// Interpolates the driver configuration. Secrets are substituted only in `auth` and in the mount
