@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use http::Method;
-use serde_json::json;
+use serde_json::{Value, json};
 use stead_compose::project::{Service, Text};
 use stead_image::Reference;
 use stead_view::{Allocation, Image};
@@ -100,7 +100,18 @@ pub(super) async fn outdated(
         try_get(client, "/v1/client/images", &[("node_id", node)]).await.unwrap_or_default();
     let allocs: Vec<Allocation> =
         try_get(client, &job.path("/allocations"), &job.query()).await.unwrap_or_default();
-    find_outdated(&stored, &allocs, services)
+    let mut outdated = find_outdated(&stored, &allocs, services);
+    if !outdated.is_empty() {
+        // These run a digest that an update has set, whatever their tag refers to.
+        let current: Value = try_get(client, &job.path(""), &job.query()).await.unwrap_or_default();
+        let groups = current["TaskGroups"].as_array().into_iter().flatten();
+        for task in groups.filter_map(|group| group["Tasks"].as_array()).flatten() {
+            if task["Meta"].get(stead_update::spec::FROM_META).is_some() {
+                outdated.remove(task["Name"].as_str().unwrap_or_default());
+            }
+        }
+    }
+    outdated
 }
 
 /// A service that does not run, such as a migration, follows the others with the same image name.

@@ -11,6 +11,7 @@ mod container;
 mod files;
 mod group;
 mod hcl;
+mod maintenance;
 mod mounts;
 mod network;
 mod options;

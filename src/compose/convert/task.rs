@@ -13,7 +13,7 @@ use super::options::PUBLIC_META;
 use super::ports::Ports;
 use super::services::is_awaited;
 use super::values::{Field, SECRET_LABEL, Values, require_plain};
-use super::{Context, duration, files};
+use super::{Context, duration, files, maintenance};
 use crate::project::{Condition, Project, RestartCondition, Service};
 
 /// Memory in MiB and CPU in MHz that the scheduler counts for a service without reservations.
@@ -93,6 +93,7 @@ pub(super) fn convert(
     put(HOST_PATHS_META, reaches_host.then(|| "true".to_owned()));
     put(PUBLIC_META, Some(ports.public_options(cx, service)));
     put("stead_values_digest", store(cx, service, &values));
+    meta.extend(maintenance::meta(cx, service));
     Task { block, meta, log_mib }
 }
 

@@ -149,7 +149,8 @@ fn unknown_key(key: &str, node: &Node, parent: &str, fields: &[Field]) -> Diagno
         return error.with_hint("put each service directly under the top-level key `services`");
     }
     let otherwise = if key.starts_with("x-") {
-        "stead's only extension is `x-stead-public`, in the long form of a port"
+        "stead's extensions are `x-stead-auto-update` and `x-stead-backup` in a service, and \
+         `x-stead-public` in the long form of a port"
     } else {
         "check its indentation, or start a key of your own with `x-`"
     };

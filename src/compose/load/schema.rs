@@ -219,6 +219,17 @@ pub(super) const SERVICE: Shape = Object(&[
     key("volumes", List(&Checked(&Short(mounts::expand, &MOUNT), mounts::check))),
     key("volumes_from", TEXTS),
     key("working_dir", Text),
+    key("x-stead-auto-update", Text),
+    key("x-stead-auto-update-interval", Text),
+    key("x-stead-auto-update-min-age", Text),
+    key("x-stead-auto-update-notify-only", Text),
+    key("x-stead-auto-update-observe", Text),
+    key("x-stead-auto-update-snapshot", Text),
+    key("x-stead-auto-update-window", Text),
+    key("x-stead-backup", Text),
+    key("x-stead-backup-dump", Text),
+    key("x-stead-backup-dump-timeout", Text),
+    key("x-stead-backup-exclude", TEXT_OR_LIST),
 ]);
 
 const EXTENDS: Shape = Object(&[key("service", Text), key("file", Path)]);

@@ -1,0 +1,49 @@
+//! Converts a service's `x-stead-auto-update…` and `x-stead-backup…` keys to `meta` keys of the
+//! same names.
+
+use serde_json::Value as Json;
+use stead_model::duration;
+use stead_update::policy;
+
+use super::Context;
+use super::hcl::Value;
+use crate::project::Service;
+
+/// Returns the `meta` entries of the service's task.
+pub(super) fn meta(cx: &mut Context<'_>, service: &Service) -> Vec<(String, Value)> {
+    let mut meta = Vec::new();
+    for (name, extension) in &service.extensions {
+        let Some(rest) = name.strip_prefix("x-stead-") else { continue };
+        let (key, value) = (format!("stead_{}", rest.replace('-', "_")), text(&extension.value));
+        match check(&key, &value) {
+            Ok(()) => meta.push((key, value.into())),
+            Err(expected) => {
+                let hint = format!("expected {expected}");
+                cx.error(&extension.location, format!("invalid value of `{name}`"), &hint);
+            }
+        }
+    }
+    meta
+}
+
+fn text(value: &Json) -> String {
+    match value {
+        Json::String(text) => text.clone(),
+        Json::Array(items) => items.iter().map(text).collect::<Vec<_>>().join(","),
+        other => other.to_string(),
+    }
+}
+
+/// Fails with a description of the expected value.
+fn check(key: &str, value: &str) -> Result<(), &'static str> {
+    match key {
+        "stead_backup" if !matches!(value, "true" | "false" | "live") => {
+            Err("`true`, `false` or `live`")
+        }
+        "stead_backup_dump_timeout" if duration::parse(value).is_err() => {
+            Err("a duration such as `1h`")
+        }
+        _ if key.starts_with(policy::KEY) => policy::check_value(key, value),
+        _ => Ok(()),
+    }
+}
