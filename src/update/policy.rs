@@ -181,7 +181,8 @@ pub fn errors(job: &Job) -> Vec<String> {
                 check_value(key, value).err().map(|expected| invalid(key, value, expected))
             } else {
                 let known = KEYS.join("`, `");
-                let text = format!("unknown meta key `{}`: expected one of `{known}`", excerpt(key));
+                let text =
+                    format!("unknown meta key `{}`: expected one of `{known}`", excerpt(key));
                 (![spec::FROM_META, spec::PAUSED_META].contains(&key.as_str())).then_some(text)
             };
             found.extend(problem.map(|problem| format!("{kind} {name:?}: {problem}")));

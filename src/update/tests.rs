@@ -133,9 +133,9 @@ fn without_a_deployment_a_restart_resets_the_observation() {
     assert_eq!(step(&mut observer, "running", 1, 35), Verdict::Undecided(at(65)));
     assert_eq!(step(&mut observer, "running", 1, 65), Verdict::Healthy);
     let mut looping = new();
-    let last = (0..=17).map(|round| step(&mut looping, "running", round, round * 20)).max_by_key(
-        |verdict| matches!(verdict, Verdict::Failed(_) | Verdict::Healthy),
-    );
+    let last = (0..=17)
+        .map(|round| step(&mut looping, "running", round, round * 20))
+        .max_by_key(|verdict| matches!(verdict, Verdict::Failed(_) | Verdict::Healthy));
     assert!(matches!(last, Some(Verdict::Failed(_))), "{last:?}");
     assert!(matches!(step(&mut new(), "failed", 0, 1), Verdict::Failed(_)));
 }

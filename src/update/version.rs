@@ -57,7 +57,8 @@ impl fmt::Display for Follow {
 
 impl Follow {
     fn allows(&self, current: &Tag<'_>, other: &Tag<'_>) -> bool {
-        let shares = |count| current.numbers.iter().take(count).eq(other.numbers.iter().take(count));
+        let shares =
+            |count| current.numbers.iter().take(count).eq(other.numbers.iter().take(count));
         match self {
             Self::Digest => false,
             Self::Patch => shares(2),

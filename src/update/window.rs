@@ -37,7 +37,8 @@ impl FromStr for Window {
         let (start, end) = words.next().and_then(|range| range.split_once('-')).ok_or(FORM)?;
         let (start, end) = parse_time(start).zip(parse_time(end)).ok_or(FORM)?;
         let zone = words.next().map_or(Ok(TimeZone::UTC), TimeZone::get);
-        let zone = zone.map_err(|_| "an IANA time zone after the times, such as `Europe/Berlin`")?;
+        let zone =
+            zone.map_err(|_| "an IANA time zone after the times, such as `Europe/Berlin`")?;
         if words.next().is_some() { Err(FORM) } else { Ok(Self { days, start, end, zone }) }
     }
 }

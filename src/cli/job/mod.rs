@@ -9,6 +9,7 @@ pub(super) mod init;
 pub(super) mod inspect;
 pub(super) mod launches;
 pub(super) mod no_change;
+mod outdated;
 mod periodic;
 pub(super) mod plan;
 mod promote;
@@ -18,6 +19,7 @@ mod scale;
 pub(super) mod source;
 pub(super) mod status;
 pub(super) mod stop;
+mod upgrade;
 pub(super) mod validate;
 pub(super) mod versions;
 mod volumes;
@@ -41,6 +43,8 @@ pub(super) enum Command {
     ScalingEvents(scale::EventsArgs),
     History(versions::HistoryArgs),
     Revert(versions::RevertArgs),
+    Outdated(outdated::Args),
+    Upgrade(upgrade::Args),
     /// Manage job version tags
     #[command(subcommand)]
     Tag(versions::Tag),
@@ -72,6 +76,8 @@ pub(super) async fn perform(command: Command, connection: &Connection) -> Outcom
         Command::ScalingEvents(args) => scale::events(args, connection).await,
         Command::History(args) => versions::history(args, connection).await,
         Command::Revert(args) => versions::revert(args, connection).await,
+        Command::Outdated(args) => outdated::run(args, connection).await,
+        Command::Upgrade(args) => upgrade::run(args, connection).await,
         Command::Tag(command) => versions::tag(command, connection).await,
         Command::Dispatch(args) => dispatch::run(args, connection).await,
         Command::Periodic(command) => periodic::run(command, connection).await,

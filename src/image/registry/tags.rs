@@ -81,7 +81,8 @@ mod tests {
     #[test]
     fn only_the_query_of_the_next_link_is_used() {
         let base = "https://registry.invalid/v2/app/tags/list".parse().unwrap();
-        let header = "</a?last=0>; rel=\"prev\", <https://other.invalid/b?last=9&n=5>; rel=\"next\"";
+        let header =
+            "</a?last=0>; rel=\"prev\", <https://other.invalid/b?last=9&n=5>; rel=\"next\"";
         assert_eq!(next_query(&base, header).as_deref(), Some("last=9&n=5"));
         assert_eq!(next_query(&base, "</a?last=0>; rel=\"prev\""), None);
     }

@@ -1,0 +1,90 @@
+//! The `job upgrade` command.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use stead_sys::clock;
+use stead_view::{ImageUpdates, UpdateRun, short_image};
+
+use crate::cli::client::Client;
+use crate::cli::connection::Connection;
+use crate::cli::exit::{Failure, Outcome};
+use crate::cli::output_format::OutputFormat;
+use crate::cli::request::{decode, get, put};
+use crate::cli::{output, resolve};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Time for which failed requests are retried, as during an election or a restart.
+const RETRY_TIME: Duration = Duration::from_mins(1);
+
+/// Update a job to its newer images now, with a rollback on failure
+///
+/// Ignores the minimum age and the maintenance window, and retries an image that was rolled back.
+/// A job with volumes is stopped for a snapshot. The update continues if this command is
+/// interrupted. Exits with 0 if the update was applied or there is none, and with 1 otherwise.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct Args {
+    /// Job ID or ID prefix
+    job: String,
+    /// Restore the images and data from before an update that a job change interrupted, and
+    /// discard all data written since
+    #[arg(long)]
+    rollback: bool,
+    /// Return without waiting for the result
+    #[arg(long)]
+    detach: bool,
+    #[command(flatten)]
+    format: OutputFormat,
+}
+
+pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+    const CONTEXT: &str = "Error updating the job";
+    let client = connection.client();
+    let job = resolve::job(&client, &args.job).await?;
+    let rollback = if args.rollback { "true" } else { "false" };
+    let query = [("namespace", job.namespace.as_str()), ("rollback", rollback)];
+    let body = json!({ "JobID": job.id });
+    let started: Value = put(&client, "/v1/updates/apply", &query, &body, CONTEXT).await?;
+    let mut run: UpdateRun = decode(started)?;
+    let is_quiet = args.format.is_given();
+    for change in run.changes.iter().filter(|_| !is_quiet && !args.rollback) {
+        let (from, to) = (short_image(&change.from), short_image(&change.to));
+        output::line(format!("Task \"{}\": {from} => {to}", change.task));
+    }
+    if !args.detach {
+        run = follow(&client, run, is_quiet).await?;
+    }
+    let wanted = if args.rollback { UpdateRun::ROLLED_BACK } else { UpdateRun::APPLIED };
+    let has_succeeded = [wanted, UpdateRun::RUNNING].contains(&run.status.as_str());
+    args.format.print(json!(run), |run: UpdateRun| {
+        if run.changes.is_empty() {
+            return format!("The images of job \"{}\" are current", run.job_id);
+        }
+        format!("Update {}: {}", run.status.replace('-', " "), run.explanation)
+    })?;
+    Ok(u8::from(!has_succeeded))
+}
+
+/// Waits for the end of an update, and prints its steps.
+async fn follow(client: &Client, mut run: UpdateRun, is_quiet: bool) -> Result<UpdateRun, Failure> {
+    let (mut shown, mut last_response) = (String::new(), clock::monotonic());
+    while run.status == UpdateRun::RUNNING {
+        if !is_quiet && run.explanation != shown {
+            shown.clone_from(&run.explanation);
+            output::line(format!("==> {shown}"));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let query = [("namespace", run.namespace.as_str()), ("job", run.job_id.as_str())];
+        let context = "Error following the update";
+        match get::<ImageUpdates>(client, "/v1/updates", &query, context).await {
+            Ok(updates) => {
+                let found = updates.history.into_iter().find(|known| known.id == run.id);
+                run = found.ok_or_else(|| Failure::new("The update is no longer recorded"))?;
+                last_response = clock::monotonic();
+            }
+            Err(failure) if last_response.elapsed() > RETRY_TIME => return Err(failure),
+            Err(_) => {}
+        }
+    }
+    Ok(run)
+}
