@@ -1,4 +1,5 @@
 //! Backups, against real S3 and SFTP servers and the real restic.
 
+mod commands;
 pub(crate) mod servers;
 mod targets;

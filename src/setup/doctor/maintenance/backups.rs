@@ -74,7 +74,12 @@ mod tests {
         status.last_success = Some(BackupOperation::default());
         for (name, reason) in [("media", "it is on NFS"), ("cache", "excluded by stead_backup")] {
             let [name, reason, skipped] = [name, reason, "skipped"].map(str::to_owned);
-            status.items.push(BackupItem { name, reason, status: skipped, ..BackupItem::default() });
+            status.items.push(BackupItem {
+                name,
+                reason,
+                status: skipped,
+                ..BackupItem::default()
+            });
         }
         let expected =
             ["Bad: the scheduled backup is overdue", "Warning: the backups do not cover `media`"];
