@@ -3,6 +3,9 @@ name       = "atlas"
 datacenter = "fsn1"
 
 client {
+  # The registry of support/registry.js.
+  insecure_registries = ["http://127.0.0.1:5055"]
+
   meta {
     location = "Falkenstein"
   }

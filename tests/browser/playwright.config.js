@@ -4,6 +4,7 @@ import { defineConfig } from "@playwright/test";
 
 /** The headless shell has no browser window to draw, which saves much CPU time. */
 const FIND_CHROMIUM = "command -v chromium-headless-shell || command -v chromium";
+const BEFORE_DEMO = ["empty.spec.js", "maintenance.spec.js"];
 
 export default defineConfig({
   testDir: "specs",
@@ -29,7 +30,7 @@ export default defineConfig({
   },
   // The first test that needs the demo's data seeds the cluster, so these run in order.
   projects: [
-    { name: "empty", testMatch: "empty.spec.js", use: { demo: false } },
-    { name: "demo", testIgnore: "empty.spec.js" },
+    { name: "empty", testMatch: BEFORE_DEMO, use: { demo: false } },
+    { name: "demo", testIgnore: BEFORE_DEMO },
   ],
 });
