@@ -77,6 +77,8 @@ pub struct ClientContext {
     pub(crate) docker_api: Option<crate::docker_api::DockerApi>,
     /// Dynamic host volumes.
     pub(crate) host_volumes: crate::volume::host::HostVolumes,
+    /// The holds and pauses of backups and restores.
+    pub(crate) volume_access: crate::volume::access::VolumeAccess,
     /// Secrets from the built-in store or a Vault server.
     pub(crate) vault: crate::vault::Vault,
     /// Service DNS server, or `None` if it is disabled.

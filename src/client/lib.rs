@@ -285,6 +285,7 @@ impl ClientEndpoint {
             devices: device::Devices::new(config.devices.clone()),
             docker_api: config.docker_api.clone().map(docker_api::DockerApi::new),
             host_volumes: volume::host::HostVolumes::new(&config),
+            volume_access: volume::access::VolumeAccess::new(&journal),
             resolver: resolver.clone(),
             consul,
             vault: vault::Vault::new(&config, &upstream, &identity.id),

@@ -26,6 +26,7 @@ use super::cgroup::{self, Cgroup, stats, usage};
 use super::container::remount;
 use super::context::TaskContext;
 use super::error::error_chain;
+use super::host_mounts::{self, HostMount};
 use super::notices::Notices;
 use super::process::{Process, ProcessId, is_another_boot};
 use super::session::{self, ExecSession};
@@ -112,6 +113,27 @@ impl TaskHandle {
             .map(|mount| (mount.source, mount.read_only))
             .chain(named)
             .collect()
+    }
+
+    /// Returns the host paths that the task mounts. Blocks.
+    pub fn host_mounts(&self) -> io::Result<Vec<HostMount>> {
+        let Inner::Shim(task) = &self.0 else { return Ok(Vec::new()) };
+        let Task { context, workload: Workload::Container(plan) } = task.state_dir.task()? else {
+            return Ok(Vec::new());
+        };
+        Ok(host_mounts::of_container(&plan, &context))
+    }
+
+    /// Returns whether the task has a main process that has not exited.
+    pub fn is_alive(&self) -> bool {
+        let Inner::Shim(task) = &self.0 else { return false };
+        task.process.as_ref().is_some_and(Process::is_alive)
+    }
+
+    /// Returns the `cgroup.freeze` or `freezer.state` file of the task's cgroup.
+    pub fn freezer(&self) -> Option<std::path::PathBuf> {
+        let Inner::Shim(task) = &self.0 else { return None };
+        task.cgroup().ok()?.freezer()
     }
 
     /// Replaces a running container's mounts of the socket `source`, which was bound again. Blocks.

@@ -11,6 +11,7 @@ use stead_driver::{ExecEvent, ExecRequest, TaskHandle};
 use stead_model::consul::ServiceDetails;
 use stead_model::{AllocCheck, Allocation, CheckStatus, MonotonicTime, Registration, Task};
 use stead_sys::error;
+use tokio::sync::watch;
 
 use super::check::{CheckKind, ResolvedCheck};
 use super::health::CheckHealth;
@@ -19,7 +20,7 @@ use super::registration::{self, RegistrationContext, ResolvedService, TaskAvaila
 use crate::checks::RootStore;
 use crate::checks::probe::{self, Outcome, OwnNetwork};
 use crate::checks::state::{Action, Check, Event};
-use crate::context;
+use crate::context::{self, ClientContext};
 use crate::task::handle::TaskRunnerHandle;
 
 /// Maximum length of the script output recorded for a check.
@@ -50,6 +51,8 @@ pub(super) fn availabilities(
 
 pub(super) struct Services {
     roots: RootStore,
+    /// Counts the starts and ends of the pauses for backups.
+    pauses: watch::Receiver<u64>,
     /// Set if the allocation's own addresses are probed from inside its namespace.
     pub(super) own_network: Option<OwnNetwork>,
     /// Whether to register services as healthy regardless of their checks.
@@ -87,11 +90,12 @@ impl CheckActions {
 }
 
 impl Services {
-    pub(super) fn new(roots: RootStore, lists_unhealthy: bool) -> Self {
+    pub(super) fn new(client: &ClientContext) -> Self {
         Self {
-            roots,
+            roots: client.trust.clone(),
+            pauses: client.volume_access.pauses(),
             own_network: None,
-            lists_unhealthy,
+            lists_unhealthy: client.settings.lists_unhealthy,
             resolved: None,
             details: BTreeMap::new(),
             checks: BTreeMap::new(),
@@ -160,7 +164,8 @@ impl Services {
                     match action {
                         Action::Ask { round } => {
                             let (roots, own) = (self.roots.clone(), self.own_network.clone());
-                            let probing = run_check(definition.clone(), round, runners, roots, own);
+                            let (check, pauses) = (definition.clone(), self.pauses.clone());
+ let probing = run_check(check, round, runners, roots, own, pauses);
                             self.in_flight.push(probing);
                         }
                         Action::WakeAt(time) => requests.wake_at(time),
@@ -304,6 +309,7 @@ fn run_check(
     runners: &BTreeMap<String, TaskRunnerHandle>,
     roots: RootStore,
     own_network: Option<OwnNetwork>,
+    mut pauses: watch::Receiver<u64>,
 ) -> BoxFuture<'static, CheckResult> {
     let handle = match &definition.question {
         CheckKind::Script { task, .. } => runners.get(task).and_then(|runner| {
@@ -313,15 +319,17 @@ fn run_check(
         CheckKind::Probe(_) | CheckKind::Impossible(_) => None,
     };
     Box::pin(async move {
-        let outcome = match definition.question {
+        loop {
+        let before = *pauses.borrow();
+        let outcome = match &definition.question {
             CheckKind::Probe(probe) => {
-                probe::run_from(&probe, definition.timeout, &roots, own_network.as_ref()).await
+                probe::run_from(probe, definition.timeout, &roots, own_network.as_ref()).await
             }
-            CheckKind::Impossible(reason) => Outcome::bad(reason),
-            CheckKind::Script { task, command } => match handle {
+            CheckKind::Impossible(reason) => Outcome::bad(reason.clone()),
+            CheckKind::Script { task, command } => match &handle {
                 Some((handle, credentials)) => {
                     let script =
-                        async { run_script(&handle, credentials.fill(command).await).await };
+                        async { run_script(handle, credentials.fill(command.clone()).await).await };
                     let ran = tokio::time::timeout(definition.timeout, script).await;
                     ran.unwrap_or_else(|_| {
                         Outcome::bad(format!(
@@ -333,7 +341,12 @@ fn run_check(
                 None => Outcome::bad(format!("task {task} is not running")),
             },
         };
-        CheckResult { check: definition.id, round, outcome }
+        // The task, or one that it depends on, may have been frozen for a backup.
+        let was_paused = before % 2 == 1 || *pauses.borrow() != before;
+        if outcome.well || !was_paused || pauses.wait_for(|count| count % 2 == 0).await.is_err() {
+            return CheckResult { check: definition.id, round, outcome };
+        }
+        }
     })
 }
 

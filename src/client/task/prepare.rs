@@ -26,6 +26,7 @@ use crate::artifact::ArtifactError;
 use crate::context::ClientContext;
 use crate::template::handle::TemplateHandle;
 use crate::upstream::UpstreamError;
+use crate::volume::access::StartPermit;
 use crate::volume::{self, VolumeError};
 use crate::workload::{TaskCredentials, secret};
 use crate::{device, docker_api};
@@ -61,6 +62,17 @@ pub(super) struct PreparedTask {
     pub kill_signal: i32,
     /// Protects the image from garbage collection.
     pub image: Option<Image>,
+    /// Keeps a restore from replacing the task's volumes while it starts.
+    pub permit: StartPermit,
+}
+
+impl PreparedTask {
+    /// Waits until no backup or restore holds the task's volumes.
+    pub(super) async fn admit(&mut self, client: &ClientContext, emit: impl Fn(TaskEventKind)) {
+        let mounts = self.plan.host_mounts(&self.context);
+        let sources = mounts.into_iter().map(|mount| mount.source).collect();
+        self.permit = client.volume_access.admit(sources, emit).await;
+    }
 }
 
 /// Failure to prepare a task.
@@ -292,7 +304,8 @@ pub(super) async fn prepare(
     docker_api::mount(client, alloc, sockets, &mut context)?;
     super::attach::attach(client, task_ref, &mut plan, &mut context, &emit).await?;
     device::inject(client, task_ref, devices, (&mut plan, &mut context), &emit).await?;
-    Ok(PreparedTask { driver: task_ref.task.driver.clone(), plan, context, kill_signal, image })
+    let (driver, permit) = (task_ref.task.driver.clone(), StartPermit::default());
+    Ok(PreparedTask { driver, plan, context, kill_signal, image, permit })
 }
 
 /// Provides only the image of `task`. Unlike [`prepare`], it claims no volume and no device, which

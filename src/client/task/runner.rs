@@ -34,6 +34,7 @@ use crate::journal::{Entry, TaskRow};
 use crate::node;
 use crate::template::handle::TemplateHandle;
 use crate::template::runner as template;
+use crate::volume::access::StartPermit;
 use crate::volume::csi;
 use crate::workload::runner::CredentialsHandle;
 
@@ -63,6 +64,8 @@ struct Runner {
     /// Templates that are rendered before the start and watched while the task runs.
     templates: Option<TemplateHandle>,
     prepared: Option<Box<PreparedTask>>,
+    /// Kept from the start until the handle is published.
+    permit: Option<StartPermit>,
     handle: Option<TaskHandle>,
     /// Protects the image from garbage collection while the task may run.
     image: Option<Image>,
@@ -158,6 +161,7 @@ impl Runner {
             row,
             templates: None,
             prepared: None,
+            permit: None,
             handle,
             image,
             mailbox,
@@ -350,6 +354,7 @@ impl Runner {
                 Some(Event::Started)
             }
             Completion::NotStarted { reason, fatal: hopeless } => {
+                self.permit = None;
                 Some(Event::NotStarted { reason, hopeless })
             }
             Completion::Exited(exit) => {
@@ -368,7 +373,7 @@ impl Runner {
                 Some(Event::Lost(reason))
             }
             Completion::Cleaned => {
-                (self.handle, self.image) = (None, None);
+                (self.handle, self.image, self.permit) = (None, None, None);
                 (self.row.handle, self.row.image) = (None, None);
                 self.save();
                 None
@@ -437,9 +442,10 @@ impl Runner {
                 let sandbox = credentials.ready(emit).await?;
                 artifacts::fetch(&client, &alloc, &task, &sandbox, &fetched, &send).await?;
                 let templates = templates.as_ref();
-                let ready =
+                let mut ready =
                     prepare::prepare(&client, &alloc, &task, &sandbox, templates, emit).await?;
                 client.projects.wait_for_dependencies(&alloc, &task, has_run, emit).await;
+                ready.admit(&client, emit).await;
                 Ok::<_, prepare::PrepareError>(ready)
             };
             match prepared.await {
@@ -468,8 +474,8 @@ impl Runner {
         self.row.kill_signal = prepared.kill_signal;
         self.row.asked_at = Timestamp::default();
         self.row.image = prepared.image.as_ref().map(|image| image.id.to_string());
-        let PreparedTask { driver, plan, context, image, .. } = *prepared;
-        self.image = image;
+        let PreparedTask { driver, plan, context, image, permit, .. } = *prepared;
+        (self.image, self.permit) = (image, Some(permit));
         let driver = match self.client.drivers.get(&driver) {
             Ok(driver) => driver,
             Err(error) => {
@@ -520,6 +526,7 @@ impl Runner {
         if phase != TaskPhase::Dead {
             state.finished_at = Timestamp::NEVER;
         }
+        self.prepared.take_if(|_| phase == TaskPhase::Dead);
         state.state = phase;
         state.failed = self.lifecycle.has_failed();
         self.row.tracker = self.lifecycle.tracker().clone();
@@ -569,6 +576,7 @@ impl Runner {
             oom_kills: self.oom_kills,
         };
         self.out.send_replace(snapshot);
+        self.permit.take_if(|_| self.handle.is_some());
         self.changed.notify_one();
     }
 }

@@ -1,10 +1,11 @@
 //! Resolves a task's `volume_mount` blocks to bind mounts of host volumes.
 //!
 //! `host` manages dynamic host volumes, `csi` mounts CSI volumes, and `propagation` lets the mounts
-//! of tasks reach the host.
+//! of tasks reach the host. `access` coordinates tasks with backups and restores.
 //!
 //! Pure: no I/O, clock or randomness.
 
+pub mod access;
 pub(crate) mod csi;
 pub mod host;
 pub(crate) mod propagation;

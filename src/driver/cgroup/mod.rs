@@ -222,6 +222,15 @@ impl Cgroup {
         kill::kill(self)
     }
 
+    /// Returns the file that freezes and thaws the processes.
+    pub(crate) fn freezer(&self) -> Option<PathBuf> {
+        let file = match self.version() {
+            Version::V1 => "freezer.state",
+            Version::V2 => "cgroup.freeze",
+        };
+        self.dir("freezer").map(|dir| dir.join(file))
+    }
+
     /// Returns the number of OOM kills in this cgroup.
     pub(crate) fn oom_kills(&self) -> u64 {
         let Some(dir) = self.dir("memory") else { return 0 };

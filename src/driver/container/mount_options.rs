@@ -94,7 +94,7 @@ impl MountOptions {
     }
 
     /// Whether this binds a host directory. The kernel then ignores the type.
-    pub(super) fn is_bind(&self) -> bool {
+    pub fn is_bind(&self) -> bool {
         self.words().any(|word| matches!(word, "bind" | "rbind"))
     }
 

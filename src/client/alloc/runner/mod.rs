@@ -164,7 +164,7 @@ impl Runner {
             lifecycle,
             task_runners,
             sandbox,
-            services: Services::new(client.trust.clone(), client.settings.lists_unhealthy),
+            services: Services::new(&client),
             client,
             changed,
             tasks_changed,

@@ -63,7 +63,7 @@ pub(super) fn check_vacancy(volumes: &HostVolumes, volume: &HostVolume) -> Resul
 }
 
 /// Creates, registers or updates a volume.
-async fn put(
+pub(super) async fn put(
     client: &ClientContext,
     volume: HostVolume,
     origin: Origin,

@@ -21,6 +21,7 @@ mod plugin;
 pub mod plugin_output;
 mod provision;
 mod record;
+mod restore;
 pub mod teardown;
 mod usage;
 
@@ -34,6 +35,7 @@ pub(crate) use calls::serve;
 pub(crate) use maintenance::start;
 pub(crate) use mounts::{prepare_named, resolve_requests};
 use record::{Phase, Record};
+pub(crate) use restore::{list, provide};
 use stead_model::Node;
 use stead_model::host_volume::{MKDIR_PLUGIN, plugin_attribute};
 use stead_model::volume_claim::VolumeLocality;
