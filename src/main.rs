@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use stead::agent::recovery::scratch;
 use stead::setup::doctor;
+use stead_backup::local::copier;
 use stead_backup::worker;
 use stead_client::dns_standby;
 
@@ -18,6 +19,7 @@ fn main() -> ExitCode {
         Some(word) if word == dns_standby::VERB => return dns_standby::main(words),
         Some(word) if word == stead_proxy::VERB => return stead_proxy::main(words),
         Some(word) if word == worker::VERB => return worker::main(words),
+        Some(word) if word == copier::VERB => return copier::main(),
         Some(word) if word == doctor::VERB => return doctor::main(),
         Some(word) if word == scratch::VERB => return scratch::main(),
         Some(_) | None => {}

@@ -187,6 +187,10 @@ pub struct Item {
     pub method: String,
     /// The paths that the job excluded, relative to `host_path`.
     pub excluded: Vec<String>,
+    /// Whether a volume was skipped because the backup holds a dump of its task.
+    pub is_dumped: bool,
+    /// The record of a dynamic or named volume, from which a restore creates it. Otherwise null.
+    pub definition: serde_json::Value,
     /// ID of the restic snapshot.
     pub snapshot: String,
     /// The absolute path of the data in the snapshot.

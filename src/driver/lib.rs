@@ -48,7 +48,6 @@ use stead_sys::fs::Owner;
 use self::cgroup::scope::Scope;
 pub use self::cgroup::stats::TaskStats;
 pub use self::cgroup::usage::TaskCounters;
-pub use self::host_mounts::HostMount;
 use self::container::apparmor::{self, Profiles};
 pub use self::container::caps::DEFAULT as DEFAULT_CAPS;
 use self::container::injection::RUNTIMES;
@@ -63,6 +62,7 @@ pub use self::context::{
 pub use self::denied_ids::DeniedIds;
 pub use self::error::DriverError;
 pub use self::handle::TaskHandle;
+pub use self::host_mounts::HostMount;
 pub use self::plan::{ImageRequirement, NetworkRequirement, Plan, RegistryAuth, TaskConfig};
 pub use self::process::{ProcessId, become_subreaper};
 pub use self::session::{ExecEvent, ExecInput, ExecOutput, ExecSession};

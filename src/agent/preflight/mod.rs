@@ -96,6 +96,7 @@ pub(crate) fn check(job: &Job, state: Option<&State>) -> Preflight {
         |name: &str| state.is_none_or(|state| state.services().any(|(key, _)| &*key.name == name));
     let mut found = check_in(job, &Cluster { nodes, has_key: &has_key, has_service: &has_service });
     found.warnings.extend(csi::warnings(job, state));
+    found.warnings.extend(stead_backup::options::check(job));
     found.warnings.dedup();
     found.warnings.truncate(MAX_WARNINGS);
     found

@@ -165,7 +165,7 @@ impl Services {
                         Action::Ask { round } => {
                             let (roots, own) = (self.roots.clone(), self.own_network.clone());
                             let (check, pauses) = (definition.clone(), self.pauses.clone());
- let probing = run_check(check, round, runners, roots, own, pauses);
+                            let probing = run_check(check, round, runners, roots, own, pauses);
                             self.in_flight.push(probing);
                         }
                         Action::WakeAt(time) => requests.wake_at(time),
@@ -320,32 +320,34 @@ fn run_check(
     };
     Box::pin(async move {
         loop {
-        let before = *pauses.borrow();
-        let outcome = match &definition.question {
-            CheckKind::Probe(probe) => {
-                probe::run_from(probe, definition.timeout, &roots, own_network.as_ref()).await
-            }
-            CheckKind::Impossible(reason) => Outcome::bad(reason.clone()),
-            CheckKind::Script { task, command } => match &handle {
-                Some((handle, credentials)) => {
-                    let script =
-                        async { run_script(handle, credentials.fill(command.clone()).await).await };
-                    let ran = tokio::time::timeout(definition.timeout, script).await;
-                    ran.unwrap_or_else(|_| {
-                        Outcome::bad(format!(
-                            "timed out after {} ms",
-                            definition.timeout.as_millis()
-                        ))
-                    })
+            let before = *pauses.borrow();
+            let outcome = match &definition.question {
+                CheckKind::Probe(probe) => {
+                    probe::run_from(probe, definition.timeout, &roots, own_network.as_ref()).await
                 }
-                None => Outcome::bad(format!("task {task} is not running")),
-            },
-        };
-        // The task, or one that it depends on, may have been frozen for a backup.
-        let was_paused = before % 2 == 1 || *pauses.borrow() != before;
-        if outcome.well || !was_paused || pauses.wait_for(|count| count % 2 == 0).await.is_err() {
-            return CheckResult { check: definition.id, round, outcome };
-        }
+                CheckKind::Impossible(reason) => Outcome::bad(reason.clone()),
+                CheckKind::Script { task, command } => match &handle {
+                    Some((handle, credentials)) => {
+                        let script = async {
+                            run_script(handle, credentials.fill(command.clone()).await).await
+                        };
+                        let ran = tokio::time::timeout(definition.timeout, script).await;
+                        ran.unwrap_or_else(|_| {
+                            Outcome::bad(format!(
+                                "timed out after {} ms",
+                                definition.timeout.as_millis()
+                            ))
+                        })
+                    }
+                    None => Outcome::bad(format!("task {task} is not running")),
+                },
+            };
+            // The task, or one that it depends on, may have been frozen for a backup.
+            let was_paused = before % 2 == 1 || *pauses.borrow() != before;
+            if outcome.well || !was_paused || pauses.wait_for(|count| count % 2 == 0).await.is_err()
+            {
+                return CheckResult { check: definition.id, round, outcome };
+            }
         }
     })
 }

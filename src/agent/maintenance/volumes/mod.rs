@@ -1,23 +1,225 @@
-//! A node's part of backups and updates.
+//! A node's part of backups and updates, behind `PUT /v1/client/backup/*`.
+//!
+//! ```text
+//! remote.rs (leader) ──▶ serve ──▶ survey.rs    the node's volumes and their users
+//!                                  upload.rs    backup: capture.rs or dump.rs, then the worker
+//!                                  stage.rs     download or snapshot, beside the volume
+//!                                  swap.rs      swap, undo, commit, and recovery after a crash
+//! ```
+//!
+//! Each response is a stream of [`Event`]s, one JSON document per line. Closing it cancels a request,
+//! except one that changes a volume.
 
-use std::sync::Arc;
+mod capture;
+mod dump;
+mod journal;
+mod protocol;
+mod remote;
+mod stage;
+mod survey;
+mod swap;
+mod upload;
 
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt as _;
+use serde_json::{Value, json};
+use stead_backup::EngineError;
+use stead_backup::local::paths;
+use stead_client::ClientEndpoint;
 use stead_http::feature_api::{FeatureRequest, FeatureResponse};
-use stead_http::node_api::NodeApiResult;
+use stead_http::node_api::{NodeApiError, NodeApiResult};
+use stead_sys::error::ErrorKind;
+use stead_sys::tasks::blocking;
+use tokio::sync::{OwnedMutexGuard, mpsc, watch};
 
-use super::{Maintenance, unknown_route};
+use self::protocol::{Event, Request};
+pub(super) use self::protocol::{Progress, Repository};
+pub(super) use self::remote::{
+    backup, commit, commit as discard, download, inventory, pending, probe, snapshot, swap,
+    swap as rollback, undo,
+};
+use super::{Maintenance, decode, fail, unknown_route};
+
+/// Interval of the progress events, which also show that the node is alive.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
+/// ID of the local work of a backup. It is not valid in a request.
+const BACKUP_ID: &str = "backup.run";
 
 /// The state in memory.
 #[derive(Debug, Default)]
-pub(super) struct Volumes {}
+pub(super) struct Volumes {
+    /// By ID of the operation.
+    locks: Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>>,
+    /// Held while tasks are paused.
+    pause: tokio::sync::Mutex<()>,
+}
+
+impl Volumes {
+    async fn lock(&self, id: &str) -> OwnedMutexGuard<()> {
+        let lock = {
+            let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+            locks.retain(|_, lock| lock.strong_count() > 0);
+            let lock = locks.get(id).and_then(Weak::upgrade).unwrap_or_default();
+            locks.insert(id.to_owned(), Arc::downgrade(&lock));
+            lock
+        };
+        lock.lock_owned().await
+    }
+}
+
+/// The context of one request on the node.
+struct Local<'a> {
+    cx: &'a Maintenance,
+    client: &'a ClientEndpoint,
+    /// Holds the journals and, by default, the copies. It exists and has no symlinks.
+    dir: PathBuf,
+    progress: watch::Sender<Progress>,
+}
+
+impl<'a> Local<'a> {
+    async fn new(cx: &'a Maintenance, progress: watch::Sender<Progress>) -> NodeApiResult<Self> {
+        let client = cx.node()?;
+        let dir = journal::dir(client);
+        let created =
+            blocking(move || paths::create_private(&dir).and_then(|()| dir.canonicalize()));
+        let dir = created.await.map_err(failed("create the directory for local copies"))?;
+        Ok(Self { cx, client, dir, progress })
+    }
+
+    /// Starts a phase, and returns the function that reports its progress.
+    fn phase(&self, phase: String) -> impl Fn(u64, u64) + Send + Sync + use<> {
+        let progress = self.progress.clone();
+        progress.send_replace(Progress { phase, done: 0, total: 0 });
+        move |done, total| progress.send_modify(|now| (now.done, now.total) = (done, total))
+    }
+}
 
 /// Serves a request.
 pub(super) async fn serve(
-    _cx: &Arc<Maintenance>,
+    cx: &Arc<Maintenance>,
     request: FeatureRequest<'_>,
 ) -> NodeApiResult<FeatureResponse> {
-    Err(unknown_route(&request))
+    let call: Request = decode(request.body)?;
+    if request.path.strip_prefix("client/backup/") != Some(call.name()) {
+        return Err(unknown_route(&request));
+    }
+    call.validate()?;
+    let (progress, updates) = watch::channel(Progress::default());
+    let (events, mut received) = mpsc::channel::<Event>(1);
+    let (owned, stop) = (Arc::clone(cx), cx.tasks.stop_token());
+    cx.tasks.spawn("volume request", async move {
+        let work = async {
+            let local = Local::new(&owned, progress).await?;
+            Box::pin(run(&local, call, &events)).await
+        };
+        let reported = async {
+            let result = tokio::select! {
+                result = work => result,
+                never = report(&updates, &events) => never,
+            };
+            // The leader may have disconnected.
+            drop(events.send(Event::of(result)).await);
+        };
+        stop.run_until_cancelled(reported).await;
+    });
+    let lines = futures::stream::poll_fn(move |context| received.poll_recv(context));
+    let lines = lines.map(|event| Ok(Bytes::from(format!("{}\n", json!(event)))));
+    Ok(FeatureResponse::Stream("application/x-ndjson", lines.boxed()))
 }
 
-/// Completes or undoes the work that the previous agent left.
-pub(super) async fn recover(_cx: &Arc<Maintenance>) {}
+#[expect(clippy::infinite_loop, reason = "the caller cancels it")]
+async fn report<T>(updates: &watch::Receiver<Progress>, events: &mpsc::Sender<Event>) -> T {
+    loop {
+        tokio::time::sleep(PROGRESS_INTERVAL).await;
+        let progress = updates.borrow().clone();
+        drop(events.try_send(Event::Progress(progress)));
+    }
+}
+
+async fn run(
+    local: &Local<'_>,
+    call: Request,
+    events: &mpsc::Sender<Event>,
+) -> NodeApiResult<Value> {
+    let id = call.id().map(str::to_owned);
+    let _lock = match &id {
+        Some(id) => Some(local.cx.volumes.lock(id).await),
+        None => None,
+    };
+    let is_cancellable =
+        !matches!(call, Request::Swap { .. } | Request::Undo { .. } | Request::Commit { .. });
+    let result = tokio::select! {
+        // A request that waited for the lock until the leader gave up must not start.
+        biased;
+        () = events.closed(), if is_cancellable || events.is_closed() => {
+            Err(fail(ErrorKind::Unavailable, "the request was cancelled"))
+        }
+        result = Box::pin(dispatch(local, call)) => result,
+    };
+    if let Some(id) = &id {
+        swap::discard_unfinished(local, id).await;
+    }
+    result
+}
+
+async fn dispatch(local: &Local<'_>, call: Request) -> NodeApiResult<Value> {
+    Ok(match call {
+        Request::Inventory { uses } => json!(survey::survey(local, uses).await?.items(local)),
+        Request::Probe { repository } => json!(upload::probe(local, &repository).await?),
+        Request::Backup { repository, backup_id, uses } => {
+            json!(upload::backup(local, &repository, &backup_id, uses).await?)
+        }
+        Request::Download { repository, id, items, beside, uses } => {
+            let survey = survey::survey(local, uses).await?;
+            json!(stage::download(local, &survey, &repository, &id, items, beside).await?)
+        }
+        Request::Snapshot { id, paths, uses } => {
+            let survey = survey::survey(local, uses).await?;
+            stage::snapshot(local, &survey, &id, &paths).await.map(|()| Value::Null)?
+        }
+        Request::Swap { id } => swap::swap(local, &id).await.map(|()| Value::Null)?,
+        Request::Undo { id } => swap::undo(local, &id).await.map(|()| Value::Null)?,
+        Request::Commit { id } => swap::commit(local, &id).await.map(|()| Value::Null)?,
+        Request::Pending => {
+            json!(
+                journal::ids(local).await?.iter().filter(|id| *id != BACKUP_ID).collect::<Vec<_>>()
+            )
+        }
+    })
+}
+
+/// Completes or undoes the work that the previous agent left. Meanwhile the client's journaled holds
+/// keep tasks from starting on that data.
+pub(super) async fn recover(cx: &Arc<Maintenance>) {
+    let Some(client) = &cx.node else { return };
+    if !journal::dir(client).exists() && client.holds().is_empty() {
+        return;
+    }
+    let recovered = async {
+        let local = Local::new(cx, watch::channel(Progress::default()).0).await?;
+        capture::thaw_leftovers(&local).await;
+        swap::recover(&local).await
+    };
+    if let Err(error) = Box::pin(recovered).await {
+        tracing::error!(%error, "failed to recover the local work of backups");
+    }
+}
+
+/// Returns the conversion of an I/O error of this action.
+fn failed(action: impl Into<String>) -> impl FnOnce(std::io::Error) -> NodeApiError {
+    let action = action.into();
+    move |error| fail(ErrorKind::Internal, format!("failed to {action}: {error}"))
+}
+
+fn engine_error(error: EngineError) -> NodeApiError {
+    let kind = error.kind();
+    match error.hint {
+        Some(hint) => fail(kind, format!("{}; hint: {hint}", error.message)),
+        None => fail(kind, error.message),
+    }
+}

@@ -21,7 +21,9 @@ pub(crate) async fn list(client: &ClientContext) -> (Vec<DynamicVolume>, PathBuf
             file_system: mount.filter(|it| !it.is_bind()).map(ToString::to_string),
             unavailable: match status {
                 Status::Unavailable(reason) if !reason.is_empty() => Some(reason.clone()),
-                Status::Unavailable(_) | Status::Unchecked | Status::Unsaved | Status::Ready => None,
+                Status::Unavailable(_) | Status::Unchecked | Status::Unsaved | Status::Ready => {
+                    None
+                }
             },
         }
     };

@@ -1,0 +1,167 @@
+//! Copies volumes as they are at one instant: first while their tasks run, and then the difference
+//! while the tasks are frozen.
+
+use std::path::PathBuf;
+use std::time::Duration;
+use std::{fs, io};
+
+use stead_backup::local::copier::{Copier, Pair, Request, Results};
+use stead_backup::local::{freezer, inventory};
+use stead_http::node_api::NodeApiResult;
+use stead_sys::clock;
+use stead_sys::error::ErrorKind;
+
+use super::journal::Entry;
+use super::survey::{self, Survey};
+use super::{Local, failed};
+use crate::agent::maintenance::fail;
+
+/// Longest time for which tasks are frozen.
+const MAX_PAUSE: Duration = Duration::from_secs(30);
+/// Time for which a capture waits for a task that is being started.
+const START_TIMEOUT: Duration = Duration::from_mins(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// Lists the frozen cgroups for the next agent.
+const FROZEN_FILE: &str = "frozen.json";
+/// ID of the hold during a pause. No operation has it.
+pub(super) const HOLD_ID: &str = "backup.pause";
+
+/// The result of a capture.
+#[derive(Debug)]
+pub(super) struct Captured {
+    /// One for each entry.
+    pub results: Results,
+    /// Duration of the pause, if a task was running.
+    pub pause: Option<Duration>,
+}
+
+/// Copies each entry's volume to its staging path.
+pub(super) async fn capture(
+    local: &Local<'_>,
+    survey: &Survey,
+    entries: &[Entry],
+    label: &str,
+) -> NodeApiResult<Captured> {
+    let pair = |it: &Entry| Pair { from: it.path.clone(), to: it.staged(), keep: it.keep.clone() };
+    let mut copier = Copier::start().map_err(failed("start the copy process"))?;
+    let request = Request::Begin(entries.iter().map(pair).collect());
+    let results = copier.call(&request, local.phase(format!("copying {label}"))).await;
+    let results = results.map_err(failed("copy the data"))?;
+    if results.iter().all(Result::is_err) {
+        return Ok(Captured { results, pause: None });
+    }
+    let remaining = entries.iter().zip(&results).filter(|(_, result)| result.is_ok());
+    let entries: Vec<&Entry> = remaining.map(|(entry, _)| entry).collect();
+    let mut paths: Vec<PathBuf> = entries.iter().flat_map(|it| it.aliases.clone()).collect();
+    // A task also writes a volume through a mount of one of its parents.
+    let mut parents = Vec::new();
+    for volume in &survey.volumes {
+        let real = volume.real.as_deref().unwrap_or_else(|| volume.path());
+        let is_parent = entries.iter().any(|entry| entry.path.starts_with(real));
+        if is_parent && real.is_absolute() && !inventory::is_system(real) {
+            parents.push(volume.path().to_owned());
+        }
+    }
+    paths.dedup();
+    let _only_pause = local.cx.volumes.pause.lock().await;
+    let held = local.client.hold_paths(HOLD_ID, paths.clone()).await;
+    let result = match held {
+        Ok(()) => finish(local, &mut copier, &paths, &parents).await,
+        Err(reason) => Err(fail(ErrorKind::Internal, reason)),
+    };
+    local.client.release_paths(HOLD_ID).await;
+    result
+}
+
+/// Releases the hold of a capture that was cancelled.
+pub(super) async fn release(local: &Local<'_>) {
+    if let Ok(_only_pause) = local.cx.volumes.pause.try_lock() {
+        local.client.release_paths(HOLD_ID).await;
+    }
+}
+
+async fn finish(
+    local: &Local<'_>,
+    copier: &mut Copier,
+    paths: &[PathBuf],
+    parents: &[PathBuf],
+) -> NodeApiResult<Captured> {
+    let started = async {
+        while local.client.is_starting_on(paths) {
+            tokio::time::sleep(10 * POLL_INTERVAL).await;
+        }
+    };
+    // A task that takes longer is waiting for something else, and does not write yet.
+    drop(tokio::time::timeout(START_TIMEOUT, started).await);
+    let mut files = Vec::new();
+    for mounted in survey::running(local.client).await? {
+        let mut written = mounted.mounts.iter().filter(|mount| !mount.read_only);
+        if written.any(|it| {
+            parents.contains(&it.source) || paths.iter().any(|path| it.source.starts_with(path))
+        }) {
+            let text = "failed to pause a task: the kernel has no cgroup freezer";
+            let file = mounted.task.handle.freezer();
+            files.push(file.ok_or_else(|| fail(ErrorKind::Internal, text))?);
+        }
+    }
+    if files.is_empty() {
+        let results = copier.call(&Request::Finish, |_, _| {}).await;
+        return Ok(Captured { results: results.map_err(failed("copy the data"))?, pause: None });
+    }
+    let frozen = Frozen { record: local.dir.join(FROZEN_FILE), files };
+    let paused = async {
+        // No freezer outlives a power cut, so this needs no sync.
+        fs::write(&frozen.record, serde_json::to_vec(&frozen.files)?)?;
+        copier.call(&Request::Guard(frozen.files.clone()), |_, _| {}).await?;
+        while frozen.freeze()? > 0 {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        copier.call(&Request::Finish, |_, _| {}).await
+    };
+    let (checks, since) = (local.client.pause_checks(), clock::monotonic());
+    let results = tokio::time::timeout(MAX_PAUSE, paused).await;
+    drop((frozen, checks));
+    let results = results.map_err(|_| {
+        let text = format!(
+            "the changes could not be copied within a pause of {} s; hint: set the task's meta \
+             `stead_backup_dump`, or exclude the files that change",
+            MAX_PAUSE.as_secs()
+        );
+        fail(ErrorKind::Internal, text)
+    })?;
+    Ok(Captured {
+        results: results.map_err(failed("copy the data"))?,
+        pause: Some(since.elapsed()),
+    })
+}
+
+/// Thaws its tasks when it is dropped.
+struct Frozen {
+    record: PathBuf,
+    files: Vec<PathBuf>,
+}
+
+impl Frozen {
+    /// Returns the number of tasks that have not stopped yet.
+    fn freeze(&self) -> io::Result<usize> {
+        self.files.iter().map(|file| Ok(usize::from(!freezer::freeze(file)?))).sum()
+    }
+}
+
+impl Drop for Frozen {
+    fn drop(&mut self) {
+        freezer::thaw(&self.files);
+        // Thawing again at the next start would do no harm.
+        drop(fs::remove_file(&self.record));
+    }
+}
+
+/// Thaws the tasks that were frozen when the previous agent and its copy process were killed.
+pub(super) async fn thaw_leftovers(local: &Local<'_>) {
+    let _only_pause = local.cx.volumes.pause.lock().await;
+    let record = local.dir.join(FROZEN_FILE);
+    if let Ok(bytes) = fs::read(&record) {
+        drop(Frozen { record, files: serde_json::from_slice(&bytes).unwrap_or_default() });
+    }
+    local.client.release_paths(HOLD_ID).await;
+}

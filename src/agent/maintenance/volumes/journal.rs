@@ -1,0 +1,171 @@
+//! The node's record of each operation that has data beside the volumes: one file for each ID.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fs, io};
+
+use serde::{Deserialize, Serialize};
+use stead_backup::local::paths;
+use stead_client::ClientEndpoint;
+use stead_http::node_api::NodeApiResult;
+use stead_model::host_volume::HostVolume;
+use stead_sys::fs::{remove_with_temporaries, write_atomic};
+use stead_sys::tasks::blocking;
+
+use super::survey::Survey;
+use super::{Local, failed};
+
+const SUFFIX: &str = ".operation.json";
+
+/// The last step of an operation that was begun.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Phase {
+    /// No volume needs the work directories, so the next agent removes them.
+    #[default]
+    Disposable,
+    Staged,
+    Swapping,
+    Swapped,
+    Undoing,
+}
+
+/// The way in which a volume's data is being replaced.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Step {
+    /// The volume is unchanged.
+    #[default]
+    Untouched,
+    /// The volume and the staged data exchange their places. This is the staged data's inode.
+    Exchange(u64),
+    /// The volume's data is saved in [`Entry::replaced`], and may be overwritten.
+    Overwrite,
+}
+
+/// One volume of an operation.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Entry {
+    /// The volume's path, without symlinks.
+    pub path: PathBuf,
+    /// The paths by which tasks mount it.
+    pub aliases: Vec<PathBuf>,
+    /// Relative paths that stay as they are.
+    pub keep: Vec<String>,
+    pub is_file: bool,
+    /// The dynamic volume to create if the path is missing.
+    pub definition: Option<HostVolume>,
+    /// Whether the path was missing.
+    pub is_new: bool,
+    pub work_dir: PathBuf,
+    pub step: Step,
+}
+
+impl Entry {
+    pub(super) fn staged(&self) -> PathBuf {
+        self.work_dir.join("staged")
+    }
+
+    pub(super) fn replaced(&self) -> PathBuf {
+        self.work_dir.join("replaced")
+    }
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Operation {
+    pub id: String,
+    pub phase: Phase,
+    pub entries: Vec<Entry>,
+    /// The response of the download.
+    pub locations: Vec<String>,
+}
+
+/// Returns the directory of the records.
+pub(super) fn dir(client: &ClientEndpoint) -> PathBuf {
+    client.settings().state_dir.join("volume-copies")
+}
+
+/// Returns the IDs of all operations.
+pub(super) async fn ids(local: &Local<'_>) -> NodeApiResult<Vec<String>> {
+    let dir = local.dir.clone();
+    let list = move || {
+        let names = fs::read_dir(dir)?.flatten().map(|entry| entry.file_name());
+        Ok(names.filter_map(|name| Some(name.to_str()?.strip_suffix(SUFFIX)?.to_owned())).collect())
+    };
+    blocking(list).await.map_err(failed(format!("read {}", local.dir.display())))
+}
+
+impl Operation {
+    pub(super) fn new(id: &str) -> Self {
+        Self { id: id.to_owned(), ..Self::default() }
+    }
+
+    pub(super) async fn load(local: &Local<'_>, id: &str) -> NodeApiResult<Option<Self>> {
+        let path = local.dir.join(format!("{id}{SUFFIX}"));
+        let action = format!("read {}", path.display());
+        let read = move || match fs::read(path) {
+            Ok(bytes) => Ok(Some(serde_json::from_slice(&bytes)?)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        };
+        blocking(read).await.map_err(failed(action))
+    }
+
+    /// Writes the record in the calling task, so that a cancelled request cannot write it later.
+    pub(super) fn save(&self, local: &Local<'_>) -> NodeApiResult<()> {
+        let path = local.dir.join(format!("{}{SUFFIX}", self.id));
+        let write =
+            || -> io::Result<()> { write_atomic(&path, &serde_json::to_vec_pretty(self)?, 0o600) };
+        stead_sys::tasks::cpu_bound(write).map_err(failed(format!("write {}", path.display())))
+    }
+
+    /// Records an entry, and creates its empty work directory.
+    pub(super) async fn add(
+        &mut self,
+        local: &Local<'_>,
+        survey: &Survey,
+        mut entry: Entry,
+    ) -> NodeApiResult<Entry> {
+        let (path, default) = (entry.path.clone(), local.dir.clone());
+        let writable = Arc::clone(&survey.writable);
+        let parent = blocking(move || paths::work_parent(&path, &default, &writable)).await;
+        let parent = parent.map_err(failed(format!("inspect {}", entry.path.display())))?;
+        // Several agents may share a file system.
+        entry.work_dir = parent.join(format!("{}.{:016x}", self.id, stead_sys::ids::random_u64()));
+        entry.aliases.extend(survey.aliases(&entry.path));
+        self.entries.push(entry.clone());
+        self.save(local)?;
+        let action = format!("create {}", entry.work_dir.display());
+        paths::create_private(&entry.work_dir).map_err(failed(action))?;
+        Ok(entry)
+    }
+
+    /// Removes the work directories, and then the record.
+    pub(super) async fn remove(mut self, local: &Local<'_>) -> NodeApiResult<()> {
+        if self.phase != Phase::Disposable {
+            self.phase = Phase::Disposable;
+            if let Err(error) = self.save(local) {
+                // On a full disk. Without a record, no later step can use partly removed data.
+                tracing::warn!(%error, "failed to journal the removal of a local copy");
+                self.remove_record(local)?;
+            }
+        }
+        for entry in &self.entries {
+            remove_dir(&entry.work_dir).await?;
+        }
+        self.remove_record(local)
+    }
+
+    fn remove_record(&self, local: &Local<'_>) -> NodeApiResult<()> {
+        let path = local.dir.join(format!("{}{SUFFIX}", self.id));
+        remove_with_temporaries(&path).map_err(failed(format!("remove {}", path.display())))
+    }
+}
+
+/// Removes a directory tree or a file, if it exists.
+pub(super) async fn remove_dir(path: &Path) -> NodeApiResult<()> {
+    let owned = path.to_owned();
+    blocking(move || paths::remove(&owned))
+        .await
+        .map_err(failed(format!("remove {}", path.display())))
+}

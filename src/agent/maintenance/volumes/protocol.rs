@@ -1,0 +1,142 @@
+//! The requests of the leader to a node, and the events of their responses.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use stead_backup::local::uses::Use;
+use stead_backup::manifest::Item;
+use stead_backup::target::Target;
+use stead_backup::{Options, RecoveryKey};
+use stead_http::node_api::NodeApiResult;
+use stead_sys::error::ErrorKind;
+
+use super::BACKUP_ID;
+use crate::agent::maintenance::{Maintenance, fail};
+
+const MAX_ID_BYTES: usize = 64;
+
+/// The access to a repository.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(in crate::agent::maintenance) struct Repository {
+    pub target: Target,
+    pub key: RecoveryKey,
+    /// The ID that the repository must have.
+    pub id: Option<String>,
+    /// Memory limit of the worker.
+    pub memory_mb: u32,
+}
+
+impl Repository {
+    /// Returns the options of a worker of this agent.
+    pub(in crate::agent::maintenance) fn options(&self, cx: &Maintenance) -> Options {
+        let mut options = Options::new(self.target.clone(), self.key.clone());
+        options.repository_id.clone_from(&self.id);
+        options.cache_dir = Some(cx.config.data_dir.join("backup/cache"));
+        options.memory_limit_mb = self.memory_mb.into();
+        if let Some(client) = &cx.config.client {
+            options.http.clone_from(&client.node.web);
+        }
+        options
+    }
+}
+
+/// The progress of a request.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(in crate::agent::maintenance) struct Progress {
+    /// The current step, such as `uploading volume data`.
+    pub phase: String,
+    /// Bytes of this step that are done.
+    pub done: u64,
+    /// Bytes of this step, or 0 if unknown.
+    pub total: u64,
+}
+
+/// The functions of [`super::remote`] describe each request. `uses` are the mounts in the
+/// definitions of jobs.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Request {
+    Inventory { uses: Vec<Use> },
+    Probe { repository: Repository },
+    Backup { repository: Repository, backup_id: String, uses: Vec<Use> },
+    Download { repository: Repository, id: String, items: Vec<Item>, beside: bool, uses: Vec<Use> },
+    Snapshot { id: String, paths: Vec<String>, uses: Vec<Use> },
+    Swap { id: String },
+    Undo { id: String },
+    Commit { id: String },
+    Pending,
+}
+
+impl Request {
+    /// Returns the last segment of the route.
+    pub(super) fn name(&self) -> &'static str {
+        match self {
+            Self::Inventory { .. } => "inventory",
+            Self::Probe { .. } => "probe",
+            Self::Backup { .. } => "backup",
+            Self::Download { .. } => "download",
+            Self::Snapshot { .. } => "snapshot",
+            Self::Swap { .. } => "swap",
+            Self::Undo { .. } => "undo",
+            Self::Commit { .. } => "commit",
+            Self::Pending => "pending",
+        }
+    }
+
+    /// Returns the ID of the operation. Requests with the same ID run one after another.
+    pub(super) fn id(&self) -> Option<&str> {
+        match self {
+            Self::Inventory { .. } | Self::Probe { .. } | Self::Pending => None,
+            Self::Backup { .. } => Some(BACKUP_ID),
+            Self::Download { id, .. }
+            | Self::Snapshot { id, .. }
+            | Self::Swap { id }
+            | Self::Undo { id }
+            | Self::Commit { id } => Some(id),
+        }
+    }
+
+    /// Checks the ID, which becomes a file name.
+    pub(super) fn validate(&self) -> NodeApiResult<()> {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
+        let is_valid =
+            |id: &str| (1..=MAX_ID_BYTES).contains(&id.len()) && id.chars().all(is_allowed);
+        if matches!(self, Self::Backup { .. }) || self.id().is_none_or(is_valid) {
+            return Ok(());
+        }
+        let text = format!(
+            "invalid operation ID: expected 1 to {MAX_ID_BYTES} letters, digits, `-` or `_`"
+        );
+        Err(fail(ErrorKind::Invalid, text))
+    }
+}
+
+/// A line of a response. The last one is not `Progress`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Event {
+    Progress(Progress),
+    Done(Value),
+    Failed { kind: String, text: String },
+}
+
+/// Every other kind is sent as an internal error.
+pub(super) const KINDS: [(&str, ErrorKind); 5] = [
+    ("invalid", ErrorKind::Invalid),
+    ("not-found", ErrorKind::NotFound),
+    ("conflict", ErrorKind::Conflict),
+    ("denied", ErrorKind::Denied),
+    ("unavailable", ErrorKind::Unavailable),
+];
+
+impl Event {
+    pub(super) fn of(result: NodeApiResult<Value>) -> Self {
+        match result {
+            Ok(value) => Self::Done(value),
+            Err(error) => {
+                let known = KINDS.iter().find(|(_, kind)| *kind == error.kind);
+                let kind = known.map_or("internal", |(name, _)| name).to_owned();
+                Self::Failed { kind, text: error.text }
+            }
+        }
+    }
+}

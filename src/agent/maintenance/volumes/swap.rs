@@ -1,0 +1,249 @@
+//! Replaces the data of volumes with staged data, and back. Each step is journaled before it is
+//! performed, and a hold keeps tasks off the volumes until all are complete.
+//!
+//! Where a rename is possible, the two trees exchange their places atomically. A mount point or a
+//! directory with a quota must stay, so its data is saved and then overwritten.
+
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use stead_backup::local::copier::{Copier, Pair, Request};
+use stead_backup::local::paths;
+use stead_http::node_api::NodeApiResult;
+use stead_sys::clock;
+use stead_sys::error::ErrorKind;
+use stead_sys::tasks::blocking;
+
+use super::journal::{self, Entry, Operation, Phase, Step};
+use super::{Local, capture, failed, survey};
+use crate::agent::maintenance::fail;
+
+/// Time for which a swap waits until no task uses its volumes.
+const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+pub(super) async fn swap(local: &Local<'_>, id: &str) -> NodeApiResult<()> {
+    let staged = Operation::load(local, id).await?.filter(|it| it.phase != Phase::Disposable);
+    let mut operation = staged.ok_or_else(|| {
+        fail(ErrorKind::NotFound, format!("the node has no local copy with the ID {id}"))
+    })?;
+    match operation.phase {
+        Phase::Undoing => return Err(fail(ErrorKind::Conflict, "the operation is being undone")),
+        Phase::Swapped | Phase::Disposable => {}
+        Phase::Staged | Phase::Swapping => {
+            begin(local, &mut operation, Phase::Swapping).await?;
+            for index in 0..operation.entries.len() {
+                swap_entry(local, &mut operation, index).await?;
+            }
+            operation.phase = Phase::Swapped;
+            operation.save(local)?;
+        }
+    }
+    local.client.release_paths(id).await;
+    Ok(())
+}
+
+pub(super) async fn undo(local: &Local<'_>, id: &str) -> NodeApiResult<()> {
+    let Some(mut operation) = Operation::load(local, id).await? else { return Ok(()) };
+    if !matches!(operation.phase, Phase::Disposable | Phase::Staged) {
+        begin(local, &mut operation, Phase::Undoing).await?;
+        for entry in operation.entries.iter().rev() {
+            undo_entry(entry).await?;
+        }
+        operation.phase = Phase::Disposable;
+        operation.save(local)?;
+    }
+    local.client.release_paths(id).await;
+    operation.remove(local).await
+}
+
+pub(super) async fn commit(local: &Local<'_>, id: &str) -> NodeApiResult<()> {
+    let Some(operation) = Operation::load(local, id).await? else { return Ok(()) };
+    if is_partial(operation.phase) {
+        let text = format!("the data of operation {id} is partly replaced, so its copies are kept");
+        return Err(fail(ErrorKind::Conflict, text));
+    }
+    local.client.release_paths(id).await;
+    operation.remove(local).await
+}
+
+/// Removes the copies of a request that failed or was cancelled.
+pub(super) async fn discard_unfinished(local: &Local<'_>, id: &str) {
+    capture::release(local).await;
+    if let Ok(Some(operation)) = Operation::load(local, id).await
+        && operation.phase == Phase::Disposable
+        && let Err(error) = operation.remove(local).await
+    {
+        tracing::warn!(%error, "failed to remove a local copy of a volume");
+    }
+}
+
+/// Completes the step that each operation was in.
+pub(super) async fn recover(local: &Local<'_>) -> NodeApiResult<()> {
+    let mut ids = local.client.holds();
+    ids.retain(|id| id != capture::HOLD_ID);
+    for id in ids.into_iter().chain(journal::ids(local).await?) {
+        let _lock = local.cx.volumes.lock(&id).await;
+        let recovered = match Operation::load(local, &id).await.map(|it| it.map(|it| it.phase)) {
+            Ok(Some(Phase::Swapping)) => swap(local, &id).await,
+            Ok(Some(Phase::Undoing)) => undo(local, &id).await,
+            Ok(_) => {
+                local.client.release_paths(&id).await;
+                discard_unfinished(local, &id).await;
+                Ok(())
+            }
+            Err(error) => Err(error),
+        };
+        if let Err(error) = recovered {
+            tracing::error!(%id, %error, "failed to complete the replacement of a volume's data");
+        }
+    }
+    Ok(())
+}
+
+fn is_partial(phase: Phase) -> bool {
+    matches!(phase, Phase::Swapping | Phase::Undoing)
+}
+
+/// Holds the volumes, waits until their tasks have exited, and records `phase`.
+async fn begin(local: &Local<'_>, operation: &mut Operation, phase: Phase) -> NodeApiResult<()> {
+    let paths: Vec<PathBuf> = operation.entries.iter().flat_map(|it| it.aliases.clone()).collect();
+    let (id, before) = (operation.id.clone(), operation.phase);
+    let begun = async {
+        let held = local.client.hold_paths(&id, paths.clone()).await;
+        held.map_err(|reason| fail(ErrorKind::Internal, reason))?;
+        wait_until_unused(local, &paths).await?;
+        operation.phase = phase;
+        operation.save(local)
+    };
+    let begun = begun.await;
+    if begun.is_err() && !is_partial(before) {
+        local.client.release_paths(&id).await;
+    }
+    begun
+}
+
+async fn wait_until_unused(local: &Local<'_>, paths: &[PathBuf]) -> NodeApiResult<()> {
+    let started = clock::monotonic();
+    loop {
+        // A task stops counting as starting only after it counts as running.
+        let is_starting = local.client.is_starting_on(paths);
+        let user = survey::running(local.client).await?.into_iter().find(|task| {
+            task.mounts.iter().any(|mount| paths.iter().any(|path| mount.source.starts_with(path)))
+        });
+        if user.is_none() && !is_starting {
+            return Ok(());
+        }
+        if started.elapsed() > IDLE_TIMEOUT {
+            let job = user
+                .map_or_else(|| "a job".to_owned(), |it| format!("job {:?}", it.task.alloc.job_id));
+            let text = format!("failed to replace the data: {job} uses it; hint: stop the job");
+            return Err(fail(ErrorKind::Conflict, text));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn inode(path: &Path) -> io::Result<Option<u64>> {
+    Ok(paths::inspect(path)?.map(|meta| meta.ino()))
+}
+
+async fn swap_entry(
+    local: &Local<'_>,
+    operation: &mut Operation,
+    index: usize,
+) -> NodeApiResult<()> {
+    let mut entry = operation.entries[index].clone();
+    let action = format!("replace {}", entry.path.display());
+    let mut record = |entry: &Entry| {
+        operation.entries[index] = entry.clone();
+        operation.save(local)
+    };
+    if entry.step == Step::Untouched {
+        if !entry.is_new && inode(&entry.path).map_err(failed(&action))?.is_none() {
+            entry.is_new = true;
+            record(&entry)?;
+        }
+        create(local, &entry).await?;
+        let staged = inode(&entry.staged()).map_err(failed(&action))?;
+        let is_possible = paths::can_exchange(&entry.path, &entry.staged(), &entry.keep);
+        let is_possible = is_possible.map_err(failed(&action))?;
+        if let Some(staged) = staged.filter(|_| is_possible) {
+            entry.step = Step::Exchange(staged);
+            record(&entry)?;
+        }
+    }
+    if let Step::Exchange(staged) = entry.step {
+        let is_done = |entry: &Entry| inode(&entry.path).map(|now| now == Some(staged));
+        if is_done(&entry).map_err(failed(&action))? {
+            return Ok(());
+        }
+        let exchanged = exchange(&entry).await;
+        if is_done(&entry).map_err(failed(&action))? {
+            return exchanged.map_err(failed(action));
+        }
+    }
+    if entry.step != Step::Overwrite {
+        let (from, keep) = (entry.path.clone(), entry.keep.clone());
+        // Unlike `Replace`, these requests check the free space.
+        copy(&[Request::Begin(vec![Pair { from, to: entry.replaced(), keep }]), Request::Finish]).await?;
+        let dir = entry.work_dir.clone();
+        blocking(move || paths::sync(&dir)).await.map_err(failed(action))?;
+        entry.step = Step::Overwrite;
+        record(&entry)?;
+    }
+    copy(&[Request::Replace(Pair { from: entry.staged(), to: entry.path, keep: entry.keep })]).await
+}
+
+/// Creates the entry's volume and path, if they are missing.
+async fn create(local: &Local<'_>, entry: &Entry) -> NodeApiResult<()> {
+    let (volumes, _) = local.client.dynamic_volumes().await;
+    let volume = entry.definition.as_ref();
+    let is_known = volume.is_some_and(|it| volumes.iter().any(|known| known.volume.id == it.id));
+    // A built-in plugin creates the directory of a new volume, with its quota.
+    if entry.is_new && volume.is_none_or(|it| is_known || it.plugin_id.is_empty()) {
+        let action = format!("create {}", entry.path.display());
+        paths::create_empty(&entry.path, entry.is_file).map_err(failed(action))?;
+    }
+    match volume.filter(|_| entry.is_new || !is_known) {
+        Some(volume) => {
+            let provided = local.client.provide_volume(volume.clone()).await;
+            provided.map_err(|reason| fail(ErrorKind::Internal, reason))
+        }
+        None => Ok(()),
+    }
+}
+
+async fn undo_entry(entry: &Entry) -> NodeApiResult<()> {
+    let action = format!("put back {}", entry.path.display());
+    match entry.step {
+        // An empty volume must not remain, because a job would start on it.
+        _ if entry.is_new => journal::remove_dir(&entry.path).await,
+        Step::Exchange(staged) if inode(&entry.path).map_err(failed(&action))? == Some(staged) => {
+            exchange(entry).await.map_err(failed(action))
+        }
+        Step::Untouched | Step::Exchange(_) => Ok(()),
+        Step::Overwrite => {
+            let (to, keep) = (entry.path.clone(), entry.keep.clone());
+            copy(&[Request::Replace(Pair { from: entry.replaced(), to, keep })]).await
+        }
+    }
+}
+
+async fn exchange(entry: &Entry) -> io::Result<()> {
+    let (path, staged) = (entry.path.clone(), entry.staged());
+    blocking(move || paths::exchange(&path, &staged)).await
+}
+
+async fn copy(requests: &[Request]) -> NodeApiResult<()> {
+    let mut copier = Copier::start().map_err(failed("start the copy process"))?;
+    for request in requests {
+        let results = copier.call(request, |_, _| {}).await.map_err(failed("copy the data"))?;
+        if let Some(reason) = results.into_iter().find_map(Result::err) {
+            return Err(fail(ErrorKind::Internal, reason));
+        }
+    }
+    Ok(())
+}

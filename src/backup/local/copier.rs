@@ -1,0 +1,245 @@
+//! The child process that copies volumes, and the agent's handle to it. They exchange lines of JSON.
+//!
+//! The agent freezes and thaws the tasks. The child thaws them and exits when its standard input
+//! closes, so that a killed agent leaves no task paused.
+
+use std::io::{self, BufRead as _, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::{ExitCode, Stdio};
+use std::sync::mpsc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use stead_sys::{clock, quota};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
+use tokio::process::{Child, ChildStdin, ChildStdout};
+
+use super::freezer;
+use super::mirror::Mirror;
+
+/// The first argument of the child process.
+pub const VERB: &str = "__copy";
+
+/// A first pass that takes longer is repeated, so that less is left for the pause.
+const SHORT_PASS: Duration = Duration::from_secs(1);
+/// Bytes between checks of the free space.
+const CHECK_BYTES: u64 = 8 << 20;
+/// Space that copies leave free for the tasks, unless it exceeds 5% of the file system.
+const RESERVE_BYTES: u64 = 512 << 20;
+const STACK_BYTES: usize = 8 << 20;
+
+/// A volume and its copy. Neither path has symlinks.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Pair {
+    /// The source.
+    pub from: PathBuf,
+    /// The copy, which is created if it is missing.
+    pub to: PathBuf,
+    /// Relative paths that are neither read nor changed.
+    pub keep: Vec<String>,
+}
+
+/// Facts about a finished copy.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Copied {
+    /// Whether the file system can share the blocks of source and copy.
+    pub may_reflink: bool,
+    /// Whether every write since the start of the copy has updated the change time of its file.
+    pub has_reliable_times: bool,
+    /// Mount points within the source, which were skipped.
+    pub mounts: Vec<String>,
+}
+
+/// The result of each pair.
+pub type Results = Vec<Result<Copied, String>>;
+
+/// A request to the child.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Request {
+    /// Copies sources that may be changing, after checking the free space.
+    Begin(Vec<Pair>),
+    /// Makes the copies of the last `Begin` exact. The sources must not change.
+    Finish,
+    /// Replaces the content of `to`, durably.
+    Replace(Pair),
+    /// Sets the freezer files to thaw when the agent disappears. The response is empty.
+    Guard(Vec<PathBuf>),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+enum Response {
+    Progress { done: u64, total: u64 },
+    Done(Results),
+}
+
+/// The child process, which is killed when this is dropped.
+#[derive(Debug)]
+pub struct Copier {
+    _child: Child,
+    input: ChildStdin,
+    output: Lines<BufReader<ChildStdout>>,
+}
+
+impl Copier {
+    /// Starts the child.
+    pub fn start() -> io::Result<Self> {
+        let mut command =
+            tokio::process::Command::from(stead_sys::command::command("/proc/self/exe"));
+        command.arg0("stead").arg(VERB).stdin(Stdio::piped()).stdout(Stdio::piped());
+        // A signal to the agent's process group must not keep the child from thawing the tasks.
+        let mut child = command.process_group(0).kill_on_drop(true).spawn()?;
+        let pipes = child.stdin.take().zip(child.stdout.take());
+        let (input, output) = pipes.ok_or(io::ErrorKind::BrokenPipe)?;
+        Ok(Self { _child: child, input, output: BufReader::new(output).lines() })
+    }
+
+    /// Runs a request. `on_progress` receives the bytes that are done, and their total.
+    pub async fn call(
+        &mut self,
+        request: &Request,
+        mut on_progress: impl FnMut(u64, u64) + Send,
+    ) -> io::Result<Results> {
+        let line = serde_json::to_string(request)? + "\n";
+        self.input.write_all(line.as_bytes()).await?;
+        while let Some(line) = self.output.next_line().await? {
+            match serde_json::from_str(&line)? {
+                Response::Progress { done, total } => on_progress(done, total),
+                Response::Done(results) => return Ok(results),
+            }
+        }
+        Err(io::Error::other("the copy process exited unexpectedly"))
+    }
+}
+
+/// Runs the child process.
+pub fn main() -> ExitCode {
+    let (requests, received) = mpsc::sync_channel(1);
+    let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
+    if thread.spawn(move || serve(&received)).is_err() {
+        return ExitCode::FAILURE;
+    }
+    let mut frozen = Vec::new();
+    for line in io::stdin().lock().lines().map_while(Result::ok) {
+        let Ok(request) = serde_json::from_str::<Request>(&line) else { break };
+        if let Request::Guard(files) = &request {
+            frozen.clone_from(files);
+        }
+        if requests.send(request).is_err() {
+            break;
+        }
+    }
+    freezer::thaw(&frozen);
+    ExitCode::SUCCESS
+}
+
+fn respond(response: &Response) {
+    // A failure means that the agent has exited, which ends this process too.
+    drop(writeln!(io::stdout(), "{}", serde_json::json!(response)));
+}
+
+/// One pair, with the size of its source.
+struct Work {
+    pair: Pair,
+    mirror: Mirror,
+    total: u64,
+}
+
+fn serve(requests: &mpsc::Receiver<Request>) {
+    let mut works: Vec<Result<Work, String>> = Vec::new();
+    for request in requests {
+        match request {
+            Request::Begin(pairs) => {
+                works = pairs.into_iter().map(Work::open).collect();
+                let started = clock::monotonic();
+                advance(&mut works, |work| work.check_space().and_then(|()| work.pass(false)));
+                if started.elapsed() > SHORT_PASS {
+                    advance(&mut works, |work| work.pass(false));
+                }
+            }
+            Request::Finish => advance(&mut works, |work| work.pass(true)),
+            Request::Replace(pair) => {
+                works = vec![Work::open(pair)];
+                advance(&mut works, Work::replace);
+            }
+            Request::Guard(_) => {
+                respond(&Response::Done(Vec::new()));
+                continue;
+            }
+        }
+        let result = |work: &Result<Work, String>| match work {
+            Ok(Work { mirror, .. }) => Ok(Copied {
+                may_reflink: mirror.may_reflink,
+                has_reliable_times: mirror.has_reliable_times,
+                mounts: mirror.mounts.clone(),
+            }),
+            Err(reason) => Err(reason.clone()),
+        };
+        respond(&Response::Done(works.iter().map(result).collect()));
+    }
+}
+
+/// Applies `step` to each pair that has not failed.
+fn advance(works: &mut [Result<Work, String>], step: impl Fn(&mut Work) -> io::Result<()>) {
+    for slot in works {
+        if let Ok(work) = slot
+            && let Err(error) = step(work)
+        {
+            *slot = Err(failure(&work.pair, &error));
+        }
+    }
+}
+
+fn failure(pair: &Pair, error: &io::Error) -> String {
+    format!("failed to copy {}: {error}", pair.from.display())
+}
+
+impl Work {
+    fn open(pair: Pair) -> Result<Self, String> {
+        let opened = Mirror::open(&pair.from, &pair.to, pair.keep.clone());
+        match opened.and_then(|mirror| Ok((mirror.measure()?, mirror))) {
+            Ok((total, mirror)) => Ok(Self { pair, mirror, total }),
+            Err(error) => Err(failure(&pair, &error)),
+        }
+    }
+
+    fn check_space(&self) -> io::Result<()> {
+        let needed = if self.mirror.may_reflink { 0 } else { self.total };
+        check_space(self.pair.to.parent().unwrap_or(&self.pair.to), needed)
+    }
+
+    fn pass(&mut self, is_last: bool) -> io::Result<()> {
+        let (dir, total) = (self.pair.to.parent().unwrap_or(&self.pair.to), self.total);
+        let (mut done, mut checked) = (0, 0);
+        self.mirror.pass(is_last, &mut |bytes| {
+            done += bytes;
+            if done - checked < CHECK_BYTES {
+                return Ok(());
+            }
+            checked = done;
+            respond(&Response::Progress { done: done.min(total), total });
+            check_space(dir, 0)
+        })
+    }
+
+    fn replace(&mut self) -> io::Result<()> {
+        self.mirror.clear()?;
+        self.mirror.pass(true, &mut |_| Ok(()))?;
+        super::paths::sync(&self.pair.to)
+    }
+}
+
+/// Fails if writing `needed` bytes in `dir` would leave too little space for the tasks.
+pub fn check_space(dir: &Path, needed: u64) -> io::Result<()> {
+    let space = quota::space(dir)?;
+    let needed = needed.saturating_add(RESERVE_BYTES.min(space.total / 20));
+    if space.total == 0 || space.available >= needed {
+        return Ok(());
+    }
+    let text = format!(
+        "not enough disk space for a local copy in {}: {} MiB are needed and {} MiB are free",
+        dir.display(),
+        needed.div_ceil(1 << 20),
+        space.available >> 20
+    );
+    Err(io::Error::new(io::ErrorKind::StorageFull, text))
+}

@@ -1,0 +1,274 @@
+//! Makes one tree a copy of another, in passes. A pass over a changing tree is approximate. A later
+//! pass over the unchanging tree is exact, and reads only the files that may have changed.
+//!
+//! A file is not read again if its inode and its change time are the same, and:
+//!
+//! - That time was well before the previous pass. Timestamps are coarse, so a write shortly after
+//!   another may leave them equal.
+//! - Its dirty pages were written back before it was copied. Only the first write to a clean page of
+//!   a shared mapping updates the time.
+//! - Its file system is known to behave like this.
+
+use std::collections::HashMap;
+use std::ffi::OsStr;
+use std::fs::{self, File, Metadata};
+use std::io;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+use nix::fcntl::{AT_FDCWD, AtFlags, OFlag, readlinkat};
+use nix::sys::stat::{Mode, SFlag, mkdirat, mknodat};
+use nix::sys::statfs::{BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, FsType, XFS_SUPER_MAGIC, fstatfs};
+use nix::unistd::linkat;
+use stead_sys::clock;
+
+use super::contents::{self, OnBytes};
+use super::entries::{self, Entry, Found, Kept};
+
+/// Exceeds the granularity of timestamps, which is 1 s on ext4 with small inodes.
+const SETTLE_SECONDS: i64 = 2;
+/// After this many files, one sync of the whole file system is cheaper.
+const MAX_FILE_SYNCS: usize = 256;
+const MAX_REPORTED_MOUNTS: usize = 16;
+
+/// Device and inode.
+type FileId = (u64, u64);
+
+fn id(meta: &Metadata) -> FileId {
+    (meta.dev(), meta.ino())
+}
+
+/// The source of a copied file.
+#[derive(Debug, Clone, Copy)]
+struct Origin {
+    id: FileId,
+    /// The change time, if any later write changes it.
+    settled: Option<(i64, i64)>,
+}
+
+/// A source and its copy.
+#[derive(Debug)]
+pub(super) struct Mirror {
+    from: Entry,
+    to: Entry,
+    keep: Vec<String>,
+    /// Whether the change times of the source show every write.
+    pub has_reliable_times: bool,
+    /// Whether the copy can probably share the blocks of the source.
+    pub may_reflink: bool,
+    /// The mount points that the last pass skipped.
+    pub mounts: Vec<String>,
+    /// By inode of the copy.
+    origins: HashMap<u64, Origin>,
+}
+
+/// The state of one pass.
+struct Pass<'a> {
+    root: &'a Entry,
+    kept: Kept<'a>,
+    origins: &'a mut HashMap<u64, Origin>,
+    mounts: &'a mut Vec<String>,
+    /// The first path of each file with several links.
+    links: HashMap<FileId, PathBuf>,
+    /// Change times before this one are settled. `None` if no later pass can rely on them.
+    settled_before: Option<i64>,
+    may_reflink: bool,
+    syncs: usize,
+    on_bytes: OnBytes<'a>,
+}
+
+impl Mirror {
+    /// Opens two paths without symlinks, and creates `to` if it is missing.
+    pub(super) fn open(from: &Path, to: &Path, keep: Vec<String>) -> io::Result<Self> {
+        let from = Entry::root(from)?;
+        super::paths::create_empty(to, !from.meta.is_dir())?;
+        let to = Entry::root(to)?;
+        let kind = from.meta.file_type();
+        if kind != to.meta.file_type() || !(kind.is_dir() || kind.is_file()) {
+            return Err(io::Error::other("expected two directories or two regular files"));
+        }
+        let file_system = |entry: &Entry| fstatfs(&entry.file).map(|it| it.filesystem_type());
+        let (source, copy): (FsType, FsType) = (file_system(&from)?, file_system(&to)?);
+        let is_same_xfs = source == XFS_SUPER_MAGIC && from.meta.dev() == to.meta.dev();
+        Ok(Self {
+            has_reliable_times: [EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, BTRFS_SUPER_MAGIC]
+                .contains(&source),
+            may_reflink: is_same_xfs || (source == BTRFS_SUPER_MAGIC && copy == source),
+            from,
+            to,
+            keep,
+            mounts: Vec::new(),
+            origins: HashMap::new(),
+        })
+    }
+
+    /// Returns the disk space that a copy without reflinks needs.
+    pub(super) fn measure(&self) -> io::Result<u64> {
+        entries::measure(&self.from, Path::new(""), Kept(&self.keep))
+    }
+
+    /// Empties the copy, so that old and new data never count against a quota together.
+    pub(super) fn clear(&self) -> io::Result<()> {
+        if !self.to.meta.is_dir() {
+            return Ok(());
+        }
+        entries::clear(&self.to, Path::new(""), Kept(&self.keep))
+    }
+
+    /// Updates the copy. `is_last` omits the work that only speeds up a later pass.
+    pub(super) fn pass(&mut self, is_last: bool, on_bytes: OnBytes<'_>) -> io::Result<()> {
+        let now = clock::unix_nanos() / 1_000_000_000;
+        self.from.meta = self.from.file.metadata()?;
+        self.mounts.clear();
+        let mut pass = Pass {
+            root: &self.to,
+            kept: Kept(&self.keep),
+            origins: &mut self.origins,
+            mounts: &mut self.mounts,
+            links: HashMap::new(),
+            settled_before: (self.has_reliable_times && !is_last).then_some(now - SETTLE_SECONDS),
+            may_reflink: self.may_reflink,
+            syncs: 0,
+            on_bytes: &mut |bytes| on_bytes(bytes),
+        };
+        if self.from.meta.is_dir() {
+            pass.directory(&self.from, &self.to, Path::new(""))
+        } else {
+            pass.file(&self.from, &self.to)
+        }
+    }
+}
+
+impl Pass<'_> {
+    fn directory(&mut self, from: &Entry, to: &Entry, path: &Path) -> io::Result<()> {
+        entries::check_depth(path)?;
+        let mut names = from.names()?;
+        names.sort_unstable();
+        for name in to.names()?.iter().filter(|name| names.binary_search(name).is_err()) {
+            entries::remove(to, name, &path.join(name), self.kept)?;
+        }
+        for name in &names {
+            let path = path.join(name);
+            if self.kept.contains(&path) {
+                continue;
+            }
+            match from.find(name)? {
+                Found::Entry(entry) if entry.meta.is_dir() => {
+                    self.subdirectory(&entry, to, name, &path)?;
+                }
+                Found::Entry(entry) => self.leaf(&entry, to, name, &path).map_err(|error| {
+                    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+                })?,
+                Found::Missing => entries::remove(to, name, &path, self.kept)?,
+                Found::MountPoint if self.mounts.len() < MAX_REPORTED_MOUNTS => {
+                    self.mounts.push(path.display().to_string());
+                }
+                Found::MountPoint => {}
+            }
+        }
+        to.adopt_metadata(from)
+    }
+
+    fn subdirectory(
+        &mut self,
+        from: &Entry,
+        dir: &Entry,
+        name: &OsStr,
+        path: &Path,
+    ) -> io::Result<()> {
+        let to = match dir.find(name)? {
+            Found::MountPoint => return Ok(()),
+            Found::Entry(entry) if entry.meta.is_dir() => entry,
+            Found::Entry(_) | Found::Missing => {
+                entries::remove(dir, name, path, self.kept)?;
+                mkdirat(&dir.file, name, Mode::S_IRWXU)?;
+                dir.open(name)?
+            }
+        };
+        self.directory(from, &to, path)
+    }
+
+    /// Copies an entry that is not a directory.
+    fn leaf(&mut self, from: &Entry, dir: &Entry, name: &OsStr, path: &Path) -> io::Result<()> {
+        let (meta, kind) = (&from.meta, from.meta.file_type());
+        let existing = match dir.find(name)? {
+            Found::MountPoint => return Ok(()),
+            Found::Entry(entry) => Some(entry),
+            Found::Missing => None,
+        };
+        if kind.is_file() && meta.nlink() > 1 {
+            if let Some(first) = self.links.get(&id(meta)) {
+                let first = self.root.open(first.as_os_str())?;
+                if existing.is_none_or(|entry| id(&entry.meta) != id(&first.meta)) {
+                    entries::remove(dir, name, path, self.kept)?;
+                    linkat(AT_FDCWD, &first.path(), &dir.file, name, AtFlags::AT_SYMLINK_FOLLOW)?;
+                }
+                return Ok(());
+            }
+            self.links.insert(id(meta), path.to_owned());
+        }
+        if let Some(to) = existing {
+            let origin = self.origins.get(&to.meta.ino());
+            if kind.is_file() && to.meta.is_file() && origin.is_some_and(|it| it.id == id(meta)) {
+                return self.file(from, &to);
+            }
+            entries::remove(dir, name, path, self.kept)?;
+        }
+        if kind.is_socket() {
+            return Ok(());
+        }
+        if kind.is_symlink() {
+            std::os::unix::fs::symlink(readlinkat(&from.file, "")?, dir.path().join(name))?;
+        } else {
+            let format = SFlag::from_bits_truncate(meta.mode()) & SFlag::S_IFMT;
+            mknodat(&dir.file, name, format, Mode::S_IRUSR | Mode::S_IWUSR, meta.rdev())?;
+        }
+        let to = dir.open(name)?;
+        if to.meta.file_type() != kind {
+            return Err(io::Error::other("the copy was replaced by another process"));
+        }
+        self.origins.remove(&to.meta.ino());
+        if kind.is_file() { self.file(from, &to) } else { to.adopt_metadata(from) }
+    }
+
+    fn file(&mut self, from: &Entry, to: &Entry) -> io::Result<()> {
+        let (meta, changed) = (&from.meta, (from.meta.ctime(), from.meta.ctime_nsec()));
+        let origin = self.origins.get(&to.meta.ino());
+        if origin.is_some_and(|origin| origin.settled == Some(changed)) {
+            return Ok(());
+        }
+        let is_known = origin.is_some();
+        let source = open_for_reading(from)?;
+        let copy = File::options().read(true).write(true).open(to.path())?;
+        if self.settled_before.is_some() {
+            self.write_back(&source)?;
+        }
+        if is_known && !self.may_reflink && !contents::is_sparse(&source, meta.len())? {
+            contents::update(&source, &copy, meta.len(), self.on_bytes)?;
+        } else {
+            contents::copy(&source, &copy, meta.len(), self.on_bytes)?;
+        }
+        let settled = self.settled_before.filter(|limit| changed.0 < *limit).map(|_| changed);
+        self.origins.insert(to.meta.ino(), Origin { id: id(meta), settled });
+        to.adopt_metadata(from)
+    }
+
+    fn write_back(&mut self, file: &File) -> io::Result<()> {
+        self.syncs += 1;
+        match self.syncs.cmp(&MAX_FILE_SYNCS) {
+            std::cmp::Ordering::Less => file.sync_data(),
+            std::cmp::Ordering::Equal => Ok(nix::unistd::syncfs(file)?),
+            std::cmp::Ordering::Greater => Ok(()),
+        }
+    }
+}
+
+/// Keeps the access time, unless the process lacks the permission.
+fn open_for_reading(entry: &Entry) -> io::Result<File> {
+    let mut options = fs::OpenOptions::new();
+    let opened = options.read(true).custom_flags(OFlag::O_NOATIME.bits()).open(entry.path());
+    opened.or_else(|_| File::open(entry.path()))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,125 @@
+//! The data that jobs mount, according to their definitions. Stopped jobs have no other record.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+use stead_model::bind_mount::bind_mounts;
+use stead_model::volume_claim::VolumeClaims;
+use stead_model::{Job, Task, TaskGroup, host_volume, named_volume};
+
+use crate::manifest::JobRef;
+use crate::options::TaskOptions;
+
+/// The source of a mount.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Source {
+    /// The volume that a `volume` block reaches by this name.
+    Block(String),
+    /// A Docker named volume of the job's namespace.
+    Named(String),
+    /// A path on the host.
+    Path(PathBuf),
+    /// Data that is not backed up.
+    Unsupported {
+        /// Its name in reports.
+        name: String,
+        /// The reason.
+        reason: String,
+    },
+}
+
+/// One mount of one task.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Use {
+    /// The job, or the parent of a periodic or dispatched run.
+    pub job: JobRef,
+    /// The mounted data.
+    pub source: Source,
+    /// Path in the task. Empty if it is unknown.
+    pub target: PathBuf,
+    /// Whether the mount is writable.
+    pub writes: bool,
+    /// The task's options.
+    pub options: TaskOptions,
+    /// Name of the task, for finding its dump.
+    pub task: String,
+}
+
+/// Returns the job to which the data of `job` belongs.
+pub fn owner(job: &Job) -> JobRef {
+    let key = VolumeClaims::owner(job);
+    JobRef { namespace: key.namespace.to_string(), id: key.id.to_string() }
+}
+
+/// Returns the mounts of the instance of `group` with this index. Host paths that contain variables
+/// are left out.
+pub fn declared(job: &Job, group: &TaskGroup, index: u64) -> Vec<Use> {
+    let mut uses = Vec::new();
+    for task in &group.tasks {
+        let options = TaskOptions::of(job, group, task);
+        for (source, target, writes) in mounts(job, group, task, index) {
+            let (job, options, task) = (owner(job), options.clone(), task.name.clone());
+            uses.push(Use { job, source, target: target.into(), writes, options, task });
+        }
+    }
+    uses
+}
+
+/// Returns the source and the target of each mount, and whether it is writable.
+fn mounts<'a>(
+    job: &Job,
+    group: &TaskGroup,
+    task: &'a Task,
+    index: u64,
+) -> Vec<(Source, &'a str, bool)> {
+    let unsupported = |name, reason: &str| Source::Unsupported { name, reason: reason.to_owned() };
+    let mut mounts = Vec::new();
+    for mount in &task.volume_mounts {
+        let Some(request) = group.volumes.get(&mount.volume) else { continue };
+        let name = host_volume::source_name(request, index);
+        let source = if host_volume::is_host(request) {
+            Source::Block(name)
+        } else {
+            unsupported(name, "CSI volumes are not backed up")
+        };
+        mounts.push((source, mount.destination.as_str(), !mount.read_only && !request.read_only));
+    }
+    if group.ephemeral_disk.sticky || group.ephemeral_disk.migrate {
+        let name = format!("ephemeral disk of {}.{}", owner(job).id, group.name);
+        mounts.push((unsupported(name, "ephemeral disks are not backed up"), "", true));
+    }
+    let written = named_volume::of_task(task);
+    if !written.is_empty() {
+        let alone = TaskGroup { tasks: vec![task.clone()], ..group.clone() };
+        for used in named_volume::of_instance(job, &alone, index) {
+            let target = written.iter().find(|it| it.name == used.name).map_or("", |it| it.target);
+            mounts.push((Source::Named(used.name), target, !used.read_only));
+        }
+    }
+    let config = task.config.as_ref().filter(|_| task.is_container());
+    for bind in config.map(bind_mounts).unwrap_or_default() {
+        if bind.source.starts_with('/') && !bind.source.contains("${") {
+            let target = config.and_then(|config| bind_target(config, bind.source));
+            let source = Source::Path(bind.source.into());
+            mounts.push((source, target.unwrap_or_default(), !bind.read_only));
+        }
+    }
+    mounts
+}
+
+fn bind_target<'a>(
+    config: &'a serde_json::Map<String, serde_json::Value>,
+    source: &str,
+) -> Option<&'a str> {
+    let items = |key| stead_model::bind_mount::items(config, key).iter();
+    let in_entry = items("volumes").find_map(|entry| {
+        entry.as_str()?.strip_prefix(source)?.strip_prefix(':')?.split(':').next()
+    });
+    in_entry.or_else(|| {
+        let block =
+            items("mount").chain(items("mounts")).find(|block| block["source"] == source)?;
+        block["target"].as_str()
+    })
+}
