@@ -17,7 +17,7 @@ type Period = fn(Date) -> (i16, i16);
 ///
 /// Periods without a backup do not count, so nothing expires while backups fail. Whatever the
 /// settings, these are kept: the newest complete backup, the last copy of each item that the newest
-/// backup failed to save, and the backups of other clusters.
+/// backup failed to save or whose node is gone, and the backups of other clusters.
 pub fn kept<'a>(
     backups: &'a [Manifest],
     config: &BackupConfig,
@@ -57,7 +57,10 @@ fn last_copies<'a>(backups: &[&'a Manifest]) -> Vec<&'a Manifest> {
     let failed: Vec<&Item> = newest.items.iter().filter(|it| it.status == Status::Failed).collect();
     let is_failing = |item: &Item| {
         let is_its_node = |it: &Item| it.kind == Kind::Node && it.node_name == item.node_name;
-        failed.iter().any(|it| it.is_same(item) || is_its_node(it))
+        // The servers garbage-collect a node that stays down.
+        let is_node_gone = newest.items.iter().all(|it| it.node_name != item.node_name);
+        (is_node_gone && item.kind != Kind::Node)
+            || failed.iter().any(|it| it.is_same(item) || is_its_node(it))
     };
     let (mut seen, mut kept) = (Vec::<&Item>::new(), Vec::new());
     for backup in backups {
@@ -109,6 +112,10 @@ mod tests {
         let mut backups: Vec<_> = (0..365).rev().map(|day| backup(day * 24, day < 10)).collect();
         for backup in &mut backups {
             backup.items.push(Item { name: "broken".into(), ..Item::default() });
+        }
+        assert_eq!(kept_days(&backups).last(), Some(&9));
+        for backup in &mut backups[..100] {
+            backup.items.remove(0);
         }
         assert_eq!(kept_days(&backups).last(), Some(&9));
     }

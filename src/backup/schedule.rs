@@ -44,8 +44,10 @@ pub struct Due {
     pub prune: Option<i64>,
     /// The next check.
     pub check: Option<i64>,
-    /// The time from which a backup counts as missing.
+    /// The time of the alert about a missing backup.
     pub missing: Option<i64>,
+    /// Whether a backup is missing. After an election, this precedes the alert.
+    pub is_overdue: bool,
 }
 
 /// Returns the next time of each activity.
@@ -67,10 +69,10 @@ pub fn due(config: &BackupConfig, history: &History, times: Times) -> Due {
     let retry = failed.zip(delay).map(|(run, delay)| past(run.finished) + delay);
     // Counting from the end keeps a backup that outlasts the period from running continuously.
     let backup = after(&config.schedule, last_run.map_or(0, |run| run.finished));
-    let missing = after(&config.schedule, started(&history.last_success)).map(|time| {
+    let deadlines = after(&config.schedule, started(&history.last_success)).map(|time| {
         let period = next(&config.schedule, time, &zone).map_or(MAX_GRACE, |then| then - time);
         let grace = period.min(MAX_GRACE);
-        (time + grace).max(past(times.elected) + grace.min(MAX_ELECTION_GRACE))
+        (time + grace, past(times.elected) + grace.min(MAX_ELECTION_GRACE))
     });
     let failed_check = history.last_check.as_ref().filter(|it| it.status == BackupOperation::FAILED);
     let check = after(&config.check_schedule, started(&history.last_check)).map(|time| {
@@ -79,7 +81,7 @@ pub fn due(config: &BackupConfig, history: &History, times: Times) -> Due {
     Due {
         backup: backup.map(|time| delayed(retry.map_or(time, |retry| retry.min(time)))),
         prune: after(&config.prune_schedule, history.last_prune).map(delayed),
-        check: check.map(delayed),
+        check: after(&config.check_schedule, started(&history.last_check)).map(delayed),
         missing: deadlines.map(|(overdue, caught_up)| overdue.max(caught_up)),
         is_overdue: deadlines.is_some_and(|(overdue, _)| overdue <= times.now),
     }
@@ -124,6 +126,7 @@ mod tests {
         ran(&mut history, "02T03:15", BackupOperation::SUCCEEDED);
         let due = due_at(&history, "09T10:00", "09T10:00");
         assert_eq!([due.backup, due.missing], [Some(at("09T10:01")), Some(at("09T10:30"))]);
+        assert!(due.is_overdue);
         ran(&mut history, "09T10:01", BackupOperation::SUCCEEDED);
         assert_eq!(due_at(&history, "09T10:00", "09T10:02").backup, Some(at("10T03:15")));
     }

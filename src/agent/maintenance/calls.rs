@@ -27,9 +27,21 @@ impl Maintenance {
         path: &str,
         body: Body,
     ) -> NodeApiResult<Body> {
+        self.answer(request(method, path, body)?).await
+    }
+
+    /// Returns a snapshot of the state, whose keys `passphrase` unwraps.
+    pub(super) async fn save_snapshot(&self, passphrase: &str) -> NodeApiResult<Body> {
+        let mut request = request(Method::GET, "operator/snapshot", Body::empty())?;
+        let value = passphrase.parse().map_err(|_| fail(ErrorKind::Invalid, "invalid passphrase"))?;
+        request.headers_mut().insert("x-stead-passphrase", value);
+        self.answer(request).await
+    }
+
+    async fn answer(&self, request: Request<Body>) -> NodeApiResult<Body> {
         let routes = self.routes.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let routes = routes.ok_or_else(|| fail(ErrorKind::Unavailable, "the agent is stopping"))?;
-        success(stead_http::answer(&routes, request(method, path, body)?, Hop::Node).await).await
+        success(stead_http::answer(&routes, request, Hop::Node).await).await
     }
 
     /// Like [`Self::call_api`], for the API of a node, which may be this agent's.

@@ -1,0 +1,195 @@
+//! The running operation with its progress, and those that wait for it. They last for one term.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use stead_backup::history;
+use stead_http::node_api::NodeApiResult;
+use stead_sys::error::ErrorKind;
+use stead_sys::tasks::CancellationToken;
+use stead_view::BackupOperation;
+use tokio::sync::Notify;
+
+use super::records::Settings;
+use super::{now, restore};
+use crate::agent::maintenance::fail;
+use crate::agent::maintenance::store::Store;
+
+const MAX_QUEUED: usize = 8;
+const ID_LENGTH: usize = 8;
+
+/// The task of an operation.
+#[derive(Debug, Clone)]
+pub(super) enum Work {
+    Backup,
+    /// Reads this percentage of the data.
+    Check(u8),
+    Prune,
+    Restore(Arc<restore::Plan>),
+}
+
+impl Work {
+    fn kind(&self) -> &'static str {
+        match self {
+            Self::Backup => history::BACKUP,
+            Self::Check(_) => history::CHECK,
+            Self::Prune => history::PRUNE,
+            Self::Restore(_) => history::RESTORE,
+        }
+    }
+}
+
+/// An operation that has not ended.
+#[derive(Debug)]
+pub(super) struct Operation {
+    pub id: String,
+    pub cancel: CancellationToken,
+    view: Mutex<BackupOperation>,
+}
+
+impl Operation {
+    pub(super) fn new(view: BackupOperation) -> Self {
+        Self { id: view.id.clone(), cancel: CancellationToken::new(), view: Mutex::new(view) }
+    }
+
+    pub(super) fn view(&self) -> BackupOperation {
+        lock(&self.view).clone()
+    }
+
+    pub(super) fn update(&self, change: impl FnOnce(&mut BackupOperation)) {
+        change(&mut lock(&self.view));
+    }
+
+    /// Starts a step.
+    pub(super) fn phase(&self, phase: impl Into<String>) {
+        self.update(|view| view.phase = phase.into());
+        self.progress(0, 0);
+    }
+
+    pub(super) fn progress(&self, done_bytes: u64, total_bytes: u64) {
+        self.update(|view| (view.done_bytes, view.total_bytes) = (done_bytes, total_bytes));
+    }
+
+    pub(super) fn warn(&self, warning: String) {
+        self.update(|view| view.warnings.push(warning));
+    }
+
+    /// Runs `work` until it ends or the operation is cancelled.
+    pub(super) async fn cancellable<T>(
+        &self,
+        work: impl Future<Output = NodeApiResult<T>>,
+    ) -> NodeApiResult<T> {
+        let result = self.cancel.run_until_cancelled(work).await;
+        result.unwrap_or_else(|| Err(fail(ErrorKind::Conflict, "an operator cancelled it")))
+    }
+}
+
+#[derive(Debug, Clone)]
+struct Entry {
+    operation: Arc<Operation>,
+    /// `None` once the operation has started.
+    work: Option<Work>,
+    term: Option<u64>,
+}
+
+/// The operations in the order of their execution.
+#[derive(Debug, Default)]
+pub(super) struct Queue {
+    entries: Mutex<VecDeque<Entry>>,
+    /// The result of the last operation, in case it could not be stored.
+    last: Mutex<Option<BackupOperation>>,
+    pub pushed: Notify,
+}
+
+impl Queue {
+    /// Adds an operation. A backup that has not started yet serves the request too.
+    pub(super) fn push(
+        &self,
+        store: &Store,
+        work: Work,
+        scheduled: bool,
+    ) -> NodeApiResult<BackupOperation> {
+        Settings::require(store)?;
+        let (term, mut entries) = (term(store), lock(&self.entries));
+        let is_same = |entry: &&Entry| {
+            let is_wanted = entry.term == term && !entry.operation.cancel.is_cancelled();
+            is_wanted && matches!((&entry.work, &work), (Some(Work::Backup), Work::Backup))
+        };
+        if let Some(waiting) = entries.iter().find(is_same) {
+            return Ok(waiting.operation.view());
+        }
+        if entries.len() >= MAX_QUEUED {
+            let text = format!("{MAX_QUEUED} operations are queued; hint: see `stead backup status`");
+            return Err(fail(ErrorKind::Busy, text));
+        }
+        let view = BackupOperation {
+            id: stead_sys::ids::uuid().chars().take(ID_LENGTH).collect(),
+            kind: work.kind().to_owned(),
+            scheduled,
+            status: BackupOperation::RUNNING.to_owned(),
+            started: now(),
+            phase: "waiting for the previous operation".to_owned(),
+            ..BackupOperation::default()
+        };
+        let operation = Arc::new(Operation::new(view.clone()));
+        entries.push_back(Entry { operation, work: Some(work), term });
+        self.pushed.notify_one();
+        Ok(view)
+    }
+
+    /// Shows an operation of an earlier term as the running one.
+    pub(super) fn adopt(&self, store: &Store, view: BackupOperation) -> Arc<Operation> {
+        let operation = Arc::new(Operation::new(view));
+        let entry = Entry { operation: Arc::clone(&operation), work: None, term: term(store) };
+        lock(&self.entries).push_front(entry);
+        operation
+    }
+
+    /// Starts the first operation. A request that arrived as an earlier term ended is dropped.
+    pub(super) fn next(&self, store: &Store) -> Option<(Arc<Operation>, Work)> {
+        let (term, mut entries) = (term(store), lock(&self.entries));
+        entries.retain(|entry| entry.term == term);
+        let entry = entries.front_mut()?;
+        Some((Arc::clone(&entry.operation), entry.work.take()?))
+    }
+
+    /// Removes an operation that has ended.
+    pub(super) fn remove(&self, result: BackupOperation) {
+        let id = result.id.clone();
+        *lock(&self.last) = Some(result);
+        lock(&self.entries).retain(|entry| entry.operation.id != id);
+    }
+
+    pub(super) fn clear(&self) {
+        lock(&self.entries).clear();
+    }
+
+    /// Returns the operation with this ID, or the first one if `id` is empty.
+    pub(super) fn find(&self, id: &str) -> Option<Arc<Operation>> {
+        let entries = lock(&self.entries);
+        let found = entries.iter().find(|entry| id.is_empty() || entry.operation.id == id);
+        found.map(|entry| Arc::clone(&entry.operation))
+    }
+
+    pub(super) fn last(&self) -> Option<BackupOperation> {
+        lock(&self.last).clone()
+    }
+
+    /// Requests the end of an operation, which is selected as in [`Self::find`].
+    pub(super) fn cancel(&self, id: &str) -> NodeApiResult<BackupOperation> {
+        let operation = self.find(id);
+        let operation = operation.ok_or_else(|| {
+            fail(ErrorKind::NotFound, "no backup, check, prune or restore is running")
+        })?;
+        operation.cancel.cancel();
+        Ok(operation.view())
+    }
+}
+
+fn term(store: &Store) -> Option<u64> {
+    store.0.raft().leadership().borrow().term()
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

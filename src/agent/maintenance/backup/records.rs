@@ -1,0 +1,88 @@
+//! The variables in which the leader stores the settings and results of backups.
+
+use serde::{Deserialize, Serialize};
+use stead_backup::RecoveryKey;
+use stead_backup::history::{self, History};
+use stead_backup::manifest::{Item, Kind, Manifest, Status};
+use stead_backup::target::Target;
+use stead_http::node_api::NodeApiResult;
+use stead_sys::error::ErrorKind;
+use stead_view::{BackupConfig, BackupItem};
+
+use crate::agent::maintenance::store::Store;
+use crate::agent::maintenance::volumes::Repository;
+use crate::agent::maintenance::fail;
+
+pub(super) const SETTINGS: &str = "backup/settings";
+pub(super) const HISTORY: &str = "backup/history";
+/// The items of the newest manifest, so that the status needs no access to the target.
+pub(super) const ITEMS: &str = "backup/items";
+
+const MAX_REASON_BYTES: usize = 400;
+
+/// The repository and the operator's settings.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Settings {
+    pub target: Target,
+    pub key: RecoveryKey,
+    /// Detects a target that holds another repository, such as a disk that is not mounted.
+    pub repository_id: String,
+    pub config: BackupConfig,
+    /// The last change of a schedule or of the repository, in Unix seconds.
+    pub configured: i64,
+    /// The nodes' warnings about the target.
+    pub warnings: Vec<String>,
+}
+
+impl Settings {
+    /// Returns the settings, or fails if backups are not set up.
+    pub(super) fn require(store: &Store) -> NodeApiResult<Self> {
+        store.get(SETTINGS)?.ok_or_else(|| {
+            let text = "backups are not set up; hint: run `stead backup init <target>`";
+            fail(ErrorKind::NotFound, text)
+        })
+    }
+
+    pub(super) fn repository(&self) -> Repository {
+        Repository {
+            target: self.target.clone(),
+            key: self.key.clone(),
+            id: Some(self.repository_id.clone()),
+            memory_mb: self.config.memory_mb,
+        }
+    }
+}
+
+pub(super) fn history(store: &Store) -> NodeApiResult<History> {
+    Ok(store.get(HISTORY)?.unwrap_or_default())
+}
+
+/// Stores the items of a backup. If they do not fit, those that were not saved come first.
+pub(super) async fn put_items(store: &Store, manifest: &Manifest) -> NodeApiResult<()> {
+    let mut items: Vec<&Item> = manifest.items.iter().collect();
+    items.sort_by_key(|item| (item.status == Status::Saved, item.status == Status::Skipped));
+    let mut bytes = 0;
+    let fits = |item: &BackupItem| {
+        bytes += history::json_bytes(item) + 1;
+        bytes < 2 * history::MAX_RECORD_BYTES
+    };
+    let items: Vec<BackupItem> = items.into_iter().map(item_view).take_while(fits).collect();
+    store.put(ITEMS, &items).await
+}
+
+pub(super) fn item_view(item: &Item) -> BackupItem {
+    let users = item.jobs.iter().filter(|_| item.kind != Kind::Jobs);
+    BackupItem {
+        kind: item.kind.as_str().to_owned(),
+        name: item.name.clone(),
+        namespace: item.namespace.clone(),
+        node_name: item.node_name.clone(),
+        jobs: users.map(|job| job.id.clone()).collect(),
+        status: item.status.as_str().to_owned(),
+        reason: history::clip(&item.reason, MAX_REASON_BYTES),
+        method: item.method.clone(),
+        size_bytes: item.size_bytes,
+        snapshot: item.snapshot.clone(),
+    }
+}

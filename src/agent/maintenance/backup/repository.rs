@@ -1,0 +1,110 @@
+//! The leader's access to the repository and to nodes.
+
+use std::fs::DirBuilder;
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use stead_backup::catalog::Catalog;
+use stead_backup::{EngineError, Session};
+use stead_http::node_api::{NodeApiError, NodeApiResult};
+use stead_model::node::NodeStatus;
+use stead_model::Node;
+use stead_state::{Table, Topic};
+use stead_sys::error::ErrorKind;
+use stead_sys::{remove_tree, tasks};
+
+use super::records::Settings;
+use crate::agent::maintenance::store::Store;
+use crate::agent::maintenance::{Maintenance, fail};
+
+/// Time in which a request must have read the manifests.
+const READ_TIMEOUT: Duration = Duration::from_mins(5);
+
+pub(super) async fn open(cx: &Maintenance, settings: &Settings) -> NodeApiResult<Session> {
+    Session::open(&settings.repository().options(cx)).await.map_err(engine_error)
+}
+
+/// Reads the manifests for a request, beside the running operation.
+pub(super) async fn read_catalog(cx: &Maintenance, settings: &Settings) -> NodeApiResult<Catalog> {
+    let read = async {
+        let _reading = cx.backups.reading.lock().await;
+        Catalog::read(&mut open(cx, settings).await?).await.map_err(engine_error)
+    };
+    let late = |_| Err(fail(ErrorKind::Unavailable, "failed to list the backups: timed out"));
+    tokio::time::timeout(READ_TIMEOUT, read).await.unwrap_or_else(late)
+}
+
+pub(super) fn engine_error(error: EngineError) -> NodeApiError {
+    let (kind, message) = (error.kind(), error.message);
+    match error.hint {
+        Some(hint) => fail(kind, format!("{message}; hint: {hint}")),
+        None => fail(kind, message),
+    }
+}
+
+/// Returns all nodes, by name.
+pub(super) fn nodes(store: &Store) -> Vec<Arc<Node>> {
+    let mut nodes: Vec<Arc<Node>> = store.0.state().nodes().cloned().collect();
+    nodes.sort_by(|a, b| a.name.cmp(&b.name));
+    nodes
+}
+
+/// Runs a request to a node until it ends or the node misses its heartbeat.
+pub(super) async fn on_node<T>(
+    store: &Store,
+    node: &Node,
+    request: impl Future<Output = NodeApiResult<T>>,
+) -> NodeApiResult<T> {
+    let lost = async {
+        let changes = store.0.watch().wait_for(&[Topic::Table(Table::Nodes)]);
+        while store.0.state().node(&node.id).is_some_and(|node| is_alive(node)) {
+            changes.changed().await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = lost => Err(fail(ErrorKind::Unavailable, format!("node {} is down", node.name))),
+        result = request => result,
+    }
+}
+
+pub(super) fn is_alive(node: &Node) -> bool {
+    matches!(node.status, NodeStatus::Ready | NodeStatus::Initializing)
+}
+
+/// The temporary directory of the running operation. It is deleted when dropped.
+pub(super) struct Scratch(PathBuf);
+
+impl Scratch {
+    /// Creates the directory, and deletes the one that a killed agent left.
+    pub(super) async fn create(store: &Store) -> NodeApiResult<Self> {
+        let path = store.0.directory().join("backup-scratch");
+        let create = move || {
+            if path.exists() {
+                remove_tree::remove(&path)?;
+            }
+            DirBuilder::new().mode(0o700).create(&path)?;
+            Ok(Self(path))
+        };
+        tasks::blocking(create).await.map_err(|error| Self::error(&error))
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.0
+    }
+
+    pub(super) fn error(cause: &io::Error) -> NodeApiError {
+        fail(ErrorKind::Internal, format!("failed to write temporary files: {cause}"))
+    }
+}
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        if let Err(error) = remove_tree::remove(&self.0) {
+            tracing::warn!(%error, "failed to delete the temporary files of a backup");
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! Turns a restore request into a plan, without changing anything.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+
+use stead_backup::manifest::{Item, JobRef, Kind, Manifest};
+use stead_backup::selection::{self, SelectionError};
+use stead_http::node_api::NodeApiResult;
+use stead_model::job::JobType;
+use stead_model::{Job, JobKey, Node};
+use stead_sys::error::ErrorKind;
+use stead_view::{RestorePlan, RestoreRequest, RestoredVolume};
+
+use super::jobs::AffectedJob;
+use crate::agent::maintenance::backup::records::Settings;
+use crate::agent::maintenance::backup::repository::{self, engine_error, on_node};
+use crate::agent::maintenance::backup::run::Definition;
+use crate::agent::maintenance::store::{Store, server_error};
+use crate::agent::maintenance::{Maintenance, fail, volumes};
+
+/// Stands for the ID of the operation in the name of a new volume.
+pub(in crate::agent::maintenance::backup) const UNKNOWN_ID: &str = "<ID>";
+const MAX_DEFINITIONS_BYTES: u64 = 256 << 20;
+
+/// The data that a restore downloads, and the job that it redefines.
+#[derive(Debug)]
+pub(in crate::agent::maintenance::backup) struct Plan {
+    pub(super) backup_id: String,
+    pub(super) parts: Vec<Part>,
+    pub(super) beside: bool,
+    pub(super) definition: Option<Definition>,
+}
+
+/// The items of one node.
+#[derive(Debug)]
+pub(super) struct Part {
+    pub node: Arc<Node>,
+    pub items: Vec<Item>,
+}
+
+impl Plan {
+    /// Returns the running jobs that use the data to replace, and the job to redefine.
+    pub(super) async fn affected_jobs(
+        &self,
+        cx: &Maintenance,
+        store: &Store,
+    ) -> NodeApiResult<Vec<AffectedJob>> {
+        let mut users: BTreeSet<JobRef> = BTreeSet::new();
+        for Part { node, items } in &self.parts {
+            for present in on_node(store, node, volumes::inventory(cx, node)).await? {
+                let mut replaced = items.iter().filter(|item| !is_copied(item, self.beside));
+                let is_inside = |item: &Item| {
+                    !item.host_path.is_empty()
+                        && Path::new(&present.host_path).starts_with(&item.host_path)
+                };
+                if replaced.any(|item| item.is_same(&present) || is_inside(item)) {
+                    users.extend(present.jobs);
+                }
+            }
+        }
+        let state = store.0.state();
+        let users = users.iter().map(|job| JobKey::new(&job.namespace, job.id.as_str()));
+        let mut jobs: Vec<AffectedJob> =
+            users.map(|key| AffectedJob::new(&state, key)).filter(|job| job.was_running).collect();
+        if let Some(Definition { job, .. }) = &self.definition {
+            let mut own = AffectedJob::new(&state, job.key());
+            own.will_run |= is_started(job);
+            jobs.retain(|other| other.key != own.key);
+            jobs.push(own);
+        }
+        Ok(jobs)
+    }
+}
+
+/// Returns whether an item is restored under a new name, and replaces nothing.
+pub(super) fn is_copied(item: &Item, beside: bool) -> bool {
+    beside || item.kind == Kind::Dump
+}
+
+/// Returns whether a job from a backup is started although it does not run now.
+fn is_started(job: &Job) -> bool {
+    !job.stop && (job.is_parent() || matches!(job.kind, JobType::Service | JobType::System))
+}
+
+/// Returns the description of a restore, and its plan.
+pub(in crate::agent::maintenance::backup) async fn plan(
+    cx: &Maintenance,
+    store: &Store,
+    request: &RestoreRequest,
+) -> NodeApiResult<(RestorePlan, Plan)> {
+    let settings = Settings::require(store)?;
+    let catalog = repository::read_catalog(cx, &settings).await?;
+    let selected = selection::select(&catalog.backups, request).map_err(|error| match error {
+        SelectionError::Invalid(_) => fail(ErrorKind::Invalid, error.to_string()),
+        SelectionError::NotFound(_) => fail(ErrorKind::NotFound, error.to_string()),
+    })?;
+    let (backup, beside) = (selected.backup, request.beside);
+    if beside && selected.items.is_empty() {
+        let text = format!("backup {} holds no volume of the job", backup.id);
+        return Err(fail(ErrorKind::NotFound, text));
+    }
+    let definition = match selected.job.as_ref().filter(|_| !beside) {
+        Some(job) => Some(read_definition(cx, store, &settings, backup, job).await?),
+        None => None,
+    };
+    let parts = parts(store, &selected.items)?;
+    let plan = Plan { backup_id: backup.id.clone(), parts, beside, definition };
+    let affected = plan.affected_jobs(cx, store).await?;
+
+    let mut warnings = selected.warnings;
+    if store.0.state().cluster_id().unwrap_or_default() != backup.cluster_id {
+        warnings.push(format!("backup {} is from another cluster", backup.id));
+    }
+    for dump in selected.items.iter().filter(|item| item.kind == Kind::Dump) {
+        warnings.push(format!("{} is restored as a file, which you must load", dump.label()));
+    }
+    for job in affected.iter().filter(|job| !job.will_run) {
+        warnings.push(format!("job {} stays stopped", job.key.id));
+    }
+    let name = |key: &JobKey| format!("{}/{}", key.namespace, key.id);
+    let volume = |item: &&Item| RestoredVolume {
+        name: item.name.clone(),
+        node_name: item.node_name.clone(),
+        size_bytes: item.size_bytes,
+        new_name: match item.kind {
+            Kind::Dump => "a new file".to_owned(),
+            _ if beside => format!("{}-restored-{UNKNOWN_ID}", item.name),
+            _ => String::new(),
+        },
+    };
+    let view = RestorePlan {
+        backup_id: backup.id.clone(),
+        backup_time: backup.started,
+        volumes: selected.items.iter().map(volume).collect(),
+        stop_jobs: affected.iter().filter(|it| it.was_running).map(|it| name(&it.key)).collect(),
+        job: plan.definition.as_ref().map(|it| name(&it.job.key())).unwrap_or_default(),
+        warnings,
+        operation: None,
+    };
+    Ok((view, plan))
+}
+
+/// Groups the items by their node. A node that was installed again has the name but a new ID.
+fn parts(store: &Store, items: &[&Item]) -> NodeApiResult<Vec<Part>> {
+    let nodes = repository::nodes(store);
+    let mut parts: Vec<Part> = Vec::new();
+    for &item in items {
+        let candidates = nodes.iter().filter_map(|node| {
+            let has_id = node.id.as_str() == item.node_id;
+            (has_id || node.name == item.node_name).then_some((repository::is_alive(node), has_id, node))
+        });
+        let best = candidates.max_by_key(|(is_alive, has_id, _)| (*is_alive, *has_id));
+        let Some((_, _, node)) = best else {
+            let text = format!(
+                "node {} is not in the cluster; hint: rebuild it with `stead backup restore -all`",
+                item.node_name
+            );
+            return Err(fail(ErrorKind::NotFound, text));
+        };
+        match parts.iter_mut().find(|part| part.node.id == node.id) {
+            Some(part) => part.items.push(item.clone()),
+            None => parts.push(Part { node: Arc::clone(node), items: vec![item.clone()] }),
+        }
+    }
+    Ok(parts)
+}
+
+/// Reads a job from a backup, and fails if the cluster would refuse it.
+async fn read_definition(
+    cx: &Maintenance,
+    store: &Store,
+    settings: &Settings,
+    backup: &Manifest,
+    job: &JobRef,
+) -> NodeApiResult<Definition> {
+    let missing = || {
+        let text = format!("backup {} has no readable definition of job {}", backup.id, job.id);
+        fail(ErrorKind::NotFound, text)
+    };
+    let item = backup.find(Kind::Jobs).ok_or_else(missing)?;
+    let _reading = cx.backups.reading.lock().await;
+    let mut session = repository::open(cx, settings).await?;
+    let json = session.read(&item.snapshot, &item.path, MAX_DEFINITIONS_BYTES).await;
+    let all: Vec<Definition> =
+        serde_json::from_slice(&json.map_err(engine_error)?).map_err(|_| missing())?;
+    let found = all.into_iter().find(|it| it.job.namespace == job.namespace && it.job.id == job.id);
+    let definition = found.ok_or_else(missing)?;
+    let stopped = Job { stop: true, ..definition.job.clone() };
+    store.0.plan_job(stopped).map_err(|it| server_error(&it))?;
+    Ok(definition)
+}

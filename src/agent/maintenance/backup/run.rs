@@ -1,0 +1,221 @@
+//! Runs one backup: the cluster state, the job definitions, each node, and last the manifest.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+
+use futures::TryStreamExt as _;
+use serde::{Deserialize, Serialize};
+use stead_backup::manifest::{self, Item, JobRef, Kind, Manifest, Status};
+use stead_backup::{Label, Saved, Session, Source};
+use stead_http::node_api::NodeApiResult;
+use stead_model::job::JobSubmission;
+use stead_model::{Job, Node};
+use stead_sys::error::ErrorKind;
+use stead_sys::tasks;
+use tokio_util::io::StreamReader;
+
+use super::now;
+use super::queue::Operation;
+use super::records::{self, Settings};
+use super::repository::{self, Scratch, engine_error};
+use crate::agent::maintenance::store::Store;
+use crate::agent::maintenance::{Maintenance, fail, volumes};
+use crate::agent::recovery;
+
+/// Path of the files of an agent without a client.
+const SERVER_PATH: &str = "/stead/node";
+
+/// An element of the file with the job definitions.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Definition {
+    pub job: Job,
+    pub submission: Option<JobSubmission>,
+}
+
+/// Creates a backup, and returns its summary. Items that failed are in the operation's error.
+pub(super) async fn back_up(
+    cx: &Maintenance,
+    store: &Store,
+    settings: &Settings,
+    operation: &Operation,
+) -> NodeApiResult<String> {
+    let mut manifest = Manifest {
+        format: manifest::FORMAT,
+        id: operation.id.clone(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        cluster_id: store.0.state().cluster_id().unwrap_or_default().to_owned(),
+        leader: cx.config.name.clone(),
+        servers: store.0.raft().members().len(),
+        started: operation.view().started,
+        index: store.0.state().index(),
+        ..Manifest::default()
+    };
+    let mut session = repository::open(cx, settings).await?;
+    operation.phase("saving the cluster state");
+    manifest.items.push(save_state(cx, settings, &mut session, operation).await?);
+    manifest.items.push(save_jobs(store, &mut session, &operation.id).await?);
+    if cx.node.is_none() {
+        manifest.items.push(save_server(cx, store, &mut session, &operation.id).await?);
+    }
+    // The worker would hold memory and an idle connection for as long as the nodes upload.
+    session.close().await;
+    for node in repository::nodes(store) {
+        manifest.items.extend(save_node(cx, store, settings, &node, operation).await);
+    }
+
+    operation.phase("saving the manifest");
+    manifest.finished = now();
+    let label = label(&operation.id, "manifest", manifest::MANIFEST_PATH);
+    let mut session = repository::open(cx, settings).await?;
+    session.save_bytes(&label, &encode(&manifest)?).await.map_err(engine_error)?;
+    Ok(report(store, &manifest, operation).await)
+}
+
+/// Returns the summary of an interrupted backup if it wrote its manifest. That is always so in a
+/// cluster that was restored from it, because the state is saved while the backup runs.
+pub(super) async fn find(
+    cx: &Maintenance,
+    store: &Store,
+    operation: &Operation,
+) -> NodeApiResult<Option<String>> {
+    operation.phase("looking for the manifest");
+    let catalog = repository::read_catalog(cx, &Settings::require(store)?).await?;
+    let Some(manifest) = catalog.backups.iter().find(|backup| backup.id == operation.id) else {
+        return Ok(None);
+    };
+    Ok(Some(report(store, manifest, operation).await))
+}
+
+/// Transfers the result of a backup to its operation and to the status.
+async fn report(store: &Store, manifest: &Manifest, operation: &Operation) -> String {
+    if let Err(error) = records::put_items(store, manifest).await {
+        operation.warn(format!("failed to store the list of items: {error}"));
+    }
+    let describe = |item: &Item| format!("{}: {}", item.label(), item.reason);
+    let failed = manifest.items.iter().filter(|item| item.status == Status::Failed);
+    let failed: Vec<String> = failed.map(describe).collect();
+    operation.update(|view| {
+        (view.size_bytes, view.added_bytes) = (manifest.size_bytes(), manifest.added_bytes());
+        view.warnings.extend(manifest.saved().filter(|it| !it.reason.is_empty()).map(describe));
+        view.error = match failed.as_slice() {
+            [] => String::new(),
+            [only] => format!("failed to save {only}"),
+            [first, rest @ ..] => format!("failed to save {} items, first {first}", rest.len() + 1),
+        };
+    });
+    let count = |kind| manifest.saved().filter(|item| item.kind == kind).count();
+    let mut parts = vec![counted(count(Kind::Node), "node"), counted(count(Kind::Volume), "volume")];
+    parts.extend((count(Kind::Dump) > 0).then(|| counted(count(Kind::Dump), "dump")));
+    format!("Saved the cluster state, {}", parts.join(", "))
+}
+
+/// Returns a number with its noun, as in `2 nodes`.
+pub(super) fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+async fn save_state(
+    cx: &Maintenance,
+    settings: &Settings,
+    session: &mut Session,
+    operation: &Operation,
+) -> NodeApiResult<Item> {
+    let body = cx.save_snapshot(settings.key.expose()).await?;
+    let reader = StreamReader::new(body.into_data_stream().map_err(io::Error::other));
+    let label = label(&operation.id, Kind::State.as_str(), manifest::STATE_PATH);
+    let saved = session.save_stream(&label, reader, |it| operation.progress(it.done, it.total));
+    let saved = saved.await.map_err(engine_error)?;
+    Ok(Item { is_file: true, ..item(Kind::State, label, saved) })
+}
+
+async fn save_jobs(store: &Store, session: &mut Session, id: &str) -> NodeApiResult<Item> {
+    let definitions: Vec<Definition> = {
+        let state = store.0.state();
+        let define = |job: &Arc<Job>| Definition {
+            job: Job::clone(job),
+            submission: state.job_submission(&job.key(), job.version).map(|it| (**it).clone()),
+        };
+        state.jobs().filter(|job| job.parent_id.is_empty()).map(define).collect()
+    };
+    let label = label(id, Kind::Jobs.as_str(), manifest::JOBS_PATH);
+    let saved = session.save_bytes(&label, &encode(&definitions)?).await.map_err(engine_error)?;
+    let name = |it: Definition| JobRef { namespace: it.job.namespace, id: it.job.id };
+    let jobs = definitions.into_iter().map(name).collect();
+    Ok(Item { is_file: true, jobs, ..item(Kind::Jobs, label, saved) })
+}
+
+/// Saves the configuration and identity of this agent, which has no client to do it.
+async fn save_server(
+    cx: &Maintenance,
+    store: &Store,
+    session: &mut Session,
+    id: &str,
+) -> NodeApiResult<Item> {
+    let scratch = Scratch::create(store).await?;
+    let (config, dir) = (cx.config.clone(), scratch.path().to_owned());
+    let staged = tasks::blocking(move || recovery::stage_host(&config, &dir).and_then(|()| dir.canonicalize())).await;
+    let dir = staged.map_err(|error| Scratch::error(&error))?;
+    let node_name = cx.config.name.clone();
+    let label = Label { host: node_name.clone(), ..label(id, Kind::Node.as_str(), SERVER_PATH) };
+    let source = Source::Directory { dir, excludes: Vec::new(), origin: None };
+    let saved = session.save(&label, &source, |_| {}).await.map_err(engine_error)?;
+    Ok(Item { node_name, ..item(Kind::Node, label, saved) })
+}
+
+/// Has a node upload its items. If the request fails, one failed item stands for all of them.
+async fn save_node(
+    cx: &Maintenance,
+    store: &Store,
+    settings: &Settings,
+    node: &Arc<Node>,
+    operation: &Operation,
+) -> Vec<Item> {
+    operation.phase(format!("{}: starting", node.name));
+    let progress = |progress: volumes::Progress| {
+        operation.phase(format!("{}: {}", node.name, progress.phase));
+        operation.progress(progress.done, progress.total);
+    };
+    let repository = settings.repository();
+    let request = volumes::backup(cx, node, &repository, &operation.id, progress);
+    repository::on_node(store, node, request).await.unwrap_or_else(|error| {
+        let state = store.0.state();
+        let jobs = state.allocs_by_node(&node.id).filter(|alloc| alloc.next_allocation.is_empty());
+        let jobs: BTreeSet<JobRef> = jobs
+            .map(|alloc| alloc.job_key())
+            .map(|key| JobRef { namespace: key.namespace.to_string(), id: key.id.to_string() })
+            .collect();
+        vec![Item {
+            kind: Kind::Node,
+            node_id: node.id.to_string(),
+            node_name: node.name.clone(),
+            jobs: jobs.into_iter().collect(),
+            status: Status::Failed,
+            reason: error.text,
+            ..Item::default()
+        }]
+    })
+}
+
+fn label(id: &str, kind: &str, path: &str) -> Label {
+    let host = manifest::CLUSTER_HOST.to_owned();
+    Label { host, path: path.to_owned(), tags: manifest::tags(id, kind) }
+}
+
+fn item(kind: Kind, label: Label, saved: Saved) -> Item {
+    Item {
+        kind,
+        status: Status::Saved,
+        snapshot: saved.snapshot,
+        path: label.path,
+        size_bytes: saved.bytes,
+        added_bytes: saved.added_bytes,
+        ..Item::default()
+    }
+}
+
+fn encode(value: &impl Serialize) -> NodeApiResult<Vec<u8>> {
+    serde_json::to_vec_pretty(value)
+        .map_err(|error| fail(ErrorKind::Internal, format!("failed to encode JSON: {error}")))
+}

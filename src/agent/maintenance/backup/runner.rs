@@ -1,0 +1,243 @@
+//! The leader's loop: queues scheduled operations, executes the queue, records the results and
+//! raises alerts.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use stead_alert::{Alert, Event};
+use stead_backup::history;
+use stead_backup::schedule::{self, Due, Times};
+use stead_backup::settings;
+use stead_http::node_api::NodeApiResult;
+use stead_sys::error::ErrorKind;
+use stead_view::BackupOperation;
+
+use super::queue::{Operation, Queue, Work};
+use super::records::{self, HISTORY, SETTINGS, Settings};
+use super::{now, restore, run, upkeep};
+use crate::agent::maintenance::store::Store;
+use crate::agent::maintenance::{Maintenance, alert, fail};
+
+/// Delay after a failure to read or write a record.
+const RETRY_DELAY: Duration = Duration::from_secs(15);
+/// The longest sleep while backups are set up, in seconds. The wall clock may be set meanwhile.
+const MAX_SLEEP: i64 = 3600;
+/// Interval of the attempts to end a restore that waits for a node, in seconds.
+const RESTORE_RETRY: i64 = 15;
+const BACKUP_SUBJECT: &str = "backup";
+const CHECK_SUBJECT: &str = "backup check";
+const PRUNE_SUBJECT: &str = "backup prune";
+
+/// Empties the queue when the term ends.
+struct Term<'a>(&'a Queue);
+
+impl Drop for Term<'_> {
+    fn drop(&mut self) {
+        self.0.clear();
+    }
+}
+
+/// Does the work of the leader during one term.
+pub(in crate::agent::maintenance) async fn lead(cx: &Arc<Maintenance>, store: &Store) {
+    let (_term, elected) = (Term(&cx.backups.queue), now());
+    cx.backups.elected.store(elected, Ordering::Relaxed);
+    let stop = cx.tasks.stop_token();
+    let operate = async {
+        let changes = store.changes();
+        while !stop.is_cancelled() {
+            // The box exists only during a step, so that an idle leader holds no large future.
+            match step(cx, store).boxed().await {
+                Ok(wake) => tokio::select! {
+                    () = sleep_until(wake) => {}
+                    () = changes.changed() => {}
+                    () = cx.backups.queue.pushed.notified() => {}
+                },
+                Err(error) => {
+                    tracing::warn!(%error, "failed to read or write the records of backups");
+                    tokio::time::sleep(RETRY_DELAY).await;
+                }
+            }
+        }
+    };
+    // A separate loop, because a backup is also missing if an operation never ends.
+    let watch = async {
+        let changes = store.changes();
+        while !stop.is_cancelled() {
+            let wake = report_missing(cx, store).boxed().await;
+            tokio::select! {
+                () = sleep_until(wake) => {}
+                () = changes.changed() => {}
+            }
+        }
+    };
+    tokio::join!(operate, watch);
+}
+
+async fn sleep_until(time: Option<i64>) {
+    let Some(time) = time else { return std::future::pending().await };
+    let seconds = time.saturating_sub(now()).clamp(0, MAX_SLEEP);
+    tokio::time::sleep(Duration::from_secs(seconds.unsigned_abs())).await;
+}
+
+/// Returns the next time of each activity.
+pub(super) fn due(cx: &Maintenance, store: &Store, settings: &Settings) -> NodeApiResult<Due> {
+    let elected = cx.backups.elected.load(Ordering::Relaxed);
+    let times = Times { configured: settings.configured, elected, now: now() };
+    Ok(schedule::due(&settings.config, &records::history(store)?, times))
+}
+
+/// Executes at most one operation, and returns the time of the next step.
+async fn step(cx: &Maintenance, store: &Store) -> NodeApiResult<Option<i64>> {
+    let queue = &cx.backups.queue;
+    if let Some(interrupted) = records::history(store)?.running {
+        let operation = queue.adopt(store, interrupted);
+        let result = resume(cx, store, &operation).boxed().await;
+        let view = finish(&operation, result);
+        let recorded = record(cx, store, &view).await;
+        queue.remove(view);
+        recorded?;
+    }
+    let retry = restore::sweep(cx, store).boxed().await?.then(|| now() + RESTORE_RETRY);
+    if let Some((operation, work)) = queue.next(store) {
+        let operating = cx.backups.operating.lock().await;
+        let result = execute(cx, store, &operation, work).boxed().await;
+        let view = finish(&operation, result);
+        let recorded = record(cx, store, &view).await;
+        drop(operating);
+        queue.remove(view);
+        return recorded.map(|()| Some(0));
+    }
+    let Some(settings) = store.get::<Settings>(SETTINGS)? else { return Ok(retry) };
+    let due = due(cx, store, &settings)?;
+    let percent = settings::check_percent(settings.config.check_percent).unwrap_or(100);
+    let works =
+        [(due.backup, Work::Backup), (due.prune, Work::Prune), (due.check, Work::Check(percent))];
+    let next = works.into_iter().filter_map(|(time, work)| Some((time?, work)));
+    let Some((time, work)) = next.min_by_key(|(time, _)| *time) else { return Ok(retry) };
+    if time <= now() {
+        queue.push(store, work, true)?;
+    }
+    Ok(Some(retry.map_or(time, |retry| retry.min(time))))
+}
+
+/// Executes an operation, and returns its summary.
+async fn execute(
+    cx: &Maintenance,
+    store: &Store,
+    operation: &Operation,
+    work: Work,
+) -> NodeApiResult<String> {
+    let settings = Settings::require(store)?;
+    let _exclusive = match work {
+        Work::Backup | Work::Restore(_) => {
+            operation.phase("waiting for an image update");
+            Some(operation.cancellable(async { Ok(cx.backups.volumes.write().await) }).await?)
+        }
+        Work::Check(_) | Work::Prune => None,
+    };
+    operation.phase("opening the repository");
+    operation.update(|view| view.started = now());
+    let mut history = records::history(store)?;
+    history.running = Some(operation.view());
+    store.put(HISTORY, &history).await?;
+    let work = match work {
+        Work::Backup => run::back_up(cx, store, &settings, operation).boxed(),
+        Work::Check(percent) => upkeep::check(cx, &settings, percent, operation).boxed(),
+        Work::Prune => upkeep::prune(cx, store, &settings, operation).boxed(),
+        // A cancelled restore must still undo its steps.
+        Work::Restore(plan) => return restore::execute(cx, store, &settings, &plan, operation).await,
+    };
+    operation.cancellable(work).await
+}
+
+/// Ends the operation that an earlier leader left.
+async fn resume(cx: &Maintenance, store: &Store, operation: &Operation) -> NodeApiResult<String> {
+    let kind = operation.view().kind;
+    let summary = match kind.as_str() {
+        history::BACKUP => operation.cancellable(run::find(cx, store, operation)).await?,
+        history::RESTORE => restore::resume(cx, store, operation).await?,
+        _ => None,
+    };
+    let text = format!("the {kind} was interrupted by a restart or a change of the leader");
+    summary.ok_or_else(|| fail(ErrorKind::Unavailable, text))
+}
+
+/// Returns the final form of an operation.
+fn finish(operation: &Operation, result: NodeApiResult<String>) -> BackupOperation {
+    let mut view = BackupOperation { finished: now(), ..operation.view() };
+    let status = match result {
+        Ok(summary) => {
+            (view.summary, view.phase) = (summary, String::new());
+            if view.error.is_empty() { BackupOperation::SUCCEEDED } else { BackupOperation::PARTIAL }
+        }
+        Err(error) => {
+            view.error = error.text;
+            let is_cancelled = operation.cancel.is_cancelled();
+            if is_cancelled { BackupOperation::CANCELLED } else { BackupOperation::FAILED }
+        }
+    };
+    status.clone_into(&mut view.status);
+    if let Some((error, hint)) = view.error.clone().rsplit_once("hint: ") {
+        error.trim_end_matches([';', ' ', '\n']).clone_into(&mut view.error);
+        hint.clone_into(&mut view.hint);
+    }
+    view
+}
+
+/// Logs, reports and stores the result of an operation.
+async fn record(cx: &Maintenance, store: &Store, view: &BackupOperation) -> NodeApiResult<()> {
+    let BackupOperation { id, kind, status, error, .. } = view;
+    if view.succeeded() {
+        tracing::info!(%id, %kind, summary = %view.summary, "backup operation succeeded");
+    } else {
+        tracing::warn!(%id, %kind, %status, ?error, "backup operation did not succeed");
+    }
+    let subject = match kind.as_str() {
+        history::BACKUP => Some(BACKUP_SUBJECT),
+        history::CHECK => Some(CHECK_SUBJECT),
+        history::PRUNE => Some(PRUNE_SUBJECT),
+        _ => None,
+    };
+    match subject.filter(|_| status != BackupOperation::CANCELLED && store.contains(SETTINGS)) {
+        Some(subject) if view.succeeded() => alert::resolve(cx, Event::BackupFailed, subject).await,
+        Some(subject) => {
+            let is_partial = status == BackupOperation::PARTIAL;
+            let result = if is_partial { "is incomplete" } else { "failed" };
+            let title = format!("The {subject} {result}");
+            // The cause can quote the target's URL or a task's output.
+            let detail = format!("Run `stead backup status` for the cause of operation {id}.");
+            alert::raise(cx, Alert::new(Event::BackupFailed, subject, &title, &detail)).await;
+        }
+        None => {}
+    }
+    let mut history = records::history(store)?;
+    history.end(view.clone());
+    store.put(HISTORY, &history).await
+}
+
+/// Raises or resolves the alert about a missing backup, and returns the time at which it is due.
+async fn report_missing(cx: &Maintenance, store: &Store) -> Option<i64> {
+    let settings: Settings = store.get(SETTINGS).ok()??;
+    let due = due(cx, store, &settings).ok()?;
+    if due.missing.is_some_and(|time| time <= now()) {
+        let title = "No scheduled backup has succeeded in time";
+        let detail = "Run `stead backup status` for the last backups.";
+        alert::raise(cx, Alert::new(Event::BackupMissing, BACKUP_SUBJECT, title, detail)).await;
+        return None;
+    }
+    // A new leader delays the alert, which is no reason to resolve it.
+    if !due.is_overdue {
+        alert::resolve(cx, Event::BackupMissing, BACKUP_SUBJECT).await;
+    }
+    due.missing
+}
+
+/// Resolves all alerts about backups, after they were turned off.
+pub(super) async fn resolve_alerts(cx: &Maintenance) {
+    for subject in [BACKUP_SUBJECT, CHECK_SUBJECT, PRUNE_SUBJECT] {
+        alert::resolve(cx, Event::BackupFailed, subject).await;
+    }
+    alert::resolve(cx, Event::BackupMissing, BACKUP_SUBJECT).await;
+}

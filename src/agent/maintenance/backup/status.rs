@@ -1,0 +1,82 @@
+//! The responses of the routes that only read.
+
+use stead_backup::manifest::Manifest;
+use stead_http::node_api::NodeApiResult;
+use stead_sys::error::ErrorKind;
+use stead_sys::text::excerpt;
+use stead_view::{Backup, BackupOperation, BackupStatus};
+
+use super::records::{self, ITEMS, SETTINGS, Settings};
+use super::{repository, restore, runner};
+use crate::agent::maintenance::store::Store;
+use crate::agent::maintenance::{Maintenance, fail};
+
+pub(super) fn status(cx: &Maintenance, store: &Store) -> NodeApiResult<BackupStatus> {
+    let running = cx.backups.queue.find("").map(|operation| operation.view());
+    let history = records::history(store)?;
+    let Some(settings) = store.get::<Settings>(SETTINGS)? else {
+        return Ok(BackupStatus { history: history.ended, ..BackupStatus::default() });
+    };
+    let due = runner::due(cx, store, &settings)?;
+    let mut warnings = settings.warnings;
+    warnings.extend(restore::unfinished(store, history.running.as_ref())?);
+    Ok(BackupStatus {
+        configured: true,
+        config: settings.config,
+        next_run: due.backup.unwrap_or_default(),
+        next_check: due.check.unwrap_or_default(),
+        next_prune: due.prune.unwrap_or_default(),
+        overdue: due.is_overdue,
+        running: running.or(history.running),
+        last_success: history.last_success,
+        last_run: history.last_run,
+        last_check: history.last_check,
+        items: store.get(ITEMS)?.unwrap_or_default(),
+        warnings,
+        history: history.ended,
+    })
+}
+
+/// Returns the operation with this ID. Without an ID, returns the running or else the newest one.
+pub(super) fn operation(
+    cx: &Maintenance,
+    store: &Store,
+    id: &str,
+) -> NodeApiResult<BackupOperation> {
+    if let Some(queued) = cx.backups.queue.find(id) {
+        return Ok(queued.view());
+    }
+    let history = records::history(store)?;
+    let newest = history.running.as_ref().or_else(|| history.ended.first());
+    let stored = if id.is_empty() { newest } else { history.find(id) };
+    let found = stored.cloned().or_else(|| cx.backups.queue.last().filter(|last| last.id == id));
+    found.ok_or_else(|| {
+        let text = format!(
+            "operation `{}` not found; hint: a change of the leader drops operations that have not \
+             started",
+            excerpt(id)
+        );
+        fail(ErrorKind::NotFound, text)
+    })
+}
+
+pub(super) async fn list(cx: &Maintenance, settings: &Settings) -> NodeApiResult<Vec<Backup>> {
+    let catalog = repository::read_catalog(cx, settings).await?;
+    let with_items = |manifest: &Manifest| Backup {
+        items: manifest.items.iter().map(records::item_view).collect(),
+        ..backup_view(manifest)
+    };
+    Ok(catalog.backups.iter().map(with_items).collect())
+}
+
+/// Returns a backup without its items.
+pub(super) fn backup_view(manifest: &Manifest) -> Backup {
+    Backup {
+        id: manifest.id.clone(),
+        time: manifest.started,
+        complete: manifest.is_complete(),
+        size_bytes: manifest.size_bytes(),
+        added_bytes: manifest.added_bytes(),
+        items: Vec::new(),
+    }
+}
