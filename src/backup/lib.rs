@@ -1,5 +1,6 @@
 //! Backups in restic's repository format.
 
+pub mod catalog;
 mod error;
 mod excludes;
 pub mod history;

@@ -33,7 +33,8 @@ impl Maintenance {
     /// Returns a snapshot of the state, whose keys `passphrase` unwraps.
     pub(super) async fn save_snapshot(&self, passphrase: &str) -> NodeApiResult<Body> {
         let mut request = request(Method::GET, "operator/snapshot", Body::empty())?;
-        let value = passphrase.parse().map_err(|_| fail(ErrorKind::Invalid, "invalid passphrase"))?;
+        let value =
+            passphrase.parse().map_err(|_| fail(ErrorKind::Invalid, "invalid passphrase"))?;
         request.headers_mut().insert("x-stead-passphrase", value);
         self.answer(request).await
     }

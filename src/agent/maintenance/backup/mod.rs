@@ -27,9 +27,7 @@ use stead_backup::settings;
 use stead_http::feature_api::{FeatureRequest, FeatureResponse};
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::ErrorKind;
-use stead_view::{
-    BackupCheckRequest, BackupKey, BackupPrune, BackupPruneRequest, RestoreRequest,
-};
+use stead_view::{BackupCheckRequest, BackupKey, BackupPrune, BackupPruneRequest, RestoreRequest};
 use tokio::sync::{Mutex, RwLock, RwLockReadGuard};
 
 use self::queue::{Queue, Work};

@@ -119,7 +119,8 @@ impl Queue {
             return Ok(waiting.operation.view());
         }
         if entries.len() >= MAX_QUEUED {
-            let text = format!("{MAX_QUEUED} operations are queued; hint: see `stead backup status`");
+            let text =
+                format!("{MAX_QUEUED} operations are queued; hint: see `stead backup status`");
             return Err(fail(ErrorKind::Busy, text));
         }
         let view = BackupOperation {

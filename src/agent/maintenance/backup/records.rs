@@ -9,9 +9,9 @@ use stead_http::node_api::NodeApiResult;
 use stead_sys::error::ErrorKind;
 use stead_view::{BackupConfig, BackupItem};
 
+use crate::agent::maintenance::fail;
 use crate::agent::maintenance::store::Store;
 use crate::agent::maintenance::volumes::Repository;
-use crate::agent::maintenance::fail;
 
 pub(super) const SETTINGS: &str = "backup/settings";
 pub(super) const HISTORY: &str = "backup/history";

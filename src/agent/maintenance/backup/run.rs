@@ -106,7 +106,8 @@ async fn report(store: &Store, manifest: &Manifest, operation: &Operation) -> St
         };
     });
     let count = |kind| manifest.saved().filter(|item| item.kind == kind).count();
-    let mut parts = vec![counted(count(Kind::Node), "node"), counted(count(Kind::Volume), "volume")];
+    let mut parts =
+        vec![counted(count(Kind::Node), "node"), counted(count(Kind::Volume), "volume")];
     parts.extend((count(Kind::Dump) > 0).then(|| counted(count(Kind::Dump), "dump")));
     format!("Saved the cluster state, {}", parts.join(", "))
 }

@@ -147,7 +147,9 @@ async fn execute(
         Work::Check(percent) => upkeep::check(cx, &settings, percent, operation).boxed(),
         Work::Prune => upkeep::prune(cx, store, &settings, operation).boxed(),
         // A cancelled restore must still undo its steps.
-        Work::Restore(plan) => return restore::execute(cx, store, &settings, &plan, operation).await,
+        Work::Restore(plan) => {
+            return restore::execute(cx, store, &settings, &plan, operation).await;
+        }
     };
     operation.cancellable(work).await
 }
@@ -170,7 +172,11 @@ fn finish(operation: &Operation, result: NodeApiResult<String>) -> BackupOperati
     let status = match result {
         Ok(summary) => {
             (view.summary, view.phase) = (summary, String::new());
-            if view.error.is_empty() { BackupOperation::SUCCEEDED } else { BackupOperation::PARTIAL }
+            if view.error.is_empty() {
+                BackupOperation::SUCCEEDED
+            } else {
+                BackupOperation::PARTIAL
+            }
         }
         Err(error) => {
             view.error = error.text;

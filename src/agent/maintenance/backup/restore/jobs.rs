@@ -17,7 +17,8 @@ use crate::agent::maintenance::{Maintenance, alert, fail};
 
 const STOP_TIMEOUT: Duration = Duration::from_mins(10);
 const START_TIMEOUT: Duration = Duration::from_mins(15);
-const START_HINT: &str = "hint: to keep the restored data anyway, stop the job and restore its volumes";
+const START_HINT: &str =
+    "hint: to keep the restored data anyway, stop the job and restore its volumes";
 
 /// A job that a restore stops or redefines.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -41,7 +42,11 @@ impl AffectedJob {
 }
 
 /// Stops the jobs, and waits until their tasks have exited.
-pub(super) async fn stop(cx: &Maintenance, store: &Store, jobs: &[AffectedJob]) -> NodeApiResult<()> {
+pub(super) async fn stop(
+    cx: &Maintenance,
+    store: &Store,
+    jobs: &[AffectedJob],
+) -> NodeApiResult<()> {
     for AffectedJob { key, .. } in jobs {
         alert::mute_job(cx, &key.namespace, &key.id).await;
         let stopped = store.0.deregister_job(key, DeregisterJob::default()).await;
@@ -117,7 +122,8 @@ async fn register(
         let Some(current) = state.job(key).filter(|job| job.stop) else { return Ok(()) };
         let job = version.and_then(|version| state.job_version(key, version)).unwrap_or(current);
         // A stop adds a version without a submission.
-        let mut versions = [job.version, job.version.saturating_sub(u64::from(job.stop))].into_iter();
+        let mut versions =
+            [job.version, job.version.saturating_sub(u64::from(job.stop))].into_iter();
         let submission = versions.find_map(|version| state.job_submission(key, version));
         RegisterJob {
             job: Job { stop, submit_time: Timestamp::NEVER, ..Job::clone(job) },

@@ -118,7 +118,8 @@ pub(super) async fn execute(
         cause: "the restore was interrupted by a restart or a change of the leader".to_owned(),
     };
     journal.enter(store, Step::Download).await?;
-    let replaced = operation.cancellable(replace(cx, store, settings, plan, &mut journal, operation));
+    let replaced =
+        operation.cancellable(replace(cx, store, settings, plan, &mut journal, operation));
     match replaced.await {
         Ok(()) => {
             journal.index = store.0.state().index();
@@ -162,7 +163,8 @@ pub(super) fn unfinished(
     running: Option<&BackupOperation>,
 ) -> NodeApiResult<Vec<String>> {
     let journals = store.list::<Journal>(JOURNALS)?.into_values();
-    let waiting = journals.filter(|it| !it.has_ended() && running.is_none_or(|run| run.id != it.id));
+    let waiting =
+        journals.filter(|it| !it.has_ended() && running.is_none_or(|run| run.id != it.id));
     let describe = |journal: Journal| {
         let effect = if journal.holds_jobs() { "jobs are stopped" } else { "files are kept" };
         format!("restore {} cannot end until its nodes respond; its {effect} meanwhile", journal.id)
@@ -193,7 +195,11 @@ async fn replace(
         for (item, place) in items.iter().zip(places) {
             operation.update(|view| view.size_bytes += item.size_bytes);
             let is_new = plan::is_copied(item, plan.beside);
-            results.push(if is_new { format!("{} as {place}", item.label()) } else { item.label() });
+            results.push(if is_new {
+                format!("{} as {place}", item.label())
+            } else {
+                item.label()
+            });
         }
     }
     results.extend(plan.definition.iter().map(|it| format!("the definition of job {}", it.job.id)));

@@ -148,7 +148,11 @@ fn parts(store: &Store, items: &[&Item]) -> NodeApiResult<Vec<Part>> {
     for &item in items {
         let candidates = nodes.iter().filter_map(|node| {
             let has_id = node.id.as_str() == item.node_id;
-            (has_id || node.name == item.node_name).then_some((repository::is_alive(node), has_id, node))
+            (has_id || node.name == item.node_name).then_some((
+                repository::is_alive(node),
+                has_id,
+                node,
+            ))
         });
         let best = candidates.max_by_key(|(is_alive, has_id, _)| (*is_alive, *has_id));
         let Some((_, _, node)) = best else {
