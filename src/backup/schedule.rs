@@ -74,14 +74,15 @@ pub fn due(config: &BackupConfig, history: &History, times: Times) -> Due {
         let grace = period.min(MAX_GRACE);
         (time + grace, past(times.elected) + grace.min(MAX_ELECTION_GRACE))
     });
-    let failed_check = history.last_check.as_ref().filter(|it| it.status == BackupOperation::FAILED);
+    let failed_check =
+        history.last_check.as_ref().filter(|it| it.status == BackupOperation::FAILED);
     let check = after(&config.check_schedule, started(&history.last_check)).map(|time| {
         failed_check.map_or(time, |check| time.min(past(check.finished) + CHECK_RETRY_DELAY))
     });
     Due {
         backup: backup.map(|time| delayed(retry.map_or(time, |retry| retry.min(time)))),
         prune: after(&config.prune_schedule, history.last_prune).map(delayed),
-        check: after(&config.check_schedule, started(&history.last_check)).map(delayed),
+        check: check.map(delayed),
         missing: deadlines.map(|(overdue, caught_up)| overdue.max(caught_up)),
         is_overdue: deadlines.is_some_and(|(overdue, _)| overdue <= times.now),
     }

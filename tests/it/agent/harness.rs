@@ -18,13 +18,13 @@ use tempfile::TempDir;
 use crate::e2e::eventually;
 
 /// A test CA.
-pub(super) struct TestCa {
+pub(crate) struct TestCa {
     issuer: Issuer<'static, KeyPair>,
     pem: String,
 }
 
 impl TestCa {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().unwrap();
@@ -34,12 +34,12 @@ impl TestCa {
 
     /// Writes the CA certificate, and a certificate and key for `name`. Returns the `tls` block
     /// that uses them.
-    pub(super) fn certify(&self, dir: &Path, name: &str) -> String {
+    pub(crate) fn certify(&self, dir: &Path, name: &str) -> String {
         self.certify_for(dir, name, &self.pem)
     }
 
     /// Like `certify`, for an agent that trusts `other` instead.
-    pub(super) fn certify_trusting(&self, dir: &Path, name: &str, other: &Self) -> String {
+    pub(crate) fn certify_trusting(&self, dir: &Path, name: &str, other: &Self) -> String {
         self.certify_for(dir, name, &other.pem)
     }
 
@@ -63,7 +63,7 @@ impl TestCa {
 
 /// A network namespace that exists while a clone of this value or a process in it does.
 #[derive(Clone)]
-pub(super) struct Namespace(Arc<File>);
+pub(crate) struct Namespace(Arc<File>);
 
 impl Namespace {
     fn new() -> Self {
@@ -75,7 +75,7 @@ impl Namespace {
     }
 
     /// Runs `work` on a thread in the namespace. Child processes inherit the namespace.
-    pub(super) fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
+    pub(crate) fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         std::thread::scope(|scope| {
             let entered = scope.spawn(|| {
                 setns(&*self.0, CloneFlags::CLONE_NEWNET).unwrap();
@@ -85,15 +85,15 @@ impl Namespace {
         })
     }
 
-    pub(super) fn sh(&self, line: &str) {
+    pub(crate) fn sh(&self, line: &str) {
         let output = self.run(|| Command::new("sh").args(["-ec", line]).output().unwrap());
         assert!(output.status.success(), "{line}\n{}", String::from_utf8_lossy(&output.stderr));
     }
 }
 
 /// Hosts on one bridge, and their cluster's CA.
-pub(super) struct Lan {
-    pub(super) authority: TestCa,
+pub(crate) struct Lan {
+    pub(crate) authority: TestCa,
     dir: TempDir,
     bridge: Namespace,
     machines: std::cell::Cell<u8>,
@@ -101,7 +101,7 @@ pub(super) struct Lan {
 
 impl Lan {
     /// Returns `None` and reports a skip unless run as root.
-    pub(super) fn new() -> Option<Self> {
+    pub(crate) fn new() -> Option<Self> {
         if !require_root() {
             return None;
         }
@@ -132,17 +132,17 @@ impl Lan {
     }
 
     /// Disconnects a host silently: its packets are dropped.
-    pub(super) fn unplug(&self, agent: &Agent) {
+    pub(crate) fn unplug(&self, agent: &Agent) {
         self.bridge.sh(&format!("ip link set port{} nomaster", agent.machine));
     }
 
     /// Reconnects a host.
-    pub(super) fn plug(&self, agent: &Agent) {
+    pub(crate) fn plug(&self, agent: &Agent) {
         self.bridge.sh(&format!("ip link set port{} master wire", agent.machine));
     }
 
     /// Adds a host with a configured but stopped agent, with a certificate for `role`.
-    pub(super) fn agent(&self, role: &str, more: &str) -> Agent {
+    pub(crate) fn agent(&self, role: &str, more: &str) -> Agent {
         let (machine, namespace, address, dir) = self.machine();
         let tls = self.authority.certify(&dir.join("tls"), &format!("{role}.global.nomad"));
         let role = role.to_owned();
@@ -152,7 +152,7 @@ impl Lan {
     }
 
     /// Starts a single server and waits until it is the leader.
-    pub(super) fn server(&self) -> Agent {
+    pub(crate) fn server(&self) -> Agent {
         let mut server = self.agent("server", "server {\n  enabled = true\n  heartbeat_grace = \"500ms\"\n  min_heartbeat_ttl = \"500ms\"\n}");
         server.launch();
         server.wait_for_leader();
@@ -160,7 +160,7 @@ impl Lan {
     }
 
     /// Starts a client of `server` and waits until it is ready.
-    pub(super) fn client_of(&self, server: &Agent) -> Agent {
+    pub(crate) fn client_of(&self, server: &Agent) -> Agent {
         let mut client = self.agent("client", &client_of(&server.address));
         client.launch();
         server.wait_for_nodes("ready", 1);
@@ -169,7 +169,7 @@ impl Lan {
 }
 
 /// A job whose task prints one line to each stream and then sleeps.
-pub(super) const SLEEPER: &str = r#"
+pub(crate) const SLEEPER: &str = r#"
 job "sleeper" {
   group "app" {
     task "main" {
@@ -188,13 +188,13 @@ job "sleeper" {
 "#;
 
 /// A server and a client. Dropping it stops all jobs, also when a test fails.
-pub(super) struct Cluster {
-    pub(super) server: Agent,
-    pub(super) client: Agent,
+pub(crate) struct Cluster {
+    pub(crate) server: Agent,
+    pub(crate) client: Agent,
 }
 
 impl Cluster {
-    pub(super) fn new(lan: &Lan) -> Self {
+    pub(crate) fn new(lan: &Lan) -> Self {
         let server = lan.server();
         let client = lan.client_of(&server);
         Self { server, client }
@@ -211,25 +211,25 @@ impl Drop for Cluster {
 }
 
 /// Returns the configuration of a client that joins the server at `address`.
-pub(super) fn client_of(address: &str) -> String {
+pub(crate) fn client_of(address: &str) -> String {
     format!(
         "client {{\n  enabled = true\n  servers = [\"{address}\"]\n}}\nplugin \"raw_exec\" {{\n  config {{\n    enabled = true\n  }}\n}}"
     )
 }
 
 /// An agent on its own host.
-pub(super) struct Agent {
+pub(crate) struct Agent {
     machine: u8,
-    pub(super) namespace: Namespace,
-    pub(super) address: String,
-    pub(super) dir: PathBuf,
+    pub(crate) namespace: Namespace,
+    pub(crate) address: String,
+    pub(crate) dir: PathBuf,
     role: String,
     child: Option<Child>,
 }
 
 impl Agent {
     /// Writes the configuration. The API listens on loopback and RPC on the LAN.
-    pub(super) fn configure(&self, tls: &str, more: &str) {
+    pub(crate) fn configure(&self, tls: &str, more: &str) {
         let has_acl_block = more.contains("acl {");
         let acl = if has_acl_block { "" } else { "acl {\n  enabled = false\n}\n" };
         let text = format!(
@@ -243,12 +243,12 @@ impl Agent {
     }
 
     /// Starts or restarts the agent process.
-    pub(super) fn launch(&mut self) {
+    pub(crate) fn launch(&mut self) {
         self.launch_with(&[]);
     }
 
     /// Like `launch`, with extra flags.
-    pub(super) fn launch_with(&mut self, flags: &[&str]) {
+    pub(crate) fn launch_with(&mut self, flags: &[&str]) {
         let log = File::options().create(true).append(true).open(self.log_path()).unwrap();
         let child = self.namespace.run(|| {
             Command::new(env!("CARGO_BIN_EXE_stead"))
@@ -265,19 +265,19 @@ impl Agent {
     }
 
     /// Waits until the API responds and there is a leader.
-    pub(super) fn wait_for_leader(&self) {
+    pub(crate) fn wait_for_leader(&self) {
         eventually("there is a leader", || {
             self.cli(&["operator", "api", "/v1/jobs"]).status.success().then_some(())
         });
     }
 
     /// Kills the agent process. Its tasks keep running.
-    pub(super) fn kill(&mut self) {
+    pub(crate) fn kill(&mut self) {
         self.end(Signal::SIGKILL);
     }
 
     /// Stops the agent gracefully, as a service manager does.
-    pub(super) fn terminate(&mut self) {
+    pub(crate) fn terminate(&mut self) {
         self.end(Signal::SIGTERM);
     }
 
@@ -291,30 +291,30 @@ impl Agent {
     }
 
     /// Sends a signal to the agent process, if it is running.
-    pub(super) fn signal(&self, signal: Signal) {
+    pub(crate) fn signal(&self, signal: Signal) {
         if let Some(child) = &self.child {
             kill(Pid::from_raw(i32::try_from(child.id()).unwrap()), signal).unwrap_or_default();
         }
     }
 
-    pub(super) fn is_running(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         self.child.is_some()
     }
 
     /// Waits for the agent to exit, then restarts it.
-    pub(super) fn restart_after_exit(&mut self) {
+    pub(crate) fn restart_after_exit(&mut self) {
         self.wait_for_exit();
         self.launch();
     }
 
     /// Waits for the agent to exit by itself.
-    pub(super) fn wait_for_exit(&mut self) {
+    pub(crate) fn wait_for_exit(&mut self) {
         let mut child = self.child.take().unwrap();
         eventually("the agent exits", || child.try_wait().unwrap());
     }
 
     /// Waits for the agent to exit with an error, and returns its log.
-    pub(super) fn wait_for_failure(&mut self) -> String {
+    pub(crate) fn wait_for_failure(&mut self) -> String {
         let mut child = self.child.take().unwrap();
         let status = eventually("the agent exits", || child.try_wait().unwrap());
         assert!(!status.success());
@@ -325,12 +325,12 @@ impl Agent {
         self.dir.join("agent.log")
     }
 
-    pub(super) fn log(&self) -> String {
+    pub(crate) fn log(&self) -> String {
         std::fs::read_to_string(self.log_path()).unwrap_or_default()
     }
 
     /// Waits until the agent logs a line that contains all of `words`.
-    pub(super) fn wait_for_log(&self, words: &[&str]) {
+    pub(crate) fn wait_for_log(&self, words: &[&str]) {
         eventually(&format!("{} logs {words:?}", self.role), || {
             let has_all = |line: &str| words.iter().all(|word| line.contains(word));
             self.log().lines().any(has_all).then_some(())
@@ -338,7 +338,7 @@ impl Agent {
     }
 
     /// Builds a `stead` command for this host.
-    pub(super) fn command(&self, args: &[&str]) -> Command {
+    pub(crate) fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_stead"));
         command
             .args(args)
@@ -351,17 +351,17 @@ impl Agent {
     }
 
     /// Runs `work` on this host.
-    pub(super) fn on<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
+    pub(crate) fn on<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         self.namespace.run(work)
     }
 
     /// Runs `stead` against this agent.
-    pub(super) fn cli(&self, args: &[&str]) -> Output {
+    pub(crate) fn cli(&self, args: &[&str]) -> Output {
         self.on(|| self.command(args).output().unwrap())
     }
 
     /// Runs `stead`, asserts that it succeeds and returns its stdout.
-    pub(super) fn ok(&self, args: &[&str]) -> String {
+    pub(crate) fn ok(&self, args: &[&str]) -> String {
         let out = self.cli(args);
         let err = String::from_utf8_lossy(&out.stderr);
         assert!(out.status.success(), "stead {}: {}\n{err}", args.join(" "), out.status);
@@ -369,19 +369,19 @@ impl Agent {
     }
 
     /// Sends a GET request and parses the JSON response.
-    pub(super) fn api(&self, path: &str) -> Value {
+    pub(crate) fn api(&self, path: &str) -> Value {
         serde_json::from_str(&self.ok(&["operator", "api", path])).unwrap()
     }
 
     /// Registers a job.
-    pub(super) fn run_job(&self, name: &str, text: &str) {
+    pub(crate) fn run_job(&self, name: &str, text: &str) {
         let path = self.dir.join(name);
         std::fs::write(&path, text).unwrap();
         self.ok(&["job", "run", "-detach", &path.to_string_lossy()]);
     }
 
     /// Waits until exactly `count` nodes have `status`.
-    pub(super) fn wait_for_nodes(&self, status: &str, count: usize) {
+    pub(crate) fn wait_for_nodes(&self, status: &str, count: usize) {
         eventually(&format!("{count} nodes are {status}"), || {
             let out = self.cli(&["operator", "api", "/v1/nodes"]);
             let nodes: Value = serde_json::from_slice(&out.stdout).ok()?;
@@ -391,7 +391,7 @@ impl Agent {
     }
 
     /// Waits until an allocation of `job` has the client status `status`, and returns it.
-    pub(super) fn alloc_with(&self, job: &str, status: &str) -> Value {
+    pub(crate) fn alloc_with(&self, job: &str, status: &str) -> Value {
         eventually(&format!("an allocation of {job} is {status}"), || {
             let allocs = self.api(&format!("/v1/job/{job}/allocations"));
             allocs.as_array()?.iter().find(|alloc| alloc["ClientStatus"] == status).cloned()
@@ -400,7 +400,7 @@ impl Agent {
 
     /// Returns the `/proc` directory of a [`SLEEPER`] task on this node. Waits for its PID file,
     /// which appears shortly after the task starts.
-    pub(super) fn process_of(&self, alloc: &str) -> PathBuf {
+    pub(crate) fn process_of(&self, alloc: &str) -> PathBuf {
         let file = self.dir.join("data/alloc").join(alloc).join("alloc/pid");
         eventually("the task wrote its pid", || {
             let text = std::fs::read_to_string(&file).ok()?;
@@ -409,7 +409,7 @@ impl Agent {
     }
 
     /// Stops every job in the cluster and waits until no allocation runs. Call this on a server.
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         if self.child.is_none() {
             self.launch();
         }

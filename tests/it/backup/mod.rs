@@ -1,5 +1,6 @@
 //! Backups, against real S3 and SFTP servers and the real restic.
 
 mod commands;
+mod runs;
 pub(crate) mod servers;
 mod targets;
