@@ -81,8 +81,21 @@ pub trait IngressApi: Send + Sync {
     fn gauges(&self) -> BoxFuture<'_, Vec<Gauge>>;
 }
 
+/// The source of a job that is about to be registered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum JobOrigin {
+    /// The body of a request.
+    Submitted,
+    /// A stored version.
+    Reverted,
+}
+
 /// The backups, image updates and alerts of an agent.
 pub trait MaintenanceApi: Send + Sync {
+    /// Gives `job` the image digests that updates have recorded. Returns warnings, or the reasons
+    /// to refuse the job.
+    fn pin_images(&self, job: &mut Job, origin: JobOrigin) -> Result<Vec<String>, Vec<String>>;
+
     /// Serves a request. The kind of an error selects the conventional status.
     fn call<'a>(
         &'a self,

@@ -4,15 +4,24 @@ use serde_json::{Value, json};
 
 use crate::JobVersions;
 
+/// Returns the images of the tasks that an image update has changed.
+fn updated_images(job: &Value) -> Vec<&Value> {
+    let groups = job["TaskGroups"].as_array().into_iter().flatten();
+    let tasks = groups.filter_map(|group| group["Tasks"].as_array()).flatten();
+    let updated = tasks.filter(|task| task["Meta"].get("stead_auto_update_from").is_some());
+    updated.map(|task| &task["Config"]["image"]).collect()
+}
+
 impl JobVersions {
     /// Returns the newest version that was not stopped. Returns `None` if there is none, or if an
-    /// import has replaced the job since.
+    /// import or the rollback of an image update has replaced the job since.
     pub fn version_to_resume(&self) -> Option<i64> {
         let is_imported = |job: &Value| {
             job["VersionTag"]["Name"].as_str().is_some_and(|name| name.starts_with("imported"))
         };
         let found = self.versions.iter().find(|job| job["Stop"] != true || is_imported(job))?;
-        found["Version"].as_i64().filter(|_| found["Stop"] != true)
+        let is_current = updated_images(found) == updated_images(self.versions.first()?);
+        found["Version"].as_i64().filter(|_| found["Stop"] != true && is_current)
     }
 
     /// Returns the request that registers the current version as running, with its `submission`.

@@ -25,9 +25,10 @@ use futures::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use stead_client::ClientEndpoint;
-use stead_http::feature_api::{FeatureRequest, FeatureResponse, MaintenanceApi};
+use stead_http::feature_api::{FeatureRequest, FeatureResponse, JobOrigin, MaintenanceApi};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_http::{Forwarder, Router};
+use stead_model::Job;
 use stead_server::Server;
 use stead_sys::error::{self, ErrorKind};
 use stead_sys::tasks::TaskSet;
@@ -155,6 +156,10 @@ type LeaderWork = for<'a> fn(&'a Arc<Maintenance>, &'a Store) -> BoxFuture<'a, (
 pub(crate) struct Api(pub Arc<Maintenance>);
 
 impl MaintenanceApi for Api {
+    fn pin_images(&self, job: &mut Job, origin: JobOrigin) -> Result<Vec<String>, Vec<String>> {
+        update::pin_images(&self.0, job, origin)
+    }
+
     fn call<'a>(
         &'a self,
         request: FeatureRequest<'a>,

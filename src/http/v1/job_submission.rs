@@ -17,6 +17,7 @@ use super::{job_preflight, job_templates, job_vault, namespaces};
 use crate::body;
 use crate::context::Context;
 use crate::error::HttpError;
+use crate::feature_api::JobOrigin;
 use crate::query::Query;
 
 /// Collects the limits, region, namespaces and node pools that a job is validated against.
@@ -111,6 +112,10 @@ fn validate(
         }
         omit_shutdown_delay_warnings(cx, &job, &mut warnings.nomad);
         let mut errors = MultiError::default();
+        match pin_images(cx, query, &mut job, JobOrigin::Submitted) {
+            Ok(found) => found.into_iter().for_each(|warning| warnings.ours.push(warning)),
+            Err(found) => found.into_iter().for_each(|problem| errors.push(problem)),
+        }
         for problem in job_ownership::restrict(&state, &mut job, submitter, &mut warnings.ours) {
             errors.push(problem);
         }
@@ -124,6 +129,19 @@ fn validate(
         job_vault::check(cx, query, &job, &mut errors, &mut warnings.ours);
         if errors.is_empty() { Ok((job, warnings)) } else { Err(AdmissionError::Rules(errors)) }
     }))
+}
+
+/// Applies the results of image updates to `job`, unless the caller may not use its namespace.
+pub(crate) fn pin_images(
+    cx: &Context,
+    query: &Query,
+    job: &mut Job,
+    origin: JobOrigin,
+) -> Result<Vec<String>, Vec<String>> {
+    match cx.facts.maintenance() {
+        Some(maintenance) if query.can_see(&job.namespace) => maintenance.pin_images(job, origin),
+        Some(_) | None => Ok(Vec::new()),
+    }
 }
 
 /// Removes Nomad's warnings about `shutdown_delay` for the groups that the ingress drains.

@@ -6,11 +6,13 @@ use serde_json::json;
 use stead_api::diff::{self, JobDiff};
 use stead_model::{Job, JobKey};
 use stead_state::{RowKey, State, Table, Topic};
+use stead_sys::error::ErrorKind;
 
 use super::jobs::max_index;
 use super::{job_submission, job_write};
 use crate::context::Context;
 use crate::error::HttpError;
+use crate::feature_api::JobOrigin;
 use crate::query::{Query, unescape};
 use crate::response::{self, HandlerResult};
 use crate::{blocking_query, body};
@@ -104,11 +106,14 @@ pub(crate) async fn revert(
     let request: RevertRequest = body::decode(body)?;
     check_job_id(&request.job_id, key)?;
     job_submission::check_registration_enabled(cx, query)?;
-    if let Some(old) = cx.state()?.job_version(key, request.job_version) {
+    let mut old = cx.state()?.job_version(key, request.job_version).map(|old| Job::clone(old));
+    if let Some(old) = &mut old {
         job_submission::readmit(cx, query, old)?;
+        job_submission::pin_images(cx, query, old, JobOrigin::Reverted)
+            .map_err(|reasons| HttpError::standard(ErrorKind::Conflict, reasons.join("; ")))?;
     }
     let enforce = request.enforce_prior_version;
-    let done = cx.server()?.revert_job(key, request.job_version, enforce).await;
+    let done = cx.server()?.revert_job_as(key, request.job_version, enforce, old).await;
     job_write::write_response(query, &done.map_err(HttpError::from_server)?, "")
 }
 

@@ -257,6 +257,17 @@ impl Server {
         version: u64,
         enforce: Option<u64>,
     ) -> Result<JobChanged, ServerError> {
+        self.revert_job_as(key, version, enforce, None).await
+    }
+
+    /// Like [`Self::revert_job`], with an `adjusted` copy of the version in its place.
+    pub async fn revert_job_as(
+        &self,
+        key: &JobKey,
+        version: u64,
+        enforce: Option<u64>,
+        adjusted: Option<Job>,
+    ) -> Result<JobChanged, ServerError> {
         let state = self.state();
         let current = state.job(key).cloned().ok_or_else(ServerError::job_not_found)?;
         if version == current.version {
@@ -275,7 +286,8 @@ impl Server {
                 key.id, key.namespace
             )));
         };
-        let job = Job { stable: false, version_tag: None, submit_time: now(), ..Job::clone(old) };
+        let old = adjusted.unwrap_or_else(|| Job::clone(old));
+        let job = Job { stable: false, version_tag: None, submit_time: now(), ..old };
         let submission = state.job_submission(key, version).map(|s| JobSubmission::clone(s));
         let request = RegisterJob {
             job,

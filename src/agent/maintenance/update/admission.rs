@@ -1,0 +1,46 @@
+//! Keeps the results of updates when a job is submitted or reverted.
+
+use stead_http::feature_api::JobOrigin;
+use stead_model::Job;
+use stead_update::record::{Journal, Phase};
+use stead_update::{policy, spec};
+
+use super::{JOURNAL, read_record};
+use crate::agent::maintenance::Maintenance;
+
+/// Gives `job` the recorded digests. Returns warnings, or the reasons to refuse the job.
+pub(in crate::agent::maintenance) fn pin_images(
+    cx: &Maintenance,
+    job: &mut Job,
+    origin: JobOrigin,
+) -> Result<Vec<String>, Vec<String>> {
+    let (Ok(store), key) = (cx.store(), job.key()) else { return Ok(Vec::new()) };
+    let journal: Option<Journal> = store.get(JOURNAL).unwrap_or_default();
+    if journal.is_some_and(|it| it.phase == Phase::Restore && it.key() == key) {
+        return Err(vec![
+            "a failed update is restoring the job's volumes; hint: retry when `stead job outdated \
+             -cached -all` shows its result"
+                .to_owned(),
+        ]);
+    }
+    let record = || read_record(&store, &key).map_err(|error| vec![error.text]);
+    if origin == JobOrigin::Reverted {
+        let originals = record()?.originals_of(job);
+        spec::resume(job, i64::MAX);
+        return Ok(spec::apply_pins(job, &originals));
+    }
+    let errors = policy::errors(job);
+    if !errors.is_empty() {
+        return Err(errors);
+    }
+    let current = store.0.state().job(&key).cloned();
+    spec::resume(job, current.as_deref().map_or(0, spec::max_count));
+    let pins = match &current {
+        Some(current) => spec::pins(current),
+        // The volumes of a purged job still have the data of its last images.
+        None => record()?.pins,
+    };
+    let mut warnings = policy::warnings(job);
+    warnings.extend(spec::apply_pins(job, &pins));
+    Ok(warnings)
+}

@@ -1,0 +1,165 @@
+//! The routes `/v1/updates…`.
+
+use std::sync::Arc;
+
+use stead_http::feature_api::{FeatureRequest, FeatureResponse};
+use stead_http::node_api::NodeApiResult;
+use stead_model::acl::{Capability, Permission};
+use stead_model::{Job, JobKey, Timestamp};
+use stead_sys::error::ErrorKind;
+use stead_update::policy::Mode;
+use stead_update::record::{Journal, Phase, Record};
+use stead_update::spec;
+use stead_update::status::Subject;
+use stead_view::{ImageStatus, ImageUpdates, UpdateRequest, UpdateRun};
+
+use super::{JOURNAL, RECORDS, check, images, now, read_record, record_path, run};
+use crate::agent::maintenance::{Maintenance, Store, decode, fail, respond, unknown_route};
+
+/// Maximum number of updates in a response.
+const MAX_HISTORY: usize = 100;
+
+/// Serves a request.
+pub(in crate::agent::maintenance) async fn serve(
+    cx: &Arc<Maintenance>,
+    request: FeatureRequest<'_>,
+) -> NodeApiResult<FeatureResponse> {
+    if request.path.starts_with("client/") {
+        return images::serve(cx, request).await;
+    }
+    let store = cx.store()?;
+    if request.path == "updates" {
+        return respond(&list(cx, &store, request, request.param("job"))?);
+    }
+    let body: UpdateRequest =
+        if request.body.is_empty() { UpdateRequest::default() } else { decode(request.body)? };
+    match request.path {
+        "updates/check" => {
+            let jobs = selected(&store, request, &body.job_id);
+            let mut subjects = Vec::new();
+            for job in &jobs {
+                subjects.extend(Subject::all(job).into_iter().map(|subject| (&**job, subject)));
+            }
+            check::run(cx, &store, &subjects).await;
+            cx.updates.requested.notify_one();
+            respond(&list(cx, &store, request, &body.job_id)?)
+        }
+        "updates/apply" => {
+            let namespace = Some(request.param("namespace")).filter(|name| !name.is_empty());
+            let key = JobKey::new(namespace.unwrap_or("default"), body.job_id.as_str());
+            if !request.allows(Permission::In(&key.namespace, &[Capability::SubmitJob])) {
+                return Err(fail(ErrorKind::Denied, "Permission denied"));
+            }
+            let job = store.0.state().job(&key).cloned();
+            let job = job.ok_or_else(|| fail(ErrorKind::NotFound, "job not found"))?;
+            if request.param("rollback") == "true" {
+                return respond(&roll_back(cx, &store, &job).await?);
+            }
+            respond(&apply(cx, &store, &job).await?)
+        }
+        _ => Err(unknown_route(&request)),
+    }
+}
+
+/// Returns the jobs whose images the caller may see. An empty `id` selects all.
+fn selected(store: &Store, request: FeatureRequest<'_>, id: &str) -> Vec<Arc<Job>> {
+    let is_selected = |job: &&Arc<Job>| {
+        spec::is_updatable(job)
+            && (id.is_empty() || job.id == id)
+            && request.includes_namespace(&job.namespace)
+    };
+    store.0.state().jobs().filter(is_selected).cloned().collect()
+}
+
+fn list(
+    cx: &Maintenance,
+    store: &Store,
+    request: FeatureRequest<'_>,
+    id: &str,
+) -> NodeApiResult<ImageUpdates> {
+    // The journal is deleted after its record is written, so this order misses no update.
+    let running = store.get::<Journal>(JOURNAL)?.map(|journal| reported(&journal));
+    let (records, none) = (store.list::<Record>(RECORDS)?, Record::default());
+    let mut images = Vec::new();
+    for job in selected(store, request, id) {
+        let record = records.get(&record_path(&job.key())).unwrap_or(&none);
+        images.extend(check::statuses(cx, &job, record));
+    }
+    let mut history: Vec<UpdateRun> = records.into_values().flat_map(|it| it.history).collect();
+    if let Some(run) = running {
+        for image in &mut images {
+            let mut tasks = run.changes.iter().map(|change| (&change.group, &change.task));
+            if (&image.namespace, &image.job_id) == (&run.namespace, &run.job_id)
+                && tasks.any(|task| task == (&image.group, &image.task))
+            {
+                ImageStatus::UPDATING.clone_into(&mut image.status);
+                image.explanation.clone_from(&run.explanation);
+                image.apply_after = Timestamp::NEVER;
+            }
+        }
+        history.retain(|known| known.id != run.id);
+        history.push(run);
+    }
+    history.retain(|it| (id.is_empty() || it.job_id == id) && request.includes_namespace(&it.namespace));
+    history.sort_by_key(|run| std::cmp::Reverse(run.started_at));
+    history.truncate(MAX_HISTORY);
+    Ok(ImageUpdates { images, history })
+}
+
+/// Returns an update in progress as the API shows it.
+fn reported(journal: &Journal) -> UpdateRun {
+    UpdateRun {
+        status: UpdateRun::RUNNING.to_owned(),
+        explanation: journal.phase.description().to_owned(),
+        ..journal.run.clone()
+    }
+}
+
+/// Starts an update of the tasks that have opted in, or of all tasks if none has. Without a newer
+/// image, returns an applied update without changes.
+async fn apply(cx: &Maintenance, store: &Store, job: &Job) -> NodeApiResult<UpdateRun> {
+    if !spec::is_updatable(job) {
+        let text = "only a service, system, periodic or parameterized job that is not stopped can \
+                    be updated";
+        return Err(fail(ErrorKind::Conflict, text));
+    }
+    run::check_idle(store)?;
+    let mut statuses = check::refresh(cx, store, job).await?;
+    if statuses.is_empty() {
+        let text = "the job has no `image` with a tag in a registry, and without `${…}`";
+        return Err(fail(ErrorKind::Conflict, text));
+    }
+    if statuses.iter().any(|it| it.mode != Mode::Off.as_str()) {
+        statuses.retain(|it| it.mode != Mode::Off.as_str());
+    }
+    let failed = statuses.iter().find(|it| it.status == ImageStatus::ERROR).cloned();
+    statuses.retain(ImageStatus::has_update);
+    let journal = run::journal(job, &statuses);
+    match failed {
+        _ if !statuses.is_empty() => run::start(cx, store, &journal).await?,
+        Some(ImageStatus { task, explanation, .. }) => {
+            return Err(fail(ErrorKind::Conflict, format!("task {task:?}: {explanation}")));
+        }
+        None => return Ok(UpdateRun { status: UpdateRun::APPLIED.to_owned(), ..journal.run }),
+    }
+    Ok(reported(&journal))
+}
+
+/// Starts the rollback of an interrupted update whose snapshot was kept.
+async fn roll_back(cx: &Maintenance, store: &Store, job: &Job) -> NodeApiResult<UpdateRun> {
+    let Some(kept) = read_record(store, &job.key())?.kept else {
+        let text = "the job has no snapshot of an interrupted update; hint: `stead job revert` \
+                    restores an image, and `stead backup restore` restores data";
+        return Err(fail(ErrorKind::Conflict, text));
+    };
+    let journal = Journal {
+        phase: Phase::Halt,
+        since: now(),
+        create_index: job.create_index,
+        version: job.version,
+        failure: "an operator requested the rollback".to_owned(),
+        ..kept
+    };
+    run::start(cx, store, &journal).await?;
+    Ok(reported(&journal))
+}

@@ -1,0 +1,224 @@
+//! A node's part of updates: queries registries and pulls images, with the node's mirrors and the
+//! task's credentials. Also the leader's calls of these routes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::Method;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use stead_http::feature_api::{FeatureRequest, FeatureResponse};
+use stead_http::node_api::{NodeApiError, NodeApiResult};
+use stead_image::{Auth, Digest, ImageError, Name, Progress, Reference, Request, Store};
+use stead_model::bind_mount::items;
+use stead_model::{AllocId, Node};
+use stead_sys::error::{self, ErrorKind};
+use stead_update::spec::ImageName;
+use stead_update::version::{self, Follow};
+
+use crate::agent::maintenance::calls::{json_body, read_json};
+use crate::agent::maintenance::{Maintenance, decode, fail, respond, unknown_route};
+
+const CHECK_TIMEOUT: Duration = Duration::from_secs(45);
+const PULL_TIMEOUT: Duration = Duration::from_hours(1);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The task whose image a request is about.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Source {
+    /// An allocation of the task on the node, or empty.
+    pub alloc: AllocId,
+    pub task: String,
+    /// The task's `image`.
+    pub image: String,
+    /// The task's `auth`, for a node without an allocation.
+    pub config: Map<String, Value>,
+}
+
+/// The response of `PUT /v1/client/updates/check`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Found {
+    /// Digest of the image that the task runs, or empty.
+    pub running: String,
+    /// The highest tag that the task follows, and its digest.
+    pub tag: String,
+    pub digest: String,
+    /// The highest tag of the same form, if it is above `tag`.
+    pub newest_tag: String,
+}
+
+/// Returns the newest image that a task follows.
+pub(super) async fn check(
+    cx: &Maintenance,
+    node: &Arc<Node>,
+    source: Source,
+    follow: &Follow,
+) -> NodeApiResult<Found> {
+    call(cx, node, "check", &(source, follow.to_string()), CHECK_TIMEOUT).await
+}
+
+/// Pulls `images` for a task, and keeps them on the node until [`release`].
+pub(super) async fn hold(
+    cx: &Maintenance,
+    node: &Arc<Node>,
+    source: Source,
+    images: Vec<String>,
+) -> NodeApiResult<()> {
+    call(cx, node, "hold", &(source, images), PULL_TIMEOUT).await
+}
+
+/// Lets the node remove the images of [`hold`] that no task uses.
+pub(super) async fn release(cx: &Maintenance, node: &Arc<Node>) -> NodeApiResult<()> {
+    call(cx, node, "release", &(), RELEASE_TIMEOUT).await
+}
+
+async fn call<T: DeserializeOwned>(
+    cx: &Maintenance,
+    node: &Arc<Node>,
+    action: &str,
+    body: &(impl Serialize + Sync),
+    timeout: Duration,
+) -> NodeApiResult<T> {
+    let (path, body) = (format!("client/updates/{action}"), json_body(body));
+    let call = async { read_json(cx.call_node(node, Method::PUT, &path, body).await?).await };
+    tokio::time::timeout(timeout, call).await.unwrap_or_else(|_| {
+        let (name, seconds) = (&node.name, timeout.as_secs());
+        let text = format!("node {name} or its registry did not respond within {seconds} s");
+        Err(fail(ErrorKind::Unavailable, text))
+    })
+}
+
+/// Serves `PUT /v1/client/updates/*`.
+pub(super) async fn serve(
+    cx: &Maintenance,
+    request: FeatureRequest<'_>,
+) -> NodeApiResult<FeatureResponse> {
+    let store = cx.node()?.images();
+    let store = store.ok_or_else(|| fail(ErrorKind::Unavailable, "the node has no image store"))?;
+    match request.path {
+        "client/updates/check" => {
+            let (source, follow): (Source, String) = decode(request.body)?;
+            let follow: Follow = follow.parse().map_err(|cause| invalid(&cause))?;
+            let mut access = Access::of(cx, &source).await?;
+            let mut found = access.find(store, &source.image, &follow).await;
+            if access.falls_back(found.as_ref().err()) {
+                found = access.find(store, &source.image, &follow).await;
+            }
+            respond(&found?)
+        }
+        "client/updates/hold" => {
+            let (source, images): (Source, Vec<String>) = decode(request.body)?;
+            let mut access = Access::of(cx, &source).await?;
+            for image in &images {
+                let mut held = access.hold(cx, store, image).await;
+                if access.falls_back(held.as_ref().err()) {
+                    held = access.hold(cx, store, image).await;
+                }
+                held?;
+            }
+            respond(&())
+        }
+        "client/updates/release" => {
+            cx.updates.held().clear();
+            respond(&())
+        }
+        _ => Err(unknown_route(&request)),
+    }
+}
+
+fn invalid(cause: &(dyn std::error::Error + 'static)) -> NodeApiError {
+    fail(ErrorKind::Invalid, error::chain(cause))
+}
+
+fn failed(cause: &ImageError) -> NodeApiError {
+    fail(cause.kind(), error::chain(cause))
+}
+
+fn registry_name(image: &str) -> NodeApiResult<Name> {
+    match image.parse::<Reference>().map_err(|cause| invalid(&cause))? {
+        Reference::Registry(name) => Ok(name),
+        _ => Err(fail(ErrorKind::Invalid, format!("image `{image}` is not in a registry"))),
+    }
+}
+
+/// The way in which a task pulls its image.
+struct Access {
+    request: Request,
+    /// Whether rejected credentials are dropped, as with `auth_soft_fail`.
+    is_auth_optional: bool,
+    /// ID of the image that the task runs.
+    running: Option<Digest>,
+}
+
+impl Access {
+    async fn of(cx: &Maintenance, source: &Source) -> NodeApiResult<Self> {
+        let mut request = Request::new(Reference::Registry(registry_name(&source.image)?));
+        let node = cx.node()?;
+        if node.alloc(source.alloc.as_str()).is_err() {
+            let auth = items(&source.config, "auth").first();
+            let field = |key: &str| auth?[key].as_str().filter(|it| !it.contains("${"));
+            if let Some((username, password)) = field("username").zip(field("password")) {
+                request.auth = Auth::Basic { username: username.into(), password: password.into() };
+            }
+            return Ok(Self { request, is_auth_optional: true, running: None });
+        }
+        let found = node.image_source(source.alloc.as_str(), &source.task).await;
+        let (wanted, running) = found.map_err(|cause| invalid(&cause))?;
+        let wanted = wanted.ok_or_else(|| fail(ErrorKind::Invalid, "the task has no image"))?;
+        let platform = wanted.platform.as_deref().map(str::parse::<stead_image::Platform>);
+        request.platform = platform.transpose().map_err(|cause| invalid(&cause))?;
+        if let Some(auth) = wanted.auth {
+            request.auth = Auth::Basic { username: auth.username, password: auth.password };
+        }
+        Ok(Self { request, is_auth_optional: wanted.auth_soft_fail, running })
+    }
+
+    /// Returns whether to retry anonymously after `error`, and drops the credentials if so.
+    fn falls_back(&mut self, error: Option<&NodeApiError>) -> bool {
+        let retries = self.is_auth_optional && error.is_some_and(|it| it.kind == ErrorKind::Denied);
+        if retries {
+            self.request.auth = Auth::Anonymous;
+        }
+        retries
+    }
+
+    async fn find(&self, store: &Store, image: &str, follow: &Follow) -> NodeApiResult<Found> {
+        let name = ImageName::parse(image);
+        let name = name.ok_or_else(|| fail(ErrorKind::Invalid, "the image has no tag"))?;
+        let auth = &self.request.auth;
+        let mut tags = Vec::new();
+        if version::is_version(name.tag) {
+            match store.remote_tags(&registry_name(image)?, auth).await {
+                Ok(listed) => tags = listed,
+                Err(cause) if *follow != Follow::Digest => return Err(failed(&cause)),
+                // The list would only have provided `newest_tag`.
+                Err(_) => {}
+            }
+        }
+        let tag = version::newest(name.tag, &tags, follow).unwrap_or(name.tag);
+        let digest = store.remote_digest(&registry_name(&name.with(tag, ""))?, auth).await;
+        let stored = store.stored_digest(&self.request);
+        let stored = stored.filter(|(id, _)| self.running.is_none_or(|running| running == *id));
+        Ok(Found {
+            running: stored.map(|(_, digest)| digest.to_string()).unwrap_or_default(),
+            tag: tag.to_owned(),
+            digest: digest.map_err(|cause| failed(&cause))?.to_string(),
+            newest_tag: version::newest(tag, &tags, &Follow::Major).unwrap_or_default().to_owned(),
+        })
+    }
+
+    async fn hold(&self, cx: &Maintenance, store: &Store, image: &str) -> NodeApiResult<()> {
+        let reference = Reference::Registry(registry_name(image)?);
+        let request = Request { reference, ..self.request.clone() };
+        store.pin(&self.request, &request).await.map_err(|cause| failed(&cause))?;
+        let pulled = store.ensure(&request, &Progress::none()).await;
+        let pulled = pulled.map_err(|cause| failed(&cause))?;
+        // Makes it eligible for removal, in case no task ever runs it.
+        store.note_task(&pulled);
+        let mut held = cx.updates.held();
+        held.retain(|known| known.id != pulled.id);
+        held.push(pulled);
+        Ok(())
+    }
+}

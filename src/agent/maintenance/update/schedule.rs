@@ -1,0 +1,240 @@
+//! The leader's loop: checks the registries when due, and runs one update at a time.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use stead_alert::{Alert, Event, job_subject};
+use stead_http::node_api::NodeApiResult;
+use stead_model::{Job, JobKey, Nanos, Timestamp};
+use stead_state::{Table, Topic};
+use stead_update::policy::{self, Mode};
+use stead_update::record::{Journal, Record};
+use stead_update::spec;
+use stead_update::status::Subject;
+use stead_view::{ImageStatus, short_image};
+
+use super::{JOURNAL, RECORDS, check, edit_record, jobs, now, run, snapshot};
+use crate::agent::maintenance::{Maintenance, Store, alert};
+
+/// Delay after a change of any job, which bounds the cost of a burst of changes.
+const DEBOUNCE: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// Longest time between a failed check and the next one.
+const ERROR_INTERVAL: Nanos = Nanos::from_secs(15 * 60);
+/// Longest sleep before a deadline, because the wall clock can be set.
+const MAX_SLEEP: Duration = Duration::from_mins(15);
+/// Time for which the snapshot of an interrupted update is kept.
+const SNAPSHOT_LIFETIME: Nanos = Nanos::from_secs(7 * 86_400);
+/// Time for which the record of a purged job is kept.
+const RECORD_LIFETIME: Nanos = Nanos::from_secs(365 * 86_400);
+
+/// The events that start the next pass.
+#[derive(Debug, Default)]
+struct Wake {
+    at: Option<Timestamp>,
+    /// The jobs that are due but not healthy.
+    jobs: Vec<JobKey>,
+}
+
+impl Wake {
+    fn by(&mut self, time: Timestamp) {
+        self.at = Some(self.at.map_or(time, |known| known.min(time)));
+    }
+}
+
+/// Does the work of the leader during one term.
+pub(in crate::agent::maintenance) async fn lead(cx: &Arc<Maintenance>, store: &Store) {
+    cx.updates.checks().clear();
+    let changes = store.0.watch().wait_for(&[Topic::Table(Table::Jobs)]);
+    let stop = cx.tasks.stop_token();
+    while !stop.is_cancelled() {
+        let wake = match Box::pin(pass(cx, store)).await {
+            Ok(wake) => wake,
+            Err(error) => {
+                tracing::warn!(error = %error.text, "image update step failed; retrying");
+                tokio::time::sleep(RETRY_INTERVAL).await;
+                continue;
+            }
+        };
+        let topics: Vec<Topic> = wake.jobs.iter().flat_map(jobs::topics).collect();
+        let health = store.0.watch().wait_for(&topics);
+        let mut delay = wake.at.map(|at| at.since(now()).to_std().min(MAX_SLEEP));
+        if wake.jobs.iter().any(|key| jobs::is_up(&store.0.state(), key)) {
+            delay = Some(DEBOUNCE);
+        }
+        let due = async {
+            match delay {
+                Some(delay) => tokio::time::sleep(delay).await,
+                None => std::future::pending().await,
+            }
+        };
+        let changed = async {
+            tokio::select! {
+                () = changes.changed() => {}
+                () = health.changed() => {}
+            }
+            tokio::time::sleep(DEBOUNCE).await;
+        };
+        // Cancel safe: all are only wake-ups.
+        tokio::select! {
+            () = due => {}
+            () = changed => {}
+            () = cx.updates.requested.notified() => {}
+        }
+    }
+}
+
+async fn pass(cx: &Maintenance, store: &Store) -> NodeApiResult<Wake> {
+    if let Some(journal) = store.get::<Journal>(JOURNAL)? {
+        run::perform(cx, store, journal).await?;
+    }
+    let mut wake = Wake::default();
+    maintain_records(cx, store, &mut wake).await?;
+    let jobs: Vec<Arc<Job>> = {
+        let state = store.0.state();
+        cx.updates.checks().retain(|key, checks| {
+            let subjects = state.job(key).map(|job| Subject::all(job)).unwrap_or_default();
+            checks.retain(|key, _| subjects.iter().any(|subject| subject.key() == *key));
+            !checks.is_empty()
+        });
+        let has_opted_in = |job: &&Arc<Job>| spec::is_updatable(job) && policy::is_mentioned(job);
+        state.jobs().filter(has_opted_in).cloned().collect()
+    };
+    for job in &jobs {
+        if store.contains(JOURNAL) {
+            break;
+        }
+        // The record of one job must not block the others.
+        if let Err(error) = consider(cx, store, job, &mut wake).await {
+            tracing::warn!(job = %job.id, error = %error.text, "failed to schedule an image update");
+            wake.by(now().plus(Nanos::from_secs(60)));
+        }
+    }
+    Ok(wake)
+}
+
+/// Keeps the records in step with their jobs, and deletes expired snapshots and records.
+async fn maintain_records(cx: &Maintenance, store: &Store, wake: &mut Wake) -> NodeApiResult<()> {
+    for (path, record) in store.list::<Record>(RECORDS)? {
+        let (key, now) = (record.key(), now());
+        let job = store.0.state().job(&key).cloned();
+        let mut has_expired = false;
+        if let Some(kept) = &record.kept {
+            let expiry = kept.since.plus(SNAPSHOT_LIFETIME);
+            has_expired = expiry <= now && snapshot::discard(cx, store, kept).await.is_ok();
+            wake.by(expiry.max(now.plus(Nanos::from_secs(3600))));
+        }
+        let is_old = !record.purged_at.is_never() && now.since(record.purged_at) > RECORD_LIFETIME;
+        let is_empty = record.pins.is_empty() && record.history.is_empty();
+        if job.is_none() && record.kept.is_none() && (is_old || is_empty) {
+            store.delete(&path).await?;
+            continue;
+        }
+        let edit = |record: &mut Record| {
+            record.kept.take_if(|_| has_expired);
+            match &job {
+                Some(job) => (record.pins, record.purged_at) = (spec::pins(job), Timestamp::NEVER),
+                None if record.purged_at.is_never() => record.purged_at = now,
+                None => {}
+            }
+        };
+        edit_record(store, &key, edit).await?;
+    }
+    Ok(())
+}
+
+/// Checks the images of a job that are due, and reports or starts their update.
+async fn consider(
+    cx: &Maintenance,
+    store: &Store,
+    job: &Job,
+    wake: &mut Wake,
+) -> NodeApiResult<()> {
+    let key = job.key();
+    let is_up = jobs::is_up(&store.0.state(), &key);
+    let mut subjects = Subject::all(job);
+    subjects.retain(|subject| subject.policy.mode != Mode::Off);
+    let next_check = |subject: &Subject<'_>| match check::latest(cx, job, subject) {
+        // The task had not started.
+        Some(it) if it.running.is_empty() && it.error.is_empty() && !job.is_parent() => {
+            it.at.plus(Nanos::from_secs(60))
+        }
+        Some(it) if !it.error.is_empty() => it.at.plus(subject.policy.interval.min(ERROR_INTERVAL)),
+        Some(it) => it.at.plus(subject.policy.interval),
+        None => Timestamp::NEVER,
+    };
+    let is_due = |subject: &&Subject<'_>| next_check(subject) <= now();
+    let due: Vec<_> = subjects.iter().filter(is_due).map(|it| (job, it.clone())).collect();
+    if is_up {
+        check::run(cx, store, &due).await;
+    } else if !due.is_empty() {
+        wake.jobs.push(key);
+        return Ok(());
+    }
+    let checks: Vec<_> = subjects.iter().filter_map(|it| check::latest(cx, job, it)).collect();
+    let record = edit_record(store, &key, |record| {
+        // A failed check does not reset the age.
+        if checks.iter().all(|check| check.error.is_empty()) {
+            record.first_seen.clear();
+        }
+        let newer = checks.iter().filter(|it| !it.digest.is_empty() && it.digest != it.running);
+        record.first_seen.extend(newer.map(|check| (check.digest.clone(), check.first_seen)));
+    })
+    .await?;
+    for subject in &subjects {
+        wake.by(next_check(subject));
+    }
+    let mut statuses = check::statuses(cx, job, &record);
+    notify_available(cx, store, job, &statuses).await?;
+    statuses.retain(|status| status.status == ImageStatus::SCHEDULED);
+    let now = now();
+    for status in statuses.iter().filter(|status| status.apply_after > now) {
+        wake.by(status.apply_after);
+    }
+    statuses.retain(|status| status.apply_after <= now);
+    if statuses.is_empty() {
+        return Ok(());
+    }
+    if !is_up {
+        wake.jobs.push(key);
+        return Ok(());
+    }
+    run::start(cx, store, &run::journal(job, &statuses)).await
+}
+
+/// Sends one alert for each new image of a task that only notifies.
+async fn notify_available(
+    cx: &Maintenance,
+    store: &Store,
+    job: &Job,
+    statuses: &[ImageStatus],
+) -> NodeApiResult<()> {
+    let is_reported = |it: &&ImageStatus| {
+        it.mode == Mode::Notify.as_str()
+            && it.status == ImageStatus::AVAILABLE
+            && !it.digest.is_empty()
+    };
+    let (key, subject) = (job.key(), job_subject(&job.namespace, &job.id));
+    let reported: Vec<&ImageStatus> = statuses.iter().filter(is_reported).collect();
+    for status in reported {
+        let digest = &status.available_digest;
+        if super::read_record(store, &key)?.notified.contains(digest) {
+            continue;
+        }
+        let image = short_image(&format!("{}@{digest}", status.available));
+        let title = format!("A newer image is available for job {}", job.id);
+        let detail = format!("Task {}: {image}. Apply it with `stead job upgrade`.", status.task);
+        alert::notify(cx, Alert::new(Event::UpdateAvailable, &subject, &title, &detail), digest)
+            .await;
+        let available: BTreeSet<&String> = statuses.iter().map(|it| &it.available_digest).collect();
+        let edit = |record: &mut Record| {
+            record.notified.push(digest.clone());
+            if record.notified.len() > spec::MAX_TASKS {
+                record.notified.retain(|known| available.contains(known));
+            }
+        };
+        edit_record(store, &key, edit).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,100 @@
+//! The snapshot of a job's volumes, which stays on their nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use stead_backup::manifest::{Item, Kind};
+use stead_http::node_api::NodeApiResult;
+use stead_model::named_volume::Backing;
+use stead_model::volume_use::VolumeUse;
+use stead_model::{Job, Node, NodeId, host_data};
+use stead_sys::error::ErrorKind;
+use stead_update::record::{Journal, Record};
+
+use super::RECORDS;
+use crate::agent::maintenance::{Maintenance, Store, fail, volumes};
+
+/// The prefix of the IDs of snapshots on the nodes.
+const ID_PREFIX: &str = "update-";
+
+fn id(journal: &Journal) -> String {
+    format!("{ID_PREFIX}{}", journal.run.id)
+}
+
+fn node(store: &Store, id: &NodeId) -> NodeApiResult<Arc<Node>> {
+    let node = store.0.state().node(id).cloned();
+    node.ok_or_else(|| fail(ErrorKind::NotFound, format!("node {} no longer exists", id.short())))
+}
+
+/// Returns the host paths of the volumes that only `job` uses, by node. A rollback of a shared
+/// volume would discard the writes of another job.
+pub(super) async fn select(
+    cx: &Maintenance,
+    store: &Store,
+    job: &Job,
+) -> NodeApiResult<BTreeMap<NodeId, Vec<String>>> {
+    let nodes: BTreeSet<NodeId> = {
+        let (state, key) = (store.0.state(), job.key());
+        let allocs = state.allocs_by_job(&key).filter(|alloc| {
+            let is_written = |used: &VolumeUse| used.writes && used.backing == Backing::Local;
+            let has_data = VolumeUse::of_alloc(alloc).iter().any(is_written)
+                || alloc.group().is_some_and(|it| host_data::writable_paths(it).next().is_some());
+            has_data && !alloc.is_server_terminal() && alloc.next_allocation.is_empty()
+        });
+        allocs.map(|alloc| alloc.node_id.clone()).collect()
+    };
+    let is_selected = |item: &Item| {
+        let mut users = item.jobs.iter();
+        item.kind == Kind::Volume
+            && !item.jobs.is_empty()
+            && users.all(|user| user.namespace == job.namespace && user.id == job.id)
+    };
+    let mut selected = BTreeMap::new();
+    for id in nodes {
+        let node = node(store, &id)?;
+        discard_leftovers(cx, store, &node).await?;
+        let items = volumes::inventory(cx, &node).await?;
+        let paths: Vec<String> =
+            items.into_iter().filter(is_selected).map(|it| it.host_path).collect();
+        selected.extend((!paths.is_empty()).then_some((id, paths)));
+    }
+    Ok(selected)
+}
+
+/// Deletes the snapshots of earlier updates that ended while the node was unreachable.
+async fn discard_leftovers(cx: &Maintenance, store: &Store, node: &Arc<Node>) -> NodeApiResult<()> {
+    let records = store.list::<Record>(RECORDS)?;
+    let kept: Vec<String> = records.values().filter_map(|it| it.kept.as_ref()).map(id).collect();
+    for pending in volumes::pending(cx, node).await? {
+        if pending.starts_with(ID_PREFIX) && !kept.contains(&pending) {
+            volumes::discard(cx, node, &pending).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Takes the snapshot. No task of the job may run.
+pub(super) async fn take(cx: &Maintenance, store: &Store, journal: &Journal) -> NodeApiResult<()> {
+    for (node_id, paths) in &journal.volumes {
+        volumes::snapshot(cx, &node(store, node_id)?, &id(journal), paths).await?;
+    }
+    Ok(())
+}
+
+/// Replaces the volumes with the snapshot. No task of the job may run.
+pub(super) async fn restore(cx: &Maintenance, store: &Store, journal: &Journal) -> NodeApiResult<()> {
+    for node_id in journal.volumes.keys() {
+        volumes::rollback(cx, &node(store, node_id)?, &id(journal)).await?;
+    }
+    Ok(())
+}
+
+/// Deletes the snapshot, or the data that it has replaced. Continues after a failure.
+pub(super) async fn discard(cx: &Maintenance, store: &Store, journal: &Journal) -> NodeApiResult<()> {
+    let mut result = Ok(());
+    for node_id in journal.volumes.keys() {
+        let Ok(node) = node(store, node_id) else { continue };
+        result = result.and(volumes::discard(cx, &node, &id(journal)).await);
+    }
+    result
+}
