@@ -27,4 +27,5 @@ mod migrate;
 mod network;
 mod raft;
 mod server;
+mod updates;
 mod vault;

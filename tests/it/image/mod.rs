@@ -3,7 +3,7 @@
 
 mod commands;
 mod fake;
-mod fixture;
+pub(crate) mod fixture;
 mod layers;
 mod local;
 mod overlay;
