@@ -1,5 +1,6 @@
 //! Backups, against real S3 and SFTP servers and the real restic.
 
+mod engine;
 mod commands;
 mod runs;
 pub(crate) mod servers;
