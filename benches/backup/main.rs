@@ -81,8 +81,8 @@ fn main() {
 async fn run_stead(data: &Path, work: &Path) -> Vec<Sample> {
     let target = work.join("repository").to_str().unwrap().parse().unwrap();
     let mut options = Options::new(target, RecoveryKey::generate());
-    options.program =
-        std::env::var_os("STEAD_BINARY").map_or_else(|| env!("CARGO_BIN_EXE_stead").into(), PathBuf::from);
+    options.program = std::env::var_os("STEAD_BINARY")
+        .map_or_else(|| env!("CARGO_BIN_EXE_stead").into(), PathBuf::from);
     options.cache_dir = Some(work.join("cache"));
     Session::init(&options).await.unwrap().close().await;
     let label = Label { host: "bench".to_owned(), path: "/data".to_owned(), tags: Vec::new() };
@@ -98,7 +98,8 @@ async fn run_stead(data: &Path, work: &Path) -> Vec<Sample> {
         } else {
             snapshot = session.save(&label, &source, |_| {}).await.unwrap().snapshot;
         }
-        let status = fs::read_to_string(format!("/proc/{}/status", session.pid().unwrap())).unwrap();
+        let status =
+            fs::read_to_string(format!("/proc/{}/status", session.pid().unwrap())).unwrap();
         session.close().await;
         let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
         let kilobytes: f64 = peak.trim_end_matches("kB").trim().parse().unwrap();
@@ -134,7 +135,8 @@ fn wait_for_peak(pid: u32) -> u32 {
     // SAFETY: the structure consists of integers.
     let (mut status, mut usage): (i32, libc::rusage) = (0, unsafe { std::mem::zeroed() });
     // SAFETY: both pointers are valid during the call.
-    let waited = unsafe { libc::wait4(pid.try_into().unwrap(), &raw mut status, 0, &raw mut usage) };
+    let waited =
+        unsafe { libc::wait4(pid.try_into().unwrap(), &raw mut status, 0, &raw mut usage) };
     assert!(waited > 0 && status == 0, "restic failed");
     usage.ru_maxrss.try_into().unwrap()
 }

@@ -22,6 +22,8 @@ fuzz_target!(|bytes: &[u8]| {
     stead_alert::config::fuzz(&text);
     stead_compose::fuzz::check(&text);
     stead_backup::target::fuzz::check(&text);
+    drop(text.parse::<stead_backup::RecoveryKey>());
+    drop(stead_backup::Excludes::new(std::slice::from_ref(&text)));
     stead_login::fuzz::parse(&text);
     drop(stead_acme::x509::read_own(&text, &text, 0));
     stead_migrate::vault::fuzz::policy(&text);
