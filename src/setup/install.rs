@@ -91,7 +91,7 @@ pub(crate) fn check_writable(steps: &[Step]) -> anyhow::Result<()> {
 }
 
 /// Whether the nearest existing directory above `path` is on a read-only file system.
-fn is_read_only(path: &Path) -> bool {
+pub(super) fn is_read_only(path: &Path) -> bool {
     let file_system = path.ancestors().skip(1).find_map(|dir| statvfs(dir).ok());
     file_system.is_some_and(|found| found.flags().contains(FsFlags::ST_RDONLY))
 }
@@ -124,7 +124,7 @@ pub fn execute(step: &Step) -> anyhow::Result<()> {
     }
 }
 
-fn own_binary() -> anyhow::Result<String> {
+pub(super) fn own_binary() -> anyhow::Result<String> {
     let own = std::env::current_exe().context("failed to locate the running executable")?;
     Ok(own.to_string_lossy().into_owned())
 }
@@ -141,11 +141,11 @@ fn write(path: &str, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
     write_atomic(path, bytes, mode).with_context(|| format!("failed to write {}", path.display()))
 }
 
-fn systemctl(arguments: &[&str]) -> anyhow::Result<()> {
+pub(super) fn systemctl(arguments: &[&str]) -> anyhow::Result<()> {
     run("systemctl", arguments)
 }
 
-fn run(program: &str, arguments: &[&str]) -> anyhow::Result<()> {
+pub(super) fn run(program: &str, arguments: &[&str]) -> anyhow::Result<()> {
     let command_line = format!("{program} {}", arguments.join(" "));
     let output = command(program).args(arguments).output().with_context(|| command_line.clone())?;
     if output.status.success() {

@@ -2,9 +2,11 @@
 //!
 //! - [`plan`] computes the steps that bring the host to the desired state. It is idempotent.
 //! - [`install`] inspects the host and executes the steps. The installed files are in `systemd/`.
+//! - `restore` replaces the installation with one from a backup.
 //! - [`doctor`] checks the kernel, disk, clock, DNS, ports, firewall and configuration, and
 //!   suggests fixes.
 
 pub mod doctor;
 pub mod install;
 pub mod plan;
+pub(crate) mod restore;

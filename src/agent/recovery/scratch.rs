@@ -8,6 +8,7 @@
 //! It reads one line with a `Request` from stdin, prints its result as JSON, and exits early if
 //! stdin closes.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
@@ -21,10 +22,10 @@ use nix::sched::{CloneFlags, unshare};
 use serde::{Deserialize, Serialize};
 use stead_api::snapshot::Snapshot;
 use stead_model::acl::is_reserved_namespace;
-use stead_model::{Nanos, StoredRow};
+use stead_model::{JobKey, Nanos, StoredRow};
 use stead_raft::{Member, RaftConfig, Storage};
 use stead_server::secrets::{KeyEncryptionKey, Keyring};
-use stead_server::{Server, ServerConfig, ServerError};
+use stead_server::{DeregisterJob, Server, ServerConfig, ServerError};
 use stead_state::{State, Table};
 use stead_sys::command::command;
 use stead_sys::tasks::{self, CancellationToken};
@@ -49,6 +50,8 @@ struct Request {
     directory: PathBuf,
     member: Member,
     tracked_versions: usize,
+    /// Namespace and ID of each job to stop in the restored state.
+    stop: Vec<(String, String)>,
 }
 
 /// Contents of a restored state.
@@ -87,17 +90,19 @@ pub(crate) async fn check_snapshot(
         directory: directory.0.clone(),
         member: RaftConfig::in_memory().member,
         tracked_versions: ServerConfig::default().tracked_versions,
+        stop: Vec::new(),
     })
     .await
 }
 
 /// Like [`check_snapshot`], but keeps the result in `directory`, as the `server` directory of a
-/// single server with `config`. Deletes what `directory` held.
+/// single server with `config`, and stops the jobs `stop`. Deletes what `directory` held.
 pub(crate) async fn restore_snapshot(
     snapshot: &Path,
     passphrase: &str,
     directory: &Path,
     config: &Config,
+    stop: &BTreeSet<JobKey>,
 ) -> anyhow::Result<Restored> {
     run_child(&Request {
         snapshot: snapshot.to_owned(),
@@ -105,6 +110,7 @@ pub(crate) async fn restore_snapshot(
         directory: directory.to_owned(),
         member: cluster::member(config),
         tracked_versions: config.tracked_versions,
+        stop: stop.iter().map(|job| (job.namespace.to_string(), job.id.to_string())).collect(),
     })
     .await
 }
@@ -180,6 +186,10 @@ async fn restore(request: &Request) -> anyhow::Result<Restored> {
     let (batches, receiver) = mpsc::channel(1);
     let (restored, ()) = tokio::join!(server.restore(restorable, receiver), send(rows, batches));
     restored.context("failed to restore the state snapshot")?;
+    for (namespace, id) in &request.stop {
+        let job = JobKey::new(namespace.as_str(), id.as_str());
+        server.deregister_job(&job, DeregisterJob::default()).await?;
+    }
     let verified = verify(&server, &expected);
     server.shutdown(SHUTDOWN_GRACE).await;
     server.raft().shutdown().await;

@@ -52,7 +52,7 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
         Command::Key => settings::key(connection).await,
         Command::List(args) => list::run(&args, &client).await,
         Command::Prune(args) => prune::run(&args, &client).await,
-        Command::Restore(args) if args.all => Box::pin(restore_all::run(&args, connection)).await,
+        Command::Restore(args) if args.all => Box::pin(restore_all::run(&args)).await,
         Command::Restore(args) => restore::run(&args, connection).await,
         Command::Run(args) => operation::run(&args, &client).await,
         Command::Status(args) => status::run(&args, &client).await,

@@ -1,12 +1,120 @@
-//! `backup restore -all`, which rebuilds a lost server.
+//! `backup restore -all`, which rebuilds a lost server. It reads the repository itself, without an
+//! agent. `plan` selects the backup and checks the host without changing it, `execute` drives the
+//! steps of `setup::restore`, and `report` describes the plan and the result.
 
+mod execute;
+mod plan;
+mod report;
+mod select;
+
+use std::io::IsTerminal as _;
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use serde_json::json;
+use stead_backup::catalog::Catalog;
+use stead_backup::{EngineError, Options, RecoveryKey, Session};
+
+use self::report::Report;
+use super::progress::Progress;
 use super::restore::Args;
-use crate::cli::connection::Connection;
+use super::secrets;
+use crate::agent;
 use crate::cli::exit::{Failure, Outcome};
+use crate::cli::output;
+use crate::setup::restore::create_dir;
+
+/// The worker is alone on the host, so its limit is generous.
+const WORKER_MEMORY_MB: u64 = 16 << 10;
 
 #[derive(Debug, clap::Args)]
-pub(super) struct Flags {}
+#[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
+pub(super) struct Flags {
+    /// With -all: restore only this node, and join the running server at this address
+    #[arg(long, value_name = "ADDR", conflicts_with_all = ["volume", "job"])]
+    join: Option<String>,
+    /// With -join: token from `stead operator join-token`, if the node's certificate has expired or
+    /// the cluster has a new CA
+    #[arg(long, value_name = "TOKEN", requires = "join", allow_hyphen_values = true)]
+    join_token: Option<String>,
+    /// With -all: confirm that all servers of the backup are lost, and make this host the only one
+    #[arg(long, conflicts_with_all = ["volume", "job", "join"])]
+    new_cluster: bool,
+    /// With -all: address at which other agents reach this host [default: the configured one, else
+    /// an address in its subnet]
+    #[arg(long, value_name = "IP", conflicts_with_all = ["volume", "job"])]
+    bind: Option<IpAddr>,
+    /// With -all: use this host's /etc/stead instead of the backup's
+    #[arg(long, conflicts_with_all = ["volume", "job"])]
+    keep_config: bool,
+    /// With -all: leave volumes and directories that already have data as they are
+    #[arg(long, conflicts_with_all = ["volume", "job"])]
+    keep_data: bool,
+}
 
-pub(super) async fn run(_: &Args, _: &Connection) -> Outcome {
-    Err(Failure::new("restore -all is not implemented"))
+/// A private directory for the node's keys and the state snapshot. Deleted on drop.
+struct WorkDir(PathBuf);
+
+impl WorkDir {
+    fn create() -> Result<Self, Failure> {
+        let path = std::env::temp_dir().join(format!("stead-restore-{}", stead_sys::ids::uuid()));
+        create_dir(&path, 0o700)?;
+        Ok(Self(path))
+    }
+}
+
+impl Drop for WorkDir {
+    fn drop(&mut self) {
+        // Only root can read what remains.
+        std::fs::remove_dir_all(&self.0).unwrap_or_default();
+    }
+}
+
+impl From<anyhow::Error> for Failure {
+    fn from(error: anyhow::Error) -> Self {
+        Self::new(format!("{error:#}"))
+    }
+}
+
+fn engine_failure(error: EngineError) -> Failure {
+    Failure { hint: error.hint, ..Failure::new(error.message) }
+}
+
+pub(super) async fn run(args: &Args) -> Outcome {
+    if !nix::unistd::geteuid().is_root() {
+        return Err(Failure::new("restore -all must be run as root").hint("use `sudo -E`"));
+    }
+    if args.server.join_token.as_ref().is_some_and(|token| !agent::is_join_token(token)) {
+        let text = "invalid -join-token: expected a token from `stead operator join-token`";
+        return Err(Failure::new(text));
+    }
+    let target = secrets::target(args.target.as_deref().unwrap_or_default(), &args.access).await?;
+    let key: RecoveryKey =
+        secrets::recovery_key(args.key_file.as_deref())?.parse().map_err(engine_failure)?;
+    let work = WorkDir::create()?;
+    let mut options = Options::new(target, key.clone());
+    (options.cache_dir, options.memory_limit_mb) = (Some(work.0.join("cache")), WORKER_MEMORY_MB);
+    let mut progress = Progress::new();
+    progress.show("Reading the repository", 0, 0);
+    let mut session = Session::open(&options).await.map_err(engine_failure)?;
+    let catalog = Catalog::read(&mut session).await.map_err(engine_failure)?;
+    let plan = Box::pin(plan::prepare(args, &catalog, &mut session, &work.0)).await?;
+    drop(progress);
+    if let Some(repository) = options.target.directory() {
+        plan::check_repository(&plan, repository)?;
+    }
+    let mut report = Report::of(&plan);
+    if !args.dry_run {
+        if !args.yes && std::io::stdin().is_terminal() {
+            output::note(format!("{}\n", report.describe()));
+            if !output::confirm("Proceed? [y/N]")? {
+                return Err(Failure::new("Nothing was restored"));
+            }
+        }
+        let outcome = Box::pin(execute::run(&plan, &args.server, &mut session, &key)).await?;
+        report.complete(&plan, outcome);
+    }
+    session.close().await;
+    output::line(args.format.render(&json!(report))?.unwrap_or_else(|| report.describe()));
+    Ok(0)
 }

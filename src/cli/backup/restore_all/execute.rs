@@ -1,0 +1,111 @@
+//! Runs the steps of a restore in order.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use stead_backup::manifest::Item;
+use stead_backup::{RecoveryKey, Session};
+
+use super::plan::{Plan, Start};
+use super::{Flags, engine_failure};
+use crate::cli::backup::progress::Progress;
+use crate::cli::exit::Failure;
+use crate::setup::plan::CONFIG_DIR;
+use crate::setup::restore::{Download, Journal, Restore, create_dir, service};
+
+/// The result of a restore.
+#[derive(Debug)]
+pub(super) struct Completed {
+    pub journal: Journal,
+    /// False if the host has no systemd.
+    pub is_started: bool,
+    pub warnings: Vec<String>,
+}
+
+pub(super) async fn run(
+    plan: &Plan<'_>,
+    flags: &Flags,
+    session: &mut Session,
+    key: &RecoveryKey,
+) -> Result<Completed, Failure> {
+    let mut progress = Progress::new();
+    let (journal, warnings) = if plan.start == Start::Committed {
+        (plan.journal.clone(), Vec::new())
+    } else {
+        progress.show("Preparing this host", 0, 0);
+        service::stop()?;
+        if plan.start == Start::Fresh {
+            service::end_tasks()?;
+        }
+        let mut restore = Restore::begin(&plan.adapted.config, plan.journal.clone())?;
+        let written = async {
+            write_agent(&mut restore, plan, flags)?;
+            if let Some(snapshot) = &plan.snapshot {
+                progress.show("Restoring the cluster state", 0, 0);
+                restore.install_state(snapshot, key.expose(), &plan.stopped_jobs).await?;
+            }
+            write_data(&mut restore, plan, session, &mut progress).await
+        };
+        let warnings = written.await.map_err(repeatable)?;
+        (restore.commit()?, warnings)
+    };
+    progress.show("Starting the service", 0, 0);
+    let started = service::start().context("the data is restored, but the service did not start");
+    let is_started = started.map_err(|error| repeatable(error.into()))?;
+    Journal::remove(plan.data_dir())?;
+    Ok(Completed { journal, is_started, warnings })
+}
+
+fn repeatable(failure: Failure) -> Failure {
+    let remedy = failure.hint.clone().unwrap_or_else(|| "fix the cause".to_owned());
+    failure.hint(format!("{remedy}; repeat the command to continue the restore"))
+}
+
+/// Moves the host's own data aside, and writes the configuration and the identity.
+fn write_agent(restore: &mut Restore, plan: &Plan<'_>, flags: &Flags) -> anyhow::Result<()> {
+    let mut paths: Vec<PathBuf> = plan.downloads().map(|(path, _)| path.clone()).collect();
+    paths.extend(plan.staged.files()?);
+    paths.extend((!flags.keep_config).then(|| CONFIG_DIR.into()));
+    restore.set_aside(&paths)?;
+    if flags.keep_config {
+        Restore::install_overrides(&plan.adapted)?;
+    } else {
+        Restore::install_config(&plan.staged, &plan.adapted)?;
+    }
+    plan.staged.install_files().context("failed to write the node's identity")?;
+    flags.join_token.iter().try_for_each(|token| restore.install_join_token(token.trim()))
+}
+
+/// Downloads the volumes and dumps that are not complete yet. Returns warnings.
+async fn write_data(
+    restore: &mut Restore,
+    plan: &Plan<'_>,
+    session: &mut Session,
+    progress: &mut Progress,
+) -> Result<Vec<String>, Failure> {
+    let mut warnings = Vec::new();
+    for (path, item) in plan.downloads() {
+        if restore.journal.completed.contains(path) {
+            continue;
+        }
+        let download = restore.begin_download(path)?;
+        let phase = format!("Restoring {} {}", item.kind.as_str(), item.name);
+        progress.show(&phase, 0, item.size_bytes);
+        let show = |now: stead_backup::Progress| progress.show(&phase, now.done, now.total);
+        let restored = session.restore(&item.snapshot, &item.path, &download.dir, show).await;
+        warnings.extend(restored.map_err(engine_failure)?.warnings);
+        restore.complete_download(&download, downloaded_file(&download, item).as_deref())?;
+    }
+    // The jobs of these volumes are stopped. They need an empty volume into which to import a dump.
+    for item in plan.lacking().filter(|item| item.is_dumped && plan.snapshot.is_some()) {
+        if !item.is_file && !item.volume_key.is_empty() {
+            create_dir(Path::new(&item.host_path), 0o755)?;
+        }
+    }
+    Ok(warnings)
+}
+
+fn downloaded_file(download: &Download, item: &Item) -> Option<PathBuf> {
+    let name = Path::new(&item.path).file_name().unwrap_or_default();
+    item.is_file.then(|| download.dir.join(name))
+}

@@ -1,0 +1,274 @@
+//! Decides what a restore does, and finds the reasons to refuse it. Changes nothing on the host.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use stead_backup::Session;
+use stead_backup::catalog::Catalog;
+use stead_backup::manifest::{Item, Kind, Manifest, Status};
+use stead_model::JobKey;
+use stead_sys::clock;
+
+use super::select::{Wanted, node_names, select};
+use super::{Flags, engine_failure};
+use crate::agent::recovery::adapt::{Adapted, Placement, adapt};
+use crate::agent::recovery::host::{Staged, is_normal};
+use crate::cli::backup::NANOS_PER_SEC;
+use crate::cli::backup::restore::Args;
+use crate::cli::exit::Failure;
+use crate::setup::install::local_address_for;
+use crate::setup::plan::CONFIG_DIR;
+use crate::setup::restore::{Journal, agent_data, has_data, is_system_path, service};
+
+/// Directory in the data directory that receives the dumps.
+const DUMPS_DIR: &str = "restored-dumps";
+
+/// The point at which the command starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Start {
+    Fresh,
+    /// An earlier command was interrupted.
+    Interrupted,
+    /// An earlier command restored everything, but did not start the service.
+    Committed,
+}
+
+#[derive(Debug)]
+pub(super) struct Plan<'a> {
+    pub backup: &'a Manifest,
+    /// Number of backups that are newer than the selected one.
+    pub newer: usize,
+    pub staged: Staged,
+    pub adapted: Adapted,
+    /// The downloaded state, unless the host joins a running cluster.
+    pub snapshot: Option<PathBuf>,
+    /// The node's saved volumes and dumps with their destinations, parents first.
+    pub data: Vec<(PathBuf, &'a Item)>,
+    /// The jobs that would otherwise start without their data.
+    pub stopped_jobs: BTreeSet<JobKey>,
+    /// The host's own data, which is moved aside.
+    pub conflicts: Vec<String>,
+    pub journal: Journal,
+    pub start: Start,
+}
+
+impl Plan<'_> {
+    pub(super) fn data_dir(&self) -> &Path {
+        &self.staged.host.data_dir
+    }
+
+    /// Returns the volumes and dumps that are written.
+    pub(super) fn downloads(&self) -> impl Iterator<Item = &(PathBuf, &Item)> {
+        self.data.iter().filter(|(path, _)| !self.journal.untouched.contains(path))
+    }
+
+    /// Returns the node's items that the backup does not hold.
+    pub(super) fn lacking(&self) -> impl Iterator<Item = &Item> {
+        let is_own = |item: &&Item| item.node_name == self.staged.host.name;
+        self.backup.items.iter().filter(is_own).filter(|item| item.status != Status::Saved)
+    }
+}
+
+/// Selects the backup, and downloads its small parts into `work`.
+pub(super) async fn prepare<'a>(
+    args: &Args,
+    catalog: &'a Catalog,
+    session: &mut Session,
+    work: &Path,
+) -> Result<Plan<'a>, Failure> {
+    let time = args.time.map(|time| time.0 / NANOS_PER_SEC);
+    let wanted = Wanted { id: args.backup.as_deref(), time, node: args.node.as_deref() };
+    let (backup, node) = select(&catalog.backups, wanted)?;
+    if let Some(fault) = catalog.fault_of(backup) {
+        return Err(Failure::new(fault).hint("select another backup with -backup or -time"));
+    }
+    let dir = work.join("node");
+    session.restore(&node.snapshot, &node.path, &dir, |_| ()).await.map_err(engine_failure)?;
+    let staged = Staged::open(&dir)?;
+    let restores_state = restores_state(&args.server, backup, &staged)?;
+    let adapted = adapt_config(&args.server, backup, &staged)?;
+    let snapshot =
+        if restores_state { Some(download_state(backup, session, work).await?) } else { None };
+    let mut plan = Plan {
+        backup,
+        newer: catalog.backups.iter().take_while(|other| other.id != backup.id).count(),
+        data: destinations(backup, &staged)?,
+        stopped_jobs: BTreeSet::new(),
+        conflicts: Vec::new(),
+        journal: Journal {
+            backup: backup.id.clone(),
+            node: staged.host.name.clone(),
+            is_joining: !restores_state,
+            suffix: (clock::unix_nanos() / NANOS_PER_SEC).to_string(),
+            ..Journal::default()
+        },
+        start: Start::Fresh,
+        staged,
+        adapted,
+        snapshot,
+    };
+    inspect_host(&mut plan, args)?;
+    if restores_state {
+        plan.stopped_jobs = jobs_without_data(&plan, &args.server);
+    } else if plan.start == Start::Fresh && !args.force && !args.dry_run {
+        check_bind_mounts(&plan)?;
+    }
+    Ok(plan)
+}
+
+/// Fails if the running cluster would start a job on an empty bind mount. Without the cluster's
+/// state, this command cannot stop it.
+fn check_bind_mounts(plan: &Plan<'_>) -> Result<(), Failure> {
+    let binds = plan.lacking().filter(|item| item.volume_key.is_empty() && is_missing(item));
+    let jobs: BTreeSet<&str> =
+        binds.flat_map(|item| &item.jobs).map(|job| job.id.as_str()).collect();
+    if jobs.is_empty() {
+        return Ok(());
+    }
+    let jobs = Vec::from_iter(jobs).join(", ");
+    Err(Failure::new(format!("the backup lacks a bind mount of these jobs: {jobs}"))
+        .hint("they would start on empty data; stop them in the cluster, then pass -force"))
+}
+
+/// Fails if the restore would move the repository, which is in the directory `repository`.
+pub(super) fn check_repository(plan: &Plan<'_>, repository: &Path) -> Result<(), Failure> {
+    let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    let mut replaced = plan.downloads().map(|(path, _)| path.as_path()).chain([plan.data_dir()]);
+    let repository = real(repository);
+    let Some(parent) = replaced.find(|path| repository.starts_with(real(path))) else {
+        return Ok(());
+    };
+    let text = format!("the repository is in {}, which the restore replaces", parent.display());
+    Err(Failure::new(text).hint("move the repository, or keep that volume with -keep-data"))
+}
+
+/// Returns whether an item that the backup lacks was not excluded, and has no data on this host.
+fn is_missing(item: &Item) -> bool {
+    (item.status == Status::Failed || item.is_dumped)
+        && item.kind == Kind::Volume
+        && !has_data(Path::new(&item.host_path))
+}
+
+/// Returns whether this host becomes the first server of the cluster.
+fn restores_state(flags: &Flags, backup: &Manifest, staged: &Staged) -> Result<bool, Failure> {
+    let host = &staged.host;
+    if !host.is_server && flags.new_cluster {
+        return Err(Failure::new(format!("node {} is not a server", host.name))
+            .hint(format!("restore a server first, such as `-node {}`", backup.leader)));
+    }
+    let is_first = host.is_server && flags.join.is_none();
+    if is_first && backup.servers > 1 && !flags.new_cluster {
+        let text = format!("the cluster had {} servers, which may still be running", backup.servers);
+        return Err(Failure::new(text).hint(
+            "pass -join with the address of a running server, or -new-cluster if all are lost",
+        ));
+    }
+    Ok(is_first)
+}
+
+fn adapt_config(flags: &Flags, backup: &Manifest, staged: &Staged) -> Result<Adapted, Failure> {
+    let join = flags.join.as_deref();
+    let placement = Placement {
+        bind: flags.bind,
+        fallback: join.map(local_address_for).transpose()?,
+        join,
+        has_peers: backup.servers > 1 || node_names(backup).len() > 1,
+    };
+    let dir = if flags.keep_config { CONFIG_DIR.into() } else { staged.config_dir() };
+    let adapted = adapt(&dir, &staged.host, placement).map_err(|error| {
+        let text = format!("{error:#}").replace(&*dir.to_string_lossy(), CONFIG_DIR);
+        Failure::new(format!("the configuration does not work on this host: {text}"))
+    })?;
+    if adapted.config.data_dir != staged.host.data_dir {
+        let dir = staged.host.data_dir.display();
+        return Err(Failure::new(format!("the configuration must have the data directory {dir}"))
+            .hint("set `data_dir` in this host's /etc/stead, and pass -keep-config"));
+    }
+    Ok(adapted)
+}
+
+async fn download_state(
+    backup: &Manifest,
+    session: &mut Session,
+    work: &Path,
+) -> Result<PathBuf, Failure> {
+    let state = backup.find(Kind::State).ok_or_else(|| {
+        Failure::new(format!("backup {} lacks the cluster state", backup.id))
+            .hint("select another backup with -backup or -time")
+    })?;
+    let dir = work.join("state");
+    session.restore(&state.snapshot, &state.path, &dir, |_| ()).await.map_err(engine_failure)?;
+    Ok(dir.join(Path::new(&state.path).file_name().unwrap_or_default()))
+}
+
+fn destinations<'a>(
+    backup: &'a Manifest,
+    staged: &Staged,
+) -> Result<Vec<(PathBuf, &'a Item)>, Failure> {
+    let mut data = Vec::new();
+    for item in backup.saved().filter(|item| item.node_name == staged.host.name) {
+        let path = match item.kind {
+            Kind::Volume => PathBuf::from(&item.host_path),
+            Kind::Dump => {
+                let name = format!("{}-{}.dump", item.namespace, item.name).replace('/', "-");
+                staged.host.data_dir.join(DUMPS_DIR).join(name)
+            }
+            Kind::State | Kind::Jobs | Kind::Node => continue,
+        };
+        if !is_normal(&path) {
+            return Err(Failure::new(format!("invalid path of {} in the backup", item.label())));
+        }
+        data.push((path, item));
+    }
+    data.sort_by(|a, b| a.0.cmp(&b.0));
+    data.dedup_by(|a, b| a.0 == b.0);
+    Ok(data)
+}
+
+/// Continues an earlier command, or else finds the host's own data.
+fn inspect_host(plan: &mut Plan<'_>, args: &Args) -> Result<(), Failure> {
+    let data_dir = plan.data_dir().to_owned();
+    let identity = |it: &Journal| (it.backup.clone(), it.node.clone(), it.is_joining);
+    let is_same = |earlier: &Journal| identity(earlier) == identity(&plan.journal);
+    let interrupted = Journal::interrupted(&data_dir)?;
+    let committed = Journal::committed(&data_dir)?.filter(|it| is_same(it) && !args.force);
+    if let Some(journal) = interrupted.clone().filter(is_same) {
+        (plan.journal, plan.start) = (journal, Start::Interrupted);
+        return Ok(());
+    } else if let Some(journal) = committed {
+        (plan.journal, plan.start) = (journal, Start::Committed);
+        return Ok(());
+    }
+    let keeps_data = args.server.keep_data;
+    for (path, item) in plan.data.iter().filter(|(_, item)| item.kind == Kind::Volume) {
+        if is_system_path(path) || data_dir.starts_with(path) || (keeps_data && has_data(path)) {
+            plan.journal.untouched.insert(path.clone());
+        } else if has_data(path) && !path.starts_with(&data_dir) {
+            plan.conflicts.push(item.host_path.clone());
+        }
+    }
+    let data_dirs: BTreeSet<PathBuf> = service::data_dir().into_iter().chain([data_dir]).collect();
+    plan.conflicts.extend(data_dirs.iter().flat_map(|dir| agent_data(dir, &plan.journal.untouched)));
+    if let Some(other) = interrupted {
+        let Journal { backup, node, .. } = other;
+        plan.conflicts.push(format!("an incomplete restore (-backup {backup} -node {node})"));
+    }
+    if plan.conflicts.is_empty() || args.force || args.dry_run {
+        return Ok(());
+    }
+    Err(Failure::new(format!("this host has data of its own: {}", plan.conflicts.join(", ")))
+        .hint("pass -force to stop its tasks and move that data aside; nothing is deleted"))
+}
+
+/// Returns the jobs whose data is neither restored nor excluded. A job waits for a volume of
+/// another node, but could start here with an empty directory for a bind mount.
+fn jobs_without_data(plan: &Plan<'_>, flags: &Flags) -> BTreeSet<JobKey> {
+    let own = plan.lacking().filter(|item| is_missing(item));
+    let others = plan.backup.saved().filter(|item| {
+        let is_bind = item.kind == Kind::Volume && item.volume_key.is_empty();
+        let is_here = plan.data.iter().any(|(_, own)| own.jobs == item.jobs);
+        flags.new_cluster && is_bind && !is_here
+    });
+    let jobs = own.chain(others).flat_map(|item| &item.jobs);
+    jobs.map(|job| JobKey::new(job.namespace.as_str(), job.id.as_str())).collect()
+}

@@ -1,0 +1,161 @@
+//! The steps of `stead backup restore -all` that change the host. The command downloads the data.
+//!
+//! ```text
+//! stop the service ─▶ journal ─▶ set data aside ─▶ configuration, identity ─▶ state ─▶ volumes
+//!                                                               start the service ◀─ commit ◀┘
+//! ```
+//!
+//! An agent does not start between the journal and the commit, so no job runs on a part of its
+//! data. Every step can be repeated, and none deletes data that the host had.
+
+mod aside;
+mod download;
+mod journal;
+pub(crate) mod service;
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use stead_model::JobKey;
+use stead_model::acl::is_reserved_namespace;
+use stead_sys::fs::{try_lock_file, write_atomic};
+
+pub(crate) use self::aside::{has_data, is_system_path};
+pub(crate) use self::download::Download;
+pub(crate) use self::journal::Journal;
+use super::plan::CONFIG_DIR;
+use crate::agent::config::Config;
+use crate::agent::recovery::adapt::Adapted;
+use crate::agent::recovery::host::Staged;
+use crate::agent::recovery::{JOURNAL, LOCK, scratch};
+
+/// Describes the jobs, variables and volumes that an agent has stored in `data_dir`. A new
+/// installation has none. Directories that contain one of `ignored` do not count.
+pub(crate) fn agent_data(data_dir: &Path, ignored: &BTreeSet<PathBuf>) -> Vec<String> {
+    let server = data_dir.join("server");
+    let mut found = Vec::new();
+    match server.exists().then(|| stead_raft::check_storage(&server, "")) {
+        Some(Ok(Some(state))) => {
+            let is_own = |namespace: &str| !is_reserved_namespace(namespace);
+            let variables = state.variables().filter(|one| is_own(&one.metadata.key.namespace));
+            let (jobs, variables) = (state.jobs().count(), variables.count());
+            if jobs + variables > 0 {
+                found.push(format!("{} (jobs: {jobs}, variables: {variables})", server.display()));
+            }
+        }
+        Some(Err(_)) => found.push(server.display().to_string()),
+        Some(Ok(None)) | None => {}
+    }
+    let dirs = ["alloc", "host_volumes"].map(|name| data_dir.join(name));
+    let counts = |dir: &&PathBuf| has_data(dir) && !ignored.iter().any(|it| it.starts_with(dir));
+    found.extend(dirs.iter().filter(counts).map(|dir| dir.display().to_string()));
+    found
+}
+
+/// A restore in progress. It holds the lock of the data directory.
+#[derive(Debug)]
+pub(crate) struct Restore {
+    pub journal: Journal,
+    config: Config,
+    _lock: File,
+}
+
+impl Restore {
+    /// Locks the data directory and stores `journal`. The service must be stopped.
+    pub(crate) fn begin(config: &Config, journal: Journal) -> anyhow::Result<Self> {
+        let dir = &config.data_dir;
+        create_dir(dir, 0o711)?;
+        let lock = try_lock_file(&dir.join(LOCK))?.with_context(|| {
+            format!("an agent or another restore is using {}\nhint: stop it first", dir.display())
+        })?;
+        journal.save(dir)?;
+        Ok(Self { journal, config: config.clone(), _lock: lock })
+    }
+
+    fn save(&self) -> anyhow::Result<()> {
+        self.journal.save(&self.config.data_dir)
+    }
+
+    /// Moves the content of the data directory and of `paths` aside, once per restore.
+    pub(crate) fn set_aside(&mut self, paths: &[PathBuf]) -> anyhow::Result<()> {
+        if self.journal.is_cleared {
+            return Ok(());
+        }
+        let (data_dir, suffix) = (self.config.data_dir.clone(), self.journal.suffix.clone());
+        let mut stay = ["images", LOCK, JOURNAL].map(|name| data_dir.join(name)).to_vec();
+        stay.extend(self.journal.untouched.iter().cloned());
+        self.journal.replaced.extend(aside::move_entries(&data_dir, &stay, &suffix)?);
+        self.save()?;
+        let state_dir = self.config.client.as_ref().map(|client| client.node.state_dir.clone());
+        for path in paths.iter().chain(&state_dir) {
+            if let Some(moved) = aside::move_path(path, &suffix)? {
+                self.journal.replaced.insert(moved);
+                self.save()?;
+            }
+        }
+        self.journal.is_cleared = true;
+        self.save()
+    }
+
+    /// Writes the backup's configuration files, and the file that adapts them to this host.
+    pub(crate) fn install_config(staged: &Staged, adapted: &Adapted) -> anyhow::Result<()> {
+        let dir = Path::new(CONFIG_DIR);
+        staged.install_config(dir).context("failed to write the configuration")?;
+        // Without this file, `stead setup` would add the default configuration.
+        let main = Path::new(super::plan::CONFIG);
+        if !main.exists() {
+            let text = "# The configuration is in the other files of this directory.\n";
+            write_atomic(main, text.as_bytes(), 0o640)?;
+        }
+        Self::install_overrides(adapted)
+    }
+
+    /// Writes the file that adapts the configuration to this host.
+    pub(crate) fn install_overrides(adapted: &Adapted) -> anyhow::Result<()> {
+        let Some((name, text)) = &adapted.file else { return Ok(()) };
+        let path = Path::new(CONFIG_DIR).join(name);
+        write_atomic(&path, text.as_bytes(), 0o640)
+            .with_context(|| format!("failed to write {}", path.display()))
+    }
+
+    /// Writes the token with which the agent obtains a new certificate if its own has expired.
+    pub(crate) fn install_join_token(&self, token: &str) -> anyhow::Result<()> {
+        write_atomic(&self.config.data_dir.join("join-token"), token.as_bytes(), 0o600)
+            .context("failed to write the join token")
+    }
+
+    /// Makes this host the only server of a cluster with the state in `snapshot`, in which
+    /// the jobs `stop` are stopped.
+    pub(crate) async fn install_state(&mut self, snapshot: &Path, key: &str, stop: &BTreeSet<JobKey>) -> anyhow::Result<()> {
+        if self.journal.state.is_some() {
+            return Ok(());
+        }
+        // The agent does not read the directory before the commit.
+        let dir = self.config.data_dir.join("server");
+        let restored = scratch::restore_snapshot(snapshot, key, &dir, &self.config, stop).await?;
+        sync(&dir)?;
+        self.journal.state = Some(restored);
+        self.save()
+    }
+
+    /// Lets the agent start.
+    pub(crate) fn commit(self) -> anyhow::Result<Journal> {
+        Journal::commit(&self.config.data_dir)?;
+        Ok(self.journal)
+    }
+}
+
+/// Creates a directory and its parents.
+pub(crate) fn create_dir(path: &Path, mode: u32) -> anyhow::Result<()> {
+    let created = fs::DirBuilder::new().recursive(true).mode(mode).create(path);
+    created.with_context(|| format!("failed to create directory {}", path.display()))
+}
+
+/// Makes the file system of `path` durable.
+fn sync(path: &Path) -> anyhow::Result<()> {
+    let synced = File::open(path).and_then(|file| Ok(nix::unistd::syncfs(&file)?));
+    synced.with_context(|| format!("failed to sync {}", path.display()))
+}
