@@ -23,7 +23,16 @@ pub(crate) fn has_data(path: &Path) -> bool {
 /// host.
 pub(crate) fn is_system_path(path: &Path) -> bool {
     const TREES: [&str; 11] = [
-        "/bin", "/boot", "/dev", "/lib", "/lib64", "/proc", "/run", "/sbin", "/sys", "/var/run",
+        "/bin",
+        "/boot",
+        "/dev",
+        "/lib",
+        "/lib64",
+        "/proc",
+        "/run",
+        "/sbin",
+        "/sys",
+        "/var/run",
         "/etc/stead",
     ];
     const DIRS: [&str; 8] = ["/", "/etc", "/root", "/tmp", "/usr", "/var", "/var/lib", "/var/log"];
@@ -33,8 +42,9 @@ pub(crate) fn is_system_path(path: &Path) -> bool {
 }
 
 fn entries(dir: &Path) -> io::Result<Vec<PathBuf>> {
-    let is_data =
-        |name: &OsStr| name != "lost+found" && name != DOWNLOAD && !name.to_string_lossy().starts_with(PREFIX);
+    let is_data = |name: &OsStr| {
+        name != "lost+found" && name != DOWNLOAD && !name.to_string_lossy().starts_with(PREFIX)
+    };
     let all = fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
     Ok(all.into_iter().filter(|path| path.file_name().is_some_and(is_data)).collect())
 }

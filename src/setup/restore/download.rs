@@ -42,7 +42,8 @@ impl Restore {
         create_dir(parent, if is_private { 0o700 } else { 0o755 })?;
         let dir = if path.is_dir() { path } else { parent }.join(DOWNLOAD);
         if dir.symlink_metadata().is_ok() {
-            let removed = if dir.is_symlink() { fs::remove_file(&dir) } else { remove_tree::remove(&dir) };
+            let removed =
+                if dir.is_symlink() { fs::remove_file(&dir) } else { remove_tree::remove(&dir) };
             removed.with_context(|| format!("failed to delete {}", dir.display()))?;
         }
         Ok(Download { dir, path: path.to_owned() })

@@ -129,7 +129,12 @@ impl Restore {
 
     /// Makes this host the only server of a cluster with the state in `snapshot`, in which
     /// the jobs `stop` are stopped.
-    pub(crate) async fn install_state(&mut self, snapshot: &Path, key: &str, stop: &BTreeSet<JobKey>) -> anyhow::Result<()> {
+    pub(crate) async fn install_state(
+        &mut self,
+        snapshot: &Path,
+        key: &str,
+        stop: &BTreeSet<JobKey>,
+    ) -> anyhow::Result<()> {
         if self.journal.state.is_some() {
             return Ok(());
         }

@@ -143,6 +143,7 @@ fn every_procedure_has_a_test() {
         include_str!("procedures.rs"),
         include_str!("../migrate/guide.rs"),
         include_str!("../image/commands.rs"),
+        include_str!("../backup/lost_server.rs"),
     ]
     .concat();
     let has_commands = |section: &&Section| section.steps.iter().any(|s| !s.blocks.is_empty());

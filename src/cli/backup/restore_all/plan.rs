@@ -158,7 +158,8 @@ fn restores_state(flags: &Flags, backup: &Manifest, staged: &Staged) -> Result<b
     }
     let is_first = host.is_server && flags.join.is_none();
     if is_first && backup.servers > 1 && !flags.new_cluster {
-        let text = format!("the cluster had {} servers, which may still be running", backup.servers);
+        let text =
+            format!("the cluster had {} servers, which may still be running", backup.servers);
         return Err(Failure::new(text).hint(
             "pass -join with the address of a running server, or -new-cluster if all are lost",
         ));
@@ -248,7 +249,8 @@ fn inspect_host(plan: &mut Plan<'_>, args: &Args) -> Result<(), Failure> {
         }
     }
     let data_dirs: BTreeSet<PathBuf> = service::data_dir().into_iter().chain([data_dir]).collect();
-    plan.conflicts.extend(data_dirs.iter().flat_map(|dir| agent_data(dir, &plan.journal.untouched)));
+    plan.conflicts
+        .extend(data_dirs.iter().flat_map(|dir| agent_data(dir, &plan.journal.untouched)));
     if let Some(other) = interrupted {
         let Journal { backup, node, .. } = other;
         plan.conflicts.push(format!("an incomplete restore (-backup {backup} -node {node})"));

@@ -70,7 +70,14 @@ impl Report {
         (self.restored, self.state) = (true, journal.state);
         self.replaced = journal.replaced.iter().map(|path| path.display().to_string()).collect();
         self.notes.extend(warnings);
-        self.notes.extend(plan.adapted.config.warnings.iter().filter(|it| !it.contains("/stead-restore-")).cloned());
+        self.notes.extend(
+            plan.adapted
+                .config
+                .warnings
+                .iter()
+                .filter(|it| !it.contains("/stead-restore-"))
+                .cloned(),
+        );
         if !is_started {
             self.notes.push(format!(
                 "This host has no systemd. Start the agent with `stead agent -config {CONFIG_DIR}`."
