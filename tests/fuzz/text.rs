@@ -24,6 +24,9 @@ fuzz_target!(|bytes: &[u8]| {
     stead_backup::target::fuzz::check(&text);
     drop(text.parse::<stead_backup::RecoveryKey>());
     drop(stead_backup::Excludes::new(std::slice::from_ref(&text)));
+    for key in ["stead_backup_exclude", "stead_backup_dump", "stead_backup_dump_timeout"] {
+        drop(stead_backup::options::check_value(key, &text));
+    }
     stead_login::fuzz::parse(&text);
     drop(stead_acme::x509::read_own(&text, &text, 0));
     stead_migrate::vault::fuzz::policy(&text);

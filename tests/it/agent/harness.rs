@@ -297,6 +297,11 @@ impl Agent {
         }
     }
 
+    /// Returns the ID of the running agent process.
+    pub(crate) fn pid(&self) -> u32 {
+        self.child.as_ref().unwrap().id()
+    }
+
     pub(crate) fn is_running(&self) -> bool {
         self.child.is_some()
     }

@@ -6,3 +6,4 @@ mod lost_server;
 mod runs;
 pub(crate) mod servers;
 mod targets;
+mod volumes;

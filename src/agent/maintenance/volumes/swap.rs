@@ -188,7 +188,8 @@ async fn swap_entry(
     if entry.step != Step::Overwrite {
         let (from, keep) = (entry.path.clone(), entry.keep.clone());
         // Unlike `Replace`, these requests check the free space.
-        copy(&[Request::Begin(vec![Pair { from, to: entry.replaced(), keep }]), Request::Finish]).await?;
+        copy(&[Request::Begin(vec![Pair { from, to: entry.replaced(), keep }]), Request::Finish])
+            .await?;
         let dir = entry.work_dir.clone();
         blocking(move || paths::sync(&dir)).await.map_err(failed(action))?;
         entry.step = Step::Overwrite;
