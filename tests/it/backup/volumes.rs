@@ -73,7 +73,8 @@ fn start(lan: &Lan) -> Host {
     agent.ok(&["image", "load", "web.tar"]);
     fs::write(agent.dir.join("settings"), "one").unwrap();
     let mounts = [("disk", "/b"), ("settings", "/settings"), ("web.tar", "/image:ro")];
-    let [b, file, image] = mounts.map(|(name, to)| format!("{}:{to}", agent.dir.join(name).display()));
+    let [b, file, image] =
+        mounts.map(|(name, to)| format!("{}:{to}", agent.dir.join(name).display()));
     let meta = "stead_backup_exclude = \"/b/cache, media\"";
     let writer = task("main", WRITER, &["a:/a", "media:/media", &b, &file, &image], meta);
     agent.run_job("app.hcl", &job("app", &writer));
@@ -134,7 +135,8 @@ fn volumes_are_saved_at_one_instant_and_replaced_in_place() {
         let script = "/bin/busybox ln -s busybox /bin/sh; echo > /d/log; trap 'exit 0' TERM; \
             /bin/busybox sleep 600 & wait";
         let meta = format!("stead_backup_dump = \"{command}\"");
-        agent.run_job("job.hcl", &job(name, &task("main", script, &[&format!("{name}:/d")], &meta)));
+        agent
+            .run_job("job.hcl", &job(name, &task("main", script, &[&format!("{name}:/d")], &meta)));
         agent.alloc_with(name, "running");
         let path = volume(agent, name);
         eventually("the task has a shell", || (lines(&path) > 0).then_some(()));
@@ -168,7 +170,8 @@ fn volumes_are_saved_at_one_instant_and_replaced_in_place() {
     for path in [a.join("file"), b.join("file"), b.join("cache"), b.join("new"), file.clone()] {
         fs::write(path, "two").unwrap();
     }
-    let restore = |name: &str| agent.ok(&["backup", "restore", "-volume", name, "-backup", id, "-yes"]);
+    let restore =
+        |name: &str| agent.ok(&["backup", "restore", "-volume", name, "-backup", id, "-yes"]);
     let volumes = agent.api("/v1/volumes?type=host");
     let deleted = volumes.as_array().unwrap().iter().find(|it| it["Name"] == "a").unwrap();
     let path = format!("/v1/volume/host/{}", deleted["ID"].as_str().unwrap());
@@ -237,7 +240,10 @@ fn stop_during_pause(agent: &Agent) -> PathBuf {
         let mut run =
             agent.on(|| agent.command(&["backup", "run"]).stderr(Stdio::null()).spawn().unwrap());
         let (started, mut caught) = (clock::monotonic(), None);
-        while caught.is_none() && run.try_wait().unwrap().is_none() && started.elapsed().as_secs() < 60 {
+        while caught.is_none()
+            && run.try_wait().unwrap().is_none()
+            && started.elapsed().as_secs() < 60
+        {
             if frozen().is_some() {
                 agent.signal(Signal::SIGSTOP);
                 eventually("the agent stops", || is_stopped(agent).then_some(()));
@@ -265,7 +271,8 @@ fn threads(agent: &Agent) -> Vec<PathBuf> {
 }
 
 fn is_stopped(agent: &Agent) -> bool {
-    let is_stopped = |dir: &PathBuf| fs::read_to_string(dir.join("stat")).is_ok_and(|it| it.contains(") T "));
+    let is_stopped =
+        |dir: &PathBuf| fs::read_to_string(dir.join("stat")).is_ok_and(|it| it.contains(") T "));
     threads(agent).iter().all(is_stopped)
 }
 
