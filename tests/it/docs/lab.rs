@@ -75,7 +75,7 @@ impl Lab {
         let switch =
             Namespaces::spawn(Command::new("unshare").args(["--net", "sh", "-ec", script]));
         let mut lab = Self { hosts: Vec::new(), switch, dir };
-        link_binary(&lab.home().join(".cargo/bin"));
+        link_binary(Path::new(env!("CARGO_BIN_EXE_stead")), &lab.home().join(".cargo/bin"));
         fs::write(lab.home().join(".token"), "").unwrap();
         succeed(Command::new("cp").arg("-r").arg(root().join("examples")).arg(lab.home()));
         for (name, number) in hosts {
@@ -86,7 +86,7 @@ impl Lab {
 
     fn add_host(&mut self, name: &str, number: u8) {
         let (dir, scripts) = (self.dir.path().join(name), root().join("tests/it/docs"));
-        link_binary(&dir.join("bin"));
+        link_binary(&self.home().join(".cargo/bin/stead"), &dir.join("bin"));
         fs::copy(scripts.join("systemctl.py"), dir.join("bin/systemctl")).unwrap();
         let host = Namespaces::spawn(
             Command::new("unshare")
@@ -191,7 +191,9 @@ impl Drop for Lab {
     }
 }
 
-fn link_binary(dir: &Path) {
+/// Copies the binary if it is on another mount.
+fn link_binary(binary: &Path, dir: &Path) {
     fs::create_dir_all(dir).unwrap();
-    fs::hard_link(env!("CARGO_BIN_EXE_stead"), dir.join("stead")).unwrap();
+    let to = dir.join("stead");
+    fs::hard_link(binary, &to).or_else(|_| fs::copy(binary, &to).map(drop)).unwrap();
 }
