@@ -31,6 +31,10 @@ const SYSTEM_TREES: &[&str] = &[
 /// Directories that belong to the operating system, but whose subdirectories may hold a job's data.
 const SYSTEM_DIRS: &[&str] = &["/", "/etc", "/tmp", "/usr", "/var", "/var/lib", "/var/log"];
 
+/// Directories from which tasks mount files of the operating system read-only, such as `/etc/passwd`.
+/// A restore must not replace those.
+const HOST_FILE_TREES: &[&str] = &["/etc", "/usr", "/var/log", "/var/lib/dbus"];
+
 /// Returns whether `path` belongs to the operating system.
 pub fn is_system(path: &Path) -> bool {
     SYSTEM_TREES.iter().any(|tree| path.starts_with(tree))
@@ -54,6 +58,11 @@ impl Volume {
     /// Returns the path as jobs and the configuration spell it.
     pub fn path(&self) -> &Path {
         Path::new(&self.item.host_path)
+    }
+
+    /// Returns whether it is the source of bind mounts that no task can write.
+    pub fn is_read_only_bind(&self) -> bool {
+        self.item.volume_key.is_empty() && self.uses.iter().all(|used| !used.writes)
     }
 
     /// Leaves the volume out, unless it already is.
@@ -81,6 +90,11 @@ impl Volume {
         let is_dumped = all(&|used| is_off(used) || has_dump(used));
         let is_live = all(&|used| is_off(used) || used.options.mode == Mode::Live);
         let mut excluded: Vec<String> = deciding.iter().flat_map(|used| below(used)).collect();
+        excluded.retain(|path| {
+            let covers = |used: &Use| below(used).iter().any(|it| Path::new(path).starts_with(it));
+            // One task speaks for its job, but not for the other jobs that write the volume.
+            all(&|used| is_off(used) || deciding.iter().any(|it| it.job == used.job && covers(it)))
+        });
         excluded.append(&mut self.item.excluded);
         excluded.sort();
         excluded.dedup();
@@ -143,11 +157,10 @@ pub fn assign(volumes: &mut Vec<Volume>, uses: Vec<Use>) {
         }
     }
     for volume in volumes {
-        let is_bind = volume.item.volume_key.is_empty();
-        if is_system(volume.path()) {
+        let path = volume.path();
+        let is_host_file = HOST_FILE_TREES.iter().any(|tree| path.starts_with(tree));
+        if is_system(path) || (is_host_file && volume.is_read_only_bind()) {
             volume.leave_out(Status::Skipped, "it belongs to the operating system");
-        } else if is_bind && volume.uses.iter().all(|used| !used.writes) {
-            volume.leave_out(Status::Skipped, "it is mounted read-only");
         }
     }
 }
@@ -204,7 +217,7 @@ mod tests {
         };
         let excludes = json!({"stead_backup_exclude": "/data/cache/, media, /shared"});
         let mounts =
-            ["/srv/a/:/data", "media:/m", "/srv/s:/shared", "/run/x.sock:/s", "/srv/r:/r:ro"];
+            ["/srv/a/:/data", "media:/m", "/srv/s:/shared", "/run/x.sock:/s", "/etc/passwd:/p:ro"];
         let job: Job = serde_json::from_value(json!({"ID": "j", "Namespace": "n", "TaskGroups": [{
             "EphemeralDisk": {"Sticky": true},
             "Tasks": [
@@ -229,11 +242,30 @@ mod tests {
             "/srv/a: cache",
             "/srv/s: ",
             "/run/x.sock: it belongs to the operating system",
-            "/srv/r: it is mounted read-only",
+            "/etc/passwd: it belongs to the operating system",
             "/srv/db: the task's dump is saved instead",
         ];
         assert_eq!(volumes.iter_mut().map(describe).collect::<Vec<_>>(), expected);
         assert!(!volumes[2].is_live && volumes[3].is_live && volumes[6].item.is_dumped);
+    }
+
+    #[test]
+    fn a_job_cannot_exclude_the_data_of_another() {
+        let used = |id: &str, excludes: &[&str]| Use {
+            job: JobRef { id: id.to_owned(), ..JobRef::default() },
+            source: Source::Path("/srv".into()),
+            target: "/data".into(),
+            writes: true,
+            options: crate::options::TaskOptions {
+                excludes: excludes.iter().map(ToString::to_string).collect(),
+                mode: Mode::Consistent,
+            },
+            task: String::new(),
+        };
+        let mut volumes = Vec::new();
+        assign(&mut volumes, vec![used("a", &["/data/db", "/data/x"]), used("b", &["/data/x/y"])]);
+        volumes[0].apply_options(|_| false);
+        assert_eq!(volumes[0].item.excluded, ["x/y"]);
     }
 
     #[test]

@@ -6,7 +6,9 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Component, Path, PathBuf};
 
 use nix::errno::Errno;
-use nix::fcntl::{RenameFlags, renameat2};
+use nix::fcntl::{OFlag, RenameFlags, renameat2};
+use nix::sys::stat::Mode;
+use stead_sys::fs::open_beneath;
 use stead_sys::mount_table::{self, Location, open_without_symlinks};
 use stead_sys::quota;
 
@@ -75,6 +77,31 @@ pub fn inspect(path: &Path) -> io::Result<Option<fs::Metadata>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
     }
+}
+
+/// Returns whether a file or directory is within the limits. Reads no more entries than that.
+pub fn is_within(path: &Path, max_entries: usize, max_bytes: u64) -> io::Result<bool> {
+    let root = File::from(open_without_symlinks(path)?);
+    let meta = root.metadata()?;
+    if !meta.is_dir() {
+        return Ok(meta.len() <= max_bytes);
+    }
+    let (mut pending, mut entries, mut bytes) = (vec![PathBuf::from(".")], 0, 0_u64);
+    while let Some(dir) = pending.pop() {
+        let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW;
+        let opened = open_beneath(&root, &dir, flags, Mode::empty())?;
+        for entry in fs::read_dir(mount_table::fd_path(&opened))?.flatten() {
+            let Ok(child) = entry.metadata() else { continue };
+            (entries, bytes) = (entries + 1, bytes.saturating_add(child.len()));
+            if entries > max_entries || bytes > max_bytes {
+                return Ok(false);
+            }
+            if child.is_dir() && child.dev() == meta.dev() {
+                pending.push(dir.join(entry.file_name()));
+            }
+        }
+    }
+    Ok(true)
 }
 
 /// Creates an empty directory or file, with its parents. Follows no symlink.

@@ -72,11 +72,20 @@ fn start(lan: &Lan) -> Host {
     fs::write(agent.dir.join("web.tar"), busybox_archive(&json!({}))).unwrap();
     agent.ok(&["image", "load", "web.tar"]);
     fs::write(agent.dir.join("settings"), "one").unwrap();
-    let mounts = [("disk", "/b"), ("settings", "/settings"), ("web.tar", "/image:ro")];
-    let [b, file, image] =
+    fs::write(agent.dir.join("small"), "one").unwrap();
+    fs::File::create(agent.dir.join("large")).unwrap().set_len(17 << 20).unwrap();
+    let mounts = [
+        ("disk", "/b"),
+        ("settings", "/settings"),
+        ("small", "/small:ro"),
+        ("large", "/large:ro"),
+        ("disk/inner", "/inner"),
+    ];
+    let [b, file, small, large, inner] =
         mounts.map(|(name, to)| format!("{}:{to}", agent.dir.join(name).display()));
     let meta = "stead_backup_exclude = \"/b/cache, media\"";
-    let writer = task("main", WRITER, &["a:/a", "media:/media", &b, &file, &image], meta);
+    let writer =
+        task("main", WRITER, &["a:/a", "media:/media", &b, &file, &small, &large, &inner], meta);
     agent.run_job("app.hcl", &job("app", &writer));
     eventually("the task writes", || (lines(&disk) > 0).then_some(()));
     let repository = agent.dir.join("repository").display().to_string();
@@ -145,18 +154,21 @@ fn volumes_are_saved_at_one_instant_and_replaced_in_place() {
         fs::write(dir.join("file"), "one").unwrap();
         fs::hard_link(dir.join("file"), dir.join("hard")).unwrap();
         symlink(&file, dir.join("link")).unwrap();
-        for path in [dir.join("file"), dir.clone()] {
+        for path in [dir.join("file"), dir.clone(), file.clone()] {
             chown(path, Some(70), Some(71)).unwrap();
         }
     }
-    fs::write(b.join("cache"), "one").unwrap();
+    for name in ["cache", "inner/file"] {
+        fs::write(b.join(name), "one").unwrap();
+    }
     assert_eq!(agent.cli(&["backup", "run"]).status.code(), Some(2), "{}", agent.log());
     let backup = agent.api("/v1/backup/list")[0].take();
     let (id, items) = (backup["ID"].as_str().unwrap(), &backup["Items"]);
     for (name, status, detail) in [
         ("/disk", "saved", "paused for"),
         ("/settings", "saved", "paused for"),
-        ("/web.tar", "skipped", "read-only"),
+        ("/small", "saved", "copy\""),
+        ("/large", "skipped", "read-only"),
         ("media", "skipped", "stead_backup_exclude"),
         ("db", "skipped", "dump is saved instead"),
         ("db.app.main", "saved", "dump"),
@@ -165,33 +177,47 @@ fn volumes_are_saved_at_one_instant_and_replaced_in_place() {
         let found = item(items, name);
         assert!(found["Status"] == status && found.to_string().contains(detail), "{found}");
     }
+    volumes_are_restored(agent, id, &a, &b);
+    let a = volume(agent, "a");
+    snapshots_survive_a_crash(agent, &a, &b);
 
+    // A job's restore also covers a single file, and a bind mount within another.
+    fs::remove_dir_all(b.join("inner")).unwrap();
+    fs::remove_file(&file).unwrap();
+    restore(agent, id, "-job", "app");
+    assert_eq!([read(b.join("inner/file")), read(&file)], ["one"; 2]);
+    assert_eq!(file.metadata().unwrap().uid(), 70);
+}
+
+fn restore(agent: &Agent, backup: &str, flag: &str, name: &str) {
+    agent.ok(&["backup", "restore", flag, name, "-backup", backup, "-yes"]);
+}
+
+/// Restores the deleted volume `a`, the mount point `b` and a dump.
+fn volumes_are_restored(agent: &Agent, id: &str, a: &Path, b: &Path) {
     stop(agent, "app");
-    for path in [a.join("file"), b.join("file"), b.join("cache"), b.join("new"), file.clone()] {
+    for path in [a.join("file"), b.join("file"), b.join("cache"), b.join("new")] {
         fs::write(path, "two").unwrap();
     }
-    let restore =
-        |name: &str| agent.ok(&["backup", "restore", "-volume", name, "-backup", id, "-yes"]);
     let volumes = agent.api("/v1/volumes?type=host");
     let deleted = volumes.as_array().unwrap().iter().find(|it| it["Name"] == "a").unwrap();
     let path = format!("/v1/volume/host/{}", deleted["ID"].as_str().unwrap());
     agent.ok(&["operator", "api", "-X", "DELETE", &path]);
-    for name in ["a", b.to_str().unwrap(), file.to_str().unwrap(), "db.app.main"] {
-        restore(name);
+    for name in ["a", b.to_str().unwrap(), "db.app.main"] {
+        restore(agent, id, "-volume", name);
     }
     let a = volume(agent, "a");
-    assert!(lines(&b) > 0 && (lines(&b)..=lines(&b) + 1).contains(&lines(&a)));
-    for dir in [&a, &b] {
+    assert!(lines(b) > 0 && (lines(b)..=lines(b) + 1).contains(&lines(&a)));
+    for dir in [a.as_path(), b] {
         let meta = dir.join("file").metadata().unwrap();
         assert_eq!((read(dir.join("hard")), meta.nlink(), meta.gid()), ("one".to_owned(), 2, 71));
-        assert_eq!(fs::read_link(dir.join("link")).unwrap(), file);
+        assert_eq!(fs::read_link(dir.join("link")).unwrap(), agent.dir.join("settings"));
         assert_eq!(dir.metadata().unwrap().uid(), 70);
     }
-    assert_eq!([read(&file), read(b.join("cache"))], ["one", "two"]);
+    assert_eq!(read(b.join("cache")), "two");
     assert!(!b.join("new").exists());
     let mut dumps = fs::read_dir(agent.dir.join("data/restored-dumps")).unwrap();
     assert_eq!(read(dumps.next().unwrap().unwrap().path().join("db.app.main.dump")), "rows\n");
-    snapshots_survive_a_crash(agent, &a, &b);
 }
 
 /// `a` is replaced by a rename, and `b` by a copy.

@@ -59,6 +59,12 @@ impl Backups {
     }
 }
 
+/// Returns the repository's path, if the target is a directory.
+pub(super) fn target_directory(cx: &Maintenance) -> NodeApiResult<Option<std::path::PathBuf>> {
+    let settings: Option<Settings> = cx.store()?.get(records::SETTINGS)?;
+    Ok(settings.and_then(|settings| settings.target.directory().map(std::path::Path::to_owned)))
+}
+
 /// Serves a request.
 pub(super) async fn serve(
     cx: &Arc<Maintenance>,

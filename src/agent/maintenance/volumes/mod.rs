@@ -175,11 +175,13 @@ async fn dispatch(local: &Local<'_>, call: Request) -> NodeApiResult<Value> {
             json!(upload::backup(local, &repository, &backup_id, uses).await?)
         }
         Request::Download { repository, id, items, beside, uses } => {
-            let survey = survey::survey(local, uses).await?;
+            let mut survey = survey::survey(local, uses).await?;
+            survey.exclude_target(repository.target.directory());
             json!(stage::download(local, &survey, &repository, &id, items, beside).await?)
         }
-        Request::Snapshot { id, paths, uses } => {
-            let survey = survey::survey(local, uses).await?;
+        Request::Snapshot { id, paths, uses, target } => {
+            let mut survey = survey::survey(local, uses).await?;
+            survey.exclude_target(target.as_deref());
             stage::snapshot(local, &survey, &id, &paths).await.map(|()| Value::Null)?
         }
         Request::Swap { id } => swap::swap(local, &id).await.map(|()| Value::Null)?,

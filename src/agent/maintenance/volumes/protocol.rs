@@ -1,5 +1,7 @@
 //! The requests of the leader to a node, and the events of their responses.
 
+use std::path::PathBuf;
+
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use stead_backup::local::uses::Use;
@@ -55,14 +57,40 @@ pub(in crate::agent::maintenance) struct Progress {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Request {
-    Inventory { uses: Vec<Use> },
-    Probe { repository: Repository },
-    Backup { repository: Repository, backup_id: String, uses: Vec<Use> },
-    Download { repository: Repository, id: String, items: Vec<Item>, beside: bool, uses: Vec<Use> },
-    Snapshot { id: String, paths: Vec<String>, uses: Vec<Use> },
-    Swap { id: String },
-    Undo { id: String },
-    Commit { id: String },
+    Inventory {
+        uses: Vec<Use>,
+    },
+    Probe {
+        repository: Repository,
+    },
+    Backup {
+        repository: Repository,
+        backup_id: String,
+        uses: Vec<Use>,
+    },
+    Download {
+        repository: Repository,
+        id: String,
+        items: Vec<Item>,
+        beside: bool,
+        uses: Vec<Use>,
+    },
+    Snapshot {
+        id: String,
+        paths: Vec<String>,
+        /// The repository, if it is a directory.
+        target: Option<PathBuf>,
+        uses: Vec<Use>,
+    },
+    Swap {
+        id: String,
+    },
+    Undo {
+        id: String,
+    },
+    Commit {
+        id: String,
+    },
     Pending,
 }
 

@@ -88,7 +88,8 @@ pub(in crate::agent::maintenance) async fn snapshot(
     host_paths: &[String],
 ) -> NodeApiResult<()> {
     let (id, paths) = (id.to_owned(), host_paths.to_vec());
-    call(cx, node, Request::Snapshot { id, paths, uses: declared(cx, node) }, drop).await
+    let target = crate::agent::maintenance::backup::target_directory(cx)?;
+    call(cx, node, Request::Snapshot { id, paths, target, uses: declared(cx, node) }, drop).await
 }
 
 /// Puts the staged data in place once no task uses its volumes. After a failure other than

@@ -1,6 +1,5 @@
 //! Puts data beside the volumes that it will replace: from a backup, or from the volumes themselves.
 
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +16,7 @@ use stead_model::host_volume::{
 use stead_model::{Timestamp, named_volume};
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks::blocking;
-use stead_sys::{clock, ids};
+use stead_sys::{clock, ids, mount_table};
 
 use super::journal::{Entry, Operation, Phase};
 use super::survey::Survey;
@@ -46,11 +45,39 @@ async fn complete(local: &Local<'_>, mut operation: Operation) -> NodeApiResult<
 
 /// Returns whether the data of `inner` is part of that of `outer`.
 fn is_nested(inner: &Entry, outer: &Entry) -> bool {
-    let device = |path: &Path| path.ancestors().find_map(|it| Some(it.metadata().ok()?.dev()));
+    let is_between = |point: &PathBuf| *point != outer.path && inner.path.starts_with(point);
     inner.path.strip_prefix(&outer.path).is_ok_and(|relative| {
-        device(&inner.path) == device(&outer.path)
+        mount_table::points_under(&outer.path).is_ok_and(|points| !points.iter().any(is_between))
             && !outer.keep.iter().any(|kept| relative.starts_with(kept))
     })
+}
+
+/// Downloads an item into the staged data of `outer`, which may lack it or hold another version.
+async fn fetch_nested(
+    local: &Local<'_>,
+    session: &mut Session,
+    item: &Item,
+    inner: Entry,
+    outer: &mut Entry,
+) -> NodeApiResult<()> {
+    let relative = inner.path.strip_prefix(&outer.path).map(Path::to_owned).unwrap_or_default();
+    if relative.as_os_str().is_empty() {
+        return Ok(());
+    }
+    outer.keep.extend(inner.keep.iter().map(|kept| relative.join(kept).display().to_string()));
+    outer.aliases.extend(inner.aliases.iter().cloned());
+    let inner = Entry { work_dir: outer.work_dir.join("nested"), ..inner };
+    let action = format!("restore {}", item.name);
+    paths::create_private(&inner.work_dir).map_err(failed(&action))?;
+    fetch(local, session, item, &inner).await?;
+    let to = outer.staged().join(relative);
+    let moved = blocking(move || {
+        paths::remove(&to)?;
+        paths::create_empty(to.parent().unwrap_or(&to), false)?;
+        fs::rename(inner.staged(), to)?;
+        paths::remove(&inner.work_dir)
+    });
+    moved.await.map_err(failed(action))
 }
 
 /// Copies the volumes at `host_paths`.
@@ -64,7 +91,10 @@ pub(super) async fn snapshot(
         return Ok(());
     }
     let mut entries = Vec::new();
-    for volume in survey.volumes.iter().filter(|it| host_paths.contains(&it.item.host_path)) {
+    let selected = survey.volumes.iter().filter(|it| host_paths.contains(&it.item.host_path));
+    // A rollback would discard what the host has written to a volume that tasks only read.
+    for volume in selected.filter(|it| it.uses.is_empty() || it.uses.iter().any(|used| used.writes))
+    {
         let Item { name, status, reason, excluded, is_file, .. } = &volume.item;
         if *status == Status::Failed {
             return Err(fail(ErrorKind::Conflict, format!("failed to copy {name}: {reason}")));
@@ -122,7 +152,9 @@ pub(super) async fn download(
     planned.sort_by(|(_, one), (_, other)| one.path.cmp(&other.path));
     let mut session = Session::open(&repository.options(local.cx)).await.map_err(engine_error)?;
     for (item, entry) in planned {
-        if operation.entries.iter().any(|outer| is_nested(&entry, outer)) {
+        let outer = operation.entries.iter_mut().find(|outer| is_nested(&entry, outer));
+        if let Some(outer) = outer.filter(|_| item.kind != Kind::Dump) {
+            fetch_nested(local, &mut session, &item, entry, outer).await?;
             continue;
         }
         let entry = operation.add(local, survey, entry).await?;
@@ -253,6 +285,8 @@ fn in_place(survey: &Survey, item: &Item) -> NodeApiResult<(String, Entry)> {
         });
     }
     let path = definition.as_ref().map_or(&source.host_path, |volume| &volume.host_path).clone();
-    let (keep, is_file) = (item.excluded.clone(), item.is_file);
+    // The repository, or a path that is excluded now, may have moved into the volume since.
+    let keep = item.excluded.iter().chain(&source.excluded).cloned().collect();
+    let is_file = item.is_file;
     Ok((path.clone(), Entry { path: path.into(), keep, is_file, definition, ..Entry::default() }))
 }

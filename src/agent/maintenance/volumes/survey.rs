@@ -21,6 +21,9 @@ use super::{Local, failed};
 
 /// Timeout of file system calls that normally return at once.
 const IO_TIMEOUT: Duration = Duration::from_secs(10);
+/// Limits of a read-only bind mount that is backed up.
+const MAX_READ_ONLY_MIB: u64 = 16;
+const MAX_READ_ONLY_ENTRIES: usize = 1000;
 
 /// A running task with its mounts.
 #[derive(Debug)]
@@ -47,6 +50,14 @@ impl Survey {
         let volumes = self.volumes.iter().map(|volume| &volume.item);
         let all = volumes.chain(self.dumps.iter().map(|(item, ..)| item));
         all.map(|item| on_node(local, item.clone())).collect()
+    }
+
+    /// Leaves the repository's directory out of all volumes.
+    pub(super) fn exclude_target(&mut self, target: Option<&Path>) {
+        let Some(target) = target else { return };
+        for volume in &mut self.volumes {
+            exclude(volume, target, "it is the backup's target");
+        }
     }
 
     /// Returns the paths by which tasks mount `real` or a path below it.
@@ -114,6 +125,9 @@ pub(super) async fn survey(local: &Local<'_>, mut uses: Vec<Use>) -> NodeApiResu
     dumps.sort_by(|(one, ..), (other, ..)| one.name.cmp(&other.name));
     for volume in &mut volumes {
         inspect(local, volume, &writable).await;
+        if volume.is_read_only_bind() {
+            limit_read_only(volume).await;
+        }
         volume.apply_options(|used| {
             dumps
                 .iter()
@@ -233,8 +247,27 @@ async fn inspect(local: &Local<'_>, volume: &mut Volume, writable: &Arc<Vec<Path
     volume.leave_out(Status::Skipped, reason);
 }
 
+/// Keeps a read-only bind mount only if it is small, like the configuration files of a project.
+async fn limit_read_only(volume: &mut Volume) {
+    if volume.item.status == Status::Failed {
+        volume.item.status = Status::Skipped;
+    }
+    let Some(real) = volume.real.clone() else { return };
+    let measure = move || paths::is_within(&real, MAX_READ_ONLY_ENTRIES, MAX_READ_ONLY_MIB << 20);
+    let reason = match with_timeout(measure).await {
+        Ok(true) => return,
+        Ok(false) => format!(
+            "it is mounted read-only, and has more than {MAX_READ_ONLY_MIB} MiB or \
+             {MAX_READ_ONLY_ENTRIES} files"
+        ),
+        Err(error) => format!("it is mounted read-only, and cannot be measured: {error}"),
+    };
+    volume.real = None;
+    volume.leave_out(Status::Skipped, reason);
+}
+
 /// Leaves out the directory `dir` if it is within the volume.
-pub(super) fn exclude(volume: &mut Volume, dir: &Path, reason: &str) {
+fn exclude(volume: &mut Volume, dir: &Path, reason: &str) {
     let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
     let Some(relative) = volume.real.as_ref().and_then(|real| dir.strip_prefix(real).ok()) else {
         return;

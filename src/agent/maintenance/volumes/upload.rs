@@ -60,11 +60,7 @@ pub(super) async fn backup(
     swap::discard_unfinished(local, BACKUP_ID).await;
     let session = Session::open(&repository.options(local.cx)).await.map_err(engine_error)?;
     let mut survey = survey::survey(local, uses).await?;
-    if let Some(target) = repository.target.directory() {
-        for volume in &mut survey.volumes {
-            survey::exclude(volume, target, "it is the backup's target");
-        }
-    }
+    survey.exclude_target(repository.target.directory());
     let (operation, survey) = (Operation::new(BACKUP_ID), &survey);
     let mut run = Run { local, survey, backup_id, session, operation, items: Vec::new() };
     let (saved, left_out): (Vec<&Volume>, Vec<&Volume>) =
