@@ -12,11 +12,13 @@ use stead_model::acl::Permission;
 use stead_model::gauge::Gauge;
 use stead_model::{Job, TaskGroup};
 
+use crate::context::Context;
 use crate::node_api::NodeApiResult;
 use crate::query::Query;
+use crate::v1::job_submission;
 
 /// A request that meets its route's requirement, on the agent that the route table selects.
-#[derive(Debug, Clone, Copy)]
+#[derive(Clone, Copy)]
 pub struct FeatureRequest<'a> {
     /// The method. POST is given as PUT.
     pub method: &'a Method,
@@ -25,6 +27,13 @@ pub struct FeatureRequest<'a> {
     /// The complete body.
     pub body: &'a Bytes,
     pub(crate) query: &'a Query,
+    pub(crate) cx: &'a Context,
+}
+
+impl fmt::Debug for FeatureRequest<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("FeatureRequest").field("path", &self.path).finish_non_exhaustive()
+    }
 }
 
 impl<'a> FeatureRequest<'a> {
@@ -36,6 +45,14 @@ impl<'a> FeatureRequest<'a> {
     /// Returns whether the caller has a permission.
     pub fn allows(&self, permission: Permission<'_>) -> bool {
         self.query.allows(permission)
+    }
+
+    /// Returns the reason why the caller may not register a new version of the stored `job`, if
+    /// there is one. The checks are those of a revert.
+    pub fn refusal(&self, job: &Job) -> Option<String> {
+        let checked = job_submission::check_registration_enabled(self.cx, self.query)
+            .and_then(|()| job_submission::readmit(self.cx, self.query, job));
+        checked.err().map(|error| error.text().to_owned())
     }
 
     /// Returns whether the caller may see rows in `namespace`.

@@ -11,13 +11,13 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use stead_model::{Index, Job, JobKey, Nanos, NodeId, Timestamp};
-use stead_view::UpdateRun;
+use stead_view::{ImageChange, UpdateRun};
 
-use crate::spec::{MAX_TASKS, Pin};
+use crate::spec::{self, MAX_TASKS, Pin};
 
 /// Number of finished updates that a record keeps.
 const MAX_HISTORY: usize = 5;
@@ -25,6 +25,8 @@ const MAX_HISTORY: usize = 5;
 const MAX_TRIED: usize = 96;
 /// Number of original images that a record keeps.
 const MAX_ORIGINALS: usize = 32;
+/// Number of shared volumes that an explanation names.
+const MAX_NAMED: usize = 4;
 
 /// A step of an update.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,6 +82,8 @@ pub struct Journal {
     pub nodes: Vec<NodeId>,
     /// The volumes in the snapshot, by node. Empty if the job is not stopped for one.
     pub volumes: BTreeMap<NodeId, Vec<String>>,
+    /// The names of the volumes that the snapshot omits, because other jobs use them.
+    pub shared: BTreeSet<String>,
     /// Whether the snapshot is kept at the end, because the data may still need a rollback.
     pub keeps_snapshot: bool,
     /// The reason for the rollback.
@@ -101,6 +105,35 @@ impl Journal {
     pub fn has_registered(&self, job: &Job) -> bool {
         (job.create_index, job.version, job.submit_time)
             == (self.create_index, self.version + 1, self.since)
+    }
+
+    /// Returns whether the previous images and data belong to `job`: it was not purged since the
+    /// update, and no updated task has changed to another repository.
+    pub fn can_roll_back(&self, job: &Job) -> bool {
+        let fits = |change: &ImageChange| {
+            let task = job.group(&change.group).and_then(|group| group.task(&change.task));
+            let image = task.and_then(spec::image_of);
+            image.is_some_and(|image| spec::is_same_repository(image, &change.from))
+        };
+        job.create_index == self.create_index && self.run.changes.iter().all(fits)
+    }
+
+    /// Describes what a rollback has restored, and what it has not.
+    pub fn describe_rollback(&self) -> String {
+        let restored = match (self.volumes.is_empty(), self.shared.is_empty()) {
+            (true, _) => "images",
+            (false, true) => "images and data",
+            (false, false) => "images and the job's own volumes",
+        };
+        let text = format!("the previous {restored} were restored");
+        if self.shared.is_empty() {
+            return text;
+        }
+        let mut names: Vec<String> = self.shared.iter().take(MAX_NAMED).cloned().collect();
+        if self.shared.len() > MAX_NAMED {
+            names.push(format!("and {} more", self.shared.len() - MAX_NAMED));
+        }
+        format!("{text}, but not the volumes that other jobs use ({})", names.join(", "))
     }
 
     /// Ends the update with a result.

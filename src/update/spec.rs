@@ -81,7 +81,14 @@ pub fn is_updatable(job: &Job) -> bool {
     !job.stop && job.parent_id.is_empty() && (is_long_running || job.is_parent())
 }
 
-/// Returns the pins that updates have written into a job.
+/// Returns whether both references name the same repository, as they do across an update.
+pub fn is_same_repository(one: &str, other: &str) -> bool {
+    let names = ImageName::parse(one).zip(ImageName::parse(other));
+    names.is_some_and(|(one, other)| one.repository == other.repository)
+}
+
+/// Returns the pins that updates have written into a job. A submitted job can set [`FROM_META`]
+/// too, so a pin to another repository is ignored.
 pub fn pins(job: &Job) -> Vec<Pin> {
     let pin = |(group, task): (&TaskGroup, &Task)| {
         Some(Pin {
@@ -91,7 +98,8 @@ pub fn pins(job: &Job) -> Vec<Pin> {
             task: task.name.clone(),
         })
     };
-    tasks(job).filter_map(pin).take(MAX_TASKS).collect()
+    let is_valid = |pin: &Pin| is_same_repository(&pin.written, &pin.image);
+    tasks(job).filter_map(pin).filter(is_valid).take(MAX_TASKS).collect()
 }
 
 fn task_mut<'a>(job: &'a mut Job, group: &str, task: &str) -> Option<&'a mut Task> {

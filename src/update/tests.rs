@@ -6,9 +6,10 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde_json::{Value, json};
 use stead_model::{Allocation, Job, MonotonicTime, Nanos, Timestamp};
+use stead_view::ImageChange;
 
 use crate::health::{Observer, Verdict, View};
-use crate::record::Record;
+use crate::record::{Journal, Record};
 use crate::status::{self, Check, Subject};
 use crate::window::Window;
 use crate::{policy, spec, version};
@@ -114,6 +115,37 @@ fn the_unchanged_job_file_keeps_the_updated_image() {
     assert_eq!((same.task_groups[0].count, spec::max_count(&same)), (0, 1));
     spec::resume(&mut same, 1);
     assert_eq!(same, updated);
+}
+
+#[test]
+fn job_meta_cannot_pin_another_repository() {
+    for (image, count) in [("db:16@sha256:a", 1), ("x/db:16@sha256:a", 0), ("db@sha256:a", 0)] {
+        let mut submitted = job(image, &json!({}));
+        submitted.task_groups[0].tasks[0].meta.insert(spec::FROM_META.into(), "db:16".into());
+        assert_eq!(spec::pins(&submitted).len(), count, "{image}");
+    }
+}
+
+#[test]
+fn a_snapshot_is_only_rolled_back_into_its_job() {
+    let mut journal = Journal::default();
+    let (group, task, from) = ("g".into(), "t".into(), "db:1@sha256:a".into());
+    journal.run.changes.push(ImageChange { group, task, from, to: "db:2@sha256:b".into() });
+    let mut same = job("db:3", &json!({}));
+    assert!(journal.can_roll_back(&same));
+    assert!(!journal.can_roll_back(&job("other:1", &json!({}))));
+    same.create_index = 7;
+    assert!(!journal.can_roll_back(&same));
+}
+
+#[test]
+fn a_rollback_names_the_volumes_that_it_omits() {
+    let mut journal = Journal::default();
+    journal.volumes.insert(serde_json::from_value(json!("n")).unwrap(), vec!["/srv/a".into()]);
+    assert_eq!(journal.describe_rollback(), "the previous images and data were restored");
+    journal.shared = ["a", "b", "c", "d", "e", "f"].map(str::to_owned).into();
+    let text = journal.describe_rollback();
+    assert!(text.ends_with("(a, b, c, d, and 2 more)") && !text.contains("and data"), "{text}");
 }
 
 #[test]

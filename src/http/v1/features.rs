@@ -35,7 +35,7 @@ pub(crate) async fn maintenance(
 }
 
 fn prepare<'a>(
-    cx: &Context,
+    cx: &'a Context,
     query: &'a Query,
     request: &'a Request<Bytes>,
 ) -> Result<FeatureRequest<'a>, HttpError> {
@@ -46,7 +46,7 @@ fn prepare<'a>(
         cx.local()?;
     }
     let method = if request.method() == Method::POST { &PUT } else { request.method() };
-    Ok(FeatureRequest { method, path, body: request.body(), query })
+    Ok(FeatureRequest { method, path, body: request.body(), query, cx })
 }
 
 fn respond(query: &Query, result: NodeApiResult<FeatureResponse>) -> HandlerResult {

@@ -50,7 +50,10 @@ fn a_broken_image_is_rolled_back_with_its_data() {
     let good = site.push("db:latest", &working("v2"));
     site.check("db");
     assert_eq!(site.await_update("db", 1)["Status"], "applied", "{}", agent.log());
-    assert_eq!((site.image("db"), contents(&site)), (good.clone(), "log old rows row1 v1 v2".into()));
+    assert_eq!(
+        (site.image("db"), contents(&site)),
+        (good.clone(), "log old rows row1 v1 v2".into())
+    );
     exec(&site, "echo row2 >>/data/rows");
 
     let broken = site.push("db:latest", &format!("{CORRUPT}; echo kept >/media/new; exit 1"));
@@ -60,6 +63,8 @@ fn a_broken_image_is_rolled_back_with_its_data() {
     assert_eq!(site.image("db"), good);
     assert_eq!(contents(&site), "log old rows row1 row2 v1 v2 v2");
     assert_eq!(exec(&site, "cat /media/new"), "kept\n", "a shared volume is not rolled back");
+    let explanation = run["Explanation"].as_str().unwrap();
+    assert!(explanation.contains("but not the volumes that other jobs use (media)"), "{run}");
     assert_eq!(site.events(2), ["update-applied", "update-rolled-back"]);
     assert_eq!(site.check("db")["Status"], "rejected");
 
@@ -106,14 +111,26 @@ fn an_update_survives_crashes_and_yields_to_the_operator() {
     assert_eq!(exec(&site, "cat /data/rows"), "garbage\n");
     let alloc = site.await_running("db");
     // The task may exit before the command has returned.
-    site.agent.cli(&["alloc", "exec", "-i=false", "-t=false", &alloc, "/bin/sh", "-c", ">/data/fail"]);
+    site.agent.cli(&[
+        "alloc",
+        "exec",
+        "-i=false",
+        "-t=false",
+        &alloc,
+        "/bin/sh",
+        "-c",
+        ">/data/fail",
+    ]);
     let is_rolling_back = |job: Value| (job["Version"].as_u64() > Some(2)).then_some(());
     eventually("the rollback has begun", || is_rolling_back(site.job("db")));
     site.agent.kill();
     site.agent.launch();
     let run = site.await_update("db", 1);
     assert_eq!(run["Status"], "rolled-back", "{run}");
-    assert_eq!((site.image("db"), contents(&site)), (first.clone(), "log old rows row1 v1 v1".into()));
+    assert_eq!(
+        (site.image("db"), contents(&site)),
+        (first.clone(), "log old rows row1 v1 v1".into())
+    );
 
     // A retry is stopped by the operator, after it has damaged the data.
     site.agent.ok(&["job", "upgrade", "-detach", "db"]);

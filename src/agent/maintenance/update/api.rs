@@ -52,6 +52,9 @@ pub(in crate::agent::maintenance) async fn serve(
             }
             let job = store.0.state().job(&key).cloned();
             let job = job.ok_or_else(|| fail(ErrorKind::NotFound, "job not found"))?;
+            if let Some(reason) = request.refusal(&job) {
+                return Err(fail(ErrorKind::Denied, reason));
+            }
             if request.param("rollback") == "true" {
                 return respond(&roll_back(cx, &store, &job).await?);
             }
@@ -100,7 +103,9 @@ fn list(
         history.retain(|known| known.id != run.id);
         history.push(run);
     }
-    history.retain(|it| (id.is_empty() || it.job_id == id) && request.includes_namespace(&it.namespace));
+    history.retain(|it| {
+        (id.is_empty() || it.job_id == id) && request.includes_namespace(&it.namespace)
+    });
     history.sort_by_key(|run| std::cmp::Reverse(run.started_at));
     history.truncate(MAX_HISTORY);
     Ok(ImageUpdates { images, history })
@@ -152,10 +157,14 @@ async fn roll_back(cx: &Maintenance, store: &Store, job: &Job) -> NodeApiResult<
                     restores an image, and `stead backup restore` restores data";
         return Err(fail(ErrorKind::Conflict, text));
     };
+    if !kept.can_roll_back(job) {
+        let text = "the job was purged, or its tasks or image repositories have changed, since the \
+                    snapshot was taken; hint: `stead backup restore` restores data";
+        return Err(fail(ErrorKind::Conflict, text));
+    }
     let journal = Journal {
         phase: Phase::Halt,
         since: now(),
-        create_index: job.create_index,
         version: job.version,
         failure: "an operator requested the rollback".to_owned(),
         ..kept

@@ -72,7 +72,11 @@ pub(super) async fn start(cx: &Maintenance, store: &Store, journal: &Journal) ->
 }
 
 /// Continues an update to its end.
-pub(super) async fn perform(cx: &Maintenance, store: &Store, mut journal: Journal) -> NodeApiResult<()> {
+pub(super) async fn perform(
+    cx: &Maintenance,
+    store: &Store,
+    mut journal: Journal,
+) -> NodeApiResult<()> {
     let key = journal.key();
     let _exclusive = cx.backups.hold_off().await;
     while journal.phase != Phase::Finish {
@@ -82,7 +86,8 @@ pub(super) async fn perform(cx: &Maintenance, store: &Store, mut journal: Journa
         }
         journal.phase = step(cx, store, &mut journal).await?;
         journal.since = now().max(journal.since.plus(Nanos(1)));
-        journal.run.explanation = journal.run.explanation.chars().take(MAX_EXPLANATION_CHARS).collect();
+        journal.run.explanation =
+            journal.run.explanation.chars().take(MAX_EXPLANATION_CHARS).collect();
         store.put(JOURNAL, &journal).await?;
     }
     finish(cx, store, &journal).await
@@ -119,8 +124,7 @@ async fn step(cx: &Maintenance, store: &Store, journal: &mut Journal) -> NodeApi
         Phase::Restore => restore(cx, store, journal).await?,
         Phase::Revert => revert(store, journal).await?,
         Phase::Verify => {
-            let restored = if journal.volumes.is_empty() { "images" } else { "images and data" };
-            let mut text = format!("{}; the previous {restored} were restored", journal.failure);
+            let mut text = format!("{}; {}", journal.failure, journal.describe_rollback());
             journal.observe = journal.observe.min(VERIFY_TIME);
             let is_stopped = jobs::current(store, journal).is_none_or(|job| job.stop);
             if !is_stopped && let Health::Failed(reason) = jobs::observe(store, journal).await? {
@@ -143,14 +147,20 @@ fn superseded(journal: &mut Journal) -> Phase {
 /// Returns the tasks of `job` that have a change.
 fn changed<'a>(job: &'a Job, changes: &'a [ImageChange]) -> Vec<(Subject<'a>, &'a ImageChange)> {
     let with_change = |subject: Subject<'a>| {
-        let change = changes.iter().find(|it| it.group == subject.group && it.task == subject.task)?;
+        let change =
+            changes.iter().find(|it| it.group == subject.group && it.task == subject.task)?;
         Some((subject, change))
     };
     Subject::all(job).into_iter().filter_map(with_change).collect()
 }
 
 /// Selects the volumes, and has the nodes hold both the previous and the new images.
-async fn prepare(cx: &Maintenance, store: &Store, journal: &mut Journal, job: &Job) -> NodeApiResult<()> {
+async fn prepare(
+    cx: &Maintenance,
+    store: &Store,
+    journal: &mut Journal,
+    job: &Job,
+) -> NodeApiResult<()> {
     let changes = journal.run.changes.clone();
     let changed = changed(job, &changes);
     for (subject, change) in &changed {
@@ -167,8 +177,9 @@ async fn prepare(cx: &Maintenance, store: &Store, journal: &mut Journal, job: &J
     if changed.iter().all(|(subject, _)| !subject.policy.takes_snapshot) {
         return Ok(());
     }
-    let volumes = snapshot::select(cx, store, job).await?;
-    let sticky = job.task_groups.iter().find(|it| it.ephemeral_disk.sticky || it.ephemeral_disk.migrate);
+    let snapshot::Selection { volumes, shared } = snapshot::select(cx, store, job).await?;
+    let sticky =
+        job.task_groups.iter().find(|it| it.ephemeral_disk.sticky || it.ephemeral_disk.migrate);
     if let Some(group) = sticky.filter(|_| !volumes.is_empty()) {
         let text = format!(
             "stopping the job for a snapshot would discard the ephemeral disk of group {:?}; hint: \
@@ -177,7 +188,7 @@ async fn prepare(cx: &Maintenance, store: &Store, journal: &mut Journal, job: &J
         );
         return Err(fail(ErrorKind::Conflict, text));
     }
-    journal.volumes = volumes;
+    (journal.volumes, journal.shared) = (volumes, shared);
     Ok(())
 }
 
@@ -231,7 +242,8 @@ async fn deploy(store: &Store, journal: &mut Journal) -> NodeApiResult<Phase> {
         for (subject, change) in before.iter().flat_map(|job| changed(job, &changes)) {
             if subject.name.digest.is_empty() && change.from.contains('@') {
                 let ImageChange { group, task, from: image, .. } = change.clone();
-                record.add_original(since, Pin { group, task, written: subject.image.into(), image });
+                record
+                    .add_original(since, Pin { group, task, written: subject.image.into(), image });
             }
         }
         if let Some(pins) = pins {
@@ -396,12 +408,14 @@ async fn report(cx: &Maintenance, journal: &Journal) {
             (Event::UpdateRolledBack, title, detail, id)
         }
         UpdateRun::FAILED if journal.keeps_snapshot => {
-            let title = format!("Job {job} is stopped, because its update could not be rolled back");
+            let title =
+                format!("Job {job} is stopped, because its update could not be rolled back");
             (Event::UpdateFailed, title, DETAILS.to_owned(), id)
         }
         UpdateRun::FAILED => {
             let title = format!("The update of job {job} could not start");
-            let detail = format!("The job keeps its previous images in place of {images}. {DETAILS}");
+            let detail =
+                format!("The job keeps its previous images in place of {images}. {DETAILS}");
             // Retries of the same images are reported once.
             (Event::UpdateFailed, title, detail, &images)
         }

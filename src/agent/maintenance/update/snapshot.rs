@@ -1,9 +1,11 @@
 //! The snapshot of a job's volumes, which stays on their nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
 
-use stead_backup::manifest::{Item, Kind};
+use stead_backup::local::inventory;
+use stead_backup::manifest::{Item, JobRef, Kind};
 use stead_http::node_api::NodeApiResult;
 use stead_model::named_volume::Backing;
 use stead_model::volume_use::VolumeUse;
@@ -26,13 +28,18 @@ fn node(store: &Store, id: &NodeId) -> NodeApiResult<Arc<Node>> {
     node.ok_or_else(|| fail(ErrorKind::NotFound, format!("node {} no longer exists", id.short())))
 }
 
-/// Returns the host paths of the volumes that only `job` uses, by node. A rollback of a shared
-/// volume would discard the writes of another job.
-pub(super) async fn select(
-    cx: &Maintenance,
-    store: &Store,
-    job: &Job,
-) -> NodeApiResult<BTreeMap<NodeId, Vec<String>>> {
+/// The volumes of a job.
+#[derive(Debug, Default)]
+pub(super) struct Selection {
+    /// The host paths of those that only this job uses, by node.
+    pub volumes: BTreeMap<NodeId, Vec<String>>,
+    /// The names of those that another job uses, or uses a part of.
+    pub shared: BTreeSet<String>,
+}
+
+/// Selects the volumes for the snapshot. A rollback of a shared volume would discard the writes of
+/// another job.
+pub(super) async fn select(cx: &Maintenance, store: &Store, job: &Job) -> NodeApiResult<Selection> {
     let nodes: BTreeSet<NodeId> = {
         let (state, key) = (store.0.state(), job.key());
         let allocs = state.allocs_by_job(&key).filter(|alloc| {
@@ -43,20 +50,24 @@ pub(super) async fn select(
         });
         allocs.map(|alloc| alloc.node_id.clone()).collect()
     };
-    let is_selected = |item: &Item| {
-        let mut users = item.jobs.iter();
-        item.kind == Kind::Volume
-            && !item.jobs.is_empty()
-            && users.all(|user| user.namespace == job.namespace && user.id == job.id)
-    };
-    let mut selected = BTreeMap::new();
+    let is_own = |user: &JobRef| user.namespace == job.namespace && user.id == job.id;
+    let mut selected = Selection::default();
     for id in nodes {
         let node = node(store, &id)?;
         discard_leftovers(cx, store, &node).await?;
-        let items = volumes::inventory(cx, &node).await?;
-        let paths: Vec<String> =
-            items.into_iter().filter(is_selected).map(|it| it.host_path).collect();
-        selected.extend((!paths.is_empty()).then_some((id, paths)));
+        let mut items = volumes::inventory(cx, &node).await?;
+        items.retain(|item| item.kind == Kind::Volume && !item.host_path.is_empty());
+        for item in items.iter().filter(|item| item.jobs.iter().any(is_own)) {
+            let path = Path::new(&item.host_path);
+            let is_foreign_part = |other: &Item| {
+                Path::new(&other.host_path).starts_with(path) && !other.jobs.iter().all(is_own)
+            };
+            if !items.iter().any(is_foreign_part) {
+                selected.volumes.entry(id.clone()).or_default().push(item.host_path.clone());
+            } else if !inventory::is_system(path) {
+                selected.shared.insert(item.name.clone());
+            }
+        }
     }
     Ok(selected)
 }
@@ -82,7 +93,11 @@ pub(super) async fn take(cx: &Maintenance, store: &Store, journal: &Journal) -> 
 }
 
 /// Replaces the volumes with the snapshot. No task of the job may run.
-pub(super) async fn restore(cx: &Maintenance, store: &Store, journal: &Journal) -> NodeApiResult<()> {
+pub(super) async fn restore(
+    cx: &Maintenance,
+    store: &Store,
+    journal: &Journal,
+) -> NodeApiResult<()> {
     for node_id in journal.volumes.keys() {
         volumes::rollback(cx, &node(store, node_id)?, &id(journal)).await?;
     }
@@ -90,7 +105,11 @@ pub(super) async fn restore(cx: &Maintenance, store: &Store, journal: &Journal) 
 }
 
 /// Deletes the snapshot, or the data that it has replaced. Continues after a failure.
-pub(super) async fn discard(cx: &Maintenance, store: &Store, journal: &Journal) -> NodeApiResult<()> {
+pub(super) async fn discard(
+    cx: &Maintenance,
+    store: &Store,
+    journal: &Journal,
+) -> NodeApiResult<()> {
     let mut result = Ok(());
     for node_id in journal.volumes.keys() {
         let Ok(node) = node(store, node_id) else { continue };
