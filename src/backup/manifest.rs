@@ -22,6 +22,8 @@ pub const MANIFEST_PATH: &str = "/stead/manifest/manifest.json";
 pub const STATE_PATH: &str = "/stead/state/state.snap";
 /// Path of the job definitions in their snapshot.
 pub const JOBS_PATH: &str = "/stead/jobs/jobs.json";
+/// The reason of a skipped bind mount whose source is absent, as on a disk that is not mounted.
+pub const ABSENT: &str = "its path does not exist on this node";
 
 const BACKUP_TAG_PREFIX: &str = "backup:";
 
@@ -179,6 +181,8 @@ pub struct Item {
     pub is_file: bool,
     /// The jobs that use it.
     pub jobs: Vec<JobRef>,
+    /// Those of `jobs` that cannot write it.
+    pub readers: Vec<JobRef>,
     /// Whether the backup holds it.
     pub status: Status,
     /// The reason why it was skipped or failed, or a warning.
@@ -206,6 +210,11 @@ impl Item {
     pub fn is_same(&self, other: &Self) -> bool {
         (self.kind, &self.node_name, &self.namespace, &self.name)
             == (other.kind, &other.node_name, &other.namespace, &other.name)
+    }
+
+    /// Returns whether the item was skipped because its path does not exist.
+    pub fn is_absent(&self) -> bool {
+        self.status == Status::Skipped && self.reason == ABSENT
     }
 
     /// Returns a description for messages, such as `volume data on node1`.

@@ -54,7 +54,8 @@ pub fn kept<'a>(
 /// Returns the backups with the last copy of an item that the newest backup failed to save.
 fn last_copies<'a>(backups: &[&'a Manifest]) -> Vec<&'a Manifest> {
     let Some(newest) = backups.first() else { return Vec::new() };
-    let failed: Vec<&Item> = newest.items.iter().filter(|it| it.status == Status::Failed).collect();
+    let is_lacking = |item: &&Item| item.status == Status::Failed || item.is_absent();
+    let failed: Vec<&Item> = newest.items.iter().filter(is_lacking).collect();
     let is_failing = |item: &Item| {
         let is_its_node = |it: &Item| it.kind == Kind::Node && it.node_name == item.node_name;
         // The servers garbage-collect a node that stays down.
@@ -116,6 +117,15 @@ mod tests {
         assert_eq!(kept_days(&backups).last(), Some(&9));
         for backup in &mut backups[..100] {
             backup.items.remove(0);
+        }
+        assert_eq!(kept_days(&backups).last(), Some(&9));
+    }
+
+    #[test]
+    fn the_last_copy_of_a_path_that_has_vanished_is_kept() {
+        let mut backups: Vec<_> = (0..365).rev().map(|day| backup(day * 24, true)).collect();
+        for item in backups[..355].iter_mut().flat_map(|backup| &mut backup.items) {
+            (item.status, item.reason) = (Status::Skipped, crate::manifest::ABSENT.into());
         }
         assert_eq!(kept_days(&backups).last(), Some(&9));
     }

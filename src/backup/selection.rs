@@ -60,8 +60,12 @@ pub fn select<'a>(
         matches && (request.node.is_empty() || item.node_name == request.node)
     };
     for (newer, backup) in candidates(backups, request)?.into_iter().enumerate() {
+        // Data that a job only reads belongs to the host or to another job.
+        let is_read = |item: &&Item| job.as_ref().is_some_and(|job| item.readers.contains(job));
+        let (read, own): (Vec<&Item>, Vec<&Item>) =
+            backup.items.iter().filter(is_named).partition(is_read);
         let (items, omitted): (Vec<&Item>, Vec<&Item>) =
-            backup.items.iter().filter(is_named).partition(|item| item.status == Status::Saved);
+            own.into_iter().partition(|item| item.status == Status::Saved);
         let is_usable = if let Some(job) = &job {
             let is_whole = omitted.iter().all(|item| item.status != Status::Failed);
             let is_defined = backup.find(Kind::Jobs).is_some_and(|all| all.jobs.contains(job));
@@ -77,6 +81,9 @@ pub fn select<'a>(
         }
         let omit = |item: &&Item| format!("the backup lacks {}: {}", item.label(), item.reason);
         let mut warnings: Vec<String> = omitted.iter().map(omit).collect();
+        for item in read.iter().filter(|item| item.status == Status::Saved) {
+            warnings.push(format!("the job only reads {}; restore it with -volume", item.label()));
+        }
         if newer > 0 {
             warnings
                 .push(format!("this is not the newest backup: {newer} newer ones lack the data"));
@@ -175,6 +182,16 @@ mod tests {
         ] {
             assert_eq!(selected(request.clone()), expected, "{request}");
         }
+    }
+
+    #[test]
+    fn data_that_a_job_only_reads_is_not_restored_with_it() {
+        let mut backups = backups();
+        backups[1].items[1].readers = backups[1].items[1].jobs.clone();
+        let request = serde_json::from_value(json!({"Job": "db", "BackupID": "b2"})).unwrap();
+        let selection = select(&backups, &request).unwrap();
+        assert_eq!(selection.items, [&backups[1].items[2]]);
+        assert!(selection.warnings[0].contains("only reads volume data on a"));
     }
 
     #[test]

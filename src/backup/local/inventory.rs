@@ -157,6 +157,8 @@ pub fn assign(volumes: &mut Vec<Volume>, uses: Vec<Use>) {
         }
     }
     for volume in volumes {
+        let only_reads = |job: &&JobRef| !volume.uses.iter().any(|it| it.writes && it.job == **job);
+        volume.item.readers = volume.item.jobs.iter().filter(only_reads).cloned().collect();
         let path = volume.path();
         let is_host_file = HOST_FILE_TREES.iter().any(|tree| path.starts_with(tree));
         if is_system(path) || (is_host_file && volume.is_read_only_bind()) {

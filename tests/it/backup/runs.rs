@@ -12,8 +12,8 @@ use crate::alerts::receiver::Receiver;
 use crate::e2e::eventually;
 use crate::e2e::handover::busybox_archive;
 
-/// Fails if the volume has `poison`. On a stop, it does not exit while the volume has `hold`.
-const SCRIPT: &str = "test -e /data/poison && exit 1; \
+/// Fails soon if the volume has `poison`. On a stop, it does not exit while the volume has `hold`.
+const SCRIPT: &str = "test -e /data/poison && /bin/busybox sleep 1 && exit 1; \
     trap 'while test -e /data/hold; do /bin/busybox usleep 50000; done; exit 0' TERM; \
     /bin/busybox sleep 600 & wait";
 
@@ -58,7 +58,8 @@ fn job(name: &str, node: &str) -> String {
 
 /// Starts job `near` on a server that is also a client, and job `far` on a second node.
 fn two_nodes(lan: &Lan) -> Cluster {
-    let mut server = lan.agent("server", "server {\n enabled = true\n}\nclient {\n enabled = true\n}");
+    let mut server =
+        lan.agent("server", "server {\n enabled = true\n}\nclient {\n enabled = true\n}");
     server.launch();
     server.wait_for_leader();
     let mut client = lan.agent("client", &client_of(&server.address));
@@ -185,7 +186,11 @@ fn two_nodes_are_backed_up_restored_and_pruned() {
     receiver.wait_for("backup-failed", "firing");
     let selected = |name| put(server, "restore", &json!({"Volume": name, "DryRun": true}));
     assert_eq!(selected("near")["BackupID"], partial["ID"]);
-    put(server, "config", &json!({"KeepLast": 1, "KeepDaily": 0, "KeepWeekly": 0, "KeepMonthly": 0}));
+    put(
+        server,
+        "config",
+        &json!({"KeepLast": 1, "KeepDaily": 0, "KeepWeekly": 0, "KeepMonthly": 0}),
+    );
     ends(server, &put(server, "prune", &json!({}))["Operation"], "succeeded");
     let list = server.api("/v1/backup/list");
     let ids: Vec<&Value> = list.as_array().unwrap().iter().map(|backup| &backup["ID"]).collect();
@@ -213,13 +218,16 @@ fn a_killed_leader_ends_its_backup_and_undoes_or_completes_its_restore() {
     fs::write(data.join("file"), "current").unwrap();
     let from = |backup: &Value| json!({"Volume": "near", "BackupID": backup["ID"]});
 
-    // The job fails with the restored data.
+    // A job without a deployment starts, but then fails with the restored data.
+    let undeployed = job("near", "server-1").replace("update {", "update {\nmax_parallel = 0");
+    server.run_job("job.hcl", &undeployed);
     let failed = ends(server, &restore(server, &from(&poisoned)), "failed");
     assert!(text(&failed["Error"]).contains("job near failed"), "{failed:#}");
     server.alloc_with("near", "running");
     assert!(content(server, "near") == "current" && !data.join("poison").exists());
 
     // The leader is killed before the swap.
+    server.run_job("job.hcl", &job("near", "server-1"));
     fs::write(data.join("hold"), "").unwrap();
     let undone = restore(server, &from(&good));
     wait_for_phase(server, &undone, "stopping jobs");
@@ -268,9 +276,13 @@ fn the_schedule_reports_an_unreachable_target_and_its_recovery() {
     let mut s3 = server.on(|| S3Server::start(&server.dir)).unwrap();
     let receiver = receive_alerts(server);
     assert!(refused(server, &["backup", "run"]).contains("stead backup init"));
-    let mut request = json!({"Target": s3.target(), "Schedule": "nightly", "SkipFirstBackup": true});
+    let mut request =
+        json!({"Target": s3.target(), "Schedule": "nightly", "SkipFirstBackup": true});
     let configure = |request: &Value| {
-        refused(server, &["operator", "api", "-X", "PUT", "/v1/backup/config", &request.to_string()])
+        refused(
+            server,
+            &["operator", "api", "-X", "PUT", "/v1/backup/config", &request.to_string()],
+        )
     };
     assert!(configure(&request).contains("invalid schedule `nightly`"));
     assert!(!s3.repository().exists());

@@ -96,9 +96,12 @@ async fn report(store: &Store, manifest: &Manifest, operation: &Operation) -> St
     let describe = |item: &Item| format!("{}: {}", item.label(), item.reason);
     let failed = manifest.items.iter().filter(|item| item.status == Status::Failed);
     let failed: Vec<String> = failed.map(describe).collect();
+    let is_notable = |item: &&Item| {
+        item.is_absent() || (item.status == Status::Saved && !item.reason.is_empty())
+    };
     operation.update(|view| {
         (view.size_bytes, view.added_bytes) = (manifest.size_bytes(), manifest.added_bytes());
-        view.warnings.extend(manifest.saved().filter(|it| !it.reason.is_empty()).map(describe));
+        view.warnings.extend(manifest.items.iter().filter(is_notable).map(describe));
         view.error = match failed.as_slice() {
             [] => String::new(),
             [only] => format!("failed to save {only}"),
@@ -156,7 +159,10 @@ async fn save_server(
 ) -> NodeApiResult<Item> {
     let scratch = Scratch::create(store).await?;
     let (config, dir) = (cx.config.clone(), scratch.path().to_owned());
-    let staged = tasks::blocking(move || recovery::stage_host(&config, &dir).and_then(|()| dir.canonicalize())).await;
+    let staged = tasks::blocking(move || {
+        recovery::stage_host(&config, &dir).and_then(|()| dir.canonicalize())
+    })
+    .await;
     let dir = staged.map_err(|error| Scratch::error(&error))?;
     let node_name = cx.config.name.clone();
     let label = Label { host: node_name.clone(), ..label(id, Kind::Node.as_str(), SERVER_PATH) };

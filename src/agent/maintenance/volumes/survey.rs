@@ -9,7 +9,7 @@ use serde_json::json;
 use stead_backup::local::inventory::{self, Volume};
 use stead_backup::local::paths;
 use stead_backup::local::uses::{self, Source, Use};
-use stead_backup::manifest::{Item, Kind, Status};
+use stead_backup::manifest::{ABSENT, Item, Kind, Status};
 use stead_backup::options::{Dump, Mode, TaskOptions};
 use stead_client::ClientEndpoint;
 use stead_client::volume::access::{DynamicVolume, RunningTask, is_on_network_share};
@@ -230,7 +230,7 @@ async fn inspect(local: &Local<'_>, volume: &mut Volume, writable: &Arc<Vec<Path
         Ok((None, ..)) if !volume.item.volume_key.is_empty() => {
             return volume.leave_out(Status::Failed, "its path does not exist");
         }
-        Ok((None, ..)) => "its path does not exist on this node",
+        Ok((None, ..)) => ABSENT,
         Ok((_, true, _)) => "it is on a network file system",
         Ok((_, _, real)) if inventory::is_system(&real) => "it belongs to the operating system",
         Ok((Some(meta), _, real)) if meta.is_dir() || meta.is_file() => {

@@ -17,6 +17,8 @@ use crate::agent::maintenance::{Maintenance, alert, fail};
 
 const STOP_TIMEOUT: Duration = Duration::from_mins(10);
 const START_TIMEOUT: Duration = Duration::from_mins(15);
+/// Time for which a job without a deployment must run without a restart.
+const OBSERVATION: Duration = Duration::from_secs(10);
 const START_HINT: &str =
     "hint: to keep the restored data anyway, stop the job and restore its volumes";
 
@@ -78,8 +80,8 @@ pub(super) async fn start(store: &Store, jobs: &[AffectedJob], index: Index) -> 
         register(store, key, None, false).await?;
     }
     for key in keys {
-        let is_up = wait(store, key, START_TIMEOUT, |state| verdict(state, key, index)).await;
-        let cause = match is_up {
+        let is_up = tokio::time::timeout(START_TIMEOUT, observe(store, key, index)).await;
+        let cause = match is_up.ok().flatten() {
             Some(true) => continue,
             Some(false) => "failed",
             None => "was not healthy within 15 minutes",
@@ -133,6 +135,28 @@ async fn register(
         }
     };
     store.0.register_job(request).await.map(drop).map_err(|it| server_error(&it))
+}
+
+/// Waits for the [`verdict`] on a job. Without a deployment, a good one must also last.
+async fn observe(store: &Store, key: &JobKey, index: Index) -> Option<bool> {
+    let restarts = |state: &State| -> Vec<_> {
+        let allocs = state.allocs_by_job(key).filter(|alloc| alloc.create_index > index);
+        allocs.flat_map(|alloc| alloc.task_states.values()).map(|task| task.restarts).collect()
+    };
+    loop {
+        let is_up = wait(store, key, START_TIMEOUT, |state| verdict(state, key, index)).await?;
+        let before = restarts(&store.0.state());
+        let is_deployed = store.0.state().deployments_by_job(key).any(|it| it.create_index > index);
+        if !is_up || is_deployed || before.is_empty() {
+            return Some(is_up);
+        }
+        let has_changed = |state: &State| {
+            (verdict(state, key, index) != Some(true) || restarts(state) != before).then_some(())
+        };
+        if wait(store, key, OBSERVATION, has_changed).await.is_none() {
+            return Some(true);
+        }
+    }
 }
 
 /// Returns whether a job that was started after `index` works, or `None` while that is unknown.
