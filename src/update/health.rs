@@ -106,6 +106,9 @@ pub enum Verdict {
     Undecided(MonotonicTime),
 }
 
+/// The number of restarts of each allocation.
+type Restarts = Vec<(AllocId, u64)>;
+
 /// The observation of one job version. A new leader starts it again.
 #[derive(Debug)]
 pub struct Observer {
@@ -114,7 +117,7 @@ pub struct Observer {
     /// The time from which the deadline counts: the start, or the end of the deployment.
     deployed: Option<MonotonicTime>,
     /// The time since which the job is up, and the restarts of each allocation at that time.
-    up: Option<(MonotonicTime, Vec<(AllocId, u64)>)>,
+    up: Option<(MonotonicTime, Restarts)>,
 }
 
 impl Observer {

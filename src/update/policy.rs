@@ -111,7 +111,8 @@ impl Policy {
                 };
             }
             NOTIFY_ONLY => {
-                if flag()? && self.mode == Mode::Auto {
+                let is_notify_only = flag()?;
+                if is_notify_only && self.mode == Mode::Auto {
                     self.mode = Mode::Notify;
                 }
             }

@@ -91,7 +91,7 @@ impl<'a> Scan<'a, '_> {
             let own = failures.iter().filter(|it| it.1.name == alloc.name && it.2 == *name).count();
             // The retained events can hold as few as two failures.
             let is_loop = own >= CRASHES || (own > 1 && *restarts >= CRASHES as u64);
-            if is_loop || failed.filter(is_new).is_some() {
+            if is_loop || failed.as_ref().is_some_and(is_new) {
                 let title = if own > 1 { "keeps failing" } else { "has failed" };
                 let detail = format!("Task {name} {} on {}.", incident.cause, alloc.node_name);
                 return Some(self.alert(Event::CrashLoop, title, &detail).into());

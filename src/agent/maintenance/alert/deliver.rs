@@ -84,7 +84,7 @@ pub(super) async fn ping(
     let mut last = cx.alerts.heartbeat.lock().unwrap_or_else(PoisonError::into_inner);
     match &error {
         Some(error) if last.error.is_empty() => {
-            tracing::warn!(%error, "failed to send a heartbeat")
+            tracing::warn!(%error, "failed to send a heartbeat");
         }
         Some(_) => {}
         None => last.success = now(),
