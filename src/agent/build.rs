@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use futures::future::OptionFuture;
 use stead_client::{ClientDeps, ClientHandle, InitializedClient};
 use stead_driver::Drivers;
 use stead_http::{Context, NodeApi, Router};
@@ -146,10 +147,8 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
     let https = config.https.as_ref().map(|files| files.acceptor(&config.process)).transpose()?;
     let cluster = open_cluster(&config, &tasks)?;
     let preparing = prepare(&config, &data_dir_lock)?;
-    let server = match &config.server {
-        Some(role) => Some(start_server(&config, role, cluster.as_ref(), stop).await?),
-        None => None,
-    };
+    let server = config.server.as_ref().map(|it| start_server(&config, it, cluster.as_ref(), stop));
+    let server = OptionFuture::from(server).await.transpose()?;
     let link = Arc::new(ClientLink::default());
     let (node, mut client) =
         start_client(preparing, server.as_ref(), cluster.as_ref(), &link, stop).await?;
@@ -160,13 +159,7 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
     let ingress = Ingress::start(&config, server.as_ref(), &reloader, others.clone(), &tasks);
     link.connect(&ingress);
     let maintenance = Maintenance::new(&config, server.as_ref(), &reloader, others.clone(), &tasks);
-    let facts = AgentInfo::new(
-        config.clone(),
-        server.as_ref(),
-        &reloader,
-        &ingress,
-        Arc::clone(&maintenance),
-    );
+    let facts = AgentInfo::new(config.clone(), server.as_ref(), &reloader, &ingress, &maintenance);
     let routes = stead_http::router(Context {
         server: server.clone(),
         watch: server.as_ref().map(|server| server.watch().clone()),

@@ -52,12 +52,12 @@ impl AgentInfo {
         server: Option<&Server>,
         reloader: &Arc<Reloader>,
         ingress: &Arc<Ingress>,
-        maintenance: Arc<Maintenance>,
+        maintenance: &Arc<Maintenance>,
     ) -> Self {
         let raft = server.map(|server| server.raft().clone());
         let node = reloader.node.as_ref().map(|node| node.node().id.clone());
         let (reloader, ingress) = (Arc::clone(reloader), Arc::clone(ingress));
-        let maintenance = maintenance::Api(maintenance);
+        let maintenance = maintenance::Api(Arc::clone(maintenance));
         Self { config, raft, node, reloader, ingress, maintenance, self_response: Mutex::default() }
     }
 

@@ -50,12 +50,11 @@ pub fn select<'a>(
         .then(|| JobRef { namespace: namespace.to_owned(), id: request.job.clone() });
     let is_named = |item: &&Item| {
         let is_data = matches!(item.kind, Kind::Volume | Kind::Dump);
-        let matches = match &job {
-            Some(job) => (is_data || item.status == Status::Failed) && item.jobs.contains(job),
-            None => {
-                let is_visible = item.namespace.is_empty() || item.namespace == namespace;
-                is_data && is_visible && item.name == request.volume
-            }
+        let matches = if let Some(job) = &job {
+            (is_data || item.status == Status::Failed) && item.jobs.contains(job)
+        } else {
+            let is_visible = item.namespace.is_empty() || item.namespace == namespace;
+            is_data && is_visible && item.name == request.volume
         };
         matches && (request.node.is_empty() || item.node_name == request.node)
     };

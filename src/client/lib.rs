@@ -305,8 +305,7 @@ impl ClientEndpoint {
             safe_defaults: config.safe_defaults,
             sockets,
         });
-        let updates = Arc::new(PendingUpdates::default());
-        let (desired_out, desired) = watch::channel(None);
+        let (updates, (desired_out, desired)) = (Arc::default(), watch::channel(None));
         let mut supervisor = alloc_supervisor(&client, &config, &updates, desired, &tasks);
         let (restored, ()) = tokio::join!(networks.take_over(plans), supervisor.recover(recovered));
         if let Err(error) = restored {

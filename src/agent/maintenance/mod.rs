@@ -136,7 +136,7 @@ impl Maintenance {
         let mut segments = request.path.split('/');
         match (segments.next(), segments.next()) {
             (Some("backup"), _) => backup::serve(self, request).boxed().await,
-            (Some("client"), Some("backup")) => volumes::serve(self, request).boxed().await,
+            (Some("client"), Some("backup")) => volumes::serve(self, request),
             (Some("updates"), _) | (Some("client"), Some("updates")) => {
                 update::serve(self, request).boxed().await
             }

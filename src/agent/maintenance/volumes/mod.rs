@@ -100,7 +100,7 @@ impl<'a> Local<'a> {
 }
 
 /// Serves a request.
-pub(super) async fn serve(
+pub(super) fn serve(
     cx: &Arc<Maintenance>,
     request: FeatureRequest<'_>,
 ) -> NodeApiResult<FeatureResponse> {

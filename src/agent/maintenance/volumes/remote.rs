@@ -65,6 +65,7 @@ pub(in crate::agent::maintenance) async fn backup(
 
 /// Stages `items`, and returns where each will be: a host path or, with `beside`, the name of a new
 /// volume. The file of a dump is in place at once.
+#[expect(clippy::too_many_arguments, reason = "they are the fields of the request")]
 pub(in crate::agent::maintenance) async fn download(
     cx: &Maintenance,
     node: &Arc<Node>,

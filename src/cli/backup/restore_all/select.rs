@@ -46,7 +46,7 @@ pub(super) fn select<'a>(
         [newest, ..] => newest,
     };
     let names = node_names(newest);
-    let list = || Vec::from_iter(names.iter().copied()).join(", ");
+    let list = || names.iter().copied().collect::<Vec<_>>().join(", ");
     let name = match (wanted.node, names.first()) {
         (Some(name), _) => name,
         (None, Some(name)) if names.len() == 1 => *name,
@@ -62,13 +62,20 @@ pub(super) fn select<'a>(
     let is_whole = |(backup, _): &(&Manifest, &Item)| {
         backup.items.iter().all(|item| item.node_name != name || item.status != Status::Failed)
     };
-    with_node.clone().find(is_whole).or_else(|| with_node.clone().next()).ok_or_else(|| {
-        Failure::new(format!("no matching backup holds node `{}`", excerpt(name))).hint(format!(
-            "backup {} has these nodes: {}",
-            newest.id,
-            list()
-        ))
-    })
+    let latest =
+        with_node.clone().next().ok_or_else(|| {
+            Failure::new(format!("no matching backup holds node `{}`", excerpt(name)))
+                .hint(format!("backup {} has these nodes: {}", newest.id, list()))
+        })?;
+    let whole = with_node.clone().find(is_whole).unwrap_or(latest);
+    if latest.0.started - whole.0.started > MAX_FALLBACK_SECS {
+        let text = format!(
+            "backup {} lacks data of the node, and the last complete one, {}, is over 2 days older",
+            latest.0.id, whole.0.id
+        );
+        return Err(Failure::new(text).hint("select one with -backup; -dry-run shows its contents"));
+    }
+    Ok(whole)
 }
 
 /// Returns the names of a backup's nodes, saved or not.

@@ -120,7 +120,7 @@ pub(super) async fn execute(
     journal.enter(store, Step::Download).await?;
     let replaced =
         operation.cancellable(replace(cx, store, settings, plan, &mut journal, operation));
-    match replaced.await {
+    match Box::pin(replaced).await {
         Ok(()) => {
             journal.index = store.0.state().index();
             journal.enter(store, Step::Start).await?;
