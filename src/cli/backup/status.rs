@@ -58,11 +58,17 @@ fn describe(status: &BackupStatus, operations: usize, now: i64) -> String {
         ("Target", config.target.clone()),
         ("Schedule", format!("{} ({})", config.schedule, config.time_zone)),
         ("Retention", config.retention()),
-        ("Last Backup", ended(status.last_success.as_ref())),
+        ("Last Backup", ended(status.last_run.as_ref())),
+    ];
+    if status.last_run.as_ref().is_some_and(|run| !run.succeeded()) {
+        let success = status.last_success.as_ref().map(|it| time_and_age(it.finished));
+        rows.push(("Last Success", success.unwrap_or_else(|| "never".to_owned())));
+    }
+    rows.extend([
         ("Next Backup", time_and_age(status.next_run)),
         ("Last Check", ended(status.last_check.as_ref())),
         ("Next Check", time_and_age(status.next_check)),
-    ];
+    ]);
     rows.extend(status.running.iter().map(|running| ("Running", in_progress(running))));
     let problems = problems.iter().map(|it| format!("{}\n  hint: {}", it.text(), it.hint));
     let sections = [
