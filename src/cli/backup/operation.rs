@@ -106,7 +106,7 @@ pub(super) fn result(operation: &BackupOperation) -> Outcome {
     }
     let (predicate, code) = match operation.status.as_str() {
         BackupOperation::RUNNING | BackupOperation::SUCCEEDED => return Ok(0),
-        BackupOperation::PARTIAL => ("is incomplete", PARTIAL_EXIT_CODE),
+        BackupOperation::PARTIAL => ("is partial", PARTIAL_EXIT_CODE),
         BackupOperation::CANCELLED => ("was cancelled", 1),
         _ => ("failed", 1),
     };

@@ -133,7 +133,7 @@ fn buttons(cx: &Context, image: &ImageStatus) -> Markup {
     let apply = action(label, "/ui/updates/apply").confirm(
         format!("Update {} now?", cluster::name(&image.job_id)),
         "All available updates of the job are applied, and its tasks restart. If it does not \
-         become healthy, the previous images and data are restored.",
+         become healthy, the previous images and any snapshot of its volumes are restored.",
     );
     html! {
         .buttons {

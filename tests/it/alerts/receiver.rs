@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-const DEADLINE: Duration = Duration::from_secs(60);
+const DEADLINE: Duration = Duration::from_mins(1);
 
 /// A recorded request.
 #[derive(Debug, Clone)]

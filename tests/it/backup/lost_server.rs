@@ -95,7 +95,7 @@ fn destroy(lab: &Lab, host: &str) {
     lab.sh(host, "stead setup -remove -purge -yes; rm -rf /srv/*; [ ! -e /var/lib/stead ]");
 }
 
-/// Starts PostgreSQL on server1, with a client that inserts rows until the host is destroyed.
+/// Starts the database on server1, with a client that inserts rows until the host is destroyed.
 fn start_database(lab: &Lab) {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/postgres-image.sh");
     succeed(Command::new("bash").arg(script).arg(lab.home().join("postgres.tar")));

@@ -210,7 +210,7 @@ async fn record(cx: &Maintenance, store: &Store, view: &BackupOperation) -> Node
         Some(subject) if view.succeeded() => alert::resolve(cx, Event::BackupFailed, subject).await,
         Some(subject) => {
             let is_partial = status == BackupOperation::PARTIAL;
-            let result = if is_partial { "is incomplete" } else { "failed" };
+            let result = if is_partial { "is partial" } else { "failed" };
             let title = format!("The {subject} {result}");
             // The cause can quote the target's URL or a task's output.
             let detail = format!("Run `stead backup status` for the cause of operation {id}.");

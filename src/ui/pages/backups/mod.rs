@@ -181,7 +181,7 @@ fn figures(status: &BackupStatus, now: i64) -> Markup {
     };
     html! {
         .stats {
-            (past("Last backup", last, format::time(last.map_or(0, |it| nanos(it.finished)))))
+            (past("Last success", last, format::time(last.map_or(0, |it| nanos(it.finished)))))
             (stat("Next backup", &next, &format::time(nanos(status.next_run))))
             (past("Last check", check, html! { @if let Some(it) = check { (format::capitalize(&it.status)) } }))
             @if let Some(last) = last {
