@@ -2,6 +2,7 @@
 
 mod commands;
 mod engine;
+mod freezer;
 mod lost_server;
 mod runs;
 pub(crate) mod servers;
