@@ -17,8 +17,9 @@ fn describe(root: &Path) -> BTreeMap<PathBuf, String> {
             pending.sort();
         }
         let content = meta.is_file().then(|| fs::read(&path).unwrap());
-        let first =
-            meta.is_file().then(|| inodes.entry(meta.ino()).or_insert(name.to_owned()).clone());
+        let first = meta
+            .is_file()
+            .then(|| inodes.entry(meta.ino()).or_insert_with(|| name.to_owned()).clone());
         let link = fs::read_link(&path).ok();
         let attribute = xattr::get(&path, "user.a").ok().flatten();
         let (mode, time) = (meta.mode(), meta.modified().unwrap());
