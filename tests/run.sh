@@ -32,6 +32,7 @@ bash tests/leftovers.sh | sort >"$work/before"
 status=0
 if cargo test "${scope[@]}" --no-fail-fast "$@" | tee "$work/log"; then
   if [ $# = 0 ]; then bash tests/browser/run.sh "${CARGO_TARGET_DIR:-target}/debug/stead" || status=1; fi
+  if [ "$(id -u)" = 0 ]; then bash tests/restore-forwarding.sh; fi
   left=$(bash tests/leftovers.sh | sort | comm -13 "$work/before" -)
   if [ -n "$left" ]; then
     printf 'the tests left these on the host:\n%s\n' "$left" >&2
