@@ -25,7 +25,7 @@ use crate::{DAY, HOUR, MINUTE};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
-/// Bounds of the pause that a CA can ask for.
+/// Bounds of the retry delay that a CA can request.
 const PAUSE: (i64, i64) = (1, 8 * DAY);
 /// Bounds of the interval between two requests for a renewal window.
 const RENEWAL_INTERVAL: (i64, i64) = (MINUTE, 12 * HOUR);
@@ -78,7 +78,7 @@ pub(crate) async fn reveal_key(secret: &Secret) -> Result<Vec<u8>, String> {
     key.map_err(|_| "invalid key: expected Base64".to_owned())
 }
 
-/// A response that asks for a pause. `instant-acme` drops the headers of an error response, so the
+/// A response with a retry delay. `instant-acme` drops the headers of an error response, so the
 /// transport reports it.
 #[derive(Debug, thiserror::Error)]
 #[error("{detail}")]

@@ -17,7 +17,7 @@ pub(crate) enum OrderError {
     Invalid(Problem),
     /// The CA rejected a request.
     Rejected(Problem),
-    /// The CA asks for a pause.
+    /// The CA requests a retry delay.
     Throttled { until: i64, detail: String },
     /// The CA could not be reached, or its response is not ACME.
     Unreachable(String),

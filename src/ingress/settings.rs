@@ -64,7 +64,7 @@ pub struct Settings {
 /// The use of an entry point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EntryKind {
-    /// Routes use TLS only if they ask for it.
+    /// Routes use TLS only if their tags enable it.
     Http,
     /// Like `Http`, but all plain requests are redirected to HTTPS.
     Redirect,

@@ -1,4 +1,4 @@
-//! The bounds on what a client can make the proxy wait for or hold.
+//! Timeouts and size limits of the proxy's connections and requests.
 
 use std::time::Duration;
 

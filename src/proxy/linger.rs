@@ -21,7 +21,7 @@ pub(crate) struct Lingering {
 }
 
 impl Lingering {
-    /// Wraps a body. If it `lingers`, a task discards what is unread when it is dropped.
+    /// Wraps a body. If it `lingers`, a task discards the unread data when it is dropped.
     pub(crate) fn new(incoming: Incoming, lingers: bool) -> Self {
         Self { incoming: Some(incoming), lingers }
     }

@@ -118,7 +118,7 @@ impl Journal {
         job.create_index == self.create_index && self.run.changes.iter().all(fits)
     }
 
-    /// Describes what a rollback has restored, and what it has not.
+    /// Describes the parts that a rollback restored and omitted.
     pub fn describe_rollback(&self) -> String {
         let restored = match (self.volumes.is_empty(), self.shared.is_empty()) {
             (true, _) => "images",

@@ -1,4 +1,4 @@
-//! Decides what to order, renew and delete, and when.
+//! Schedules the orders, renewals and deletions of certificates.
 //!
 //! ```text
 //!            a route needs it          checks pass            issued

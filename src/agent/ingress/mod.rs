@@ -8,7 +8,7 @@
 //! ```
 //!
 //! - `controller` follows the catalog of `cluster::ingress` and drives the node's proxy.
-//! - `leader` runs what only one server may do, and `store` writes its variables.
+//! - `leader` runs the cluster-wide work, and `store` writes its variables.
 //! - `certificates` connects the leader to `stead_acme`.
 //! - `client_link` and `drain` make allocations wait for the proxies.
 //! - `api` serves the HTTP routes, `report` collects the nodes' state, and `status` explains it.

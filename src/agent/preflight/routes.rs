@@ -1,4 +1,4 @@
-//! Warnings about the tags that ask the ingress for a route.
+//! Warnings about the tags that define ingress routes.
 
 use stead_ingress::Settings;
 use stead_ingress::settings::{has_ingress_tag, has_traefik_tag};

@@ -70,7 +70,7 @@ struct Temporary(PathBuf);
 
 impl Drop for Temporary {
     fn drop(&mut self) {
-        // The next check deletes what remains.
+        // The next check deletes any leftover files.
         fs::remove_dir_all(&self.0).unwrap_or_default();
     }
 }
@@ -96,7 +96,7 @@ pub(crate) async fn check_snapshot(
 }
 
 /// Like [`check_snapshot`], but keeps the result in `directory`, as the `server` directory of a
-/// single server with `config`, and stops the jobs `stop`. Deletes what `directory` held.
+/// single server with `config`, and stops the jobs `stop`. Empties `directory` first.
 pub(crate) async fn restore_snapshot(
     snapshot: &Path,
     passphrase: &str,

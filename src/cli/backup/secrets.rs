@@ -55,7 +55,7 @@ impl AccessFlags {
     }
 }
 
-/// Returns the target at `url` with its credentials, and prints what was assumed.
+/// Returns the target at `url` with its credentials, and prints the defaults that were used.
 pub(super) async fn target(url: &str, flags: &AccessFlags) -> Result<Target, Failure> {
     let variables = std::env::vars_os();
     let access = Access {

@@ -108,7 +108,7 @@ impl ProjectArgs {
         self.project_name.is_some() && self.file.is_empty()
     }
 
-    /// Asks before a command changes the project of another directory, which has the same name by
+    /// Prompts before a command changes the project of another directory, which has the same name by
     /// default if the last components of the paths are equal. `-p` confirms the name.
     pub(super) fn confirm_directory(
         &self,

@@ -27,7 +27,7 @@ pub(super) enum Policy {
 }
 
 /// Pulls images on `node`, and returns the services whose stored image was replaced. Does nothing
-/// if the token may not manage images, because the tasks also pull what they lack.
+/// if the token may not manage images, because the tasks also pull missing images.
 pub(super) async fn images(
     client: &Client,
     node: &str,

@@ -264,7 +264,7 @@ fn check_placement(plan: &Plan) -> Result<(), Failure> {
     Err(failure)
 }
 
-/// Asks first, because another directory of the same name is the same project.
+/// Prompts first, because another directory of the same name is the same project.
 fn confirm_removal(args: &Args, plan: &Plan) -> Result<(), Failure> {
     let removed = plan.changes.iter().filter(|(_, change)| **change == Change::Remove);
     let names = removed.map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ");

@@ -26,7 +26,7 @@ pub(crate) type Items = BTreeMap<String, String>;
 /// Variables by path.
 pub(crate) type Variables = BTreeMap<String, Items>;
 
-/// The parts of an agent's settings that decide what its catalog contains.
+/// The parts of an agent's settings that select the contents of its catalog.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Query {

@@ -20,7 +20,7 @@ use stead_state::State;
 
 use super::{Catalog, HostPort, JobPort, Placement, Query};
 
-/// Returns whether tags ask for a route, or may once their variables are interpolated.
+/// Returns whether tags define a route, or may once their variables are interpolated.
 pub(crate) fn may_route(tags: &[String], traefik: bool) -> bool {
     has_ingress_tag(tags)
         || (traefik && has_traefik_tag(tags))

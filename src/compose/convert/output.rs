@@ -7,7 +7,7 @@ use stead_model::Items;
 
 use crate::Diagnostic;
 
-/// A job, and what it needs in order to run.
+/// A job, and its prerequisites.
 #[derive(Debug, Clone, Default)]
 pub struct Conversion {
     /// ID of the job, which is the name of the project.

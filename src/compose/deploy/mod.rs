@@ -6,7 +6,7 @@
 //!                 └──────── on an error, restore the variables
 //! ```
 //!
-//! The caller's token decides what is allowed. This module does not wait for the services.
+//! The caller's token authorizes each request. This module does not wait for the services.
 
 mod api;
 mod exposure;

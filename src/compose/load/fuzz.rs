@@ -2,7 +2,7 @@
 
 use super::{LoadOptions, MemoryFiles, load};
 
-/// Loads `text` as a Compose file, with what follows a form feed as `.env`, and converts it.
+/// Loads `text` as a Compose file, with the text after a form feed as `.env`, and converts it.
 /// Panics if a failure has no error, or if the output of `compose config` is not valid YAML.
 pub fn check(text: &str) {
     let (compose, dotenv) = text.split_once('\u{c}').unwrap_or((text, ""));

@@ -36,7 +36,7 @@ pub(super) struct Template<'a> {
     pub lookup: &'a dyn Fn(&str) -> Option<Text>,
     pub location: &'a Location,
     /// The key, if the string is a value in an env file. Messages then name only the key, because
-    /// what follows a `$` may be part of a password.
+    /// the text after a `$` may be part of a password.
     pub env_key: Option<&'a str>,
 }
 

@@ -210,7 +210,7 @@ impl Node {
             }
     }
 
-    /// Returns the error for a value of the key `name` that is not what is `expected`.
+    /// Returns the error for an invalid value of the key `name`.
     pub(super) fn invalid(&self, name: &str, expected: &str) -> Diagnostic {
         let value = self.scalar().map(|text| format!(" `{}`", excerpt(&text))).unwrap_or_default();
         Diagnostic::error(&self.location, format!("invalid {name}{value}: expected {expected}"))

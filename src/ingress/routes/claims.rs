@@ -20,7 +20,7 @@ pub(super) struct Claims {
     by_host: BTreeMap<String, usize>,
 }
 
-/// Returns the names that a route asks for. A TCP route without TLS asks for `@ENTRY_POINT`.
+/// Returns the names that a route claims. A TCP route without TLS claims `@ENTRY_POINT`.
 fn wanted(candidate: &Candidate<'_>) -> Vec<String> {
     let hosts = candidate.rule.iter().flat_map(Rule::named_hosts).map(str::to_owned);
     let ports = candidate.entry.plain.iter().filter(|_| candidate.router.kind == Kind::Tcp);

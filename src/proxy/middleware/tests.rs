@@ -1,4 +1,4 @@
-//! Runs chains against an instance that returns what it received.
+//! Runs chains against an instance that echoes each request.
 
 use std::cell::Cell;
 use std::convert::Infallible;

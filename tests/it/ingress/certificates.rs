@@ -88,7 +88,7 @@ fn certificates_are_ordered_explained_renewed_and_replaced() {
         own_and_local_certificates(it);
         await_valid(it, "moved.example.com");
 
-        // A restart asks for the renewal window, but keeps the certificates and the backoff.
+        // A restart requests the renewal window, but keeps the certificates and the backoff.
         pebble.suggest_renewal();
         it.agent.ok(&["ingress", "cert", "renew", "-if-due", "a.example.com"]);
         await_entry(it, "a.example.com", |entry| entry["Serial"] != first["Serial"]);

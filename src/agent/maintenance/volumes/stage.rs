@@ -92,7 +92,7 @@ pub(super) async fn snapshot(
     }
     let mut entries = Vec::new();
     let selected = survey.volumes.iter().filter(|it| host_paths.contains(&it.item.host_path));
-    // A rollback would discard what the host has written to a volume that tasks only read.
+    // A rollback would discard the host's writes to a volume that tasks only read.
     for volume in selected.filter(|it| it.uses.is_empty() || it.uses.iter().any(|used| used.writes))
     {
         let Item { name, status, reason, excluded, is_file, .. } = &volume.item;

@@ -65,7 +65,7 @@ impl WorkDir {
 
 impl Drop for WorkDir {
     fn drop(&mut self) {
-        // Only root can read what remains.
+        // Only root can read leftover files.
         std::fs::remove_dir_all(&self.0).unwrap_or_default();
     }
 }

@@ -1,4 +1,4 @@
-//! Decides what a restore does, and finds the reasons to refuse it. Changes nothing on the host.
+//! Plans a restore, and finds the reasons to refuse it. Changes nothing on the host.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -32,7 +32,7 @@ pub(crate) async fn list(client: &ClientContext) -> (Vec<DynamicVolume>, PathBuf
     (created.map(describe).collect(), volumes.settings.dir.clone())
 }
 
-/// Does what a call of the leader would, and then reports the volume to the leader.
+/// Creates or registers a volume without a call from the leader, and reports it to the leader.
 pub(crate) async fn provide(client: &ClientContext, volume: HostVolume) -> Result<(), String> {
     let origin = if volume.plugin_id.is_empty() { Origin::Registered } else { Origin::Plugin };
     client.host_volumes.reached(Stage::Loaded).await;
