@@ -33,6 +33,7 @@ mod consul_api;
 mod data_check;
 mod dev_cleanup;
 pub(crate) mod doctor;
+mod features;
 pub(crate) mod flag_settings;
 mod host_info;
 mod https;

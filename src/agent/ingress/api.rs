@@ -10,6 +10,7 @@ use stead_model::{Job, TaskGroup};
 use stead_sys::error::ErrorKind;
 
 use super::{Ingress, status};
+use crate::agent::features::decode;
 use crate::cluster::ingress::may_route;
 
 impl IngressApi for Ingress {
@@ -55,11 +56,4 @@ async fn serve(ingress: &Ingress, request: FeatureRequest<'_>) -> NodeApiResult<
         }
     };
     Ok(FeatureResponse::Json(value))
-}
-
-pub(super) fn decode<T: serde::de::DeserializeOwned>(body: &[u8]) -> NodeApiResult<T> {
-    serde_json::from_slice(body).map_err(|error| NodeApiError {
-        kind: ErrorKind::Invalid,
-        text: format!("invalid request body: {error}"),
-    })
 }

@@ -38,15 +38,15 @@ use stead_http::Forwarder;
 use stead_http::node_api::NodeApiError;
 use stead_ingress::Settings;
 use stead_proxy::Proxy;
-use stead_server::{Server, ServerError};
-use stead_sys::clock;
-use stead_sys::error::{self, ErrorKind};
+use stead_server::Server;
+use stead_sys::error::ErrorKind;
 use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::sync::{Mutex, Notify, watch};
 
 pub(super) use self::client_link::ClientLink;
 use self::controller::Applied;
 use super::config::Config;
+use super::features::{api_error, now};
 use super::reload::Reloader;
 
 /// The proxy's directory in the data directory.
@@ -140,13 +140,4 @@ impl Ingress {
             text: "server is not enabled".to_owned(),
         })
     }
-}
-
-fn api_error(error: &ServerError) -> NodeApiError {
-    NodeApiError { kind: error.kind(), text: error::chain(error) }
-}
-
-/// Returns the time in Unix seconds.
-fn now() -> i64 {
-    clock::unix_nanos() / 1_000_000_000
 }

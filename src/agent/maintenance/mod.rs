@@ -23,7 +23,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 use stead_client::ClientEndpoint;
 use stead_http::feature_api::{FeatureRequest, FeatureResponse, JobOrigin, MaintenanceApi};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
@@ -35,6 +34,7 @@ use stead_sys::tasks::TaskSet;
 
 use self::store::Store;
 use super::config::Config;
+use super::features::decode;
 use super::reload::Reloader;
 
 /// The backups, image updates and alerts of one agent.
@@ -174,12 +174,6 @@ fn fail(kind: ErrorKind, text: impl Into<String>) -> NodeApiError {
 
 fn unknown_route(request: &FeatureRequest<'_>) -> NodeApiError {
     fail(ErrorKind::NotFound, format!("unknown route `{}`", request.path))
-}
-
-/// Decodes the JSON body of a request.
-fn decode<T: DeserializeOwned>(body: &[u8]) -> NodeApiResult<T> {
-    serde_json::from_slice(body)
-        .map_err(|error| fail(ErrorKind::Invalid, format!("invalid request body: {error}")))
 }
 
 /// Encodes a JSON response.

@@ -8,12 +8,13 @@ use serde::de::DeserializeOwned;
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::acl::MAINTENANCE_NAMESPACE;
 use stead_model::{Items, SealedVariable, VariableKey};
-use stead_server::{Server, ServerError};
+use stead_server::Server;
 use stead_state::watch::WatchGuard;
 use stead_state::{State, Table, Topic};
-use stead_sys::error::{self, ErrorKind};
+use stead_sys::error::ErrorKind;
 
 use super::fail;
+use crate::agent::features::api_error;
 
 /// The only item of each variable.
 const ITEM: &str = "json";
@@ -56,12 +57,12 @@ impl Store {
     ) -> NodeApiResult<()> {
         let json = serde_json::to_string(value).map_err(|cause| invalid_record(path, &cause))?;
         let items = Items(BTreeMap::from([(ITEM.to_owned(), json)]));
-        self.0.put_reserved_variable(key(path), &items, None).await.map_err(|it| server_error(&it))
+        self.0.put_reserved_variable(key(path), &items, None).await.map_err(|it| api_error(&it))
     }
 
     /// Deletes a value. Succeeds if it does not exist.
     pub(super) async fn delete(&self, path: &str) -> NodeApiResult<()> {
-        self.0.delete_variable(&key(path), None).await.map(drop).map_err(|it| server_error(&it))
+        self.0.delete_variable(&key(path), None).await.map(drop).map_err(|it| api_error(&it))
     }
 
     /// Returns a guard that reports changes of any variable. Create it before reading.
@@ -74,7 +75,7 @@ impl Store {
         state: &State,
         sealed: &SealedVariable,
     ) -> NodeApiResult<T> {
-        let variable = self.0.open_variable(state, sealed).map_err(|it| server_error(&it))?;
+        let variable = self.0.open_variable(state, sealed).map_err(|it| api_error(&it))?;
         let json = variable.items.0.get(ITEM).map_or("", String::as_str);
         serde_json::from_str(json)
             .map_err(|cause| invalid_record(&sealed.metadata.key.path, &cause))
@@ -88,9 +89,4 @@ fn key(path: &str) -> VariableKey {
 /// Omits the parser's message, which can quote a secret.
 fn invalid_record(path: &str, cause: &serde_json::Error) -> NodeApiError {
     fail(ErrorKind::Internal, format!("invalid record `{path}` at column {}", cause.column()))
-}
-
-/// Converts an error of the server for a response.
-pub(super) fn server_error(cause: &ServerError) -> NodeApiError {
-    fail(cause.kind(), error::chain(cause))
 }

@@ -9,7 +9,7 @@ use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_sys::error::ErrorKind;
 use stead_sys::text::excerpt;
 
-use crate::agent::ingress::api::decode;
+use crate::agent::features::decode;
 use crate::agent::ingress::store::Store;
 use crate::agent::ingress::{Ingress, api_error, now};
 

@@ -3,7 +3,6 @@
 use std::sync::{Arc, PoisonError};
 
 use futures::future::join_all;
-use serde::de::DeserializeOwned;
 use stead_alert::config::{Channel, Config, HEARTBEAT, Heartbeat, Invalid, MAX_CHANNELS};
 use stead_alert::ledger::Ledger;
 use stead_alert::message::Message;
@@ -16,6 +15,7 @@ use stead_view::{AlertHeartbeat, AlertStatus, AlertTestResult};
 use super::deliver::{self, LastPing};
 use super::journal::LEDGER_PATH;
 use super::{CONFIG_PATH, Maintenance, Store, disks, now, read_config};
+use crate::agent::features::decode;
 use crate::agent::maintenance::{fail, respond, unknown_route};
 
 /// Serves a request.
@@ -172,14 +172,6 @@ async fn test_channel(cx: &Maintenance, store: &Store, channel: &Channel) -> Ale
     let error = deliver::attempt(channel, &Message::test(&cx.config.name, now())).await;
     cx.alerts.journal.edit(store, |it| it.record(&channel.name, None, error.as_deref(), now()));
     AlertTestResult { name: channel.name.clone(), error: error.unwrap_or_default() }
-}
-
-/// Decodes a request. Omits the parser's message, which can quote a secret.
-fn decode<T: DeserializeOwned>(body: &[u8]) -> NodeApiResult<T> {
-    serde_json::from_slice(body).map_err(|error| {
-        let (line, column) = (error.line(), error.column());
-        fail(ErrorKind::Invalid, format!("invalid request body at line {line}, column {column}"))
-    })
 }
 
 fn invalid(error: &Invalid) -> NodeApiError {

@@ -28,13 +28,13 @@ use stead_model::VariableKey;
 use stead_model::acl::MAINTENANCE_NAMESPACE;
 use stead_state::watch::WatchGuard;
 use stead_state::{RowKey, Topic};
-use stead_sys::clock;
 use stead_sys::tasks::CancellationToken;
 
 pub(super) use self::api::serve;
 use self::journal::Journal;
 pub(super) use self::quorum::watch_quorum;
 use super::{Maintenance, Store};
+use crate::agent::features::now;
 
 const CONFIG_PATH: &str = "alerts/config";
 /// Delay before a failed read or write of the store is retried.
@@ -132,9 +132,4 @@ fn read_config(store: &Store) -> NodeApiResult<Config> {
 fn config_changes(store: &Store) -> WatchGuard {
     let key = VariableKey::new(MAINTENANCE_NAMESPACE, CONFIG_PATH);
     store.0.watch().wait_for(&[Topic::Row(RowKey::Variable(key))])
-}
-
-/// Returns the time in Unix seconds.
-fn now() -> i64 {
-    clock::unix_nanos() / 1_000_000_000
 }

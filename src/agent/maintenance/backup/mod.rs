@@ -34,6 +34,7 @@ use self::queue::{Queue, Work};
 use self::records::Settings;
 pub(super) use self::runner::lead;
 use super::{Maintenance, decode, fail, respond, unknown_route};
+use crate::agent::features::now;
 
 /// The state in memory.
 #[derive(Debug, Default)]
@@ -119,9 +120,4 @@ pub(super) async fn serve(
 
 fn decode_or_default<T: DeserializeOwned + Default>(body: &[u8]) -> NodeApiResult<T> {
     if body.is_empty() { Ok(T::default()) } else { decode(body) }
-}
-
-/// Returns the time in Unix seconds.
-fn now() -> i64 {
-    stead_sys::clock::unix_nanos() / 1_000_000_000
 }

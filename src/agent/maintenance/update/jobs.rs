@@ -12,8 +12,8 @@ use stead_sys::clock;
 use stead_update::health::{Observer, Verdict, View};
 use stead_update::record::Journal;
 
+use crate::agent::features::api_error;
 use crate::agent::maintenance::Store;
-use crate::agent::maintenance::store::server_error;
 
 /// Time for all tasks to exit, including their shutdown delays and kill timeouts.
 const STOP_TIMEOUT: Duration = Duration::from_mins(15);
@@ -75,7 +75,7 @@ pub(super) async fn register(
         ..RegisterJob::default()
     };
     let registered = store.0.register_job(request).await;
-    registered.map(|changed| changed.version).map_err(|cause| server_error(&cause))
+    registered.map(|changed| changed.version).map_err(|cause| api_error(&cause))
 }
 
 /// Registers the version of the current phase once, and notes it in the journal. Returns `false`
@@ -162,7 +162,7 @@ pub(super) async fn observe(store: &Store, journal: &Journal) -> NodeApiResult<H
             Verdict::Undecided(deadline) => deadline,
         };
         if let Some(id) = canaries {
-            store.0.promote_deployment(&id, None).await.map_err(|cause| server_error(&cause))?;
+            store.0.promote_deployment(&id, None).await.map_err(|cause| api_error(&cause))?;
         }
         tokio::time::timeout(deadline.since(steady()).to_std(), changes.changed())
             .await

@@ -11,8 +11,9 @@ use stead_server::{DeregisterJob, RegisterJob};
 use stead_state::{State, Table, Topic};
 use stead_sys::error::ErrorKind;
 
+use crate::agent::features::api_error;
 use crate::agent::maintenance::backup::run::Definition;
-use crate::agent::maintenance::store::{Store, server_error};
+use crate::agent::maintenance::store::Store;
 use crate::agent::maintenance::{Maintenance, alert, fail};
 
 const STOP_TIMEOUT: Duration = Duration::from_mins(10);
@@ -52,7 +53,7 @@ pub(super) async fn stop(
     for AffectedJob { key, .. } in jobs {
         alert::mute_job(cx, &key.namespace, &key.id).await;
         let stopped = store.0.deregister_job(key, DeregisterJob::default()).await;
-        stopped.map_err(|it| server_error(&it))?;
+        stopped.map_err(|it| api_error(&it))?;
     }
     for AffectedJob { key, .. } in jobs {
         let has_exited = |state: &State| {
@@ -70,7 +71,7 @@ pub(super) async fn define(store: &Store, definition: &Definition) -> NodeApiRes
     let Definition { job, submission } = definition.clone();
     let job = Job { stop: true, submit_time: Timestamp::NEVER, ..job };
     let request = RegisterJob { job, submission, ..RegisterJob::default() };
-    store.0.register_job(request).await.map(drop).map_err(|it| server_error(&it))
+    store.0.register_job(request).await.map(drop).map_err(|it| api_error(&it))
 }
 
 /// Starts the jobs, and waits until they are healthy. Only failures after `index` count.
@@ -99,7 +100,7 @@ pub(super) async fn revert(store: &Store, jobs: &[AffectedJob]) -> NodeApiResult
             register(store, &job.key, job.version, !job.was_running).await?;
         } else {
             let purge = DeregisterJob { purge: true, ..DeregisterJob::default() };
-            store.0.deregister_job(&job.key, purge).await.map_err(|it| server_error(&it))?;
+            store.0.deregister_job(&job.key, purge).await.map_err(|it| api_error(&it))?;
         }
     }
     Ok(())
@@ -134,7 +135,7 @@ async fn register(
             ..RegisterJob::default()
         }
     };
-    store.0.register_job(request).await.map(drop).map_err(|it| server_error(&it))
+    store.0.register_job(request).await.map(drop).map_err(|it| api_error(&it))
 }
 
 /// Waits for the [`verdict`] on a job. Without a deployment, a good one must also last.

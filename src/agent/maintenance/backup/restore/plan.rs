@@ -13,10 +13,11 @@ use stead_sys::error::ErrorKind;
 use stead_view::{RestorePlan, RestoreRequest, RestoredVolume};
 
 use super::jobs::AffectedJob;
+use crate::agent::features::api_error;
 use crate::agent::maintenance::backup::records::Settings;
 use crate::agent::maintenance::backup::repository::{self, engine_error, on_node};
 use crate::agent::maintenance::backup::run::Definition;
-use crate::agent::maintenance::store::{Store, server_error};
+use crate::agent::maintenance::store::Store;
 use crate::agent::maintenance::{Maintenance, fail, volumes};
 
 /// Stands for the ID of the operation in the name of a new volume.
@@ -191,6 +192,6 @@ async fn read_definition(
     let found = all.into_iter().find(|it| it.job.namespace == job.namespace && it.job.id == job.id);
     let definition = found.ok_or_else(missing)?;
     let stopped = Job { stop: true, ..definition.job.clone() };
-    store.0.plan_job(stopped).map_err(|it| server_error(&it))?;
+    store.0.plan_job(stopped).map_err(|it| api_error(&it))?;
     Ok(definition)
 }
