@@ -1,0 +1,1 @@
+//! Scaling policies, strategies and the Hetzner Cloud target.

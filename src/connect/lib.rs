@@ -1,0 +1,1 @@
+//! The Connect proxy, service identities and intentions.

@@ -1,0 +1,1 @@
+//! Membership of servers across regions.

@@ -1,0 +1,1 @@
+//! Copies a directory tree to another node.
