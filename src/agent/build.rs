@@ -17,8 +17,6 @@ use stead_network::types::Protocol;
 use stead_raft::{Bootstrap, RaftConfig, RaftHandle, Storage};
 use stead_server::secrets::{KeyEncryptionKey, Keyring};
 use stead_server::{Server, ServerConfig};
-use stead_sys::clock;
-use stead_sys::error::ErrorKind;
 use stead_sys::fs::{listen_in, try_lock_file};
 use stead_sys::tasks::{CancellationToken, TaskSet, blocking};
 use tokio::net::{TcpListener, UnixListener};
@@ -30,18 +28,18 @@ use super::cluster::{self, Cluster};
 use super::config::{Config, ServerRole};
 use super::consul_api::AgentBackend;
 use super::data_check;
+use super::enrollment::ensure_certificate;
+pub use super::enrollment::{is_join_token, is_member};
+use super::features::{self, Features};
 use super::https::TlsListener;
 use super::ingress::{ClientLink, Ingress};
-use super::maintenance::Maintenance;
 use super::node_api::LocalNodeApi;
 use super::reload::Reloader;
 use super::safe_defaults;
 use super::self_info::AgentInfo;
-use crate::cluster::pki::ca::{CertificateAuthority, is_from_another_ca, token_ca_hash};
-use crate::cluster::pki::enroll::{Enrollment, enroll};
 use crate::cluster::pki::reload::Reloading;
 use crate::cluster::pki::renew;
-use crate::cluster::pki::tls::{Tls, TlsFiles};
+use crate::cluster::pki::tls::Tls;
 
 #[doc(hidden)]
 pub use crate::compat::agent_build::*;
@@ -158,8 +156,9 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
     let others = cluster.as_ref().map(|it| it.forwarder(server.as_ref(), membership.clone()));
     let ingress = Ingress::start(&config, server.as_ref(), &reloader, others.clone(), &tasks);
     link.connect(&ingress);
-    let maintenance = Maintenance::new(&config, server.as_ref(), &reloader, others.clone(), &tasks);
-    let facts = AgentInfo::new(config.clone(), server.as_ref(), &reloader, &ingress, &maintenance);
+    let cx = features::Context::new(&config, server.clone(), node.clone(), others.clone(), &tasks);
+    let features = Features::new(cx);
+    let facts = AgentInfo::new(config.clone(), server.as_ref(), &reloader, &ingress, &features);
     let routes = stead_http::router(Context {
         server: server.clone(),
         watch: server.as_ref().map(|server| server.watch().clone()),
@@ -168,7 +167,7 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
         facts: Arc::new(facts),
         acl: config.acl,
     });
-    maintenance.start(routes.clone());
+    features.start(routes.clone());
     if let Some(cluster) = &cluster {
         cluster.spawn_cert_renewer(&config, membership.as_ref());
         if let Some((server, membership)) = server.as_ref().zip(membership) {
@@ -179,9 +178,7 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
         }
     }
     wait_for_own_election(server.as_ref()).await;
-    if let Some(sockets) = client.as_mut().and_then(ClientHandle::task_sockets) {
-        tasks.spawn("task api", stead_http::serve_tasks(routes.clone(), sockets, tasks.clone()));
-    }
+    serve_task_sockets(client.as_mut(), &routes, &tasks);
     let listener = stop.child_token();
     let backend = AgentBackend::new(server.clone(), node, others, routes.clone());
     backend.serve_if_enabled(&config, &tasks, &listener);
@@ -202,6 +199,12 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
         cgroup_parent: config.client.map(|role| role.node.cgroup_parent),
         _data_dir_lock: data_dir_lock,
     })
+}
+
+fn serve_task_sockets(client: Option<&mut ClientHandle>, routes: &Router, tasks: &TaskSet) {
+    if let Some(sockets) = client.and_then(ClientHandle::task_sockets) {
+        tasks.spawn("task api", stead_http::serve_tasks(routes.clone(), sockets, tasks.clone()));
+    }
 }
 
 fn open_cluster(config: &Config, tasks: &TaskSet) -> anyhow::Result<Option<Cluster>> {
@@ -269,98 +272,6 @@ fn node_api(
 ) -> Arc<dyn NodeApi> {
     let allows_exec = config.client.as_ref().is_none_or(|role| role.node.allows_exec);
     Arc::new(LocalNodeApi::new(node, tasks.clone(), allows_exec))
-}
-
-/// Maximum time to retry enrollment while no server is reachable.
-const ENROLL_TIMEOUT: Duration = Duration::from_mins(1);
-const ENROLL_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Returns whether `text` has the format of a token from `stead operator join-token`.
-pub fn is_join_token(text: &str) -> bool {
-    token_ca_hash(text).is_some()
-}
-
-/// Returns whether `data_dir` holds an unexpired certificate from the cluster that issued `token`.
-pub fn is_member(data_dir: &Path, token: &str) -> bool {
-    let files = TlsFiles::own(&data_dir.join("tls"));
-    !renew::valid_for(&files.cert).is_zero() && !is_from_another_ca(token, &files)
-}
-
-/// Ensures that the agent has a certificate from the built-in CA.
-///
-/// Enrolls with a server if the certificate is missing or expired, or if a client moves to another
-/// cluster. A first server without a join token creates a new CA instead.
-async fn ensure_certificate(
-    config: &Config,
-    files: &TlsFiles,
-    tasks: &TaskSet,
-) -> anyhow::Result<()> {
-    let (server, client) = (config.server.as_ref(), config.client.as_ref());
-    // Written by `stead setup`.
-    let token_file = config.data_dir.join("join-token");
-    let token = config.join_token.clone().or_else(|| stead_sys::text_file::read(&token_file).ok());
-    let has_cert = files.cert.exists();
-    // A server with Raft state never changes clusters.
-    let has_state = server.is_some() && config.data_dir.join("server/raft.db").exists();
-    let changes_cluster =
-        !has_state && token.as_ref().is_some_and(|token| is_from_another_ca(token, files));
-    // A client certificate is not valid for a client that has since become a server.
-    let is_usable = has_cert && Tls::load(files, &config.region, server.is_some()).is_ok();
-    if is_usable && !changes_cluster && !renew::valid_for(&files.cert).is_zero() {
-        if token.is_some_and(|token| is_from_another_ca(&token, files)) {
-            tracing::warn!(
-                "ignoring the join token: this server already belongs to another cluster; \
-                 hint: stop the agent and delete `server` in its data directory (tasks keep \
-                 running), or join the other server to this one"
-            );
-        }
-        return Ok(());
-    }
-    let Some(token) = token else {
-        // Start with the unusable certificate, so that tasks stay supervised and the log shows the
-        // remedy. A server renews its own certificate.
-        if has_cert {
-            return Ok(());
-        }
-        if server.is_some_and(|server| server.bootstrap_expect == 1) {
-            return Ok(CertificateAuthority::create(files, &config.region)?);
-        }
-        bail!(
-            "this agent has no certificate yet; hint: run `stead operator join-token` on a \
-             server of the cluster, then start this agent once with `-join-token`"
-        );
-    };
-    let servers =
-        server.map(|server| &server.join).or_else(|| client.map(|client| &client.servers));
-    let servers: Vec<&String> = servers.into_iter().flatten().collect();
-    let enrollment =
-        Enrollment { token: &token, is_server: server.is_some(), region: &config.region };
-    let started = clock::monotonic();
-    loop {
-        let mut failure =
-            anyhow::anyhow!("no server address to join; hint: pass one, such as `-join 10.0.0.1`");
-        let mut is_retryable = false;
-        for address in &servers {
-            match enroll(files, address, enrollment, tasks).await {
-                Ok(()) => {
-                    // The token is no longer needed.
-                    drop(std::fs::remove_file(&token_file));
-                    return Ok(());
-                }
-                Err(error) => {
-                    is_retryable |= error.kind == ErrorKind::Unavailable;
-                    failure =
-                        anyhow::Error::new(error).context(format!("failed to join {address}"));
-                }
-            }
-        }
-        // Retry, because hosts may boot together or a server may be restarting.
-        if !is_retryable || started.elapsed() > ENROLL_TIMEOUT {
-            return Err(failure);
-        }
-        tracing::info!(error = format!("{failure:#}"), "no server is reachable yet; retrying");
-        tokio::time::sleep(ENROLL_RETRY_INTERVAL).await;
-    }
 }
 
 /// Waits until a single server leads. Early requests stay in the listen backlog meanwhile, so that

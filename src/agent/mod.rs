@@ -19,20 +19,25 @@
 //! - `consul_api` serves the Consul-compatible API on a `private_socket`, and `consul_advertise`
 //!   registers the agent in a real Consul.
 //! - `ingress` drives the built-in reverse proxy from the state of the cluster.
-//! - `maintenance` takes backups, updates images and sends alerts.
+//! - `maintenance` takes backups, updates images, moves volumes and sends alerts. `mesh` encrypts
+//!   the traffic between nodes, `connect` drives the Connect proxy, and `autoscaler` applies
+//!   scaling policies. `features` has the parts that they share.
 //! - `recovery` rebuilds an agent from a backup.
 //! - `doctor` runs the host checks in a child process.
 //! - `self_info` serves `/v1/agent/self`, and `admin_socket` locates the root-only API socket.
 
 pub(crate) mod admin_socket;
+mod autoscaler;
 pub mod build;
 mod cluster;
 pub mod config;
+mod connect;
 mod consul_advertise;
 mod consul_api;
 mod data_check;
 mod dev_cleanup;
 pub(crate) mod doctor;
+mod enrollment;
 mod features;
 pub(crate) mod flag_settings;
 mod host_info;
@@ -44,6 +49,7 @@ mod late_address;
 mod local_peer;
 mod logging;
 mod maintenance;
+mod mesh;
 mod node_api;
 mod notify;
 pub(crate) mod preflight;

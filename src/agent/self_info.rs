@@ -17,8 +17,8 @@ use stead_raft::{Leadership, MemberStatus, RaftHandle, Role};
 use stead_server::Server;
 
 use super::config::Config;
+use super::features::Features;
 use super::ingress::Ingress;
-use super::maintenance::{self, Maintenance};
 use super::reload::Reloader;
 use super::{logging, preflight};
 
@@ -33,7 +33,7 @@ pub(crate) struct AgentInfo {
     node: Option<NodeId>,
     reloader: Arc<Reloader>,
     ingress: Arc<Ingress>,
-    maintenance: maintenance::Api,
+    features: Features,
     /// Cached `/v1/agent/self` response. Clients poll it often and it rarely changes.
     self_response: Mutex<CachedSelf>,
 }
@@ -47,18 +47,18 @@ struct CachedSelf {
 }
 
 impl AgentInfo {
-    pub(crate) fn new(
+    pub(super) fn new(
         config: Config,
         server: Option<&Server>,
         reloader: &Arc<Reloader>,
         ingress: &Arc<Ingress>,
-        maintenance: &Arc<Maintenance>,
+        features: &Features,
     ) -> Self {
         let raft = server.map(|server| server.raft().clone());
         let node = reloader.node.as_ref().map(|node| node.node().id.clone());
         let (reloader, ingress) = (Arc::clone(reloader), Arc::clone(ingress));
-        let maintenance = maintenance::Api(Arc::clone(maintenance));
-        Self { config, raft, node, reloader, ingress, maintenance, self_response: Mutex::default() }
+        let features = features.clone();
+        Self { config, raft, node, reloader, ingress, features, self_response: Mutex::default() }
     }
 
     fn host_port(address: &str) -> (String, u64) {
@@ -336,8 +336,8 @@ impl AgentInfoSource for AgentInfo {
         Some(&*self.ingress)
     }
 
-    fn maintenance(&self) -> Option<&dyn stead_http::feature_api::MaintenanceApi> {
-        Some(&self.maintenance)
+    fn features(&self) -> Option<&dyn stead_http::feature_api::FeatureApi> {
+        Some(&self.features)
     }
 
     fn region(&self) -> String {

@@ -120,8 +120,8 @@ pub trait AgentInfoSource: Send + Sync {
     fn ingress(&self) -> Option<&dyn crate::feature_api::IngressApi> {
         None
     }
-    /// Returns the backups, image updates and alerts, if the agent has them.
-    fn maintenance(&self) -> Option<&dyn crate::feature_api::MaintenanceApi> {
+    /// Returns the features such as backups and the mesh, if the agent has them.
+    fn features(&self) -> Option<&dyn crate::feature_api::FeatureApi> {
         None
     }
     /// Streams new log lines at the given level or more severe. Empty if the agent has no log.

@@ -1,4 +1,4 @@
-//! The interfaces behind the routes of the ingress, backups, image updates and alerts. `agent`
+//! The interfaces behind the routes of the ingress and of stead's other own features. `agent`
 //! implements them, so that this crate does not depend on those features.
 
 use std::fmt;
@@ -107,8 +107,8 @@ pub enum JobOrigin {
     Reverted,
 }
 
-/// The backups, image updates and alerts of an agent.
-pub trait MaintenanceApi: Send + Sync {
+/// The other features of an agent, such as backups, the mesh and the autoscaler.
+pub trait FeatureApi: Send + Sync {
     /// Gives `job` the image digests that updates have recorded. Returns warnings, or the reasons
     /// to refuse the job.
     fn pin_images(&self, job: &mut Job, origin: JobOrigin) -> Result<Vec<String>, Vec<String>>;

@@ -1,7 +1,7 @@
 //! Requests of the leader to its own API and to nodes, with all permissions. The caller sets the
 //! timeout; dropping the future or the body cancels a request.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
@@ -14,14 +14,14 @@ use stead_http::{Body, Hop};
 use stead_model::Node;
 use stead_sys::error::ErrorKind;
 
-use super::{Maintenance, fail};
+use super::{Context, fail};
 
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
-impl Maintenance {
+impl Context {
     /// Sends a request to this agent's API, and returns the body of a successful response. `path`
     /// follows `/v1/` and is percent-encoded.
-    pub(super) async fn call_api(
+    pub(in crate::agent) async fn call_api(
         &self,
         method: Method,
         path: &str,
@@ -31,7 +31,7 @@ impl Maintenance {
     }
 
     /// Returns a snapshot of the state, whose keys `passphrase` unwraps.
-    pub(super) async fn save_snapshot(&self, passphrase: &str) -> NodeApiResult<Body> {
+    pub(in crate::agent) async fn save_snapshot(&self, passphrase: &str) -> NodeApiResult<Body> {
         let mut request = request(Method::GET, "operator/snapshot", Body::empty())?;
         let value =
             passphrase.parse().map_err(|_| fail(ErrorKind::Invalid, "invalid passphrase"))?;
@@ -40,13 +40,13 @@ impl Maintenance {
     }
 
     async fn answer(&self, request: Request<Body>) -> NodeApiResult<Body> {
-        let routes = self.routes.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let routes = routes.ok_or_else(|| fail(ErrorKind::Unavailable, "the agent is stopping"))?;
+        let routes =
+            self.routes().ok_or_else(|| fail(ErrorKind::Unavailable, "the agent is stopping"))?;
         success(stead_http::answer(&routes, request, Hop::Node).await).await
     }
 
     /// Like [`Self::call_api`], for the API of a node, which may be this agent's.
-    pub(super) async fn call_node(
+    pub(in crate::agent) async fn call_node(
         &self,
         node: &Arc<Node>,
         method: Method,
@@ -66,12 +66,12 @@ impl Maintenance {
 }
 
 /// Encodes the body of a request.
-pub(super) fn json_body(value: &impl Serialize) -> Body {
+pub(in crate::agent) fn json_body(value: &impl Serialize) -> Body {
     Body::from(serde_json::json!(value).to_string())
 }
 
 /// Reads and decodes the body of a response.
-pub(super) async fn read_json<T: DeserializeOwned>(body: Body) -> NodeApiResult<T> {
+pub(in crate::agent) async fn read_json<T: DeserializeOwned>(body: Body) -> NodeApiResult<T> {
     serde_json::from_slice(&read(body).await?)
         .map_err(|error| fail(ErrorKind::Internal, format!("invalid response: {error}")))
 }

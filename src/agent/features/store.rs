@@ -1,5 +1,5 @@
-//! The settings and records of backups, updates and alerts, as JSON in encrypted variables. Only
-//! servers read them, and only the leader can write them.
+//! The settings and records of features, as JSON in encrypted variables. Only servers read them,
+//! and only the leader can write them. Each feature has its own path prefix.
 
 use std::collections::BTreeMap;
 
@@ -13,30 +13,32 @@ use stead_state::watch::WatchGuard;
 use stead_state::{State, Table, Topic};
 use stead_sys::error::ErrorKind;
 
-use super::fail;
-use crate::agent::features::api_error;
+use super::{api_error, fail};
 
 /// The only item of each variable.
 const ITEM: &str = "json";
 
 /// Access to the variables. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(super) struct Store(pub Server);
+pub(in crate::agent) struct Store(pub Server);
 
 impl Store {
     /// Returns whether a variable exists, without decrypting it.
-    pub(super) fn contains(&self, path: &str) -> bool {
+    pub(in crate::agent) fn contains(&self, path: &str) -> bool {
         self.0.state().variable(&key(path)).is_some()
     }
 
     /// Returns the value at `path`.
-    pub(super) fn get<T: DeserializeOwned>(&self, path: &str) -> NodeApiResult<Option<T>> {
+    pub(in crate::agent) fn get<T: DeserializeOwned>(
+        &self,
+        path: &str,
+    ) -> NodeApiResult<Option<T>> {
         let state = self.0.state();
         state.variable(&key(path)).map(|sealed| self.decrypt(&state, sealed)).transpose()
     }
 
     /// Returns the values whose path starts with `prefix`, by path.
-    pub(super) fn list<T: DeserializeOwned>(
+    pub(in crate::agent) fn list<T: DeserializeOwned>(
         &self,
         prefix: &str,
     ) -> NodeApiResult<BTreeMap<String, T>> {
@@ -50,7 +52,7 @@ impl Store {
     }
 
     /// Writes a value, whose JSON may have 64 KiB.
-    pub(super) async fn put(
+    pub(in crate::agent) async fn put(
         &self,
         path: &str,
         value: &(impl Serialize + Sync),
@@ -61,12 +63,12 @@ impl Store {
     }
 
     /// Deletes a value. Succeeds if it does not exist.
-    pub(super) async fn delete(&self, path: &str) -> NodeApiResult<()> {
+    pub(in crate::agent) async fn delete(&self, path: &str) -> NodeApiResult<()> {
         self.0.delete_variable(&key(path), None).await.map(drop).map_err(|it| api_error(&it))
     }
 
     /// Returns a guard that reports changes of any variable. Create it before reading.
-    pub(super) fn changes(&self) -> WatchGuard {
+    pub(in crate::agent) fn changes(&self) -> WatchGuard {
         self.0.watch().wait_for(&[Topic::Table(Table::Variables)])
     }
 

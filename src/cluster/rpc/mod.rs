@@ -3,6 +3,7 @@
 
 pub(super) mod connection;
 pub(crate) mod consul_endpoint;
+pub(crate) mod feature_endpoint;
 pub(crate) mod forward;
 pub(crate) mod node_conns;
 pub(crate) mod node_endpoint;

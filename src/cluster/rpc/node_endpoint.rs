@@ -125,7 +125,7 @@ fn rpc_error(error: &ServerError) -> RpcError {
     RpcError::new(error.kind(), error::chain(error))
 }
 
-fn decode<'a, T: Deserialize<'a>>(body: &'a Bytes) -> Result<T, RpcError> {
+pub(super) fn decode<'a, T: Deserialize<'a>>(body: &'a Bytes) -> Result<T, RpcError> {
     serde_json::from_slice(body)
         .map_err(|error| RpcError::new(ErrorKind::Invalid, error.to_string()))
 }
@@ -276,7 +276,7 @@ pub(in crate::cluster) fn authenticate_if_registered(
 }
 
 /// Checks the secret of a registered node. `NotFound` makes the node register again.
-fn authenticate(
+pub(super) fn authenticate(
     server: &Server,
     NodeCredentials { node, secret }: &NodeCredentials,
 ) -> Result<(), RpcError> {

@@ -26,11 +26,11 @@ use super::connection::{
     CONNECTION_WINDOW, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, RemoteEnd, RpcConnection,
     STREAM_WINDOW, collect, with_timeout,
 };
-use super::forward;
 use super::node_conns::NodeConnections;
 use super::node_endpoint::{self, ReverseHello};
 use super::reject_log::RejectLogLimiter;
 use super::server_picker::LeaderPicker;
+use super::{feature_endpoint, forward};
 use crate::cluster::membership::{MEMBERSHIP_PREFIX, Membership};
 use crate::cluster::pki::ca::CertificateAuthority;
 use crate::cluster::pki::enroll::{self, ENROLL_PATH};
@@ -280,6 +280,14 @@ impl RpcServer {
         enroll::handle(self.authority(), &body).map(Bytes::from)
     }
 
+    /// Handles a node's RPC on the leader.
+    async fn handle_node(&self, method: &str, body: &Bytes) -> Result<Bytes, RpcError> {
+        if method == feature_endpoint::METHOD {
+            return Box::pin(feature_endpoint::handle(&self.server, &self.routes, body)).await;
+        }
+        node_endpoint::handle(&self.server, method, body).await
+    }
+
     async fn handle_rpc(&self, request: Request<Incoming>, role: Role) -> Result<Bytes, RpcError> {
         let path = request.uri().path().to_owned();
         let max_bytes = match role {
@@ -300,7 +308,7 @@ impl RpcServer {
                         .send(&format!("/passed-on/{method}"), full_body(body), FORWARD_TIMEOUT)
                         .await
                 }
-                None => node_endpoint::handle(&self.server, method, &body).await,
+                None => self.handle_node(method, &body).await,
             };
         }
         if path == RENEW_PATH {
@@ -317,7 +325,7 @@ impl RpcServer {
             if !self.server.raft().leadership().borrow().is_leader() {
                 return Err(RpcError::unavailable("the server is no longer the leader"));
             }
-            return node_endpoint::handle(&self.server, method, &body).await;
+            return self.handle_node(method, &body).await;
         }
         if path.starts_with(MEMBERSHIP_PREFIX) {
             return self.membership.handle(&path, &body).await;

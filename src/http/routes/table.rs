@@ -172,57 +172,80 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
 
     // Backups.
     Get "backup/status", Operator(Read), To::Leader
-        => features::maintenance(r.cx, r.query, r.request).await;
+        => features::serve(r.cx, r.query, r.request).await;
     Get "backup/list", Operator(Read), To::Leader
-        => features::maintenance(r.cx, r.query, r.request).await;
+        => features::serve(r.cx, r.query, r.request).await;
     Get "backup/operation", Operator(Read), To::Leader
-        => features::maintenance(r.cx, r.query, r.request).await;
-    Get "backup/config", Management, To::Leader
-        => features::maintenance(r.cx, r.query, r.request).await;
-    Put "backup/config", Management, To::Leader
-        => features::maintenance(r.cx, r.query, r.request).await;
+        => features::serve(r.cx, r.query, r.request).await;
+    Get "backup/config", Management, To::Leader => features::serve(r.cx, r.query, r.request).await;
+    Put "backup/config", Management, To::Leader => features::serve(r.cx, r.query, r.request).await;
     Delete "backup/config", Management, To::Leader
-        => features::maintenance(r.cx, r.query, r.request).await;
-    Get "backup/key", Management, To::Leader
-        => features::maintenance(r.cx, r.query, r.request).await;
+        => features::serve(r.cx, r.query, r.request).await;
+    Get "backup/key", Management, To::Leader => features::serve(r.cx, r.query, r.request).await;
     Put "backup/run", Operator(Write), To::Leader
-        => features::maintenance(r.cx, r.query, r.request).await;
+        => features::serve(r.cx, r.query, r.request).await;
     Put "backup/check", Operator(Write), To::Leader
-        => features::maintenance(r.cx, r.query, r.request).await;
-    Put "backup/prune", Management, To::Leader
-        => features::maintenance(r.cx, r.query, r.request).await;
+        => features::serve(r.cx, r.query, r.request).await;
+    Put "backup/prune", Management, To::Leader => features::serve(r.cx, r.query, r.request).await;
     Put "backup/cancel", Operator(Write), To::Leader
-        => features::maintenance(r.cx, r.query, r.request).await;
-    Put "backup/restore", Management, To::Leader
-        => features::maintenance(r.cx, r.query, r.request).await;
-    Put "client/backup/*", Management, To::Node
-        => features::maintenance(r.cx, r.query, r.request).await;
+        => features::serve(r.cx, r.query, r.request).await;
+    Put "backup/restore", Management, To::Leader => features::serve(r.cx, r.query, r.request).await;
+    Put "client/backup/*", Management, To::Node => features::serve(r.cx, r.query, r.request).await;
 
     // Image updates.
     Get "updates", Any(Request, &[ReadJob]), To::Leader
-        => features::maintenance(r.cx, r.query, r.request).await;
+        => features::serve(r.cx, r.query, r.request).await;
     Put "updates/check", Any(Request, &[SubmitJob]), To::Leader
-        => features::maintenance(r.cx, r.query, r.request).await;
+        => features::serve(r.cx, r.query, r.request).await;
     Put "updates/apply", Any(Request, &[SubmitJob]), To::Leader
-        => features::maintenance(r.cx, r.query, r.request).await;
-    Put "client/updates/*", Management, To::Node
-        => features::maintenance(r.cx, r.query, r.request).await;
+        => features::serve(r.cx, r.query, r.request).await;
+    Put "client/updates/*", Management, To::Node => features::serve(r.cx, r.query, r.request).await;
 
     // Alerts.
-    Get "alerts", Operator(Read), To::Leader
-        => features::maintenance(r.cx, r.query, r.request).await;
+    Get "alerts", Operator(Read), To::Leader => features::serve(r.cx, r.query, r.request).await;
     Put "alerts/channels", Management, To::Leader
-        => features::maintenance(r.cx, r.query, r.request).await;
+        => features::serve(r.cx, r.query, r.request).await;
     Delete "alerts/channels", Management, To::Leader
-        => features::maintenance(r.cx, r.query, r.request).await;
+        => features::serve(r.cx, r.query, r.request).await;
     Put "alerts/heartbeat", Management, To::Leader
-        => features::maintenance(r.cx, r.query, r.request).await;
+        => features::serve(r.cx, r.query, r.request).await;
     Delete "alerts/heartbeat", Management, To::Leader
-        => features::maintenance(r.cx, r.query, r.request).await;
+        => features::serve(r.cx, r.query, r.request).await;
     Put "alerts/test", Operator(Write), To::Leader
-        => features::maintenance(r.cx, r.query, r.request).await;
+        => features::serve(r.cx, r.query, r.request).await;
     Get "client/alerts/disks", Management, To::Node
-        => features::maintenance(r.cx, r.query, r.request).await;
+        => features::serve(r.cx, r.query, r.request).await;
+
+    // Moves of volumes.
+    Get "moves", Operator(Read), To::Leader => features::serve(r.cx, r.query, r.request).await;
+    Put "moves", Management, To::Leader => features::serve(r.cx, r.query, r.request).await;
+    Put "moves/cancel", Management, To::Leader => features::serve(r.cx, r.query, r.request).await;
+    Put "client/moves/*", Management, To::Node => features::serve(r.cx, r.query, r.request).await;
+
+    // The mesh.
+    Get "mesh/status", Node(Read), To::Leader => features::serve(r.cx, r.query, r.request).await;
+    Put "mesh/config", Operator(Write), To::Leader
+        => features::serve(r.cx, r.query, r.request).await;
+    Put "mesh/rotate", Operator(Write), To::Leader
+        => features::serve(r.cx, r.query, r.request).await;
+    Get "client/mesh", Management, To::Node => features::serve(r.cx, r.query, r.request).await;
+
+    // Connect.
+    Get "connect/status", Services, To::Leader => features::serve(r.cx, r.query, r.request).await;
+    Get "connect/intentions", Operator(Read), To::Leader
+        => features::serve(r.cx, r.query, r.request).await;
+    Put "connect/intentions", Operator(Write), To::Leader
+        => features::serve(r.cx, r.query, r.request).await;
+    Delete "connect/intentions", Operator(Write), To::Leader
+        => features::serve(r.cx, r.query, r.request).await;
+    Get "client/connect", Management, To::Node => features::serve(r.cx, r.query, r.request).await;
+
+    // The autoscaler.
+    Get "scaling/status", Any(Request, &[ListScalingPolicies, ReadJob]), To::Leader
+        => features::serve(r.cx, r.query, r.request).await;
+
+    // A node's requests to the features above. RPC authenticates the node first.
+    Put "node-call/**", Management, To::Leader => features::serve(r.cx, r.query, r.request).await;
 
     // Variables.
     Get "vars", Filtered, To::State => variables::list(r.cx, r.query).await;

@@ -1,5 +1,4 @@
-//! The routes of the ingress, backups, image updates and alerts, which the agent serves. Nomad has
-//! no equivalents.
+//! The routes of stead's own features, which the agent serves. Nomad has no equivalents.
 
 use axum::body::{Body, Bytes};
 use axum::http::{Method, Request, header};
@@ -23,15 +22,11 @@ pub(crate) async fn ingress(
     respond(query, ingress.call(call).await)
 }
 
-/// Passes a request to the agent's backups, image updates or alerts.
-pub(crate) async fn maintenance(
-    cx: &Context,
-    query: &Query,
-    request: &Request<Bytes>,
-) -> HandlerResult {
+/// Passes a request to any other feature of the agent.
+pub(crate) async fn serve(cx: &Context, query: &Query, request: &Request<Bytes>) -> HandlerResult {
     let call = prepare(cx, query, request)?;
-    let unsupported = || HttpError::unsupported_feature("maintenance");
-    respond(query, cx.facts.maintenance().ok_or_else(unsupported)?.call(call).await)
+    let unsupported = || HttpError::unsupported_feature(call.path);
+    respond(query, cx.facts.features().ok_or_else(unsupported)?.call(call).await)
 }
 
 fn prepare<'a>(

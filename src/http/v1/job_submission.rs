@@ -138,7 +138,7 @@ pub(crate) fn pin_images(
     job: &mut Job,
     origin: JobOrigin,
 ) -> Result<Vec<String>, Vec<String>> {
-    match cx.facts.maintenance() {
+    match cx.facts.features() {
         Some(maintenance) if query.can_see(&job.namespace) => maintenance.pin_images(job, origin),
         Some(_) | None => Ok(Vec::new()),
     }

@@ -17,7 +17,7 @@ use super::queue::Work;
 use super::records::{self, HISTORY, ITEMS, SETTINGS, Settings};
 use super::repository::{self, engine_error};
 use super::{now, runner};
-use crate::agent::maintenance::store::Store;
+use crate::agent::features::Store;
 use crate::agent::maintenance::volumes::{self, Repository};
 use crate::agent::maintenance::{Maintenance, fail};
 

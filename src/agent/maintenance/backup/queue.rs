@@ -12,8 +12,8 @@ use tokio::sync::Notify;
 
 use super::records::Settings;
 use super::{now, restore};
+use crate::agent::features::Store;
 use crate::agent::maintenance::fail;
-use crate::agent::maintenance::store::Store;
 
 const MAX_QUEUED: usize = 8;
 const ID_LENGTH: usize = 8;

@@ -9,8 +9,8 @@ use stead_http::node_api::NodeApiResult;
 use stead_sys::error::ErrorKind;
 use stead_view::{BackupConfig, BackupItem};
 
+use crate::agent::features::Store;
 use crate::agent::maintenance::fail;
-use crate::agent::maintenance::store::Store;
 use crate::agent::maintenance::volumes::Repository;
 
 pub(super) const SETTINGS: &str = "backup/settings";

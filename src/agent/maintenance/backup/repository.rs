@@ -17,7 +17,7 @@ use stead_sys::error::ErrorKind;
 use stead_sys::{remove_tree, tasks};
 
 use super::records::Settings;
-use crate::agent::maintenance::store::Store;
+use crate::agent::features::Store;
 use crate::agent::maintenance::{Maintenance, fail};
 
 /// Time in which a request must have read the manifests.

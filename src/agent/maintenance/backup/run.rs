@@ -19,7 +19,7 @@ use super::now;
 use super::queue::Operation;
 use super::records::{self, Settings};
 use super::repository::{self, Scratch, engine_error};
-use crate::agent::maintenance::store::Store;
+use crate::agent::features::Store;
 use crate::agent::maintenance::{Maintenance, fail, volumes};
 use crate::agent::recovery;
 

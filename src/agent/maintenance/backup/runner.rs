@@ -17,7 +17,7 @@ use stead_view::BackupOperation;
 use super::queue::{Operation, Queue, Work};
 use super::records::{self, HISTORY, SETTINGS, Settings};
 use super::{now, restore, run, upkeep};
-use crate::agent::maintenance::store::Store;
+use crate::agent::features::Store;
 use crate::agent::maintenance::{Maintenance, alert, fail};
 
 /// Delay after a failure to read or write a record.

@@ -8,7 +8,7 @@ use stead_view::{Backup, BackupOperation, BackupStatus};
 
 use super::records::{self, ITEMS, SETTINGS, Settings};
 use super::{repository, restore, runner};
-use crate::agent::maintenance::store::Store;
+use crate::agent::features::Store;
 use crate::agent::maintenance::{Maintenance, fail};
 
 pub(super) fn status(cx: &Maintenance, store: &Store) -> NodeApiResult<BackupStatus> {

@@ -14,7 +14,7 @@ use super::records::Settings;
 use super::repository::{self, Scratch, engine_error};
 use super::run::counted;
 use super::status::backup_view;
-use crate::agent::maintenance::store::Store;
+use crate::agent::features::Store;
 use crate::agent::maintenance::{Maintenance, fail};
 use crate::agent::recovery;
 

@@ -11,9 +11,9 @@ use stead_server::{DeregisterJob, RegisterJob};
 use stead_state::{State, Table, Topic};
 use stead_sys::error::ErrorKind;
 
+use crate::agent::features::Store;
 use crate::agent::features::api_error;
 use crate::agent::maintenance::backup::run::Definition;
-use crate::agent::maintenance::store::Store;
 use crate::agent::maintenance::{Maintenance, alert, fail};
 
 const STOP_TIMEOUT: Duration = Duration::from_mins(10);

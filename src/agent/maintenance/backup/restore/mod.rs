@@ -32,7 +32,7 @@ pub(super) use self::plan::{Plan, UNKNOWN_ID, plan};
 use super::queue::Operation;
 use super::records::Settings;
 use super::repository::on_node;
-use crate::agent::maintenance::store::Store;
+use crate::agent::features::Store;
 use crate::agent::maintenance::{Maintenance, alert, fail, volumes};
 
 const JOURNALS: &str = "backup/restores/";

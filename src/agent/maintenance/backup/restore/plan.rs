@@ -13,11 +13,11 @@ use stead_sys::error::ErrorKind;
 use stead_view::{RestorePlan, RestoreRequest, RestoredVolume};
 
 use super::jobs::AffectedJob;
+use crate::agent::features::Store;
 use crate::agent::features::api_error;
 use crate::agent::maintenance::backup::records::Settings;
 use crate::agent::maintenance::backup::repository::{self, engine_error, on_node};
 use crate::agent::maintenance::backup::run::Definition;
-use crate::agent::maintenance::store::Store;
 use crate::agent::maintenance::{Maintenance, fail, volumes};
 
 /// Stands for the ID of the operation in the name of a new volume.

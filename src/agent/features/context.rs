@@ -1,0 +1,110 @@
+//! The parts of an agent that its features work with.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use futures::future::BoxFuture;
+use stead_client::ClientEndpoint;
+use stead_http::node_api::NodeApiResult;
+use stead_http::{Forwarder, Router};
+use stead_server::Server;
+use stead_sys::error::ErrorKind;
+use stead_sys::tasks::TaskSet;
+
+use super::{Store, fail};
+use crate::agent::config::Config;
+
+/// An activity of the leader. It returns only when the agent stops.
+pub(in crate::agent) type LeaderWork<T> = for<'a> fn(&'a Arc<T>, &'a Store) -> BoxFuture<'a, ()>;
+
+/// The roles of one agent, and its connections to the others.
+pub(in crate::agent) struct Context {
+    /// The configuration with which the agent started.
+    pub config: Config,
+    pub server: Option<Server>,
+    pub node: Option<ClientEndpoint>,
+    /// Reaches other agents, if RPC is enabled.
+    pub others: Option<Arc<dyn Forwarder>>,
+    pub tasks: TaskSet,
+    /// The agent's API while it runs. The router refers to this value, so the end of the run clears
+    /// it.
+    routes: Mutex<Option<Router>>,
+}
+
+impl fmt::Debug for Context {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Context").finish_non_exhaustive()
+    }
+}
+
+impl Context {
+    pub(in crate::agent) fn new(
+        config: &Config,
+        server: Option<Server>,
+        node: Option<ClientEndpoint>,
+        others: Option<Arc<dyn Forwarder>>,
+        tasks: &TaskSet,
+    ) -> Arc<Self> {
+        let (config, tasks) = (config.clone(), tasks.clone());
+        Arc::new(Self { config, server, node, others, tasks, routes: Mutex::default() })
+    }
+
+    /// Lets the features call the agent's API through `routes`, until the agent stops.
+    pub(super) fn connect(self: &Arc<Self>, routes: Router) {
+        *self.routes.lock().unwrap_or_else(PoisonError::into_inner) = Some(routes);
+        let (cx, stop) = (Arc::clone(self), self.tasks.stop_token());
+        self.tasks.spawn("features", async move {
+            stop.cancelled().await;
+            cx.routes.lock().unwrap_or_else(PoisonError::into_inner).take();
+        });
+    }
+
+    pub(super) fn routes(&self) -> Option<Router> {
+        self.routes.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Runs `work` as a task, and drops it when the agent stops.
+    pub(in crate::agent) fn spawn(
+        &self,
+        name: &str,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let stop = self.tasks.stop_token();
+        self.tasks.spawn(name, async move {
+            stop.run_until_cancelled(work).await;
+        });
+    }
+
+    /// Runs `work` in each term in which this server leads, and drops it when the term ends.
+    pub(in crate::agent) fn while_leading<T: Send + Sync + 'static>(
+        &self,
+        name: &str,
+        feature: &Arc<T>,
+        work: LeaderWork<T>,
+    ) {
+        let Some(server) = self.server.clone() else { return };
+        let feature = Arc::clone(feature);
+        self.spawn(name, async move {
+            let (store, mut leadership) = (Store(server.clone()), server.raft().leadership());
+            loop {
+                let term = leadership.borrow_and_update().term();
+                let changed = async { leadership.wait_for(|now| now.term() != term).await.is_ok() };
+                tokio::select! {
+                    is_running = changed => if !is_running { return },
+                    () = async { work(&feature, &store).await }, if term.is_some() => return,
+                }
+            }
+        });
+    }
+
+    /// Returns the variables, for a request that the route table sends to the leader.
+    pub(in crate::agent) fn store(&self) -> NodeApiResult<Store> {
+        let server = self.server.clone();
+        server.map(Store).ok_or_else(|| fail(ErrorKind::Unavailable, "server is not enabled"))
+    }
+
+    /// Returns the client, for a request that the route table sends to a node.
+    pub(in crate::agent) fn node(&self) -> NodeApiResult<&ClientEndpoint> {
+        self.node.as_ref().ok_or_else(|| fail(ErrorKind::Unavailable, "client is not enabled"))
+    }
+}
