@@ -9,13 +9,13 @@ for what in "$@"; do
     image) wanted+=(mmdebstrap curl ca-certificates) ;;
     test) wanted+=(busybox-static containernetworking-plugins docker-registry skopeo umoci apache2-utils iproute2 iptables nftables nginx-light redis-server prometheus
       curl git jq procps psmisc python3 python3-venv strace tar gzip zstd xz-utils zsh fish btrfs-progs postgresql e2fsprogs xfsprogs
-      openssh-client openssh-server openssh-sftp-server python3-aiosmtpd
+      openssh-client openssh-server openssh-sftp-server python3-aiosmtpd wireguard-go wireguard-tools tcpdump hcloud-cli python3-jsonschema attr
       knot knot-dnsutils nghttp2-client python3-grpcio python3-websockets chromium-headless-shell python3-psycopg2 python3-redis fonts-inter fonts-jetbrains-mono) ;;
     lint) wanted+=(g++ git python3-venv shellcheck) ;;
     arm64) wanted+=(gcc-aarch64-linux-gnu libc6-dev-arm64-cross libseccomp-dev:arm64 libgcc-s1:arm64 qemu-user) ;;
     vm) wanted+=(mmdebstrap qemu-system-x86 e2fsprogs) ;;
     bench) wanted+=(busybox-static skopeo docker.io podman etcd-server curl containernetworking-plugins crun iptables iproute2 procps util-linux
-      nginx-light nghttp2-client wrk) ;;
+      nginx-light nghttp2-client wrk wireguard-go wireguard-tools iperf3) ;;
     *) echo "packages.sh: unknown purpose $what" >&2; exit 2 ;;
   esac
   # Debian's npm conflicts with the Node packages of other repositories.
