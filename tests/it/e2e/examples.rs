@@ -106,17 +106,22 @@ fn healthy_since(agent: &Agent) -> Timestamp {
     healthy.map(|time| time.parse().unwrap()).min().unwrap()
 }
 
+/// Returns the number of updates behind Caddy. Each takes about 6 s.
+fn caddy_updates() -> u32 {
+    std::env::var("STEAD_TEST_CADDY_UPDATES").map_or(4, |count| count.parse().unwrap())
+}
+
 #[test]
 fn rollout_behind_caddy_drops_no_requests() {
     if require_root() {
-        replace_behind("caddy.hcl", &[], 8081, 20);
+        replace_behind("caddy.hcl", &[], 8081, caddy_updates());
     }
 }
 
 #[test]
 fn rollout_behind_host_mode_caddy_drops_no_requests() {
     if require_root() {
-        replace_behind("caddy.hcl", &["-var", "mode=host"], 8083, 20);
+        replace_behind("caddy.hcl", &["-var", "mode=host"], 8083, caddy_updates());
     }
 }
 
