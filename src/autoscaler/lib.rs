@@ -1,1 +1,5 @@
 //! Scaling policies, strategies and the Hetzner Cloud target.
+
+pub mod policy;
+pub mod settings;
+pub mod target;

@@ -28,6 +28,7 @@ mod job;
 mod node;
 pub mod placement;
 mod port;
+mod scaling;
 mod scheduling;
 mod start;
 mod update;
@@ -47,6 +48,7 @@ pub use ingress::*;
 pub use job::*;
 pub use node::*;
 pub use port::*;
+pub use scaling::*;
 pub use scheduling::*;
 pub use update::*;
 
@@ -133,6 +135,9 @@ mod tests {
         check::<ScaleStatus>();
         check::<GroupScaleStatus>();
         check::<ScalingEvent>();
+        check::<AutoscalerStatus>();
+        check::<AutoscalerPolicy>();
+        check::<AutoscalerCheck>();
         check::<Evaluation>();
         check::<DeletedEvals>();
         check::<Deployment>();

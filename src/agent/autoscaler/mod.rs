@@ -1,5 +1,7 @@
 //! The built-in autoscaler.
 
+mod nodes;
+
 use std::sync::Arc;
 
 use stead_http::feature_api::{FeatureRequest, FeatureResponse};
