@@ -23,6 +23,7 @@ mod golden;
 mod http;
 mod image;
 mod ingress;
+mod mesh;
 mod migrate;
 mod network;
 mod raft;

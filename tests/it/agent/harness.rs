@@ -66,7 +66,7 @@ impl TestCa {
 pub(crate) struct Namespace(Arc<File>);
 
 impl Namespace {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let thread = std::thread::spawn(|| {
             unshare(CloneFlags::CLONE_NEWNET).unwrap();
             Self(Arc::new(File::open("/proc/thread-self/ns/net").unwrap()))
@@ -86,8 +86,19 @@ impl Namespace {
     }
 
     pub(crate) fn sh(&self, line: &str) {
+        self.output(line);
+    }
+
+    /// Runs a shell command, asserts that it succeeds and returns its stdout.
+    pub(crate) fn output(&self, line: &str) -> String {
         let output = self.run(|| Command::new("sh").args(["-ec", line]).output().unwrap());
         assert!(output.status.success(), "{line}\n{}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
+    /// Returns a path that names the namespace in other processes, such as `ip`.
+    pub(crate) fn path(&self) -> String {
+        format!("/proc/{}/fd/{}", std::process::id(), self.0.as_raw_fd())
     }
 }
 
@@ -95,7 +106,8 @@ impl Namespace {
 pub(crate) struct Lan {
     pub(crate) authority: TestCa,
     dir: TempDir,
-    bridge: Namespace,
+    /// Contains the bridge `wire`.
+    pub(crate) bridge: Namespace,
     machines: std::cell::Cell<u8>,
 }
 
@@ -116,7 +128,7 @@ impl Lan {
         let number = self.machines.get() + 1;
         self.machines.set(number);
         let namespace = Namespace::new();
-        let path = format!("/proc/{}/fd/{}", std::process::id(), namespace.0.as_raw_fd());
+        let path = namespace.path();
         self.bridge.sh(&format!(
             "ip link add port{number} type veth peer name lan netns {path}
              ip link set port{number} master wire; ip link set port{number} up"
@@ -146,7 +158,8 @@ impl Lan {
         let (machine, namespace, address, dir) = self.machine();
         let tls = self.authority.certify(&dir.join("tls"), &format!("{role}.global.nomad"));
         let role = role.to_owned();
-        let agent = Agent { machine, namespace, address, dir, role, child: None };
+        let binary = env!("CARGO_BIN_EXE_stead").into();
+        let agent = Agent { machine, namespace, address, dir, binary, role, child: None };
         agent.configure(&tls, more);
         agent
     }
@@ -223,6 +236,8 @@ pub(crate) struct Agent {
     pub(crate) namespace: Namespace,
     pub(crate) address: String,
     pub(crate) dir: PathBuf,
+    /// The program that the next launch runs.
+    pub(crate) binary: PathBuf,
     role: String,
     child: Option<Child>,
 }
@@ -251,7 +266,7 @@ impl Agent {
     pub(crate) fn launch_with(&mut self, flags: &[&str]) {
         let log = File::options().create(true).append(true).open(self.log_path()).unwrap();
         let child = self.namespace.run(|| {
-            Command::new(env!("CARGO_BIN_EXE_stead"))
+            Command::new(&self.binary)
                 .args(["agent", "-log-level", "debug", "-config"])
                 .arg(self.dir.join("agent.hcl"))
                 .args(flags)

@@ -1,0 +1,3 @@
+//! Tests of the WireGuard mesh, with real agents in network namespaces.
+
+pub(crate) mod lab;
