@@ -19,6 +19,7 @@ pub mod acl;
 pub mod allocation;
 pub mod bind_mount;
 pub mod cni;
+pub mod connect;
 pub mod constraint;
 pub mod consul;
 pub mod cow_vec;

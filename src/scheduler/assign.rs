@@ -6,7 +6,7 @@ use stead_model::resources::{
     AllocatedCpu, AllocatedMemory, AllocatedPort, AllocatedTaskResources,
 };
 use stead_model::usage::{Capacity, ExhaustedDimension, HostAddress, NodeUsage, PeakResources};
-use stead_model::{AllocatedResources, Port, Task, TaskGroup};
+use stead_model::{AllocatedResources, Port, Resources, Task, TaskGroup};
 
 use super::rng::Rng;
 
@@ -28,8 +28,9 @@ impl ResourceAsk {
     pub fn of(group: &TaskGroup, oversubscription: bool) -> Self {
         let mut template = AllocatedResources::default();
         let mut cores = Vec::new();
+        let nothing = Resources::default();
         for task in &group.tasks {
-            let requested = &task.resources;
+            let requested = if task.is_built_in() { &nothing } else { &task.resources };
             let cpu = if requested.cores > 0 { 0 } else { requested.cpu };
             if let (true, Ok(count)) = (requested.cores > 0, usize::try_from(requested.cores)) {
                 cores.push((task.name.clone(), count));

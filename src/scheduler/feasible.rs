@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use sha2::{Digest as _, Sha256};
-use stead_model::{Constraint, Job, Node, TaskGroup, host_volume};
+use stead_model::{Constraint, Job, Node, TaskGroup, connect, host_volume};
 
 use super::constraint::{ConstraintCache, DISTINCT_HOSTS, DISTINCT_PROPERTY, escapes_class, text};
 use super::device::DeviceRequest;
@@ -36,6 +36,7 @@ struct Check {
 enum CheckKind {
     Constraint(Constraint),
     Driver(String),
+    Connect,
     NetworkMode(String),
     HostNetwork(String),
     HostVolume {
@@ -53,7 +54,8 @@ impl Requirements {
     /// Collects the checks for `group` of `job`.
     pub fn of(job: &Job, group: &TaskGroup, nodes: &NodeSet) -> Self {
         let mut all = Vec::new();
-        let drivers: BTreeSet<String> = group.tasks.iter().map(|t| t.driver.clone()).collect();
+        let tasks = group.tasks.iter().filter(|task| !task.is_built_in());
+        let drivers: BTreeSet<String> = tasks.map(|task| task.driver.clone()).collect();
         for driver in drivers {
             // Unlike Nomad's, these labels name the missing driver, network, volume or device.
             all.push(Check {
@@ -61,8 +63,10 @@ impl Requirements {
                 kind: CheckKind::Driver(driver),
             });
         }
-        let tasks = group.tasks.iter().flat_map(|task| &task.constraints);
-        for constraint in job.constraints.iter().chain(&group.constraints).chain(tasks) {
+        if group.tasks.iter().any(connect::is_built_in) {
+            all.push(Check { label: "missing Connect proxy".to_owned(), kind: CheckKind::Connect });
+        }
+        for constraint in connect::constraints(job, group) {
             if constraint.operator == DISTINCT_HOSTS || constraint.operator == DISTINCT_PROPERTY {
                 continue;
             }
@@ -162,6 +166,7 @@ impl Check {
             // The instances of a device are not part of the class.
             CheckKind::Device(_) => true,
             CheckKind::Driver(_)
+            | CheckKind::Connect
             | CheckKind::NetworkMode(_)
             | CheckKind::HostNetwork(_)
             | CheckKind::HostVolume { .. }
@@ -173,6 +178,7 @@ impl Check {
         match &self.kind {
             CheckKind::Constraint(constraint) => cache.meets(node, constraint),
             CheckKind::Driver(driver) => has_driver(node, driver),
+            CheckKind::Connect => node.attributes.contains_key(connect::ATTRIBUTE),
             CheckKind::NetworkMode(mode) => has_network_mode(node, mode),
             CheckKind::HostNetwork(name) => {
                 let addresses = node.node_resources.node_networks.iter().flat_map(|n| &n.addresses);
@@ -196,9 +202,9 @@ pub(crate) fn needs_special_resources(group: &TaskGroup) -> bool {
 
 /// Returns labels for the unsupported features that `group` needs.
 fn unsupported_features(group: &TaskGroup) -> impl Iterator<Item = String> {
-    let connect_services = group.all_services().filter(|service| service.connect.is_some());
-    connect_services
-        .map(|service| format!("missing Consul: service {} uses Consul Connect", service.name))
+    let is_native = |block: &serde_json::Value| block["Native"] == true;
+    let native = group.all_services().filter(move |it| it.connect.as_ref().is_some_and(is_native));
+    native.map(|service| format!("missing Consul: service {} is Connect native", service.name))
 }
 
 /// Whether `driver` is detected and healthy on `node`.

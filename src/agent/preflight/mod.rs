@@ -107,8 +107,7 @@ fn check_in(job: &Job, cluster: &Cluster<'_>) -> Preflight {
     let usable = placement::usable_nodes(job, &cluster.nodes, &mut found.warnings);
     for (group, nodes) in job.task_groups.iter().zip(&usable) {
         task_network::check_group(group, nodes, &mut found.warnings);
-        // Admission generates the Connect tasks, and warns about Connect.
-        for task in group.tasks.iter().filter(|task| !task.kind.starts_with("connect-")) {
+        for task in group.tasks.iter().filter(|task| !task.is_built_in()) {
             let subject = Subject { job, group, task, nodes };
             task::check(subject, &mut found.warnings);
             task_network::check_task(subject, &mut found.warnings);

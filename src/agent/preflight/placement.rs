@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use stead_model::task::is_built_in_driver;
 use stead_model::volume::VolumeRequest;
-use stead_model::{Constraint, Job, JobType, NetworkResource, Node, Port, TaskGroup, host_volume};
+use stead_model::{connect, Constraint, Job, JobType, NetworkResource, Node, Port, TaskGroup, host_volume};
 use stead_scheduler::NodeSet;
 use stead_scheduler::constraint::{self, ConstraintCache};
 use stead_scheduler::feasible::{Requirements, has_driver};
@@ -97,10 +97,7 @@ pub(super) fn usable_nodes<'a>(
 /// Returns the constraints of a group, without those implied by features that have their own
 /// warning.
 fn constraints<'a>(job: &'a Job, group: &'a TaskGroup) -> impl Iterator<Item = &'a Constraint> {
-    const IMPLIED: [&str; 2] = ["${attr.plugins.secrets.", "${attr.plugins.cni.version.consul-cni"];
-    let of_tasks = group.tasks.iter().flat_map(|task| &task.constraints);
-    let all = job.constraints.iter().chain(&group.constraints).chain(of_tasks);
-    all.filter(|one| !IMPLIED.iter().any(|prefix| one.left.starts_with(prefix)))
+    connect::constraints(job, group).filter(|one| !one.left.starts_with("${attr.plugins.secrets."))
 }
 
 /// Explains an unmet constraint on something that the nodes do not have at all. A constraint that
@@ -128,7 +125,18 @@ fn unmeetable_constraint(one: &Constraint, nodes: &[&Arc<Node>]) -> Option<Strin
 
 fn drivers(candidates: &mut Candidates<'_, '_>) {
     let group = candidates.group;
-    for driver in group.tasks.iter().map(|task| task.driver.as_str()) {
+    if group.tasks.iter().any(connect::is_built_in) {
+        candidates.require(
+            |node| node.attributes.contains_key(connect::ATTRIBUTE),
+            |_| {
+                "no node that it may use can run the Connect proxy; hint: upgrade a node, and run \
+                 its agent as root"
+                    .to_owned()
+            },
+        );
+    }
+    let tasks = group.tasks.iter().filter(|task| !task.is_built_in());
+    for driver in tasks.map(|task| task.driver.as_str()) {
         if !is_built_in_driver(driver) {
             let hint = match driver {
                 "containerd-driver" | "containerd" | "nerdctl" => {

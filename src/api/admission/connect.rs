@@ -1,13 +1,14 @@
-//! Consul Connect: adds the tasks and ports that a sidecar needs.
+//! Consul Connect: adds the tasks and ports that a sidecar or an ingress gateway needs.
 //!
-//! No node is feasible for such a group. The job is still admitted and stored as in
-//! Nomad, so that a job file shared with a Nomad cluster can be registered and planned.
+//! The tasks are stored as in Nomad, with Envoy's settings. The node's proxy takes their place:
+//! see `stead_model::connect`.
 //!
 //! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
+use stead_model::connect::{INGRESS_KIND, SIDECAR_KIND, gateway, has_sidecar, inner_port};
 use stead_model::policy::RestartPolicy;
 use stead_model::task::{Lifecycle, LogConfig, WorkloadIdentity};
 use stead_model::volume::VolumeMount;
@@ -46,17 +47,55 @@ pub(super) fn mutate(job: &mut Job, errors: &mut MultiError) {
                 for task in group.tasks.iter_mut().filter(|task| task.name == *name) {
                     task.kind.clone_from(&kind);
                 }
-            } else if ["Ingress", "Terminating", "Mesh"]
-                .iter()
-                .any(|kind| !connect["Gateway"][kind].is_null())
-            {
+            } else if ["Terminating", "Mesh"].iter().any(|it| !connect["Gateway"][it].is_null()) {
                 errors.push(format!(
-                    "group \"{}\": service \"{}\": a Connect gateway requires Consul Connect, \
-                     which is not supported",
+                    "group \"{}\": service \"{}\": terminating and mesh gateways are not \
+                     supported; hint: remove the gateway, and let tasks connect to the address",
                     group.name, service.name
                 ));
+            } else if gateway::block(&service).is_some() {
+                ingress_gateway(group, &service, errors);
             }
         }
+        super::connect_checks::validate(group, errors);
+    }
+}
+
+/// Adds the task of an ingress gateway. Its listeners need a network namespace, so a gateway in the
+/// host's network moves to the bridge, where each listener gets a static port.
+fn ingress_gateway(group: &mut TaskGroup, service: &Service, errors: &mut MultiError) {
+    if matches!(group.network_mode(), "" | "host") && group.tasks.iter().all(Task::is_built_in) {
+        let gateways = group.services.iter().filter_map(|it| gateway::Gateway::of(group, it));
+        let listeners = gateways.flat_map(|gateway| gateway.listeners);
+        let ports: Vec<i64> = listeners.map(|listener| i64::from(listener.port)).collect();
+        if group.networks.is_empty() {
+            group.networks.push(NetworkResource::default());
+        }
+        let network = &mut group.networks[0];
+        "bridge".clone_into(&mut network.mode);
+        for value in ports {
+            if network.reserved_ports.iter().all(|port| port.value != value) {
+                let (label, host_network) = (format!("listener-{value}"), "default".to_owned());
+                network.reserved_ports.push(Port { label, value, host_network, ..Port::default() });
+            }
+        }
+    }
+    if group.network_mode() != "bridge" {
+        errors.push(format!(
+            "group \"{}\": service \"{}\": an ingress gateway needs the bridge; hint: set `mode = \
+             \"bridge\"` in the group's `network`, and declare a port for each listener",
+            group.name, service.name
+        ));
+    }
+    let kind = format!("{INGRESS_KIND}{}", service.name);
+    if !group.tasks.iter().any(|task| task.kind == kind) {
+        let task = sidecar_task(&service.name, kind, &group.restart_policy);
+        let name = format!("connect-ingress-{}", service.name);
+        let mut task = Task { name, lifecycle: None, ..task };
+        if let Some(overrides) = service.connect.as_ref().and_then(|it| it["SidecarTask"].as_object()) {
+            merge(&mut task, overrides);
+        }
+        group.tasks.push(task);
     }
 }
 
@@ -65,7 +104,7 @@ fn has_own_network(group: &TaskGroup) -> bool {
 }
 
 fn sidecar(group: &mut TaskGroup, service: &Service, connect: &Value) {
-    let kind = format!("connect-proxy:{}", service.name);
+    let kind = format!("{SIDECAR_KIND}{}", service.name);
     if !group.tasks.iter().any(|task| task.kind == kind) {
         let mut task = sidecar_task(&service.name, kind, &group.restart_policy);
         if let Some(overrides) = connect["SidecarTask"].as_object() {
@@ -188,18 +227,29 @@ fn merge_resources(base: &mut Resources, over: Resources) {
     }
 }
 
-/// Adds a proxy expose path for each check with `expose = true`.
+/// Adds a proxy expose path for each HTTP or gRPC check with `expose = true`, and a dynamic port if
+/// the check names none.
 fn expose_checks(group: &mut TaskGroup) {
-    for service in &mut group.services {
-        let Some(connect) = service.connect.as_mut() else { continue };
-        if connect["SidecarService"].is_null() {
-            continue;
-        }
-        let local: i64 = service.port_label.parse().unwrap_or_default();
-        for check in service.checks.iter().filter(|check| check.expose) {
+    for at in 0..group.services.len() {
+        let local = inner_port(group, &group.services[at].port_label);
+        let service = &mut group.services[at];
+        let is_proxied = has_sidecar(service);
+        let Some(connect) = service.connect.as_mut().filter(|_| is_proxied) else { continue };
+        for (number, check) in service.checks.iter_mut().enumerate() {
+            if !check.expose || !matches!(check.kind.as_str(), "http" | "grpc") {
+                continue;
+            }
+            if let Some(network) = group.networks.first_mut().filter(|_| check.port_label.is_empty()) {
+                check.port_label = format!("svc_{at}_ck_{number}");
+                add_port(network, check.port_label.clone());
+            }
+            let (path, protocol) = match check.kind.as_str() {
+                "grpc" => ("/grpc.health.v1.Health/Check", "http2"),
+                _ => (check.path.as_str(), check.protocol.as_str()),
+            };
             let path = json!({
-                "Path": check.path,
-                "Protocol": check.protocol,
+                "Path": path,
+                "Protocol": protocol,
                 "LocalPathPort": local,
                 "ListenerPort": check.port_label,
             });
@@ -223,6 +273,8 @@ fn expose(connect: &mut Value, path: Value) {
     let paths = &mut proxy["Expose"]["Paths"];
     match paths.as_array_mut() {
         Some(paths) => {
+            // Earlier releases stored the path of a check without its port.
+            paths.retain(|old| old["Path"] != path["Path"] || old["ListenerPort"] != "");
             if !paths.contains(&path) {
                 paths.push(path);
             }

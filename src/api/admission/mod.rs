@@ -3,7 +3,7 @@
 //! A job beyond the bounds of `limits` is rejected first. The other steps run in Nomad's order:
 //!
 //! 1. Fill in defaults (`job`).
-//! 2. Add Connect sidecars (`connect`).
+//! 2. Add Connect sidecars and gateways (`connect`), and validate them (`connect_checks`).
 //! 3. Add implied constraints and the default identity of each task (`implied`).
 //! 4. Validate, and report all errors together (`validate`).
 //!
@@ -19,6 +19,8 @@ use stead_sys::error::ErrorKind;
 use super::job::{self, Job};
 
 mod connect;
+mod connect_checks;
+mod connect_warnings;
 mod errors;
 mod fatal;
 mod implied;

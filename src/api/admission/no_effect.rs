@@ -7,6 +7,7 @@
 
 use serde_json::Value;
 use stead_model::bind_mount::items;
+use stead_model::connect::has_sidecar;
 use stead_model::csi::PluginConfig;
 use stead_model::task::Template;
 use stead_model::task_network::Bridging;
@@ -35,14 +36,13 @@ pub(super) fn warnings(job: &Job, warnings: &mut MultiError) {
         for network in &group.networks {
             report("group", &group.name, &of_network(group, network));
         }
-        // Connect has its own warning, which also covers its generated services and tasks.
-        for service in group.all_services().filter(|service| service.connect.is_none()) {
+        for service in group.all_services() {
             report("service", &service.name, &of_service(service));
             for check in &service.checks {
-                report("service", &service.name, &of_check(check));
+                report("service", &service.name, &of_check(service, check));
             }
         }
-        for task in group.tasks.iter().filter(|task| !task.kind.starts_with("connect-")) {
+        for task in group.tasks.iter().filter(|task| !task.is_built_in()) {
             report("task", &task.name, &of_task(job, task));
             report("task", &task.name, &of_propagation(task));
             if task.is_container() {
@@ -134,12 +134,12 @@ fn of_service(service: &Service) -> Vec<Row<'static>> {
         (is_native && service.weights.is_some(), "`weights`", NO_CONSUL),
         (is_native && service.enable_tag_override, "`enable_tag_override`", NO_CONSUL),
         (is_native && service.identity.is_some(), "`identity`", NO_CONSUL),
-        (!service.kind.is_empty(), "`kind`", "it requires Consul Connect; hint: remove it"),
+        (!service.kind.is_empty(), "`kind`", "only Envoy's gateways use it; hint: remove it"),
         (is_named(&service.cluster), "`cluster`", NO_ENTERPRISE),
     ]
 }
 
-fn of_check(check: &ServiceCheck) -> Vec<Row<'static>> {
+fn of_check(service: &Service, check: &ServiceCheck) -> Vec<Row<'static>> {
     let is_not = |kind: &str| check.kind != kind;
     let http = "only an HTTP check uses it; hint: set `type = \"http\"`, or remove it";
     let script = "only a script check uses it; hint: set `type = \"script\"`, or remove it";
@@ -149,7 +149,11 @@ fn of_check(check: &ServiceCheck) -> Vec<Row<'static>> {
     vec![
         (check.failures_before_warning != 0, "`failures_before_warning`", NO_WARNING_STATE),
         (ignores_warnings, "`ignore_warnings`", NO_WARNING_STATE),
-        (check.expose, "a check's `expose`", "it requires Consul Connect; hint: remove it"),
+        (
+            check.expose && (!has_sidecar(service) || (is_not("http") && is_not("grpc"))),
+            "a check's `expose`",
+            "it requires Consul Connect's `sidecar_service` and an HTTP or gRPC check; hint: remove it",
+        ),
         (is_not("http") && !check.path.is_empty(), "a check's `path`", http),
         (is_not("http") && !check.method.is_empty(), "a check's `method`", http),
         (is_not("http") && !check.header.is_empty(), "a check's `header`", http),

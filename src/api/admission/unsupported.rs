@@ -105,7 +105,8 @@ pub(super) fn warnings(job: &Job, dropped: &[String], ignored_fields: Vec<String
                 group.name, service.name, service.port_label
             ));
         }
-        for task in &group.tasks {
+        super::connect_warnings::warnings(job, group, &mut warnings);
+        for task in group.tasks.iter().filter(|task| !task.is_built_in()) {
             task_warnings(job, group, task, &mut warnings);
         }
     }
@@ -348,8 +349,8 @@ fn has_clear_password(options: &str) -> bool {
 
 fn unsupported_in_services(services: &[Service]) -> Vec<&'static str> {
     let mut used = Vec::new();
-    if services.iter().any(|service| service.connect.is_some()) {
-        used.push("connect (no node will fit; reach services by DNS name or with `nomadService`)");
+    if services.iter().filter_map(|it| it.connect.as_ref()).any(|it| it["Native"] == true) {
+        used.push("native connect (no node will fit; use `sidecar_service`)");
     }
     used
 }

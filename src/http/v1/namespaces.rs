@@ -51,7 +51,8 @@ pub(crate) fn forbidden(state: &State, job: &Job) -> Vec<String> {
     for group in &job.task_groups {
         let enabled = limits.enabled_task_drivers.as_deref().unwrap_or_default();
         let disabled = limits.disabled_task_drivers.as_deref().unwrap_or_default();
-        for task in group.tasks.iter().filter(|task| !is_allowed(&task.driver, enabled, disabled)) {
+        let tasks = group.tasks.iter().filter(|task| !task.is_built_in());
+        for task in tasks.filter(|task| !is_allowed(&task.driver, enabled, disabled)) {
             forbidden.insert(format!("task driver \"{}\"", task.driver));
         }
         let mode = group.network_mode();

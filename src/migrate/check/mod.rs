@@ -260,9 +260,10 @@ impl<'a> Checker<'a> {
             errors.extend(template_errors(task));
             report.blockers.extend(errors.iter().map(|it| format!("task {:?}: {it}", task.name)));
         }
-        if let Some(service) = group.all_services().find(|service| service.connect.is_some()) {
+        let is_native = |connect: &Value| connect["Native"] == true;
+        if let Some(service) = group.all_services().find(|it| it.connect.iter().any(is_native)) {
             report.blockers.push(format!(
-                "service {:?} uses Consul Connect; hint: reach services by their DNS names",
+                "service {:?} is native to Consul Connect; hint: use `sidecar_service`",
                 service.name
             ));
         }

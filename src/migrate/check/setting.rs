@@ -190,8 +190,7 @@ pub(super) fn constraints<'a>(
     job: &'a Job,
     group: &'a TaskGroup,
 ) -> impl Iterator<Item = &'a Constraint> {
-    let of_tasks = group.tasks.iter().flat_map(|task| &task.constraints);
-    job.constraints.iter().chain(&group.constraints).chain(of_tasks).filter(|one| {
+    stead_model::connect::constraints(job, group).filter(|one| {
         one.left.starts_with("${")
             && !one.right.contains("${")
             && !matches!(one.operator.as_str(), DISTINCT_HOSTS | DISTINCT_PROPERTY)

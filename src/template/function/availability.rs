@@ -23,7 +23,7 @@ pub fn unavailable_function(function: &str) -> Option<&'static str> {
     let is_stub = consul_vault::FUNCTIONS.iter().any(|stubs| stubs.names.contains(&function));
     Some(match function {
         "caLeaf" | "caRoots" | "connect" => {
-            "it requires Consul Connect, which stead does not support; hint: use `service`"
+            "it requires Consul Connect's API, which stead lacks; hint: use `service`, or an upstream"
         }
         "keyExistsGet" => "Nomad does not have it either; hint: use `keyExists` and `key`",
         _ if is_stub => {

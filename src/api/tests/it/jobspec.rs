@@ -109,8 +109,8 @@ const DIFFERENT: &[(&str, &str, &str)] = &[
     ),
     ("consul-vault", "Vault \"default\" not enabled", "only other Vault clusters are rejected"),
     ("secrets", "accepted", "the built-in store takes the place of Vault"),
-    ("gateway-ingress", "rejected", "Nomad tries to reach Consul"),
-    ("gateway-ingress-tls", "rejected", "Nomad tries to reach Consul"),
+    ("gateway-ingress", "accepted", "Nomad tries to reach Consul"),
+    ("gateway-ingress-tls", "accepted", "Nomad tries to reach Consul"),
     ("gateway-terminating-mesh", "rejected", "Nomad tries to reach Consul"),
     ("multiregion", "rejected", "both reject the job, but Nomad checks the regions first"),
 ];
