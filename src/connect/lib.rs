@@ -1,1 +1,4 @@
 //! The Connect proxy, service identities and intentions.
+
+pub mod identity;
+pub mod intentions;

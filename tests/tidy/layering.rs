@@ -36,7 +36,10 @@ const CONFINED_LIBRARIES: &[(&str, &[&str])] = &[
     ),
     ("ring", &["src/server/secrets/", "src/login/", "src/ui/session/"]),
     ("rusqlite", &["src/raft/", "src/state/disk", "src/client/journal"]),
-    ("x509_parser", &["src/acme/", "src/cluster/", "src/cli/tls_info.rs"]),
+    (
+        "x509_parser",
+        &["src/acme/", "src/cluster/", "src/cli/tls_info.rs", "src/connect/identity.rs"],
+    ),
 ];
 
 #[test]

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use stead_model::task::is_built_in_driver;
 use stead_model::volume::VolumeRequest;
-use stead_model::{connect, Constraint, Job, JobType, NetworkResource, Node, Port, TaskGroup, host_volume};
+use stead_model::{
+    Constraint, Job, JobType, NetworkResource, Node, Port, TaskGroup, connect, host_volume,
+};
 use stead_scheduler::NodeSet;
 use stead_scheduler::constraint::{self, ConstraintCache};
 use stead_scheduler::feasible::{Requirements, has_driver};

@@ -92,7 +92,9 @@ fn ingress_gateway(group: &mut TaskGroup, service: &Service, errors: &mut MultiE
         let task = sidecar_task(&service.name, kind, &group.restart_policy);
         let name = format!("connect-ingress-{}", service.name);
         let mut task = Task { name, lifecycle: None, ..task };
-        if let Some(overrides) = service.connect.as_ref().and_then(|it| it["SidecarTask"].as_object()) {
+        if let Some(overrides) =
+            service.connect.as_ref().and_then(|it| it["SidecarTask"].as_object())
+        {
             merge(&mut task, overrides);
         }
         group.tasks.push(task);
@@ -239,7 +241,9 @@ fn expose_checks(group: &mut TaskGroup) {
             if !check.expose || !matches!(check.kind.as_str(), "http" | "grpc") {
                 continue;
             }
-            if let Some(network) = group.networks.first_mut().filter(|_| check.port_label.is_empty()) {
+            if let Some(network) =
+                group.networks.first_mut().filter(|_| check.port_label.is_empty())
+            {
                 check.port_label = format!("svc_{at}_ck_{number}");
                 add_port(network, check.port_label.clone());
             }

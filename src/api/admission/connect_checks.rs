@@ -43,29 +43,24 @@ pub(super) fn validate(group: &TaskGroup, errors: &mut MultiError) {
             found.extend(of_gateway(&gateway, &mut listening));
         }
         for text in found {
-            errors.push(format!("group {:?}: service {:?}: {text}", group.name, proxy.service.name));
+            errors
+                .push(format!("group {:?}: service {:?}: {text}", group.name, proxy.service.name));
         }
     }
 }
 
+/// Returns whether `label` may name a port of the group.
+pub(super) fn is_declared(group: &TaskGroup, label: &str) -> bool {
+    label.contains("${")
+        || group.networks.iter().any(|network| network.ports().any(|it| it.label == label))
+}
+
 fn of_ports(group: &TaskGroup, proxy: &Proxy<'_>) -> Vec<String> {
-    let is_declared = |label: &str| {
-        label.contains("${")
-            || group.networks.iter().any(|network| network.ports().any(|it| it.label == label))
-    };
-    let undeclared = |field: &str, label: &str| {
-        format!("invalid {field} {label:?}: expected the label of a port in the group's `network`")
-    };
-    let mut found = Vec::new();
     // A group without a network of its own has another error.
-    if group.tasks.iter().any(connect::is_built_in) {
-        let label = proxy.inbound_label.iter().filter(|label| !is_declared(label));
-        found.extend(label.map(|label| undeclared("sidecar_service.port", label)));
-        let labels = proxy.expose.iter().map(|path| &path.listener_port);
-        let labels = labels.filter(|label| !is_declared(label) && label.parse::<u16>().is_err());
-        found.extend(labels.map(|label| undeclared("listener_port", label)));
-    }
-    found
+    let is_proxied = group.tasks.iter().any(connect::is_built_in);
+    let labels = proxy.inbound_label.iter().filter(|it| is_proxied && !is_declared(group, it));
+    let expected = "expected the label of a port in the group's `network`";
+    labels.map(|label| format!("invalid sidecar_service.port {label:?}: {expected}")).collect()
 }
 
 fn of_upstream(upstream: &Upstream, bound: &mut BTreeSet<(String, u16)>) -> Option<String> {

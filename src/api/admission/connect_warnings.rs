@@ -20,15 +20,24 @@ const NO_LIMITS: &str = "the built-in ingress has no such limit; hint: remove it
 /// The JSON pointer of a setting, its name in a job file, and the cause with the fix.
 type Row = (&'static str, &'static str, &'static str);
 
-const OF_CONNECT: [Row; 10] = [
+const OF_CONNECT: [Row; 11] = [
     ("/SidecarTask", "`sidecar_task`", NO_ENVOY),
     ("/SidecarService/Proxy/Config", "the proxy's `config`", NO_ENVOY),
     ("/SidecarService/Tags", "`sidecar_service.tags`", NO_ENTRY),
     ("/SidecarService/Meta", "`sidecar_service.meta`", NO_ENTRY),
     ("/SidecarService/Proxy/TransparentProxy/UID", "`transparent_proxy.uid`", NO_ENVOY),
+    ("/SidecarService/Proxy/TransparentProxy/NoDNS", "`no_dns`", "the node's DNS always serves the virtual names; hint: remove it"),
     ("/Gateway/Proxy/ConnectTimeout", "`connect_timeout`", NO_ENVOY),
-    ("/Gateway/Proxy/EnvoyGatewayBindTaggedAddresses", "`envoy_gateway_bind_tagged_addresses`", NO_ENVOY),
-    ("/Gateway/Proxy/EnvoyGatewayBindAddresses", "`envoy_gateway_bind_addresses`", "a listener is published like any port; hint: set the port's `host_network`"),
+    (
+        "/Gateway/Proxy/EnvoyGatewayBindTaggedAddresses",
+        "`envoy_gateway_bind_tagged_addresses`",
+        NO_ENVOY,
+    ),
+    (
+        "/Gateway/Proxy/EnvoyGatewayBindAddresses",
+        "`envoy_gateway_bind_addresses`",
+        "a listener is published like any port; hint: set the port's `host_network`",
+    ),
     ("/Gateway/Proxy/EnvoyDNSDiscoveryType", "`envoy_dns_discovery_type`", NO_ENVOY),
     ("/Gateway/Proxy/Config", "the proxy's `config`", NO_ENVOY),
 ];
