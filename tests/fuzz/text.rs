@@ -20,6 +20,7 @@ fuzz_target!(|bytes: &[u8]| {
     let Ok(text) = text::normalize(bytes) else { return };
     assert!(!text::escape_controls(&text, &[]).contains(char::is_control));
     stead_alert::config::fuzz(&text);
+    stead_autoscaler::hetzner::fuzz(&text);
     stead_compose::fuzz::check(&text);
     stead_backup::target::fuzz::check(&text);
     drop(text.parse::<stead_backup::RecoveryKey>());

@@ -29,6 +29,7 @@ const CONFINED_LIBRARIES: &[(&str, &[&str])] = &[
             "src/login/fetch.rs",
             "src/acme/",
             "src/alert/",
+            "src/autoscaler/",
             "src/consul/",
             "src/vault/",
             "src/migrate/",

@@ -1,0 +1,237 @@
+//! The calls to the Hetzner Cloud API. None is retried here: the caller first checks what a failed
+//! call has changed.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use reqwest::header::CONTENT_TYPE;
+use reqwest::redirect::Policy;
+use reqwest::{Method, StatusCode};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use stead_sys::error;
+use stead_sys::http_client::{HttpClientConfig, TlsVerify};
+use stead_sys::text::{escape_controls, excerpt};
+use url::Url;
+
+use super::{Group, Template};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_RESPONSE_BYTES: usize = 8 << 20;
+const MAX_MESSAGE_CHARS: usize = 300;
+/// Pages of 50 servers.
+const MAX_PAGES: u64 = 40;
+
+/// The fields of a server that the autoscaler uses. A response that lacks the labels or the
+/// protection is invalid.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+pub struct Server {
+    pub id: u64,
+    pub name: String,
+    pub status: String,
+    pub labels: BTreeMap<String, String>,
+    /// IDs of the attached volumes.
+    #[serde(default)]
+    pub volumes: Vec<u64>,
+    pub protection: Protection,
+}
+
+/// The operations that Hetzner refuses for a server.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+pub struct Protection {
+    pub delete: bool,
+}
+
+/// Failure of a call. The texts never contain the token.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ApiError {
+    /// The call had no effect, and a retry would fail too.
+    #[error("{0}")]
+    Rejected(String),
+    /// The call may have had an effect, and a retry may succeed.
+    #[error("{0}")]
+    Uncertain(String),
+}
+
+/// A client for one project. Cheap to clone; clones share connections.
+#[derive(Clone)]
+pub struct Api {
+    http: reqwest::Client,
+    endpoint: Url,
+    token: String,
+}
+
+impl fmt::Debug for Api {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Api").finish_non_exhaustive()
+    }
+}
+
+impl Api {
+    /// Creates a client without a token. Takes about 100 ms.
+    pub async fn new(endpoint: &str) -> Result<Self, String> {
+        let endpoint = Url::parse(&format!("{}/", endpoint.trim_end_matches('/')));
+        let endpoint = endpoint.map_err(|cause| format!("invalid Hetzner endpoint: {cause}"))?;
+        let http = HttpClientConfig::default().client(TlsVerify::Certified, Policy::none()).await;
+        Ok(Self { http: http.map_err(|it| error::chain(&it))?, endpoint, token: String::new() })
+    }
+
+    /// Returns a client that authenticates with `token`.
+    pub fn with_token(&self, token: &str) -> Result<Self, String> {
+        let token = token.trim();
+        if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err("invalid Hetzner token: expected one word".to_owned());
+        }
+        Ok(Self { token: token.to_owned(), ..self.clone() })
+    }
+
+    /// Returns the servers that count towards the size of `group`, sorted by ID.
+    pub async fn servers(&self, group: &Group) -> Result<Vec<Server>, ApiError> {
+        let (selector, mut servers) = (group.selector(), BTreeMap::new());
+        for page in 1..=MAX_PAGES {
+            let page = page.to_string();
+            let query = [
+                ("label_selector", selector.as_str()),
+                ("sort", "id"),
+                ("per_page", "50"),
+                ("page", page.as_str()),
+            ];
+            let body = self.call("list servers", Method::GET, "servers", &query, None).await?;
+            servers.extend(decode_servers(&body)?.into_iter().map(|server| (server.id, server)));
+            if body["meta"]["pagination"]["next_page"].is_null() {
+                return Ok(servers.into_values().filter(|server| group.contains(server)).collect());
+            }
+        }
+        let text = format!("failed to list servers: the group has more than {MAX_PAGES} pages");
+        Err(ApiError::Rejected(text))
+    }
+
+    /// Returns the project's server with this name.
+    pub async fn server(&self, name: &str) -> Result<Option<Server>, ApiError> {
+        let query = [("name", name)];
+        let body = self.call("look up the server", Method::GET, "servers", &query, None).await?;
+        Ok(decode_servers(&body)?.into_iter().find(|server| server.name == name))
+    }
+
+    /// Creates the server `name`. Names are unique in a project, so a repeat creates nothing.
+    pub async fn create(
+        &self,
+        group: &Group,
+        name: &str,
+        template: &Template,
+        user_data: &str,
+    ) -> Result<(), ApiError> {
+        let mut labels = template.labels.clone();
+        labels.extend(group.labels(name));
+        let firewalls = self.ids("firewalls", &template.firewalls).await?;
+        let firewalls: Vec<Value> = firewalls.iter().map(|id| json!({"firewall": id})).collect();
+        let networks = self.ids("networks", &template.networks).await?;
+        let placement = self.ids("placement_groups", template.placement_group.as_slice()).await?;
+        let mut body = json!({
+            "name": name,
+            "server_type": template.server_type,
+            "image": template.image,
+            "labels": labels,
+            "user_data": user_data,
+            "ssh_keys": template.ssh_keys,
+            "networks": networks,
+            "firewalls": firewalls,
+            "public_net": {"enable_ipv4": template.has_ipv4, "enable_ipv6": template.has_ipv6},
+        });
+        if let Some(location) = &template.location {
+            body["location"] = json!(location);
+        }
+        if let Some(id) = placement.first() {
+            body["placement_group"] = json!(id);
+        }
+        // The response holds a root password.
+        self.call("create the server", Method::POST, "servers", &[], Some(body)).await.map(drop)
+    }
+
+    /// Starts the deletion of a server.
+    pub async fn delete(&self, id: u64) -> Result<(), ApiError> {
+        let path = format!("servers/{id}");
+        self.call("delete the server", Method::DELETE, &path, &[], None).await.map(drop)
+    }
+
+    /// Resolves the names among `items` in the collection `kind`.
+    async fn ids(&self, kind: &str, items: &[String]) -> Result<Vec<u64>, ApiError> {
+        let mut ids = Vec::new();
+        for item in items {
+            if let Ok(id) = item.parse() {
+                ids.push(id);
+                continue;
+            }
+            let action = format!("find `{}` among the {kind}", excerpt(item));
+            let query = [("name", item.as_str())];
+            let body = self.call(&action, Method::GET, kind, &query, None).await?;
+            let missing = || ApiError::Rejected(format!("failed to {action} of the project"));
+            ids.push(body[kind][0]["id"].as_u64().ok_or_else(missing)?);
+        }
+        Ok(ids)
+    }
+
+    async fn call(
+        &self,
+        action: &str,
+        method: Method,
+        path: &str,
+        query: &[(&str, &str)],
+        body: Option<Value>,
+    ) -> Result<Value, ApiError> {
+        let uncertain = |cause: &str| ApiError::Uncertain(format!("failed to {action}: {cause}"));
+        let transport = |cause: reqwest::Error| uncertain(&error::chain(&cause.without_url()));
+        let mut url = self.endpoint.join(path).map_err(|cause| uncertain(&cause.to_string()))?;
+        if !query.is_empty() {
+            url.query_pairs_mut().extend_pairs(query);
+        }
+        let mut request = self.http.request(method, url).bearer_auth(&self.token);
+        if let Some(body) = body {
+            request = request.header(CONTENT_TYPE, "application/json").body(body.to_string());
+        }
+        let mut response = request.timeout(REQUEST_TIMEOUT).send().await.map_err(transport)?;
+        let mut bytes = Vec::new();
+        while let Some(chunk) = response.chunk().await.map_err(transport)? {
+            if bytes.len() + chunk.len() > MAX_RESPONSE_BYTES {
+                return Err(uncertain("the response is too long"));
+            }
+            bytes.extend_from_slice(&chunk);
+        }
+        let body: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+        if response.status().is_success() {
+            return Ok(body);
+        }
+        Err(failure(action, response.status(), &body, &self.token))
+    }
+}
+
+fn decode_servers(body: &Value) -> Result<Vec<Server>, ApiError> {
+    Vec::deserialize(&body["servers"])
+        .map_err(|_| ApiError::Uncertain("Hetzner returned an invalid list of servers".to_owned()))
+}
+
+/// Classifies an error response.
+pub(super) fn failure(action: &str, status: StatusCode, body: &Value, token: &str) -> ApiError {
+    let code = body["error"]["code"].as_str().unwrap_or_default();
+    let message = body["error"]["message"].as_str().unwrap_or("no reason given");
+    let cause = format!("{} {code}: {message}", status.as_u16()).replace(token, "<redacted>");
+    let cause: String = escape_controls(&cause, &[]).chars().take(MAX_MESSAGE_CHARS).collect();
+    let hint = match code {
+        "unauthorized" | "token_readonly" => "; hint: use an API token with read and write access",
+        "resource_limit_exceeded" => "; hint: raise the project's limit, or lower `max`",
+        "resource_unavailable" | "placement_error" => {
+            "; hint: choose another hcloud_server_type or hcloud_location"
+        }
+        _ => "",
+    };
+    let text = format!("failed to {action}: Hetzner responded with {cause}{hint}");
+    let is_temporary =
+        matches!(code, "conflict" | "locked" | "maintenance" | "uniqueness_error" | "timeout")
+            || matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT);
+    if status.is_client_error() && !is_temporary {
+        ApiError::Rejected(text)
+    } else {
+        ApiError::Uncertain(text)
+    }
+}

@@ -1,0 +1,31 @@
+//! The target `hcloud-server`: its configuration, the user data of a new server, and the API client.
+//!
+//! The keys are those of the community plugin nomad-hcloud-autoscaler. [`crate::nodes`] decides what
+//! to create and delete, and the agent performs it.
+
+mod access;
+mod api;
+mod labels;
+mod target;
+#[cfg(test)]
+mod tests;
+mod user_data;
+
+pub use self::access::{Access, Token};
+pub use self::api::{Api, ApiError, Protection, Server};
+pub use self::labels::Group;
+pub use self::target::{Agent, Binary, Target, Template};
+pub use self::user_data::{Join, user_data};
+
+/// Parses `text` as each value of a target, and builds the user data. It must not panic.
+#[doc(hidden)]
+pub fn fuzz(text: &str) {
+    for key in target::KEYS {
+        let config = [("hcloud_group_id", "a"), ("hcloud_server_type", "cx23"), (key, text)];
+        let config = config.map(|(key, value)| (key.to_owned(), value.to_owned()));
+        if let Ok(target) = Target::parse(&config.into()) {
+            let join = Join { address: text, token: text, region: text };
+            drop(user_data(&target.template, &target.server_name(0), Some(join)));
+        }
+    }
+}
