@@ -4,6 +4,7 @@
 //! - `clock`: the only code that reads clocks.
 //! - `command`: the only code that builds subprocess commands.
 //! - `crash`: attribution of panics and aborts to the work that caused them.
+//! - `daemon`: processes that outlive the agent, and their control sockets.
 //! - `error`: error classes and cause chain formatting.
 //! - `fs`: atomic writes, and opening untrusted paths.
 //! - `http_client`: the outbound HTTP client.
@@ -27,6 +28,7 @@ pub mod address;
 pub mod clock;
 pub mod command;
 pub mod crash;
+pub mod daemon;
 pub mod error;
 pub mod fs;
 pub mod http_client;
