@@ -2,3 +2,7 @@
 
 pub mod identity;
 pub mod intentions;
+
+pub mod catalog;
+pub mod identity;
+pub mod intentions;

@@ -1,0 +1,76 @@
+//! The messages between a node and the leader. Pure: no I/O, clock or randomness.
+
+use std::fmt;
+use std::net::SocketAddr;
+
+use serde::{Deserialize, Serialize};
+use stead_model::AllocId;
+
+use crate::intentions::Intention;
+
+/// The name of a service, which is also its identity.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct ServiceId {
+    /// Namespace of its job.
+    pub namespace: String,
+    /// Name of the service.
+    pub name: String,
+}
+
+impl fmt::Display for ServiceId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.namespace, self.name)
+    }
+}
+
+/// Everything in the cluster's state that a node's proxy depends on.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Catalog {
+    /// The host part of all identities.
+    pub trust_domain: String,
+    /// The trusted root certificates, as PEM. A change makes the nodes renew their certificates.
+    pub roots: Vec<String>,
+    /// All services that have a sidecar, including those without a healthy instance.
+    pub services: Vec<Destination>,
+    /// All intentions.
+    pub intentions: Vec<Intention>,
+}
+
+/// A service that accepts connections.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Destination {
+    /// Its name.
+    pub id: ServiceId,
+    /// Its healthy instances.
+    pub instances: Vec<Instance>,
+}
+
+/// An instance of a service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Instance {
+    /// The allocation that provides it.
+    pub alloc_id: AllocId,
+    /// The published port of its sidecar.
+    pub address: SocketAddr,
+}
+
+/// A node's request for the certificate of a service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SignRequest {
+    /// An allocation of the node.
+    pub alloc_id: AllocId,
+    /// The interpolated name of one of its services, which need not be registered yet.
+    pub service: String,
+    /// The certificate signing request, as PEM.
+    pub csr: String,
+}
+
+/// The response to a [`SignRequest`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SignResponse {
+    /// The certificate, as PEM.
+    pub certificate: String,
+    /// Its expiry, in Unix seconds.
+    pub not_after: i64,
+}
