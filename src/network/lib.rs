@@ -59,6 +59,7 @@ pub mod private_filter;
 mod proxy;
 pub mod rules;
 mod sysctl;
+pub mod transparent_proxy;
 pub mod types;
 mod udp;
 mod ufw;

@@ -7,6 +7,7 @@
 //! Pure: no I/O, clock or randomness.
 
 pub mod gateway;
+pub mod virtual_address;
 
 use serde_json::Value;
 
