@@ -20,6 +20,7 @@ mod compat;
 mod completion;
 mod compose;
 mod config;
+mod connect;
 mod connection;
 mod consul;
 mod deployment;
@@ -116,6 +117,9 @@ enum Command {
     /// Validate agent configuration
     #[command(subcommand)]
     Config(config::Command),
+    /// Inspect Connect services, and manage their intentions
+    #[command(subcommand)]
+    Connect(connect::Command),
     /// Manage the keys and external services of the built-in stand-in for Consul
     #[command(subcommand)]
     Consul(consul::Command),
@@ -384,6 +388,7 @@ async fn run_async(command: Command, connection: &Connection) -> Outcome {
         Command::Backup(command) => Box::pin(backup::run(command, connection)).await,
         Command::Check(args) => check::run(args, connection).await,
         Command::Compose(args) => Box::pin(compose::run(*args, connection)).await,
+        Command::Connect(command) => connect::run(command, connection).await,
         Command::Deployment(command) => deployment::run(command, connection).await,
         Command::Eval(command) => eval::run(command, connection).await,
         Command::Image(command) => image::run(command, connection).await,

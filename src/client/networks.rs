@@ -44,6 +44,11 @@ impl LazyNetwork {
         Self { config, hosts, inner, subnet, recovered, exposure, peers, stop: stop.clone() }
     }
 
+    /// Returns the path of the namespace of an allocation on the bridge.
+    pub(crate) fn netns(&self, alloc_id: &str) -> Option<std::path::PathBuf> {
+        Some(self.config.as_ref()?.netns(alloc_id))
+    }
+
     /// Configures the port filter. `allocs` are the audiences of the recovered allocations.
     pub(crate) fn with_exposure(mut self, safe_defaults: bool, allocs: Vec<AllocAccess>) -> Self {
         let exposure = Arc::make_mut(&mut self.exposure);

@@ -1,27 +1,12 @@
 //! The messages between a node and the leader. Pure: no I/O, clock or randomness.
 
-use std::fmt;
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 use stead_model::AllocId;
 
+pub use crate::identity::ServiceId;
 use crate::intentions::Intention;
-
-/// The name of a service, which is also its identity.
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct ServiceId {
-    /// Namespace of its job.
-    pub namespace: String,
-    /// Name of the service.
-    pub name: String,
-}
-
-impl fmt::Display for ServiceId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.namespace, self.name)
-    }
-}
 
 /// Everything in the cluster's state that a node's proxy depends on.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

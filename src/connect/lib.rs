@@ -1,8 +1,5 @@
 //! The Connect proxy, service identities and intentions.
 
-pub mod identity;
-pub mod intentions;
-
 pub mod catalog;
 pub mod identity;
 pub mod intentions;

@@ -13,8 +13,9 @@ use serde::{Deserialize, Serialize};
 pub const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 /// Directory of Let's Encrypt's staging environment, whose certificates browsers do not trust.
 pub const LETS_ENCRYPT_STAGING: &str = "https://acme-staging-v02.api.letsencrypt.org/directory";
-/// Domains that are reserved, or that ICANN has decided never to delegate.
-const PRIVATE_DOMAINS: [&str; 12] = [
+/// Domains that are reserved, or that ICANN has decided never to delegate, and Consul's.
+const PRIVATE_DOMAINS: [&str; 13] = [
+    "consul",
     "corp",
     "example",
     "home",

@@ -143,6 +143,11 @@ impl NetworkConfig {
         format!("filter-{directory}-{}", self.bridge)
     }
 
+    /// Returns the path of the namespace of an allocation on the bridge.
+    pub fn netns(&self, alloc_id: &str) -> PathBuf {
+        netns::path(&self.netns_dir(), alloc_id)
+    }
+
     fn netns_dir(&self) -> PathBuf {
         self.runtime_path("netns")
     }

@@ -32,6 +32,12 @@ fuzz_target!(|bytes: &[u8]| {
     drop(stead_acme::x509::read_own(&text, &text, 0));
     stead_migrate::vault::fuzz::policy(&text);
     stead_ingress::fuzz::check(&text);
+    drop(stead_connect::identity::of_certificate(bytes, "a.stead"));
+    drop(stead_connect::identity::of_uri(&text, "a.stead"));
+    if let Ok(id) = stead_connect::intentions::parse(&text, "default") {
+        let text = stead_connect::intentions::format(&id);
+        assert_eq!(stead_connect::intentions::parse(&text, "other"), Ok(id));
+    }
     stead_update::fuzz(&text);
     stead_docker::fuzz::request(&text);
     drop((

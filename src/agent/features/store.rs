@@ -57,9 +57,28 @@ impl Store {
         path: &str,
         value: &(impl Serialize + Sync),
     ) -> NodeApiResult<()> {
+        self.write(path, value, None).await
+    }
+
+    /// Like [`Self::put`], but leaves an existing value unchanged. Read the path to learn the result.
+    pub(in crate::agent) async fn create(
+        &self,
+        path: &str,
+        value: &(impl Serialize + Sync),
+    ) -> NodeApiResult<()> {
+        self.write(path, value, Some(0)).await
+    }
+
+    async fn write(
+        &self,
+        path: &str,
+        value: &(impl Serialize + Sync),
+        check_index: Option<u64>,
+    ) -> NodeApiResult<()> {
         let json = serde_json::to_string(value).map_err(|cause| invalid_record(path, &cause))?;
         let items = Items(BTreeMap::from([(ITEM.to_owned(), json)]));
-        self.0.put_reserved_variable(key(path), &items, None).await.map_err(|it| api_error(&it))
+        let written = self.0.put_reserved_variable(key(path), &items, check_index).await;
+        written.map_err(|it| api_error(&it))
     }
 
     /// Deletes a value. Succeeds if it does not exist.

@@ -72,6 +72,11 @@ impl ClientEndpoint {
         Arc::clone(&self.node.borrow())
     }
 
+    /// Returns the path of the network namespace of a bridged allocation, if the node has networks.
+    pub fn netns(&self, alloc: &str) -> Option<std::path::PathBuf> {
+        self.client.networks.netns(alloc)
+    }
+
     /// Returns the client's connection to the servers.
     pub fn upstream(&self) -> &dyn crate::upstream::Upstream {
         &*self.client.upstream

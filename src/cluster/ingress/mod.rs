@@ -13,7 +13,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use stead_ingress::Settings;
 use stead_ingress::middleware::Middleware;
-use stead_ingress::routes::{Problem, Routes, Source};
+use stead_ingress::routes::{GatewaySource, Problem, Routes, Source};
 use stead_model::{Index, NodeId};
 
 pub(crate) use self::claims::{CLAIMS_PREFIX, encode_claims};
@@ -70,6 +70,8 @@ pub(crate) struct Catalog {
     pub digest: String,
     /// The `service` blocks and registrations.
     pub sources: Vec<Source>,
+    /// The running ingress gateways of Connect.
+    pub gateways: Vec<GatewaySource>,
     /// The allocations of the registrations, by ID.
     pub allocs: BTreeMap<String, Placement>,
     /// Registrations that cannot be backends.
@@ -97,6 +99,9 @@ impl Catalog {
         let claims = claims::decode(&self.variables);
         let mut routes = stead_ingress::routes(settings, &self.sources, &claims);
         routes.problems.extend(self.problems.iter().cloned());
+        for gateway in &self.gateways {
+            gateway.add_to(&mut routes, settings);
+        }
         routes
     }
 

@@ -8,8 +8,9 @@ use std::net::{IpAddr, SocketAddr};
 use stead_client::task::env::{self, Dirs, EnvInputs};
 use stead_client::task::interpolate::Interpolator;
 use stead_client::workload::TaskCredentials;
-use stead_ingress::routes::{Instance, Problem, Source};
+use stead_ingress::routes::{GatewaySource, Instance, Problem, Source};
 use stead_ingress::settings::{has_ingress_tag, has_traefik_tag};
+use stead_model::connect::gateway::Gateway;
 use stead_model::handover::HandoverPhase;
 use stead_model::task_network::{Bridging, TaskNetwork};
 use stead_model::{
@@ -40,12 +41,40 @@ pub(super) fn scan(state: &State, query: &Query, node: Option<&NodeId>) -> Optio
             add_instance(&mut catalog, state, alloc, registration, tags);
         }
     }
-    if catalog.sources.is_empty() && !query.always {
+    add_gateways(&mut catalog, state);
+    if catalog.sources.is_empty() && catalog.gateways.is_empty() && !query.always {
         return None;
     }
     add_auth_servers(&mut catalog, state, query);
     catalog.ports = job_ports(state, &query.ports, node);
     Some(catalog)
+}
+
+/// Adds the ingress gateways that are registered. Their checks do not count, because they probe the
+/// listeners.
+fn add_gateways(catalog: &mut Catalog, state: &State) {
+    let mut seen = BTreeSet::new();
+    for (_, alloc) in state.services().filter(|(_, alloc)| !alloc.is_client_terminal()) {
+        let Some(group) = alloc.group() else { continue };
+        for service in &group.services {
+            let Some(gateway) = Gateway::of(group, service) else { continue };
+            let at = placement(state, alloc);
+            let Some(&address) = at.bridge.first() else { continue };
+            if seen.insert((&alloc.id, &service.name)) {
+                let (namespace, job) = (alloc.namespace.clone(), alloc.job_id.clone());
+                let (name, alloc) = (service.name.clone(), alloc.id.as_str().to_owned());
+                catalog.allocs.insert(alloc.clone(), at);
+                catalog.gateways.push(GatewaySource {
+                    namespace,
+                    job,
+                    name,
+                    alloc,
+                    address,
+                    gateway,
+                });
+            }
+        }
+    }
 }
 
 /// Adds the services without a route that the address of a forward auth middleware may name.

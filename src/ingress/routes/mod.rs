@@ -15,6 +15,7 @@
 mod auth_server;
 mod candidate;
 mod claims;
+mod gateway;
 mod output;
 mod select;
 mod server_names;
@@ -26,6 +27,7 @@ mod variant;
 
 use self::candidate::Candidate;
 use self::claims::Claims;
+pub use self::gateway::GatewaySource;
 use self::output::Output;
 pub use self::types::{Claim, Instance, Problem, RouteInfo, Routes, Source, UI_ROUTE, WantedName};
 use self::variant::Variant;

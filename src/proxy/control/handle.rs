@@ -101,6 +101,20 @@ impl Proxy {
         applied.map(|()| ports)
     }
 
+    /// Makes the next table use `socket` for the entry point with `address`, in place of binding it.
+    pub async fn provide(&self, address: SocketAddr, socket: TcpListener) {
+        let mut state = self.state().await;
+        state.listeners.retain(|(bound, _)| *bound != address);
+        if state.listeners.len() < MAX_LISTENERS {
+            state.listeners.push((address, socket));
+        }
+    }
+
+    /// Returns whether the entry point with `address` has a socket.
+    pub async fn has_socket(&self, address: SocketAddr) -> bool {
+        self.state().await.listener(address).is_some()
+    }
+
     /// Returns the state of all processes. One that does not respond is left out.
     pub async fn status(&self) -> Status {
         let sockets: Vec<String> = {

@@ -4,6 +4,7 @@
 //! unreachable, the proxy keeps the table that it has, even that of an earlier agent.
 
 mod applied;
+mod gateways;
 mod ports;
 pub(super) mod reach;
 mod source;
@@ -139,8 +140,10 @@ impl Controller<'_> {
             table::build(self.ingress, catalog, settings, &self.node)
         };
         let mut listeners = self.ports.select(&mut table.entry_points, &catalog.ports);
+        let has_new_socket =
+            gateways::bind(self.ingress, catalog, &self.node, &mut table, &mut listeners).await;
         let mut error = None;
-        if self.table.as_ref() != Some(&table) {
+        if has_new_socket || self.table.as_ref() != Some(&table) {
             match self.ingress.proxy.apply(&table).await {
                 Ok(bound) => self.ports.record(&bound, &mut listeners).await,
                 Err(failure) => {

@@ -148,13 +148,16 @@ impl Facts<'_> {
             Viewpoint { node, entry_points, addresses }.reach(backend, at)
         };
         let local = reach(&at.node, &[]);
+        let is_gateway = self.catalog.gateways.iter().any(|it| it.alloc == backend.alloc);
         let problem_of =
             |node: &NodeReport, report: &Report| match reach(&node.node.id, &report.addresses) {
                 Err(reason) => Some(reason.to_string()),
                 Ok(dialled) => {
                     let mut failed = report.proxy.failed_backends.iter();
                     let error = &failed.find(|failed| failed.address == dialled.address)?.error;
-                    let hint = if node.node.id == at.node {
+                    let hint = if is_gateway {
+                        "run `stead connect status`"
+                    } else if node.node.id == at.node {
                         "make the task listen on all addresses at the service's port"
                     } else {
                         "check that the task listens, and that no firewall is between the nodes"
@@ -166,7 +169,9 @@ impl Facts<'_> {
         let mut own = self.proxies().filter(|(node, _)| node.node.id == at.node);
         let fault = local.err().map(|reason| reason.to_string());
         let fault = fault.or_else(|| own.find_map(|(node, report)| problem_of(node, report)));
-        let elsewhere = || self.proxies().find_map(|(node, report)| problem_of(node, report));
+        // Only its own node serves a gateway.
+        let mut others = self.proxies().filter(|_| !is_gateway);
+        let elsewhere = || others.find_map(|(node, report)| problem_of(node, report));
         IngressBackend {
             alloc_id: backend.alloc.clone(),
             node_name: at.node_name.clone(),

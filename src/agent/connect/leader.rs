@@ -1,0 +1,86 @@
+//! The leader's responses to nodes: the catalog of Connect services, and certificates.
+
+use stead_connect::catalog::{Catalog, Destination, Instance, SignRequest, SignResponse};
+use stead_connect::identity::{Authority, IdentityError, ServiceId};
+use stead_http::feature_api::{FeatureRequest, FeatureResponse};
+use stead_http::node_api::NodeApiResult;
+use stead_model::AllocId;
+use stead_state::{State, Table};
+use stead_sys::error::{self, ErrorKind};
+
+use super::{intentions, scan};
+use crate::agent::features::{Store, catalog, decode, fail, now, respond};
+
+pub(super) const AUTHORITY_PATH: &str = "connect/authority";
+
+/// Returns the CA, and creates it on first use.
+async fn authority(store: &Store) -> NodeApiResult<Authority> {
+    if let Some(stored) = store.get(AUTHORITY_PATH)? {
+        return Ok(stored);
+    }
+    let new = Authority::generate().map_err(|it| fail(ErrorKind::Internal, error::chain(&it)))?;
+    // Another request may be first, and then its CA counts.
+    let created = store.create(AUTHORITY_PATH, &new).await;
+    let missing = || fail(ErrorKind::Unavailable, "the Connect CA is not stored yet");
+    store.get(AUTHORITY_PATH)?.ok_or_else(|| created.err().unwrap_or_else(missing))
+}
+
+/// Serves a node's blocking query.
+pub(super) async fn catalog(
+    store: &Store,
+    request: FeatureRequest<'_>,
+) -> NodeApiResult<FeatureResponse> {
+    let read = || {
+        // A restored snapshot may have another CA, or none.
+        let stored: Option<Authority> = store.get(AUTHORITY_PATH)?;
+        let ca = stored.ok_or_else(|| fail(ErrorKind::Unavailable, "the Connect CA is missing"))?;
+        Ok(Catalog {
+            trust_domain: ca.trust_domain,
+            roots: vec![ca.certificate],
+            services: destinations(&store.0.state()),
+            intentions: intentions::stored(store)?,
+        })
+    };
+    authority(store).await?;
+    let tables = [Table::Jobs, Table::Services, Table::Allocs, Table::Variables];
+    catalog::serve(store, request, &tables, read).await
+}
+
+fn destinations(state: &State) -> Vec<Destination> {
+    let instance = |(alloc_id, instance): (AllocId, scan::Instance)| {
+        let address = instance.address.filter(|_| instance.is_healthy)?;
+        Some(Instance { alloc_id, address })
+    };
+    let destination = |(id, service): (ServiceId, scan::Service)| Destination {
+        id,
+        instances: service.instances.into_iter().filter_map(instance).collect(),
+    };
+    scan::services(state).into_iter().filter(|(_, it)| it.has_sidecar).map(destination).collect()
+}
+
+/// Issues a certificate, if the calling node runs the service.
+pub(super) async fn sign(
+    store: &Store,
+    request: FeatureRequest<'_>,
+) -> NodeApiResult<FeatureResponse> {
+    let SignRequest { alloc_id, service, csr } = decode(request.body)?;
+    let id = {
+        let (state, node) = (store.0.state(), catalog::caller(&request));
+        let alloc = state.alloc(&alloc_id).filter(|alloc| {
+            alloc.node_id == node
+                && !alloc.is_client_terminal()
+                && scan::runs(&state, alloc, &service)
+        });
+        let denied = || fail(ErrorKind::Denied, "the node does not run this Connect service");
+        ServiceId { namespace: alloc.ok_or_else(denied)?.namespace.clone(), name: service }
+    };
+    let signed = authority(store).await?.sign(&csr, &id, now());
+    let (certificate, not_after) = signed.map_err(|cause| {
+        let is_internal = matches!(cause, IdentityError::Generate(_));
+        fail(
+            if is_internal { ErrorKind::Internal } else { ErrorKind::Invalid },
+            error::chain(&cause),
+        )
+    })?;
+    respond(&SignResponse { certificate, not_after })
+}
