@@ -100,6 +100,13 @@ pub(super) fn consul_names(line: &str) -> impl Iterator<Item = &str> {
 }
 
 fn name_problem(subject: Subject<'_>, cluster: &Cluster<'_>, host: &str) -> Option<&'static str> {
+    if host.split('.').skip(1).any(|label| label == "virtual") {
+        let proxies = stead_model::connect::proxies(subject.group);
+        return proxies.iter().all(|proxy| proxy.transparent.is_none()).then_some(
+            "only a transparent proxy serves this Connect name; hint: add `transparent_proxy {}` \
+             to the sidecar's `proxy` block",
+        );
+    }
     if !host.split('.').skip(1).any(|label| LOOKUPS.contains(&label)) {
         return Some(
             "the built-in DNS has no prepared queries and no Connect names; hint: use \
