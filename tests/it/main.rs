@@ -14,6 +14,7 @@ mod alerts;
 mod backup;
 mod client;
 mod compose;
+mod connect;
 mod consul;
 mod docker_api;
 mod docs;

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "tests panic on unexpected results")]
 
 mod accepted;
+mod connect;
 mod hostile;
 mod jobspec;
 mod limits;

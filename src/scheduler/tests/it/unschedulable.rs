@@ -34,3 +34,22 @@ fn failure_names_only_the_nodes_that_come_closest() {
     harness.change_node("node-001", |node| node.node_pool = "gpu".into());
     assert_eq!(reasons(&mut harness, |_| {}), [("node unavailable: ineligible".to_owned(), 1)]);
 }
+
+#[test]
+fn a_sidecar_needs_only_a_node_with_the_connect_proxy() {
+    let mut harness = Harness::with_nodes(2);
+    let sidecar = serde_json::json!({
+        "Name": "connect-proxy-web", "Kind": "connect-proxy:web", "Driver": "envoy",
+        "Constraints": [{"LTarget": "${attr.consul.grpc}", "Operand": ">", "RTarget": "0"}],
+        "Resources": {"CPU": 1_000_000, "MemoryMB": 1_000_000},
+    });
+    let mut app = group("app", 1, 100, 100);
+    app.tasks.push(serde_json::from_value(sidecar).unwrap());
+    let found = reasons(&mut harness, |job| job.task_groups = vec![app].into());
+    assert_eq!(found, [("missing Connect proxy".to_owned(), 2)]);
+    harness.change_node("node-001", |node| {
+        node.attributes.insert(connect::ATTRIBUTE.to_owned(), "1".to_owned());
+    });
+    harness.run("web");
+    assert_eq!(harness.alive("web")[0].node_id.as_str(), "node-001");
+}
