@@ -19,9 +19,10 @@ const UNREACHABLE: &str = "The database is unreachable";
 /// Loads an image named `tag` with `programs` and their libraries.
 fn load_image(node: &Agent, tag: &str, programs: &[&str]) {
     let libraries = Command::new("ldd").args(programs).output().unwrap().stdout;
-    let libraries: Vec<String> = BufReader::new(&libraries[..]).lines().flatten().collect();
+    let libraries: Vec<String> = BufReader::new(&libraries[..]).lines().map_while(Result::ok).collect();
     let words = libraries.iter().flat_map(|line| line.split_whitespace());
-    let mut paths: BTreeSet<&str> = words.filter(|it| it.starts_with('/') && it.contains(".so")).collect();
+    let mut paths: BTreeSet<&str> =
+        words.filter(|it| it.starts_with('/') && it.contains(".so")).collect();
     paths.extend(programs);
     let mut layer = tar::Builder::new(Vec::new());
     for path in paths {
@@ -43,11 +44,15 @@ fn load_image(node: &Agent, tag: &str, programs: &[&str]) {
     })
     .to_string();
     let name = format!("{:x}.json", Sha256::digest(&config));
-    let manifest = json!([{ "Config": name, "RepoTags": [tag], "Layers": ["layer.tar"] }]).to_string();
+    let manifest =
+        json!([{ "Config": name, "RepoTags": [tag], "Layers": ["layer.tar"] }]).to_string();
     let file = node.dir.join("image.tar");
     let mut archive = tar::Builder::new(std::fs::File::create(&file).unwrap());
-    let files =
-        [(&*name, config.as_bytes()), ("layer.tar", &layer), ("manifest.json", manifest.as_bytes())];
+    let files = [
+        (&*name, config.as_bytes()),
+        ("layer.tar", &layer),
+        ("manifest.json", manifest.as_bytes()),
+    ];
     for (path, data) in files {
         let mut header = tar::Header::new_gnu();
         header.set_mode(0o644);
@@ -126,5 +131,8 @@ fn the_web_page_reaches_its_database_on_another_node_until_an_intention_denies_i
     lab.server().ok(&["connect", "intention", "delete", "web", "db"]);
     eventually("the wildcard blocks the page", || (page(&lab) == UNREACHABLE).then_some(()));
     let list = lab.server().api("/v1/connect/intentions");
-    assert_eq!(list, json!([{ "Source": "*", "Destination": "*", "Action": "deny", "Precedence": 1 }]));
+    assert_eq!(
+        list,
+        json!([{ "Source": "*", "Destination": "*", "Action": "deny", "Precedence": 1 }])
+    );
 }

@@ -157,7 +157,8 @@ fn check_ports(lab: &Lab) {
     let get = |label: &str, scheme: &str, path: &str| {
         let mut ports = alloc["AllocatedResources"]["Shared"]["Ports"].as_array().unwrap().iter();
         let port = ports.find(|it| it["Label"].as_str().unwrap().starts_with(label)).unwrap();
-        let url = format!("{scheme}://{}:{}{path}", port["HostIP"].as_str().unwrap(), port["Value"]);
+        let url =
+            format!("{scheme}://{}:{}{path}", port["HostIP"].as_str().unwrap(), port["Value"]);
         curl(lab.server(), &["-k", &url])
     };
     assert_eq!(get("svc_", "http", "/health"), "ok");
@@ -202,7 +203,8 @@ fn check_gateway(lab: &Lab) {
         response.starts_with("payload").then_some(())
     });
     let routes = server.ok(&["ingress", "status"]);
-    assert_eq!(routes.matches("ready").count(), 4, "{routes}");
+    let is_ready = |line: &&str| line.starts_with("default/api@") && line.ends_with("ready");
+    assert_eq!(routes.lines().filter(is_ready).count(), 3, "{routes}");
 
     // The gateway has its own identity.
     server.ok(&["connect", "intention", "create", "-deny", "edge", "api"]);

@@ -49,6 +49,13 @@ fn an_exposed_check_gets_a_port_and_no_warning() {
 }
 
 #[test]
+fn an_undeclared_listener_port_gets_a_warning() {
+    let group = sidecar(&json!({"Expose": {"Paths": [{"ListenerPort": "x"}]}}));
+    let (_, warnings) = admitted(&group).unwrap();
+    assert!(warnings.contains("listener_port \"x\" is not declared"), "{warnings}");
+}
+
+#[test]
 fn each_setting_for_envoy_gets_a_warning() {
     let upstream = json!({
         "DestinationName": "db", "LocalBindPort": 1, "Datacenter": "far", "Config": {"a": 1},
@@ -67,7 +74,10 @@ fn a_gateway_in_the_host_network_moves_to_the_bridge() {
     let services = json!([{"Name": "a"}, {"Name": "*"}, {"Name": "b"}]);
     let listeners = json!([{"Port": 19_100, "Protocol": "http", "Services": services}]);
     let (group, warnings) = admitted(&gateway(&listeners)).unwrap();
-    assert_eq!((group.network_mode(), group.networks[0].reserved_ports[0].value), ("bridge", 19_100));
+    assert_eq!(
+        (group.network_mode(), group.networks[0].reserved_ports[0].value),
+        ("bridge", 19_100)
+    );
     assert!(group.tasks[0].is_built_in() && group.tasks[0].lifecycle.is_none());
     let upstreams = proxies(&group).remove(0).upstreams;
     let ports: Vec<u16> = upstreams.iter().map(|upstream| upstream.local_bind_port).collect();
@@ -88,7 +98,6 @@ fn settings_that_no_node_could_apply_are_rejected() {
         (upstreams(vec![upstream(1), upstream(1)]), "another upstream"),
         (upstreams(vec![json!({"LocalBindPort": 1})]), "set `destination_name`"),
         (upstreams((1..=129).map(upstream).collect()), "more than 128"),
-        (sidecar(&json!({"Expose": {"Paths": [{"ListenerPort": "x"}]}})), "invalid listener_port"),
         (gateway(&json!([])), "has no listener"),
         (listener("udp", json!([{"Name": "a"}])), "invalid protocol"),
         (listener("tcp", json!([{"Name": "*"}])), "exactly one named service"),
