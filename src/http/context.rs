@@ -22,6 +22,7 @@ use super::error::HttpError;
 use super::forwarder::{Destination, ForwardError, Forwarder, NO_LEADER};
 use super::node_api::{NodeApi, NodeApiResult};
 use super::preflight::{HostResource, Preflight, VaultUse};
+use super::region_api::RegionApi;
 use super::telemetry::Telemetry;
 
 /// A server's contact with the leader.
@@ -243,6 +244,11 @@ impl Context {
                 None => "client is not enabled",
             })
         })
+    }
+
+    /// Returns the other regions, if this agent is a server with RPC.
+    pub(crate) fn regions(&self) -> Option<&dyn RegionApi> {
+        self.others.as_ref()?.regions()
     }
 
     /// Forwards a request once, without retries.

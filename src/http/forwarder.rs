@@ -11,6 +11,7 @@ use futures::stream::BoxStream;
 use stead_model::{Node, Timestamp};
 
 use crate::node_api::NodeApiError;
+use crate::region_api::RegionApi;
 
 /// Nomad's error text, which clients match.
 pub const NO_LEADER: &str = "No cluster leader";
@@ -96,6 +97,16 @@ pub trait Forwarder: fmt::Debug + Send + Sync {
     /// Returns the health problem that this server found on another server. Leader only.
     fn trouble(&self, _server: &str) -> Option<String> {
         None
+    }
+
+    /// Returns the other regions. Servers only.
+    fn regions(&self) -> Option<&dyn RegionApi> {
+        None
+    }
+
+    /// Returns whether this server is a member of a working cluster, and so cannot join another.
+    fn is_settled(&self) -> bool {
+        false
     }
 
     /// Stops this agent so that it restarts as a single-server cluster. Only for a server without a

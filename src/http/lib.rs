@@ -30,6 +30,7 @@ pub mod node_api;
 pub mod preflight;
 mod principal;
 mod query;
+pub mod region_api;
 mod request;
 mod request_metrics;
 mod response;

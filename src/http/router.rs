@@ -14,7 +14,6 @@ use axum::body::{Body, Bytes, HttpBody as _};
 use axum::extract::State;
 use axum::http::{HeaderValue, Request, Version, header};
 use axum::response::{IntoResponse as _, Response};
-use stead_sys::error::ErrorKind;
 use tower::ServiceExt as _;
 use tower_http::compression::CompressionLayer;
 
@@ -26,7 +25,7 @@ use crate::middleware::body_budget::{BodyBudget, BodyClass, BodyPermit};
 use crate::middleware::conn_limit::Conn;
 use crate::middleware::forward_target::RequestTarget;
 use crate::middleware::permissions::RouteAuth;
-use crate::middleware::{auth, forward, preflight, reauth};
+use crate::middleware::{auth, forward, preflight, reauth, region, replicated_write};
 use crate::query::Query;
 use crate::request_metrics;
 use crate::response::{self, HandlerResult};
@@ -135,17 +134,24 @@ impl Pipeline {
             return Err(HttpError::not_found(text));
         }
         let path = path.strip_prefix("/v1/").ok_or_else(HttpError::unknown_path)?;
-        if let Some(region) = query.non_empty("region")
-            && region != self.cx.facts.region()
-        {
-            tracing::debug!(region, "request for an unknown region");
-            return Err(HttpError::nomad(ErrorKind::Internal, "No path to region"));
-        }
         let route = routes::resolve(request.method(), path);
+        if let Some(name) = query.non_empty("region")
+            && name != self.cx.facts.region()
+        {
+            return Box::pin(self.other_region(request, name, route.handler)).await;
+        }
         match route.handler {
             Handler::Buffered(handler) => self.buffered(request, query, &route, handler).await,
             Handler::Upload(handler) => self.upload(request, query, &route, handler).await,
         }
+    }
+
+    async fn other_region(&self, request: Request<Body>, name: &str, handler: Handler) -> HandlerResult {
+        if matches!(handler, Handler::Upload(_)) {
+            return region::forward_once(&self.cx, name, request).await;
+        }
+        let (request, _permit) = self.buffer_body(request).await?;
+        region::forward(&self.cx, name, &request).await
     }
 
     /// Serves the public documents outside `/v1/`, for which tokens are ignored.
@@ -174,6 +180,9 @@ impl Pipeline {
             let queried = routes::resolve(&method, path);
             return auth::handle_authz_query(cx, request, &method, &queried.auth).await;
         }
+        if let Some(name) = region::of_job(cx, request, query, route.pattern) {
+            return Box::pin(region::forward(cx, &name, request)).await;
+        }
         let target = route.forward.target(request.method(), query, request.body());
         if let Some(response) =
             forward::forward_if_remote(cx, request, &target, &route.auth).await?
@@ -183,6 +192,9 @@ impl Pipeline {
                 Some(_) => reauth::guard_followed_stream(cx, request, &route.auth, response).await,
                 None => Ok(response),
             };
+        }
+        if let Some(write) = replicated_write::classify(cx, request, route.pattern, &route.auth) {
+            return Box::pin(write.redirect(cx, request, &route.auth)).await;
         }
         let query = &auth::authorize(cx, request, request.body(), &route.auth).await?;
         let _timer = request_metrics::start(request.method(), route.pattern, &target);

@@ -13,3 +13,5 @@ pub(crate) mod peer_cred;
 pub(crate) mod permissions;
 pub(crate) mod preflight;
 pub(crate) mod reauth;
+pub(crate) mod region;
+pub(crate) mod replicated_write;

@@ -17,7 +17,7 @@ use crate::v1::{
     client, client_fs, consul, csi_plugins, csi_snapshots, csi_volumes, deployments, evaluations,
     events, exec, features, fuzzy_search, host_volumes, images, job_actions, job_dispatch,
     job_health, job_scale, job_statuses, job_versions, job_write, jobs, keyring, metrics,
-    namespaces, node_pools, nodes, not_applicable, operator, raft, schedulers, search, services,
+    namespaces, node_pools, nodes, not_applicable, operator, raft, regions, schedulers, search, services,
     snapshot, unimplemented, usage_history, variables, vault, volume_claims,
 };
 use stead_model::acl::Capability::{
@@ -389,7 +389,7 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
         => @upload images::load(r.cx, r.request, r.query).await;
 
     // The agent.
-    Get "regions", Open, To::Agent => agent::regions(r.cx, r.query);
+    Get "regions", Open, To::Agent => regions::list(r.cx, r.query, r.request).await;
     Get "status/leader", Open, To::AnyServer => agent::leader(r.cx, r.query);
     Get "status/peers", Open, To::AnyServer => agent::peers(r.cx, r.query);
     Get "agent/health", Open, To::Node => agent::health(r.cx, r.query);
@@ -398,7 +398,7 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
     Get "agent/members", Node(Read), To::Members => agent::members(r.cx, r.query);
     Get "agent/servers", Agent(Read), To::Node => agent::servers(r.cx, r.query);
     Put "agent/servers", Agent(Write), To::Node => raft::set_servers(r.cx, r.query);
-    Put "agent/join", Agent(Write), To::Node => raft::join(r.cx, r.query);
+    Put "agent/join", Agent(Write), To::Node => raft::join(r.cx, r.query, r.body()).await;
     Put "agent/force-leave", Agent(Write), To::Leader => raft::force_leave(r.cx, r.query).await;
     Put "agent/reload", Agent(Write), To::Node => agent::reload(r.cx, r.query).await;
     Get "agent/schedulers", Agent(Read), To::Node => schedulers::workers(r.cx, r.query);
@@ -446,6 +446,8 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
     Get "operator/raft/info", Management, To::Agent => raft::info(r.cx, r.query);
     Put "operator/raft/recover", Management, To::Agent => raft::recover(r.cx);
     Put "operator/join-token", Management, To::State => raft::join_token(r.cx, r.query);
+    Get "operator/regions", Management, To::Leader => regions::status(r.cx, r.query);
+    Delete "operator/region/*", Management, To::Leader => regions::remove(r.cx, r.id()).await;
     Put "system/gc", Management, To::State => agent::gc(r.cx).await;
     Put "system/reconcile/summaries", Management, To::State
         => agent::reconcile_summaries(r.cx).await;

@@ -1,4 +1,4 @@
-//! `/v1/agent/…`, `/v1/status/…`, `/v1/regions` and `/v1/system/…`.
+//! `/v1/agent/…`, `/v1/status/…` and `/v1/system/…`.
 
 use axum::body::Body;
 use axum::response::IntoResponse as _;
@@ -30,8 +30,16 @@ pub(crate) fn read_self(cx: &Context, query: &Query) -> HandlerResult {
     response::plain(query, &described)
 }
 
+/// Lists the servers of all regions, or with `?local` those of this one.
 pub(crate) fn members(cx: &Context, query: &Query) -> HandlerResult {
-    response::plain(query, &cx.facts.members())
+    let mut members = cx.facts.members();
+    if let Some(regions) = cx.regions()
+        && !query.flag("local", false)?
+        && let Some(list) = members.get_mut("Members").and_then(|list| list.as_array_mut())
+    {
+        list.extend(regions.members());
+    }
+    response::plain(query, &members)
 }
 
 pub(crate) fn servers(cx: &Context, query: &Query) -> HandlerResult {
@@ -91,11 +99,6 @@ pub(crate) fn leader(cx: &Context, query: &Query) -> HandlerResult {
 
 pub(crate) fn peers(cx: &Context, query: &Query) -> HandlerResult {
     response::plain(query, &cx.facts.peers())
-}
-
-/// `GET /v1/regions`.
-pub(crate) fn regions(cx: &Context, query: &Query) -> HandlerResult {
-    response::plain(query, &[cx.facts.region()])
 }
 
 /// `PUT /v1/system/gc`.

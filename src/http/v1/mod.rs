@@ -45,6 +45,7 @@ pub(crate) mod nodes;
 pub(crate) mod not_applicable;
 pub(crate) mod operator;
 pub(crate) mod raft;
+pub(crate) mod regions;
 pub(crate) mod schedulers;
 pub(crate) mod search;
 pub(crate) mod services;

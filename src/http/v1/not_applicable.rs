@@ -17,7 +17,7 @@ pub(crate) fn go_profile() -> HandlerResult {
 
 pub(crate) fn gossip_keyring() -> HandlerResult {
     because(
-        "stead's agents do not gossip, so there are no gossip keys",
+        "stead's agents do not gossip outside mutual TLS, so there are no gossip keys",
         "all traffic between agents uses mutual TLS",
     )
 }

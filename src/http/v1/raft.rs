@@ -14,6 +14,7 @@ use stead_server::{ServerError, ServerHealth};
 use stead_sys::error::{ErrorKind, multierror};
 use stead_sys::{address, clock};
 
+use super::regions;
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::forwarder::ResizeProgress;
@@ -21,7 +22,7 @@ use crate::query::Query;
 use crate::response::{self, HandlerResult};
 
 /// Error for membership operations on an agent without RPC.
-const RPC_DISABLED: &str = "RPC is not enabled on this agent: set `tls { rpc = true }`, which generates certificates \
+pub(super) const RPC_DISABLED: &str = "RPC is not enabled on this agent: set `tls { rpc = true }`, which generates certificates \
  unless files are configured, and a `bind_addr` that other agents can reach";
 
 /// `PUT /v1/operator/raft/voters?count=&keep=` (not in Nomad). Streams one JSON line per pending
@@ -157,22 +158,30 @@ pub(crate) async fn transfer_leadership(cx: &Context, query: &Query) -> HandlerR
 }
 
 /// `PUT /v1/agent/join?address=`, repeatable. As in Nomad, failures are reported in the body of
-/// a 200.
-pub(crate) fn join(cx: &Context, query: &Query) -> HandlerResult {
+/// a 200. A member of a working cluster federates with the region at the address.
+pub(crate) async fn join(cx: &Context, query: &Query, body: &Bytes) -> HandlerResult {
     let addresses = addresses(query);
     if addresses.is_empty() {
         return Err(HttpError::bad_request("missing address to join"));
     }
-    let count = addresses.len();
-    let result = match &cx.others {
-        Some(forwarder) => forwarder.join(addresses).map_err(|error| error.text),
-        None => Err(RPC_DISABLED.to_owned()),
+    let (joined, errors) = match (regions::join_token(query, body)?, &cx.others) {
+        (_, None) => (0, vec![RPC_DISABLED.to_owned()]),
+        (Some(token), Some(_)) => regions::federate(cx, &addresses, Some(&token)).await,
+        (None, Some(forwarder)) => match forwarder.join(addresses.clone()) {
+            Ok(()) => (addresses.len(), Vec::new()),
+            Err(error) if forwarder.is_settled() => {
+                let (joined, mut errors) = regions::federate(cx, &addresses, None).await;
+                if joined == 0 {
+                    errors.insert(0, error.text);
+                }
+                (joined, errors)
+            }
+            Err(error) => (0, vec![error.text]),
+        },
     };
-    let (joined, error) = match result {
-        Ok(()) => (count, String::new()),
-        Err(text) => (0, multierror(&[text])),
-    };
-    response::plain(query, &json!({ "num_joined": joined, "error": error, "warning": "" }))
+    let text = if errors.is_empty() { String::new() } else { multierror(&errors) };
+    let (error, warning) = if joined == 0 { (&*text, "") } else { ("", &*text) };
+    response::plain(query, &json!({ "num_joined": joined, "error": error, "warning": warning }))
 }
 
 /// `PUT /v1/agent/servers?address=`, repeatable. Replaces the server list of a client whose servers
@@ -202,6 +211,12 @@ pub(crate) async fn force_leave(cx: &Context, query: &Query) -> HandlerResult {
     let missing = || HttpError::bad_request("missing node to force leave");
     let name = query.non_empty("node").ok_or_else(missing)?;
     let server = cx.server()?;
+    if let Some(regions) = cx.regions() {
+        let left = regions.force_leave(name).await;
+        if left.map_err(|error| HttpError::standard(error.kind, error.text))? {
+            return Ok(Body::empty().into_response());
+        }
+    }
     let region = format!(".{}", cx.facts.region());
     let name = name.strip_suffix(&region).unwrap_or(name);
     let known = server.servers_health().into_iter().filter(|peer| peer.name == name);
