@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use anyhow::Context as _;
 use stead_client::Upstream;
+use stead_gossip::directory::RegionServer;
 use stead_http::Router;
 use stead_raft::{Member, Transport};
 use stead_server::Server;
@@ -17,6 +18,7 @@ use tokio_util::sync::DropGuard;
 
 use super::config::Config;
 use super::upstream::LocalUpstream;
+use crate::cluster::federation::{Federation, Home};
 use crate::cluster::membership::{
     BootstrapState, ClusterKeys, LocalServer, Membership, recovery_check,
 };
@@ -44,6 +46,8 @@ pub(crate) struct Cluster {
     servers: ServerAddresses,
     /// Whether the servers accepted this node.
     registration: RegistrationStatus,
+    /// Set on a server, together with its membership.
+    federation: Arc<OnceLock<Arc<Federation>>>,
     tasks: TaskSet,
 }
 
@@ -100,6 +104,7 @@ impl Cluster {
             peers,
             servers,
             registration: RegistrationStatus::new(),
+            federation: Arc::default(),
             tasks,
         }
     }
@@ -153,7 +158,8 @@ impl Cluster {
             None => self.to_any(),
         };
         let (nodes, servers) = (self.nodes.clone(), self.servers.clone());
-        Arc::new(RpcForwarder { picker, nodes, membership, servers, tasks: self.tasks.clone() })
+        let (federation, tasks) = (self.federation.get().cloned(), self.tasks.clone());
+        Arc::new(RpcForwarder { picker, nodes, membership, federation, servers, tasks })
     }
 
     /// Starts renewing the certificate, if the built-in CA issued it.
@@ -189,6 +195,7 @@ impl Cluster {
             nodes: self.nodes.clone(),
             leader: LeaderPicker::new(server.raft().clone(), peers),
             membership,
+            federation: self.federation.get().cloned(),
             routes: routes.clone(),
             tasks: self.tasks.clone(),
         };
@@ -233,7 +240,7 @@ impl Cluster {
         }
     }
 
-    /// Builds the server's membership component.
+    /// Builds the server's membership component, and starts its federation.
     pub(crate) fn membership(
         &self,
         config: &Config,
@@ -248,10 +255,32 @@ impl Cluster {
         };
         let (keyring, directory) = (server.keyring().clone(), config.data_dir.join("server"));
         let authority = config.tls.as_ref().map(CertificateAuthority::open).transpose()?.flatten();
-        let keys = ClusterKeys { keyring, authority: authority.map(Arc::new), directory };
+        let authority = authority.map(Arc::new);
+        self.federation.get_or_init(|| self.federate(config, server, authority.clone()));
+        let keys = ClusterKeys { keyring, authority, directory };
         let peers = self.peers.with_separate_connections();
         let local = LocalServer::new(server.raft().clone(), member(config), state, peers);
         Ok(Membership::new(local, keys, self.servers.clone()))
+    }
+
+    fn federate(
+        &self,
+        config: &Config,
+        server: &Server,
+        authority: Option<Arc<CertificateAuthority>>,
+    ) -> Arc<Federation> {
+        let Member { name, address, version, .. } = member(config);
+        let (id, datacenter) = (server.raft().id(), config.datacenter.clone());
+        Federation::start(Home {
+            region: config.region.clone(),
+            identity: RegionServer { id, name, address, datacenter, version },
+            replication: config.replication.clone(),
+            server: server.clone(),
+            tls: self.tls.clone(),
+            authority,
+            leader: LeaderPicker::new(server.raft().clone(), self.peers.with_separate_connections()),
+            tasks: self.tasks.clone(),
+        })
     }
 }
 

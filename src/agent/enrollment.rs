@@ -12,7 +12,7 @@ use super::config::Config;
 use crate::cluster::pki::ca::{CertificateAuthority, is_from_another_ca, token_ca_hash};
 use crate::cluster::pki::enroll::{Enrollment, enroll};
 use crate::cluster::pki::renew;
-use crate::cluster::pki::tls::{Tls, TlsFiles};
+use crate::cluster::pki::tls::{Tls, TlsError, TlsFiles};
 
 /// Maximum time to retry enrollment while no server is reachable.
 const ENROLL_TIMEOUT: Duration = Duration::from_mins(1);
@@ -63,7 +63,7 @@ pub(super) async fn ensure_certificate(
         // Start with the unusable certificate, so that tasks stay supervised and the log shows the
         // remedy. A server renews its own certificate.
         if has_cert {
-            return Ok(());
+            return follow_region(config, files);
         }
         if server.is_some_and(|server| server.bootstrap_expect == 1) {
             return Ok(CertificateAuthority::create(files, &config.region)?);
@@ -104,4 +104,20 @@ pub(super) async fn ensure_certificate(
         tracing::info!(error = format!("{failure:#}"), "no server is reachable yet; retrying");
         tokio::time::sleep(ENROLL_RETRY_INTERVAL).await;
     }
+}
+
+/// Issues a new certificate to a server whose `region` has changed, so that an existing cluster can
+/// take a name of its own before it federates.
+fn follow_region(config: &Config, files: &TlsFiles) -> anyhow::Result<()> {
+    let is_renamed = config.server.is_some()
+        && matches!(Tls::load(files, &config.region, true), Err(TlsError::Role { .. }));
+    if is_renamed && let Some(authority) = CertificateAuthority::open(files)? {
+        authority.reissue(files, &config.region)?;
+        tracing::warn!(
+            region = config.region,
+            "this server's region has changed; hint: set the same `region` on every agent of the \
+             cluster, and start each client-only agent once with a new `-join-token`"
+        );
+    }
+    Ok(())
 }

@@ -10,10 +10,12 @@
 //! - `rpc`: connections, the RPC listener, the node endpoints and request forwarding.
 //! - `pki`: mutual TLS, the built-in CA, enrollment with a join token, renewal and reload.
 //! - `membership`: bootstrap, join, peer health, voter changes and forced recovery.
+//! - `federation`: gossip, forwarding and replication between regions, with ALPN `stead-region`.
 //!
 //! The `agent` module assembles these parts. This module must not import `agent`.
 
 pub(crate) mod bridge_subnets;
+pub(crate) mod federation;
 pub(crate) mod ingress;
 pub(crate) mod membership;
 pub(crate) mod pki;
@@ -35,6 +37,8 @@ use stead_sys::error::ErrorKind;
 const ALPN_FORWARD: &[u8] = b"h2";
 /// ALPN protocol of a connection on which the listener sends the requests.
 const ALPN_REVERSE: &[u8] = b"stead-reverse";
+/// ALPN protocol of a connection between the servers of federated regions.
+const ALPN_REGION: &[u8] = b"stead-region";
 
 /// Body of an RPC request or response, buffered or streamed.
 type Body = UnsyncBoxBody<Bytes, std::io::Error>;

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 
 /// Default RPC port.
 const RPC_PORT: u16 = 4647;
-/// Nomad's gossip port, which operators are used to joining. stead has no gossip, so it maps to the
-/// RPC port.
+/// Nomad's gossip port, which operators are used to joining. stead gossips on the RPC port, so it
+/// maps to that.
 const GOSSIP_PORT: &str = "4648";
 
 /// Returns the RPC `host:port` for a server address with an optional port.

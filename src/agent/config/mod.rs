@@ -68,6 +68,7 @@ pub use syntax::SourceLocation;
 pub use ui::UiConfig;
 pub use vault::VaultConfig;
 
+pub use crate::cluster::federation::ReplicationConfig;
 pub use crate::cluster::pki::tls::TlsFiles;
 
 #[doc(hidden)]
@@ -112,6 +113,8 @@ pub struct Config {
     pub tls: Option<TlsFiles>,
     /// ACL settings, if ACLs are enabled.
     pub acl: Option<Acl>,
+    /// Settings of the replication between regions.
+    pub replication: ReplicationConfig,
     /// TLS files of the HTTP API, if HTTPS is enabled.
     pub https: Option<HttpsFiles>,
     /// Join token that is exchanged for the agent's first certificate.
@@ -266,6 +269,7 @@ impl ConfigResolver<'_> {
             tracked_versions: stead_state::version_limit::VersionLimit::DEFAULT,
             log_json: o.log_json || s.flag("log_json").unwrap_or(false),
             acl,
+            replication: server::replication(s),
             tls: self.tls(&data_dir)?,
             https: self.https()?,
             join_token: o.join_token.clone(),

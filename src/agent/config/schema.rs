@@ -112,6 +112,8 @@ const TABLE: &[(Kind, Support, &str)] = &[
     (Any, Unimplemented, "server.plan_rejection_tracker.** server.job_max_source_size"),
     (Any, Supported, "server.search.**"),
     (Text, Supported, "server.oidc_issuer"),
+    // 0.1.0 accepted values of any type here.
+    (Any, Supported, "server.authoritative_region acl.replication_token"),
     (Any, Unimplemented, "server.deploy_query_rate_limit"),
     (Any, Unimplemented, "server.enable_event_broker server.event_buffer_size"),
     // Root keys are collected by the regular GC run.
@@ -124,7 +126,7 @@ const TABLE: &[(Kind, Support, &str)] = &[
     (
         Any,
         Unimplemented,
-        "server.client_introduction.** server.authoritative_region server.raft_snapshot_threshold",
+        "server.client_introduction.** server.raft_snapshot_threshold",
     ),
     (Any, Unimplemented, "server.raft_snapshot_interval server.raft_trailing_logs server.encrypt"),
     (
@@ -287,7 +289,7 @@ const TABLE: &[(Kind, Support, &str)] = &[
     (
         Any,
         Unimplemented,
-        "acl.replication_token tls.tls_cipher_suites telemetry.** autopilot.** ui.** keyring.**",
+        "tls.tls_cipher_suites telemetry.** autopilot.** ui.** keyring.**",
     ),
     // 0.1.0 accepted values of any type in the `consul` block.
     (

@@ -8,10 +8,10 @@ use stead_server::leader::gc::Thresholds;
 use stead_server::leader::heartbeat::HeartbeatConfig;
 use stead_sys::address;
 
-use super::Config;
 use super::error::ConfigError;
 use super::options::Options;
 use super::settings::Settings;
+use super::{Config, ReplicationConfig};
 
 /// Resolved settings of the server.
 #[derive(Debug, Clone)]
@@ -134,6 +134,15 @@ impl ServerRole {
             warnings.push(text.to_owned());
         }
         warnings
+    }
+}
+
+/// Resolves the settings of the replication between regions.
+pub(super) fn replication(s: &Settings) -> ReplicationConfig {
+    let text = |path| s.text(path).filter(|text| !text.is_empty());
+    ReplicationConfig {
+        authoritative_region: text("server.authoritative_region"),
+        token: text("acl.replication_token").map(Into::into),
     }
 }
 

@@ -51,15 +51,21 @@ impl Bootstrapper {
         Self { local, keys, peer_addresses, seeds: Arc::default() }
     }
 
+    /// Returns whether this server is a member of a working cluster. A member without a leader is
+    /// not settled, because all of its peers may have moved at once.
+    pub(super) fn is_settled(&self) -> bool {
+        let raft = &self.local.raft;
+        self.local.hello().state == BootstrapState::Member
+            && !(raft.is_outcast() || raft.is_refused())
+            && (raft.is_led() || raft.members().len() == 1)
+    }
+
     /// Adds seed addresses. Fails on a member of a working cluster.
     pub(super) fn add_seeds(&self, addresses: Vec<String>) -> Result<(), RpcError> {
         if self.local.raft.is_outcast() || self.local.raft.is_refused() {
             return Err(RpcError::new(ErrorKind::Conflict, self.local.raft.quorum()));
         }
-        // A member without a leader accepts addresses, because all of its peers may have moved at
-        // once.
-        let is_settled = self.local.raft.is_led() || self.local.raft.members().len() == 1;
-        if self.local.hello().state == BootstrapState::Member && is_settled {
+        if self.is_settled() {
             let text = "this server already belongs to a cluster; hint: join the other server to it with \
              `server_join` in its configuration or `stead server join`; to move this server \
              instead, stop it, delete `server` in its data directory (this discards its \

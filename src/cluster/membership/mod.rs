@@ -117,6 +117,11 @@ impl Membership {
         self.bootstrapper.add_seeds(addresses)
     }
 
+    /// Returns whether this server is a member of a working cluster.
+    pub(in crate::cluster) fn is_settled(&self) -> bool {
+        self.bootstrapper.is_settled()
+    }
+
     /// Changes the number of voters to `to`, and streams the progress.
     pub(in crate::cluster) fn resize(
         &self,

@@ -125,6 +125,13 @@ impl CertificateAuthority {
         store(files, &bundle)
     }
 
+    /// Replaces this server's certificate with one for `region`, and keeps its key.
+    pub(crate) fn reissue(&self, files: &TlsFiles, region: &str) -> Result<(), CaError> {
+        let key = std::fs::read_to_string(&files.key);
+        let key = KeyPair::from_pem(&key.map_err(|error| CaError::File(files.key.clone(), error))?)?;
+        store_renewed(files, &self.sign(key.der_bytes(), Role::Server, region)?)
+    }
+
     /// Issues a certificate for `public_key`. Returns it in PEM, followed by the CA certificate.
     pub(in crate::cluster) fn sign(
         &self,

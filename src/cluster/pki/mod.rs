@@ -2,6 +2,7 @@
 
 pub(crate) mod ca;
 pub(crate) mod enroll;
+pub(super) mod region_trust;
 pub(crate) mod reload;
 pub(crate) mod renew;
 pub(crate) mod tls;

@@ -8,18 +8,20 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::client::verify_server_name;
+use rustls::client::danger::ServerCertVerifier;
+use rustls::client::{Resumption, verify_server_name};
 use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
+use rustls::{AlertDescription, CertificateError, ClientConfig, RootCertStore, ServerConfig};
 use stead_sys::error::ErrorKind;
 use stead_sys::text_file;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
+use super::region_trust::{self, KeyPossession};
 use super::reload::Reloading;
-use crate::cluster::{ALPN_FORWARD, ALPN_REVERSE, RpcError};
+use crate::cluster::{ALPN_FORWARD, ALPN_REGION, ALPN_REVERSE, RpcError};
 
 /// Paths of the PEM files for mutual TLS between agents.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -104,6 +106,16 @@ pub(crate) struct Tls {
     configs: Arc<Reloading<TlsConfigs>>,
     names: RoleNames,
     files: Arc<TlsFiles>,
+    target: Target,
+}
+
+/// The servers that outbound connections go to.
+#[derive(Clone)]
+enum Target {
+    /// Those of this cluster.
+    Cluster,
+    /// Those of a federated region. Without a verifier, they have this cluster's CA.
+    Region(Option<Arc<dyn ServerCertVerifier>>),
 }
 
 /// Acceptor and connectors built from one version of the files.
@@ -112,6 +124,8 @@ struct TlsConfigs {
     acceptor: TlsAcceptor,
     forward: TlsConnector,
     reverse: TlsConnector,
+    /// The CA certificates, encoded for other regions.
+    authorities: Arc<[String]>,
 }
 
 impl TlsConfigs {
@@ -148,6 +162,7 @@ impl TlsConfigs {
             acceptor: Arc::new(acceptor).into(),
             forward: Arc::new(forward).into(),
             reverse: Arc::new(reverse).into(),
+            authorities: certificates(&files.ca)?.iter().map(region_trust::encode).collect(),
         })
     }
 }
@@ -227,7 +242,7 @@ impl Tls {
         let read = Arc::clone(&files);
         let configs =
             Reloading::open([&files.ca, &files.cert, &files.key], move || TlsConfigs::read(&read))?;
-        Ok(Self { configs: Arc::new(configs), names, files })
+        Ok(Self { configs: Arc::new(configs), names, files, target: Target::Cluster })
     }
 
     /// Uses the files of `other` for new connections.
@@ -239,9 +254,47 @@ impl Tls {
         self.configs.current().acceptor
     }
 
+    /// Returns the acceptor for connections from other regions, which leaves the verification of
+    /// the certificate to the caller.
+    pub(in crate::cluster) fn region_acceptor(&self) -> Result<TlsAcceptor, rustls::Error> {
+        let own = Arc::clone(&self.acceptor().config().cert_resolver);
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let mut config = ServerConfig::builder_with_provider(provider)
+            .with_protocol_versions(&[&rustls::version::TLS13])?
+            .with_client_cert_verifier(Arc::new(KeyPossession::new()))
+            .with_cert_resolver(own);
+        config.alpn_protocols = vec![ALPN_REGION.to_vec()];
+        Ok(Arc::new(config).into())
+    }
+
+    /// Returns a configuration whose outbound calls go to the servers of a federated region. They
+    /// are verified by `verifier`, or else with this cluster's CA.
+    pub(in crate::cluster) fn for_region(
+        &self,
+        region: &str,
+        verifier: Option<Arc<dyn ServerCertVerifier>>,
+    ) -> Result<Self, TlsError> {
+        let names = RoleNames::for_region(region)?;
+        Ok(Self { names, target: Target::Region(verifier), ..self.clone() })
+    }
+
+    /// Returns this cluster's CA certificates, encoded for other regions.
+    pub(in crate::cluster) fn authorities(&self) -> Vec<String> {
+        self.configs.current().authorities.to_vec()
+    }
+
     /// Returns the connector for outbound calls.
     pub(in crate::cluster) fn forward(&self) -> TlsConnector {
-        self.configs.current().forward
+        let connector = self.configs.current().forward;
+        let Target::Region(verifier) = &self.target else { return connector };
+        let mut config = ClientConfig::clone(connector.config());
+        config.alpn_protocols = vec![ALPN_REGION.to_vec()];
+        // A resumed session would skip the verifier.
+        config.resumption = Resumption::disabled();
+        if let Some(verifier) = verifier {
+            config.dangerous().set_certificate_verifier(Arc::clone(verifier));
+        }
+        Arc::new(config).into()
     }
 
     /// Returns the connector for reverse connections.
@@ -280,6 +333,18 @@ impl Tls {
         let denied =
             |text: String| RpcError::new(ErrorKind::Denied, format!("{remote}: TLS: {text}"));
         match cause {
+            Some(rustls::Error::InvalidCertificate(
+                CertificateError::UnknownIssuer | CertificateError::BadSignature,
+            )) if matches!(self.target, Target::Region(Some(_))) => denied(
+                "its certificate was not issued by the CA of its region; hint: if the region was \
+                 rebuilt, run `stead operator region remove` and join it again"
+                    .to_owned(),
+            ),
+            Some(rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol))
+                if matches!(self.target, Target::Region(_)) =>
+            {
+                denied("it does not support regions; hint: upgrade stead there".to_owned())
+            }
             Some(rustls::Error::InvalidCertificate(
                 // A different CA with the same subject name shows up as a bad signature.
                 CertificateError::UnknownIssuer | CertificateError::BadSignature,

@@ -16,6 +16,7 @@ use stead_http::middleware::forward::{
     Destination, ForwardError, NO_LEADER, ResizeProgress, is_idempotent,
 };
 use stead_http::node_api::NodeApiError;
+use stead_http::region_api::RegionApi;
 use stead_http::{AuthExpiry, Hop};
 use stead_model::{Node, NodeStatus, Timestamp};
 use stead_sys::error::ErrorKind;
@@ -27,6 +28,7 @@ use super::server_addresses::ServerAddresses;
 use super::server_picker::ServerPicker;
 use super::websocket_proxy::PendingUpgrade;
 use crate::cluster::RpcError;
+use crate::cluster::federation::Federation;
 use crate::cluster::membership::Membership;
 use crate::cluster::pki::tls::Role;
 
@@ -56,6 +58,8 @@ pub(crate) struct RpcForwarder {
     pub nodes: NodeConnections,
     /// `None` on a client-only agent.
     pub membership: Option<Membership>,
+    /// `None` on a client-only agent.
+    pub federation: Option<Arc<Federation>>,
     /// Known server addresses, used on a client-only agent.
     pub servers: ServerAddresses,
     pub tasks: TaskSet,
@@ -96,6 +100,14 @@ impl stead_http::Forwarder for RpcForwarder {
     fn trouble(&self, server: &str) -> Option<String> {
         let problem = self.membership.as_ref()?.peer_problem(server.parse().ok()?)?;
         Some(problem.to_string())
+    }
+
+    fn regions(&self) -> Option<&dyn RegionApi> {
+        Some(&**self.federation.as_ref()?)
+    }
+
+    fn is_settled(&self) -> bool {
+        self.membership.as_ref().is_some_and(Membership::is_settled)
     }
 
     fn recover(&self) -> Result<(), NodeApiError> {
@@ -146,7 +158,7 @@ impl RpcForwarder {
         };
         let result = tokio::select! {
             biased;
-            result = self.send(&conn, hop, request) => result,
+            result = send(&conn, hop, request, &self.tasks) => result,
             // The old leader may never respond, and a read is safe to cancel.
             () = moved, if is_read => Err(leader_changed()),
             // The old leader may still report the outcome of the write. After the grace period, the
@@ -199,18 +211,20 @@ impl RpcForwarder {
         let Some(conn) = self.nodes.conn(&node) else {
             return Err(ForwardError::unsent(no_path(&node)));
         };
-        let result = self.send(&conn, Hop::Node, request).await;
+        let result = send(&conn, Hop::Node, request, &self.tasks).await;
         result.map_err(|CallError { error, was_sent }| ForwardError {
             was_sent,
             ..ForwardError::unsent(error.reason)
         })
     }
+}
 
-    async fn send(
-        &self,
+/// Sends an API request, and returns the streamed response or proxies the WebSocket.
+pub(in crate::cluster) async fn send(
         conn: &RpcConnection,
         hop: Hop,
         request: Request<stead_http::Body>,
+ tasks: &TaskSet,
     ) -> Result<Response<stead_http::Body>, CallError> {
         let auth_expiry = request.extensions().get::<AuthExpiry>().cloned();
         let (mut request, upgrade) = PendingUpgrade::take_from(request);
@@ -221,12 +235,11 @@ impl RpcForwarder {
         let response = conn.send_request(request).await?;
         Ok(match upgrade {
             Some(upgrade) if response.status() == StatusCode::OK => {
-                upgrade.proxy(response, auth_expiry, &self.tasks)
+                upgrade.proxy(response, auth_expiry, tasks)
             }
             Some(_) | None => response.map(stead_http::Body::new),
         })
     }
-}
 
 fn strip_hop_by_hop(headers: &mut HeaderMap) {
     for name in HOP_BY_HOP_HEADERS {

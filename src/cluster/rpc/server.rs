@@ -10,6 +10,7 @@ use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use rustls::server::Acceptor;
 use stead_http::{Hop, Router};
 use stead_raft::RpcKind;
 use stead_server::Server;
@@ -20,6 +21,7 @@ use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
+use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::connection::{
@@ -31,12 +33,13 @@ use super::node_endpoint::{self, ReverseHello};
 use super::reject_log::RejectLogLimiter;
 use super::server_picker::LeaderPicker;
 use super::{feature_endpoint, forward};
+use crate::cluster::federation::{Federation, LEADER_PREFIX};
 use crate::cluster::membership::{MEMBERSHIP_PREFIX, Membership};
 use crate::cluster::pki::ca::CertificateAuthority;
 use crate::cluster::pki::enroll::{self, ENROLL_PATH};
 use crate::cluster::pki::renew::{self, RENEW_PATH};
 use crate::cluster::pki::tls::{Role, Tls};
-use crate::cluster::{ALPN_REVERSE, Body, ErrorBody, RpcError, full_body, rpc_response};
+use crate::cluster::{ALPN_REGION, ALPN_REVERSE, Body, ErrorBody, RpcError, full_body, rpc_response};
 
 /// Time a peer has to complete the handshake and identify itself.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -45,7 +48,7 @@ const MAX_PENDING_HANDSHAKES: usize = 512;
 /// Time to receive a complete request body.
 const REQUEST_BODY_TIMEOUT: Duration = Duration::from_mins(1);
 /// Path prefix of forwarded HTTP API requests.
-const API_PREFIX: &str = "/v1/";
+pub(in crate::cluster) const API_PREFIX: &str = "/v1/";
 /// Timeout of a call forwarded to the leader. It exceeds the five minutes that a blocking query may
 /// take.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(330);
@@ -72,13 +75,15 @@ pub(crate) struct RpcServer {
     /// Route to the leader while this server is a follower.
     pub leader: LeaderPicker,
     pub membership: Membership,
+    /// Serves other regions. Without it, their connections are rejected.
+    pub federation: Option<Arc<Federation>>,
     /// Handles forwarded API requests.
     pub routes: Router,
     pub tasks: TaskSet,
 }
 
 /// API route that creates join tokens.
-const JOIN_TOKEN_PATH: &str = "/v1/operator/join-token";
+pub(in crate::cluster) const JOIN_TOKEN_PATH: &str = "/v1/operator/join-token";
 
 /// Accepts connections until `stop` is cancelled.
 pub(crate) async fn serve(rpc_server: RpcServer, listener: TcpListener, stop: CancellationToken) {
@@ -140,13 +145,32 @@ impl RpcServer {
     ) -> Result<(TlsStream<TcpStream>, Result<Role, RpcError>), RpcError> {
         // Disable Nagle's algorithm for small calls. A failure only adds latency.
         stream.set_nodelay(true).unwrap_or_default();
-        let accepted = self.tls.acceptor().accept(stream);
+        let accepted = Box::pin(self.accept(stream));
         let tls_stream = with_timeout("TLS", HANDSHAKE_TIMEOUT, accepted).await?;
         let tls_stream =
             tls_stream.map_err(|error| self.tls.handshake_error("connecting peer", &error))?;
+        if tls_stream.get_ref().1.alpn_protocol() == Some(ALPN_REGION) {
+            // The certificate is not verified, so its names grant no role.
+            let no_role = RpcError::new(ErrorKind::Denied, "the peer is in another region");
+            return Ok((tls_stream, Err(no_role)));
+        }
         let certificates = tls_stream.get_ref().1.peer_certificates();
         let role = self.tls.role(certificates.and_then(<[_]>::first));
         Ok((tls_stream, role))
+    }
+
+    /// Accepts TLS with the configuration that the peer's ALPN protocol selects. The one for other
+    /// regions offers no other protocol.
+    async fn accept(&self, stream: TcpStream) -> std::io::Result<TlsStream<TcpStream>> {
+        let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+        let is_region = self.federation.is_some()
+            && start.client_hello().alpn().into_iter().flatten().any(|it| it == ALPN_REGION);
+        let acceptor = if is_region {
+            self.tls.region_acceptor().map_err(std::io::Error::other)?
+        } else {
+            self.tls.acceptor()
+        };
+        start.into_stream(Arc::clone(acceptor.config())).await
     }
 
     async fn serve_connection(
@@ -154,6 +178,11 @@ impl RpcServer {
         stream: TlsStream<TcpStream>,
         role: Result<Role, RpcError>,
     ) -> Result<(), RpcError> {
+        if let Some(federation) = &self.federation
+            && stream.get_ref().1.alpn_protocol() == Some(ALPN_REGION)
+        {
+            return Box::pin(federation.serve(stream, &self.routes)).await;
+        }
         if stream.get_ref().1.alpn_protocol() == Some(ALPN_REVERSE) {
             return self.accept_reverse(stream, role).await;
         }
@@ -256,14 +285,7 @@ impl RpcServer {
                 })
             }
         });
-        http2::Builder::new(TokioExecutor::new())
-            .timer(TokioTimer::new())
-            .keep_alive_interval(KEEPALIVE_INTERVAL)
-            .keep_alive_timeout(KEEPALIVE_TIMEOUT)
-            .max_concurrent_streams(max_streams)
-            .initial_stream_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(CONNECTION_WINDOW)
-            .enable_connect_protocol()
+        http2_builder(max_streams)
             .serve_connection(TokioIo::new(stream), service)
             .await
             .map_err(RpcError::unavailable)
@@ -330,6 +352,9 @@ impl RpcServer {
         if path.starts_with(MEMBERSHIP_PREFIX) {
             return self.membership.handle(&path, &body).await;
         }
+        if let Some(federation) = self.federation.as_ref().filter(|_| path.starts_with(LEADER_PREFIX)) {
+            return Box::pin(federation.handle_as_leader(&path, &body)).await;
+        }
         if let Some(kind) = path.strip_prefix("/raft/").and_then(RpcKind::named) {
             let result = self.server.raft().handle_rpc(kind, &body).await;
             return result.map_err(|error| RpcError::new(ErrorKind::Conflict, error.to_string()));
@@ -372,6 +397,20 @@ impl RpcServer {
         *response.status_mut() = StatusCode::MISDIRECTED_REQUEST;
         response
     }
+}
+
+/// Returns the HTTP/2 settings of an accepted connection.
+pub(in crate::cluster) fn http2_builder(max_streams: u32) -> http2::Builder<TokioExecutor> {
+    let mut builder = http2::Builder::new(TokioExecutor::new());
+    builder
+        .timer(TokioTimer::new())
+        .keep_alive_interval(KEEPALIVE_INTERVAL)
+        .keep_alive_timeout(KEEPALIVE_TIMEOUT)
+        .max_concurrent_streams(max_streams)
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .enable_connect_protocol();
+    builder
 }
 
 /// Encodes an error as a response.

@@ -107,6 +107,7 @@ pub(super) fn rpc_server(
         picker,
         nodes: nodes.clone(),
         membership: None,
+        federation: None,
         servers: ServerAddresses::new(Vec::new(), None),
         tasks: forwarder_tasks,
     };
@@ -117,7 +118,7 @@ pub(super) fn rpc_server(
     let local = LocalServer::new(raft.clone(), member.clone(), BootstrapState::Member, peers);
     let membership = Membership::new(local, keys, ServerAddresses::new(Vec::new(), None));
     let (server, leader) = (server.clone(), leader());
-    RpcServer { server, tls, nodes, leader, membership, routes, tasks }
+    RpcServer { server, tls, nodes, leader, membership, federation: None, routes, tasks }
 }
 
 /// Describes an agent that has no peers. The RPC tests never read the agent endpoints.

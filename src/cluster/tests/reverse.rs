@@ -41,6 +41,7 @@ fn forwarder(harness: &Harness) -> RpcForwarder {
         picker,
         nodes: harness.nodes.clone(),
         membership: None,
+        federation: None,
         servers: ServerAddresses::new(Vec::new(), None),
         tasks: harness.tasks.clone(),
     }
