@@ -278,7 +278,10 @@ impl Cluster {
             server: server.clone(),
             tls: self.tls.clone(),
             authority,
-            leader: LeaderPicker::new(server.raft().clone(), self.peers.with_separate_connections()),
+            leader: LeaderPicker::new(
+                server.raft().clone(),
+                self.peers.with_separate_connections(),
+            ),
             tasks: self.tasks.clone(),
         })
     }

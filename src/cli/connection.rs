@@ -103,6 +103,17 @@ impl Connection {
         Self { namespace: Some(namespace.to_owned()), ..self.clone() }
     }
 
+    /// Returns these flags with another region. An empty name selects the agent's.
+    pub(super) fn in_region(&self, region: &str) -> Self {
+        Self { region: Some(region.to_owned()), ..self.clone() }
+    }
+
+    /// Moves the value of `-token` out of these flags if it is a join token, as `setup` takes it.
+    pub(super) fn take_join_token(&mut self) -> Option<String> {
+        const JOIN_TOKEN_CHARS: usize = 98;
+        self.token.take_if(|token| token.len() == JOIN_TOKEN_CHARS && agent::is_join_token(token))
+    }
+
     /// Returns these flags with another token, which is not sent if it is empty. The agent stays
     /// the same, although the default address depends on whether there is a token.
     pub(super) fn with_token(&self, token: String) -> Self {

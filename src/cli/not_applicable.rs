@@ -14,7 +14,7 @@ pub(super) struct NotApplicable {
 const GROUPS: [NotApplicable; 7] = [
     NotApplicable {
         commands: &["operator gossip"],
-        reason: "stead's agents do not gossip, so there are no gossip keys",
+        reason: "stead's agents do not gossip outside mutual TLS, so there are no gossip keys",
         hint: Some("all traffic between agents uses mutual TLS"),
     },
     NotApplicable {

@@ -159,17 +159,14 @@ pub fn merge(own: &Region, known: &[Region], sender: &str, received: Directory) 
         if !is_usable || offered.is_removed || !is_new(own) || !changed.iter().all(is_new) {
             continue;
         }
-        let is_accepted = match known.iter().find(|record| !is_new(record)) {
+        let is_accepted = if let Some(old) = known.iter().find(|record| !is_new(record)) {
             // A new cluster may take the name of a removed one.
-            Some(old) => {
-                old.is_removed
-                    && old.name == offered.name
-                    && !old.clone().into_description(own).shares_authority(&offered)
-            }
-            None => {
-                count += 1;
-                count <= MAX_REGIONS
-            }
+            old.is_removed
+                && old.name == offered.name
+                && !old.clone().into_description(own).shares_authority(&offered)
+        } else {
+            count += 1;
+            count <= MAX_REGIONS
         };
         changed.extend(is_accepted.then(|| offered.into_record(own)));
     }
@@ -183,7 +180,11 @@ mod tests {
     fn region(name: &str, authority: &str, id: u64) -> Region {
         Region {
             name: name.to_owned(),
-            authorities: [authority].iter().filter(|it| !it.is_empty()).map(|it| (*it).to_owned()).collect(),
+            authorities: [authority]
+                .iter()
+                .filter(|it| !it.is_empty())
+                .map(|it| (*it).to_owned())
+                .collect(),
             servers: vec![RegionServer { id, ..RegionServer::default() }],
             is_removed: false,
         }
@@ -218,7 +219,8 @@ mod tests {
     #[test]
     fn a_removed_region_stays_removed() {
         let removed = |region| Region { is_removed: true, ..region };
-        let known = [region("eu", "e", 2), removed(region("us", "u", 3)), removed(region("lab", "", 4))];
+        let known =
+            [region("eu", "e", 2), removed(region("us", "u", 3)), removed(region("lab", "", 4))];
         let others = vec![region("us", "u", 3), region("lab", "h", 4)];
         assert_eq!(merged(&known, known[0].clone(), others), []);
         let rebuilt = vec![region("us", "new", 5)];

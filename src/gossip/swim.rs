@@ -139,7 +139,12 @@ impl Gossip {
 
     /// Contacts those of a region's servers that are not alive. Call it periodically: it is the
     /// only way to rejoin after a partition.
-    pub fn announce(&mut self, region: &str, servers: &[RegionServer], now: Duration) -> Vec<Packet> {
+    pub fn announce(
+        &mut self,
+        region: &str,
+        servers: &[RegionServer],
+        now: Duration,
+    ) -> Vec<Packet> {
         for server in servers {
             let seed = Peer { generation: 0, region: region.to_owned(), server: server.clone() };
             if !self.foca.iter_members().any(|member| member.id().is_same_server(&seed)) {

@@ -146,7 +146,12 @@ impl Pipeline {
         }
     }
 
-    async fn other_region(&self, request: Request<Body>, name: &str, handler: Handler) -> HandlerResult {
+    async fn other_region(
+        &self,
+        request: Request<Body>,
+        name: &str,
+        handler: Handler,
+    ) -> HandlerResult {
         if matches!(handler, Handler::Upload(_)) {
             return region::forward_once(&self.cx, name, request).await;
         }

@@ -123,11 +123,7 @@ const TABLE: &[(Kind, Support, &str)] = &[
         Unimplemented,
         "server.csi_volume_claim_gc_interval server.csi_volume_claim_gc_threshold server.csi_plugin_gc_threshold",
     ),
-    (
-        Any,
-        Unimplemented,
-        "server.client_introduction.** server.raft_snapshot_threshold",
-    ),
+    (Any, Unimplemented, "server.client_introduction.** server.raft_snapshot_threshold"),
     (Any, Unimplemented, "server.raft_snapshot_interval server.raft_trailing_logs server.encrypt"),
     (
         Any,
@@ -286,11 +282,7 @@ const TABLE: &[(Kind, Support, &str)] = &[
     (Any, Supported, "ui.enabled ui.label.text"),
     // Tokens are not cached: each request reads the state.
     (Any, Ignored, "acl.token_ttl acl.policy_ttl acl.role_ttl"),
-    (
-        Any,
-        Unimplemented,
-        "tls.tls_cipher_suites telemetry.** autopilot.** ui.** keyring.**",
-    ),
+    (Any, Unimplemented, "tls.tls_cipher_suites telemetry.** autopilot.** ui.** keyring.**"),
     // 0.1.0 accepted values of any type in the `consul` block.
     (
         Any,

@@ -44,7 +44,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
 
 async fn plan(args: &Args, connection: &Connection) -> Outcome {
     let parsed = source::read(&args.source, connection).await?;
-    let client = connection.client();
+    let client = parsed.connection(connection).await.client();
     let wants_diff = args.diff.unwrap_or(true);
     let request = json!({ "Job": parsed.job, "Diff": wants_diff });
     let path = format!("/v1/job/{}/plan", escape(&parsed.header.id));

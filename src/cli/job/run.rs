@@ -58,7 +58,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         output::line(format::json(&json!({ "Job": parsed.into_declared_job() })));
         return Ok(0);
     }
-    let client = connection.client();
+    let client = parsed.connection(connection).await.client();
     let mut request = json!({ "Job": parsed.job, "Submission": parsed.submission });
     if let Some(index) = args.check_index {
         request["EnforceIndex"] = Value::Bool(true);

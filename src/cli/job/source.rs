@@ -9,6 +9,8 @@ use stead_view::JobValidation;
 
 use crate::cli::connection::Connection;
 use crate::cli::exit::Failure;
+use crate::cli::output;
+use crate::cli::request::try_get;
 
 /// Job file and variable flags
 #[derive(Debug, clap::Args)]
@@ -88,6 +90,23 @@ impl Parsed {
             }
         }
         self.job
+    }
+
+    /// Returns the flags for requests about the job. The job file's region takes precedence over
+    /// `-region`, if the agent knows it: files often name `global` for a cluster with any name.
+    pub(in crate::cli) async fn connection(&self, flags: &Connection) -> Connection {
+        let declared = self.job["Region"].as_str().filter(|_| !self.undeclared.contains(&"Region"));
+        let Some(region) = declared else { return flags.clone() };
+        // The caller's token may be valid only in the job's region.
+        let client = flags.in_region("").with_token(String::new()).client();
+        let known: Option<Vec<String>> = try_get(&client, "/v1/regions", &[("all", "true")]).await;
+        if known.is_some_and(|known| known.iter().any(|name| name == region)) {
+            if flags.region().is_some_and(|other| !other.is_empty() && other != region) {
+                output::note(format!("note: using region \"{region}\" from the job file"));
+            }
+            return flags.in_region(region);
+        }
+        flags.clone()
     }
 
     /// Returns the `namespace` query parameter. The job file's namespace takes precedence over

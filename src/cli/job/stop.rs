@@ -28,7 +28,7 @@ pub(in crate::cli) struct Args {
     /// Also delete the job and its version history
     #[arg(long)]
     purge: bool,
-    /// Accepted for Nomad compatibility; stead has one region
+    /// Accepted for Nomad compatibility; stead has no multi-region jobs
     #[arg(long)]
     global: bool,
     /// Ignore `shutdown_delay` and stop the tasks immediately

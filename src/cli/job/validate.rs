@@ -25,7 +25,7 @@ pub(in crate::cli) struct Args {
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
     let parsed = source::read(&args.source, connection).await?;
     let body = Bytes::from(json!({ "Job": parsed.job }).to_string());
-    let (client, query) = (connection.client(), parsed.namespace_query());
+    let (client, query) = (parsed.connection(connection).await.client(), parsed.namespace_query());
     let response = client.send(Method::PUT, "/v1/validate/job", &query, Some(body)).await;
     let JobValidation { validation_errors, error, warnings } = match response {
         Err(ClientError::Connect { .. }) => source::validate_locally(parsed.job)?,

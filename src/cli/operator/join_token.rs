@@ -11,7 +11,8 @@ use crate::cli::request::send;
 /// Create a token that lets another host join the cluster
 ///
 /// The token identifies the cluster's CA, so the new host can verify the servers and obtain its own
-/// certificate without copying any files. Anyone who has the token can join until it expires.
+/// certificate without copying any files. Anyone who has the token can join until it expires. A
+/// server token also lets another region federate, with `server join -join-token`.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
     /// Allow joining only as a client; a server has access to all of the cluster's secrets

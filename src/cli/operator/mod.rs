@@ -10,6 +10,7 @@ mod metrics;
 mod offline;
 mod raft;
 mod redact;
+mod region;
 mod scheduler;
 mod snapshot;
 
@@ -30,6 +31,9 @@ pub(super) enum Command {
     /// Inspect and repair the Raft cluster
     #[command(subcommand)]
     Raft(raft::Command),
+    /// Inspect and remove federated regions
+    #[command(subcommand)]
+    Region(region::Command),
     /// Manage the root encryption keys
     #[command(subcommand)]
     Root(keyring::Root),
@@ -53,6 +57,7 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
         Command::JoinToken(args) => join_token::run(args, connection).await,
         Command::Metrics(args) => metrics::run(args, connection).await,
         Command::Raft(command) => raft::run(command, connection).await,
+        Command::Region(command) => region::run(command, connection).await,
         Command::Root(command) => keyring::run(command, connection).await,
         Command::Scheduler(command) => scheduler::run(command, connection).await,
         Command::Snapshot(command) => snapshot::run(command, connection).await,

@@ -1,22 +1,30 @@
 //! The `server join` and `server force-leave` commands.
 
 use http::Method;
+use serde_json::json;
 use stead_view::{JoinResult, Member, Members};
 
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output;
-use crate::cli::request::{failed, send, try_get};
+use crate::cli::request::{decode, failed, put, send, try_get};
 
-/// Join the local server to an existing cluster
+/// Join the local server to an existing cluster, or federate with another region
+///
+/// A server that has no cluster yet joins the one at the addresses. A server that has one federates
+/// its region with the region at each address.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Join {
     /// RPC addresses of servers in the cluster, as host or host:port
     #[arg(required = true, value_name = "addr")]
     addresses: Vec<String>,
+    /// Token from `operator join-token` in the other region; not needed if both regions have the
+    /// same external CA
+    #[arg(long, value_name = "TOKEN")]
+    join_token: Option<String>,
 }
 
-/// Remove a non-voting server from the cluster
+/// Remove a non-voting server from the cluster, or a server of a lost region from the member list
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct ForceLeave {
     /// Server name, as shown by `server members`
@@ -29,9 +37,23 @@ pub(in crate::cli) struct ForceLeave {
 pub(in crate::cli) async fn join(args: Join, connection: &Connection) -> Outcome {
     let query: Vec<(&str, &str)> =
         args.addresses.iter().map(|address| ("address", address.as_str())).collect();
-    let client = connection.client();
-    let JoinResult { num_joined, error } =
-        send(&client, Method::PUT, "/v1/agent/join", &query, "Error joining").await?;
+    let mut connection = connection.clone();
+    let join_token = args.join_token.or_else(|| connection.take_join_token());
+    let (client, path) = (connection.client(), "/v1/agent/join");
+    let response = match join_token {
+        Some(token) if token.trim().is_empty() => {
+            let hint = "create one with `stead operator join-token` in the other region";
+            return Err(Failure::new("Error joining: the join token is empty").hint(hint));
+        }
+        Some(token) => {
+            put(&client, path, &query, &json!({ "JoinToken": token }), "Error joining").await?
+        }
+        None => send(&client, Method::PUT, path, &query, "Error joining").await?,
+    };
+    if let Some(warning) = response["warning"].as_str().filter(|text| !text.is_empty()) {
+        output::note(format!("warning: {warning}"));
+    }
+    let JoinResult { num_joined, error } = decode(response)?;
     if !error.is_empty() {
         return Err(Failure::new(format!("Error joining: failed joining: {error}")));
     }

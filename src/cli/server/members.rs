@@ -1,5 +1,7 @@
 //! The `server members` command.
 
+use std::collections::BTreeMap;
+
 use serde_json::Value;
 use stead_view::{Member, Members};
 
@@ -19,6 +21,21 @@ pub(in crate::cli) struct Args {
     format: OutputFormat,
 }
 
+/// Returns the leader's address in each region that has a live server.
+async fn leaders(members: &[Member], connection: &Connection) -> BTreeMap<String, String> {
+    let mut leaders = BTreeMap::new();
+    for member in members.iter().filter(|member| member.status == "alive") {
+        let region = member.tags.get("region").and_then(|tag| tag.as_str()).unwrap_or_default();
+        if !leaders.contains_key(region) {
+            // The route needs no token, and another region may not know the caller's.
+            let client = connection.in_region(region).with_token(String::new()).client();
+            let leader = try_get(&client, "/v1/status/leader", &[]).await;
+            leaders.insert(region.to_owned(), leader.unwrap_or_default());
+        }
+    }
+    leaders
+}
+
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let Members::<Value> { members } =
@@ -27,7 +44,8 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         output::line(text);
         return Ok(0);
     }
-    let leader: String = try_get(&client, "/v1/status/leader", &[]).await.unwrap_or_default();
+    let members: Vec<Member> = decode(members)?;
+    let leaders = leaders(&members, connection).await;
     let mut header = row(["Name", "Address", "Port", "Status", "Leader"]);
     if args.verbose {
         header.extend(row(["Protocol"]));
@@ -37,11 +55,12 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         header.extend(row(["Tags"]));
     }
     let mut rows = vec![header];
-    for member in decode::<Vec<Member>>(members)? {
+    for member in members {
         let tag = |name: &str| {
             member.tags.get(name).and_then(|tag| tag.as_str()).unwrap_or_default().to_owned()
         };
-        let is_leader = format!("{}:{}", tag("rpc_addr"), tag("port")) == leader;
+        let is_leader =
+            leaders.get(&tag("region")) == Some(&format!("{}:{}", tag("rpc_addr"), tag("port")));
         let mut cells = vec![
             member.name,
             member.addr,

@@ -32,7 +32,8 @@ impl Federation {
     /// Returns the servers of a region by name, each with whether it is alive.
     fn servers_of(&self, region: &Region) -> Vec<(RegionServer, bool)> {
         let alive = self.alive_in(&region.name);
-        let failed = region.servers.iter().filter(|it| !alive.iter().any(|other| other.id == it.id));
+        let failed =
+            region.servers.iter().filter(|it| !alive.iter().any(|other| other.id == it.id));
         let failed = failed.map(|server| (server.clone(), false));
         let mut all: Vec<_> = failed.chain(alive.iter().map(|it| (it.clone(), true))).collect();
         all.sort_by(|(a, _), (b, _)| a.name.cmp(&b.name));
@@ -89,7 +90,9 @@ impl Federation {
         };
         if self.source_region().is_none() {
             let error = if self.home.server.has_acl() {
-                format!("region {region} is not federated with this one; hint: run `stead server join`")
+                format!(
+                    "region {region} is not federated with this one; hint: run `stead server join`"
+                )
             } else {
                 "ACLs are disabled in this region; hint: enable them".to_owned()
             };
@@ -111,7 +114,9 @@ impl Federation {
 
     fn is_copy(&self, key: &Key) -> bool {
         let mark = self.home.server.state().record::<Mark>(&Mark::key(key));
-        mark.is_some_and(|it| Some(&it.value.region) == self.home.replication.authoritative_region.as_ref())
+        mark.is_some_and(|it| {
+            Some(&it.value.region) == self.home.replication.authoritative_region.as_ref()
+        })
     }
 }
 
@@ -158,7 +163,8 @@ impl RegionApi for Federation {
         let mut members = Vec::new();
         for region in self.regions() {
             let servers = self.servers_of(&region);
-            members.extend(servers.iter().map(|(it, is_alive)| member(&region.name, it, *is_alive)));
+            members
+                .extend(servers.iter().map(|(it, is_alive)| member(&region.name, it, *is_alive)));
         }
         members
     }
@@ -171,7 +177,11 @@ impl RegionApi for Federation {
         self.forward_request(region, request).boxed()
     }
 
-    fn join<'a>(&'a self, address: &'a str, join_token: Option<&'a str>) -> BoxFuture<'a, NodeApiResult<()>> {
+    fn join<'a>(
+        &'a self,
+        address: &'a str,
+        join_token: Option<&'a str>,
+    ) -> BoxFuture<'a, NodeApiResult<()>> {
         async move { self.join_region(address, join_token).await.map_err(api_error) }.boxed()
     }
 
@@ -195,9 +205,10 @@ impl RegionApi for Federation {
                 "Error": errors.get(&region.name).map_or("", String::as_str),
             })
         };
+        let authority = self.home.replication.authoritative_region.as_deref();
         json!({
             "Region": self.home.region,
-            "AuthoritativeRegion": self.home.replication.authoritative_region.as_deref().unwrap_or_default(),
+            "AuthoritativeRegion": authority.unwrap_or_default(),
             "Regions": self.regions().iter().map(describe).collect::<Vec<_>>(),
             "Replication": self.replication_status(),
         })
@@ -210,8 +221,12 @@ impl RegionApi for Federation {
     fn origin(&self, object: Replicable<'_>) -> Origin {
         let state = self.home.server.state();
         let (kind, id, exists) = match object {
-            Replicable::Namespace(id) => (Kind::Namespace, id, state.row(RowTable::Namespaces, id).is_some()),
-            Replicable::NodePool(id) => (Kind::NodePool, id, state.row(RowTable::NodePools, id).is_some()),
+            Replicable::Namespace(id) => {
+                (Kind::Namespace, id, state.row(RowTable::Namespaces, id).is_some())
+            }
+            Replicable::NodePool(id) => {
+                (Kind::NodePool, id, state.row(RowTable::NodePools, id).is_some())
+            }
             Replicable::Policy(id) => (Kind::Policy, id, state.acl_policy(id).is_some()),
             Replicable::Role(id) => (Kind::Role, id, state.acl_role(id).is_some()),
             Replicable::Token(id) => (Kind::Token, id, state.acl_token(id).is_some()),

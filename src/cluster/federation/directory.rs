@@ -57,7 +57,11 @@ impl Federation {
         for record in directory::merge(&self.own_region(), &records.regions(), sender, received) {
             self.put_region(&records, &record).await?;
             if records.active(&record.name).is_none() {
-                tracing::info!(region = record.name, through = sender, "federated with another region");
+                tracing::info!(
+                    region = record.name,
+                    through = sender,
+                    "federated with another region"
+                );
             }
         }
         Ok(())

@@ -58,7 +58,9 @@ impl Federation {
                     }
                 }
                 Some(()) = sending.next() => continue,
-                () = changes.changed() => if self.regions() != seeds { reconnect_at = Duration::ZERO; },
+                () = changes.changed() => if self.regions() != seeds {
+                    reconnect_at = Duration::ZERO;
+                },
                 () = tokio::time::sleep(wake_at.saturating_sub(started.elapsed())) => {}
             }
             let now = started.elapsed();

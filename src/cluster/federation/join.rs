@@ -27,7 +27,9 @@ use crate::cluster::RpcError;
 use crate::cluster::pki::ca::token_ca_hash;
 use crate::cluster::pki::region_trust::{KeyPossession, PeerChain};
 use crate::cluster::pki::tls::Role;
-use crate::cluster::rpc::connection::{DIAL_TIMEOUT, RemoteEnd, RpcConnection, connect, with_timeout};
+use crate::cluster::rpc::connection::{
+    DIAL_TIMEOUT, RemoteEnd, RpcConnection, connect, with_timeout,
+};
 
 /// Size limit of a response from a server that is not trusted yet.
 const MAX_RESPONSE_BYTES: usize = 96 * 1024;
@@ -56,14 +58,19 @@ fn denied(text: impl Into<String>) -> RpcError {
 
 impl Federation {
     /// Federates with the region of the server at `address`.
-    pub(super) async fn join_region(&self, address: &str, token: Option<&str>) -> Result<(), RpcError> {
+    pub(super) async fn join_region(
+        &self,
+        address: &str,
+        token: Option<&str>,
+    ) -> Result<(), RpcError> {
         let own = self.own_region();
         let malformed = || invalid("the join token is malformed");
         let hash = token.map(|token| token_ca_hash(token).ok_or_else(malformed)).transpose()?;
         if token.is_none() && self.home.authority.is_some() {
             return Err(invalid(format!("this cluster has a CA of its own; {TOKEN_HINT}")));
         }
-        own.validate().map_err(|cause| invalid(format!("failed to describe this region: {cause}")))?;
+        own.validate()
+            .map_err(|cause| invalid(format!("failed to describe this region: {cause}")))?;
         if !self.home.server.raft().is_led() {
             return Err(RpcError::unavailable(self.home.server.raft().quorum()));
         }
@@ -79,17 +86,23 @@ impl Federation {
                     "the server at {address} does not belong to the cluster that issued the join \
                      token; hint: create the token on that server"
                 ),
-                None => format!("the server at {address} has no certificate from this cluster's CA; {TOKEN_HINT}"),
+                None => format!(
+                    "the server at {address} has no certificate from this cluster's CA; \
+                     {TOKEN_HINT}"
+                ),
             }));
         }
         self.check_name(&name, &peer)?;
-        let request = JoinRequest { token: token.map(|it| it.to_owned().into()), region: own.clone() };
+        let request =
+            JoinRequest { token: token.map(|it| it.to_owned().into()), region: own.clone() };
         let described: Region = conn.call(JOIN_PATH, &request, JOIN_TIMEOUT).await?;
         let record = Region { name, authorities, ..described }.into_record(&own);
         record.validate().map_err(|cause| invalid(format!("server at {address}: {cause}")))?;
         self.call_leader(LEADER_STORE_PATH, encode(&record)?, CALL_TIMEOUT).await?;
         let mut alive = self.alive.subscribe();
-        let met = async { alive.wait_for(|all| all.iter().any(|it| it.region == record.name)).await.is_ok() };
+        let met = async {
+            alive.wait_for(|all| all.iter().any(|it| it.region == record.name)).await.is_ok()
+        };
         // The regions are federated either way.
         tokio::time::timeout(GOSSIP_TIMEOUT, met).await.unwrap_or_default();
         Ok(())
@@ -133,7 +146,11 @@ impl Federation {
     }
 
     /// Handles the request of a joining server, and returns this region's description.
-    pub(super) async fn admit(&self, request: JoinRequest, peer: &PeerChain) -> Result<Region, RpcError> {
+    pub(super) async fn admit(
+        &self,
+        request: JoinRequest,
+        peer: &PeerChain,
+    ) -> Result<Region, RpcError> {
         let (JoinRequest { token, mut region }, own) = (request, self.own_region());
         match (token, &self.home.authority) {
             (Some(token), Some(authority)) => {
@@ -144,14 +161,18 @@ impl Federation {
                     return Err(denied(text));
                 }
             }
-            (None, Some(_)) => return Err(denied(format!("a join token is required; {TOKEN_HINT}"))),
+            (None, Some(_)) => {
+                return Err(denied(format!("a join token is required; {TOKEN_HINT}")));
+            }
             (_, None) => region.authorities.clone_from(&own.authorities),
         }
         region.validate().map_err(|cause| invalid(cause.to_string()))?;
         let record = region.into_record(&own);
         if !self.certifies(&record, peer) {
             let name = &record.name;
-            return Err(denied(format!("the caller has no trusted certificate for `server.{name}.nomad`")));
+            return Err(denied(format!(
+                "the caller has no trusted certificate for `server.{name}.nomad`"
+            )));
         }
         self.check_name(&record.name, peer)?;
         let caller = record.servers.first().ok_or_else(|| invalid("the region has no server"))?;

@@ -107,7 +107,11 @@ impl Federation {
         Ok(regions)
     }
 
-    async fn handle_call(&self, request: Request<Incoming>, peer: &PeerChain) -> Result<Bytes, RpcError> {
+    async fn handle_call(
+        &self,
+        request: Request<Incoming>,
+        peer: &PeerChain,
+    ) -> Result<Bytes, RpcError> {
         let path = request.uri().path().to_owned();
         let regions = match path.as_str() {
             NAME_PATH => return encode(&self.home.region),
@@ -184,7 +188,11 @@ impl Federation {
     }
 
     /// Handles a call below [`LEADER_PREFIX`] from a server of this region.
-    pub(in crate::cluster) async fn handle_as_leader(&self, path: &str, body: &[u8]) -> Result<Bytes, RpcError> {
+    pub(in crate::cluster) async fn handle_as_leader(
+        &self,
+        path: &str,
+        body: &[u8],
+    ) -> Result<Bytes, RpcError> {
         match path {
             LEADER_STORE_PATH => encode(&self.store_joined(decode(body)?).await?),
             LEADER_OBJECTS_PATH => encode(&self.serve_objects(decode(body)?).await?),

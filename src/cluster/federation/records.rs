@@ -120,10 +120,12 @@ impl Federation {
     pub(super) async fn put_region(&self, read: &Records, region: &Region) -> Result<(), RpcError> {
         let old = read.0.iter().find(|(old, _)| old.name == region.name);
         if old.is_none() && read.0.len() >= MAX_REGIONS {
-            let text = format!("too many regions; the limit is {MAX_REGIONS}, including removed ones");
+            let text =
+                format!("too many regions; the limit is {MAX_REGIONS}, including removed ones");
             return Err(RpcError::new(ErrorKind::Invalid, text));
         }
-        let (key, index) = (RegionRecord::row_key(&region.name), old.map_or(0, |(_, index)| *index));
+        let (key, index) =
+            (RegionRecord::row_key(&region.name), old.map_or(0, |(_, index)| *index));
         let written = self.home.server.put_row(RECORD_TABLE, &key, json!(region), Some(index));
         written.await.map(drop).map_err(write_error)
     }

@@ -71,7 +71,11 @@ impl Federation {
             };
             // Elections and restarts cause brief failures.
             if (MAX_RETRY_INTERVAL / 2..MAX_RETRY_INTERVAL).contains(&interval) {
-                tracing::warn!(region, error = reason, "failed to replicate from the authoritative region");
+                tracing::warn!(
+                    region,
+                    error = reason,
+                    "failed to replicate from the authoritative region"
+                );
             }
             self.progress.send_modify(|progress| progress.error = Some(reason));
             // The next query then returns at once, which clears the error.
@@ -92,7 +96,8 @@ impl Federation {
             known: last.as_ref().map(|snapshot| snapshot.version.clone()),
             token: self.home.replication.token.clone(),
         };
-        let mut next = pin!(self.call::<Option<Snapshot>>(region, OBJECTS_PATH, &request, POLL_TIMEOUT));
+        let mut next =
+            pin!(self.call::<Option<Snapshot>>(region, OBJECTS_PATH, &request, POLL_TIMEOUT));
         loop {
             tokio::select! {
                 biased;
@@ -122,12 +127,14 @@ impl Federation {
             } else {
                 // The authoritative region was replaced or rebuilt, so this may be the only copy.
                 self.delete_mark(&mark.object).await?;
-                tracing::warn!(object = %mark.object, "copy from a former authoritative cluster is now local");
+                let object = mark.object;
+                tracing::warn!(%object, "copy from a former authoritative cluster is now local");
             }
         }
         let state = self.home.server.state();
         replica.objects = source::objects(&state).map(|object| (object.key(), object)).collect();
-        replica.in_use = replica.copies.iter().filter(|key| is_in_use(&state, key)).cloned().collect();
+        replica.in_use =
+            replica.copies.iter().filter(|key| is_in_use(&state, key)).cloned().collect();
         drop(state);
         let plan = replication::plan(&snapshot.objects, &replica, Timestamp(clock::unix_nanos()));
         for step in plan.steps {
@@ -141,7 +148,8 @@ impl Federation {
                 Step::Unmark(key) => self.delete_mark(&key).await?,
             }
         }
-        let now = Progress { index: snapshot.version.index, error: None, conflicts: plan.conflicts };
+        let now =
+            Progress { index: snapshot.version.index, error: None, conflicts: plan.conflicts };
         let before = self.progress.send_replace(now.clone());
         for conflict in now.conflicts.iter().filter(|it| !before.conflicts.contains(it)) {
             tracing::warn!(region, conflict, "replication conflict");
@@ -152,7 +160,9 @@ impl Federation {
     async fn put_copy(&self, object: Object) -> Result<(), RpcError> {
         let (server, key) = (&self.home.server, object.key());
         let written = match object {
-            Object::Namespace(row) => server.put_row(RowTable::Namespaces, &key.id, row, None).await,
+            Object::Namespace(row) => {
+                server.put_row(RowTable::Namespaces, &key.id, row, None).await
+            }
             Object::NodePool(row) => server.put_row(RowTable::NodePools, &key.id, row, None).await,
             Object::Policy(policy) => server.change_acl(AclChange::PutPolicy(policy)).await,
             Object::Role(role) => server.change_acl(AclChange::PutRole(Box::new(role))).await,

@@ -68,11 +68,15 @@ impl Federation {
 
     /// Returns the objects once they differ from the caller's, or `None` after [`MAX_WAIT`]. Leader
     /// only.
-    pub(super) async fn serve_objects(&self, request: ObjectsRequest) -> Result<Option<Snapshot>, RpcError> {
+    pub(super) async fn serve_objects(
+        &self,
+        request: ObjectsRequest,
+    ) -> Result<Option<Snapshot>, RpcError> {
         let mut leadership = self.home.server.raft().leadership();
+        let deposed = async { drop(leadership.wait_for(|it| !it.is_leader()).await) };
         tokio::select! {
             biased;
-            () = async { drop(leadership.wait_for(|it| !it.is_leader()).await) } => Err(not_leader()),
+            () = deposed => Err(not_leader()),
             snapshot = self.next_snapshot(&request) => snapshot.map(Some),
             () = tokio::time::sleep(MAX_WAIT) => Ok(None),
         }

@@ -55,7 +55,9 @@ impl Federation {
     pub(super) fn pool(&self, name: &str) -> Result<PeerPool, RpcError> {
         let record = match self.region(name) {
             Some(record) => record,
-            None if name == self.home.region => Region { name: name.to_owned(), ..Region::default() },
+            None if name == self.home.region => {
+                Region { name: name.to_owned(), ..Region::default() }
+            }
             None => {
                 lock(&self.links).remove(name);
                 return Err(RpcError::unavailable("the region is not federated with this one"));

@@ -128,7 +128,8 @@ impl CertificateAuthority {
     /// Replaces this server's certificate with one for `region`, and keeps its key.
     pub(crate) fn reissue(&self, files: &TlsFiles, region: &str) -> Result<(), CaError> {
         let key = std::fs::read_to_string(&files.key);
-        let key = KeyPair::from_pem(&key.map_err(|error| CaError::File(files.key.clone(), error))?)?;
+        let key =
+            KeyPair::from_pem(&key.map_err(|error| CaError::File(files.key.clone(), error))?)?;
         store_renewed(files, &self.sign(key.der_bytes(), Role::Server, region)?)
     }
 

@@ -221,25 +221,25 @@ impl RpcForwarder {
 
 /// Sends an API request, and returns the streamed response or proxies the WebSocket.
 pub(in crate::cluster) async fn send(
-        conn: &RpcConnection,
-        hop: Hop,
-        request: Request<stead_http::Body>,
- tasks: &TaskSet,
-    ) -> Result<Response<stead_http::Body>, CallError> {
-        let auth_expiry = request.extensions().get::<AuthExpiry>().cloned();
-        let (mut request, upgrade) = PendingUpgrade::take_from(request);
-        *request.uri_mut() = uri_for_hop(hop, request.uri());
-        *request.version_mut() = hyper::Version::HTTP_2;
-        strip_hop_by_hop(request.headers_mut());
-        let request = request.map(|body| body.map_err(std::io::Error::other).boxed_unsync());
-        let response = conn.send_request(request).await?;
-        Ok(match upgrade {
-            Some(upgrade) if response.status() == StatusCode::OK => {
-                upgrade.proxy(response, auth_expiry, tasks)
-            }
-            Some(_) | None => response.map(stead_http::Body::new),
-        })
-    }
+    conn: &RpcConnection,
+    hop: Hop,
+    request: Request<stead_http::Body>,
+    tasks: &TaskSet,
+) -> Result<Response<stead_http::Body>, CallError> {
+    let auth_expiry = request.extensions().get::<AuthExpiry>().cloned();
+    let (mut request, upgrade) = PendingUpgrade::take_from(request);
+    *request.uri_mut() = uri_for_hop(hop, request.uri());
+    *request.version_mut() = hyper::Version::HTTP_2;
+    strip_hop_by_hop(request.headers_mut());
+    let request = request.map(|body| body.map_err(std::io::Error::other).boxed_unsync());
+    let response = conn.send_request(request).await?;
+    Ok(match upgrade {
+        Some(upgrade) if response.status() == StatusCode::OK => {
+            upgrade.proxy(response, auth_expiry, tasks)
+        }
+        Some(_) | None => response.map(stead_http::Body::new),
+    })
+}
 
 fn strip_hop_by_hop(headers: &mut HeaderMap) {
     for name in HOP_BY_HOP_HEADERS {

@@ -39,7 +39,9 @@ use crate::cluster::pki::ca::CertificateAuthority;
 use crate::cluster::pki::enroll::{self, ENROLL_PATH};
 use crate::cluster::pki::renew::{self, RENEW_PATH};
 use crate::cluster::pki::tls::{Role, Tls};
-use crate::cluster::{ALPN_REGION, ALPN_REVERSE, Body, ErrorBody, RpcError, full_body, rpc_response};
+use crate::cluster::{
+    ALPN_REGION, ALPN_REVERSE, Body, ErrorBody, RpcError, full_body, rpc_response,
+};
 
 /// Time a peer has to complete the handshake and identify itself.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -352,7 +354,9 @@ impl RpcServer {
         if path.starts_with(MEMBERSHIP_PREFIX) {
             return self.membership.handle(&path, &body).await;
         }
-        if let Some(federation) = self.federation.as_ref().filter(|_| path.starts_with(LEADER_PREFIX)) {
+        if let Some(federation) =
+            self.federation.as_ref().filter(|_| path.starts_with(LEADER_PREFIX))
+        {
             return Box::pin(federation.handle_as_leader(&path, &body)).await;
         }
         if let Some(kind) = path.strip_prefix("/raft/").and_then(RpcKind::named) {

@@ -30,7 +30,10 @@ fn token(accessor: &str, secret: &str, role: &str) -> Object {
 }
 
 fn replica(local: &[Object]) -> Replica {
-    Replica { objects: local.iter().map(|it| (it.key(), it.clone())).collect(), ..Replica::default() }
+    Replica {
+        objects: local.iter().map(|it| (it.key(), it.clone())).collect(),
+        ..Replica::default()
+    }
 }
 
 fn collide(a: &Object, b: &Object) -> bool {

@@ -76,7 +76,11 @@ pub(crate) async fn forward(cx: &Context, region: &str, request: &Request<Bytes>
 }
 
 /// Forwards a request whose body cannot be replayed.
-pub(crate) async fn forward_once(cx: &Context, region: &str, request: Request<Body>) -> HandlerResult {
+pub(crate) async fn forward_once(
+    cx: &Context,
+    region: &str,
+    request: Request<Body>,
+) -> HandlerResult {
     send(cx, region, request).await.map_err(HttpError::from_forward)?
 }
 
@@ -92,7 +96,10 @@ async fn send(
     region: &str,
     mut request: Request<Body>,
 ) -> Result<HandlerResult, ForwardError> {
-    let no_path = || Ok(Err(HttpError::nomad(ErrorKind::Internal, NO_PATH)));
+    let no_path = || {
+        tracing::debug!(region, "request for an unknown region");
+        Ok(Err(HttpError::nomad(ErrorKind::Internal, NO_PATH)))
+    };
     // A workload identity is valid in one region only.
     if request.headers().contains_key(TASK_HEADER) || cx.others.is_none() {
         return no_path();
@@ -102,7 +109,6 @@ async fn send(
     }
     let Some(regions) = cx.regions().filter(|it| it.known().iter().any(|name| name == region))
     else {
-        tracing::debug!(region, "request for an unknown region");
         return no_path();
     };
     let Some(uri) = with_region(request.uri(), region) else { return no_path() };

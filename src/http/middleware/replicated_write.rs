@@ -76,12 +76,21 @@ pub(crate) fn classify<'a>(
         Origin::Replicated => true,
     };
     let has_local_token = has_local_token(cx, regions, request);
-    (needs_authority || !has_local_token).then_some(ForeignWrite { regions, authority, has_local_token })
+    (needs_authority || !has_local_token).then_some(ForeignWrite {
+        regions,
+        authority,
+        has_local_token,
+    })
 }
 
 impl ForeignWrite<'_> {
     /// Passes the write to the authoritative region, or refuses it.
-    pub(crate) async fn redirect(self, cx: &Context, request: &Request<Bytes>, route: &RouteAuth) -> HandlerResult {
+    pub(crate) async fn redirect(
+        self,
+        cx: &Context,
+        request: &Request<Bytes>,
+        route: &RouteAuth,
+    ) -> HandlerResult {
         let Self { regions, authority, has_local_token } = self;
         if !has_local_token {
             return pass_on(cx, regions, &authority, request).await;
@@ -104,7 +113,8 @@ fn has_local_token(cx: &Context, regions: &dyn RegionApi, request: &Request<Byte
     };
     let stored = cx.state().ok().and_then(|state| state.acl_token_of(secret).cloned());
     region::has_derived_token(cx, request.headers())
-        || stored.is_some_and(|it| regions.origin(Replicable::Token(&it.accessor_id)) == Origin::Local)
+        || stored
+            .is_some_and(|it| regions.origin(Replicable::Token(&it.accessor_id)) == Origin::Local)
 }
 
 /// Forwards the write, and waits for its copy, so that the caller can use the result here at once.
@@ -123,7 +133,8 @@ async fn pass_on(
         return Err(HttpError::standard(ErrorKind::Conflict, text));
     }
     let response = region::forward(cx, authority, &request).await?;
-    let index = response.headers().get("x-nomad-index").and_then(|it| it.to_str().ok()?.parse().ok());
+    let index =
+        response.headers().get("x-nomad-index").and_then(|it| it.to_str().ok()?.parse().ok());
     if let Some(index) = index.filter(|_| response.status().is_success()) {
         regions.catch_up(index).await;
     }

@@ -17,8 +17,8 @@ use crate::v1::{
     client, client_fs, consul, csi_plugins, csi_snapshots, csi_volumes, deployments, evaluations,
     events, exec, features, fuzzy_search, host_volumes, images, job_actions, job_dispatch,
     job_health, job_scale, job_statuses, job_versions, job_write, jobs, keyring, metrics,
-    namespaces, node_pools, nodes, not_applicable, operator, raft, regions, schedulers, search, services,
-    snapshot, unimplemented, usage_history, variables, vault, volume_claims,
+    namespaces, node_pools, nodes, not_applicable, operator, raft, regions, schedulers, search,
+    services, snapshot, unimplemented, usage_history, variables, vault, volume_claims,
 };
 use stead_model::acl::Capability::{
     AllocLifecycle, CancelDeployment, DeleteServiceRegistration, DispatchJob, EvaluateJob,

@@ -123,7 +123,7 @@ async fn select(client: &Client, args: &Args) -> Result<Vec<Target>, Failure> {
         Err(ClientError::Status { status: 500.., .. }) => Ok(json!({})),
         listed => listed.map_err(failed("Error querying the cluster")),
     };
-    let (members, nodes) = (list("/v1/agent/members").await?, list("/v1/nodes").await?);
+    let (members, nodes) = (list("/v1/agent/members?local=true").await?, list("/v1/nodes").await?);
     let mut selected = targets::servers(&members, &args.server_id).map_err(|name| {
         Failure::new(format!("no server is named `{name}`")).hint("see `stead server members`")
     })?;

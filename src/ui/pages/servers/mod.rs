@@ -38,7 +38,8 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 /// Lists the servers. Without a leader, only routes that any server answers are used.
 async fn read(cx: &Context) -> Result<Vec<Server>> {
     let leader: String = cx.api.get("/v1/status/leader").await?;
-    let members = cx.api.get::<Members>("/v1/agent/members?local=true").await.map(|list| list.members);
+    let members =
+        cx.api.get::<Members>("/v1/agent/members?local=true").await.map(|list| list.members);
     if !leader.is_empty()
         && let Some(report) = health(cx).await
     {
