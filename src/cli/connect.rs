@@ -94,7 +94,8 @@ async fn intention(command: IntentionCommand, connection: &Connection) -> Outcom
             let response: Value = get(&client, path, &pair.query(), context).await?;
             let verdict: ConnectVerdict = decode(response.clone())?;
             let word = if verdict.allowed { "Allowed" } else { "Denied" };
-            let reason = verdict.intention.as_ref().map_or_else(|| "no intention matches".into(), summary);
+            let reason =
+                verdict.intention.as_ref().map_or_else(|| "no intention matches".into(), summary);
             pair.format.print(response, |_: Value| format!("{word}: {reason}"))?;
             Ok(if verdict.allowed { 0 } else { 2 })
         }

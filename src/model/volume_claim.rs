@@ -71,6 +71,10 @@ pub struct VolumeClaim {
 }
 
 impl VolumeClaim {
+    /// The `volume` of a claim that a move makes. It applies whatever the instance mounts. Without a
+    /// node, it keeps the instance from being placed at all.
+    pub const MOVED: &str = "(moved)";
+
     /// Whether the claim restricts placement. `node` is the claimed node, if it still exists, and
     /// `exists` looks up the ID of a dynamic volume.
     pub fn is_binding(&self, node: Option<&Node>, exists: impl FnOnce(&str) -> bool) -> bool {

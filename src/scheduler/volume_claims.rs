@@ -1,7 +1,7 @@
 //! Restricts each instance of a job to the node that has its host volume data.
 //! Pure: no I/O, clock or randomness.
 
-use stead_model::volume_claim::VolumeClaims;
+use stead_model::volume_claim::{VolumeClaim, VolumeClaims};
 use stead_model::volume_use::{VolumeUse, has_volumes};
 use stead_model::{Job, NodeId, TaskGroup};
 
@@ -28,11 +28,11 @@ pub(crate) struct RequiredNode {
 /// Returns the job's stored claims, and those of allocations that started before their node reported
 /// its volumes as local.
 pub(crate) fn of_job(input: &Input<'_>) -> VolumeClaims {
-    let uses_volumes = |job: &&Job| job.task_groups.iter().any(has_volumes);
-    let Some(job) = input.job.as_deref().filter(uses_volumes) else {
-        return VolumeClaims::default();
-    };
+    let Some(job) = input.job.as_deref() else { return VolumeClaims::default() };
     let mut claims = input.lookup.volume_claims(&VolumeClaims::owner(job));
+    if !job.task_groups.iter().any(has_volumes) {
+        return claims;
+    }
     for alloc in input.allocs.iter().filter(|alloc| VolumeClaims::concerns(alloc)) {
         if let Some(node) = input.lookup.node(&alloc.node_id) {
             claims.record(alloc, &node);
@@ -58,18 +58,20 @@ pub(crate) fn required_nodes(
     let index = instance(name);
     let uses = VolumeUse::of_instance(job, group, index);
     let exists = |id: &str| input.lookup.has_host_volume(&job.namespace, id);
-    uses.iter()
-        .filter(|used| VolumeClaims::applies_to(used))
-        .filter_map(|used| claims.find(job, &group.name, index, &used.name))
+    let written = uses.iter().filter(|used| VolumeClaims::applies_to(used));
+    [VolumeClaim::MOVED]
+        .into_iter()
+        .chain(written.map(|used| used.name.as_str()))
+        .filter_map(|volume| claims.find(job, &group.name, index, volume))
         .filter(|claim| claim.is_binding(input.lookup.node(&claim.node_id).as_deref(), exists))
-        .map(|claim| RequiredNode {
-            node: claim.node_id.clone(),
-            reason: format!(
-                "{CLAIMED_VOLUME}: `{}` on {} ({})",
-                claim.volume,
-                claim.node_name,
-                claim.node_id.short()
-            ),
-        })
+        .map(|claim| RequiredNode { node: claim.node_id.clone(), reason: reason(claim) })
         .collect()
+}
+
+fn reason(claim: &VolumeClaim) -> String {
+    if claim.node_id.is_empty() {
+        return "the data is being moved to another node".to_owned();
+    }
+    let VolumeClaim { volume, node_name, node_id, .. } = claim;
+    format!("{CLAIMED_VOLUME}: `{volume}` on {node_name} ({})", node_id.short())
 }

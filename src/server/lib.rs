@@ -74,6 +74,7 @@ pub use endpoint::jobs::{
 pub use endpoint::nodes::{NodeChanged, NodeLease};
 pub use endpoint::one_time_tokens::OneTimeTokenCreated;
 pub use endpoint::operator::ServerHealth;
+pub use endpoint::simulation::Simulated;
 pub use endpoint::variables::{PutVariable, VariableConflict};
 pub use endpoint::vault;
 pub use error::ServerError;

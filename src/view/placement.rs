@@ -45,8 +45,8 @@ const CSI_HINTS: [(&str, &str); 8] = [
 pub fn hint(reason: &str) -> Option<String> {
     if reason.starts_with(CLAIMED_VOLUME) {
         return Some(
-            "the job waits for the node that has its data; to start it elsewhere, copy the data \
-             and run `stead job release-volumes JOB`"
+            "the job waits for the node that has its data; `stead job move JOB NODE` moves both, \
+             and after `stead job release-volumes JOB` it can start without the data"
                 .to_owned(),
         );
     }

@@ -220,6 +220,7 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
     Get "moves", Operator(Read), To::Leader => features::serve(r.cx, r.query, r.request).await;
     Put "moves", Management, To::Leader => features::serve(r.cx, r.query, r.request).await;
     Put "moves/cancel", Management, To::Leader => features::serve(r.cx, r.query, r.request).await;
+    Put "moves/discard", Management, To::Leader => features::serve(r.cx, r.query, r.request).await;
     Put "client/moves/*", Management, To::Node => features::serve(r.cx, r.query, r.request).await;
 
     // The mesh.

@@ -454,8 +454,31 @@ impl Reconciler<'_, '_> {
             all.push(place(alloc.name.clone(), Some(alloc), false));
         }
         let fresh = names.next(desired_count.saturating_sub(have));
-        all.extend(fresh.into_iter().map(|name| place(name, None, false)));
+        all.extend(fresh.into_iter().map(|name| {
+            let previous = self.stopped_for_migration(job, group, &name);
+            place(name, previous, false)
+        }));
         all
+    }
+
+    /// Returns the last allocation called `name` if it was stopped for a migration that found no
+    /// node at first, so that its replacement still inherits a sticky ephemeral disk.
+    fn stopped_for_migration(
+        &self,
+        job: &Job,
+        group: &TaskGroup,
+        name: &str,
+    ) -> Option<&Arc<Allocation>> {
+        if !stead_model::ephemeral_disk::is_sticky(group) {
+            return None;
+        }
+        let namesakes = self.input.allocs.iter().filter(|alloc| alloc.name == name);
+        namesakes.max_by_key(|alloc| alloc.create_index).filter(|last| {
+            last.create_index >= job.create_index
+                && last.desired_description == reason::MIGRATING
+                && last.next_allocation.is_empty()
+                && !is_canary(last)
+        })
     }
 
     /// Returns the latest stable job version before the current one, or else the previous version.

@@ -23,6 +23,7 @@ mod reserved_variables;
 mod root_keys;
 mod rsa_keys;
 mod services;
+pub(crate) mod simulation;
 pub(crate) mod variables;
 pub mod vault;
 mod volume_claims;

@@ -10,7 +10,7 @@ use stead_model::volume_call::{CallError, encode};
 
 use super::mkdir::Parameters;
 use super::record::{Origin, Phase, Record};
-use super::{Entry, HostVolumes, Stage, Status, provision, usage};
+use super::{Entry, HostVolumes, Stage, Status, parking, provision, usage};
 use crate::context::ClientContext;
 
 /// Runs one call of the leader.
@@ -100,6 +100,9 @@ pub(super) async fn put(
         Some(before) if before.phase == Phase::Deleting => {
             return Err(CallError::Conflict(format!("{} is being deleted", before.subject())));
         }
+        Some(before) if before.phase == Phase::Parked => {
+            return Err(CallError::Conflict(parking::refusal(&before)));
+        }
         Some(before) if before.phase == Phase::Created => {
             record = merged(&before, record);
             provision::update(client, &before, &mut record).await
@@ -150,6 +153,9 @@ async fn delete(
         Some(_) | None => return Ok(Deletion::Deleted),
     };
     let Entry { record, status } = entry;
+    if record.phase == Phase::Parked {
+        return Err(CallError::Conflict(parking::refusal(&record)));
+    }
     if volumes.state().mounted.contains_key(record.path()) && provision::owns_data(&record) {
         let reason =
             format!("{} is mounted by a running task; hint: stop its job", record.subject());

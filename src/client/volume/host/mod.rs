@@ -17,6 +17,7 @@ mod calls;
 mod maintenance;
 mod mkdir;
 mod mounts;
+mod parking;
 mod plugin;
 pub mod plugin_output;
 mod provision;

@@ -221,6 +221,11 @@ pub(super) async fn ensure(client: &ClientContext, entry: Entry) -> Result<Recor
     let volumes = &client.host_volumes;
     let checked = match record.phase {
         Phase::Creating | Phase::Deleting => return resume(client, record).await,
+        Phase::Parked => {
+            let reason = super::parking::refusal(&record);
+            set_entry(client, record, Status::Ready);
+            return Err(reason);
+        }
         Phase::Created if volumes.static_names.contains(&record.volume.node_key()) => {
             Err("a `host_volume` block of the agent has the same name".to_owned())
         }
@@ -300,7 +305,7 @@ pub(super) fn owns_data(record: &Record) -> bool {
     }
 }
 
-async fn destroy(client: &ClientContext, record: &Record, timeout: Duration) -> Result<(), String> {
+pub(super) async fn destroy(client: &ClientContext, record: &Record, timeout: Duration) -> Result<(), String> {
     if !owns_data(record) {
         return Ok(());
     }
@@ -312,7 +317,7 @@ async fn destroy(client: &ClientContext, record: &Record, timeout: Duration) -> 
     removed.map_err(|error| format!("{}: {error}", record.path().display()))
 }
 
-async fn forget(client: &ClientContext, record: &Record) -> Result<(), String> {
+pub(super) async fn forget(client: &ClientContext, record: &Record) -> Result<(), String> {
     let removed = record.remove(client).await;
     {
         let mut state = client.host_volumes.state();

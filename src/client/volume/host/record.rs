@@ -30,6 +30,8 @@ pub(super) enum Phase {
     #[default]
     Created,
     Deleting,
+    /// A copy that a move has taken out of use, or has not put into use yet. See `parking`.
+    Parked,
 }
 
 /// The creator of a volume's directory.
@@ -59,6 +61,9 @@ pub(super) struct Record {
     pub is_redacted: bool,
     /// Labels of a Docker named volume.
     pub labels: BTreeMap<String, String>,
+    /// The move that last parked the volume.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub move_id: String,
 }
 
 impl Record {
