@@ -36,7 +36,8 @@ pub(in crate::cli) struct Grow {
 /// Demote voters to non-voters
 ///
 /// The server that receives the command remains a voter and becomes the leader, unless -keep names
-/// another. Demoted servers keep replicating the state, but no longer count towards quorum.
+/// another. Demoted servers keep replicating the state, but no longer count towards quorum. In
+/// a cluster with one voter, -keep may name a non-voter, which then replaces it.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Shrink {
     /// Target number of voters; must be odd
@@ -79,12 +80,14 @@ fn server_to_keep<'a>(
     let demotes = u64::try_from(raft.voters()).is_ok_and(|voters| to < voters);
     let Some(wanted) = keep.or_else(|| own_id.filter(|_| demotes)) else { return Ok(None) };
     let name = |peer: &'a RaftPeer| peer.node.rsplit_once('.').map_or("", |(name, _region)| name);
-    let voters = || raft.servers.iter().filter(|peer| peer.voter);
+    // The only voter can be replaced by any server.
+    let is_single = to == 1 && raft.voters() == 1;
+    let voters = || raft.servers.iter().filter(|peer| peer.voter || is_single);
     let matches: Vec<&RaftPeer> = voters()
         .filter(|peer| [peer.id.as_str(), peer.node.as_str(), name(peer)].contains(&wanted))
         .collect();
     let problem = match (&matches[..], keep) {
-        ([peer], _) => return Ok(demotes.then_some(*peer)),
+        ([peer], _) => return Ok((demotes || !peer.voter).then_some(*peer)),
         ([], None) => "this server is not a voter".to_owned(),
         ([], Some(_)) => format!("no voter is called `{wanted}`"),
         _ => format!("several voters are called `{wanted}`"),
@@ -114,7 +117,8 @@ async fn choose_leader(
     if let Some(peer) = kept.filter(|peer| !peer.leader) {
         output::note(format!("transferring leadership to {}", peer.node));
         let path = "/v1/operator/raft/transfer-leadership";
-        client.send(Method::PUT, path, &[("id", &peer.id)], None).await.map_err(failed(context))?;
+        let query = [("id", peer.id.as_str()), ("replace", if peer.voter { "false" } else { "true" })];
+        client.send(Method::PUT, path, &query, None).await.map_err(failed(context))?;
     }
     Ok(kept.map(|peer| peer.id.clone()))
 }

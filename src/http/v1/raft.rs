@@ -133,7 +133,8 @@ pub(crate) async fn remove_peer(cx: &Context, query: &Query) -> HandlerResult {
     }
 }
 
-/// `PUT /v1/operator/raft/transfer-leadership?id=|address=`.
+/// `PUT /v1/operator/raft/transfer-leadership?id=|address=`. With `replace=true`, the target may be
+/// a non-voter that replaces the only voter.
 pub(crate) async fn transfer_leadership(cx: &Context, query: &Query) -> HandlerResult {
     let server = cx.server()?;
     let id = match (query.non_empty("id"), query.non_empty("address")) {
@@ -148,6 +149,9 @@ pub(crate) async fn transfer_leadership(cx: &Context, query: &Query) -> HandlerR
             found.ok_or_else(|| HttpError::bad_request(text()))?.id
         }
     };
+    if query.flag("replace", false)? {
+        server.promote_successor(&id).await.map_err(membership_error)?;
+    }
     match server.hand_over(&id).await {
         Ok(()) => Ok(Body::empty().into_response()),
         Err(error) if error.kind() == ErrorKind::NotFound => {

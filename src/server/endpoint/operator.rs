@@ -13,6 +13,8 @@ use crate::{Server, ServerError};
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 /// A server that has not responded for this long is not a transfer target.
 const MAX_CONTACT_AGE: Duration = Duration::from_secs(2);
+/// Log entries by which the successor of the only voter may lag.
+const MAX_LAG_ENTRIES: u64 = 256;
 
 /// Health of a server, as seen by the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -124,6 +126,33 @@ impl Server {
         if let Err(error) = self.hand_over(&next.to_string()).await {
             tracing::info!(%error, "failed to transfer leadership before shutdown");
         }
+    }
+
+    /// Gives a vote to server `id`, which is about to replace the only voter. Does nothing if there
+    /// are several voters. The caller must complete the change, because two voters tolerate no
+    /// failure.
+    pub async fn promote_successor(&self, id: &str) -> Result<(), ServerError> {
+        let server = self.find_server(id)?;
+        let members = self.raft().members().into_iter();
+        let mut voters: BTreeSet<u64> =
+            members.filter(|one| one.role == Role::Voter).map(|one| one.id).collect();
+        if voters.len() != 1 || !voters.insert(server.id) {
+            return Ok(());
+        }
+        let last = self.raft().stats().last_log_index;
+        let is_current = |progress: &Progress| {
+            is_responsive(progress)
+                && progress.index.is_some_and(|index| last.saturating_sub(index) <= MAX_LAG_ENTRIES)
+        };
+        if !self.raft().progress().get(&server.id).is_some_and(is_current) {
+            let text = format!(
+                "failed to promote server `{}`: it is unreachable or still receiving the state; \
+                 hint: retry when `stead operator autopilot health` lists it as healthy",
+                server.member.name
+            );
+            return Err(ServerError::Conflict(text));
+        }
+        self.raft().change_members(MemberChange::Voters(voters)).await.map_err(ServerError::Members)
     }
 
     /// Transfers leadership to server `id` and waits for the transfer. Fails if that server is a
