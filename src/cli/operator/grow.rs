@@ -117,7 +117,8 @@ async fn choose_leader(
     if let Some(peer) = kept.filter(|peer| !peer.leader) {
         output::note(format!("transferring leadership to {}", peer.node));
         let path = "/v1/operator/raft/transfer-leadership";
-        let query = [("id", peer.id.as_str()), ("replace", if peer.voter { "false" } else { "true" })];
+        let query =
+            [("id", peer.id.as_str()), ("replace", if peer.voter { "false" } else { "true" })];
         client.send(Method::PUT, path, &query, None).await.map_err(failed(context))?;
     }
     Ok(kept.map(|peer| peer.id.clone()))

@@ -96,7 +96,8 @@ impl ClientEndpoint {
         let (volumes, key) = (&self.client.host_volumes, volume.node_key());
         volumes.reached(Stage::Loaded).await;
         let _lock = volumes.lock(&key).await;
-        let is_it = |record: &Record| record.volume.id == volume.id && record.phase == Phase::Created;
+        let is_it =
+            |record: &Record| record.volume.id == volume.id && record.phase == Phase::Created;
         let record = volumes.entry(&key).map(|entry| entry.record).filter(is_it);
         let mut record = record.ok_or_else(|| format!("the node has no volume {}", volume.id))?;
         move_id.clone_into(&mut record.move_id);

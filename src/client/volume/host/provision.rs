@@ -305,7 +305,11 @@ pub(super) fn owns_data(record: &Record) -> bool {
     }
 }
 
-pub(super) async fn destroy(client: &ClientContext, record: &Record, timeout: Duration) -> Result<(), String> {
+pub(super) async fn destroy(
+    client: &ClientContext,
+    record: &Record,
+    timeout: Duration,
+) -> Result<(), String> {
     if !owns_data(record) {
         return Ok(());
     }

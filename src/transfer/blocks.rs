@@ -1,0 +1,96 @@
+//! Reads and hashes the blocks of a regular file, which may be changing.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt as _;
+
+use nix::errno::Errno;
+use nix::unistd::{Whence, lseek};
+
+const BLOCK_LENGTH: usize = 64 << 10;
+/// The unit in which files are compared.
+pub(crate) const BLOCK_BYTES: u64 = BLOCK_LENGTH as u64;
+pub(crate) static ZEROS: [u8; BLOCK_LENGTH] = [0; BLOCK_LENGTH];
+
+/// The first half of a BLAKE3 hash.
+pub(crate) type Hash = [u8; 16];
+/// The hash of every block of zeros, which a hole also stands for.
+pub(crate) const ZERO_HASH: Hash = [0; 16];
+/// The hashes of a file's blocks by their index, without holes.
+pub(crate) type Hashes = BTreeMap<u64, Hash>;
+
+pub(crate) fn is_zero(data: &[u8]) -> bool {
+    ZEROS.starts_with(data)
+}
+
+pub(crate) fn hash(data: &[u8]) -> Hash {
+    let mut hash = ZERO_HASH;
+    if !is_zero(data) {
+        hash.copy_from_slice(&blake3::hash(data).as_bytes()[..size_of::<Hash>()]);
+    }
+    hash
+}
+
+/// Returns the length of a block in a file of `size` bytes, which is 0 beyond its end.
+pub(crate) fn length(block: u64, size: u64) -> usize {
+    let rest = size.saturating_sub(block.saturating_mul(BLOCK_BYTES));
+    usize::try_from(rest).unwrap_or(usize::MAX).min(BLOCK_LENGTH)
+}
+
+/// Returns the next offset of data or of a hole, or `None` at the end of the file.
+fn seek(file: &File, offset: u64, whence: Whence) -> io::Result<Option<u64>> {
+    match lseek(file, offset.cast_signed(), whence) {
+        Ok(found) => Ok(Some(found.cast_unsigned())),
+        Err(Errno::ENXIO) => Ok(None),
+        Err(errno) => Err(errno.into()),
+    }
+}
+
+pub(crate) fn is_sparse(file: &File, size: u64) -> io::Result<bool> {
+    Ok(seek(file, 0, Whence::SeekHole)?.is_some_and(|hole| hole < size))
+}
+
+/// Reads blocks into one buffer.
+#[derive(Debug)]
+pub(crate) struct Reader(Vec<u8>);
+
+impl Reader {
+    pub(crate) fn new() -> Self {
+        Self(vec![0; BLOCK_LENGTH])
+    }
+
+    /// Reads a block of a file that had `size` bytes. If it has shrunk, the rest is zeros.
+    pub(crate) fn read(&mut self, file: &File, block: u64, size: u64) -> io::Result<&[u8]> {
+        let (buffer, mut filled) = (&mut self.0[..length(block, size)], 0);
+        while filled < buffer.len() {
+            match file.read_at(&mut buffer[filled..], block * BLOCK_BYTES + filled as u64)? {
+                0 => break,
+                read => filled += read,
+            }
+        }
+        buffer[filled..].fill(0);
+        Ok(buffer)
+    }
+
+    /// Visits each block that is not entirely in a hole.
+    pub(crate) fn scan(
+        &mut self,
+        file: &File,
+        size: u64,
+        mut visit: impl FnMut(u64, &[u8]) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let mut offset = 0;
+        while offset < size
+            && let Some(start) = seek(file, offset, Whence::SeekData)?.filter(|it| *it < size)
+        {
+            let hole = seek(file, start, Whence::SeekHole)?.unwrap_or(size).clamp(start + 1, size);
+            let end = hole.div_ceil(BLOCK_BYTES);
+            for block in start / BLOCK_BYTES..end {
+                visit(block, self.read(file, block, size)?)?;
+            }
+            offset = end * BLOCK_BYTES;
+        }
+        Ok(())
+    }
+}

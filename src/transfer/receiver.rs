@@ -1,0 +1,252 @@
+//! The destination of a transfer. It applies records, and hashes what it reads back from the disk.
+
+use std::collections::{BTreeSet, HashMap};
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+
+use nix::errno::Errno;
+use nix::fcntl::{AT_FDCWD, AtFlags, FallocateFlags, PosixFadviseAdvice, fallocate, posix_fadvise};
+use nix::sys::stat::{Mode, SFlag, mkdirat, mknodat};
+use nix::unistd::{linkat, symlinkat, syncfs};
+
+use crate::blocks::{self, BLOCK_BYTES, Hashes, Reader, ZEROS};
+use crate::digest::Digest;
+use crate::record::{Decoder, Record, Shape};
+use crate::tree::{ChangeTime, Entry, InodeId, located};
+
+/// The unit of holes within a block.
+const PAGE_BYTES: usize = 4 << 10;
+
+/// The content of a regular file, as it was last read back.
+#[derive(Debug, Default)]
+struct Content {
+    hashes: Hashes,
+    /// The blocks that records have changed since.
+    dirty: BTreeSet<u64>,
+    /// The change time, or `None` if a record has changed it since.
+    changed: Option<ChangeTime>,
+}
+
+/// The file that `Write` and `Punch` change.
+#[derive(Debug)]
+struct Opened {
+    path: PathBuf,
+    file: File,
+    id: InodeId,
+    size: u64,
+    is_sparse: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Receiver {
+    roots: Vec<(PathBuf, Entry)>,
+    tree: usize,
+    opened: Option<Opened>,
+    contents: HashMap<InodeId, Content>,
+}
+
+fn invalid(text: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, text)
+}
+
+impl Receiver {
+    pub(crate) fn open(paths: &[PathBuf]) -> io::Result<Self> {
+        let roots = paths.iter().map(|path| Ok((path.clone(), Entry::root(path)?)));
+        let roots = roots.collect::<io::Result<_>>()?;
+        Ok(Self { roots, tree: 0, opened: None, contents: HashMap::new() })
+    }
+
+    /// Applies complete records.
+    pub(crate) fn apply(&mut self, records: &[u8]) -> io::Result<()> {
+        let mut records = Decoder(records);
+        while let Some(record) = records.read()? {
+            let Err(error) = self.apply_one(&record) else { continue };
+            let path = match record {
+                Record::Tree(_) => None,
+                Record::Write(..) | Record::Punch(_) => self.opened.as_ref().map(|it| &*it.path),
+                Record::Create(path, _)
+                | Record::Link { path, .. }
+                | Record::Remove(path)
+                | Record::Open { path, .. }
+                | Record::Attributes(path, _) => Some(path),
+            };
+            let Some(((root, _), path)) = self.roots.get(self.tree).zip(path) else {
+                return Err(error);
+            };
+            return Err(located(&root.join(path), &error));
+        }
+        Ok(())
+    }
+
+    fn apply_one(&mut self, record: &Record<'_>) -> io::Result<()> {
+        match record {
+            Record::Tree(index) => self.tree = usize::try_from(*index).unwrap_or(usize::MAX),
+            Record::Create(path, shape) => self.create(path, shape)?,
+            Record::Link { path, existing } => {
+                let ((dir, name), existing) = (self.parent(path)?, self.entry(existing)?);
+                linkat(AT_FDCWD, &existing.path(), &dir.file, name, AtFlags::AT_SYMLINK_FOLLOW)?;
+                self.touch(&existing);
+            }
+            Record::Remove(path) => self.parent(path).and_then(|(dir, name)| dir.remove(name))?,
+            Record::Open { path, size, is_sparse } => self.open_file(path, *size, *is_sparse)?,
+            Record::Write(block, data) => self.change(*block)?.write(*block, data)?,
+            Record::Punch(block) => self.change(*block)?.punch(*block)?,
+            Record::Attributes(path, attributes) => {
+                let entry = self.entry(path)?;
+                attributes.apply(&entry)?;
+                self.touch(&entry);
+            }
+        }
+        Ok(())
+    }
+
+    fn entry(&self, path: &Path) -> io::Result<Entry> {
+        self.roots.get(self.tree).ok_or_else(|| invalid("unknown tree"))?.1.open(path)
+    }
+
+    fn parent<'a>(&self, path: &'a Path) -> io::Result<(Entry, &'a OsStr)> {
+        let (parent, name) =
+            path.parent().zip(path.file_name()).ok_or(io::ErrorKind::InvalidData)?;
+        let dir = self.entry(parent)?;
+        // The path of a descriptor would lead through a symlink.
+        if dir.meta.is_dir() { Ok((dir, name)) } else { Err(io::ErrorKind::NotADirectory.into()) }
+    }
+
+    fn touch(&mut self, entry: &Entry) {
+        if let Some(content) = self.contents.get_mut(&entry.id()) {
+            content.changed = None;
+        }
+    }
+
+    fn create(&mut self, path: &Path, shape: &Shape) -> io::Result<()> {
+        let ((dir, name), private) = (self.parent(path)?, Mode::S_IRUSR | Mode::S_IWUSR);
+        match shape {
+            // An empty `lost+found` may exist.
+            Shape::Directory => match mkdirat(&dir.file, name, Mode::S_IRWXU) {
+                Ok(()) | Err(Errno::EEXIST) => {}
+                Err(errno) => return Err(errno.into()),
+            },
+            Shape::Symlink(target) => symlinkat(target, &dir.file, name)?,
+            Shape::Special { format, device } => {
+                let format = SFlag::from_bits_truncate(*format) & SFlag::S_IFMT;
+                mknodat(&dir.file, name, format, private, *device)?;
+            }
+            Shape::File => {
+                mknodat(&dir.file, name, SFlag::S_IFREG, private, 0)?;
+                self.contents.insert(dir.open(Path::new(name))?.id(), Content::default());
+            }
+        }
+        Ok(())
+    }
+
+    fn open_file(&mut self, path: &Path, size: u64, is_sparse: bool) -> io::Result<()> {
+        let entry = self.entry(path)?;
+        if !entry.meta.is_file() {
+            return Err(invalid("expected a regular file"));
+        }
+        let file = File::options().write(true).open(entry.path())?;
+        let content = self.contents.entry(entry.id()).or_default();
+        content.changed = None;
+        if entry.meta.len() != size {
+            file.set_len(size)?;
+            let last = entry.meta.len().min(size) / BLOCK_BYTES;
+            drop(content.hashes.split_off(&last));
+            content.dirty.insert(last);
+        }
+        self.opened = Some(Opened { path: path.to_owned(), file, id: entry.id(), size, is_sparse });
+        Ok(())
+    }
+
+    /// Marks a block of the opened file as dirty.
+    fn change(&mut self, block: u64) -> io::Result<&Opened> {
+        let opened = self.opened.as_ref().filter(|it| blocks::length(block, it.size) > 0);
+        let opened = opened.ok_or_else(|| invalid("block outside a file"))?;
+        self.contents.entry(opened.id).or_default().dirty.insert(block);
+        Ok(opened)
+    }
+
+    /// Makes the trees durable, reads back the blocks that have changed, and returns the digest.
+    pub(crate) fn verify(&mut self) -> io::Result<String> {
+        self.opened = None;
+        let (mut digest, mut reader) = (Digest::default(), Reader::new());
+        let mut before = std::mem::take(&mut self.contents);
+        for (path, _) in &self.roots {
+            let root = Entry::root(path)?;
+            syncfs(File::open(root.path())?).map_err(|errno| located(path, &errno.into()))?;
+            let walked = root.walk(&mut |path, entry| {
+                if !entry.meta.is_file() {
+                    return digest.add(path, entry, None);
+                }
+                let known =
+                    before.remove(&entry.id()).or_else(|| self.contents.remove(&entry.id()));
+                let content = read_back(entry, known, &mut reader)?;
+                digest.add(path, entry, Some(&content.hashes))?;
+                self.contents.insert(entry.id(), content);
+                Ok(())
+            });
+            walked.map_err(|error| located(path, &error))?;
+        }
+        Ok(digest.finish())
+    }
+}
+
+/// Returns the current content of a file. It is read completely if another process has changed it.
+fn read_back(entry: &Entry, known: Option<Content>, reader: &mut Reader) -> io::Result<Content> {
+    let known = known.filter(|it| it.changed.is_none_or(|changed| changed == entry.changed()));
+    let (size, is_known) = (entry.meta.len(), known.is_some());
+    let Content { mut hashes, dirty, .. } = known.unwrap_or_default();
+    if !is_known {
+        reader.scan(&entry.read()?, size, |block, data| {
+            hashes.insert(block, blocks::hash(data));
+            Ok(())
+        })?;
+    } else if !dirty.is_empty() {
+        let file = entry.read()?;
+        let dirty: Vec<u64> =
+            dirty.into_iter().filter(|it| blocks::length(*it, size) > 0).collect();
+        let runs = || dirty.chunk_by(|block, next| block + 1 == *next);
+        // The blocks must come from the disk. All runs are requested before the first is awaited.
+        for advice in
+            [PosixFadviseAdvice::POSIX_FADV_DONTNEED, PosixFadviseAdvice::POSIX_FADV_WILLNEED]
+        {
+            for run in runs() {
+                let (offset, length) = (run[0] * BLOCK_BYTES, run.len() as u64 * BLOCK_BYTES);
+                posix_fadvise(&file, offset.cast_signed(), length.cast_signed(), advice)?;
+            }
+        }
+        for block in &dirty {
+            hashes.insert(*block, blocks::hash(reader.read(&file, *block, size)?));
+        }
+    }
+    Ok(Content { hashes, dirty: BTreeSet::new(), changed: Some(entry.changed()) })
+}
+
+impl Opened {
+    fn write(&self, block: u64, data: &[u8]) -> io::Result<()> {
+        if data.len() != blocks::length(block, self.size) {
+            return Err(invalid("block of the wrong length"));
+        }
+        let offset = block * BLOCK_BYTES;
+        if !self.is_sparse || !data.chunks(PAGE_BYTES).any(blocks::is_zero) {
+            return self.file.write_all_at(data, offset);
+        }
+        self.punch(block)?;
+        let pages = data.chunks(PAGE_BYTES).zip((offset..).step_by(PAGE_BYTES));
+        let mut filled = pages.filter(|(page, _)| !blocks::is_zero(page));
+        filled.try_for_each(|(page, offset)| self.file.write_all_at(page, offset))
+    }
+
+    fn punch(&self, block: u64) -> io::Result<()> {
+        let flags = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
+        let offset = block * BLOCK_BYTES;
+        match fallocate(&self.file, flags, offset.cast_signed(), BLOCK_BYTES.cast_signed()) {
+            Err(Errno::EOPNOTSUPP) => {
+                self.file.write_all_at(&ZEROS[..blocks::length(block, self.size)], offset)
+            }
+            punched => Ok(punched?),
+        }
+    }
+}

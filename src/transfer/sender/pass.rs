@@ -1,0 +1,219 @@
+//! One pass over one tree.
+//!
+//! Copies are tracked by the inode of their source, and entries that are gone are removed last. A
+//! renamed file therefore becomes a new link to its copy, and is not sent again.
+//!
+//! A file is not read again if its change time is the same, and:
+//!
+//! - That time was well before the pass that read it. Timestamps are coarse, so a write shortly after
+//!   another may leave them equal.
+//! - Its dirty pages were written back before it was read. Only the first write to a clean page of a
+//!   shared mapping updates the time.
+//! - Its file system is known to behave like this.
+
+use std::cmp::Ordering;
+use std::fs::File;
+use std::io;
+use std::ops::Bound;
+use std::path::{Path, PathBuf};
+
+use nix::sys::statfs::{BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, fstatfs};
+use stead_sys::clock;
+
+use super::output::Output;
+use super::{Inode, Kind, Model, Name};
+use crate::blocks::{self, Hashes, Reader};
+use crate::record::{Attributes, Record, Shape};
+use crate::tree::Entry;
+
+/// Exceeds the granularity of timestamps, which is 1 s on ext4 with small inodes.
+const SETTLE_SECONDS: i64 = 2;
+/// After this many files, one sync of the whole file system is cheaper.
+const MAX_FILE_SYNCS: usize = 256;
+
+struct Pass<'a, 'o> {
+    model: &'a mut Model,
+    output: &'a mut Output<'o>,
+    number: u32,
+    /// Change times before this one are settled. `None` if no later pass can rely on them.
+    settled_before: Option<i64>,
+    syncs: usize,
+    reader: Reader,
+}
+
+pub(super) fn run(
+    root: &Entry,
+    model: &mut Model,
+    number: u32,
+    is_final: bool,
+    output: &mut Output<'_>,
+) -> io::Result<()> {
+    let file_system = fstatfs(&root.file)?.filesystem_type();
+    let is_reliable = [EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, BTRFS_SUPER_MAGIC].contains(&file_system);
+    let now = clock::unix_nanos() / 1_000_000_000;
+    let settled_before = (is_reliable && !is_final).then_some(now - SETTLE_SECONDS);
+    let mut pass = Pass { model, output, number, settled_before, syncs: 0, reader: Reader::new() };
+    root.walk(&mut |path, entry| {
+        if entry.meta.is_dir() { pass.directory(path, entry) } else { pass.leaf(path, entry) }
+    })?;
+    pass.finish()
+}
+
+impl Pass<'_, '_> {
+    fn directory(&mut self, path: &Path, entry: &Entry) -> io::Result<()> {
+        let wanted = Attributes::of(entry)?;
+        if let Some(Name { pass, kind: Kind::Directory { attributes, is_stale } }) =
+            self.model.names.get_mut(path)
+        {
+            *is_stale |= *attributes != wanted;
+            (*pass, *attributes) = (self.number, wanted);
+        } else {
+            self.remove(path)?;
+            let kind = Kind::Directory { attributes: wanted, is_stale: true };
+            self.add(path, kind, &Record::Create(path, Shape::Directory))?;
+        }
+        self.output.advance(entry.allocated())
+    }
+
+    fn leaf(&mut self, path: &Path, entry: &Entry) -> io::Result<()> {
+        let (id, shape) = (entry.id(), entry.shape()?);
+        // The file system has reused the inode's number.
+        if let Some(other) = self.model.inodes.get(&id).filter(|known| known.shape != shape) {
+            other.paths.clone().iter().try_for_each(|path| self.remove(path))?;
+        }
+        match self.model.names.get_mut(path) {
+            Some(Name { pass, kind: Kind::Link(known) }) if *known == id => *pass = self.number,
+            Some(_) | None => self.link(path, entry, shape)?,
+        }
+        let Some(mut inode) = self.model.inodes.remove(&id) else { return Ok(()) };
+        let updated = self.update(path, entry, &mut inode);
+        self.model.inodes.insert(id, inode);
+        updated
+    }
+
+    /// Makes `path` a link to the copy of `entry`, which is created if necessary.
+    fn link(&mut self, path: &Path, entry: &Entry, shape: Shape) -> io::Result<()> {
+        self.remove(path)?;
+        let inode = self.model.inodes.entry(entry.id()).or_insert_with(|| Inode {
+            shape: shape.clone(),
+            paths: [].into(),
+            hashes: Hashes::new(),
+            pass: 0,
+            changed: (0, 0),
+            is_settled: false,
+        });
+        let existing = inode.paths.first().cloned();
+        inode.paths.insert(path.to_owned());
+        let record = match &existing {
+            Some(existing) => Record::Link { path, existing },
+            None => Record::Create(path, shape),
+        };
+        self.add(path, Kind::Link(entry.id()), &record)
+    }
+
+    fn update(&mut self, path: &Path, entry: &Entry, inode: &mut Inode) -> io::Result<()> {
+        if std::mem::replace(&mut inode.pass, self.number) == self.number {
+            return Ok(());
+        }
+        if inode.is_settled && inode.changed == entry.changed() {
+            return self.output.advance(entry.allocated());
+        }
+        inode.changed = entry.changed();
+        inode.is_settled = self.settled_before.is_some_and(|limit| inode.changed.0 < limit);
+        if entry.meta.is_file() {
+            let file = entry.read()?;
+            if inode.is_settled {
+                self.write_back(&file)?;
+            }
+            self.content(path, &file, entry.meta.len(), &mut inode.hashes)?;
+        }
+        self.output.push(&Record::Attributes(path, Attributes::of(entry)?))
+    }
+
+    /// Sends the blocks that differ from `hashes`.
+    fn content(
+        &mut self,
+        path: &Path,
+        file: &File,
+        size: u64,
+        hashes: &mut Hashes,
+    ) -> io::Result<()> {
+        let (output, mut before) = (&mut *self.output, std::mem::take(hashes));
+        output.push(&Record::Open { path, size, is_sparse: blocks::is_sparse(file, size)? })?;
+        self.reader.scan(file, size, |block, data| {
+            let hash = blocks::hash(data);
+            hashes.insert(block, hash);
+            if before.remove(&block) != Some(hash) {
+                output.push(&Record::Write(block, data))?;
+            }
+            output.advance(data.len() as u64)
+        })?;
+        let mut holes = before.into_keys().filter(|block| blocks::length(*block, size) > 0);
+        holes.try_for_each(|block| output.push(&Record::Punch(block)))
+    }
+
+    fn write_back(&mut self, file: &File) -> io::Result<()> {
+        self.syncs += 1;
+        match self.syncs.cmp(&MAX_FILE_SYNCS) {
+            Ordering::Less => file.sync_data(),
+            Ordering::Equal => Ok(nix::unistd::syncfs(file)?),
+            Ordering::Greater => Ok(()),
+        }
+    }
+
+    fn add(&mut self, path: &Path, kind: Kind, record: &Record<'_>) -> io::Result<()> {
+        self.model.names.insert(path.to_owned(), Name { pass: self.number, kind });
+        self.change_parent(path, record)
+    }
+
+    /// Removes an entry of the receiver, if it exists, with everything below it.
+    fn remove(&mut self, path: &Path) -> io::Result<()> {
+        let Model { names, inodes } = &mut *self.model;
+        let following = names.range::<Path, _>((Bound::Included(path), Bound::Unbounded));
+        let below = following.map(|(name, _)| name).take_while(|name| name.starts_with(path));
+        let removed: Vec<PathBuf> = below.cloned().collect();
+        for path in &removed {
+            if let Some(Name { kind: Kind::Link(id), .. }) = names.remove(path)
+                && let Some(inode) = inodes.get_mut(&id)
+                && inode.paths.remove(path)
+                && inode.paths.is_empty()
+            {
+                inodes.remove(&id);
+            }
+        }
+        if removed.is_empty() {
+            return Ok(());
+        }
+        if path.as_os_str().is_empty() {
+            // The root stays. It is a file that another has replaced, so its content is unknown.
+            return self.output.push(&Record::Open { path, size: 0, is_sparse: false });
+        }
+        self.change_parent(path, &Record::Remove(path))
+    }
+
+    /// Sends a record that changes the times of the parent of `path`. The root always exists.
+    fn change_parent(&mut self, path: &Path, record: &Record<'_>) -> io::Result<()> {
+        let Some(parent) = path.parent() else { return Ok(()) };
+        if let Some(Name { kind: Kind::Directory { is_stale, .. }, .. }) =
+            self.model.names.get_mut(parent)
+        {
+            *is_stale = true;
+        }
+        self.output.push(record)
+    }
+
+    fn finish(mut self) -> io::Result<()> {
+        let gone = self.model.names.iter().filter(|(_, name)| name.pass != self.number);
+        for path in gone.map(|(path, _)| path.clone()).collect::<Vec<_>>() {
+            self.remove(&path)?;
+        }
+        for (path, name) in &mut self.model.names {
+            if let Kind::Directory { attributes, is_stale } = &mut name.kind
+                && std::mem::take(is_stale)
+            {
+                self.output.push(&Record::Attributes(path, attributes.clone()))?;
+            }
+        }
+        Ok(())
+    }
+}
