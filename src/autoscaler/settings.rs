@@ -33,6 +33,53 @@ impl Default for Settings {
     }
 }
 
+impl Settings {
+    /// Returns the kind of the source that a check names, if it exists.
+    pub fn source(&self, name: &str) -> Option<SourceKind> {
+        match self.sources.get(name) {
+            Some(plugin) => SourceKind::of(&plugin.driver),
+            None => SourceKind::of(name).filter(|kind| *kind == SourceKind::Cluster),
+        }
+    }
+}
+
+/// The implemented drivers of `apm` blocks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SourceKind {
+    /// The cluster's own metrics.
+    Cluster,
+    Prometheus,
+}
+
+impl SourceKind {
+    pub fn of(driver: &str) -> Option<Self> {
+        match driver {
+            "nomad-apm" | "nomad_apm" | "nomad" | "stead" => Some(Self::Cluster),
+            "prometheus" => Some(Self::Prometheus),
+            _ => None,
+        }
+    }
+}
+
+/// The implemented drivers of `target` blocks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TargetKind {
+    Group,
+    Hetzner,
+}
+
+impl TargetKind {
+    /// The plugins for Hetzner Cloud have several names, such as `hcloud-server` and
+    /// `nomad-hcloud-autoscaler`.
+    pub fn of(driver: &str) -> Option<Self> {
+        match driver {
+            "nomad-target" | "nomad" => Some(Self::Group),
+            _ if driver.contains("hcloud") || driver.contains("hetzner") => Some(Self::Hetzner),
+            _ => None,
+        }
+    }
+}
+
 /// An `apm` or `target` block, as in nomad-autoscaler's configuration.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Plugin {

@@ -72,7 +72,7 @@ pub struct TargetStatus {
     pub count: i64,
     /// The reason why the target cannot be scaled now, such as a running deployment.
     pub busy: Option<String>,
-    /// Time of the latest change by anything other than this policy, or zero. It starts the
-    /// cooldown.
+    /// Time of the latest change of the count, or zero. It starts a cooldown, even if the policy
+    /// did not cause it.
     pub changed_at: Timestamp,
 }

@@ -42,6 +42,8 @@ pub struct AutoscalerPolicy {
     pub status: String,
     /// The reason for the status, with the fix if there is one.
     pub explanation: String,
+    /// Parts of the policy that are ignored or adjusted.
+    pub warnings: Vec<String>,
     /// Time of the latest evaluation, or zero.
     pub evaluated_at: Timestamp,
     /// End of the cooldown that delays a change, or zero.
@@ -125,4 +127,11 @@ pub struct AutoscalerEvent {
     pub reason: String,
     /// The reason why the change failed. Empty if it succeeded.
     pub error: String,
+}
+
+/// Formats a query's value with at most two decimals, or more if it is below 0.1.
+pub fn format_metric(value: f64) -> String {
+    let decimals = if value.abs() < 0.1 { 4 } else { 2 };
+    let text = format!("{value:.decimals$}");
+    text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }

@@ -40,6 +40,7 @@ fuzz_target!(|bytes: &[u8]| {
         assert_eq!(stead_connect::intentions::parse(&text, "other"), Ok(id));
     }
     stead_update::fuzz(&text);
+    stead_autoscaler::fuzz(&text);
     stead_docker::fuzz::request(&text);
     drop((
         stead_model::consul::check_key(&text),
