@@ -32,6 +32,7 @@ impl Section {
     pub(crate) const VOLUMES: Self = Self::new("Volumes", "/ui/volumes", Icon::VOLUMES, 'u');
     pub(crate) const IMAGES: Self = Self::new("Images", "/ui/images", Icon::IMAGES, 'i');
     pub(crate) const VARIABLES: Self = Self::new("Variables", "/ui/variables", Icon::KEY, 'v');
+    pub(crate) const SCALING: Self = Self::new("Scaling", "/ui/scaling", Icon::SCALE, 'c');
     pub(crate) const BACKUPS: Self = Self::new("Backups", "/ui/backups", Icon::BACKUPS, 'b');
     pub(crate) const UPDATES: Self = Self::new("Updates", "/ui/updates", Icon::UPDATES, 'p');
     pub(crate) const ALERTS: Self = Self::new("Alerts", "/ui/alerts", Icon::BELL, 'l');
@@ -54,7 +55,7 @@ impl Section {
                 Self::VARIABLES,
             ],
         ),
-        ("Maintenance", &[Self::BACKUPS, Self::UPDATES, Self::ALERTS]),
+        ("Maintenance", &[Self::BACKUPS, Self::UPDATES, Self::SCALING, Self::ALERTS]),
         ("Cluster", &[Self::NODES, Self::SERVERS, Self::ACCESS, Self::DOCTOR]),
     ];
 

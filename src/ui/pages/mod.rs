@@ -14,6 +14,7 @@ mod login;
 pub(crate) mod logs;
 mod nodes;
 mod overview;
+mod scaling;
 mod search;
 mod servers;
 mod services;
@@ -48,6 +49,7 @@ const AREAS: &[&[Route]] = &[
     variables::ROUTES,
     backups::ROUTES,
     updates::ROUTES,
+    scaling::ROUTES,
     alerts::ROUTES,
     search::ROUTES,
     allocations::NOMAD_ROUTES,
