@@ -315,6 +315,7 @@ impl AgentInfoSource for AgentInfo {
 
     fn preflight(&self, job: &stead_model::Job, state: Option<&stead_state::State>) -> Preflight {
         let mut found = preflight::check(job, state);
+        found.warnings.extend(super::autoscaler::warnings(job, &self.config.autoscaler));
         found
             .warnings
             .extend(state.into_iter().flat_map(|state| self.ingress.port_warnings(job, state)));

@@ -56,9 +56,8 @@ pub fn decide(policy: &Policy, count: i64, readings: &[Reading]) -> Decision {
         })
     };
     let (fatal, cautious) = (failed(OnError::Fail), failed(OnError::PreventDecrease));
-    let best = winner(policy, count, &proposals).filter(|(_, wanted)| {
-        fatal.is_none() && (cautious.is_none() || *wanted > count)
-    });
+    let best = winner(policy, count, &proposals)
+        .filter(|(_, wanted)| fatal.is_none() && (cautious.is_none() || *wanted > count));
     let mut reason = match best.map(|(index, _)| index).or(fatal).or(cautious) {
         Some(index) => explain(index),
         None => "no check has a result".to_owned(),
@@ -178,7 +177,9 @@ mod tests {
     /// A policy from 1 to 10 with a `pass-through` check for each string of attributes.
     fn policy(checks: &[&str]) -> Policy {
         let check = |(index, more): (usize, &&str)| {
-            format!("check \"c{index}\" {{\nquery = \"avg_cpu\"\n{more}\nstrategy \"pass-through\" {{}}\n}}")
+            format!(
+                "check \"c{index}\" {{\nquery = \"avg_cpu\"\n{more}\nstrategy \"pass-through\" {{}}\n}}"
+            )
         };
         of_job(&checks.iter().enumerate().map(check).collect::<Vec<_>>().join("\n")).unwrap()
     }
@@ -186,7 +187,11 @@ mod tests {
     /// Decides at a count of 5. A negative value stands for a failed query.
     fn decided(checks: &[&str], values: &[f64]) -> Decision {
         let reading = |value: &f64| {
-            if *value < 0.0 { Reading::Failed("down".into()) } else { Reading::Values(vec![*value]) }
+            if *value < 0.0 {
+                Reading::Failed("down".into())
+            } else {
+                Reading::Values(vec![*value])
+            }
         };
         decide(&policy(checks), 5, &values.iter().map(reading).collect::<Vec<_>>())
     }
@@ -227,7 +232,8 @@ mod tests {
         }
         let failed = decided(&[""], &[-1.0]);
         assert_eq!((failed.reason.as_str(), failed.has_failed), ("check \"c0\": down", true));
-        let skipped = decide(&policy(&["", ""]), 5, &[Reading::Skipped, Reading::Values(vec![2.0])]);
+        let skipped =
+            decide(&policy(&["", ""]), 5, &[Reading::Skipped, Reading::Values(vec![2.0])]);
         assert_eq!((skipped.count, skipped.has_failed), (2, false));
         assert_eq!(decide(&policy(&[""]), 0, &[Reading::Failed(String::new())]).count, 1);
     }
@@ -260,8 +266,10 @@ mod tests {
 
     #[test]
     fn a_threshold_on_own_metrics_needs_consecutive_values_at_one_count() {
-        let strategy = "strategy \"threshold\" {\nlower_bound = 70\ndelta = 1\nwithin_bounds_trigger = 2\n}";
-        let policy = of_job(&format!("check \"a\" {{\nquery = \"avg_cpu\"\n{strategy}\n}}")).unwrap();
+        let strategy =
+            "strategy \"threshold\" {\nlower_bound = 70\ndelta = 1\nwithin_bounds_trigger = 2\n}";
+        let policy =
+            of_job(&format!("check \"a\" {{\nquery = \"avg_cpu\"\n{strategy}\n}}")).unwrap();
         let (mut samples, mut count) = (Samples::default(), 1);
         let counts = [90.0, 10.0, 90.0, 90.0, 90.0, 90.0].map(|value| {
             let mut readings = [Reading::Values(vec![value])];

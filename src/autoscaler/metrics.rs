@@ -83,7 +83,8 @@ mod tests {
             (Resource::Memory, false, 67_108_864.0),
             (Resource::Memory, true, 25.0),
         ] {
-            let query = UsageQuery { of: owner(), aggregate: Aggregate::Sum, resource, is_relative };
+            let query =
+                UsageQuery { of: owner(), aggregate: Aggregate::Sum, resource, is_relative };
             assert_eq!(of_allocation(&query, &alloc(), &stats), Some(value));
             assert_eq!(of_allocation(&query, &alloc(), &AllocStats::default()), None);
         }

@@ -16,6 +16,8 @@ use url::Url;
 
 use crate::policy::PrometheusQuery;
 
+const KEYS: [&str; 5] =
+    ["address", "basic_auth_user", "basic_auth_password", "ca_cert", "skip_verify"];
 const MAX_RESPONSE_BYTES: usize = 4 << 20;
 const MAX_ERROR_CHARS: usize = 300;
 /// Prometheus refuses a range with more than 11,000 points.
@@ -47,16 +49,17 @@ impl Prometheus {
             let invalid = |reason| (key.clone(), reason);
             match (key.as_str(), key.strip_prefix("header_")) {
                 (_, Some(name)) => {
-                    let header = HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok());
-                    let (name, mut value) = header.ok_or_else(|| invalid("expected an HTTP header"))?;
+                    let header =
+                        HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok());
+                    let (name, mut value) =
+                        header.ok_or_else(|| invalid("expected an HTTP header"))?;
                     value.set_sensitive(true);
                     headers.insert(name, value);
                 }
                 ("skip_verify", _) if value.parse::<bool>().is_err() => {
                     return Err(invalid("expected true or false"));
                 }
-                ("address" | "basic_auth_user" | "basic_auth_password", _)
-                | ("ca_cert" | "skip_verify", _) => {}
+                _ if KEYS.contains(&key.as_str()) => {}
                 _ => {
                     return Err(invalid(
                         "expected `address`, `basic_auth_user`, `basic_auth_password`, `ca_cert`, \
@@ -150,7 +153,9 @@ pub(crate) fn values(status: StatusCode, body: &[u8]) -> Result<Vec<f64>, String
         }
         (Some("vector" | "matrix"), Some(several)) => {
             let count = several.len();
-            return Err(format!("the query returned {count} series; hint: aggregate it with `sum`"));
+            return Err(format!(
+                "the query returned {count} series; hint: aggregate it with `sum`"
+            ));
         }
         _ => {
             return Err(format!(

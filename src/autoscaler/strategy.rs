@@ -10,9 +10,18 @@ const ROUNDING_ERROR: f64 = 1e-9;
 #[derive(Debug, Clone, PartialEq)]
 pub enum Strategy {
     /// Multiplies the count by value ÷ `target`, unless that factor is within 1 ± `tolerance`.
-    TargetValue { target: f64, tolerance: f64, step: Step },
+    TargetValue {
+        target: f64,
+        tolerance: f64,
+        step: Step,
+    },
     /// Applies `change` if `trigger` values are at least `lower` and below `upper`.
-    Threshold { lower: Option<f64>, upper: Option<f64>, trigger: usize, change: Change },
+    Threshold {
+        lower: Option<f64>,
+        upper: Option<f64>,
+        trigger: usize,
+        change: Change,
+    },
     /// Uses the value as the count.
     PassThrough(Step),
     FixedValue(i64),
@@ -139,7 +148,7 @@ pub(crate) fn to_float(count: i64) -> f64 {
 mod tests {
     use proptest::prelude::*;
 
-    use super::*;
+    use super::{Strategy, *};
 
     fn count(strategy: &Strategy, count: i64, values: &[f64]) -> i64 {
         strategy.propose(count, values).unwrap().count

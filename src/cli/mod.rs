@@ -57,6 +57,7 @@ mod reference;
 mod request;
 mod resolve;
 mod scaling;
+mod scaling_status;
 mod server;
 mod service;
 mod setup;
@@ -158,7 +159,7 @@ enum Command {
     /// Inspect CSI plugins
     #[command(subcommand)]
     Plugin(plugin::Command),
-    /// Inspect scaling policies
+    /// Inspect scaling policies and the autoscaler
     #[command(subcommand)]
     Scaling(scaling::Command),
     /// Inspect and manage servers

@@ -7,10 +7,10 @@ use serde_json::Value;
 
 use super::client::{Client, escape};
 use super::exit::{Failure, Outcome};
-use super::format;
 use super::output::{pairs, row, table};
 use super::output_format::OutputFormat;
 use super::request::get;
+use super::{format, scaling_status};
 
 const LIST_PATH: &str = "/v1/scaling/policies";
 
@@ -19,6 +19,7 @@ pub(super) enum Command {
     /// Inspect the scaling policies of jobs
     #[command(subcommand)]
     Policy(PolicyCommand),
+    Status(scaling_status::Args),
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -80,10 +81,11 @@ impl Policy {
     }
 }
 
-pub(super) async fn run(Command::Policy(command): Command, client: &Client) -> Outcome {
+pub(super) async fn run(command: Command, client: &Client) -> Outcome {
     let args = match command {
-        PolicyCommand::Info(args) => return info(&args, client).await,
-        PolicyCommand::List(args) => args,
+        Command::Status(args) => return scaling_status::run(&args, client).await,
+        Command::Policy(PolicyCommand::Info(args)) => return info(&args, client).await,
+        Command::Policy(PolicyCommand::List(args)) => args,
     };
     let filters = [("job", &args.job), ("type", &args.kind)].into_iter();
     let query: Vec<_> = filters.filter_map(|(key, value)| Some((key, value.as_deref()?))).collect();

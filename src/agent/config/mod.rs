@@ -9,6 +9,7 @@
 
 mod address_template;
 mod addresses;
+mod autoscaler;
 mod block;
 mod changes;
 pub mod client;
@@ -123,6 +124,8 @@ pub struct Config {
     pub ui: UiConfig,
     /// The `ingress` block.
     pub ingress: stead_ingress::Settings,
+    /// The `autoscaler` block.
+    pub autoscaler: stead_autoscaler::settings::Settings,
     /// The `consul` block.
     pub consul: stead_consul::ConsulConfig,
     /// The `vault` block.
@@ -275,6 +278,7 @@ impl ConfigResolver<'_> {
             join_token: o.join_token.clone(),
             ui: UiConfig::resolve(s, &mut warnings),
             ingress: ingress::resolve(s)?,
+            autoscaler: autoscaler::resolve(s)?,
             consul: consul::resolve(s, &self.host_facts.environment, &mut warnings),
             search: search::resolve(s, &mut warnings),
             vault: vault::resolve(s, &mut warnings),

@@ -251,6 +251,11 @@ const TABLE: &[(Kind, Support, &str)] = &[
     (List, Supported, "ingress.acme.dns.*.command ingress.acme.dns.*.namespaces"),
     (Bool, Supported, "ingress.acme.dns.*.wildcard"),
     (Duration, Supported, "ingress.acme.dns.*.propagation_timeout"),
+    // Autoscaler
+    (Bool, Supported, "autoscaler.enabled"),
+    (Text, Supported, "autoscaler.policy_dir autoscaler.apm.*.driver autoscaler.target.*.driver"),
+    (Duration, Supported, "autoscaler.default_cooldown autoscaler.default_evaluation_interval"),
+    (Any, Supported, "autoscaler.apm.*.config.* autoscaler.target.*.config.*"),
     // Other blocks
     (Bool, Supported, "acl.enabled"),
     (Text, Supported, "acl.admin_user"),

@@ -7,7 +7,6 @@
 use jiff::tz::TimeZone;
 use serde_json::Value;
 use stead_model::cron::Cron;
-use stead_model::group::ScalingPolicy;
 use stead_model::named_volume::{mount_options, mount_options_mut};
 use stead_model::network::NetworkResource;
 use stead_model::policy::PeriodicConfig;
@@ -175,12 +174,6 @@ fn unsupported_in_group(group: &TaskGroup) -> Vec<&'static str> {
         shares && has_duplicate_target_port(group),
         "two ports with the same `to` (the containers of a group share one network namespace, \
          so only one can bind the port)",
-    );
-    let has_policy =
-        |scaling: &ScalingPolicy| scaling.policy.as_ref().is_some_and(|policy| !policy.is_empty());
-    flag_if(
-        group.scaling.as_ref().is_some_and(has_policy),
-        "scaling policy (there is no autoscaler; `min` and `max` are enforced)",
     );
     flag_if(
         stead_model::ephemeral_disk::is_sticky(group)

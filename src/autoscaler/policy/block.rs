@@ -158,7 +158,9 @@ fn scalar(value: &Value) -> Option<String> {
 fn flatten(value: &Value) -> String {
     let parts: Vec<String> = match value {
         Value::Array(items) => items.iter().map(flatten).collect(),
-        Value::Object(map) => map.iter().map(|(key, it)| format!("{key}={}", flatten(it))).collect(),
+        Value::Object(map) => {
+            map.iter().map(|(key, it)| format!("{key}={}", flatten(it))).collect()
+        }
         other => return scalar(other).unwrap_or_default(),
     };
     parts.join(",")

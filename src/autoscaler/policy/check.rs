@@ -149,7 +149,8 @@ fn read_strategy(kind: &str, block: &mut Block<'_>) -> Result<Strategy, String> 
     match kind {
         "target-value" => {
             let expected = "a number of 0 or more, such as 70 or 0.5";
-            let parse = |text: &str| text.parse::<f64>().ok().filter(|n| n.is_finite() && *n >= 0.0);
+            let parse =
+                |text: &str| text.parse::<f64>().ok().filter(|n| n.is_finite() && *n >= 0.0);
             let target = block.parse("target", expected, parse)?;
             let target = target.ok_or_else(|| block.missing("target"))?;
             let tolerance = block.parse("threshold", expected, parse)?.unwrap_or(DEFAULT_TOLERANCE);

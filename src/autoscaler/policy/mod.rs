@@ -51,7 +51,9 @@ impl Policy {
     /// Returns the reason why the policy is not evaluated at `now`, if there is one.
     pub fn pause(&self, now: Timestamp) -> Option<&'static str> {
         if !self.enabled {
-            return Some("the policy is disabled; hint: set `enabled = true` in its `scaling` block");
+            return Some(
+                "the policy is disabled; hint: set `enabled = true` in its `scaling` block",
+            );
         }
         let is_outside = self.schedule.as_ref().is_some_and(|schedule| !schedule.contains(now));
         is_outside.then_some("the policy is outside its schedule")

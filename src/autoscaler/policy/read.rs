@@ -106,7 +106,9 @@ fn from_block(
 fn read(header: Header, mut block: Block<'_>, settings: &Settings) -> Result<Policy, String> {
     let Header { name, file, enabled, mut min, max, owner, mut warnings } = header;
     if !(0..=max).contains(&min) {
-        return Err(block.error(format_args!("invalid min {min}: expected 0 to max, which is {max}")));
+        return Err(
+            block.error(format_args!("invalid min {min}: expected 0 to max, which is {max}"))
+        );
     }
     let (target, is_dry_run) = read_target(&mut block, owner, settings, &mut warnings)?;
     let mut period = |key: &str, default: Nanos| match block.duration(key)? {
@@ -171,7 +173,9 @@ fn read_target(
     warnings: &mut Vec<String>,
 ) -> Result<(Target, bool), String> {
     let Some((label, mut block)) = policy.one_labelled("target")? else {
-        return owner.map(|own| (Target::Group(own), false)).ok_or_else(|| policy.missing("target"));
+        return owner
+            .map(|own| (Target::Group(own), false))
+            .ok_or_else(|| policy.missing("target"));
     };
     let is_dry_run = block.flag("dry-run")?.unwrap_or(false);
     let default = || Plugin { driver: label.to_owned(), ..Plugin::default() };
@@ -183,7 +187,8 @@ fn read_target(
             Target::Nodes(NodeTarget { pool: Pool::from_config(&config), config, plugin })
         }
         Some(TargetKind::Hetzner) => {
-            let text = "a job cannot scale servers; hint: move the policy to a file in `policy_dir`";
+            let text =
+                "a job cannot scale servers; hint: move the policy to a file in `policy_dir`";
             return Err(block.error(text));
         }
         None => {

@@ -67,6 +67,7 @@ impl Schedule {
 
 fn cron(block: &mut Block<'_>, key: &str) -> Result<Option<Cron>, String> {
     let expected = "a cron expression with five fields, such as `0 8 * * 1-5`";
-    let parse = |text: &str| Cron::parse(text).ok().filter(|_| text.split_whitespace().count() == 5);
+    let parse =
+        |text: &str| Cron::parse(text).ok().filter(|_| text.split_whitespace().count() == 5);
     block.parse(key, expected, parse)
 }

@@ -106,7 +106,11 @@ fn an_error_names_the_blocks_and_the_value() {
         ("check \"queue\"", "check", "expected `check \"<name>\" { … }`"),
         ("-allocated_memory", "-allocated_disk", "invalid query `percentage-allocated_disk`"),
         ("\"pass-through\" {}", "\"threshold\" { delta = 1 }", "`lower_bound` or `upper_bound`"),
-        ("\"pass-through\" {}", "\"threshold\" {\nupper_bound = 1\ndelta = 1\n}", "an instant query"),
+        (
+            "\"pass-through\" {}",
+            "\"threshold\" {\nupper_bound = 1\ndelta = 1\n}",
+            "an instant query",
+        ),
     ] {
         let found = of_file(&FILE.replace(old, new)).unwrap_err();
         assert!(found.starts_with("p.hcl: scaling \"workers\": "), "{found}");
@@ -135,7 +139,10 @@ fn a_job_reaches_only_its_own_group_and_namespace() {
     let of = GroupTarget { job: JobKey::new("apps", "b/c"), group: "a".to_owned() };
     let usage =
         UsageQuery { of, aggregate: Aggregate::Max, resource: Resource::Cpu, is_relative: false };
-    assert_eq!(query("taskgroup_max_cpu/a/b/c").unwrap().checks[0].query, Some(Query::Usage(usage)));
+    assert_eq!(
+        query("taskgroup_max_cpu/a/b/c").unwrap().checks[0].query,
+        Some(Query::Usage(usage))
+    );
     let pool = Pool { node_class: Some("a b".to_owned()), ..Pool::default() };
     for subject in ["node_class=a%20b", "a b/class"] {
         let policy = query(&format!("node_percentage-allocated_cpu/{subject}")).unwrap();
