@@ -28,6 +28,7 @@ mod mesh;
 mod migrate;
 mod network;
 mod raft;
+mod regions;
 mod server;
 mod updates;
 mod vault;

@@ -188,6 +188,20 @@ fn grow_replace_a_server_and_shrink() {
     assert_eq!(voters(&lab), 1);
 }
 
+#[test]
+fn federate_two_clusters() {
+    let Some(lab) = installed(&SERVERS[..2]) else { return };
+    // The second cluster has a certificate for `global` before it is renamed.
+    lab.sh("server2", "mkdir -p /etc/stead; echo 'tls { rpc = true }' >/etc/stead/cluster.hcl");
+    lab.sh("server2", "stead setup -yes; [ -e /var/lib/stead/tls/cert.pem ]");
+    wait_for_nodes(&lab, "server2", 1);
+    lab.sh("server2", "stead var put photos album=1");
+    let members = lab.follow("regions", "Federate two clusters");
+    assert!(members.contains("server1.global") && members.contains("server2.eu"), "{members}");
+    let read = "stead var get -region eu -token \"$TOKEN\" -item album photos";
+    lab.wait_for("server1", &format!("[ $({read}) = 1 ]"));
+}
+
 fn recovers_from_quorum_loss(procedure: &str) {
     let Some(lab) = three_servers() else { return };
     lab.sh("server2", "systemctl stop stead");
