@@ -13,7 +13,8 @@ pub mod swim;
 pub fn fuzz(bytes: &[u8]) {
     let known = [directory::Region { name: "a".to_owned(), ..directory::Region::default() }];
     let server = directory::RegionServer::default();
-    let mut pool = swim::Gossip::new(swim::Peer { generation: 1, region: "b".to_owned(), server }, 0);
+    let mut pool =
+        swim::Gossip::new(swim::Peer { generation: 1, region: "b".to_owned(), server }, 0);
     drop(pool.receive(&["a".to_owned()], bytes, std::time::Duration::ZERO));
     if let Ok(received) = serde_json::from_slice(bytes) {
         let changed = directory::merge(&directory::Region::default(), &known, "a", received);

@@ -37,7 +37,8 @@ fn requests_reach_the_other_region_and_survive_its_loss() {
         wait_for_regions(agent, &["eu", "global"]);
     }
     let members = ok(&laptop, "server members");
-    let members: Vec<Vec<&str>> = members.lines().map(|it| it.split_whitespace().take(5).collect()).collect();
+    let members: Vec<Vec<&str>> =
+        members.lines().map(|it| it.split_whitespace().take(5).collect()).collect();
     assert_eq!(members[1], ["server-1.global", "10.88.0.1", "4647", "alive", "true"]);
     assert_eq!(members[2], ["server-2.eu", "10.88.0.2", "4647", "alive", "true"]);
     assert_eq!(ok(&home, "operator raft list-peers").lines().count(), 2, "Raft stays separate");
@@ -90,9 +91,13 @@ fn use_a_job_in_eu(laptop: &Agent) {
     assert_eq!(json_of(laptop, "job inspect -region eu sleeper")["Job"]["Region"], "eu");
     assert_eq!(laptop.api("/v1/jobs"), json!([]));
     assert!(ok(laptop, "job plan sleeper.hcl").contains("Job: \"sleeper\""));
+    let run = laptop.cli(&["job", "run", "-detach", "-region", "global", "sleeper.hcl"]);
+    let note = String::from_utf8_lossy(&run.stderr);
+    assert!(run.status.success() && note.contains("using region \"eu\""), "{run:?}");
 
     until_prints(laptop, "alloc logs -region eu -stderr -job sleeper", "err\n");
-    let mut follow = laptop.command(&["alloc", "logs", "-region", "eu", "-f", "-stdout", "-job", "sleeper"]);
+    let mut follow =
+        laptop.command(&["alloc", "logs", "-region", "eu", "-f", "-stdout", "-job", "sleeper"]);
     let mut follow = laptop.on(|| follow.stdout(Stdio::piped()).spawn().unwrap());
     let mut line = String::new();
     BufReader::new(follow.stdout.take().unwrap()).read_line(&mut line).unwrap();
@@ -100,7 +105,17 @@ fn use_a_job_in_eu(laptop: &Agent) {
     follow.wait().unwrap();
     assert_eq!(line, "out\n");
 
-    let exec = ["alloc", "exec", "-region", "eu", "-job", "sleeper", "sh", "-c", "echo $NOMAD_REGION; exit 7"];
+    let exec = [
+        "alloc",
+        "exec",
+        "-region",
+        "eu",
+        "-job",
+        "sleeper",
+        "sh",
+        "-c",
+        "echo $NOMAD_REGION; exit 7",
+    ];
     let out = laptop.cli(&exec);
     assert_eq!((out.status.code(), &out.stdout[..]), (Some(7), &b"eu\n"[..]), "{out:?}");
 }

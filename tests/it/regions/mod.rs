@@ -58,7 +58,8 @@ fn until_prints(agent: &Agent, line: &str, expected: &str) {
 
 fn wait_for_regions(agent: &Agent, expected: &[&str]) {
     eventually(&format!("the regions are {expected:?}"), || {
-        let listed: Value = serde_json::from_str(&run(agent, "operator api /v1/regions").ok()?).ok()?;
+        let listed: Value =
+            serde_json::from_str(&run(agent, "operator api /v1/regions").ok()?).ok()?;
         (listed == json!(expected)).then_some(())
     });
 }

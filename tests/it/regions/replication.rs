@@ -188,7 +188,9 @@ fn a_third_region_is_introduced_and_can_be_removed() {
     let (_, in_eu) = create_token(&eu, "-type management");
     fails(&us, &format!("job status -region eu -token {in_eu}"), "No path to region");
     eventually("the other regions still reach both", || {
-        run(&home, &format!("job status -region eu -token {in_eu}")).and(run(&home, &through_eu)).ok()
+        run(&home, &format!("job status -region eu -token {in_eu}"))
+            .and(run(&home, &through_eu))
+            .ok()
     });
     assert_eq!(us.api("/v1/regions?all"), json!(["home", "us"]));
 }

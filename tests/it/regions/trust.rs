@@ -87,7 +87,10 @@ fn another_region_reaches_only_the_calls_of_the_federation() {
     // A region that the other one cannot dial would be half federated.
     namesake.kill();
     let tls = lan.authority.certify(&dir, "server.us.nomad");
-    namesake.configure(&tls, &format!("region = \"us\"\nadvertise {{\n  rpc = \"10.88.0.3:1\"\n}}\n{SERVER}"));
+    namesake.configure(
+        &tls,
+        &format!("region = \"us\"\nadvertise {{\n  rpc = \"10.88.0.3:1\"\n}}\n{SERVER}"),
+    );
     namesake.launch();
     until_ok(&namesake, "job status");
     fails(&namesake, "server join 10.88.0.1", "failed to connect back");
