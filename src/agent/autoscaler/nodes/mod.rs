@@ -1,34 +1,122 @@
 //! The target that creates and deletes cloud servers. Errors are shown in the policy's status.
+//!
+//! ```text
+//! scale ──▶ journal: one record per server ──▶ runner ──▶ Hetzner's API, drains
+//! ```
+//!
+//! `scale` only decides and journals. The runner performs every record, also those that an earlier
+//! leader left. A finished server has no record: its labels identify the cluster that created it.
 
-use std::sync::Arc;
+mod access;
+mod facts;
+mod journal;
+mod runner;
 
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use stead_autoscaler::hetzner::{Access, Api, Group, Join, Server, Target, user_data};
+use stead_autoscaler::nodes::{Candidate, Operation, Phase, select, servers_to_create};
 use stead_autoscaler::policy::Policy;
 use stead_autoscaler::target::{NodeTarget, TargetStatus};
+use stead_model::{Nanos, Timestamp};
+use stead_sys::{clock, ids};
 use stead_view::AutoscalerServer;
 
-use crate::agent::features::{Context, Store};
+use self::journal::Record;
+use super::now;
+use crate::agent::features::{self, Context, Store};
 
-const UNAVAILABLE: &str = "cloud servers cannot be scaled";
+/// Age up to which a list of servers is reused. A project has 3,600 requests an hour.
+const LISTING_TTL: Duration = Duration::from_mins(1);
+const FAILED_LISTING_TTL: Duration = Duration::from_secs(10);
+/// Pause after a failed creation. It doubles with each further one, because a server that never
+/// joins is billed too.
+const MIN_CREATE_PAUSE: Duration = Duration::from_mins(1);
+const MAX_CREATE_PAUSE: Duration = Duration::from_hours(1);
 
 /// The cloud servers of all policies. Each future is dropped when the term ends.
 #[derive(Debug)]
 pub(super) struct Nodes {
     cx: Arc<Context>,
+    /// Held from counting a group's servers until the change is journaled.
+    deciding: tokio::sync::Mutex<()>,
+    memory: Mutex<Memory>,
+}
+
+/// The state that a new leader can do without.
+#[derive(Debug, Default)]
+struct Memory {
+    /// By endpoint.
+    clients: BTreeMap<String, Api>,
+    /// Counts the finished operations. Each invalidates the listings.
+    generation: u64,
+    /// By name of the policy.
+    policies: BTreeMap<String, PolicyMemory>,
+    /// The error that each operation is retrying, by name of the server.
+    errors: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Default)]
+struct PolicyMemory {
+    listing: Option<Listing>,
+    rows: Vec<AutoscalerServer>,
+    /// End of the latest operation.
+    changed_at: Timestamp,
+    /// Failures of the operations since the latest decision.
+    failures: Vec<String>,
+    pause: Option<Pause>,
+}
+
+#[derive(Debug, Clone)]
+struct Listing {
+    group: Group,
+    generation: u64,
+    expires: Instant,
+    servers: Result<Vec<Server>, String>,
+}
+
+/// The backoff after a failed creation. A change of the target ends it.
+#[derive(Debug, Clone)]
+struct Pause {
+    target: Target,
+    length: Duration,
+    until: Timestamp,
+    cause: String,
+}
+
+/// Parses a target, and returns it with its group.
+fn parse(store: &Store, target: &NodeTarget) -> Result<(Target, Access, Group), String> {
+    let (access, target) = (Access::parse(&target.plugin.config)?, Target::parse(&target.config)?);
+    let cluster = store.0.state().cluster_id().ok_or("the cluster has no ID yet")?.to_owned();
+    let group = Group { cluster, label: access.group_label.clone(), id: target.group_id.clone() };
+    Ok((target, access, group))
 }
 
 impl Nodes {
     pub(super) fn new(cx: &Arc<Context>) -> Self {
-        Self { cx: Arc::clone(cx) }
+        Self { cx: Arc::clone(cx), deciding: tokio::sync::Mutex::new(()), memory: Mutex::default() }
+    }
+
+    fn memory(&self) -> MutexGuard<'_, Memory> {
+        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn with_policy<T>(&self, name: &str, work: impl FnOnce(&mut PolicyMemory) -> T) -> T {
+        work(self.memory().policies.entry(name.to_owned()).or_default())
     }
 
     /// Checks a target when its policy is loaded.
     pub(super) fn validate(target: &NodeTarget) -> Result<(), String> {
-        Err(UNAVAILABLE.to_owned())
+        let parsed = Target::parse(&target.config)?;
+        if !parsed.ignored.is_empty() {
+            tracing::warn!(keys = ?parsed.ignored, "ignoring unknown keys of a scaling target");
+        }
+        Access::parse(&target.plugin.config)?;
+        let join = Join { address: "", token: "", region: "" };
+        user_data(&parsed.template, &parsed.server_name(0), Some(join)).map(drop)
     }
-
-    /// Continues the changes that an earlier leader started. Runs once per term, concurrently with
-    /// the evaluations, and may run for the whole term.
-    pub(super) async fn resume(&self, store: &Store) {}
 
     /// Starts each evaluation. Calls for one policy never overlap with each other or with `scale`.
     pub(super) async fn status(
@@ -37,7 +125,45 @@ impl Nodes {
         policy: &Policy,
         target: &NodeTarget,
     ) -> Result<TargetStatus, String> {
-        Err(UNAVAILABLE.to_owned())
+        let (target, access, group) = parse(store, target)?;
+        // The runner invalidates the listings before it deletes a record, so a listing that is read
+        // after the journal includes every finished operation.
+        let busy = journal::activity(store, &group)?;
+        let servers = self.listing(store, &policy.name, &access, &group).await?;
+        let candidates = self.candidates(store, servers).await?;
+        let state = store.0.state();
+        let rows = candidates.iter().map(|it| facts::row(&state, it, &group, &target)).collect();
+        let changed_at = self.with_policy(&policy.name, |memory| {
+            memory.rows = rows;
+            memory.changed_at
+        });
+        let count = i64::try_from(candidates.len()).unwrap_or(i64::MAX);
+        Ok(TargetStatus { count, busy, changed_at })
+    }
+
+    /// Returns the group's servers, from the cache if it is recent.
+    async fn listing(
+        &self,
+        store: &Store,
+        policy: &str,
+        access: &Access,
+        group: &Group,
+    ) -> Result<Vec<Server>, String> {
+        let generation = self.memory().generation;
+        let cached = self.with_policy(policy, |memory| memory.listing.clone()).filter(|it| {
+            it.generation == generation && it.group == *group && clock::monotonic() < it.expires
+        });
+        if let Some(cached) = cached {
+            return cached.servers;
+        }
+        let api = self.api(store, access).await?;
+        let servers = api.servers(group).await.map_err(|error| error.to_string());
+        let ttl = if servers.is_ok() { LISTING_TTL } else { FAILED_LISTING_TTL };
+        let expires = clock::monotonic() + ttl;
+        let listing =
+            Listing { group: group.clone(), generation, expires, servers: servers.clone() };
+        self.with_policy(policy, |memory| memory.listing = Some(listing));
+        servers
     }
 
     /// Changes the count, and returns when the change is complete.
@@ -48,11 +174,107 @@ impl Nodes {
         target: &NodeTarget,
         count: i64,
     ) -> Result<(), String> {
-        Err(UNAVAILABLE.to_owned())
+        let (parsed, _, group) = parse(store, target)?;
+        let plugin = self.plugin_label(&target.plugin)?;
+        let deciding = self.deciding.lock().await;
+        let operations = self.decide(store, policy, target, count).await?;
+        let creates = operations.iter().any(|it| matches!(it.phase, Phase::Create(_)));
+        for operation in operations {
+            let record = Record { policy: policy.name.clone(), plugin: plugin.clone(), operation };
+            journal::put(store, &record).await?;
+        }
+        drop(deciding);
+        journal::settled(store, &group).await?;
+        // Refreshes the servers that the status shows.
+        drop(self.status(store, policy, target).await);
+        self.with_policy(&policy.name, |memory| {
+            let failure = memory.failures.first().cloned();
+            if creates {
+                let before = memory.pause.take().filter(|pause| pause.target == parsed);
+                let length = before.map_or(MIN_CREATE_PAUSE, |pause| pause.length * 2);
+                let length = length.min(MAX_CREATE_PAUSE);
+                let seconds = i64::try_from(length.as_secs()).unwrap_or_default();
+                let until = Timestamp(Nanos::from_secs(features::now() + seconds).0);
+                memory.pause =
+                    failure.clone().map(|cause| Pause { target: parsed, length, until, cause });
+            }
+            failure.map_or(Ok(()), Err)
+        })
     }
 
-    /// Returns the recorded servers of each policy by its name, also of policies that were removed.
+    /// Counts the servers again, and returns the operations that lead to `count`.
+    async fn decide(
+        &self,
+        store: &Store,
+        policy: &Policy,
+        target: &NodeTarget,
+        count: i64,
+    ) -> Result<Vec<Operation>, String> {
+        let (target, access, group) = parse(store, target)?;
+        let [desired, max] = [count, policy.max].map(|it| usize::try_from(it).unwrap_or(0));
+        let (evaluated, pause) = self.with_policy(&policy.name, |memory| {
+            memory.failures.clear();
+            let evaluated = memory.listing.as_ref().and_then(|it| it.servers.as_ref().ok());
+            (evaluated.map_or(0, Vec::len), memory.pause.clone())
+        });
+        // The direction is the evaluation's, even if the count has changed since.
+        let grows = desired > evaluated;
+        if let Some(pause) = pause.filter(|it| grows && it.target == target && now() < it.until) {
+            return Err(format!("{}; the next attempt is at {}", pause.cause, pause.until.rfc3339()));
+        }
+        if let Some(activity) = journal::activity(store, &group)? {
+            return Err(format!("another change of the group is in progress: {activity}"));
+        }
+        self.with_policy(&policy.name, |memory| memory.listing = None);
+        let servers = self.listing(store, &policy.name, &access, &group).await?;
+        if grows {
+            let template = access::template(&target).await?;
+            let create = |_| {
+                let name = target.server_name(ids::random_u64());
+                Operation::create(name, group.clone(), template.clone(), target.removal, now())
+            };
+            return Ok((0..servers_to_create(servers.len(), desired, max)).map(create).collect());
+        }
+        let candidates = self.candidates(store, servers).await?;
+        let chosen = select(&group, target.selector, &candidates, desired);
+        if chosen.is_empty() && candidates.len() > desired {
+            let kept = candidates.iter().take(3).map(|it| {
+                let reason = it.kept_because(&group, target.selector).unwrap_or_default();
+                format!("{} is kept because {reason}", it.server.name)
+            });
+            let kept = kept.collect::<Vec<_>>().join("; ");
+            return Err(format!("no server can be deleted: {kept}"));
+        }
+        let remove = |it: &Candidate| {
+            Operation::remove(it.server.name.clone(), group.clone(), target.removal)
+        };
+        Ok(chosen.into_iter().map(remove).collect())
+    }
+
+    /// Returns the servers of each policy by its name, also of policies that were removed.
     pub(super) fn servers(&self, store: &Store) -> Vec<(String, AutoscalerServer)> {
-        Vec::new()
+        let (state, memory, mut rows) = (store.0.state(), self.memory(), BTreeMap::new());
+        for (policy, known) in &memory.policies {
+            for row in &known.rows {
+                rows.insert((policy.clone(), row.name.clone()), row.clone());
+            }
+        }
+        for Record { policy, operation, .. } in journal::list(store).unwrap_or_default() {
+            let status = match operation.phase {
+                Phase::Create(_) => "creating",
+                Phase::Join => "joining",
+                Phase::Drain | Phase::AwaitDrain => "draining",
+                Phase::Delete => "deleting",
+            };
+            let error = memory.errors.get(&operation.name);
+            let row = AutoscalerServer {
+                name: operation.name.clone(),
+                node_id: facts::node_id(&state, &operation.name),
+                status: status.to_owned(),
+                explanation: error.map(|error| format!("retrying: {error}")).unwrap_or_default(),
+            };
+            rows.insert((policy, operation.name), row);
+        }
+        rows.into_iter().map(|((policy, _), row)| (policy, row)).collect()
     }
 }
