@@ -11,6 +11,7 @@
 
 mod agent;
 mod alerts;
+mod autoscaler;
 mod backup;
 mod client;
 mod compose;

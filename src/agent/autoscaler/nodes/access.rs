@@ -2,9 +2,7 @@
 //! so a replaced token applies at once.
 
 use http::Method;
-use stead_autoscaler::hetzner::{
-    Access, Api, ApiError, Join, Target, Template, Token, user_data,
-};
+use stead_autoscaler::hetzner::{Access, Api, ApiError, Join, Target, Template, Token, user_data};
 use stead_autoscaler::settings::Plugin;
 use stead_http::Body;
 use stead_model::{VariableKey, duration};

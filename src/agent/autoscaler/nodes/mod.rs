@@ -220,7 +220,11 @@ impl Nodes {
         // The direction is the evaluation's, even if the count has changed since.
         let grows = desired > evaluated;
         if let Some(pause) = pause.filter(|it| grows && it.target == target && now() < it.until) {
-            return Err(format!("{}; the next attempt is at {}", pause.cause, pause.until.rfc3339()));
+            return Err(format!(
+                "{}; the next attempt is at {}",
+                pause.cause,
+                pause.until.rfc3339()
+            ));
         }
         if let Some(activity) = journal::activity(store, &group)? {
             return Err(format!("another change of the group is in progress: {activity}"));

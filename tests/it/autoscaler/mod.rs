@@ -1,0 +1,4 @@
+//! The built-in autoscaler.
+
+mod cloud;
+mod servers;
