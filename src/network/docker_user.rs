@@ -25,14 +25,17 @@ pub(crate) struct RuleOptions {
     pub with_ports: bool,
     /// Leaves traffic to Docker's bridges to Docker.
     pub isolates: bool,
+    /// Also accepts connections from this link of the mesh.
+    pub mesh: Option<&'static str>,
 }
 
 /// Returns the desired rules.
-fn rules(bridge: &str, RuleOptions { with_ports, isolates }: RuleOptions) -> Vec<String> {
+fn rules(bridge: &str, RuleOptions { with_ports, isolates, mesh }: RuleOptions) -> Vec<String> {
     let inbound = |state| format!("-o {bridge} -m conntrack --ctstate {state} {COMMENT} -j ACCEPT");
     let mut rules =
         vec![format!("-i {bridge} {COMMENT} -j ACCEPT"), inbound("RELATED,ESTABLISHED")];
     rules.extend(with_ports.then(|| inbound("DNAT")));
+    rules.extend(mesh.map(|link| format!("-i {link} -o {bridge} {COMMENT} -j ACCEPT")));
     // The bridge's own name may match Docker's pattern.
     let others = ["docker0", "br-+"].into_iter();
     let others = others.filter(|name| isolates && !bridge.starts_with(name.trim_end_matches('+')));
@@ -46,7 +49,9 @@ fn existing(listing: &str) -> Vec<String> {
 }
 
 fn is_ours(rule: &str, bridge: &str) -> bool {
-    rule.contains(&format!(" {COMMENT} ")) && rule.split(' ').nth(1) == Some(bridge)
+    let from_mesh = format!("-i {} -o {bridge} ", crate::mesh::LINK);
+    rule.contains(&format!(" {COMMENT} "))
+        && (rule.split(' ').nth(1) == Some(bridge) || rule.starts_with(&from_mesh))
 }
 
 fn arguments(operation: &str, rule: &str) -> Vec<String> {
@@ -110,10 +115,10 @@ mod tests {
     fn admitted(before: &[&str], with_ports: bool) -> Vec<String> {
         let mut chain: Vec<String> = before.iter().map(|rule| (*rule).to_owned()).collect();
         let commands =
-            admit(&listing(&chain), "stead0", RuleOptions { with_ports, isolates: true });
+            admit(&listing(&chain), "stead0", RuleOptions { with_ports, isolates: true, mesh: None });
         apply(&mut chain, commands);
         assert!(
-            admit(&listing(&chain), "stead0", RuleOptions { with_ports, isolates: true })
+            admit(&listing(&chain), "stead0", RuleOptions { with_ports, isolates: true, mesh: None })
                 .is_empty(),
             "{chain:#?}"
         );
@@ -135,12 +140,25 @@ mod tests {
     }
 
     #[test]
+    fn rule_for_the_mesh_comes_and_goes_with_its_link() {
+        let mut chain = admitted(&[], true);
+        let before = chain.clone();
+        for mesh in [Some(crate::mesh::LINK), None] {
+            let options = RuleOptions { with_ports: true, isolates: true, mesh };
+            let commands = admit(&listing(&chain), "stead0", options);
+            apply(&mut chain, commands);
+            assert_eq!(listing(&chain).contains("-i stead-wg -o stead0"), mesh.is_some());
+        }
+        assert_eq!(chain, before);
+    }
+
+    #[test]
     fn tasks_reach_dockers_bridges_until_isolation_is_enabled() {
         let mut chain = Vec::new();
-        apply(&mut chain, admit("", "stead0", RuleOptions { with_ports: true, isolates: false }));
+        apply(&mut chain, admit("", "stead0", RuleOptions { with_ports: true, isolates: false, mesh: None }));
         assert_eq!(targets(&chain), "ACCEPT ACCEPT ACCEPT");
         let commands =
-            admit(&listing(&chain), "stead0", RuleOptions { with_ports: true, isolates: true });
+            admit(&listing(&chain), "stead0", RuleOptions { with_ports: true, isolates: true, mesh: None });
         apply(&mut chain, commands);
         assert_eq!(targets(&chain), "RETURN RETURN ACCEPT ACCEPT ACCEPT");
     }

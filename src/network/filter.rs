@@ -19,6 +19,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use stead_model::exposure::is_private;
 
 use super::host_links::{HostLink, LinkKind};
+use super::mesh;
 use super::rules::{Expression as E, Family, Hook};
 use super::types::Protocol;
 
@@ -203,7 +204,7 @@ pub(crate) fn admits_anyone(entries: &BTreeSet<Entry>, address: IpAddr, port: u1
 }
 
 fn private(bridge: &str, links: &[&HostLink]) -> Vec<Vec<Step>> {
-    let mut rules = vec![vec![from(bridge), Plain(E::Accept)]];
+    let mut rules = [bridge, mesh::LINK].map(|link| vec![from(link), Plain(E::Accept)]).to_vec();
     for link in links {
         if link.is_private() {
             rules.push(vec![from(&link.name), Step::Jump("private_link")]);
@@ -259,7 +260,7 @@ fn family(address: IpAddr) -> Family {
 }
 
 /// Returns the network address and mask of a subnet. A prefix that is too long selects one address.
-fn subnet(address: IpAddr, prefix: u8) -> (IpAddr, IpAddr) {
+pub(crate) fn subnet(address: IpAddr, prefix: u8) -> (IpAddr, IpAddr) {
     match address {
         IpAddr::V4(v4) => {
             let mask = Ipv4Addr::from_bits(!u32::MAX.checked_shr(prefix.into()).unwrap_or(0));

@@ -28,6 +28,8 @@ pub(crate) struct Situation<'a> {
     pub(crate) safe_defaults: bool,
     /// Names of all nftables chains. Without Docker or ufw among them, the nft backend is skipped.
     pub(crate) nft_chains: &'a [String],
+    /// The link of the mesh, if it exists.
+    pub(crate) mesh: Option<&'static str>,
 }
 
 /// Result of [`reconcile`].
@@ -41,7 +43,7 @@ pub(crate) struct Reconciled {
 
 /// Adds the bridge's rules to Docker's chain if its packets are dropped, and updates existing ones.
 pub(crate) fn reconcile(situation: Situation<'_>) -> Reconciled {
-    let Situation { bridge, is_dropped, safe_defaults, nft_chains } = situation;
+    let Situation { bridge, is_dropped, safe_defaults, nft_chains, mesh } = situation;
     let is_relevant =
         |chain: &String| chain == docker_user::CHAIN || ufw::ROUTE_CHAINS.contains(&chain.as_str());
     let mut result = Reconciled::default();
@@ -50,7 +52,7 @@ pub(crate) fn reconcile(situation: Situation<'_>) -> Reconciled {
         let uses_docker = docker_user::has_chain(&listing)
             && (is_dropped || docker_user::has_rules(&listing, bridge));
         if uses_docker {
-            let options = docker_user::RuleOptions { with_ports, isolates: safe_defaults };
+            let options = docker_user::RuleOptions { with_ports, isolates: safe_defaults, mesh };
             let commands = docker_user::admit(&listing, bridge, options);
             result.changed |= apply(program, commands);
         }

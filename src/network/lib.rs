@@ -11,6 +11,7 @@
 //! - `actor` runs on its own thread and owns every kernel object. It acts through the remaining
 //!   modules.
 //! - [`cni`] runs CNI plugins beside the actor, in namespaces of its own.
+//! - [`mesh`] routes traffic for other nodes into the tunnel, also beside the actor.
 //!
 //! The bridge (`stead0`) and the veth links (`vs…`) are created in the namespace that
 //! [`Network::open`] is called from. The nftables tables are `inet stead`, `inet filter-stead`
@@ -48,6 +49,7 @@ pub mod ipam;
 mod iptables;
 mod link;
 mod listeners;
+pub mod mesh;
 mod netns;
 mod nfnetlink;
 mod nftables;

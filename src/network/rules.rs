@@ -17,7 +17,7 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
-use super::dns;
+use super::{dns, mesh};
 use super::ipam::{Subnet4, Subnet6};
 use super::types::{Attachment, BindScope, NetworkPlan, Protocol};
 
@@ -319,12 +319,13 @@ fn postrouting(input: &TableInput<'_>) -> Chain {
     Chain { name: "postrouting", hook: Hook::Postrouting, priority: 100, nat: true, rules }
 }
 
-/// Allows only replies and published ports into the bridge, so that a LAN host with a route to the
-/// subnet cannot reach unpublished ports.
+/// Allows only replies, published ports and the mesh into the bridge, so that a LAN host with a route
+/// to the subnet cannot reach unpublished ports.
 fn forward(input: &TableInput<'_>) -> Chain {
     let to = || E::To(input.bridge.to_owned());
     let rules = vec![
         vec![E::From(input.bridge.to_owned()), E::Accept],
+        vec![E::From(mesh::LINK.to_owned()), E::Accept],
         vec![to(), E::Established, E::Accept],
         vec![to(), E::Redirected, E::Accept],
         vec![to(), E::Drop],

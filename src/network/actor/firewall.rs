@@ -7,6 +7,7 @@ use super::{Actor, log};
 use crate::firewall::FirewallEffect;
 use crate::forward_probe::{self, ProbeResult};
 use crate::iptables::{self, Situation};
+use crate::mesh;
 use crate::rules::{Expression, Family, ForwardingMode, Hook, Table};
 
 /// Known behaviour of the host's firewall.
@@ -55,6 +56,8 @@ impl Actor {
                 is_dropped,
                 safe_defaults: self.exposure.safe_defaults,
                 nft_chains: &nft_chains,
+                // The table of the mesh is written after its link is created, which causes a probe.
+                mesh: self.links.index(mesh::LINK).ok().map(|_| mesh::LINK),
             });
             if is_dropped && reconciled.changed {
                 self.firewall.is_stale = true;

@@ -18,7 +18,7 @@ use netlink_packet_route::link::{
     InfoData, InfoKind, InfoVeth, LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
 };
 use netlink_packet_route::route::{RouteAttribute, RouteHeader, RouteMessage};
-use rtnetlink::{LinkBridge, LinkBridgePort, LinkUnspec, LinkVeth, RouteMessageBuilder};
+use rtnetlink::{LinkBridge, LinkBridgePort, LinkUnspec, LinkVeth, LinkWireguard, RouteMessageBuilder};
 
 use self::transport::Transport;
 
@@ -119,6 +119,11 @@ impl RouteSocket {
     /// added and removed.
     pub(crate) fn add_bridge(&mut self, name: &str, mac: [u8; 6]) -> io::Result<()> {
         self.add(LinkBridge::new(name).address(mac.to_vec()).down().build())
+    }
+
+    /// Creates a WireGuard link. Fails with EOPNOTSUPP if the kernel lacks the module.
+    pub(crate) fn add_wireguard(&mut self, name: &str) -> io::Result<()> {
+        self.add(LinkWireguard::new(name).build())
     }
 
     /// Creates a veth pair whose host end is up and attached to the bridge. The kernel cannot bring

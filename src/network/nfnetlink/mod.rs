@@ -195,6 +195,14 @@ impl Notifications {
         Self::of_rtnetlink(libc::RTMGRP_IPV4_ROUTE | libc::RTMGRP_LINK)
     }
 
+    /// Subscribes to changes of links, and of the addresses, routes and rules of both families.
+    pub(crate) fn routing() -> io::Result<Self> {
+        let v4 = libc::RTMGRP_IPV4_IFADDR | libc::RTMGRP_IPV4_ROUTE | libc::RTMGRP_IPV4_RULE;
+        let v6_rules = 1 << (libc::RTNLGRP_IPV6_RULE - 1);
+        let v6 = libc::RTMGRP_IPV6_IFADDR | libc::RTMGRP_IPV6_ROUTE | v6_rules;
+        Self::of_rtnetlink(libc::RTMGRP_LINK | v4 | v6)
+    }
+
     fn of_rtnetlink(groups: i32) -> io::Result<Self> {
         let groups = groups.cast_unsigned();
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;

@@ -166,19 +166,24 @@ fn add_map(table: &str, map: Map, id: u32) -> Message {
 }
 
 pub(super) fn add_chain(table: &str, chain: &Chain) -> Message {
-    let hook: i32 = match chain.hook {
+    let kind = if chain.nat { "nat" } else { "filter" };
+    add_base_chain(table, chain.name, chain.hook, chain.priority, kind)
+}
+
+pub(super) fn add_base_chain(table: &str, name: &str, hook: Hook, priority: i32, kind: &str) -> Message {
+    let hook: i32 = match hook {
         Hook::Prerouting => libc::NF_INET_PRE_ROUTING,
         Hook::Forward => libc::NF_INET_FORWARD,
         Hook::Output => libc::NF_INET_LOCAL_OUT,
         Hook::Postrouting => libc::NF_INET_POST_ROUTING,
     };
     object(table, libc::NFT_MSG_NEWCHAIN, CREATE, |a| {
-        a.text(3, chain.name).nested(4, |h| {
-            h.be32(1, hook.cast_unsigned()).be32(2, chain.priority.cast_unsigned());
+        a.text(3, name).nested(4, |h| {
+            h.be32(1, hook.cast_unsigned()).be32(2, priority.cast_unsigned());
         });
         // Always set the policy, because another program may have changed it on an existing chain.
         a.be32(5, libc::NF_ACCEPT.cast_unsigned());
-        a.text(7, if chain.nat { "nat" } else { "filter" });
+        a.text(7, kind);
     })
 }
 
@@ -313,7 +318,7 @@ pub(super) fn add_expression(
     });
 }
 
-fn meta(list: &mut Attributes, key: i32) {
+pub(super) fn meta(list: &mut Attributes, key: i32) {
     add_expression(list, "meta", |d| {
         d.be32(1, REG_1).be32(2, key.cast_unsigned());
     });
@@ -352,7 +357,7 @@ pub(super) fn destination_port(list: &mut Attributes, register: u32) {
     payload(list, register, 2, 2, 2);
 }
 
-fn mask(list: &mut Attributes, mask: &[u8]) {
+pub(super) fn mask(list: &mut Attributes, mask: &[u8]) {
     let length = u32::try_from(mask.len()).expect("a mask has at most 16 bytes");
     add_expression(list, "bitwise", |d| {
         d.be32(1, REG_1).be32(2, REG_1).be32(3, length);
@@ -413,7 +418,7 @@ fn verdict(list: &mut Attributes, code: i32) {
     });
 }
 
-fn family_number(family: Family) -> u8 {
+pub(super) fn family_number(family: Family) -> u8 {
     match family {
         Family::V4 => 2,
         Family::V6 => 10,

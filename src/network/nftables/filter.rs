@@ -138,7 +138,7 @@ fn add_rule(table: &str, chain: &str, rule: &[Step]) -> Message {
     })
 }
 
-fn encode_step(list: &mut Attributes, step: &Step) {
+pub(super) fn encode_step(list: &mut Attributes, step: &Step) {
     match step {
         Step::Plain(expression) => encode::encode(list, expression),
         Step::In(set) => {

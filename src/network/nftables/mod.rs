@@ -9,6 +9,7 @@ mod decode;
 mod docker_bridge;
 mod encode;
 mod filter;
+mod mesh;
 #[cfg(test)]
 mod tests;
 

@@ -1,0 +1,149 @@
+//! The link of the mesh, and the routing that sends traffic for other nodes into it.
+//!
+//! The link has no address. Packets keep the host and bridge addresses that they have without a
+//! mesh, so open connections survive when it is turned on or off.
+//!
+//! - `plan` and `table` are pure, and define the policy rules, the routes and the nftables table.
+//! - `policy` installs rules and routes, and [`device`] has the system calls of a user-space tunnel.
+//!
+//! This module knows no keys and moves no packets. The crate `stead-mesh` calls it. Every call
+//! blocks, and acts in the network namespace of the calling thread.
+
+mod changes;
+pub mod device;
+mod plan;
+mod policy;
+pub(crate) mod table;
+
+use std::io;
+use std::net::IpAddr;
+
+pub use changes::{Change, Changes};
+use netlink_packet_route::link::InfoKind;
+use nix::sys::socket::SockProtocol;
+pub use plan::{Destination, Prefix, Topology};
+
+use crate::link::RouteSocket;
+use crate::nfnetlink::Netlink;
+use crate::nftables::Nftables;
+
+/// Name of the link.
+pub const LINK: &str = "stead-wg";
+/// Name of the `inet` table.
+const TABLE: &str = "mesh-stead";
+
+/// Kind of the link.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// The kernel's WireGuard device.
+    Wireguard,
+    /// A persistent TUN device, which drops all packets while no process is attached.
+    Tun,
+}
+
+/// The existing link.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MeshLink {
+    /// Its kind.
+    pub kind: Kind,
+    /// Its MTU.
+    pub mtu: u32,
+    index: u32,
+}
+
+/// Netlink connections that manage the link, its routing and its table.
+#[derive(Debug)]
+pub struct Routing {
+    links: RouteSocket,
+    policy: Netlink,
+    nftables: Nftables,
+    /// The topology that the table was last written for.
+    installed: Option<Topology>,
+}
+
+impl Routing {
+    /// Opens the connections, and changes nothing.
+    pub fn open() -> io::Result<Self> {
+        Ok(Self {
+            links: RouteSocket::open()?,
+            policy: Netlink::open_for(SockProtocol::NetlinkRoute)?,
+            nftables: Nftables::open(TABLE.to_owned())?,
+            installed: None,
+        })
+    }
+
+    /// Returns the link, if it exists.
+    pub fn link(&mut self) -> io::Result<Option<MeshLink>> {
+        let Some(link) = self.links.find(LINK)? else { return Ok(None) };
+        let kind = match link.kind {
+            Some(InfoKind::Wireguard) => Kind::Wireguard,
+            Some(InfoKind::Tun) => Kind::Tun,
+            Some(_) | None => return Err(io::Error::other("another kind of link has this name")),
+        };
+        Ok(Some(MeshLink { kind, mtu: link.mtu, index: link.index }))
+    }
+
+    /// Creates the link, and replaces an existing one.
+    pub fn create_link(&mut self, kind: Kind) -> io::Result<MeshLink> {
+        self.links.delete(LINK)?;
+        match kind {
+            Kind::Wireguard => self.links.add_wireguard(LINK)?,
+            Kind::Tun => drop(device::open_tun()?),
+        }
+        // No link-local address, whose multicast has no peer to go to. IPv6 may be missing.
+        let mode = format!("/proc/sys/net/ipv6/conf/{LINK}/addr_gen_mode");
+        std::fs::write(mode, "1").unwrap_or_default();
+        self.link()?.ok_or_else(|| io::Error::from_raw_os_error(libc::ENODEV))
+    }
+
+    /// Sets the MTU and brings the link up.
+    pub fn raise_link(&mut self, link: MeshLink, mtu: u32) -> io::Result<()> {
+        if link.mtu != mtu {
+            self.links.set_mtu(link.index, mtu)?;
+        }
+        self.links.up(link.index)
+    }
+
+    /// Returns the addresses of all links.
+    pub fn local_addresses(&mut self) -> io::Result<Vec<IpAddr>> {
+        Ok(self.links.addresses()?.into_iter().map(|found| found.address).collect())
+    }
+
+    /// Returns the MTU of the IPv4 default route's link.
+    pub fn default_mtu(&mut self) -> io::Result<Option<u32>> {
+        self.links.default_mtu()
+    }
+
+    /// Installs the table, the routes and the rules, and leaves those alone that are correct.
+    pub fn route(&mut self, link: MeshLink, topology: &Topology) -> io::Result<()> {
+        if self.installed.as_ref() != Some(topology) {
+            self.nftables.put_mesh(&table::table(topology))?;
+            self.installed = Some(topology.clone());
+        }
+        policy::sync_routes(&mut self.policy, &plan::routes(topology, link.index))?;
+        policy::sync_rules(&mut self.policy, &plan::rules(topology))
+    }
+
+    /// Makes the next [`Self::route`] rewrite the table.
+    pub fn distrust_table(&mut self) {
+        self.installed = None;
+    }
+
+    /// Removes the rules, the link with its routes, and the table. Continues after a failure.
+    pub fn remove(&mut self) -> io::Result<()> {
+        self.installed = None;
+        let rules = policy::sync_rules(&mut self.policy, &plan::Rules::new());
+        let table = self.nftables.delete(TABLE);
+        self.links.delete(LINK).and(rules).and(table)
+    }
+
+    /// Subscribes to the changes that may need a repair. Needs a runtime.
+    pub fn watch(&self) -> io::Result<Changes> {
+        Changes::open(self.nftables.port()?)
+    }
+}
+
+/// Returns whether the host can use IPv6.
+pub fn has_ipv6() -> bool {
+    crate::sysctl::has_ipv6()
+}
