@@ -18,6 +18,7 @@ fn main() -> ExitCode {
         Some(word) if word == "__shim" => return stead_driver::shim::main(words),
         Some(word) if word == dns_standby::VERB => return dns_standby::main(words),
         Some(word) if word == stead_proxy::VERB => return stead_proxy::main(words),
+        Some(word) if word == stead_mesh::VERB => return stead_mesh::main(words),
         Some(word) if word == worker::VERB => return worker::main(words),
         Some(word) if word == copier::VERB => return copier::main(),
         Some(word) if word == doctor::VERB => return doctor::main(),

@@ -115,6 +115,10 @@ pub struct PeerStatus {
 }
 
 impl PeerStatus {
+    pub(crate) fn new(public_key: PublicKey) -> Self {
+        Self { public_key, endpoint: None, handshake_age: None, rx_bytes: 0, tx_bytes: 0 }
+    }
+
     /// Returns whether the last handshake is as recent as that of a reachable peer.
     pub fn is_connected(&self) -> bool {
         self.handshake_age.is_some_and(|age| age <= MAX_HANDSHAKE_AGE)

@@ -114,12 +114,19 @@ mod tests {
 
     fn admitted(before: &[&str], with_ports: bool) -> Vec<String> {
         let mut chain: Vec<String> = before.iter().map(|rule| (*rule).to_owned()).collect();
-        let commands =
-            admit(&listing(&chain), "stead0", RuleOptions { with_ports, isolates: true, mesh: None });
+        let commands = admit(
+            &listing(&chain),
+            "stead0",
+            RuleOptions { with_ports, isolates: true, mesh: None },
+        );
         apply(&mut chain, commands);
         assert!(
-            admit(&listing(&chain), "stead0", RuleOptions { with_ports, isolates: true, mesh: None })
-                .is_empty(),
+            admit(
+                &listing(&chain),
+                "stead0",
+                RuleOptions { with_ports, isolates: true, mesh: None }
+            )
+            .is_empty(),
             "{chain:#?}"
         );
         chain
@@ -155,10 +162,16 @@ mod tests {
     #[test]
     fn tasks_reach_dockers_bridges_until_isolation_is_enabled() {
         let mut chain = Vec::new();
-        apply(&mut chain, admit("", "stead0", RuleOptions { with_ports: true, isolates: false, mesh: None }));
+        apply(
+            &mut chain,
+            admit("", "stead0", RuleOptions { with_ports: true, isolates: false, mesh: None }),
+        );
         assert_eq!(targets(&chain), "ACCEPT ACCEPT ACCEPT");
-        let commands =
-            admit(&listing(&chain), "stead0", RuleOptions { with_ports: true, isolates: true, mesh: None });
+        let commands = admit(
+            &listing(&chain),
+            "stead0",
+            RuleOptions { with_ports: true, isolates: true, mesh: None },
+        );
         apply(&mut chain, commands);
         assert_eq!(targets(&chain), "RETURN RETURN ACCEPT ACCEPT ACCEPT");
     }

@@ -17,9 +17,9 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
-use super::{dns, mesh};
 use super::ipam::{Subnet4, Subnet6};
 use super::types::{Attachment, BindScope, NetworkPlan, Protocol};
+use super::{dns, mesh};
 
 /// Returns the name of the `inet` table: `stead` for the default bridge, otherwise
 /// `stead-<bridge>`.

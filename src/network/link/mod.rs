@@ -18,7 +18,9 @@ use netlink_packet_route::link::{
     InfoData, InfoKind, InfoVeth, LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
 };
 use netlink_packet_route::route::{RouteAttribute, RouteHeader, RouteMessage};
-use rtnetlink::{LinkBridge, LinkBridgePort, LinkUnspec, LinkVeth, LinkWireguard, RouteMessageBuilder};
+use rtnetlink::{
+    LinkBridge, LinkBridgePort, LinkUnspec, LinkVeth, LinkWireguard, RouteMessageBuilder,
+};
 
 use self::transport::Transport;
 

@@ -152,7 +152,8 @@ pub(super) fn rules(topology: &Topology) -> Rules {
 }
 
 pub(super) fn routes(topology: &Topology, link: u32) -> BTreeSet<Route> {
-    let route = |table, to: &Destination| Route { table, prefix: to.prefix, link, source: to.source };
+    let route =
+        |table, to: &Destination| Route { table, prefix: to.prefix, link, source: to.source };
     let hosts = topology.peer_hosts.iter().map(|to| route(HOST_TABLE, to));
     hosts.chain(topology.peer_subnets.iter().map(|to| route(SUBNET_TABLE, to))).collect()
 }

@@ -148,7 +148,11 @@ fn encode_route(kind: u16, flags: u16, route: &Route) -> Message {
     header[0] = family_number(plan::family(route.prefix.network));
     header[1] = route.prefix.length;
     if kind == libc::RTM_NEWROUTE {
-        header[5..8].copy_from_slice(&[libc::RTPROT_STATIC, libc::RT_SCOPE_LINK, libc::RTN_UNICAST]);
+        header[5..8].copy_from_slice(&[
+            libc::RTPROT_STATIC,
+            libc::RT_SCOPE_LINK,
+            libc::RTN_UNICAST,
+        ]);
     } else {
         header[6] = libc::RT_SCOPE_NOWHERE;
     }

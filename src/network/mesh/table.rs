@@ -147,7 +147,8 @@ fn forward(topology: &Topology) -> Vec<Vec<Step>> {
     }
     rules.push(vec![Step::Marked, ACCEPT]);
     let tcp = topology.bypass_ports.iter().map(|port| (Protocol::Tcp, *port));
-    for (protocol, port) in tcp.chain(topology.bypass_udp_ports().map(|port| (Protocol::Udp, port))) {
+    for (protocol, port) in tcp.chain(topology.bypass_udp_ports().map(|port| (Protocol::Udp, port)))
+    {
         rules.push(vec![Plain(E::Protocol(protocol)), Plain(E::Port(port)), ACCEPT]);
     }
     for family in FAMILIES {
@@ -165,7 +166,8 @@ fn postrouting(topology: &Topology) -> Vec<Vec<Step>> {
         let to_subnet = Step::NotToPeer(family);
         rules.push(vec![is(own.network), source(*own), to_subnet, Step::KeepSource(family)]);
     }
-    rules.extend(topology.addresses.iter().map(|own| vec![is(*own), source((*own).into()), ACCEPT]));
+    rules
+        .extend(topology.addresses.iter().map(|own| vec![is(*own), source((*own).into()), ACCEPT]));
     let destinations = || topology.peer_hosts.iter().chain(&topology.peer_subnets);
     for wanted in FAMILIES {
         let sources = destinations().filter_map(|to| to.source);

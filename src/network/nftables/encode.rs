@@ -170,7 +170,13 @@ pub(super) fn add_chain(table: &str, chain: &Chain) -> Message {
     add_base_chain(table, chain.name, chain.hook, chain.priority, kind)
 }
 
-pub(super) fn add_base_chain(table: &str, name: &str, hook: Hook, priority: i32, kind: &str) -> Message {
+pub(super) fn add_base_chain(
+    table: &str,
+    name: &str,
+    hook: Hook,
+    priority: i32,
+    kind: &str,
+) -> Message {
     let hook: i32 = match hook {
         Hook::Prerouting => libc::NF_INET_PRE_ROUTING,
         Hook::Forward => libc::NF_INET_FORWARD,

@@ -46,7 +46,13 @@ fn rewrite(table: &str, desired: &Table) -> Vec<Message> {
         messages.extend(put_set(table, family, id, &members));
     }
     for chain in &desired.chains {
-        messages.push(encode::add_base_chain(table, chain.name, chain.hook, chain.priority, chain.kind));
+        messages.push(encode::add_base_chain(
+            table,
+            chain.name,
+            chain.hook,
+            chain.priority,
+            chain.kind,
+        ));
         messages.extend(chain.rules.iter().map(|rule| {
             object(table, libc::NFT_MSG_NEWRULE, CREATE | APPEND, |a| {
                 a.text(2, chain.name).nested(4, |list| {
