@@ -3,3 +3,5 @@
 pub mod catalog;
 pub mod identity;
 pub mod intentions;
+pub mod plan;
+pub mod proxy;
