@@ -1,4 +1,4 @@
-//! Entry point. Dispatches to the task shim, the DNS standby, the ingress proxy, the backup worker
+//! Entry point. Dispatches to the task shim, the DNS standby, the proxies, the backup worker
 //! or the agent's host checks before any thread or async runtime exists, and otherwise runs the CLI.
 
 use std::process::ExitCode;
@@ -19,6 +19,9 @@ fn main() -> ExitCode {
         Some(word) if word == dns_standby::VERB => return dns_standby::main(words),
         Some(word) if word == stead_proxy::VERB => return stead_proxy::main(words),
         Some(word) if word == stead_mesh::VERB => return stead_mesh::main(words),
+        Some(word) if word == stead_connect::proxy::VERB => {
+            return stead_connect::proxy::main(words);
+        }
         Some(word) if word == worker::VERB => return worker::main(words),
         Some(word) if word == copier::VERB => return copier::main(),
         Some(word) if word == doctor::VERB => return doctor::main(),

@@ -87,6 +87,8 @@ pub struct ClientContext {
     pub(crate) consul: crate::consul::Consul,
     /// The built-in ingress, if the agent has one.
     pub(crate) ingress: Option<Arc<dyn crate::ingress::IngressHooks>>,
+    /// The allocations that the Connect proxy serves.
+    pub(crate) sidecars: crate::connect::Sidecars,
     /// CA certificates for health checks.
     pub trust: RootStore,
     /// Allocations referenced by the rendered templates on this node.

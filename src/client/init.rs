@@ -80,6 +80,9 @@ fn build_node(
 ) -> Node {
     let mut attributes = drivers.attributes();
     attributes.extend(super::restrictions::attributes(config));
+    if config.network.is_some() {
+        attributes.insert(stead_model::connect::ATTRIBUTE.to_owned(), "1".to_owned());
+    }
     let drivers: BTreeMap<String, stead_driver::Fingerprint> = drivers
         .names()
         .into_iter()

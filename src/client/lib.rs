@@ -33,6 +33,7 @@ pub mod bridge_subnet;
 pub mod checks;
 mod cni;
 pub mod config;
+pub mod connect;
 pub mod consul;
 pub mod context;
 mod cores;
@@ -269,9 +270,8 @@ impl ClientEndpoint {
         let resolver = Resolver::start(&config, &upstream, &identity, &consul).await;
         let (networks, plans) =
             networks(&config, &identity, &node, &recovered, resolver.as_ref(), stop);
-        let (node_out, node) = watch::channel(Arc::new(node));
+        let ((node_out, node), tasks) = (watch::channel(node.into()), TaskSet::new("client", stop));
         let (sockets, task_sockets) = mpsc::channel(TASK_SOCKET_QUEUE_LEN);
-        let tasks = TaskSet::new("client", stop);
         let client = Arc::new(ClientContext {
             settings: settings(&config),
             drivers: deps.drivers,
@@ -290,6 +290,7 @@ impl ClientEndpoint {
             consul,
             vault: vault::Vault::new(&config, &upstream, &identity.id),
             ingress,
+            sidecars: connect::Sidecars::default(),
             trust: RootStore::default(),
             mentions: AllocRefs::default(),
             templates: config.template.clone(),

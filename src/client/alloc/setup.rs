@@ -37,7 +37,7 @@ pub(super) async fn set_up_alloc(
             row.alloc.id, row.alloc.task_group
         ));
     };
-    let has_root = group.tasks.iter().any(|task| {
+    let has_root = group.tasks.iter().filter(|task| !task.is_built_in()).any(|task| {
         let driver = client.drivers.get(&task.driver);
         driver.is_ok_and(|driver| driver.isolation() != Isolation::None)
     });
@@ -245,6 +245,7 @@ pub(super) async fn tear_down(
     row: AllocRow,
     dir: AllocDir,
 ) -> Vec<String> {
+    client.sidecars.remove(&row.alloc.id);
     if let Some(resolver) = &client.resolver {
         resolver.release_host(&row.alloc.id);
     }

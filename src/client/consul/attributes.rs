@@ -18,7 +18,7 @@ pub(crate) fn built_in(config: &ClientConfig) -> [(&'static str, String); 9] {
         ("consul.datacenter", config.datacenter.clone()),
         ("consul.server", config.has_local_server.to_string()),
         ("consul.sku", "oss".to_owned()),
-        ("consul.connect", false.to_string()),
+        ("consul.connect", config.network.is_some().to_string()),
         ("consul.grpc", "-1".to_owned()),
         ("consul.ft.namespaces", false.to_string()),
         ("consul.dns.port", dns_port.to_string()),
@@ -27,7 +27,7 @@ pub(crate) fn built_in(config: &ClientConfig) -> [(&'static str, String); 9] {
 }
 
 /// Returns `node` with the attributes of a real Consul agent, or `None` if it has them already.
-/// `consul.connect` stays false, because stead runs no sidecars.
+/// `consul.connect` keeps its value, because the sidecars are always built in.
 pub(super) fn with_agent(node: &Node, info: &AgentInfo) -> Option<Node> {
     let json = |pointer: &str| info.0.pointer(pointer).map(Value::to_string).unwrap_or_default();
     let version = info.text("/Config/Version");

@@ -97,7 +97,7 @@ impl Backend for NodeBackend {
             let checks = Arc::clone(&runner.snapshot.borrow().checks);
             for (name, task) in &runner.tasks {
                 let snapshot = task.snapshot.borrow().clone();
-                if snapshot.state.started_at.is_never() {
+                if snapshot.state.started_at.is_never() || crate::task::built_in::is(&alloc, name) {
                     continue;
                 }
                 let sandbox = Arc::clone(&task.sandbox.borrow());

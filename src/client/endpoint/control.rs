@@ -1,5 +1,7 @@
 //! API operations that signal, restart and garbage-collect allocations.
 
+use std::sync::Arc;
+
 use tokio::sync::oneshot;
 
 use super::ClientEndpoint;
@@ -7,7 +9,7 @@ use crate::alloc::handle::AllocCommand as AllocOrder;
 use crate::error::ClientError;
 use crate::task::handle::{TaskCommand, TaskRunnerHandle, TaskSnapshot};
 use crate::task::restart::ExitReason;
-use crate::task::signal;
+use crate::task::{built_in, signal};
 
 impl ClientEndpoint {
     /// Returns the age and the TTL of the last heartbeat. The TTL is zero before the first one.
@@ -35,7 +37,8 @@ impl ClientEndpoint {
             return send(runner).await;
         }
         let mut failures = Vec::new();
-        for (task, runner) in &runner.tasks {
+        let spec = Arc::clone(&runner.snapshot.borrow().alloc);
+        for (task, runner) in runner.tasks.iter().filter(|(task, _)| !built_in::is(&spec, task)) {
             if let Err(error) = send(runner).await {
                 failures.push(format!("Failed to signal task: {task}, err: {error}"));
             }

@@ -10,6 +10,7 @@ use tokio::sync::mpsc;
 
 use super::event::TaskEventKind;
 use super::handle::TaskCommand;
+use super::lifecycle::Event;
 use super::prepare::{PreparedTask, TaskRef};
 use crate::context::ClientContext;
 use crate::journal::TaskRow;
@@ -34,6 +35,8 @@ pub(super) enum Completion {
     Lost(String),
     /// The dead task's driver state has been removed.
     Cleaned,
+    /// A step of a built-in task.
+    BuiltIn(Event),
     Nothing,
 }
 

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use stead_model::allocation::AllocNetworkStatus;
-use stead_model::{Allocation, Job, Node, Task, TaskGroup, cpuset};
+use stead_model::{Allocation, Job, Node, Task, TaskGroup, connect, cpuset};
 use stead_sys::text::excerpt;
 
 use super::interpolate::Interpolator;
@@ -97,6 +97,7 @@ pub fn environment(inputs: &EnvInputs<'_>) -> BTreeMap<String, String> {
     add_ports(inputs, &mut env);
     env.extend(inputs.given.tokens.clone());
     add_metadata(inputs, &mut env);
+    add_upstreams(inputs, &mut env);
     for (name, value) in inputs.host {
         if !env.contains_key(name) && !is_denied(name) {
             env.insert(name.clone(), value.clone());
@@ -238,6 +239,26 @@ fn add_ports(inputs: &EnvInputs<'_>, env: &mut BTreeMap<String, String>) {
     }
 }
 
+/// As in Nomad, each variable has the service's name as written, and as a shell accepts it.
+fn add_upstreams(inputs: &EnvInputs<'_>, env: &mut BTreeMap<String, String>) {
+    let interpolator = Interpolator { node: inputs.node, region: inputs.region, env };
+    let mut added = Vec::new();
+    let sidecars = connect::proxies(inputs.group).into_iter();
+    for upstream in sidecars.filter(|it| it.inbound_label.is_some()).flat_map(|it| it.upstreams) {
+        let name = interpolator.fill(&upstream.destination_name);
+        let ip = match interpolator.fill(&upstream.local_bind_address).as_str() {
+            "0.0.0.0" | "::" | "localhost" => "127.0.0.1".to_owned(),
+            ip => ip.to_owned(),
+        };
+        let port = upstream.local_bind_port.to_string();
+        for (kind, value) in [("ADDR", address(&ip, &port)), ("IP", ip), ("PORT", port)] {
+            let variable = format!("NOMAD_UPSTREAM_{kind}_{name}");
+            added.extend([(for_shell(&variable), value.clone()), (variable, value)]);
+        }
+    }
+    env.extend(added);
+}
+
 fn address(ip: &str, port: &str) -> String {
     if ip.contains(':') { format!("[{ip}]:{port}") } else { format!("{ip}:{port}") }
 }
@@ -268,9 +289,10 @@ fn sanitize_name(name: String) -> String {
     let is_derived = name
         .strip_prefix("NOMAD_")
         .is_some_and(|rest| DERIVED_PREFIXES.iter().any(|prefix| rest.starts_with(prefix)));
-    if !is_derived {
-        return name;
-    }
+    if is_derived { for_shell(&name) } else { name }
+}
+
+fn for_shell(name: &str) -> String {
     name.chars()
         .map(|c| if c.is_ascii_alphanumeric() || matches!(c, '_' | '.') { c } else { '_' })
         .collect()

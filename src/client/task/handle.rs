@@ -12,7 +12,7 @@ use super::event::TaskEventKind;
 use super::lifecycle::ShutdownDelay;
 use super::prepare::TaskSandbox;
 use super::restart::ExitReason;
-use crate::alloc::lifecycle::TaskReport;
+use crate::alloc::lifecycle::{TaskReport, TaskStatus};
 use crate::error::ClientError;
 use crate::template::handle::{TemplateHandle, TemplateStatus};
 use crate::workload::runner::CredentialsHandle;
@@ -46,6 +46,11 @@ pub(crate) enum TaskCommand {
 
 pub(crate) type Reply = oneshot::Sender<Result<(), ClientError>>;
 
+pub(super) fn send_reply(reply: Reply, result: Result<(), ClientError>) {
+    // The caller may have been cancelled.
+    drop(reply.send(result));
+}
+
 /// Status that a task runner publishes.
 #[derive(Debug, Clone)]
 pub(crate) struct TaskSnapshot {
@@ -65,6 +70,22 @@ pub(crate) struct TaskSnapshot {
     pub image: Option<Digest>,
     /// Number of its runs that the OOM killer ended since this agent started.
     pub oom_kills: u64,
+}
+
+impl TaskSnapshot {
+    /// Returns the status of a task whose runner has not published one yet.
+    pub(super) fn waiting(state: TaskState) -> Self {
+        Self {
+            state,
+            started: None,
+            report: TaskReport { stand: TaskStatus::Waiting, rounds: 0 },
+            handle: None,
+            running: false,
+            is_deregistering: false,
+            image: None,
+            oom_kills: 0,
+        }
+    }
 }
 
 /// Mailbox and status of a task runner.

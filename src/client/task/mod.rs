@@ -11,11 +11,13 @@
 //! - `runner` is the event loop, `handle` its interface, and `background` its slow operations.
 //! - [`prepare`] builds the driver's input, `image` pulls the image, and `artifacts` downloads
 //!   artifacts.
+//! - `built_in` stands in for the driver of a Connect sidecar.
 //! - `policy` reads the restart and kill settings, and `failure` logs failures.
 
 mod artifacts;
 mod attach;
 mod background;
+pub(crate) mod built_in;
 pub mod env;
 pub mod event;
 mod failure;

@@ -32,11 +32,13 @@ pub(super) fn lifecycle_config(
             OnSuccess::Complete
         }
     };
+    let is_built_in = task_ref.task.is_built_in();
     LifecycleConfig {
         policy: task_ref.task.restart_policy.clone(),
         on_success,
         kill_timeout: task_ref.task.kill_timeout.min(client.settings.max_kill_timeout),
-        shutdown_delay: task_ref.task.shutdown_delay,
+        // The proxy serves the allocation until its teardown, so its task has nothing to wait for.
+        shutdown_delay: if is_built_in { Nanos::ZERO } else { task_ref.task.shutdown_delay },
     }
 }
 

@@ -28,7 +28,7 @@ pub(crate) async fn prefetch(
         return Ok(None);
     };
     // The artifacts, which may include the image's archive, are downloaded when the task starts.
-    if host_image::is_in_task_dir(task) {
+    if host_image::is_in_task_dir(task) || task.is_built_in() {
         return Ok(None);
     }
     // With a full mailbox, only a progress event is lost.

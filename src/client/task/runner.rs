@@ -22,11 +22,11 @@ use super::background::{
     Completion, clean_up, force_kill, reattach, wait_for_exit, wait_for_recovered_exit,
 };
 use super::event::{Exit, TaskEventKind};
-use super::handle::{Reply, TaskCommand, TaskRunnerHandle, TaskSnapshot};
+use super::handle::{TaskCommand, TaskRunnerHandle, TaskSnapshot, send_reply};
 use super::lifecycle::{Action, Event, Lifecycle};
 use super::policy::{lifecycle_config, restart_drain};
 use super::prepare::{self, PreparedTask, TaskSandbox};
-use super::{artifacts, failure};
+use super::{artifacts, built_in, failure};
 use crate::alloc::lifecycle::{TaskReport, TaskStatus};
 use crate::context::{self, ClientContext};
 use crate::error::ClientError;
@@ -137,20 +137,14 @@ impl Runner {
                 let signaled = context::past_to_monotonic(row.asked_at);
                 (Lifecycle::taken_over(config, tracker, row.purpose, signaled), Some(recovered))
             }
+            (TaskPhase::Running, None) if built_in::is(&alloc, &task) => {
+                (Lifecycle::taken_over(config, tracker, row.purpose, None), None)
+            }
             (TaskPhase::Pending | TaskPhase::Running, None) => {
                 (Lifecycle::new(config, tracker), None)
             }
         };
-        let snapshot = TaskSnapshot {
-            state: row.state.clone(),
-            started: None,
-            report: TaskReport { stand: TaskStatus::Waiting, rounds: 0 },
-            handle: None,
-            running: false,
-            is_deregistering: false,
-            image: None,
-            oom_kills: 0,
-        };
+        let snapshot = TaskSnapshot::waiting(row.state.clone());
         let mut runner = Self {
             client,
             alloc,
@@ -378,6 +372,7 @@ impl Runner {
                 self.save();
                 None
             }
+            Completion::BuiltIn(event) => Some(event),
             Completion::Nothing => None,
         }
     }
@@ -391,6 +386,10 @@ impl Runner {
     }
 
     fn perform(&mut self, action: Action) {
+        let Self { client, alloc, task, mailbox, .. } = &*self;
+        if let Some(operation) = built_in::perform(&action, client, alloc, task, mailbox) {
+            return self.background.push(operation);
+        }
         match action {
             Action::Prepare => self.prepare(),
             Action::Abandon => self.preparing.cancel(),
@@ -437,8 +436,11 @@ impl Runner {
                 let told = TaskEventKind::SetupFailure(error::chain(&error));
                 return Completion::NotPrepared { event: told, fatal: false };
             }
+            let emit = |task_event| send(TaskCommand::Emit(task_event));
+            if let Err(cause) = client.sidecars.wait(&alloc, &task, emit).await {
+                return built_in::failure(cause);
+            }
             let prepared = async {
-                let emit = |task_event| send(TaskCommand::Emit(task_event));
                 let sandbox = credentials.ready(emit).await?;
                 artifacts::fetch(&client, &alloc, &task, &sandbox, &fetched, &send).await?;
                 let templates = templates.as_ref();
@@ -579,9 +581,4 @@ impl Runner {
         self.permit.take_if(|_| self.handle.is_some());
         self.changed.notify_one();
     }
-}
-
-fn send_reply(reply: Reply, result: Result<(), ClientError>) {
-    // The caller may have been cancelled.
-    drop(reply.send(result));
 }

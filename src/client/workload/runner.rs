@@ -178,7 +178,7 @@ impl CredentialsHandle {
     ) {
         let mut found = snapshot.clone();
         tokio::join!(self.renew(snapshot, commands), async {
-            if found.borrow().running {
+            if found.borrow().running && !crate::task::built_in::is(&self.alloc, &self.task) {
                 tokio::select! {
                     () = self.recover() => {}
                     // Recovery is unnecessary once the task stops. An error means that its runner

@@ -121,6 +121,9 @@ impl Runner {
     async fn new(config: AllocRunnerConfig, tasks: &TaskSet) -> Self {
         let AllocRunnerConfig { client, updates, row, tasks: mut rows, changed } = config;
         let is_new = rows.is_none();
+        if !row.ended {
+            client.sidecars.expect(&row.alloc);
+        }
         let tasks_changed = Arc::new(Notify::new());
         let sandbox = watch::channel(Arc::new(TaskSandbox::default())).0;
         let mut task_runners = BTreeMap::new();
@@ -346,6 +349,7 @@ impl Runner {
     fn resolve_services(&mut self) -> Vec<Action> {
         let node = Arc::clone(&self.client.node.borrow());
         let sandbox = Arc::clone(&self.sandbox.borrow());
+        crate::connect::update(&self.client, for_tasks(&self.row.alloc), &sandbox);
         let registration_context = RegistrationContext {
             alloc: &self.row.alloc,
             node: &node,
@@ -393,7 +397,8 @@ impl Runner {
     }
 
     fn on_set_up(&mut self, result: Result<Box<(TaskSandbox, AllocRow)>, String>) -> Vec<Action> {
-        let runs = self.task_runners.values().any(|handle| handle.snapshot.borrow().running);
+        let has_process = |task: &TaskView| task.running && task.handle.is_some();
+        let runs = self.task_runners.values().any(|task| has_process(&task.snapshot.borrow()));
         if let Err(reason) = &result
             && runs
             && !self.lifecycle.is_stopping()

@@ -29,6 +29,7 @@ pub(crate) mod private_port;
 pub mod project;
 pub mod question;
 mod server;
+mod virtual_name;
 
 #[cfg(test)]
 mod tests;

@@ -9,7 +9,7 @@ use stead_model::consul::{Query, Request, Response};
 use super::consul::{self, ConsulName, Target};
 use super::question::{self, Disposition, Domain, QueryTarget, Question};
 use super::server::Responder;
-use super::{CatalogMiss, Scope, Transport, answer, forward};
+use super::{CatalogMiss, Scope, Transport, answer, forward, virtual_name};
 
 /// Response code of a name that does not exist.
 const NXDOMAIN: u8 = 3;
@@ -103,6 +103,18 @@ impl Responder {
 
     /// Checks the list of names first, so that unknown names start no blocking query.
     async fn targets(&self, question: &Question) -> Result<Vec<Target>, CatalogMiss> {
+        if let Some((service, address)) = virtual_name::parse(question.query.name())
+            && self.scope == Scope::All
+        {
+            // The address does not depend on the catalog, so it stays valid during an outage.
+            let all = Request { query: Query::Services, datacenter: None };
+            if let Ok(Response::Services(all)) = self.lookup.consul(all).await.as_deref()
+                && !all.keys().any(|known| known.eq_ignore_ascii_case(&service))
+            {
+                return Err(CatalogMiss::Unknown);
+            }
+            return Ok(vec![Target::address(address.to_string())]);
+        }
         match ConsulName::of(question).ok_or(CatalogMiss::Unknown)? {
             ConsulName::Address(address) => Ok(vec![Target::address(address.to_string())]),
             ConsulName::Node { name, datacenter } => {
