@@ -60,6 +60,7 @@ pub struct Agent {
     client: Option<ClientHandle>,
     pub(super) reloader: Arc<Reloader>,
     ingress: Arc<Ingress>,
+    features: Features,
     mode: ShutdownMode,
     /// Parent cgroup of all tasks. Removed at shutdown if it is empty.
     cgroup_parent: Option<String>,
@@ -99,6 +100,9 @@ impl Agent {
             (ShutdownMode::Pauses, Some(client)) => client.halt().await,
             (ShutdownMode::Ends, Some(client)) => client.destroy().await,
             (_, None) => {}
+        }
+        if self.mode != ShutdownMode::GoesOn {
+            self.features.connect.stop_proxy().await;
         }
         if let Some(server) = &self.server {
             server.shutdown(grace).await;
@@ -195,6 +199,7 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
         client,
         reloader,
         ingress,
+        features,
         mode: if config.ephemeral { ShutdownMode::Ends } else { ShutdownMode::GoesOn },
         cgroup_parent: config.client.map(|role| role.node.cgroup_parent),
         _data_dir_lock: data_dir_lock,

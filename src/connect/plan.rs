@@ -170,6 +170,10 @@ impl Planner<'_> {
                 is_http2: matches!(protocol.as_str(), "http2" | "grpc"),
             });
         }
+        // A published port that leads to the task's own port is served by the task, as in Nomad.
+        exposed.retain(|port, paths| {
+            *port != local_port && paths.iter().all(|path| path.local.port() != *port)
+        });
         let exposed = exposed.into_iter();
         listeners.extend(exposed.map(|(port, paths)| (everywhere(port), Role::Expose(paths))));
         if let Some(block) = proxy.transparent.as_ref().filter(|_| self.plan.redirect.is_none()) {
@@ -218,12 +222,13 @@ impl Planner<'_> {
         let relative = relative.ok_or_else(|| {
             format!("invalid local_bind_socket_path {path:?}: expected a path below /alloc")
         })?;
-        let mode = match upstream.local_bind_socket_mode.as_str() {
-            "" => SOCKET_MODE,
-            text => u32::from_str_radix(text, 8).ok().filter(|it| *it <= 0o777).ok_or_else(|| {
-                format!("invalid local_bind_socket_mode {text:?}: expected an octal mode")
-            })?,
-        };
+        let mode =
+            match upstream.local_bind_socket_mode.as_str() {
+                "" => SOCKET_MODE,
+                text => u32::from_str_radix(text, 8).ok().filter(|it| *it <= 0o777).ok_or_else(
+                    || format!("invalid local_bind_socket_mode {text:?}: expected an octal mode"),
+                )?,
+            };
         Ok(Bind::Unix { path: relative.to_owned(), mode })
     }
 
@@ -255,16 +260,7 @@ impl Planner<'_> {
         for listener in &mut plan.listeners {
             match &mut listener.role {
                 Role::Inbound(local) => *local = local.filter(|local| !is_own(*local)),
-                Role::Expose(paths) => {
-                    let is_looping = |it: &&Exposed| listener.bind.port() == Some(it.local.port());
-                    if let Some(exposed) = paths.iter().find(is_looping) {
-                        return Err(format!(
-                            "exposed path {:?} has the same port for the proxy and the task; \
-                             hint: give it a port of its own",
-                            exposed.path
-                        ));
-                    }
-                }
+                Role::Expose(paths) => paths.retain(|exposed| !is_own(exposed.local)),
                 Role::Upstream(_) | Role::Transparent => continue,
             }
             if let Some(redirect) = &mut plan.redirect {
@@ -362,6 +358,14 @@ mod tests {
     }
 
     #[test]
+    fn an_exposed_path_leaves_the_port_of_a_task_free() {
+        for path in [json!({"ListenerPort": "80"}), json!({"ListenerPort": "9", "LocalPathPort": 9})]
+        {
+            assert_eq!(plan(&json!({"Expose": {"Paths": [path]}})).unwrap().listeners.len(), 1);
+        }
+    }
+
+    #[test]
     fn invalid_settings_are_named() {
         for (proxy, expected) in [
             (json!({"Upstreams": [upstream(1, ""), upstream(1, "")]}), "127.0.0.1:1 twice"),
@@ -370,7 +374,6 @@ mod tests {
             (json!({"Upstreams": [upstream(0, "/run/db.sock")]}), "below /alloc"),
             (json!({"LocalServiceAddress": "db.example"}), "invalid local_service_address"),
             (json!({"Expose": {"Paths": [{"ListenerPort": "none"}]}}), "invalid port \"none\""),
-            (json!({"Expose": {"Paths": [{"ListenerPort": "80"}]}}), "the same port"),
         ] {
             let error = plan(&proxy).unwrap_err();
             assert!(error.contains(expected), "{error}");

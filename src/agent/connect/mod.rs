@@ -10,6 +10,7 @@
 
 mod intentions;
 mod leader;
+mod node;
 mod scan;
 mod status;
 
@@ -24,16 +25,24 @@ use super::features::{Context, respond, unknown_route};
 #[derive(Debug)]
 pub(super) struct Connect {
     cx: Arc<Context>,
+    node: Arc<node::Node>,
     /// Its only permit allows a change of the intentions.
     writer: Semaphore,
 }
 
 impl Connect {
     pub(super) fn new(cx: &Arc<Context>) -> Arc<Self> {
-        Arc::new(Self { cx: Arc::clone(cx), writer: Semaphore::new(1) })
+        Arc::new(Self { cx: Arc::clone(cx), node: node::Node::new(cx), writer: Semaphore::new(1) })
     }
 
-    pub(super) fn start(self: &Arc<Self>) {}
+    pub(super) fn start(self: &Arc<Self>) {
+        self.node.start();
+    }
+
+    /// Stops the proxy, after a shutdown has stopped the tasks. Otherwise it keeps running.
+    pub(super) async fn stop_proxy(&self) {
+        self.node.stop_proxy().await;
+    }
 
     pub(super) async fn serve(
         self: &Arc<Self>,
@@ -51,6 +60,7 @@ impl Connect {
                 let _permit = self.writer.acquire().await;
                 intentions::delete(&cx.store()?, &request).await
             }
+            ("GET", "client/connect") => respond(&self.node.status().await),
             ("PUT", "node-call/connect/catalog") => leader::catalog(&cx.store()?, request).await,
             ("PUT", "node-call/connect/sign") => leader::sign(&cx.store()?, request).await,
             _ => Err(unknown_route(&request)),

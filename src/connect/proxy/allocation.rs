@@ -152,7 +152,8 @@ fn identities(workload: &Workload) -> Result<BTreeMap<String, Arc<Identity>>, St
     for (name, credentials) in &workload.credentials {
         let id = ServiceId { namespace: workload.namespace.clone(), name: name.clone() };
         let identity = Identity::new(id, credentials, &workload.trust_domain, &workload.roots);
-        let identity = identity.map_err(|error| format!("invalid certificate of {name:?}: {error}"));
+        let identity =
+            identity.map_err(|error| format!("invalid certificate of {name:?}: {error}"));
         identities.insert(name.clone(), Arc::new(identity?));
     }
     Ok(identities)

@@ -54,7 +54,8 @@ async fn respond(
 ) -> Result<Response<Body>, Infallible> {
     let status = match exposed {
         None => StatusCode::NOT_FOUND,
-        Some(exposed) => match timeout(RESPONSE_TIMEOUT, forward(endpoint, exposed, request)).await {
+        Some(exposed) => match timeout(RESPONSE_TIMEOUT, forward(endpoint, exposed, request)).await
+        {
             Ok(Ok(response)) => return Ok(response.map(Either::Left)),
             Ok(Err(_)) => StatusCode::SERVICE_UNAVAILABLE,
             Err(_) => StatusCode::GATEWAY_TIMEOUT,
@@ -81,7 +82,8 @@ async fn forward(
     request.headers_mut().remove(UPGRADE);
     let response = if exposed.is_http2 || is_grpc {
         request.headers_mut().remove(HOST);
-        *request.uri_mut() = format!("http://{authority}{target}").parse().map_err(io::Error::other)?;
+        *request.uri_mut() =
+            format!("http://{authority}{target}").parse().map_err(io::Error::other)?;
         *request.version_mut() = Version::HTTP_2;
         let handshake = http2::handshake(TokioExecutor::new(), stream).await;
         let (mut sender, connection) = handshake.map_err(io::Error::other)?;

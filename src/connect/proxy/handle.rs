@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io;
-use std::os::fd::{AsRawFd as _, OwnedFd, RawFd};
+use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -83,12 +83,12 @@ impl Proxy {
         let mut applied = Applied::default();
         let ready = desired.allocations.iter().filter_map(|(id, it)| Some((id, it.as_ref()?)));
         let ready: Vec<_> = ready.filter(|_| desired.catalog.is_some()).collect();
-        let current = if ready.is_empty() { Ok(None) } else { self.current(&mut sessions).await };
+        let current = if ready.is_empty() { None } else { Some(self.current(&mut sessions).await) };
         // These must reach the older processes even if no new one starts.
         for session in &mut sessions {
             session.update(desired).await?;
         }
-        if let Some(current) = current? {
+        if let Some(current) = current.transpose()? {
             for (id, (sandbox, workload)) in ready {
                 if let Some(reason) = sessions[current].put(id, sandbox, workload).await? {
                     applied.rejected.insert(id.clone(), reason);
@@ -163,16 +163,16 @@ impl Proxy {
     }
 
     /// Returns the position of a process that runs `program`, which it starts if there is none.
-    async fn current(&self, sessions: &mut Vec<Session>) -> io::Result<Option<usize>> {
+    async fn current(&self, sessions: &mut Vec<Session>) -> io::Result<usize> {
         let build = daemon::build_id(&self.program)?;
         if let Some(at) = busiest(sessions, |report| report.build == build) {
-            return Ok(Some(at));
+            return Ok(at);
         }
         let socket = DAEMON.start(&self.dir, &self.program).await?;
         let session = self.open(socket.clone()).await.inspect_err(|_| self.discard(&socket))?;
         tracing::info!(pid = session.report.pid, "connect: started the proxy");
         sessions.push(session);
-        Ok(Some(sessions.len() - 1))
+        Ok(sessions.len() - 1)
     }
 
     async fn open(&self, socket: String) -> io::Result<Session> {
@@ -255,7 +255,7 @@ impl Session {
             }
         }
         owned.extend(netns.map(OwnedFd::from));
-        let fds: Vec<RawFd> = owned.iter().map(|fd| fd.as_raw_fd()).collect();
+        let fds: Vec<RawFd> = owned.iter().map(AsRawFd::as_raw_fd).collect();
         let request = Request::Put { alloc: alloc.clone(), workload: workload.clone(), digest };
         let error = self.call(&request, &fds).await?.error;
         if error.is_none() {

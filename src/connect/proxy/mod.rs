@@ -52,8 +52,6 @@ pub struct Status {
     pub draining: Vec<u32>,
     /// The allocations that the proxy serves.
     pub allocations: BTreeMap<AllocId, AllocStatus>,
-    /// The causes for which other allocations of the node are not served.
-    pub problems: BTreeMap<AllocId, String>,
 }
 
 /// The traffic of one allocation.

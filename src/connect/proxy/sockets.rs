@@ -6,7 +6,7 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
+use std::os::fd::{AsFd as _, AsRawFd, OwnedFd};
 use std::os::unix::net::UnixStream as StdUnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::process::Child;
@@ -104,7 +104,7 @@ pub(super) fn main() -> io::Result<()> {
             // Staying would keep the namespace alive.
             setns(&home, CloneFlags::CLONE_NEWNET)?;
             let errno = created.as_ref().err().and_then(io::Error::raw_os_error).unwrap_or(0);
-            let fd = created.as_ref().ok().map(|socket| socket.as_raw_fd());
+            let fd = created.as_ref().ok().map(AsRawFd::as_raw_fd);
             wire::send(&mut channel, &errno, fd.as_slice()).await?;
         }
         Ok(())

@@ -5,6 +5,11 @@ use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use http::{Request, Response};
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use socket2::{Domain, Socket, Type};
 use stead_sys::daemon::{self, Started};
 use stead_sys::tasks::{CancellationToken, TaskSet};
@@ -86,7 +91,11 @@ impl Lab {
         let address = self.port();
         let workload = Workload {
             namespace: "default".to_owned(),
-            listeners: vec![Listener { service: service.to_owned(), bind: Bind::Tcp(address), role }],
+            listeners: vec![Listener {
+                service: service.to_owned(),
+                bind: Bind::Tcp(address),
+                role,
+            }],
             credentials: [(service.to_owned(), credentials(&self.ca, service, now()))].into(),
             trust_domain: self.ca.trust_domain.clone(),
             roots: vec![self.ca.certificate.clone()],
@@ -289,4 +298,33 @@ async fn only_exposed_paths_reach_the_task() {
         let response = exchange(address, request.as_bytes()).await.unwrap();
         assert!(response.contains(expected), "{path}: {response}");
     }
+}
+
+#[tokio::test]
+async fn an_exposed_path_may_use_http2() {
+    let mut lab = Lab::new();
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let local = listener.local_addr().unwrap();
+    lab.tasks.spawn("task", async move {
+        let service = service_fn(|request: Request<Incoming>| async move {
+            Response::builder().body(format!("{:?} {}", request.version(), request.uri().path()))
+        });
+        while let Ok((stream, _)) = listener.accept().await {
+            let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
+            drop(server.serve_connection(TokioIo::new(stream), service).await);
+        }
+    });
+    let exposed = Exposed { path: "/check".to_owned(), local, is_http2: true };
+    let address = lab.add("db1", "db", Role::Expose(vec![exposed]));
+    lab.apply(&[]).await;
+    let response = exchange(address, b"GET /check HTTP/1.0\r\n\r\n").await.unwrap();
+    assert!(response.ends_with("HTTP/2.0 /check"), "{response}");
+
+    let stream = TokioIo::new(TcpStream::connect(address).await.unwrap());
+    let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), stream);
+    let (mut sender, connection) = handshake.await.unwrap();
+    lab.tasks.spawn("client", async move { drop(connection.await) });
+    let request = Request::post(format!("http://{address}/check")).body(String::new()).unwrap();
+    let response = timeout(TIMEOUT, sender.send_request(request)).await.unwrap().unwrap();
+    assert_eq!(response.into_body().collect().await.unwrap().to_bytes(), "HTTP/2.0 /check");
 }

@@ -1,0 +1,91 @@
+//! Obtains and renews the certificate of one service of an allocation. Its key is generated here,
+//! and exists only in the memory of the agent and the proxy.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use stead_connect::catalog::{SignRequest, SignResponse};
+use stead_connect::identity;
+use stead_connect::proxy::Credentials;
+use stead_model::AllocId;
+use stead_sys::error;
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tokio_util::sync::DropGuard;
+
+use super::Node;
+use crate::agent::features::now;
+
+const SIGN_TIMEOUT: Duration = Duration::from_secs(15);
+/// Delay after a failure. It doubles with each further one.
+const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// Lower limit of the time until a renewal, for a node whose clock is ahead of the leader's.
+const MIN_RENEWAL_SECONDS: i64 = 60;
+/// Longest sleep, which bounds the effect of a change of the clock.
+const MAX_SLEEP: Duration = Duration::from_hours(1);
+
+/// A certificate that is renewed until this is dropped.
+pub(super) struct Leaf {
+    state: watch::Receiver<State>,
+    _renewal: DropGuard,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct State {
+    /// The last certificate.
+    pub(super) credentials: Option<Credentials>,
+    /// The cause, if the last request failed.
+    pub(super) error: Option<String>,
+}
+
+impl Leaf {
+    pub(super) fn request(node: &Arc<Node>, alloc: &AllocId, service: &str) -> Self {
+        let (out, state) = watch::channel(State::default());
+        let stop = node.tasks.stop_token().child_token();
+        let renewal = renew(Arc::clone(node), alloc.clone(), service.to_owned(), out);
+        let leaf = Self { state, _renewal: stop.clone().drop_guard() };
+        node.tasks.spawn("certificate", async move {
+            stop.run_until_cancelled(renewal).await;
+        });
+        leaf
+    }
+
+    pub(super) fn state(&self) -> State {
+        self.state.borrow().clone()
+    }
+}
+
+async fn renew(node: Arc<Node>, alloc: AllocId, service: String, out: watch::Sender<State>) {
+    let mut interval = MIN_RETRY_INTERVAL;
+    while !out.is_closed() {
+        match sign(&node, &alloc, &service).await {
+            Ok((credentials, not_after)) => {
+                out.send_replace(State { credentials: Some(credentials), error: None });
+                node.signed.notify_one();
+                interval = MIN_RETRY_INTERVAL;
+                let half = not_after.saturating_sub(now()) / 2;
+                let due = now().saturating_add(half.max(MIN_RENEWAL_SECONDS));
+                while let Ok(left @ 1..) = u64::try_from(due - now()) {
+                    sleep(Duration::from_secs(left).min(MAX_SLEEP)).await;
+                }
+            }
+            Err(cause) => {
+                let error = format!("failed to get a certificate for {service:?}: {cause}");
+                out.send_modify(|state| state.error = Some(error));
+                node.signed.notify_one();
+                sleep(interval).await;
+                interval = (interval * 2).min(MAX_RETRY_INTERVAL);
+            }
+        }
+    }
+}
+
+/// Returns a new key with its certificate, and their expiry in Unix seconds.
+async fn sign(node: &Node, alloc: &AllocId, service: &str) -> Result<(Credentials, i64), String> {
+    let (key, csr) = identity::new_request().map_err(|cause| error::chain(&cause))?;
+    let request = SignRequest { alloc_id: alloc.clone(), service: service.to_owned(), csr };
+    let signed = node.cx.call_leader("connect/sign", &request, SIGN_TIMEOUT).await;
+    let SignResponse { certificate, not_after } = signed.map_err(|cause| cause.text)?;
+    Ok((Credentials { certificate, key }, not_after))
+}

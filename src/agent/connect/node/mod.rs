@@ -1,0 +1,113 @@
+//! Runs the node's Connect proxy for the allocations of its client.
+//!
+//! ```text
+//! client ──members──▶ `controller` ──listeners, certificates, catalog──▶ proxy process
+//!    ▲───readiness───────┘   ▲ ▲
+//!                  catalog ──┘ └── `leaf`: one certificate per service and allocation
+//! ```
+//!
+//! Without members, nothing runs and the leader is not queried. While the servers are unreachable,
+//! the proxy keeps the configuration that it has, even that of an earlier agent.
+
+mod controller;
+mod leaf;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use stead_client::connect::Members;
+use stead_connect::catalog::Catalog;
+use stead_connect::proxy::Proxy;
+use stead_model::AllocId;
+use stead_sys::tasks::TaskSet;
+use stead_view::ConnectNode;
+use tokio::sync::{Notify, watch};
+
+use crate::agent::features::Context;
+
+/// The proxy's directory in the data directory.
+const DIR: &str = "connect";
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The Connect proxy of one agent.
+#[derive(Debug)]
+pub(super) struct Node {
+    cx: Arc<Context>,
+    proxy: Proxy,
+    tasks: TaskSet,
+    /// The leader's last catalog, while the node has members.
+    catalog: watch::Sender<Option<Arc<Catalog>>>,
+    /// Notified when a certificate request has succeeded or failed.
+    signed: Notify,
+    /// The causes for which members lack their current configuration.
+    problems: watch::Sender<BTreeMap<AllocId, String>>,
+}
+
+impl Node {
+    pub(super) fn new(cx: &Arc<Context>) -> Arc<Self> {
+        Arc::new(Self {
+            cx: Arc::clone(cx),
+            proxy: Proxy::new(cx.config.data_dir.join(DIR), "/proc/self/exe"),
+            tasks: TaskSet::new("connect", &cx.tasks.stop_token()),
+            catalog: watch::Sender::default(),
+            signed: Notify::new(),
+            problems: watch::Sender::default(),
+        })
+    }
+
+    /// Starts the controller, if the agent has a client.
+    pub(super) fn start(self: &Arc<Self>) {
+        let Some(client) = self.cx.node.clone() else { return };
+        let (node, stop) = (Arc::clone(self), self.tasks.stop_token());
+        self.tasks.spawn("controller", async move {
+            tokio::select! {
+                () = stop.cancelled() => {}
+                () = node.follow_catalog(client.connect_members()) => {}
+                () = Box::pin(controller::run(&node, &client)) => {}
+            }
+        });
+    }
+
+    /// Stops the proxy, after a shutdown has stopped the tasks.
+    pub(super) async fn stop_proxy(&self) {
+        self.tasks.shutdown(STOP_TIMEOUT).await;
+        self.proxy.stop().await;
+    }
+
+    pub(super) async fn status(&self) -> ConnectNode {
+        let status = self.proxy.status().await;
+        let describe = |id: &AllocId, text: &str| format!("allocation {}: {text}", id.short());
+        let mut problems: Vec<String> =
+            self.problems.borrow().iter().map(|(id, cause)| describe(id, cause)).collect();
+        for (id, alloc) in &status.allocations {
+            let failed = alloc.errors.iter().map(|(upstream, cause)| {
+                describe(id, &format!("the last connection to {upstream} failed: {cause}"))
+            });
+            problems.extend(failed);
+        }
+        ConnectNode {
+            status: if status.pid.is_some() { "running" } else { "stopped" }.to_owned(),
+            pid: status.pid.unwrap_or_default(),
+            connections: status.allocations.values().map(|alloc| alloc.connections).sum(),
+            denied: status.allocations.values().map(|alloc| alloc.denied).sum(),
+            problems,
+            ..ConnectNode::default()
+        }
+    }
+
+    async fn follow_catalog(&self, mut members: watch::Receiver<Members>) {
+        let mut known: Option<String> = None;
+        while members.wait_for(|members| !members.is_empty()).await.is_ok() {
+            let emptied = async { drop(members.wait_for(Members::is_empty).await) };
+            let next = tokio::select! {
+                next = self.cx.next_catalog::<Catalog>("connect/catalog", known.as_deref()) => {
+                    Some(next)
+                }
+                () = emptied => None,
+            };
+            known = next.as_ref().map(|next| next.digest.clone());
+            self.catalog.send_replace(next.map(|next| Arc::new(next.value)));
+        }
+    }
+}
