@@ -15,6 +15,10 @@ client {
   }
 }
 
+autoscaler {
+  enabled = true
+}
+
 plugin "docker" {
   config {
     # The images are loaded from archives, and cannot be pulled again.

@@ -84,11 +84,10 @@ fn status_badge(policy: &AutoscalerPolicy) -> Markup {
 }
 
 fn policy_card(policy: &AutoscalerPolicy, now: i64) -> Markup {
-    let target = html! {
-        @if policy.job_id.is_empty() { "Cloud servers" } @else {
-            "Group " (cluster::name(&policy.group)) " of "
+    // `facts` omits an empty value.
+    let job = html! {
+        @if !policy.job_id.is_empty() {
             a href=(link::job(&policy.namespace, &policy.job_id)) { (cluster::name(&policy.job_id)) }
-            (cluster::namespace_tag(&policy.namespace))
         }
     };
     let count = html! {
@@ -97,7 +96,8 @@ fn policy_card(policy: &AutoscalerPolicy, now: i64) -> Markup {
     };
     let mut rows = vec![
         ("Decision", sentence(&policy.explanation)),
-        ("Target", target),
+        ("Job", job),
+        ("Group", html! { (cluster::name(&policy.group)) }),
         ("Count", count),
         ("Evaluated", format::ago(policy.evaluated_at.0, now)),
     ];
@@ -108,7 +108,6 @@ fn policy_card(policy: &AutoscalerPolicy, now: i64) -> Markup {
         rows.push(("File", cluster::mono(&policy.file)));
     }
     rows.extend(policy.warnings.iter().map(|warning| ("Warning", prose(warning))));
-    // Tables are landmarks, whose names must differ.
     let name = match policy.namespace.as_str() {
         "" | "default" => cluster::name(&policy.name),
         namespace => format!("{} in {}", cluster::name(&policy.name), cluster::name(namespace)),

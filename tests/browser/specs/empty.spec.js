@@ -9,7 +9,7 @@ test("a new cluster shows how to run the first job", async ({ page }) => {
   await open(page, "/ui/");
   await expect(page.getByRole("heading", { name: "Run your first job" })).toBeVisible();
   expect([...(await violations(page)), ...(await overflowOnPhone(page))]).toEqual([]);
-  for (const section of ["jobs", "services", "ingress", "images", "variables", "updates", "alerts"]) {
+  for (const section of ["jobs", "services", "ingress", "images", "variables", "updates", "scaling", "alerts"]) {
     await open(page, `/ui/${section}`);
     await expect(page.locator(".empty h2"), section).toBeVisible();
   }

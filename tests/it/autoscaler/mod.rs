@@ -1,4 +1,5 @@
 //! The built-in autoscaler.
 
 mod cloud;
+mod groups;
 mod servers;

@@ -84,6 +84,7 @@ fn every_hcl_example_is_valid() {
         let sections = page.sections.iter().filter(|section| section.steps.is_empty());
         let blocks = sections.flat_map(|section| &section.blocks);
         let blocks = blocks.filter(|block| !is_volume_specification(&block.text));
+        let blocks = blocks.filter(|block| !is_scaling_policy(block.title()));
         for block in blocks.filter(|block| block.language == "hcl") {
             let text = block.text.clone();
             let (command, source): (&[&str], _) = match block.title() {
@@ -129,6 +130,28 @@ fn every_volume_specification_is_valid() {
         }
     }
     assert!(checked > 0, "no specification was found");
+}
+
+#[test]
+fn every_scaling_policy_is_valid() {
+    let mut settings = stead_autoscaler::settings::Settings::default();
+    settings.sources.entry("prometheus".to_owned()).or_default().driver = "prometheus".to_owned();
+    let page = Page::read("docs/autoscaler.md");
+    let mut checked = 0;
+    for block in page.blocks().filter(|block| is_scaling_policy(block.title())) {
+        let source = stead_jobspec::Source::new(&page.path, block.text.as_str());
+        let json = stead_jobspec::parse_plain(&source, &stead_jobspec::NoFiles).unwrap();
+        for policy in stead_autoscaler::policy::from_file(&page.path, &json, &settings) {
+            let policy = policy.unwrap();
+            assert!(policy.enabled && policy.warnings.is_empty(), "{policy:?}");
+            checked += 1;
+        }
+    }
+    assert!(checked > 1, "only {checked} policies were found");
+}
+
+fn is_scaling_policy(title: Option<&str>) -> bool {
+    title.is_some_and(|file| file.starts_with("/etc/stead/policies/"))
 }
 
 /// Whether an example has a top-level `type` and `plugin_id` or `host_path`.

@@ -38,7 +38,7 @@ mod no_change;
 mod node_volumes;
 mod nomad_surface;
 mod podman;
-mod prometheus;
+pub(crate) mod prometheus;
 mod propagation;
 mod recovery;
 mod rerun;

@@ -26,7 +26,7 @@ job "shop" {
 }
 "#;
 
-struct Prometheus {
+pub(crate) struct Prometheus {
     child: Child,
     port: u16,
 }
@@ -34,14 +34,13 @@ struct Prometheus {
 impl Prometheus {
     /// Starts Prometheus with the documented configuration, changing only the agent's port and the
     /// scrape interval.
-    fn scraping(agent: &Agent) -> Self {
+    pub(crate) fn scraping(agent: &Agent, port: u16) -> Self {
         let page = stead_testkit::docs::Page::read("docs/monitoring.md");
         let shown = &page.section("Metrics").blocks[0].text;
         let address = agent.address().trim_start_matches("http://");
         let text = shown.replace("127.0.0.1:4646", address);
         let path = agent.dir().join("prometheus.yml");
         std::fs::write(&path, format!("global:\n  scrape_interval: 1s\n{text}")).unwrap();
-        let port = free_port();
         let child = Command::new("prometheus")
             .arg(format!("--config.file={}", path.display()))
             .arg(format!("--storage.tsdb.path={}", agent.dir().join("prometheus").display()))
@@ -84,7 +83,7 @@ fn prometheus_scrapes_an_agent_and_its_tasks() {
     let agent = Agent::start();
     let job = agent.job("shop.hcl", JOB);
     agent.ok(&["job", "run", &job]);
-    let prometheus = Prometheus::scraping(&agent);
+    let prometheus = Prometheus::scraping(&agent, free_port());
     for holds in [
         "up{job=\"stead\"} == 1",
         "nomad_nomad_job_summary_running{exported_job=\"shop\"} == 1",
