@@ -2,6 +2,7 @@
 
 mod example;
 mod features;
+mod proxy;
 
 use std::process::Command;
 
