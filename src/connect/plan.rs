@@ -359,7 +359,8 @@ mod tests {
 
     #[test]
     fn an_exposed_path_leaves_the_port_of_a_task_free() {
-        for path in [json!({"ListenerPort": "80"}), json!({"ListenerPort": "9", "LocalPathPort": 9})]
+        for path in
+            [json!({"ListenerPort": "80"}), json!({"ListenerPort": "9", "LocalPathPort": 9})]
         {
             assert_eq!(plan(&json!({"Expose": {"Paths": [path]}})).unwrap().listeners.len(), 1);
         }

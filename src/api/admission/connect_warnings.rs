@@ -6,9 +6,10 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use stead_model::connect::gateway::Gateway;
-use stead_model::connect::{inner_port, list};
+use stead_model::connect::{inner_port, list, proxies};
 use stead_model::{Job, NetworkResource, Service, TaskGroup};
 
+use super::connect_checks::is_declared;
 use super::errors::MultiError;
 
 const NO_ENVOY: &str = "the built-in proxy replaces Envoy; hint: remove it";
@@ -26,7 +27,11 @@ const OF_CONNECT: [Row; 11] = [
     ("/SidecarService/Tags", "`sidecar_service.tags`", NO_ENTRY),
     ("/SidecarService/Meta", "`sidecar_service.meta`", NO_ENTRY),
     ("/SidecarService/Proxy/TransparentProxy/UID", "`transparent_proxy.uid`", NO_ENVOY),
-    ("/SidecarService/Proxy/TransparentProxy/NoDNS", "`no_dns`", "the node's DNS always serves the virtual names; hint: remove it"),
+    (
+        "/SidecarService/Proxy/TransparentProxy/NoDNS",
+        "`no_dns`",
+        "the node's DNS always serves the virtual names; hint: remove it",
+    ),
     ("/Gateway/Proxy/ConnectTimeout", "`connect_timeout`", NO_ENVOY),
     (
         "/Gateway/Proxy/EnvoyGatewayBindTaggedAddresses",
@@ -72,6 +77,17 @@ pub(super) fn warnings(job: &Job, group: &TaskGroup, warnings: &mut MultiError) 
                 "service {:?}: only tasks reach listener {port}, because it is not published; \
                  hint: declare `port \"in\" {{ static = {port} }}` in the group's `network`",
                 service.name
+            ));
+        }
+    }
+    // Nomad accepts such a job.
+    for proxy in proxies(group) {
+        let labels = proxy.expose.iter().map(|path| &path.listener_port);
+        for label in labels.filter(|it| !is_declared(group, it) && it.parse::<u16>().is_err()) {
+            warnings.push(format!(
+                "service {:?}: the proxy cannot start, because listener_port {label:?} is not \
+                 declared; hint: add that port to the group's `network`",
+                proxy.service.name
             ));
         }
     }
