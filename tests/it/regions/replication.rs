@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{SERVER, fails, json_of, ok, run, until_ok, until_prints, wait_for_regions, write};
-use crate::agent::harness::{Agent, Lan};
+use crate::agent::harness::{Agent, Lan, client_of};
 use crate::e2e::eventually;
 
 const READ: &str = "namespace \"*\" { policy = \"read\" }";
@@ -112,19 +112,30 @@ fn existing_clusters_keep_their_own_objects_and_copy_the_authoritative_ones() {
     ok(&eu, "acl policy apply mine nodes.hcl");
     fails(&eu, &format!("acl policy delete -token {admin} ops"), "No path to region home");
 
-    // A rebuilt region is not trusted until it joins, and does not delete the only copies.
-    for dir in ["server", "tls", "servers.json"].map(|name| home.dir.join("data").join(name)) {
-        drop(std::fs::remove_dir_all(&dir).or_else(|_| std::fs::remove_file(&dir)));
-    }
-    restart(&mut home);
-    let join = format!("server join 10.88.0.1 -token {}", join_token(&home, ""));
-    fails(&eu, &join, "operator region remove home");
-    ok(&eu, "operator region remove home");
-    ok(&eu, &join);
-    ok(&home, "acl policy apply new read.hcl");
-    until_ok(&eu, "acl policy info new");
+    rebuild_home(&mut home, &eu);
     ok(&eu, &format!("acl policy delete -token {admin} ops"));
-    assert_eq!(rules(&eu, "readers"), READ);
+}
+
+/// Replaces the authoritative cluster with an empty one, which must not delete the only copies.
+fn rebuild_home(home: &mut Agent, eu: &Agent) {
+    let mut rebuild = |dirs: &[&str]| {
+        home.kill();
+        for dir in dirs {
+            std::fs::remove_dir_all(home.dir.join("data").join(dir)).unwrap();
+        }
+        restart(home);
+        ok(home, &format!("acl policy apply new{} read.hcl", dirs.len()));
+        format!("server join 10.88.0.1 -token {}", join_token(home, ""))
+    };
+    ok(eu, &rebuild(&["server"]));
+    until_ok(eu, "acl policy info new1");
+    // With a new CA, it is another cluster under the same name.
+    let join = rebuild(&["server", "tls"]);
+    fails(eu, &join, "operator region remove home");
+    ok(eu, "operator region remove home");
+    ok(eu, &join);
+    until_ok(eu, "acl policy info new2");
+    assert_eq!([rules(eu, "readers"), rules(eu, "new1")], [READ, READ]);
 }
 
 /// Checks where the writes that `eu` receives happen.
@@ -189,8 +200,67 @@ fn a_third_region_is_introduced_and_can_be_removed() {
     fails(&us, &format!("job status -region eu -token {in_eu}"), "No path to region");
     eventually("the other regions still reach both", || {
         run(&home, &format!("job status -region eu -token {in_eu}"))
-            .and(run(&home, &through_eu))
+            .and_then(|_| run(&home, &through_eu))
             .ok()
     });
     assert_eq!(us.api("/v1/regions?all"), json!(["home", "us"]));
+}
+
+#[test]
+#[ignore = "long: renames a cluster of three servers, and kills the leaders of two regions"]
+fn a_renamed_cluster_federates_and_survives_leader_changes() {
+    let Some(lan) = Lan::new() else { return };
+    let [mut home, mut eu] = ["home", "global"].map(|region| three_servers(&lan, region));
+    let mut node = lan.agent("client", "");
+    let mut enroll = |region: &str, server: &Agent| {
+        node.kill();
+        configure(&node, region, &client_of(&server.address), "");
+        node.launch_with(&["-join-token", &join_token(server, " -client")]);
+        let token = create_token(server, "-type management").1;
+        until_prints(&node, &format!("node status -token {token}"), "ready");
+    };
+    enroll("global", &eu[0]);
+    eu.iter_mut().for_each(Agent::kill);
+    for server in &mut eu {
+        configure(server, "eu", FOLLOWS_HOME, "");
+        server.launch();
+    }
+    enroll("eu", &eu[0]);
+
+    let (_, admin) = create_token(&home[0], "-global -type management");
+    let token = join_token(&home[0], "");
+    until_ok(&eu[2], &format!("server join {} -join-token {token}", home[2].address));
+    eventually("all six servers are alive", || {
+        let members = run(&home[1], "server members").ok()?;
+        (members.matches("alive").count() == 6).then_some(())
+    });
+    for region in [&mut home, &mut eu] {
+        let leader = ok(&region[0], "operator api /v1/status/leader");
+        let at = region.iter().position(|it| leader.contains(&format!("{}:", it.address))).unwrap();
+        lan.unplug(&region[at]);
+        region.swap(at, 2);
+    }
+    until_ok(
+        &node,
+        &format!(
+            "acl policy apply -token {admin} -region home later {}/read.hcl",
+            home[0].dir.display()
+        ),
+    );
+    until_ok(&home[0], &format!("acl policy info -token {admin} -region eu later"));
+    until_prints(&home[1], &format!("node status -token {admin} -region eu"), "ready");
+}
+
+fn three_servers(lan: &Lan, region: &str) -> Vec<Agent> {
+    let mut servers = vec![start(lan, region, FOLLOWS_HOME)];
+    let token = join_token(&servers[0], "");
+    for _ in 0..2 {
+        let mut server = lan.agent("server", "");
+        configure(&server, region, FOLLOWS_HOME, "");
+        server.launch_with(&["-join", &servers[0].address, "-join-token", &token]);
+        write(&server, "read.hcl", READ);
+        servers.push(server);
+    }
+    until_ok(&servers[0], "operator grow -to 3");
+    servers
 }
