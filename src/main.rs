@@ -24,6 +24,9 @@ fn main() -> ExitCode {
         }
         Some(word) if word == worker::VERB => return worker::main(words),
         Some(word) if word == copier::VERB => return copier::main(),
+        Some(word) if word == stead_transfer::worker::VERB => {
+            return stead_transfer::worker::main();
+        }
         Some(word) if word == doctor::VERB => return doctor::main(),
         Some(word) if word == scratch::VERB => return scratch::main(),
         Some(_) | None => {}

@@ -43,6 +43,7 @@ mod job;
 mod login;
 mod man;
 mod monitor;
+mod moves;
 mod namespace;
 mod node;
 mod not_applicable;

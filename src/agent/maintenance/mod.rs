@@ -1,4 +1,4 @@
-//! Backups, image updates and alerts.
+//! Backups, image updates, alerts and moves of data.
 //!
 //! ```text
 //! CLI, UI ──▶ leader: backup, update, alert ──`PUT /v1/client/…`──▶ node: volumes ──▶ worker process
@@ -12,6 +12,7 @@
 
 mod alert;
 mod backup;
+mod moves;
 mod update;
 mod volumes;
 
@@ -32,6 +33,7 @@ pub(super) struct Maintenance {
     volumes: volumes::Volumes,
     updates: update::Updates,
     alerts: alert::Alerts,
+    moves: moves::Moves,
 }
 
 impl std::fmt::Debug for Maintenance {
@@ -56,6 +58,7 @@ impl Maintenance {
             volumes: volumes::Volumes::default(),
             updates: update::Updates::default(),
             alerts: alert::Alerts::default(),
+            moves: moves::Moves::default(),
         })
     }
 
@@ -68,6 +71,7 @@ impl Maintenance {
         self.while_leading("backups", self, |cx, store| backup::lead(cx, store).boxed());
         self.while_leading("image updates", self, |cx, store| update::lead(cx, store).boxed());
         self.while_leading("alerts", self, |cx, store| alert::lead(cx, store).boxed());
+        self.while_leading("moves", self, |cx, store| moves::lead(cx, store).boxed());
     }
 
     /// Gives `job` the image digests that updates have recorded.
@@ -94,6 +98,8 @@ impl Maintenance {
             (Some("alerts"), _) | (Some("client"), Some("alerts")) => {
                 alert::serve(self, request).boxed().await
             }
+            (Some("moves"), _) => moves::serve(self, request).boxed().await,
+            (Some("client"), Some("moves")) => moves::serve_node(self, request).boxed().await,
             _ => Err(unknown_route(&request)),
         }
     }

@@ -4,9 +4,9 @@
 //! the CLI. Only `restore -all` accesses the target itself.
 
 pub(super) mod list;
-mod operation;
+pub(super) mod operation;
 mod point_in_time;
-mod progress;
+pub(super) mod progress;
 mod prune;
 mod restore;
 mod restore_all;

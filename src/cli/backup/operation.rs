@@ -157,6 +157,7 @@ async fn poll(client: &Client, id: &str) -> Result<BackupOperation, Failure> {
     }
 }
 
-fn is_transient(error: &ClientError) -> bool {
+/// Whether a request may succeed after an election or a restart.
+pub(in crate::cli) fn is_transient(error: &ClientError) -> bool {
     !matches!(error, ClientError::Status { status: ..500, .. } | ClientError::Address { .. })
 }

@@ -13,20 +13,20 @@ const STEPS: u64 = 4;
 
 /// The progress of one operation. The bar is cleared on drop.
 #[derive(Debug)]
-pub(super) struct Progress {
+pub(in crate::cli) struct Progress {
     /// `None` if stderr is not a terminal.
     bar: Option<ProgressBar>,
     lines: Lines,
 }
 
 impl Progress {
-    pub(super) fn new() -> Self {
+    pub(in crate::cli) fn new() -> Self {
         let bar = || ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());
         Self { bar: output::is_error_terminal().then(bar), lines: Lines::default() }
     }
 
     /// Shows `done` of `total` bytes. `total` is 0 if it is unknown.
-    pub(super) fn show(&mut self, phase: &str, done: u64, total: u64) {
+    pub(in crate::cli) fn show(&mut self, phase: &str, done: u64, total: u64) {
         let Some(bar) = &self.bar else {
             if let Some(line) = self.lines.next(phase, done, total) {
                 output::note(line);

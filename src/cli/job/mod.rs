@@ -57,6 +57,7 @@ pub(super) enum Command {
     Deployments(deployments::Args),
     Promote(promote::Args),
     Eval(eval::Args),
+    Move(super::moves::JobArgs),
     ReleaseVolumes(volumes::Args),
 }
 
@@ -86,6 +87,7 @@ pub(super) async fn perform(command: Command, connection: &Connection) -> Outcom
         Command::Deployments(args) => deployments::run(args, connection).await,
         Command::Promote(args) => promote::run(args, connection).await,
         Command::Eval(args) => eval::run(args, connection).await,
+        Command::Move(args) => super::moves::job(args, &connection.client()).await,
         Command::ReleaseVolumes(args) => volumes::run(args, connection).await,
     }
 }

@@ -11,7 +11,7 @@ use crate::cli::client::{Client, escape};
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::request::{get, put, try_get, watch};
-use crate::cli::{format, output};
+use crate::cli::{format, moves, output};
 
 /// Start or cancel migrating all allocations off a node
 ///
@@ -40,6 +40,12 @@ pub(in crate::cli) struct Args {
     /// Leave the allocations of system jobs running
     #[arg(long)]
     ignore_system: bool,
+    /// First move the node's volumes and host paths to other nodes, with their jobs
+    #[arg(long, requires = "enable", conflicts_with_all = ["detach", "force", "monitor"])]
+    move_volumes: bool,
+    /// With -move-volumes, name or ID prefix of the destination [default: any node that fits]
+    #[arg(long, value_name = "NODE", requires = "move_volumes")]
+    to: Option<String>,
     /// With -disable, keep the node ineligible for scheduling
     #[arg(long)]
     keep_ineligible: bool,
@@ -85,6 +91,11 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         "MarkEligible": args.disable && !args.keep_ineligible,
         "Meta": drain_meta(&args)?,
     });
+    // The node stays eligible meanwhile, so that the jobs of a failed move can return to it.
+    if args.move_volumes {
+        let moved = moves::evacuate(&client, &id, args.to.as_deref().unwrap_or_default()).await;
+        moved.inspect_err(|_| output::note("The drain has not started"))?;
+    }
     let path = format!("/v1/node/{}/drain", escape(&id));
     put(&client, &path, &[], &body, "Error updating drain specification").await?;
     if args.enable && super::is_last_eligible(&client, &id).await {

@@ -28,6 +28,10 @@ pub(super) enum Command {
     Deregister(remove::DeregisterArgs),
     Detach(remove::DetachArgs),
     Init(init::Args),
+    Move(super::moves::VolumeArgs),
+    /// List and cancel moves, and delete their old copies
+    #[command(subcommand)]
+    Moves(super::moves::Command),
     Register(create::RegisterArgs),
     /// Create, list and delete snapshots of CSI volumes
     #[command(subcommand)]
@@ -50,6 +54,8 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
         Command::Deregister(args) => remove::deregister(args, &connection.client()).await,
         Command::Detach(args) => remove::detach(args, &connection.client()).await,
         Command::Init(args) => init::run(args),
+        Command::Move(args) => super::moves::volume(args, &connection.client()).await,
+        Command::Moves(command) => super::moves::run(command, &connection.client()).await,
         Command::Register(args) => create::register(args, connection).await,
         Command::Snapshot(command) => snapshot::run(command, connection).await,
         Command::Status(args) => status::run(args, &connection.client()).await,

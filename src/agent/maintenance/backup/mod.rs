@@ -28,7 +28,7 @@ use stead_http::feature_api::{FeatureRequest, FeatureResponse};
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::ErrorKind;
 use stead_view::{BackupCheckRequest, BackupKey, BackupPrune, BackupPruneRequest, RestoreRequest};
-use tokio::sync::{Mutex, RwLock, RwLockReadGuard};
+use tokio::sync::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use self::queue::{Queue, Work};
 use self::records::Settings;
@@ -48,7 +48,7 @@ pub(super) struct Backups {
     configuring: Mutex<()>,
     /// Held while a request reads the repository, so that requests start one worker at a time.
     reading: Mutex<()>,
-    /// Exclusive for a backup or a restore, and shared by image updates.
+    /// Exclusive for a backup, a restore or a move, and shared by image updates.
     volumes: RwLock<()>,
 }
 
@@ -57,6 +57,11 @@ impl Backups {
     /// that holds a guard must not wait for a second.
     pub(super) async fn hold_off(&self) -> RwLockReadGuard<'_, ()> {
         self.volumes.read().await
+    }
+
+    /// Like [`Self::hold_off`], and also excludes image updates and other callers.
+    pub(super) async fn exclude_all(&self) -> RwLockWriteGuard<'_, ()> {
+        self.volumes.write().await
     }
 }
 

@@ -132,7 +132,7 @@ async fn execute(
     let settings = Settings::require(store)?;
     let _exclusive = match work {
         Work::Backup | Work::Restore(_) => {
-            operation.phase("waiting for an image update");
+            operation.phase("waiting for an image update or a move");
             Some(operation.cancellable(async { Ok(cx.backups.volumes.write().await) }).await?)
         }
         Work::Check(_) | Work::Prune => None,

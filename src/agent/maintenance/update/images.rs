@@ -12,9 +12,9 @@ use stead_http::feature_api::{FeatureRequest, FeatureResponse};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_image::{Auth, Digest, ImageError, Name, Progress, Reference, Request, Store};
 use stead_model::bind_mount::items;
-use stead_model::{AllocId, Node};
+use stead_model::{AllocId, Node, Task};
 use stead_sys::error::{self, ErrorKind};
-use stead_update::spec::ImageName;
+use stead_update::spec::{self, ImageName};
 use stead_update::version::{self, Follow};
 
 use crate::agent::maintenance::calls::{json_body, read_json};
@@ -71,6 +71,32 @@ pub(super) async fn hold(
 /// Lets the node remove the images of [`hold`] that no task uses.
 pub(super) async fn release(cx: &Maintenance, node: &Arc<Node>) -> NodeApiResult<()> {
     call(cx, node, "release", &(), RELEASE_TIMEOUT).await
+}
+
+/// Pulls the image of a task that is about to run on `node`, and keeps it until [`release_images`].
+/// Skips an image that is not in a registry, or whose name or credentials only a task can expand.
+pub(in crate::agent::maintenance) async fn pull_image(
+    cx: &Maintenance,
+    node: &Arc<Node>,
+    task: &Task,
+) -> NodeApiResult<()> {
+    let auth = task.config.iter().flatten().filter(|(key, _)| *key == "auth");
+    let config: Map<String, Value> =
+        auth.map(|(key, value)| (key.clone(), value.clone())).collect();
+    let has_variable = config.values().any(|value| value.to_string().contains("${"));
+    let image = spec::image_of(task).filter(|it| !has_variable && registry_name(it).is_ok());
+    let Some(image) = image.map(str::to_owned) else { return Ok(()) };
+    let source =
+        Source { alloc: AllocId::default(), task: task.name.clone(), image: image.clone(), config };
+    hold(cx, node, source, vec![image.clone()]).await.map_err(|error| {
+        let hint = "hint: make the image available there, for example with `stead image pull`";
+        fail(ErrorKind::Conflict, format!("failed to pull {image}: {}; {hint}", error.text))
+    })
+}
+
+/// Like [`release`]. After a failure, the node keeps the images until its next update.
+pub(in crate::agent::maintenance) async fn release_images(cx: &Maintenance, node: &Arc<Node>) {
+    release(cx, node).await.unwrap_or_default();
 }
 
 async fn call<T: DeserializeOwned>(

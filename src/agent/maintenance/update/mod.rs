@@ -27,6 +27,7 @@ use tokio::sync::Notify;
 
 pub(super) use self::admission::pin_images;
 pub(super) use self::api::serve;
+pub(super) use self::images::{pull_image, release_images};
 pub(super) use self::schedule::lead;
 use super::Store;
 

@@ -43,6 +43,7 @@ pub(super) use self::remote::{
     backup, commit, commit as discard, download, inventory, pending, probe, snapshot, swap,
     swap as rollback, undo,
 };
+pub(super) use self::survey::running;
 use super::{Maintenance, decode, fail, unknown_route};
 
 /// Interval of the progress events, which also show that the node is alive.

@@ -27,7 +27,7 @@ const MAX_READ_ONLY_ENTRIES: usize = 1000;
 
 /// A running task with its mounts.
 #[derive(Debug)]
-pub(super) struct Mounted {
+pub(in crate::agent::maintenance) struct Mounted {
     pub task: RunningTask,
     pub mounts: Vec<HostMount>,
 }
@@ -76,7 +76,9 @@ pub(super) fn on_node(local: &Local<'_>, item: Item) -> Item {
 }
 
 /// Returns the running tasks.
-pub(super) async fn running(client: &ClientEndpoint) -> NodeApiResult<Vec<Mounted>> {
+pub(in crate::agent::maintenance) async fn running(
+    client: &ClientEndpoint,
+) -> NodeApiResult<Vec<Mounted>> {
     let tasks = client.running_tasks();
     let read = move || {
         let mut found = Vec::new();

@@ -1,0 +1,132 @@
+//! The step `Copy`: everything before the commit. It may be dropped at any point.
+
+use std::path::PathBuf;
+
+use stead_http::node_api::NodeApiResult;
+use stead_model::Task;
+use stead_sys::clock;
+use stead_sys::error::ErrorKind;
+use stead_transfer::passes;
+
+use super::claims::Placement;
+use super::protocol::Action;
+use super::run::{Run, millis_since};
+use super::{jobs, plan, relay};
+use crate::agent::maintenance::{alert, fail, update};
+
+/// Returns once the jobs are stopped and only the destination offers the verified data.
+pub(super) async fn run(run: &mut Run<'_>) -> NodeApiResult<()> {
+    let (cx, store) = (run.cx, run.store);
+    pull_images(run).await?;
+    let has_data = !run.journal.items.is_empty();
+    let total_bytes = if has_data { begin(run).await? } else { 0 };
+    if has_data {
+        converge(run, total_bytes).await?;
+    }
+    run.phase("checking the jobs", 0);
+    update::release_images(cx, &run.remote(&run.journal.target).lookup()?).await;
+    plan::check_unchanged(cx, store, &run.journal).await?;
+    for key in run.journal.jobs() {
+        alert::mute_job(cx, &key.namespace, &key.id).await;
+    }
+    jobs::place(store, &run.journal, Placement::Nowhere).await?;
+    if jobs::has_batch_runs(&store.0.state(), &run.journal) {
+        run.phase("waiting for batch jobs to complete", 0);
+        jobs::await_batch_runs(store, &run.journal).await?;
+        if has_data {
+            converge(run, total_bytes).await?;
+        }
+        plan::check_placement(store, &run.journal)?;
+    }
+    run.phase("stopping the jobs", 0);
+    run.stopped = Some(clock::monotonic());
+    jobs::stop(store, &run.journal, jobs::on_source).await?;
+    if has_data { finish(run, total_bytes).await } else { Ok(()) }
+}
+
+/// Pulls the images on the destination, so that a job is not stopped for one that is unavailable.
+async fn pull_images(run: &Run<'_>) -> NodeApiResult<()> {
+    let (state, target) = (run.store.0.state(), run.remote(&run.journal.target));
+    let mut tasks: Vec<Task> = Vec::new();
+    for instance in run.journal.instances.iter().filter(|instance| instance.should_run) {
+        let group = state.job(&instance.job).and_then(|job| job.group(&instance.group));
+        for task in group.iter().flat_map(|group| &group.tasks) {
+            if task.is_container() && !tasks.contains(task) {
+                tasks.push(task.clone());
+            }
+        }
+    }
+    drop(state);
+    run.phase(&format!("pulling images on {}", run.journal.view.to), 0);
+    let node = target.lookup()?;
+    for task in &tasks {
+        target.watched(update::pull_image(run.cx, &node, task)).await?;
+    }
+    Ok(())
+}
+
+/// Starts the workers, and returns the size of the data.
+async fn begin(run: &mut Run<'_>) -> NodeApiResult<u64> {
+    let (journal, items) = (&run.journal, run.journal.items.clone());
+    run.phase("measuring the data", 0);
+    let sizes: Vec<u64> = run.remote(&journal.source).call(Action::Send(items.clone())).await?;
+    let total_bytes = sizes.iter().fold(0_u64, |sum, size| sum.saturating_add(*size));
+    run.phase(&format!("creating the volumes on {}", journal.view.to), 0);
+    let receive = Action::Receive { items, sizes, overwrite: journal.request.overwrite };
+    let paths: Vec<PathBuf> = run.remote(&journal.target).call(receive).await?;
+    for (item, path) in run.journal.items.iter_mut().zip(paths) {
+        item.target_path = path;
+    }
+    Ok(total_bytes)
+}
+
+async fn pass(run: &mut Run<'_>, is_final: bool) -> NodeApiResult<u64> {
+    let (source, target) = (run.remote(&run.journal.source), run.remote(&run.journal.target));
+    let started = clock::monotonic();
+    let bytes = relay::pass(source, target, is_final, &run.live).await?;
+    let (view, millis) = (&mut run.journal.view, millis_since(started));
+    tracing::info!(id = %view.id, bytes, millis, "move completed a pass");
+    view.sent_bytes = view.sent_bytes.saturating_add(bytes);
+    if view.copy_millis == 0 {
+        view.copy_millis = millis;
+    }
+    Ok(bytes)
+}
+
+/// Copies while the jobs run, until the difference is small or stops shrinking.
+async fn converge(run: &mut Run<'_>, total_bytes: u64) -> NodeApiResult<()> {
+    let mut sent = Vec::new();
+    while passes::needs_another(&sent) {
+        let phase = match sent.len() {
+            0 => "copying while the jobs run".to_owned(),
+            done => format!("copying the changes, pass {}", done + 1),
+        };
+        run.phase(&phase, total_bytes);
+        sent.push(pass(run, false).await?);
+        // The digest is of no use yet, but the final one needs only the later changes.
+        run.phase("reading the copy back", 0);
+        run.remote(&run.journal.target).call::<String>(Action::Verify).await?;
+    }
+    Ok(())
+}
+
+async fn finish(run: &mut Run<'_>, total_bytes: u64) -> NodeApiResult<()> {
+    let items = run.journal.items.clone();
+    run.phase("copying the final changes", total_bytes);
+    run.remote(&run.journal.source).call::<()>(Action::Hold(items.clone())).await?;
+    run.journal.view.final_bytes = pass(run, true).await?;
+    run.phase("verifying the copy", 0);
+    let (source, target) = (run.remote(&run.journal.source), run.remote(&run.journal.target));
+    let (here, there) = tokio::try_join!(
+        source.call::<String>(Action::Verify),
+        target.call::<String>(Action::Verify)
+    )?;
+    if here != there {
+        let text = "the copy differs from the source; hint: check that no other process writes \
+                    either, and that the destination's file system stores owners and modes";
+        return Err(fail(ErrorKind::Internal, text));
+    }
+    run.phase("handing the volumes over", 0);
+    tokio::try_join!(source.call::<()>(Action::Park(items)), target.call::<()>(Action::Activate))?;
+    Ok(())
+}

@@ -1,0 +1,181 @@
+//! The stored form of a move.
+//!
+//! ```text
+//! Queued ──▶ Copy ──commit──▶ Switch ──▶ Observe ──healthy──▶ Discard ──▶ Done
+//!              │                            └──else──▶ Kept ──────┘
+//!              └──error, cancellation, new leader──▶ Undo ──▶ Done
+//! ```
+//!
+//! The write that enters `Switch` decides that the destination owns the data. Before it, no task has
+//! run on the destination's copy. After it, no task runs on the source's. Every step but `Copy` can be
+//! repeated.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+use stead_http::node_api::NodeApiResult;
+use stead_model::host_volume::HostVolume;
+use stead_model::{Index, JobKey, NodeId};
+use stead_view::{Move, MoveRequest};
+
+use super::constraints::Substitution;
+use crate::agent::features::Store;
+
+const PREFIX: &str = "moves/";
+
+/// The last step that was begun.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Step {
+    Queued,
+    /// Copies the data, stops the jobs, and verifies the copy.
+    Copy,
+    /// Points the volumes and the jobs at the destination.
+    Switch,
+    /// Waits until the jobs are healthy.
+    Observe,
+    /// The source's copy stays until an operator discards it.
+    Kept,
+    Discard,
+    /// Returns the jobs to the source, and deletes the destination's copy.
+    Undo,
+    Done,
+}
+
+impl Step {
+    /// Returns whether the leader has work to do.
+    pub(super) fn is_active(self) -> bool {
+        !matches!(self, Self::Kept | Self::Done)
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Kind {
+    /// A named or dynamic volume. It keeps its ID.
+    Dynamic(Box<HostVolume>),
+    /// A `host_volume` of the agents' configuration.
+    Static,
+    /// The source of a bind mount.
+    HostPath,
+}
+
+/// A directory or a file that moves.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Item {
+    pub name: String,
+    pub kind: Kind,
+    /// The path on the source, as tasks mount it.
+    pub path: PathBuf,
+    /// The path on the destination. A plugin chooses it when the copy begins.
+    pub target_path: PathBuf,
+    pub is_file: bool,
+    /// Whether a task can change it. Other data stays in use on the source.
+    pub is_written: bool,
+    /// Whether the move creates the path on the destination.
+    pub is_new: bool,
+}
+
+impl Item {
+    pub(super) fn new(name: &str, kind: Kind, path: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            is_written: matches!(kind, Kind::Dynamic(_)),
+            kind,
+            path: path.into(),
+            target_path: path.into(),
+            is_file: false,
+            is_new: false,
+        }
+    }
+
+    pub(super) fn volume(&self) -> Option<&HostVolume> {
+        match &self.kind {
+            Kind::Dynamic(volume) => Some(volume),
+            Kind::Static | Kind::HostPath => None,
+        }
+    }
+
+    /// Returns whether a plugin creates and deletes its directory.
+    pub(super) fn has_plugin(&self) -> bool {
+        self.volume().is_some_and(|volume| !volume.plugin_id.is_empty())
+    }
+}
+
+/// An instance of a group. The runs of a periodic or parameterized job count as their parent's.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Instance {
+    pub job: JobKey,
+    pub group: String,
+    pub index: u64,
+    /// Whether it must be healthy on the destination.
+    pub should_run: bool,
+    /// Whether it keeps the move's claim, because no other claim ties it to all its data.
+    pub is_tied: bool,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Journal {
+    pub view: Move,
+    pub step: Step,
+    /// Selects the same data again.
+    pub request: MoveRequest,
+    pub source: NodeId,
+    pub target: NodeId,
+    /// The data to copy. No item is within another.
+    pub items: Vec<Item>,
+    /// The names of the static volumes within the items.
+    pub static_volumes: Vec<String>,
+    pub instances: Vec<Instance>,
+    /// The selection when the move was planned.
+    pub outline: BTreeSet<String>,
+    pub substitutions: Vec<Substitution>,
+    /// The state's index when the move was planned.
+    pub planned_index: Index,
+}
+
+impl Journal {
+    /// Returns all moves, the oldest first.
+    pub(super) fn list(store: &Store) -> NodeApiResult<Vec<Self>> {
+        let mut all: Vec<Self> = store.list::<Self>(PREFIX)?.into_values().collect();
+        all.sort_by_key(|journal| journal.planned_index);
+        Ok(all)
+    }
+
+    pub(super) fn load(store: &Store, id: &str) -> NodeApiResult<Option<Self>> {
+        store.get(&format!("{PREFIX}{id}"))
+    }
+
+    pub(super) async fn save(&self, store: &Store) -> NodeApiResult<()> {
+        store.put(&format!("{PREFIX}{}", self.view.id), self).await
+    }
+
+    pub(super) async fn delete(&self, store: &Store) -> NodeApiResult<()> {
+        store.delete(&format!("{PREFIX}{}", self.view.id)).await
+    }
+
+    /// Returns each job once.
+    pub(super) fn jobs(&self) -> Vec<JobKey> {
+        let mut keys: Vec<JobKey> = self.instances.iter().map(|one| one.job.clone()).collect();
+        keys.sort();
+        keys.dedup();
+        keys
+    }
+
+    /// Returns whether both moves concern one job or the same data.
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
+        let places = |journal: &Self| -> Vec<(NodeId, PathBuf)> {
+            let of_item = |item: &Item| {
+                let target = (journal.target.clone(), item.target_path.clone());
+                [(journal.source.clone(), item.path.clone()), target]
+            };
+            journal.items.iter().flat_map(of_item).collect()
+        };
+        let (theirs, their_jobs) = (places(other), other.jobs());
+        let is_shared = |(node, path): &(NodeId, PathBuf)| {
+            theirs
+                .iter()
+                .any(|(at, it)| at == node && (it.starts_with(path) || path.starts_with(it)))
+        };
+        self.jobs().iter().any(|job| their_jobs.contains(job)) || places(self).iter().any(is_shared)
+    }
+}

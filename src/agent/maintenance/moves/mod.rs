@@ -1,0 +1,78 @@
+//! Moves data to another node, with the instances of jobs that use it.
+//!
+//! ```text
+//! api ──▶ plan (selection) ──▶ journal ──▶ run ──▶ copy, jobs, claims
+//!                                                    │ relay, remote
+//!                          source: node ──records──▶ leader ──records──▶ destination: node
+//! ```
+//!
+//! The leader drives each move and journals its steps, so any leader can end it. `journal` has the
+//! steps. The data travels over the connections that nodes have opened to the servers.
+
+mod api;
+mod claims;
+mod constraints;
+mod copy;
+mod jobs;
+mod journal;
+mod node;
+mod plan;
+mod protocol;
+mod relay;
+mod remote;
+mod run;
+mod selection;
+mod users;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use stead_sys::tasks::CancellationToken;
+
+pub(super) use self::api::serve;
+pub(super) use self::node::{HOLD_PREFIX, serve as serve_node};
+pub(super) use self::run::lead;
+
+/// The state in memory.
+#[derive(Debug, Default)]
+pub(super) struct Moves {
+    /// Held while a request checks and writes journals.
+    requests: tokio::sync::Mutex<()>,
+    /// The moves that this leader drives, by ID. Never held across an await.
+    live: Mutex<BTreeMap<String, Arc<Live>>>,
+    node: node::Sessions,
+}
+
+impl Moves {
+    fn live(&self, id: &str) -> Arc<Live> {
+        let mut live = self.live.lock().unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(live.entry(id.to_owned()).or_default())
+    }
+
+    fn forget(&self, id: &str) {
+        self.live.lock().unwrap_or_else(PoisonError::into_inner).remove(id);
+    }
+}
+
+/// The part of a move's state that is not journaled.
+#[derive(Debug, Default)]
+struct Live {
+    cancel: CancellationToken,
+    /// Never held across an await.
+    progress: Mutex<Progress>,
+}
+
+#[derive(Debug, Clone, Default)]
+struct Progress {
+    phase: String,
+    done_bytes: u64,
+    total_bytes: u64,
+    /// Whether the step has failed and is being retried.
+    is_waiting: bool,
+}
+
+impl Live {
+    fn update<T>(&self, change: impl FnOnce(&mut Progress) -> T) -> T {
+        change(&mut self.progress.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}

@@ -1,0 +1,174 @@
+//! Finds out what a node has at the paths of a move, and which tasks use them.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use stead_backup::local::{inventory, paths};
+use stead_client::ClientEndpoint;
+use stead_client::volume::access::{DynamicVolume, is_on_network_share};
+use stead_http::node_api::NodeApiResult;
+use stead_sys::error::ErrorKind;
+use stead_sys::tasks::blocking;
+use stead_sys::{clock, quota};
+
+use crate::agent::maintenance::moves::journal::{Item, Kind};
+use crate::agent::maintenance::moves::protocol::{Data, Found};
+use crate::agent::maintenance::volumes::running;
+use crate::agent::maintenance::{Maintenance, fail};
+
+/// Timeout of file system calls that normally return at once.
+const IO_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for which a task may still count as running after the leader has seen it stop.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Space that a copy leaves free, unless that exceeds 5% of the file system.
+const RESERVE_BYTES: u64 = 256 << 20;
+
+/// The paths of a node that need care. Cheap to clone.
+#[derive(Debug, Clone)]
+pub(super) struct Inspector {
+    /// The paths that tasks can write. A symlink below them is not followed.
+    writable: Arc<Vec<PathBuf>>,
+    /// The agent's own directories.
+    own: Arc<Vec<PathBuf>>,
+}
+
+impl Inspector {
+    pub(super) async fn new(cx: &Maintenance, items: &[Item]) -> NodeApiResult<Self> {
+        let client = cx.node()?;
+        let mounts = running(client).await?.into_iter().flat_map(|task| task.mounts);
+        let mut writable: Vec<PathBuf> =
+            mounts.filter(|mount| !mount.read_only).map(|mount| mount.source).collect();
+        writable.extend(client.node().host_volumes.values().map(|it| PathBuf::from(&it.path)));
+        writable.extend(items.iter().filter(|it| it.is_written).map(|it| it.path.clone()));
+        writable.retain(|path| !inventory::is_system(path));
+        let settings = client.settings();
+        let own = [&cx.config.data_dir, &settings.state_dir, &settings.alloc_dir];
+        let own = own.map(|dir| dir.canonicalize().unwrap_or_else(|_| dir.clone())).to_vec();
+        Ok(Self { writable: Arc::new(writable), own: Arc::new(own) })
+    }
+
+    /// Returns `path` without symlinks. It may be missing.
+    pub(super) async fn resolve(&self, path: &Path) -> NodeApiResult<PathBuf> {
+        let (owned, writable) = (path.to_owned(), Arc::clone(&self.writable));
+        let resolved = with_timeout(move || paths::resolve(&owned, &writable)).await;
+        resolved.map_err(|error| fail(ErrorKind::Internal, format!("{}: {error}", path.display())))
+    }
+
+    /// Inspects an item on the source. `volumes` are the node's.
+    pub(super) async fn source(&self, item: &Item, volumes: &[DynamicVolume]) -> Found {
+        let Some(wanted) = item.volume() else { return self.path(item, &item.path).await };
+        let reason = match volumes.iter().find(|it| it.volume.id == wanted.id) {
+            None => "the node does not have it in use".to_owned(),
+            Some(DynamicVolume { unavailable: Some(reason), .. }) => reason.clone(),
+            Some(DynamicVolume { file_system: Some(mount), .. }) => {
+                format!("it is on {mount}, which its options name")
+            }
+            Some(DynamicVolume { bound: Some(path), .. }) => {
+                format!("its options bind {}; hint: use a bind mount instead", path.display())
+            }
+            Some(_) => match self.path(item, &item.path).await {
+                Found::Missing => "its directory is missing".to_owned(),
+                found => return found,
+            },
+        };
+        Found::Refused(reason)
+    }
+
+    /// Inspects the place of an item on the destination.
+    pub(super) async fn target(&self, client: &ClientEndpoint, item: &Item) -> Found {
+        if let Some(volume) = item.volume()
+            && let Err(reason) = client.check_vacancy(volume).await
+        {
+            return Found::Refused(reason);
+        }
+        if item.has_plugin() { Found::Missing } else { self.path(item, &item.target_path).await }
+    }
+
+    async fn path(&self, item: &Item, path: &Path) -> Found {
+        let (this, path, is_bind) = (self.clone(), path.to_owned(), item.kind == Kind::HostPath);
+        let found = with_timeout(move || this.examine(&path, is_bind)).await;
+        found.unwrap_or_else(|error| Found::Refused(error.to_string()))
+    }
+
+    fn examine(&self, path: &Path, is_bind: bool) -> io::Result<Found> {
+        let system = || Found::NotLocal("it belongs to the operating system".to_owned());
+        if inventory::is_system(path) {
+            return Ok(system());
+        }
+        let real = paths::resolve(path, &self.writable)?;
+        if inventory::is_system(&real) {
+            return Ok(system());
+        }
+        if real.ancestors().find(|it| it.exists()).is_some_and(is_on_network_share) {
+            return Ok(Found::NotLocal("it is on a network file system".to_owned()));
+        }
+        let Some(meta) = paths::inspect(&real)? else { return Ok(Found::Missing) };
+        if !meta.is_dir() && !meta.is_file() {
+            let reason = "it is a socket or a device".to_owned();
+            return Ok(if is_bind { Found::NotLocal(reason) } else { Found::Refused(reason) });
+        }
+        if self.own.iter().any(|dir| dir.starts_with(&real)) {
+            return Ok(Found::Refused("it contains the agent's own directory".to_owned()));
+        }
+        let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
+        Ok(Found::Data(Data {
+            is_file: meta.is_file(),
+            is_empty: stead_transfer::is_empty(&real)?,
+            identity: format!("{}:{}:{}", boot.trim(), meta.dev(), meta.ino()),
+            real,
+        }))
+    }
+}
+
+async fn with_timeout<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let result = tokio::time::timeout(IO_TIMEOUT, blocking(work)).await;
+    result.unwrap_or_else(|_| Err(io::Error::other("its file system does not respond")))
+}
+
+/// Fails if a task can write one of the `held` paths.
+pub(super) async fn check_unused(client: &ClientEndpoint, held: &[PathBuf]) -> NodeApiResult<()> {
+    let started = clock::monotonic();
+    loop {
+        // A task stops counting as starting only after it counts as running.
+        let is_starting = client.is_starting_on(held);
+        let user = running(client).await?.into_iter().find(|task| {
+            let mut writable = task.mounts.iter().filter(|mount| !mount.read_only);
+            writable.any(|mount| held.iter().any(|path| mount.source.starts_with(path)))
+        });
+        if user.is_none() && !is_starting {
+            return Ok(());
+        }
+        if started.elapsed() > IDLE_TIMEOUT {
+            let job = user
+                .map_or_else(|| "a job".to_owned(), |it| format!("job {:?}", it.task.alloc.job_id));
+            return Err(fail(ErrorKind::Conflict, format!("{job} uses the data; hint: stop it")));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Fails unless the file systems of the `real` paths can take `sizes` more bytes.
+pub(super) fn check_space(items: &[Item], real: &[PathBuf], sizes: &[u64]) -> io::Result<()> {
+    let mut needed: BTreeMap<(u64, u64), u64> = BTreeMap::new();
+    for ((item, path), size) in items.iter().zip(real).zip(sizes) {
+        let dir = path.parent().filter(|_| item.is_file).unwrap_or(path);
+        let space = quota::space(dir)?;
+        let is_limited = item.volume().is_some_and(|volume| volume.capacity_bytes > 0);
+        let reserve = if is_limited { 0 } else { RESERVE_BYTES.min(space.total / 20) };
+        let sum = needed.entry((dir.metadata()?.dev(), space.total)).or_insert(reserve);
+        *sum = sum.saturating_add(*size);
+        if *sum > space.available {
+            let [needed, free] = [*sum, space.available].map(stead_api::size::binary);
+            let text = format!("{} needs {needed} of disk space, and {free} are free", item.name);
+            return Err(io::Error::other(text));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,311 @@
+//! A node's part of moves. `protocol` describes the requests.
+//!
+//! The node's only records are those of the client: a hold on the move's paths, and the parked
+//! volumes. Both outlast the agent, and only the leader ends them. On the destination, the hold also
+//! shows that the paths contain nothing but the move's copy.
+
+mod inspect;
+mod worker;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use futures::FutureExt as _;
+use futures::future::join_all;
+use serde_json::{Value, json};
+use stead_backup::local::paths;
+use stead_client::ClientEndpoint;
+use stead_http::feature_api::{FeatureRequest, FeatureResponse};
+use stead_http::node_api::{NodeApiError, NodeApiResult};
+use stead_sys::error::ErrorKind;
+use stead_sys::tasks::blocking;
+use stead_transfer::message::Control;
+
+use self::inspect::Inspector;
+use self::worker::Worker;
+use super::journal::Item;
+use super::protocol::{Action, Call, Found};
+use crate::agent::maintenance::{Maintenance, decode, fail, respond, unknown_route};
+
+/// Start of the IDs of the client's holds.
+pub(in crate::agent::maintenance) const HOLD_PREFIX: &str = "move.";
+const MAX_ENDED_IDS: usize = 64;
+
+/// The state in memory.
+#[derive(Debug, Default)]
+pub(super) struct Sessions {
+    /// By ID of the move. Never held across an await.
+    workers: Mutex<BTreeMap<String, Arc<Worker>>>,
+    /// The IDs of the latest moves that have ended here. Held while a request changes the node.
+    ended: tokio::sync::Mutex<VecDeque<String>>,
+}
+
+impl Sessions {
+    fn workers(&self) -> MutexGuard<'_, BTreeMap<String, Arc<Worker>>> {
+        self.workers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn worker(&self, id: &str) -> NodeApiResult<Arc<Worker>> {
+        let worker = self.workers().get(id).cloned();
+        worker.ok_or_else(|| fail(ErrorKind::Conflict, "the agent was restarted during the copy"))
+    }
+}
+
+/// Serves a request.
+pub(in crate::agent::maintenance) async fn serve(
+    cx: &Arc<Maintenance>,
+    request: FeatureRequest<'_>,
+) -> NodeApiResult<FeatureResponse> {
+    let worker = || cx.moves.node.worker(request.param("id"));
+    match request.path {
+        "client/moves/pass" => {
+            let messages = worker()?.pass(request.param("final") == "true").await?;
+            Ok(FeatureResponse::Stream("application/octet-stream", messages))
+        }
+        "client/moves/write" => respond(&worker()?.write(request.body).await?),
+        "client/moves/call" => {
+            let (Call { id, action }, owned) = (decode(request.body)?, Arc::clone(cx));
+            // A change must not stop halfway when the leader disconnects.
+            let work = async move {
+                let local = Local { cx: &owned, client: owned.node()?, id: &id };
+                local.run(action).await
+            };
+            cx.tasks.persist("move request", work.boxed()).await.map(FeatureResponse::Json)
+        }
+        _ => Err(unknown_route(&request)),
+    }
+}
+
+fn internal(cause: impl std::fmt::Display) -> NodeApiError {
+    fail(ErrorKind::Internal, cause.to_string())
+}
+
+/// The context of one request.
+struct Local<'a> {
+    cx: &'a Maintenance,
+    client: &'a ClientEndpoint,
+    id: &'a str,
+}
+
+impl Local<'_> {
+    async fn run(&self, action: Action) -> NodeApiResult<Value> {
+        let (client, sessions) = (self.client, &self.cx.moves.node);
+        Ok(match action {
+            Action::InspectSource(items) => {
+                let inspector = Inspector::new(self.cx, &items).await?;
+                let (volumes, _) = client.dynamic_volumes().await;
+                let found: Vec<_> = items.iter().map(|it| inspector.source(it, &volumes)).collect();
+                json!(join_all(found).await)
+            }
+            Action::InspectTarget(items) => {
+                let inspector = Inspector::new(self.cx, &[]).await?;
+                let found: Vec<_> = items.iter().map(|it| inspector.target(client, it)).collect();
+                json!(join_all(found).await)
+            }
+            Action::Send(items) => json!(self.send(&items).await?),
+            Action::Receive { items, sizes, overwrite } => {
+                let _lock = self.begin().await?;
+                json!(self.receive(items, sizes, overwrite).await?)
+            }
+            Action::Hold(items) => {
+                let _lock = self.begin().await?;
+                json!(self.hold_source(&items).await?)
+            }
+            Action::Verify => match sessions.worker(self.id)?.call(Control::Verify).await? {
+                Control::Digest(digest) => json!(digest),
+                _ => return Err(worker::unexpected()),
+            },
+            Action::Park(items) => {
+                let _lock = self.begin().await?;
+                for volume in items.iter().filter_map(Item::volume).collect::<Vec<_>>() {
+                    client.park_volume(self.id, volume).await.map_err(internal)?;
+                }
+                Value::Null
+            }
+            Action::Activate => {
+                let _lock = self.begin().await?;
+                json!(client.unpark_volumes(self.id).await.map_err(internal)?)
+            }
+            Action::Release => {
+                let _lock = self.end().await;
+                json!(client.release_paths(&self.hold_id()).await)
+            }
+            Action::Resume => {
+                let _lock = self.end().await;
+                client.unpark_volumes(self.id).await.map_err(internal)?;
+                client.release_paths(&self.hold_id()).await;
+                let (volumes, _) = client.dynamic_volumes().await;
+                json!(volumes.iter().map(|it| &it.volume.id).collect::<Vec<_>>())
+            }
+            Action::Abort(items) => {
+                let _lock = self.end().await;
+                json!(self.abort(items).await?)
+            }
+            Action::Discard => {
+                json!(client.discard_volumes(self.id, false).await.map_err(internal)?)
+            }
+        })
+    }
+
+    fn hold_id(&self) -> String {
+        format!("{HOLD_PREFIX}{}", self.id)
+    }
+
+    /// Waits for other changes, and fails if the move has ended.
+    async fn begin(&self) -> NodeApiResult<tokio::sync::MutexGuard<'_, VecDeque<String>>> {
+        let ended = self.cx.moves.node.ended.lock().await;
+        if self.id.is_empty() || ended.iter().any(|id| id == self.id) {
+            return Err(fail(ErrorKind::Conflict, "the move has ended"));
+        }
+        Ok(ended)
+    }
+
+    /// Waits for other changes, and stops the worker.
+    async fn end(&self) -> tokio::sync::MutexGuard<'_, VecDeque<String>> {
+        let mut ended = self.cx.moves.node.ended.lock().await;
+        ended.push_front(self.id.to_owned());
+        ended.truncate(MAX_ENDED_IDS);
+        let worker = self.cx.moves.node.workers().remove(self.id);
+        if let Some(worker) = worker {
+            worker.kill().await;
+        }
+        ended
+    }
+
+    fn start_worker(&self) -> NodeApiResult<Arc<Worker>> {
+        let worker = Worker::start().map(Arc::new);
+        let worker =
+            worker.map_err(|it| internal(format!("failed to start the copy process: {it}")))?;
+        self.cx.moves.node.workers().insert(self.id.to_owned(), Arc::clone(&worker));
+        Ok(worker)
+    }
+
+    async fn send(&self, items: &[Item]) -> NodeApiResult<Vec<u64>> {
+        let (inspector, mut real) = (Inspector::new(self.cx, items).await?, Vec::new());
+        for item in items {
+            real.push(inspector.resolve(&item.path).await?);
+        }
+        let lock = self.begin().await?;
+        let worker = self.start_worker()?;
+        drop(lock);
+        match worker.call(Control::Send(real)).await? {
+            Control::Sizes(sizes) => Ok(sizes),
+            _ => Err(worker::unexpected()),
+        }
+    }
+
+    async fn hold_source(&self, items: &[Item]) -> NodeApiResult<()> {
+        let (inspector, mut held) = (Inspector::new(self.cx, items).await?, Vec::new());
+        for item in items {
+            if item.is_written {
+                held.extend([item.path.clone(), inspector.resolve(&item.path).await?]);
+            }
+        }
+        self.client.hold_paths(&self.hold_id(), held.clone()).await.map_err(internal)?;
+        inspect::check_unused(self.client, &held).await
+    }
+
+    /// Holds the paths of the items without a plugin, if they are unused and may be filled.
+    async fn hold_target(
+        &self,
+        inspector: &Inspector,
+        items: &[Item],
+        overwrite: bool,
+    ) -> NodeApiResult<Vec<PathBuf>> {
+        let mut held = Vec::new();
+        for item in items {
+            if !item.has_plugin() {
+                held.extend([
+                    item.target_path.clone(),
+                    inspector.resolve(&item.target_path).await?,
+                ]);
+            }
+        }
+        let check = || async {
+            inspect::check_unused(self.client, &held).await?;
+            for item in items {
+                match inspector.target(self.client, item).await {
+                    Found::Missing => {}
+                    Found::Data(data) if !item.is_new && (data.is_empty || overwrite) => {}
+                    Found::Refused(reason) => return Err(internal(reason)),
+                    Found::Data(_) | Found::NotLocal(_) => {
+                        return Err(internal(format!(
+                            "{} has changed",
+                            item.target_path.display()
+                        )));
+                    }
+                }
+            }
+            Ok(())
+        };
+        check().await?;
+        self.client.hold_paths(&self.hold_id(), held.clone()).await.map_err(internal)?;
+        // A task may have started before the hold, and its data must not be deleted.
+        if let Err(error) = check().await {
+            self.client.release_paths(&self.hold_id()).await;
+            return Err(error);
+        }
+        Ok(held)
+    }
+
+    async fn receive(
+        &self,
+        items: Vec<Item>,
+        sizes: Vec<u64>,
+        overwrite: bool,
+    ) -> NodeApiResult<Vec<PathBuf>> {
+        let inspector = Inspector::new(self.cx, &[]).await?;
+        let mut held = self.hold_target(&inspector, &items, overwrite).await?;
+        let (mut spelled, mut real) = (Vec::new(), Vec::new());
+        for item in &items {
+            let mut path = item.target_path.clone();
+            if !item.has_plugin() {
+                let (new, is_file) = (inspector.resolve(&path).await?, item.is_file);
+                let created = blocking(move || paths::create_empty(&new, is_file)).await;
+                created
+                    .map_err(|it| internal(format!("failed to create {}: {it}", path.display())))?;
+            }
+            if let Some(volume) = item.volume() {
+                path = self.client.stage_volume(self.id, volume.clone()).await.map_err(internal)?;
+            }
+            real.push(inspector.resolve(&path).await?);
+            spelled.push(path);
+        }
+        held.extend(spelled.iter().cloned());
+        self.client.hold_paths(&self.hold_id(), held).await.map_err(internal)?;
+        let prepare = move || {
+            real.iter().try_for_each(|path| stead_transfer::clear(path))?;
+            inspect::check_space(&items, &real, &sizes).map(|()| real)
+        };
+        let real = blocking(prepare).await.map_err(internal)?;
+        self.start_worker()?.call(Control::Receive(real)).await?;
+        Ok(spelled)
+    }
+
+    async fn abort(&self, items: Vec<Item>) -> NodeApiResult<()> {
+        if !self.client.holds().contains(&self.hold_id()) {
+            return Ok(());
+        }
+        self.client.discard_volumes(self.id, true).await.map_err(internal)?;
+        let inspector = Inspector::new(self.cx, &[]).await?;
+        for item in items {
+            if item.has_plugin() {
+                continue;
+            }
+            let path = inspector.resolve(&item.target_path).await?;
+            let remove = move || {
+                if item.is_new { paths::remove(&path) } else { stead_transfer::clear(&path) }
+            };
+            match blocking(remove).await {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                    return Err(internal(error));
+                }
+                Ok(()) | Err(_) => {}
+            }
+        }
+        self.client.release_paths(&self.hold_id()).await;
+        Ok(())
+    }
+}

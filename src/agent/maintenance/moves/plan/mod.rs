@@ -1,0 +1,91 @@
+//! Turns a request into the journal of a move, without changing anything.
+//!
+//! `source` selects the data and its users, and `target` checks that a node can take them.
+
+mod source;
+mod target;
+
+use std::sync::Arc;
+
+use stead_http::node_api::{NodeApiError, NodeApiResult};
+use stead_model::Node;
+use stead_state::State;
+use stead_sys::error::ErrorKind;
+use stead_sys::text::excerpt;
+use stead_view::MoveRequest;
+
+pub(super) use self::target::check_placement;
+use super::journal::Journal;
+use crate::agent::features::Store;
+use crate::agent::maintenance::{Maintenance, fail};
+
+fn conflict(text: impl Into<String>) -> NodeApiError {
+    fail(ErrorKind::Conflict, text)
+}
+
+/// Returns the node with this name or ID prefix, or `None` for an empty word.
+fn find_node(state: &State, word: &str) -> NodeApiResult<Option<Arc<Node>>> {
+    if word.is_empty() {
+        return Ok(None);
+    }
+    let mut found: Vec<_> = state.nodes().filter(|node| node.name == word).collect();
+    if found.is_empty() {
+        found.extend(state.nodes().filter(|node| node.id.as_str().starts_with(word)));
+    }
+    let (word, hint) = (excerpt(word), "hint: `stead node status` lists the nodes and their IDs");
+    match found[..] {
+        [node] => Ok(Some(Arc::clone(node))),
+        [] => {
+            Err(fail(ErrorKind::NotFound, format!("no node has the name or ID `{word}`; {hint}")))
+        }
+        _ => Err(fail(ErrorKind::Invalid, format!("`{word}` matches several nodes; {hint}"))),
+    }
+}
+
+/// Returns the move, or `None` if the request names only a node, and that has no data left.
+pub(super) async fn plan(
+    cx: &Maintenance,
+    store: &Store,
+    request: &MoveRequest,
+) -> NodeApiResult<Option<Journal>> {
+    let state = store.0.state();
+    let is_drain = request.job.is_empty() && request.volume.is_empty();
+    let required = if is_drain { &request.from } else { &request.to };
+    if required.is_empty() || (!request.job.is_empty() && !request.volume.is_empty()) {
+        let text = "invalid request: expected `To` with either `Job` or `Volume`, or else `From`";
+        return Err(fail(ErrorKind::Invalid, text));
+    }
+    let Some(selected) = source::select(cx, store, request).await? else { return Ok(None) };
+    if let Some(node) = find_node(&state, &request.to)? {
+        return target::fit(cx, store, &selected, &node).await.map(Some);
+    }
+    let mut nodes: Vec<&Arc<Node>> = state.nodes().collect();
+    nodes.retain(|node| node.is_ready() && node.id != selected.node.id);
+    nodes.sort_by_key(|node| state.allocs_by_node_non_terminal(&node.id).count());
+    let mut reasons = Vec::new();
+    for node in nodes {
+        match target::fit(cx, store, &selected, node).await {
+            Ok(journal) => return Ok(Some(journal)),
+            Err(error) => reasons.push(error.text),
+        }
+    }
+    reasons.truncate(3);
+    let reasons =
+        if reasons.is_empty() { "none is eligible".to_owned() } else { reasons.join("; ") };
+    Err(conflict(format!("no other node can take the data of {}: {reasons}", selected.node.name)))
+}
+
+/// Fails if the jobs have changed since `journal` was planned, in a way that affects the move.
+pub(super) async fn check_unchanged(
+    cx: &Maintenance,
+    store: &Store,
+    journal: &Journal,
+) -> NodeApiResult<()> {
+    let selected = source::select(cx, store, &journal.request).await?;
+    if selected.is_none_or(|selected| selected.outline() != journal.outline) {
+        return Err(conflict(
+            "the jobs that use the data have changed; hint: run the command again",
+        ));
+    }
+    check_placement(store, journal)
+}

@@ -1,0 +1,201 @@
+//! Finds the source node of a request, and the data and instances that move from it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use stead_http::node_api::NodeApiResult;
+use stead_model::host_volume::HostVolume;
+use stead_model::{JobKey, Node, NodeId};
+use stead_state::State;
+use stead_sys::error::ErrorKind;
+use stead_sys::text::excerpt;
+use stead_view::MoveRequest;
+
+use super::{conflict, find_node};
+use crate::agent::features::Store;
+use crate::agent::maintenance::moves::journal::{Item, Kind};
+use crate::agent::maintenance::moves::protocol::{Action, Found};
+use crate::agent::maintenance::moves::remote::Remote;
+use crate::agent::maintenance::moves::selection::{Selection, Survey, User};
+use crate::agent::maintenance::moves::users::{self, Located};
+use crate::agent::maintenance::{Maintenance, fail};
+
+/// Length of the short ID that lists show for a volume.
+const SHORT_ID_LENGTH: usize = 8;
+
+/// The part of a node that moves.
+#[derive(Debug)]
+pub(super) struct Selected {
+    pub node: Arc<Node>,
+    /// A request that names this node, and a job or a volume of the selection.
+    pub request: MoveRequest,
+    pub survey: Survey,
+    /// The state of each item of the survey.
+    pub found: Vec<Found>,
+    pub selection: Selection,
+}
+
+impl Selected {
+    pub(super) fn users(&self) -> impl Iterator<Item = &User> {
+        self.selection.users.iter().map(|index| &self.survey.users()[*index])
+    }
+
+    /// Returns a line for each item and instance, to detect changes.
+    pub(super) fn outline(&self) -> BTreeSet<String> {
+        let items = self.selection.items.iter().map(|index| self.survey.item(*index));
+        let instances = self.users().map(|User { instance, .. }| {
+            format!(
+                "{}/{}.{}[{}]",
+                instance.job.namespace, instance.job.id, instance.group, instance.index
+            )
+        });
+        items
+            .map(|it| format!("{} {}", it.path.display(), it.is_written))
+            .chain(instances)
+            .collect()
+    }
+}
+
+fn namespace(request: &MoveRequest) -> &str {
+    if request.namespace.is_empty() { "default" } else { &request.namespace }
+}
+
+fn is_volume(volume: &HostVolume, word: &str) -> bool {
+    volume.name == word || (word.len() >= SHORT_ID_LENGTH && volume.id.starts_with(word))
+}
+
+/// Returns the only node that has the subject of the request, apart from the destination.
+fn source_node(state: &State, request: &MoveRequest, all: &[Located]) -> NodeApiResult<Arc<Node>> {
+    let (from, to) = (find_node(state, &request.from)?, find_node(state, &request.to)?);
+    let (subject, mut nodes): (String, BTreeSet<NodeId>) = if !request.job.is_empty() {
+        let key = JobKey::new(namespace(request), request.job.as_str());
+        let own = all.iter().filter(|it| it.instance.job == key);
+        (format!("job {}", excerpt(&request.job)), own.flat_map(|it| it.nodes.clone()).collect())
+    } else if !request.volume.is_empty() {
+        let dynamic =
+            state.host_volumes(namespace(request)).filter(|it| is_volume(it, &request.volume));
+        let has_static = |node: &&Arc<Node>| {
+            node.host_volumes.get(&request.volume).is_some_and(|it| it.id.is_empty())
+        };
+        let with_static = state.nodes().filter(has_static).map(|node| node.id.clone());
+        let nodes = dynamic.map(|volume| volume.node_id).chain(with_static).collect();
+        (format!("host volume {}", excerpt(&request.volume)), nodes)
+    } else {
+        ("the data".to_owned(), from.iter().map(|node| node.id.clone()).collect())
+    };
+    nodes.retain(|id| from.as_ref().is_none_or(|from| from.id == *id));
+    if let Some(to) = to.filter(|to| nodes.remove(&to.id) && nodes.is_empty()) {
+        return Err(conflict(format!("{subject} is already on {}", to.name)));
+    }
+    let mut found = nodes.iter().filter_map(|id| state.node(id));
+    match (found.next(), found.next()) {
+        (Some(node), None) => Ok(Arc::clone(node)),
+        (Some(one), Some(other)) => Err(conflict(format!(
+            "{subject} is on several nodes, such as {} and {}; hint: select one with -from",
+            one.name, other.name
+        ))),
+        (None, _) => {
+            let place = from.map_or_else(|| "any node".to_owned(), |node| node.name.clone());
+            Err(fail(ErrorKind::NotFound, format!("{subject} was not found on {place}")))
+        }
+    }
+}
+
+/// Returns the index of the volume that a request names, and marks it as written.
+fn named_item(request: &MoveRequest, node: &Node, items: &mut Vec<Item>) -> NodeApiResult<usize> {
+    let is_it = |item: &Item| {
+        item.volume()
+            .is_some_and(|it| it.namespace == namespace(request) && is_volume(it, &request.volume))
+    };
+    let configured = node.host_volumes.get(&request.volume).filter(|info| info.id.is_empty());
+    let index = match (items.iter().position(is_it), configured) {
+        (Some(index), _) => index,
+        (None, Some(info)) => {
+            users::intern(items, Item::new(&request.volume, Kind::Static, &info.path))
+        }
+        (None, None) => return Err(conflict("the volume's data is not on a disk of its node")),
+    };
+    items[index].is_written = true;
+    Ok(index)
+}
+
+fn locate_all(store: &Store, state: &State) -> Vec<Located> {
+    let jobs = state.jobs().filter(|job| job.parent_id.is_empty());
+    jobs.flat_map(|job| users::locate(state, job, &store.0.volume_claims(&job.key()))).collect()
+}
+
+/// Returns what a request selects, or `None` if it names only a node, and that has no data left.
+pub(super) async fn select(
+    cx: &Maintenance,
+    store: &Store,
+    request: &MoveRequest,
+) -> NodeApiResult<Option<Selected>> {
+    let state = store.0.state();
+    let mut located = locate_all(store, &state);
+    let node = source_node(&state, request, &located)?;
+    located.retain(|one| one.nodes.contains(&node.id));
+    let (mut items, mut all) = (users::dynamic_items(&state, &node), Vec::new());
+    for Located { instance, .. } in located {
+        let job = state.job(&instance.job);
+        all.extend(job.and_then(|job| users::user(&state, job, instance, &node, &mut items)));
+    }
+    let named = (!request.volume.is_empty()).then(|| named_item(request, &node, &mut items));
+    let named = named.transpose()?;
+    for used in all.iter().flat_map(|user| &user.uses) {
+        items[used.item].is_written |= used.writes;
+    }
+    let remote = Remote { cx, store, node: &node.id, move_id: "" };
+    let found: Vec<Found> = remote.call(Action::InspectSource(items.clone())).await?;
+    if found.len() != items.len() {
+        return Err(fail(ErrorKind::Internal, format!("invalid response of node {}", node.name)));
+    }
+    let real = items.iter().zip(&found).map(|(item, found)| match found {
+        Found::Data(data) => Some(data.real.clone()),
+        Found::Refused(_) => Some(item.path.clone()),
+        Found::Missing | Found::NotLocal(_) => None,
+    });
+    let real = real.collect();
+    let survey = Survey::new(items, real, all);
+    let mut request = MoveRequest { from: node.id.to_string(), ..request.clone() };
+    let Some(seed) = seed(&survey, &mut request, named) else { return Ok(None) };
+    let selected = Selected { selection: survey.complete(seed), node, request, survey, found };
+    check(&selected).map(|()| Some(selected))
+}
+
+/// Returns the start of the selection. A request that names only a node is given a subject.
+fn seed(survey: &Survey, request: &mut MoveRequest, named: Option<usize>) -> Option<Selection> {
+    if let Some(item) = named {
+        return Some(Selection { items: [item].into(), ..Selection::default() });
+    }
+    if request.job.is_empty() {
+        let next = survey.next_to_evacuate()?;
+        let Some(user) = next.users.first() else {
+            let volume = survey.item(*next.items.first()?).volume()?;
+            (request.namespace, request.volume) = (volume.namespace.clone(), volume.id.clone());
+            return Some(next);
+        };
+        let key = &survey.users()[*user].instance.job;
+        (request.namespace, request.job) = (key.namespace.to_string(), key.id.to_string());
+    }
+    let key = JobKey::new(namespace(request), request.job.as_str());
+    let own = survey.users().iter().enumerate().filter(|(_, user)| user.instance.job == key);
+    Some(Selection { users: own.map(|(index, _)| index).collect(), ..Selection::default() })
+}
+
+fn check(selected: &Selected) -> NodeApiResult<()> {
+    for User { instance, obstacle, .. } in selected.users() {
+        if let Some(reason) = obstacle {
+            return Err(conflict(format!("failed to move job {}: {reason}", instance.job.id)));
+        }
+    }
+    for index in &selected.selection.items {
+        let reason = match &selected.found[*index] {
+            Found::Data(_) => continue,
+            Found::Missing => "its path does not exist",
+            Found::NotLocal(reason) | Found::Refused(reason) => reason,
+        };
+        let (name, node) = (&selected.survey.item(*index).name, &selected.node.name);
+        return Err(conflict(format!("failed to move {name} from {node}: {reason}")));
+    }
+    Ok(())
+}

@@ -1,0 +1,285 @@
+//! Checks that a node can take the selected data and run its jobs.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use stead_http::node_api::NodeApiResult;
+use stead_model::host_volume::plugin_attribute;
+use stead_model::node::Eligibility;
+use stead_model::volume_claim::VolumeLocality;
+use stead_model::{AllocMetric, Allocation, ClientStatus, Node, project};
+use stead_state::{Operation, State};
+use stead_sys::error::ErrorKind;
+use stead_view::{Move, MoveRequest};
+
+use super::conflict;
+use super::source::Selected;
+use crate::agent::features::{Store, api_error, now};
+use crate::agent::maintenance::moves::claims::{self, Placement};
+use crate::agent::maintenance::moves::journal::{Instance, Item, Journal, Kind, Step};
+use crate::agent::maintenance::moves::protocol::{Action, Found};
+use crate::agent::maintenance::moves::remote::Remote;
+use crate::agent::maintenance::moves::selection::{Use, User};
+use crate::agent::maintenance::moves::{constraints, jobs};
+use crate::agent::maintenance::{Maintenance, fail};
+
+/// Maximum number of volumes and host paths in one move.
+const MAX_ITEMS: usize = 64;
+
+/// The items to copy, by their index in the survey.
+type Copies = BTreeMap<usize, Item>;
+
+/// Returns the journal of a move to `node`.
+pub(super) async fn fit(
+    cx: &Maintenance,
+    store: &Store,
+    selected: &Selected,
+    node: &Node,
+) -> NodeApiResult<Journal> {
+    if !node.is_ready() {
+        return Err(conflict(format!("node {} is down, draining or ineligible", node.name)));
+    }
+    let indexes: Vec<usize> = selected.selection.items.iter().copied().collect();
+    if indexes.len() > MAX_ITEMS {
+        return Err(conflict(format!(
+            "more than {MAX_ITEMS} volumes and paths must move together"
+        )));
+    }
+    let items = indexes.iter().map(|index| placed(selected.survey.item(*index), node));
+    let items = items.collect::<NodeApiResult<Vec<_>>>()?;
+    let remote = Remote { cx, store, node: &node.id, move_id: "" };
+    let found: Vec<Found> = remote.call(Action::InspectTarget(items.clone())).await?;
+    if found.len() != items.len() {
+        return Err(fail(ErrorKind::Internal, format!("invalid response of node {}", node.name)));
+    }
+    let mut copies = Copies::new();
+    for ((index, item), there) in indexes.into_iter().zip(items).zip(found) {
+        let name = item.name.clone();
+        let copy = decide(item, &selected.found[index], there, selected.request.overwrite);
+        let refused =
+            |reason| conflict(format!("failed to move {name} to {}: {reason}", node.name));
+        copies.extend(copy.map_err(refused)?.map(|item| (index, item)));
+    }
+    let journal = journal(&store.0.state(), selected, node, &copies)?;
+    check_placement(store, &journal).map(|()| journal)
+}
+
+/// Returns an item with its path on `node`.
+fn placed(item: &Item, node: &Node) -> NodeApiResult<Item> {
+    let (name, node_name) = (&item.name, &node.name);
+    let target_path = match &item.kind {
+        Kind::Static => match node.host_volumes.get(name).filter(|info| info.id.is_empty()) {
+            Some(info) => PathBuf::from(&info.path),
+            None => {
+                return Err(conflict(format!(
+                    "node {node_name} has no host volume {name}; hint: add a `host_volume` block \
+                     with an empty directory to its configuration"
+                )));
+            }
+        },
+        Kind::Dynamic(volume)
+            if item.has_plugin()
+                && !node.attributes.contains_key(&plugin_attribute(&volume.plugin_id)) =>
+        {
+            let plugin = &volume.plugin_id;
+            return Err(conflict(format!(
+                "node {node_name} lacks the plugin {plugin} of volume {name}"
+            )));
+        }
+        Kind::Dynamic(_) | Kind::HostPath => item.path.clone(),
+    };
+    Ok(Item { target_path, ..item.clone() })
+}
+
+/// Returns the item to copy, or `None` if the destination has its own version of read-only data.
+fn decide(item: Item, here: &Found, there: Found, overwrite: bool) -> Result<Option<Item>, String> {
+    let Found::Data(here) = here else { return Ok(None) };
+    let path = item.target_path.display();
+    let is_new = match there {
+        Found::Missing => true,
+        Found::Refused(reason) => return Err(reason),
+        Found::NotLocal(_) if !item.is_written => return Ok(None),
+        Found::NotLocal(reason) => return Err(reason),
+        Found::Data(there) if !item.is_written && (!there.is_empty || here.is_empty) => {
+            return Ok(None);
+        }
+        Found::Data(there) if there.identity == here.identity => {
+            return Err(format!("{path} is the same directory on both nodes"));
+        }
+        Found::Data(there) if there.is_file != here.is_file => {
+            return Err(format!("{path} is a file on one node and a directory on the other"));
+        }
+        Found::Data(there) if !there.is_empty && !overwrite => {
+            return Err(format!("{path} is not empty; hint: -overwrite deletes its content"));
+        }
+        Found::Data(_) => false,
+    };
+    Ok(Some(Item { is_new, is_file: here.is_file, ..item }))
+}
+
+/// Returns the copies that are not within another.
+fn outermost(selected: &Selected, copies: &Copies) -> NodeApiResult<Vec<Item>> {
+    let survey = &selected.survey;
+    // Of two items with one path, a dynamic volume or else the first is the outer one.
+    let rank = |index: usize| (survey.real(index), survey.item(index).volume().is_none(), index);
+    let mut sorted: Vec<usize> = copies.keys().copied().collect();
+    sorted.sort_by_key(|index| rank(*index));
+    let mut kept: Vec<(usize, Item)> = Vec::new();
+    for index in sorted {
+        let inner = &copies[&index];
+        let mut outers = kept.iter_mut();
+        let found = outers.find_map(|(outer, item)| Some((survey.offset(index, *outer)?, item)));
+        let Some((offset, outer)) = found else {
+            kept.push((index, inner.clone()));
+            continue;
+        };
+        let follows = inner.volume().is_none()
+            && !outer.has_plugin()
+            && inner.path == outer.path.join(offset)
+            && inner.target_path == outer.target_path.join(offset);
+        if !follows {
+            let (inner, outer) = (&inner.name, &outer.name);
+            return Err(conflict(format!("failed to move {inner}: it is a part of {outer}")));
+        }
+        outer.is_written |= inner.is_written;
+    }
+    Ok(kept.into_iter().map(|(_, item)| item).collect())
+}
+
+fn journal(
+    state: &State,
+    selected: &Selected,
+    node: &Node,
+    copies: &Copies,
+) -> NodeApiResult<Journal> {
+    // Only a writer of a static volume on a node with safe defaults has a claim of its own.
+    let lacks_claim = |used: &Use| {
+        copies.get(&used.item).is_some_and(|item| match item.kind {
+            Kind::Dynamic(_) => false,
+            Kind::Static => {
+                !used.writes || VolumeLocality::of(node, &item.name) != Some(VolumeLocality::Local)
+            }
+            Kind::HostPath => true,
+        })
+    };
+    let instance = |User { instance, uses, .. }: &User| Instance {
+        is_tied: instance.is_tied || uses.iter().any(lacks_claim),
+        ..instance.clone()
+    };
+    let (source, items) = (&selected.node, outermost(selected, copies)?);
+    let statics = copies.values().filter(|item| item.kind == Kind::Static);
+    let mut journal = Journal {
+        view: Move {
+            status: Move::PLANNED.to_owned(),
+            from: source.name.clone(),
+            to: node.name.clone(),
+            volumes: items.iter().map(|item| item.name.clone()).collect(),
+            started: now(),
+            ..Move::default()
+        },
+        step: Step::Queued,
+        request: MoveRequest { to: node.id.to_string(), ..selected.request.clone() },
+        source: source.id.clone(),
+        target: node.id.clone(),
+        items,
+        static_volumes: statics.map(|item| item.name.clone()).collect(),
+        instances: selected.users().map(instance).collect(),
+        outline: selected.outline(),
+        substitutions: constraints::substitutions(source, node),
+        planned_index: state.index(),
+    };
+    for key in journal.jobs() {
+        journal.view.jobs.push(key.id.to_string());
+        let job = state.job(&key).filter(|job| !project::is_project(job));
+        if job.is_some_and(|job| constraints::rewrite(job, &journal.substitutions).is_some()) {
+            journal.view.warnings.push(format!(
+                "job {} has a constraint for {}, which the move changes to {}; change its job file too",
+                key.id, source.name, node.name
+            ));
+        }
+    }
+    if source.scheduling_eligibility != Eligibility::Eligible
+        && !jobs::on_source(state, &journal).is_empty()
+    {
+        let text = "is ineligible, so its jobs cannot start there again if the move fails";
+        journal.view.warnings.push(format!("node {} {text}", source.name));
+    }
+    Ok(journal)
+}
+
+/// Returns the changes that the move would make to the state.
+fn rehearsal(state: &State, journal: &Journal, target: &Node) -> Vec<Operation> {
+    let mut node = target.clone();
+    let volumes = journal.items.iter().filter_map(Item::volume);
+    node.host_volumes.extend(volumes.map(|volume| (volume.node_key(), volume.node_info())));
+    let stopped = jobs::on_source(state, journal);
+    let ended = |alloc: &&std::sync::Arc<Allocation>| Allocation {
+        client_status: ClientStatus::Complete,
+        ..Allocation::clone(alloc)
+    };
+    let mut changes = vec![
+        Operation::RegisterNode(Box::new(node)),
+        Operation::UpdateAllocsFromClient {
+            allocs: stopped.iter().map(ended).collect(),
+            evals: Vec::new(),
+        },
+        Operation::Collect {
+            allocs: stopped.iter().map(|alloc| alloc.id.clone()).collect(),
+            evals: Vec::new(),
+            deployments: Vec::new(),
+            jobs: Vec::new(),
+            nodes: Vec::new(),
+        },
+    ];
+    let items = journal.items.iter();
+    changes.extend(items.filter_map(|item| claims::relocation(state, journal, item, &target.id)));
+    for mut change in claims::changes(state, journal, Placement::Target) {
+        if let Operation::PutRow { check_index, .. } = &mut change {
+            *check_index = None;
+        }
+        changes.push(change);
+    }
+    for key in journal.jobs() {
+        let new = state.job(&key).and_then(|job| constraints::rewrite(job, &journal.substitutions));
+        changes.extend(new.map(|job| Operation::RegisterJob {
+            job: Box::new(job),
+            submission: None,
+            enforce_index: None,
+            eval: None,
+            first_plan: None,
+        }));
+    }
+    changes
+}
+
+/// Fails unless the scheduler would place the running instances on the destination.
+pub(in crate::agent::maintenance::moves) fn check_placement(
+    store: &Store,
+    journal: &Journal,
+) -> NodeApiResult<()> {
+    let (state, keys, to) = (store.0.state(), journal.jobs(), &journal.view.to);
+    let target =
+        state.node(&journal.target).ok_or_else(|| conflict(format!("node {to} was removed")))?;
+    let results = store.0.simulate(rehearsal(&state, journal, target), &keys);
+    for (key, result) in keys.iter().zip(results.map_err(|error| api_error(&error))?) {
+        for instance in journal.instances.iter().filter(|it| it.should_run && it.job == *key) {
+            let name = format!("{}.{}[{}]", key.id, instance.group, instance.index);
+            if result.placed.get(&name) != Some(&journal.target) {
+                let reasons = result.failed.get(&instance.group).map(reasons).unwrap_or_default();
+                let hint = "check the job's datacenters and node pool";
+                let reasons = if reasons.is_empty() { hint } else { &reasons };
+                return Err(conflict(format!("job {} cannot run on {to}: {reasons}", key.id)));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the causes of a placement failure, without those that only exclude the other nodes.
+fn reasons(metric: &AllocMetric) -> String {
+    let filtered =
+        metric.constraint_filtered.keys().filter(|it| !it.contains("is on another node"));
+    let exhausted =
+        metric.dimension_exhausted.keys().map(|dimension| format!("{dimension} exhausted"));
+    filtered.cloned().chain(exhausted).collect::<Vec<_>>().join(", ")
+}

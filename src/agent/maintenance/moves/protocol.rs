@@ -1,0 +1,82 @@
+//! The requests of the leader to a node, behind `PUT /v1/client/moves/*`.
+//!
+//! - `call` has a [`Call`] as its body, and responds with JSON.
+//! - `pass?id=&final=` responds with the messages of one pass of the source's worker.
+//! - `write?id=` passes the records in its body to the destination's worker.
+
+use std::io;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+use stead_transfer::message::{HEADER_BYTES, Header, Message};
+use tokio::io::{AsyncRead, AsyncReadExt as _};
+
+use super::journal::Item;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Call {
+    /// ID of the move. Empty while it is planned.
+    pub id: String,
+    pub action: Action,
+}
+
+/// `Resume`, `Abort` and `Release` end the move on a node, which then rejects requests that were
+/// delayed. They and `Discard` can be repeated.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) enum Action {
+    /// Returns what the source has of each item, as [`Found`].
+    InspectSource(Vec<Item>),
+    /// Returns what the destination has in the place of each item.
+    InspectTarget(Vec<Item>),
+    /// Starts the source's worker. Returns the size of each item.
+    Send(Vec<Item>),
+    /// Keeps tasks off the items, creates them and starts the destination's worker. Returns their paths.
+    Receive { items: Vec<Item>, sizes: Vec<u64>, overwrite: bool },
+    /// Keeps tasks off the source's items, and fails if one uses them.
+    Hold(Vec<Item>),
+    /// Returns the digest of the node's copy.
+    Verify,
+    /// Stops offering the source's volumes.
+    Park(Vec<Item>),
+    /// Starts offering the destination's volumes.
+    Activate,
+    /// Lets tasks use the items on this node.
+    Release,
+    /// Undoes the move on the source. Returns the IDs of the node's volumes.
+    Resume,
+    /// Undoes the move on the destination, unless that was released.
+    Abort(Vec<Item>),
+    /// Deletes the source's parked volumes.
+    Discard,
+}
+
+/// The state of an item's path.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Found {
+    Missing,
+    /// It does not belong to the node's jobs alone, for this reason.
+    NotLocal(String),
+    /// It cannot be moved, for this reason.
+    Refused(String),
+    Data(Data),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Data {
+    /// The path without symlinks.
+    pub real: PathBuf,
+    pub is_file: bool,
+    pub is_empty: bool,
+    /// Equal on two nodes if they share a host and this inode.
+    pub identity: String,
+}
+
+/// Reads one message of a worker.
+pub(super) async fn read_message(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<Message> {
+    let mut header = [0; HEADER_BYTES];
+    reader.read_exact(&mut header).await?;
+    let header = Header::decode(header)?;
+    let mut payload = vec![0; header.length];
+    reader.read_exact(&mut payload).await?;
+    header.message(payload)
+}

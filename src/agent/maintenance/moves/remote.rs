@@ -1,0 +1,76 @@
+//! The leader's requests to the two nodes of a move.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::Method;
+use serde::de::DeserializeOwned;
+use stead_http::Body;
+use stead_http::node_api::NodeApiResult;
+use stead_model::{Node, NodeId, NodeStatus};
+use stead_state::{Table, Topic};
+use stead_sys::error::ErrorKind;
+
+use super::protocol::{Action, Call};
+use crate::agent::features::Store;
+use crate::agent::maintenance::calls::{json_body, read_json};
+use crate::agent::maintenance::{Maintenance, fail};
+
+/// Timeout of one request to a node that is up. Reading back a large volume takes hours.
+const REQUEST_TIMEOUT: Duration = Duration::from_hours(24);
+
+/// One node of one move.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Remote<'a> {
+    pub cx: &'a Maintenance,
+    pub store: &'a Store,
+    pub node: &'a NodeId,
+    pub move_id: &'a str,
+}
+
+impl Remote<'_> {
+    pub(super) fn lookup(self) -> NodeApiResult<Arc<Node>> {
+        let node = self.store.0.state().node(self.node).cloned();
+        node.ok_or_else(|| {
+            fail(ErrorKind::NotFound, format!("node {} was removed", self.node.short()))
+        })
+    }
+
+    pub(super) async fn call<T: DeserializeOwned>(self, action: Action) -> NodeApiResult<T> {
+        let body = json_body(&Call { id: self.move_id.to_owned(), action });
+        self.watched(async { read_json(self.send("call", body).await?).await }).await
+    }
+
+    /// Sends a request to `PUT /v1/client/moves/<route>`. The caller wraps it in [`Self::watched`].
+    pub(super) async fn send(self, route: &str, body: Body) -> NodeApiResult<Body> {
+        let node = self.lookup()?;
+        self.cx.call_node(&node, Method::PUT, &format!("client/moves/{route}"), body).await
+    }
+
+    /// Runs `work` unless the node is down, and adds the node's name to its error.
+    pub(super) async fn watched<T>(
+        self,
+        work: impl Future<Output = NodeApiResult<T>>,
+    ) -> NodeApiResult<T> {
+        let name = self.lookup()?.name.clone();
+        let changes = self.store.0.watch().wait_for(&[Topic::Table(Table::Nodes)]);
+        let down = async {
+            while self.lookup().is_ok_and(|node| node.status != NodeStatus::Down) {
+                changes.changed().await;
+            }
+        };
+        let result = tokio::select! {
+            result = work => result,
+            _ = tokio::time::timeout(REQUEST_TIMEOUT, down) => {
+                Err(fail(ErrorKind::Unavailable, "it is down or does not respond"))
+            }
+        };
+        result.map_err(|error| match error.kind {
+            ErrorKind::NotFound => fail(
+                ErrorKind::Conflict,
+                format!("node {name} does not support moves; hint: upgrade its agent"),
+            ),
+            kind => fail(kind, format!("node {name}: {}", error.text)),
+        })
+    }
+}

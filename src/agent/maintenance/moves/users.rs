@@ -1,0 +1,186 @@
+//! Finds the node of each instance of a job, and the data that it uses there.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use stead_model::bind_mount::bind_mounts;
+use stead_model::named_volume::Backing;
+use stead_model::volume_claim::{VolumeClaim, VolumeLocality};
+use stead_model::volume_use::VolumeUse;
+use stead_model::{
+    Allocation, DeploymentStatus, Job, JobKey, JobType, Node, NodeId, TaskGroup, project,
+};
+use stead_state::State;
+
+use super::constraints;
+use super::journal::{Instance, Item, Kind};
+use super::selection::{Use, User};
+
+/// Returns the allocations of a job and of its runs.
+pub(super) fn allocs_of<'a>(state: &'a State, key: &JobKey) -> Vec<&'a Arc<Allocation>> {
+    let keys = state.children(key).map(|child| child.key()).chain([key.clone()]);
+    keys.flat_map(|key| state.allocs_by_job(&key).collect::<Vec<_>>()).collect()
+}
+
+fn is_system(job: &Job) -> bool {
+    matches!(job.kind, JobType::System | JobType::Sysbatch)
+}
+
+/// An instance with the nodes that it runs on, or that have its data.
+#[derive(Debug)]
+pub(super) struct Located {
+    pub instance: Instance,
+    pub nodes: BTreeSet<NodeId>,
+}
+
+/// Returns the instances of a job that is not a run of another. `claims` are those that bind it.
+pub(super) fn locate(state: &State, job: &Job, claims: &[VolumeClaim]) -> Vec<Located> {
+    let mut found = Vec::new();
+    let all = allocs_of(state, &job.key());
+    for group in &job.task_groups {
+        let count = u64::try_from(group.count).unwrap_or_default();
+        let mut by_index: BTreeMap<u64, Vec<&Allocation>> =
+            (0..count.max(1)).map(|index| (index, Vec::new())).collect();
+        for alloc in all.iter().filter(|alloc| alloc.task_group == group.name) {
+            let index = alloc.index().unwrap_or_default();
+            if by_index.contains_key(&index) || !alloc.is_client_terminal() {
+                by_index.entry(index).or_default().push(alloc);
+            }
+        }
+        for (index, allocs) in by_index {
+            let newest = allocs.iter().max_by_key(|alloc| alloc.create_index);
+            let own = claims.iter().filter(|it| it.group == group.name && it.instance == index);
+            let live = allocs.iter().filter(|alloc| !alloc.is_client_terminal());
+            let mut nodes: BTreeSet<NodeId> = live.map(|alloc| alloc.node_id.clone()).collect();
+            if nodes.is_empty() {
+                nodes.extend(own.clone().map(|claim| claim.node_id.clone()));
+            }
+            if nodes.is_empty() && !is_system(job) {
+                nodes.extend(infer_node(state, job, group, index, newest.copied()));
+            }
+            let is_wanted =
+                newest.is_none_or(|it| !it.is_client_terminal() || it.is_server_terminal());
+            let instance = Instance {
+                job: job.key(),
+                group: group.name.clone(),
+                index,
+                should_run: job.kind == JobType::Service && !job.stop && index < count && is_wanted,
+                is_tied: own.clone().any(|claim| claim.volume == VolumeClaim::MOVED),
+            };
+            found.push(Located { instance, nodes });
+        }
+    }
+    found
+}
+
+/// Returns the node of an instance that neither runs nor has a claim.
+fn infer_node(
+    state: &State,
+    job: &Job,
+    group: &TaskGroup,
+    index: u64,
+    newest: Option<&Allocation>,
+) -> Option<NodeId> {
+    let uses = VolumeUse::of_instance(job, group, index);
+    let only_holder = uses.iter().filter(|used| used.backing == Backing::Local).find_map(|used| {
+        let mut volumes = state.host_volumes(&job.namespace).filter(|volume| used.selects(volume));
+        volumes.next().filter(|_| volumes.next().is_none()).map(|volume| volume.node_id)
+    });
+    let named = || state.nodes().find(|node| constraints::names(job, node)).map(|it| it.id.clone());
+    only_holder.or_else(named).or_else(|| newest.map(|alloc| alloc.node_id.clone()))
+}
+
+/// Returns the dynamic volumes of a node whose data is local.
+pub(super) fn dynamic_items(state: &State, node: &Node) -> Vec<Item> {
+    let mut volumes = state.host_volumes_on(&node.id);
+    volumes.retain(|it| VolumeLocality::of(node, &it.node_key()) != Some(VolumeLocality::Shared));
+    let item = |volume: &stead_model::host_volume::HostVolume| {
+        Item::new(&volume.name, Kind::Dynamic(Box::new(volume.clone())), &volume.host_path)
+    };
+    volumes.iter().map(item).collect()
+}
+
+/// Returns the index of `item`, which is added if it is new.
+pub(super) fn intern(items: &mut Vec<Item>, item: Item) -> usize {
+    let known = items.iter().position(|it| it.kind == item.kind && it.name == item.name);
+    known.unwrap_or_else(|| {
+        items.push(item);
+        items.len() - 1
+    })
+}
+
+/// Describes an instance on `node`, and adds its static volumes and host paths to `items`.
+pub(super) fn user(
+    state: &State,
+    job: &Job,
+    instance: Instance,
+    node: &Node,
+    items: &mut Vec<Item>,
+) -> Option<User> {
+    let group = job.group(&instance.group)?;
+    let (mut uses, mut obstacle) = (Vec::new(), obstacle(state, job, group));
+    for used in VolumeUse::of_instance(job, group, instance.index) {
+        let located = used.locate(node, &job.namespace);
+        if used.name.contains('*') && used.backing == Backing::Local {
+            obstacle =
+                Some(format!("the name of its volume {} has a variable of the node", used.name));
+        }
+        let item = match located {
+            Some((key, _)) if VolumeLocality::of(node, key) == Some(VolumeLocality::Shared) => None,
+            Some((key, info)) if info.id.is_empty() => {
+                Some(intern(items, Item::new(key, Kind::Static, &info.path)))
+            }
+            // The node does not list a volume that is unavailable.
+            Some(_) | None => items.iter().position(|item| {
+                item.volume().is_some_and(|volume| match located {
+                    Some((_, info)) => info.id == volume.id,
+                    None => volume.namespace == job.namespace && used.selects(volume),
+                })
+            }),
+        };
+        uses.extend(item.map(|item| Use { item, writes: used.writes }));
+    }
+    let containers = group.tasks.iter().filter(|task| task.is_container());
+    for bind in containers.filter_map(|task| task.config.as_ref()).flat_map(bind_mounts) {
+        // Nomad's variables at the start of a path name the allocation's directories.
+        let may_be_absolute = bind.source.starts_with('/')
+            || (bind.source.starts_with("${") && !bind.source.starts_with("${NOMAD_"))
+            || bind.source.starts_with("${NOMAD_META_");
+        if may_be_absolute && !bind.source.contains("${") {
+            let item = intern(items, Item::new(bind.source, Kind::HostPath, bind.source));
+            uses.push(Use { item, writes: !bind.read_only });
+        } else if may_be_absolute && !bind.read_only {
+            obstacle = Some(format!("its host path {} has a variable", bind.source));
+        }
+    }
+    let is_named = constraints::names(job, node);
+    Some(User {
+        instance,
+        uses,
+        obstacle,
+        is_system: is_system(job),
+        moves_with_job: is_named || project::is_project(job),
+        needs_move: is_named && project::is_project(job),
+    })
+}
+
+/// Returns the reason why the instances of a group cannot be stopped and placed again.
+fn obstacle(state: &State, job: &Job, group: &TaskGroup) -> Option<String> {
+    let deployment = state.latest_deployment(&job.key()).filter(|it| {
+        !job.stop && (it.job_create_index, it.job_version) == (job.create_index, job.version)
+    });
+    let reason = if is_system(job) {
+        "it is a system job, which has its own data on each node"
+    } else if deployment.is_some_and(|it| it.is_active()) {
+        "its deployment is in progress; hint: retry when the deployment has completed"
+    } else if deployment.is_some_and(|it| it.status == DeploymentStatus::Failed) {
+        "its deployment has failed; hint: fix, revert or stop the job first"
+    } else if group.ephemeral_disk.sticky && !group.ephemeral_disk.migrate && !job.stop {
+        "its sticky ephemeral disk would be lost; hint: set `migrate = true` in `ephemeral_disk`"
+    } else {
+        return None;
+    };
+    Some(reason.to_owned())
+}
