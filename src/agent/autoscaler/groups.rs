@@ -11,6 +11,7 @@ use stead_sys::text::excerpt;
 use super::now;
 use crate::agent::features::calls::json_body;
 use crate::agent::features::{Context, Store};
+use crate::agent::maintenance;
 
 /// An allocation that is pending for longer no longer delays the evaluations.
 const START_TIMEOUT: Nanos = Nanos::from_secs(60);
@@ -55,7 +56,9 @@ pub(super) fn status(
             "allocations of the group are starting",
         ),
     ];
-    let busy = reasons.iter().find(|(applies, _)| *applies).map(|(_, text)| (*text).to_owned());
+    let activity = maintenance::activity(store, key).map_err(|error| error.text)?;
+    let reason = reasons.iter().find(|(applies, _)| *applies).map(|(_, text)| *text);
+    let busy = activity.or(reason).map(str::to_owned);
     Ok(TargetStatus { count: group.count, busy, changed_at: last_scaled(state, target) })
 }
 

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use stead_http::feature_api::{FeatureRequest, FeatureResponse, JobOrigin};
 use stead_http::node_api::NodeApiResult;
-use stead_model::Job;
+use stead_model::{Job, JobKey};
 
 use super::features::{Context, Store, calls, decode, fail, respond, unknown_route};
 
@@ -103,4 +103,12 @@ impl Maintenance {
             _ => Err(unknown_route(&request)),
         }
     }
+}
+
+/// Describes the work in progress that a new version of the job would disturb, if there is any.
+pub(super) fn activity(store: &Store, job: &JobKey) -> NodeApiResult<Option<&'static str>> {
+    if update::is_updating(store, job)? {
+        return Ok(Some("an image update of the job is in progress"));
+    }
+    Ok(moves::is_moving(store, job)?.then_some("the job is moving to another node"))
 }

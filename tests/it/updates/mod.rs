@@ -35,7 +35,7 @@ impl Site {
     fn with_users(users: Option<&str>) -> Option<Self> {
         let registry = Registry::start(users)?;
         let agent = Agent::with(&format!(
-            "client {{\n insecure_registries = [\"http://{}\"]\n}}\n",
+            "autoscaler {{\n enabled = true\n}}\nclient {{\n insecure_registries = [\"http://{}\"]\n}}\n",
             registry.host
         ));
         let receiver = Receiver::start();

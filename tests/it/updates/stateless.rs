@@ -1,6 +1,7 @@
 //! Updates without a snapshot: version ranges, canaries, system jobs and the schedule.
 
 use super::{SERVE, Site};
+use crate::e2e::eventually;
 
 const CANARIES: &str = r#"
   meta {
@@ -67,4 +68,25 @@ fn version_ranges_are_followed_with_and_without_deployments() {
     site.await_running("sys");
     assert_eq!(site.job("plain")["Version"], 0);
     assert_eq!(site.events(4), ["update-applied", "update-rolled-back"].repeat(2));
+}
+
+/// A new job version would end the observation, and with it the rollback.
+#[test]
+fn the_autoscaler_waits_for_an_update() {
+    const SCALING: &str = "scaling {\nmin = 1\nmax = 2\npolicy {\nevaluation_interval = \"1s\"\n\
+        check \"c\" {\nstrategy \"fixed-value\" { value = 1 }\n}\n}\n}\nrestart {";
+    let Some(site) = Site::start() else { return };
+    let agent = &site.agent;
+    site.push("web:1", SERVE);
+    let settings = "meta {\nstead_auto_update = \"digest\"\nstead_auto_update_observe = \"10m\"\n}\n\
+        update {\nmax_parallel = 0\n}";
+    let file = site.job_file("web", "web:1", settings, "");
+    let text = std::fs::read_to_string(&file).unwrap().replace("restart {", SCALING);
+    agent.ok(&["job", "run", "-detach", &agent.job("web.hcl", &text)]);
+    site.await_running("web");
+    site.push("web:1", &format!("# newer\n{SERVE}"));
+    site.check("web");
+    eventually("the policy waits", || {
+        agent.ok(&["scaling", "status"]).contains("an image update of the job is in").then_some(())
+    });
 }

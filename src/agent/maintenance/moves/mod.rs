@@ -27,11 +27,21 @@ mod users;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use stead_http::node_api::NodeApiResult;
+use stead_model::JobKey;
 use stead_sys::tasks::CancellationToken;
 
 pub(super) use self::api::serve;
+use self::journal::Journal;
 pub(super) use self::node::{HOLD_PREFIX, serve as serve_node};
 pub(super) use self::run::lead;
+use super::Store;
+
+/// Returns whether an unfinished move includes an instance of the job.
+pub(super) fn is_moving(store: &Store, job: &JobKey) -> NodeApiResult<bool> {
+    let mut active = Journal::list(store)?.into_iter().filter(|journal| journal.step.is_active());
+    Ok(active.any(|journal| journal.instances.iter().any(|instance| instance.job == *job)))
+}
 
 /// The state in memory.
 #[derive(Debug, Default)]

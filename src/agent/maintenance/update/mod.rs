@@ -21,7 +21,7 @@ use stead_http::node_api::NodeApiResult;
 use stead_image::{Digest, Image};
 use stead_model::{JobKey, Timestamp};
 use stead_sys::clock;
-use stead_update::record::Record;
+use stead_update::record::{Journal, Record};
 use stead_update::status::Checks;
 use tokio::sync::Notify;
 
@@ -57,6 +57,11 @@ impl Updates {
     fn held(&self) -> MutexGuard<'_, Vec<Image>> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Returns whether an update of the job is in progress.
+pub(super) fn is_updating(store: &Store, job: &JobKey) -> NodeApiResult<bool> {
+    Ok(store.get::<Journal>(JOURNAL)?.is_some_and(|journal| journal.key() == *job))
 }
 
 fn now() -> Timestamp {
