@@ -55,8 +55,7 @@ pub(super) struct Policies {
 }
 
 impl Policies {
-    /// Returns the policies of the running jobs and of `files`. If several enabled policies scale
-    /// one group, only the job's or else the first is valid.
+    /// Returns the policies of the running jobs and of `files`.
     pub(super) fn collect(state: &State, files: &Self, settings: &Settings) -> Self {
         let mut all = Self { errors: files.errors.clone(), ..Self::default() };
         let rows = state.rows(RowTable::ScalingPolicies);
@@ -86,13 +85,15 @@ impl Policies {
         for (key, policy) in &files.valid {
             let is_rival =
                 |other: &&Arc<Policy>| acts(policy) && acts(other) && other.target == policy.target;
-            match all.valid.values().find(is_rival).map(|rival| excerpt(&rival.name)) {
-                Some(rival) => all.errors.push(format!(
-                    "{}: the policy \"{rival}\" has the same target; hint: merge their checks",
-                    location(policy)
-                )),
-                None => drop(all.valid.insert(key.clone(), Arc::clone(policy))),
+            let rival = all.valid.values().find(is_rival).map(|rival| excerpt(&rival.name));
+            let mut policy = Arc::clone(policy);
+            if let Some(rival) = rival {
+                Arc::make_mut(&mut policy).warnings.push(format!(
+                    "the policy \"{rival}\" has the same target, so they may undo each other's \
+                     changes; hint: merge their checks"
+                ));
             }
+            all.valid.insert(key.clone(), policy);
         }
         all
     }

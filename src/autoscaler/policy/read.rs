@@ -1,5 +1,7 @@
 //! Reads a policy from a job or a file. Pure: no I/O, clock or randomness.
 
+use std::cmp::Ordering;
+
 use serde_json::Value;
 use stead_model::group::ScalingPolicy;
 use stead_model::{JobKey, Nanos, duration};
@@ -9,6 +11,7 @@ use super::block::Block;
 use super::check::{CheckReader, OnError};
 use super::{Check, Policy, Query, Schedule};
 use crate::settings::{Plugin, Settings, TargetKind};
+use crate::strategy::{Change, Strategy};
 use crate::target::{GroupTarget, NodeTarget, Pool, Target};
 
 const MAX_CHECKS: usize = 32;
@@ -141,6 +144,7 @@ fn read(header: Header, mut block: Block<'_>, settings: &Settings) -> Result<Pol
         let text = "`min` is raised to 1, because a group without allocations has no usage";
         warnings.push(block.error(text));
     }
+    warnings.extend(overruled_threshold(&checks).map(|text| block.error(text)));
     warnings.extend(block.unknown_keys());
     warnings.truncate(MAX_WARNINGS);
     Ok(Policy {
@@ -158,6 +162,28 @@ fn read(header: Header, mut block: Block<'_>, settings: &Settings) -> Result<Pol
         checks,
         warnings,
     })
+}
+
+/// Describes a threshold that can never lower the count, because one that only raises it is always
+/// evaluated and in no group with a decrease.
+fn overruled_threshold(checks: &[Check]) -> Option<String> {
+    let direction = |check: &Check| match check.strategy {
+        Strategy::Threshold { change: Change::Delta(delta), .. } => Some(delta.cmp(&0)),
+        Strategy::Threshold { change: Change::Percentage(part), .. } => part.partial_cmp(&0.0),
+        _ => None,
+    };
+    let raises = |check: &Check| direction(check) == Some(Ordering::Greater);
+    let lowering = checks.iter().find(|check| direction(check) == Some(Ordering::Less))?;
+    let blocking = checks.iter().find(|check| {
+        let is_partner = |other: &Check| other.group == check.group && !raises(other);
+        let is_alone = check.group.is_empty() || !checks.iter().any(is_partner);
+        raises(check) && check.schedule.is_none() && is_alone
+    })?;
+    let (lowering, blocking) = (excerpt(&lowering.name), excerpt(&blocking.name));
+    Some(format!(
+        "check \"{lowering}\" cannot lower the count, because check \"{blocking}\" overrules it; \
+         hint: give both the same `group`"
+    ))
 }
 
 /// Returns whether `check` queries the usage of the scaled group.

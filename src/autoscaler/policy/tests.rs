@@ -129,6 +129,18 @@ fn unknown_keys_and_adjusted_values_are_warnings() {
 }
 
 #[test]
+fn thresholds_that_never_lower_the_count_are_a_warning() {
+    let check = |(delta, group): (i32, &str)| {
+        let strategy = format!("strategy \"threshold\" {{\nlower_bound = 1\ndelta = {delta}\n}}");
+        format!("check \"{delta}\" {{\nquery = \"avg_cpu\"\ngroup = \"{group}\"\n{strategy}\n}}\n")
+    };
+    for (up, down, warnings) in [("", "", 1), ("a", "b", 1), ("a", "a", 0)] {
+        let policy = of_job(&[(1, up), (-1, down)].map(check).concat()).unwrap();
+        assert_eq!(policy.warnings.len(), warnings, "{:?}", policy.warnings);
+    }
+}
+
+#[test]
 fn a_job_reaches_only_its_own_group_and_namespace() {
     let with = |more: &str| of_job(&format!("{CHECK}\n{more}"));
     assert!(with("target \"nomad-target\" { dry-run = true }").unwrap().is_dry_run);

@@ -243,14 +243,20 @@ fn policy_files_scale_a_group_from_prometheus() {
         let file = json!({ "scaling": { name: { "enabled": true, "max": 9, "policy": policy } } });
         write(&format!("{name}.json"), &file.to_string());
     }
-    write("other.hcl", &FOLLOWER.replace("\"follower\"", "\"rival\""));
+    write("twice.hcl", FOLLOWER);
+    let rival = FOLLOWER.replace("\"follower\"", "\"rival\"");
+    write("other.hcl", &rival.replace("producer", "absent"));
     write("typo.hcl", "scaling \"typo\" {\n  max = \n}\n");
     explains(&agent, "follower", "steady", "the maximum is 2");
     explains(&agent, "syntax", "failing", "Prometheus rejected the query");
     explains(&agent, "absent", "failing", "no series");
     explains(&agent, "many", "failing", "hint: aggregate");
     let shown = agent.ok(&["scaling", "status"]);
-    for text in ["typo.hcl:2,", "scaling \"rival\": the policy \"follower\" has the same target"] {
+    for text in [
+        "typo.hcl:2,",
+        "rival: the policy \"follower\" has the same target",
+        "name is already used",
+    ] {
         assert!(shown.contains(text), "{shown}");
     }
 
