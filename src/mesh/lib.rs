@@ -14,6 +14,7 @@ mod device;
 mod host;
 mod kernel;
 mod key;
+pub mod plan;
 mod tunnel;
 mod userspace;
 
