@@ -42,6 +42,7 @@ mod input;
 mod job;
 mod login;
 mod man;
+mod mesh;
 mod monitor;
 mod moves;
 mod namespace;
@@ -147,6 +148,9 @@ enum Command {
     Fmt(fmt::Args),
     Login(login::Args),
     ManPages(man::Args),
+    /// Manage the encrypted network between nodes
+    #[command(subcommand)]
+    Mesh(mesh::Command),
     Monitor(agent_monitor::Args),
     /// Manage namespaces
     #[command(subcommand)]
@@ -399,6 +403,7 @@ async fn run_async(command: Command, connection: &Connection) -> Outcome {
         Command::Job(command) => job::perform(command, connection).await,
         Command::Login(args) => login::run(args, connection).await,
         Command::Monitor(args) => agent_monitor::run(args, connection).await,
+        Command::Mesh(command) => mesh::run(command, connection).await,
         Command::Namespace(command) => namespace::run(command, connection).await,
         Command::Node(command) => node::run(command, connection).await,
         Command::Operator(command) => operator::run(command, connection).await,

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use stead_network::access::AllocAccess;
 use stead_network::firewall::FirewallEffect;
-use stead_network::ipam::Subnet4;
+use stead_network::ipam::{Subnet4, Subnet6};
 use stead_network::types::PortBindings;
 use stead_network::{Exposure, Network, NetworkConfig, NetworkError, NetworkPlan};
 use stead_sys::error;
@@ -96,6 +96,11 @@ impl LazyNetwork {
     pub async fn use_subnet(&self, subnet: Subnet4) -> bool {
         self.recovered().await;
         *self.subnet.get_or_init(|| subnet) == subnet
+    }
+
+    /// Returns the bridge's IPv6 subnet.
+    pub(crate) fn subnet_v6(&self) -> Option<Subnet6> {
+        self.config.as_ref()?.settings.subnet_v6
     }
 
     /// Returns the bridge, for the DNS standby.

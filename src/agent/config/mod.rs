@@ -23,6 +23,7 @@ mod ingress;
 mod ingress_acme;
 mod legacy;
 mod lenient;
+mod mesh;
 mod options;
 mod plugin;
 mod ports;
@@ -126,6 +127,8 @@ pub struct Config {
     pub ingress: stead_ingress::Settings,
     /// The `autoscaler` block.
     pub autoscaler: stead_autoscaler::settings::Settings,
+    /// The `mesh` block.
+    pub mesh: stead_mesh::plan::Settings,
     /// The `consul` block.
     pub consul: stead_consul::ConsulConfig,
     /// The `vault` block.
@@ -279,6 +282,7 @@ impl ConfigResolver<'_> {
             ui: UiConfig::resolve(s, &mut warnings),
             ingress: ingress::resolve(s)?,
             autoscaler: autoscaler::resolve(s)?,
+            mesh: mesh::resolve(s)?,
             consul: consul::resolve(s, &self.host_facts.environment, &mut warnings),
             search: search::resolve(s, &mut warnings),
             vault: vault::resolve(s, &mut warnings),

@@ -228,6 +228,12 @@ const TABLE: &[(Kind, Support, &str)] = &[
     ),
     (Any, Ignored, "client.client_max_port client.bridge_network_hairpin_mode"),
     (Any, Ignored, "client.fingerprint.*.** client.fingerprint.*.retry_interval"),
+    // Mesh
+    (Bool, Supported, "mesh.enabled"),
+    (Int, Supported, "mesh.port mesh.mtu"),
+    (Text, Supported, "mesh.advertise mesh.backend"),
+    (Duration, Supported, "mesh.key_rotation"),
+    (Any, Supported, "mesh.bypass_ports"),
     // Ingress
     (Bool, Supported, "ingress.enabled ingress.traefik_tags ingress.ui_private ingress.access_log"),
     (Text, Supported, "ingress.traefik_default_rule ingress.ui_host"),

@@ -7,6 +7,7 @@ mod file_info;
 mod files;
 mod gauges;
 mod image_source;
+mod node_watch;
 mod reconfigure;
 mod stats;
 mod task_counters;

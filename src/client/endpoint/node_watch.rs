@@ -1,0 +1,26 @@
+//! The node's description and events, for the features of the agent.
+
+use std::sync::Arc;
+
+use stead_model::Node;
+use stead_network::ipam::Subnet6;
+use tokio::sync::watch;
+
+use super::ClientEndpoint;
+
+impl ClientEndpoint {
+    /// Watches the description of the node.
+    pub fn watch_node(&self) -> watch::Receiver<Arc<Node>> {
+        self.node.subscribe()
+    }
+
+    /// Logs a warning and records it as a node event, unless it was recorded recently.
+    pub fn report_node_event(&self, message: &str) {
+        self.client.emit_node_event(message);
+    }
+
+    /// Returns the IPv6 subnet of the bridge, if the node can create one.
+    pub fn bridge_subnet_v6(&self) -> Option<Subnet6> {
+        self.client.networks.subnet_v6()
+    }
+}
