@@ -103,6 +103,7 @@ impl Agent {
         }
         if self.mode != ShutdownMode::GoesOn {
             self.features.connect.stop_proxy().await;
+            self.features.mesh.stop_tunnel(self.mode == ShutdownMode::Ends).await;
         }
         if let Some(server) = &self.server {
             server.shutdown(grace).await;
@@ -148,6 +149,7 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
     }
     let https = config.https.as_ref().map(|files| files.acceptor(&config.process)).transpose()?;
     let cluster = open_cluster(&config, &tasks)?;
+    Box::pin(super::mesh::restore(&config)).await;
     let preparing = prepare(&config, &data_dir_lock)?;
     let server = config.server.as_ref().map(|it| start_server(&config, it, cluster.as_ref(), stop));
     let server = OptionFuture::from(server).await.transpose()?;

@@ -12,6 +12,8 @@ use super::admin_socket::LOCK;
 
 /// Name of the marker file in the data directory.
 pub(super) const MARKER: &str = "safe-defaults";
+/// The marker's line that releases with the mesh add.
+const MESH_LINE: &str = "A cluster of such directories has the mesh on by default.\n";
 /// Files that show that an agent has used the data directory.
 const AGENT_FILES: [&str; 4] = [LOCK, "server/raft.db", "server/state.db", "client/client.db"];
 
@@ -27,7 +29,13 @@ pub(super) fn mark_if_new(data_dir: &Path) -> io::Result<()> {
     if marker.exists() || is_upgraded(data_dir) {
         return Ok(());
     }
-    write_atomic(&marker, b"The default of `safe_defaults` is true for this directory.\n", 0o644)
+    let text = format!("The default of `safe_defaults` is true for this directory.\n{MESH_LINE}");
+    write_atomic(&marker, text.as_bytes(), 0o644)
+}
+
+/// Returns whether a release with the mesh created `data_dir`.
+pub(super) fn includes_mesh(data_dir: &Path) -> bool {
+    std::fs::read_to_string(data_dir.join(MARKER)).is_ok_and(|text| text.contains(MESH_LINE))
 }
 
 #[cfg(test)]
@@ -42,7 +50,7 @@ mod tests {
         assert!(!is_upgraded(dir.path()));
         mark_if_new(dir.path()).unwrap();
         fs::write(dir.path().join(LOCK), "").unwrap();
-        assert!(!is_upgraded(dir.path()));
+        assert!(!is_upgraded(dir.path()) && includes_mesh(dir.path()));
     }
 
     #[test]

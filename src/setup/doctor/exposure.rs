@@ -121,6 +121,9 @@ pub(super) fn job_ports(config: &Config) -> BTreeMap<u16, String> {
 fn other_owner(config: &Config, number: u16, port: &PublicPort) -> String {
     match (port.protocols.first(), port.addresses.first()) {
         _ if super::ingress::has_port(config, number) => "the ingress".to_owned(),
+        (Some(Protocol::Udp), _) if number == config.mesh.port && !port.is_published => {
+            "the mesh, which responds only to the keys of other nodes".to_owned()
+        }
         (Some(protocol), Some(address)) if !port.is_published => {
             port_owner::find(*protocol, *address, number).to_string()
         }

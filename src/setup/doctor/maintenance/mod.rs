@@ -1,7 +1,8 @@
-//! Checks the cluster's backups, image updates and alerts, through the agent's API socket.
+//! Checks backups, image updates, alerts and the mesh, through the agent's API socket.
 
 mod alerts;
 mod backups;
+mod mesh;
 mod updates;
 
 use std::path::Path;
@@ -30,17 +31,25 @@ pub(super) fn findings(config: &Config) -> Vec<Finding> {
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
         return Vec::new();
     };
-    let (backups, updates, alerts) = runtime.block_on(async {
+    let (backups, updates, alerts, tunnel) = runtime.block_on(async {
         tokio::join!(
             get(&socket, "/v1/backup/status"),
             get(&socket, "/v1/updates?namespace=*"),
             get(&socket, "/v1/alerts"),
+            async {
+                if config.client.is_some() {
+                    get(&socket, "/v1/client/mesh").await
+                } else {
+                    Ok(None)
+                }
+            },
         )
     });
     let now = clock::unix_nanos();
     let mut findings = evaluate(backups::CHECK, backups, |it| backups::findings(it, now));
     findings.extend(evaluate(updates::CHECK, updates, |it| updates::findings(it, now)));
     findings.extend(evaluate(alerts::CHECK, alerts, alerts::findings));
+    findings.extend(evaluate(mesh::CHECK, tunnel, mesh::findings));
     findings
 }
 

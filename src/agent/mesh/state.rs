@@ -1,0 +1,73 @@
+//! The node's keys and its last catalog, in a file that only root can read.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+
+use serde::{Deserialize, Serialize};
+use stead_mesh::TunnelConfig;
+use stead_mesh::plan::{self, Catalog, Host, Keys};
+use stead_model::NodeId;
+use stead_sys::fs::write_atomic;
+use stead_sys::tasks::blocking;
+
+use crate::agent::config::Config;
+
+/// Name of the file in the data directory.
+const FILE: &str = "mesh.json";
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct NodeState {
+    /// The node that the rest belongs to.
+    pub node: NodeId,
+    pub keys: Keys,
+    pub catalog: Catalog,
+    /// The endpoint of the last session with each peer.
+    pub learned: BTreeMap<NodeId, SocketAddr>,
+}
+
+impl NodeState {
+    /// Reads the file. A missing or damaged one gives the default, and so a new key.
+    pub(super) async fn load(config: &Config) -> Self {
+        let path = config.data_dir.join(FILE);
+        let state = match blocking(move || std::fs::read(path)).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Self::default(),
+            read => read.ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()),
+        };
+        state.unwrap_or_else(|| {
+            // The parser's message could quote the key.
+            tracing::warn!(file = FILE, "mesh: failed to read the key; the node gets a new one");
+            Self::default()
+        })
+    }
+
+    pub(super) async fn save(&self, config: &Config) -> io::Result<()> {
+        let (path, bytes) = (config.data_dir.join(FILE), serde_json::to_vec(self)?);
+        blocking(move || write_atomic(&path, &bytes, 0o600)).await
+    }
+
+    /// Replaces the catalog, and deletes the learned endpoints that it withdraws.
+    pub(super) fn set_catalog(&mut self, catalog: Catalog) {
+        let before = std::mem::replace(&mut self.catalog, catalog);
+        let now = &self.catalog;
+        self.learned.retain(|id, endpoint| {
+            let lists = |it: &Catalog| it.member(id).map(|it| it.endpoints.contains(endpoint));
+            lists(now).is_some_and(|is_listed| is_listed || lists(&before) == Some(false))
+        });
+    }
+
+    /// Returns the desired state of the tunnel, or `None` if the node needs none.
+    pub(super) fn tunnel_config(&self, config: &Config) -> Option<TunnelConfig> {
+        let key = self.keys.current().filter(|_| self.catalog.members.len() > 1)?;
+        let links = stead_network::host_links().unwrap_or_default();
+        let host = Host {
+            id: &self.node,
+            settings: &config.mesh,
+            links: &links,
+            servers: &config.client.as_ref()?.node.ports.cluster_addresses,
+            learned: &self.learned,
+        };
+        plan::tunnel_config(host, &key.secret, &self.catalog)
+    }
+}
