@@ -42,7 +42,8 @@ impl Observation<'_> {
     /// Returns the faults that interrupt traffic.
     pub(super) fn faults(&self) -> Vec<Problem> {
         let hint = "fix the cause, or set `mesh { enabled = false }` on this node";
-        let mut faults = Vec::from_iter(self.error.map(|error| Problem::new(error, hint)));
+        let mut faults: Vec<_> =
+            self.error.iter().map(|error| Problem::new(*error, hint)).collect();
         for (member, _) in self.peers().filter(|(it, peer)| !it.is_down && !peer.is_connected()) {
             let (name, port) = (&member.name, self.port);
             let endpoints: Vec<String> = member.endpoints.iter().map(ToString::to_string).collect();

@@ -74,6 +74,11 @@ impl Namespace {
         thread.join().unwrap()
     }
 
+    /// Opens the namespace at `path`, such as that of a process.
+    pub(crate) fn open(path: &Path) -> Option<Self> {
+        File::open(path).ok().map(|file| Self(Arc::new(file)))
+    }
+
     /// Runs `work` on a thread in the namespace. Child processes inherit the namespace.
     pub(crate) fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         std::thread::scope(|scope| {
@@ -109,6 +114,8 @@ pub(crate) struct Lan {
     /// Contains the bridge `wire`.
     pub(crate) bridge: Namespace,
     machines: std::cell::Cell<u8>,
+    /// Ends the configuration of each agent that is added from now on.
+    pub(crate) extra: &'static str,
 }
 
 impl Lan {
@@ -120,7 +127,8 @@ impl Lan {
         let bridge = Namespace::new();
         bridge.sh("ip link add wire type bridge; ip link set wire up");
         let dir = tempfile::Builder::new().prefix("stead-test-").tempdir().unwrap();
-        Some(Self { authority: TestCa::new(), dir, bridge, machines: std::cell::Cell::new(0) })
+        let machines = std::cell::Cell::new(0);
+        Some(Self { authority: TestCa::new(), dir, bridge, machines, extra: "" })
     }
 
     /// Adds a host. Returns its number, namespace, address and directory.
@@ -159,7 +167,16 @@ impl Lan {
         let tls = self.authority.certify(&dir.join("tls"), &format!("{role}.global.nomad"));
         let role = role.to_owned();
         let binary = env!("CARGO_BIN_EXE_stead").into();
-        let agent = Agent { machine, namespace, address, dir, binary, role, child: None };
+        let agent = Agent {
+            machine,
+            namespace,
+            address,
+            dir,
+            binary,
+            role,
+            extra: self.extra,
+            child: None,
+        };
         agent.configure(&tls, more);
         agent
     }
@@ -239,6 +256,7 @@ pub(crate) struct Agent {
     /// The program that the next launch runs.
     pub(crate) binary: PathBuf,
     role: String,
+    extra: &'static str,
     child: Option<Child>,
 }
 
@@ -248,11 +266,12 @@ impl Agent {
         let has_acl_block = more.contains("acl {");
         let acl = if has_acl_block { "" } else { "acl {\n  enabled = false\n}\n" };
         let text = format!(
-            "name = \"{}-{}\"\ndata_dir = \"{}\"\nbind_addr = \"{}\"\naddresses {{\n  http = \"127.0.0.1\"\n}}\n{acl}{tls}{more}\n",
+            "name = \"{}-{}\"\ndata_dir = \"{}\"\nbind_addr = \"{}\"\naddresses {{\n  http = \"127.0.0.1\"\n}}\n{acl}{tls}{more}\n{}",
             self.role,
             self.address.rsplit('.').next().unwrap(),
             self.dir.join("data").display(),
-            self.address
+            self.address,
+            self.extra
         );
         std::fs::write(self.dir.join("agent.hcl"), text).unwrap();
     }

@@ -31,6 +31,7 @@ use rng::Rng;
 use super::harness::{Agent, Lan};
 use super::resize::{JOINS, leader};
 use crate::e2e::eventually;
+use crate::mesh::lab::{CLIENT, Lab};
 
 /// Concurrent clients, spread evenly over the hosts.
 const CLIENTS: usize = 6;
@@ -59,11 +60,27 @@ impl Drop for Closing<'_> {
 #[test]
 fn three_servers_are_linearizable_under_faults() {
     let Some(lan) = Lan::new() else { return };
+    run_with_faults(&lan, &mut three(&lan));
+}
+
+#[test]
+#[ignore = "long: repeats the test above with a client on each server"]
+fn three_nodes_in_a_mesh_are_linearizable_under_faults() {
+    let Some(mut lab) = Lab::new() else { return };
+    lab.lan.extra = CLIENT;
+    lab.nodes = three(&lab.lan);
+    lab.await_mesh(3);
+    run_with_faults(&lab.lan, &mut lab.nodes);
+    // New keys need new handshakes, at the addresses to which the servers have moved.
+    lab.server().ok(&["mesh", "rotate"]);
+    lab.await_mesh(3);
+}
+
+fn run_with_faults(lan: &Lan, servers: &mut [Agent]) {
     let duration = Duration::from_secs(setting("STEAD_TEST_CLUSTER_SECONDS").unwrap_or(15));
     let seed = setting("STEAD_TEST_CLUSTER_SEED").unwrap_or_else(|| std::process::id().into());
     eprintln!("STEAD_TEST_CLUSTER_SEED={seed}");
     let mut rng = Rng::new(seed);
-    let mut servers = three(&lan);
     let recorder = Recorder::new();
     std::thread::scope(|scope| {
         let closing = Closing(&recorder);
@@ -72,7 +89,7 @@ fn three_servers_are_linearizable_under_faults() {
             let (client, rng) = (Client { number, recorder: &recorder }, rng.split());
             scope.spawn(move || network.run(|| client.work(rng)));
         }
-        let (lan, servers) = (&lan, &mut servers[..]);
+        let servers = &mut *servers;
         let start = Instant::now();
         let mut nemesis = Nemesis { lan, servers, start, moves: 0, growing: None };
         while start.elapsed() < duration {
@@ -101,7 +118,7 @@ fn three_servers_are_linearizable_under_faults() {
     }
     let history = recorder.history();
     print_summary(&history);
-    wait_until_converged(&servers);
+    wait_until_converged(servers);
     if let Err(violation) = check(&history) {
         panic!("STEAD_TEST_CLUSTER_SEED={seed}: {violation:?}");
     }
