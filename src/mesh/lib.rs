@@ -23,4 +23,5 @@ pub use ipnet::IpNet;
 pub use key::{InvalidKey, PrivateKey, PublicKey};
 pub use stead_network::mesh::LINK;
 pub use tunnel::{Tunnel, TunnelError, TunnelOptions};
-pub use userspace::{VERB, main, offload};
+pub use userspace::offload::fuzz;
+pub use userspace::{VERB, main};

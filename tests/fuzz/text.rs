@@ -14,6 +14,7 @@ fuzz_target!(|bytes: &[u8]| {
     stead_ui::fuzz::terminal(bytes);
     stead_proxy::fuzz::request(bytes);
     stead_gossip::fuzz(bytes);
+    stead_mesh::fuzz(bytes);
     stead_transfer::fuzz(bytes);
     // The first byte is the size of the chunks.
     stead_ui::fuzz::check_log_lines(bytes, bytes.first().map_or(1, |size| usize::from(*size)));

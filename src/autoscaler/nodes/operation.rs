@@ -174,12 +174,12 @@ impl Operation {
                 let deadline = limit.map(|limit| now.plus(limit).plus(STOP_GRACE));
                 Step::Drain(self.next(Phase::AwaitDrain, deadline))
             }
-            (Phase::AwaitDrain, Some(node)) => self.await_drain(node, is_late),
+            (Phase::AwaitDrain, Some(node)) => self.follow_drain(node, is_late),
             (Phase::Delete, _) => self.delete(server, node),
         }
     }
 
-    fn await_drain(&self, node: &NodeFacts, is_late: bool) -> Step {
+    fn follow_drain(&self, node: &NodeFacts, is_late: bool) -> Step {
         if !node.is_draining && (node.is_eligible || node.was_drain_cancelled) {
             return self.abort("its drain was cancelled", false);
         }

@@ -10,7 +10,7 @@
 //! an upgrade, the agent passes both from the old process to the new one.
 
 pub(crate) mod handle;
-pub mod offload;
+pub(crate) mod offload;
 mod peers;
 mod process;
 mod pump;

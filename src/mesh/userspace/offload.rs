@@ -9,7 +9,7 @@
 const HEADER_BYTES: usize = 10;
 const MAX_PACKET_BYTES: usize = 65_535;
 /// Size of a buffer for any frame or datagram.
-pub(crate) const MAX_FRAME_BYTES: usize = 66 * 1024;
+pub(super) const MAX_FRAME_BYTES: usize = 66 * 1024;
 
 const NEEDS_CHECKSUM: u8 = 1;
 const GSO_NONE: u8 = 0;
@@ -128,7 +128,7 @@ fn finish_checksum(packet: &mut [u8], start: usize, field: usize) {
 
 /// Passes each IP packet of a frame to `emit`, with complete checksums. Drops a malformed frame.
 /// `scratch` must be as large as the frame.
-pub fn split(frame: &mut [u8], scratch: &mut [u8], mut emit: impl FnMut(&[u8])) {
+pub(super) fn split(frame: &mut [u8], scratch: &mut [u8], mut emit: impl FnMut(&[u8])) {
     let Some((header, packet)) = frame.split_first_chunk_mut::<HEADER_BYTES>() else { return };
     let [size, start, offset] =
         [4, 6, 8].map(|at| usize::from(u16::from_ne_bytes(get(&*header, at))));
@@ -171,7 +171,7 @@ pub fn split(frame: &mut [u8], scratch: &mut [u8], mut emit: impl FnMut(&[u8])) 
 ///
 /// The checksums of joined segments are not verified, because the tunnel has authenticated them.
 #[derive(Debug, Default)]
-pub struct Coalescer {
+pub(super) struct Coalescer {
     frame: Vec<u8>,
     /// Set while the frame holds a data segment.
     run: Option<Run>,
@@ -187,7 +187,7 @@ struct Run {
 
 impl Coalescer {
     /// Adds an IP packet, and passes finished frames to `emit`.
-    pub fn push(&mut self, packet: &[u8], emit: &mut impl FnMut(&[u8])) {
+    pub(super) fn push(&mut self, packet: &[u8], emit: &mut impl FnMut(&[u8])) {
         let Some(layout) = Layout::of_data(packet) else {
             self.restart(packet, emit);
             return self.flush(emit);
@@ -215,7 +215,7 @@ impl Coalescer {
     }
 
     /// Passes the pending frame to `emit`.
-    pub fn flush(&mut self, emit: &mut impl FnMut(&[u8])) {
+    pub(super) fn flush(&mut self, emit: &mut impl FnMut(&[u8])) {
         let run = self.run.take();
         let Some((header, packet)) = self.frame.split_first_chunk_mut::<HEADER_BYTES>() else {
             return;
@@ -240,6 +240,15 @@ impl Coalescer {
         self.frame.resize(HEADER_BYTES, 0);
         self.frame.extend_from_slice(packet);
     }
+}
+
+/// Reads `bytes` as a frame from the kernel, and as a packet from a peer.
+#[doc(hidden)]
+pub fn fuzz(bytes: &[u8]) {
+    let (mut coalescer, mut emit) = (Coalescer::default(), |_: &[u8]| ());
+    coalescer.push(bytes, &mut emit);
+    split(&mut bytes.to_vec(), &mut bytes.to_vec(), |packet| coalescer.push(packet, &mut emit));
+    coalescer.flush(&mut emit);
 }
 
 #[cfg(test)]
