@@ -5,3 +5,4 @@ pub(crate) mod lab;
 mod paths;
 mod traffic;
 mod upgrade;
+mod tunnel;
