@@ -3,12 +3,12 @@
 #
 #   run.sh [STEAD_BINARY [PART…]]     default: the output of `cargo build --release`, and all parts
 #
-# The part `host` runs inside.sh, `containers` runs containers.sh on two boots, and `ingress` and `backup` run their scripts.
+# The part `host` runs inside.sh, `containers` runs containers.sh on two boots, and the others run their scripts.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . tests/vm/machine.sh
 parts=("${@:2}")
-if [ ${#parts[@]} = 0 ]; then parts=(host containers ingress backup); fi
+if [ ${#parts[@]} = 0 ]; then parts=(host containers ingress backup mesh); fi
 
 machine_begin "${1:-}"
 for part in "${parts[@]}"; do
@@ -22,10 +22,10 @@ for part in "${parts[@]}"; do
       machine_run
       machine_run cgroup_disable=memory
       ;;
-    ingress | backup)
+    ingress | backup | mesh)
       machine_disk "tests/vm/$part.sh"
       machine_run
       ;;
-    *) echo "invalid part $part: expected host, containers, ingress or backup" >&2; exit 2 ;;
+    *) echo "invalid part $part: expected host, containers, ingress, backup or mesh" >&2; exit 2 ;;
   esac
 done
