@@ -22,7 +22,11 @@ pub(crate) struct Sample {
 pub(crate) fn run(link: &Link, seconds: u32) -> Sample {
     let times = round_trips(link);
     let micros = |part| quantile(&times, part).unwrap() * 1e3;
-    Sample { megabits: throughput(link, seconds), median_micros: micros(0.5), p99_micros: micros(0.99) }
+    Sample {
+        megabits: throughput(link, seconds),
+        median_micros: micros(0.5),
+        p99_micros: micros(0.99),
+    }
 }
 
 fn throughput(link: &Link, seconds: u32) -> f64 {
@@ -37,7 +41,8 @@ fn throughput(link: &Link, seconds: u32) -> f64 {
 /// Returns the times in milliseconds.
 fn round_trips(link: &Link) -> Vec<f64> {
     let listener = link.ends[1].run(|| TcpListener::bind((link.server, 0)).unwrap());
-    let mut client = link.ends[0].run(|| TcpStream::connect(listener.local_addr().unwrap()).unwrap());
+    let mut client =
+        link.ends[0].run(|| TcpStream::connect(listener.local_addr().unwrap()).unwrap());
     let (mut server, _) = listener.accept().unwrap();
     let echo = std::thread::spawn(move || {
         while server.read_exact(&mut [0]).is_ok() {

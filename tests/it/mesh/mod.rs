@@ -4,5 +4,5 @@ mod apps;
 pub(crate) mod lab;
 mod paths;
 mod traffic;
-mod upgrade;
 mod tunnel;
+mod upgrade;

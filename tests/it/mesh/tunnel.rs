@@ -242,7 +242,8 @@ fn each_kind_of_traffic_takes_its_path(one: &mut Host, two: &Host) {
     assert_eq!(length, 3000);
 
     // A floating address, which the peer does not know.
-    two.namespace.sh("ip addr add 10.88.0.100/24 dev lan; echo 2 >/proc/sys/net/ipv4/conf/all/rp_filter");
+    two.namespace
+        .sh("ip addr add 10.88.0.100/24 dev lan; echo 2 >/proc/sys/net/ipv4/conf/all/rp_filter");
     assert_eq!(trace(one, &host, &two.namespace, "10.88.0.100", 0), "plain from 10.88.0.1");
 }
 
