@@ -20,6 +20,19 @@ pub(crate) const ZERO_HASH: Hash = [0; 16];
 /// The hashes of a file's blocks by their index, without holes.
 pub(crate) type Hashes = BTreeMap<u64, Hash>;
 
+/// The unit in which a changed block is sent. It is the page size of most databases.
+pub(crate) const PIECE_LENGTH: usize = 8 << 10;
+/// Short hashes of the pieces of a block. The block's own hash would reveal a collision.
+pub(crate) type Pieces = [[u8; 8]; BLOCK_LENGTH / PIECE_LENGTH];
+
+pub(crate) fn pieces(block: &[u8]) -> Pieces {
+    let mut pieces = Pieces::default();
+    for (short, piece) in pieces.iter_mut().zip(block.chunks(PIECE_LENGTH)) {
+        short.copy_from_slice(&hash(piece)[..8]);
+    }
+    pieces
+}
+
 pub(crate) fn is_zero(data: &[u8]) -> bool {
     ZEROS.starts_with(data)
 }

@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use crate::blocks::{Hashes, ZERO_HASH};
+use crate::blocks::{BLOCK_BYTES, Hashes, ZERO_HASH};
 use crate::record::{Attributes, Record};
 use crate::tree::{Entry, InodeId};
 
@@ -45,7 +45,7 @@ impl Digest {
         if let Some(content) = content {
             Record::Open { path, size: entry.meta.len(), is_sparse: false }.encode(&mut bytes);
             for (block, hash) in content.iter().filter(|(_, hash)| **hash != ZERO_HASH) {
-                Record::Write(*block, hash).encode(&mut bytes);
+                Record::Write(block * BLOCK_BYTES, hash).encode(&mut bytes);
             }
         }
         self.hasher.update(&bytes);

@@ -92,7 +92,7 @@ impl Receiver {
             }
             Record::Remove(path) => self.parent(path).and_then(|(dir, name)| dir.remove(name))?,
             Record::Open { path, size, is_sparse } => self.open_file(path, *size, *is_sparse)?,
-            Record::Write(block, data) => self.change(*block)?.write(*block, data)?,
+            Record::Write(offset, data) => self.change(offset / BLOCK_BYTES)?.write(*offset, data)?,
             Record::Punch(block) => self.change(*block)?.punch(*block)?,
             Record::Attributes(path, attributes) => {
                 let entry = self.entry(path)?;
@@ -225,12 +225,13 @@ fn read_back(entry: &Entry, known: Option<Content>, reader: &mut Reader) -> io::
 }
 
 impl Opened {
-    fn write(&self, block: u64, data: &[u8]) -> io::Result<()> {
-        if data.len() != blocks::length(block, self.size) {
-            return Err(invalid("block of the wrong length"));
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        let block = offset / BLOCK_BYTES;
+        let length = blocks::length(block, self.size);
+        if offset % BLOCK_BYTES + data.len() as u64 > length as u64 {
+            return Err(invalid("data outside its block"));
         }
-        let offset = block * BLOCK_BYTES;
-        if !self.is_sparse || !data.chunks(PAGE_BYTES).any(blocks::is_zero) {
+        if !self.is_sparse || data.len() < length || !data.chunks(PAGE_BYTES).any(blocks::is_zero) {
             return self.file.write_all_at(data, offset);
         }
         self.punch(block)?;

@@ -51,7 +51,7 @@ pub(crate) enum Record<'a> {
         size: u64,
         is_sparse: bool,
     },
-    /// Replaces the block with this index.
+    /// Replaces the data at this offset, within one block.
     Write(u64, &'a [u8]),
     /// Turns the block with this index into a hole.
     Punch(u64),
@@ -101,7 +101,7 @@ impl Record<'_> {
             Self::Open { path, size, is_sparse } => {
                 out.tag(7).path(path).number(*size).tag(u8::from(*is_sparse))
             }
-            Self::Write(block, data) => out.tag(8).number(*block).bytes(data),
+            Self::Write(offset, data) => out.tag(8).number(*offset).bytes(data),
             Self::Punch(block) => out.tag(9).number(*block),
             Self::Attributes(path, it) => {
                 out.tag(10).path(path).number(it.uid).number(it.gid).number(it.mode);

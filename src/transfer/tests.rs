@@ -113,7 +113,7 @@ fn a_later_pass_sends_only_changed_blocks_even_after_a_rename() {
     assert!(pair.sync() > 5 << 20);
     fs::rename(pair.from.join("a"), pair.from.join("b")).unwrap();
     open(&pair.from.join("b/table")).unwrap().write_all_at(b"row", 3 << 20).unwrap();
-    assert!(pair.sync() < 70_000);
+    assert!(pair.sync() < 10_000);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
 use self::output::Output;
-use crate::blocks::Hashes;
+use crate::blocks::{Hashes, Pieces};
 use crate::digest::Digest;
 use crate::message::Message;
 use crate::record::{Attributes, Record, Shape};
@@ -39,6 +39,8 @@ struct Inode {
     /// Never empty.
     paths: BTreeSet<PathBuf>,
     hashes: Hashes,
+    /// By block, for a file that was written recently.
+    pieces: BTreeMap<u64, Pieces>,
     /// The last pass that compared it, and the source's change time at that point.
     pass: u32,
     changed: ChangeTime,

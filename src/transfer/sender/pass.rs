@@ -15,6 +15,7 @@ use std::cmp::Ordering;
 use std::fs::File;
 use std::io;
 use std::ops::Bound;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use nix::sys::statfs::{BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, fstatfs};
@@ -22,12 +23,14 @@ use stead_sys::clock;
 
 use super::output::Output;
 use super::{Inode, Kind, Model, Name};
-use crate::blocks::{self, Hashes, Reader};
+use crate::blocks::{self, BLOCK_BYTES, Hashes, PIECE_LENGTH, Reader};
 use crate::record::{Attributes, Record, Shape};
 use crate::tree::Entry;
 
 /// Exceeds the granularity of timestamps, which is 1 s on ext4 with small inodes.
 const SETTLE_SECONDS: i64 = 2;
+/// A file that was written within this time is expected to change again.
+const RECENT_SECONDS: i64 = 24 * 3600;
 /// After this many files, one sync of the whole file system is cheaper.
 const MAX_FILE_SYNCS: usize = 256;
 
@@ -35,6 +38,8 @@ struct Pass<'a, 'o> {
     model: &'a mut Model,
     output: &'a mut Output<'o>,
     number: u32,
+    /// The start, in Unix seconds.
+    now: i64,
     /// Change times before this one are settled. `None` if no later pass can rely on them.
     settled_before: Option<i64>,
     syncs: usize,
@@ -52,7 +57,7 @@ pub(super) fn run(
     let is_reliable = [EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, BTRFS_SUPER_MAGIC].contains(&file_system);
     let now = clock::unix_nanos() / 1_000_000_000;
     let settled_before = (is_reliable && !is_final).then_some(now - SETTLE_SECONDS);
-    let mut pass = Pass { model, output, number, settled_before, syncs: 0, reader: Reader::new() };
+    let mut pass = Pass { model, output, number, now, settled_before, syncs: 0, reader: Reader::new() };
     root.walk(&mut |path, entry| {
         if entry.meta.is_dir() { pass.directory(path, entry) } else { pass.leaf(path, entry) }
     })?;
@@ -98,6 +103,7 @@ impl Pass<'_, '_> {
             shape: shape.clone(),
             paths: [].into(),
             hashes: Hashes::new(),
+            pieces: [].into(),
             pass: 0,
             changed: (0, 0),
             is_settled: false,
@@ -125,27 +131,32 @@ impl Pass<'_, '_> {
             if inode.is_settled {
                 self.write_back(&file)?;
             }
-            self.content(path, &file, entry.meta.len(), &mut inode.hashes)?;
+            self.content(path, &file, entry, inode)?;
         }
         self.output.push(&Record::Attributes(path, Attributes::of(entry)?))
     }
 
-    /// Sends the blocks that differ from `hashes`.
-    fn content(
-        &mut self,
-        path: &Path,
-        file: &File,
-        size: u64,
-        hashes: &mut Hashes,
-    ) -> io::Result<()> {
-        let (output, mut before) = (&mut *self.output, std::mem::take(hashes));
+    /// Sends the data that differs from the copy.
+    fn content(&mut self, path: &Path, file: &File, entry: &Entry, inode: &mut Inode) -> io::Result<()> {
+        let (size, is_recent) = (entry.meta.len(), entry.meta.mtime() > self.now - RECENT_SECONDS);
+        let (output, mut before) = (&mut *self.output, std::mem::take(&mut inode.hashes));
+        let mut pieces_before = std::mem::take(&mut inode.pieces);
         output.push(&Record::Open { path, size, is_sparse: blocks::is_sparse(file, size)? })?;
         self.reader.scan(file, size, |block, data| {
-            let hash = blocks::hash(data);
-            hashes.insert(block, hash);
+            let (hash, mut pieces) = (blocks::hash(data), pieces_before.remove(&block));
+            inode.hashes.insert(block, hash);
             if before.remove(&block) != Some(hash) {
-                output.push(&Record::Write(block, data))?;
+                let (old, offset) = (pieces, block * BLOCK_BYTES);
+                pieces = is_recent.then(|| blocks::pieces(data));
+                if let Some((old, new)) = old.zip(pieces) {
+                    let all = data.chunks(PIECE_LENGTH).zip((offset..).step_by(PIECE_LENGTH));
+                    let mut changed = all.enumerate().filter(|(at, _)| old[*at] != new[*at]);
+                    changed.try_for_each(|(_, (piece, offset))| output.push(&Record::Write(offset, piece)))?;
+                } else {
+                    output.push(&Record::Write(offset, data))?;
+                }
             }
+            inode.pieces.extend(pieces.map(|pieces| (block, pieces)));
             output.advance(data.len() as u64)
         })?;
         let mut holes = before.into_keys().filter(|block| blocks::length(*block, size) > 0);
