@@ -83,6 +83,8 @@ struct Options {
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
     /// Cancel a move whose data is not on the destination yet
+    ///
+    /// Also ends the wait of any move for a node that was purged.
     Cancel {
         /// ID of the move
         id: String,

@@ -92,7 +92,9 @@ impl Receiver {
             }
             Record::Remove(path) => self.parent(path).and_then(|(dir, name)| dir.remove(name))?,
             Record::Open { path, size, is_sparse } => self.open_file(path, *size, *is_sparse)?,
-            Record::Write(offset, data) => self.change(offset / BLOCK_BYTES)?.write(*offset, data)?,
+            Record::Write(offset, data) => {
+                self.change(offset / BLOCK_BYTES)?.write(*offset, data)?
+            }
             Record::Punch(block) => self.change(*block)?.punch(*block)?,
             Record::Attributes(path, attributes) => {
                 let entry = self.entry(path)?;

@@ -27,6 +27,7 @@ mod image;
 mod ingress;
 mod mesh;
 mod migrate;
+mod moves;
 mod network;
 mod raft;
 mod regions;

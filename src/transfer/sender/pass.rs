@@ -57,7 +57,8 @@ pub(super) fn run(
     let is_reliable = [EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, BTRFS_SUPER_MAGIC].contains(&file_system);
     let now = clock::unix_nanos() / 1_000_000_000;
     let settled_before = (is_reliable && !is_final).then_some(now - SETTLE_SECONDS);
-    let mut pass = Pass { model, output, number, now, settled_before, syncs: 0, reader: Reader::new() };
+    let mut pass =
+        Pass { model, output, number, now, settled_before, syncs: 0, reader: Reader::new() };
     root.walk(&mut |path, entry| {
         if entry.meta.is_dir() { pass.directory(path, entry) } else { pass.leaf(path, entry) }
     })?;
@@ -137,7 +138,13 @@ impl Pass<'_, '_> {
     }
 
     /// Sends the data that differs from the copy.
-    fn content(&mut self, path: &Path, file: &File, entry: &Entry, inode: &mut Inode) -> io::Result<()> {
+    fn content(
+        &mut self,
+        path: &Path,
+        file: &File,
+        entry: &Entry,
+        inode: &mut Inode,
+    ) -> io::Result<()> {
         let (size, is_recent) = (entry.meta.len(), entry.meta.mtime() > self.now - RECENT_SECONDS);
         let (output, mut before) = (&mut *self.output, std::mem::take(&mut inode.hashes));
         let mut pieces_before = std::mem::take(&mut inode.pieces);
@@ -151,7 +158,9 @@ impl Pass<'_, '_> {
                 if let Some((old, new)) = old.zip(pieces) {
                     let all = data.chunks(PIECE_LENGTH).zip((offset..).step_by(PIECE_LENGTH));
                     let mut changed = all.enumerate().filter(|(at, _)| old[*at] != new[*at]);
-                    changed.try_for_each(|(_, (piece, offset))| output.push(&Record::Write(offset, piece)))?;
+                    changed.try_for_each(|(_, (piece, offset))| {
+                        output.push(&Record::Write(offset, piece))
+                    })?;
                 } else {
                     output.push(&Record::Write(offset, data))?;
                 }

@@ -19,7 +19,8 @@ const UNREACHABLE: &str = "The database is unreachable";
 /// Loads an image named `tag` with `programs` and their libraries.
 fn load_image(node: &Agent, tag: &str, programs: &[&str]) {
     let libraries = Command::new("ldd").args(programs).output().unwrap().stdout;
-    let libraries: Vec<String> = BufReader::new(&libraries[..]).lines().map_while(Result::ok).collect();
+    let libraries: Vec<String> =
+        BufReader::new(&libraries[..]).lines().map_while(Result::ok).collect();
     let words = libraries.iter().flat_map(|line| line.split_whitespace());
     let mut paths: BTreeSet<&str> =
         words.filter(|it| it.starts_with('/') && it.contains(".so")).collect();

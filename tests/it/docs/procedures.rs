@@ -240,7 +240,7 @@ fn add_a_client_and_move_the_server() {
     lab.sh("server1", "stead var put photos album=1");
 
     lab.follow("backup-and-recovery", "Save a snapshot");
-    lab.follow("backup-and-recovery", "Move a server to new hardware");
+    lab.follow("backup-and-recovery", "Move a server with a snapshot");
     assert_eq!(lab.sh("server9", "stead var get -item album photos"), "1");
     lab.wait_for("server9", "[ \"$(stead alloc logs -stdout -job sleeper)\" = out ]");
     assert_eq!(lab.sh("server9", allocs), before);

@@ -1,6 +1,7 @@
 //! Serves `/v1/moves`.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use stead_http::feature_api::{FeatureRequest, FeatureResponse};
 use stead_http::node_api::NodeApiResult;
@@ -31,16 +32,7 @@ pub(in crate::agent::maintenance) async fn serve(
         }
         ("GET", "moves") => respond(&[view(cx, &find(store, id)?)]),
         ("PUT", "moves") => respond(&start(cx, store, &decode(request.body)?).await?),
-        ("PUT", "moves/cancel") => {
-            let journal = find(store, id)?;
-            if !matches!(journal.step, Step::Queued | Step::Copy) {
-                let text =
-                    format!("move {id} has ended, or its data is already on the destination");
-                return Err(fail(ErrorKind::Conflict, text));
-            }
-            cx.moves.live(id).cancel.cancel();
-            respond(&view(cx, &journal))
-        }
+        ("PUT", "moves/cancel") => respond(&cancel(cx, store, id)?),
         ("PUT", "moves/discard") => {
             let _lock = cx.moves.requests.lock().await;
             let mut journal = find(store, id)?;
@@ -53,6 +45,23 @@ pub(in crate::agent::maintenance) async fn serve(
         }
         _ => Err(unknown_route(&request)),
     }
+}
+
+/// Undoes a move before its commit, or else stops its wait for a node that was removed.
+fn cancel(cx: &Maintenance, store: &Store, id: &str) -> NodeApiResult<Move> {
+    let (journal, state) = (find(store, id)?, store.0.state());
+    let lacks_node = state.node(&journal.source).is_none() || state.node(&journal.target).is_none();
+    if matches!(journal.step, Step::Queued | Step::Copy) {
+        cx.moves.live(id).cancel.cancel();
+    } else if journal.step.is_active() && lacks_node {
+        let live = cx.moves.live(id);
+        live.is_abandoned.store(true, Ordering::Relaxed);
+        live.update(|progress| progress.is_waiting = false);
+    } else {
+        let text = format!("move {id} has ended, or its data is already on the destination");
+        return Err(fail(ErrorKind::Conflict, text));
+    }
+    Ok(view(cx, &journal))
 }
 
 fn find(store: &Store, id: &str) -> NodeApiResult<Journal> {
@@ -90,11 +99,13 @@ async fn start(
             format!("move {} has not ended; hint: see `stead volume moves list`", other.view.id);
         fail(ErrorKind::Conflict, text)
     };
-    let active: Vec<&Journal> = open.iter().filter(|journal| journal.step.is_active()).collect();
+    let is_active = |journal: &&Journal| journal.step.is_active() && journal.step != Step::Discard;
+    let active: Vec<&Journal> = open.iter().filter(is_active).collect();
     // The instances of a running move are on no node, so a drain would overlook them.
     let is_drain = request.job.is_empty() && request.volume.is_empty();
+    let drained = plan::find_node(&store.0.state(), &request.from)?.filter(|_| is_drain);
     let is_obstacle = |other: &&&Journal| {
-        is_drain
+        drained.as_ref().is_some_and(|node| node.id == other.source || node.id == other.target)
             || other.view.jobs.contains(&request.job)
             || other.view.volumes.contains(&request.volume)
     };

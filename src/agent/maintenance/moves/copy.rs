@@ -40,7 +40,8 @@ pub(super) async fn run(run: &mut Run<'_>) -> NodeApiResult<()> {
     }
     run.phase("stopping the jobs", 0);
     run.stopped = Some(clock::monotonic());
-    jobs::stop(store, &run.journal, jobs::on_source).await?;
+    let journal = &run.journal;
+    jobs::stop(store, |state| jobs::on_source(state, journal)).await?;
     if has_data { finish(run, total_bytes).await } else { Ok(()) }
 }
 

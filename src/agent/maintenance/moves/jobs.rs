@@ -7,7 +7,7 @@ use stead_http::node_api::NodeApiResult;
 use stead_model::job::JobSubmission;
 use stead_model::volume_use::VolumeUse;
 use stead_model::{
-    AllocId, Allocation, ClientStatus, Job, JobStatus, JobType, Timestamp, host_data, project,
+    AllocId, Allocation, ClientStatus, Index, Job, JobStatus, JobType, Timestamp, project,
 };
 use stead_server::{ForceReschedule, RegisterJob, ServerError};
 use stead_state::{State, Table, Topic};
@@ -15,7 +15,7 @@ use stead_sys::error::ErrorKind;
 
 use super::claims::{self, Placement};
 use super::constraints;
-use super::journal::{Instance, Journal};
+use super::journal::{Instance, Item, Journal};
 use super::users::allocs_of;
 use crate::agent::features::{Store, api_error, fail};
 
@@ -39,24 +39,23 @@ pub(super) fn on_source<'a>(state: &'a State, journal: &Journal) -> Vec<&'a Arc<
     all.filter(|alloc| alloc.node_id == journal.source && !alloc.is_client_terminal()).collect()
 }
 
-/// Returns the allocations that were placed on the source during the move, and wait for its data.
-pub(super) fn latecomers<'a>(state: &'a State, journal: &Journal) -> Vec<&'a Arc<Allocation>> {
-    let written = || journal.items.iter().filter(|item| item.is_written);
-    let needs_data = |alloc: &Allocation| {
+/// Returns the allocations that were placed on the source during the move, up to the index `until`.
+/// Their tasks may be waiting to start on the old copy of a volume.
+pub(super) fn latecomers<'a>(
+    state: &'a State,
+    journal: &Journal,
+    until: Index,
+) -> Vec<&'a Arc<Allocation>> {
+    let is_late = |alloc: &&Arc<Allocation>| {
         let is_moved = |used: &VolumeUse| {
-            let mut volumes = written().filter_map(|item| item.volume());
+            let mut volumes = journal.items.iter().filter_map(Item::volume);
             volumes.any(|volume| volume.namespace == alloc.namespace && used.selects(volume))
-                || (used.writes
-                    && used.request.is_some()
-                    && journal.static_volumes.contains(&used.name))
         };
-        let mut paths = alloc.group().into_iter().flat_map(host_data::writable_paths);
-        VolumeUse::of_alloc(alloc).iter().any(is_moved)
-            || paths
-                .any(|path| written().any(|it| std::path::Path::new(path).starts_with(&it.path)))
+        (journal.planned_index..=until).contains(&alloc.create_index)
+            && !alloc.is_client_terminal()
+            && VolumeUse::of_alloc(alloc).iter().any(is_moved)
     };
-    let live = state.allocs_by_node(&journal.source).filter(|alloc| !alloc.is_client_terminal());
-    live.filter(|alloc| alloc.create_index > journal.planned_index && needs_data(alloc)).collect()
+    state.allocs_by_node(&journal.source).filter(is_late).collect()
 }
 
 /// Waits until `find` has a result, or returns `None` after `timeout`.
@@ -131,12 +130,11 @@ pub(super) async fn await_batch_runs(store: &Store, journal: &Journal) -> NodeAp
 /// Stops the allocations that `select` returns, and waits until their tasks have exited.
 pub(super) async fn stop(
     store: &Store,
-    journal: &Journal,
-    select: for<'a> fn(&'a State, &Journal) -> Vec<&'a Arc<Allocation>>,
+    select: impl Fn(&State) -> Vec<&Arc<Allocation>> + Send + Sync,
 ) -> NodeApiResult<()> {
     // Returns the allocations that still need a request, or none once all have ended.
     let next = |state: &State| {
-        let live = select(state, journal);
+        let live = select(state);
         let unasked = live
             .iter()
             .filter(|it| !it.is_server_terminal() && !it.desired_transition.should_migrate());
@@ -217,7 +215,7 @@ fn health(state: &State, journal: &Journal, instance: &Instance) -> Health {
 async fn reach(store: &Store, journal: &Journal, wanted: Health) -> Result<(), String> {
     let worst = |state: &State| {
         let all =
-            journal.instances.iter().map(|it| (health(state, journal, it), it.job.id.clone()));
+            journal.instances.iter().map(|it| (health(state, journal, it), Arc::clone(&it.job.id)));
         all.min().unwrap_or_else(|| (Health::Healthy, "".into()))
     };
     let is_decided =

@@ -1,8 +1,8 @@
 //! The stored form of a move.
 //!
 //! ```text
-//! Queued ──▶ Copy ──commit──▶ Switch ──▶ Observe ──healthy──▶ Discard ──▶ Done
-//!              │                            └──else──▶ Kept ──────┘
+//! Queued ──▶ Copy ──commit──▶ Switch ──▶ Observe ──▶ Release ──healthy──▶ Discard ──▶ Done
+//!              │                                        └──else──▶ Kept ──────┘
 //!              └──error, cancellation, new leader──▶ Undo ──▶ Done
 //! ```
 //!
@@ -34,6 +34,8 @@ pub(super) enum Step {
     Switch,
     /// Waits until the jobs are healthy.
     Observe,
+    /// Lets tasks start on the source again.
+    Release,
     /// The source's copy stays until an operator discards it.
     Kept,
     Discard,
@@ -61,6 +63,7 @@ pub(super) enum Kind {
 
 /// A directory or a file that moves.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "independent properties")]
 pub(super) struct Item {
     pub name: String,
     pub kind: Kind,

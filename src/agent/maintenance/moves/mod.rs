@@ -25,6 +25,7 @@ mod selection;
 mod users;
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use stead_http::node_api::NodeApiResult;
@@ -68,6 +69,8 @@ impl Moves {
 #[derive(Debug, Default)]
 struct Live {
     cancel: CancellationToken,
+    /// Whether the move no longer waits for a node that was removed.
+    is_abandoned: AtomicBool,
     /// Never held across an await.
     progress: Mutex<Progress>,
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
@@ -11,7 +12,6 @@ use serde::de::DeserializeOwned;
 use stead_http::node_api::NodeApiResult;
 use stead_model::NodeId;
 use stead_state::Operation;
-use stead_sys::clock;
 use stead_sys::error::ErrorKind;
 use stead_view::Move;
 
@@ -32,7 +32,7 @@ const EXCLUSION_GRACE: Duration = Duration::from_secs(30);
 pub(in crate::agent::maintenance) async fn lead(cx: &Arc<Maintenance>, store: &Store) {
     let (changes, stop) = (store.changes(), cx.tasks.stop_token());
     let mut running: FuturesUnordered<BoxFuture<'_, String>> = FuturesUnordered::new();
-    let mut ids = BTreeSet::new();
+    let mut ids: BTreeSet<String> = BTreeSet::new();
     while !stop.is_cancelled() {
         let listed = Journal::list(store);
         if let Err(error) = &listed {
@@ -135,6 +135,7 @@ impl Run<'_> {
             let next = match self.journal.step {
                 Step::Switch => self.switch().await,
                 Step::Observe => self.observe().await,
+                Step::Release => self.release().await,
                 Step::Discard => self.discard().await,
                 Step::Undo => self.undo().await,
                 Step::Queued | Step::Copy | Step::Kept | Step::Done => return,
@@ -168,14 +169,23 @@ impl Run<'_> {
         }
     }
 
-    /// Repeats a request until it succeeds. A node that was removed, or has no copy, needs none.
+    /// Repeats a request until it succeeds. A node that was garbage-collected may still return, so
+    /// only an operator can give it up.
     async fn insist<T: DeserializeOwned + Default>(&self, node: &NodeId, action: Action) -> T {
-        let remote = self.remote(node);
+        if self.journal.items.is_empty() {
+            return T::default();
+        }
+        let (remote, id) = (self.remote(node), &self.journal.view.id);
         self.retry(|| async {
-            if self.journal.items.is_empty() || remote.lookup().is_err() {
-                return Ok(T::default());
+            match remote.lookup() {
+                Ok(_) => remote.call(action.clone()).await,
+                Err(_) if self.live.is_abandoned.load(Ordering::Relaxed) => Ok(T::default()),
+                Err(error) => {
+                    let hint =
+                        format!("if it will not return, run `stead volume moves cancel {id}`");
+                    Err(fail(error.kind, format!("{}; hint: {hint}", error.text)))
+                }
             }
-            remote.call(action.clone()).await
         })
         .await
     }
@@ -230,12 +240,8 @@ impl Run<'_> {
             health = jobs::await_healthy(self.store, &self.journal).await;
         }
         self.unmute().await;
-        let this = &*self;
-        this.phase(&format!("releasing the data on {}", this.journal.view.from), 0);
-        this.place(Placement::Moved).await;
-        this.retry(|| jobs::stop(this.store, &this.journal, jobs::latecomers)).await;
-        this.insist::<()>(&this.journal.source, Action::Release).await;
-        let Journal { view, items, request, .. } = &mut self.journal;
+        self.place(Placement::Moved).await;
+        let Journal { view, items, .. } = &mut self.journal;
         for item in items.iter().filter(|item| item.is_written) {
             let path = item.path.display().to_string();
             if item.volume().is_some() {
@@ -246,13 +252,25 @@ impl Run<'_> {
                 view.warnings.push(format!("{path} on {} {text}", view.from));
             }
         }
-        let keeps = request.keep || health.is_err();
         let status = if health.is_ok() { Move::SUCCEEDED } else { Move::UNHEALTHY };
         (view.status, view.error) = (status.to_owned(), health.err().unwrap_or_default());
-        match (view.kept.is_empty(), keeps) {
-            (true, _) => Step::Done,
-            (false, true) => Step::Kept,
-            (false, false) => Step::Discard,
+        Step::Release
+    }
+
+    async fn release(&self) -> Step {
+        let journal = &self.journal;
+        self.phase(&format!("releasing the data on {}", journal.view.from), 0);
+        // Later allocations cannot have found the volumes.
+        let until = self.store.0.state().index();
+        self.retry(|| jobs::stop(self.store, move |state| jobs::latecomers(state, journal, until)))
+            .await;
+        self.insist::<()>(&journal.source, Action::Release).await;
+        if journal.view.kept.is_empty() {
+            Step::Done
+        } else if journal.request.keep || journal.view.status == Move::UNHEALTHY {
+            Step::Kept
+        } else {
+            Step::Discard
         }
     }
 

@@ -24,7 +24,7 @@ fn conflict(text: impl Into<String>) -> NodeApiError {
 }
 
 /// Returns the node with this name or ID prefix, or `None` for an empty word.
-fn find_node(state: &State, word: &str) -> NodeApiResult<Option<Arc<Node>>> {
+pub(super) fn find_node(state: &State, word: &str) -> NodeApiResult<Option<Arc<Node>>> {
     if word.is_empty() {
         return Ok(None);
     }

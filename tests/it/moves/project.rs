@@ -1,0 +1,72 @@
+//! Hosts with their own file systems: bind mounts, volume plugins, and the move to new hardware.
+
+use std::fs;
+
+use serde_json::json;
+use stead_testkit::{require_program, require_root};
+
+use crate::docs::lab::Lab;
+use crate::e2e::handover::busybox_archive;
+
+const PROJECT: &str = r#"
+name: site
+services:
+  app:
+    image: web:1
+    command: [/bin/busybox, sh, -c, "trap 'exit 0' TERM; cat /app.conf >>/files/starts; echo . >>/state/starts; while :; do usleep 50000; done"]
+    volumes: ["./files:/files", "./app.conf:/app.conf:ro", "state:/state"]
+volumes:
+  state:
+"#;
+const PLUGIN: &str = "install -D examples/loop-volume.sh /var/lib/stead/host_volume_plugins/loop";
+
+/// Returns a shell expression for the path of a volume.
+fn path_of(volume: &str) -> String {
+    format!("$(stead volume status -t '{{{{.HostPath}}}}' {volume})")
+}
+
+#[test]
+fn a_single_server_moves_to_new_hardware() {
+    if !require_root() || !require_program("mkfs.ext4") {
+        return;
+    }
+    let lab = Lab::new(&[("server1", 1), ("server9", 9)]);
+    fs::write(lab.home().join("web.tar"), busybox_archive(&json!({}))).unwrap();
+    fs::write(lab.home().join("compose.yaml"), PROJECT).unwrap();
+    lab.follow("installation", "Install the service");
+    lab.sh("server1", PLUGIN);
+    lab.follow("clustering", "Accept other agents");
+    lab.wait_for("server1", "stead node status -self -verbose | grep host_volume.loop");
+    lab.sh(
+        "server1",
+        r#"stead var put photos album=1; stead image load web.tar
+        mkdir -p /srv/site/files /srv/registered; echo kept >/srv/registered/file
+        node=$(stead node status -self -t '{{.ID}}')
+        spec() { printf 'type = "host"\nname = "%s"\nnode_id = "%s"\n%b\n' $1 $node "$2"; }
+        spec registered 'host_path = "/srv/registered"' | stead volume register -
+        spec limited 'plugin_id = "loop"\ncapacity_max = "16MiB"' | stead volume create -
+        cp compose.yaml /srv/site; cd /srv/site; echo conf >app.conf; stead compose up -detach"#,
+    );
+    lab.sh("server1", &format!("echo kept >{}/file", path_of("limited")));
+    lab.wait_for("server1", "stead job deployments -latest site | grep successful");
+
+    lab.follow("moving-data", "Join the new host");
+    lab.wait_for("server1", "stead node status | grep server9 | grep ready");
+    // Without the image, the job is not stopped, and the node is not drained.
+    let error = lab.sh("server1", "! stead node drain -enable -self -move-volumes 2>&1");
+    assert!(error.contains("failed to pull web:1") && error.contains("has not started"), "{error}");
+    lab.sh("server9", &format!("stead image load web.tar; {PLUGIN}; systemctl restart stead"));
+    lab.wait_for("server1", "stead volume move -dry-run limited server9");
+    lab.follow("moving-data", "Move everything and retire the old host");
+
+    assert_eq!(lab.sh("server9", "stead var get -item album photos"), "1");
+    assert_eq!(lab.sh("server9", "stead operator raft list-peers").lines().count(), 2);
+    lab.sh("server9", "stead var put -force photos album=2");
+    let (state, limited) = (path_of("site_state"), path_of("limited"));
+    let files =
+        format!("cat /srv/site/files/starts {state}/starts /srv/registered/file {limited}/file");
+    assert_eq!(lab.sh("server9", &files), "conf\nconf\n.\n.\nkept\nkept\n");
+    lab.sh("server9", &format!("mountpoint {limited}/..; stead volume delete -yes limited"));
+    assert_eq!(lab.sh("server1", "cat /srv/site/files/starts"), "conf\n");
+    assert_eq!(lab.sh("server9", "stead job allocs site").matches("running").count(), 1);
+}

@@ -1,0 +1,166 @@
+//! Named, dynamic and static volumes move with all their users.
+
+use std::fs::{self, File};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, chown};
+use std::path::Path;
+
+use super::{
+    NO_MESH, WRITER, assert_no_lost_row, copies, fails, job, node_of, only_copy, run_on, settled,
+    volume,
+};
+use crate::mesh::lab::{CLIENT, Lab};
+
+const IDLE: &str = "trap 'exit 0' TERM; while :; do /bin/busybox usleep 50000; done";
+const BLOCKS: &str = r#"
+    volume "photos" {
+      type   = "host"
+      source = "photos"
+    }
+    volume "cache" {
+      type   = "host"
+      source = "cache"
+      sticky = true
+    }
+    ephemeral_disk { migrate = true }"#;
+const MOUNTS: &str = r#"
+      volume_mount {
+        volume      = "photos"
+        destination = "/photos"
+      }
+      volume_mount {
+        volume      = "cache"
+        destination = "/cache"
+      }"#;
+
+/// Starts two nodes, each with the static volume `photos` and its own name as the meta key `place`.
+fn start() -> Option<Lab> {
+    let mut lab = Lab::new()?;
+    for place in ["old", "new"] {
+        let agent = lab.add(NO_MESH);
+        let (photos, file) = (agent.dir.join("photos"), agent.dir.join("agent.hcl"));
+        fs::create_dir(&photos).unwrap();
+        let more = format!(
+            "client {{\nhost_volume \"photos\" {{\npath = \"{}\"\n}}\nmeta {{\nplace = {place:?}\n}}\n}}\n{CLIENT}",
+            photos.display()
+        );
+        fs::write(&file, fs::read_to_string(&file).unwrap().replace(CLIENT, &more)).unwrap();
+        agent.launch();
+    }
+    lab.await_nodes();
+    Some(lab)
+}
+
+fn create_volume(lab: &Lab, name: &str) {
+    let node = lab.server().ok(&["node", "status", "-self", "-t", "{{.ID}}"]);
+    let spec = format!(
+        "type = \"host\"\nname = {name:?}\nplugin_id = \"mkdir\"\nnode_id = {:?}\n",
+        node.trim()
+    );
+    fs::write(lab.server().dir.join("volume.hcl"), spec).unwrap();
+    lab.server().ok(&["volume", "create", "volume.hcl"]);
+    fs::write(only_copy(lab, name, 0).join("file"), name).unwrap();
+}
+
+fn add_special_files(dir: &Path) {
+    let file = File::create(dir.join("sparse")).unwrap();
+    file.write_all_at(b"middle", 1 << 30).unwrap();
+    file.set_len(2 << 30).unwrap();
+    fs::hard_link(dir.join("sparse"), dir.join("link")).unwrap();
+    chown(dir.join("link"), Some(70), Some(71)).unwrap();
+    file.set_permissions(fs::Permissions::from_mode(0o2750)).unwrap();
+    xattr::set(dir.join("link"), "user.album", b"2026").unwrap();
+}
+
+fn assert_special_files(dir: &Path) {
+    let [meta, link] = ["sparse", "link"].map(|name| fs::metadata(dir.join(name)).unwrap());
+    assert_eq!((meta.uid(), meta.gid(), meta.mode() & 0o7777), (70, 71, 0o2750));
+    assert_eq!((meta.ino(), meta.nlink(), meta.len()), (link.ino(), 2, 2 << 30));
+    assert!(meta.blocks() < 64, "{} blocks", meta.blocks());
+    assert_eq!(xattr::get(dir.join("sparse"), "user.album").unwrap().unwrap(), b"2026");
+    let mut middle = [0; 6];
+    File::open(dir.join("link")).unwrap().read_exact_at(&mut middle, 1 << 30).unwrap();
+    assert_eq!(&middle, b"middle");
+}
+
+/// Requests that cannot succeed change nothing.
+fn assert_refusals(lab: &Lab, old: &str, new: &str) {
+    assert!(fails(lab, 1, &["job", "move", "app", old]).contains("job app is already on"));
+    assert!(
+        fails(lab, 1, &["job", "move", "app", "mars"])
+            .contains("no node has the name or ID `mars`")
+    );
+    assert!(fails(lab, 1, &["volume", "move", "nothing", new]).contains("was not found"));
+    let stray = lab.nodes[1].dir.join("photos/stray");
+    fs::write(&stray, "").unwrap();
+    assert!(fails(lab, 1, &["job", "move", "app", new]).contains("is not empty; hint: -overwrite"));
+    fs::remove_file(stray).unwrap();
+
+    let constraint = "constraint {\nattribute = \"${meta.place}\"\nvalue = \"old\"\n}";
+    run_on(lab, 0, &job("fixed", constraint, "volumes = [\"rows:/data:ro\"]", "", IDLE));
+    let error = fails(lab, 1, &["job", "move", "app", new]);
+    assert!(
+        error.contains(&format!("job fixed cannot run on {new}: ${{meta.place}} = old")),
+        "{error}"
+    );
+    lab.server().ok(&["job", "stop", "-purge", "fixed"]);
+
+    let plan = lab.server().cli(&["volume", "move", "-dry-run", "cache", new]);
+    let plan = String::from_utf8_lossy(&plan.stderr);
+    assert!(plan.contains("jobs: app, reader") && plan.contains("photos"), "{plan}");
+    assert_eq!(lab.server().api("/v1/moves"), serde_json::json!([]));
+}
+
+#[test]
+fn volumes_move_with_their_jobs_and_a_drain_moves_them_back() {
+    let Some(lab) = start() else { return };
+    let (server, old, new) = (lab.server(), lab.name(0), lab.name(1));
+    create_volume(&lab, "cache");
+    create_volume(&lab, "unused");
+    let script = format!("echo . >>/alloc/data/starts; {WRITER}");
+    run_on(&lab, 0, &job("app", BLOCKS, "volumes = [\"rows:/data\"]", MOUNTS, &script));
+    run_on(&lab, 0, &job("reader", &lab.on(0), "volumes = [\"rows:/data:ro\"]", "", IDLE));
+    run_on(&lab, 0, &job("stateless", "", "", "", IDLE));
+    let (id, photos) =
+        (volume(&lab, "rows")["ID"].clone(), |node: usize| lab.nodes[node].dir.join("photos"));
+    add_special_files(&only_copy(&lab, "rows", 0));
+    add_special_files(&photos(0));
+    assert_refusals(&lab, &old, &new);
+
+    let summary = server.ok(&["volume", "move", "-keep", "rows", &new]);
+    assert!(summary.contains("the jobs were down for"), "{summary}");
+    assert_eq!(["app", "reader", "stateless"].map(|job| node_of(&lab, job)), [1, 1, 0]);
+    assert_eq!(volume(&lab, "rows")["ID"], id);
+    assert_eq!(server.api("/v1/job/app")["Version"], 0);
+    let alloc = lab.started("app");
+    assert_eq!(lab.exec(1, &alloc, "main", "cat /cache/file /alloc/data/starts"), "cache.\n.");
+    assert_special_files(&photos(1));
+
+    // The old copy is never offered again, and blocks a move to its node.
+    assert_eq!(copies(&lab, "rows").len(), 2);
+    let kept = settled(&lab)["ID"].as_str().unwrap().to_owned();
+    let error = fails(&lab, 1, &["job", "move", "-overwrite", "app", &old]);
+    assert!(error.contains(&format!("`stead volume moves discard {kept}`")), "{error}");
+    server.ok(&["volume", "moves", "discard", &kept]);
+    let rows = only_copy(&lab, "rows", 1);
+    assert_special_files(&rows);
+    assert_no_lost_row(&lab, &rows);
+
+    // A restart stays with the data, although the old node has a static volume of the same name.
+    server.ok(&["alloc", "stop", &alloc]);
+    assert_eq!(node_of(&lab, "app"), 1);
+    server.ok(&["job", "move", "stateless", &new]);
+    assert_eq!(node_of(&lab, "stateless"), 1);
+    server.ok(&["volume", "move", "unused", &new]);
+
+    let drain = ["node", "drain", "-enable", "-move-volumes", "-self"];
+    let refused = lab.nodes[1].cli(&drain);
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("is not empty"), "{refused:?}");
+    assert_eq!(node_of(&lab, "app"), 1);
+    fs::remove_dir_all(photos(0)).unwrap();
+    fs::create_dir(photos(0)).unwrap();
+    lab.nodes[1].ok(&drain);
+    assert_eq!(["app", "reader", "stateless"].map(|job| node_of(&lab, job)), [0, 0, 0]);
+    assert_no_lost_row(&lab, &only_copy(&lab, "rows", 0));
+    assert_special_files(&photos(0));
+    assert_eq!(fs::read(only_copy(&lab, "unused", 0).join("file")).unwrap(), b"unused");
+}
