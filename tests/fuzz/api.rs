@@ -8,6 +8,7 @@ use stead_api::admission::{AdmissionContext, admit};
 use stead_api::filter::{FieldType, Filter};
 use stead_api::job::Job;
 use stead_api::{decode, diff};
+use stead_model::Allocation;
 
 fn filter(text: &str) {
     let Ok(filter) = Filter::parse(text) else { return };
@@ -37,6 +38,9 @@ fuzz_target!(|body: &[u8]| {
     drop(diff::between(None, Some(&job)));
     for group in &job.task_groups {
         drop(group.host_port_labels());
+        let (task_group, job) = (group.name.clone(), Some(job.clone().into()));
+        let alloc = Allocation { task_group, job, ..Allocation::default() };
+        drop(stead_connect::plan::Plan::of(&alloc, &str::to_owned));
         for task in &group.tasks {
             let config = task.config.clone().unwrap_or_default();
             for driver in ["docker", "podman"] {
