@@ -3,6 +3,7 @@
 mod example;
 mod features;
 mod proxy;
+mod stored;
 
 use std::process::Command;
 

@@ -1,0 +1,64 @@
+//! A job that a release without Connect stored and could not place.
+
+use stead_testkit::skip;
+
+use super::await_healthy;
+use crate::e2e::eventually;
+use crate::mesh::lab::Lab;
+
+/// A service that is its own upstream.
+const JOB: &str = r#"
+job "echo" {
+  group "echo" {
+    network { mode = "bridge" }
+    service {
+      name = "echo"
+      port = "9001"
+      connect {
+        sidecar_service {
+          proxy {
+            upstreams {
+              destination_name = "echo"
+              local_bind_port  = 8080
+            }
+          }
+        }
+      }
+    }
+    task "main" {
+      driver = "raw_exec"
+      config {
+        command = "/bin/busybox"
+        args    = ["sh", "-c", "echo hello >local/index.html; exec busybox httpd -f -p 127.0.0.1:9001 -h local"]
+      }
+    }
+  }
+}"#;
+
+#[test]
+fn a_job_of_the_previous_release_starts_after_the_upgrade() {
+    let Some(before) = std::env::var_os("STEAD_TEST_BEFORE") else {
+        return skip("STEAD_TEST_BEFORE is not set");
+    };
+    let Some(mut lab) = Lab::new() else { return };
+    let node = lab.add("");
+    let current = std::mem::replace(&mut node.binary, before.into());
+    node.launch();
+    node.wait_for_nodes("ready", 1);
+    node.run_job("echo.hcl", JOB);
+    eventually("the job is evaluated", || {
+        let evaluations = node.api("/v1/job/echo/evaluations");
+        evaluations.as_array()?.iter().find(|it| it["Status"] == "complete").map(drop)
+    });
+    node.terminate();
+    node.binary = current;
+    node.launch();
+    node.wait_for_leader();
+    await_healthy(lab.server(), "echo", 1);
+    let alloc = lab.started("echo");
+    eventually("the upstream responds", || {
+        let page =
+            lab.exec(0, &alloc, "main", "busybox wget -qO- http://$NOMAD_UPSTREAM_ADDR_echo/");
+        (page == "hello").then_some(())
+    });
+}
