@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _, UdpSocket};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
@@ -38,7 +38,6 @@ pub fn inspect(goal: &Goal) -> anyhow::Result<InstalledState> {
              hint: run `systemctl status stead`"
         );
     }
-    let installed = fs::read(BINARY).ok();
     let text_of = |path: &'static str| Some((path, fs::read_to_string(path).ok()?));
     let config = fs::read(CONFIG).ok().map(|bytes| {
         // A file in an unknown encoding must not count as missing, or it would be overwritten.
@@ -46,8 +45,8 @@ pub fn inspect(goal: &Goal) -> anyhow::Result<InstalledState> {
             .unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned())
     });
     Ok(InstalledState {
-        same_binary: installed.is_some() && installed == fs::read(&own).ok(),
-        any_binary: installed.is_some(),
+        same_binary: has_same_content(BINARY, &own),
+        any_binary: Path::new(BINARY).is_file(),
         unit: fs::read_to_string(UNIT).ok(),
         drop_ins: DROP_INS.iter().filter_map(|(path, _)| text_of(path)).collect(),
         flaw: config.as_ref().and_then(|_| config_error()),
@@ -62,6 +61,14 @@ pub fn inspect(goal: &Goal) -> anyhow::Result<InstalledState> {
             Goal::Installed(None) | Goal::Removed | Goal::Purged => true,
         },
     })
+}
+
+/// Reads the files only if their metadata does not decide the comparison.
+fn has_same_content(one: &str, other: &str) -> bool {
+    let (Ok(first), Ok(second)) = (fs::metadata(one), fs::metadata(other)) else { return false };
+    (first.dev(), first.ino()) == (second.dev(), second.ino())
+        || (first.len() == second.len()
+            && fs::read(one).is_ok_and(|bytes| Some(bytes) == fs::read(other).ok()))
 }
 
 fn config_error() -> Option<String> {
