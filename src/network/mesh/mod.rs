@@ -11,6 +11,7 @@
 
 mod changes;
 pub mod device;
+mod masqueraded;
 mod plan;
 mod policy;
 pub(crate) mod table;
@@ -120,7 +121,16 @@ impl Routing {
             self.nftables.put_mesh(&table::table(topology))?;
             self.installed = Some(topology.clone());
         }
-        policy::sync_routes(&mut self.policy, &plan::routes(topology, link.index))?;
+        let current = policy::routes(&mut self.policy)?;
+        let hosts = topology.peer_hosts.iter().map(|to| to.prefix);
+        let added = hosts.filter(|host| current.iter().all(|route| route.prefix != *host));
+        let added: Vec<IpAddr> = added.map(|host| host.network).collect();
+        if !added.is_empty()
+            && let Err(error) = masqueraded::pin(&added)
+        {
+            tracing::warn!(%error, "mesh: failed to keep the tasks' open connections to a new peer");
+        }
+        policy::sync_routes(&mut self.policy, &current, &plan::routes(topology, link.index))?;
         policy::sync_rules(&mut self.policy, &plan::rules(topology))
     }
 

@@ -43,11 +43,20 @@ pub(super) fn sync_rules(netlink: &mut Netlink, desired: &Rules) -> io::Result<(
     Ok(())
 }
 
-/// Adds or replaces routes, and then deletes the other routes of the mesh's tables.
-pub(super) fn sync_routes(netlink: &mut Netlink, desired: &BTreeSet<Route>) -> io::Result<()> {
+/// Returns the routes of the mesh's tables.
+pub(super) fn routes(netlink: &mut Netlink) -> io::Result<BTreeSet<Route>> {
     let mut current = BTreeSet::new();
     netlink.dump(dump(libc::RTM_GETROUTE), |reply| current.extend(decode_route(reply)))?;
-    for route in desired.difference(&current) {
+    Ok(current)
+}
+
+/// Adds or replaces routes, and then deletes the others.
+pub(super) fn sync_routes(
+    netlink: &mut Netlink,
+    current: &BTreeSet<Route>,
+    desired: &BTreeSet<Route>,
+) -> io::Result<()> {
+    for route in desired.difference(current) {
         let add = |route| encode_route(libc::RTM_NEWROUTE, CREATE | REPLACE, &route);
         // The source may have just disappeared, or be a tentative IPv6 address.
         let without_source = Route { source: None, ..*route };

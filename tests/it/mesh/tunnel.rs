@@ -22,6 +22,9 @@ const STEAD: &str = env!("CARGO_BIN_EXE_stead");
 const TIMEOUT: Duration = Duration::from_mins(1);
 const PAYLOAD_BYTES: u32 = 300_000;
 const BYPASS_PORT: u16 = 22;
+/// The rule that the table of the first host's bridge has.
+const MASQUERADE: &str = "nft 'add table inet t { chain c { type nat hook postrouting priority 100;
+    oifname != \"stead0\" ip saddr 172.26.1.0/24 masquerade; }; }'";
 
 /// Host `n` has `10.88.0.n` and `fd88::n`. Its task has `172.26.n.2` and `fd26:n::2`.
 struct Host {
@@ -142,7 +145,7 @@ impl Connection {
     /// Sends data in both directions, and returns the client's address as the server sees it.
     fn exchange(&self) -> IpAddr {
         let payload: Vec<u8> = (0..PAYLOAD_BYTES / 4).flat_map(u32::to_be_bytes).collect();
-        for (mut from, mut to) in [(&self.client, &self.server), (&self.server, &self.client)] {
+        for (mut from, mut to) in [(&self.server, &self.client), (&self.client, &self.server)] {
             from.set_write_timeout(Some(TIMEOUT)).unwrap();
             to.set_read_timeout(Some(TIMEOUT)).unwrap();
             let mut received = vec![0; payload.len()];
@@ -173,7 +176,9 @@ fn trace(host: &mut Host, from: &Namespace, to: &Namespace, address: &str, port:
 fn tunnel_routes_repairs_itself_and_leaves_nothing() {
     let Some((one, two)) = pair() else { return };
     let (mut one, mut two) = (Host::new(one, 1), Host::new(two, 2));
+    one.namespace.sh(MASQUERADE);
     let untouched = one.routing();
+    let masqueraded = Connection::open(&one.task, &two.namespace, "10.88.0.2", 0);
     let older = Connection::open(&one.namespace, &two.namespace, "10.88.0.2", 0);
     (one.config.peers, two.config.peers) = (vec![two.as_peer()], vec![one.as_peer()]);
     // As if the first host were behind NAT.
@@ -184,6 +189,7 @@ fn tunnel_routes_repairs_itself_and_leaves_nothing() {
     let credentials = std::fs::read_to_string(format!("/proc/{}/status", status.pid.unwrap()));
     assert!(credentials.unwrap().contains("CapEff:\t0000000000000000"));
     older.exchange();
+    masqueraded.exchange();
 
     each_kind_of_traffic_takes_its_path(&mut one, &two);
     let open = Connection::open(&one.task, &two.task, "172.26.2.2", 0);
@@ -210,13 +216,11 @@ fn tunnel_routes_repairs_itself_and_leaves_nothing() {
     }
     assert_eq!(one.routing(), untouched);
     older.exchange();
+    masqueraded.exchange();
 }
 
 fn each_kind_of_traffic_takes_its_path(one: &mut Host, two: &Host) {
     let (host, task) = (one.namespace.clone(), one.task.clone());
-    // As the table of the bridge does.
-    host.sh("nft 'add table inet t { chain c { type nat hook postrouting priority 100;
-             oifname != \"stead0\" ip saddr 172.26.1.0/24 masquerade; }; }'");
     let cases = [
         (&task, &two.task, "172.26.2.2", 0, "encrypted from 172.26.1.2"),
         (&task, &two.task, "fd26:2::2", 0, "encrypted from fd26:1::2"),
@@ -230,7 +234,6 @@ fn each_kind_of_traffic_takes_its_path(one: &mut Host, two: &Host) {
     for (from, to, address, port, expected) in cases {
         assert_eq!(trace(one, from, to, address, port), expected, "to {address} port {port}");
     }
-    host.sh("nft delete table inet t");
 
     let listener = two.task.run(|| UdpSocket::bind("172.26.2.2:53").unwrap());
     listener.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
@@ -250,7 +253,7 @@ fn each_kind_of_traffic_takes_its_path(one: &mut Host, two: &Host) {
 fn damage_is_repaired(one: &mut Host, two: &Host) {
     let intact = one.routing();
     let damages = [
-        "nft flush ruleset",
+        "nft delete table inet mesh-stead",
         "ip rule del priority 5260; ip route flush table 4649",
         "ip link delete stead-wg",
     ];
@@ -258,6 +261,14 @@ fn damage_is_repaired(one: &mut Host, two: &Host) {
         one.namespace.sh(damage);
         one.repair_until(|one| one.routing() == intact);
     }
+
+    // Without the link, the traffic of tasks is dropped.
+    one.namespace.sh("ip link delete stead-wg");
+    let listener = two.namespace.run(|| UdpSocket::bind("10.88.0.2:54").unwrap());
+    let sender = one.task.run(|| UdpSocket::bind("0.0.0.0:0").unwrap());
+    sender.send_to(b"lost", "10.88.0.2:54").unwrap();
+    one.repair_until(|one| one.routing() == intact);
+    assert_only_later_datagrams_arrive(&sender, &listener);
 
     // Without the process, packets are dropped and not sent in the clear.
     let pid = one.status().pid.unwrap();
@@ -267,9 +278,13 @@ fn damage_is_repaired(one: &mut Host, two: &Host) {
     let sender = one.namespace.run(|| UdpSocket::bind("0.0.0.0:0").unwrap());
     sender.send_to(b"lost", "10.88.0.2:53").unwrap();
     one.repair_until(|one| one.status().pid.is_some());
+    assert_only_later_datagrams_arrive(&sender, &listener);
+}
+
+fn assert_only_later_datagrams_arrive(sender: &UdpSocket, listener: &UdpSocket) {
     listener.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
     let first = eventually("a datagram arrives", || {
-        sender.send_to(b"delivered", "10.88.0.2:53").unwrap();
+        sender.send_to(b"delivered", listener.local_addr().unwrap()).unwrap();
         listener.recv(&mut [0; 16]).ok()
     });
     assert_eq!(first, "delivered".len());

@@ -100,6 +100,15 @@ fn docker_lets_the_bridge_through(iptables: &'static str) {
             "the operator's rule stays first: {during}"
         );
 
+        // The mesh creates its link, and then its table.
+        let (host, listing) = (harness.host.clone(), chain.clone());
+        blocking(move || host.sh("ip link add stead-wg type bridge; nft add table inet mesh"))
+            .await;
+        within(Duration::from_mins(1), "the mesh is admitted", move || {
+            listing().contains("-i stead-wg -o stead0")
+        })
+        .await;
+
         network.teardown("docker").await.unwrap();
         network.remove_all().await.unwrap();
         assert_eq!(blocking(chain).await, before, "stead's rules are removed");
