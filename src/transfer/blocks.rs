@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io;
 use std::os::unix::fs::FileExt as _;
+use std::{io, thread};
 
 use nix::errno::Errno;
 use nix::unistd::{Whence, lseek};
@@ -12,6 +12,8 @@ const BLOCK_LENGTH: usize = 64 << 10;
 /// The unit in which files are compared.
 pub(crate) const BLOCK_BYTES: u64 = BLOCK_LENGTH as u64;
 pub(crate) static ZEROS: [u8; BLOCK_LENGTH] = [0; BLOCK_LENGTH];
+const MIN_PARALLEL_BLOCKS: usize = 64;
+const MAX_THREADS: usize = 8;
 
 /// The first half of a BLAKE3 hash.
 pub(crate) type Hash = [u8; 16];
@@ -85,25 +87,40 @@ impl Reader {
         buffer[filled..].fill(0);
         Ok(buffer)
     }
+}
 
-    /// Visits each block that is not entirely in a hole.
-    pub(crate) fn scan(
-        &mut self,
-        file: &File,
-        size: u64,
-        mut visit: impl FnMut(u64, &[u8]) -> io::Result<()>,
-    ) -> io::Result<()> {
-        let mut offset = 0;
-        while offset < size
-            && let Some(start) = seek(file, offset, Whence::SeekData)?.filter(|it| *it < size)
-        {
-            let hole = seek(file, start, Whence::SeekHole)?.unwrap_or(size).clamp(start + 1, size);
-            let end = hole.div_ceil(BLOCK_BYTES);
-            for block in start / BLOCK_BYTES..end {
-                visit(block, self.read(file, block, size)?)?;
-            }
-            offset = end * BLOCK_BYTES;
-        }
-        Ok(())
+/// Returns the blocks that are not entirely in a hole.
+pub(crate) fn present(file: &File, size: u64) -> io::Result<Vec<u64>> {
+    let (mut blocks, mut offset) = (Vec::new(), 0);
+    while offset < size
+        && let Some(start) = seek(file, offset, Whence::SeekData)?.filter(|it| *it < size)
+    {
+        let hole = seek(file, start, Whence::SeekHole)?.unwrap_or(size).clamp(start + 1, size);
+        let end = hole.div_ceil(BLOCK_BYTES);
+        blocks.extend(start / BLOCK_BYTES..end);
+        offset = end * BLOCK_BYTES;
     }
+    Ok(blocks)
+}
+
+/// Hashes blocks, on several threads if there are many. A database's large files are hashed again
+/// while it is down.
+pub(crate) fn hash_all(file: &File, size: u64, blocks: &[u64]) -> io::Result<Vec<Hash>> {
+    let work = |part: &[u64]| -> io::Result<Vec<Hash>> {
+        let mut reader = Reader::new();
+        part.iter().map(|block| reader.read(file, *block, size).map(hash)).collect()
+    };
+    if blocks.len() < MIN_PARALLEL_BLOCKS {
+        return work(blocks);
+    }
+    let threads = thread::available_parallelism().map_or(1, usize::from).min(MAX_THREADS);
+    thread::scope(|scope| {
+        let parts = blocks.chunks(blocks.len().div_ceil(threads));
+        let spawn = |part| thread::Builder::new().spawn_scoped(scope, move || work(part));
+        let mut hashes = Vec::with_capacity(blocks.len());
+        for thread in parts.map(spawn).collect::<io::Result<Vec<_>>>()? {
+            hashes.extend(thread.join().map_err(|_| io::Error::other("a thread panicked"))??);
+        }
+        Ok(hashes)
+    })
 }

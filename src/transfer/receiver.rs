@@ -12,7 +12,7 @@ use nix::fcntl::{AT_FDCWD, AtFlags, FallocateFlags, PosixFadviseAdvice, fallocat
 use nix::sys::stat::{Mode, SFlag, mkdirat, mknodat};
 use nix::unistd::{linkat, symlinkat, syncfs};
 
-use crate::blocks::{self, BLOCK_BYTES, Hashes, Reader, ZEROS};
+use crate::blocks::{self, BLOCK_BYTES, Hashes, ZEROS};
 use crate::digest::Digest;
 use crate::record::{Decoder, Record, Shape};
 use crate::tree::{ChangeTime, Entry, InodeId, located};
@@ -93,7 +93,7 @@ impl Receiver {
             Record::Remove(path) => self.parent(path).and_then(|(dir, name)| dir.remove(name))?,
             Record::Open { path, size, is_sparse } => self.open_file(path, *size, *is_sparse)?,
             Record::Write(offset, data) => {
-                self.change(offset / BLOCK_BYTES)?.write(*offset, data)?
+                self.change(offset / BLOCK_BYTES)?.write(*offset, data)?;
             }
             Record::Punch(block) => self.change(*block)?.punch(*block)?,
             Record::Attributes(path, attributes) => {
@@ -173,7 +173,7 @@ impl Receiver {
     /// Makes the trees durable, reads back the blocks that have changed, and returns the digest.
     pub(crate) fn verify(&mut self) -> io::Result<String> {
         self.opened = None;
-        let (mut digest, mut reader) = (Digest::default(), Reader::new());
+        let mut digest = Digest::default();
         let mut before = std::mem::take(&mut self.contents);
         for (path, _) in &self.roots {
             let root = Entry::root(path)?;
@@ -184,7 +184,7 @@ impl Receiver {
                 }
                 let known =
                     before.remove(&entry.id()).or_else(|| self.contents.remove(&entry.id()));
-                let content = read_back(entry, known, &mut reader)?;
+                let content = read_back(entry, known)?;
                 digest.add(path, entry, Some(&content.hashes))?;
                 self.contents.insert(entry.id(), content);
                 Ok(())
@@ -196,15 +196,14 @@ impl Receiver {
 }
 
 /// Returns the current content of a file. It is read completely if another process has changed it.
-fn read_back(entry: &Entry, known: Option<Content>, reader: &mut Reader) -> io::Result<Content> {
+fn read_back(entry: &Entry, known: Option<Content>) -> io::Result<Content> {
     let known = known.filter(|it| it.changed.is_none_or(|changed| changed == entry.changed()));
     let (size, is_known) = (entry.meta.len(), known.is_some());
     let Content { mut hashes, dirty, .. } = known.unwrap_or_default();
     if !is_known {
-        reader.scan(&entry.read()?, size, |block, data| {
-            hashes.insert(block, blocks::hash(data));
-            Ok(())
-        })?;
+        let file = entry.read()?;
+        let present = blocks::present(&file, size)?;
+        hashes.extend(present.iter().copied().zip(blocks::hash_all(&file, size, &present)?));
     } else if !dirty.is_empty() {
         let file = entry.read()?;
         let dirty: Vec<u64> =
@@ -219,9 +218,7 @@ fn read_back(entry: &Entry, known: Option<Content>, reader: &mut Reader) -> io::
                 posix_fadvise(&file, offset.cast_signed(), length.cast_signed(), advice)?;
             }
         }
-        for block in &dirty {
-            hashes.insert(*block, blocks::hash(reader.read(&file, *block, size)?));
-        }
+        hashes.extend(dirty.iter().copied().zip(blocks::hash_all(&file, size, &dirty)?));
     }
     Ok(Content { hashes, dirty: BTreeSet::new(), changed: Some(entry.changed()) })
 }

@@ -7,6 +7,8 @@ use std::os::fd::AsFd as _;
 use std::process::ExitCode;
 use std::sync::mpsc;
 
+use nix::fcntl::{FcntlArg, fcntl};
+
 use crate::message::{Control, HEADER_BYTES, Header, Message};
 use crate::receiver::Receiver;
 use crate::sender::Sender;
@@ -16,10 +18,15 @@ pub const VERB: &str = "__transfer";
 
 /// Messages that are read ahead, so that the network and the disk work at the same time.
 const QUEUED_MESSAGES: usize = 4;
+const PIPE_BYTES: i32 = 1 << 20;
 const STACK_BYTES: usize = 8 << 20;
 
 /// Runs the child process.
 pub fn main() -> ExitCode {
+    for pipe in [io::stdin().as_fd(), io::stdout().as_fd()] {
+        // A small pipe only costs more context switches.
+        fcntl(pipe, FcntlArg::F_SETPIPE_SZ(PIPE_BYTES)).unwrap_or_default();
+    }
     let (requests, received) = mpsc::sync_channel(QUEUED_MESSAGES);
     let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
     if thread.spawn(move || run(&received)).is_err() {

@@ -23,7 +23,7 @@ use stead_sys::clock;
 
 use super::output::Output;
 use super::{Inode, Kind, Model, Name};
-use crate::blocks::{self, BLOCK_BYTES, Hashes, PIECE_LENGTH, Reader};
+use crate::blocks::{self, BLOCK_BYTES, Hashes, PIECE_LENGTH, Pieces, Reader};
 use crate::record::{Attributes, Record, Shape};
 use crate::tree::Entry;
 
@@ -31,6 +31,8 @@ use crate::tree::Entry;
 const SETTLE_SECONDS: i64 = 2;
 /// A file that was written within this time is expected to change again.
 const RECENT_SECONDS: i64 = 24 * 3600;
+/// Blocks that are compared before their changes are sent.
+const WINDOW_BLOCKS: usize = 1024;
 /// After this many files, one sync of the whole file system is cheaper.
 const MAX_FILE_SYNCS: usize = 256;
 
@@ -63,6 +65,20 @@ pub(super) fn run(
         if entry.meta.is_dir() { pass.directory(path, entry) } else { pass.leaf(path, entry) }
     })?;
     pass.finish()
+}
+
+/// Sends a block, or only its changed pieces if their old and new hashes are known.
+fn write(
+    output: &mut Output<'_>,
+    block: u64,
+    data: &[u8],
+    pieces: Option<(Pieces, Pieces)>,
+) -> io::Result<()> {
+    let start = block * BLOCK_BYTES;
+    let Some((old, new)) = pieces else { return output.push(&Record::Write(start, data)) };
+    let all = data.chunks(PIECE_LENGTH).zip((start..).step_by(PIECE_LENGTH));
+    let mut changed = all.enumerate().filter(|(at, _)| old[*at] != new[*at]);
+    changed.try_for_each(|(_, (piece, offset))| output.push(&Record::Write(offset, piece)))
 }
 
 impl Pass<'_, '_> {
@@ -149,25 +165,26 @@ impl Pass<'_, '_> {
         let (output, mut before) = (&mut *self.output, std::mem::take(&mut inode.hashes));
         let mut pieces_before = std::mem::take(&mut inode.pieces);
         output.push(&Record::Open { path, size, is_sparse: blocks::is_sparse(file, size)? })?;
-        self.reader.scan(file, size, |block, data| {
-            let (hash, mut pieces) = (blocks::hash(data), pieces_before.remove(&block));
-            inode.hashes.insert(block, hash);
-            if before.remove(&block) != Some(hash) {
-                let (old, offset) = (pieces, block * BLOCK_BYTES);
-                pieces = is_recent.then(|| blocks::pieces(data));
-                if let Some((old, new)) = old.zip(pieces) {
-                    let all = data.chunks(PIECE_LENGTH).zip((offset..).step_by(PIECE_LENGTH));
-                    let mut changed = all.enumerate().filter(|(at, _)| old[*at] != new[*at]);
-                    changed.try_for_each(|(_, (piece, offset))| {
-                        output.push(&Record::Write(offset, piece))
-                    })?;
+        for window in blocks::present(file, size)?.chunks(WINDOW_BLOCKS) {
+            let current =
+                if before.is_empty() { Vec::new() } else { blocks::hash_all(file, size, window)? };
+            for (at, &block) in window.iter().enumerate() {
+                let (old, mut pieces) = (before.remove(&block), pieces_before.remove(&block));
+                let hash = if let Some(same) = old.filter(|old| current.get(at) == Some(old)) {
+                    same
                 } else {
-                    output.push(&Record::Write(offset, data))?;
-                }
+                    // The block may have changed again, so the hashes must be those of this read.
+                    let data = self.reader.read(file, block, size)?;
+                    let new = is_recent.then(|| blocks::pieces(data));
+                    write(output, block, data, pieces.zip(new))?;
+                    pieces = new;
+                    blocks::hash(data)
+                };
+                inode.hashes.insert(block, hash);
+                inode.pieces.extend(pieces.map(|pieces| (block, pieces)));
+                output.advance(blocks::length(block, size) as u64)?;
             }
-            inode.pieces.extend(pieces.map(|pieces| (block, pieces)));
-            output.advance(data.len() as u64)
-        })?;
+        }
         let mut holes = before.into_keys().filter(|block| blocks::length(*block, size) > 0);
         holes.try_for_each(|block| output.push(&Record::Punch(block)))
     }
