@@ -113,6 +113,9 @@ pub struct Service {
     pub rewrite_host: bool,
     /// Name of the cookie that keeps a client on one instance.
     pub sticky_cookie: Option<String>,
+    /// Whether a connection is reused only briefly, because the backend is a proxy that picks a
+    /// healthy instance for each connection.
+    pub reconnects: bool,
 }
 
 /// The protocol that the proxy speaks to an instance.

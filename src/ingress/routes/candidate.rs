@@ -187,6 +187,7 @@ fn service(all: &[Variant<'_>], variant: &Variant<'_>, target: &Target) -> Resul
         protocol: upstream.protocol,
         rewrite_host: upstream.rewrite_host,
         sticky_cookie: upstream.sticky_cookie.clone(),
+        reconnects: false,
     })
 }
 

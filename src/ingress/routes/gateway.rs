@@ -97,7 +97,7 @@ impl GatewaySource {
             tls: listener.tls,
             rule,
             middlewares: headers.map(Middleware::Headers).into_iter().collect(),
-            service: Service { backends, protocol, ..Service::default() },
+            service: Service { backends, protocol, reconnects: true, ..Service::default() },
         });
     }
 

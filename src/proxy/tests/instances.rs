@@ -114,3 +114,21 @@ fn a_truncated_or_invalid_response_is_not_passed_off_as_complete() {
     assert!(!proxy.call("GET /t", "").ends_with("\r\n0\r\n\r\n"));
     assert_eq!([code(&proxy.call("GET /u", "")), code(&proxy.call("GET /x", ""))], ["502"; 2]);
 }
+
+#[test]
+fn a_busy_connection_to_another_proxy_is_replaced() {
+    let accepted = AtomicUsize::new(0);
+    let (backend, open) = instance("gateway", move |stream| {
+        let number = accepted.fetch_add(1, SeqCst).to_string();
+        while !message(stream).is_empty() {
+            respond(stream, &number);
+        }
+    });
+    let mut gateway = route("a", Rule::Any, &[&backend]);
+    gateway.service.reconnects = true;
+    let proxy = Harness::new(vec![gateway]);
+    let mut client = proxy.send("");
+    assert!(again(&mut client, GET).ends_with('0'));
+    eventually("another connection is used", || again(&mut client, GET).ends_with('1'));
+    eventually("the first one is closed", || open.load(SeqCst) == 1);
+}

@@ -20,6 +20,7 @@ const EJECTION_MS: u64 = 3000;
 pub(crate) struct Instance {
     pub(crate) address: SocketAddr,
     pub(crate) uses_tls: bool,
+    pub(crate) reconnects: bool,
     alloc: String,
     /// Value of the sticky cookie. It is the same on every node, and hides the address.
     pub(crate) token: String,
@@ -40,6 +41,7 @@ impl Instance {
         Self {
             address: key.address,
             uses_tls: key.uses_tls,
+            reconnects: key.reconnects,
             alloc: key.alloc.clone(),
             token: format!("{token:016x}"),
             in_flight: AtomicU64::new(0),
@@ -114,6 +116,7 @@ struct Key {
     address: SocketAddr,
     alloc: String,
     uses_tls: bool,
+    reconnects: bool,
 }
 
 /// Keeps an instance's state across tables, and after its removal while requests use it.
@@ -137,6 +140,7 @@ impl Registry {
             address: backend.address,
             alloc: backend.alloc,
             uses_tls,
+            reconnects: service.reconnects,
         });
         Service {
             members: keys.map(|key| self.position(key)).collect(),

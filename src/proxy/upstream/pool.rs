@@ -30,6 +30,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// A request that cannot be repeated avoids older connections, which the instance may be closing.
 /// Common servers do so after two seconds or more.
 const MAX_SAFE_IDLE_TIME: Duration = Duration::from_secs(1);
+/// Time for which the connections to an instance with `reconnects` get new requests.
+const REUSE_PERIOD: Duration = Duration::from_secs(1);
 const KEEPALIVE_TIME: Duration = Duration::from_mins(1);
 const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 /// Large enough that slow clients cannot stall the other streams of a shared connection.
@@ -47,6 +49,8 @@ pub(crate) struct Pool {
     /// The most recently used is last.
     idle: RefCell<Vec<(http1::SendRequest<Body>, Instant)>>,
     shared: RefCell<Option<http2::SendRequest<Body>>>,
+    /// Start of the current `REUSE_PERIOD`. It never changes without `reconnects`.
+    period: Cell<Instant>,
     is_retired: Cell<bool>,
     has_sweeper: Cell<bool>,
 }
@@ -56,12 +60,14 @@ pub(crate) struct Pool {
 pub(crate) struct Lease {
     pub(crate) pool: Rc<Pool>,
     pub(crate) sender: Option<http1::SendRequest<Body>>,
+    period: Instant,
 }
 
 impl Drop for Lease {
     fn drop(&mut self) {
         self.pool.instance.in_flight.fetch_sub(1, Relaxed);
-        let Some(mut sender) = self.sender.take() else { return };
+        let is_current = self.period == self.pool.period.get();
+        let Some(mut sender) = self.sender.take().filter(|_| is_current) else { return };
         if sender.is_ready() {
             self.pool.put(sender);
         } else if !sender.is_closed() {
@@ -91,6 +97,7 @@ impl Pool {
             instance,
             idle: RefCell::default(),
             shared: RefCell::default(),
+            period: Cell::new(clock::monotonic()),
             is_retired: Cell::new(false),
             has_sweeper: Cell::new(false),
         }
@@ -105,8 +112,14 @@ impl Pool {
 
     /// Returns `None` if the instance has too many requests.
     pub(crate) fn lease(self: &Rc<Self>) -> Option<Lease> {
+        if self.instance.reconnects && self.period.get().elapsed() > REUSE_PERIOD {
+            self.period.set(clock::monotonic());
+            self.idle.take();
+            self.shared.take();
+        }
         let before = self.instance.in_flight.fetch_add(1, Relaxed);
-        Some(Lease { pool: Rc::clone(self), sender: None }).filter(|_| before < MAX_IN_FLIGHT)
+        Some(Lease { pool: Rc::clone(self), sender: None, period: self.period.get() })
+            .filter(|_| before < MAX_IN_FLIGHT)
     }
 
     /// Takes an idle HTTP/1 connection.
