@@ -51,6 +51,7 @@ mod logging;
 mod maintenance;
 mod mesh;
 mod node_api;
+mod node_removal;
 mod notify;
 pub(crate) mod preflight;
 mod private_socket;

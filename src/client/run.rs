@@ -207,7 +207,9 @@ pub(crate) async fn register(
             }
             Err(error) => {
                 let lease = client.contact.lease_left();
-                if failures > 3 && lease.is_zero() {
+                if failures == 0 && matches!(error.kind, ErrorKind::Denied | ErrorKind::Invalid) {
+                    tracing::warn!(error = %error::chain(&error), "the servers refused this node");
+                } else if failures > 3 && lease.is_zero() {
                     tracing::warn!(error = %error::chain(&error), "failed to reach the servers");
                 }
                 failures += 1;

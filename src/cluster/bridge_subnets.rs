@@ -28,6 +28,7 @@ pub(crate) async fn register(
     server: &Server,
     mut node: Node,
 ) -> Result<(NodeLease, Option<Assignment>), ServerError> {
+    super::removal::check_node(&server.state(), &node.id)?;
     let decide = |node: &Node| {
         let state = server.state();
         let nodes: Vec<&Node> = state.nodes().map(|one| &**one).collect();

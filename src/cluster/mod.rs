@@ -10,6 +10,7 @@
 //! - `rpc`: connections, the RPC listener, the node endpoints and request forwarding.
 //! - `pki`: mutual TLS, the built-in CA, enrollment with a join token, renewal and reload.
 //! - `membership`: bootstrap, join, peer health, voter changes and forced recovery.
+//! - `removal`: the refusal of removed nodes and their certificates.
 //! - `federation`: gossip, forwarding and replication between regions, with ALPN `stead-region`.
 //!
 //! The `agent` module assembles these parts. This module must not import `agent`.
@@ -19,6 +20,7 @@ pub(crate) mod federation;
 pub(crate) mod ingress;
 pub(crate) mod membership;
 pub(crate) mod pki;
+pub(crate) mod removal;
 pub(crate) mod rpc;
 pub(crate) mod self_drain;
 

@@ -14,6 +14,7 @@ use crate::agent::autoscaler::Autoscaler;
 use crate::agent::connect::Connect;
 use crate::agent::maintenance::Maintenance;
 use crate::agent::mesh::Mesh;
+use crate::agent::node_removal;
 
 /// The features of one agent. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
@@ -59,6 +60,7 @@ impl FeatureApi for Features {
         match segments.find(|segment| !matches!(*segment, "client" | "node-call")) {
             Some("connect") => self.connect.serve(request).boxed(),
             Some("mesh") => self.mesh.serve(request).boxed(),
+            Some("node") => node_removal::serve(&self.cx, request).boxed(),
             Some("scaling") => self.autoscaler.serve(request).boxed(),
             _ => self.maintenance.serve(request).boxed(),
         }

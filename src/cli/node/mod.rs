@@ -4,6 +4,7 @@ mod drain;
 mod eligibility;
 mod meta;
 mod pool;
+mod remove;
 pub(super) mod status;
 
 use stead_view::Node;
@@ -19,6 +20,7 @@ pub(super) enum Command {
     Status(status::Args),
     Eligibility(eligibility::Args),
     Drain(drain::Args),
+    Remove(remove::Args),
     /// Read or change a node's metadata
     #[command(subcommand)]
     Meta(meta::Command),
@@ -33,6 +35,7 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
         Command::Status(args) => status::run(args, connection).await,
         Command::Eligibility(args) => eligibility::run(args, connection).await,
         Command::Drain(args) => drain::run(args, connection).await,
+        Command::Remove(args) => remove::run(args, connection).await,
         Command::Meta(command) => meta::run(command, connection).await,
         Command::Pool(command) => pool::run(command, connection).await,
         Command::Config(args) => meta::config(args, connection).await,

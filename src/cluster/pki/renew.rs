@@ -18,8 +18,8 @@ use x509_parser::parse_x509_certificate;
 use super::ca::{self, CaError, CertificateAuthority};
 use super::enroll;
 use super::tls::{Role, TlsFiles, certificates};
-use crate::cluster::RpcError;
 use crate::cluster::rpc::server_picker::ServerPicker;
+use crate::cluster::{RpcError, removal};
 
 pub(in crate::cluster) const RENEW_PATH: &str = "/renew";
 /// Remaining validity at which a certificate is renewed. An agent that was off for months can still
@@ -43,10 +43,12 @@ struct RenewRequest {
     region: String,
 }
 
-/// Handles a `RenewRequest`. The new certificate has the caller's current role.
+/// Handles a `RenewRequest`. The new certificate has the caller's current role. `caller_key` is the
+/// fingerprint of a client's key. A certificate for another key would outlast the client's removal.
 pub(in crate::cluster) fn handle(
     authority: Option<&CertificateAuthority>,
     role: Role,
+    caller_key: Option<&str>,
     body: &[u8],
 ) -> Result<Vec<u8>, RpcError> {
     let rpc_error = |kind, error: &dyn std::fmt::Display| RpcError::new(kind, error.to_string());
@@ -55,6 +57,9 @@ pub(in crate::cluster) fn handle(
         serde_json::from_slice(body).map_err(|e| rpc_error(ErrorKind::Invalid, &e))?;
     let key =
         STANDARD.decode(&request.public_key).map_err(|e| rpc_error(ErrorKind::Invalid, &e))?;
+    if caller_key.is_some_and(|own| own != removal::fingerprint(&key)) {
+        return Err(rpc_error(ErrorKind::Denied, &"a certificate is renewed only for its own key"));
+    }
     let signed = authority.sign(&key, role, &request.region);
     let signed = signed.map_err(|error| rpc_error(ErrorKind::Denied, &error::chain(&error)))?;
     serde_json::to_vec(&signed).map_err(|e| rpc_error(ErrorKind::Internal, &e))

@@ -40,7 +40,7 @@ use crate::cluster::pki::enroll::{self, ENROLL_PATH};
 use crate::cluster::pki::renew::{self, RENEW_PATH};
 use crate::cluster::pki::tls::{Role, Tls};
 use crate::cluster::{
-    ALPN_REGION, ALPN_REVERSE, Body, ErrorBody, RpcError, full_body, rpc_response,
+    ALPN_REGION, ALPN_REVERSE, Body, ErrorBody, RpcError, full_body, removal, rpc_response,
 };
 
 /// Time a peer has to complete the handshake and identify itself.
@@ -189,8 +189,11 @@ impl RpcServer {
             return self.accept_reverse(stream, role).await;
         }
         let rejection = role.clone().map(drop);
-        let is_anonymous = stream.get_ref().1.peer_certificates().is_none();
-        let serving = self.serve_requests(stream, role);
+        let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        let is_anonymous = certificate.is_none();
+        let is_revocable = matches!(role, Ok(Role::Client)) && self.authority().is_some();
+        let key = certificate.filter(|_| is_revocable).and_then(|it| removal::certified_key(it));
+        let serving = self.serve_requests(stream, role, key.as_deref());
         if rejection.is_err() {
             // Serve the peer just long enough to deliver the error or its first certificate.
             let result =
@@ -255,17 +258,21 @@ impl RpcServer {
         Err(RpcError::new(ErrorKind::Conflict, reason))
     }
 
+    /// `key` is the fingerprint of a client's key from the built-in CA.
     async fn serve_requests(
         &self,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         role: Result<Role, RpcError>,
+        key: Option<&str>,
     ) -> Result<(), RpcError> {
         let max_streams = match role {
             Ok(Role::Server) => MAX_SERVER_STREAMS,
             Ok(Role::Client) | Err(_) => MAX_NODE_STREAMS,
         };
         let service = service_fn(|request: Request<Incoming>| {
-            let (rpc_server, role) = (self.clone(), role.clone());
+            let admitted = key.map_or(Ok(()), |key| removal::check_key(&self.server.state(), key));
+            let (rpc_server, role) = (self.clone(), admitted.and_then(|()| role.clone()));
+            let key = key.map(str::to_owned);
             async move {
                 Ok::<_, Infallible>(if request.uri().path().starts_with(API_PREFIX) {
                     rpc_server.handle_api(request, role).await
@@ -274,7 +281,7 @@ impl RpcServer {
                         if request.uri().path() == ENROLL_PATH {
                             return rpc_server.handle_enroll(request).await;
                         }
-                        rpc_server.handle_rpc(request, role?).await
+                        rpc_server.handle_rpc(request, role?, key.as_deref()).await
                     };
                     let result = result.await;
                     if result.is_err() {
@@ -312,7 +319,12 @@ impl RpcServer {
         node_endpoint::handle(&self.server, method, body).await
     }
 
-    async fn handle_rpc(&self, request: Request<Incoming>, role: Role) -> Result<Bytes, RpcError> {
+    async fn handle_rpc(
+        &self,
+        request: Request<Incoming>,
+        role: Role,
+        key: Option<&str>,
+    ) -> Result<Bytes, RpcError> {
         let path = request.uri().path().to_owned();
         let max_bytes = match role {
             Role::Server => MAX_SERVER_REQUEST_BYTES,
@@ -326,6 +338,10 @@ impl RpcServer {
             if method == crate::cluster::ingress::rpc::DRAIN {
                 return node_endpoint::drain_ingress(&self.server, &self.routes, &body).await;
             }
+            let body = match key {
+                Some(key) if method == "register" => removal::with_key(&body, key)?,
+                _ => body,
+            };
             return match self.leader.conn().await? {
                 Some(leader) => {
                     leader
@@ -336,7 +352,7 @@ impl RpcServer {
             };
         }
         if path == RENEW_PATH {
-            return renew::handle(self.authority(), role, &body).map(Bytes::from);
+            return renew::handle(self.authority(), role, key, &body).map(Bytes::from);
         }
         if role != Role::Server {
             let reason = format!(

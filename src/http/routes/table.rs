@@ -318,6 +318,9 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
     Put "node/*/drain", Node(Write), To::State
         => nodes::drain(r.cx, r.query, &r.id().into(), r.body()).await;
     Put "node/*/purge", Node(Write), To::State => nodes::purge(r.cx, r.query, &r.id().into()).await;
+    Put "node/*/remove", Node(Write), To::Leader => features::serve(r.cx, r.query, r.request).await;
+    Delete "node/*/remove", Node(Write), To::Leader
+        => features::serve(r.cx, r.query, r.request).await;
 
     // Namespaces.
     Get "namespaces", Filtered, To::State => namespaces::list(r.cx, r.query).await;

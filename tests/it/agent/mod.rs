@@ -20,6 +20,7 @@ mod late_address;
 pub(crate) mod login;
 mod mtls_rejection;
 mod node_down;
+mod node_removal;
 mod quorum_loss;
 mod resize;
 mod server_health;

@@ -1,0 +1,53 @@
+//! The `node remove` command. Nomad has no equivalent.
+
+use http::Method;
+use serde_json::{Value, json};
+use stead_view::Node;
+
+use crate::cli::client::escape;
+use crate::cli::connection::Connection;
+use crate::cli::exit::{Failure, Outcome};
+use crate::cli::request::{decode, put, send};
+use crate::cli::{output, resolve};
+
+/// Remove a node from the cluster and the mesh, and keep it out
+///
+/// The servers refuse the node even while its agent runs, and revoke its certificate if the
+/// built-in CA issued it. Its allocations are lost, so run `node drain` first.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct Args {
+    /// Node ID or ID prefix
+    node: String,
+    /// Let a removed node register again
+    #[arg(long)]
+    undo: bool,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+}
+
+pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+    let client = connection.client();
+    let path = |id: &str| format!("/v1/node/{}/remove", escape(id));
+    if args.undo {
+        let (path, context) = (path(&args.node), "Error undoing the removal");
+        let undone: Value = send(&client, Method::DELETE, &path, &[], context).await?;
+        output::line(format!("Node {} may register again", undone["NodeID"]));
+        return Ok(0);
+    }
+    let node: Node = decode(resolve::node_json(&client, &args.node).await?)?;
+    let prompt = format!("Remove node {:?}? Its allocations will be lost. [y/N]", node.name);
+    if !args.yes && !output::confirm(&prompt)? {
+        return Err(Failure::new("The node was not removed"));
+    }
+    let removed = put(&client, &path(&node.id), &[], &json!({}), "Error removing the node").await?;
+    output::line(format!("Node {:?} removed", node.id));
+    if removed["CertificateRevoked"] != true {
+        output::note(
+            "warning: its certificate stays valid, so its host can still join as a new node; \
+             hint: block its access to the RPC port",
+        );
+    }
+    output::note("hint: stop any tasks that still run on its host with `stead setup -remove`");
+    Ok(0)
+}
