@@ -64,7 +64,10 @@ fn wait_until_resolves(server: &Agent, task: &str, name: &str, address: Option<&
 #[test]
 fn service_name_resolves_while_the_service_runs() {
     let Some(lan) = Lan::new() else { return };
-    let mut cluster = Cluster::new(&lan);
+    // With a short heartbeat TTL, the allocations would be lost during the restart below.
+    let mut server = lan.agent("server", "server {\n  enabled = true\n}");
+    server.launch();
+    let mut cluster = Cluster { client: lan.client_of(&server), server };
     cluster.server.run_job("web.hcl", WEB);
     cluster.server.run_job("asker.hcl", RESOLVER);
     cluster.server.alloc_with("web", "running");
