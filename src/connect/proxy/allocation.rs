@@ -241,6 +241,7 @@ impl Endpoint {
         self.scope.shared.spawn(&self.scope.closed, async move {
             connection.await;
             scope.status().connections -= 1;
+            scope.shared.ended.notify_one();
         });
     }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stead_model::AllocId;
-use stead_sys::daemon::{Started, wire};
+use stead_sys::daemon::{self, Started, wire};
 use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{Mutex, Notify, watch};
@@ -25,6 +25,8 @@ use crate::intentions::Intention;
 pub(super) const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval of the check for a deleted socket, which runs only while no agent watches.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Time from the end of a connection until its memory is returned to the kernel.
+const RELEASE_DELAY: Duration = Duration::from_secs(10);
 
 /// The state that the connections of all allocations use.
 pub(super) struct Shared {
@@ -32,6 +34,8 @@ pub(super) struct Shared {
     /// Separate from the routes, because each change wakes all incoming connections.
     pub(super) intentions: watch::Sender<Vec<Intention>>,
     pub(super) sockets: Sockets,
+    /// Notified when a connection has ended.
+    pub(super) ended: Notify,
     /// Each listener, connection and control session holds a receiver.
     busy: watch::Sender<()>,
     tasks: TaskSet,
@@ -49,6 +53,15 @@ impl Shared {
             stop.run_until_cancelled(work).await;
             drop(busy);
         });
+    }
+
+    /// Keeps a burst of connections from raising the process's memory for good.
+    async fn release_memory(&self) {
+        while !self.tasks.stop_token().is_cancelled() {
+            self.ended.notified().await;
+            sleep(RELEASE_DELAY).await;
+            daemon::release_free_memory();
+        }
     }
 }
 
@@ -80,6 +93,7 @@ pub(super) async fn run(
         routes: watch::Sender::default(),
         intentions: watch::Sender::default(),
         sockets,
+        ended: Notify::new(),
         busy: watch::Sender::new(()),
         tasks: TaskSet::new("connect", &CancellationToken::new()),
     });
@@ -98,6 +112,7 @@ pub(super) async fn run(
     tokio::select! {
         () = server.accept(&control) => Ok(()),
         result = child => result,
+        () = server.shared.release_memory() => Ok(()),
         () = idle => Ok(()),
         () = server.deleted(&started.socket_file) => Ok(()),
         () = server.stop.notified() => Ok(()),

@@ -181,14 +181,8 @@ pub(super) fn ignore_signals() -> io::Result<()> {
         set_handler(ignored, SigHandler::SigIgn)?;
     }
     supervise::block_sigchld()?;
-    trim();
+    stead_sys::daemon::release_free_memory();
     Ok(())
-}
-
-#[expect(unsafe_code, reason = "malloc_trim has no safe wrapper")]
-fn trim() {
-    // SAFETY: only returns free memory to the kernel.
-    unsafe { libc::malloc_trim(0) };
 }
 
 #[expect(unsafe_code, reason = "signal(2) is unsafe because it can install a handler")]

@@ -156,3 +156,11 @@ pub fn drop_privileges(id: u32) -> io::Result<()> {
     prctl::set_dumpable(false)?;
     Ok(prctl::set_no_new_privs()?)
 }
+
+/// Returns the heap's free memory to the kernel. The allocator does not, while a later block is in
+/// use.
+#[expect(unsafe_code, reason = "malloc_trim has no safe wrapper")]
+pub fn release_free_memory() {
+    // SAFETY: only returns free memory to the kernel.
+    unsafe { libc::malloc_trim(0) };
+}
