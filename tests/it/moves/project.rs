@@ -57,6 +57,9 @@ fn a_single_server_moves_to_new_hardware() {
     assert!(error.contains("failed to pull web:1") && error.contains("has not started"), "{error}");
     lab.sh("server9", &format!("stead image load web.tar; {PLUGIN}; systemctl restart stead"));
     lab.wait_for("server1", "stead volume move -dry-run limited server9");
+    let error = lab.sh("server1", "! stead volume move -dry-run registered server9 2>&1");
+    assert!(error.contains("/srv/registered does not exist"), "{error}");
+    lab.sh("server9", "mkdir -p /srv/registered");
     lab.follow("moving-data", "Move everything and retire the old host");
 
     assert_eq!(lab.sh("server9", "stead var get -item album photos"), "1");

@@ -27,6 +27,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Space that a copy leaves free, unless that exceeds 5% of the file system.
 const RESERVE_BYTES: u64 = 256 << 20;
+/// Trees in which a new file can run as root.
+const PRIVILEGED_TREES: [&str; 4] = ["/etc", "/root", "/usr", "/var/spool"];
 
 /// The paths of a node that need care. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -86,7 +88,11 @@ impl Inspector {
         {
             return Found::Refused(reason);
         }
-        if item.has_plugin() { Found::Missing } else { self.path(item, &item.target_path).await }
+        if item.has_plugin() {
+            return Found::Missing;
+        }
+        let found = self.path(item, &item.target_path).await;
+        if item.volume().is_some() { registered(&item.target_path, found, &self.own) } else { found }
     }
 
     async fn path(&self, item: &Item, path: &Path) -> Found {
@@ -123,6 +129,24 @@ impl Inspector {
             real,
         }))
     }
+}
+
+/// Restricts the place of a registered volume. The source node reports its path, and must not be able
+/// to choose where the destination writes. `own` are the agent's directories.
+fn registered(path: &Path, found: Found, own: &[PathBuf]) -> Found {
+    let is_privileged = |real: &Path| {
+        PRIVILEGED_TREES.iter().any(|tree| real.starts_with(tree))
+            || own.iter().any(|dir| real.starts_with(dir))
+    };
+    let reason = match &found {
+        Found::Missing => "does not exist; hint: create it as an empty directory",
+        Found::Data(data) if is_privileged(&data.real) => {
+            "is in a directory of the system or the agent; hint: copy the data yourself"
+        }
+        Found::Data(_) | Found::NotLocal(_) | Found::Refused(_) => return found,
+    };
+    let text = path.to_string_lossy();
+    Found::Refused(format!("{} {reason}", stead_sys::text::escape_controls(&text, &[])))
 }
 
 async fn with_timeout<T: Send + 'static>(
@@ -171,4 +195,24 @@ pub(super) fn check_space(items: &[Item], real: &[PathBuf], sizes: &[u64]) -> io
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_registered_volume_needs_an_existing_unprivileged_path() {
+        let own = [PathBuf::from("/var/lib/stead")];
+        let is_refused =
+            |found| matches!(registered(Path::new("/srv/a"), found, &own), Found::Refused(_));
+        let at = |real: &str| {
+            let identity = String::new();
+            Found::Data(Data { real: real.into(), is_file: false, is_empty: true, identity })
+        };
+        assert!(is_refused(Found::Missing));
+        assert!(is_refused(at("/etc/cron.d")));
+        assert!(is_refused(at("/var/lib/stead/host_volume_plugins")));
+        assert!(!is_refused(at("/srv/a")));
+    }
 }
