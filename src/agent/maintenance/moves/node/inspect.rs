@@ -29,6 +29,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const RESERVE_BYTES: u64 = 256 << 20;
 /// Trees in which a new file can run as root.
 const PRIVILEGED_TREES: [&str; 4] = ["/etc", "/root", "/usr", "/var/spool"];
+/// Directories of the operating system whose subdirectories hold data: disks, and Docker's volumes.
+const DATA_DIRS: [&str; 2] = ["/run/media", "/var/lib/docker/volumes"];
+
+fn is_system(path: &Path) -> bool {
+    let is_data = |parent: &Path| DATA_DIRS.iter().any(|dir| parent.starts_with(dir));
+    inventory::is_system(path) && !path.parent().is_some_and(is_data)
+}
 
 /// The paths of a node that need care. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -47,7 +54,7 @@ impl Inspector {
             mounts.filter(|mount| !mount.read_only).map(|mount| mount.source).collect();
         writable.extend(client.node().host_volumes.values().map(|it| PathBuf::from(&it.path)));
         writable.extend(items.iter().filter(|it| it.is_written).map(|it| it.path.clone()));
-        writable.retain(|path| !inventory::is_system(path));
+        writable.retain(|path| !is_system(path));
         let settings = client.settings();
         let own = [&cx.config.data_dir, &settings.state_dir, &settings.alloc_dir];
         let own = own.map(|dir| dir.canonicalize().unwrap_or_else(|_| dir.clone())).to_vec();
@@ -103,11 +110,11 @@ impl Inspector {
 
     fn examine(&self, path: &Path, is_bind: bool) -> io::Result<Found> {
         let system = || Found::NotLocal("it belongs to the operating system".to_owned());
-        if inventory::is_system(path) {
+        if is_system(path) {
             return Ok(system());
         }
         let real = paths::resolve(path, &self.writable)?;
-        if inventory::is_system(&real) {
+        if is_system(&real) {
             return Ok(system());
         }
         if real.ancestors().find(|it| it.exists()).is_some_and(is_on_network_share) {
@@ -200,6 +207,16 @@ pub(super) fn check_space(items: &[Item], real: &[PathBuf], sizes: &[u64]) -> io
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn disks_and_docker_volumes_are_data() {
+        for path in ["/run/media/me/disk", "/var/lib/docker/volumes/db/_data", "/srv/a"] {
+            assert!(!is_system(Path::new(path)), "{path}");
+        }
+        for path in ["/", "/run/docker.sock", "/var/lib/docker/volumes"] {
+            assert!(is_system(Path::new(path)), "{path}");
+        }
+    }
 
     #[test]
     fn a_registered_volume_needs_an_existing_unprivileged_path() {

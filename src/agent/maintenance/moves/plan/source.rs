@@ -33,6 +33,8 @@ pub(super) struct Selected {
     /// The state of each item of the survey.
     pub found: Vec<Found>,
     pub selection: Selection,
+    /// The warnings about written paths that are not copied.
+    pub omissions: BTreeSet<String>,
 }
 
 impl Selected {
@@ -155,11 +157,28 @@ pub(super) async fn select(
         Found::Missing | Found::NotLocal(_) => None,
     });
     let real = real.collect();
+    let omitted: Vec<_> = all.iter().map(|user| not_copied(user, &items, &found)).collect();
     let survey = Survey::new(items, real, all);
     let mut request = MoveRequest { from: node.id.to_string(), ..request.clone() };
     let Some(seed) = seed(&survey, &mut request, named) else { return Ok(None) };
-    let selected = Selected { selection: survey.complete(seed), node, request, survey, found };
+    let selection = survey.complete(seed);
+    let omissions = selection.users.iter().flat_map(|user| omitted[*user].clone()).collect();
+    let selected = Selected { node, request, survey, found, selection, omissions };
     check(&selected).map(|()| Some(selected))
+}
+
+/// Returns a warning for each path that `user` writes and a move does not copy.
+fn not_copied(user: &User, items: &[Item], found: &[Found]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for used in user.uses.iter().filter(|used| used.writes) {
+        if let Found::NotLocal(reason) = &found[used.item] {
+            warnings.push(format!(
+                "{} is not copied, because {reason}; check that the destination has it",
+                items[used.item].name
+            ));
+        }
+    }
+    warnings
 }
 
 /// Returns the start of the selection. A request that names only a node is given a subject.

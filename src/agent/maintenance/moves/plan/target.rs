@@ -175,6 +175,7 @@ fn journal(
             to: node.name.clone(),
             volumes: items.iter().map(|item| item.name.clone()).collect(),
             started: now(),
+            warnings: selected.omissions.iter().cloned().collect(),
             ..Move::default()
         },
         step: Step::Queued,
