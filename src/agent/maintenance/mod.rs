@@ -22,7 +22,7 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use stead_http::feature_api::{FeatureRequest, FeatureResponse, JobOrigin};
 use stead_http::node_api::NodeApiResult;
-use stead_model::{Job, JobKey};
+use stead_model::{Job, JobKey, NodeId};
 
 use super::features::{Context, Store, calls, decode, fail, respond, unknown_route};
 
@@ -103,6 +103,11 @@ impl Maintenance {
             _ => Err(unknown_route(&request)),
         }
     }
+}
+
+/// Names the data that moves have on a node, apart from the volumes that it reports.
+pub(super) fn moved_data(store: &Store, node: &NodeId) -> NodeApiResult<Vec<String>> {
+    moves::data_on(store, node)
 }
 
 /// Describes the work in progress that a new version of the job would disturb, if there is any.

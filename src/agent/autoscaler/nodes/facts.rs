@@ -19,6 +19,7 @@ use stead_view::{AutoscalerServer, RaftConfiguration};
 use super::Nodes;
 use crate::agent::features::Store;
 use crate::agent::features::calls::read_json;
+use crate::agent::maintenance;
 
 impl Nodes {
     /// Returns the servers of the cluster.
@@ -34,9 +35,8 @@ impl Nodes {
         servers: Vec<Server>,
     ) -> Result<Vec<Candidate>, String> {
         let members = self.members().await?;
-        let state = store.0.state();
         let candidate =
-            |server: Server| Candidate { node: of(&state, &members, &server.name), server };
+            |server: Server| Candidate { node: of(store, &members, &server.name), server };
         Ok(servers.into_iter().map(candidate).collect())
     }
 }
@@ -57,7 +57,9 @@ pub(super) fn node_id(state: &State, name: &str) -> String {
 }
 
 /// Describes the server's newest node, with the volumes of all its nodes.
-pub(super) fn of(state: &State, members: &RaftConfiguration, name: &str) -> Option<NodeFacts> {
+pub(super) fn of(store: &Store, members: &RaftConfiguration, name: &str) -> Option<NodeFacts> {
+    let snapshot = store.0.state();
+    let state: &State = &snapshot;
     let all = nodes(state, name);
     let node = *all.last()?;
     let allocs = || state.allocs_by_node(&node.id);
@@ -65,7 +67,12 @@ pub(super) fn of(state: &State, members: &RaftConfiguration, name: &str) -> Opti
     let system_allocs = live().filter(|alloc| is_system(alloc)).count();
     let (capacity, used) = (Capacity::of(node), state.node_use(&node.id));
     let share = |used: i64, total: i64| u64::try_from(used * 1000 / total.max(1)).unwrap_or(0);
-    let volumes: BTreeSet<String> = all.iter().flat_map(|node| volumes(state, node)).collect();
+    let mut volumes: BTreeSet<String> = all.iter().flat_map(|node| volumes(state, node)).collect();
+    for node in &all {
+        // A record that cannot be read keeps the server too.
+        let moved = maintenance::moved_data(store, &node.id);
+        volumes.extend(moved.unwrap_or_else(|error| vec![error.text]));
+    }
     // A member's name ends with its region.
     let member = format!("{}.", node.name);
     Some(NodeFacts {

@@ -39,7 +39,6 @@ struct Run<'a> {
 
 impl Nodes {
     /// Performs the operations of this and earlier leaders, for the whole term.
-    #[expect(clippy::infinite_loop, reason = "the end of the term cancels it")]
     pub(in crate::agent::autoscaler) async fn resume(&self, store: &Store) {
         // Another leader may have changed the servers.
         self.memory().generation += 1;
@@ -101,7 +100,7 @@ impl Run<'_> {
             server = api.server(self.name).await.map_err(|error| error.to_string())?;
         }
         let members = self.nodes.members().await?;
-        let node = facts::of(&store.0.state(), &members, self.name);
+        let node = facts::of(store, &members, self.name);
         match operation.step(server.as_ref(), node.as_ref(), now()) {
             Step::Wait => self.wait(operation).await,
             Step::Advance(next) => self.advance(record, *next).await?,

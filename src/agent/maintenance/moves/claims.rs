@@ -29,6 +29,14 @@ impl Record for Row {
     const PREFIX: &'static str = "volume_claims/";
 }
 
+/// Returns the jobs that a move has tied to `node`, as `namespace/id`.
+pub(super) fn tied_to(state: &State, node: &NodeId) -> Vec<String> {
+    let is_tied =
+        |it: &VolumeClaim| it.volume == VolumeClaim::MOVED && !it.released && it.node_id == *node;
+    let rows = state.records::<Row>("").filter(|row| row.value.0.claims.iter().any(is_tied));
+    rows.map(|row| row.key).collect()
+}
+
 /// The placement that the claims allow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Placement {

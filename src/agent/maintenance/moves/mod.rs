@@ -29,11 +29,11 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use stead_http::node_api::NodeApiResult;
-use stead_model::JobKey;
+use stead_model::{JobKey, NodeId};
 use stead_sys::tasks::CancellationToken;
 
 pub(super) use self::api::serve;
-use self::journal::Journal;
+use self::journal::{Journal, Step};
 pub(super) use self::node::{HOLD_PREFIX, serve as serve_node};
 pub(super) use self::run::lead;
 use super::Store;
@@ -42,6 +42,19 @@ use super::Store;
 pub(super) fn is_moving(store: &Store, job: &JobKey) -> NodeApiResult<bool> {
     let mut active = Journal::list(store)?.into_iter().filter(|journal| journal.step.is_active());
     Ok(active.any(|journal| journal.instances.iter().any(|instance| instance.job == *job)))
+}
+
+/// Names the data that moves have on `node`, and that the node does not report as a volume: host paths,
+/// copies in progress, and kept copies.
+pub(super) fn data_on(store: &Store, node: &NodeId) -> NodeApiResult<Vec<String>> {
+    let jobs = claims::tied_to(&store.0.state(), node);
+    let mut names: Vec<String> = jobs.iter().map(|job| format!("{job} (moved)")).collect();
+    for Journal { view, step, source, target, .. } in Journal::list(store)? {
+        if (source == *node && step != Step::Done) || (target == *node && step.is_active()) {
+            names.extend(view.volumes.iter().map(|name| format!("{name} (move {})", view.id)));
+        }
+    }
+    Ok(names)
 }
 
 /// The state in memory.
