@@ -181,8 +181,14 @@ impl Run<'_> {
                 Ok(_) => remote.call(action.clone()).await,
                 Err(_) if self.live.is_abandoned.load(Ordering::Relaxed) => Ok(T::default()),
                 Err(error) => {
-                    let hint =
-                        format!("if it will not return, run `stead volume moves cancel {id}`");
+                    let loss = if matches!(action, Action::Resume) {
+                        ", which deletes the copy on the destination"
+                    } else {
+                        ""
+                    };
+                    let hint = format!(
+                        "if it will not return, run `stead volume moves cancel {id}`{loss}"
+                    );
                     Err(fail(error.kind, format!("{}; hint: {hint}", error.text)))
                 }
             }

@@ -99,7 +99,11 @@ impl Inspector {
             return Found::Missing;
         }
         let found = self.path(item, &item.target_path).await;
-        if item.volume().is_some() { registered(&item.target_path, found, &self.own) } else { found }
+        if item.volume().is_some() {
+            registered(&item.target_path, found, &self.own)
+        } else {
+            found
+        }
     }
 
     async fn path(&self, item: &Item, path: &Path) -> Found {
