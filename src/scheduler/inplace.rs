@@ -44,6 +44,7 @@ pub fn must_replace(old: &Job, new: &Job, name: &str) -> bool {
 
 fn task_differs(a: &Task, b: &Task) -> bool {
     a.driver != b.driver
+        || a.is_built_in() != b.is_built_in()
         || a.user != b.user
         || a.config != b.config
         || a.env != b.env
@@ -138,6 +139,14 @@ mod tests {
     use stead_model::task::Lifecycle;
 
     use super::*;
+
+    #[test]
+    fn a_task_that_becomes_built_in_is_replaced() {
+        let built_in = Task { kind: "connect-proxy:web".to_owned(), ..Task::default() };
+        assert!(task_differs(&Task::default(), &built_in));
+        assert!(task_differs(&built_in, &Task::default()));
+        assert!(!task_differs(&built_in, &built_in));
+    }
 
     #[test]
     fn template_text_changes_in_place_only_if_the_task_keeps_running() {
