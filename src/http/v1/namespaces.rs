@@ -51,7 +51,10 @@ pub(crate) fn forbidden(state: &State, job: &Job) -> Vec<String> {
     for group in &job.task_groups {
         let enabled = limits.enabled_task_drivers.as_deref().unwrap_or_default();
         let disabled = limits.disabled_task_drivers.as_deref().unwrap_or_default();
-        let tasks = group.tasks.iter().filter(|task| !task.is_built_in());
+        // A job can set a task's kind itself. An earlier release runs such a task with its driver,
+        // unless the group uses Connect.
+        let has_connect = group.services.iter().any(|service| service.connect.is_some());
+        let tasks = group.tasks.iter().filter(|task| !(has_connect && task.is_built_in()));
         for task in tasks.filter(|task| !is_allowed(&task.driver, enabled, disabled)) {
             forbidden.insert(format!("task driver \"{}\"", task.driver));
         }
