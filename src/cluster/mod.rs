@@ -109,6 +109,9 @@ impl From<&RpcError> for ErrorBody {
 impl From<ErrorBody> for RpcError {
     fn from(body: ErrorBody) -> Self {
         let kind = KINDS.iter().find(|(_, name)| *name == body.kind);
-        Self { kind: kind.map_or(ErrorKind::Internal, |(kind, _)| *kind), reason: body.reason }
+        // Callers recognize a missing RPC by this text, which earlier releases word differently.
+        let reworded = body.reason.strip_prefix("no call `").map(|it| format!("unknown RPC `{it}"));
+        let reason = reworded.unwrap_or(body.reason);
+        Self { kind: kind.map_or(ErrorKind::Internal, |(kind, _)| *kind), reason }
     }
 }

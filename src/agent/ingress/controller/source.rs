@@ -14,7 +14,7 @@ use crate::cluster::ingress::{self, Catalog, Query, rpc};
 const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// Delay until a leader of an earlier release is queried again.
-const UNSUPPORTED_INTERVAL: Duration = Duration::from_mins(1);
+const UNSUPPORTED_INTERVAL: Duration = Duration::from_secs(15);
 /// Time that a response may take beyond the server's wait.
 const RPC_MARGIN: Duration = Duration::from_secs(30);
 
