@@ -130,6 +130,7 @@ async fn start(
     }
     journal.view.id = stead_sys::ids::uuid().chars().take(ID_LENGTH).collect();
     Move::RUNNING.clone_into(&mut journal.view.status);
+    cx.moves.live(&journal.view.id).is_requested.store(true, Ordering::Relaxed);
     journal.save(store).await?;
     Ok(Some(journal.view))
 }

@@ -82,6 +82,8 @@ impl Moves {
 #[derive(Debug, Default)]
 struct Live {
     cancel: CancellationToken,
+    /// Whether this process accepted the request.
+    is_requested: AtomicBool,
     /// Whether the move no longer waits for a node that was removed.
     is_abandoned: AtomicBool,
     /// Never held across an await.

@@ -27,6 +27,7 @@ const MIN_RETRY_DELAY: Duration = Duration::from_millis(250);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Time after the copy for which backups and updates still wait. A node may be down for long.
 const EXCLUSION_GRACE: Duration = Duration::from_secs(30);
+const INTERRUPTED: &str = "the move was interrupted by a restart or a change of the leader";
 
 /// Drives the moves during one term.
 pub(in crate::agent::maintenance) async fn lead(cx: &Arc<Maintenance>, store: &Store) {
@@ -99,12 +100,17 @@ impl Run<'_> {
 
     async fn run(&mut self) {
         let (cx, cancel) = (self.cx, self.live.cancel.clone());
+        // A backup can contain a queued move that has long since run, so a restore must not repeat it.
+        if self.journal.step == Step::Queued && !self.live.is_requested.load(Ordering::Relaxed) {
+            Move::FAILED.clone_into(&mut self.journal.view.status);
+            INTERRUPTED.clone_into(&mut self.journal.view.error);
+            return self.enter(Step::Done).await;
+        }
         let mut exclusive = None;
         if matches!(self.journal.step, Step::Queued | Step::Copy) {
             let work = async {
                 if self.journal.step == Step::Copy {
-                    let text = "the move was interrupted by a restart or a change of the leader";
-                    return Err(fail(ErrorKind::Unavailable, text));
+                    return Err(fail(ErrorKind::Unavailable, INTERRUPTED));
                 }
                 self.phase("waiting for a backup, an image update or another move", 0);
                 exclusive = Some(cx.backups.exclude_all().await);
