@@ -15,6 +15,9 @@ use tokio::sync::watch;
 use super::Mesh;
 use crate::agent::config::Config;
 
+/// The reason of a node whose traffic Tailscale encrypts instead.
+pub(super) const ON_TAILSCALE: &str = "it advertises its services on Tailscale";
+
 const PATH: &str = "mesh/announce";
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval at which an announcement is repeated until the catalog has it.
@@ -48,6 +51,9 @@ fn offer(
     let mut advertised = NodeExposure::of(&node).addresses(DEFAULT_NETWORK);
     let others = node.node_resources.node_networks.iter().flat_map(|network| &network.addresses);
     advertised.extend(others.filter_map(|one| one.address.parse::<IpAddr>().ok()));
+    if advertised.first().is_some_and(|default| plan::is_on_tailscale(*default, &links)) {
+        return Err(ON_TAILSCALE);
+    }
     let addresses = plan::host_addresses(&advertised, &links);
     if addresses.is_empty() {
         return Err("it advertises no address that other hosts can reach");

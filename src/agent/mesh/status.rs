@@ -13,7 +13,7 @@ use stead_model::Node;
 use stead_sys::error::ErrorKind;
 use stead_view::{MeshNode, MeshStatus};
 
-use super::{Mesh, leader, report};
+use super::{Mesh, announcer, leader, report};
 use crate::agent::features::calls::read_json;
 use crate::agent::features::fail;
 
@@ -81,6 +81,11 @@ async fn describe(
         return MeshNode { public_key, addresses, ..with(MeshNode::DOWN, Vec::new()) };
     }
     if let Some(Err(reason)) = entry.record.as_ref().map(|record| &record.announcement.offer) {
+        if reason.as_str() == announcer::ON_TAILSCALE {
+            let message = format!("other nodes reach only its published ports, because {reason}");
+            let hint = "to use the mesh instead, advertise them on another interface";
+            return with(MeshNode::OUTSIDE, vec![Problem::new(message, hint)]);
+        }
         return outside(reason, "change that, unless a VPN connects the nodes");
     }
     if entry.offer().is_some() && member.is_none() {

@@ -25,7 +25,7 @@ use stead_model::NodeId;
 
 pub use self::directory::{ClusterSettings, Directory, Entry, MAX_MEMBERS, Record, Roster};
 pub use self::keys::{Key, Keys};
-pub use self::offer::{Announcement, Offer, endpoints, host_addresses};
+pub use self::offer::{Announcement, Offer, endpoints, host_addresses, is_on_tailscale};
 pub use self::peers::{Host, tunnel_config};
 use crate::{Backend, DEFAULT_PORT, PublicKey};
 

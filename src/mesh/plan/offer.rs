@@ -71,6 +71,12 @@ fn is_routable(address: IpAddr) -> bool {
     address == address.to_canonical() && (is_private(address) || is_public(address))
 }
 
+/// Returns whether `address` is on a link of Tailscale. Its firewall drops packets from such an
+/// address that arrive on another link, so the mesh cannot carry them.
+pub fn is_on_tailscale(address: IpAddr, links: &[HostLink]) -> bool {
+    links.iter().any(|link| link.name.starts_with("tailscale") && link.has(address))
+}
+
 /// Selects the host addresses that other nodes reach through the mesh. `advertised` are those of
 /// the node's host networks, the default one first.
 ///
@@ -84,6 +90,7 @@ pub fn host_addresses(advertised: &[IpAddr], links: &[HostLink]) -> Vec<IpAddr> 
     let is = |kind: LinkKind, ip: IpAddr| link(ip).is_some_and(|link| link.kind == kind);
     let is_selected = |&ip: &IpAddr| {
         is_routable(ip)
+            && !is_on_tailscale(ip, links)
             && is(LinkKind::Tunnel, ip) == is(LinkKind::Tunnel, default)
             && (!is(LinkKind::Bridge, ip) || is_public(ip) || link(ip) == link(default))
     };

@@ -129,6 +129,15 @@ fn a_node_announces_either_its_vpn_addresses_or_the_others() {
 }
 
 #[test]
+fn an_address_of_tailscale_is_never_announced() {
+    let name = "tailscale0".to_owned();
+    let tailscale = HostLink { name, ..link(LinkKind::Tunnel, "100.64.0.2/32") };
+    let links = [link(LinkKind::Tunnel, "10.8.0.2/24"), tailscale];
+    assert_eq!(host_addresses(&all("10.8.0.2 100.64.0.2"), &links), all::<IpAddr>("10.8.0.2"));
+    assert!(host_addresses(&all("100.64.0.2"), &links).is_empty());
+}
+
+#[test]
 fn the_nearest_endpoint_is_tried_first() {
     let cluster = directory(vec![node(1, "10.0.0.1", ""), node(2, "10.0.1.2 203.0.113.2", "")]);
     let (id, key, settings) = ("n1".into(), PrivateKey([1; 32]), Settings::default());
