@@ -103,7 +103,10 @@ impl Agent {
         }
         if self.mode != ShutdownMode::GoesOn {
             self.features.connect.stop_proxy().await;
-            self.features.mesh.stop_tunnel(self.mode == ShutdownMode::Ends).await;
+        }
+        // A host that shuts down may still need the tunnel, as to unmount another node's NFS export.
+        if self.mode == ShutdownMode::Ends {
+            self.features.mesh.stop_tunnel().await;
         }
         if let Some(server) = &self.server {
             server.shutdown(grace).await;
@@ -139,8 +142,7 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
     // Bind and lock first, so that a second agent on the same address or data directory fails
     // early.
     let listeners = listen(&config.http_bind, config.http_port, &config.data_dir).await?;
-    let rpc_listeners =
-        listen(rpc_address(&config).as_slice(), config.rpc_port, &config.data_dir).await?;
+    let rpc_listeners = listen_for_rpc(&config).await?;
     let data_dir_lock = data_dir_lock(&config)?;
     data_check::log_missing_files(&config);
     cluster::extend_join_addresses(&mut config);
@@ -385,6 +387,10 @@ fn bind_admin_socket(data_dir: &Path) -> std::io::Result<UnixListener> {
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600))?;
     listener.set_nonblocking(true)?;
     UnixListener::from_std(listener)
+}
+
+async fn listen_for_rpc(config: &Config) -> anyhow::Result<Vec<TcpListener>> {
+    listen(rpc_address(config).as_slice(), config.rpc_port, &config.data_dir).await
 }
 
 async fn listen(ips: &[IpAddr], port: u16, data_dir: &Path) -> anyhow::Result<Vec<TcpListener>> {

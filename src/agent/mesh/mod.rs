@@ -82,13 +82,13 @@ impl Mesh {
         });
     }
 
-    /// Removes the tunnel, after a shutdown has stopped the tasks. Otherwise it keeps running. A node
-    /// that `leaves` notifies the leader, so that the others reach its host directly again.
-    pub(super) async fn stop_tunnel(&self, leaves: bool) {
+    /// Removes the tunnel, after a shutdown has ended the tasks. Notifies the leader first, so that
+    /// the other nodes reach this host directly again.
+    pub(super) async fn stop_tunnel(&self) {
         self.stop.cancel();
         let _stopped = self.controlling.lock().await;
         let mut tunnel = tunnel(&self.cx.config);
-        if leaves && tunnel.is_left() {
+        if tunnel.is_left() {
             let sent = tokio::time::timeout(WITHDRAW_TIMEOUT, announcer::withdraw(self)).await;
             if !matches!(sent, Ok(Ok(()))) {
                 tracing::warn!("mesh: failed to notify the servers that this node has left");
