@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use stead_model::AllocMetric;
 use stead_view::failures::{image_error, missing_variable};
-use stead_view::placement::hint;
+use stead_view::placement::{NAMED_VOLUME, hint};
 use stead_view::{Allocation, CheckResults, TaskEvent};
 
 use super::format;
@@ -114,8 +114,26 @@ impl FailureReporter {
 pub(super) fn placement_hints<'a>(
     metrics: impl Iterator<Item = &'a AllocMetric>,
 ) -> BTreeSet<String> {
-    let reasons = metrics.flat_map(|metric| metric.constraint_filtered.keys());
-    reasons.filter_map(|reason| hint(reason)).collect()
+    let mut hints = BTreeSet::new();
+    for metric in metrics {
+        let reasons = &metric.constraint_filtered;
+        let is_constrained = reasons.keys().any(|reason| reason.starts_with("${"));
+        hints.extend(reasons.keys().filter_map(|reason| placement_hint(reason, is_constrained)));
+    }
+    hints
+}
+
+/// Returns the hint for one reason. If a constraint has rejected a node, that may be the one with
+/// the job's volume, so the remedies that keep the data come first.
+fn placement_hint(reason: &str, is_constrained: bool) -> Option<String> {
+    let general = hint(reason)?;
+    match reason.strip_prefix(NAMED_VOLUME).and_then(|rest| rest.split_once("` on ")) {
+        Some((_, node)) if is_constrained => Some(format!(
+            "the job's constraints may exclude {node}, which has its volume: change them, or move \
+             the volume with `stead job move JOB NODE`; otherwise {general}"
+        )),
+        Some(_) | None => Some(general),
+    }
 }
 
 fn describe(event: &TaskEvent) -> String {
@@ -221,11 +239,19 @@ mod tests {
     }
 
     #[test]
+    fn a_constraint_is_mentioned_before_the_deletion_of_a_volume() {
+        let reason = "named volume is on another node: `db` on hosta (3f8a1c2e)";
+        let text = placement_hint(reason, true).unwrap();
+        assert!(text.starts_with("the job's constraints may exclude hosta (3f8a1c2e),"), "{text}");
+        assert_eq!(placement_hint(reason, false), hint(reason));
+    }
+
+    #[test]
     fn the_hints_match_the_reasons_of_the_scheduler() {
         use stead_scheduler::volume_claims as reasons;
         assert_eq!(
             [reasons::CLAIMED_VOLUME, reasons::NAMED_VOLUME, reasons::STICKY_VOLUME],
-            [placement::CLAIMED_VOLUME, placement::NAMED_VOLUME, placement::STICKY_VOLUME]
+            [placement::CLAIMED_VOLUME, NAMED_VOLUME, placement::STICKY_VOLUME]
         );
     }
 

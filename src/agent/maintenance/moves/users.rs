@@ -174,7 +174,8 @@ fn obstacle(state: &State, job: &Job, group: &TaskGroup) -> Option<String> {
     let reason = if is_system(job) {
         "it is a system job, which has its own data on each node"
     } else if deployment.is_some_and(|it| it.is_active()) {
-        "its deployment is in progress; hint: retry when the deployment has completed"
+        "its deployment is in progress; hint: retry when the deployment has completed, or revert \
+         or stop the job if it cannot be placed"
     } else if deployment.is_some_and(|it| it.status == DeploymentStatus::Failed) {
         "its deployment has failed; hint: fix, revert or stop the job first"
     } else if group.ephemeral_disk.sticky && !group.ephemeral_disk.migrate && !job.stop {
