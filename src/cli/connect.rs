@@ -37,7 +37,7 @@ pub(super) enum IntentionCommand {
     Check(Pair),
     /// Create an intention, or replace the one with the same source and destination
     Create {
-        /// Allow the connections [default]
+        /// Allow the connections (the default)
         #[arg(long, conflicts_with = "deny")]
         allow: bool,
         /// Deny the connections
@@ -93,6 +93,10 @@ async fn intention(command: IntentionCommand, connection: &Connection) -> Outcom
             let context = "Error checking the intentions";
             let response: Value = get(&client, path, &pair.query(), context).await?;
             let verdict: ConnectVerdict = decode(response.clone())?;
+            let warnings = response["Warnings"].as_array().into_iter().flatten();
+            for warning in warnings.filter_map(Value::as_str) {
+                output::note(format!("Warning: {warning}"));
+            }
             let word = if verdict.allowed { "Allowed" } else { "Denied" };
             let reason =
                 verdict.intention.as_ref().map_or_else(|| "no intention matches".into(), summary);

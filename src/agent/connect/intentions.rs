@@ -34,7 +34,10 @@ pub(super) fn read(store: &Store, request: &FeatureRequest<'_>) -> NodeApiResult
     }
     let found = intentions::decide(&all, &source, &destination);
     let allowed = found.is_none_or(|intention| intention.allow);
-    respond(&ConnectVerdict { allowed, intention: found.map(describe) })
+    let verdict = ConnectVerdict { allowed, intention: found.map(describe) };
+    let mut response = serde_json::json!(verdict);
+    response["Warnings"] = warnings(store, request, [&source, &destination]).into();
+    respond(&response)
 }
 
 /// Adds or replaces an intention. The caller excludes other writers.
@@ -59,7 +62,8 @@ pub(super) async fn put(
         return Err(fail(ErrorKind::Invalid, text));
     }
     store.put(PATH, &all).await?;
-    respond(&ConnectIntention { warnings: warnings(store, request, &new), ..describe(&new) })
+    let warnings = warnings(store, request, [&new.source, &new.destination]);
+    respond(&ConnectIntention { warnings, ..describe(&new) })
 }
 
 /// Deletes the intention in the query. The caller excludes other writers.
@@ -88,14 +92,14 @@ fn parse(request: &FeatureRequest<'_>, names: [&str; 2]) -> NodeApiResult<[Servi
 }
 
 /// Reports the names that match no service, because a misspelt deny would go unnoticed.
-fn warnings(store: &Store, request: &FeatureRequest<'_>, new: &Intention) -> Vec<String> {
+fn warnings(store: &Store, request: &FeatureRequest<'_>, names: [&ServiceId; 2]) -> Vec<String> {
     let services = scan::services(&store.0.state());
     let is_unknown = |pattern: &&ServiceId| {
         pattern.name != WILDCARD
             && request.allows(stead_model::acl::Permission::Services(&pattern.namespace))
             && !services.keys().any(|id| intentions::covers(pattern, id))
     };
-    let unknown = [&new.source, &new.destination].into_iter().filter(is_unknown);
+    let unknown = names.into_iter().filter(is_unknown);
     let warning = |id| {
         format!("no job has the Connect service {id}; hint: compare with `stead connect status`")
     };

@@ -233,6 +233,8 @@ fn check_invalid_intentions(lab: &Lab) {
         let found = stderr(&args);
         assert!(found.0 == is_success && found.1.contains(expected), "{args:?}: {found:?}");
     }
+    let (_, notes) = stderr(&["check", "wbe", "api"]);
+    assert!(notes.contains("no job has the Connect service default/wbe"), "{notes}");
 }
 
 #[test]
