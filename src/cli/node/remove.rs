@@ -2,12 +2,12 @@
 
 use http::Method;
 use serde_json::{Value, json};
-use stead_view::Node;
+use stead_view::{Node, PrefixMatch};
 
-use crate::cli::client::escape;
+use crate::cli::client::{Client, escape};
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::request::{decode, put, send};
+use crate::cli::request::{get, put, send};
 use crate::cli::{output, resolve};
 
 /// Remove a node from the cluster and the mesh, and keep it out
@@ -16,7 +16,7 @@ use crate::cli::{output, resolve};
 /// built-in CA issued it. Its allocations are lost, so run `node drain` first.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
-    /// Node ID or ID prefix
+    /// Node name, ID or ID prefix; with -undo, its ID
     node: String,
     /// Let a removed node register again
     #[arg(long)]
@@ -35,7 +35,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         output::line(format!("Node {} may register again", undone["NodeID"]));
         return Ok(0);
     }
-    let node: Node = decode(resolve::node_json(&client, &args.node).await?)?;
+    let node = find(&client, &args.node).await?;
     let prompt = format!("Remove node {:?}? Its allocations will be lost. [y/N]", node.name);
     if !args.yes && !output::confirm(&prompt)? {
         return Err(Failure::new("The node was not removed"));
@@ -50,4 +50,18 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     }
     output::note("hint: stop any tasks that still run on its host with `stead setup -remove`");
     Ok(0)
+}
+
+/// Resolves a name or an ID prefix, which must select one node.
+async fn find(client: &Client, word: &str) -> Result<Node, Failure> {
+    let mut nodes: Vec<PrefixMatch> = get(client, "/v1/nodes", &[], "Error querying nodes").await?;
+    if !nodes.iter().any(|node| node.name == word) {
+        return resolve::node(client, word).await;
+    }
+    nodes.retain(|node| node.name == word || node.id.starts_with(word));
+    let [node] = nodes.as_slice() else {
+        let failure = Failure::new(format!("{word:?} matched multiple nodes"));
+        return Err(failure.hint("pass the ID that `stead node status` lists"));
+    };
+    resolve::node(client, &node.id).await
 }

@@ -42,7 +42,8 @@ fn a_removed_node_stays_out_under_any_id_until_that_is_undone() {
 
     let id = server.api("/v1/nodes")[0]["ID"].as_str().unwrap().to_owned();
     assert!(!server.cli(&["node", "remove", &id]).status.success(), "it needs a confirmation");
-    let removed = server.cli(&["node", "remove", "-yes", &id[..8]]);
+    let name = server.api("/v1/nodes")[0]["Name"].as_str().unwrap().to_owned();
+    let removed = server.cli(&["node", "remove", "-yes", &name]);
     let notes = String::from_utf8_lossy(&removed.stderr);
     assert!(removed.status.success() && !notes.contains("stays valid"), "{notes}");
     client.wait_for_log(&[REFUSAL]);
