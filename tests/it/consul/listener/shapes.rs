@@ -78,6 +78,10 @@ fn responses() -> Vec<Value> {
         let reply = if *method == "GET" { get(path) } else { send(method, path, body) };
         let mut body = serde_json::from_str(&reply.body).unwrap_or_else(|_| json!(reply.body));
         normalize(&mut body);
+        // Consul returns these tags in random order.
+        if path.starts_with("catalog/services") {
+            body["smb"].as_array_mut().unwrap().sort_by_key(Value::to_string);
+        }
         json!({ "status": reply.status, "blocks": reply.index > 0, "body": body })
     };
     REQUESTS.iter().map(response).collect()
