@@ -77,6 +77,8 @@ impl Bridge<'_> {
         let others = links.all().unwrap_or_default();
         let others_forward = others
             .iter()
+            // The mesh forwards only for the bridge.
+            .filter(|link| link.name != crate::mesh::LINK)
             .filter_map(|link| link.kind.as_ref())
             .any(|kind| FORWARDING_LINK_KINDS.contains(&kind.to_string().as_str()));
         let should_restore = |key: &str| !others_forward || !is_needed_for_forwarding(key);
