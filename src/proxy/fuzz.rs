@@ -48,6 +48,11 @@ pub fn request(bytes: &[u8]) {
 mod tests {
     use proptest::prelude::*;
 
+    #[test]
+    fn a_fragment_after_the_host_leaves_the_root_path() {
+        super::request(b"http://a.b#c");
+    }
+
     proptest! {
         #[test]
         fn no_request_forges_its_origin(

@@ -146,7 +146,8 @@ fn normalize_uri<B>(request: &mut Request<B>) -> Result<Option<String>, Rejectio
     let paths = path::examine(uri.path()).ok_or(INVALID_PATH)?;
     let target = match (paths.normal, uri.path_and_query()) {
         (None, _) if uri.authority().is_none() => return Ok(paths.loose),
-        (None, Some(target)) if target.as_str().starts_with('/') => target.clone(),
+        // An empty path reads as `/` only while the URI has its scheme.
+        (None, Some(target)) if target.as_str().starts_with('/') && target != "/" => target.clone(),
         (normal, _) => {
             let mut target = normal.unwrap_or_else(|| uri.path().to_owned());
             target.extend(uri.query().into_iter().flat_map(|query| ["?", query]));
