@@ -2,6 +2,7 @@
 //! and only the leader can write them. Each feature has its own path prefix.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -89,6 +90,26 @@ impl Store {
     /// Returns a guard that reports changes of any variable. Create it before reading.
     pub(in crate::agent) fn changes(&self) -> WatchGuard {
         self.0.watch().wait_for(&[Topic::Table(Table::Variables)])
+    }
+
+    /// Calls `find` after each change of `topics` until it has a result. Returns `None` after
+    /// `timeout`.
+    pub(in crate::agent) async fn wait_for<T>(
+        &self,
+        topics: &[Topic],
+        timeout: Duration,
+        find: impl Fn(&State) -> Option<T>,
+    ) -> Option<T> {
+        let changes = self.0.watch().wait_for(topics);
+        let found = async {
+            loop {
+                if let Some(found) = find(&self.0.state()) {
+                    return found;
+                }
+                changes.changed().await;
+            }
+        };
+        tokio::time::timeout(timeout, found).await.ok()
     }
 
     fn decrypt<T: DeserializeOwned>(

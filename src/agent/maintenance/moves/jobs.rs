@@ -65,16 +65,7 @@ async fn wait<T>(
     find: impl Fn(&State) -> Option<T> + Send + Sync,
 ) -> Option<T> {
     let tables = [Table::Jobs, Table::Allocs, Table::Deployments];
-    let changes = store.0.watch().wait_for(&tables.map(Topic::Table));
-    let found = async {
-        loop {
-            if let Some(found) = find(&store.0.state()) {
-                return found;
-            }
-            changes.changed().await;
-        }
-    };
-    tokio::time::timeout(timeout, found).await.ok()
+    store.wait_for(&tables.map(Topic::Table), timeout, find).await
 }
 
 /// Writes the claims for `placement`, and evaluates the jobs if they can be placed.

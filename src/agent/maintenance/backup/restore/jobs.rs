@@ -195,14 +195,5 @@ async fn wait<T>(
         Topic::OfJob(Table::Allocs, key.clone()),
         Topic::OfJob(Table::Deployments, key.clone()),
     ];
-    let changes = store.0.watch().wait_for(&topics);
-    let found = async {
-        loop {
-            if let Some(found) = find(&store.0.state()) {
-                return found;
-            }
-            changes.changed().await;
-        }
-    };
-    tokio::time::timeout(timeout, found).await.ok()
+    store.wait_for(&topics, timeout, find).await
 }
