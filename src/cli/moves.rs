@@ -70,7 +70,7 @@ struct Options {
     /// Delete the content of static volumes and host paths on the destination first
     #[arg(long)]
     overwrite: bool,
-    /// Show what would move, and change nothing
+    /// List the affected jobs and volumes without moving them
     #[arg(long)]
     dry_run: bool,
     /// Return without waiting for the result

@@ -1,5 +1,5 @@
-//! Serves the connections from other regions. A peer that no trusted CA certifies can only ask for
-//! this region's name and request to join.
+//! Serves the connections from other regions. A peer without a trusted certificate can only query
+//! this region's name and send a join request.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -187,7 +187,7 @@ fn load_scales_a_group_and_its_nodes_out_and_in() {
 /// The stand-in for systemd starts the agent again.
 const KILL_AGENT: &str = "kill -9 $(cat /proc/$(</run/supervisor.pid)/task/*/children)";
 
-/// Sets a policy that asks for `count` servers, of at most 2.
+/// Sets a policy with a desired count of `count` servers and a maximum of 2.
 fn ask_for(cloud: &Cloud, count: u32, target: &str) {
     let policy = format!(
         r#"scaling "pool" {{

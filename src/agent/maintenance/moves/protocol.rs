@@ -24,9 +24,9 @@ pub(super) struct Call {
 /// delayed. They and `Discard` can be repeated.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) enum Action {
-    /// Returns what the source has of each item, as [`Found`].
+    /// Inspects the path of each item on the source, and returns a [`Found`] for each.
     InspectSource(Vec<Item>),
-    /// Returns what the destination has in the place of each item.
+    /// Inspects the path of each item on the destination.
     InspectTarget(Vec<Item>),
     /// Starts the source's worker. Returns the size of each item.
     Send(Vec<Item>),

@@ -1,4 +1,4 @@
-//! Finds out what a node has at the paths of a move, and which tasks use them.
+//! Inspects the paths of a move on this node, and finds the tasks that use them.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -126,7 +126,7 @@ fn locate_all(store: &Store, state: &State) -> Vec<Located> {
     jobs.flat_map(|job| users::locate(state, job, &store.0.volume_claims(&job.key()))).collect()
 }
 
-/// Returns what a request selects, or `None` if it names only a node, and that has no data left.
+/// Returns the selection of a request, or `None` for the drain of a node with no data left.
 pub(super) async fn select(
     cx: &Maintenance,
     store: &Store,
