@@ -67,7 +67,7 @@ pub(crate) struct Sidecars {
 }
 
 impl Sidecars {
-    /// Announces an allocation. The proxy keeps what an earlier agent configured for it.
+    /// Announces an allocation. The proxy keeps its configuration from an earlier agent.
     pub(crate) fn expect(&self, alloc: &Allocation) {
         if alloc.group().is_some_and(|group| group.tasks.iter().any(Task::is_built_in)) {
             self.members.send_modify(|members| drop(members.insert(alloc.id.clone(), None)));

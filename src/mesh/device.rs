@@ -138,7 +138,7 @@ impl History {
 mod tests {
     use super::*;
 
-    /// One peer, and a device that does as it is told.
+    /// One peer, and a fake device that applies every change.
     struct Bench {
         endpoints: Endpoints,
         config: TunnelConfig,

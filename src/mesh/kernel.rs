@@ -41,7 +41,7 @@ pub(crate) fn status() -> io::Result<Vec<PeerStatus>> {
     Ok(Connection::open()?.read()?.peers.into_iter().map(|peer| peer.status).collect())
 }
 
-/// Changes only what differs from `config`, so that sessions continue.
+/// Changes only the settings that differ from `config`, so that sessions continue.
 pub(crate) fn configure(config: &DeviceConfig) -> io::Result<()> {
     let connection = Connection::open()?;
     let current = connection.read()?;

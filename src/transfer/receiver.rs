@@ -1,4 +1,4 @@
-//! The destination of a transfer. It applies records, and hashes what it reads back from the disk.
+//! The destination of a transfer. It applies records, and hashes the data that it reads back.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ffi::OsStr;

@@ -1,5 +1,5 @@
-//! The calls to the Hetzner Cloud API. None is retried here: the caller first checks what a failed
-//! call has changed.
+//! The calls to the Hetzner Cloud API. None is retried here: the caller first checks whether a
+//! failed call took effect.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,7 +1,7 @@
 //! The target `hcloud-server`: its configuration, the user data of a new server, and the API client.
 //!
-//! The keys are those of the community plugin nomad-hcloud-autoscaler. [`crate::nodes`] decides what
-//! to create and delete, and the agent performs it.
+//! The keys are those of the community plugin nomad-hcloud-autoscaler. [`crate::nodes`] plans the
+//! creation and deletion of servers, and the agent executes the plan.
 
 mod access;
 mod api;

@@ -66,7 +66,7 @@ pub(in crate::cli) struct Args {
     /// Print the plan, and change nothing
     #[arg(long)]
     pub(super) dry_run: bool,
-    /// Do not ask for confirmation
+    /// Skip the confirmation prompt
     #[arg(long, short)]
     pub(super) yes: bool,
     /// Return without waiting for the result

@@ -74,7 +74,7 @@ pub(in crate::cli) struct ConfigureArgs {
 /// The repository is not changed. `stead backup init -key-file` resumes its use.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct DisableArgs {
-    /// Do not ask for confirmation
+    /// Skip the confirmation prompt
     #[arg(long, short)]
     yes: bool,
 }

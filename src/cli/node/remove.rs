@@ -21,7 +21,7 @@ pub(in crate::cli) struct Args {
     /// Let a removed node register again
     #[arg(long)]
     undo: bool,
-    /// Do not ask for confirmation
+    /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
 }

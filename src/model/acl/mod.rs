@@ -34,7 +34,7 @@ pub const ANONYMOUS: &str = "anonymous";
 pub const INGRESS_NAMESPACE: &str = "_ingress";
 
 /// The reserved namespace of the variables that hold the settings and records of backups, image
-/// updates and alerts.
+/// updates, alerts, moves, the mesh, Connect and the autoscaler.
 pub const MAINTENANCE_NAMESPACE: &str = "_maintenance";
 
 /// Whether the variables of `namespace` are the servers' own secrets, which no caller can access.
