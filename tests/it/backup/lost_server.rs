@@ -166,9 +166,7 @@ fn postgresql_under_load_is_restored_from_s3_and_sftp_on_fresh_hosts() {
     };
     let sftp_access = |server: &SftpServer| format!("-ssh-key sftp/identity {}", server.url());
     let dir = lab.home();
-    // Without its directory cache, rclone uses so much CPU that each request takes seconds.
-    let start = move || S3Server::with_arguments(&dir, &["--dir-cache-time", "5m"]).unwrap();
-    let mut s3 = lab.network("server1").run(start);
+    let mut s3 = lab.network("server1").run(move || S3Server::start(&dir).unwrap());
     let credentials = format!("AWS_ACCESS_KEY_ID={S3_KEY_ID}\nAWS_SECRET_ACCESS_KEY={S3_SECRET}\n");
     fs::write(lab.home().join("s3.env"), credentials).unwrap();
     let s3_access = format!("-credentials-file s3.env {}", s3.url());

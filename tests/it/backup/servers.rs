@@ -102,8 +102,9 @@ impl S3Server {
         let log = self.dir.join("rclone.log");
         let mut command = Command::new(&self.program);
         command.env_clear().env("HOME", &self.dir).stdin(Stdio::null()).stdout(Stdio::null());
-        // Without the directory cache, the server sees the files that a test changes.
-        command.args(["serve", "s3", "--config", "/dev/null", "--dir-cache-time", "0s"]);
+        // With a short directory cache, the server sees the files that a test changes. With none, it
+        // spins after each upload, and requests take seconds.
+        command.args(["serve", "s3", "--config", "/dev/null", "--dir-cache-time", "1ms"]);
         command.args(["--etag-hash", "", "--addr", &self.address.to_string()]);
         command.arg(format!("--auth-key={S3_KEY_ID},{S3_SECRET}")).args(&self.arguments);
         command.arg(self.dir.join("s3")).stderr(File::create(&log).unwrap());
