@@ -215,9 +215,11 @@ async fn serve(path: &Path) -> io::Result<()> {
     let (snapshot, started) = (Arc::new(snapshot), clock::monotonic());
     let (port, lookup) = (snapshot.port, || Arc::clone(&snapshot) as Arc<dyn ServiceLookup>);
     let tasks = TaskSet::new("dns standby", &CancellationToken::new());
+    let mut host_redirect = None;
     if let Some(nameserver) = snapshot.host_nameserver {
         let listener = bind(Server::Standby.address(nameserver, port).into()).await?;
-        host_dns::serve(Server::Standby, nameserver, listener, lookup(), &tasks).await?;
+        let served = host_dns::serve(Server::Standby, nameserver, listener, lookup(), &tasks);
+        host_redirect = Some(served.await?);
     }
     if let Some(port) = snapshot.consul_port {
         private_port::serve(port, lookup(), &tasks);
@@ -241,7 +243,7 @@ async fn serve(path: &Path) -> io::Result<()> {
     while file.metadata()?.nlink() > 0 && started.elapsed() < MAX_LIFETIME {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    drop(redirect);
+    drop((redirect, host_redirect));
     tasks.shutdown(POLL_INTERVAL).await;
     flush_flows()
 }

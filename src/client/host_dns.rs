@@ -7,7 +7,7 @@ use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use stead_model::AllocId;
-use stead_network::host_dns::{self, Server};
+use stead_network::host_dns::{self, Redirect, Server};
 use stead_sys::tasks::TaskSet;
 use tokio::sync::OnceCell;
 
@@ -21,13 +21,16 @@ pub(crate) struct HostDns {
     /// Whether the listener could be started.
     is_serving: OnceCell<bool>,
     /// Never held across an await.
+    redirect: Mutex<Option<Redirect>>,
+    /// Never held across an await.
     allocs: Mutex<BTreeMap<AllocId, Rank>>,
 }
 
 impl HostDns {
     pub(crate) fn new(seed: u64) -> Self {
         let nameserver = host_dns::nameserver(seed);
-        Self { nameserver, is_serving: OnceCell::new(), allocs: Mutex::default() }
+        let (redirect, allocs) = (Mutex::default(), Mutex::default());
+        Self { nameserver, is_serving: OnceCell::new(), redirect, allocs }
     }
 
     fn allocs(&self) -> MutexGuard<'_, BTreeMap<AllocId, Rank>> {
@@ -50,9 +53,16 @@ impl HostDns {
             let warn = |error: &io::Error| {
                 tracing::warn!(%error, "dns: failed to redirect the queries of tasks in the host's network; they do not resolve Consul's names");
             };
-            started.await.inspect_err(warn).is_ok()
+            let Ok(redirect) = started.await.inspect_err(warn) else { return false };
+            *self.redirect.lock().unwrap_or_else(PoisonError::into_inner) = Some(redirect);
+            true
         };
         *self.is_serving.get_or_init(start).await
+    }
+
+    /// Stops sending queries to the listener.
+    pub(crate) fn remove_redirect(&self) {
+        *self.redirect.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
     pub(crate) fn add(&self, alloc: &AllocId, rank: Rank) {
@@ -70,19 +80,17 @@ impl HostDns {
 }
 
 /// Serves the queries to `nameserver` at `listener` until `tasks` is stopped.
+///
+/// Drop the redirect first. A closed port makes a task query its next resolver, which returns
+/// NXDOMAIN for Consul's names.
 pub(crate) async fn serve(
     server: Server,
     nameserver: Ipv4Addr,
     listener: Listener,
     lookup: Arc<dyn ServiceLookup>,
     tasks: &TaskSet,
-) -> io::Result<()> {
+) -> io::Result<Redirect> {
     let port = listener.port();
     listener.serve_in(Scope::ConsulAndForward, Domain::consul(), lookup, tasks);
-    let (redirect, stop) = (server.redirect(nameserver, port).await?, tasks.stop_token());
-    tasks.spawn("host redirect", async move {
-        stop.cancelled().await;
-        drop(redirect);
-    });
-    Ok(())
+    server.redirect(nameserver, port).await
 }

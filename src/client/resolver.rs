@@ -210,6 +210,7 @@ impl Resolver {
     }
 
     pub(crate) async fn shutdown(&self, grace: Duration) {
+        self.inner.host.remove_redirect();
         if !self.tasks.shutdown(grace).await {
             tracing::warn!("dns: timed out waiting for queries to finish");
         }
