@@ -96,8 +96,9 @@ fn services() -> String {
 
 /// A task that logs the result of each lookup. The job has no `.consul` name if `name` has none.
 fn polling_task(driver: &str, config: &str, name: &str) -> String {
+    // A handover can lose a query that is in flight, and the resolver repeats it after 5 s.
     let script = format!(
-        "while :; do timeout 5 wget -Y off -qO- http://{name}:8080/ || echo missing; sleep 0.1; done"
+        "while :; do timeout 15 wget -Y off -qO- http://{name}:8080/ || echo missing; sleep 0.1; done"
     );
     task("t", driver, config, "", &script)
 }
