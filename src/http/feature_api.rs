@@ -1,5 +1,5 @@
-//! The interfaces behind the routes of the ingress and of stead's other own features. `agent`
-//! implements them, so that this crate does not depend on those features.
+//! The interface to stead's own features, such as the ingress and backups. `stead_feature`
+//! implements it, so that this crate does not depend on them.
 
 use std::fmt;
 
@@ -8,14 +8,74 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use serde_json::Value;
-use stead_model::acl::Permission;
+use stead_model::acl::{Capability, Level, Permission};
 use stead_model::gauge::Gauge;
 use stead_model::{Job, TaskGroup};
+use stead_sys::error::ErrorKind;
 
 use crate::context::Context;
-use crate::node_api::NodeApiResult;
+use crate::node_api::{NodeApiError, NodeApiResult};
 use crate::query::Query;
+pub use crate::routes::matrix::route_matrix;
 use crate::v1::job_submission;
+
+/// The method of a feature's route.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Verb {
+    Get,
+    /// PUT and POST.
+    Put,
+    Delete,
+}
+
+/// The permission that a feature's route requires.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Access {
+    /// A management token.
+    Management,
+    /// Permission to read services.
+    Services,
+    /// Any one of these capabilities in the request's namespace.
+    Namespace(&'static [Capability]),
+    /// An `agent` policy level.
+    Agent(Level),
+    /// A `node` policy level.
+    Node(Level),
+    /// An `operator` policy level.
+    Operator(Level),
+}
+
+/// The agent that serves a feature's route.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Target {
+    /// The receiving agent.
+    Agent,
+    /// The node in `?node_id=`, or else the receiving agent.
+    Node,
+    /// The leader, even with `?stale`.
+    Leader,
+    /// The leader, or any server for a GET with `?stale`.
+    State,
+}
+
+/// A row that a feature adds to the route table.
+#[derive(Debug, Clone, Copy)]
+pub struct FeatureRoute {
+    pub(crate) verb: Verb,
+    pub(crate) path: &'static str,
+    pub(crate) access: Access,
+    pub(crate) target: Target,
+}
+
+impl FeatureRoute {
+    /// `path` is the pattern after `/v1/`, in which `*` matches one segment.
+    pub const fn new(verb: Verb, path: &'static str, access: Access, target: Target) -> Self {
+        Self { verb, path, access, target }
+    }
+}
 
 /// A request that meets its route's requirement, on the agent that the route table selects.
 #[derive(Clone, Copy)]
@@ -26,6 +86,8 @@ pub struct FeatureRequest<'a> {
     pub path: &'a str,
     /// The complete body.
     pub body: &'a Bytes,
+    pub(crate) route: usize,
+    pub(crate) id: &'a str,
     pub(crate) query: &'a Query,
     pub(crate) cx: &'a Context,
 }
@@ -37,6 +99,16 @@ impl fmt::Debug for FeatureRequest<'_> {
 }
 
 impl<'a> FeatureRequest<'a> {
+    /// Returns the index of the matched route in [`FeatureApi::routes`].
+    pub fn route(&self) -> usize {
+        self.route
+    }
+
+    /// Returns the value of the route's first wildcard, not percent-decoded.
+    pub fn id(&self) -> &'a str {
+        self.id
+    }
+
     /// Returns a query parameter, or an empty string if it is absent.
     pub fn param(&self, key: &str) -> &'a str {
         self.query.text(key)
@@ -80,13 +152,16 @@ impl fmt::Debug for FeatureResponse {
     }
 }
 
-/// The ingress of an agent.
+/// The effects of the ingress on job submissions and metrics.
 pub trait IngressApi: Send + Sync {
-    /// Serves a request. The kind of an error selects the conventional status.
+    /// Unused: the routes of the ingress are among [`FeatureApi::routes`].
     fn call<'a>(
         &'a self,
         request: FeatureRequest<'a>,
-    ) -> BoxFuture<'a, NodeApiResult<FeatureResponse>>;
+    ) -> BoxFuture<'a, NodeApiResult<FeatureResponse>> {
+        let text = format!("unknown route `{}`", request.path);
+        Box::pin(std::future::ready(Err(NodeApiError { kind: ErrorKind::NotFound, text })))
+    }
 
     /// Returns the reason why only a management token may submit `job`, if there is one.
     fn refusal(&self, job: &Job) -> Option<String>;
@@ -107,8 +182,13 @@ pub enum JobOrigin {
     Reverted,
 }
 
-/// The other features of an agent, such as backups, the mesh and the autoscaler.
+/// The features of an agent.
 pub trait FeatureApi: Send + Sync {
+    /// Returns the routes that [`Self::call`] serves. The rows of one pattern must be adjacent.
+    fn routes(&self) -> &[FeatureRoute] {
+        &[]
+    }
+
     /// Gives `job` the image digests that updates have recorded. Returns warnings, or the reasons
     /// to refuse the job.
     fn pin_images(&self, job: &mut Job, origin: JobOrigin) -> Result<Vec<String>, Vec<String>>;

@@ -68,7 +68,7 @@ mod tests {
         for (pattern, read, _) in SAMPLES {
             let method = if read.is_empty() { Method::PUT } else { Method::GET };
             let path = pattern.replace('*', "x");
-            assert_eq!(crate::routes::resolve(&method, &path).pattern, *pattern);
+            assert_eq!(crate::routes::Table::default().resolve(&method, &path).pattern, *pattern);
         }
     }
 }

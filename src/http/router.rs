@@ -19,6 +19,7 @@ use tower_http::compression::CompressionLayer;
 
 use crate::context::Context;
 use crate::error::HttpError;
+use crate::feature_api::FeatureApi;
 use crate::forwarder::{Destination, Hop};
 use crate::middleware::anonymous::{self, AnonymousWaits};
 use crate::middleware::body_budget::{BodyBudget, BodyClass, BodyPermit};
@@ -29,7 +30,7 @@ use crate::middleware::{auth, forward, preflight, reauth, region, replicated_wri
 use crate::query::Query;
 use crate::request_metrics;
 use crate::response::{self, HandlerResult};
-use crate::routes::{self, BufferedHandler, Call, Handler, Resolved, Upload, UploadHandler};
+use crate::routes::{BufferedHandler, Call, Handler, Resolved, Table, Upload, UploadHandler};
 use crate::serve::CompressUnlessStream;
 use crate::v1::{acl_tokens, well_known};
 
@@ -40,6 +41,7 @@ pub fn router(cx: Context) -> Router {
         .layer(CompressionLayer::new().compress_when(CompressUnlessStream))
         // The state is cloned several times per request.
         .with_state(Arc::new(Pipeline {
+            table: Table::new(cx.facts.features().map_or(&[], FeatureApi::routes)),
             cx,
             budget: BodyBudget::default(),
             waits: AnonymousWaits::default(),
@@ -73,6 +75,7 @@ async fn handle(State(pipeline): State<Arc<Pipeline>>, request: Request<Body>) -
 
 struct Pipeline {
     cx: Context,
+    table: Table,
     budget: BodyBudget,
     waits: AnonymousWaits,
 }
@@ -134,7 +137,7 @@ impl Pipeline {
             return Err(HttpError::not_found(text));
         }
         let path = path.strip_prefix("/v1/").ok_or_else(HttpError::unknown_path)?;
-        let route = routes::resolve(request.method(), path);
+        let route = self.table.resolve(request.method(), path);
         if let Some(name) = query.non_empty("region")
             && name != self.cx.facts.region()
         {
@@ -182,7 +185,7 @@ impl Pipeline {
         let (request, _permit) = self.buffer_body(request).await?;
         let request = &request;
         if let Some(method) = auth::authz_query_method(request.headers()) {
-            let queried = routes::resolve(&method, path);
+            let queried = self.table.resolve(&method, path);
             return auth::handle_authz_query(cx, request, &method, &queried.auth).await;
         }
         if let Some(name) = region::of_job(cx, request, query, route.pattern) {
@@ -209,7 +212,7 @@ impl Pipeline {
             }
             Some(_) | None => {
                 let auth = &route.auth;
-                handler(Call { cx, query, request, path, params, auth, is_known_path }).await
+                handler.call(Call { cx, query, request, path, params, auth, is_known_path }).await
             }
         }?;
         if matches!(target, RequestTarget::StaleState | RequestTarget::Servers) {

@@ -3,6 +3,7 @@
 use axum::body::{Body, Bytes};
 use axum::http::Request;
 use futures::future::BoxFuture;
+use stead_model::{JobKey, VariableKey, job_alias};
 
 use super::pattern::Params;
 use crate::context::Context;
@@ -11,9 +12,8 @@ use crate::middleware::permissions::RouteAuth;
 use crate::query::{Query, unescape};
 use crate::request::variable_key;
 use crate::response::HandlerResult;
-use stead_model::{JobKey, VariableKey, job_alias};
+use crate::v1::features;
 
-pub(crate) type BufferedHandler = for<'a> fn(Call<'a>) -> BoxFuture<'a, HandlerResult>;
 pub(crate) type UploadHandler = for<'a> fn(Upload<'a>) -> BoxFuture<'a, HandlerResult>;
 
 /// Calls a handler in `v1`.
@@ -23,6 +23,23 @@ pub(crate) enum Handler {
     Buffered(BufferedHandler),
     /// The body can be arbitrarily large, so the handler streams it.
     Upload(UploadHandler),
+}
+
+/// The handler of a request with a buffered body.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum BufferedHandler {
+    Builtin(for<'a> fn(Call<'a>) -> BoxFuture<'a, HandlerResult>),
+    /// The route with this index in `FeatureApi::routes`.
+    Feature(usize),
+}
+
+impl BufferedHandler {
+    pub(crate) fn call(self, call: Call<'_>) -> BoxFuture<'_, HandlerResult> {
+        match self {
+            Self::Builtin(handler) => handler(call),
+            Self::Feature(route) => Box::pin(features::serve(call, route)),
+        }
+    }
 }
 
 /// An authorized request with a buffered body.
@@ -56,7 +73,7 @@ impl<'a> Call<'a> {
     }
 
     /// Returns the value of the first wildcard.
-    pub(super) fn id(&self) -> &'a str {
+    pub(crate) fn id(&self) -> &'a str {
         self.params[0]
     }
 

@@ -1,8 +1,9 @@
 //! Maps a method and a path below `/v1/` to a permission, a forwarding rule and a handler.
 //!
-//! To add a route, add one row to `table.rs` and its grants to `matrix.txt`.
+//! To add a route, add one row to `table.rs`, or to the routes of a feature. `matrix` prints all of
+//! them for the golden file `src/agent/routes.txt`.
 //!
-//! `router` calls [`resolve`] and enforces the result. Nothing here authorizes or forwards.
+//! `router` calls [`Table::resolve`] and enforces the result. Nothing here authorizes or forwards.
 //!
 //! 1. The first pattern in the route table that matches the path owns it, whatever the method.
 //! 2. The row with that pattern and the request's method is the route.
@@ -11,6 +12,7 @@
 
 mod call;
 mod fallback;
+pub(crate) mod matrix;
 mod pattern;
 mod route;
 mod table;
@@ -21,6 +23,7 @@ pub(crate) use call::{BufferedHandler, Call, Handler, Upload, UploadHandler};
 use pattern::Params;
 use route::Route;
 
+use crate::feature_api::FeatureRoute;
 use crate::middleware::forward_target::ForwardRule;
 use crate::middleware::permissions::{Requirement, RouteAuth};
 
@@ -40,49 +43,62 @@ pub(crate) struct Resolved<'a> {
     pub(crate) is_known_path: bool,
 }
 
-/// Resolves a request. `path` is the part after `/v1/`.
-pub(crate) fn resolve<'a>(method: &Method, path: &'a str) -> Resolved<'a> {
-    let rule = |forwarding, params: Params<'a>| ForwardRule { forwarding, path, id: params[0] };
-    let mut known = None;
-    if let Some((routes, params)) = routes_of(path) {
-        // Another agent forwards the WebSocket of an action as an extended CONNECT.
-        let accepts = |route: &&Route| {
-            route.methods.contains(method)
-                || (*method == Method::CONNECT && route.requirement == Requirement::Action)
-        };
-        if let Some(route) = routes.iter().find(accepts) {
-            return Resolved {
-                path,
-                pattern: route.path,
-                auth: RouteAuth { requirement: route.requirement, id: params[0].to_owned() },
-                forward: rule(route.forwarding, params),
-                handler: route.handler,
-                params,
-                is_known_path: true,
-            };
-        }
-        known = routes.last().map(|route| rule(route.forwarding, params));
-    }
-    let (fallback, params) = fallback::find(method, path);
-    Resolved {
-        path,
-        pattern: "",
-        auth: RouteAuth::management(),
-        is_known_path: known.is_some(),
-        forward: known.unwrap_or_else(|| rule(fallback.forwarding, params)),
-        handler: fallback.handler,
-        params,
-    }
+/// The rows of `table.rs`, followed by those of the agent's features.
+#[derive(Debug, Default)]
+pub(crate) struct Table {
+    features: Vec<Route>,
 }
 
-/// Returns the rows of the pattern that owns `path`. They are adjacent in the table.
-fn routes_of(path: &str) -> Option<(&'static [Route], Params<'_>)> {
-    let (first, params) = table::ROUTES
-        .iter()
-        .enumerate()
-        .find_map(|(index, route)| Some((index, pattern::matches(route.path, path)?)))?;
-    let routes = table::ROUTES[first..].chunk_by(|a, b| a.path == b.path).next()?;
-    Some((routes, params))
+impl Table {
+    pub(crate) fn new(features: &[FeatureRoute]) -> Self {
+        Self { features: features.iter().enumerate().map(Route::of_feature).collect() }
+    }
+
+    /// Resolves a request. `path` is the part after `/v1/`.
+    pub(crate) fn resolve<'a>(&self, method: &Method, path: &'a str) -> Resolved<'a> {
+        let rule = |forwarding, params: Params<'a>| ForwardRule { forwarding, path, id: params[0] };
+        let mut known = None;
+        if let Some((routes, params)) = self.routes_of(path) {
+            // Another agent forwards the WebSocket of an action as an extended CONNECT.
+            let accepts = |route: &&Route| {
+                route.methods.contains(method)
+                    || (*method == Method::CONNECT && route.requirement == Requirement::Action)
+            };
+            if let Some(route) = routes.iter().find(accepts) {
+                return Resolved {
+                    path,
+                    pattern: route.path,
+                    auth: RouteAuth { requirement: route.requirement, id: params[0].to_owned() },
+                    forward: rule(route.forwarding, params),
+                    handler: route.handler,
+                    params,
+                    is_known_path: true,
+                };
+            }
+            known = routes.last().map(|route| rule(route.forwarding, params));
+        }
+        let (fallback, params) = fallback::find(method, path);
+        Resolved {
+            path,
+            pattern: "",
+            auth: RouteAuth::management(),
+            is_known_path: known.is_some(),
+            forward: known.unwrap_or_else(|| rule(fallback.forwarding, params)),
+            handler: fallback.handler,
+            params,
+        }
+    }
+
+    /// Returns the rows of the pattern that owns `path`. They are adjacent.
+    fn routes_of<'a>(&self, path: &'a str) -> Option<(&[Route], Params<'a>)> {
+        [table::ROUTES, &self.features].into_iter().find_map(|rows| {
+            let (first, params) = rows
+                .iter()
+                .enumerate()
+                .find_map(|(index, route)| Some((index, pattern::matches(route.path, path)?)))?;
+            Some((rows[first..].chunk_by(|a, b| a.path == b.path).next()?, params))
+        })
+    }
 }
 
 #[cfg(test)]

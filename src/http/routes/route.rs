@@ -2,9 +2,10 @@
 
 use axum::http::Method;
 
-use super::call::Handler;
+use super::call::{BufferedHandler, Handler};
+use crate::feature_api::{Access, FeatureRoute, Target, Verb};
 use crate::middleware::forward_target::Forwarding;
-use crate::middleware::permissions::Requirement;
+use crate::middleware::permissions::{NamespaceSource, Requirement};
 
 /// The methods that a row accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,6 +42,35 @@ pub(super) struct Route {
     pub(super) handler: Handler,
 }
 
+impl Route {
+    /// Converts the route with this index in `FeatureApi::routes`.
+    pub(super) fn of_feature((index, route): (usize, &FeatureRoute)) -> Self {
+        Self {
+            methods: match route.verb {
+                Verb::Get => Methods::Get,
+                Verb::Put => Methods::Put,
+                Verb::Delete => Methods::Delete,
+            },
+            path: route.path,
+            requirement: match route.access {
+                Access::Management => Requirement::Management,
+                Access::Services => Requirement::Services,
+                Access::Namespace(any) => Requirement::Any(NamespaceSource::Request, any),
+                Access::Agent(level) => Requirement::Agent(level),
+                Access::Node(level) => Requirement::Node(level),
+                Access::Operator(level) => Requirement::Operator(level),
+            },
+            forwarding: match route.target {
+                Target::Agent => Forwarding::Agent,
+                Target::Node => Forwarding::Node,
+                Target::Leader => Forwarding::Leader,
+                Target::State => Forwarding::State,
+            },
+            handler: Handler::Buffered(BufferedHandler::Feature(index)),
+        }
+    }
+}
+
 /// A row of the fallback table. It has no requirement: all fallbacks need a management token.
 #[derive(Debug)]
 pub(super) struct Fallback {
@@ -54,7 +84,9 @@ pub(super) struct Fallback {
 /// Wraps an expression over the request `$r` in a [`Handler`].
 macro_rules! handler {
     (|$r:ident| $call:expr) => {
-        $crate::routes::call::Handler::Buffered(|$r| Box::pin(async move { $call }))
+        $crate::routes::call::Handler::Buffered($crate::routes::call::BufferedHandler::Builtin(
+            |$r| Box::pin(async move { $call }),
+        ))
     };
     (upload |$r:ident| $call:expr) => {
         $crate::routes::call::Handler::Upload(|$r| Box::pin(async move { $call }))

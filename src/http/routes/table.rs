@@ -1,7 +1,20 @@
 //! The route table: methods, path, ACL requirement, forwarding target and handler of each route.
 //!
 //! `pattern.rs` defines the path syntax. Order matters where patterns overlap, and the rows of one
-//! pattern must be adjacent. `matrix.txt` lists the grants that satisfy each requirement.
+//! pattern must be adjacent. The agent's features add their own rows.
+
+use stead_model::acl::Capability::{
+    AllocLifecycle, CancelDeployment, DeleteServiceRegistration, DispatchJob, EvaluateJob,
+    FailDeployment, ForcePeriodicJob, GcAllocation, HostVolumeRead, ListJobs, ListScalingPolicies,
+    ParseJob, PauseAllocation, PauseDeployment, PlanJob, PromoteDeployment, ReadFs, ReadJob,
+    ReadJobScaling, ReadLogs, ReadScalingPolicy, RegisterJob, RevertJob, ScaleJob,
+    SetAllocHealthDeployment, StableJob, SubmitJob, TagJobVersion, UnblockDeployment,
+};
+use stead_model::acl::Level::{List, Read, Write};
+use stead_model::acl::rules::OperatorCapability::{
+    KeyringDelete, KeyringRead, KeyringRotate, LicenseRead, SnapshotSave,
+};
+use stead_model::acl::rules::{NodePoolCapability as Pool, VariableCapability as Var};
 
 use super::route::{Route, routes};
 use crate::middleware::forward_target::Forwarding as To;
@@ -15,23 +28,11 @@ use crate::middleware::permissions::Requirement::{
 use crate::v1::{
     acl, acl_auth_methods, acl_login, acl_tokens, agent, agent_debug, allocations, autopilot,
     client, client_fs, consul, csi_plugins, csi_snapshots, csi_volumes, deployments, evaluations,
-    events, exec, features, fuzzy_search, host_volumes, images, job_actions, job_dispatch,
-    job_health, job_scale, job_statuses, job_versions, job_write, jobs, keyring, metrics,
-    namespaces, node_pools, nodes, not_applicable, operator, raft, regions, schedulers, search,
-    services, snapshot, unimplemented, usage_history, variables, vault, volume_claims,
+    events, exec, fuzzy_search, host_volumes, images, job_actions, job_dispatch, job_health,
+    job_scale, job_statuses, job_versions, job_write, jobs, keyring, metrics, namespaces,
+    node_pools, nodes, not_applicable, operator, raft, regions, schedulers, search, services,
+    snapshot, unimplemented, usage_history, variables, vault, volume_claims,
 };
-use stead_model::acl::Capability::{
-    AllocLifecycle, CancelDeployment, DeleteServiceRegistration, DispatchJob, EvaluateJob,
-    FailDeployment, ForcePeriodicJob, GcAllocation, HostVolumeRead, ListJobs, ListScalingPolicies,
-    ParseJob, PauseAllocation, PauseDeployment, PlanJob, PromoteDeployment, ReadFs, ReadJob,
-    ReadJobScaling, ReadLogs, ReadScalingPolicy, RegisterJob, RevertJob, ScaleJob,
-    SetAllocHealthDeployment, StableJob, SubmitJob, TagJobVersion, UnblockDeployment,
-};
-use stead_model::acl::Level::{List, Read, Write};
-use stead_model::acl::rules::OperatorCapability::{
-    KeyringDelete, KeyringRead, KeyringRotate, LicenseRead, SnapshotSave,
-};
-use stead_model::acl::rules::{NodePoolCapability as Pool, VariableCapability as Var};
 
 #[expect(unused_variables, reason = "some handlers take no arguments")]
 pub(super) static ROUTES: &[Route] = routes! { |r|
@@ -153,101 +154,6 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
     Get "scaling/policy/*", Any(ScalingPolicy, &[ReadScalingPolicy, ReadJob]), To::State
         => job_scale::policy(r.cx, r.query, r.id()).await;
 
-    // The built-in ingress.
-    Get "ingress/status", Services, To::State => features::ingress(r.cx, r.query, r.request).await;
-    Get "ingress/ca", Operator(Read), To::Leader
-        => features::ingress(r.cx, r.query, r.request).await;
-    Get "ingress/certificates", Operator(Read), To::State
-        => features::ingress(r.cx, r.query, r.request).await;
-    Put "ingress/certificates", Management, To::State
-        => features::ingress(r.cx, r.query, r.request).await;
-    Delete "ingress/certificates", Management, To::State
-        => features::ingress(r.cx, r.query, r.request).await;
-    Put "ingress/certificates/renew", Operator(Write), To::State
-        => features::ingress(r.cx, r.query, r.request).await;
-    Put "ingress/drain", Management, To::Agent => features::ingress(r.cx, r.query, r.request).await;
-    Get "client/ingress", Management, To::Node => features::ingress(r.cx, r.query, r.request).await;
-    Get "client/ingress/logs", Agent(Read), To::Node
-        => features::ingress(r.cx, r.query, r.request).await;
-
-    // Backups.
-    Get "backup/status", Operator(Read), To::Leader
-        => features::serve(r.cx, r.query, r.request).await;
-    Get "backup/list", Operator(Read), To::Leader
-        => features::serve(r.cx, r.query, r.request).await;
-    Get "backup/operation", Operator(Read), To::Leader
-        => features::serve(r.cx, r.query, r.request).await;
-    Get "backup/config", Management, To::Leader => features::serve(r.cx, r.query, r.request).await;
-    Put "backup/config", Management, To::Leader => features::serve(r.cx, r.query, r.request).await;
-    Delete "backup/config", Management, To::Leader
-        => features::serve(r.cx, r.query, r.request).await;
-    Get "backup/key", Management, To::Leader => features::serve(r.cx, r.query, r.request).await;
-    Put "backup/run", Operator(Write), To::Leader
-        => features::serve(r.cx, r.query, r.request).await;
-    Put "backup/check", Operator(Write), To::Leader
-        => features::serve(r.cx, r.query, r.request).await;
-    Put "backup/prune", Management, To::Leader => features::serve(r.cx, r.query, r.request).await;
-    Put "backup/cancel", Operator(Write), To::Leader
-        => features::serve(r.cx, r.query, r.request).await;
-    Put "backup/restore", Management, To::Leader => features::serve(r.cx, r.query, r.request).await;
-    Put "client/backup/*", Management, To::Node => features::serve(r.cx, r.query, r.request).await;
-
-    // Image updates.
-    Get "updates", Any(Request, &[ReadJob]), To::Leader
-        => features::serve(r.cx, r.query, r.request).await;
-    Put "updates/check", Any(Request, &[SubmitJob]), To::Leader
-        => features::serve(r.cx, r.query, r.request).await;
-    Put "updates/apply", Any(Request, &[SubmitJob]), To::Leader
-        => features::serve(r.cx, r.query, r.request).await;
-    Put "client/updates/*", Management, To::Node => features::serve(r.cx, r.query, r.request).await;
-
-    // Alerts.
-    Get "alerts", Operator(Read), To::Leader => features::serve(r.cx, r.query, r.request).await;
-    Put "alerts/channels", Management, To::Leader
-        => features::serve(r.cx, r.query, r.request).await;
-    Delete "alerts/channels", Management, To::Leader
-        => features::serve(r.cx, r.query, r.request).await;
-    Put "alerts/heartbeat", Management, To::Leader
-        => features::serve(r.cx, r.query, r.request).await;
-    Delete "alerts/heartbeat", Management, To::Leader
-        => features::serve(r.cx, r.query, r.request).await;
-    Put "alerts/test", Operator(Write), To::Leader
-        => features::serve(r.cx, r.query, r.request).await;
-    Get "client/alerts/disks", Management, To::Node
-        => features::serve(r.cx, r.query, r.request).await;
-
-    // Moves of volumes.
-    Get "moves", Operator(Read), To::Leader => features::serve(r.cx, r.query, r.request).await;
-    Put "moves", Management, To::Leader => features::serve(r.cx, r.query, r.request).await;
-    Put "moves/cancel", Management, To::Leader => features::serve(r.cx, r.query, r.request).await;
-    Put "moves/discard", Management, To::Leader => features::serve(r.cx, r.query, r.request).await;
-    Put "client/moves/*", Management, To::Node => features::serve(r.cx, r.query, r.request).await;
-
-    // The mesh.
-    Get "mesh/status", Node(Read), To::Leader => features::serve(r.cx, r.query, r.request).await;
-    Put "mesh/config", Operator(Write), To::Leader
-        => features::serve(r.cx, r.query, r.request).await;
-    Put "mesh/rotate", Operator(Write), To::Leader
-        => features::serve(r.cx, r.query, r.request).await;
-    Get "client/mesh", Management, To::Node => features::serve(r.cx, r.query, r.request).await;
-
-    // Connect.
-    Get "connect/status", Services, To::Leader => features::serve(r.cx, r.query, r.request).await;
-    Get "connect/intentions", Operator(Read), To::Leader
-        => features::serve(r.cx, r.query, r.request).await;
-    Put "connect/intentions", Operator(Write), To::Leader
-        => features::serve(r.cx, r.query, r.request).await;
-    Delete "connect/intentions", Operator(Write), To::Leader
-        => features::serve(r.cx, r.query, r.request).await;
-    Get "client/connect", Management, To::Node => features::serve(r.cx, r.query, r.request).await;
-
-    // The autoscaler.
-    Get "scaling/status", Any(Request, &[ListScalingPolicies, ReadJob]), To::Leader
-        => features::serve(r.cx, r.query, r.request).await;
-
-    // A node's requests to the features above. RPC authenticates the node first.
-    Put "node-call/**", Management, To::Leader => features::serve(r.cx, r.query, r.request).await;
-
     // Variables.
     Get "vars", Filtered, To::State => variables::list(r.cx, r.query).await;
     Get "var/**", Variable(Var::Read), To::State
@@ -318,9 +224,6 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
     Put "node/*/drain", Node(Write), To::State
         => nodes::drain(r.cx, r.query, &r.id().into(), r.body()).await;
     Put "node/*/purge", Node(Write), To::State => nodes::purge(r.cx, r.query, &r.id().into()).await;
-    Put "node/*/remove", Node(Write), To::Leader => features::serve(r.cx, r.query, r.request).await;
-    Delete "node/*/remove", Node(Write), To::Leader
-        => features::serve(r.cx, r.query, r.request).await;
 
     // Namespaces.
     Get "namespaces", Filtered, To::State => namespaces::list(r.cx, r.query).await;

@@ -4,54 +4,22 @@ use std::sync::Arc;
 
 use axum::body::Bytes;
 use serde_json::json;
-use stead_api::acl::rules;
-use stead_model::acl::rules::{NodePoolCapability, OperatorCapability, VariableCapability};
-use stead_model::acl::{Acl, AclPolicy, Capability};
+use stead_model::acl::Acl;
 use stead_model::{Allocation, Job, Task, TaskGroup};
 use stead_state::State;
 
+use super::matrix::METHODS;
 use super::*;
 use crate::middleware::forward_target::RequestTarget;
 use crate::middleware::permissions::{RequestParts, check};
 use crate::query::Query;
 
-const METHODS: [Method; 4] = [Method::GET, Method::PUT, Method::POST, Method::DELETE];
-
 fn access(policy_json: &serde_json::Value) -> Acl {
-    let policy = AclPolicy { rules: rules(policy_json).unwrap(), ..AclPolicy::default() };
-    Acl::Limited { policies: vec![Arc::new(policy)], own: None }
+    matrix::access(policy_json).unwrap()
 }
 
-/// Returns one ACL for each single grant.
-fn grants() -> Vec<(String, Acl)> {
-    let capabilities = Capability::ALL.iter().map(|one| one.word());
-    let in_namespace = capabilities.map(|word| {
-        (word.to_owned(), json!({ "namespace": { "default": { "capabilities": [word] } } }))
-    });
-    let variables = VariableCapability::ALL.iter().map(|one| {
-        let path = json!({ "path": { "*": { "capabilities": [one.word()] } } });
-        let namespace = json!({ "default": { "variables": path } });
-        (format!("variables:{}", one.word()), json!({ "namespace": namespace }))
-    });
-    let pools = NodePoolCapability::ALL.iter().map(|one| {
-        let rule = json!({ "*": { "capabilities": [one.word()] } });
-        (format!("node_pool:{}", one.word()), json!({ "node_pool": rule }))
-    });
-    let servers = OperatorCapability::ALL.iter().map(|one| {
-        let rule = json!({ "capabilities": [one.word()] });
-        (format!("operator:{}", one.word()), json!({ "operator": rule }))
-    });
-    let levels = ["agent", "node", "operator", "quota"].into_iter().flat_map(|kind| {
-        ["read", "write"]
-            .map(|word| (format!("{kind}:{word}"), json!({ kind: { "policy": word } })))
-    });
-    let plugins = ["list", "read"]
-        .map(|word| (format!("plugin:{word}"), json!({ "plugin": { "policy": word } })));
-    let all = in_namespace.chain(variables).chain(pools).chain(servers).chain(levels);
-    all.chain(plugins)
-        .filter(|(name, _)| !name.ends_with("deny"))
-        .map(|(name, policy_json)| (name, access(&policy_json)))
-        .collect()
+fn resolve<'a>(method: &Method, path: &'a str) -> Resolved<'a> {
+    Table::default().resolve(method, path)
 }
 
 fn allowed(access: &Acl, state: &State, method: &Method, target: &str, body: &str) -> bool {
@@ -59,36 +27,6 @@ fn allowed(access: &Acl, state: &State, method: &Method, target: &str, body: &st
     let (query, body) = (Query::parse(query), Bytes::from(body.to_owned()));
     let route = &resolve(method, path).auth;
     check(access, state, &RequestParts { route, method, path, query: &query, body: &body }).is_ok()
-}
-
-/// Returns an example path for a route pattern.
-fn example_path(pattern: &str) -> String {
-    pattern.replace("namespace/*", "namespace/default").replace("**", "a/b").replace('*', "x")
-}
-
-#[test]
-fn permissions_match_the_matrix() {
-    let (grants, state) = (grants(), State::new());
-    let row = |route: &Route| {
-        let pattern = route.path;
-        let methods: Vec<_> = METHODS.into_iter().filter(|m| route.methods.contains(m)).collect();
-        let target = example_path(pattern);
-        let opens = |access: &Acl| {
-            methods.iter().all(|method| allowed(access, &state, method, &target, ""))
-        };
-        let names: Vec<&str> =
-            grants.iter().filter(|(_, one)| opens(one)).map(|(name, _)| name.as_str()).collect();
-        let by = match names.as_slice() {
-            _ if opens(&Acl::nothing()) => "public".to_owned(),
-            [] => "management".to_owned(),
-            names => names.join(" "),
-        };
-        assert!(opens(&Acl::Everything), "{pattern}");
-        let methods: Vec<&str> = methods.iter().map(Method::as_str).collect();
-        format!("{} {pattern}: {by}\n", methods.join("|"))
-    };
-    let matrix: String = table::ROUTES.iter().map(row).collect();
-    assert!(matrix == include_str!("matrix.txt"), "matrix.txt should be:\n{matrix}");
 }
 
 #[test]
@@ -210,18 +148,19 @@ fn requests_are_forwarded_to_their_target() {
     assert_eq!(forwarded_to("PUT", "client/metadata?node_id=n", r#"{"Meta": {"a": "b"}}"#), Agent);
 }
 
-/// Fails if an earlier pattern shadows a row, the rows of a pattern are not adjacent, or two rows
-/// accept the same request.
 #[test]
-fn every_route_is_reachable() {
-    for route in table::ROUTES {
-        let path = example_path(route.path);
-        let (routes, _) = routes_of(&path).unwrap();
-        for method in METHODS.iter().filter(|method| route.methods.contains(method)) {
-            let found = routes.iter().find(|other| other.methods.contains(method));
-            assert!(found.is_some_and(|found| std::ptr::eq(found, route)), "{method} {path}");
-        }
-        assert!(!route.methods.contains(&Method::PATCH), "{path}: `All` is only for fallbacks");
+fn matrix_refuses_routes_that_no_request_reaches() {
+    use crate::feature_api::{Access, Target, Verb};
+    let route = |verb, path| FeatureRoute::new(verb, path, Access::Management, Target::Leader);
+    let own = [route(Verb::Get, "own"), route(Verb::Put, "own")];
+    assert!(matrix::route_matrix(&own).unwrap().ends_with("PUT|POST own -> Leader: management\n"));
+    for (routes, unreachable) in [
+        (&[route(Verb::Get, "job/a")][..], "GET job/a"),
+        (&[own[0], own[0]], "GET own"),
+        (&[own[0], route(Verb::Get, "other"), own[1]], "PUT own"),
+    ] {
+        let error = matrix::route_matrix(routes).unwrap_err();
+        assert!(error.contains(unreachable), "{error}");
     }
 }
 

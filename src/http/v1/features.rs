@@ -1,47 +1,28 @@
 //! The routes of stead's own features, which the agent serves. Nomad has no equivalents.
 
-use axum::body::{Body, Bytes};
-use axum::http::{Method, Request, header};
+use axum::body::Body;
+use axum::http::{Method, header};
 use axum::response::IntoResponse as _;
 
-use crate::context::Context;
 use crate::error::HttpError;
 use crate::feature_api::{FeatureRequest, FeatureResponse};
 use crate::node_api::NodeApiResult;
 use crate::query::Query;
 use crate::response::{self, HandlerResult};
+use crate::routes::Call;
 
-/// Passes a request to the agent's ingress.
-pub(crate) async fn ingress(
-    cx: &Context,
-    query: &Query,
-    request: &Request<Bytes>,
-) -> HandlerResult {
-    let call = prepare(cx, query, request)?;
-    let ingress = cx.facts.ingress().ok_or_else(|| HttpError::unsupported_feature("ingress"))?;
-    respond(query, ingress.call(call).await)
-}
-
-/// Passes a request to any other feature of the agent.
-pub(crate) async fn serve(cx: &Context, query: &Query, request: &Request<Bytes>) -> HandlerResult {
-    let call = prepare(cx, query, request)?;
-    let unsupported = || HttpError::unsupported_feature(call.path);
-    respond(query, cx.facts.features().ok_or_else(unsupported)?.call(call).await)
-}
-
-fn prepare<'a>(
-    cx: &'a Context,
-    query: &'a Query,
-    request: &'a Request<Bytes>,
-) -> Result<FeatureRequest<'a>, HttpError> {
+/// Passes a request to the handler of the route with this index in `FeatureApi::routes`.
+pub(crate) async fn serve(call: Call<'_>, route: usize) -> HandlerResult {
     static PUT: Method = Method::PUT;
-    let path = request.uri().path().strip_prefix("/v1/").unwrap_or_default();
+    let Call { cx, query, request, path, .. } = call;
     if path.starts_with("client/") {
         super::client::check_node(cx, query)?;
         cx.local()?;
     }
+    let features = cx.facts.features().ok_or_else(|| HttpError::unsupported_feature(path))?;
     let method = if request.method() == Method::POST { &PUT } else { request.method() };
-    Ok(FeatureRequest { method, path, body: request.body(), query, cx })
+    let (body, id) = (request.body(), call.id());
+    respond(query, features.call(FeatureRequest { method, path, body, route, id, query, cx }).await)
 }
 
 fn respond(query: &Query, result: NodeApiResult<FeatureResponse>) -> HandlerResult {
