@@ -8,8 +8,8 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use stead_ingress::acme_settings::{AcmeSettings, ChallengeKind, Provider, Secret, is_within};
-use stead_ingress::settings::private_ranges;
+use stead_routes::acme_settings::{AcmeSettings, ChallengeKind, Provider, Secret, is_within};
+use stead_routes::settings::private_ranges;
 
 use crate::names;
 use crate::needs::Need;

@@ -13,7 +13,7 @@ use reqwest::redirect::Policy;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use sha2::{Digest as _, Sha256};
-use stead_ingress::acme_settings::{AcmeSettings, Secret};
+use stead_routes::acme_settings::{AcmeSettings, Secret};
 use stead_sys::http_client::{HttpClientConfig, TlsVerify};
 use stead_sys::{error, tasks, text_file};
 use time::OffsetDateTime;

@@ -4,7 +4,7 @@
 
 use std::net::IpAddr;
 
-use stead_ingress::acme_settings::ChallengeKind;
+use stead_routes::acme_settings::ChallengeKind;
 
 use crate::challenges::{self, Findings, is_public, list, own_address};
 use crate::status::format_time;

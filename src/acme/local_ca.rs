@@ -5,7 +5,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose,
 };
-use stead_ingress::table;
+use stead_routes::table;
 use time::{Duration, OffsetDateTime};
 
 use crate::stored::{Certificate, LocalCa, Source};

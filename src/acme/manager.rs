@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
-use stead_ingress::acme_settings::{AcmeSettings, ChallengeKind};
+use stead_routes::acme_settings::{AcmeSettings, ChallengeKind};
 use tokio::sync::Mutex;
 
 use crate::challenges::{Findings, Listeners};

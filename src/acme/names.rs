@@ -47,7 +47,7 @@ fn is_address(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use stead_ingress::acme_settings::{AcmeSettings, ChallengeKind};
+    use stead_routes::acme_settings::{AcmeSettings, ChallengeKind};
 
     use super::*;
 

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use stead_ingress::acme_settings::AcmeSettings;
-use stead_ingress::routes::{Claim, WantedName};
+use stead_routes::acme_settings::AcmeSettings;
+use stead_routes::routes::{Claim, WantedName};
 
 use crate::names;
 use crate::stored::{Failure, Stored};

@@ -6,8 +6,8 @@ use instant_acme::{
     AuthorizationStatus, ChallengeType, Error, Identifier, KeyAuthorization, NewOrder, OrderStatus,
     RetryPolicy,
 };
-use stead_ingress::acme_settings::{AcmeSettings, ChallengeKind};
-use stead_ingress::table::{Challenge, KeyPair};
+use stead_routes::acme_settings::{AcmeSettings, ChallengeKind};
+use stead_routes::table::{Challenge, KeyPair};
 
 use crate::client::{self, Session};
 use crate::dns::{self, Resolver};

@@ -22,8 +22,8 @@ use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use stead_ingress::acme_settings::ChallengeKind;
-use stead_ingress::table::{Challenge, KeyPair};
+use stead_routes::acme_settings::ChallengeKind;
+use stead_routes::table::{Challenge, KeyPair};
 
 /// The items of a variable.
 pub type Items = BTreeMap<String, String>;

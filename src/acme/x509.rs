@@ -9,7 +9,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
-use stead_ingress::table::KeyPair;
+use stead_routes::table::KeyPair;
 use x509_parser::prelude::{GeneralName, X509Certificate, parse_x509_certificate};
 
 use crate::names;

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use rustls::server::{Accepted, Acceptor};
-use stead_ingress::table::TcpTls;
+use stead_routes::table::TcpTls;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;

@@ -1,7 +1,7 @@
 //! Entry points of the fuzz targets.
 
 use http::{HeaderName, HeaderValue, Request, Uri};
-use stead_ingress::login_message::{Session, Signed as _};
+use stead_routes::login_message::{Session, Signed as _};
 
 use crate::body::Body;
 use crate::middleware::take_credentials;

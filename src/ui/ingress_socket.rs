@@ -9,9 +9,9 @@ use axum::extract::State;
 use axum::http::{Extensions, HeaderValue, Request, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use serde_json::json;
-use stead_ingress::login_message::{CHECK_PATH, Check, User, Verdict};
-use stead_ingress::middleware::login::Access;
 use stead_model::acl::{Acl, Capability, Permission};
+use stead_routes::login_message::{CHECK_PATH, Check, User, Verdict};
+use stead_routes::middleware::login::Access;
 use stead_view::AclToken;
 use tower::ServiceExt as _;
 

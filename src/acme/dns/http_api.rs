@@ -5,7 +5,7 @@ use std::time::Duration;
 use reqwest::Method;
 use reqwest::header::CONTENT_TYPE;
 use serde_json::{Value, json};
-use stead_ingress::acme_settings::Api;
+use stead_routes::acme_settings::Api;
 
 use super::{Change, TTL, Txt};
 use crate::client;

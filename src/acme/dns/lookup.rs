@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::future::{join, join_all};
 use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
-use stead_ingress::acme_settings::AcmeSettings;
+use stead_routes::acme_settings::AcmeSettings;
 use stead_sys::{tasks, text_file};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, ToSocketAddrs, UdpSocket};

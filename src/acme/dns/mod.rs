@@ -8,7 +8,7 @@ mod script;
 use std::time::Duration;
 
 pub(crate) use lookup::Resolver;
-use stead_ingress::acme_settings::{AcmeSettings, Provider, Zone};
+use stead_routes::acme_settings::{AcmeSettings, Provider, Zone};
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 

@@ -6,7 +6,7 @@ use hickory_proto::op::{Message, ResponseCode, update_message};
 use hickory_proto::rr::rdata::TXT;
 use hickory_proto::rr::rdata::tsig::TsigAlgorithm as Algorithm;
 use hickory_proto::rr::{Name, RData, Record, TSigner};
-use stead_ingress::acme_settings::{Tsig, TsigAlgorithm};
+use stead_routes::acme_settings::{Tsig, TsigAlgorithm};
 
 use super::{Change, TTL, Txt, lookup};
 use crate::client;

@@ -19,7 +19,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use stead_ingress::acme_settings::{AcmeSettings, ChallengeKind};
+use stead_routes::acme_settings::{AcmeSettings, ChallengeKind};
 
 use crate::challenges::{self, Findings};
 use crate::explain::OrderError;

@@ -1,11 +1,11 @@
 //! Runs the planner against a simulated CA and clock.
 
 use proptest::prelude::*;
-use stead_ingress::acme_settings::{
+use stead_routes::acme_settings::{
     Api, LETS_ENCRYPT, LETS_ENCRYPT_STAGING, Provider, Secret, Zone,
 };
-use stead_ingress::routes::{Claim, WantedName};
-use stead_ingress::table::KeyPair;
+use stead_routes::routes::{Claim, WantedName};
+use stead_routes::table::KeyPair;
 
 use super::*;
 use crate::challenges::{Addresses, Listeners};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::value::{RawValue, to_raw_value};
-use stead_ingress::table::{EntryPoint, Table};
+use stead_routes::table::{EntryPoint, Table};
 use stead_sys::clock;
 use tokio::sync::{Mutex, MutexGuard, watch};
 use tokio::time::{sleep, timeout};

@@ -7,7 +7,7 @@ use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
-use stead_ingress::login_message::AGENT_SOCKET;
+use stead_routes::login_message::AGENT_SOCKET;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 

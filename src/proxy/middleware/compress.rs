@@ -12,7 +12,7 @@ use flate2::write::GzEncoder;
 use http::header::{ACCEPT_RANGES, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use hyper::body::{Body as _, Frame};
-use stead_ingress::middleware::Compress;
+use stead_routes::middleware::Compress;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::headers::add_vary;

@@ -14,7 +14,7 @@ use hyper::client::conn::http1::SendRequest;
 use rustls::ClientConfig;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::ServerName;
-use stead_ingress::middleware as config;
+use stead_routes::middleware as config;
 use stead_sys::insecure_tls::NoCertVerifier;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;

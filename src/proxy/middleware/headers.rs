@@ -6,7 +6,7 @@ use http::header::{
     ACCESS_CONTROL_REQUEST_METHOD, ORIGIN, STRICT_TRANSPORT_SECURITY, VARY,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
-use stead_ingress::middleware::{self as config, Cors};
+use stead_routes::middleware::{self as config, Cors};
 
 use super::Flow;
 use super::request::{Original, parse_name, parse_value, text};

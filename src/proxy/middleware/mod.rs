@@ -22,8 +22,8 @@ mod web_ui;
 use std::sync::Arc;
 
 use http::{HeaderValue, StatusCode};
-use stead_ingress::middleware::{Compress, Middleware};
-use stead_ingress::table::HttpRoute;
+use stead_routes::middleware::{Compress, Middleware};
+use stead_routes::table::HttpRoute;
 
 pub use self::login::take_credentials;
 use crate::body::{self, Request, Response};

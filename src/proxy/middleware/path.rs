@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use http::{HeaderValue, StatusCode, Uri};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
-use stead_ingress::rule::Pattern;
+use stead_routes::rule::Pattern;
 
 use super::Flow;
 use super::replace::replace_all;

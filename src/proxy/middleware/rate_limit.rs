@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use stead_ingress::middleware::{self as config, RateSource};
+use stead_routes::middleware::{self as config, RateSource};
 use stead_sys::clock;
 
 use super::Flow;

@@ -2,7 +2,7 @@
 
 use http::header::LOCATION;
 use http::{HeaderValue, Method, StatusCode};
-use stead_ingress::rule::Pattern;
+use stead_routes::rule::Pattern;
 
 use super::Flow;
 use super::replace::replace_all;

@@ -1,6 +1,6 @@
 //! Replaces the matches of a job's pattern in a client's URL, in bounded memory.
 
-use stead_ingress::rule::Pattern;
+use stead_routes::rule::Pattern;
 
 const MAX_RESULT_BYTES: usize = 256 << 10;
 

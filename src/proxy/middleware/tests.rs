@@ -11,8 +11,8 @@ use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
-use stead_ingress::rule::Rule;
-use stead_ingress::table::{HttpRoute, Service};
+use stead_routes::rule::Rule;
+use stead_routes::table::{HttpRoute, Service};
 
 use super::request::text;
 use super::{Chain, take_credentials};

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use http::StatusCode;
-use stead_ingress::statistics::{LATENCY_BOUNDS_MS, RouteStatistics};
+use stead_routes::statistics::{LATENCY_BOUNDS_MS, RouteStatistics};
 
 /// Aligned, so that workers do not share a cache line.
 #[derive(Debug, Default)]

@@ -17,9 +17,9 @@ use http::header::USER_AGENT;
 use http::{HeaderValue, StatusCode};
 use http_body_util::BodyExt as _;
 use hyper::body::Body as _;
-use stead_ingress::access_log::Entry;
-pub use stead_ingress::statistics::Statistics;
-use stead_ingress::table::Table;
+use stead_routes::access_log::Entry;
+pub use stead_routes::statistics::Statistics;
+use stead_routes::table::Table;
 use stead_sys::clock;
 use stead_sys::text::escape_controls;
 

@@ -12,7 +12,7 @@ use http::header::CONNECTION;
 use http::{HeaderValue, StatusCode, Version};
 use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::upgrade::OnUpgrade;
-use stead_ingress::rule;
+use stead_routes::rule;
 
 use super::headers::{self, INVALID_PATH, Peer, Prepared, Rejection};
 use crate::activity::{Activity, Phase, Upload};

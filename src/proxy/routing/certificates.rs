@@ -9,7 +9,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::ResolvesServerCertUsingSni;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{InconsistentKeys, ServerConfig};
-use stead_ingress::table::{Challenge, KeyPair, Table};
+use stead_routes::table::{Challenge, KeyPair, Table};
 
 /// The protocol of TLS-ALPN-01.
 pub(crate) const ACME_ALPN: &[u8] = b"acme-tls/1";

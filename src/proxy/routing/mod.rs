@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use certificates::Certificates;
 use ipnet::IpNet;
-use stead_ingress::rule::{self, Rule};
-use stead_ingress::settings::private_ranges;
-use stead_ingress::table::{self, Challenge, Table, TcpTls};
+use stead_routes::rule::{self, Rule};
+use stead_routes::settings::private_ranges;
+use stead_routes::table::{self, Challenge, Table, TcpTls};
 
 use crate::middleware::Chain;
 use crate::observe::{Observer, Recorder};

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use accept::{Connections, Listener};
-use stead_ingress::table::Table;
+use stead_routes::table::Table;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{Mutex, Notify, mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, spawn_local};

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use stead_ingress::rule::Rule;
-use stead_ingress::table::{Backend, EntryPoint, HttpRoute, Service, Table};
+use stead_routes::rule::Rule;
+use stead_routes::table::{Backend, EntryPoint, HttpRoute, Service, Table};
 use stead_sys::clock;
 use stead_sys::daemon::open_socket_file;
 

@@ -7,8 +7,8 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
 
 use socket2::{Domain, Socket, Type};
-use stead_ingress::rule::Rule;
-use stead_ingress::table::Backend;
+use stead_routes::rule::Rule;
+use stead_routes::table::Backend;
 
 use super::harness::{
     Harness, code, echo, eventually, instance, is_closed, message, respond, route, until,

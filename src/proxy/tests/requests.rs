@@ -3,8 +3,8 @@
 use std::io::{Read as _, Write as _};
 use std::time::Duration;
 
-use stead_ingress::middleware::Middleware;
-use stead_ingress::rule::Rule;
+use stead_routes::middleware::Middleware;
+use stead_routes::rule::Rule;
 
 use super::harness::{Harness, code, echo, eventually, instance, is_closed, message, route, until};
 use crate::limits::Limits;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ClientConnection, HandshakeKind, ServerConnection, StreamOwned};
-use stead_ingress::rule::Rule;
-use stead_ingress::table::{Backend, Challenge, HttpRoute, KeyPair, Protocol, TcpRoute, TcpTls};
+use stead_routes::rule::Rule;
+use stead_routes::table::{Backend, Challenge, HttpRoute, KeyPair, Protocol, TcpRoute, TcpTls};
 use stead_sys::insecure_tls::NoCertVerifier;
 
 use super::harness::{Harness, code, echo, instance, is_closed, message, respond, route, until};

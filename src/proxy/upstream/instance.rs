@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use sha2::{Digest as _, Sha256};
-use stead_ingress::table::{self, Protocol};
+use stead_routes::table::{self, Protocol};
 use stead_sys::clock;
 
 use crate::control::FailedBackend;

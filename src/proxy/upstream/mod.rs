@@ -16,7 +16,7 @@ use http::{HeaderMap, HeaderValue, StatusCode, Uri, Version};
 use hyper::body::{Body as _, Incoming};
 use instance::Service;
 use pool::{Cause, Lease};
-use stead_ingress::table::Protocol;
+use stead_routes::table::Protocol;
 
 use crate::body::{self, Body, Request, Response};
 use crate::context::Context;

@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use stead_ingress::login_message::{derive, signing_key};
 use stead_model::acl::Secret;
+use stead_routes::login_message::{derive, signing_key};
 
 use super::id::SessionId;
 use crate::error::{Result, UiError};

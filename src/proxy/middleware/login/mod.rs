@@ -1,4 +1,4 @@
-//! stead's own login in front of a route. `stead_ingress::login_message` describes the protocol.
+//! stead's own login in front of a route. `stead_routes::login_message` describes the protocol.
 //!
 //! The login reserves no path, because the route may match only some. A code returns in the query
 //! of the URL that the user asked for.
@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
-use stead_ingress::login_message::{
+use stead_routes::login_message::{
     CODE_PARAM, Check, Code, SITE_LOGIN_PATH, Session, Signed as _, Ticket, User, Verdict, derive,
 };
-use stead_ingress::middleware::login as config;
+use stead_routes::middleware::login as config;
 use stead_sys::text::escape_controls;
 use stead_sys::{clock, ids};
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::StatusCode;
 use hyper::body::{Body as _, Frame};
-use stead_ingress::login_message::{Check, Verdict};
+use stead_routes::login_message::{Check, Verdict};
 
 use super::verdicts::{Entry, FRESH_SECS, Verdicts};
 use crate::body::{Body, BoxError, Response};

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use http::header::HOST;
 use sha2::{Digest as _, Sha256};
-use stead_ingress::login_message::{CHECK_PATH, Check, Verdict};
+use stead_routes::login_message::{CHECK_PATH, Check, Verdict};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 

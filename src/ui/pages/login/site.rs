@@ -8,7 +8,7 @@ use std::future::{Ready, ready};
 use axum::http::request::Parts;
 use axum::response::Response;
 use maud::html;
-use stead_ingress::login_message::{CODE_PARAM, Code, Signed as _, Ticket};
+use stead_routes::login_message::{CODE_PARAM, Code, Signed as _, Ticket};
 
 use super::form::frame;
 use super::require_acls;
