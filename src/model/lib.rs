@@ -66,6 +66,7 @@ pub mod sparse_json;
 pub mod task;
 pub mod task_network;
 pub mod time;
+pub mod update_policy;
 pub mod usage;
 pub mod variable;
 pub mod vault;

@@ -88,7 +88,7 @@ async fn ensure(
     let is_latest = reference.is_latest()
         && !is_podman
         && !project::is_project(job)
-        && !stead_update::policy::is_automatic(job, group, task);
+        && !stead_model::update_policy::is_automatic(job, group, task);
     let request = Request::new(reference).for_platform(platform);
     let stored = store.find(&request).filter(|_| !requirement.force_pull);
     let policy = if stored.is_some() && !is_latest {

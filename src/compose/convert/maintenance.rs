@@ -3,7 +3,7 @@
 
 use serde_json::Value as Json;
 use stead_model::duration;
-use stead_update::policy;
+use stead_model::update_policy as policy;
 
 use super::Context;
 use super::hcl::Value;

@@ -3,14 +3,14 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
-use std::collections::BTreeMap;
+pub mod version;
+pub mod window;
 
-use stead_model::{Job, JobType, Nanos, Task, TaskGroup, duration};
 use stead_sys::text::excerpt;
 
-use crate::spec::{self, ImageName};
-use crate::version::{self, Follow};
-use crate::window::Window;
+use self::version::Follow;
+use self::window::Window;
+use crate::{Job, Nanos, Task, TaskGroup, duration};
 
 /// The key that opts in. The other keys start with it.
 pub const KEY: &str = "stead_auto_update";
@@ -87,7 +87,7 @@ impl Policy {
         for key in KEYS {
             let value = [&task.meta, &group.meta, &job.meta].into_iter().find_map(|it| it.get(key));
             if let Some(value) = value {
-                policy.set(key, value).map_err(|expected| invalid(key, value, expected))?;
+                policy.set(key, value).map_err(|expected| invalid_value(key, value, expected))?;
             }
         }
         Ok(policy)
@@ -145,7 +145,8 @@ fn parse_duration(text: &str, min_secs: i64, max_secs: i64) -> Option<Nanos> {
     (Nanos::from_secs(min_secs)..=Nanos::from_secs(max_secs)).contains(&parsed).then_some(parsed)
 }
 
-fn invalid(key: &str, value: &str, expected: &str) -> String {
+/// Returns the message for an invalid value of a key.
+pub fn invalid_value(key: &str, value: &str, expected: &str) -> String {
     format!("invalid meta `{key}` value `{}`: expected {expected}", excerpt(value))
 }
 
@@ -157,62 +158,4 @@ pub fn check_value(key: &str, value: &str) -> Result<(), &'static str> {
 /// Returns whether updates, and not restarts, change the image of a task.
 pub fn is_automatic(job: &Job, group: &TaskGroup, task: &Task) -> bool {
     Policy::of(job, group, task).is_ok_and(|policy| policy.mode == Mode::Auto)
-}
-
-/// Returns the `meta` of the job, its groups and its tasks, each with its kind and name.
-fn all_meta(job: &Job) -> impl Iterator<Item = (&'static str, &str, &BTreeMap<String, String>)> {
-    let groups = job.task_groups.iter().flat_map(|group| {
-        let tasks = group.tasks.iter().map(|task| ("task", task.name.as_str(), &task.meta));
-        [("group", group.name.as_str(), &group.meta)].into_iter().chain(tasks)
-    });
-    [("job", job.id.as_str(), &job.meta)].into_iter().chain(groups)
-}
-
-/// Returns whether the job sets [`KEY`] anywhere. It allocates nothing.
-pub fn is_mentioned(job: &Job) -> bool {
-    all_meta(job).any(|(_, _, meta)| meta.contains_key(KEY))
-}
-
-/// Returns the reasons to refuse a job.
-pub fn errors(job: &Job) -> Vec<String> {
-    let mut found = Vec::new();
-    for (kind, name, meta) in all_meta(job) {
-        for (key, value) in meta.iter().filter(|(key, _)| key.starts_with(KEY)) {
-            let problem = if KEYS.contains(&key.as_str()) {
-                check_value(key, value).err().map(|expected| invalid(key, value, expected))
-            } else {
-                let known = KEYS.join("`, `");
-                let text =
-                    format!("unknown meta key `{}`: expected one of `{known}`", excerpt(key));
-                (![spec::FROM_META, spec::PAUSED_META].contains(&key.as_str())).then_some(text)
-            };
-            found.extend(problem.map(|problem| format!("{kind} {name:?}: {problem}")));
-        }
-    }
-    found
-}
-
-/// Returns a warning for each task that opts in but cannot be updated as it specifies.
-pub fn warnings(job: &Job) -> Vec<String> {
-    let mut found = Vec::new();
-    for (group, task) in spec::tasks(job) {
-        let policy = Policy::of(job, group, task).unwrap_or_default();
-        if policy.mode == Mode::Off || !(task.is_container() || task.meta.contains_key(KEY)) {
-            continue;
-        }
-        let is_batch = matches!(job.kind, JobType::Batch | JobType::Sysbatch);
-        let problem = match spec::image_of(task).and_then(ImageName::parse) {
-            _ if is_batch && !job.is_parent() => {
-                "has no effect, because an update would run the batch job again"
-            }
-            None => "has no effect: it needs an `image` with a tag in a registry, without `${…}`",
-            Some(image) if policy.follow != Follow::Digest && !version::is_version(image.tag) => {
-                "follows only the digest, because the tag is not a version; hint: use a tag such \
-                 as `1.2.3`"
-            }
-            Some(_) => continue,
-        };
-        found.push(format!("task {:?}: `{KEY}` {problem}", task.name));
-    }
-    found
 }

@@ -7,7 +7,8 @@ use std::str::FromStr;
 use jiff::ToSpan as _;
 use jiff::civil::{Date, Time};
 use jiff::tz::TimeZone;
-use stead_model::Timestamp;
+
+use crate::Timestamp;
 
 const DAYS: [&str; 7] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
 
