@@ -24,7 +24,7 @@ const POOL: [(Ipv4Addr, u32); 3] = [
 static ASSIGNING: Mutex<()> = Mutex::const_new(());
 
 /// Registers `node` with its subnet. A node that reports no bridge gets none.
-pub(crate) async fn register(
+pub async fn register(
     server: &Server,
     mut node: Node,
 ) -> Result<(NodeLease, Option<Assignment>), ServerError> {
@@ -55,7 +55,7 @@ fn attribute(node: &Node, name: &str) -> Option<Subnet4> {
 }
 
 /// Returns the subnet that the node's bridge has.
-pub(crate) fn active(node: &Node) -> Option<Subnet4> {
+pub fn active(node: &Node) -> Option<Subnet4> {
     attribute(node, ACTIVE)
 }
 

@@ -13,16 +13,15 @@
 //! - `removal`: the refusal of removed nodes and their certificates.
 //! - `federation`: gossip, forwarding and replication between regions, with ALPN `stead-region`.
 //!
-//! The `agent` module assembles these parts. This module must not import `agent`.
+//! The agent assembles these parts.
 
-pub(crate) mod bridge_subnets;
-pub(crate) mod federation;
-pub(crate) mod ingress;
-pub(crate) mod membership;
-pub(crate) mod pki;
-pub(crate) mod removal;
-pub(crate) mod rpc;
-pub(crate) mod self_drain;
+pub mod bridge_subnets;
+pub mod federation;
+pub mod membership;
+pub mod pki;
+pub mod removal;
+pub mod rpc;
+pub mod self_drain;
 
 #[cfg(test)]
 mod tests;
@@ -58,7 +57,7 @@ fn full_body(bytes: impl Into<Bytes>) -> Body {
 /// Failure of an RPC call.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
-pub(crate) struct RpcError {
+pub struct RpcError {
     /// Error class, which decides whether the caller retries.
     pub kind: ErrorKind,
     /// Human-readable message.
@@ -66,7 +65,7 @@ pub(crate) struct RpcError {
 }
 
 impl RpcError {
-    fn new(kind: ErrorKind, reason: impl Into<String>) -> Self {
+    pub fn new(kind: ErrorKind, reason: impl Into<String>) -> Self {
         Self { kind, reason: reason.into() }
     }
 

@@ -24,7 +24,7 @@ const KEY_ATTRIBUTE: &str = "unique.stead.certificate_key";
 /// A removed node, by its ID.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct RemovedNode {
+pub struct RemovedNode {
     pub name: String,
     /// The fingerprint of its revoked key.
     pub key: Option<String>,
@@ -46,12 +46,12 @@ impl Record for RevokedKey {
 }
 
 /// Returns the SHA-256 of a public key in DER.
-pub(in crate::cluster) fn fingerprint(public_key: &[u8]) -> String {
+pub fn fingerprint(public_key: &[u8]) -> String {
     data_encoding::HEXLOWER.encode(&Sha256::digest(public_key))
 }
 
 /// Returns the fingerprint of the key in a certificate.
-pub(in crate::cluster) fn certified_key(certificate: &[u8]) -> Option<String> {
+pub fn certified_key(certificate: &[u8]) -> Option<String> {
     let (_, parsed) = parse_x509_certificate(certificate).ok()?;
     Some(fingerprint(&parsed.public_key().subject_public_key.data))
 }
@@ -64,7 +64,7 @@ fn refusal(node: &NodeId) -> String {
 }
 
 /// Fails if the key with this fingerprint is revoked.
-pub(in crate::cluster) fn check_key(state: &State, key: &str) -> Result<(), RpcError> {
+pub(crate) fn check_key(state: &State, key: &str) -> Result<(), RpcError> {
     match state.record::<RevokedKey>(key) {
         Some(revoked) => Err(RpcError::new(ErrorKind::Denied, refusal(&revoked.value.node))),
         None => Ok(()),
@@ -72,7 +72,7 @@ pub(in crate::cluster) fn check_key(state: &State, key: &str) -> Result<(), RpcE
 }
 
 /// Fails if the node may not register.
-pub(in crate::cluster) fn check_node(state: &State, node: &NodeId) -> Result<(), ServerError> {
+pub(crate) fn check_node(state: &State, node: &NodeId) -> Result<(), ServerError> {
     match state.record::<RemovedNode>(node.as_str()) {
         Some(_) => Err(ServerError::Invalid(refusal(node))),
         None => Ok(()),
@@ -80,7 +80,7 @@ pub(in crate::cluster) fn check_node(state: &State, node: &NodeId) -> Result<(),
 }
 
 /// Records the caller's key in the body of a registration.
-pub(in crate::cluster) fn with_key(registration: &[u8], key: &str) -> Result<Bytes, RpcError> {
+pub(crate) fn with_key(registration: &[u8], key: &str) -> Result<Bytes, RpcError> {
     let invalid = || RpcError::new(ErrorKind::Invalid, "invalid node registration");
     let mut json: Value = serde_json::from_slice(registration).map_err(|_| invalid())?;
     let node = json.get_mut("node").and_then(Value::as_object_mut).ok_or_else(invalid)?;
@@ -93,13 +93,13 @@ pub(in crate::cluster) fn with_key(registration: &[u8], key: &str) -> Result<Byt
 }
 
 /// Returns whether the node's agent is one of the servers.
-pub(crate) fn is_server(server: &Server, node: &Node) -> bool {
+pub fn is_server(server: &Server, node: &Node) -> bool {
     !node.attributes.contains_key(KEY_ATTRIBUTE)
         && server.raft().members().iter().any(|it| it.member.name == node.name)
 }
 
 /// Refuses the node from now on, and purges it. Safe to repeat after a failure. Leader only.
-pub(crate) async fn remove(server: &Server, node: &Node) -> Result<RemovedNode, ServerError> {
+pub async fn remove(server: &Server, node: &Node) -> Result<RemovedNode, ServerError> {
     let state = server.state();
     // Hosts that were cloned from one image have the same key.
     let is_shared = |key: &String| {
@@ -116,7 +116,7 @@ pub(crate) async fn remove(server: &Server, node: &Node) -> Result<RemovedNode, 
 }
 
 /// Lets the removed node `id` register again. Leader only.
-pub(crate) async fn undo(server: &Server, id: &str, node: &RemovedNode) -> Result<(), ServerError> {
+pub async fn undo(server: &Server, id: &str, node: &RemovedNode) -> Result<(), ServerError> {
     let is_revoked = |key: &&String| server.state().record::<RevokedKey>(key).is_some();
     if let Some(key) = node.key.as_ref().filter(is_revoked) {
         server.delete_record::<RevokedKey>(key).await?;

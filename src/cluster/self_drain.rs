@@ -11,11 +11,7 @@ use stead_server::{Server, ServerError};
 const RESTORE_KEY: &str = "restore_eligibility";
 
 /// Performs `step` for the node `id`. Returns whether the node is draining afterwards.
-pub(crate) async fn apply(
-    server: &Server,
-    id: &NodeId,
-    step: SelfDrain,
-) -> Result<bool, ServerError> {
+pub async fn apply(server: &Server, id: &NodeId, step: SelfDrain) -> Result<bool, ServerError> {
     let Some(node) = server.state().node(id).cloned() else { return Ok(false) };
     let is_draining = node.drain_strategy.is_some();
     let is_own = node.last_drain.as_ref().is_some_and(|last| last.meta.contains_key(RESTORE_KEY));

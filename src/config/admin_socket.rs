@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 use stead_network::port_owner::{self, PortOwnerInfo};
 use stead_network::types::Protocol;
 
-use super::config::{Config, DATA_DIR, HTTP_PORT};
+use super::{Config, DATA_DIR, HTTP_PORT};
 
 /// Name of the socket in the data directory.
-pub(crate) const SOCKET: &str = "api.sock";
+pub const SOCKET: &str = "api.sock";
 /// Name of the lock file that a running agent holds open in the data directory.
-pub(crate) const LOCK: &str = "lock";
+pub const LOCK: &str = "lock";
 
 /// Returns the admin socket address of the local agent, where the caller needs no token. Tries the
 /// default data directory first, then the agent on the default port.
@@ -33,7 +33,7 @@ pub fn default_port_admin_address() -> Option<String> {
 
 /// Makes `acl.admin_user` the owner of the socket, and returns that user's ID. Returns root's ID
 /// without such a user, so that a deleted account does not stop the agent from starting.
-pub(super) fn share(config: &Config) -> u32 {
+pub fn share(config: &Config) -> u32 {
     let Some(name) = &config.process.admin_user else { return 0 };
     let shared = || {
         let user = nix::unistd::User::from_name(name)?;

@@ -6,7 +6,7 @@ use super::settings::Settings;
 use super::syntax;
 
 /// Returns the sorted paths of the settings whose values differ. Ignored settings are left out.
-pub(crate) fn changed_settings(
+pub fn changed_settings(
     old: &[(String, String)],
     new: &[(String, String)],
 ) -> Result<Vec<String>, ConfigError> {

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::net::{Ipv6Addr, SocketAddr};
 
 use serde_json::Value;
-use stead_ingress::IpNet;
-use stead_ingress::middleware::Middleware;
-use stead_ingress::middleware::parse::{self, Definition, MAX_CHAIN_DEPTH, MAX_STEPS};
-use stead_ingress::options::{Options, ip_range};
-use stead_ingress::settings::{EntryKind, Traefik, UiHost, WEB, WEBSECURE};
-use stead_ingress::table::{AccessLog, EntryPoint};
+use stead_routes::IpNet;
+use stead_routes::middleware::Middleware;
+use stead_routes::middleware::parse::{self, Definition, MAX_CHAIN_DEPTH, MAX_STEPS};
+use stead_routes::options::{Options, ip_range};
+use stead_routes::settings::{EntryKind, Traefik, UiHost, WEB, WEBSECURE};
+use stead_routes::table::{AccessLog, EntryPoint};
 
 use super::error::ConfigError;
 use super::lenient;
@@ -17,7 +17,7 @@ use super::settings::Settings;
 
 const MAX_ENTRY_POINTS: usize = 32;
 
-type Ingress = stead_ingress::Settings;
+type Ingress = stead_routes::Settings;
 
 /// Resolves everything but `enabled` and the `acme` block.
 pub(super) fn resolve(s: &Settings) -> Result<Ingress, ConfigError> {
@@ -46,7 +46,7 @@ fn traefik(s: &Settings) -> Result<Option<Traefik>, ConfigError> {
     if example.contains("{{") {
         return Err(s.invalid(path, "the only templates are {{ .Name }} and {{ normalize .Name }}"));
     }
-    stead_ingress::rule::parse_http(&example).map_err(|reason| s.invalid(path, &reason))?;
+    stead_routes::rule::parse_http(&example).map_err(|reason| s.invalid(path, &reason))?;
     Ok((s.flag("ingress.traefik_tags") == Some(true)).then_some(traefik))
 }
 
@@ -247,7 +247,7 @@ fn local_name(name: &str) -> String {
 fn ui(s: &Settings, ingress: &Ingress) -> Result<Option<UiHost>, ConfigError> {
     let (path, list) = ("ingress.ui_host", "ingress.ui_middlewares");
     let Some(text) = s.text(path).filter(|text| !text.is_empty()) else { return Ok(None) };
-    let host = stead_ingress::host::parse(&text).map_err(|reason| s.invalid(path, &reason))?;
+    let host = stead_routes::host::parse(&text).map_err(|reason| s.invalid(path, &reason))?;
     if host.starts_with('*') {
         return Err(s.invalid(path, "expected one name, not a wildcard"));
     }

@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use stead_acme::names;
-use stead_ingress::acme_settings::{
+use stead_model::Nanos;
+use stead_routes::acme_settings::{
     AcmeSettings, Api, ChallengeKind, ExternalAccount, LETS_ENCRYPT, LETS_ENCRYPT_STAGING,
     Provider, Secret, Tsig, TsigAlgorithm, Zone,
 };
-use stead_model::Nanos;
 
 use super::error::ConfigError;
 use super::settings::Settings;

@@ -2,13 +2,14 @@
 //!
 //! Files use Nomad's blocks, in HCL or JSON (detected from the content). Later files override
 //! earlier ones setting by setting, and flags override files. An unknown setting is an error with
-//! its location; a known but unimplemented one is a warning. The `read` submodule loads the files,
-//! and is the only part that does I/O.
+//! its location; a known but unimplemented one is a warning. Only `read`, which loads the files, and
+//! `admin_socket` do I/O.
 //!
 //! Pure: no I/O, clock or randomness.
 
 mod address_template;
 mod addresses;
+pub mod admin_socket;
 mod autoscaler;
 mod block;
 mod changes;
@@ -52,12 +53,12 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-pub(crate) use changes::changed_settings;
+pub use changes::changed_settings;
 pub use client::ClientRole;
 pub use error::ConfigError;
 pub use options::Options;
 pub use process::ProcessConfig;
-pub(crate) use process::{LogFileConfig, ShutdownDrain};
+pub use process::{LogFileConfig, ShutdownDrain};
 pub use server::ServerRole;
 use settings::Settings;
 use stead_api::acl::TokenTtlBounds;
@@ -70,11 +71,8 @@ pub use syntax::SourceLocation;
 pub use ui::UiConfig;
 pub use vault::VaultConfig;
 
-pub use crate::cluster::federation::ReplicationConfig;
-pub use crate::cluster::pki::tls::TlsFiles;
-
-#[doc(hidden)]
-pub use crate::compat::agent_config::*;
+pub use stead_cluster::federation::ReplicationConfig;
+pub use stead_cluster::pki::tls::TlsFiles;
 
 /// Default data directory.
 pub const DATA_DIR: &str = "/var/lib/stead";
@@ -124,7 +122,7 @@ pub struct Config {
     /// Settings of the web UI.
     pub ui: UiConfig,
     /// The `ingress` block.
-    pub ingress: stead_ingress::Settings,
+    pub ingress: stead_routes::Settings,
     /// The `autoscaler` block.
     pub autoscaler: stead_autoscaler::settings::Settings,
     /// The `mesh` block.
@@ -217,7 +215,7 @@ pub(crate) fn resolve_for_data_dir(
 
 /// Like [`resolve_for_data_dir`], but an address template that matches nothing on the host is tried
 /// on the `last_used` addresses of the data directory.
-pub(crate) fn resolve_with_history(
+pub fn resolve_with_history(
     files: &[(String, String)],
     options: &Options,
     host_facts: &HostFacts,

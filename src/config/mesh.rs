@@ -72,7 +72,7 @@ fn bypass_ports(s: &Settings) -> Result<Option<Vec<u16>>, ConfigError> {
 
 #[cfg(test)]
 mod tests {
-    use crate::agent::config::tests::resolved;
+    use crate::tests::resolved;
 
     #[test]
     fn the_advertised_endpoint_defaults_to_the_listening_port() {

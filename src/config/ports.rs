@@ -79,7 +79,7 @@ fn public_ports(s: &Settings) -> Result<Option<Vec<u16>>, ConfigError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::agent::config::tests::resolved;
+    use crate::tests::resolved;
 
     fn ports(client: &str) -> (DefaultScope, Vec<u16>, usize) {
         let config = resolved(&format!("client {{\n{client}\n}}")).unwrap();

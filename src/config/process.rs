@@ -34,21 +34,21 @@ const LOCAL0: usize = 16;
 /// Settings of the agent process.
 #[derive(Debug, Clone, Default)]
 pub struct ProcessConfig {
-    pub(crate) log_file: Option<LogFileConfig>,
+    pub log_file: Option<LogFileConfig>,
     /// Number of the syslog facility, if syslog is enabled.
-    pub(crate) syslog: Option<usize>,
-    pub(crate) response_headers: HeaderMap,
-    pub(crate) requires_tls13: bool,
+    pub syslog: Option<usize>,
+    pub response_headers: HeaderMap,
+    pub requires_tls13: bool,
     /// Whether `/v1/agent/host` is served without ACLs.
-    pub(crate) enable_debug: bool,
-    pub(crate) drain: Option<ShutdownDrain>,
+    pub enable_debug: bool,
+    pub drain: Option<ShutdownDrain>,
     /// Name of the user who may use the admin socket besides root.
     pub(crate) admin_user: Option<String>,
 }
 
 /// Path and rotation of the log file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct LogFileConfig {
+pub struct LogFileConfig {
     pub path: PathBuf,
     /// Size at which the file is rotated; 0 for no limit.
     pub max_bytes: u64,
@@ -59,7 +59,7 @@ pub(crate) struct LogFileConfig {
 
 /// The drain before a shutdown.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct ShutdownDrain {
+pub struct ShutdownDrain {
     /// Time limit. A negative value forces the drain, and 0 means no limit.
     pub deadline: Nanos,
     pub ignore_system_jobs: bool,

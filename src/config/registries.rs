@@ -43,7 +43,7 @@ pub(super) fn ignore_proxy_variables(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::agent::config::tests::resolved;
+    use crate::tests::resolved;
 
     #[test]
     fn proxy_variables_need_safe_defaults() {

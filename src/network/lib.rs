@@ -49,6 +49,7 @@ pub mod ipam;
 mod iptables;
 mod link;
 mod listeners;
+pub mod local_peer;
 pub mod mesh;
 mod netns;
 mod nfnetlink;

@@ -22,14 +22,14 @@ fn is_in_subnet(peer: IpAddr, address: IpAddr, mask: IpAddr) -> bool {
 }
 
 /// Returns the addresses of this host's interfaces.
-pub(super) fn host_addresses() -> Vec<IpAddr> {
+pub fn host_addresses() -> Vec<IpAddr> {
     let interfaces = nix::ifaddrs::getifaddrs().into_iter().flatten();
     interfaces.filter_map(|interface| ip(interface.address.as_ref())).collect()
 }
 
 /// Whether `peer` is an address of this host, or of a task on the interface `bridge`. Another host
 /// cannot complete a TCP handshake from such an address.
-pub(super) fn is_local(peer: IpAddr, bridge: Option<&str>) -> bool {
+pub fn is_local(peer: IpAddr, bridge: Option<&str>) -> bool {
     nix::ifaddrs::getifaddrs().into_iter().flatten().any(|interface| {
         let Some((address, mask)) =
             ip(interface.address.as_ref()).zip(ip(interface.netmask.as_ref()))

@@ -7,13 +7,12 @@ use std::os::unix::fs::FileTypeExt as _;
 use std::path::Path;
 
 use stead_client::fingerprint;
+use stead_config::ClientRole;
 use stead_http::preflight::HostResource;
-
-use crate::agent::config::ClientRole;
 
 /// Returns whether the host certainly lacks `resource`. The result for a path that jobs cannot
 /// mount here does not depend on whether it exists.
-pub(in crate::agent) fn lacks(client: &ClientRole, resource: &HostResource) -> bool {
+pub fn lacks(client: &ClientRole, resource: &HostResource) -> bool {
     match resource {
         HostResource::Path(path) => client.drivers.volumes && is_missing(path),
         HostResource::File(path) => {

@@ -16,7 +16,7 @@ const SETTINGS: [(AgentSetting, Setting); 4] = [
 
 /// The checks that an agent runs at submission.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct AgentPreflight;
+pub struct AgentPreflight;
 
 impl Preflight for AgentPreflight {
     fn start_errors(&self, task: &Task) -> Vec<String> {

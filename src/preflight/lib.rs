@@ -15,7 +15,6 @@
 //! - `consul`: missing keys, invalid queries and names that do not resolve.
 //! - `docker_socket`: mounts of Docker's socket on nodes that do not serve it.
 //! - `csi`: CSI volumes that are missing or that the group cannot share.
-//! - `routes`: tags that the ingress ignores or refuses.
 //! - `job_check`: these checks for `stead job check` and `stead import`.
 //! - `host`: the only part with I/O. It looks up resources on this node.
 //!
@@ -26,13 +25,12 @@ mod consul;
 mod csi;
 mod devices;
 mod docker_socket;
-pub(super) mod host;
-pub(crate) mod job_check;
+pub mod host;
+pub mod job_check;
 mod mounts;
 mod placement;
 mod references;
 pub(crate) mod requirements;
-pub(super) mod routes;
 mod task;
 mod task_network;
 #[cfg(test)]
@@ -46,7 +44,7 @@ use stead_model::consul::variable_key;
 use stead_model::{Job, Node, Task, TaskGroup};
 use stead_state::State;
 
-pub(crate) use self::task::start_errors;
+pub use self::task::start_errors;
 
 /// A cluster with more nodes than this is not checked against them.
 const MAX_NODES: usize = 256;
@@ -84,7 +82,7 @@ impl Subject<'_> {
 }
 
 /// Checks `job`. Without `state`, only the checks that need no cluster run.
-pub(crate) fn check(job: &Job, state: Option<&State>) -> Preflight {
+pub fn check(job: &Job, state: Option<&State>) -> Preflight {
     let mut nodes: Vec<&Arc<Node>> =
         state.into_iter().flat_map(State::nodes).take(MAX_NODES + 1).collect();
     if nodes.len() > MAX_NODES {

@@ -26,7 +26,7 @@ pub(super) fn check(subject: Subject<'_>, warnings: &mut Vec<String>) {
 }
 
 /// Returns the errors that `task` has on every node, however the node is configured.
-pub(crate) fn start_errors(task: &Task) -> Vec<String> {
+pub fn start_errors(task: &Task) -> Vec<String> {
     let mut errors = driver_errors(task, &Settings::permissive());
     errors.extend(image(task));
     for template in &task.templates {

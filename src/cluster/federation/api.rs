@@ -19,7 +19,7 @@ use stead_sys::text::excerpt;
 
 use super::records::Mark;
 use super::{Federation, lock, source};
-use crate::cluster::RpcError;
+use crate::RpcError;
 
 /// Time that a write waits for its copy from the authoritative region.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);

@@ -8,7 +8,7 @@ use stead_gossip::directory::{self, Directory};
 use super::listener::DIRECTORY_PATH;
 use super::transport::CALL_TIMEOUT;
 use super::{Federation, lock};
-use crate::cluster::RpcError;
+use crate::RpcError;
 
 /// Interval between updates without a change in gossip.
 const REFRESH_INTERVAL: Duration = Duration::from_mins(1);

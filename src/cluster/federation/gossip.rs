@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 
 use super::Federation;
 use super::listener::GOSSIP_PATH;
-use crate::cluster::full_body;
+use crate::full_body;
 
 /// Interval at which recorded servers that are not alive are contacted.
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(5);

@@ -20,10 +20,10 @@ use super::gossip::Received;
 use super::source::POLL_TIMEOUT;
 use super::transport::{ACL_HEADER, CALL_TIMEOUT};
 use super::{Federation, decode, encode};
-use crate::cluster::pki::region_trust::PeerChain;
-use crate::cluster::rpc::connection::{collect, with_timeout};
-use crate::cluster::rpc::server::{API_PREFIX, JOIN_TOKEN_PATH, error_response, http2_builder};
-use crate::cluster::{Body, RpcError, full_body, rpc_response};
+use crate::pki::region_trust::PeerChain;
+use crate::rpc::connection::{collect, with_timeout};
+use crate::rpc::server::{API_PREFIX, JOIN_TOKEN_PATH, error_response, http2_builder};
+use crate::{Body, RpcError, full_body, rpc_response};
 
 // Regions of different versions exchange these calls, so the paths must not change.
 /// Returns the name of the recipient's region.
@@ -38,7 +38,7 @@ pub(super) const DIRECTORY_PATH: &str = "/region/directory";
 pub(super) const OBJECTS_PATH: &str = "/region/objects";
 
 /// Path prefix of the calls from a server to its own leader.
-pub(in crate::cluster) const LEADER_PREFIX: &str = "/federation/";
+pub(crate) const LEADER_PREFIX: &str = "/federation/";
 /// Stores the record of a region that has joined.
 pub(super) const LEADER_STORE_PATH: &str = "/federation/store";
 /// Serves [`OBJECTS_PATH`].
@@ -53,7 +53,7 @@ const MAX_STREAMS: u32 = 1024;
 
 impl Federation {
     /// Serves a connection until it closes, or until the peer's region is removed.
-    pub(in crate::cluster) async fn serve(
+    pub async fn serve(
         self: &Arc<Self>,
         stream: TlsStream<TcpStream>,
         routes: &Router,
@@ -188,7 +188,7 @@ impl Federation {
     }
 
     /// Handles a call below [`LEADER_PREFIX`] from a server of this region.
-    pub(in crate::cluster) async fn handle_as_leader(
+    pub(crate) async fn handle_as_leader(
         &self,
         path: &str,
         body: &[u8],

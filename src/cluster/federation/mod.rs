@@ -42,11 +42,11 @@ use stead_sys::error::{self, ErrorKind};
 use stead_sys::tasks::TaskSet;
 use tokio::sync::{mpsc, watch};
 
-pub(in crate::cluster) use self::listener::LEADER_PREFIX;
-use crate::cluster::RpcError;
-use crate::cluster::pki::ca::CertificateAuthority;
-use crate::cluster::pki::tls::Tls;
-use crate::cluster::rpc::server_picker::LeaderPicker;
+pub(crate) use self::listener::LEADER_PREFIX;
+use crate::RpcError;
+use crate::pki::ca::CertificateAuthority;
+use crate::pki::tls::Tls;
+use crate::rpc::server_picker::LeaderPicker;
 
 /// Number of gossip packets that may wait. Further ones are dropped.
 const INBOX_PACKETS: usize = 64;
@@ -62,7 +62,7 @@ pub struct ReplicationConfig {
 
 /// The parts of a server that its federation uses.
 #[derive(Debug)]
-pub(crate) struct Home {
+pub struct Home {
     /// Name of this server's region.
     pub region: String,
     /// This server, as other regions reach it.
@@ -78,7 +78,7 @@ pub(crate) struct Home {
 
 /// One server's part in the federation.
 #[derive(Debug)]
-pub(crate) struct Federation {
+pub struct Federation {
     home: Home,
     /// By region. Never held across an await.
     links: Mutex<BTreeMap<String, transport::Link>>,
@@ -92,7 +92,7 @@ pub(crate) struct Federation {
 
 impl Federation {
     /// Starts the loops, which end with `home.tasks`.
-    pub(crate) fn start(home: Home) -> Arc<Self> {
+    pub fn start(home: Home) -> Arc<Self> {
         let (inbox, received) = mpsc::channel(INBOX_PACKETS);
         let federation = Arc::new(Self {
             home,

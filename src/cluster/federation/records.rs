@@ -11,8 +11,8 @@ use stead_state::watch::WatchGuard;
 use stead_sys::error::ErrorKind;
 
 use super::{Federation, write_error};
-use crate::cluster::RpcError;
-use crate::cluster::pki::region_trust::PeerChain;
+use crate::RpcError;
+use crate::pki::region_trust::PeerChain;
 
 #[derive(Serialize, Deserialize)]
 #[serde(transparent)]

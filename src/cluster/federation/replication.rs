@@ -14,7 +14,7 @@ use super::listener::OBJECTS_PATH;
 use super::records::Mark;
 use super::source::{self, ObjectsRequest, POLL_TIMEOUT, Snapshot};
 use super::{Federation, write_error};
-use crate::cluster::RpcError;
+use crate::RpcError;
 
 /// Delay after a failure. It doubles with each further one.
 const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(100);

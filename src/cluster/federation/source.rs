@@ -12,7 +12,7 @@ use stead_sys::clock;
 use stead_sys::error::ErrorKind;
 
 use super::{Federation, write_error};
-use crate::cluster::RpcError;
+use crate::RpcError;
 
 /// Maximum time that the query blocks.
 const MAX_WAIT: Duration = Duration::from_mins(1);

@@ -14,11 +14,11 @@ use stead_http::{Body, Hop};
 use stead_sys::error::{self, ErrorKind};
 
 use super::{Federation, decode, encode, lock};
-use crate::cluster::pki::region_trust;
-use crate::cluster::rpc::connection::{CallError, RpcConnection};
-use crate::cluster::rpc::forward;
-use crate::cluster::rpc::peers::PeerPool;
-use crate::cluster::{RpcError, full_body};
+use crate::pki::region_trust;
+use crate::rpc::connection::{CallError, RpcConnection};
+use crate::rpc::forward;
+use crate::rpc::peers::PeerPool;
+use crate::{RpcError, full_body};
 
 /// Marks a request that entered through a region with ACLs.
 pub(super) const ACL_HEADER: HeaderName = HeaderName::from_static("x-stead-origin-acl");

@@ -8,7 +8,7 @@ use super::bootstrap_expect::{BootstrapState, PeerHello};
 use super::keys::ClusterKeys;
 use super::local_server::LocalServer;
 use super::protocol::{LIVENESS_TIMEOUT, identify};
-use crate::cluster::RpcError;
+use crate::RpcError;
 
 /// Processes the hello of `other` and returns this server's own.
 pub(super) async fn handle_hello(

@@ -17,8 +17,8 @@ use stead_sys::tasks::CancellationToken;
 use super::bootstrap_expect::{BootstrapDecision, BootstrapState, PeerHello};
 use super::keys::ClusterKeys;
 use super::local_server::LocalServer;
-use crate::cluster::RpcError;
-use crate::cluster::rpc::server_addresses::ServerAddresses;
+use crate::RpcError;
+use crate::rpc::server_addresses::ServerAddresses;
 
 /// Delay between discovery rounds.
 const DISCOVERY_INTERVAL: Duration = Duration::from_millis(250);

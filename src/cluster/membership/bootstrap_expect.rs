@@ -29,7 +29,7 @@ pub(crate) struct PeerHello {
 
 /// A server's bootstrap mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum BootstrapState {
+pub enum BootstrapState {
     /// Waiting to bootstrap a cluster of `expect` servers.
     #[serde(rename = "Waits")]
     Expecting { expect: u64 },
@@ -46,7 +46,7 @@ pub(crate) enum BootstrapState {
 
 /// The servers discovered so far.
 #[derive(Debug, Clone)]
-pub(in crate::cluster) struct DiscoveredPeers {
+pub(crate) struct DiscoveredPeers {
     own: u64,
     expect: u64,
     known: BTreeMap<u64, Member>,
@@ -54,7 +54,7 @@ pub(in crate::cluster) struct DiscoveredPeers {
 
 /// A server's next bootstrap step.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::cluster) enum BootstrapDecision {
+pub(crate) enum BootstrapDecision {
     /// Bootstrap a cluster with these members.
     Bootstrap(BTreeMap<u64, Member>),
     /// Wait, for the given reason.
@@ -62,17 +62,17 @@ pub(in crate::cluster) enum BootstrapDecision {
 }
 
 impl DiscoveredPeers {
-    pub(in crate::cluster) fn new(own: u64, member: Member, expect: u64) -> Self {
+    pub fn new(own: u64, member: Member, expect: u64) -> Self {
         Self { own, expect, known: BTreeMap::from([(own, member)]) }
     }
 
-    pub(in crate::cluster) fn known(&self) -> &BTreeMap<u64, Member> {
+    pub fn known(&self) -> &BTreeMap<u64, Member> {
         &self.known
     }
 
     /// Merges the peers that another server knows. A server that returns without its data has a new
     /// ID at the same address.
-    pub(in crate::cluster) fn merge(&mut self, other: &PeerHello) {
+    pub fn merge(&mut self, other: &PeerHello) {
         if other.state == BootstrapState::Ephemeral {
             return;
         }
@@ -123,7 +123,7 @@ impl DiscoveredPeers {
 
     /// Decides on the next step from the responses of all known peers. With `expect` = 0 it never
     /// bootstraps.
-    pub(in crate::cluster) fn decide(&self, hellos: &[PeerHello]) -> BootstrapDecision {
+    pub fn decide(&self, hellos: &[PeerHello]) -> BootstrapDecision {
         let name = |id: u64| self.known.get(&id).map_or("?", |member| member.name.as_str());
         if let Some(reason) = hellos.iter().find_map(|other| self.conflict(other, name(other.id))) {
             return BootstrapDecision::Wait(reason);

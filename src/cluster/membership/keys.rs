@@ -11,13 +11,13 @@ use stead_sys::error::{self, ErrorKind};
 use super::bootstrap_expect::BootstrapState;
 use super::local_server::LocalServer;
 use super::protocol::{RPC_TIMEOUT, SHARE_KEY_PATH};
-use crate::cluster::RpcError;
-use crate::cluster::pki::ca::CertificateAuthority;
-use crate::cluster::pki::tls::Role;
+use crate::RpcError;
+use crate::pki::ca::CertificateAuthority;
+use crate::pki::tls::Role;
 
 /// The keyring and the CA of a server.
 #[derive(Debug, Clone)]
-pub(crate) struct ClusterKeys {
+pub struct ClusterKeys {
     pub keyring: Keyring,
     /// `None` if the operator supplies the certificates.
     pub authority: Option<Arc<CertificateAuthority>>,

@@ -7,12 +7,12 @@ use stead_sys::ids;
 
 use super::bootstrap_expect::{BootstrapState, DiscoveredPeers, PeerHello};
 use super::protocol::{HELLO_PATH, RPC_TIMEOUT};
-use crate::cluster::RpcError;
-use crate::cluster::rpc::peers::PeerPool;
+use crate::RpcError;
+use crate::rpc::peers::PeerPool;
 
 /// The server in this process. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
-pub(crate) struct LocalServer {
+pub struct LocalServer {
     pub(super) raft: RaftHandle,
     /// Random per-process ID. Distinguishes a cloned machine that has the same server ID.
     pub(super) process: Arc<str>,
@@ -26,12 +26,7 @@ pub(crate) struct LocalServer {
 
 impl LocalServer {
     /// `state` applies until the server is a member of a cluster.
-    pub(crate) fn new(
-        raft: RaftHandle,
-        member: Member,
-        state: BootstrapState,
-        peers: PeerPool,
-    ) -> Self {
+    pub fn new(raft: RaftHandle, member: Member, state: BootstrapState, peers: PeerPool) -> Self {
         let expect = match state {
             BootstrapState::Expecting { expect } => expect,
             BootstrapState::Joining => 0,

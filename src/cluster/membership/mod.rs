@@ -16,19 +16,19 @@ mod bootstrap_expect;
 mod keys;
 mod local_server;
 mod protocol;
-pub(crate) mod recovery_check;
+pub mod recovery_check;
 mod resize;
 mod server_health;
 
 use std::sync::Arc;
 
 use bootstrap::Bootstrapper;
-pub(crate) use bootstrap_expect::BootstrapState;
+pub use bootstrap_expect::BootstrapState;
 use bytes::Bytes;
 use futures::stream::BoxStream;
-pub(crate) use keys::ClusterKeys;
-pub(crate) use local_server::LocalServer;
-pub(in crate::cluster) use protocol::MEMBERSHIP_PREFIX;
+pub use keys::ClusterKeys;
+pub use local_server::LocalServer;
+pub(crate) use protocol::MEMBERSHIP_PREFIX;
 use protocol::{HEALTH_PATH, IDENTIFY_PATH, SHARE_KEY_PATH};
 use server_health::{HealthProblem, PeerHealth};
 use stead_http::middleware::forward::ResizeProgress;
@@ -38,14 +38,14 @@ use stead_server::Server;
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks::TaskSet;
 
-use crate::cluster::RpcError;
-use crate::cluster::pki::ca::CertificateAuthority;
-use crate::cluster::pki::tls::Role;
-use crate::cluster::rpc::server_addresses::ServerAddresses;
+use crate::RpcError;
+use crate::pki::ca::CertificateAuthority;
+use crate::pki::tls::Role;
+use crate::rpc::server_addresses::ServerAddresses;
 
 /// The membership operations of one server. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
-pub(crate) struct Membership {
+pub struct Membership {
     local: LocalServer,
     keys: ClusterKeys,
     bootstrapper: Bootstrapper,
@@ -54,17 +54,13 @@ pub(crate) struct Membership {
 
 impl Membership {
     /// `peer_addresses` receives the addresses of the other members.
-    pub(crate) fn new(
-        local: LocalServer,
-        keys: ClusterKeys,
-        peer_addresses: ServerAddresses,
-    ) -> Self {
+    pub fn new(local: LocalServer, keys: ClusterKeys, peer_addresses: ServerAddresses) -> Self {
         let bootstrapper = Bootstrapper::new(local.clone(), keys.clone(), peer_addresses);
         Self { local, keys, bootstrapper, health: PeerHealth::default() }
     }
 
     /// Starts peer discovery at the addresses in `seeds`, and the health probes.
-    pub(crate) fn spawn_loops(&self, server: &Server, seeds: Vec<String>, tasks: &TaskSet) {
+    pub fn spawn_loops(&self, server: &Server, seeds: Vec<String>, tasks: &TaskSet) {
         tasks.spawn("bootstrap", self.bootstrapper.clone().run(seeds, tasks.stop_token()));
         let (local, health) = (self.local.clone(), self.health.clone());
         let probes = server_health::watch(local, health, server.clone(), tasks.stop_token());
@@ -72,16 +68,12 @@ impl Membership {
     }
 
     /// Returns the built-in CA, or `None` if the operator supplies the certificates.
-    pub(crate) fn authority(&self) -> Option<&Arc<CertificateAuthority>> {
+    pub fn authority(&self) -> Option<&Arc<CertificateAuthority>> {
         self.keys.authority.as_ref()
     }
 
     /// Handles an RPC below [`MEMBERSHIP_PREFIX`] from another server.
-    pub(in crate::cluster) async fn handle(
-        &self,
-        path: &str,
-        body: &[u8],
-    ) -> Result<Bytes, RpcError> {
+    pub async fn handle(&self, path: &str, body: &[u8]) -> Result<Bytes, RpcError> {
         let invalid =
             |error: serde_json::Error| RpcError::new(ErrorKind::Invalid, error.to_string());
         let response = match path {
@@ -104,26 +96,22 @@ impl Membership {
     }
 
     /// Creates a join token. Returns it with the address to join.
-    pub(in crate::cluster) fn join_token(
-        &self,
-        role: Role,
-        until: Timestamp,
-    ) -> Result<(String, String), RpcError> {
+    pub fn join_token(&self, role: Role, until: Timestamp) -> Result<(String, String), RpcError> {
         Ok((self.keys.join_token(role, until)?, self.local.member.address.clone()))
     }
 
     /// Adds addresses to the discovery. Fails on a member of a working cluster.
-    pub(in crate::cluster) fn add_seeds(&self, addresses: Vec<String>) -> Result<(), RpcError> {
+    pub(crate) fn add_seeds(&self, addresses: Vec<String>) -> Result<(), RpcError> {
         self.bootstrapper.add_seeds(addresses)
     }
 
     /// Returns whether this server is a member of a working cluster.
-    pub(in crate::cluster) fn is_settled(&self) -> bool {
+    pub(crate) fn is_settled(&self) -> bool {
         self.bootstrapper.is_settled()
     }
 
     /// Changes the number of voters to `to`, and streams the progress.
-    pub(in crate::cluster) fn resize(
+    pub(crate) fn resize(
         &self,
         to: usize,
     ) -> BoxStream<'static, Result<ResizeProgress, NodeApiError>> {
@@ -131,12 +119,12 @@ impl Membership {
     }
 
     /// Returns the problem that this server, as leader, found on server `id`.
-    pub(in crate::cluster) fn peer_problem(&self, id: u64) -> Option<HealthProblem> {
+    pub(crate) fn peer_problem(&self, id: u64) -> Option<HealthProblem> {
         self.health.get(id)
     }
 
     /// Prepares a forced recovery and stops the agent.
-    pub(in crate::cluster) fn recover(&self) -> Result<(), RpcError> {
+    pub fn recover(&self) -> Result<(), RpcError> {
         recovery_check::request_recovery(&self.local, &self.keys.directory)
     }
 }

@@ -5,10 +5,10 @@
 use std::time::Duration;
 
 use super::bootstrap_expect::PeerHello;
-use crate::cluster::rpc::peers::PeerPool;
+use crate::rpc::peers::PeerPool;
 
 /// Path prefix of the membership RPCs.
-pub(in crate::cluster) const MEMBERSHIP_PREFIX: &str = "/founding/";
+pub(crate) const MEMBERSHIP_PREFIX: &str = "/founding/";
 /// Exchanges a `PeerHello`. A leader also admits the caller.
 pub(super) const HELLO_PATH: &str = "/founding/meet";
 /// Returns the recipient's `PeerHello`, without side effects.

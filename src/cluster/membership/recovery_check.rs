@@ -9,8 +9,8 @@ use stead_sys::error::{self, ErrorKind};
 use super::bootstrap_expect::BootstrapState;
 use super::local_server::LocalServer;
 use super::protocol::identify;
-use crate::cluster::RpcError;
-use crate::cluster::rpc::peers::PeerPool;
+use crate::RpcError;
+use crate::rpc::peers::PeerPool;
 
 /// Prepares a forced recovery and stops the agent. After a restart, this server is a
 /// single-server cluster.
@@ -45,7 +45,7 @@ pub(super) fn request_recovery(local: &LocalServer, directory: &Path) -> Result<
 
 /// Cancels the pending recovery in `directory` if enough peers are reachable again. They may have
 /// formed a quorum, and the recovery would discard writes that they acknowledged.
-pub(crate) async fn cancel_if_peers_returned(directory: &Path, peers: &PeerPool) {
+pub async fn cancel_if_peers_returned(directory: &Path, peers: &PeerPool) {
     let lost_peers = stead_raft::peers_to_remove(directory);
     let probes = lost_peers.iter().map(|(id, address)| async move {
         let found = identify(peers, address).await?;

@@ -17,7 +17,7 @@ use stead_sys::error::ErrorKind;
 
 use super::local_server::LocalServer;
 use super::server_health::{HealthReport, probe_with_peers, problem};
-use crate::cluster::RpcError;
+use crate::RpcError;
 
 /// Delay between probes while waiting.
 const RESIZE_POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -16,7 +16,7 @@ use stead_sys::tasks::CancellationToken;
 
 use super::local_server::LocalServer;
 use super::protocol::{HEALTH_PATH, RPC_TIMEOUT};
-use crate::cluster::RpcError;
+use crate::RpcError;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum clock difference to the leader. Certificates, node heartbeat TTLs and periodic jobs
@@ -39,7 +39,7 @@ pub(super) struct HealthReport {
 
 /// A problem of a server that is reachable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::cluster) enum HealthProblem {
+pub(crate) enum HealthProblem {
     /// The data disk is full or rejects writes.
     DiskFull,
     /// The clock is ahead of the leader's by this many nanoseconds (negative if behind).

@@ -52,7 +52,7 @@ pub(crate) enum CaError {
 }
 
 /// The CA certificate and its signing key.
-pub(crate) struct CertificateAuthority {
+pub struct CertificateAuthority {
     issuer: Issuer<'static, KeyPair>,
     certificate: String,
     key: String,
@@ -93,7 +93,7 @@ fn write(path: &Path, text: &str) -> Result<(), CaError> {
 
 impl CertificateAuthority {
     /// Loads the CA stored next to `files`. Returns `None` if this agent does not hold the CA key.
-    pub(crate) fn open(files: &TlsFiles) -> Result<Option<Self>, CaError> {
+    pub fn open(files: &TlsFiles) -> Result<Option<Self>, CaError> {
         let path = files.ca.with_file_name(CA_KEY_FILE);
         let read = |path: &Path| {
             std::fs::read_to_string(path).map_err(|error| CaError::File(path.to_owned(), error))
@@ -110,7 +110,7 @@ impl CertificateAuthority {
     }
 
     /// Creates a new CA and issues this server's certificate.
-    pub(crate) fn create(files: &TlsFiles, region: &str) -> Result<(), CaError> {
+    pub fn create(files: &TlsFiles, region: &str) -> Result<(), CaError> {
         let key = KeyPair::generate()?;
         let certificate = params()?.self_signed(&key)?.pem();
         let authority = Self::from_pem(certificate, key.serialize_pem())?;
@@ -126,7 +126,7 @@ impl CertificateAuthority {
     }
 
     /// Replaces this server's certificate with one for `region`, and keeps its key.
-    pub(crate) fn reissue(&self, files: &TlsFiles, region: &str) -> Result<(), CaError> {
+    pub fn reissue(&self, files: &TlsFiles, region: &str) -> Result<(), CaError> {
         let key = std::fs::read_to_string(&files.key);
         let key =
             KeyPair::from_pem(&key.map_err(|error| CaError::File(files.key.clone(), error))?)?;
@@ -134,12 +134,7 @@ impl CertificateAuthority {
     }
 
     /// Issues a certificate for `public_key`. Returns it in PEM, followed by the CA certificate.
-    pub(in crate::cluster) fn sign(
-        &self,
-        public_key: &[u8],
-        role: Role,
-        region: &str,
-    ) -> Result<String, CaError> {
+    pub fn sign(&self, public_key: &[u8], role: Role, region: &str) -> Result<String, CaError> {
         let name = format!("{}.{region}.nomad", name(role));
         let mut params = CertificateParams::new(vec![name.clone()])?;
         params.distinguished_name.push(DnType::CommonName, name);
@@ -154,12 +149,12 @@ impl CertificateAuthority {
         Ok(format!("{}{}", signed.pem(), self.certificate))
     }
 
-    pub(in crate::cluster) fn certificate(&self) -> &str {
+    pub fn certificate(&self) -> &str {
         &self.certificate
     }
 
     /// Returns the CA key in PEM, for sharing with a joining server.
-    pub(in crate::cluster) fn key(&self) -> &str {
+    pub fn key(&self) -> &str {
         &self.key
     }
 
@@ -176,11 +171,7 @@ impl CertificateAuthority {
     }
 
     /// Creates a join token for `role` that expires at `until`.
-    pub(in crate::cluster) fn token(
-        &self,
-        role: Role,
-        until: Timestamp,
-    ) -> Result<String, CaError> {
+    pub fn token(&self, role: Role, until: Timestamp) -> Result<String, CaError> {
         let hash = self.hash()?;
         let signed =
             [&hash[..], &until.0.to_be_bytes(), &[u8::from(role == Role::Server)]].concat();
@@ -189,7 +180,7 @@ impl CertificateAuthority {
     }
 
     /// Verifies a join token and returns the role it grants.
-    pub(in crate::cluster) fn check(&self, token: &str, now: Timestamp) -> Result<Role, CaError> {
+    pub fn check(&self, token: &str, now: Timestamp) -> Result<Role, CaError> {
         let bytes = BASE64URL_NOPAD.decode(token.trim().as_bytes()).unwrap_or_default();
         let (signed, mac) = bytes
             .split_at_checked(41)
@@ -207,31 +198,31 @@ impl CertificateAuthority {
 }
 
 /// Returns the role's name in certificates.
-pub(in crate::cluster) fn name(role: Role) -> &'static str {
+pub fn name(role: Role) -> &'static str {
     match role {
         Role::Server => "server",
         Role::Client => "client",
     }
 }
 
-pub(in crate::cluster) fn fingerprint(certificate: &CertificateDer<'_>) -> [u8; 32] {
+pub fn fingerprint(certificate: &CertificateDer<'_>) -> [u8; 32] {
     Sha256::digest(certificate).into()
 }
 
 /// Returns the CA hash in a join token, or `None` if the token is malformed.
-pub(crate) fn token_ca_hash(token: &str) -> Option<[u8; 32]> {
+pub fn token_ca_hash(token: &str) -> Option<[u8; 32]> {
     let bytes = BASE64URL_NOPAD.decode(token.trim().as_bytes()).ok()?;
     bytes.get(..32)?.try_into().ok()
 }
 
 /// Returns whether the token was issued by a different CA than the one in `files`.
-pub(crate) fn is_from_another_ca(token: &str, files: &TlsFiles) -> bool {
+pub fn is_from_another_ca(token: &str, files: &TlsFiles) -> bool {
     let known = CertificateDer::from_pem_file(&files.ca).ok().map(|known| fingerprint(&known));
     known.is_some() && token_ca_hash(token).is_some_and(|hash| Some(hash) != known)
 }
 
 /// An agent's certificates and keys, in PEM.
-pub(in crate::cluster) struct PemBundle<'a> {
+pub(crate) struct PemBundle<'a> {
     pub ca_cert: &'a str,
     /// Present only on servers.
     pub ca_key: Option<&'a str>,
@@ -241,7 +232,7 @@ pub(in crate::cluster) struct PemBundle<'a> {
 
 /// Stores `bundle` in `files`. The agent's certificate is removed first and written last, so its
 /// presence means that the set is complete.
-pub(in crate::cluster) fn store(files: &TlsFiles, bundle: &PemBundle<'_>) -> Result<(), CaError> {
+pub fn store(files: &TlsFiles, bundle: &PemBundle<'_>) -> Result<(), CaError> {
     let dir = files.ca.parent().unwrap_or_else(|| Path::new("/"));
     std::fs::create_dir_all(dir).map_err(|error| CaError::File(dir.to_owned(), error))?;
     match std::fs::remove_file(&files.cert) {
@@ -259,7 +250,7 @@ pub(in crate::cluster) fn store(files: &TlsFiles, bundle: &PemBundle<'_>) -> Res
 }
 
 /// Replaces the agent's certificate with a renewed one for the same key.
-pub(in crate::cluster) fn store_renewed(files: &TlsFiles, own: &str) -> Result<(), CaError> {
+pub(crate) fn store_renewed(files: &TlsFiles, own: &str) -> Result<(), CaError> {
     write(&files.cert, own)
 }
 

@@ -28,12 +28,12 @@ use tokio_rustls::TlsConnector;
 
 use super::ca::{self, CertificateAuthority, PemBundle};
 use super::tls::{Role, TlsFiles};
-use crate::cluster::rpc::connection::{DIAL_TIMEOUT, connect, with_timeout};
-use crate::cluster::{ALPN_FORWARD, ErrorBody, RpcError, full_body};
+use crate::rpc::connection::{DIAL_TIMEOUT, connect, with_timeout};
+use crate::{ALPN_FORWARD, ErrorBody, RpcError, full_body};
 
-pub(in crate::cluster) const ENROLL_PATH: &str = "/join";
+pub(crate) const ENROLL_PATH: &str = "/join";
 /// Size limit of the request and the response.
-pub(in crate::cluster) const MAX_MESSAGE_BYTES: usize = 64 * 1024;
+pub(crate) const MAX_MESSAGE_BYTES: usize = 64 * 1024;
 
 /// Request for a first certificate.
 #[derive(Serialize, Deserialize)]
@@ -55,10 +55,7 @@ struct EnrollResponse {
 }
 
 /// Handles an `EnrollRequest`.
-pub(in crate::cluster) fn handle(
-    authority: Option<&CertificateAuthority>,
-    body: &[u8],
-) -> Result<Vec<u8>, RpcError> {
+pub fn handle(authority: Option<&CertificateAuthority>, body: &[u8]) -> Result<Vec<u8>, RpcError> {
     let rpc_error = |kind, reason: String| RpcError::new(kind, reason);
     let authority = authority.ok_or_else(no_ca_error)?;
     let request: EnrollRequest =
@@ -83,21 +80,21 @@ pub(in crate::cluster) fn handle(
     serde_json::to_vec(&response).map_err(|e| rpc_error(ErrorKind::Internal, e.to_string()))
 }
 
-pub(in crate::cluster) fn no_ca_error() -> RpcError {
+pub(crate) fn no_ca_error() -> RpcError {
     let text = "this server uses operator-supplied certificates and cannot issue new ones";
     RpcError::new(ErrorKind::Invalid, text)
 }
 
 /// The certificate that an agent requests, and the join token that authorizes it.
 #[derive(Clone, Copy)]
-pub(crate) struct Enrollment<'a> {
+pub struct Enrollment<'a> {
     pub token: &'a str,
     pub is_server: bool,
     pub region: &'a str,
 }
 
 /// Obtains a certificate from the server at `address` and stores it in `files`.
-pub(crate) async fn enroll(
+pub async fn enroll(
     files: &TlsFiles,
     address: &str,
     Enrollment { token, is_server, region }: Enrollment<'_>,

@@ -26,7 +26,7 @@ pub(super) fn encode(certificate: &CertificateDer<'_>) -> String {
 }
 
 /// Returns a verifier that trusts exactly these encoded CA certificates.
-pub(in crate::cluster) fn verifier(authorities: &[String]) -> Option<Arc<dyn ServerCertVerifier>> {
+pub fn verifier(authorities: &[String]) -> Option<Arc<dyn ServerCertVerifier>> {
     let mut roots = RootCertStore::empty();
     for authority in authorities {
         roots.add(STANDARD.decode(authority).ok()?.into()).ok()?;
@@ -39,16 +39,16 @@ pub(in crate::cluster) fn verifier(authorities: &[String]) -> Option<Arc<dyn Ser
 
 /// The unverified certificates of a peer that holds the key of the first.
 #[derive(Debug, Clone)]
-pub(in crate::cluster) struct PeerChain(Vec<CertificateDer<'static>>);
+pub(crate) struct PeerChain(Vec<CertificateDer<'static>>);
 
 impl PeerChain {
     /// Returns the chain of a completed handshake.
-    pub(in crate::cluster) fn of(connection: &CommonState) -> Self {
+    pub fn of(connection: &CommonState) -> Self {
         Self(connection.peer_certificates().unwrap_or_default().to_vec())
     }
 
     /// Returns whether one of `authorities` certifies the peer as a server of `region`.
-    pub(in crate::cluster) fn is_server_of(&self, region: &str, authorities: &[String]) -> bool {
+    pub(crate) fn is_server_of(&self, region: &str, authorities: &[String]) -> bool {
         let verified = || {
             let (leaf, intermediates) = self.0.split_first()?;
             let name = ServerName::try_from(format!("server.{region}.nomad")).ok()?;
@@ -61,7 +61,7 @@ impl PeerChain {
     }
 
     /// Returns the encoded CA certificate whose hash is in a join token, if the peer sent it.
-    pub(in crate::cluster) fn authority_with_hash(&self, hash: [u8; 32]) -> Option<String> {
+    pub(crate) fn authority_with_hash(&self, hash: [u8; 32]) -> Option<String> {
         self.0.iter().skip(1).find(|it| ca::fingerprint(it) == hash).map(encode)
     }
 }
@@ -69,10 +69,10 @@ impl PeerChain {
 /// Checks only that the peer holds its certificate's key. Nothing may be trusted or disclosed
 /// before [`PeerChain::is_server_of`] has succeeded.
 #[derive(Debug)]
-pub(in crate::cluster) struct KeyPossession(WebPkiSupportedAlgorithms);
+pub(crate) struct KeyPossession(WebPkiSupportedAlgorithms);
 
 impl KeyPossession {
-    pub(in crate::cluster) fn new() -> Self {
+    pub fn new() -> Self {
         Self(rustls::crypto::ring::default_provider().signature_verification_algorithms)
     }
 }

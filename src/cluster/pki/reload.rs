@@ -13,7 +13,7 @@ use super::tls::TlsError;
 type ModTimes = Vec<Option<SystemTime>>;
 
 /// A value built from certificate files and rebuilt when they change.
-pub(crate) struct Reloading<T> {
+pub struct Reloading<T> {
     /// Held while the files are read, so that only one connection reloads them.
     loaded: Mutex<Loaded<T>>,
 }
@@ -33,7 +33,7 @@ struct Loaded<T> {
 impl<T: Clone> Reloading<T> {
     /// Builds the value with `read`. The first load must succeed. A later failure is logged and
     /// keeps the previous value.
-    pub(crate) fn open<'a>(
+    pub fn open<'a>(
         paths: impl IntoIterator<Item = &'a PathBuf>,
         read: impl Fn() -> Result<T, TlsError> + Send + Sync + 'static,
     ) -> Result<Self, TlsError> {
@@ -44,13 +44,13 @@ impl<T: Clone> Reloading<T> {
     }
 
     /// Switches to the files and the value of `other`.
-    pub(crate) fn replace(&self, other: &Self) {
+    pub fn replace(&self, other: &Self) {
         let other = other.loaded.lock().unwrap_or_else(PoisonError::into_inner).clone();
         *self.loaded.lock().unwrap_or_else(PoisonError::into_inner) = other;
     }
 
     /// Returns the current value, reloading it first if a file changed. Costs one `stat` per file.
-    pub(crate) fn current(&self) -> T {
+    pub fn current(&self) -> T {
         let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
         let mod_times = mod_times(&loaded.paths);
         if loaded.times != mod_times {

@@ -18,10 +18,10 @@ use x509_parser::parse_x509_certificate;
 use super::ca::{self, CaError, CertificateAuthority};
 use super::enroll;
 use super::tls::{Role, TlsFiles, certificates};
-use crate::cluster::rpc::server_picker::ServerPicker;
-use crate::cluster::{RpcError, removal};
+use crate::rpc::server_picker::ServerPicker;
+use crate::{RpcError, removal};
 
-pub(in crate::cluster) const RENEW_PATH: &str = "/renew";
+pub(crate) const RENEW_PATH: &str = "/renew";
 /// Remaining validity at which a certificate is renewed. An agent that was off for months can still
 /// connect.
 const RENEW_BEFORE_EXPIRY: Duration = Duration::from_hours(24 * 240);
@@ -45,7 +45,7 @@ struct RenewRequest {
 
 /// Handles a `RenewRequest`. The new certificate has the caller's current role. `caller_key` is the
 /// fingerprint of a client's key. A certificate for another key would outlast the client's removal.
-pub(in crate::cluster) fn handle(
+pub fn handle(
     authority: Option<&CertificateAuthority>,
     role: Role,
     caller_key: Option<&str>,
@@ -67,7 +67,7 @@ pub(in crate::cluster) fn handle(
 
 /// Issuer of the renewed certificate.
 #[derive(Debug)]
-pub(crate) enum Signer {
+pub enum Signer {
     /// This agent, which is a server.
     Local(Arc<CertificateAuthority>),
     /// A remote server.
@@ -76,7 +76,7 @@ pub(crate) enum Signer {
 
 /// Renews this agent's certificate.
 #[derive(Debug)]
-pub(crate) struct CertRenewer {
+pub struct CertRenewer {
     pub files: TlsFiles,
     pub region: String,
     pub signer: Signer,
@@ -84,7 +84,7 @@ pub(crate) struct CertRenewer {
 
 impl CertRenewer {
     /// Checks the expiry until `stop`, doubling the interval up to one day.
-    pub(crate) async fn run(self, stop: CancellationToken) {
+    pub async fn run(self, stop: CancellationToken) {
         let mut interval = INITIAL_CHECK_INTERVAL;
         loop {
             let is_fresh = valid_for(&self.files.cert) > RENEW_BEFORE_EXPIRY;
@@ -149,13 +149,13 @@ impl From<CaError> for RpcError {
 }
 
 /// Like [`time_left`], but treats an unreadable certificate as expired.
-pub(crate) fn valid_for(cert: &Path) -> Duration {
+pub fn valid_for(cert: &Path) -> Duration {
     time_left(cert).unwrap_or_default()
 }
 
 /// Returns the remaining validity of the certificate in `cert`, or `None` if the file has no valid
 /// certificate.
-pub(crate) fn time_left(cert: &Path) -> Option<Duration> {
+pub fn time_left(cert: &Path) -> Option<Duration> {
     let chain = certificates(cert).ok()?;
     let (_, leaf) = parse_x509_certificate(chain.first()?).ok()?;
     let end = leaf.validity().not_after.timestamp().saturating_mul(1_000_000_000);

@@ -21,7 +21,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::region_trust::{self, KeyPossession};
 use super::reload::Reloading;
-use crate::cluster::{ALPN_FORWARD, ALPN_REGION, ALPN_REVERSE, RpcError};
+use crate::{ALPN_FORWARD, ALPN_REGION, ALPN_REVERSE, RpcError};
 
 /// Paths of the PEM files for mutual TLS between agents.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,7 +46,7 @@ impl TlsFiles {
 
 /// Failure to load the TLS configuration.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum TlsError {
+pub enum TlsError {
     /// A file is unreadable or lacks the expected PEM section.
     #[error("tls: `{}`: failed to read {what} in PEM format", path.display())]
     File {
@@ -92,7 +92,7 @@ pub(crate) enum TlsError {
 
 /// The role that a certificate grants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::cluster) enum Role {
+pub enum Role {
     /// May make every call.
     Server,
     /// May make node calls and forward API requests, which are subject to ACLs if those are
@@ -102,7 +102,7 @@ pub(in crate::cluster) enum Role {
 
 /// This agent's TLS configuration for RPC.
 #[derive(Clone)]
-pub(crate) struct Tls {
+pub struct Tls {
     configs: Arc<Reloading<TlsConfigs>>,
     names: RoleNames,
     files: Arc<TlsFiles>,
@@ -229,14 +229,14 @@ impl std::fmt::Debug for Tls {
 
 impl Tls {
     /// Loads the files and checks that the certificate matches the agent's region and role.
-    pub(crate) fn load(files: &TlsFiles, region: &str, is_server: bool) -> Result<Self, TlsError> {
+    pub fn load(files: &TlsFiles, region: &str, is_server: bool) -> Result<Self, TlsError> {
         let own = certificates(&files.cert)?;
         check_role(&RoleNames::for_region(region)?, &own, files, region, is_server)?;
         Self::unchecked(files, region)
     }
 
     /// Loads the files without checking the certificate's names.
-    pub(in crate::cluster) fn unchecked(files: &TlsFiles, region: &str) -> Result<Self, TlsError> {
+    pub fn unchecked(files: &TlsFiles, region: &str) -> Result<Self, TlsError> {
         let names = RoleNames::for_region(region)?;
         let files = Arc::new(files.clone());
         let read = Arc::clone(&files);
@@ -246,17 +246,17 @@ impl Tls {
     }
 
     /// Uses the files of `other` for new connections.
-    pub(crate) fn replace(&self, other: &Self) {
+    pub fn replace(&self, other: &Self) {
         self.configs.replace(&other.configs);
     }
 
-    pub(in crate::cluster) fn acceptor(&self) -> TlsAcceptor {
+    pub fn acceptor(&self) -> TlsAcceptor {
         self.configs.current().acceptor
     }
 
     /// Returns the acceptor for connections from other regions, which leaves the verification of
     /// the certificate to the caller.
-    pub(in crate::cluster) fn region_acceptor(&self) -> Result<TlsAcceptor, rustls::Error> {
+    pub(crate) fn region_acceptor(&self) -> Result<TlsAcceptor, rustls::Error> {
         let own = Arc::clone(&self.acceptor().config().cert_resolver);
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let mut config = ServerConfig::builder_with_provider(provider)
@@ -269,7 +269,7 @@ impl Tls {
 
     /// Returns a configuration whose outbound calls go to the servers of a federated region. They
     /// are verified by `verifier`, or else with this cluster's CA.
-    pub(in crate::cluster) fn for_region(
+    pub(crate) fn for_region(
         &self,
         region: &str,
         verifier: Option<Arc<dyn ServerCertVerifier>>,
@@ -279,12 +279,12 @@ impl Tls {
     }
 
     /// Returns this cluster's CA certificates, encoded for other regions.
-    pub(in crate::cluster) fn authorities(&self) -> Vec<String> {
+    pub(crate) fn authorities(&self) -> Vec<String> {
         self.configs.current().authorities.to_vec()
     }
 
     /// Returns the connector for outbound calls.
-    pub(in crate::cluster) fn forward(&self) -> TlsConnector {
+    pub fn forward(&self) -> TlsConnector {
         let connector = self.configs.current().forward;
         let Target::Region(verifier) = &self.target else { return connector };
         let mut config = ClientConfig::clone(connector.config());
@@ -298,20 +298,17 @@ impl Tls {
     }
 
     /// Returns the connector for reverse connections.
-    pub(in crate::cluster) fn reverse(&self) -> TlsConnector {
+    pub fn reverse(&self) -> TlsConnector {
         self.configs.current().reverse
     }
 
     /// Returns the name in every server certificate.
-    pub(in crate::cluster) fn server_name(&self) -> ServerName<'static> {
+    pub fn server_name(&self) -> ServerName<'static> {
         self.names.server.clone()
     }
 
     /// Returns the role of a peer whose certificate the handshake has verified.
-    pub(in crate::cluster) fn role(
-        &self,
-        certificate: Option<&CertificateDer<'_>>,
-    ) -> Result<Role, RpcError> {
+    pub fn role(&self, certificate: Option<&CertificateDer<'_>>) -> Result<Role, RpcError> {
         let role = match certificate {
             Some(certificate) => self.names.role(certificate),
             None => Err("no client certificate was presented".to_owned()),
@@ -324,11 +321,7 @@ impl Tls {
     }
 
     /// Explains a failed handshake with `remote`.
-    pub(in crate::cluster) fn handshake_error(
-        &self,
-        remote: &str,
-        error: &std::io::Error,
-    ) -> RpcError {
+    pub(crate) fn handshake_error(&self, remote: &str, error: &std::io::Error) -> RpcError {
         let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
         let denied =
             |text: String| RpcError::new(ErrorKind::Denied, format!("{remote}: TLS: {text}"));
@@ -377,7 +370,7 @@ impl Tls {
 
     /// Explains why a connection to `remote` closed. TLS 1.3 rejects a client certificate only
     /// after the client has finished the handshake, and HTTP/2 preserves only the alert's text.
-    pub(in crate::cluster) fn close_error(&self, remote: &str, text: &str) -> RpcError {
+    pub(crate) fn close_error(&self, remote: &str, text: &str) -> RpcError {
         if !text.contains("received fatal alert") {
             return RpcError::unavailable(format!("{remote}: {text}"));
         }
@@ -411,7 +404,7 @@ fn check_role(
 }
 
 /// Loads a certificate chain and its private key.
-pub(crate) fn certified_key(cert: &Path, key: &Path) -> Result<CertifiedKey, TlsError> {
+pub fn certified_key(cert: &Path, key: &Path) -> Result<CertifiedKey, TlsError> {
     let text = text_file::read_pem(key).map_err(pem::Error::Io);
     let secret = text
         .and_then(|text| PrivateKeyDer::from_pem_slice(&text))
@@ -423,7 +416,7 @@ pub(crate) fn certified_key(cert: &Path, key: &Path) -> Result<CertifiedKey, Tls
 }
 
 /// Loads all CA certificates in a file. There are two during a CA rotation.
-pub(crate) fn load_ca_roots(path: &Path) -> Result<RootCertStore, TlsError> {
+pub fn load_ca_roots(path: &Path) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(path)? {
         roots.add(certificate).map_err(|error| TlsError::Authority(path.to_owned(), error))?;
@@ -431,9 +424,7 @@ pub(crate) fn load_ca_roots(path: &Path) -> Result<RootCertStore, TlsError> {
     Ok(roots)
 }
 
-pub(in crate::cluster) fn certificates(
-    path: &Path,
-) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let handshake_error =
         |source| TlsError::File { path: path.to_owned(), what: "certificates", source };
     let text = text_file::read_pem(path).map_err(pem::Error::Io).map_err(handshake_error)?;

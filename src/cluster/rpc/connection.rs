@@ -21,18 +21,18 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
-use crate::cluster::pki::tls::Tls;
-use crate::cluster::{Body, ErrorBody, RpcError, full_body};
+use crate::pki::tls::Tls;
+use crate::{Body, ErrorBody, RpcError, full_body};
 
 /// Interval between HTTP/2 pings on an idle connection.
-pub(in crate::cluster) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
+pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// Time the remote end has to acknowledge a ping.
-pub(in crate::cluster) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time sent data may stay unacknowledged before the connection closes (`TCP_USER_TIMEOUT`,
 /// tcp(7)). The kernel's default is about 15 minutes.
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(4);
 /// Timeout of each step of connecting: TCP, TLS and HTTP/2.
-pub(in crate::cluster) const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay before starting another concurrent TCP connect. The kernel retransmits a SYN only after 1,
 /// 3 and 7 seconds, and a partition may heal much sooner.
 const CONNECT_ATTEMPT_DELAY: Duration = Duration::from_millis(500);
@@ -40,10 +40,10 @@ const CONNECT_ATTEMPT_DELAY: Duration = Duration::from_millis(500);
 /// its job.
 const MAX_SERVER_RESPONSE_BYTES: usize = 256 * 1024 * 1024;
 /// HTTP/2 flow-control window of one stream.
-pub(in crate::cluster) const STREAM_WINDOW: u32 = 1024 * 1024;
+pub(crate) const STREAM_WINDOW: u32 = 1024 * 1024;
 /// HTTP/2 flow-control window of the connection. It is the maximum, so that a stalled reader cannot
 /// block other streams.
-pub(in crate::cluster) const CONNECTION_WINDOW: u32 = i32::MAX as u32;
+pub(crate) const CONNECTION_WINDOW: u32 = i32::MAX as u32;
 /// Time to wait for the connection's close reason after a call fails.
 const CLOSE_REASON_TIMEOUT: Duration = Duration::from_millis(200);
 
@@ -62,7 +62,7 @@ pub(crate) struct RpcConnection {
 
 /// A request that received no response.
 #[derive(Debug)]
-pub(in crate::cluster) struct CallError {
+pub(crate) struct CallError {
     pub error: RpcError,
     /// Whether the request was sent. If so, the remote end may have processed it.
     pub was_sent: bool,
@@ -70,7 +70,7 @@ pub(in crate::cluster) struct CallError {
 
 /// The remote end of a connection.
 #[derive(Debug, Clone)]
-pub(in crate::cluster) struct RemoteEnd {
+pub(crate) struct RemoteEnd {
     /// Name for errors, such as `server at 10.0.0.1:4647`.
     pub name: String,
     /// Size limit of a buffered response.
@@ -79,11 +79,7 @@ pub(in crate::cluster) struct RemoteEnd {
 
 impl RpcConnection {
     /// Connects to a server.
-    pub(in crate::cluster) async fn dial(
-        address: &str,
-        tls: &Tls,
-        tasks: &TaskSet,
-    ) -> Result<Self, RpcError> {
+    pub async fn dial(address: &str, tls: &Tls, tasks: &TaskSet) -> Result<Self, RpcError> {
         let remote = format!("server at {address}");
         let stream = connect(address).await?;
         let tls_stream = tls.forward().connect(tls.server_name(), stream);
@@ -94,7 +90,7 @@ impl RpcConnection {
     }
 
     /// Starts an HTTP/2 client on an established stream.
-    pub(in crate::cluster) async fn from_stream(
+    pub(crate) async fn from_stream(
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         RemoteEnd { name: remote, max_bytes }: RemoteEnd,
         tls: &Tls,
@@ -134,21 +130,21 @@ impl RpcConnection {
     }
 
     /// Renames the remote end once it has identified itself.
-    pub(in crate::cluster) fn with_name(self, name: String) -> Self {
+    pub(crate) fn with_name(self, name: String) -> Self {
         Self { remote: name.into(), ..self }
     }
 
     /// Returns when the connection was established.
-    pub(in crate::cluster) fn established(&self) -> Instant {
+    pub(crate) fn established(&self) -> Instant {
         self.established
     }
 
-    pub(in crate::cluster) fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         self.sender.is_closed() || self.close_reason.borrow().is_some()
     }
 
     /// Waits until the connection closes and returns the reason.
-    pub(in crate::cluster) async fn closed(&self) -> RpcError {
+    pub(crate) async fn closed(&self) -> RpcError {
         let mut close_reason = self.close_reason.clone();
         let close_reason = close_reason.wait_for(Option::is_some).await;
         let reason = close_reason.ok().and_then(|reason| reason.clone());
@@ -157,7 +153,7 @@ impl RpcConnection {
     }
 
     /// Sends a JSON request and decodes the buffered JSON response.
-    pub(in crate::cluster) async fn call<Q: Serialize + Sync, A: DeserializeOwned>(
+    pub async fn call<Q: Serialize + Sync, A: DeserializeOwned>(
         &self,
         path: &str,
         request: &Q,
@@ -175,12 +171,7 @@ impl RpcConnection {
     }
 
     /// Sends a raw body and buffers the response.
-    pub(in crate::cluster) async fn send(
-        &self,
-        path: &str,
-        body: Body,
-        timeout: Duration,
-    ) -> Result<Bytes, RpcError> {
+    pub async fn send(&self, path: &str, body: Body, timeout: Duration) -> Result<Bytes, RpcError> {
         let exchange = async {
             let response = self.post(path, body).await?;
             let is_success = response.status().is_success();
@@ -207,7 +198,7 @@ impl RpcConnection {
     }
 
     /// Sends a request unchanged and returns the streaming response.
-    pub(in crate::cluster) async fn send_request(
+    pub(crate) async fn send_request(
         &self,
         request: Request<Body>,
     ) -> Result<Response<Incoming>, CallError> {
@@ -227,7 +218,7 @@ impl RpcConnection {
     }
 
     /// Returns whether both handles refer to the same connection.
-    pub(in crate::cluster) fn same_connection(&self, remote: &Self) -> bool {
+    pub(crate) fn same_connection(&self, remote: &Self) -> bool {
         self.close_reason.same_channel(&remote.close_reason)
     }
 
@@ -249,10 +240,7 @@ fn transport_error(remote: &str, error: &hyper::Error) -> RpcError {
 }
 
 /// Buffers a body of at most `max_bytes`.
-pub(in crate::cluster) async fn collect(
-    body: Incoming,
-    max_bytes: usize,
-) -> Result<Bytes, RpcError> {
+pub async fn collect(body: Incoming, max_bytes: usize) -> Result<Bytes, RpcError> {
     let limited = http_body_util::Limited::new(body, max_bytes);
     let collected = limited.collect().await;
     collected.map(http_body_util::Collected::to_bytes).map_err(|error| {
@@ -265,7 +253,7 @@ pub(in crate::cluster) async fn collect(
 }
 
 /// Opens a TCP connection to `host:port`.
-pub(in crate::cluster) async fn connect(address: &str) -> Result<TcpStream, RpcError> {
+pub async fn connect(address: &str) -> Result<TcpStream, RpcError> {
     let remote = format!("server at {address}");
     let stream = with_timeout(&remote, DIAL_TIMEOUT, connect_staggered(address)).await?;
     let stream = stream
@@ -293,7 +281,7 @@ async fn connect_staggered(address: &str) -> std::io::Result<TcpStream> {
 }
 
 /// Fails with an error that names the operation if `future` does not complete within `timeout`.
-pub(in crate::cluster) async fn with_timeout<T>(
+pub(crate) async fn with_timeout<T>(
     label: &str,
     timeout: Duration,
     future: impl Future<Output = T>,

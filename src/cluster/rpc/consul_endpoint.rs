@@ -9,18 +9,18 @@ use stead_server::consul::Caller;
 use stead_server::{Server, ServerError};
 
 use super::node_endpoint::NodeCredentials;
-use crate::cluster::bridge_subnets;
+use crate::bridge_subnets;
 
 /// Blocking query of the catalog or the keys.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::cluster) struct ConsulRequest {
+pub(crate) struct ConsulRequest {
     pub proof: NodeCredentials,
     pub request: Request,
     pub after: Index,
 }
 
 /// Answers a query for `node`, which is empty for an agent without a client.
-pub(crate) async fn read(
+pub async fn read(
     server: &Server,
     node: &NodeId,
     request: &Request,

@@ -1,7 +1,14 @@
-//! The RPC with which a node calls a feature of the leader, such as the mesh or Connect.
+//! The RPCs with which a node calls a feature of the servers: one for the `node-call/…` routes, and
+//! those that a feature defines itself.
+
+use std::fmt;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use http_body_util::BodyExt as _;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use stead_http::{Body, Hop, Router};
@@ -9,24 +16,82 @@ use stead_model::NodeId;
 use stead_server::Server;
 use stead_sys::error::ErrorKind;
 
-use super::node_endpoint::{authenticate, decode};
-use crate::cluster::RpcError;
-use crate::cluster::ingress::rpc::IngressRequest;
+use super::node_endpoint::{NodeCredentials, authenticate, decode, encode};
+use crate::RpcError;
 
 /// The method that takes a [`FeatureCall`].
-pub(crate) const METHOD: &str = "feature";
+pub const METHOD: &str = "feature";
 const MAX_PATH_BYTES: usize = 64;
+
+/// The body of each of these RPCs.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct NodeRequest<T> {
+    pub proof: NodeCredentials,
+    pub request: T,
+}
+
+/// The server that serves a [`NodeMethod`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ServedBy {
+    Leader,
+    /// The one that receives the call.
+    AnyServer,
+}
+
+type Reply = BoxFuture<'static, Result<Bytes, RpcError>>;
+type Handler = dyn Fn(&Server, &Bytes) -> Result<Reply, RpcError> + Send + Sync;
+
+/// An RPC of a feature that has no HTTP route, so that only nodes can call it. Cheap to clone.
+#[derive(Clone)]
+pub struct NodeMethod {
+    pub(super) name: &'static str,
+    pub(super) served_by: ServedBy,
+    handler: Arc<Handler>,
+}
+
+impl fmt::Debug for NodeMethod {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NodeMethod").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+impl NodeMethod {
+    /// `serve` receives the server, the authenticated node and its request.
+    pub fn new<T, R, F>(
+        name: &'static str,
+        served_by: ServedBy,
+        serve: impl Fn(Server, NodeId, T) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        T: DeserializeOwned,
+        R: Serialize,
+        F: Future<Output = Result<R, RpcError>> + Send + 'static,
+    {
+        let handler = move |server: &Server, body: &Bytes| {
+            let NodeRequest { proof, request } = decode(body)?;
+            authenticate(server, &proof)?;
+            Ok(serve(server.clone(), proof.node, request).map(|reply| encode(&reply?)).boxed())
+        };
+        Self { name, served_by, handler: Arc::new(handler) }
+    }
+
+    pub(super) async fn handle(&self, server: &Server, body: &Bytes) -> Result<Bytes, RpcError> {
+        let reply = (self.handler)(server, body)?;
+        reply.await
+    }
+}
 
 /// A request for `PUT /v1/node-call/<path>`.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct FeatureCall {
+pub struct FeatureCall {
     /// Lowercase letters, `-` and `/`.
     pub path: String,
     pub body: Value,
 }
 
 /// Returns the part of the request's URI that follows `/v1/`.
-pub(crate) fn route(path: &str, caller: &NodeId) -> String {
+pub fn route(path: &str, caller: &NodeId) -> String {
     let caller: String = form_urlencoded::byte_serialize(caller.as_str().as_bytes()).collect();
     format!("node-call/{path}?caller={caller}")
 }
@@ -37,7 +102,7 @@ pub(super) async fn handle(
     routes: &Router,
     body: &Bytes,
 ) -> Result<Bytes, RpcError> {
-    let IngressRequest::<FeatureCall> { proof, request: call } = decode(body)?;
+    let NodeRequest::<FeatureCall> { proof, request: call } = decode(body)?;
     authenticate(server, &proof)?;
     // The request runs with all permissions, so the path must not reach another route or caller.
     let is_plain = |byte: u8| byte.is_ascii_lowercase() || matches!(byte, b'-' | b'/');

@@ -27,10 +27,10 @@ use super::node_conns::NodeConnections;
 use super::server_addresses::ServerAddresses;
 use super::server_picker::ServerPicker;
 use super::websocket_proxy::PendingUpgrade;
-use crate::cluster::RpcError;
-use crate::cluster::federation::Federation;
-use crate::cluster::membership::Membership;
-use crate::cluster::pki::tls::Role;
+use crate::RpcError;
+use crate::federation::Federation;
+use crate::membership::Membership;
+use crate::pki::tls::Role;
 
 /// Time a deposed leader has to report the outcome of a write.
 const DEPOSED_LEADER_GRACE: Duration = Duration::from_millis(500);
@@ -51,7 +51,7 @@ const HOP_BY_HOP_HEADERS: [HeaderName; 6] = [
 
 /// Implements request forwarding and cluster operations for the HTTP API.
 #[derive(Debug)]
-pub(crate) struct RpcForwarder {
+pub struct RpcForwarder {
     /// Route to the servers.
     pub picker: ServerPicker,
     /// Reverse connections to this server.
@@ -220,7 +220,7 @@ impl RpcForwarder {
 }
 
 /// Sends an API request, and returns the streamed response or proxies the WebSocket.
-pub(in crate::cluster) async fn send(
+pub async fn send(
     conn: &RpcConnection,
     hop: Hop,
     request: Request<stead_http::Body>,
@@ -261,7 +261,7 @@ fn uri_for_hop(hop: Hop, uri: &Uri) -> Uri {
 }
 
 /// Returns the hop named in the request's authority.
-pub(in crate::cluster) fn hop(uri: &Uri) -> Hop {
+pub(crate) fn hop(uri: &Uri) -> Hop {
     let named = HOP_NAMES.iter().find(|(_, name)| uri.host() == Some(*name));
     named.map_or(Hop::Server, |(hop, _)| *hop)
 }

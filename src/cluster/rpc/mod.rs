@@ -2,20 +2,20 @@
 //! nodes.
 
 pub(super) mod connection;
-pub(crate) mod consul_endpoint;
-pub(crate) mod feature_endpoint;
-pub(crate) mod forward;
-pub(crate) mod node_conns;
-pub(crate) mod node_endpoint;
-pub(crate) mod peers;
-pub(crate) mod registration_status;
+pub mod consul_endpoint;
+pub mod feature_endpoint;
+pub mod forward;
+pub mod node_conns;
+pub mod node_endpoint;
+pub mod peers;
+pub mod registration_status;
 pub(super) mod reject_log;
-pub(crate) mod remote_upstream;
-pub(crate) mod reverse;
-pub(crate) mod server;
-pub(crate) mod server_addresses;
-pub(crate) mod server_picker;
+pub mod remote_upstream;
+pub mod reverse;
+pub mod server;
+pub mod server_addresses;
+pub mod server_picker;
 pub(super) mod unreachable_since;
-pub(crate) mod vault_endpoint;
-pub(crate) mod watch_endpoint;
+pub mod vault_endpoint;
+pub mod watch_endpoint;
 pub(super) mod websocket_proxy;

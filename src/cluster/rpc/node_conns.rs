@@ -20,7 +20,7 @@ struct Entry {
 
 /// Reverse connections by node. Cheap to clone; clones share state.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct NodeConnections {
+pub struct NodeConnections {
     /// Keyed by ID and secret. A node that connects before it registers is unauthenticated, and is
     /// found only if its secret matches the registration. Never held across an await.
     connections: Arc<Mutex<Connections>>,
@@ -32,7 +32,7 @@ impl NodeConnections {
     }
 
     /// Registers a connection and returns its generation.
-    pub(in crate::cluster) fn add(&self, hello: ReverseHello, conn: RpcConnection) -> u64 {
+    pub fn add(&self, hello: ReverseHello, conn: RpcConnection) -> u64 {
         let ReverseHello { proof: credentials, process } = hello;
         let mut connections = self.lock();
         let generation = connections.get(&credentials).map_or(1, |entry| entry.generation + 1);
@@ -41,7 +41,7 @@ impl NodeConnections {
     }
 
     /// Returns the open connection of another process with the same credentials.
-    pub(in crate::cluster) fn other_process(&self, hello: &ReverseHello) -> Option<RpcConnection> {
+    pub(crate) fn other_process(&self, hello: &ReverseHello) -> Option<RpcConnection> {
         let connections = self.lock();
         let entry = connections.get(&hello.proof).filter(|entry| !entry.conn.is_closed())?;
         let is_other = entry.process != hello.process;
@@ -50,7 +50,7 @@ impl NodeConnections {
     }
 
     /// Removes a connection, unless a newer one has replaced it.
-    pub(in crate::cluster) fn remove(&self, credentials: &NodeCredentials, generation: u64) {
+    pub fn remove(&self, credentials: &NodeCredentials, generation: u64) {
         let mut connections = self.lock();
         if connections.get(credentials).is_some_and(|newest| newest.generation == generation) {
             connections.remove(credentials);
@@ -58,7 +58,7 @@ impl NodeConnections {
     }
 
     /// Returns the open connection that has the node's registered credentials.
-    pub(in crate::cluster) fn conn(&self, node: &Node) -> Option<RpcConnection> {
+    pub(crate) fn conn(&self, node: &Node) -> Option<RpcConnection> {
         let credentials = NodeCredentials { node: node.id.clone(), secret: node.secret_id.clone() };
         let conn = self.lock().get(&credentials).map(|entry| entry.conn.clone());
         conn.filter(|conn| !conn.is_closed())

@@ -12,31 +12,30 @@ use stead_model::{Allocation, Index, Node, NodeId};
 use stead_server::{AllocCursor, LeaderEpoch, NodeAllocs, NodeLease, Server, ServerError};
 use stead_sys::error::{self, ErrorKind};
 
-use crate::cluster::ingress::rpc::{self as ingress_rpc, IngressRequest};
-use crate::cluster::rpc::consul_endpoint::{self, ConsulRequest};
-use crate::cluster::rpc::vault_endpoint::{self, VaultRequest};
-use crate::cluster::rpc::watch_endpoint::{peers, watch};
-use crate::cluster::{RpcError, bridge_subnets};
+use super::consul_endpoint::{self, ConsulRequest};
+use super::vault_endpoint::{self, VaultRequest};
+use super::watch_endpoint::{peers, watch};
+use crate::{RpcError, bridge_subnets};
 
 /// Size limit of a registration. A typical node needs a few tens of kilobytes.
 const MAX_REGISTRATION_BYTES: usize = 256 * 1024;
 
 /// Registers or updates a node.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::cluster) struct RegisterRequest {
+pub(crate) struct RegisterRequest {
     pub node: Node,
 }
 
 /// A node's ID and secret.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct NodeCredentials {
+pub struct NodeCredentials {
     pub node: NodeId,
     pub secret: String,
 }
 
 /// Identifies the node that opened a reverse connection.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::cluster) struct ReverseHello {
+pub(crate) struct ReverseHello {
     #[serde(flatten)]
     pub proof: NodeCredentials,
     /// Random per-process ID. Empty on older nodes.
@@ -46,7 +45,7 @@ pub(in crate::cluster) struct ReverseHello {
 
 /// Response to a registration or heartbeat.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::cluster) struct HeartbeatResponse {
+pub(crate) struct HeartbeatResponse {
     pub ttl_ms: u64,
     /// Absent on older servers.
     #[serde(default)]
@@ -67,7 +66,7 @@ pub(in crate::cluster) struct HeartbeatResponse {
 
 /// Blocking query for the node's allocations.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::cluster) struct GetAllocsRequest {
+pub(crate) struct GetAllocsRequest {
     pub proof: NodeCredentials,
     pub after: Index,
     pub seen: AllocCursor,
@@ -75,7 +74,7 @@ pub(in crate::cluster) struct GetAllocsRequest {
 
 /// All allocations assigned to the node.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::cluster) struct GetAllocsResponse {
+pub(crate) struct GetAllocsResponse {
     pub index: Index,
     #[serde(default)]
     pub cluster: String,
@@ -87,7 +86,7 @@ pub(in crate::cluster) struct GetAllocsResponse {
 
 /// Blocking query for a service, variable or identity that a task reads.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::cluster) struct WatchRequest {
+pub(crate) struct WatchRequest {
     pub proof: NodeCredentials,
     pub question: WatchQuery,
     pub after: Index,
@@ -95,28 +94,28 @@ pub(in crate::cluster) struct WatchRequest {
 
 /// Blocking query for the public addresses of the nodes.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::cluster) struct PeersRequest {
+pub(crate) struct PeersRequest {
     pub proof: NodeCredentials,
     pub known: Vec<IpAddr>,
 }
 
 /// A call about storage.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::cluster) struct VolumeRequest {
+pub(crate) struct VolumeRequest {
     pub proof: NodeCredentials,
     pub call: ServerCall,
 }
 
 /// A step of the node's drain on shutdown.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::cluster) struct DrainRequest {
+pub(crate) struct DrainRequest {
     pub proof: NodeCredentials,
     pub step: stead_client::upstream::SelfDrain,
 }
 
 /// Allocation status updates.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::cluster) struct UpdateAllocsRequest {
+pub(crate) struct UpdateAllocsRequest {
     pub proof: NodeCredentials,
     pub allocs: Vec<Allocation>,
 }
@@ -130,17 +129,13 @@ pub(super) fn decode<'a, T: Deserialize<'a>>(body: &'a Bytes) -> Result<T, RpcEr
         .map_err(|error| RpcError::new(ErrorKind::Invalid, error.to_string()))
 }
 
-fn encode<T: Serialize>(value: &T) -> Result<Bytes, RpcError> {
+pub(super) fn encode<T: Serialize>(value: &T) -> Result<Bytes, RpcError> {
     let json = serde_json::to_vec(value);
     json.map(Bytes::from).map_err(|error| RpcError::new(ErrorKind::Internal, error.to_string()))
 }
 
 /// Handles the RPC at `/node/{method}`.
-pub(in crate::cluster) async fn handle(
-    server: &Server,
-    method: &str,
-    body: &Bytes,
-) -> Result<Bytes, RpcError> {
+pub async fn handle(server: &Server, method: &str, body: &Bytes) -> Result<Bytes, RpcError> {
     match method {
         "register" => {
             if body.len() > MAX_REGISTRATION_BYTES {
@@ -197,7 +192,6 @@ pub(in crate::cluster) async fn handle(
         "drain" => drain(server, decode(body)?).await,
         "consul" => read_consul(server, decode(body)?).await,
         "vault" => serve_vault(server, decode(body)?).await,
-        ingress_rpc::CATALOG => read_ingress(server, body).await,
         "update" => update_allocs(server, decode(body)?).await,
         _ => Err(RpcError::new(ErrorKind::NotFound, format!("unknown RPC `{method}`"))),
     }
@@ -205,7 +199,7 @@ pub(in crate::cluster) async fn handle(
 
 async fn drain(server: &Server, request: DrainRequest) -> Result<Bytes, RpcError> {
     authenticate(server, &request.proof)?;
-    let result = crate::cluster::self_drain::apply(server, &request.proof.node, request.step).await;
+    let result = crate::self_drain::apply(server, &request.proof.node, request.step).await;
     encode(&result.map_err(|error| rpc_error(&error))?)
 }
 
@@ -220,24 +214,6 @@ async fn serve_vault(server: &Server, call: VaultRequest) -> Result<Bytes, RpcEr
     authenticate(server, &call.proof)?;
     let result = vault_endpoint::serve(server, &call.proof.node, &call.by, &call.request).await;
     encode(&result.map_err(|error| rpc_error(&error))?)
-}
-
-async fn read_ingress(server: &Server, body: &Bytes) -> Result<Bytes, RpcError> {
-    let IngressRequest { proof, request } = decode(body)?;
-    authenticate(server, &proof)?;
-    let result = ingress_rpc::catalog(server, &proof.node, &request).await;
-    encode(&result.map_err(|error| rpc_error(&error))?)
-}
-
-/// Handles the RPC that drains an allocation. Unlike the others, it is not forwarded to the leader.
-pub(in crate::cluster) async fn drain_ingress(
-    server: &Server,
-    routes: &stead_http::Router,
-    body: &Bytes,
-) -> Result<Bytes, RpcError> {
-    let IngressRequest { proof, request } = decode(body)?;
-    authenticate(server, &proof)?;
-    encode(&ingress_rpc::drain(server, routes, &proof.node, request).await?)
 }
 
 async fn update_allocs(server: &Server, request: UpdateAllocsRequest) -> Result<Bytes, RpcError> {
@@ -265,7 +241,7 @@ fn heartbeat_response(lease: &NodeLease, server: &Server) -> HeartbeatResponse {
 
 /// Checks the node's secret against the one it first registered with. An unregistered node passes
 /// with any non-empty secret.
-pub(in crate::cluster) fn authenticate_if_registered(
+pub(crate) fn authenticate_if_registered(
     server: &Server,
     credentials: &NodeCredentials,
 ) -> Result<(), RpcError> {

@@ -13,15 +13,15 @@ use stead_sys::tasks::TaskSet;
 use tokio::sync::watch;
 
 use super::connection::{RpcConnection, with_timeout};
-use crate::cluster::pki::tls::Tls;
-use crate::cluster::{RpcError, full_body};
+use crate::pki::tls::Tls;
+use crate::{RpcError, full_body};
 
 /// Result of a dial, or `None` while it is in progress.
 type DialResult = watch::Receiver<Option<Result<RpcConnection, RpcError>>>;
 
 /// Connections to other servers, by address. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
-pub(crate) struct PeerPool {
+pub struct PeerPool {
     tls: Tls,
     tasks: TaskSet,
     /// Never held across an await.
@@ -60,7 +60,7 @@ impl StallDetector {
 }
 
 impl PeerPool {
-    pub(crate) fn new(tls: Tls, tasks: TaskSet) -> Self {
+    pub fn new(tls: Tls, tasks: TaskSet) -> Self {
         Self {
             tls,
             tasks,
@@ -72,12 +72,12 @@ impl PeerPool {
 
     /// Returns a pool with separate connections, so that Raft traffic does not queue behind API
     /// responses.
-    pub(crate) fn with_separate_connections(&self) -> Self {
+    pub fn with_separate_connections(&self) -> Self {
         Self { connections: Arc::default(), ..self.clone() }
     }
 
     /// Records a server's self-reported address.
-    pub(in crate::cluster) fn record_address(&self, id: u64, address: &str) {
+    pub(crate) fn record_address(&self, id: u64, address: &str) {
         let mut reported_address =
             self.reported_address.lock().unwrap_or_else(PoisonError::into_inner);
         reported_address.insert(id, address.to_owned());
@@ -97,7 +97,7 @@ impl PeerPool {
     }
 
     /// Returns a connection to the server at `address`.
-    pub(in crate::cluster) async fn conn(&self, address: &str) -> Result<RpcConnection, RpcError> {
+    pub(crate) async fn conn(&self, address: &str) -> Result<RpcConnection, RpcError> {
         let mut dial = self.dial(address);
         let done = dial.wait_for(Option::is_some).await;
         let conn = done.ok().and_then(|conn| conn.clone());

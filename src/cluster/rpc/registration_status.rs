@@ -6,27 +6,27 @@ use std::time::Duration;
 use stead_sys::error::ErrorKind;
 use tokio::sync::watch;
 
-use crate::cluster::RpcError;
+use crate::RpcError;
 
 /// Maximum wait for the first decision. The server may be unreachable or too old to send one.
 const FIRST_DECISION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The latest decision of any server. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
-pub(crate) struct RegistrationStatus(watch::Sender<Option<Result<(), String>>>);
+pub struct RegistrationStatus(watch::Sender<Option<Result<(), String>>>);
 
 impl RegistrationStatus {
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         Self(watch::Sender::new(None))
     }
 
     /// Records an acceptance, or a rejection with its reason. Returns whether the status changed.
-    pub(in crate::cluster) fn record(&self, decision: Result<(), String>) -> bool {
+    pub fn record(&self, decision: Result<(), String>) -> bool {
         self.0.send_if_modified(|last| last.replace(decision.clone()) != Some(decision))
     }
 
     /// Fails if the latest decision is a rejection.
-    pub(in crate::cluster) async fn check(&self) -> Result<(), RpcError> {
+    pub async fn check(&self) -> Result<(), RpcError> {
         let mut decisions = self.0.subscribe();
         let first = decisions.wait_for(Option::is_some);
         let decision =

@@ -12,19 +12,14 @@ const MAX_WARNINGS: usize = 64;
 
 /// Recently logged rejections.
 #[derive(Debug, Default)]
-pub(in crate::cluster) struct RejectLogLimiter {
+pub(crate) struct RejectLogLimiter {
     logged: BTreeMap<(IpAddr, String), Duration>,
 }
 
 impl RejectLogLimiter {
     /// Returns whether to log that `peer` was rejected for `reason`. `now` comes from a monotonic
     /// clock.
-    pub(in crate::cluster) fn should_log(
-        &mut self,
-        peer: IpAddr,
-        reason: &str,
-        now: Duration,
-    ) -> bool {
+    pub(crate) fn should_log(&mut self, peer: IpAddr, reason: &str, now: Duration) -> bool {
         self.logged.retain(|_, at| now.saturating_sub(*at) < SUPPRESS_INTERVAL);
         let rejection = (peer, reason.to_owned());
         let should_log = self.logged.len() < MAX_WARNINGS && !self.logged.contains_key(&rejection);

@@ -26,8 +26,7 @@ use super::node_endpoint::{
 use super::registration_status::RegistrationStatus;
 use super::server_picker::ServerPicker;
 use super::vault_endpoint::VaultRequest;
-use crate::cluster::RpcError;
-use crate::cluster::ingress::rpc::IngressRequest;
+use crate::RpcError;
 
 /// Timeout of an ordinary RPC.
 const RPC_TIMEOUT: Duration = Duration::from_secs(15);
@@ -36,7 +35,7 @@ const BLOCKING_QUERY_TIMEOUT: Duration = Duration::from_secs(330);
 
 /// Connection from a client to remote servers.
 #[derive(Debug)]
-pub(crate) struct RemoteUpstream {
+pub struct RemoteUpstream {
     picker: ServerPicker,
     /// The node's secret, set at registration. Never held across an await.
     secret: Mutex<String>,
@@ -47,17 +46,17 @@ pub(crate) struct RemoteUpstream {
 }
 
 impl RemoteUpstream {
-    pub(crate) fn new(picker: ServerPicker) -> Self {
+    pub fn new(picker: ServerPicker) -> Self {
         Self { picker, secret: Mutex::default(), cursor: Mutex::default(), registration: None }
     }
 
     /// Makes calls fail while the servers report that another machine has this node's ID.
-    pub(crate) fn with_registration(self, registration: RegistrationStatus) -> Self {
+    pub fn with_registration(self, registration: RegistrationStatus) -> Self {
         Self { registration: Some(registration), ..self }
     }
 
     /// Stores the node's secret for later calls.
-    pub(crate) fn set_secret(&self, node: &Node) {
+    pub fn set_secret(&self, node: &Node) {
         self.secret.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&node.secret_id);
     }
 
@@ -214,7 +213,8 @@ impl Upstream for RemoteUpstream {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Value, UpstreamError>> {
         let path = format!("/node/{method}");
-        let request = IngressRequest { proof: self.credentials(node), request };
+        let request =
+            super::feature_endpoint::NodeRequest { proof: self.credentials(node), request };
         async move { self.call(&path, &request, timeout).await }.boxed()
     }
 

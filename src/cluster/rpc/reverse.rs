@@ -22,8 +22,8 @@ use super::connection::{
 use super::node_endpoint::{NodeCredentials, ReverseHello};
 use super::registration_status::RegistrationStatus;
 use super::server::error_response;
-use crate::cluster::pki::tls::Tls;
-use crate::cluster::{Body, ErrorBody, RpcError, full_body, rpc_response};
+use crate::pki::tls::Tls;
+use crate::{Body, ErrorBody, RpcError, full_body, rpc_response};
 
 /// Delay before the first reconnect. It doubles after each failure.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
@@ -36,7 +36,7 @@ const MAX_REJECTION_BYTES: usize = 64 * 1024;
 
 /// Dials servers and serves their requests. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
-pub(crate) struct ReverseDialer {
+pub struct ReverseDialer {
     tls: Tls,
     hello: ReverseHello,
     routes: Router,
@@ -46,24 +46,19 @@ pub(crate) struct ReverseDialer {
 }
 
 impl ReverseDialer {
-    pub(crate) fn new(
-        tls: Tls,
-        credentials: NodeCredentials,
-        routes: Router,
-        tasks: TaskSet,
-    ) -> Self {
+    pub fn new(tls: Tls, credentials: NodeCredentials, routes: Router, tasks: TaskSet) -> Self {
         let hello = ReverseHello { proof: credentials, process: stead_sys::ids::uuid() };
         Self { tls, hello, routes, registration: RegistrationStatus::new(), tasks }
     }
 
     /// Records the servers' decisions in `registration`.
-    pub(crate) fn with_registration(self, registration: RegistrationStatus) -> Self {
+    pub fn with_registration(self, registration: RegistrationStatus) -> Self {
         Self { registration, ..self }
     }
 
     /// Maintains a reverse connection to `address` until the guard is dropped. Reconnects with
     /// exponential backoff.
-    pub(crate) fn connect_to(&self, address: String) -> DropGuard {
+    pub fn connect_to(&self, address: String) -> DropGuard {
         let (dialer, stop) = (self.clone(), self.tasks.stop_token().child_token());
         let cancelled = stop.clone();
         self.tasks.spawn("reverse connection", async move {

@@ -28,18 +28,19 @@ use super::connection::{
     CONNECTION_WINDOW, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, RemoteEnd, RpcConnection,
     STREAM_WINDOW, collect, with_timeout,
 };
+use super::feature_endpoint::{self, NodeMethod, ServedBy};
+use super::forward;
 use super::node_conns::NodeConnections;
 use super::node_endpoint::{self, ReverseHello};
 use super::reject_log::RejectLogLimiter;
 use super::server_picker::LeaderPicker;
-use super::{feature_endpoint, forward};
-use crate::cluster::federation::{Federation, LEADER_PREFIX};
-use crate::cluster::membership::{MEMBERSHIP_PREFIX, Membership};
-use crate::cluster::pki::ca::CertificateAuthority;
-use crate::cluster::pki::enroll::{self, ENROLL_PATH};
-use crate::cluster::pki::renew::{self, RENEW_PATH};
-use crate::cluster::pki::tls::{Role, Tls};
-use crate::cluster::{
+use crate::federation::{Federation, LEADER_PREFIX};
+use crate::membership::{MEMBERSHIP_PREFIX, Membership};
+use crate::pki::ca::CertificateAuthority;
+use crate::pki::enroll::{self, ENROLL_PATH};
+use crate::pki::renew::{self, RENEW_PATH};
+use crate::pki::tls::{Role, Tls};
+use crate::{
     ALPN_REGION, ALPN_REVERSE, Body, ErrorBody, RpcError, full_body, removal, rpc_response,
 };
 
@@ -50,7 +51,7 @@ const MAX_PENDING_HANDSHAKES: usize = 512;
 /// Time to receive a complete request body.
 const REQUEST_BODY_TIMEOUT: Duration = Duration::from_mins(1);
 /// Path prefix of forwarded HTTP API requests.
-pub(in crate::cluster) const API_PREFIX: &str = "/v1/";
+pub(crate) const API_PREFIX: &str = "/v1/";
 /// Timeout of a call forwarded to the leader. It exceeds the five minutes that a blocking query may
 /// take.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(330);
@@ -69,7 +70,7 @@ const MAX_SERVER_REQUEST_BYTES: usize = 256 * 1024 * 1024;
 
 /// A server's RPC endpoint. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
-pub(crate) struct RpcServer {
+pub struct RpcServer {
     pub server: Server,
     pub tls: Tls,
     /// Reverse connections from nodes.
@@ -81,14 +82,15 @@ pub(crate) struct RpcServer {
     pub federation: Option<Arc<Federation>>,
     /// Handles forwarded API requests.
     pub routes: Router,
+    pub feature_methods: Arc<[NodeMethod]>,
     pub tasks: TaskSet,
 }
 
 /// API route that creates join tokens.
-pub(in crate::cluster) const JOIN_TOKEN_PATH: &str = "/v1/operator/join-token";
+pub(crate) const JOIN_TOKEN_PATH: &str = "/v1/operator/join-token";
 
 /// Accepts connections until `stop` is cancelled.
-pub(crate) async fn serve(rpc_server: RpcServer, listener: TcpListener, stop: CancellationToken) {
+pub async fn serve(rpc_server: RpcServer, listener: TcpListener, stop: CancellationToken) {
     let handshakes = Arc::new(Semaphore::new(MAX_PENDING_HANDSHAKES));
     let reject_log = Arc::new(Mutex::new(RejectLogLimiter::default()));
     loop {
@@ -316,7 +318,14 @@ impl RpcServer {
         if method == feature_endpoint::METHOD {
             return Box::pin(feature_endpoint::handle(&self.server, &self.routes, body)).await;
         }
-        node_endpoint::handle(&self.server, method, body).await
+        match self.feature_method(method, ServedBy::Leader) {
+            Some(own) => own.handle(&self.server, body).await,
+            None => node_endpoint::handle(&self.server, method, body).await,
+        }
+    }
+
+    fn feature_method(&self, name: &str, served_by: ServedBy) -> Option<&NodeMethod> {
+        self.feature_methods.iter().find(|it| it.name == name && it.served_by == served_by)
     }
 
     async fn handle_rpc(
@@ -335,8 +344,8 @@ impl RpcServer {
                 .await??;
         if let Some(method) = path.strip_prefix("/node/") {
             metrics::increment("nomad.nomad.rpc.request", &[]);
-            if method == crate::cluster::ingress::rpc::DRAIN {
-                return node_endpoint::drain_ingress(&self.server, &self.routes, &body).await;
+            if let Some(own) = self.feature_method(method, ServedBy::AnyServer) {
+                return own.handle(&self.server, &body).await;
             }
             let body = match key {
                 Some(key) if method == "register" => removal::with_key(&body, key)?,
@@ -420,7 +429,7 @@ impl RpcServer {
 }
 
 /// Returns the HTTP/2 settings of an accepted connection.
-pub(in crate::cluster) fn http2_builder(max_streams: u32) -> http2::Builder<TokioExecutor> {
+pub(crate) fn http2_builder(max_streams: u32) -> http2::Builder<TokioExecutor> {
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder
         .timer(TokioTimer::new())
@@ -434,7 +443,7 @@ pub(in crate::cluster) fn http2_builder(max_streams: u32) -> http2::Builder<Toki
 }
 
 /// Encodes an error as a response.
-pub(in crate::cluster) fn error_response(error: &RpcError) -> Response<Body> {
+pub(crate) fn error_response(error: &RpcError) -> Response<Body> {
     let text = serde_json::to_vec(&ErrorBody::from(error)).unwrap_or_default();
     let mut response = Response::new(full_body(text));
     *response.status_mut() = StatusCode::BAD_REQUEST;

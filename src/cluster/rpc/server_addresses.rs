@@ -19,13 +19,13 @@ const MAX_SERVERS: usize = 64;
 
 /// Known server addresses. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
-pub(crate) struct ServerAddresses {
+pub struct ServerAddresses {
     configured: Arc<[String]>,
     advertised: watch::Sender<Vec<String>>,
     /// Whether the servers enforce ACLs.
     have_acl: Arc<AtomicBool>,
     file: Option<Arc<Path>>,
-    pub(in crate::cluster) outage: UnreachableSince,
+    pub(crate) outage: UnreachableSince,
 }
 
 /// Contents of `servers.json`.
@@ -42,7 +42,7 @@ struct StoredServerList {
 
 impl ServerAddresses {
     /// Combines the configured addresses with the advertised ones stored in `file`.
-    pub(crate) fn new(configured: Vec<String>, file: Option<PathBuf>) -> Self {
+    pub fn new(configured: Vec<String>, file: Option<PathBuf>) -> Self {
         let text = file.as_ref().and_then(|file| std::fs::read(file).ok()).unwrap_or_default();
         // An unreadable file is harmless: the servers advertise their addresses again.
         let stored: StoredServerList = serde_json::from_slice(&text).unwrap_or_default();
@@ -67,23 +67,23 @@ impl ServerAddresses {
     }
 
     /// Returns whether the servers enforced ACLs at the last contact.
-    pub(crate) fn have_acl(&self) -> bool {
+    pub fn have_acl(&self) -> bool {
         self.have_acl.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set_acl(&self, have_acl: bool) {
+    pub fn set_acl(&self, have_acl: bool) {
         if self.have_acl.swap(have_acl, Ordering::Relaxed) != have_acl {
             self.persist();
         }
     }
 
     /// Returns the advertised addresses.
-    pub(crate) fn advertised(&self) -> Vec<String> {
+    pub fn advertised(&self) -> Vec<String> {
         self.advertised.borrow().clone()
     }
 
     /// Returns all addresses, the configured ones first.
-    pub(crate) fn all(&self) -> Vec<String> {
+    pub fn all(&self) -> Vec<String> {
         let mut all = self.configured.to_vec();
         for address in self.advertised.borrow().iter() {
             if !all.contains(address) {
@@ -94,7 +94,7 @@ impl ServerAddresses {
     }
 
     /// Records the addresses that a server advertised.
-    pub(in crate::cluster) fn update(&self, mut advertised: Vec<String>) {
+    pub fn update(&self, mut advertised: Vec<String>) {
         let is_loopback = |address: &String| {
             let address = address.parse::<std::net::SocketAddr>();
             address.is_ok_and(|address| address.ip().is_loopback())
@@ -111,7 +111,7 @@ impl ServerAddresses {
     }
 
     /// Replaces the advertised addresses.
-    pub(in crate::cluster) fn set(&self, advertised: Vec<String>) {
+    pub fn set(&self, advertised: Vec<String>) {
         if *self.advertised.borrow() != advertised {
             self.advertised.send_replace(advertised);
             self.persist();
@@ -129,7 +129,7 @@ impl ServerAddresses {
     }
 
     /// Subscribes to changes of the advertised addresses.
-    pub(crate) fn subscribe(&self) -> watch::Receiver<Vec<String>> {
+    pub fn subscribe(&self) -> watch::Receiver<Vec<String>> {
         self.advertised.subscribe()
     }
 }

@@ -17,15 +17,15 @@ use tokio::sync::Mutex;
 use super::connection::RpcConnection;
 use super::peers::PeerPool;
 use super::server_addresses::ServerAddresses;
-use crate::cluster::RpcError;
-use crate::cluster::pki::tls::Tls;
+use crate::RpcError;
+use crate::pki::tls::Tls;
 
 /// Delay before also dialing the next server. A host that is powered off sends no reset.
 const NEXT_SERVER_DELAY: Duration = Duration::from_millis(300);
 
 /// Strategy for choosing a server.
 #[derive(Debug)]
-pub(crate) enum ServerPicker {
+pub enum ServerPicker {
     /// The first known server that responds.
     Any(FailoverPicker),
     /// The current leader.
@@ -34,7 +34,7 @@ pub(crate) enum ServerPicker {
 
 impl ServerPicker {
     /// Returns a connection to the chosen server.
-    pub(in crate::cluster) async fn conn(&self) -> Result<RpcConnection, RpcError> {
+    pub(crate) async fn conn(&self) -> Result<RpcConnection, RpcError> {
         match self {
             Self::Any(any) => any.conn().await,
             Self::Leader(leader) => {
@@ -47,7 +47,7 @@ impl ServerPicker {
     }
 
     /// Records the server addresses and ACL mode from a heartbeat response.
-    pub(in crate::cluster) fn on_heartbeat(&self, servers: Vec<String>, has_acl: bool) {
+    pub(crate) fn on_heartbeat(&self, servers: Vec<String>, has_acl: bool) {
         match self {
             Self::Any(any) => {
                 any.servers.set_acl(has_acl);
@@ -59,14 +59,14 @@ impl ServerPicker {
     }
 
     /// Discards a connection after a failed call, so that the next call tries another server.
-    pub(in crate::cluster) async fn discard(&self, conn: &RpcConnection) {
+    pub async fn discard(&self, conn: &RpcConnection) {
         if let Self::Any(any) = self {
             any.discard(conn).await;
         }
     }
 
     /// Completes on the next leadership change of any kind.
-    pub(in crate::cluster) fn leadership_changed(&self) -> BoxFuture<'static, ()> {
+    pub(crate) fn leadership_changed(&self) -> BoxFuture<'static, ()> {
         match self {
             Self::Any(_) => pending().boxed(),
             Self::Leader(leader) => {
@@ -83,7 +83,7 @@ impl ServerPicker {
     }
 
     /// Completes when a different server is known to be the leader.
-    pub(in crate::cluster) fn leader_replaced(&self) -> BoxFuture<'static, ()> {
+    pub(crate) fn leader_replaced(&self) -> BoxFuture<'static, ()> {
         let Self::Leader(leader) = self else { return pending().boxed() };
         let (mut leadership, own) = (leader.raft.leadership(), leader.raft.id());
         let leader_id = move |leadership: &Leadership| match leadership {
@@ -103,7 +103,7 @@ impl ServerPicker {
 
 /// Connects a server to the current leader. Cheap to clone; clones share connections.
 #[derive(Debug, Clone)]
-pub(crate) struct LeaderPicker {
+pub struct LeaderPicker {
     raft: RaftHandle,
     peers: PeerPool,
 }
@@ -111,12 +111,12 @@ pub(crate) struct LeaderPicker {
 impl LeaderPicker {
     /// `peers` must be separate from Raft's pool, so that Raft traffic does not queue behind API
     /// responses.
-    pub(crate) fn new(raft: RaftHandle, peers: PeerPool) -> Self {
+    pub fn new(raft: RaftHandle, peers: PeerPool) -> Self {
         Self { raft, peers }
     }
 
     /// Returns a connection to the leader, or `None` if this server is the leader.
-    pub(in crate::cluster) async fn conn(&self) -> Result<Option<RpcConnection>, RpcError> {
+    pub(crate) async fn conn(&self) -> Result<Option<RpcConnection>, RpcError> {
         let mut leadership = self.raft.leadership();
         loop {
             let now = leadership.borrow_and_update().clone();
@@ -139,7 +139,7 @@ impl LeaderPicker {
 
 /// Connects to the first server that responds.
 #[derive(Debug)]
-pub(crate) struct FailoverPicker {
+pub struct FailoverPicker {
     servers: ServerAddresses,
     tls: Tls,
     tasks: TaskSet,
@@ -156,7 +156,7 @@ struct Current {
 }
 
 impl FailoverPicker {
-    pub(crate) fn new(servers: ServerAddresses, tls: Tls, tasks: TaskSet) -> Self {
+    pub fn new(servers: ServerAddresses, tls: Tls, tasks: TaskSet) -> Self {
         Self { servers, tls, tasks, current: Mutex::default() }
     }
 

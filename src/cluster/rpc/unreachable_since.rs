@@ -6,25 +6,25 @@ use std::time::Instant;
 
 use stead_http::middleware::forward::RPC_HOLD_TIMEOUT;
 
-use crate::cluster::RpcError;
+use crate::RpcError;
 
 /// Start of the current outage. Cheap to clone; clones share state.
 #[derive(Debug, Clone, Default)]
-pub(in crate::cluster) struct UnreachableSince {
+pub(crate) struct UnreachableSince {
     /// Start of the first failed attempt, and the error of the last. Never held across an await.
     failures: Arc<Mutex<Option<(Instant, RpcError)>>>,
 }
 
 impl UnreachableSince {
     /// Records the outcome of a connection attempt. A success ends the outage.
-    pub(in crate::cluster) fn record(&self, started: Instant, failure: Option<&RpcError>) {
+    pub fn record(&self, started: Instant, failure: Option<&RpcError>) {
         let mut failures = self.failures();
         let since = failures.as_ref().map_or(started, |(since, _)| *since);
         *failures = failure.map(|error| (since, error.clone()));
     }
 
     /// Returns the last error once the outage has lasted longer than a request waits for a server.
-    pub(in crate::cluster) fn prolonged(&self) -> Option<RpcError> {
+    pub(crate) fn prolonged(&self) -> Option<RpcError> {
         let (since, error) = self.failures().clone()?;
         (since.elapsed() >= RPC_HOLD_TIMEOUT).then_some(error)
     }

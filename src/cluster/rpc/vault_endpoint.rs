@@ -11,14 +11,14 @@ use super::node_endpoint::NodeCredentials;
 
 /// Body of `/node/vault`.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::cluster) struct VaultRequest {
+pub(crate) struct VaultRequest {
     pub proof: NodeCredentials,
     pub by: TaskIdentity,
     pub request: StoreRequest,
 }
 
 /// Serves a request of the authenticated `node`.
-pub(crate) async fn serve(
+pub async fn serve(
     server: &Server,
     node: &NodeId,
     by: &TaskIdentity,

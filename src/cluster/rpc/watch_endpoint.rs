@@ -11,14 +11,14 @@ use stead_model::{Index, NodeId, Variable, VariableMetadata};
 use stead_server::{Server, ServerError, Workload};
 use stead_state::{RowKey, State, Table, Topic};
 
-use crate::cluster::bridge_subnets;
+use crate::bridge_subnets;
 
 /// Maximum time a query blocks.
 const MAX_WAIT: Duration = Duration::from_mins(5);
 
 /// Blocks until the result's index exceeds `after` or `MAX_WAIT` elapses. `node` is the calling
 /// node.
-pub(crate) async fn watch(
+pub async fn watch(
     server: &Server,
     node: &NodeId,
     query: &WatchQuery,
@@ -78,7 +78,7 @@ pub(crate) async fn watch(
 }
 
 /// Returns the public addresses of the nodes once they differ from `known`, or after `MAX_WAIT`.
-pub(crate) async fn peers(server: &Server, known: &[IpAddr]) -> Vec<IpAddr> {
+pub async fn peers(server: &Server, known: &[IpAddr]) -> Vec<IpAddr> {
     // Comparing values instead of indexes ignores other node changes, and survives a restore.
     let read = |state: &State| {
         let addresses = peer_addresses(state.nodes().map(|node| &**node));

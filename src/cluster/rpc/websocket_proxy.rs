@@ -21,7 +21,7 @@ const WEBSOCKET_GUID: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 const BUFFER_BYTES: usize = 16 * 1024;
 
 /// The caller's side of a WebSocket that is not upgraded yet.
-pub(in crate::cluster) struct PendingUpgrade {
+pub(crate) struct PendingUpgrade {
     upgrade: OnUpgrade,
     /// Value of `Sec-WebSocket-Accept`. `None` for a CONNECT.
     accept: Option<HeaderValue>,
@@ -30,9 +30,7 @@ pub(in crate::cluster) struct PendingUpgrade {
 impl PendingUpgrade {
     /// Converts a WebSocket request to an extended CONNECT and takes its upgrade. Other requests
     /// are returned unchanged.
-    pub(in crate::cluster) fn take_from(
-        mut request: Request<Body>,
-    ) -> (Request<Body>, Option<Self>) {
+    pub(crate) fn take_from(mut request: Request<Body>) -> (Request<Body>, Option<Self>) {
         let upgrades = request.headers().get(header::UPGRADE).is_some_and(|to| to == "websocket");
         let is_http1 = request.version() <= Version::HTTP_11;
         if !(upgrades && is_http1) && request.method() != Method::CONNECT {
@@ -47,7 +45,7 @@ impl PendingUpgrade {
 
     /// Proxies between the caller and the socket that `response` opened, until the caller's access
     /// is revoked. Returns the response for the caller.
-    pub(in crate::cluster) fn proxy<B>(
+    pub fn proxy<B>(
         self,
         mut response: Response<B>,
         auth_expiry: Option<AuthExpiry>,

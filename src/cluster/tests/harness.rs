@@ -118,7 +118,8 @@ pub(super) fn rpc_server(
     let local = LocalServer::new(raft.clone(), member.clone(), BootstrapState::Member, peers);
     let membership = Membership::new(local, keys, ServerAddresses::new(Vec::new(), None));
     let (server, leader) = (server.clone(), leader());
-    RpcServer { server, tls, nodes, leader, membership, federation: None, routes, tasks }
+    let (federation, feature_methods) = (None, Arc::default());
+    RpcServer { server, tls, nodes, leader, membership, federation, routes, feature_methods, tasks }
 }
 
 /// Describes an agent that has no peers. The RPC tests never read the agent endpoints.
