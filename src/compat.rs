@@ -231,11 +231,11 @@ pub(crate) mod crates {
         }
 
         pub mod client {
-            pub use crate::cli::client::{
+            pub use stead_api::FAILED;
+            pub use stead_cli::client::{
                 BodyStream as Pieces, Client, ClientConfig, ClientError, Duplex, Query,
                 RequestBody, Response as Answer, Socket, buffered as whole, escape, streamed,
             };
-            pub use stead_api::FAILED;
         }
 
         pub mod decode {
@@ -342,7 +342,7 @@ pub(crate) mod crates {
         }
 
         pub mod secure {
-            pub use crate::cli::client::tls::TlsConfig;
+            pub use stead_cli::client::tls::TlsConfig;
         }
 
         pub mod size {

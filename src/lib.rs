@@ -4,10 +4,16 @@
 //! `docs/architecture.md` describes the crates and the path of a job through them.
 
 pub mod agent;
-pub mod cli;
-mod cluster;
+mod commands;
 mod compat;
 pub mod setup;
+
+/// The command line, and its client of the HTTP API.
+pub mod cli {
+    pub use stead_cli::client;
+
+    pub use crate::commands::run;
+}
 
 #[doc(hidden)]
 pub use compat::crates::*;

@@ -2,10 +2,12 @@
 
 use std::path::PathBuf;
 
+use stead_config::Options;
+
 use super::agent_settings::SettingFlags;
 use super::connection::Connection;
-use super::exit::{Failure, Outcome};
-use crate::agent;
+use super::exit::Outcome;
+use super::host::Host;
 
 /// Run an agent (server and client by default)
 ///
@@ -87,15 +89,12 @@ pub(super) struct Args {
     version: bool,
 }
 
-pub(super) fn run(args: Args, connection: &Connection) -> Outcome {
+pub(super) fn run(args: Args, connection: &Connection, host: &Host) -> Outcome {
     if args.version {
         super::print_version();
         return Ok(0);
     }
-    if let Some(settings) = args.settings.0 {
-        agent::flag_settings::set(settings);
-    }
-    let options = agent::Options {
+    let options = Options {
         config: args.config,
         dev: args.dev,
         server: args.server,
@@ -120,6 +119,6 @@ pub(super) fn run(args: Args, connection: &Connection) -> Outcome {
         log_level: args.log_level,
         log_json: args.log_json,
     };
-    agent::run(&options).map_err(|error| Failure::new(format!("{error:#}")))?;
+    (host.run_agent)(&options, args.settings.0)?;
     Ok(0)
 }

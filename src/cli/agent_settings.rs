@@ -81,7 +81,7 @@ mod tests {
     fn flags_become_settings() {
         let command = SettingFlags::augment_args(Command::new("agent"));
         let line = "agent -vault-enabled -vault-ca-file a.pem -consul-verify-ssl=false";
-        let args = crate::cli::flags::rewrite(line.split(' ').map(str::to_owned), &command);
+        let args = crate::flags::rewrite(line.split(' ').map(str::to_owned), &command);
         let flags = SettingFlags::from_arg_matches(&command.get_matches_from(args)).unwrap();
         let expected = json!({
             "consul": { "verify_ssl": "false" },

@@ -153,7 +153,7 @@ mod tests {
     use stead_view::placement;
 
     use super::*;
-    use crate::cli::request::decode;
+    use crate::request::decode;
 
     fn event(kind: &str, message: &str, code: i64) -> Value {
         json!({ "Type": kind, "DisplayMessage": message, "ExitCode": code })

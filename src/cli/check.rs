@@ -65,7 +65,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::cli::request::decode;
+    use crate::request::decode;
 
     #[test]
     fn a_client_needs_servers_and_a_fresh_heartbeat() {

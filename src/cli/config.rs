@@ -2,9 +2,11 @@
 
 use std::path::PathBuf;
 
+use stead_config::Options;
+
 use super::exit::{Failure, Outcome};
+use super::host::Host;
 use super::output;
-use crate::agent;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
@@ -19,17 +21,18 @@ pub(super) struct ValidateArgs {
     config: Vec<PathBuf>,
 }
 
-pub(super) fn run(command: Command) -> Outcome {
+pub(super) fn run(command: Command, host: &Host) -> Outcome {
     let Command::Validate(ValidateArgs { config }) = command;
-    let options = agent::Options { config, ..agent::Options::default() };
-    let report = agent::check(&options).or_else(|error| {
+    let options = Options { config, ..Options::default() };
+    let warnings = (host.check_config)(&options).or_else(|error| {
         // As in Nomad, files without server addresses are valid: `-servers` or `-join` may add them.
-        let with_flag = agent::Options { servers: vec!["127.0.0.1".to_owned()], ..options };
-        let report = agent::check(&with_flag).map_err(|_| Failure::new(format!("{error:#}")))?;
+        let with_flag = Options { servers: vec!["127.0.0.1".to_owned()], ..options };
+        let warnings =
+            (host.check_config)(&with_flag).map_err(|_| Failure::new(format!("{error:#}")))?;
         output::note(format!("WARNING: the agent will not start without -servers: {error:#}"));
-        Ok::<_, Failure>(report)
+        Ok::<_, Failure>(warnings)
     })?;
-    for warning in report.warnings.iter().chain(&report.obstacles) {
+    for warning in warnings {
         output::note(format!("WARNING: {warning}"));
     }
     output::line("Configuration is valid!");

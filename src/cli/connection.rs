@@ -7,11 +7,12 @@ use std::sync::Once;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use stead_cluster::pki::ca::token_ca_hash;
+use stead_config::admin_socket;
 
 use super::client::tls::TlsConfig;
 use super::client::{Client, ClientConfig};
 use super::output;
-use crate::agent;
 
 /// Global flags that select the agent. Each falls back to a `STEAD_…` or `NOMAD_…` environment
 /// variable.
@@ -111,7 +112,8 @@ impl Connection {
     /// Moves the value of `-token` out of these flags if it is a join token, as `setup` takes it.
     pub(super) fn take_join_token(&mut self) -> Option<String> {
         const JOIN_TOKEN_CHARS: usize = 98;
-        self.token.take_if(|token| token.len() == JOIN_TOKEN_CHARS && agent::is_join_token(token))
+        self.token
+            .take_if(|token| token.len() == JOIN_TOKEN_CHARS && token_ca_hash(token).is_some())
     }
 
     /// Returns these flags with another token, which is not sent if it is empty. The agent stays
@@ -144,11 +146,12 @@ impl Connection {
         let has_no_token = self.token.is_none() && env("TOKEN").is_none();
         let mut address = pick(&self.address, "ADDR");
         if address.is_empty() {
-            address = agent::admin_address().unwrap_or_else(|| DEFAULT_ADDRESSES[0].to_owned());
+            address =
+                admin_socket::admin_address().unwrap_or_else(|| DEFAULT_ADDRESSES[0].to_owned());
         } else if has_no_token && DEFAULT_ADDRESSES.contains(&address.trim_end_matches('/')) {
             // Nomad users often export the default address. Prefer the admin socket of the agent on
             // that port, where the agent's user needs no token.
-            address = agent::default_port_admin_address().unwrap_or(address);
+            address = admin_socket::default_port_admin_address().unwrap_or(address);
         }
         Client::new(ClientConfig {
             address,

@@ -25,10 +25,10 @@ pub(super) enum Browser {
 /// The arguments with which the user reaches this host through SSH.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct SshTarget {
-    pub(super) user: String,
+    pub user: String,
     /// The address that the SSH client connected to, or else the hostname.
-    pub(super) host: String,
-    pub(super) port: u16,
+    pub host: String,
+    pub port: u16,
 }
 
 impl SshTarget {
@@ -69,12 +69,12 @@ fn invoking_user() -> Option<String> {
 }
 
 /// Returns the name under which the user logged in.
-pub(super) fn user_name() -> String {
+pub fn user_name() -> String {
     let own = || User::from_uid(geteuid()).ok().flatten().map(|user| user.name);
     invoking_user().or_else(own).unwrap_or_else(|| "root".to_owned())
 }
 
-pub(super) fn hostname() -> String {
+pub fn hostname() -> String {
     let name = gethostname().ok().and_then(|name| name.into_string().ok());
     name.unwrap_or_else(|| "localhost".to_owned())
 }
@@ -113,7 +113,7 @@ impl Browser {
 
     /// Opens `url` on the desktop, and returns whether it tried. It does not for a script, or under
     /// sudo, where the browser would run as root.
-    pub(super) fn open(&self, url: &str) -> bool {
+    pub fn open(&self, url: &str) -> bool {
         if *self != Self::Local || invoking_user().is_some() || !output::is_terminal() {
             return false;
         }

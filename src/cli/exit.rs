@@ -5,38 +5,44 @@ use stead_sys::error;
 
 /// A command's error, printed to stderr.
 #[derive(Debug)]
-pub(super) struct Failure {
+pub struct Failure {
     /// Error message.
-    pub(super) text: String,
+    pub text: String,
     /// Suggested remedy, printed on its own line after `hint:`.
-    pub(super) hint: Option<String>,
+    pub hint: Option<String>,
     /// Process exit code.
-    pub(super) code: u8,
+    pub code: u8,
 }
 
 impl Failure {
     /// Creates a failure with exit code 1.
-    pub(super) fn new(text: impl Into<String>) -> Self {
+    pub fn new(text: impl Into<String>) -> Self {
         Self { text: text.into(), hint: None, code: 1 }
     }
 
     /// Creates a failure with the message `<context>: <error>: <causes>`.
-    pub(super) fn with_context(context: &str, error: &(dyn std::error::Error + 'static)) -> Self {
+    pub fn with_context(context: &str, error: &(dyn std::error::Error + 'static)) -> Self {
         Self::new(format!("{context}: {}", error::chain(error)))
     }
 
     /// Sets the exit code.
-    pub(super) fn code(mut self, code: u8) -> Self {
+    pub fn code(mut self, code: u8) -> Self {
         self.code = code;
         self
     }
 
     /// Sets the hint.
-    pub(super) fn hint(mut self, hint: impl Into<String>) -> Self {
+    pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
     }
 }
 
 /// The exit code of a command that ran to completion, or its failure.
-pub(super) type Outcome = Result<u8, Failure>;
+pub type Outcome = Result<u8, Failure>;
+
+impl From<anyhow::Error> for Failure {
+    fn from(error: anyhow::Error) -> Self {
+        Self::new(format!("{error:#}"))
+    }
+}

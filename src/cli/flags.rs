@@ -82,7 +82,7 @@ mod tests {
     use clap::CommandFactory as _;
 
     use super::rewrite;
-    use crate::cli::Cli;
+    use crate::Cli;
 
     fn rewritten(text: &str) -> String {
         rewrite(text.split(' ').map(str::to_owned), &Cli::command()).join(" ")

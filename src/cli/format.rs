@@ -5,10 +5,10 @@ use stead_api::duration;
 use stead_model::policy::PeriodicConfig;
 use stead_model::{Nanos, Timestamp};
 
-pub(super) use stead_api::size::binary as bytes;
+pub use stead_api::size::binary as bytes;
 
 /// Shortens an ID to eight characters, unless `verbose`.
-pub(super) fn id(full: &str, verbose: bool) -> String {
+pub fn id(full: &str, verbose: bool) -> String {
     if verbose { full.to_owned() } else { full.get(..8).unwrap_or(full).to_owned() }
 }
 
@@ -18,7 +18,7 @@ pub(super) fn or_none(text: &str) -> String {
 }
 
 /// Formats Unix nanoseconds as RFC 3339, truncated to seconds. Zero is `N/A`.
-pub(super) fn time(nanos: i64) -> String {
+pub fn time(nanos: i64) -> String {
     if nanos == 0 {
         return "N/A".to_owned();
     }
@@ -75,7 +75,7 @@ pub(super) fn span(secs: i64) -> String {
 }
 
 /// Pretty-prints JSON with four-space indentation, as Nomad does.
-pub(super) fn json(value: &Value) -> String {
+pub fn json(value: &Value) -> String {
     let mut out = Vec::new();
     let formatter = serde_json::ser::PrettyFormatter::with_indent(b"    ");
     let mut serializer = serde_json::Serializer::with_formatter(&mut out, formatter);

@@ -3,7 +3,7 @@
 //! Command names, flags, output columns and exit codes match Nomad's, so existing scripts work
 //! unchanged. Flags take one dash or two. A command parses its arguments, calls the agent's HTTP
 //! API and prints the result; all cluster logic is in the agent. Only `output` prints, and `exit`
-//! defines the exit codes.
+//! defines the exit codes. The commands that need the whole agent are passed in as a [`Host`].
 
 mod acl;
 mod agent;
@@ -13,7 +13,7 @@ mod agent_settings;
 mod alert;
 mod alloc;
 mod alloc_failures;
-mod backup;
+pub mod backup;
 mod check;
 pub mod client;
 mod compat;
@@ -24,17 +24,18 @@ mod connect;
 mod connection;
 mod consul;
 mod deployment;
-mod desktop;
+pub mod desktop;
 mod devices;
-mod doctor;
+pub mod doctor;
 #[cfg(test)]
 mod documented;
 mod eval;
-mod exit;
+pub mod exit;
 mod flags;
 mod fmt;
-mod format;
+pub mod format;
 mod frames;
+mod host;
 mod image;
 mod import;
 mod ingress;
@@ -49,20 +50,21 @@ mod namespace;
 mod node;
 mod not_applicable;
 mod operator;
-mod output;
+pub mod output;
 mod output_format;
 mod paging;
 mod plugin;
 mod port_access;
 #[cfg(test)]
 mod reference;
+pub mod registry_auth;
 mod request;
 mod resolve;
 mod scaling;
 mod scaling_status;
 mod server;
 mod service;
-mod setup;
+pub mod setup;
 mod spec;
 mod status;
 mod system;
@@ -77,8 +79,10 @@ mod volume;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+
 use connection::Connection;
 use exit::Outcome;
+pub use host::Host;
 
 /// Nomad-compatible workload orchestrator in a single binary
 #[derive(Debug, Parser)]
@@ -236,17 +240,17 @@ fn program() -> clap::Command {
 }
 
 /// Runs the command line `args` (program name first) and returns its exit code.
-pub fn run(args: impl IntoIterator<Item = String>) -> ExitCode {
+pub fn run_with(host: &Host, args: impl IntoIterator<Item = String>) -> ExitCode {
     let args: Vec<String> = args.into_iter().collect();
     let is_plan = args.iter().skip(1).take(2).any(|word| word == "plan");
-    let code = run_command(args);
+    let code = run_command(args, host);
     let Err(failure) = output::finish() else { return code };
     output::note(failure.text);
     // The exit code 1 of `plan` means that there are changes.
     ExitCode::from(if is_plan { 255 } else { 1 })
 }
 
-fn run_command(args: Vec<String>) -> ExitCode {
+fn run_command(args: Vec<String>, host: &Host) -> ExitCode {
     let mut command = program();
     if let [_, first, words @ ..] = args.as_slice()
         && first == completion::CALLBACK
@@ -294,7 +298,7 @@ fn run_command(args: Vec<String>) -> ExitCode {
             "warning: -{name} is accepted for Nomad compatibility and has no effect"
         ));
     }
-    match dispatch(cli, page.as_ref()) {
+    match dispatch(cli, page.as_ref(), host) {
         Ok(code) => ExitCode::from(code),
         Err(failure) => {
             output::note(&failure.text);
@@ -342,16 +346,16 @@ fn print_version() {
     output::line(format!("stead v{}", env!("CARGO_PKG_VERSION")));
 }
 
-fn dispatch(cli: Cli, page: Option<&ui::flag::Request>) -> Outcome {
+fn dispatch(cli: Cli, page: Option<&ui::flag::Request>, host: &Host) -> Outcome {
     let Cli { connection, command } = cli;
     let command = match command {
-        Command::Agent(args) => return agent::run(*args, &connection),
+        Command::Agent(args) => return agent::run(*args, &connection, host),
         Command::Completion(args) => return completion::run(&args),
         Command::ManPages(args) => return man::run(&args),
-        Command::Config(command) => return config::run(command),
-        Command::Doctor(args) => return doctor::run(&args),
+        Command::Config(command) => return config::run(command, host),
+        Command::Doctor(args) => return (host.doctor)(&args),
         Command::Fmt(args) => return fmt::run(&args),
-        Command::Setup(args) => return setup::run(&args),
+        Command::Setup(args) => return (host.setup)(&args),
         Command::Tls(command) => return tls::run(command, connection.region()),
         Command::Version => {
             print_version();
@@ -365,7 +369,7 @@ fn dispatch(cli: Cli, page: Option<&ui::flag::Request>) -> Outcome {
         })?;
     runtime.block_on(async {
         let outcome = tokio::select! {
-            outcome = Box::pin(run_async(command, &connection)) => outcome,
+            outcome = Box::pin(run_async(command, &connection, host)) => outcome,
             () = output::stream_failed() => Ok(1),
         };
         if let Some(page) = page.filter(|_| outcome.is_ok()) {
@@ -375,7 +379,7 @@ fn dispatch(cli: Cli, page: Option<&ui::flag::Request>) -> Outcome {
     })
 }
 
-async fn run_async(command: Command, connection: &Connection) -> Outcome {
+async fn run_async(command: Command, connection: &Connection, host: &Host) -> Outcome {
     match command {
         // Handled by `dispatch`, before the runtime starts.
         Command::Agent(_)
@@ -391,7 +395,7 @@ async fn run_async(command: Command, connection: &Connection) -> Outcome {
         Command::AgentInfo(args) => agent_info::run(args, connection).await,
         Command::Alert(command) => alert::run(command, connection).await,
         Command::Alloc(command) => alloc::run(command, connection).await,
-        Command::Backup(command) => Box::pin(backup::run(command, connection)).await,
+        Command::Backup(command) => Box::pin(backup::run(command, connection, host)).await,
         Command::Check(args) => check::run(args, connection).await,
         Command::Compose(args) => Box::pin(compose::run(*args, connection)).await,
         Command::Connect(command) => connect::run(command, connection).await,

@@ -53,7 +53,7 @@ fn write_pages(command: &Command, directory: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::reference::{built_program, visible_commands};
+    use crate::reference::{built_program, visible_commands};
 
     #[test]
     fn every_visible_command_has_a_page_with_single_dash_flags() {

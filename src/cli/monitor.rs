@@ -335,7 +335,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::cli::request::decode;
+    use crate::request::decode;
 
     #[test]
     fn promotion_is_suggested_once_the_canaries_are_healthy() {

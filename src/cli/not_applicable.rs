@@ -70,7 +70,7 @@ mod tests {
     use clap::CommandFactory as _;
 
     use super::*;
-    use crate::cli::Cli;
+    use crate::Cli;
 
     #[test]
     fn listed_commands_do_not_exist_and_are_documented() {

@@ -29,7 +29,7 @@ pub(super) fn set_templated() {
 }
 
 /// Writes a line to stdout. Control characters other than newlines and tabs are escaped.
-pub(super) fn line(text: impl AsRef<str>) {
+pub fn line(text: impl AsRef<str>) {
     let text = text.as_ref();
     if IS_TEMPLATED.load(Ordering::Relaxed) {
         write_line(text);
@@ -90,13 +90,13 @@ pub(super) fn raw_error(bytes: &[u8]) {
 }
 
 /// Writes a diagnostic line to stderr, escaped like [`line()`].
-pub(super) fn note(text: impl AsRef<str>) {
+pub fn note(text: impl AsRef<str>) {
     let text = text::escape_controls(text.as_ref(), &['\n', '\t']);
     writeln!(io::stderr().lock(), "{text}").unwrap_or_default();
 }
 
 /// Prompts for a yes or no confirmation. Fails if stdin is not a terminal.
-pub(super) fn confirm(prompt: &str) -> Result<bool, Failure> {
+pub fn confirm(prompt: &str) -> Result<bool, Failure> {
     if !io::stdin().is_terminal() {
         return Err(Failure::new(prompt).hint("stdin is not a terminal; pass -yes to confirm"));
     }
@@ -110,7 +110,7 @@ pub(super) fn confirm(prompt: &str) -> Result<bool, Failure> {
 }
 
 /// Whether stdout is a terminal.
-pub(super) fn is_terminal() -> bool {
+pub fn is_terminal() -> bool {
     io::stdout().is_terminal()
 }
 
@@ -150,7 +150,7 @@ pub(super) fn table<R: AsRef<[String]>>(rows: &[R]) -> String {
 }
 
 /// Formats `key = value` lines with the `=` aligned.
-pub(super) fn pairs(rows: &[(&str, String)]) -> String {
+pub fn pairs(rows: &[(&str, String)]) -> String {
     // A formatting width above 65,535 would panic.
     let width = rows.iter().map(|(key, _)| key.len()).max().unwrap_or(0).min(1024);
     // Continuation lines are indented to the value column.
@@ -171,7 +171,7 @@ fn sanitize<'a>(text: &'a str, line_break: &str) -> Cow<'a, str> {
 }
 
 /// Builds a table row.
-pub(super) fn row<const N: usize>(cells: [&str; N]) -> Vec<String> {
+pub fn row<const N: usize>(cells: [&str; N]) -> Vec<String> {
     cells.iter().map(|cell| (*cell).to_owned()).collect()
 }
 

@@ -21,7 +21,7 @@ pub(super) struct OutputFormat {
 impl OutputFormat {
     /// Renders `response` as JSON or through the template. Returns `None` if neither flag was
     /// given.
-    pub(super) fn render(&self, response: &Value) -> Result<Option<String>, Failure> {
+    pub fn render(&self, response: &Value) -> Result<Option<String>, Failure> {
         match &self.t {
             Some(template) => render_template(Some(template), response).map(Some),
             None => Ok(self.json.then(|| format::json(response))),

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use stead_ingress::settings::{has_ingress_tag, has_traefik_tag};
 use stead_model::exposure::Reach;
 use stead_model::{Job, Port, TaskGroup, glob};
+use stead_routes::settings::{has_ingress_tag, has_traefik_tag};
 use stead_view::{Allocation, IngressStatus, Node, NodeStub, maps_ports, published_ports};
 
 use super::client::{Client, escape};

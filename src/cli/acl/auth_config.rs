@@ -9,9 +9,9 @@ use stead_api::{decode, duration};
 use stead_model::Nanos;
 use stead_view::AuthMethodConfig;
 
-use crate::cli::exit::Failure;
-use crate::cli::format::or_none;
-use crate::cli::output::pairs;
+use crate::exit::Failure;
+use crate::format::or_none;
+use crate::output::pairs;
 
 /// Parses the settings in `text`. Returns them with a warning for each unknown key. Messages start
 /// with `name` and the position.

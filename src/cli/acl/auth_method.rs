@@ -7,17 +7,17 @@ use stead_model::Nanos;
 use stead_view::AuthMethod;
 
 use super::auth_config;
-use crate::cli::client::{Client, escape};
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::or_none;
-use crate::cli::input;
-use crate::cli::output::{self, pairs, row, table};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{failed, get, put};
+use crate::client::{Client, escape};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::format::or_none;
+use crate::input;
+use crate::output::{self, pairs, row, table};
+use crate::output_format::OutputFormat;
+use crate::request::{failed, get, put};
 
 #[derive(Debug, clap::Subcommand)]
-pub(in crate::cli) enum Command {
+pub(crate) enum Command {
     Create(CreateArgs),
     /// Delete an auth method and its binding rules
     Delete {
@@ -43,7 +43,7 @@ pub(in crate::cli) enum Command {
 
 /// Auth method fields shared by `create` and `update`
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Fields {
+pub(crate) struct Fields {
     /// Type of the auth method
     #[arg(long = "type", value_name = "TYPE", value_parser = ["OIDC", "JWT"], ignore_case = true)]
     kind: Option<String>,
@@ -69,7 +69,7 @@ pub(in crate::cli) struct Fields {
 /// -name, -type, -max-token-ttl and -config are required. A login also needs a matching binding
 /// rule.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct CreateArgs {
+pub(crate) struct CreateArgs {
     /// Name of the auth method, which the login page shows
     #[arg(long)]
     name: Option<String>,
@@ -83,7 +83,7 @@ pub(in crate::cli) struct CreateArgs {
 ///
 /// Fields without a flag keep their values. -config replaces all provider settings.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct UpdateArgs {
+pub(crate) struct UpdateArgs {
     #[command(flatten)]
     fields: Fields,
     #[command(flatten)]
@@ -93,7 +93,7 @@ pub(in crate::cli) struct UpdateArgs {
     name: String,
 }
 
-pub(in crate::cli) fn parse_ttl(text: &str) -> Result<Nanos, &'static str> {
+pub(crate) fn parse_ttl(text: &str) -> Result<Nanos, &'static str> {
     let ttl = duration::parse(text).ok().filter(|ttl| *ttl > Nanos::ZERO);
     ttl.ok_or("expected a positive duration such as 30m or 8h")
 }
@@ -126,7 +126,7 @@ fn read_config(source: &str) -> Result<Value, Failure> {
     Ok(config)
 }
 
-pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Outcome {
+pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
     let client = connection.client();
     match command {
         Command::Create(args) => create(args, &client).await,

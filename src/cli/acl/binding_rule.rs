@@ -5,18 +5,18 @@ use serde_json::{Map, Value};
 use stead_view::BindingRule;
 
 use super::token::time;
-use crate::cli::client::{Client, escape};
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::or_none;
-use crate::cli::output::{self, pairs, row, table};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{failed, get, put};
+use crate::client::{Client, escape};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::format::or_none;
+use crate::output::{self, pairs, row, table};
+use crate::output_format::OutputFormat;
+use crate::request::{failed, get, put};
 
 const NO_BIND_TYPE: &str = "ACL binding rule bind type must be specified using the -bind-type flag";
 
 #[derive(Debug, clap::Subcommand)]
-pub(in crate::cli) enum Command {
+pub(crate) enum Command {
     Create(CreateArgs),
     /// Delete a binding rule
     Delete {
@@ -42,7 +42,7 @@ pub(in crate::cli) enum Command {
 
 /// Binding rule fields shared by `create` and `update`
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Fields {
+pub(crate) struct Fields {
     /// Description of the rule
     #[arg(long)]
     description: Option<String>,
@@ -59,7 +59,7 @@ pub(in crate::cli) struct Fields {
 
 /// Create a binding rule, which grants access to the logins of an auth method
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct CreateArgs {
+pub(crate) struct CreateArgs {
     /// Name of the auth method; required
     #[arg(long, value_name = "NAME")]
     auth_method: Option<String>,
@@ -71,7 +71,7 @@ pub(in crate::cli) struct CreateArgs {
 
 /// Update a binding rule
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct UpdateArgs {
+pub(crate) struct UpdateArgs {
     #[command(flatten)]
     fields: Fields,
     /// Replace the rule instead of merging: fields without a flag are cleared
@@ -105,7 +105,7 @@ impl Fields {
     }
 }
 
-pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Outcome {
+pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
     let client = connection.client();
     match command {
         Command::Create(args) => create(args, &client).await,

@@ -3,18 +3,18 @@
 use serde_json::json;
 
 use super::token;
-use crate::cli::connection::Connection;
-use crate::cli::exit::Outcome;
-use crate::cli::input;
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::put;
+use crate::connection::Connection;
+use crate::exit::Outcome;
+use crate::input;
+use crate::output_format::OutputFormat;
+use crate::request::put;
 
 /// Create the initial management token
 ///
 /// Bootstrapping succeeds only once per cluster. Root on a server does not need it: the agent's
 /// Unix socket grants full access without a token.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// File containing the UUID to use as the token's secret (`-` for stdin) [default: a random
     /// secret]
     #[arg(value_name = "path")]
@@ -23,7 +23,7 @@ pub(in crate::cli) struct Args {
     format: OutputFormat,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let context = "Error bootstrapping";
     let request = match &args.file {
         Some(file) => json!({ "BootstrapSecret": input::text(file)?.trim() }),

@@ -5,16 +5,16 @@ use serde_json::{Value, json};
 use stead_model::acl::JobAcl;
 use stead_view::{AclPolicy, Described};
 
-use crate::cli::client::escape;
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::input;
-use crate::cli::output::{self, pairs, row, table};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{failed, get, put};
+use crate::client::escape;
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::input;
+use crate::output::{self, pairs, row, table};
+use crate::output_format::OutputFormat;
+use crate::request::{failed, get, put};
 
 #[derive(Debug, clap::Subcommand)]
-pub(in crate::cli) enum Command {
+pub(crate) enum Command {
     Apply(ApplyArgs),
     /// Delete an ACL policy
     Delete(NameArgs),
@@ -29,7 +29,7 @@ pub(in crate::cli) enum Command {
 
 /// Create or update an ACL policy
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct ApplyArgs {
+pub(crate) struct ApplyArgs {
     /// Policy name
     #[arg(value_name = "name")]
     name: String,
@@ -52,7 +52,7 @@ pub(in crate::cli) struct ApplyArgs {
 
 /// Selects one policy
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct NameArgs {
+pub(crate) struct NameArgs {
     /// Policy name
     #[arg(value_name = "name")]
     name: String,
@@ -60,7 +60,7 @@ pub(in crate::cli) struct NameArgs {
 
 /// Output flags of the list commands
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct ListArgs {
+pub(crate) struct ListArgs {
     #[command(flatten)]
     format: OutputFormat,
 }
@@ -69,12 +69,12 @@ fn path(name: &str) -> String {
     format!("/v1/acl/policy/{}", escape(name))
 }
 
-pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Outcome {
+pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
     let client = connection.client();
     match command {
         Command::Apply(args) => apply(args, connection).await,
         Command::Delete(NameArgs { name }) => {
-            let is_missing = crate::cli::request::is_missing(&client, &path(&name)).await;
+            let is_missing = crate::request::is_missing(&client, &path(&name)).await;
             let deleted = client.send(Method::DELETE, &path(&name), &[], None).await;
             deleted.map_err(failed("Error deleting ACL policy"))?;
             output::line(format!("Successfully deleted {name} policy!"));
@@ -162,7 +162,7 @@ fn workload_table(policies: Vec<AclPolicy>) -> String {
 }
 
 /// Converts policy names to the API's policy links. Fails if there are none.
-pub(in crate::cli) fn links(names: &[String]) -> Result<Vec<Value>, Failure> {
+pub(crate) fn links(names: &[String]) -> Result<Vec<Value>, Failure> {
     if names.is_empty() {
         return Err(Failure::new(
             "At least one policy name must be specified using the -policy flag",

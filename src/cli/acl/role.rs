@@ -5,16 +5,16 @@ use serde_json::{Value, json};
 use stead_model::acl::AclRole;
 
 use super::policy::links;
-use crate::cli::client::escape;
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::or_none;
-use crate::cli::output::{self, pairs, row, table};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{failed, get, put};
+use crate::client::escape;
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::format::or_none;
+use crate::output::{self, pairs, row, table};
+use crate::output_format::OutputFormat;
+use crate::request::{failed, get, put};
 
 #[derive(Debug, clap::Subcommand)]
-pub(in crate::cli) enum Command {
+pub(crate) enum Command {
     Create(CreateArgs),
     Delete(IdArgs),
     Info(InfoArgs),
@@ -24,7 +24,7 @@ pub(in crate::cli) enum Command {
 
 /// Create an ACL role
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct CreateArgs {
+pub(crate) struct CreateArgs {
     /// Role name; required to create a role
     #[arg(long)]
     name: Option<String>,
@@ -40,7 +40,7 @@ pub(in crate::cli) struct CreateArgs {
 
 /// Update an ACL role
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct UpdateArgs {
+pub(crate) struct UpdateArgs {
     #[command(flatten)]
     to: CreateArgs,
     /// Replace the role instead of merging: fields without a flag are cleared
@@ -53,7 +53,7 @@ pub(in crate::cli) struct UpdateArgs {
 
 /// Delete an ACL role
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct IdArgs {
+pub(crate) struct IdArgs {
     /// Role ID
     #[arg(value_name = "acl_role_id")]
     id: String,
@@ -61,7 +61,7 @@ pub(in crate::cli) struct IdArgs {
 
 /// Show an ACL role
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct InfoArgs {
+pub(crate) struct InfoArgs {
     /// Role ID, or role name with -by-name
     #[arg(value_name = "acl_role_id")]
     id: String,
@@ -74,7 +74,7 @@ pub(in crate::cli) struct InfoArgs {
 
 /// List ACL roles
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct ListArgs {
+pub(crate) struct ListArgs {
     #[command(flatten)]
     format: OutputFormat,
 }
@@ -83,7 +83,7 @@ fn path(id: &str) -> String {
     format!("/v1/acl/role/{}", escape(id))
 }
 
-pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Outcome {
+pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
     let client = connection.client();
     match command {
         Command::Create(args) => {

@@ -2,12 +2,12 @@
 
 use serde_json::json;
 
-use crate::cli::connection::Connection;
-use crate::cli::exit::Outcome;
-use crate::cli::output;
-use crate::cli::request::put;
+use crate::connection::Connection;
+use crate::exit::Outcome;
+use crate::output;
+use crate::request::put;
 
-pub(in crate::cli) async fn run(connection: &Connection) -> Outcome {
+pub(crate) async fn run(connection: &Connection) -> Outcome {
     let context = "Error rotating the management token";
     put(&connection.client(), "/v1/acl/rotate", &[], &json!({}), context).await?;
     output::line(

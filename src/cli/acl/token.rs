@@ -6,15 +6,15 @@ use stead_model::Timestamp;
 use stead_sys::clock;
 use stead_view::{AclToken, Described};
 
-use crate::cli::client::{Client, escape};
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output::{self, pairs, row, table};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{decode, failed, get, put, try_get};
+use crate::client::{Client, escape};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::output::{self, pairs, row, table};
+use crate::output_format::OutputFormat;
+use crate::request::{decode, failed, get, put, try_get};
 
 #[derive(Debug, clap::Subcommand)]
-pub(in crate::cli) enum Command {
+pub(crate) enum Command {
     Create(CreateArgs),
     /// Delete an ACL token
     Delete(AccessorArgs),
@@ -30,7 +30,7 @@ pub(in crate::cli) enum Command {
 
 /// Token fields shared by `create` and `update`
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct TokenArgs {
+pub(crate) struct TokenArgs {
     /// Human-readable token name
     #[arg(long)]
     name: Option<String>,
@@ -56,7 +56,7 @@ pub(in crate::cli) struct TokenArgs {
 
 /// Create an ACL token
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct CreateArgs {
+pub(crate) struct CreateArgs {
     #[command(flatten)]
     fields: TokenArgs,
     /// Time until the token expires, such as 8h [default: never]
@@ -74,7 +74,7 @@ pub(in crate::cli) struct CreateArgs {
 ///
 /// Fields without a flag keep their values.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct UpdateArgs {
+pub(crate) struct UpdateArgs {
     #[command(flatten)]
     fields: TokenArgs,
     /// Accessor ID of the token
@@ -84,7 +84,7 @@ pub(in crate::cli) struct UpdateArgs {
 
 /// Selects one token
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct AccessorArgs {
+pub(crate) struct AccessorArgs {
     /// Accessor ID of the token
     #[arg(value_name = "token_accessor_id")]
     accessor: String,
@@ -94,7 +94,7 @@ pub(in crate::cli) struct AccessorArgs {
 
 /// Output flags of `list` and `self`
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct ListArgs {
+pub(crate) struct ListArgs {
     #[command(flatten)]
     format: OutputFormat,
 }
@@ -121,7 +121,7 @@ async fn warn_about_missing_policies(client: &Client, token: &Value) -> Result<(
     Ok(())
 }
 
-pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Outcome {
+pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
     let client = connection.client();
     match command {
         Command::Create(args) => {
@@ -131,7 +131,7 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
             token["AccessorID"] = args.accessor.unwrap_or_default().into();
             let mut target = "/v1/acl/token".to_owned();
             if let Some(file) = &args.secret_file {
-                token["SecretID"] = crate::cli::input::text(file)?.trim().into();
+                token["SecretID"] = crate::input::text(file)?.trim().into();
                 target = path(token["AccessorID"].as_str().unwrap_or_default());
                 if try_get::<Value>(&client, &target, &[]).await.is_some() {
                     let text = "Error creating token: a token with that accessor ID already exists";
@@ -204,7 +204,7 @@ pub(super) fn time(rfc3339: &str) -> String {
 }
 
 /// Formats a token, including its secret.
-pub(in crate::cli) fn detail(token: AclToken) -> String {
+pub(crate) fn detail(token: AclToken) -> String {
     let is_management = token.kind == "management";
     let policies =
         if is_management { "n/a".to_owned() } else { format!("[{}]", token.policies.join(" ")) };

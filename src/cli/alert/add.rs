@@ -5,16 +5,16 @@ use serde_json::{Value, json};
 use stead_alert::config::{Channel, Heartbeat, Kind, parse_interval};
 
 use super::CHANNELS_PATH;
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{put, send};
-use crate::cli::{format, input};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::output_format::OutputFormat;
+use crate::request::{put, send};
+use crate::{format, input};
 
 const HEARTBEAT_PATH: &str = "/v1/alerts/heartbeat";
 
 #[derive(Debug, clap::Subcommand)]
-pub(in crate::cli) enum Command {
+pub(crate) enum Command {
     /// Send alerts by email
     Email {
         /// Mail server: `smtp://host[:587]` for STARTTLS, or `smtps://host[:465]` for TLS
@@ -66,7 +66,7 @@ pub(in crate::cli) enum Command {
 }
 
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Common {
+pub(crate) struct Common {
     /// Name of the channel [default: its type]
     #[arg(long, value_name = "name")]
     name: Option<String>,
@@ -88,7 +88,7 @@ pub(in crate::cli) struct Common {
 
 /// Request a URL at an interval, so that an outside monitor notices when the requests stop
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct HeartbeatArgs {
+pub(crate) struct HeartbeatArgs {
     /// URL of the monitor, @FILE, or - for stdin
     #[arg(value_name = "url", required_unless_present = "disable")]
     url: Option<String>,

@@ -2,8 +2,8 @@
 
 use stead_view::{AlertChannel, AlertEntry, AlertHeartbeat, AlertStatus, AlertTestResult};
 
-use crate::cli::format;
-use crate::cli::output::{pairs, row, table};
+use crate::format;
+use crate::output::{pairs, row, table};
 
 /// Number of recent alerts in the table. `-json` has all.
 const MAX_RECENT: usize = 10;

@@ -3,10 +3,10 @@
 use stead_view::{Allocation, Job};
 
 use super::exec::SessionArgs;
-use crate::cli::client::Client;
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::resolve::{self, JobRef};
+use crate::client::Client;
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::resolve::{self, JobRef};
 
 /// Run a command that an `action` block of a job defines
 ///
@@ -18,7 +18,7 @@ use crate::cli::resolve::{self, JobRef};
 ///   stead job action -job redis flush-cache
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Name of the action
     #[arg(value_name = "action")]
     name: String,
@@ -38,7 +38,7 @@ pub(in crate::cli) struct Args {
     session: SessionArgs,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let job = resolve::job(&client, &args.job).await?;
     let (alloc, task) = if let Some(prefix) = &args.alloc {

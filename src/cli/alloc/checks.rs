@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use stead_view::{CheckResult, CheckResults};
 
-use crate::cli::client::{Client, escape};
-use crate::cli::connection::Connection;
-use crate::cli::exit::Outcome;
-use crate::cli::output::{row, table};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{get, try_get};
-use crate::cli::{format, resolve};
+use crate::client::{Client, escape};
+use crate::connection::Connection;
+use crate::exit::Outcome;
+use crate::output::{row, table};
+use crate::output_format::OutputFormat;
+use crate::request::{get, try_get};
+use crate::{format, resolve};
 
 /// Show the health check results of an allocation
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Allocation ID or ID prefix
     alloc: String,
     #[command(flatten)]
@@ -24,7 +24,7 @@ pub(in crate::cli) struct Args {
     verbose: bool,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let alloc = resolve::alloc(&client, &args.alloc).await?;
     let checks = get(&client, &path(&alloc.id), &[], "Error querying allocation checks").await?;
@@ -36,12 +36,12 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
 }
 
 /// Returns the API path of an allocation's check results.
-pub(in crate::cli) fn path(alloc_id: &str) -> String {
+pub(crate) fn path(alloc_id: &str) -> String {
     format!("/v1/client/allocation/{}/checks", escape(alloc_id))
 }
 
 /// Fetches an allocation's check results. Returns no results on any error or after `timeout`.
-pub(in crate::cli) async fn fetch_within(
+pub(crate) async fn fetch_within(
     client: &Client,
     alloc_id: &str,
     timeout: Duration,

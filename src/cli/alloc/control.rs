@@ -6,15 +6,15 @@ use serde_json::json;
 use stead_view::WriteResult;
 
 use super::select_task;
-use crate::cli::client::escape;
-use crate::cli::connection::Connection;
-use crate::cli::exit::Outcome;
-use crate::cli::request::{failed, send};
-use crate::cli::{monitor, output, resolve};
+use crate::client::escape;
+use crate::connection::Connection;
+use crate::exit::Outcome;
+use crate::request::{failed, send};
+use crate::{monitor, output, resolve};
 
 /// Send a signal to an allocation's tasks
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct SignalArgs {
+pub(crate) struct SignalArgs {
     /// Allocation ID or ID prefix
     alloc: String,
     /// Task to signal [default: all tasks]
@@ -27,7 +27,7 @@ pub(in crate::cli) struct SignalArgs {
     signal: String,
 }
 
-pub(in crate::cli) async fn signal(args: SignalArgs, connection: &Connection) -> Outcome {
+pub(crate) async fn signal(args: SignalArgs, connection: &Connection) -> Outcome {
     let client = connection.client();
     let alloc = resolve::alloc(&client, &args.alloc).await?;
     let task = match args.task_flag.as_deref().or(args.task.as_deref()) {
@@ -43,7 +43,7 @@ pub(in crate::cli) async fn signal(args: SignalArgs, connection: &Connection) ->
 
 /// Restart an allocation's tasks in place
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct RestartArgs {
+pub(crate) struct RestartArgs {
     /// Allocation ID or ID prefix
     alloc: String,
     /// Task to restart [default: all running tasks]
@@ -56,7 +56,7 @@ pub(in crate::cli) struct RestartArgs {
     all_tasks: bool,
 }
 
-pub(in crate::cli) async fn restart(args: RestartArgs, connection: &Connection) -> Outcome {
+pub(crate) async fn restart(args: RestartArgs, connection: &Connection) -> Outcome {
     let client = connection.client();
     let alloc = resolve::alloc(&client, &args.alloc).await?;
     let task = match args.task_flag.as_deref().or(args.task.as_deref()) {
@@ -75,7 +75,7 @@ pub(in crate::cli) async fn restart(args: RestartArgs, connection: &Connection) 
 /// The scheduler places a replacement if the job still needs one.
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
-pub(in crate::cli) struct StopArgs {
+pub(crate) struct StopArgs {
     /// Allocation ID or ID prefix
     alloc: String,
     /// Print the evaluation ID and exit without monitoring it
@@ -89,7 +89,7 @@ pub(in crate::cli) struct StopArgs {
     verbose: bool,
 }
 
-pub(in crate::cli) async fn stop(args: StopArgs, connection: &Connection) -> Outcome {
+pub(crate) async fn stop(args: StopArgs, connection: &Connection) -> Outcome {
     let client = connection.client();
     let alloc = resolve::alloc(&client, &args.alloc).await?;
     if !matches!(alloc.client_status.as_str(), "pending" | "running" | "unknown") {

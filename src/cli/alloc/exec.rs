@@ -1,17 +1,17 @@
 //! The `alloc exec` command.
 
 use super::{select_alloc, select_task, session};
-use crate::cli::client::{Client, Query, escape};
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::request::failed;
+use crate::client::{Client, Query, escape};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::request::failed;
 
 /// Run a command in a running task
 ///
 /// Exits with the command's exit code. In a terminal session, type `~.` at the start of a line to
 /// disconnect.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Allocation ID or ID prefix, or a job ID with -job
     alloc: String,
     /// Task to run the command in; required if the allocation has several tasks
@@ -62,7 +62,7 @@ impl SessionArgs {
     }
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let alloc = select_alloc(&client, &args.alloc, args.job, args.group.as_deref()).await?;
     let task = select_task(&alloc, args.task.as_deref())?;

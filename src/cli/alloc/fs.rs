@@ -4,17 +4,17 @@ use stead_view::FileInfo;
 
 use super::select_alloc;
 use super::tail::{Tail, TailOffset};
-use crate::cli::client::escape;
-use crate::cli::connection::Connection;
-use crate::cli::exit::Outcome;
-use crate::cli::format;
-use crate::cli::output::{self, row, table};
-use crate::cli::request::{failed, get};
+use crate::client::escape;
+use crate::connection::Connection;
+use crate::exit::Outcome;
+use crate::format;
+use crate::output::{self, row, table};
+use crate::request::{failed, get};
 
 /// List or print files in an allocation's directory
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Allocation ID or ID prefix, or a job ID with -job
     alloc: String,
     /// Path relative to the allocation directory
@@ -46,7 +46,7 @@ pub(in crate::cli) struct Args {
     bytes: Option<u64>,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let alloc = select_alloc(&client, &args.alloc, args.job, args.group.as_deref()).await?;
     let id = escape(&alloc.id);

@@ -2,11 +2,11 @@
 
 use super::tail::{Tail, TailOffset};
 use super::{select_alloc, select_task};
-use crate::cli::client::{Client, escape};
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output;
-use crate::cli::request::failed;
+use crate::client::{Client, escape};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::output;
+use crate::request::failed;
 
 /// Print a task's stdout and stderr
 ///
@@ -14,7 +14,7 @@ use crate::cli::request::failed;
 /// only that log is printed, to stdout.
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Allocation ID or ID prefix, or a job ID with -job
     #[arg(value_name = "allocation")]
     alloc: String,
@@ -52,7 +52,7 @@ pub(in crate::cli) struct Args {
     verbose: bool,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let alloc = select_alloc(&client, &args.alloc, args.job, args.group.as_deref()).await?;
     let task = select_task(&alloc, args.task_flag.as_deref().or(args.task.as_deref()))?;

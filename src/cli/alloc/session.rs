@@ -14,9 +14,9 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio_tungstenite::tungstenite::Message;
 
-use crate::cli::client::Socket;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output;
+use crate::client::Socket;
+use crate::exit::{Failure, Outcome};
+use crate::output;
 
 /// Session settings.
 #[derive(Debug, Clone, Copy)]

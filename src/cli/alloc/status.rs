@@ -10,36 +10,36 @@ use stead_sys::clock;
 use stead_view::{AllocStats, Allocation, ResourceUsage, TaskState};
 
 use super::checks;
-use crate::cli::client::escape;
-use crate::cli::connection::Connection;
-use crate::cli::exit::Outcome;
-use crate::cli::format::{self, ago, or_none};
-use crate::cli::output::{self, pairs, row, table};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{decode, try_get};
-use crate::cli::{monitor, resolve};
+use crate::client::escape;
+use crate::connection::Connection;
+use crate::exit::Outcome;
+use crate::format::{self, ago, or_none};
+use crate::output::{self, pairs, row, table};
+use crate::output_format::OutputFormat;
+use crate::request::{decode, try_get};
+use crate::{monitor, resolve};
 
 /// Show the status of an allocation
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Allocation ID or ID prefix; omit it with -json or -t to print all allocations
     #[arg(required_unless_present_any = ["json", "t"])]
-    pub(in crate::cli) alloc: Option<String>,
+    pub(crate) alloc: Option<String>,
     /// Show only a one-line summary of each task
     #[arg(long)]
-    pub(in crate::cli) short: bool,
+    pub(crate) short: bool,
     /// Show detailed resource usage of each task
     #[arg(long)]
-    pub(in crate::cli) stats: bool,
+    pub(crate) stats: bool,
     #[command(flatten)]
-    pub(in crate::cli) format: OutputFormat,
+    pub(crate) format: OutputFormat,
     /// Show full IDs and placement metrics
     #[arg(long)]
-    pub(in crate::cli) verbose: bool,
+    pub(crate) verbose: bool,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let Some(prefix) = &args.alloc else {
         return resolve::all(&client, "/v1/allocations", &args.format).await;
@@ -64,7 +64,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     if let Some(text) = cni_addresses(&alloc, &network) {
         output::line(format!("\n{text}"));
     }
-    if let Some(text) = crate::cli::port_access::of_alloc(&client, &alloc, &job).await {
+    if let Some(text) = crate::port_access::of_alloc(&client, &alloc, &job).await {
         output::line(format!("\n{text}"));
     }
     // Usage and checks come from the node and exist only while the allocation runs. They are omitted
@@ -80,11 +80,11 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     for (name, state) in &alloc.task_states {
         let used = stats.tasks.remove(name).unwrap_or_default().resource_usage;
         output::line(format!("\n{}", task(&alloc, name, state, &used)));
-        for text in crate::cli::volume::mounts::of_task(&job, &alloc, name) {
+        for text in crate::volume::mounts::of_task(&job, &alloc, name) {
             output::line(format!("\n{text}"));
         }
         let devices = &assigned[name]["Devices"];
-        if let Some(text) = crate::cli::devices::of_task(devices, &used.device_stats, args.stats) {
+        if let Some(text) = crate::devices::of_task(devices, &used.device_stats, args.stats) {
             output::line(format!("\n{text}"));
         }
         if args.stats {

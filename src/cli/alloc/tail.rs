@@ -1,36 +1,36 @@
 //! Prints the end of a log or file, optionally following it as it grows.
 
-use crate::cli::client::{Client, ClientError};
-use crate::cli::frames::Frames;
+use crate::client::{Client, ClientError};
+use crate::frames::Frames;
 
 /// Line length that the first request assumes.
 const FIRST_BYTES_PER_LINE: u64 = 256;
 
 /// Start position, counted back from the end.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::cli) enum TailOffset {
+pub(crate) enum TailOffset {
     Lines(usize),
     Bytes(u64),
 }
 
 impl TailOffset {
     /// Converts the `-n` and `-c` flags. `-c` takes precedence, and the default is 10 lines.
-    pub(in crate::cli) fn from_flags(lines: Option<usize>, bytes: Option<u64>) -> Self {
+    pub(crate) fn from_flags(lines: Option<usize>, bytes: Option<u64>) -> Self {
         bytes.map_or_else(|| Self::Lines(lines.unwrap_or(10)), Self::Bytes)
     }
 }
 
 /// A request for the end of a log or file.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::cli) struct Tail {
-    pub(in crate::cli) begin: TailOffset,
+pub(crate) struct Tail {
+    pub(crate) begin: TailOffset,
     /// Whether to keep streaming as the file grows.
-    pub(in crate::cli) follow: bool,
+    pub(crate) follow: bool,
 }
 
 impl Tail {
     /// Passes the tail of the framed stream at `path` to `print`.
-    pub(in crate::cli) async fn show(
+    pub(crate) async fn show(
         self,
         client: &Client,
         path: &str,

@@ -4,18 +4,18 @@ use serde_json::{Value, json};
 use stead_view::{Backup, BackupItem};
 
 use super::{time, time_and_age};
-use crate::cli::client::Client;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::{bytes, or_none};
-use crate::cli::output::{pairs, row, table};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{decode, get};
+use crate::client::Client;
+use crate::exit::{Failure, Outcome};
+use crate::format::{bytes, or_none};
+use crate::output::{pairs, row, table};
+use crate::output_format::OutputFormat;
+use crate::request::{decode, get};
 
-pub(in crate::cli) const PATH: &str = "/v1/backup/list";
+pub(crate) const PATH: &str = "/v1/backup/list";
 
 /// List the backups, or the contents of one
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub struct Args {
     /// ID of a backup, or a prefix
     #[arg(value_name = "backup")]
     backup: Option<String>,
@@ -23,7 +23,7 @@ pub(in crate::cli) struct Args {
     format: OutputFormat,
 }
 
-pub(super) async fn run(args: &Args, client: &Client) -> Outcome {
+pub async fn run(args: &Args, client: &Client) -> Outcome {
     let response: Value = get(client, PATH, &[], "Error listing the backups").await?;
     let Some(prefix) = &args.backup else {
         return args.format.print(response, |all: Vec<Backup>| {
@@ -45,7 +45,7 @@ fn status(backup: &Backup) -> &'static str {
 }
 
 /// Formats a table of backups, or nothing if there are none.
-pub(super) fn backups(all: &[Backup]) -> String {
+pub fn backups(all: &[Backup]) -> String {
     let line = |it: &Backup| {
         row([&it.id, &time(it.time), status(it), &bytes(it.size_bytes), &bytes(it.added_bytes)])
     };
@@ -92,17 +92,14 @@ pub(super) fn missing_items(items: &[BackupItem]) -> String {
 }
 
 /// Formats a table, or nothing if it has no rows.
-pub(super) fn with_header(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
+pub fn with_header(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     let header = header.iter().map(|cell| (*cell).to_owned()).collect();
     let rows: Vec<Vec<String>> = std::iter::once(header).chain(rows).collect();
     if rows.len() == 1 { String::new() } else { table(&rows) }
 }
 
 /// Appends the titled sections that are not empty.
-pub(super) fn with_sections<const N: usize>(
-    first: String,
-    sections: [(&str, String); N],
-) -> String {
+pub fn with_sections<const N: usize>(first: String, sections: [(&str, String); N]) -> String {
     let sections = sections.into_iter().filter(|(_, text)| !text.is_empty());
     let sections = sections.map(|(title, text)| format!("{title}\n{text}"));
     std::iter::once(first).chain(sections).collect::<Vec<_>>().join("\n\n")

@@ -3,22 +3,22 @@
 //! The leader runs each backup, check, prune and restore as an operation, which continues without
 //! the CLI. Only `restore -all` accesses the target itself.
 
-pub(super) mod list;
+pub mod list;
 pub(super) mod operation;
 mod point_in_time;
-pub(super) mod progress;
+pub mod progress;
 mod prune;
-mod restore;
-mod restore_all;
-mod secrets;
+pub mod restore;
+pub mod secrets;
 mod settings;
 pub(super) mod status;
 
 use super::connection::Connection;
 use super::exit::{Failure, Outcome};
 use super::format;
+use crate::host::Host;
 
-const NANOS_PER_SEC: i64 = 1_000_000_000;
+pub const NANOS_PER_SEC: i64 = 1_000_000_000;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
@@ -41,7 +41,7 @@ pub(super) enum Command {
     Status(status::Args),
 }
 
-pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
+pub(super) async fn run(command: Command, connection: &Connection, host: &Host) -> Outcome {
     let client = connection.client();
     let outcome = match command {
         Command::Cancel => operation::cancel(&client).await,
@@ -52,7 +52,7 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
         Command::Key => settings::key(connection).await,
         Command::List(args) => list::run(&args, &client).await,
         Command::Prune(args) => prune::run(&args, &client).await,
-        Command::Restore(args) if args.all => Box::pin(restore_all::run(&args)).await,
+        Command::Restore(args) if args.all => (host.restore_all)(&args).await,
         Command::Restore(args) => restore::run(&args, connection).await,
         Command::Run(args) => operation::run(&args, &client).await,
         Command::Status(args) => status::run(&args, &client).await,
@@ -74,7 +74,7 @@ fn time(seconds: i64) -> String {
 }
 
 /// Formats Unix seconds with their distance from now.
-fn time_and_age(seconds: i64) -> String {
+pub fn time_and_age(seconds: i64) -> String {
     let now = stead_sys::clock::unix_nanos() / NANOS_PER_SEC;
     match now.saturating_sub(seconds) {
         _ if seconds == 0 => time(0),

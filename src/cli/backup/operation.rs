@@ -8,11 +8,11 @@ use stead_sys::clock;
 use stead_view::{BackupCheckRequest, BackupOperation};
 
 use super::progress::Progress;
-use crate::cli::client::{Client, ClientError};
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output;
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{decode, failed, put, send};
+use crate::client::{Client, ClientError};
+use crate::exit::{Failure, Outcome};
+use crate::output;
+use crate::output_format::OutputFormat;
+use crate::request::{decode, failed, put, send};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Time for which a wait tolerates errors, such as those during an election or a restart.
@@ -29,7 +29,7 @@ const INTERRUPTED_EXIT_CODE: u8 = 130;
 /// Waits for the backup, which continues if this command is interrupted. Exits with 0 if
 /// everything was saved, 2 if some items failed and the others were saved, and otherwise with 1.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct RunArgs {
+pub(crate) struct RunArgs {
     /// Return without waiting for the result
     #[arg(long)]
     detach: bool,
@@ -42,7 +42,7 @@ pub(in crate::cli) struct RunArgs {
 /// Verifies the repository's structure and a sample of its data, and restores the newest cluster
 /// state into a scratch agent. Exits with 1 if the check fails.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct CheckArgs {
+pub(crate) struct CheckArgs {
     /// Percentage of the data to download and verify [default: that of scheduled checks]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=100))]
     percent: Option<u32>,
@@ -158,6 +158,6 @@ async fn poll(client: &Client, id: &str) -> Result<BackupOperation, Failure> {
 }
 
 /// Whether a request may succeed after an election or a restart.
-pub(in crate::cli) fn is_transient(error: &ClientError) -> bool {
+pub(crate) fn is_transient(error: &ClientError) -> bool {
     !matches!(error, ClientError::Status { status: ..500, .. } | ClientError::Address { .. })
 }

@@ -3,7 +3,7 @@
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use stead_sys::text;
 
-use crate::cli::{format, output};
+use crate::{format, output};
 
 const BAR_TEMPLATE: &str = "[{bar:30}]  {binary_bytes}/{binary_total_bytes}  {elapsed}  {wide_msg}";
 /// Template for a phase whose size is unknown.
@@ -13,20 +13,20 @@ const STEPS: u64 = 4;
 
 /// The progress of one operation. The bar is cleared on drop.
 #[derive(Debug)]
-pub(in crate::cli) struct Progress {
+pub struct Progress {
     /// `None` if stderr is not a terminal.
     bar: Option<ProgressBar>,
     lines: Lines,
 }
 
 impl Progress {
-    pub(in crate::cli) fn new() -> Self {
+    pub fn new() -> Self {
         let bar = || ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());
         Self { bar: output::is_error_terminal().then(bar), lines: Lines::default() }
     }
 
     /// Shows `done` of `total` bytes. `total` is 0 if it is unknown.
-    pub(in crate::cli) fn show(&mut self, phase: &str, done: u64, total: u64) {
+    pub fn show(&mut self, phase: &str, done: u64, total: u64) {
         let Some(bar) = &self.bar else {
             if let Some(line) = self.lines.next(phase, done, total) {
                 output::note(line);

@@ -4,16 +4,16 @@ use serde_json::json;
 use stead_view::{BackupPrune, BackupPruneRequest};
 
 use super::{list, operation};
-use crate::cli::client::Client;
-use crate::cli::exit::Outcome;
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{decode, put};
+use crate::client::Client;
+use crate::exit::Outcome;
+use crate::output_format::OutputFormat;
+use crate::request::{decode, put};
 
 /// Remove the backups that the retention does not keep, and free their space
 ///
 /// A prune also runs on its own schedule. `stead backup configure` changes the retention.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// List the backups that would be kept and removed, and change nothing
     #[arg(long)]
     dry_run: bool,

@@ -1,5 +1,6 @@
 //! The `backup restore` command, for one volume or one job.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use jiff::tz::TimeZone;
@@ -9,14 +10,14 @@ use stead_sys::clock;
 use stead_view::{RestorePlan, RestoreRequest, RestoredVolume};
 
 use super::secrets::AccessFlags;
-use super::{NANOS_PER_SEC, list, operation, point_in_time, restore_all, time_and_age};
-use crate::cli::client::Client;
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format;
-use crate::cli::output::{self, row};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{decode, put};
+use super::{NANOS_PER_SEC, list, operation, point_in_time, time_and_age};
+use crate::client::Client;
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::format;
+use crate::output::{self, row};
+use crate::output_format::OutputFormat;
+use crate::request::{decode, put};
 
 /// Restore a volume or a job, or rebuild a lost server
 ///
@@ -37,10 +38,10 @@ use crate::cli::request::{decode, put};
 #[command(verbatim_doc_comment)]
 #[command(group(clap::ArgGroup::new("subject").args(["volume", "job", "all"]).required(true)))]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
-pub(in crate::cli) struct Args {
+pub struct Args {
     /// With -all: directory, S3 URL or SFTP URL of the repository
     #[arg(value_name = "target", conflicts_with_all = ["volume", "job"])]
-    pub(super) target: Option<String>,
+    pub target: Option<String>,
     /// Volume or dump to restore, as `backup status` names it
     #[arg(long, value_name = "NAME")]
     volume: Option<String>,
@@ -49,42 +50,67 @@ pub(in crate::cli) struct Args {
     job: Option<String>,
     /// Rebuild a lost server on this host: jobs, secrets, certificates and data
     #[arg(long, requires = "target")]
-    pub(super) all: bool,
+    pub all: bool,
     /// ID of the backup, or a prefix [default: the newest]
     #[arg(long, value_name = "ID")]
-    pub(super) backup: Option<String>,
+    pub backup: Option<String>,
     /// Use the newest backup up to this time: a date, a local or RFC 3339 time, or an age such as
     /// 36h or 7d
     #[arg(long, value_name = "TIME", conflicts_with = "backup", value_parser = parse_time)]
-    pub(super) time: Option<Timestamp>,
+    pub time: Option<Timestamp>,
     /// Name of the node whose data is restored, if the backup has several
     #[arg(long, value_name = "NAME")]
-    pub(super) node: Option<String>,
+    pub node: Option<String>,
     /// Restore into new volumes next to the originals, and change no job
     #[arg(long, conflicts_with = "all")]
     beside: bool,
     /// Print the plan, and change nothing
     #[arg(long)]
-    pub(super) dry_run: bool,
+    pub dry_run: bool,
     /// Skip the confirmation prompt
     #[arg(long, short)]
-    pub(super) yes: bool,
+    pub yes: bool,
     /// Return without waiting for the result
     #[arg(long, conflicts_with_all = ["all", "dry_run"])]
     detach: bool,
     /// With -all: restore although this host already has data
     #[arg(long, conflicts_with_all = ["volume", "job"])]
-    pub(super) force: bool,
+    pub force: bool,
     /// With -all: file with the recovery key, or - for stdin [default: the value of
     /// `STEAD_BACKUP_KEY`, else a prompt]
     #[arg(long, value_name = "FILE", conflicts_with_all = ["volume", "job"])]
-    pub(super) key_file: Option<PathBuf>,
+    pub key_file: Option<PathBuf>,
     #[command(flatten)]
-    pub(super) access: AccessFlags,
+    pub access: AccessFlags,
     #[command(flatten)]
-    pub(super) server: restore_all::Flags,
+    pub server: ServerFlags,
     #[command(flatten)]
-    pub(super) format: OutputFormat,
+    pub format: OutputFormat,
+}
+
+#[derive(Debug, clap::Args)]
+#[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
+pub struct ServerFlags {
+    /// With -all: restore only this node, and join the running server at this address
+    #[arg(long, value_name = "ADDR", conflicts_with_all = ["volume", "job"])]
+    pub join: Option<String>,
+    /// With -join: token from `stead operator join-token`, if the node's certificate has expired or
+    /// the cluster has a new CA
+    #[arg(long, value_name = "TOKEN", requires = "join", allow_hyphen_values = true)]
+    pub join_token: Option<String>,
+    /// With -all: confirm that all servers of the backup are lost, and make this host the only one
+    #[arg(long, conflicts_with_all = ["volume", "job", "join"])]
+    pub new_cluster: bool,
+    /// With -all: address at which other agents reach this host [default: the configured one, else
+    /// an address in its subnet]
+    #[arg(long, value_name = "IP", conflicts_with_all = ["volume", "job"])]
+    pub bind: Option<IpAddr>,
+    /// With -all: use this host's /etc/stead instead of the backup's
+    #[arg(long, conflicts_with_all = ["volume", "job"])]
+    pub keep_config: bool,
+    /// With -all: leave volumes and directories that already have data as they are
+    #[arg(long, conflicts_with_all = ["volume", "job"])]
+    pub keep_data: bool,
 }
 
 fn parse_time(text: &str) -> Result<Timestamp, String> {

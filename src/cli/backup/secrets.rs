@@ -8,9 +8,9 @@ use nix::sys::termios::{self, LocalFlags, SetArg, SpecialCharacterIndices};
 use stead_backup::target::{self, Access, Target};
 use stead_sys::tasks::blocking;
 
-use crate::cli::connection::variable;
-use crate::cli::exit::Failure;
-use crate::cli::{desktop, input, output};
+use crate::connection::variable;
+use crate::exit::Failure;
+use crate::{desktop, input, output};
 
 const KEY_VARIABLE: &str = "STEAD_BACKUP_KEY";
 /// The byte that Ctrl+C sends.
@@ -39,7 +39,7 @@ pub(super) struct AccessFlags {
 
 impl AccessFlags {
     /// Returns the flags that were given, each followed by a space, for a shell.
-    pub(super) fn arguments(&self) -> String {
+    pub fn arguments(&self) -> String {
         let path = |path: &Option<PathBuf>| path.as_ref().map(|it| it.display().to_string());
         let flags = [
             ("credentials-file", path(&self.credentials_file)),
@@ -56,7 +56,7 @@ impl AccessFlags {
 }
 
 /// Returns the target at `url` with its credentials, and prints the defaults that were used.
-pub(super) async fn target(url: &str, flags: &AccessFlags) -> Result<Target, Failure> {
+pub async fn target(url: &str, flags: &AccessFlags) -> Result<Target, Failure> {
     let variables = std::env::vars_os();
     let access = Access {
         credentials_file: flags.credentials_file.clone(),
@@ -88,7 +88,7 @@ pub(super) fn given_key(file: Option<&Path>) -> Result<Option<String>, Failure> 
 }
 
 /// Like [`given_key`], but prompts on a terminal, and fails without a key.
-pub(super) fn recovery_key(file: Option<&Path>) -> Result<String, Failure> {
+pub fn recovery_key(file: Option<&Path>) -> Result<String, Failure> {
     if let Some(key) = given_key(file)? {
         return Ok(key);
     }

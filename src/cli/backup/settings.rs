@@ -8,12 +8,12 @@ use stead_view::{BackupConfig, BackupConfigRequest, BackupConfigured, BackupKey}
 
 use super::secrets::{self, AccessFlags};
 use super::{operation, time_and_age};
-use crate::cli::client::Client;
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{decode, failed, get, put};
-use crate::cli::{desktop, output};
+use crate::client::Client;
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::output_format::OutputFormat;
+use crate::request::{decode, failed, get, put};
+use crate::{desktop, output};
 
 const PATH: &str = "/v1/backup/config";
 const READ_CONTEXT: &str = "Error reading the backup settings";
@@ -35,7 +35,7 @@ const RULE: &str = "============================================================
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
 #[expect(clippy::doc_markdown, rustdoc::bare_urls, reason = "the examples are shown as help")]
-pub(in crate::cli) struct InitArgs {
+pub(crate) struct InitArgs {
     /// Directory, S3 URL or SFTP URL of the repository
     #[arg(value_name = "target")]
     target: String,
@@ -62,7 +62,7 @@ pub(in crate::cli) struct InitArgs {
 /// Settings without a flag keep their values; the defaults are those of `backup init`. Without any
 /// flag, prints the settings.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct ConfigureArgs {
+pub(crate) struct ConfigureArgs {
     #[command(flatten)]
     settings: Settings,
     #[command(flatten)]
@@ -73,7 +73,7 @@ pub(in crate::cli) struct ConfigureArgs {
 ///
 /// The repository is not changed. `stead backup init -key-file` resumes its use.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct DisableArgs {
+pub(crate) struct DisableArgs {
     /// Skip the confirmation prompt
     #[arg(long, short)]
     yes: bool,

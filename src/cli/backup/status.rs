@@ -5,20 +5,20 @@ use stead_sys::clock;
 use stead_view::{BackupOperation, BackupStatus};
 
 use super::{NANOS_PER_SEC, list, time, time_and_age};
-use crate::cli::client::Client;
-use crate::cli::exit::Outcome;
-use crate::cli::format;
-use crate::cli::output::{pairs, row, table};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{decode, get};
+use crate::client::Client;
+use crate::exit::Outcome;
+use crate::format;
+use crate::output::{pairs, row, table};
+use crate::output_format::OutputFormat;
+use crate::request::{decode, get};
 
-pub(in crate::cli) const PATH: &str = "/v1/backup/status";
+pub(crate) const PATH: &str = "/v1/backup/status";
 /// Number of operations that are shown without `-verbose`.
 const RECENT_OPERATIONS: usize = 5;
 
 /// Show the state of backups: problems, what is covered and recent operations
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Exit with 2 if backups are not set up or have a problem
     #[arg(long)]
     exit_code: bool,

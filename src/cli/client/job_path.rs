@@ -20,7 +20,7 @@ pub(super) fn with_alias(path: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::client::escape;
+    use crate::client::escape;
 
     #[test]
     fn only_an_overlong_id_is_replaced() {

@@ -76,7 +76,7 @@ impl Client {
 
     /// Returns a client of the same server that sends no token. It keeps the `Authorization` header,
     /// which is for a proxy.
-    pub(in crate::cli) fn anonymous(&self) -> Self {
+    pub(crate) fn anonymous(&self) -> Self {
         let mut client = self.clone();
         client.config.token.clear();
         client.headers.retain(|(name, _)| name == "Authorization");

@@ -5,11 +5,11 @@ use std::time::Duration;
 use clap::{ArgMatches, Command, FromArgMatches as _};
 use stead_view::{Backup, BackupItem, BackupStatus};
 
-use crate::cli::client::Client;
-use crate::cli::connection::Connection;
-use crate::cli::request::try_get;
-use crate::cli::volume::{Kind, resolve};
-use crate::cli::{backup, format, plugin};
+use crate::client::Client;
+use crate::connection::Connection;
+use crate::request::try_get;
+use crate::volume::{Kind, resolve};
+use crate::{backup, format, plugin};
 
 /// Time for which a key press waits for the agent.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -149,7 +149,7 @@ mod tests {
             ("job status", None),
         ] {
             let words: Vec<String> = format!("stead {line}").split(' ').map(Into::into).collect();
-            let found = subject(crate::cli::program(), &words).map(|(subject, _)| subject);
+            let found = subject(crate::program(), &words).map(|(subject, _)| subject);
             assert_eq!(found, expected, "{line}");
         }
     }

@@ -125,11 +125,11 @@ fn without_path_hints(command: Command) -> Command {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::reference::visible_commands;
+    use crate::reference::visible_commands;
 
     fn complete(line: &str) -> Vec<String> {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
-        candidates(crate::cli::program(), &words).into_iter().map(|(value, _)| value).collect()
+        candidates(crate::program(), &words).into_iter().map(|(value, _)| value).collect()
     }
 
     #[test]
@@ -149,7 +149,7 @@ mod tests {
 
     #[test]
     fn every_visible_flag_is_offered_with_one_dash() {
-        let program = crate::cli::reference::built_program();
+        let program = crate::reference::built_program();
         for (path, command) in visible_commands(&program) {
             let words: Vec<&str> = path.split(' ').skip(1).chain(["-"]).collect();
             let offered = complete(&words.join(" "));
@@ -173,6 +173,6 @@ mod tests {
         for line in ["job run ", "job plan -diff ", "agent -config /", "alloc exec ab ls -"] {
             assert_eq!(complete(line), [""; 0], "{line}");
         }
-        assert_eq!(candidates(crate::cli::program(), &[]), []);
+        assert_eq!(candidates(crate::program(), &[]), []);
     }
 }

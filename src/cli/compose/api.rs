@@ -5,9 +5,9 @@ use serde_json::Value;
 use stead_compose::deploy::{Api, ApiError, Error, Method};
 
 use super::project;
-use crate::cli::client::{Client, ClientError};
-use crate::cli::exit::Failure;
-use crate::cli::request::failed;
+use crate::client::{Client, ClientError};
+use crate::exit::Failure;
+use crate::request::failed;
 
 impl Api for Client {
     async fn call(

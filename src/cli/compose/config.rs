@@ -4,15 +4,15 @@ use stead_compose::convert::Options;
 use stead_compose::{Diagnostic, Loaded};
 
 use super::project::{self, ProjectArgs};
-use crate::cli::exit::Outcome;
-use crate::cli::output;
+use crate::exit::Outcome;
+use crate::output;
 
 /// Check the project's files, and print them merged and interpolated
 ///
 /// Needs no agent. The output includes the values from .env and other env files.
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Output format
     #[arg(long, value_parser = ["yaml", "json"], default_value = "yaml")]
     format: String,

@@ -13,10 +13,10 @@ use stead_compose::deploy::{self, Exposure};
 use super::api::failure;
 use super::deployed;
 use super::project::{self, ProjectArgs};
-use crate::cli::connection::Connection;
-use crate::cli::desktop::quote;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::{format, output};
+use crate::connection::Connection;
+use crate::desktop::quote;
+use crate::exit::{Failure, Outcome};
+use crate::{format, output};
 
 /// Time for an agent to return the running project. The command also works without an agent.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -28,7 +28,7 @@ const AGENT_TIMEOUT: Duration = Duration::from_secs(5);
 /// that store them as variables. If the project runs, the job keeps its domains, public ports and
 /// node.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Job file to write, or `-` to print only the job [default: PROJECT.nomad.hcl]
     #[arg(long, short, value_name = "FILE")]
     output: Option<String>,

@@ -6,10 +6,10 @@ use stead_compose::convert::Options;
 use stead_model::project::PROJECT_META;
 use stead_view::{Allocation, Job};
 
-use crate::cli::client::{Client, ClientError};
-use crate::cli::exit::Failure;
-use crate::cli::request::{decode, failed};
-use crate::cli::resolve::JobRef;
+use crate::client::{Client, ClientError};
+use crate::exit::Failure;
+use crate::request::{decode, failed};
+use crate::resolve::JobRef;
 
 /// Reads the project's job. Fails if the job is not a project.
 pub(super) async fn find(client: &Client, job: &JobRef) -> Result<Option<Job>, Failure> {

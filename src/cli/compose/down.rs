@@ -13,12 +13,12 @@ use stead_view::{Allocation, Job, WriteResult};
 use super::api::failure;
 use super::deployed;
 use super::project::ProjectArgs;
-use crate::cli::client::{Client, escape};
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::request::{failed, get, send, watch};
-use crate::cli::resolve::JobRef;
-use crate::cli::{format, output};
+use crate::client::{Client, escape};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::request::{failed, get, send, watch};
+use crate::resolve::JobRef;
+use crate::{format, output};
 
 /// Time for all services to stop, after which the command leaves the rest to a later one.
 const STOP_TIMEOUT: Duration = Duration::from_mins(10);
@@ -27,7 +27,7 @@ const STOP_TIMEOUT: Duration = Duration::from_mins(10);
 ///
 /// Keeps the volumes unless -volumes is given. Bind mounts and external volumes are always kept.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Also delete the project's volumes and their data
     #[arg(long, short)]
     volumes: bool,
@@ -173,7 +173,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::cli::request::decode;
+    use crate::request::decode;
 
     #[test]
     fn volumes_of_the_same_name_on_other_nodes_are_not_the_projects() {

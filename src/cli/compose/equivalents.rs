@@ -37,7 +37,7 @@ const EQUIVALENTS: &[(&[&str], &str)] = &[
 ];
 
 /// Returns the unknown command or flag in `error` and its equivalent, if Docker Compose has it.
-pub(in crate::cli) fn find(error: &clap::Error) -> Option<(&str, &'static str)> {
+pub(crate) fn find(error: &clap::Error) -> Option<(&str, &'static str)> {
     let unknown = match error.kind() {
         clap::error::ErrorKind::InvalidSubcommand => error.get(ContextKind::InvalidSubcommand),
         clap::error::ErrorKind::UnknownArgument => error.get(ContextKind::InvalidArg),

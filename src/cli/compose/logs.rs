@@ -8,12 +8,12 @@ use stead_view::Allocation;
 
 use super::deployed::{self, instance_name};
 use super::project::ProjectArgs;
-use crate::cli::alloc::tail::{Tail, TailOffset};
-use crate::cli::client::{Client, ClientError, escape};
-use crate::cli::connection::Connection;
-use crate::cli::exit::Outcome;
-use crate::cli::output;
-use crate::cli::request::{failed, watch};
+use crate::alloc::tail::{Tail, TailOffset};
+use crate::client::{Client, ClientError, escape};
+use crate::connection::Connection;
+use crate::exit::Outcome;
+use crate::output;
+use crate::request::{failed, watch};
 
 /// Length at which a line without a line break is printed anyway.
 const MAX_LINE_BYTES: usize = 64 * 1024;
@@ -25,7 +25,7 @@ const STREAMS: [&str; 2] = ["stdout", "stderr"];
 /// its stderr.
 #[derive(Debug, clap::Args)]
 #[command(mut_arg("file", |file| file.short(None)))]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Services [default: all]
     #[arg(value_name = "service")]
     services: Vec<String>,

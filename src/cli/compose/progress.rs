@@ -9,12 +9,12 @@ use tokio::time::Instant;
 
 use super::deployed::instance_name;
 use super::logs::last_lines;
-use crate::cli::alloc::checks;
-use crate::cli::client::{Client, escape};
-use crate::cli::exit::Failure;
-use crate::cli::request::watch;
-use crate::cli::resolve::JobRef;
-use crate::cli::{alloc_failures, format, monitor, output};
+use crate::alloc::checks;
+use crate::client::{Client, escape};
+use crate::exit::Failure;
+use crate::request::watch;
+use crate::resolve::JobRef;
+use crate::{alloc_failures, format, monitor, output};
 
 const CONTEXT: &str = "Error reading the project's status";
 /// Idle time before health checks are polled, because a failing check produces no event.

@@ -7,10 +7,10 @@ use std::sync::OnceLock;
 use stead_compose::convert::Options;
 use stead_compose::{Diagnostic, Files, LoadOptions, Loaded, MAX_FILE_BYTES};
 
-use crate::cli::connection::Connection;
-use crate::cli::exit::Failure;
-use crate::cli::output;
-use crate::cli::resolve::JobRef;
+use crate::connection::Connection;
+use crate::exit::Failure;
+use crate::output;
+use crate::resolve::JobRef;
 
 // Accepted before and after the subcommand. They are not global flags, because `-f` means "follow"
 // after `logs`.
@@ -99,7 +99,7 @@ impl ProjectArgs {
             name: self.project_name.clone(),
             project_directory: self.project_directory.clone(),
             profiles: self.profile.clone(),
-            environment: crate::cli::job::source::environment().into_iter().collect(),
+            environment: crate::job::source::environment().into_iter().collect(),
         })
     }
 

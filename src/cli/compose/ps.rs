@@ -11,21 +11,21 @@ use stead_view::{Allocation, CheckResults, IngressStatus, TaskState};
 use super::deployed::{self, instance_name};
 use super::project::ProjectArgs;
 use super::summary;
-use crate::cli::alloc::checks;
-use crate::cli::client::{Client, escape};
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format;
-use crate::cli::output::{self, row, table};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::get;
-use crate::cli::resolve::JobRef;
+use crate::alloc::checks;
+use crate::client::{Client, escape};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::format;
+use crate::output::{self, row, table};
+use crate::output_format::OutputFormat;
+use crate::request::get;
+use crate::resolve::JobRef;
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// List the instances of the project's services, and its URLs
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Services [default: all]
     #[arg(value_name = "service")]
     services: Vec<String>,

@@ -10,12 +10,12 @@ use stead_compose::project::{Service, Text};
 use stead_image::Reference;
 use stead_view::{Allocation, Image};
 
-use crate::cli::client::{Client, ClientError, buffered};
-use crate::cli::exit::Failure;
-use crate::cli::image::{self, progress::Display};
-use crate::cli::output;
-use crate::cli::request::{failed, try_get};
-use crate::cli::resolve::JobRef;
+use crate::client::{Client, ClientError, buffered};
+use crate::exit::Failure;
+use crate::image::progress::Display;
+use crate::request::{failed, try_get};
+use crate::resolve::JobRef;
+use crate::{image, output};
 
 /// Values of `-pull`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]

@@ -9,11 +9,11 @@ use stead_model::exposure::Reach;
 use stead_view::{Allocation, IngressRoute, IngressStatus, Node};
 use tokio::time::Instant;
 
-use crate::cli::client::{Client, escape};
-use crate::cli::exit::Outcome;
-use crate::cli::output::{self, row, table};
-use crate::cli::request::try_get;
-use crate::cli::resolve::JobRef;
+use crate::client::{Client, escape};
+use crate::exit::Outcome;
+use crate::output::{self, row, table};
+use crate::request::try_get;
+use crate::resolve::JobRef;
 
 /// Time for the certificates and the proxy. An order that takes longer continues in the background.
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(45);

@@ -13,13 +13,13 @@ use stead_view::{AgentSelf, NodeStub};
 use super::api::failure;
 use super::project::{self, ProjectArgs};
 use super::{progress, pull, summary};
-use crate::cli::client::Client;
-use crate::cli::connection::{self, Connection};
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output::{self, row, table};
-use crate::cli::request::{try_get, watch};
-use crate::cli::resolve::JobRef;
-use crate::cli::{monitor, resolve};
+use crate::client::Client;
+use crate::connection::{self, Connection};
+use crate::exit::{Failure, Outcome};
+use crate::monitor;
+use crate::output::{self, row, table};
+use crate::request::{try_get, watch};
+use crate::resolve::{self, JobRef};
 
 /// Time for the first node to register, which it does just after `stead setup`.
 const NODE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -31,7 +31,7 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(15);
 /// last `up`. Exits with 1 if a service fails or a route cannot be served.
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Services to bring up, with their dependencies [default: all]
     #[arg(value_name = "service")]
     services: Vec<String>,

@@ -5,13 +5,13 @@ use http::Method;
 use serde_json::{Value, json};
 use stead_model::consul::{KvPair, MAX_VALUE_BYTES, check_key};
 
-use crate::cli::client::{Client, ClientError, escape};
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::request::{failed, send};
-use crate::cli::{format, input, output};
+use crate::client::{Client, ClientError, escape};
+use crate::exit::{Failure, Outcome};
+use crate::request::{failed, send};
+use crate::{format, input, output};
 
 #[derive(Debug, clap::Subcommand)]
-pub(in crate::cli) enum Command {
+pub(crate) enum Command {
     /// Print the value of a key
     Get {
         /// Key, or with -recurse a prefix

@@ -5,14 +5,14 @@ use stead_model::consul::{
     AgentService, CatalogNode, ExternalDeregistration, ExternalNode, ExternalRegistration,
 };
 
-use crate::cli::client::Client;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output::{self, row, table};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{get, put};
+use crate::client::Client;
+use crate::exit::{Failure, Outcome};
+use crate::output::{self, row, table};
+use crate::output_format::OutputFormat;
+use crate::request::{get, put};
 
 #[derive(Debug, clap::Subcommand)]
-pub(in crate::cli) enum Command {
+pub(crate) enum Command {
     /// List external services
     List {
         #[command(flatten)]
@@ -32,7 +32,7 @@ pub(in crate::cli) enum Command {
 ///
 /// Templates, DNS and the Consul-compatible API list it as healthy until it is deregistered.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct RegisterArgs {
+pub(crate) struct RegisterArgs {
     /// Service name
     name: String,
     /// IP address or host name, with an optional port

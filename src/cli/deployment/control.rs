@@ -3,20 +3,20 @@
 use serde_json::json;
 use stead_view::Deployment;
 
-use crate::cli::client::{Client, escape};
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::monitor::MonitorArgs;
-use crate::cli::request::{decode, put};
-use crate::cli::{output, resolve};
+use crate::client::{Client, escape};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::monitor::MonitorArgs;
+use crate::request::{decode, put};
+use crate::{output, resolve};
 
 /// Remedy for a promotion without canaries.
-pub(in crate::cli) const CANARY_HINT: &str =
+pub(crate) const CANARY_HINT: &str =
     "canaries are placed when `stead job run` changes a job that sets `update { canary = … }`";
 
 /// Selects one deployment
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Deployment ID or ID prefix
     deployment: String,
     #[command(flatten)]
@@ -25,7 +25,7 @@ pub(in crate::cli) struct Args {
 
 /// Promote a deployment's canaries
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct PromoteArgs {
+pub(crate) struct PromoteArgs {
     #[command(flatten)]
     common: Args,
     /// Task group to promote; repeatable [default: all groups]
@@ -33,14 +33,14 @@ pub(in crate::cli) struct PromoteArgs {
     group: Vec<String>,
 }
 
-pub(in crate::cli) async fn promote(args: PromoteArgs, connection: &Connection) -> Outcome {
+pub(crate) async fn promote(args: PromoteArgs, connection: &Connection) -> Outcome {
     let client = connection.client();
     let found = resolve::deployment(&client, &args.common.deployment).await?;
     promote_one(&client, &found, &args.group, args.common.monitor).await
 }
 
 /// Promotes the canaries of `groups`, or of all groups if it is empty.
-pub(in crate::cli) async fn promote_one(
+pub(crate) async fn promote_one(
     client: &Client,
     deployment: &Deployment,
     groups: &[String],
@@ -73,18 +73,14 @@ pub(in crate::cli) async fn promote_one(
 
 /// A change of a deployment's status.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::cli) enum DeploymentAction {
+pub(crate) enum DeploymentAction {
     Fail,
     Pause,
     Resume,
     Unblock,
 }
 
-pub(in crate::cli) async fn run(
-    action: DeploymentAction,
-    args: Args,
-    connection: &Connection,
-) -> Outcome {
+pub(crate) async fn run(action: DeploymentAction, args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let Deployment { id, status, .. } = &resolve::deployment(&client, &args.deployment).await?;
     match (action, status.as_str()) {

@@ -2,16 +2,16 @@
 
 use stead_view::Deployment;
 
-use crate::cli::connection::Connection;
-use crate::cli::exit::Outcome;
-use crate::cli::format;
-use crate::cli::output::{row, table};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::get;
+use crate::connection::Connection;
+use crate::exit::Outcome;
+use crate::format;
+use crate::output::{row, table};
+use crate::output_format::OutputFormat;
+use crate::request::get;
 
 /// List deployments
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Filter expression that results must match
     #[arg(long)]
     filter: Option<String>,
@@ -22,7 +22,7 @@ pub(in crate::cli) struct Args {
     verbose: bool,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let query: Vec<(&str, &str)> =
         args.filter.iter().map(|filter| ("filter", filter.as_str())).collect();
     let deployments =
@@ -37,7 +37,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
 }
 
 /// Formats a table of deployments, newest first.
-pub(in crate::cli) fn list_table(mut deployments: Vec<Deployment>, verbose: bool) -> String {
+pub(crate) fn list_table(mut deployments: Vec<Deployment>, verbose: bool) -> String {
     deployments.sort_by_key(|deployment| std::cmp::Reverse(deployment.create_index));
     let mut rows = vec![row(["ID", "Job ID", "Job Version", "Status", "Description"])];
     rows.extend(deployments.into_iter().map(|deployment| {

@@ -2,16 +2,16 @@
 
 use stead_view::Deployment;
 
-use crate::cli::connection::Connection;
-use crate::cli::exit::Outcome;
-use crate::cli::output::{pairs, row, table};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::decode;
-use crate::cli::{format, monitor, resolve};
+use crate::connection::Connection;
+use crate::exit::Outcome;
+use crate::output::{pairs, row, table};
+use crate::output_format::OutputFormat;
+use crate::request::decode;
+use crate::{format, monitor, resolve};
 
 /// Show the status of a deployment
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Deployment ID or ID prefix; omit it with -json or -t to print all deployments
     #[arg(required_unless_present_any = ["json", "t"])]
     deployment: Option<String>,
@@ -25,7 +25,7 @@ pub(in crate::cli) struct Args {
     verbose: bool,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let Some(prefix) = &args.deployment else {
         return resolve::all(&client, "/v1/deployments", &args.format).await;
@@ -38,7 +38,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
 }
 
 /// Formats a deployment, including its job ID and version.
-pub(in crate::cli) fn detail(deployment: &Deployment, verbose: bool) -> String {
+pub(crate) fn detail(deployment: &Deployment, verbose: bool) -> String {
     let header = pairs(&[
         ("ID", format::id(&deployment.id, verbose)),
         ("Job ID", deployment.job_id.clone()),
@@ -50,7 +50,7 @@ pub(in crate::cli) fn detail(deployment: &Deployment, verbose: bool) -> String {
 }
 
 /// Formats a deployment for `job status`.
-pub(in crate::cli) fn latest(deployment: &Deployment, verbose: bool) -> String {
+pub(crate) fn latest(deployment: &Deployment, verbose: bool) -> String {
     let header = pairs(&[
         ("ID", format::id(&deployment.id, verbose)),
         ("Status", deployment.status.clone()),

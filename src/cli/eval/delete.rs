@@ -5,17 +5,17 @@ use http::Method;
 use serde_json::{Value, json};
 use stead_view::{DeletedEvals, Evaluation, SchedulerConfigResponse};
 
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::request::{decode, failed, get};
-use crate::cli::{output, resolve};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::request::{decode, failed, get};
+use crate::{output, resolve};
 
 /// Delete evaluations
 ///
 /// The eval broker must be paused first, with `stead operator scheduler set-config
 /// -pause-eval-broker=true`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Evaluation IDs or ID prefixes
     #[arg(required_unless_present = "filter", value_name = "evaluation")]
     evals: Vec<String>,
@@ -27,7 +27,7 @@ pub(in crate::cli) struct Args {
     yes: bool,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let path = "/v1/operator/scheduler/configuration";
     let SchedulerConfigResponse { scheduler_config } =

@@ -3,16 +3,16 @@
 use serde_json::Value;
 use stead_view::Evaluation;
 
-use crate::cli::connection::Connection;
-use crate::cli::exit::Outcome;
-use crate::cli::format::{self, or_none};
-use crate::cli::output::{self, row, table};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{decode, failed};
+use crate::connection::Connection;
+use crate::exit::Outcome;
+use crate::format::{self, or_none};
+use crate::output::{self, row, table};
+use crate::output_format::OutputFormat;
+use crate::request::{decode, failed};
 
 /// List evaluations, newest first
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Job ID to filter by
     #[arg(long)]
     job: Option<String>,
@@ -35,7 +35,7 @@ pub(in crate::cli) struct Args {
     verbose: bool,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let mut query = vec![("reverse", "true")];
     for (key, value) in [
         ("job", &args.job),
@@ -61,7 +61,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     }
     output::line(eval_table(&evals, args.verbose));
     if !response.next_token.is_empty() {
-        output::line(crate::cli::paging::next_page(&response.next_token));
+        output::line(crate::paging::next_page(&response.next_token));
     }
     Ok(0)
 }

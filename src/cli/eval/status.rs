@@ -6,32 +6,32 @@ use stead_model::plan::DesiredUpdates;
 use stead_sys::clock;
 use stead_view::{Allocation, Evaluation};
 
-use crate::cli::client::escape;
-use crate::cli::connection::Connection;
-use crate::cli::exit::Outcome;
-use crate::cli::format::{self, or_none};
-use crate::cli::job::status::allocs_table;
-use crate::cli::output::{self, pairs, row, table};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{decode, get};
-use crate::cli::{monitor, resolve};
+use crate::client::escape;
+use crate::connection::Connection;
+use crate::exit::Outcome;
+use crate::format::{self, or_none};
+use crate::job::status::allocs_table;
+use crate::output::{self, pairs, row, table};
+use crate::output_format::OutputFormat;
+use crate::request::{decode, get};
+use crate::{monitor, resolve};
 
 /// Show the status of an evaluation
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Evaluation ID or ID prefix
-    pub(in crate::cli) eval: String,
+    pub(crate) eval: String,
     /// Monitor the evaluation until it finishes
     #[arg(long)]
-    pub(in crate::cli) monitor: bool,
+    pub(crate) monitor: bool,
     #[command(flatten)]
-    pub(in crate::cli) format: OutputFormat,
+    pub(crate) format: OutputFormat,
     /// Show full IDs
     #[arg(long)]
-    pub(in crate::cli) verbose: bool,
+    pub(crate) verbose: bool,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let json = resolve::eval_json(&client, &args.eval).await?;
     if !args.monitor

@@ -4,12 +4,12 @@ use http::Method;
 use stead_view::RemovedImages;
 
 use super::counted;
-use crate::cli::connection::Connection;
-use crate::cli::exit::Outcome;
-use crate::cli::request::send;
-use crate::cli::{format, output};
+use crate::connection::Connection;
+use crate::exit::Outcome;
+use crate::request::send;
+use crate::{format, output};
 
-pub(in crate::cli) async fn run(connection: &Connection) -> Outcome {
+pub(crate) async fn run(connection: &Connection) -> Outcome {
     let (client, context) = (connection.client(), "Error removing unused images");
     let removed: RemovedImages =
         send(&client, Method::PUT, "/v1/client/images/gc", &[], context).await?;

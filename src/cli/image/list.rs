@@ -4,11 +4,11 @@ use serde_json::Value;
 use stead_view::Image;
 
 use super::short;
-use crate::cli::connection::Connection;
-use crate::cli::exit::Outcome;
-use crate::cli::format;
-use crate::cli::output::{self, row, table};
-use crate::cli::request::{decode, get};
+use crate::connection::Connection;
+use crate::exit::Outcome;
+use crate::format;
+use crate::output::{self, row, table};
+use crate::request::{decode, get};
 
 /// List the node's images
 ///
@@ -21,7 +21,7 @@ use crate::cli::request::{decode, get};
 ///   stead image list -json
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Print the API response as JSON
     #[arg(long)]
     json: bool,
@@ -30,7 +30,7 @@ pub(in crate::cli) struct Args {
     verbose: bool,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let json: Value =
         get(&connection.client(), "/v1/client/images", &[], "Error listing images").await?;
     if args.json {

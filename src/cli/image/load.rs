@@ -11,10 +11,10 @@ use tokio_util::io::ReaderStream;
 
 use super::progress::Display;
 use super::{follow, print_images};
-use crate::cli::client::{RequestBody, buffered, streamed};
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::request::failed;
+use crate::client::{RequestBody, buffered, streamed};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::request::failed;
 
 /// Read buffer size for uploading an archive.
 const CHUNK_BYTES: usize = 256 * 1024;
@@ -31,7 +31,7 @@ const CHUNK_BYTES: usize = 256 * 1024;
 ///   docker save app:1 | stead image load -
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Archive, OCI layout directory, or `-` for stdin
     file: PathBuf,
     /// Name to give the image; the archive must contain exactly one
@@ -42,7 +42,7 @@ pub(in crate::cli) struct Args {
     quiet: bool,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let context = format!("Error loading {}", args.file.display());
     let mut display = Display::new(args.quiet);
     let mut query: Vec<(&str, &str)> = Vec::new();

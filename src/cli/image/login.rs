@@ -5,14 +5,14 @@ use std::path::PathBuf;
 use serde_json::{Value, json};
 use stead_sys::text_file;
 
-use crate::agent::registry_auth;
-use crate::cli::client::ClientError;
-use crate::cli::connection::env;
-use crate::cli::exit::Failure;
+use crate::client::ClientError;
+use crate::connection::env;
+use crate::exit::Failure;
+use crate::registry_auth;
 
 /// Registry authentication flags.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct LoginArgs {
+pub(crate) struct LoginArgs {
     /// Registry user name [env: `STEAD_REGISTRY_USERNAME`]
     #[arg(long, value_name = "NAME")]
     username: Option<String>,

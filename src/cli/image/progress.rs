@@ -6,7 +6,7 @@ use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use stead_view::{ImageEvent, LayerProgress};
 
 use super::short;
-use crate::cli::{format, output};
+use crate::{format, output};
 
 const BYTES_TEMPLATE: &str =
     "{prefix}  [{bar:30}]  {binary_bytes}/{binary_total_bytes}  {binary_bytes_per_sec}";
@@ -16,7 +16,7 @@ const LAYERS_TEMPLATE: &str = "{prefix}  [{bar:30}]  {pos}/{len} layers";
 
 /// Progress output mode.
 #[derive(Debug)]
-pub(in crate::cli) enum Display {
+pub(crate) enum Display {
     Bars(Bars),
     Lines,
     Quiet,
@@ -24,7 +24,7 @@ pub(in crate::cli) enum Display {
 
 /// An overall bar, and one bar per layer in progress.
 #[derive(Debug)]
-pub(in crate::cli) struct Bars {
+pub(crate) struct Bars {
     screen: MultiProgress,
     all: Option<ProgressBar>,
     layers: BTreeMap<String, ProgressBar>,
@@ -37,7 +37,7 @@ fn style(template: &str) -> ProgressStyle {
 }
 
 impl Display {
-    pub(in crate::cli) fn new(quiet: bool) -> Self {
+    pub(crate) fn new(quiet: bool) -> Self {
         if quiet {
             Self::Quiet
         } else if output::is_error_terminal() {

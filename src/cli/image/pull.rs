@@ -6,10 +6,10 @@ use serde_json::json;
 
 use super::progress::Display;
 use super::{follow, login, print_images};
-use crate::cli::client::buffered;
-use crate::cli::connection::Connection;
-use crate::cli::exit::Outcome;
-use crate::cli::request::failed;
+use crate::client::buffered;
+use crate::connection::Connection;
+use crate::exit::Outcome;
+use crate::request::failed;
 
 /// Pull an image from a registry, OCI layout or archive
 ///
@@ -23,7 +23,7 @@ use crate::cli::request::failed;
 ///   stead image pull -username me -password-stdin registry.lan/app:2 < secret
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Image reference, as in a job: `nginx:1.27`, `host:5000/app@sha256:…`, `oci:/dir:tag` or
     /// `docker-archive:/file.tar`
     image: String,
@@ -37,7 +37,7 @@ pub(in crate::cli) struct Args {
     quiet: bool,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let context = "Error pulling image";
     let mut request = json!({ "Reference": args.image });
     if let Some(platform) = &args.platform {

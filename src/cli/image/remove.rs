@@ -4,11 +4,11 @@ use http::Method;
 use stead_view::RemovedImages;
 
 use super::short;
-use crate::cli::client::{Client, ClientError};
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::request::{decode, failed};
-use crate::cli::{format, output};
+use crate::client::{Client, ClientError};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::request::{decode, failed};
+use crate::{format, output};
 
 /// Remove images or image names
 ///
@@ -23,7 +23,7 @@ use crate::cli::{format, output};
 ///   stead image remove 3f2a91c8d0aa
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Image names, IDs or ID prefixes, as shown by `image list`
     #[arg(required = true)]
     images: Vec<String>,
@@ -32,7 +32,7 @@ pub(in crate::cli) struct Args {
     platform: Option<String>,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let mut code = 0;
     let mut images = args.images.iter().peekable();

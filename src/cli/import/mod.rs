@@ -4,13 +4,13 @@ mod source;
 
 use serde_json::json;
 use stead_migrate::{Action, ApiError, Conflicts, Plan, Reader, identify, report};
+use stead_preflight::job_check::AgentPreflight;
 
 use self::source::{Kind, SourceArgs};
 use super::client::{Client, ClientError};
 use super::connection::Connection;
 use super::exit::{Failure, Outcome};
 use super::{format, output};
-use crate::agent::preflight::job_check::AgentPreflight;
 
 /// Exit code of an import that leaves something out.
 const INCOMPLETE: u8 = 2;

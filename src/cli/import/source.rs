@@ -4,11 +4,11 @@ use std::path::PathBuf;
 
 use stead_sys::text_file;
 
-use crate::cli::client::tls::TlsConfig;
-use crate::cli::client::{Client, ClientConfig};
-use crate::cli::connection::{basic_auth, is_private, variable};
-use crate::cli::exit::Failure;
-use crate::cli::{input, output};
+use crate::client::tls::TlsConfig;
+use crate::client::{Client, ClientConfig};
+use crate::connection::{basic_auth, is_private, variable};
+use crate::exit::Failure;
+use crate::{input, output};
 
 /// The kind of a source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

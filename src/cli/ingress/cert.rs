@@ -7,13 +7,13 @@ use serde_json::{Value, json};
 use stead_acme::status::Summary;
 use stead_sys::{clock, text};
 
-use crate::cli::client::Client;
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output::{self, row, table};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{decode, get, put, send};
-use crate::cli::{format, input};
+use crate::client::Client;
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::output::{self, row, table};
+use crate::output_format::OutputFormat;
+use crate::request::{decode, get, put, send};
+use crate::{format, input};
 
 const PATH: &str = "/v1/ingress/certificates";
 const LIST_CONTEXT: &str = "Error listing the certificates";
@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const RENEW_TIMEOUT: Duration = Duration::from_mins(10);
 
 #[derive(Debug, clap::Subcommand)]
-pub(in crate::cli) enum Command {
+pub(crate) enum Command {
     /// Add your own certificate, which takes precedence over automatic ones
     ///
     /// It is stored under its first name, and replaces one that was added under that name.

@@ -1,19 +1,19 @@
 //! `ingress logs`: the access log of one node.
 
-use stead_ingress::access_log::Entry;
+use stead_routes::access_log::Entry;
 use stead_sys::text::escape_controls;
 
-use crate::cli::connection::Connection;
-use crate::cli::exit::Outcome;
-use crate::cli::request::failed;
-use crate::cli::{output, resolve};
+use crate::connection::Connection;
+use crate::exit::Outcome;
+use crate::request::failed;
+use crate::{output, resolve};
 
 /// Print the access log of a node's proxy
 ///
 /// The node needs `ingress { access_log = true }`. A line has the time, client, user, route, status,
 /// request, response size and duration, and then the instance or the reason for a refusal.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Print only the requests for this route or host
     #[arg(value_name = "name")]
     name: Option<String>,

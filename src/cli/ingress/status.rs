@@ -3,12 +3,12 @@
 use serde_json::Value;
 use stead_view::{IngressCertificate, IngressNode, IngressRoute, IngressStatus};
 
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format;
-use crate::cli::output::{pairs, row, table};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::get;
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::format;
+use crate::output::{pairs, row, table};
+use crate::output_format::OutputFormat;
+use crate::request::get;
 
 const DISABLED: &str = "The ingress is disabled; hint: set `ingress { enabled = true }` in the \
                         agent's configuration";
@@ -20,7 +20,7 @@ const NO_ROUTES: &str = "No routes found; hint: add a tag such as `ingress=app.e
 /// With a name, shows the backends and certificates of the matching routes. Lists the routes of all
 /// namespaces, unless -namespace is given.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Name of a route, host, job or service
     #[arg(value_name = "name")]
     name: Option<String>,

@@ -3,15 +3,15 @@
 use stead_view::Allocation;
 
 use super::status::allocs_table;
-use crate::cli::connection::Connection;
-use crate::cli::exit::Outcome;
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::get;
-use crate::cli::resolve;
+use crate::connection::Connection;
+use crate::exit::Outcome;
+use crate::output_format::OutputFormat;
+use crate::request::get;
+use crate::resolve;
 
 /// List the allocations of a job
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Job ID or ID prefix
     job: String,
     /// Include allocations of purged jobs with the same ID
@@ -24,7 +24,7 @@ pub(in crate::cli) struct Args {
     verbose: bool,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let job = resolve::job(&client, &args.job).await?;
     let all = if args.all { "true" } else { "false" };

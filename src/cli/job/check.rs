@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use serde_json::json;
 use stead_migrate::check::{Checker, Cluster, Status, files};
 use stead_migrate::{ApiError, Reader, identify, report};
+use stead_preflight::job_check::AgentPreflight;
 
-use crate::agent::preflight::job_check::AgentPreflight;
-use crate::cli::client::Client;
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::{format, output};
+use crate::client::Client;
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::{format, output};
 
 /// Report what job files need in order to run
 ///
@@ -19,7 +19,7 @@ use crate::cli::{format, output};
 /// reachable. Submits nothing. Exits with 2 if a job is blocked.
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Job files, or directories that are searched for .nomad, .hcl, .job and .json files
     #[arg(value_name = "path", required = true)]
     paths: Vec<PathBuf>,
@@ -40,7 +40,7 @@ pub(in crate::cli) struct Args {
     json: bool,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let var_files: Result<_, _> =
         args.var_file.iter().map(|path| stead_jobspec::read_source(path)).collect();
     let inputs = stead_jobspec::Inputs {

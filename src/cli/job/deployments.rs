@@ -2,15 +2,15 @@
 
 use stead_view::Deployment;
 
-use crate::cli::connection::Connection;
-use crate::cli::exit::Outcome;
-use crate::cli::output_format::OutputFormat;
-use crate::cli::{deployment, resolve};
+use crate::connection::Connection;
+use crate::exit::Outcome;
+use crate::output_format::OutputFormat;
+use crate::{deployment, resolve};
 
 /// List the deployments of a job
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Job ID or ID prefix
     job: String,
     /// Show only the latest deployment, in detail
@@ -27,7 +27,7 @@ pub(in crate::cli) struct Args {
     verbose: bool,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     const NONE: &str = "No deployments found";
     let client = connection.client();
     let job = resolve::job(&client, &args.job).await?;

@@ -6,19 +6,18 @@ use base64::Engine as _;
 use serde_json::json;
 use stead_view::{Allocation, Job, WriteResult};
 
-use crate::cli::client::Client;
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format;
-use crate::cli::input;
-use crate::cli::monitor::{self, MonitorArgs};
-use crate::cli::output::{self, pairs};
-use crate::cli::request::{decode, put, watch};
-use crate::cli::resolve::{self, JobKind, JobRef};
+use crate::client::Client;
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::monitor::{self, MonitorArgs};
+use crate::output::{self, pairs};
+use crate::request::{decode, put, watch};
+use crate::resolve::{self, JobKind, JobRef};
+use crate::{format, input};
 
 /// Dispatch an instance of a parameterized job
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// ID or ID prefix of the parameterized job
     #[arg(value_name = "parameterized job")]
     job: String,
@@ -47,7 +46,7 @@ pub(in crate::cli) struct Args {
     monitor: MonitorArgs,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let mut meta = BTreeMap::new();
     for pair in &args.meta {
@@ -87,7 +86,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         return without_evaluation(&client, &dispatched, args.wait).await;
     }
     if args.ui {
-        crate::cli::ui::flag::show_job(&client, &dispatched.namespace, &dispatched.id).await;
+        crate::ui::flag::show_job(&client, &dispatched.namespace, &dispatched.id).await;
     }
     if args.monitor.detach {
         return Ok(0);

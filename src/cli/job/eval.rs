@@ -3,14 +3,14 @@
 use serde_json::json;
 use stead_view::WriteResult;
 
-use crate::cli::connection::Connection;
-use crate::cli::exit::Outcome;
-use crate::cli::monitor::{self, MonitorArgs};
-use crate::cli::{format, output, resolve};
+use crate::connection::Connection;
+use crate::exit::Outcome;
+use crate::monitor::{self, MonitorArgs};
+use crate::{format, output, resolve};
 
 /// Create a new evaluation for a job
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Job ID or ID prefix
     job: String,
     /// Reschedule failed allocations even if their reschedule policy is exhausted
@@ -20,7 +20,7 @@ pub(in crate::cli) struct Args {
     monitor: MonitorArgs,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let job = resolve::job(&client, &args.job).await?;
     let body =

@@ -6,15 +6,15 @@ use std::path::PathBuf;
 use stead_api::variable::Variable;
 use stead_view::VariableStub;
 
-use crate::cli::client::escape;
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output;
-use crate::cli::request::get;
+use crate::client::escape;
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::output;
+use crate::request::get;
 
 /// Write an example job file
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// File to create
     #[arg(default_value = "example.nomad.hcl")]
     file: PathBuf,
@@ -32,7 +32,7 @@ pub(in crate::cli) struct Args {
 /// Path prefix of the variables that hold job templates.
 const TEMPLATE_PREFIX: &str = "nomad/job-templates/";
 
-pub(in crate::cli) async fn run(args: &Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: &Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     if args.list_templates {
         let context = "Error retrieving job templates from the server";

@@ -4,15 +4,15 @@ use serde_json::{Value, json};
 use stead_model::job::JobSubmission;
 use stead_view::{Job, JobVersions};
 
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::request::{decode, decode_versions, get};
-use crate::cli::{format, output, output_format, resolve};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::request::{decode, decode_versions, get};
+use crate::{format, output, output_format, resolve};
 
 /// Print a submitted job as JSON
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Job ID or ID prefix
     job: String,
     /// Job version to print [default: the latest]
@@ -32,7 +32,7 @@ pub(in crate::cli) struct Args {
     with_vars: bool,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let job = resolve::job(&client, &args.job).await?;
     let context = "Error inspecting job";

@@ -4,12 +4,12 @@ use stead_model::job::GroupSummary;
 use stead_view::{Allocation, JobStub};
 
 use super::no_change::command;
-use crate::cli::alloc_failures::FailureReporter;
-use crate::cli::client::Client;
-use crate::cli::exit::Failure;
-use crate::cli::output;
-use crate::cli::request::get;
-use crate::cli::resolve::JobRef;
+use crate::alloc_failures::FailureReporter;
+use crate::client::Client;
+use crate::exit::Failure;
+use crate::output;
+use crate::request::get;
+use crate::resolve::JobRef;
 
 /// Maximum number of launches that a message names.
 const MAX_NAMED: usize = 10;
@@ -74,7 +74,7 @@ pub(super) async fn report_last_failure(client: &Client, launches: &[JobStub], v
 }
 
 /// Returns the newest launch of `parent` that has been placed, preferring a running one.
-pub(in crate::cli) async fn newest_placed(
+pub(crate) async fn newest_placed(
     client: &Client,
     parent: &JobRef,
 ) -> Result<Option<JobRef>, Failure> {
@@ -104,7 +104,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::cli::request::decode;
+    use crate::request::decode;
 
     #[test]
     fn status_of_a_batch_job_shows_its_failures() {

@@ -8,16 +8,16 @@ use std::time::Duration;
 use stead_model::plan::DesiredUpdates;
 use stead_view::{Allocation, Deployment, Evaluation, Job};
 
-use crate::cli::client::{Client, escape};
-use crate::cli::request::{try_get, watch};
-use crate::cli::resolve::JobRef;
-use crate::cli::{format, output};
+use crate::client::{Client, escape};
+use crate::request::{try_get, watch};
+use crate::resolve::JobRef;
+use crate::{format, output};
 
 /// Maximum wait for the evaluation, which normally takes milliseconds.
 const EVAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the command line that runs `stead job <words>` on `job`, in backquotes.
-pub(in crate::cli) fn command(words: &str, job: &JobRef) -> String {
+pub(crate) fn command(words: &str, job: &JobRef) -> String {
     match job.namespace.as_str() {
         "default" | "" => format!("`stead job {words} {}`", job.id),
         namespace => format!("`stead job {words} -namespace {namespace} {}`", job.id),
@@ -137,7 +137,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::cli::request::decode;
+    use crate::request::decode;
 
     fn hint(job: Value, deployment: Value, status: &str) -> String {
         let target = JobRef { namespace: "lab".into(), id: "web".into() };

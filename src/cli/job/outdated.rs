@@ -3,19 +3,19 @@
 use serde_json::{Value, json};
 use stead_view::{ImageStatus, ImageUpdates, short_image};
 
-use crate::cli::connection::Connection;
-use crate::cli::exit::Outcome;
-use crate::cli::output::{row, table};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{get, put};
-use crate::cli::{format, resolve};
+use crate::connection::Connection;
+use crate::exit::Outcome;
+use crate::output::{row, table};
+use crate::output_format::OutputFormat;
+use crate::request::{get, put};
+use crate::{format, resolve};
 
 /// List the tasks for which a newer image is available
 ///
 /// Queries the registries for all jobs, including those without automatic updates, and pulls
 /// nothing. `stead job upgrade` applies an update.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Job ID or ID prefix [default: all jobs]
     job: Option<String>,
     /// Also list the images that are current, and the latest updates
@@ -28,7 +28,7 @@ pub(in crate::cli) struct Args {
     format: OutputFormat,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     const CONTEXT: &str = "Error checking for newer images";
     let client = connection.client();
     let job = match &args.job {

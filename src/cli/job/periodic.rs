@@ -2,20 +2,20 @@
 
 use serde_json::Value;
 
-use crate::cli::connection::Connection;
-use crate::cli::exit::Outcome;
-use crate::cli::monitor::MonitorArgs;
-use crate::cli::output;
-use crate::cli::resolve::{self, JobKind};
+use crate::connection::Connection;
+use crate::exit::Outcome;
+use crate::monitor::MonitorArgs;
+use crate::output;
+use crate::resolve::{self, JobKind};
 
 #[derive(Debug, clap::Subcommand)]
-pub(in crate::cli) enum Command {
+pub(crate) enum Command {
     Force(ForceArgs),
 }
 
 /// Launch a periodic job now, outside its schedule
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct ForceArgs {
+pub(crate) struct ForceArgs {
     /// ID or ID prefix of the periodic job
     #[arg(value_name = "job id")]
     job: String,
@@ -23,7 +23,7 @@ pub(in crate::cli) struct ForceArgs {
     monitor: MonitorArgs,
 }
 
-pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Outcome {
+pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
     let Command::Force(args) = command;
     let client = connection.client();
     let job = resolve::job_of_kind(&client, &args.job, JobKind::Periodic).await?;

@@ -9,19 +9,19 @@ use stead_sys::clock;
 use stead_view::{Allocation, DiffHeader, JobPlan};
 
 use super::source::{self, SourceArgs};
-use crate::cli::client::escape;
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output::{self, row, table};
-use crate::cli::request::{decode, put};
-use crate::cli::{alloc_failures, format, monitor, output_format};
+use crate::client::escape;
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::output::{self, row, table};
+use crate::request::{decode, put};
+use crate::{alloc_failures, format, monitor, output_format};
 
 /// Preview the changes that submitting a job would make
 ///
 /// Runs the scheduler without changing any state. Exits with 0 if no allocations would be created
 /// or destroyed, 1 if some would, and 255 on error.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     #[command(flatten)]
     source: SourceArgs,
     /// Show the diff against the current version of the job [default: true]
@@ -38,7 +38,7 @@ pub(in crate::cli) struct Args {
     t: Option<String>,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     plan(&args, connection).await.map_err(|failure: Failure| failure.code(255))
 }
 
@@ -78,7 +78,7 @@ async fn plan(args: &Args, connection: &Connection) -> Outcome {
         );
         output::line(format!("Preemptions:\n\n{}\n", table(&rows)));
     }
-    if let Some(text) = crate::cli::port_access::of_job(&client, &parsed.job).await {
+    if let Some(text) = crate::port_access::of_job(&client, &parsed.job).await {
         output::line(format!("{text}\n"));
     }
     if !plan.warnings.is_empty() {

@@ -2,14 +2,14 @@
 
 use stead_view::Deployment;
 
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::monitor::MonitorArgs;
-use crate::cli::{deployment, resolve};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::monitor::MonitorArgs;
+use crate::{deployment, resolve};
 
 /// Promote the canaries of a job's latest deployment
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Job ID or ID prefix
     job: String,
     /// Task group to promote; repeatable [default: all groups]
@@ -19,7 +19,7 @@ pub(in crate::cli) struct Args {
     monitor: MonitorArgs,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let job = resolve::job(&client, &args.job).await?;
     let latest: Option<Deployment> =

@@ -9,12 +9,12 @@ use stead_model::{Nanos, Timestamp};
 use stead_sys::clock;
 use stead_view::{Allocation, CheckResult, CheckResults, Job, TaskState};
 
-use crate::cli::alloc::checks;
-use crate::cli::client::{Client, escape};
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::request::{failed, get, put, watch};
-use crate::cli::{format, output, resolve};
+use crate::alloc::checks;
+use crate::client::{Client, escape};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::request::{failed, get, put, watch};
+use crate::{format, output, resolve};
 
 /// Maximum time for one allocation to become healthy again.
 const RECOVERY_TIMEOUT: Duration = Duration::from_mins(10);
@@ -27,7 +27,7 @@ const CHECK_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The command stops if an allocation fails or is not healthy within 10 minutes.
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Job ID or ID prefix
     job: String,
     /// Task group to restart; repeatable [default: all groups]
@@ -101,7 +101,7 @@ impl Args {
     }
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let job = resolve::job(&client, &args.job).await?;
     let mut allocs: Vec<Allocation> =

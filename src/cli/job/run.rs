@@ -8,12 +8,12 @@ use stead_view::{Job, WriteResult};
 
 use super::no_change;
 use super::source::{self, SourceArgs};
-use crate::cli::client::{ClientError, escape};
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::request::{decode, failed, try_get};
-use crate::cli::resolve::JobRef;
-use crate::cli::{format, monitor, output};
+use crate::client::{ClientError, escape};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::request::{decode, failed, try_get};
+use crate::resolve::JobRef;
+use crate::{format, monitor, output};
 
 /// Submit a new job or update an existing one
 ///
@@ -22,7 +22,7 @@ use crate::cli::{format, monitor, output};
 /// deployment. If the job is unchanged, its failed deployment or allocations are tried again.
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     #[command(flatten)]
     source: SourceArgs,
     /// Print the evaluation ID and exit without monitoring it
@@ -52,7 +52,7 @@ pub(in crate::cli) struct Args {
     verbose: bool,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let parsed = source::read(&args.source, connection).await?;
     if args.output {
         output::line(format::json(&json!({ "Job": parsed.into_declared_job() })));
@@ -79,13 +79,11 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     if !warnings.is_empty() {
         output::note(format!("Job Warnings:\n{warnings}\n"));
     }
-    if let Some(text) = crate::cli::port_access::of_job(&client, &parsed.job).await {
+    if let Some(text) = crate::port_access::of_job(&client, &parsed.job).await {
         output::note(format!("{text}\n"));
     }
     let [(_, namespace)] = parsed.namespace_query();
-    if let Some(text) =
-        crate::cli::port_access::routes_of_job(&client, namespace, &parsed.job).await
-    {
+    if let Some(text) = crate::port_access::routes_of_job(&client, namespace, &parsed.job).await {
         output::note(format!("{text}\n"));
     }
     // A sysbatch job that matches no node has no placement failure.
@@ -95,7 +93,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         no_change::report(&client, &job, eval_id, &format!("Job \"{}\" {verdict}", job.id)).await;
     }
     if args.ui {
-        crate::cli::ui::flag::show_job(&client, namespace, &parsed.header.id).await;
+        crate::ui::flag::show_job(&client, namespace, &parsed.header.id).await;
     }
     if !args.detach && !eval_id.is_empty() {
         return monitor::evaluation(&client, eval_id, args.verbose).await;

@@ -6,14 +6,14 @@ use serde_json::json;
 use stead_view::{GroupScaleStatus, Job, ScaleStatus};
 
 use super::no_change;
-use crate::cli::client::Client;
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format;
-use crate::cli::monitor::MonitorArgs;
-use crate::cli::output::{self, row, table};
-use crate::cli::request::try_get;
-use crate::cli::resolve::{self, JobRef};
+use crate::client::Client;
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::format;
+use crate::monitor::MonitorArgs;
+use crate::output::{self, row, table};
+use crate::request::try_get;
+use crate::resolve::{self, JobRef};
 
 async fn groups(
     client: &Client,
@@ -25,7 +25,7 @@ async fn groups(
 
 /// Change the count of a task group
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Job ID or ID prefix
     job: String,
     /// Task group and new count; the group may be omitted if the job has only one
@@ -38,7 +38,7 @@ pub(in crate::cli) struct Args {
     monitor: MonitorArgs,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let (group, count) = match args.group_and_count.as_slice() {
         [group, count] => (Some(group.clone()), count),
@@ -101,7 +101,7 @@ async fn only_group(client: &Client, job: &JobRef) -> Result<String, Failure> {
 
 /// List the scaling events of a job
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct EventsArgs {
+pub(crate) struct EventsArgs {
     /// Job ID or ID prefix
     job: String,
     /// Show full IDs and additional columns
@@ -109,7 +109,7 @@ pub(in crate::cli) struct EventsArgs {
     verbose: bool,
 }
 
-pub(in crate::cli) async fn events(args: EventsArgs, connection: &Connection) -> Outcome {
+pub(crate) async fn events(args: EventsArgs, connection: &Connection) -> Outcome {
     let client = connection.client();
     let job = resolve::job(&client, &args.job).await?;
     let groups = groups(&client, &job).await?;

@@ -7,29 +7,29 @@ use stead_sys::http_client::HttpClientConfig;
 use stead_sys::text;
 use stead_view::JobValidation;
 
-use crate::cli::connection::Connection;
-use crate::cli::exit::Failure;
-use crate::cli::output;
-use crate::cli::request::try_get;
+use crate::connection::Connection;
+use crate::exit::Failure;
+use crate::output;
+use crate::request::try_get;
 
 /// Job file and variable flags
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct SourceArgs {
+pub(crate) struct SourceArgs {
     /// Job file: a path, an HTTP(S) URL, or `-` for stdin
     #[arg(value_name = "path")]
-    pub(in crate::cli) path: String,
+    pub(crate) path: String,
     /// Parse the job file as API JSON, as printed by `job run -output`
     #[arg(long)]
-    pub(in crate::cli) json: bool,
+    pub(crate) json: bool,
     /// Reject variables that the job does not declare [default: true]
     #[arg(long, value_name = "BOOL", require_equals = true, num_args = 0..=1, default_missing_value = "true")]
-    pub(in crate::cli) hcl2_strict: Option<bool>,
+    pub(crate) hcl2_strict: Option<bool>,
     /// Value of an HCL variable; repeatable
     #[arg(long, value_name = "NAME=VALUE", allow_hyphen_values = true)]
-    pub(in crate::cli) var: Vec<String>,
+    pub(crate) var: Vec<String>,
     /// File of HCL variable values; repeatable
     #[arg(long, value_name = "FILE")]
-    pub(in crate::cli) var_file: Vec<String>,
+    pub(crate) var_file: Vec<String>,
     /// Accepted for Nomad compatibility; stead has no Consul integration
     #[arg(long, hide = true)]
     consul_namespace: Option<String>,
@@ -44,7 +44,7 @@ pub(in crate::cli) struct SourceArgs {
 impl SourceArgs {
     /// Returns the parsing flags, shell-quoted and each followed by a space, for a suggested
     /// command line.
-    pub(in crate::cli) fn flags(&self) -> String {
+    pub(crate) fn flags(&self) -> String {
         let quoted = |text: &String| {
             let is_plain = |c: char| c.is_ascii_alphanumeric() || "=_-./:,@%+".contains(c);
             let plain = !text.is_empty() && text.chars().all(is_plain);
@@ -60,13 +60,13 @@ impl SourceArgs {
 
 /// A parsed job file.
 #[derive(Debug)]
-pub(in crate::cli) struct Parsed {
+pub(crate) struct Parsed {
     /// The job as API JSON.
-    pub(in crate::cli) job: Value,
+    pub(crate) job: Value,
     /// The fields of `job` that commands read.
-    pub(in crate::cli) header: JobHeader,
+    pub(crate) header: JobHeader,
     /// The original source and variables, which the servers store.
-    pub(in crate::cli) submission: Value,
+    pub(crate) submission: Value,
     /// The fields among `Namespace` and `Region` that the file does not set.
     undeclared: Vec<&'static str>,
 }
@@ -74,7 +74,7 @@ pub(in crate::cli) struct Parsed {
 /// The identity and kind of a parsed job.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct JobHeader {
+pub(crate) struct JobHeader {
     #[serde(rename = "ID")]
     pub id: String,
     pub namespace: Option<String>,
@@ -83,7 +83,7 @@ pub(in crate::cli) struct JobHeader {
 
 impl Parsed {
     /// Returns the job without the values of `-namespace` and `-region`, as Nomad prints it.
-    pub(in crate::cli) fn into_declared_job(mut self) -> Value {
+    pub(crate) fn into_declared_job(mut self) -> Value {
         for field in self.undeclared {
             if let Some(value) = self.job.get_mut(field) {
                 *value = Value::Null;
@@ -94,7 +94,7 @@ impl Parsed {
 
     /// Returns the flags for requests about the job. The job file's region takes precedence over
     /// `-region`, if the agent knows it: files often name `global` for a cluster with any name.
-    pub(in crate::cli) async fn connection(&self, flags: &Connection) -> Connection {
+    pub(crate) async fn connection(&self, flags: &Connection) -> Connection {
         let declared = self.job["Region"].as_str().filter(|_| !self.undeclared.contains(&"Region"));
         let Some(region) = declared else { return flags.clone() };
         // The caller's token may be valid only in the job's region.
@@ -111,16 +111,13 @@ impl Parsed {
 
     /// Returns the `namespace` query parameter. The job file's namespace takes precedence over
     /// `-namespace`.
-    pub(in crate::cli) fn namespace_query(&self) -> [(&str, &str); 1] {
+    pub(crate) fn namespace_query(&self) -> [(&str, &str); 1] {
         [("namespace", self.header.namespace.as_deref().unwrap_or("default"))]
     }
 }
 
 /// Reads and parses the job file. Errors include the file, line and column.
-pub(in crate::cli) async fn read(
-    args: &SourceArgs,
-    connection: &Connection,
-) -> Result<Parsed, Failure> {
+pub(crate) async fn read(args: &SourceArgs, connection: &Connection) -> Result<Parsed, Failure> {
     let parse_failure = |error: stead_jobspec::ParseError| {
         let failure = Failure::new(format!(
             "Error getting job struct: Error parsing job file from {}:\n{}",
@@ -176,7 +173,7 @@ pub(in crate::cli) async fn read(
 }
 
 /// Returns the environment variables that are valid Unicode.
-pub(in crate::cli) fn environment() -> Vec<(String, String)> {
+pub(crate) fn environment() -> Vec<(String, String)> {
     std::env::vars_os()
         .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
         .collect()
@@ -208,7 +205,7 @@ fn submission(
 }
 
 /// Validates a job without an agent.
-pub(in crate::cli) fn validate_locally(job: Value) -> Result<JobValidation, Failure> {
+pub(crate) fn validate_locally(job: Value) -> Result<JobValidation, Failure> {
     let (job, dropped) = stead_api::job::Job::decode(job)
         .map_err(|error| Failure::with_context("Error validating job", &error))?;
     Ok(
@@ -218,7 +215,7 @@ pub(in crate::cli) fn validate_locally(job: Value) -> Result<JobValidation, Fail
             &stead_api::admission::AdmissionContext::default(),
         ) {
             Ok((job, mut warnings)) => {
-                for warning in crate::agent::preflight::check(&job, None).warnings {
+                for warning in stead_preflight::check(&job, None).warnings {
                     warnings.ours.push(warning);
                 }
                 JobValidation { warnings: warnings.text(), ..JobValidation::default() }

@@ -10,22 +10,22 @@ use stead_sys::clock;
 use stead_view::{Allocation, Deployment, Evaluation, Job, JobAction, JobStub};
 
 use super::launches;
-use crate::cli::alloc_failures::{self, FailureReporter};
-use crate::cli::client::Client;
-use crate::cli::connection::Connection;
-use crate::cli::deployment::status as deployment;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::{self, or_none};
-use crate::cli::monitor;
-use crate::cli::output::{self, pairs, row, table};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{get, try_get};
-use crate::cli::resolve::{self, JobRef};
+use crate::alloc_failures::{self, FailureReporter};
+use crate::client::Client;
+use crate::connection::Connection;
+use crate::deployment::status as deployment;
+use crate::exit::{Failure, Outcome};
+use crate::format::{self, or_none};
+use crate::monitor;
+use crate::output::{self, pairs, row, table};
+use crate::output_format::OutputFormat;
+use crate::request::{get, try_get};
+use crate::resolve::{self, JobRef};
 
 /// List jobs, or show the status of one job
 #[derive(Debug, Default, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Job ID or ID prefix; omit it to list jobs
     job: Option<String>,
     /// Show only the job's basic information
@@ -46,12 +46,12 @@ pub(in crate::cli) struct Args {
 
 impl Args {
     /// Returns the arguments to show `job`, or to list all jobs if it is `None`.
-    pub(in crate::cli) fn new(job: Option<String>, verbose: bool) -> Self {
+    pub(crate) fn new(job: Option<String>, verbose: bool) -> Self {
         Self { job, verbose, ..Self::default() }
     }
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let Some(prefix) = &args.job else { return list_jobs(&client, &args, connection).await };
     let target = resolve::job(&client, prefix).await?;
@@ -203,7 +203,7 @@ fn type_text(job: &JobStub) -> String {
 }
 
 /// Formats a table of jobs.
-pub(in crate::cli) fn list_table(jobs: &[JobStub]) -> String {
+pub(crate) fn list_table(jobs: &[JobStub]) -> String {
     jobs_table(jobs, false)
 }
 
@@ -367,7 +367,7 @@ fn placement_failure(latest: &Evaluation) -> String {
 }
 
 /// Formats a table of allocations, newest first.
-pub(in crate::cli) fn allocs_table(allocs: &[Allocation], verbose: bool) -> String {
+pub(crate) fn allocs_table(allocs: &[Allocation], verbose: bool) -> String {
     if allocs.is_empty() {
         return "No allocations placed".to_owned();
     }

@@ -5,12 +5,12 @@ use stead_view::WriteResult;
 
 use super::launches;
 use super::no_change::command;
-use crate::cli::client::{Client, escape};
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::request::send;
-use crate::cli::resolve::{self, JobRef};
-use crate::cli::{monitor, output};
+use crate::client::{Client, escape};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::request::send;
+use crate::resolve::{self, JobRef};
+use crate::{monitor, output};
 
 /// Stop jobs
 ///
@@ -18,7 +18,7 @@ use crate::cli::{monitor, output};
 /// periodic or parameterized job also purges its launches, except those that are running.
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Job IDs or ID prefixes
     #[arg(required = true)]
     jobs: Vec<String>,
@@ -45,7 +45,7 @@ pub(in crate::cli) struct Args {
     verbose: bool,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let (mut code, mut failure) = (0, None);
     for prefix in &args.jobs {

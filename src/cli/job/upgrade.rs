@@ -6,12 +6,12 @@ use serde_json::{Value, json};
 use stead_sys::clock;
 use stead_view::{ImageUpdates, UpdateRun, short_image};
 
-use crate::cli::client::Client;
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{decode, get, put};
-use crate::cli::{output, resolve};
+use crate::client::Client;
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::output_format::OutputFormat;
+use crate::request::{decode, get, put};
+use crate::{output, resolve};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Time for which failed requests are retried, as during an election or a restart.
@@ -23,7 +23,7 @@ const RETRY_TIME: Duration = Duration::from_mins(1);
 /// A job with volumes is stopped for a snapshot. The update continues if this command is
 /// interrupted. Exits with 0 if the update was applied or there is none, and with 1 otherwise.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Job ID or ID prefix
     job: String,
     /// Restore the images and data from before an update that a job change interrupted, and
@@ -37,7 +37,7 @@ pub(in crate::cli) struct Args {
     format: OutputFormat,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     const CONTEXT: &str = "Error updating the job";
     let client = connection.client();
     let job = resolve::job(&client, &args.job).await?;

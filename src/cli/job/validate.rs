@@ -6,23 +6,23 @@ use serde_json::json;
 use stead_view::JobValidation;
 
 use super::source::{self, SourceArgs};
-use crate::cli::client::ClientError;
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output;
-use crate::cli::request::{decode, failed};
+use crate::client::ClientError;
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::output;
+use crate::request::{decode, failed};
 
 /// Check a job file without submitting it
 ///
 /// The servers validate the job if an agent is reachable. Otherwise it is validated locally,
 /// without the checks that need cluster state.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     #[command(flatten)]
     source: SourceArgs,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let parsed = source::read(&args.source, connection).await?;
     let body = Bytes::from(json!({ "Job": parsed.job }).to_string());
     let (client, query) = (parsed.connection(connection).await.client(), parsed.namespace_query());

@@ -7,15 +7,15 @@ use stead_api::diff::{self, JobDiff};
 use stead_view::{Job, JobVersions};
 
 use super::no_change::{self, command};
-use crate::cli::client::{Client, escape};
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format;
-use crate::cli::monitor::MonitorArgs;
-use crate::cli::output::{self, pairs};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{decode_versions, failed, get, try_get};
-use crate::cli::resolve::{self, JobRef};
+use crate::client::{Client, escape};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::format;
+use crate::monitor::MonitorArgs;
+use crate::output::{self, pairs};
+use crate::output_format::OutputFormat;
+use crate::request::{decode_versions, failed, get, try_get};
+use crate::resolve::{self, JobRef};
 
 /// The base that each job version is diffed against.
 #[derive(Clone, Copy)]
@@ -40,7 +40,7 @@ async fn versions(client: &Client, job: &JobRef, diffs: Diffs<'_>) -> Result<Job
 
 /// List the versions of a job
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct HistoryArgs {
+pub(crate) struct HistoryArgs {
     /// Job ID or ID prefix
     job: String,
     /// Diff each version against its predecessor
@@ -62,7 +62,7 @@ pub(in crate::cli) struct HistoryArgs {
     format: OutputFormat,
 }
 
-pub(in crate::cli) async fn history(args: HistoryArgs, connection: &Connection) -> Outcome {
+pub(crate) async fn history(args: HistoryArgs, connection: &Connection) -> Outcome {
     let client = connection.client();
     let job = resolve::job(&client, &args.job).await?;
     let diffs = match (&args.diff_version, &args.diff_tag) {
@@ -123,7 +123,7 @@ fn with_blocks(head: &str, blocks: &[String]) -> String {
 
 /// Revert a job to an earlier version
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct RevertArgs {
+pub(crate) struct RevertArgs {
     /// Job ID or ID prefix
     job: String,
     /// Version number or tag to revert to
@@ -133,7 +133,7 @@ pub(in crate::cli) struct RevertArgs {
     monitor: MonitorArgs,
 }
 
-pub(in crate::cli) async fn revert(args: RevertArgs, connection: &Connection) -> Outcome {
+pub(crate) async fn revert(args: RevertArgs, connection: &Connection) -> Outcome {
     let client = connection.client();
     let job = resolve::job(&client, &args.job).await?;
     let version = if let Ok(version) = args.version.parse() {
@@ -171,7 +171,7 @@ async fn revert_to(client: &Client, job: &JobRef, version: i64, monitor: Monitor
 ///
 /// Resubmits the most recent version of each job that was not stopped, or the imported one.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct StartArgs {
+pub(crate) struct StartArgs {
     /// Job IDs or ID prefixes
     #[arg(required = true)]
     jobs: Vec<String>,
@@ -179,7 +179,7 @@ pub(in crate::cli) struct StartArgs {
     monitor: MonitorArgs,
 }
 
-pub(in crate::cli) async fn start(args: StartArgs, connection: &Connection) -> Outcome {
+pub(crate) async fn start(args: StartArgs, connection: &Connection) -> Outcome {
     let client = connection.client();
     let mut code = 0;
     for prefix in &args.jobs {
@@ -213,7 +213,7 @@ pub(in crate::cli) async fn start(args: StartArgs, connection: &Connection) -> O
 }
 
 #[derive(Debug, clap::Subcommand)]
-pub(in crate::cli) enum Tag {
+pub(crate) enum Tag {
     Apply(TagArgs),
     Unset(UntagArgs),
 }
@@ -222,7 +222,7 @@ pub(in crate::cli) enum Tag {
 ///
 /// Tagged versions are never garbage-collected.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct TagArgs {
+pub(crate) struct TagArgs {
     /// Job ID or ID prefix
     job: String,
     /// Tag name
@@ -238,7 +238,7 @@ pub(in crate::cli) struct TagArgs {
 
 /// Remove a tag from a job version
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct UntagArgs {
+pub(crate) struct UntagArgs {
     /// Job ID or ID prefix
     job: String,
     /// Tag name
@@ -248,7 +248,7 @@ pub(in crate::cli) struct UntagArgs {
 
 const TAG_ERROR: &str = "Error tagging job version";
 
-pub(in crate::cli) async fn tag(command: Tag, connection: &Connection) -> Outcome {
+pub(crate) async fn tag(command: Tag, connection: &Connection) -> Outcome {
     let client = connection.client();
     let suffix = |name: &str| format!("/versions/{}/tag", escape(name));
     match command {

@@ -3,20 +3,20 @@
 use http::Method;
 use stead_model::volume_claim::VolumeClaim;
 
-use crate::cli::client::{Client, escape};
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format;
-use crate::cli::output::{self, row, table};
-use crate::cli::request::{send, try_get};
-use crate::cli::resolve::JobRef;
+use crate::client::{Client, escape};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::format;
+use crate::output::{self, row, table};
+use crate::request::{send, try_get};
+use crate::resolve::JobRef;
 
 /// Allow a job to start on a node that does not have its host volume data
 ///
 /// A job that has written to a host volume is placed only on the node with that data. Copy the data
 /// before you release the job: it may otherwise start on an empty directory.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Full job ID; the job may be stopped or purged
     job: String,
     /// Release only the claims on this node, given by name or ID prefix
@@ -27,7 +27,7 @@ pub(in crate::cli) struct Args {
     volume: Option<String>,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let filters = [("node", &args.node), ("volume", &args.volume)].into_iter();
     let query: Vec<_> = filters.filter_map(|(key, value)| Some((key, value.as_deref()?))).collect();
     let path = format!("/v1/job/{}/volume-claims", escape(&args.job));

@@ -17,7 +17,7 @@ use stead_sys::text::excerpt;
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::time::timeout;
 
-use crate::cli::exit::Failure;
+use crate::exit::Failure;
 
 /// Nomad's callback path, which existing providers already allow.
 pub(super) const PATH: &str = "/oidc/callback";

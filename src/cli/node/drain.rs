@@ -7,11 +7,11 @@ use stead_sys::clock;
 use stead_view::{Allocation, JobStub, Node};
 
 use super::Target;
-use crate::cli::client::{Client, escape};
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::request::{get, put, try_get, watch};
-use crate::cli::{format, moves, output};
+use crate::client::{Client, escape};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::request::{get, put, try_get, watch};
+use crate::{format, moves, output};
 
 /// Start or cancel migrating all allocations off a node
 ///
@@ -19,7 +19,7 @@ use crate::cli::{format, moves, output};
 /// is given; interrupting it does not cancel the drain.
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     #[command(flatten)]
     target: Target,
     /// Start draining the node
@@ -66,7 +66,7 @@ pub(in crate::cli) struct Args {
     meta: Vec<String>,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     if !args.monitor && args.enable == args.disable {
         return Err(Failure::new(
             "Either the '-enable' or '-disable' flag must be set, unless using '-monitor'",

@@ -3,17 +3,17 @@
 use serde_json::json;
 
 use super::Target;
-use crate::cli::client::escape;
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::request::put;
-use crate::cli::{format, output};
+use crate::client::escape;
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::request::put;
+use crate::{format, output};
 
 /// Enable or disable scheduling on a node
 ///
 /// Existing allocations keep running. Use `node drain` to move them.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     #[command(flatten)]
     target: Target,
     /// Mark the node as eligible for new allocations
@@ -24,7 +24,7 @@ pub(in crate::cli) struct Args {
     disable: bool,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     if args.enable == args.disable {
         return Err(Failure::new("Either the '-enable' or '-disable' flag must be set"));
     }

@@ -6,16 +6,16 @@ use http::Method;
 use serde_json::json;
 use stead_view::NodeMeta;
 
-use crate::cli::client::Client;
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::namespace::metadata;
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{failed, get, put};
-use crate::cli::{output, resolve};
+use crate::client::Client;
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::namespace::metadata;
+use crate::output_format::OutputFormat;
+use crate::request::{failed, get, put};
+use crate::{output, resolve};
 
 #[derive(Debug, clap::Subcommand)]
-pub(in crate::cli) enum Command {
+pub(crate) enum Command {
     Apply(ApplyArgs),
     Read(ReadArgs),
 }
@@ -24,7 +24,7 @@ pub(in crate::cli) enum Command {
 ///
 /// Changes take effect without restarting the agent, and can be used in job constraints.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct ApplyArgs {
+pub(crate) struct ApplyArgs {
     /// Node ID or ID prefix [default: the local agent's node]
     #[arg(long, value_name = "NODE")]
     node_id: Option<String>,
@@ -38,7 +38,7 @@ pub(in crate::cli) struct ApplyArgs {
 
 /// Show a node's static and dynamic metadata
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct ReadArgs {
+pub(crate) struct ReadArgs {
     /// Node ID or ID prefix [default: the local agent's node]
     #[arg(long, value_name = "NODE")]
     node_id: Option<String>,
@@ -64,7 +64,7 @@ fn sections(meta: NodeMeta) -> String {
     sections.join("\n\n")
 }
 
-pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Outcome {
+pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
     let client = connection.client();
     match command {
         Command::Apply(args) => {
@@ -109,7 +109,7 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
 
 /// Show or update a client's server list
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct ConfigArgs {
+pub(crate) struct ConfigArgs {
     /// List the known servers (the default action)
     #[arg(long)]
     servers: bool,
@@ -118,7 +118,7 @@ pub(in crate::cli) struct ConfigArgs {
     update_servers: Vec<String>,
 }
 
-pub(in crate::cli) async fn config(args: ConfigArgs, connection: &Connection) -> Outcome {
+pub(crate) async fn config(args: ConfigArgs, connection: &Connection) -> Outcome {
     if !args.update_servers.is_empty() {
         let query: Vec<(&str, &str)> =
             args.update_servers.iter().map(|address| ("address", address.as_str())).collect();

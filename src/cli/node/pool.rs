@@ -6,18 +6,18 @@ use http::Method;
 use stead_api::duration;
 use stead_view::{Described, JobStub, NodePool, NodeStub};
 
-use crate::cli::client::escape;
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::{self, or_none};
-use crate::cli::output::{self, pairs, row, table};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::paging::PagedList;
-use crate::cli::request::{decode, failed, put};
-use crate::cli::{job, namespace, spec};
+use crate::client::escape;
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::format::{self, or_none};
+use crate::output::{self, pairs, row, table};
+use crate::output_format::OutputFormat;
+use crate::paging::PagedList;
+use crate::request::{decode, failed, put};
+use crate::{job, namespace, spec};
 
 #[derive(Debug, clap::Subcommand)]
-pub(in crate::cli) enum Command {
+pub(crate) enum Command {
     Apply(ApplyArgs),
     /// Delete a node pool
     Delete(NameArgs),
@@ -30,7 +30,7 @@ pub(in crate::cli) enum Command {
 
 /// Create or update a node pool
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct ApplyArgs {
+pub(crate) struct ApplyArgs {
     /// Specification file (`-` for stdin)
     #[arg(value_name = "input")]
     file: String,
@@ -41,7 +41,7 @@ pub(in crate::cli) struct ApplyArgs {
 
 /// Selects one node pool
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct NameArgs {
+pub(crate) struct NameArgs {
     /// Node pool name
     #[arg(value_name = "node-pool")]
     name: String,
@@ -49,7 +49,7 @@ pub(in crate::cli) struct NameArgs {
 
 /// Show the details of a node pool
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct InfoArgs {
+pub(crate) struct InfoArgs {
     #[command(flatten)]
     pool: NameArgs,
     #[command(flatten)]
@@ -58,7 +58,7 @@ pub(in crate::cli) struct InfoArgs {
 
 /// Write an example node pool specification
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct InitArgs {
+pub(crate) struct InitArgs {
     /// File to create [default: pool.nomad.hcl or pool.nomad.json]
     file: Option<PathBuf>,
     /// Format of the specification
@@ -71,7 +71,7 @@ pub(in crate::cli) struct InitArgs {
 
 /// List the jobs in a node pool
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct JobsArgs {
+pub(crate) struct JobsArgs {
     #[command(flatten)]
     pool: NameArgs,
     #[command(flatten)]
@@ -80,14 +80,14 @@ pub(in crate::cli) struct JobsArgs {
 
 /// List node pools
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct ListArgs {
+pub(crate) struct ListArgs {
     #[command(flatten)]
     list: PagedList,
 }
 
 /// List the nodes in a node pool
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct NodesArgs {
+pub(crate) struct NodesArgs {
     #[command(flatten)]
     pool: NameArgs,
     #[command(flatten)]
@@ -97,7 +97,7 @@ pub(in crate::cli) struct NodesArgs {
     verbose: bool,
 }
 
-pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Outcome {
+pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
     let client = connection.client();
     let path = |name: &str| format!("/v1/node/pool/{}", escape(name));
     let rendered = match command {

@@ -4,18 +4,18 @@ use http::Method;
 use serde_json::{Value, json};
 use stead_view::{Node, PrefixMatch};
 
-use crate::cli::client::{Client, escape};
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::request::{get, put, send};
-use crate::cli::{output, resolve};
+use crate::client::{Client, escape};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::request::{get, put, send};
+use crate::{output, resolve};
 
 /// Remove a node from the cluster and the mesh, and keep it out
 ///
 /// The servers refuse the node even while its agent runs, and revoke its certificate if the
 /// built-in CA issued it. Its allocations are lost, so run `node drain` first.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Node name, ID or ID prefix; with -undo, its ID
     node: String,
     /// Let a removed node register again
@@ -26,7 +26,7 @@ pub(in crate::cli) struct Args {
     yes: bool,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let path = |id: &str| format!("/v1/node/{}/remove", escape(id));
     if args.undo {

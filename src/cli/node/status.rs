@@ -6,21 +6,21 @@ use stead_model::Nanos;
 use stead_model::csi::VolumeStub;
 use stead_view::{AgentSelf, AllocStats, Allocation, Capacity, HostStats, Node, NodeStub};
 
-use crate::cli::client::{Client, escape};
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::{self, or_none};
-use crate::cli::job::status::allocs_table;
-use crate::cli::output::{self, pairs, row, table};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{decode, failed, get, try_get};
-use crate::cli::volume::mounts;
-use crate::cli::{namespace, resolve};
+use crate::client::{Client, escape};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::format::{self, or_none};
+use crate::job::status::allocs_table;
+use crate::output::{self, pairs, row, table};
+use crate::output_format::OutputFormat;
+use crate::request::{decode, failed, get, try_get};
+use crate::volume::mounts;
+use crate::{namespace, resolve};
 
 /// List nodes, or show the status of one node
 #[derive(Debug, Default, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Node ID or ID prefix; omit it to list nodes
     node: Option<String>,
     /// Show the local agent's node
@@ -59,12 +59,12 @@ pub(in crate::cli) struct Args {
 
 impl Args {
     /// Returns the arguments to show `node`.
-    pub(in crate::cli) fn new(node: String, verbose: bool) -> Self {
+    pub(crate) fn new(node: String, verbose: bool) -> Self {
         Self { node: Some(node), verbose, ..Self::default() }
     }
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let json = match (&args.node, args.own) {
         (Some(prefix), _) => resolve::node_json(&client, prefix).await?,
@@ -86,8 +86,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         output::line(format!("\n{}", events(&node, args.verbose)));
         output::line(format!("\nAllocated Resources\n{}", allocated(&node, &allocs)));
         let used = stats.as_ref().map_or(&Value::Null, |stats| &stats.device_stats);
-        if let Some(text) = crate::cli::devices::of_node(&devices, used, args.verbose || args.stats)
-        {
+        if let Some(text) = crate::devices::of_node(&devices, used, args.verbose || args.stats) {
             output::line(format!("\n{text}"));
         }
         // An unreachable node has no usage statistics.

@@ -7,18 +7,18 @@ use bytes::Bytes;
 use http::Method;
 use nix::sys::stat::{SFlag, fstat};
 
-use crate::cli::client::{Client, ClientConfig, ClientError};
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output;
-use crate::cli::request::failed;
+use crate::client::{Client, ClientConfig, ClientError};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::output;
+use crate::request::failed;
 
 /// Send a raw request to the HTTP API
 ///
 /// Uses the same address, token and TLS settings as other commands, and prints the response body
 /// unchanged.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Request path, such as /v1/jobs
     path: String,
     /// Request body: literal text, @FILE, or `-` for stdin [default: stdin, if it is a pipe or
@@ -38,7 +38,7 @@ pub(in crate::cli) struct Args {
     dryrun: bool,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let body = match args.body.as_deref() {
         // As in Nomad, piped input becomes the request body.
         None => {

@@ -5,15 +5,15 @@ use http::Method;
 use serde_json::Value;
 use stead_view::{AutopilotConfig, ClusterHealth};
 
-use crate::cli::client::{BodyStream, Client, ClientError, buffered};
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output::{self, row, table};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{decode, failed, get, put};
+use crate::client::{BodyStream, Client, ClientError, buffered};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::output::{self, row, table};
+use crate::output_format::OutputFormat;
+use crate::request::{decode, failed, get, put};
 
 #[derive(Debug, clap::Subcommand)]
-pub(in crate::cli) enum Command {
+pub(crate) enum Command {
     /// Show the autopilot configuration
     GetConfig {
         #[command(flatten)]
@@ -31,7 +31,7 @@ pub(in crate::cli) enum Command {
 ///
 /// Settings without a flag keep their values.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct SetConfig {
+pub(crate) struct SetConfig {
     /// Stored for Nomad compatibility; dead servers must be removed with
     /// `operator raft remove-peer`
     #[arg(long, value_name = "BOOL")]
@@ -52,7 +52,7 @@ pub(in crate::cli) struct SetConfig {
 
 const CONFIG: &str = "/v1/operator/autopilot/configuration";
 
-pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Outcome {
+pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
     let client = connection.client();
     let config =
         async || get::<Value>(&client, CONFIG, &[], "Error querying Autopilot configuration").await;

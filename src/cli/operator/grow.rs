@@ -6,11 +6,11 @@ use serde_json::Value;
 use stead_sys::error::chain;
 use stead_view::{AgentSelf, RaftConfiguration, RaftPeer, ResizeEvent};
 
-use crate::cli::client::{Client, buffered};
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output;
-use crate::cli::request::{failed, get};
+use crate::client::{Client, buffered};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::output;
+use crate::request::{failed, get};
 
 /// Promote joined servers to voters
 ///
@@ -24,7 +24,7 @@ use crate::cli::request::{failed, get};
 ///   stead operator grow -to 3
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
-pub(in crate::cli) struct Grow {
+pub(crate) struct Grow {
     /// Target number of voters; must be odd
     #[arg(long, value_name = "COUNT", default_value_t = 3)]
     to: u64,
@@ -39,7 +39,7 @@ pub(in crate::cli) struct Grow {
 /// another. Demoted servers keep replicating the state, but no longer count towards quorum. In
 /// a cluster with one voter, -keep may name a non-voter, which then replaces it.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Shrink {
+pub(crate) struct Shrink {
     /// Target number of voters; must be odd
     #[arg(long, value_name = "COUNT", default_value_t = 1)]
     to: u64,
@@ -48,11 +48,11 @@ pub(in crate::cli) struct Shrink {
     keep: Option<String>,
 }
 
-pub(in crate::cli) async fn grow(args: Grow, connection: &Connection) -> Outcome {
+pub(crate) async fn grow(args: Grow, connection: &Connection) -> Outcome {
     run(args.to, args.keep.as_deref(), "Error growing the cluster", connection).await
 }
 
-pub(in crate::cli) async fn shrink(args: Shrink, connection: &Connection) -> Outcome {
+pub(crate) async fn shrink(args: Shrink, connection: &Connection) -> Outcome {
     let context = "Error shrinking the cluster";
     let raft: RaftConfiguration =
         get(&connection.client(), "/v1/operator/raft/configuration", &[], context).await?;

@@ -3,10 +3,10 @@
 use http::Method;
 use stead_view::JoinToken;
 
-use crate::cli::connection::Connection;
-use crate::cli::exit::Outcome;
-use crate::cli::output;
-use crate::cli::request::send;
+use crate::connection::Connection;
+use crate::exit::Outcome;
+use crate::output;
+use crate::request::send;
 
 /// Create a token that lets another host join the cluster
 ///
@@ -14,7 +14,7 @@ use crate::cli::request::send;
 /// certificate without copying any files. Anyone who has the token can join until it expires. A
 /// server token also lets another region federate, with `server join -join-token`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Allow joining only as a client; a server has access to all of the cluster's secrets
     #[arg(long)]
     client: bool,
@@ -23,7 +23,7 @@ pub(in crate::cli) struct Args {
     ttl: String,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let role = if args.client { "client" } else { "server" };
     let query = [("role", role), ("ttl", args.ttl.as_str())];
     let client = connection.client();

@@ -5,22 +5,22 @@ use stead_api::duration;
 use stead_sys::clock;
 use stead_view::{RootKey, RotatedKey};
 
-use crate::cli::client::{Client, escape};
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::{self, time};
-use crate::cli::output::{self, row, table};
-use crate::cli::request::{failed, get, send};
+use crate::client::{Client, escape};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::format::{self, time};
+use crate::output::{self, row, table};
+use crate::request::{failed, get, send};
 
 #[derive(Debug, clap::Subcommand)]
-pub(in crate::cli) enum Root {
+pub(crate) enum Root {
     /// Manage the keys that encrypt variables and sign workload identities
     #[command(subcommand)]
     Keyring(Command),
 }
 
 #[derive(Debug, clap::Subcommand)]
-pub(in crate::cli) enum Command {
+pub(crate) enum Command {
     /// List the root keys
     List {
         /// Show full IDs
@@ -41,7 +41,7 @@ pub(in crate::cli) enum Command {
 /// One of -now, -full or -prepublish is required.
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
-pub(in crate::cli) struct RotateArgs {
+pub(crate) struct RotateArgs {
     /// Activate the key now and re-encrypt all variables with it
     #[arg(long, conflicts_with = "prepublish")]
     full: bool,
@@ -58,7 +58,7 @@ pub(in crate::cli) struct RotateArgs {
 
 const PATH: &str = "/v1/operator/keyring";
 
-pub(in crate::cli) async fn run(Root::Keyring(command): Root, connection: &Connection) -> Outcome {
+pub(crate) async fn run(Root::Keyring(command): Root, connection: &Connection) -> Outcome {
     let client = connection.client();
     match command {
         Command::List { verbose } => output::line(keys_table(&keys(&client).await?, verbose)),

@@ -3,15 +3,15 @@
 use http::Method;
 use serde_json::Value;
 
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output;
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::failed;
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::output;
+use crate::output_format::OutputFormat;
+use crate::request::failed;
 
 /// Print an agent's metrics
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Indent the JSON output
     #[arg(long)]
     pretty: bool,
@@ -22,7 +22,7 @@ pub(in crate::cli) struct Args {
     output: OutputFormat,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let mut query = Vec::new();
     match args.format.as_str() {
         "json" => {}

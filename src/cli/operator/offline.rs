@@ -8,15 +8,15 @@ use serde_json::{Map, Value, json};
 use stead_raft::inspect::{InspectError, LogReader};
 
 use super::redact::redact;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::{format, output};
+use crate::exit::{Failure, Outcome};
+use crate::{format, output};
 
 /// Print the entries of a server's Raft log as JSON
 ///
 /// Reads the data directory without changing it, whether or not the agent is running. Secrets, job
 /// files, templates and environment values are masked. The format may change between versions.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct LogsArgs {
+pub(crate) struct LogsArgs {
     /// Data directory of the agent
     #[arg(value_name = "data-dir")]
     dir: PathBuf,
@@ -30,7 +30,7 @@ pub(in crate::cli) struct LogsArgs {
 /// Reads the data directory without changing it, whether or not the agent is running. Secrets, job
 /// files, templates and environment values are masked. The format may change between versions.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct StateArgs {
+pub(crate) struct StateArgs {
     /// Data directory of the agent
     #[arg(value_name = "data-dir")]
     dir: PathBuf,
@@ -44,7 +44,7 @@ pub(in crate::cli) struct StateArgs {
 /// Reads the data directory without changing it, whether or not the agent is running. Templates,
 /// credentials and environment values are masked. The format may change between versions.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct ClientStateArgs {
+pub(crate) struct ClientStateArgs {
     /// Data directory of the agent, or its `client.state_dir`
     #[arg(value_name = "data-dir")]
     dir: PathBuf,

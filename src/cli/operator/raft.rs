@@ -8,13 +8,13 @@ use serde_json::Value;
 use stead_view::{AgentSelf, RaftConfiguration, RaftInfo};
 
 use super::offline;
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output::{self, pairs, row, table};
-use crate::cli::request::{failed, get, try_get};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::output::{self, pairs, row, table};
+use crate::request::{failed, get, try_get};
 
 #[derive(Debug, clap::Subcommand)]
-pub(in crate::cli) enum Command {
+pub(crate) enum Command {
     /// Show the state of the local server's Raft log
     Info,
     /// List the Raft peers
@@ -55,7 +55,7 @@ pub(in crate::cli) enum Command {
     },
 }
 
-pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Outcome {
+pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
     let client = connection.client();
     match command {
         Command::Info => {

@@ -4,15 +4,15 @@ use http::Method;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::cli::client::escape;
-use crate::cli::connection::Connection;
-use crate::cli::exit::Outcome;
-use crate::cli::output::{self, pairs, row, table};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{decode, failed, get};
+use crate::client::escape;
+use crate::connection::Connection;
+use crate::exit::Outcome;
+use crate::output::{self, pairs, row, table};
+use crate::output_format::OutputFormat;
+use crate::request::{decode, failed, get};
 
 #[derive(Debug, clap::Subcommand)]
-pub(in crate::cli) enum Command {
+pub(crate) enum Command {
     /// End the federation with another region
     ///
     /// This region stops trusting the other one and closes its connections. Copies of its ACL
@@ -58,7 +58,7 @@ struct Replication {
     conflicts: Vec<String>,
 }
 
-pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Outcome {
+pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
     let client = connection.client();
     match command {
         Command::Remove { name } => {

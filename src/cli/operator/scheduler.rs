@@ -3,23 +3,23 @@
 use serde_json::Value;
 use stead_view::{SchedulerConfig, SchedulerConfigResponse, SchedulerConfigUpdate};
 
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output::{self, pairs};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{decode, failed, put};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::output::{self, pairs};
+use crate::output_format::OutputFormat;
+use crate::request::{decode, failed, put};
 
 const PATH: &str = "/v1/operator/scheduler/configuration";
 
 #[derive(Debug, clap::Subcommand)]
-pub(in crate::cli) enum Command {
+pub(crate) enum Command {
     GetConfig(GetArgs),
     SetConfig(SetArgs),
 }
 
 /// Show the scheduler configuration
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct GetArgs {
+pub(crate) struct GetArgs {
     #[command(flatten)]
     format: OutputFormat,
 }
@@ -28,7 +28,7 @@ pub(in crate::cli) struct GetArgs {
 ///
 /// Settings without a flag keep their values.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct SetArgs {
+pub(crate) struct SetArgs {
     /// Update only if the configuration's modify index equals this value
     #[arg(long, value_name = "INDEX")]
     check_index: Option<u64>,
@@ -61,7 +61,7 @@ pub(in crate::cli) struct SetArgs {
     preempt_system_scheduler: Option<bool>,
 }
 
-pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Outcome {
+pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
     let client = connection.client();
     let context = "Error querying scheduler configuration";
     let response = match &command {

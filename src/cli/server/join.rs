@@ -4,17 +4,17 @@ use http::Method;
 use serde_json::json;
 use stead_view::{JoinResult, Member, Members};
 
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output;
-use crate::cli::request::{decode, failed, put, send, try_get};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::output;
+use crate::request::{decode, failed, put, send, try_get};
 
 /// Join the local server to an existing cluster, or federate with another region
 ///
 /// A server that has no cluster yet joins the one at the addresses. A server that has one federates
 /// its region with the region at each address.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Join {
+pub(crate) struct Join {
     /// RPC addresses of servers in the cluster, as host or host:port
     #[arg(required = true, value_name = "addr")]
     addresses: Vec<String>,
@@ -26,7 +26,7 @@ pub(in crate::cli) struct Join {
 
 /// Remove a non-voting server from the cluster, or a server of a lost region from the member list
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct ForceLeave {
+pub(crate) struct ForceLeave {
     /// Server name, as shown by `server members`
     node: String,
     /// Accepted for Nomad compatibility; the server is always removed from the member list
@@ -34,7 +34,7 @@ pub(in crate::cli) struct ForceLeave {
     prune: bool,
 }
 
-pub(in crate::cli) async fn join(args: Join, connection: &Connection) -> Outcome {
+pub(crate) async fn join(args: Join, connection: &Connection) -> Outcome {
     let query: Vec<(&str, &str)> =
         args.addresses.iter().map(|address| ("address", address.as_str())).collect();
     let mut connection = connection.clone();
@@ -61,7 +61,7 @@ pub(in crate::cli) async fn join(args: Join, connection: &Connection) -> Outcome
     Ok(0)
 }
 
-pub(in crate::cli) async fn force_leave(args: ForceLeave, connection: &Connection) -> Outcome {
+pub(crate) async fn force_leave(args: ForceLeave, connection: &Connection) -> Outcome {
     let prune = if args.prune { "1" } else { "0" };
     let query = [("node", args.node.as_str()), ("prune", prune)];
     let client = connection.client();

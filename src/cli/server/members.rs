@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use stead_view::{Member, Members};
 
-use crate::cli::connection::Connection;
-use crate::cli::exit::Outcome;
-use crate::cli::output::{self, row, table};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{decode, get, try_get};
+use crate::connection::Connection;
+use crate::exit::Outcome;
+use crate::output::{self, row, table};
+use crate::output_format::OutputFormat;
+use crate::request::{decode, get, try_get};
 
 /// List the servers and their status
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Also show each server's protocol version and tags
     #[arg(long, alias = "detailed")]
     verbose: bool,
@@ -36,7 +36,7 @@ async fn leaders(members: &[Member], connection: &Connection) -> BTreeMap<String
     leaders
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let Members::<Value> { members } =
         get(&client, "/v1/agent/members", &[], "Error querying servers").await?;

@@ -7,12 +7,12 @@ use stead_model::job_alias;
 use stead_view::{AgentSelf, PrefixMatch};
 
 use super::{find_page, find_route};
-use crate::cli::client::{Client, escape};
-use crate::cli::connection::Connection;
-use crate::cli::desktop::Browser;
-use crate::cli::exit::Failure;
-use crate::cli::request::{decode, get};
-use crate::cli::{output, resolve};
+use crate::client::{Client, escape};
+use crate::connection::Connection;
+use crate::desktop::Browser;
+use crate::exit::Failure;
+use crate::request::{decode, get};
+use crate::{output, resolve};
 
 /// Commands whose page follows from their command line. `job run` and `job dispatch` define the flag
 /// themselves, and call [`show_job`] before they monitor the job.
@@ -31,7 +31,7 @@ const COMMANDS: [&[&str]; 11] = [
 ];
 
 /// Adds the flag to the commands of `program`.
-pub(in crate::cli) fn add_to(program: Command) -> Command {
+pub(crate) fn add_to(program: Command) -> Command {
     fn add(command: Command, path: &[&str]) -> Command {
         let Some((name, rest)) = path.split_first() else {
             let flag = Arg::new("ui").long("ui").action(ArgAction::SetTrue);
@@ -44,7 +44,7 @@ pub(in crate::cli) fn add_to(program: Command) -> Command {
 
 /// A command line with the flag.
 #[derive(Debug)]
-pub(in crate::cli) struct Request {
+pub(crate) struct Request {
     /// The first word of the command.
     noun: String,
     /// The first argument.
@@ -57,7 +57,7 @@ pub(in crate::cli) struct Request {
 
 impl Request {
     /// Returns the request of a command line that `program` has parsed, if it has the flag.
-    pub(in crate::cli) fn of(program: &Command, matches: &ArgMatches) -> Option<Self> {
+    pub(crate) fn of(program: &Command, matches: &ArgMatches) -> Option<Self> {
         let (mut path, mut command, mut matches) = (Vec::new(), program, matches);
         while let Some((name, inner)) = matches.subcommand() {
             path.push(name);
@@ -80,7 +80,7 @@ impl Request {
     }
 
     /// Opens or prints the page. A failure is only a warning.
-    pub(in crate::cli) async fn show(&self, connection: &Connection) {
+    pub(crate) async fn show(&self, connection: &Connection) {
         let client = connection.client();
         show(&client, self.page(&client).await).await;
     }
@@ -137,7 +137,7 @@ pub(super) fn job_page(namespace: &str, id: &str) -> String {
 }
 
 /// Opens or prints the page of a job. A failure is only a warning.
-pub(in crate::cli) async fn show_job(client: &Client, namespace: &str, id: &str) {
+pub(crate) async fn show_job(client: &Client, namespace: &str, id: &str) {
     show(client, Ok(job_page(namespace, id))).await;
 }
 

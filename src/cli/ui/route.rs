@@ -8,10 +8,10 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use http::Uri;
+use stead_config::HTTP_PORT;
 use stead_view::AgentHttp;
 
-use crate::agent::config::HTTP_PORT;
-use crate::cli::desktop::{Browser, SshTarget};
+use crate::desktop::{Browser, SshTarget};
 
 /// The way from the user's browser to the UI.
 #[derive(Debug, PartialEq, Eq)]

@@ -4,14 +4,14 @@ use stead_api::variable::Variable;
 use stead_sys::error::ErrorKind;
 
 use super::{route, show};
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output;
-use crate::cli::request::failed;
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::output;
+use crate::request::failed;
 
 /// Print a variable
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Variable path
     path: String,
     /// Item whose value to print, without a trailing newline
@@ -25,7 +25,7 @@ pub(in crate::cli) struct Args {
     template: Option<String>,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let found = connection.client().get_json(&route(&args.path), &[]).await;
     let variable: Variable = found.map_err(|error| match error.kind() {
         ErrorKind::NotFound => Failure::new("Variable not found"),

@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
-use crate::cli::exit::Outcome;
-use crate::cli::{output, spec};
+use crate::exit::Outcome;
+use crate::{output, spec};
 
 /// Write an example variable specification
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// File to create [default: spec.nv.hcl or spec.nv.json]
     file: Option<PathBuf>,
     /// Format of the specification
@@ -18,7 +18,7 @@ pub(in crate::cli) struct Args {
     quiet: bool,
 }
 
-pub(in crate::cli) fn run(args: &Args) -> Outcome {
+pub(crate) fn run(args: &Args) -> Outcome {
     let (default_name, text) = match args.out.as_str() {
         "json" => ("spec.nv.json", include_str!("spec.nv.json")),
         _ => ("spec.nv.hcl", include_str!("spec.nv.hcl")),

@@ -3,15 +3,15 @@
 use serde_json::Value;
 use stead_view::VariableStub;
 
-use crate::cli::connection::Connection;
-use crate::cli::exit::Outcome;
-use crate::cli::output::{self, row, table};
-use crate::cli::request::{decode, failed};
-use crate::cli::{format, output_format};
+use crate::connection::Connection;
+use crate::exit::Outcome;
+use crate::output::{self, row, table};
+use crate::request::{decode, failed};
+use crate::{format, output_format};
 
 /// List variables
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Path prefix to filter by
     #[arg(default_value = "")]
     prefix: String,
@@ -32,7 +32,7 @@ pub(in crate::cli) struct Args {
     filter: Option<String>,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let per_page = args.per_page.map(|count| count.to_string());
     let given = [
         ("prefix", Some(args.prefix).filter(|prefix| !prefix.is_empty())),

@@ -14,11 +14,11 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::put::read_spec;
 use super::route;
-use crate::cli::client::{Client, ClientError};
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output;
-use crate::cli::request::failed;
+use crate::client::{Client, ClientError};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::output;
+use crate::request::failed;
 
 /// Run a command while holding a variable's lock
 ///
@@ -26,7 +26,7 @@ use crate::cli::request::failed;
 /// command's exit code. If the lock cannot be renewed in time, the command is terminated, because
 /// another process may have acquired the lock.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Variable path, or @FILE with a variable specification; the variable is created if it does
     /// not exist
     path: String,
@@ -53,7 +53,7 @@ const LOCK_POLL_WAIT: &str = "2s";
 /// Time that the command has to exit after SIGTERM when the lock is lost.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(in crate::cli) async fn run(mut args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(mut args: Args, connection: &Connection) -> Outcome {
     let mut spec = Variable::default();
     if args.path.starts_with('@') {
         spec = read_spec(&args.path, None)?;

@@ -3,13 +3,13 @@
 use http::Method;
 
 use super::{route, write_failed};
-use crate::cli::connection::Connection;
-use crate::cli::exit::Outcome;
-use crate::cli::{output, request};
+use crate::connection::Connection;
+use crate::exit::Outcome;
+use crate::{output, request};
 
 /// Delete a variable
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Variable path
     path: String,
     /// Delete only if the variable's modify index equals this value
@@ -17,7 +17,7 @@ pub(in crate::cli) struct Args {
     check_index: Option<u64>,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let index = args.check_index.map(|index| index.to_string());
     let query: Vec<(&str, &str)> = index.iter().map(|index| ("cas", index.as_str())).collect();
     let client = connection.client();

@@ -9,16 +9,16 @@ use stead_api::variable::Variable;
 use stead_sys::text;
 
 use super::{route, show, write_failed};
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::{input, output, spec};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::{input, output, spec};
 
 /// Create or update a variable
 ///
 /// Arguments are visible to other users of the host and are saved in the shell history. Pass
 /// secrets from a file (key=@FILE) or from stdin (key=-).
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Variable path, or a variable specification: @FILE, or `-` for stdin
     path: String,
     /// Items as key=value, key=@FILE, or key=- for stdin. They override the items of a preceding
@@ -46,7 +46,7 @@ pub(in crate::cli) struct Args {
     verbose: bool,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let variable = build_variable(&args, connection)?;
     let check_index =
         args.check_index.or_else(|| Some(variable.modify_index).filter(|index| *index > 0));
@@ -141,7 +141,7 @@ pub(super) fn read_spec(word: &str, format: Option<&str>) -> Result<Variable, Fa
 }
 
 /// Resolves an item's value: a literal, `@file`, or `-` for stdin.
-pub(in crate::cli) fn value_of(word: &str) -> Result<String, Failure> {
+pub(crate) fn value_of(word: &str) -> Result<String, Failure> {
     if word == "-" || word.starts_with('@') {
         return file_value(word.strip_prefix('@').unwrap_or(word));
     }

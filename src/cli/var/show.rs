@@ -4,10 +4,10 @@
 use serde_json::json;
 use stead_api::variable::Variable;
 
-use crate::cli::exit::Failure;
-use crate::cli::format::time;
-use crate::cli::output::pairs;
-use crate::cli::output_format;
+use crate::exit::Failure;
+use crate::format::time;
+use crate::output::pairs;
+use crate::output_format;
 
 /// Formats the variable in the named output format. An unknown name gives a table.
 pub(super) fn text(
@@ -77,7 +77,7 @@ mod tests {
     use stead_model::Items;
 
     use super::*;
-    use crate::cli::spec;
+    use crate::spec;
 
     #[test]
     fn hcl_output_round_trips_through_put() {

@@ -5,17 +5,17 @@ use stead_model::vault::{SECRET_PREFIX, acl_name, clean_path, job_acl_name, read
 use stead_sys::error::ErrorKind;
 
 use super::{grant, note_data_segment};
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output;
-use crate::cli::request::{failed, put};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::output;
+use crate::request::{failed, put};
 
 /// Allow a role or policy of `vault` blocks to read secrets
 ///
 /// With -job, the paths apply to that job only and are granted at once. Without it, they are added
 /// to a shared ACL policy, which `stead vault grant` gives to jobs.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Role or policy as the `vault` block names it; an empty block uses `nomad-workloads`
     #[arg(value_name = "name")]
     name: String,

@@ -4,17 +4,17 @@ use http::Method;
 use stead_model::vault::Grant;
 use stead_sys::error::ErrorKind;
 
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output::{self, row, table};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{failed, get};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::output::{self, row, table};
+use crate::output_format::OutputFormat;
+use crate::request::{failed, get};
 
 const ROUTE: &str = "/v1/vault/grants";
 
 /// Selects a policy and a job
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// ACL policy or role, or its name in Vault; a role stands for the policies that it has now
     #[arg(value_name = "name")]
     pub(super) name: String,
@@ -28,7 +28,7 @@ pub(in crate::cli) struct Args {
 
 /// Output flags of `grants`
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct ListArgs {
+pub(crate) struct ListArgs {
     #[command(flatten)]
     format: OutputFormat,
 }

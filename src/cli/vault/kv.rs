@@ -8,16 +8,16 @@ use stead_model::vault::text_items;
 use stead_sys::error::ErrorKind;
 
 use super::{note_data_segment, route};
-use crate::cli::client::{Client, ClientError};
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output::{self, row, table};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{self, failed};
-use crate::cli::{input, var};
+use crate::client::{Client, ClientError};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::output::{self, row, table};
+use crate::output_format::OutputFormat;
+use crate::request::{self, failed};
+use crate::{input, var};
 
 #[derive(Debug, clap::Subcommand)]
-pub(in crate::cli) enum Command {
+pub(crate) enum Command {
     /// Delete a secret
     Delete(PathArgs),
     Get(GetArgs),
@@ -27,7 +27,7 @@ pub(in crate::cli) enum Command {
 
 /// Selects one secret
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct PathArgs {
+pub(crate) struct PathArgs {
     /// Mount and path of the secret, such as `kv/app`, without the `data/` of KV v2
     path: String,
     /// Mount that the path is relative to
@@ -44,7 +44,7 @@ impl PathArgs {
 
 /// Print a secret
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct GetArgs {
+pub(crate) struct GetArgs {
     #[command(flatten)]
     secret: PathArgs,
     /// Key whose value to print, without a trailing newline
@@ -56,7 +56,7 @@ pub(in crate::cli) struct GetArgs {
 
 /// List the secrets and folders in a folder
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct ListArgs {
+pub(crate) struct ListArgs {
     /// Mount or folder [default: list the mounts that have secrets]
     path: Option<String>,
     #[command(flatten)]
@@ -68,7 +68,7 @@ pub(in crate::cli) struct ListArgs {
 /// Arguments are visible to other users of the host and are saved in the shell history. Pass
 /// secrets from a file (key=@FILE) or from stdin (key=-).
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct PutArgs {
+pub(crate) struct PutArgs {
     #[command(flatten)]
     secret: PathArgs,
     /// Values as key=value, key=@FILE or key=-, or a JSON object as @FILE or `-` for stdin

@@ -5,18 +5,18 @@ use serde_json::json;
 use stead_model::vault::Mount;
 
 use super::route;
-use crate::cli::connection::Connection;
-use crate::cli::exit::Outcome;
-use crate::cli::output::{self, row, table};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{failed, get, put};
+use crate::connection::Connection;
+use crate::exit::Outcome;
+use crate::output::{self, row, table};
+use crate::output_format::OutputFormat;
+use crate::request::{failed, get, put};
 
 /// Record the KV version of a mount
 ///
 /// Without a record, a path with `data/` after its first segment is read as KV v2, and any other
 /// path as KV v1.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Path of the mount, such as `secret`
     path: String,
     /// KV version: 1 or 2
@@ -29,7 +29,7 @@ pub(in crate::cli) struct Args {
 
 /// Output flags of `mounts`
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct ListArgs {
+pub(crate) struct ListArgs {
     #[command(flatten)]
     format: OutputFormat,
 }

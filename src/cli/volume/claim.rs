@@ -3,25 +3,25 @@
 use http::Method;
 use stead_model::host_volume::TaskGroupClaim;
 
-use crate::cli::client::{Client, escape};
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format;
-use crate::cli::output::{self, row, table};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{failed, get};
+use crate::client::{Client, escape};
+use crate::exit::{Failure, Outcome};
+use crate::format;
+use crate::output::{self, row, table};
+use crate::output_format::OutputFormat;
+use crate::request::{failed, get};
 
 const LIST_PATH: &str = "/v1/volumes/claims";
 const LIST_CONTEXT: &str = "Error listing task group host volume claims";
 
 #[derive(Debug, clap::Subcommand)]
-pub(in crate::cli) enum Command {
+pub(crate) enum Command {
     Delete(DeleteArgs),
     List(ListArgs),
 }
 
 /// Delete a claim, so that its group may start on another volume
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct DeleteArgs {
+pub(crate) struct DeleteArgs {
     /// Claim ID or ID prefix
     claim: String,
     /// Do not ask for a confirmation
@@ -31,7 +31,7 @@ pub(in crate::cli) struct DeleteArgs {
 
 /// List the claims of groups that request a host volume with `sticky = true`
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct ListArgs {
+pub(crate) struct ListArgs {
     /// List only the claims of this job
     #[arg(long)]
     job: Option<String>,

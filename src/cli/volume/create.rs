@@ -11,11 +11,11 @@ use stead_sys::clock;
 use super::Kind;
 use super::errors::explain;
 use super::resolve::{self, Prefix, VolumeRef};
-use crate::cli::client::{Client, escape};
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::request::{decode, put, watch};
-use crate::cli::{format, input, output};
+use crate::client::{Client, escape};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::request::{decode, put, watch};
+use crate::{format, input, output};
 
 /// Time that a node has to list a volume that it has created.
 const READY_TIMEOUT: Duration = Duration::from_mins(1);
@@ -25,7 +25,7 @@ const READY_TIMEOUT: Duration = Duration::from_mins(1);
 /// To grow a volume, raise its capacity in the specification and repeat the command, for a host
 /// volume with -id.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct CreateArgs {
+pub(crate) struct CreateArgs {
     #[command(flatten)]
     spec: SpecArgs,
     /// Return without waiting until a host volume is ready
@@ -41,7 +41,7 @@ pub(in crate::cli) struct CreateArgs {
 /// A host volume needs `node_id` and `host_path` in its specification, and a CSI volume
 /// `external_id`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct RegisterArgs {
+pub(crate) struct RegisterArgs {
     #[command(flatten)]
     spec: SpecArgs,
 }
@@ -126,7 +126,7 @@ async fn prepare(
     };
     let node = text(&spec, "NodeID");
     if !node.is_empty() && uuid::Uuid::try_parse(node).is_err() {
-        let node = crate::cli::resolve::node(&client, node).await?;
+        let node = crate::resolve::node(&client, node).await?;
         spec.volume["NodeID"] = node.id.into();
     }
     if let Some(word) = &args.id {

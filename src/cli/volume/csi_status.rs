@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use stead_model::csi::{ExternalVolumeList, PluginStub, Volume, VolumeStub};
 use stead_model::volume::MountOptions;
 
-use crate::cli::client::Client;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::{self, or_none};
-use crate::cli::output::{self, pairs, row, table};
-use crate::cli::plugin;
-use crate::cli::request::get;
+use crate::client::Client;
+use crate::exit::{Failure, Outcome};
+use crate::format::{self, or_none};
+use crate::output::{self, pairs, row, table};
+use crate::plugin;
+use crate::request::get;
 
 /// Maximum number of pages of external volumes that are requested from one plugin.
 const MAX_PAGES: usize = 1000;

@@ -1,6 +1,6 @@
 //! Adds remedies to the servers' errors about volumes, whose texts are Nomad's.
 
-use crate::cli::exit::Failure;
+use crate::exit::Failure;
 
 /// A part of an error and its remedy. The first match applies.
 const HINTS: [(&str, &str); 4] = [

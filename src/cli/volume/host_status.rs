@@ -7,10 +7,10 @@ use stead_model::host_volume::{HostVolume, HostVolumeStub, VolumeState, VolumeUs
 use tokio::time::{Instant, timeout_at};
 
 use super::resolve::VolumeRef;
-use crate::cli::client::Client;
-use crate::cli::format::{self, or_none};
-use crate::cli::output::{self, pairs, row, table};
-use crate::cli::request::try_get;
+use crate::client::Client;
+use crate::format::{self, or_none};
+use crate::output::{self, pairs, row, table};
+use crate::request::try_get;
 
 /// Time for all measurements of one command. A volume that takes longer has an unknown usage.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -5,12 +5,12 @@ use std::io::{ErrorKind, Write as _};
 use std::path::PathBuf;
 
 use super::Kind;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output;
+use crate::exit::{Failure, Outcome};
+use crate::output;
 
 /// Write an example volume specification
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// File to create [default: volume.hcl or volume.json]
     file: Option<PathBuf>,
     /// Type of the volume

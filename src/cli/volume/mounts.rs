@@ -8,19 +8,19 @@ use stead_model::volume::{VolumeMount, VolumeRequest};
 use stead_view::{Allocation, Node};
 
 use super::csi_status;
-use crate::cli::client::Client;
-use crate::cli::format::or_none;
-use crate::cli::output::{row, table};
-use crate::cli::request::{decode, try_get};
+use crate::client::Client;
+use crate::format::or_none;
+use crate::output::{row, table};
+use crate::request::{decode, try_get};
 
 /// Lists the CSI volumes that are attached to a node, as far as the token may list them.
-pub(in crate::cli) async fn attached(client: &Client, node: &Node) -> Vec<VolumeStub> {
+pub(crate) async fn attached(client: &Client, node: &Node) -> Vec<VolumeStub> {
     let query = [("type", "csi"), ("node_id", node.id.as_str()), ("namespace", "*")];
     try_get(client, "/v1/volumes", &query).await.unwrap_or_default()
 }
 
 /// Formats the tables of `node status -verbose`, each after an empty line.
-pub(in crate::cli) fn of_node(node: &Node, attached: &[VolumeStub]) -> String {
+pub(crate) fn of_node(node: &Node, attached: &[VolumeStub]) -> String {
     let mut sections = Vec::new();
     if !node.host_volumes.is_empty() {
         let mut rows = vec![row(["Name", "ReadOnly", "Source", "ID"])];
@@ -42,7 +42,7 @@ fn named<'a>(list: &'a Value, name: &str) -> &'a Value {
 }
 
 /// Formats one table for each type of volume that a task mounts.
-pub(in crate::cli) fn of_task(job: &Value, alloc: &Allocation, task: &str) -> Vec<String> {
+pub(crate) fn of_task(job: &Value, alloc: &Allocation, task: &str) -> Vec<String> {
     let group = named(&job["TaskGroups"], &alloc.task_group);
     let mounts: Vec<VolumeMount> =
         decode(named(&group["Tasks"], task)["VolumeMounts"].clone()).unwrap_or_default();

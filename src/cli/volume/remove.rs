@@ -9,11 +9,11 @@ use stead_model::host_volume::HOLDS_DATA;
 
 use super::resolve::{self, Prefix, VolumeRef};
 use super::{Kind, client_with_secrets};
-use crate::cli::client::{Client, ClientError, Query};
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output;
-use crate::cli::request::{failed, get};
+use crate::client::{Client, ClientError, Query};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::output;
+use crate::request::{failed, get};
 
 const DELETE_CONTEXT: &str = "Error deleting volume";
 
@@ -23,7 +23,7 @@ const DELETE_CONTEXT: &str = "Error deleting volume";
 /// the command always asks on a terminal, and never in a script. The directory of a host volume
 /// that was registered without a plugin is kept.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct DeleteArgs {
+pub(crate) struct DeleteArgs {
     /// Volume ID or name, or the short ID of a host volume
     volume: String,
     /// Type of the volume [default: either]
@@ -42,7 +42,7 @@ pub(in crate::cli) struct DeleteArgs {
 
 /// Remove a CSI volume from the cluster, and keep its data at the provider
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct DeregisterArgs {
+pub(crate) struct DeregisterArgs {
     /// Volume ID or name
     volume: String,
     /// Drop the claims of stopped allocations without detaching the volume
@@ -55,7 +55,7 @@ pub(in crate::cli) struct DeregisterArgs {
 
 /// Detach a CSI volume from a node whose allocations no longer use it
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct DetachArgs {
+pub(crate) struct DetachArgs {
     /// Volume ID, ID prefix or name
     volume: String,
     /// Node ID or ID prefix
@@ -169,7 +169,7 @@ pub(super) async fn detach(args: DetachArgs, client: &Client) -> Outcome {
     let node = match matching.first() {
         Some(only) if matching.len() == 1 && !args.node.is_empty() => only.to_string(),
         _ if uuid::Uuid::try_parse(&args.node).is_ok() => args.node,
-        _ => crate::cli::resolve::node(client, &args.node).await?.id,
+        _ => crate::resolve::node(client, &args.node).await?.id,
     };
     let sent = send_delete(client, &volume, "/detach", &[("node", node.as_str())]).await;
     sent.map_err(failed(CONTEXT))?;

@@ -4,18 +4,18 @@ use stead_model::csi::VolumeStub;
 use stead_model::host_volume::HostVolumeStub;
 
 use super::Kind;
-use crate::cli::client::{Client, escape};
-use crate::cli::exit::Failure;
-use crate::cli::format;
-use crate::cli::output::{row, table};
-use crate::cli::request::get;
+use crate::client::{Client, escape};
+use crate::exit::Failure;
+use crate::format;
+use crate::output::{row, table};
+use crate::request::get;
 
 /// Length of the short ID that lists show for a host volume.
 const SHORT_ID_LEN: usize = 8;
 
 /// A volume of either kind.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::cli) struct VolumeRef {
+pub(crate) struct VolumeRef {
     pub kind: Kind,
     pub namespace: String,
     pub id: String,
@@ -88,7 +88,7 @@ pub(super) enum Prefix {
 }
 
 /// Lists the volumes of one kind in the client's namespace.
-pub(in crate::cli) async fn list(client: &Client, kind: Kind) -> Result<Vec<VolumeRef>, Failure> {
+pub(crate) async fn list(client: &Client, kind: Kind) -> Result<Vec<VolumeRef>, Failure> {
     let (query, context) = ([("type", kind.as_str())], kind.list_context());
     Ok(match kind {
         Kind::Host => {

@@ -6,12 +6,12 @@ use stead_model::csi::{Snapshot, SnapshotList};
 
 use super::resolve::{self, Prefix};
 use super::{Kind, client_with_secrets, key_values};
-use crate::cli::connection::Connection;
-use crate::cli::exit::Outcome;
-use crate::cli::output::{self, row, table};
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{decode, failed, get, put};
-use crate::cli::{format, plugin};
+use crate::connection::Connection;
+use crate::exit::Outcome;
+use crate::output::{self, row, table};
+use crate::output_format::OutputFormat;
+use crate::request::{decode, failed, get, put};
+use crate::{format, plugin};
 
 const PATH: &str = "/v1/volumes/snapshot";
 
@@ -19,7 +19,7 @@ const PATH: &str = "/v1/volumes/snapshot";
 const SHORT_VOLUME_ID_LEN: usize = 12;
 
 #[derive(Debug, clap::Subcommand)]
-pub(in crate::cli) enum Command {
+pub(crate) enum Command {
     Create(CreateArgs),
     Delete(DeleteArgs),
     List(ListArgs),
@@ -27,7 +27,7 @@ pub(in crate::cli) enum Command {
 
 /// Create a snapshot of a CSI volume at its provider
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct CreateArgs {
+pub(crate) struct CreateArgs {
     /// Volume ID, ID prefix or name
     volume: String,
     /// Name of the snapshot
@@ -45,7 +45,7 @@ pub(in crate::cli) struct CreateArgs {
 
 /// Delete a snapshot at its provider
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct DeleteArgs {
+pub(crate) struct DeleteArgs {
     /// Plugin ID
     plugin: String,
     /// Snapshot ID
@@ -57,7 +57,7 @@ pub(in crate::cli) struct DeleteArgs {
 
 /// List the snapshots that a provider has
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct ListArgs {
+pub(crate) struct ListArgs {
     /// Plugin ID or ID prefix [default: the only plugin]
     #[arg(long)]
     plugin: Option<String>,

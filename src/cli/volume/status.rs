@@ -4,17 +4,17 @@ use serde_json::Value;
 
 use super::resolve::{self, Prefix};
 use super::{Kind, csi_status, host_status};
-use crate::cli::client::Client;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output;
-use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{decode, get};
+use crate::client::Client;
+use crate::exit::{Failure, Outcome};
+use crate::output;
+use crate::output_format::OutputFormat;
+use crate::request::{decode, get};
 
 /// List volumes, or show the status of one volume
 ///
 /// The usage and limit of host volumes are shown once one of them holds data or has a limit.
 #[derive(Debug, Default, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Volume ID, ID prefix or name; omit it to list volumes
     volume: Option<String>,
     /// Type of the volumes [default: both]
@@ -38,12 +38,12 @@ pub(in crate::cli) struct Args {
 
 impl Args {
     /// Returns the arguments to show `volume`.
-    pub(in crate::cli) fn new(volume: String, kind: Kind, verbose: bool) -> Self {
+    pub(crate) fn new(volume: String, kind: Kind, verbose: bool) -> Self {
         Self { volume: Some(volume), kind: Some(kind), verbose, ..Self::default() }
     }
 }
 
-pub(in crate::cli) async fn run(args: Args, client: &Client) -> Outcome {
+pub(crate) async fn run(args: Args, client: &Client) -> Outcome {
     if let Some(word) = &args.volume {
         return show(client, word, &args).await;
     }
@@ -80,7 +80,7 @@ async fn show(client: &Client, word: &str, args: &Args) -> Outcome {
     };
     output::line(summary);
     if !args.short {
-        let allocs = crate::cli::job::status::allocs_table(&allocs, args.verbose);
+        let allocs = crate::job::status::allocs_table(&allocs, args.verbose);
         output::line(format!("\n{}\n\nAllocations\n{allocs}", sections.join("\n\n")));
     }
     Ok(0)
@@ -90,7 +90,7 @@ async fn list(client: &Client, kind: Kind, args: &Args) -> Outcome {
     let node = match args.node.as_ref().filter(|_| kind == Kind::Host) {
         // The volumes of a node that has been garbage-collected are found by its full ID.
         Some(id) if uuid::Uuid::try_parse(id).is_ok() => Some(id.clone()),
-        Some(prefix) => Some(crate::cli::resolve::node(client, prefix).await?.id),
+        Some(prefix) => Some(crate::resolve::node(client, prefix).await?.id),
         None => None,
     };
     let mut query = vec![("type", kind.as_str())];

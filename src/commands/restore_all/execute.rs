@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use stead_backup::manifest::Item;
 use stead_backup::{RecoveryKey, Session};
+use stead_cli::backup::progress::Progress;
+use stead_cli::exit::Failure;
 
 use super::plan::{Plan, Start};
-use super::{Flags, engine_failure};
-use crate::cli::backup::progress::Progress;
-use crate::cli::exit::Failure;
+use super::{ServerFlags, engine_failure};
 use crate::setup::plan::CONFIG_DIR;
 use crate::setup::restore::{Download, Journal, Restore, create_dir, service};
 
@@ -24,7 +24,7 @@ pub(super) struct Completed {
 
 pub(super) async fn run(
     plan: &Plan<'_>,
-    flags: &Flags,
+    flags: &ServerFlags,
     session: &mut Session,
     key: &RecoveryKey,
 ) -> Result<Completed, Failure> {
@@ -62,7 +62,7 @@ fn repeatable(failure: Failure) -> Failure {
 }
 
 /// Moves the host's own data aside, and writes the configuration and the identity.
-fn write_agent(restore: &mut Restore, plan: &Plan<'_>, flags: &Flags) -> anyhow::Result<()> {
+fn write_agent(restore: &mut Restore, plan: &Plan<'_>, flags: &ServerFlags) -> anyhow::Result<()> {
     let mut paths: Vec<PathBuf> = plan.downloads().map(|(path, _)| path.clone()).collect();
     paths.extend(plan.staged.files()?);
     paths.extend((!flags.keep_config).then(|| CONFIG_DIR.into()));

@@ -8,49 +8,23 @@ mod report;
 mod select;
 
 use std::io::IsTerminal as _;
-use std::net::IpAddr;
 use std::path::PathBuf;
 
 use serde_json::json;
 use stead_backup::catalog::Catalog;
 use stead_backup::{EngineError, Options, RecoveryKey, Session};
+use stead_cli::backup::progress::Progress;
+use stead_cli::backup::restore::{Args, ServerFlags};
+use stead_cli::backup::secrets;
+use stead_cli::exit::{Failure, Outcome};
+use stead_cli::output;
 
 use self::report::Report;
-use super::progress::Progress;
-use super::restore::Args;
-use super::secrets;
 use crate::agent;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output;
 use crate::setup::restore::create_dir;
 
 /// The worker is alone on the host, so its limit is generous.
 const WORKER_MEMORY_MB: u64 = 16 << 10;
-
-#[derive(Debug, clap::Args)]
-#[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
-pub(super) struct Flags {
-    /// With -all: restore only this node, and join the running server at this address
-    #[arg(long, value_name = "ADDR", conflicts_with_all = ["volume", "job"])]
-    join: Option<String>,
-    /// With -join: token from `stead operator join-token`, if the node's certificate has expired or
-    /// the cluster has a new CA
-    #[arg(long, value_name = "TOKEN", requires = "join", allow_hyphen_values = true)]
-    join_token: Option<String>,
-    /// With -all: confirm that all servers of the backup are lost, and make this host the only one
-    #[arg(long, conflicts_with_all = ["volume", "job", "join"])]
-    new_cluster: bool,
-    /// With -all: address at which other agents reach this host [default: the configured one, else
-    /// an address in its subnet]
-    #[arg(long, value_name = "IP", conflicts_with_all = ["volume", "job"])]
-    bind: Option<IpAddr>,
-    /// With -all: use this host's /etc/stead instead of the backup's
-    #[arg(long, conflicts_with_all = ["volume", "job"])]
-    keep_config: bool,
-    /// With -all: leave volumes and directories that already have data as they are
-    #[arg(long, conflicts_with_all = ["volume", "job"])]
-    keep_data: bool,
-}
 
 /// A private directory for the node's keys and the state snapshot. Deleted on drop.
 struct WorkDir(PathBuf);
@@ -70,17 +44,11 @@ impl Drop for WorkDir {
     }
 }
 
-impl From<anyhow::Error> for Failure {
-    fn from(error: anyhow::Error) -> Self {
-        Self::new(format!("{error:#}"))
-    }
-}
-
 fn engine_failure(error: EngineError) -> Failure {
     Failure { hint: error.hint, ..Failure::new(error.message) }
 }
 
-pub(super) async fn run(args: &Args) -> Outcome {
+pub(crate) async fn run(args: &Args) -> Outcome {
     if !nix::unistd::geteuid().is_root() {
         return Err(Failure::new("restore -all must be run as root").hint("use `sudo -E`"));
     }

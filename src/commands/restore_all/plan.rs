@@ -6,16 +6,16 @@ use std::path::{Path, PathBuf};
 use stead_backup::Session;
 use stead_backup::catalog::Catalog;
 use stead_backup::manifest::{Item, Kind, Manifest, Status};
+use stead_cli::backup::NANOS_PER_SEC;
+use stead_cli::backup::restore::Args;
+use stead_cli::exit::Failure;
 use stead_model::JobKey;
 use stead_sys::clock;
 
 use super::select::{Wanted, node_names, select};
-use super::{Flags, engine_failure};
+use super::{ServerFlags, engine_failure};
 use crate::agent::recovery::adapt::{Adapted, Placement, adapt};
 use crate::agent::recovery::host::{Staged, is_normal};
-use crate::cli::backup::NANOS_PER_SEC;
-use crate::cli::backup::restore::Args;
-use crate::cli::exit::Failure;
 use crate::setup::install::local_address_for;
 use crate::setup::plan::CONFIG_DIR;
 use crate::setup::restore::{Journal, agent_data, has_data, is_system_path, service};
@@ -150,7 +150,11 @@ fn is_missing(item: &Item) -> bool {
 }
 
 /// Returns whether this host becomes the first server of the cluster.
-fn restores_state(flags: &Flags, backup: &Manifest, staged: &Staged) -> Result<bool, Failure> {
+fn restores_state(
+    flags: &ServerFlags,
+    backup: &Manifest,
+    staged: &Staged,
+) -> Result<bool, Failure> {
     let host = &staged.host;
     if !host.is_server && flags.new_cluster {
         return Err(Failure::new(format!("node {} is not a server", host.name))
@@ -167,7 +171,11 @@ fn restores_state(flags: &Flags, backup: &Manifest, staged: &Staged) -> Result<b
     Ok(is_first)
 }
 
-fn adapt_config(flags: &Flags, backup: &Manifest, staged: &Staged) -> Result<Adapted, Failure> {
+fn adapt_config(
+    flags: &ServerFlags,
+    backup: &Manifest,
+    staged: &Staged,
+) -> Result<Adapted, Failure> {
     let join = flags.join.as_deref();
     let placement = Placement {
         bind: flags.bind,
@@ -264,7 +272,7 @@ fn inspect_host(plan: &mut Plan<'_>, args: &Args) -> Result<(), Failure> {
 
 /// Returns the jobs whose data is neither restored nor excluded. A job waits for a volume of
 /// another node, but could start here with an empty directory for a bind mount.
-fn jobs_without_data(plan: &Plan<'_>, flags: &Flags) -> BTreeSet<JobKey> {
+fn jobs_without_data(plan: &Plan<'_>, flags: &ServerFlags) -> BTreeSet<JobKey> {
     let own = plan.lacking().filter(|item| is_missing(item));
     let others = plan.backup.saved().filter(|item| {
         let is_bind = item.kind == Kind::Volume && item.volume_key.is_empty();

@@ -3,15 +3,15 @@
 use std::path::PathBuf;
 
 use serde::Serialize;
+use stead_backup::feature::RestoredState;
 use stead_backup::manifest::{Item, Kind};
+use stead_cli::backup::{list, time_and_age};
+use stead_cli::format;
+use stead_cli::output::{self, row};
 
 use super::execute::Completed;
 use super::plan::Plan;
 use super::select::node_names;
-use crate::agent::recovery::scratch::Restored;
-use crate::cli::backup::{list, time_and_age};
-use crate::cli::format;
-use crate::cli::output::{self, row};
 use crate::setup::plan::CONFIG_DIR;
 
 #[derive(Debug, Serialize)]
@@ -26,7 +26,7 @@ pub(super) struct Report {
     restored: bool,
     /// Whether the node joins a running cluster, whose state stays.
     joins: bool,
-    state: Option<Restored>,
+    state: Option<RestoredState>,
     data: Vec<Data>,
     not_restored: Vec<String>,
     /// The host's own data: in a plan its current paths, in a result its new ones.

@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 
 use stead_backup::manifest::{Item, Kind, Manifest, Status};
+use stead_cli::exit::Failure;
 use stead_sys::text::excerpt;
-
-use crate::cli::exit::Failure;
 
 /// Backups that an error lists.
 const MAX_LISTED: usize = 20;

@@ -10,8 +10,8 @@ use stead_sys::tasks::CancellationToken;
 
 use super::bundle::Bundle;
 use super::redact::Redactor;
-use crate::cli::client::{Client, Query};
-use crate::cli::output;
+use crate::client::{Client, Query};
+use crate::output;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// A stream is cut after this many bytes.

@@ -21,11 +21,11 @@ use self::bundle::Bundle;
 use self::capture::Capture;
 use self::redact::Redactor;
 use self::targets::Target;
-use crate::cli::client::{Client, ClientError};
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output;
-use crate::cli::request::failed;
+use crate::client::{Client, ClientError};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::output;
+use crate::request::failed;
 
 const MAX_DURATION: Duration = Duration::from_hours(365 * 24);
 
@@ -35,7 +35,7 @@ const MAX_DURATION: Duration = Duration::from_hours(365 * 24);
 /// the capture early. Needs read access to agents, nodes, jobs and the operator API.
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "command-line switches")]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Duration of the capture
     #[arg(long, default_value = "5m", value_parser = parse_duration)]
     duration: Duration,
@@ -87,7 +87,7 @@ fn parse_duration(text: &str) -> Result<Duration, String> {
     duration.ok_or_else(|| "expected a positive duration such as 30s or 5m".to_owned())
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = &connection.client();
     let targets = select(client, &args).await?;
     let time = jiff::Timestamp::now().strftime("%Y-%m-%d-%H%M%SZ");

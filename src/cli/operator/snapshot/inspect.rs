@@ -7,15 +7,15 @@ use stead_api::size;
 use stead_model::snapshot::TableSize;
 
 use super::{open, read_failure};
-use crate::cli::exit::Outcome;
-use crate::cli::format;
-use crate::cli::output::{self, pairs, row, table};
+use crate::exit::Outcome;
+use crate::format;
+use crate::output::{self, pairs, row, table};
 
 /// Show a summary of a snapshot file
 ///
 /// Reads and verifies the whole file locally. No agent is needed.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Snapshot file
     file: PathBuf,
     /// Print the summary as JSON
@@ -23,7 +23,7 @@ pub(in crate::cli) struct Args {
     json: bool,
 }
 
-pub(in crate::cli) fn run(args: &Args) -> Outcome {
+pub(crate) fn run(args: &Args) -> Outcome {
     let mut snapshot = open(&args.file)?;
     for row in snapshot.by_ref() {
         row.map_err(|error| read_failure(&args.file)(&error))?;

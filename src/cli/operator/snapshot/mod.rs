@@ -12,12 +12,12 @@ use std::path::{Path, PathBuf};
 use stead_api::snapshot::Snapshot;
 use stead_sys::{error, text_file};
 
-use crate::cli::client::Client;
-use crate::cli::connection::{Connection, env};
-use crate::cli::exit::{Failure, Outcome};
+use crate::client::Client;
+use crate::connection::{Connection, env};
+use crate::exit::{Failure, Outcome};
 
 #[derive(Debug, clap::Subcommand)]
-pub(in crate::cli) enum Command {
+pub(crate) enum Command {
     Inspect(inspect::Args),
     Redact(redact::Args),
     Restore(restore::Args),
@@ -25,7 +25,7 @@ pub(in crate::cli) enum Command {
     State(state::Args),
 }
 
-pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Outcome {
+pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
     match command {
         Command::Inspect(args) => inspect::run(&args),
         Command::Redact(args) => redact::run(&args),

@@ -8,23 +8,23 @@ use stead_model::snapshot::SealedKeyring;
 use stead_model::{Manifest, StoredRow};
 
 use super::{open, read_failure};
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::operator::redact::{MASK, redact};
-use crate::cli::output;
+use crate::exit::{Failure, Outcome};
+use crate::operator::redact::{MASK, redact};
+use crate::output;
 
 /// Remove the keys and secrets from a snapshot file, in order to share it
 ///
 /// Overwrites the file, which can then be inspected but no longer restored. Keys, tokens, the items
 /// of variables, job files, templates and environment values are masked. No agent is needed.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Snapshot file
     file: PathBuf,
 }
 
 pub(super) const NOTE: &str = "note: a redacted snapshot cannot be restored, so it is not a backup";
 
-pub(in crate::cli) fn run(args: &Args) -> Outcome {
+pub(crate) fn run(args: &Args) -> Outcome {
     // The rewrite would replace a symlink, and leave the secrets in its target.
     let path = args.file.canonicalize().map_err(|error| read_failure(&args.file)(&error))?;
     rewrite(&path)?;

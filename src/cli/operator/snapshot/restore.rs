@@ -6,11 +6,11 @@ use http::Method;
 use tokio_util::io::ReaderStream;
 
 use super::{client, open, passphrase, read_failure};
-use crate::cli::client::streamed;
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output;
-use crate::cli::request::failed;
+use crate::client::streamed;
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::output;
+use crate::request::failed;
 
 /// Read buffer size for uploading the snapshot.
 const CHUNK_BYTES: usize = 256 * 1024;
@@ -26,7 +26,7 @@ const CHUNK_BYTES: usize = 256 * 1024;
 ///   stead operator snapshot restore -passphrase-file ~/.passphrase backup.snap
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Snapshot file
     file: PathBuf,
     /// File containing the snapshot's passphrase, or the `key-encryption.key` of the server that
@@ -35,7 +35,7 @@ pub(in crate::cli) struct Args {
     passphrase_file: Option<PathBuf>,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     // Check the header locally before uploading.
     if super::redact::is_redacted(&open(&args.file)?.manifest) {
         let text = format!("{} is redacted, so it has no keys or secrets", args.file.display());

@@ -9,11 +9,11 @@ use stead_model::Timestamp;
 use stead_sys::clock;
 
 use super::{client, open, passphrase, read_failure, redact};
-use crate::cli::client::{Client, buffered};
-use crate::cli::connection::Connection;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output;
-use crate::cli::request::failed;
+use crate::client::{Client, buffered};
+use crate::connection::Connection;
+use crate::exit::{Failure, Outcome};
+use crate::output;
+use crate::request::failed;
 
 /// Save a snapshot of the cluster state
 ///
@@ -26,7 +26,7 @@ use crate::cli::request::failed;
 ///   stead operator snapshot save -passphrase-file ~/.passphrase backup.snap
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// File to create; must not exist [default: stead-state-DATE-TIME.snap]
     file: Option<PathBuf>,
     /// File containing the passphrase [default: the value of `STEAD_SNAPSHOT_PASSPHRASE`]
@@ -40,7 +40,7 @@ pub(in crate::cli) struct Args {
     stale: bool,
 }
 
-pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let passphrase = passphrase(args.passphrase_file.as_ref())?.filter(|_| !args.redact);
     let has_passphrase = passphrase.is_some();
     let client = client(connection, passphrase);

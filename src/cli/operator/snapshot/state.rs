@@ -6,15 +6,15 @@ use serde_json::{Map, Value, json};
 use stead_api::filter::{FieldType, Filter};
 
 use super::{open, read_failure};
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::operator::offline::add_row;
-use crate::cli::{format, output};
+use crate::exit::{Failure, Outcome};
+use crate::operator::offline::add_row;
+use crate::{format, output};
 
 /// Print the contents of a snapshot file as JSON
 ///
 /// Variables and token secrets stay encrypted. No agent is needed.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Snapshot file
     file: PathBuf,
     /// Filter expression that each object must match; an object without a field does not match
@@ -22,7 +22,7 @@ pub(in crate::cli) struct Args {
     filter: Option<String>,
 }
 
-pub(in crate::cli) fn run(args: &Args) -> Outcome {
+pub(crate) fn run(args: &Args) -> Outcome {
     let mut snapshot = open(&args.file)?;
     let mut state = Map::new();
     for row in snapshot.by_ref() {
