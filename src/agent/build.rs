@@ -9,6 +9,8 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use futures::future::OptionFuture;
 use stead_client::{ClientDeps, ClientHandle, InitializedClient};
+use stead_config::admin_socket::{LOCK, SOCKET};
+use stead_config::{Config, ServerRole};
 use stead_driver::Drivers;
 use stead_http::{Context, NodeApi, Router};
 use stead_image::{Store, StoreConfig};
@@ -23,23 +25,21 @@ use tokio::net::{TcpListener, UnixListener};
 use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
 
-use super::admin_socket::{LOCK, SOCKET};
 use super::cluster::{self, Cluster};
-use super::config::{Config, ServerRole};
 use super::consul_api::AgentBackend;
-use super::data_check;
 use super::enrollment::ensure_certificate;
 pub use super::enrollment::{is_join_token, is_member};
-use super::features::{self, Features};
-use super::https::TlsListener;
-use super::ingress::{ClientLink, Ingress};
+use super::https::{self, TlsListener};
 use super::node_api::LocalNodeApi;
 use super::reload::Reloader;
 use super::safe_defaults;
 use super::self_info::AgentInfo;
-use crate::cluster::pki::reload::Reloading;
-use crate::cluster::pki::renew;
-use crate::cluster::pki::tls::Tls;
+use super::{data_check, features};
+use stead_cluster::pki::reload::Reloading;
+use stead_cluster::pki::renew;
+use stead_cluster::pki::tls::Tls;
+use stead_feature::{Features, StopPhase};
+use stead_ingress::feature::ClientLink;
 
 #[doc(hidden)]
 pub use crate::compat::agent_build::*;
@@ -59,8 +59,7 @@ pub struct Agent {
     server: Option<Server>,
     client: Option<ClientHandle>,
     pub(super) reloader: Arc<Reloader>,
-    ingress: Arc<Ingress>,
-    features: Features,
+    features: Arc<Features>,
     mode: ShutdownMode,
     /// Parent cgroup of all tasks. Removed at shutdown if it is empty.
     cgroup_parent: Option<String>,
@@ -90,7 +89,7 @@ impl Agent {
     pub async fn shutdown(mut self, grace: Duration) {
         self.listener.cancel();
         if self.mode != ShutdownMode::GoesOn {
-            self.ingress.stop_proxy().await;
+            self.features.stop(StopPhase::BeforeTasks).await;
         }
         if let Some(server) = &self.server {
             server.retire(|_| true).await;
@@ -102,11 +101,10 @@ impl Agent {
             (_, None) => {}
         }
         if self.mode != ShutdownMode::GoesOn {
-            self.features.connect.stop_proxy().await;
+            self.features.stop(StopPhase::AfterTasks).await;
         }
-        // A host that shuts down may still need the tunnel, as to unmount another node's NFS export.
         if self.mode == ShutdownMode::Ends {
-            self.features.mesh.stop_tunnel().await;
+            self.features.stop(StopPhase::Leaving).await;
         }
         if let Some(server) = &self.server {
             server.shutdown(grace).await;
@@ -149,9 +147,10 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
     if let Some(files) = config.tls.as_ref().filter(|files| files.is_own) {
         ensure_certificate(&config, files, &tasks).await?;
     }
-    let https = config.https.as_ref().map(|files| files.acceptor(&config.process)).transpose()?;
+    let https =
+        config.https.as_ref().map(|files| https::acceptor(files, &config.process)).transpose()?;
     let cluster = open_cluster(&config, &tasks)?;
-    Box::pin(super::mesh::restore(&config)).await;
+    Box::pin(stead_mesh::feature::restore(&features::mesh_config(&config))).await;
     let preparing = prepare(&config, &data_dir_lock)?;
     let server = config.server.as_ref().map(|it| start_server(&config, it, cluster.as_ref(), stop));
     let server = OptionFuture::from(server).await.transpose()?;
@@ -162,11 +161,12 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
     let membership = member.map(|(it, server)| it.membership(&config, server)).transpose()?;
     let reloader = Reloader::new(&config, node.clone(), https.clone(), cluster.as_ref());
     let others = cluster.as_ref().map(|it| it.forwarder(server.as_ref(), membership.clone()));
-    let ingress = Ingress::start(&config, server.as_ref(), &reloader, others.clone(), &tasks);
+    let agent = features::agent_config(&config);
+    let cx =
+        stead_feature::Context::new(agent, server.clone(), node.clone(), others.clone(), &tasks);
+    let (features, ingress) = features::assemble(&cx, &config, reloader.ingress.subscribe());
     link.connect(&ingress);
-    let cx = features::Context::new(&config, server.clone(), node.clone(), others.clone(), &tasks);
-    let features = Features::new(cx);
-    let facts = AgentInfo::new(config.clone(), server.as_ref(), &reloader, &ingress, &features);
+    let facts = AgentInfo::new(config.clone(), server.as_ref(), &reloader, &features);
     let routes = stead_http::router(Context {
         server: server.clone(),
         watch: server.as_ref().map(|server| server.watch().clone()),
@@ -175,11 +175,11 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
         facts: Arc::new(facts),
         acl: config.acl,
     });
-    features.start(routes.clone());
+    features.start(&cx, routes.clone());
     if let Some(cluster) = &cluster {
         cluster.spawn_cert_renewer(&config, membership.as_ref());
         if let Some((server, membership)) = server.as_ref().zip(membership) {
-            cluster.serve_rpc(&config, server, membership, rpc_listeners, &routes);
+            cluster.serve_rpc(&config, server, membership, rpc_listeners, &routes, &features);
         }
         if let Some(node) = &node {
             cluster.dial_servers(node, server.as_ref(), &routes);
@@ -202,7 +202,6 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
         server,
         client,
         reloader,
-        ingress,
         features,
         mode: if config.ephemeral { ShutdownMode::Ends } else { ShutdownMode::GoesOn },
         cgroup_parent: config.client.map(|role| role.node.cgroup_parent),
@@ -225,7 +224,7 @@ fn open_cluster(config: &Config, tasks: &TaskSet) -> anyhow::Result<Option<Clust
 /// Checks that the configured certificates load. Skips certificates from the built-in CA, which may
 /// not exist yet.
 pub(crate) fn check_certificates(config: &Config) -> anyhow::Result<()> {
-    config.https.as_ref().map(|files| files.acceptor(&config.process)).transpose()?;
+    config.https.as_ref().map(|files| https::acceptor(files, &config.process)).transpose()?;
     if let Some(files) = config.tls.as_ref().filter(|files| !files.is_own) {
         Tls::load(files, &config.region, config.server.is_some())?;
     }
@@ -363,7 +362,7 @@ fn serve_admin_socket(
     stop: &CancellationToken,
 ) -> anyhow::Result<()> {
     let socket = admin_listener(&config.data_dir)?;
-    let uid = super::admin_socket::share(config);
+    let uid = stead_config::admin_socket::share(config);
     let serving = stead_http::serve_admin_socket_for(uid, routes, socket, server, stop.clone());
     tasks.spawn("admin http", serving);
     Ok(())

@@ -7,6 +7,25 @@ use std::sync::{Arc, OnceLock};
 
 use anyhow::Context as _;
 use stead_client::Upstream;
+use stead_cluster::federation::{Federation, Home};
+use stead_cluster::membership::{
+    BootstrapState, ClusterKeys, LocalServer, Membership, recovery_check,
+};
+use stead_cluster::pki::ca::CertificateAuthority;
+use stead_cluster::pki::renew::{CertRenewer, Signer};
+use stead_cluster::pki::tls::Tls;
+use stead_cluster::rpc::forward::RpcForwarder;
+use stead_cluster::rpc::node_conns::NodeConnections;
+use stead_cluster::rpc::node_endpoint::NodeCredentials;
+use stead_cluster::rpc::peers::PeerPool;
+use stead_cluster::rpc::registration_status::RegistrationStatus;
+use stead_cluster::rpc::remote_upstream::RemoteUpstream;
+use stead_cluster::rpc::reverse::ReverseDialer;
+use stead_cluster::rpc::server::{self, RpcServer};
+use stead_cluster::rpc::server_addresses::ServerAddresses;
+use stead_cluster::rpc::server_picker::{FailoverPicker, LeaderPicker, ServerPicker};
+use stead_config::Config;
+use stead_feature::Features;
 use stead_gossip::directory::RegionServer;
 use stead_http::Router;
 use stead_raft::{Member, Transport};
@@ -16,25 +35,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::DropGuard;
 
-use super::config::Config;
 use super::upstream::LocalUpstream;
-use crate::cluster::federation::{Federation, Home};
-use crate::cluster::membership::{
-    BootstrapState, ClusterKeys, LocalServer, Membership, recovery_check,
-};
-use crate::cluster::pki::ca::CertificateAuthority;
-use crate::cluster::pki::renew::{CertRenewer, Signer};
-use crate::cluster::pki::tls::Tls;
-use crate::cluster::rpc::forward::RpcForwarder;
-use crate::cluster::rpc::node_conns::NodeConnections;
-use crate::cluster::rpc::node_endpoint::NodeCredentials;
-use crate::cluster::rpc::peers::PeerPool;
-use crate::cluster::rpc::registration_status::RegistrationStatus;
-use crate::cluster::rpc::remote_upstream::RemoteUpstream;
-use crate::cluster::rpc::reverse::ReverseDialer;
-use crate::cluster::rpc::server::{self, RpcServer};
-use crate::cluster::rpc::server_addresses::ServerAddresses;
-use crate::cluster::rpc::server_picker::{FailoverPicker, LeaderPicker, ServerPicker};
 
 /// Resources for communicating with other agents. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
@@ -184,6 +185,7 @@ impl Cluster {
         membership: Membership,
         listeners: Vec<TcpListener>,
         routes: &Router,
+        features: &Features,
     ) {
         if let Some(role) = config.server.as_ref().filter(|_| !config.ephemeral) {
             membership.spawn_loops(server, role.join.clone(), &self.tasks);
@@ -197,6 +199,7 @@ impl Cluster {
             membership,
             federation: self.federation.get().cloned(),
             routes: routes.clone(),
+            feature_methods: features.node_methods().into(),
             tasks: self.tasks.clone(),
         };
         for listener in listeners {

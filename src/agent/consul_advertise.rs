@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use stead_config::Config;
 use stead_consul::client::agent::{CHECK_PREFIX, CheckDefinition, ServiceDefinition};
 use stead_consul::{Client, Error};
 use stead_model::consul::{Query, ServiceAddress};
@@ -12,7 +13,6 @@ use stead_sys::error::ErrorKind;
 use stead_sys::tasks::{CancellationToken, TaskSet};
 
 use super::build::rpc_address;
-use super::config::Config;
 
 /// Minimum time between two comparisons with Consul's state.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);

@@ -9,6 +9,8 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::{Extensions, Request, Response};
 use stead_client::ClientEndpoint;
+use stead_cluster::rpc::consul_endpoint;
+use stead_config::Config;
 use stead_consul::api::{self, AgentIdentity, Backend, Peer, ReadResult};
 use stead_http::{Body, Forwarder, Hop, Listener, Router};
 use stead_model::{Index, NodeId, consul};
@@ -19,9 +21,7 @@ use stead_sys::error::{self, ErrorKind};
 use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::config::Config;
 use super::private_socket::{PrivateSocket, addresses};
-use crate::cluster::rpc::consul_endpoint;
 
 /// Maximum time that a follower waits to apply a write before it responds.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);

@@ -8,16 +8,15 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use stead_cluster::pki::ca::CertificateAuthority;
+use stead_cluster::pki::tls::Tls;
+use stead_config::Config;
 use stead_model::RootKey;
 use stead_raft::StorageFault;
 use stead_server::secrets::{FileError, KeyEncryptionKey};
 use stead_state::{State, disk};
 use stead_sys::error::chain;
 use stead_sys::fs::anonymous_file;
-
-use super::config::Config;
-use crate::cluster::pki::ca::CertificateAuthority;
-use crate::cluster::pki::tls::Tls;
 
 const GUIDE: &str = "see \"Damaged or missing files\" in docs/backup-and-recovery.md";
 /// Size of the index file that SQLite creates beside a database, even to read it.

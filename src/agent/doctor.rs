@@ -13,13 +13,12 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use stead_config::Options;
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_sys::command::command;
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks::blocking;
 use tokio::sync::Semaphore;
-
-use super::config::Options;
 
 /// First argument of the child process.
 pub const VERB: &str = "__doctor";

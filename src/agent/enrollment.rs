@@ -4,15 +4,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::bail;
+use stead_cluster::pki::ca::{CertificateAuthority, is_from_another_ca, token_ca_hash};
+use stead_cluster::pki::enroll::{Enrollment, enroll};
+use stead_cluster::pki::renew;
+use stead_cluster::pki::tls::{Tls, TlsError, TlsFiles};
+use stead_config::Config;
 use stead_sys::clock;
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks::TaskSet;
-
-use super::config::Config;
-use crate::cluster::pki::ca::{CertificateAuthority, is_from_another_ca, token_ca_hash};
-use crate::cluster::pki::enroll::{Enrollment, enroll};
-use crate::cluster::pki::renew;
-use crate::cluster::pki::tls::{Tls, TlsError, TlsFiles};
 
 /// Maximum time to retry enrollment while no server is reachable.
 const ENROLL_TIMEOUT: Duration = Duration::from_mins(1);

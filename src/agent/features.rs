@@ -1,119 +1,95 @@
-//! Backups, image updates, alerts and moves of data.
+//! The list of the agent's features, and the part of the configuration that each one gets.
 //!
-//! ```text
-//! CLI, UI ──▶ leader: backup, update, alert ──`PUT /v1/client/…`──▶ node: volumes ──▶ worker process
-//!                │
-//!                └── store: settings and records, as encrypted variables
-//! ```
-//!
-//! The leader schedules and records all work, so each backup, update and alert happens once per
-//! cluster. Nodes act only on its requests. A feature that is not configured waits for a change
-//! of the state, and has no timer, thread or process.
+//! `routes.txt` is the golden file of all HTTP routes with their permissions.
 
-mod alert;
-mod backup;
-mod moves;
-mod update;
-mod volumes;
-
-use std::ops::Deref;
 use std::sync::Arc;
 
-use futures::FutureExt as _;
-use stead_http::feature_api::{FeatureRequest, FeatureResponse, JobOrigin};
-use stead_http::node_api::NodeApiResult;
-use stead_model::{Job, JobKey, NodeId};
+use stead_alert::feature::Alerts;
+use stead_autoscaler::feature::Autoscaler;
+use stead_backup::feature::Backups;
+use stead_config::Config;
+use stead_connect::feature::Connect;
+use stead_feature::{AgentConfig, Context, Features};
+use stead_ingress::feature::{Ingress, Logins};
+use stead_mesh::feature::Mesh;
+use stead_moves::feature::Moves;
+use stead_update::feature::Updates;
+use tokio::sync::watch;
 
-use super::features::{Context, Store, calls, decode, fail, respond, unknown_route};
+use super::node_removal::NodeRemoval;
+use super::recovery::AgentRecovery;
+use super::safe_defaults;
 
-/// The backups, image updates and alerts of one agent.
-pub(super) struct Maintenance {
-    cx: Arc<Context>,
-    backups: backup::Backups,
-    volumes: volumes::Volumes,
-    updates: update::Updates,
-    alerts: alert::Alerts,
-    moves: moves::Moves,
+/// Creates the features. Also returns the ingress, which the client and the web UI call.
+pub(super) fn assemble(
+    cx: &Arc<Context>,
+    config: &Config,
+    ingress: watch::Receiver<Arc<stead_ingress::Settings>>,
+) -> (Arc<Features>, Arc<Ingress>) {
+    let logins = Logins::new(config.ui.enabled.then(|| config.http_url()), config.acl.is_some());
+    let mut all = Features::default();
+    all.add(Autoscaler::new(cx, &config.autoscaler));
+    let ingress = all.add(Ingress::new(cx, ingress, logins));
+    all.add(Connect::new(cx));
+    all.add(Mesh::new(cx, mesh_config(config)));
+    let alerts = all.add(Alerts::new(cx));
+    let backups = all.add(Backups::new(cx, &alerts, Arc::new(AgentRecovery(config.clone()))));
+    let updates = all.add(Updates::new(cx, &alerts, &backups));
+    all.add(Moves::new(cx, &alerts, &backups, &updates));
+    all.add(NodeRemoval(Arc::clone(cx)));
+    (Arc::new(all), ingress)
 }
 
-impl std::fmt::Debug for Maintenance {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Maintenance").finish_non_exhaustive()
-    }
+pub(super) fn agent_config(config: &Config) -> AgentConfig {
+    let mut agent = AgentConfig::default();
+    agent.name.clone_from(&config.name);
+    agent.region.clone_from(&config.region);
+    agent.data_dir.clone_from(&config.data_dir);
+    agent.client = config.client.as_ref().map(|role| role.node.clone());
+    agent
 }
 
-impl Deref for Maintenance {
-    type Target = Context;
-
-    fn deref(&self) -> &Context {
-        &self.cx
-    }
+pub(super) fn mesh_config(config: &Config) -> stead_mesh::feature::Config {
+    let client = config.client.as_ref().map(|role| &role.node);
+    let mut mesh = stead_mesh::feature::Config::default();
+    mesh.mesh.clone_from(&config.mesh);
+    mesh.data_dir.clone_from(&config.data_dir);
+    mesh.is_on_by_default = config.safe_defaults && safe_defaults::includes_mesh(&config.data_dir);
+    mesh.rpc_bind = config.tls.as_ref().map(|_| config.rpc_bind);
+    mesh.rpc_advertise = config.server.as_ref().and_then(|_| config.rpc_advertise.parse().ok());
+    mesh.servers = client.map(|client| client.ports.cluster_addresses.clone());
+    mesh.bridge = client.and_then(|client| Some(client.network.as_ref()?.bridge.clone()));
+    mesh
 }
 
-impl Maintenance {
-    pub(super) fn new(cx: &Arc<Context>) -> Arc<Self> {
-        Arc::new(Self {
-            cx: Arc::clone(cx),
-            backups: backup::Backups::default(),
-            volumes: volumes::Volumes::default(),
-            updates: update::Updates::default(),
-            alerts: alert::Alerts::default(),
-            moves: moves::Moves::default(),
-        })
-    }
+#[cfg(test)]
+mod tests {
+    use std::cell::LazyCell;
+    use std::collections::BTreeMap;
 
-    /// Starts the work of this agent.
-    pub(super) fn start(self: &Arc<Self>) {
-        let cx = Arc::clone(self);
-        self.spawn("maintenance", async move {
-            tokio::join!(volumes::recover(&cx), alert::watch_quorum(&cx));
-        });
-        self.while_leading("backups", self, |cx, store| backup::lead(cx, store).boxed());
-        self.while_leading("image updates", self, |cx, store| update::lead(cx, store).boxed());
-        self.while_leading("alerts", self, |cx, store| alert::lead(cx, store).boxed());
-        self.while_leading("moves", self, |cx, store| moves::lead(cx, store).boxed());
-    }
+    use stead_config::{HostFacts, Options};
+    use stead_http::feature_api::{FeatureApi as _, route_matrix};
+    use stead_sys::tasks::{CancellationToken, TaskSet};
 
-    /// Gives `job` the image digests that updates have recorded.
-    pub(super) fn pin_images(
-        self: &Arc<Self>,
-        job: &mut Job,
-        origin: JobOrigin,
-    ) -> Result<Vec<String>, Vec<String>> {
-        update::pin_images(self, job, origin)
-    }
+    use super::*;
 
-    /// Dispatches a request by its path. `stead_http`'s route table has the permissions.
-    pub(super) async fn serve(
-        self: &Arc<Self>,
-        request: FeatureRequest<'_>,
-    ) -> NodeApiResult<FeatureResponse> {
-        let mut segments = request.path.split('/');
-        match (segments.next(), segments.next()) {
-            (Some("backup"), _) => backup::serve(self, request).boxed().await,
-            (Some("client"), Some("backup")) => volumes::serve(self, request),
-            (Some("updates"), _) | (Some("client"), Some("updates")) => {
-                update::serve(self, request).boxed().await
-            }
-            (Some("alerts"), _) | (Some("client"), Some("alerts")) => {
-                alert::serve(self, request).boxed().await
-            }
-            (Some("moves"), _) => moves::serve(self, request).boxed().await,
-            (Some("client"), Some("moves")) => moves::serve_node(self, request).boxed().await,
-            _ => Err(unknown_route(&request)),
-        }
+    #[tokio::test]
+    async fn routes_and_permissions_match_the_golden_file() {
+        let host = HostFacts {
+            hostname: "node".to_owned(),
+            temporary: "/nonexistent".into(),
+            environment: BTreeMap::new(),
+            is_root: false,
+            addresses: LazyCell::new(Vec::new),
+            knows_servers: |_| false,
+        };
+        let options = Options { dev: true, ..Options::default() };
+        let config = stead_config::resolve(&[], &options, &host).unwrap();
+        let tasks = TaskSet::new("test", &CancellationToken::new());
+        let cx = Context::new(agent_config(&config), None, None, None, &tasks);
+        let (features, _) = assemble(&cx, &config, watch::channel(Arc::default()).1);
+        let matrix = route_matrix(features.routes()).unwrap();
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/agent/routes.txt");
+        stead_testkit::golden::assert_golden(path.as_ref(), &matrix);
     }
-}
-
-/// Names the data that moves have on a node, apart from the volumes that it reports.
-pub(super) fn moved_data(store: &Store, node: &NodeId) -> NodeApiResult<Vec<String>> {
-    moves::data_on(store, node)
-}
-
-/// Describes the work in progress that a new version of the job would disturb, if there is any.
-pub(super) fn activity(store: &Store, job: &JobKey) -> NodeApiResult<Option<&'static str>> {
-    if update::is_updating(store, job)? {
-        return Ok(Some("an image update of the job is in progress"));
-    }
-    Ok(moves::is_moving(store, job)?.then_some("the job is moving to another node"))
 }

@@ -10,51 +10,48 @@ use ::http::Extensions;
 use rustls::ServerConfig;
 use rustls::server::WebPkiClientVerifier;
 use rustls::sign::SingleCertAndKey;
+use stead_cluster::pki::reload::Reloading;
+use stead_cluster::pki::tls::{TlsError, certified_key, load_ca_roots};
+use stead_config::{HttpsFiles, ProcessConfig};
 use stead_http::Listener;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{Accept, TlsAcceptor};
 
-use super::config::{HttpsFiles, ProcessConfig};
-use crate::cluster::pki::reload::Reloading;
-use crate::cluster::pki::tls::{TlsError, certified_key, load_ca_roots};
+/// Loads the files into an acceptor that reloads when they change.
+pub(crate) fn acceptor(
+    files: &HttpsFiles,
+    process: &ProcessConfig,
+) -> Result<Arc<Reloading<TlsAcceptor>>, TlsError> {
+    let (owned, requires_tls13) = (files.clone(), process.requires_tls13);
+    let paths = [&files.cert, &files.key].into_iter().chain(&files.clients);
+    Reloading::open(paths, move || read(&owned, requires_tls13)).map(Arc::new)
+}
 
-impl HttpsFiles {
-    /// Loads the files into an acceptor that reloads when they change.
-    pub(crate) fn acceptor(
-        &self,
-        process: &ProcessConfig,
-    ) -> Result<Arc<Reloading<TlsAcceptor>>, TlsError> {
-        let (files, requires_tls13) = (self.clone(), process.requires_tls13);
-        let paths = [&self.cert, &self.key].into_iter().chain(&self.clients);
-        Reloading::open(paths, move || files.read(requires_tls13)).map(Arc::new)
-    }
-
-    fn read(&self, requires_tls13: bool) -> Result<TlsAcceptor, TlsError> {
-        let tls13 = [&rustls::version::TLS13];
-        let versions = if requires_tls13 { &tls13[..] } else { rustls::DEFAULT_VERSIONS };
-        let resolver = Arc::new(SingleCertAndKey::from(certified_key(&self.cert, &self.key)?));
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let config = ServerConfig::builder_with_provider(Arc::clone(&provider))
-            .with_protocol_versions(versions)
-            .map_err(|source| TlsError::Certificate {
-                cert: self.cert.clone(),
-                key: self.key.clone(),
-                source,
-            })?;
-        let config = match &self.clients {
-            None => config.with_no_client_auth(),
-            Some(path) => {
-                let roots = load_ca_roots(path)?;
-                let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider);
-                config.with_client_cert_verifier(verifier.build().map_err(TlsError::Verifier)?)
-            }
-        };
-        let mut config = config.with_cert_resolver(resolver);
-        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        Ok(TlsAcceptor::from(Arc::new(config)))
-    }
+fn read(files: &HttpsFiles, requires_tls13: bool) -> Result<TlsAcceptor, TlsError> {
+    let tls13 = [&rustls::version::TLS13];
+    let versions = if requires_tls13 { &tls13[..] } else { rustls::DEFAULT_VERSIONS };
+    let resolver = Arc::new(SingleCertAndKey::from(certified_key(&files.cert, &files.key)?));
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let config = ServerConfig::builder_with_provider(Arc::clone(&provider))
+        .with_protocol_versions(versions)
+        .map_err(|source| TlsError::Certificate {
+            cert: files.cert.clone(),
+            key: files.key.clone(),
+            source,
+        })?;
+    let config = match &files.clients {
+        None => config.with_no_client_auth(),
+        Some(path) => {
+            let roots = load_ca_roots(path)?;
+            let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider);
+            config.with_client_cert_verifier(verifier.build().map_err(TlsError::Verifier)?)
+        }
+    };
+    let mut config = config.with_cert_resolver(resolver);
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    Ok(TlsAcceptor::from(Arc::new(config)))
 }
 
 /// TCP listener that wraps each connection in TLS.

@@ -7,10 +7,9 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
+use stead_config::admin_socket::LOCK;
+use stead_config::{DATA_DIR, Options};
 use stead_sys::fs::write_atomic;
-
-use super::admin_socket::LOCK;
-use super::config::{DATA_DIR, Options};
 
 /// Name of the copy in the data directory.
 const FILE: &str = "last-config.json";

@@ -19,13 +19,12 @@ use nix::sys::socket::{
 };
 use serde::{Deserialize, Serialize};
 use stead_client::fingerprint;
+use stead_config::Config;
 use stead_sys::command::command;
 use stead_sys::fs::write_atomic;
 use stead_template::InterfaceAddress;
 use tokio::io::unix::AsyncFd;
 use tokio::net::{TcpListener, TcpSocket};
-
-use super::config::Config;
 
 /// Name of the file in the data directory.
 const FILE: &str = "addresses.json";

@@ -1,25 +1,26 @@
-//! Serves `/v1/node/:id/remove` on the leader. `cluster::removal` enforces the result.
+//! Serves `/v1/node/:id/remove` on the leader. `stead_cluster::removal` enforces the result.
 
-use http::Method;
+use std::sync::Arc;
+
 use serde_json::json;
-use stead_http::feature_api::{FeatureRequest, FeatureResponse};
+use stead_cluster::removal::{self, RemovedNode};
+use stead_feature::{Context, Feature, Route, api_error, fail, respond, routes};
+use stead_http::feature_api::FeatureResponse;
 use stead_http::node_api::NodeApiResult;
+use stead_model::acl::Level::Write;
 use stead_server::Server;
 use stead_sys::error::ErrorKind;
 
-use super::features::{Context, api_error, fail, respond, unknown_route};
-use crate::cluster::removal::{self, RemovedNode};
+const ROUTES: &[Route<NodeRemoval>] = routes! { |it: NodeRemoval, r|
+    Put "node/*/remove", Node(Write), Leader => remove(it.0.server()?, r.id()).await;
+    Delete "node/*/remove", Node(Write), Leader => undo(it.0.server()?, r.id()).await;
+};
 
-pub(super) async fn serve(
-    cx: &Context,
-    request: FeatureRequest<'_>,
-) -> NodeApiResult<FeatureResponse> {
-    let id = request.path.strip_prefix("node/").and_then(|rest| rest.strip_suffix("/remove"));
-    let (id, server) = (id.ok_or_else(|| unknown_route(&request))?, cx.store()?.0);
-    if request.method == Method::DELETE {
-        undo(&server, id).await
-    } else {
-        remove(&server, id).await
+pub(super) struct NodeRemoval(pub Arc<Context>);
+
+impl Feature for NodeRemoval {
+    fn routes() -> &'static [Route<Self>] {
+        ROUTES
     }
 }
 

@@ -13,10 +13,9 @@ use nix::sys::socket::{setsockopt, sockopt};
 use stead_http::Listener;
 use stead_model::exposure::is_private;
 use stead_network::ipam::Subnet4;
+use stead_network::local_peer;
 use stead_network::private_filter;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
-
-use super::local_peer;
 
 pub(super) struct PrivateSocket {
     socket: TcpListener,

@@ -7,16 +7,16 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use stead_client::ClientEndpoint;
+use stead_cluster::pki::reload::Reloading;
+use stead_cluster::pki::tls::Tls;
+use stead_config::{Config, Options, ShutdownDrain};
 use stead_http::ReloadReport;
 use stead_sys::tasks::blocking;
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 
 use super::cluster::Cluster;
-use super::config::{self, Config, Options, ShutdownDrain};
 use super::{logging, run};
-use crate::cluster::pki::reload::Reloading;
-use crate::cluster::pki::tls::Tls;
 
 /// Settings and blocks that every reload applies.
 const RELOADED: [&str; 12] = [
@@ -50,7 +50,7 @@ type Files = Vec<(String, String)>;
 pub(crate) struct Reloader {
     pub(super) node: Option<ClientEndpoint>,
     /// The `ingress` block. Every reload notifies the receivers.
-    pub(super) ingress: watch::Sender<Arc<stead_ingress::Settings>>,
+    pub(super) ingress: watch::Sender<Arc<stead_routes::Settings>>,
     https: Option<Arc<Reloading<TlsAcceptor>>>,
     /// RPC's TLS, and whether the built-in CA issues its certificate.
     rpc: Option<(Tls, bool)>,
@@ -139,10 +139,10 @@ impl Reloader {
         if let Some(node) = &self.node {
             node.reload_volume_plugins();
         }
-        let files = config::read::read(&source.options.config)?;
+        let files = stead_config::read::read(&source.options.config)?;
         let mut config = run::resolve_config_in(&files, &source.options, source.data_dir.clone())?;
-        let mut reloaded = config::changed_settings(&source.last_loaded, &files)?;
-        let mut restart_required = config::changed_settings(&source.started_with, &files)?;
+        let mut reloaded = stead_config::changed_settings(&source.last_loaded, &files)?;
+        let mut restart_required = stead_config::changed_settings(&source.started_with, &files)?;
         let has_tls = self.replace_certificates(&config)?;
         config.log_json = source.log_json;
         let output_warnings = logging::reload(&config);
@@ -168,8 +168,11 @@ impl Reloader {
     /// Switches to the configured certificates. Returns `false`, and changes nothing, if TLS is
     /// used differently than at startup.
     fn replace_certificates(&self, config: &Config) -> anyhow::Result<bool> {
-        let https =
-            config.https.as_ref().map(|files| files.acceptor(&config.process)).transpose()?;
+        let https = config
+            .https
+            .as_ref()
+            .map(|files| super::https::acceptor(files, &config.process))
+            .transpose()?;
         let supplied = config.tls.as_ref().filter(|files| !files.is_own);
         let rpc = supplied.map(|files| Tls::load(files, &config.region, config.server.is_some()));
         let rpc = rpc.transpose()?;

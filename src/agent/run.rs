@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use stead_client::fingerprint;
 use stead_client::volume::host::teardown;
+use stead_config::{Config, HostFacts, Options};
 use stead_driver::become_subreaper;
 use stead_sys::tasks::{self, CancellationToken};
 use stead_sys::{open_files, remove_tree};
@@ -19,7 +20,6 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::build::{self, ShutdownMode};
 use super::cluster::SERVERS_FILE;
-use super::config::{self, Config, HostFacts, Options};
 use super::data_check::{self, FileProblem};
 use super::last_config::{self, Fallback};
 use super::late_address::{self, LateAddresses};
@@ -36,7 +36,7 @@ const MIN_OPEN_FILES: u64 = 1024;
 
 /// Runs an agent until it receives a termination signal.
 pub fn run(options: &Options) -> anyhow::Result<()> {
-    let files = config::read::read(&options.config)?;
+    let files = stead_config::read::read(&options.config)?;
     let config = if options.end_tasks {
         config_for_end_tasks(&files, options)?
     } else {
@@ -247,7 +247,7 @@ fn config_for_end_tasks(
 
 /// Reads and resolves the configuration.
 pub(crate) fn load_config(options: &Options) -> anyhow::Result<Config> {
-    resolve_config(&config::read::read(&options.config)?, options)
+    resolve_config(&stead_config::read::read(&options.config)?, options)
 }
 
 /// Like [`load_config`], for the agent in another process, whose `-dev` directory is its own.
@@ -255,7 +255,7 @@ pub(crate) fn load_config_of(agent: &doctor::Request) -> anyhow::Result<Config> 
     if let Some(settings) = &agent.flag_settings {
         super::flag_settings::set(settings.clone());
     }
-    let files = config::read::read(&agent.options.config)?;
+    let files = stead_config::read::read(&agent.options.config)?;
     resolve_config_in(&files, &agent.options, agent.data_dir.clone())
 }
 
@@ -281,7 +281,7 @@ pub(super) fn resolve_config_in(
         addresses: LazyCell::new(fingerprint::addresses),
         knows_servers: |data| data.join(SERVERS_FILE).exists(),
     };
-    let mut config = config::resolve_with_history(
+    let mut config = stead_config::resolve_with_history(
         &super::flag_settings::after(files),
         options,
         &machine,

@@ -6,9 +6,8 @@
 use std::io;
 use std::path::Path;
 
+use stead_config::admin_socket::LOCK;
 use stead_sys::fs::write_atomic;
-
-use super::admin_socket::LOCK;
 
 /// Name of the marker file in the data directory.
 pub(super) const MARKER: &str = "safe-defaults";

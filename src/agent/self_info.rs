@@ -9,6 +9,8 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use serde_json::{Map, Value, json};
 use stead_api::admission::JobLimits;
+use stead_config::Config;
+use stead_feature::Features;
 use stead_http::node_api::NodeApiResult;
 use stead_http::preflight::{HostResource, Preflight};
 use stead_http::{Acl, AgentInfoSource, LeaderContact, LogSource, ReloadReport, Telemetry};
@@ -16,11 +18,8 @@ use stead_model::{NOMAD_VERSION, NodeId};
 use stead_raft::{Leadership, MemberStatus, RaftHandle, Role};
 use stead_server::Server;
 
-use super::config::Config;
-use super::features::Features;
-use super::ingress::Ingress;
+use super::logging;
 use super::reload::Reloader;
-use super::{logging, preflight};
 
 /// A server without contact for this long is reported as failed.
 const MEMBER_FAILURE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,8 +31,7 @@ pub(crate) struct AgentInfo {
     raft: Option<RaftHandle>,
     node: Option<NodeId>,
     reloader: Arc<Reloader>,
-    ingress: Arc<Ingress>,
-    features: Features,
+    features: Arc<Features>,
     /// Cached `/v1/agent/self` response. Clients poll it often and it rarely changes.
     self_response: Mutex<CachedSelf>,
 }
@@ -51,14 +49,12 @@ impl AgentInfo {
         config: Config,
         server: Option<&Server>,
         reloader: &Arc<Reloader>,
-        ingress: &Arc<Ingress>,
-        features: &Features,
+        features: &Arc<Features>,
     ) -> Self {
         let raft = server.map(|server| server.raft().clone());
         let node = reloader.node.as_ref().map(|node| node.node().id.clone());
-        let (reloader, ingress) = (Arc::clone(reloader), Arc::clone(ingress));
-        let features = features.clone();
-        Self { config, raft, node, reloader, ingress, features, self_response: Mutex::default() }
+        let (reloader, features) = (Arc::clone(reloader), Arc::clone(features));
+        Self { config, raft, node, reloader, features, self_response: Mutex::default() }
     }
 
     fn host_port(address: &str) -> (String, u64) {
@@ -283,7 +279,7 @@ impl AgentInfoSource for AgentInfo {
 
     fn is_local_peer(&self, peer: std::net::IpAddr) -> bool {
         let network = self.config.client.as_ref().and_then(|role| role.node.network.as_ref());
-        super::local_peer::is_local(peer, network.map(|network| network.bridge.as_str()))
+        stead_network::local_peer::is_local(peer, network.map(|network| network.bridge.as_str()))
     }
 
     fn search_limits(&self) -> stead_http::SearchLimits {
@@ -310,23 +306,20 @@ impl AgentInfoSource for AgentInfo {
     }
 
     fn start_errors(&self, task: &stead_model::Task) -> Vec<String> {
-        preflight::start_errors(task)
+        stead_preflight::start_errors(task)
     }
 
     fn preflight(&self, job: &stead_model::Job, state: Option<&stead_state::State>) -> Preflight {
-        let mut found = preflight::check(job, state);
-        found.warnings.extend(super::autoscaler::warnings(job, &self.config.autoscaler));
-        found
-            .warnings
-            .extend(state.into_iter().flat_map(|state| self.ingress.port_warnings(job, state)));
-        found
-            .warnings
-            .extend(state.into_iter().flat_map(|state| self.ingress.warnings(state, job)));
+        let mut found = stead_preflight::check(job, state);
+        found.warnings.extend(self.features.warnings(job, state));
         found
     }
 
     fn lacks(&self, resource: &HostResource) -> bool {
-        self.config.client.as_ref().is_some_and(|client| preflight::host::lacks(client, resource))
+        self.config
+            .client
+            .as_ref()
+            .is_some_and(|client| stead_preflight::host::lacks(client, resource))
     }
 
     fn doctor(&self) -> Option<BoxFuture<'static, NodeApiResult<Value>>> {
@@ -334,11 +327,11 @@ impl AgentInfoSource for AgentInfo {
     }
 
     fn ingress(&self) -> Option<&dyn stead_http::feature_api::IngressApi> {
-        Some(&*self.ingress)
+        Some(&*self.features)
     }
 
     fn features(&self) -> Option<&dyn stead_http::feature_api::FeatureApi> {
-        Some(&self.features)
+        Some(&*self.features)
     }
 
     fn region(&self) -> String {

@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
+use stead_config::Config;
 use stead_http::Router;
+use stead_ingress::feature::Ingress;
 use stead_sys::tasks::{CancellationToken, TaskSet};
 use stead_ui::Settings;
-
-use super::config::Config;
-use super::ingress::Ingress;
 
 /// File in the data directory that holds the login sessions.
 const SESSION_FILE: &str = "ui-sessions.json";

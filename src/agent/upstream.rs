@@ -10,17 +10,16 @@ use serde_json::Value;
 use stead_client::bridge_subnet::Assignment;
 use stead_client::upstream::{TaskIdentity, WatchQuery, WatchResult};
 use stead_client::{DesiredAllocs, Lease, Upstream, UpstreamError};
+use stead_cluster::bridge_subnets;
+use stead_cluster::rpc::consul_endpoint;
+use stead_cluster::rpc::remote_upstream::RemoteUpstream;
+use stead_cluster::rpc::vault_endpoint;
+use stead_cluster::rpc::watch_endpoint::{peers, watch};
 use stead_model::vault::{StoreReply, StoreRequest};
 use stead_model::volume_call::ServerCall;
 use stead_model::{Allocation, Index, Node, NodeId};
 use stead_server::{AllocCursor, NodeAllocs, Server, ServerError};
 use stead_sys::error;
-
-use crate::cluster::bridge_subnets;
-use crate::cluster::rpc::consul_endpoint;
-use crate::cluster::rpc::remote_upstream::RemoteUpstream;
-use crate::cluster::rpc::vault_endpoint;
-use crate::cluster::rpc::watch_endpoint::{peers, watch};
 
 /// Calls the server in this process, and forwards writes to the leader when that server is a
 /// follower.
@@ -162,7 +161,7 @@ impl Upstream for LocalUpstream {
             if let Some(leader) = self.leader() {
                 return leader.drain_self(&node, step).await;
             }
-            let result = crate::cluster::self_drain::apply(&self.server, &node, step).await;
+            let result = stead_cluster::self_drain::apply(&self.server, &node, step).await;
             result.map_err(|error| upstream_error(&error))
         }
         .boxed()

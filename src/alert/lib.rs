@@ -10,14 +10,15 @@
 //! - [`detect`]: finds the problems of jobs, nodes and disks.
 //! - [`ledger`]: decides which alerts are sent to which channel, and when.
 //! - [`message`]: the text and the webhook body of a group of alerts.
-//! - [`send`]: the HTTP and SMTP clients, and the only module with I/O.
+//! - [`send`]: the HTTP and SMTP clients.
+//! - [`feature`]: runs these in the agent, and stores the ledger.
 //!
-//! The agent's `maintenance::alert` runs these on the leader, and stores the ledger. Times are Unix
-//! seconds.
+//! Times are Unix seconds.
 
 pub mod config;
 pub mod detect;
 mod event;
+pub mod feature;
 pub mod ledger;
 pub mod message;
 pub mod send;

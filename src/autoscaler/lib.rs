@@ -4,9 +4,11 @@
 //! `policy` ─▶ queries ─▶ `metrics`, `prometheus` ─▶ `strategy` ─▶ `decision` ─▶ count of a `target`
 //! ```
 //!
-//! Only the clients in `prometheus` and `hetzner` do I/O. The agent's leader runs the evaluations.
+//! [`feature`] runs the evaluations in the agent. Of the rest, only the clients in `prometheus` and
+//! `hetzner` do I/O.
 
 pub mod decision;
+pub mod feature;
 pub mod hetzner;
 pub mod metrics;
 pub mod nodes;

@@ -1,8 +1,9 @@
-//! Backups in restic's repository format.
+//! Backups in restic's repository format. [`feature`] runs them in the agent.
 
 pub mod catalog;
 mod error;
 mod excludes;
+pub mod feature;
 pub mod history;
 mod key;
 pub mod local;

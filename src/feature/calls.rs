@@ -21,17 +21,12 @@ const MAX_RESPONSE_BYTES: usize = 64 << 20;
 impl Context {
     /// Sends a request to this agent's API, and returns the body of a successful response. `path`
     /// follows `/v1/` and is percent-encoded.
-    pub(in crate::agent) async fn call_api(
-        &self,
-        method: Method,
-        path: &str,
-        body: Body,
-    ) -> NodeApiResult<Body> {
+    pub async fn call_api(&self, method: Method, path: &str, body: Body) -> NodeApiResult<Body> {
         self.answer(request(method, path, body)?).await
     }
 
     /// Returns a snapshot of the state, whose keys `passphrase` unwraps.
-    pub(in crate::agent) async fn save_snapshot(&self, passphrase: &str) -> NodeApiResult<Body> {
+    pub async fn save_snapshot(&self, passphrase: &str) -> NodeApiResult<Body> {
         let mut request = request(Method::GET, "operator/snapshot", Body::empty())?;
         let value =
             passphrase.parse().map_err(|_| fail(ErrorKind::Invalid, "invalid passphrase"))?;
@@ -40,13 +35,11 @@ impl Context {
     }
 
     async fn answer(&self, request: Request<Body>) -> NodeApiResult<Body> {
-        let routes =
-            self.routes().ok_or_else(|| fail(ErrorKind::Unavailable, "the agent is stopping"))?;
-        success(stead_http::answer(&routes, request, Hop::Node).await).await
+        success(stead_http::answer(&self.api()?, request, Hop::Node).await).await
     }
 
     /// Like [`Self::call_api`], for the API of a node, which may be this agent's.
-    pub(in crate::agent) async fn call_node(
+    pub async fn call_node(
         &self,
         node: &Arc<Node>,
         method: Method,
@@ -66,12 +59,12 @@ impl Context {
 }
 
 /// Encodes the body of a request.
-pub(in crate::agent) fn json_body(value: &impl Serialize) -> Body {
+pub fn json_body(value: &impl Serialize) -> Body {
     Body::from(serde_json::json!(value).to_string())
 }
 
 /// Reads and decodes the body of a response.
-pub(in crate::agent) async fn read_json<T: DeserializeOwned>(body: Body) -> NodeApiResult<T> {
+pub async fn read_json<T: DeserializeOwned>(body: Body) -> NodeApiResult<T> {
     serde_json::from_slice(&read(body).await?)
         .map_err(|error| fail(ErrorKind::Internal, format!("invalid response: {error}")))
 }

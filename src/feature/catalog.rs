@@ -9,21 +9,22 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
+use stead_cluster::rpc::feature_endpoint::{self, FeatureCall};
 use stead_http::feature_api::{FeatureRequest, FeatureResponse};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::NodeId;
+use stead_server::Server;
 use stead_state::{Table, Topic};
 use stead_sys::clock;
 use stead_sys::error::ErrorKind;
 
 use super::calls::{json_body, read_json};
 use super::{Context, Store, decode, fail, respond};
-use crate::cluster::rpc::feature_endpoint::{self, FeatureCall};
 
 /// Maximum time that a query blocks.
 const MAX_WAIT: Duration = Duration::from_mins(5);
-/// Time that a response may take beyond the leader's wait.
-const RPC_MARGIN: Duration = Duration::from_secs(20);
+/// Time that a node waits for the response to a blocking query.
+pub const QUERY_TIMEOUT: Duration = MAX_WAIT.saturating_add(Duration::from_secs(30));
 /// Delay after a failure. It doubles with each further one.
 const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -43,54 +44,115 @@ struct Query {
 
 /// A value that the leader computes for a node.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::agent) struct Catalog<T> {
+pub struct Catalog<T> {
     pub digest: String,
     pub value: T,
 }
 
 /// Returns the node that sent a `node-call/…` request.
-pub(in crate::agent) fn caller(request: &FeatureRequest<'_>) -> NodeId {
+pub fn caller(request: &FeatureRequest<'_>) -> NodeId {
     request.param("caller").into()
 }
 
 /// Serves a blocking query: calls `read` after each change of `tables`, until its result differs
 /// from the one that the node has. The result must serialize deterministically.
-pub(in crate::agent) async fn serve<T: Serialize + Send>(
+pub async fn serve<T: Serialize + Send>(
     store: &Store,
     request: FeatureRequest<'_>,
     tables: &[Table],
     read: impl Fn() -> NodeApiResult<T> + Send + Sync,
 ) -> NodeApiResult<FeatureResponse> {
     let Query { known } = decode(request.body)?;
-    let mut leadership = store.0.raft().leadership();
-    let topics: Vec<Topic> = tables.iter().copied().map(Topic::Table).collect();
-    let guard = store.0.watch().wait_for(&topics);
-    let changed = async {
-        loop {
-            let started = clock::monotonic();
-            let value = json!(read()?);
-            let digest = data_encoding::HEXLOWER.encode(&Sha256::digest(value.to_string()));
-            if known.as_ref() != Some(&digest) {
-                return respond(&Catalog { digest, value });
-            }
-            tokio::time::sleep((started.elapsed() * PAUSE_PER_SCAN).min(MAX_PAUSE)).await;
-            guard.changed().await;
-        }
-    };
-    tokio::select! {
-        biased;
-        // The state of a former leader may fall behind, so the node must query the next one.
-        () = async { drop(leadership.wait_for(|it| !it.is_leader()).await) } => {
+    let changed = watch(&store.0, tables, None, || {
+        let value = json!(read()?);
+        let digest = data_encoding::HEXLOWER.encode(&Sha256::digest(value.to_string()));
+        NodeApiResult::Ok((known.as_ref() != Some(&digest)).then_some(Catalog { digest, value }))
+    });
+    match block(&store.0, changed).await {
+        Blocked::Changed(catalog) => respond(&catalog?),
+        Blocked::Unchanged => respond(&Value::Null),
+        Blocked::NotLeader => {
             Err(fail(ErrorKind::Unavailable, "the server is no longer the leader"))
         }
-        response = changed => response,
-        () = tokio::time::sleep(MAX_WAIT) => respond(&Value::Null),
+    }
+}
+
+/// Calls `read` at once and after each change of `tables`, until it returns a value. `pause`
+/// replaces the usual pause between two calls. Cancel-safe.
+pub async fn watch<T, E>(
+    server: &Server,
+    tables: &[Table],
+    pause: Option<Duration>,
+    read: impl Fn() -> Result<Option<T>, E>,
+) -> Result<T, E> {
+    let topics: Vec<Topic> = tables.iter().copied().map(Topic::Table).collect();
+    let guard = server.watch().wait_for(&topics);
+    let mut is_first = true;
+    loop {
+        let started = clock::monotonic();
+        if let Some(value) = read()? {
+            return Ok(value);
+        }
+        if !std::mem::take(&mut is_first) {
+            let usual = (started.elapsed() * PAUSE_PER_SCAN).min(MAX_PAUSE);
+            tokio::time::sleep(pause.unwrap_or(usual)).await;
+        }
+        guard.changed().await;
+    }
+}
+
+/// The end of a node's blocking query.
+#[derive(Debug)]
+pub enum Blocked<T> {
+    Changed(T),
+    /// The longest wait has passed.
+    Unchanged,
+    /// The state of a former leader may fall behind, so the node must query the next one.
+    NotLeader,
+}
+
+/// Waits for `changed` on behalf of a node, while this server leads.
+pub async fn block<T>(server: &Server, changed: impl Future<Output = T>) -> Blocked<T> {
+    let mut leadership = server.raft().leadership();
+    tokio::select! {
+        biased;
+        () = async { drop(leadership.wait_for(|it| !it.is_leader()).await) } => Blocked::NotLeader,
+        value = changed => Blocked::Changed(value),
+        () = tokio::time::sleep(MAX_WAIT) => Blocked::Unchanged,
+    }
+}
+
+/// Repeats a node's blocking `query` until it returns a value, and retries after failures. Calls
+/// `on_unsupported` whenever the leader runs a release without the query. Cancel-safe.
+pub async fn follow<T, F: Future<Output = NodeApiResult<Option<T>>>>(
+    name: &str,
+    query: impl Fn() -> F,
+    on_unsupported: impl Fn(),
+) -> T {
+    let mut interval = MIN_RETRY_INTERVAL;
+    loop {
+        let error = match query().await {
+            Ok(Some(value)) => return value,
+            Ok(None) => {
+                interval = MIN_RETRY_INTERVAL;
+                continue;
+            }
+            Err(error) => error,
+        };
+        tracing::debug!(query = name, error = error.text, "failed to query the leader");
+        if is_unsupported(&error) {
+            on_unsupported();
+            tokio::time::sleep(UNSUPPORTED_INTERVAL).await;
+        } else {
+            tokio::time::sleep(interval).await;
+            interval = (interval * 2).min(MAX_RETRY_INTERVAL);
+        }
     }
 }
 
 impl Context {
     /// Sends a request of this agent's node to the leader, once the node is registered.
-    pub(in crate::agent) async fn call_leader<T: DeserializeOwned>(
+    pub async fn call_leader<T: DeserializeOwned>(
         &self,
         path: &str,
         request: &(impl Serialize + Sync),
@@ -105,40 +167,40 @@ impl Context {
             let late = |_| fail(ErrorKind::Unavailable, "the request to the leader timed out");
             return read_json(tokio::time::timeout(timeout, call).await.map_err(late)??).await;
         }
-        let call = json!(FeatureCall { path: path.to_owned(), body: json!(request) });
-        let sent = node.upstream().ingress_call(&id, feature_endpoint::METHOD, call, timeout);
+        let call = FeatureCall { path: path.to_owned(), body: json!(request) };
+        self.call_rpc(feature_endpoint::METHOD, &call, timeout).await
+    }
+
+    /// Sends an RPC of this agent's node to the servers, once the node is registered.
+    pub async fn call_rpc<T: DeserializeOwned>(
+        &self,
+        method: &str,
+        request: &(impl Serialize + Sync),
+        timeout: Duration,
+    ) -> NodeApiResult<T> {
+        let node = self.node()?;
+        // Only a registered node can authenticate.
+        node.registered().await;
+        let id = node.node().id.clone();
+        let sent = node.upstream().ingress_call(&id, method, json!(request), timeout);
         let response = sent.await.map_err(|error| fail(error.kind, error.reason))?;
         // The decoder's message could quote a key.
         serde_json::from_value(response)
-            .map_err(|_| fail(ErrorKind::Internal, format!("invalid response to `{path}`")))
+            .map_err(|_| fail(ErrorKind::Internal, format!("invalid response to `{method}`")))
     }
 
     /// Waits for a catalog whose digest is not `known`, and retries after failures. Cancel-safe.
-    pub(in crate::agent) async fn next_catalog<T: DeserializeOwned>(
+    pub async fn next_catalog<T: DeserializeOwned>(
         &self,
         path: &str,
         known: Option<&str>,
     ) -> Catalog<T> {
         let query = Query { known: known.map(str::to_owned) };
-        let mut interval = MIN_RETRY_INTERVAL;
-        loop {
-            let error = match self.call_leader(path, &query, MAX_WAIT + RPC_MARGIN).await {
-                Ok(Some(catalog)) => return catalog,
-                Ok(None) => {
-                    interval = MIN_RETRY_INTERVAL;
-                    continue;
-                }
-                Err(error) => error,
-            };
-            tracing::debug!(path, error = error.text, "failed to query the leader");
-            let delay = if is_unsupported(&error) { UNSUPPORTED_INTERVAL } else { interval };
-            tokio::time::sleep(delay).await;
-            interval = (interval * 2).min(MAX_RETRY_INTERVAL);
-        }
+        follow(path, || self.call_leader(path, &query, QUERY_TIMEOUT), || {}).await
     }
 }
 
 /// Returns whether the leader runs a release without these requests.
-pub(in crate::agent) fn is_unsupported(error: &NodeApiError) -> bool {
+pub fn is_unsupported(error: &NodeApiError) -> bool {
     error.text.contains("unknown RPC")
 }

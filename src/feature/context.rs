@@ -1,26 +1,38 @@
 //! The parts of an agent that its features work with.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
 use futures::future::BoxFuture;
-use stead_client::ClientEndpoint;
-use stead_http::node_api::NodeApiResult;
+use stead_client::{ClientConfig, ClientEndpoint};
+use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_http::{Forwarder, Router};
 use stead_server::Server;
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks::TaskSet;
 
-use super::{Store, fail};
-use crate::agent::config::Config;
+use super::{Features, Store, fail};
 
 /// An activity of the leader. It returns only when the agent stops.
-pub(in crate::agent) type LeaderWork<T> = for<'a> fn(&'a Arc<T>, &'a Store) -> BoxFuture<'a, ()>;
+type LeaderWork<T> = for<'a> fn(&'a Arc<T>, &'a Store) -> BoxFuture<'a, ()>;
+
+/// The settings of an agent that are not specific to a feature.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct AgentConfig {
+    /// Node name.
+    pub name: String,
+    pub region: String,
+    pub data_dir: PathBuf,
+    /// Set if the agent runs a client.
+    pub client: Option<ClientConfig>,
+}
 
 /// The roles of one agent, and its connections to the others.
-pub(in crate::agent) struct Context {
+pub struct Context {
     /// The configuration with which the agent started.
-    pub config: Config,
+    pub config: AgentConfig,
     pub server: Option<Server>,
     pub node: Option<ClientEndpoint>,
     /// Reaches other agents, if RPC is enabled.
@@ -29,6 +41,7 @@ pub(in crate::agent) struct Context {
     /// The agent's API while it runs. The router refers to this value, so the end of the run clears
     /// it.
     routes: Mutex<Option<Router>>,
+    features: OnceLock<Weak<Features>>,
 }
 
 impl fmt::Debug for Context {
@@ -38,19 +51,20 @@ impl fmt::Debug for Context {
 }
 
 impl Context {
-    pub(in crate::agent) fn new(
-        config: &Config,
+    pub fn new(
+        config: AgentConfig,
         server: Option<Server>,
         node: Option<ClientEndpoint>,
         others: Option<Arc<dyn Forwarder>>,
         tasks: &TaskSet,
     ) -> Arc<Self> {
-        let (config, tasks) = (config.clone(), tasks.clone());
-        Arc::new(Self { config, server, node, others, tasks, routes: Mutex::default() })
+        let (tasks, routes, features) = (tasks.clone(), Mutex::default(), OnceLock::new());
+        Arc::new(Self { config, server, node, others, tasks, routes, features })
     }
 
     /// Lets the features call the agent's API through `routes`, until the agent stops.
-    pub(super) fn connect(self: &Arc<Self>, routes: Router) {
+    pub(crate) fn connect(self: &Arc<Self>, routes: Router, features: &Arc<Features>) {
+        self.features.get_or_init(|| Arc::downgrade(features));
         *self.routes.lock().unwrap_or_else(PoisonError::into_inner) = Some(routes);
         let (cx, stop) = (Arc::clone(self), self.tasks.stop_token());
         self.tasks.spawn("features", async move {
@@ -59,16 +73,18 @@ impl Context {
         });
     }
 
-    pub(super) fn routes(&self) -> Option<Router> {
-        self.routes.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    /// Returns the agent's API.
+    pub fn api(&self) -> NodeApiResult<Router> {
+        self.routes.lock().unwrap_or_else(PoisonError::into_inner).clone().ok_or_else(stopping)
+    }
+
+    /// Returns all features of the agent.
+    pub fn features(&self) -> NodeApiResult<Arc<Features>> {
+        self.features.get().and_then(Weak::upgrade).ok_or_else(stopping)
     }
 
     /// Runs `work` as a task, and drops it when the agent stops.
-    pub(in crate::agent) fn spawn(
-        &self,
-        name: &str,
-        work: impl Future<Output = ()> + Send + 'static,
-    ) {
+    pub fn spawn(&self, name: &str, work: impl Future<Output = ()> + Send + 'static) {
         let stop = self.tasks.stop_token();
         self.tasks.spawn(name, async move {
             stop.run_until_cancelled(work).await;
@@ -76,7 +92,7 @@ impl Context {
     }
 
     /// Runs `work` in each term in which this server leads, and drops it when the term ends.
-    pub(in crate::agent) fn while_leading<T: Send + Sync + 'static>(
+    pub fn while_leading<T: Send + Sync + 'static>(
         &self,
         name: &str,
         feature: &Arc<T>,
@@ -98,13 +114,21 @@ impl Context {
     }
 
     /// Returns the variables, for a request that the route table sends to the leader.
-    pub(in crate::agent) fn store(&self) -> NodeApiResult<Store> {
-        let server = self.server.clone();
-        server.map(Store).ok_or_else(|| fail(ErrorKind::Unavailable, "server is not enabled"))
+    pub fn store(&self) -> NodeApiResult<Store> {
+        self.server().cloned().map(Store)
+    }
+
+    /// Returns the server, for a request that the route table sends to one.
+    pub fn server(&self) -> NodeApiResult<&Server> {
+        self.server.as_ref().ok_or_else(|| fail(ErrorKind::Unavailable, "server is not enabled"))
     }
 
     /// Returns the client, for a request that the route table sends to a node.
-    pub(in crate::agent) fn node(&self) -> NodeApiResult<&ClientEndpoint> {
+    pub fn node(&self) -> NodeApiResult<&ClientEndpoint> {
         self.node.as_ref().ok_or_else(|| fail(ErrorKind::Unavailable, "client is not enabled"))
     }
+}
+
+fn stopping() -> NodeApiError {
+    fail(ErrorKind::Unavailable, "the agent is stopping")
 }

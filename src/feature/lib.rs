@@ -1,40 +1,53 @@
-//! The parts that the agent's features share, and the dispatch of their routes.
+//! The trait through which a feature joins the agent, and the parts that features share.
 //!
 //! ```text
 //! node ──`catalog`──▶ leader ──`calls`──▶ any node's API
 //!                       └── `store`: settings and records, as encrypted variables
 //! ```
+//!
+//! A feature implements [`Feature`] in the `feature` module of its crate:
+//!
+//! | file | contents |
+//! |---|---|
+//! | `mod.rs` | The state in memory, and the implementation of the trait |
+//! | `routes.rs` | Each HTTP route with its permission, target and handler |
+//! | `leader` | The work and the responses of the leader |
+//! | `node` | The work and the responses of each node |
+//!
+//! The other modules of its crate hold its settings, decisions and worker processes. A feature that
+//! is not configured waits for a change of the state, and has no timer, thread or process.
 
-pub(super) mod calls;
-pub(super) mod catalog;
+pub mod calls;
+pub mod catalog;
 mod context;
-mod dispatch;
+mod feature;
+mod registry;
+mod route;
 mod store;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use stead_http::feature_api::{FeatureRequest, FeatureResponse};
+use stead_http::feature_api::FeatureResponse;
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_server::ServerError;
 use stead_sys::clock;
 use stead_sys::error::{self, ErrorKind};
 
-pub(super) use self::context::Context;
-pub(super) use self::dispatch::Features;
-pub(super) use self::store::Store;
+pub use self::context::{AgentConfig, Context};
+pub use self::feature::{Feature, StopPhase};
+pub use self::route::{Access, Handler, Route, Target, Verb};
+pub use self::store::{Items, Store, Variables};
+pub use crate::registry::Features;
+pub use stead_cluster::RpcError;
+pub use stead_cluster::rpc::feature_endpoint::{NodeMethod, ServedBy};
 
 /// Builds the error of a response.
-pub(super) fn fail(kind: ErrorKind, text: impl Into<String>) -> NodeApiError {
+pub fn fail(kind: ErrorKind, text: impl Into<String>) -> NodeApiError {
     NodeApiError { kind, text: text.into() }
 }
 
-/// Builds the error for a path that a feature does not serve.
-pub(super) fn unknown_route(request: &FeatureRequest<'_>) -> NodeApiError {
-    fail(ErrorKind::NotFound, format!("unknown route `{}`", request.path))
-}
-
 /// Encodes a JSON response.
-pub(super) fn respond(value: &impl Serialize) -> NodeApiResult<FeatureResponse> {
+pub fn respond(value: &impl Serialize) -> NodeApiResult<FeatureResponse> {
     let value = serde_json::to_value(value);
     value
         .map(FeatureResponse::Json)
@@ -42,7 +55,7 @@ pub(super) fn respond(value: &impl Serialize) -> NodeApiResult<FeatureResponse> 
 }
 
 /// Decodes the JSON body of a request. Omits the parser's message, which can quote a secret.
-pub(super) fn decode<T: DeserializeOwned>(body: &[u8]) -> NodeApiResult<T> {
+pub fn decode<T: DeserializeOwned>(body: &[u8]) -> NodeApiResult<T> {
     serde_json::from_slice(body).map_err(|error| {
         let (line, column) = (error.line(), error.column());
         let text = format!("invalid request body at line {line}, column {column}");
@@ -50,12 +63,17 @@ pub(super) fn decode<T: DeserializeOwned>(body: &[u8]) -> NodeApiResult<T> {
     })
 }
 
+/// Like [`decode`], but an empty body gives the default.
+pub fn decode_or_default<T: DeserializeOwned + Default>(body: &[u8]) -> NodeApiResult<T> {
+    if body.is_empty() { Ok(T::default()) } else { decode(body) }
+}
+
 /// Converts an error of the server for a response.
-pub(super) fn api_error(error: &ServerError) -> NodeApiError {
+pub fn api_error(error: &ServerError) -> NodeApiError {
     NodeApiError { kind: error.kind(), text: error::chain(error) }
 }
 
 /// Returns the time in Unix seconds.
-pub(super) fn now() -> i64 {
+pub fn now() -> i64 {
     clock::unix_nanos() / 1_000_000_000
 }

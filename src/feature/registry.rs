@@ -1,68 +1,126 @@
-//! Starts the features of an agent, and passes each request to the one that serves its path.
+//! The features of one agent, and the calls that reach all of them in the order of their addition.
 
+use std::fmt;
 use std::sync::Arc;
 
-use futures::FutureExt as _;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all, ready};
 use stead_http::Router;
-use stead_http::feature_api::{FeatureApi, FeatureRequest, FeatureResponse, JobOrigin};
+use stead_http::feature_api::{
+    FeatureApi, FeatureRequest, FeatureResponse, FeatureRoute, IngressApi, JobOrigin,
+};
 use stead_http::node_api::NodeApiResult;
-use stead_model::Job;
+use stead_model::gauge::Gauge;
+use stead_model::{Job, JobKey, NodeId, TaskGroup};
+use stead_state::State;
+use stead_sys::error::ErrorKind;
 
-use super::Context;
-use crate::agent::autoscaler::Autoscaler;
-use crate::agent::connect::Connect;
-use crate::agent::maintenance::Maintenance;
-use crate::agent::mesh::Mesh;
-use crate::agent::node_removal;
+use crate::{Context, Feature, Handler, NodeMethod, StopPhase, Store, fail};
 
-/// The features of one agent. Cheap to clone; clones share state.
-#[derive(Debug, Clone)]
-pub(in crate::agent) struct Features {
-    cx: Arc<Context>,
-    pub autoscaler: Arc<Autoscaler>,
-    pub connect: Arc<Connect>,
-    pub maintenance: Arc<Maintenance>,
-    pub mesh: Arc<Mesh>,
+type Response<'a> = BoxFuture<'a, NodeApiResult<FeatureResponse>>;
+
+/// A handler with its feature, whose type it hides.
+trait BoundHandler: Send + Sync {
+    fn call<'a>(&'a self, request: FeatureRequest<'a>) -> Response<'a>;
+}
+
+impl<F: Feature> BoundHandler for (Arc<F>, Handler<F>) {
+    fn call<'a>(&'a self, request: FeatureRequest<'a>) -> Response<'a> {
+        (self.1)(&self.0, request)
+    }
+}
+
+/// The features of one agent.
+#[derive(Default)]
+pub struct Features {
+    all: Vec<Arc<dyn Feature>>,
+    routes: Vec<FeatureRoute>,
+    /// In the order of `routes`.
+    handlers: Vec<Box<dyn BoundHandler>>,
+}
+
+impl fmt::Debug for Features {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Features").finish_non_exhaustive()
+    }
 }
 
 impl Features {
-    pub(in crate::agent) fn new(cx: Arc<Context>) -> Self {
-        Self {
-            autoscaler: Autoscaler::new(&cx),
-            connect: Connect::new(&cx),
-            maintenance: Maintenance::new(&cx),
-            mesh: Mesh::new(&cx),
-            cx,
+    /// Adds a feature, and returns it for the features that use it.
+    pub fn add<F: Feature>(&mut self, feature: F) -> Arc<F> {
+        let feature = Arc::new(feature);
+        for route in F::routes() {
+            self.routes.push(route.row);
+            self.handlers.push(Box::new((Arc::clone(&feature), route.handler)));
         }
+        self.all.push(Arc::<F>::clone(&feature));
+        feature
     }
 
     /// Starts the features' work, which calls the agent's API through `routes`.
-    pub(in crate::agent) fn start(&self, routes: Router) {
-        self.cx.connect(routes);
-        self.autoscaler.start();
-        self.connect.start();
-        self.maintenance.start();
-        self.mesh.start();
+    pub fn start(self: &Arc<Self>, cx: &Arc<Context>, routes: Router) {
+        cx.connect(routes, self);
+        self.all.iter().cloned().for_each(Feature::start);
+    }
+
+    /// Performs one step of a shutdown that stops the tasks.
+    pub async fn stop(&self, phase: StopPhase) {
+        for feature in &self.all {
+            feature.stop(phase).await;
+        }
+    }
+
+    /// Returns the RPCs of all features.
+    pub fn node_methods(&self) -> Vec<NodeMethod> {
+        self.all.iter().cloned().flat_map(Feature::node_methods).collect()
+    }
+
+    /// See [`Feature::warnings`].
+    pub fn warnings(&self, job: &Job, state: Option<&State>) -> Vec<String> {
+        self.all.iter().flat_map(|it| it.warnings(job, state)).collect()
+    }
+
+    /// See [`Feature::activity`].
+    pub fn activity(&self, store: &Store, job: &JobKey) -> NodeApiResult<Option<&'static str>> {
+        self.all.iter().find_map(|it| it.activity(store, job).transpose()).transpose()
+    }
+
+    /// See [`Feature::data_on`].
+    pub fn data_on(&self, store: &Store, node: &NodeId) -> NodeApiResult<Vec<String>> {
+        let names: NodeApiResult<Vec<_>> =
+            self.all.iter().map(|it| it.data_on(store, node)).collect();
+        Ok(names?.concat())
     }
 }
 
 impl FeatureApi for Features {
-    fn pin_images(&self, job: &mut Job, origin: JobOrigin) -> Result<Vec<String>, Vec<String>> {
-        self.maintenance.pin_images(job, origin)
+    fn routes(&self) -> &[FeatureRoute] {
+        &self.routes
     }
 
-    fn call<'a>(
-        &'a self,
-        request: FeatureRequest<'a>,
-    ) -> BoxFuture<'a, NodeApiResult<FeatureResponse>> {
-        let mut segments = request.path.split('/');
-        match segments.find(|segment| !matches!(*segment, "client" | "node-call")) {
-            Some("connect") => self.connect.serve(request).boxed(),
-            Some("mesh") => self.mesh.serve(request).boxed(),
-            Some("node") => node_removal::serve(&self.cx, request).boxed(),
-            Some("scaling") => self.autoscaler.serve(request).boxed(),
-            _ => self.maintenance.serve(request).boxed(),
+    fn pin_images(&self, job: &mut Job, origin: JobOrigin) -> Result<Vec<String>, Vec<String>> {
+        let warnings: Result<Vec<_>, _> = self.all.iter().map(|it| it.admit(job, origin)).collect();
+        Ok(warnings?.concat())
+    }
+
+    fn call<'a>(&'a self, request: FeatureRequest<'a>) -> Response<'a> {
+        match self.handlers.get(request.route()) {
+            Some(handler) => handler.call(request),
+            None => Box::pin(ready(Err(fail(ErrorKind::Internal, "the route has no handler")))),
         }
+    }
+}
+
+impl IngressApi for Features {
+    fn refusal(&self, job: &Job) -> Option<String> {
+        self.all.iter().find_map(|it| it.refusal(job))
+    }
+
+    fn drains(&self, group: &TaskGroup) -> bool {
+        self.all.iter().any(|it| it.drains(group))
+    }
+
+    fn gauges(&self) -> BoxFuture<'_, Vec<Gauge>> {
+        let all = join_all(self.all.iter().map(|it| it.gauges()));
+        Box::pin(async { all.await.into_iter().flatten().collect() })
     }
 }

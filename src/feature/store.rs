@@ -1,5 +1,5 @@
-//! The settings and records of features, as JSON in encrypted variables. Only servers read them,
-//! and only the leader can write them. Each feature has its own path prefix.
+//! The settings and records of features, in encrypted variables of reserved namespaces. Only servers
+//! read them, and only the leader can write them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,94 +7,124 @@ use std::time::Duration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use stead_http::node_api::{NodeApiError, NodeApiResult};
+use stead_model::VariableKey;
 use stead_model::acl::MAINTENANCE_NAMESPACE;
-use stead_model::{Items, SealedVariable, VariableKey};
-use stead_server::Server;
+use stead_server::{Server, ServerError};
 use stead_state::watch::WatchGuard;
 use stead_state::{State, Table, Topic};
 use stead_sys::error::ErrorKind;
 
 use super::{api_error, fail};
 
-/// The only item of each variable.
+/// The only item of each variable of a [`Store`].
 const ITEM: &str = "json";
 
-/// Access to the variables. Cheap to clone.
+/// The items of a variable.
+pub type Items = BTreeMap<String, String>;
+
+/// The variables of one reserved namespace.
+#[derive(Debug, Clone, Copy)]
+pub struct Variables<'a> {
+    server: &'a Server,
+    namespace: &'static str,
+}
+
+impl<'a> Variables<'a> {
+    pub fn new(server: &'a Server, namespace: &'static str) -> Self {
+        Self { server, namespace }
+    }
+
+    /// Decrypts the variables in `state` whose path starts with `prefix` and is selected.
+    pub fn select(
+        self,
+        state: &State,
+        prefix: &str,
+        is_selected: impl Fn(&str) -> bool,
+    ) -> Result<BTreeMap<String, Items>, ServerError> {
+        let mut variables = BTreeMap::new();
+        for sealed in state.variables_by_prefix(self.namespace, prefix) {
+            let path: &str = &sealed.metadata.key.path;
+            if is_selected(path) {
+                let items = self.server.open_variable(state, sealed)?.items.0;
+                variables.insert(path.to_owned(), items);
+            }
+        }
+        Ok(variables)
+    }
+
+    /// Returns the variables whose path starts with `prefix`, by path.
+    pub fn list(self, prefix: &str) -> Result<BTreeMap<String, Items>, ServerError> {
+        self.select(&self.server.state(), prefix, |_| true)
+    }
+
+    /// Writes a variable. Its items may have 64 KiB in total.
+    pub async fn put(self, path: &str, items: Items) -> Result<(), ServerError> {
+        self.server.put_reserved_variable(self.key(path), &stead_model::Items(items), None).await
+    }
+
+    /// Like [`Self::put`], but leaves an existing variable unchanged. Read the path to learn the
+    /// result.
+    pub async fn create(self, path: &str, items: Items) -> Result<(), ServerError> {
+        let items = stead_model::Items(items);
+        self.server.put_reserved_variable(self.key(path), &items, Some(0)).await
+    }
+
+    /// Deletes a variable. Succeeds if it does not exist.
+    pub async fn delete(self, path: &str) -> Result<(), ServerError> {
+        self.server.delete_variable(&self.key(path), None).await.map(drop)
+    }
+
+    fn key(self, path: &str) -> VariableKey {
+        VariableKey::new(self.namespace, path)
+    }
+}
+
+/// JSON values in the variables of `_maintenance`. Each feature has its own path prefix. Cheap to
+/// clone.
 #[derive(Debug, Clone)]
-pub(in crate::agent) struct Store(pub Server);
+pub struct Store(pub Server);
 
 impl Store {
     /// Returns whether a variable exists, without decrypting it.
-    pub(in crate::agent) fn contains(&self, path: &str) -> bool {
-        self.0.state().variable(&key(path)).is_some()
+    pub fn contains(&self, path: &str) -> bool {
+        self.0.state().variable(&self.variables().key(path)).is_some()
     }
 
     /// Returns the value at `path`.
-    pub(in crate::agent) fn get<T: DeserializeOwned>(
-        &self,
-        path: &str,
-    ) -> NodeApiResult<Option<T>> {
-        let state = self.0.state();
-        state.variable(&key(path)).map(|sealed| self.decrypt(&state, sealed)).transpose()
+    pub fn get<T: DeserializeOwned>(&self, path: &str) -> NodeApiResult<Option<T>> {
+        let found = self.variables().select(&self.0.state(), path, |other| other == path);
+        found.map_err(|it| api_error(&it))?.get(path).map(|items| decode(path, items)).transpose()
     }
 
     /// Returns the values whose path starts with `prefix`, by path.
-    pub(in crate::agent) fn list<T: DeserializeOwned>(
-        &self,
-        prefix: &str,
-    ) -> NodeApiResult<BTreeMap<String, T>> {
-        let state = self.0.state();
-        let mut values = BTreeMap::new();
-        for sealed in state.variables_by_prefix(MAINTENANCE_NAMESPACE, prefix) {
-            let path: &str = &sealed.metadata.key.path;
-            values.insert(path.to_owned(), self.decrypt(&state, sealed)?);
-        }
-        Ok(values)
+    pub fn list<T: DeserializeOwned>(&self, prefix: &str) -> NodeApiResult<BTreeMap<String, T>> {
+        let found = self.variables().list(prefix).map_err(|it| api_error(&it))?.into_iter();
+        found.map(|(path, items)| decode(&path, &items).map(|value| (path, value))).collect()
     }
 
     /// Writes a value, whose JSON may have 64 KiB.
-    pub(in crate::agent) async fn put(
-        &self,
-        path: &str,
-        value: &(impl Serialize + Sync),
-    ) -> NodeApiResult<()> {
-        self.write(path, value, None).await
+    pub async fn put(&self, path: &str, value: &(impl Serialize + Sync)) -> NodeApiResult<()> {
+        self.variables().put(path, encode(path, value)?).await.map_err(|it| api_error(&it))
     }
 
     /// Like [`Self::put`], but leaves an existing value unchanged. Read the path to learn the result.
-    pub(in crate::agent) async fn create(
-        &self,
-        path: &str,
-        value: &(impl Serialize + Sync),
-    ) -> NodeApiResult<()> {
-        self.write(path, value, Some(0)).await
-    }
-
-    async fn write(
-        &self,
-        path: &str,
-        value: &(impl Serialize + Sync),
-        check_index: Option<u64>,
-    ) -> NodeApiResult<()> {
-        let json = serde_json::to_string(value).map_err(|cause| invalid_record(path, &cause))?;
-        let items = Items(BTreeMap::from([(ITEM.to_owned(), json)]));
-        let written = self.0.put_reserved_variable(key(path), &items, check_index).await;
-        written.map_err(|it| api_error(&it))
+    pub async fn create(&self, path: &str, value: &(impl Serialize + Sync)) -> NodeApiResult<()> {
+        self.variables().create(path, encode(path, value)?).await.map_err(|it| api_error(&it))
     }
 
     /// Deletes a value. Succeeds if it does not exist.
-    pub(in crate::agent) async fn delete(&self, path: &str) -> NodeApiResult<()> {
-        self.0.delete_variable(&key(path), None).await.map(drop).map_err(|it| api_error(&it))
+    pub async fn delete(&self, path: &str) -> NodeApiResult<()> {
+        self.variables().delete(path).await.map_err(|it| api_error(&it))
     }
 
     /// Returns a guard that reports changes of any variable. Create it before reading.
-    pub(in crate::agent) fn changes(&self) -> WatchGuard {
+    pub fn changes(&self) -> WatchGuard {
         self.0.watch().wait_for(&[Topic::Table(Table::Variables)])
     }
 
     /// Calls `find` after each change of `topics` until it has a result. Returns `None` after
     /// `timeout`.
-    pub(in crate::agent) async fn wait_for<T>(
+    pub async fn wait_for<T>(
         &self,
         topics: &[Topic],
         timeout: Duration,
@@ -112,20 +142,19 @@ impl Store {
         tokio::time::timeout(timeout, found).await.ok()
     }
 
-    fn decrypt<T: DeserializeOwned>(
-        &self,
-        state: &State,
-        sealed: &SealedVariable,
-    ) -> NodeApiResult<T> {
-        let variable = self.0.open_variable(state, sealed).map_err(|it| api_error(&it))?;
-        let json = variable.items.0.get(ITEM).map_or("", String::as_str);
-        serde_json::from_str(json)
-            .map_err(|cause| invalid_record(&sealed.metadata.key.path, &cause))
+    fn variables(&self) -> Variables<'_> {
+        Variables::new(&self.0, MAINTENANCE_NAMESPACE)
     }
 }
 
-fn key(path: &str) -> VariableKey {
-    VariableKey::new(MAINTENANCE_NAMESPACE, path)
+fn encode(path: &str, value: &impl Serialize) -> NodeApiResult<Items> {
+    let json = serde_json::to_string(value).map_err(|cause| invalid_record(path, &cause))?;
+    Ok(Items::from([(ITEM.to_owned(), json)]))
+}
+
+fn decode<T: DeserializeOwned>(path: &str, items: &Items) -> NodeApiResult<T> {
+    let json = items.get(ITEM).map_or("", String::as_str);
+    serde_json::from_str(json).map_err(|cause| invalid_record(path, &cause))
 }
 
 /// Omits the parser's message, which can quote a secret.

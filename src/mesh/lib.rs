@@ -6,11 +6,12 @@
 //!                     └─────► userspace   the process `stead-mesh`, on a TUN device
 //! ```
 //!
-//! Both backends keep running while the agent is down. The agent distributes the keys, and calls
+//! Both backends keep running while the agent is down. [`feature`] distributes the keys, and calls
 //! [`Tunnel`].
 
 mod config;
 mod device;
+pub mod feature;
 mod host;
 mod kernel;
 mod key;

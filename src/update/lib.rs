@@ -1,13 +1,12 @@
-//! The decisions of automatic image updates. The leader's runner in the agent performs them.
+//! Automatic image updates. [`feature`] performs them in the agent; the other modules only decide.
 //!
 //! - [`policy`] reads a task's `meta` keys, with [`version`] for tags and [`window`] for times.
 //! - [`status`] decides from a registry check whether and when an image is replaced.
 //! - [`spec`] writes digests into a job, and keeps them when the job file is submitted again.
 //! - [`health`] decides whether a deployed update works.
 //! - [`record`] has the journal of the update in progress, and the history of a job.
-//!
-//! Pure: no I/O, clock or randomness.
 
+pub mod feature;
 pub mod health;
 pub mod policy;
 pub mod record;
@@ -15,8 +14,8 @@ pub mod spec;
 pub mod status;
 #[cfg(test)]
 mod tests;
-pub mod version;
-pub mod window;
+
+pub use stead_model::update_policy::{version, window};
 
 /// Runs every parser of this crate on `text`, for the fuzzer.
 pub fn fuzz(text: &str) {

@@ -8,8 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use nix::fcntl::OFlag;
-
-use crate::agent::config::LogFileConfig;
+use stead_config::LogFileConfig;
 
 /// An open log file. Times are Unix nanoseconds.
 #[derive(Debug)]

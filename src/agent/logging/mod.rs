@@ -5,6 +5,7 @@ mod entry;
 mod export;
 mod file;
 mod filter;
+mod moved_targets;
 mod outputs;
 
 use std::io::{self, Write};
@@ -27,7 +28,7 @@ use self::entry::Entry;
 pub(crate) use self::export::export;
 use self::filter::MonitorLevel;
 use self::outputs::Outputs;
-use super::config::Config;
+use stead_config::Config;
 
 /// Lines buffered for a slow subscriber. Older lines are dropped.
 const MONITOR_BUFFER_LINES: usize = 512;
@@ -38,38 +39,12 @@ static LINES: LazyLock<broadcast::Sender<(Level, Bytes)>> =
 
 static OUTPUTS: Mutex<Option<Outputs>> = Mutex::new(None);
 
-/// Log targets of 0.1.0, below `stead::`, and the targets that replace them.
-const MOVED_TARGETS: &[(&str, &str)] = &[
-    ("agent::rpc", "stead::cluster"),
-    ("artifact", "stead_client::artifact"),
-    ("checks", "stead_client::checks"),
-    ("client", "stead_client"),
-    ("discovery", "stead_client::discovery"),
-    ("driver", "stead_driver"),
-    ("http", "stead_http"),
-    ("image", "stead_image"),
-    ("logs", "stead_driver::logs"),
-    ("network", "stead_network"),
-    ("raft", "stead_raft"),
-    ("secrets", "stead_server::secrets"),
-    ("server", "stead_server"),
-    ("state", "stead_state"),
-    ("sys", "stead_sys"),
-];
-
-/// Rewrites the targets of a filter written for 0.1.0.
-fn current_targets(filter: &str) -> String {
-    MOVED_TARGETS
-        .iter()
-        .fold(filter.to_owned(), |filter, (old, new)| filter.replace(&format!("stead::{old}"), new))
-}
-
 /// Initializes logging. `STEAD_LOG` overrides the level with a full filter, such as
 /// `stead_client=debug`.
 pub(crate) fn init(config: &Config) {
     let fixed = std::env::var("STEAD_LOG")
         .ok()
-        .and_then(|text| EnvFilter::try_new(current_targets(&text)).ok());
+        .and_then(|text| EnvFilter::try_new(moved_targets::current(&text)).ok());
     let is_fixed = fixed.is_some();
     let initial = fixed.unwrap_or_else(|| filter::initial(&config.log_level));
     let builder = tracing_subscriber::fmt().with_writer(Tee);
@@ -216,15 +191,5 @@ mod tests {
         let logged = std::fs::read_to_string(file.path()).unwrap();
         assert!(!logged.trim_end().contains(char::is_control), "{logged:?}");
         assert!(logged.ends_with("job=a\\u001b[2J\\nINFO forged\\u000d\n"), "{logged:?}");
-    }
-
-    #[test]
-    fn filters_of_the_first_release_name_the_current_crates() {
-        assert_eq!(
-            current_targets(
-                "warn,stead::client::task=debug,stead::agent::rpc=info,stead::agent=off"
-            ),
-            "warn,stead_client::task=debug,stead::cluster=info,stead::agent=off"
-        );
     }
 }

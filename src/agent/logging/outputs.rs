@@ -4,12 +4,12 @@ use std::io::{self, Write as _};
 use std::os::unix::net::UnixDatagram;
 use std::path::PathBuf;
 
+use stead_config::Config;
 use stead_sys::clock;
 use tracing::Level;
 
 use super::entry::Entry;
 use super::file::LogFile;
-use crate::agent::config::Config;
 
 const SYSLOG_SOCKET: &str = "/dev/log";
 

@@ -7,10 +7,10 @@ use std::path::Path;
 
 use anyhow::{Context as _, bail};
 use stead_client::fingerprint;
+use stead_config::{Config, Options};
 use stead_template::InterfaceAddress;
 
 use super::host::Host;
-use crate::agent::config::{self, Config, Options};
 use crate::agent::run::{is_unavailable, resolve_config_in};
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
@@ -41,7 +41,7 @@ pub(crate) struct Adapted {
 
 /// Adapts the configuration files in `dir`, which belonged to `host`. Changes nothing.
 pub(crate) fn adapt(dir: &Path, host: &Host, placement: Placement<'_>) -> anyhow::Result<Adapted> {
-    let files = config::read::read(&[dir.to_owned()])?;
+    let files = stead_config::read::read(&[dir.to_owned()])?;
     let name = (1..1000).map(|number| format!("zz-restored-{number:03}.hcl"));
     let name = name.into_iter().find(|name| !dir.join(name).exists()).unwrap_or_default();
     let resolve = |text: &str| {

@@ -16,10 +16,10 @@ use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use stead_client::fingerprint;
+use stead_config::{Config, Options};
 use stead_sys::fs::write_atomic;
 
 use crate::agent::cluster::SERVERS_FILE;
-use crate::agent::config::{self, Config, Options};
 use crate::agent::{doctor, flag_settings, safe_defaults};
 
 /// Configuration directory of the service.
@@ -96,7 +96,7 @@ fn stage_config(options: &Options, dir: &Path, omitted: &mut Vec<PathBuf>) -> io
         copy_tree(Path::new(CONFIG_DIR), dir, MAX_DEPTH, omitted)?;
     } else {
         fs::create_dir(dir)?;
-        let files = config::read::read(&options.config).map_err(io::Error::other)?;
+        let files = stead_config::read::read(&options.config).map_err(io::Error::other)?;
         for (number, (name, text)) in files.iter().enumerate() {
             let stem = Path::new(name).file_stem().unwrap_or_default().to_string_lossy();
             write_atomic(&dir.join(format!("{number:03}-{stem}.hcl")), text.as_bytes(), 0o640)?;

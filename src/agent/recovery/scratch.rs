@@ -21,6 +21,8 @@ use anyhow::{Context as _, ensure};
 use nix::sched::{CloneFlags, unshare};
 use serde::{Deserialize, Serialize};
 use stead_api::snapshot::Snapshot;
+use stead_backup::feature::RestoredState;
+use stead_config::Config;
 use stead_model::acl::is_reserved_namespace;
 use stead_model::{JobKey, Nanos, StoredRow};
 use stead_raft::{Member, RaftConfig, Storage};
@@ -33,7 +35,6 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::agent::cluster;
-use crate::agent::config::Config;
 
 /// First argument of the child process.
 pub const VERB: &str = "__scratch-agent";
@@ -54,17 +55,6 @@ struct Request {
     stop: Vec<(String, String)>,
 }
 
-/// Contents of a restored state.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(crate) struct Restored {
-    pub jobs: usize,
-    /// Variables of users. Those of stead, such as certificates, are verified but not counted.
-    pub variables: usize,
-    pub tokens: usize,
-    pub nodes: usize,
-}
-
 /// Deletes a directory when dropped.
 struct Temporary(PathBuf);
 
@@ -82,7 +72,7 @@ pub(crate) async fn check_snapshot(
     snapshot: &Path,
     passphrase: &str,
     parent: &Path,
-) -> anyhow::Result<Restored> {
+) -> anyhow::Result<RestoredState> {
     let directory = Temporary(parent.join("scratch-agent"));
     run_child(&Request {
         snapshot: snapshot.to_owned(),
@@ -103,7 +93,7 @@ pub(crate) async fn restore_snapshot(
     directory: &Path,
     config: &Config,
     stop: &BTreeSet<JobKey>,
-) -> anyhow::Result<Restored> {
+) -> anyhow::Result<RestoredState> {
     run_child(&Request {
         snapshot: snapshot.to_owned(),
         passphrase: passphrase.to_owned(),
@@ -115,7 +105,7 @@ pub(crate) async fn restore_snapshot(
     .await
 }
 
-async fn run_child(request: &Request) -> anyhow::Result<Restored> {
+async fn run_child(request: &Request) -> anyhow::Result<RestoredState> {
     let mut line = serde_json::to_vec(request)?;
     line.push(b'\n');
     let mut child = command("/proc/self/exe");
@@ -128,7 +118,7 @@ async fn run_child(request: &Request) -> anyhow::Result<Restored> {
     let output = tokio::time::timeout(TIMEOUT, child.wait_with_output()).await;
     let output = output.context("the scratch agent timed out")??;
     drop(stdin);
-    let result: Result<Restored, String> = serde_json::from_slice(&output.stdout)
+    let result: Result<RestoredState, String> = serde_json::from_slice(&output.stdout)
         .with_context(|| format!("the scratch agent failed with {}", output.status))?;
     result.map_err(anyhow::Error::msg)
 }
@@ -143,7 +133,7 @@ pub fn main() -> ExitCode {
     if written { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn serve() -> anyhow::Result<Restored> {
+fn serve() -> anyhow::Result<RestoredState> {
     let mut line = String::new();
     io::stdin().read_line(&mut line)?;
     // The parser's message could quote the passphrase.
@@ -164,7 +154,7 @@ fn serve() -> anyhow::Result<Restored> {
     result
 }
 
-async fn restore(request: &Request) -> anyhow::Result<Restored> {
+async fn restore(request: &Request) -> anyhow::Result<RestoredState> {
     let read = || {
         let snapshot = Snapshot::open(File::open(&request.snapshot)?)?;
         let manifest = snapshot.manifest.clone();
@@ -236,7 +226,7 @@ async fn send(rows: Vec<StoredRow>, batches: mpsc::Sender<Result<Vec<StoredRow>,
 }
 
 /// Checks that the server has the jobs of `expected`, and can decrypt every variable.
-fn verify(server: &Server, expected: &State) -> anyhow::Result<Restored> {
+fn verify(server: &Server, expected: &State) -> anyhow::Result<RestoredState> {
     let state = server.state();
     for job in expected.jobs() {
         let key = job.key();
@@ -247,7 +237,7 @@ fn verify(server: &Server, expected: &State) -> anyhow::Result<Restored> {
         server.open_variable(&state, sealed).context("failed to decrypt a restored variable")?;
         variables += usize::from(!is_reserved_namespace(&sealed.metadata.key.namespace));
     }
-    Ok(Restored {
+    Ok(RestoredState {
         jobs: expected.jobs().count(),
         variables,
         tokens: state.acl_tokens().count(),

@@ -10,14 +10,16 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use serde_json::json;
-use stead_alert::config::{Channel, Config};
-use stead_alert::ledger::{Batch, Ledger};
-use stead_alert::{Alert, Event};
+use stead_feature::now;
 use stead_raft::{MemberStatus, RaftHandle, Role};
 use stead_sys::{clock, fs, tasks};
 use tokio::net::TcpStream;
 
-use super::{CONFIG_PATH, Maintenance, config_changes, deliver, now, read_config};
+use super::leader::deliver;
+use super::{Alerts, CONFIG_PATH, config_changes, read_config};
+use crate::config::{Channel, Config};
+use crate::ledger::{Batch, Ledger};
+use crate::{Alert, Event};
 
 const FILE: &str = "quorum-alert.json";
 const SUBJECT: &str = "cluster";
@@ -27,7 +29,7 @@ const GRACE: Duration = Duration::from_secs(12);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs on every server. It polls only in a cluster of several servers that has alert settings.
-pub(in crate::agent::maintenance) async fn watch_quorum(cx: &Arc<Maintenance>) {
+pub(crate) async fn watch_quorum(cx: &Arc<Alerts>) {
     let Ok(store) = cx.store() else { return };
     let (raft, stop) = (store.0.raft(), cx.tasks.stop_token());
     let (changes, mut members) = (config_changes(&store), raft.follow_members());
@@ -100,7 +102,7 @@ async fn is_listening(address: String) -> bool {
 }
 
 /// Sends the due messages, and returns whether any alert still waits.
-async fn flush(cx: &Maintenance, ledger: &mut Ledger, config: &Config) -> bool {
+async fn flush(cx: &Alerts, ledger: &mut Ledger, config: &Config) -> bool {
     let mut sends = Vec::new();
     for channel in config.channels.values() {
         if let Some(batch) = ledger.batch(&channel.name, &cx.config.name, now()) {

@@ -1,56 +1,60 @@
 //! `/v1/alerts…` and `/v1/client/alerts/disks`. No response contains a credential or a URL's path.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::PoisonError;
 
 use futures::future::join_all;
-use stead_alert::config::{Channel, Config, HEARTBEAT, Heartbeat, Invalid, MAX_CHANNELS};
-use stead_alert::ledger::Ledger;
-use stead_alert::message::Message;
-use stead_alert::send::HeartbeatClient;
+use stead_feature::{Route, Store, decode, fail, now, respond, routes};
 use stead_http::feature_api::{FeatureRequest, FeatureResponse};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
+use stead_model::acl::Level::{Read, Write};
 use stead_sys::error::ErrorKind;
 use stead_view::{AlertHeartbeat, AlertStatus, AlertTestResult};
 
-use super::deliver::{self, LastPing};
-use super::journal::LEDGER_PATH;
-use super::{CONFIG_PATH, Maintenance, Store, disks, now, read_config};
-use crate::agent::features::decode;
-use crate::agent::maintenance::{fail, respond, unknown_route};
+use super::leader::deliver::{self, LastPing};
+use super::leader::journal::LEDGER_PATH;
+use super::{Alerts, CONFIG_PATH, node, read_config};
+use crate::config::{Channel, Config, HEARTBEAT, Heartbeat, Invalid, MAX_CHANNELS};
+use crate::ledger::Ledger;
+use crate::message::Message;
+use crate::send::HeartbeatClient;
 
-/// Serves a request.
-pub(in crate::agent::maintenance) async fn serve(
-    cx: &Arc<Maintenance>,
-    request: FeatureRequest<'_>,
-) -> NodeApiResult<FeatureResponse> {
-    if request.path == "client/alerts/disks" {
-        let disks = disks::measure(cx).await;
-        return respond(&disks.map_err(|error| fail(ErrorKind::Internal, error.to_string()))?);
-    }
-    let (store, name) = (cx.store()?, request.param("name"));
-    match (request.method.as_str(), request.path) {
-        ("GET", "alerts") => {}
-        ("PUT", "alerts/test") => return respond(&test(cx, &store, name).await?),
-        ("PUT", "alerts/channels") => add(cx, &store, &request).await?,
-        ("DELETE", "alerts/channels") => {
-            let remove = |it: &mut Config| it.channels.remove(name).map(drop);
-            change(cx, &store, |config| remove(config).ok_or_else(|| not_found(name))).await?;
-        }
-        ("PUT", "alerts/heartbeat") => set_heartbeat(cx, &store, &request).await?,
-        ("DELETE", "alerts/heartbeat") => {
-            let missing = || fail(ErrorKind::NotFound, "no heartbeat is configured");
-            change(cx, &store, |it| it.heartbeat.take().map(drop).ok_or_else(missing)).await?;
-        }
-        _ => return Err(unknown_route(&request)),
-    }
-    respond(&status(cx, &store)?)
-}
+pub(super) const ALL: &[Route<Alerts>] = routes! { |cx: Alerts, r|
+    Get "alerts", Operator(Read), Leader => status(cx, &cx.store()?);
+    Put "alerts/channels", Management, Leader => {
+        let store = cx.store()?;
+        add(cx, &store, &r).await?;
+        status(cx, &store)
+    };
+    Delete "alerts/channels", Management, Leader => {
+        let (store, name) = (cx.store()?, r.param("name"));
+        let remove = |it: &mut Config| it.channels.remove(name).map(drop);
+        change(cx, &store, |config| remove(config).ok_or_else(|| not_found(name))).await?;
+        status(cx, &store)
+    };
+    Put "alerts/heartbeat", Management, Leader => {
+        let store = cx.store()?;
+        set_heartbeat(cx, &store, &r).await?;
+        status(cx, &store)
+    };
+    Delete "alerts/heartbeat", Management, Leader => {
+        let store = cx.store()?;
+        let missing = || fail(ErrorKind::NotFound, "no heartbeat is configured");
+        change(cx, &store, |it| it.heartbeat.take().map(drop).ok_or_else(missing)).await?;
+        status(cx, &store)
+    };
+    Put "alerts/test", Operator(Write), Leader
+        => respond(&test(cx, &cx.store()?, r.param("name")).await?);
+    Get "client/alerts/disks", Management, Node => {
+        let disks = node::measure(cx).await;
+        respond(&disks.map_err(|error| fail(ErrorKind::Internal, error.to_string()))?)
+    };
+};
 
-fn status(cx: &Maintenance, store: &Store) -> NodeApiResult<AlertStatus> {
+fn status(cx: &Alerts, store: &Store) -> NodeApiResult<FeatureResponse> {
     let config = read_config(store)?;
-    let ledger: Ledger = cx.alerts.journal.edit(store, |it| it.clone()).unwrap_or_default();
-    let last = cx.alerts.heartbeat.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    Ok(AlertStatus {
+    let ledger: Ledger = cx.journal.edit(store, |it| it.clone()).unwrap_or_default();
+    let last = cx.heartbeat.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    respond(&AlertStatus {
         channels: config.channels.values().map(|channel| ledger.channel(channel)).collect(),
         heartbeat: config.heartbeat.map(|heartbeat| AlertHeartbeat {
             destination: heartbeat.destination(),
@@ -63,7 +67,7 @@ fn status(cx: &Maintenance, store: &Store) -> NodeApiResult<AlertStatus> {
     })
 }
 
-async fn add(cx: &Maintenance, store: &Store, request: &FeatureRequest<'_>) -> NodeApiResult<()> {
+async fn add(cx: &Alerts, store: &Store, request: &FeatureRequest<'_>) -> NodeApiResult<()> {
     let channel: Channel = decode(request.body)?;
     channel.validate().map_err(|error| invalid(&error))?;
     let (name, replaces) = (channel.name.clone(), request.param("replace") == "true");
@@ -92,13 +96,13 @@ async fn add(cx: &Maintenance, store: &Store, request: &FeatureRequest<'_>) -> N
     };
     change(cx, store, insert).await?;
     if is_tested {
-        cx.alerts.journal.edit(store, |ledger| ledger.record(&name, None, None, now()));
+        cx.journal.edit(store, |ledger| ledger.record(&name, None, None, now()));
     }
     Ok(())
 }
 
 async fn set_heartbeat(
-    cx: &Maintenance,
+    cx: &Alerts,
     store: &Store,
     request: &FeatureRequest<'_>,
 ) -> NodeApiResult<()> {
@@ -115,17 +119,17 @@ async fn set_heartbeat(
         Ok(())
     };
     change(cx, store, set).await?;
-    *cx.alerts.heartbeat.lock().unwrap_or_else(PoisonError::into_inner) = last;
+    *cx.heartbeat.lock().unwrap_or_else(PoisonError::into_inner) = last;
     Ok(())
 }
 
 /// Changes the settings. The ledger is deleted with the last channel.
 async fn change(
-    cx: &Maintenance,
+    cx: &Alerts,
     store: &Store,
     edit: impl FnOnce(&mut Config) -> NodeApiResult<()>,
 ) -> NodeApiResult<()> {
-    let _changing = cx.alerts.changing.lock().await;
+    let _changing = cx.changing.lock().await;
     let mut config = read_config(store)?;
     edit(&mut config)?;
     if config == Config::default() {
@@ -134,18 +138,18 @@ async fn change(
         store.put(CONFIG_PATH, &config).await?;
     }
     // The ledger gains and loses its outboxes here, before the next change of the settings.
-    cx.alerts.journal.edit(store, |_| ());
+    cx.journal.edit(store, |_| ());
     if config.channels.is_empty() {
-        cx.alerts.journal.clear();
+        cx.journal.clear();
         // Waits for a write in progress.
-        cx.alerts.journal.save(store).await;
+        cx.journal.save(store).await;
         store.delete(LEDGER_PATH).await?;
     }
     Ok(())
 }
 
 /// Tests the channel `name`, or all channels and the heartbeat.
-async fn test(cx: &Maintenance, store: &Store, name: &str) -> NodeApiResult<Vec<AlertTestResult>> {
+async fn test(cx: &Alerts, store: &Store, name: &str) -> NodeApiResult<Vec<AlertTestResult>> {
     let config = read_config(store)?;
     let mut tests = Vec::new();
     for channel in config.channels.values() {
@@ -168,9 +172,9 @@ async fn test(cx: &Maintenance, store: &Store, name: &str) -> NodeApiResult<Vec<
     }
 }
 
-async fn test_channel(cx: &Maintenance, store: &Store, channel: &Channel) -> AlertTestResult {
+async fn test_channel(cx: &Alerts, store: &Store, channel: &Channel) -> AlertTestResult {
     let error = deliver::attempt(channel, &Message::test(&cx.config.name, now())).await;
-    cx.alerts.journal.edit(store, |it| it.record(&channel.name, None, error.as_deref(), now()));
+    cx.journal.edit(store, |it| it.record(&channel.name, None, error.as_deref(), now()));
     AlertTestResult { name: channel.name.clone(), error: error.unwrap_or_default() }
 }
 

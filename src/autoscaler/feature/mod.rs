@@ -1,5 +1,5 @@
-//! The built-in autoscaler. It runs on the leader, and only if that server's configuration enables
-//! it. `stead_autoscaler` makes the decisions.
+//! The autoscaler as a feature of the agent. It runs on the leader, and only if that server's
+//! configuration enables it.
 //!
 //! ```text
 //! jobs ──┐                        ┌── `sources`: allocation statistics, Prometheus
@@ -7,34 +7,30 @@
 //! files ─┘  (`policies`)  (each)  └── `history`: the changes, in the store
 //! ```
 
-mod groups;
-mod history;
 mod leader;
-mod nodes;
 mod policies;
-mod sources;
-mod status;
-mod worker;
+mod routes;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures::FutureExt as _;
-use stead_autoscaler::prometheus::Prometheus;
-use stead_http::feature_api::{FeatureRequest, FeatureResponse};
-use stead_http::node_api::NodeApiResult;
-use stead_model::Timestamp;
+use stead_feature::{Context, Feature, Route};
+use stead_model::{Job, Timestamp};
+use stead_state::State;
 use stead_sys::clock;
 use stead_view::AutoscalerPolicy;
 
-use self::nodes::Nodes;
-pub(super) use self::policies::warnings;
+use self::leader::nodes::Nodes;
 use self::policies::{Key, PolicyFiles};
-use super::features::{Context, respond, unknown_route};
+use crate::prometheus::Prometheus;
+use crate::settings::Settings;
 
+/// The autoscaler of one agent.
 #[derive(Debug)]
-pub(super) struct Autoscaler {
+pub struct Autoscaler {
     cx: Arc<Context>,
+    settings: Settings,
     nodes: Nodes,
     files: Arc<PolicyFiles>,
     /// By the label of the `apm` block.
@@ -43,35 +39,35 @@ pub(super) struct Autoscaler {
     reports: Mutex<BTreeMap<Key, AutoscalerPolicy>>,
 }
 
+impl Feature for Autoscaler {
+    fn routes() -> &'static [Route<Self>] {
+        routes::ALL
+    }
+
+    fn start(self: Arc<Self>) {
+        if self.settings.enabled {
+            self.cx.while_leading("autoscaler", &self, |it, store| leader::run(it, store).boxed());
+        }
+    }
+
+    fn warnings(&self, job: &Job, _state: Option<&State>) -> Vec<String> {
+        policies::warnings(job, &self.settings)
+    }
+}
+
 impl Autoscaler {
-    pub(super) fn new(cx: &Arc<Context>) -> Arc<Self> {
-        let settings = &cx.config.autoscaler;
+    pub fn new(cx: &Arc<Context>, settings: &Settings) -> Self {
         // The configuration has been validated.
         let prometheus = settings.sources.iter().filter_map(|(label, plugin)| {
             Some((label.clone(), Prometheus::new(&plugin.config).ok()?))
         });
-        Arc::new(Self {
+        Self {
             cx: Arc::clone(cx),
-            nodes: Nodes::new(cx),
+            settings: settings.clone(),
+            nodes: Nodes::new(cx, settings),
             files: PolicyFiles::new(settings),
             prometheus: prometheus.collect(),
             reports: Mutex::default(),
-        })
-    }
-
-    pub(super) fn start(self: &Arc<Self>) {
-        if self.cx.config.autoscaler.enabled {
-            self.cx.while_leading("autoscaler", self, |it, store| leader::run(it, store).boxed());
-        }
-    }
-
-    pub(super) async fn serve(
-        self: &Arc<Self>,
-        request: FeatureRequest<'_>,
-    ) -> NodeApiResult<FeatureResponse> {
-        match request.path {
-            "scaling/status" => respond(&status::read(self, request).await?),
-            _ => Err(unknown_route(&request)),
         }
     }
 

@@ -7,9 +7,6 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use serde::Deserialize as _;
-use stead_autoscaler::policy::{self, Policy};
-use stead_autoscaler::settings::Settings;
-use stead_autoscaler::target::{GroupTarget, Target};
 use stead_jobspec::{NoFiles, Source};
 use stead_model::group::ScalingPolicy;
 use stead_model::{Job, JobKey};
@@ -19,6 +16,9 @@ use stead_sys::text::{excerpt, has_extension};
 use stead_view::AutoscalerPolicy;
 
 use super::Nodes;
+use crate::policy::{self, Policy};
+use crate::settings::Settings;
+use crate::target::{GroupTarget, Target};
 
 const MAX_FILES: usize = 256;
 const MAX_FILE_BYTES: u64 = 256 << 10;
@@ -216,7 +216,7 @@ fn parse(contents: &Contents, settings: &Settings) -> Policies {
 }
 
 /// Returns the warnings about the policies of a submitted job.
-pub(in crate::agent) fn warnings(job: &Job, settings: &Settings) -> Vec<String> {
+pub(crate) fn warnings(job: &Job, settings: &Settings) -> Vec<String> {
     let mut warnings = Vec::new();
     for group in &job.task_groups {
         let scaling =

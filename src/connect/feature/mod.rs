@@ -1,4 +1,4 @@
-//! Consul Connect without Envoy.
+//! Consul Connect without Envoy, as a feature of the agent.
 //!
 //! ```text
 //! leader: jobs, services, intentions ──catalog──▶ `node`, in each client's agent ──table──▶ proxy
@@ -8,62 +8,47 @@
 //! The CA and the intentions are records of the `Store`. The leader runs no activity of its own: it
 //! only responds to nodes and to the API.
 
-mod intentions;
 mod leader;
 mod node;
-mod scan;
-mod status;
+mod routes;
 
 use std::sync::Arc;
 
-use stead_http::feature_api::{FeatureRequest, FeatureResponse};
-use stead_http::node_api::NodeApiResult;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use stead_feature::{Context, Feature, Route, StopPhase};
 use tokio::sync::Semaphore;
 
-use super::features::{Context, respond, unknown_route};
-
+/// The Connect services of one agent.
 #[derive(Debug)]
-pub(super) struct Connect {
+pub struct Connect {
     cx: Arc<Context>,
     node: Arc<node::Node>,
     /// Its only permit allows a change of the intentions.
     writer: Semaphore,
 }
 
-impl Connect {
-    pub(super) fn new(cx: &Arc<Context>) -> Arc<Self> {
-        Arc::new(Self { cx: Arc::clone(cx), node: node::Node::new(cx), writer: Semaphore::new(1) })
+impl Feature for Connect {
+    fn routes() -> &'static [Route<Self>] {
+        routes::ALL
     }
 
-    pub(super) fn start(self: &Arc<Self>) {
+    fn start(self: Arc<Self>) {
         self.node.start();
     }
 
-    /// Stops the proxy, after a shutdown has stopped the tasks. Otherwise it keeps running.
-    pub(super) async fn stop_proxy(&self) {
-        self.node.stop_proxy().await;
-    }
-
-    pub(super) async fn serve(
-        self: &Arc<Self>,
-        request: FeatureRequest<'_>,
-    ) -> NodeApiResult<FeatureResponse> {
-        let cx = &self.cx;
-        match (request.method.as_str(), request.path) {
-            ("GET", "connect/status") => respond(&status::read(cx, &request).await?),
-            ("GET", "connect/intentions") => intentions::read(&cx.store()?, &request),
-            ("PUT", "connect/intentions") => {
-                let _permit = self.writer.acquire().await;
-                intentions::put(&cx.store()?, &request).await
+    fn stop(&self, phase: StopPhase) -> BoxFuture<'_, ()> {
+        async move {
+            if phase == StopPhase::AfterTasks {
+                self.node.stop_proxy().await;
             }
-            ("DELETE", "connect/intentions") => {
-                let _permit = self.writer.acquire().await;
-                intentions::delete(&cx.store()?, &request).await
-            }
-            ("GET", "client/connect") => respond(&self.node.status().await),
-            ("PUT", "node-call/connect/catalog") => leader::catalog(&cx.store()?, request).await,
-            ("PUT", "node-call/connect/sign") => leader::sign(&cx.store()?, request).await,
-            _ => Err(unknown_route(&request)),
         }
+        .boxed()
+    }
+}
+
+impl Connect {
+    pub fn new(cx: &Arc<Context>) -> Self {
+        Self { cx: Arc::clone(cx), node: node::Node::new(cx), writer: Semaphore::new(1) }
     }
 }

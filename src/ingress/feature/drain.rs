@@ -14,9 +14,9 @@ use stead_sys::clock;
 use tokio::time::{sleep, timeout};
 
 use super::Ingress;
-use super::controller::Applied;
-use crate::cluster::ingress::may_route;
-use crate::cluster::ingress::rpc::{self, Drain};
+use super::catalog::may_route;
+use super::catalog::rpc::{self, Drain};
+use super::node::controller::Applied;
 
 /// Time for a controller to remove a deregistered allocation from its table.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,4 +1,4 @@
-//! Joins the built-in ingress to the cluster.
+//! The ingress as a feature of the agent.
 //!
 //! ```text
 //! leader's state ──catalog──▶ controller, on each node ──table──▶ proxy process
@@ -7,62 +7,52 @@
 //!     leader: owners of names, certificates
 //! ```
 //!
-//! - `controller` follows the catalog of `cluster::ingress` and drives the node's proxy.
-//! - `leader` runs the cluster-wide work, and `store` writes its variables.
-//! - `certificates` connects the leader to `stead_acme`.
-//! - `client_link` and `drain` make allocations wait for the proxies.
-//! - `api` serves the HTTP routes, `report` collects the nodes' state, and `status` explains it.
-//! - `login` serves routes with a login and the web UI. `access_log` and `metrics` export traffic.
+//! - `catalog` reads everything in the state that routes depend on.
+//! - `leader` runs the cluster-wide work, and `node` drives the node's proxy.
+//! - `drain` makes allocations wait for the proxies, and `report` collects the nodes' state.
 //!
 //! While no route exists, the controller and the leader each wait for a change of jobs or services,
 //! and nothing else runs.
 
-mod access_log;
-mod api;
-mod certificates;
-mod client_link;
-mod controller;
+mod catalog;
 mod drain;
 mod leader;
-mod login;
-mod metrics;
-mod port_warnings;
+mod node;
 mod report;
-mod status;
-mod store;
+mod routes;
 
+use std::ops::Deref;
 use std::sync::Arc;
 
-use stead_client::ClientEndpoint;
-use stead_http::Forwarder;
-use stead_http::node_api::NodeApiError;
-use stead_ingress::Settings;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use stead_feature::{Context, Feature, NodeMethod, Route, StopPhase, Variables};
+use stead_model::acl::INGRESS_NAMESPACE;
+use stead_model::gauge::Gauge;
+use stead_model::{Job, TaskGroup};
 use stead_proxy::Proxy;
+use stead_routes::Settings;
 use stead_server::Server;
-use stead_sys::error::ErrorKind;
-use stead_sys::tasks::{CancellationToken, TaskSet};
+use stead_state::State;
+use stead_sys::tasks::CancellationToken;
 use tokio::sync::{Mutex, Notify, watch};
 
-pub(super) use self::client_link::ClientLink;
-use self::controller::Applied;
-use super::config::Config;
-use super::features::{api_error, now};
-use super::reload::Reloader;
+use self::catalog::may_route;
+pub use self::node::client_link::ClientLink;
+use self::node::controller::{self, Applied};
+pub use self::node::login::Logins;
 
 /// The proxy's directory in the data directory.
-pub(crate) const DIR: &str = "ingress";
+pub const DIR: &str = "ingress";
 
 /// The ingress of one agent.
 #[derive(Debug)]
-pub(crate) struct Ingress {
+pub struct Ingress {
+    cx: Arc<Context>,
     /// The `ingress` block, which a reload replaces.
     settings: watch::Receiver<Arc<Settings>>,
-    server: Option<Server>,
-    node: Option<ClientEndpoint>,
-    /// Reaches other agents, if RPC is enabled.
-    others: Option<Arc<dyn Forwarder>>,
     proxy: Proxy,
-    logins: login::Logins,
+    logins: Logins,
     /// The result of the controller's last table.
     applied: watch::Sender<Applied>,
     /// Makes the controller read the catalog, even if that has not changed.
@@ -73,71 +63,95 @@ pub(crate) struct Ingress {
     controlling: Mutex<()>,
 }
 
-impl Ingress {
+impl Deref for Ingress {
+    type Target = Context;
+
+    fn deref(&self) -> &Context {
+        &self.cx
+    }
+}
+
+impl Feature for Ingress {
+    fn routes() -> &'static [Route<Self>] {
+        routes::ALL
+    }
+
+    fn node_methods(self: Arc<Self>) -> Vec<NodeMethod> {
+        catalog::rpc::methods(&self.cx)
+    }
+
     /// Starts the controller if the agent has a client, and the leader's work if it has a server.
-    pub(super) fn start(
-        config: &Config,
-        server: Option<&Server>,
-        reloader: &Reloader,
-        others: Option<Arc<dyn Forwarder>>,
-        tasks: &TaskSet,
-    ) -> Arc<Self> {
-        let ingress = Arc::new(Self {
-            settings: reloader.ingress.subscribe(),
-            server: server.cloned(),
-            node: reloader.node.clone(),
-            others,
-            proxy: Proxy::new(config.data_dir.join(DIR), "/proc/self/exe"),
-            logins: login::Logins::new(config),
-            applied: watch::Sender::default(),
-            refresh: Notify::new(),
-            stop: tasks.stop_token().child_token(),
-            controlling: Mutex::new(()),
-        });
-        if let Some(node) = ingress.node.clone() {
-            let ingress = Arc::clone(&ingress);
-            tasks.spawn("ingress controller", async move {
+    fn start(self: Arc<Self>) {
+        if let Some(node) = self.node.clone() {
+            let ingress = Arc::clone(&self);
+            self.tasks.spawn("ingress controller", async move {
                 let _running = ingress.controlling.lock().await;
                 ingress.stop.run_until_cancelled(controller::run(&ingress, &node)).await;
             });
         }
-        if let Some(server) = server.cloned() {
-            let ingress = Arc::clone(&ingress);
-            tasks.spawn("ingress leader", async move {
-                ingress.stop.run_until_cancelled(leader::run(&ingress, &server)).await;
-            });
+        self.while_leading("ingress leader", &self, |it, store| {
+            it.stop.run_until_cancelled(leader::lead(it, &store.0)).map(drop).boxed()
+        });
+    }
+
+    fn stop(&self, phase: StopPhase) -> BoxFuture<'_, ()> {
+        async move {
+            if phase == StopPhase::BeforeTasks {
+                self.stop.cancel();
+                let _stopped = self.controlling.lock().await;
+                self.applied.send_replace(Applied::off());
+                self.proxy.stop().await;
+            }
         }
-        ingress
+        .boxed()
     }
 
-    /// Stops the proxy, for a shutdown that stops the tasks. Otherwise the proxy keeps running.
-    pub(super) async fn stop_proxy(&self) {
-        self.stop.cancel();
-        let _stopped = self.controlling.lock().await;
-        self.applied.send_replace(Applied::off());
-        self.proxy.stop().await;
+    fn warnings(&self, job: &Job, state: Option<&State>) -> Vec<String> {
+        let Some((server, state)) = self.server.as_ref().zip(state) else { return Vec::new() };
+        let mut found = self.port_warnings(job, state);
+        found.extend(leader::tag_warnings::warnings(server, state, &self.settings(), job));
+        found
     }
 
-    /// Returns the warnings about the routes of a submitted job.
-    pub(super) fn warnings(
-        &self,
-        state: &stead_state::State,
-        job: &stead_model::Job,
-    ) -> Vec<String> {
-        let check =
-            |server| super::preflight::routes::warnings(server, state, &self.settings(), job);
-        self.server.as_ref().map(check).unwrap_or_default()
+    fn refusal(&self, job: &Job) -> Option<String> {
+        self.port_refusal(job)
+    }
+
+    fn drains(&self, group: &TaskGroup) -> bool {
+        let settings = self.settings();
+        let traefik = settings.traefik.is_some();
+        settings.enabled && group.all_services().all(|service| may_route(&service.tags, traefik))
+    }
+
+    fn gauges(&self) -> BoxFuture<'_, Vec<Gauge>> {
+        self.proxy.status().map(|status| node::metrics::gauges(&status)).boxed()
+    }
+}
+
+impl Ingress {
+    pub fn new(
+        cx: &Arc<Context>,
+        settings: watch::Receiver<Arc<Settings>>,
+        logins: Logins,
+    ) -> Self {
+        Self {
+            cx: Arc::clone(cx),
+            settings,
+            proxy: Proxy::new(cx.config.data_dir.join(DIR), "/proc/self/exe"),
+            logins,
+            applied: watch::Sender::default(),
+            refresh: Notify::new(),
+            stop: cx.tasks.stop_token().child_token(),
+            controlling: Mutex::new(()),
+        }
     }
 
     fn settings(&self) -> Arc<Settings> {
         Arc::clone(&self.settings.borrow())
     }
+}
 
-    /// Returns the server, for a request that the route table sends to one.
-    fn server(&self) -> Result<&Server, NodeApiError> {
-        self.server.as_ref().ok_or_else(|| NodeApiError {
-            kind: ErrorKind::Unavailable,
-            text: "server is not enabled".to_owned(),
-        })
-    }
+/// Returns the variables that hold certificates, keys and the owners of names.
+fn variables(server: &Server) -> Variables<'_> {
+    Variables::new(server, INGRESS_NAMESPACE)
 }

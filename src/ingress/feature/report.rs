@@ -10,13 +10,13 @@ use serde::{Deserialize, Serialize};
 use stead_http::Body;
 use stead_http::middleware::forward::Destination;
 use stead_model::{Index, Node, NodeStatus};
+use stead_network::local_peer::host_addresses;
 use stead_proxy::FailedBackend;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::Ingress;
-use super::controller::Listener;
-use crate::agent::local_peer::host_addresses;
+use super::node::controller::Listener;
 
 /// Maximum wait of a report for a table.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);

@@ -14,13 +14,13 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
 use stead_model::host_volume::HostVolume;
 use stead_model::{Index, JobKey, NodeId};
 use stead_view::{Move, MoveRequest};
 
-use super::constraints::Substitution;
-use crate::agent::features::Store;
+use super::leader::constraints::Substitution;
 
 const PREFIX: &str = "moves/";
 

@@ -1,73 +1,104 @@
-//! Moves data to another node, with the instances of jobs that use it.
+//! Moves as a feature of the agent.
 //!
 //! ```text
-//! api ──▶ plan (selection) ──▶ journal ──▶ run ──▶ copy, jobs, claims
-//!                                                    │ relay, remote
-//!                          source: node ──records──▶ leader ──records──▶ destination: node
+//! routes ──▶ plan (selection) ──▶ journal ──▶ run ──▶ copy, jobs, claims
+//!                                                       │ relay, remote
+//!                             source: node ──records──▶ leader ──records──▶ destination: node
 //! ```
 //!
 //! The leader drives each move and journals its steps, so any leader can end it. `journal` has the
 //! steps. The data travels over the connections that nodes have opened to the servers.
 
-mod api;
-mod claims;
-mod constraints;
-mod copy;
-mod jobs;
 mod journal;
+mod leader;
 mod node;
-mod plan;
 mod protocol;
-mod relay;
-mod remote;
-mod run;
-mod selection;
-mod users;
+mod routes;
 
 use std::collections::BTreeMap;
+use std::ops::Deref;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use futures::FutureExt as _;
+use stead_alert::feature::Alerts;
+use stead_backup::feature::Backups;
+use stead_feature::{Context, Feature, Route, Store};
 use stead_http::node_api::NodeApiResult;
 use stead_model::{JobKey, NodeId};
 use stead_sys::tasks::CancellationToken;
+use stead_update::feature::Updates;
 
-pub(super) use self::api::serve;
 use self::journal::{Journal, Step};
-pub(super) use self::node::{HOLD_PREFIX, serve as serve_node};
-pub(super) use self::run::lead;
-use super::Store;
 
-/// Returns whether an unfinished move includes an instance of the job.
-pub(super) fn is_moving(store: &Store, job: &JobKey) -> NodeApiResult<bool> {
-    let mut active = Journal::list(store)?.into_iter().filter(|journal| journal.step.is_active());
-    Ok(active.any(|journal| journal.instances.iter().any(|instance| instance.job == *job)))
-}
-
-/// Names the data that moves have on `node`, and that the node does not report as a volume: host paths,
-/// copies in progress, and kept copies.
-pub(super) fn data_on(store: &Store, node: &NodeId) -> NodeApiResult<Vec<String>> {
-    let jobs = claims::tied_to(&store.0.state(), node);
-    let mut names: Vec<String> = jobs.iter().map(|job| format!("{job} (moved)")).collect();
-    for Journal { view, step, source, target, .. } in Journal::list(store)? {
-        if (source == *node && step != Step::Done) || (target == *node && step.is_active()) {
-            names.extend(view.volumes.iter().map(|name| format!("{name} (move {})", view.id)));
-        }
-    }
-    Ok(names)
-}
-
-/// The state in memory.
-#[derive(Debug, Default)]
-pub(super) struct Moves {
+/// The moves of one agent.
+#[derive(Debug)]
+pub struct Moves {
+    cx: Arc<Context>,
+    alerts: Arc<Alerts>,
+    backups: Arc<Backups>,
+    updates: Arc<Updates>,
     /// Held while a request checks and writes journals.
     requests: tokio::sync::Mutex<()>,
     /// The moves that this leader drives, by ID. Never held across an await.
     live: Mutex<BTreeMap<String, Arc<Live>>>,
-    node: node::Sessions,
+    sessions: node::Sessions,
+}
+
+impl Deref for Moves {
+    type Target = Context;
+
+    fn deref(&self) -> &Context {
+        &self.cx
+    }
+}
+
+impl Feature for Moves {
+    fn routes() -> &'static [Route<Self>] {
+        routes::ALL
+    }
+
+    fn start(self: Arc<Self>) {
+        self.while_leading("moves", &self, |it, store| leader::lead(it, store).boxed());
+    }
+
+    fn activity(&self, store: &Store, job: &JobKey) -> NodeApiResult<Option<&'static str>> {
+        let mut active = Journal::list(store)?.into_iter().filter(|it| it.step.is_active());
+        let is_moving = active.any(|it| it.instances.iter().any(|instance| instance.job == *job));
+        Ok(is_moving.then_some("the job is moving to another node"))
+    }
+
+    /// Names host paths, copies in progress, and kept copies.
+    fn data_on(&self, store: &Store, node: &NodeId) -> NodeApiResult<Vec<String>> {
+        let jobs = leader::claims::tied_to(&store.0.state(), node);
+        let mut names: Vec<String> = jobs.iter().map(|job| format!("{job} (moved)")).collect();
+        for Journal { view, step, source, target, .. } in Journal::list(store)? {
+            if (source == *node && step != Step::Done) || (target == *node && step.is_active()) {
+                names.extend(view.volumes.iter().map(|name| format!("{name} (move {})", view.id)));
+            }
+        }
+        Ok(names)
+    }
 }
 
 impl Moves {
+    pub fn new(
+        cx: &Arc<Context>,
+        alerts: &Arc<Alerts>,
+        backups: &Arc<Backups>,
+        updates: &Arc<Updates>,
+    ) -> Self {
+        Self {
+            cx: Arc::clone(cx),
+            alerts: Arc::clone(alerts),
+            backups: Arc::clone(backups),
+            updates: Arc::clone(updates),
+            requests: tokio::sync::Mutex::default(),
+            live: Mutex::default(),
+            sessions: node::Sessions::default(),
+        }
+    }
+
     fn live(&self, id: &str) -> Arc<Live> {
         let mut live = self.live.lock().unwrap_or_else(PoisonError::into_inner);
         Arc::clone(live.entry(id.to_owned()).or_default())

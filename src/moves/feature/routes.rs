@@ -1,18 +1,18 @@
-//! Serves `/v1/moves`.
+//! `/v1/moves…` and `/v1/client/moves/…`.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use stead_http::feature_api::{FeatureRequest, FeatureResponse};
+use stead_feature::{Route, Store, decode, fail, respond, routes};
+use stead_http::feature_api::FeatureResponse;
 use stead_http::node_api::NodeApiResult;
+use stead_model::acl::Level::Read;
 use stead_sys::error::ErrorKind;
 use stead_sys::text::excerpt;
 use stead_view::{Move, MoveRequest};
 
 use super::journal::{Journal, Step};
-use super::plan;
-use crate::agent::features::Store;
-use crate::agent::maintenance::{Maintenance, decode, fail, respond, unknown_route};
+use super::leader::plan;
+use super::{Moves, node};
 
 /// Maximum number of moves that are running, or whose old copy is kept.
 const MAX_OPEN_MOVES: usize = 64;
@@ -20,41 +20,48 @@ const MAX_OPEN_MOVES: usize = 64;
 const MAX_ENDED_MOVES: usize = 20;
 const ID_LENGTH: usize = 8;
 
-/// Serves a request.
-pub(in crate::agent::maintenance) async fn serve(
-    cx: &Arc<Maintenance>,
-    request: FeatureRequest<'_>,
-) -> NodeApiResult<FeatureResponse> {
-    let (store, id) = (&cx.store()?, request.param("id"));
-    match (request.method.as_str(), request.path) {
-        ("GET", "moves") if id.is_empty() => {
-            respond(&Journal::list(store)?.iter().map(|it| view(cx, it)).collect::<Vec<_>>())
-        }
-        ("GET", "moves") => respond(&[view(cx, &find(store, id)?)]),
-        ("PUT", "moves") => respond(&start(cx, store, &decode(request.body)?).await?),
-        ("PUT", "moves/cancel") => respond(&cancel(cx, store, id)?),
-        ("PUT", "moves/discard") => {
-            let _lock = cx.moves.requests.lock().await;
-            let mut journal = find(store, id)?;
-            if journal.step != Step::Kept {
-                return Err(fail(ErrorKind::Conflict, format!("move {id} keeps no old copy")));
-            }
-            journal.step = Step::Discard;
-            journal.save(store).await?;
-            respond(&view(cx, &journal))
-        }
-        _ => Err(unknown_route(&request)),
+pub(super) const ALL: &[Route<Moves>] = routes! { |cx: Moves, r|
+    Get "moves", Operator(Read), Leader => respond(&list(cx, &cx.store()?, r.param("id"))?);
+    Put "moves", Management, Leader => respond(&start(cx, &cx.store()?, &decode(r.body)?).await?);
+    Put "moves/cancel", Management, Leader => respond(&cancel(cx, &cx.store()?, r.param("id"))?);
+    Put "moves/discard", Management, Leader
+        => respond(&discard(cx, &cx.store()?, r.param("id")).await?);
+    Put "client/moves/call", Management, Node
+        => node::call(cx, decode(r.body)?).await.map(FeatureResponse::Json);
+    Put "client/moves/pass", Management, Node => {
+        let messages = cx.sessions.worker(r.param("id"))?.pass(r.param("final") == "true").await?;
+        Ok(FeatureResponse::Stream("application/octet-stream", messages))
+    };
+    Put "client/moves/write", Management, Node
+        => respond(&cx.sessions.worker(r.param("id"))?.write(r.body).await?);
+};
+
+/// Returns the move with this ID, or all moves if it is empty.
+fn list(cx: &Moves, store: &Store, id: &str) -> NodeApiResult<Vec<Move>> {
+    let journals = if id.is_empty() { Journal::list(store)? } else { vec![find(store, id)?] };
+    Ok(journals.iter().map(|journal| view(cx, journal)).collect())
+}
+
+/// Deletes the old copy that a move has kept.
+async fn discard(cx: &Moves, store: &Store, id: &str) -> NodeApiResult<Move> {
+    let _lock = cx.requests.lock().await;
+    let mut journal = find(store, id)?;
+    if journal.step != Step::Kept {
+        return Err(fail(ErrorKind::Conflict, format!("move {id} keeps no old copy")));
     }
+    journal.step = Step::Discard;
+    journal.save(store).await?;
+    Ok(view(cx, &journal))
 }
 
 /// Undoes a move before its commit, or else stops its wait for a node that was removed.
-fn cancel(cx: &Maintenance, store: &Store, id: &str) -> NodeApiResult<Move> {
+fn cancel(cx: &Moves, store: &Store, id: &str) -> NodeApiResult<Move> {
     let (journal, state) = (find(store, id)?, store.0.state());
     let lacks_node = state.node(&journal.source).is_none() || state.node(&journal.target).is_none();
     if matches!(journal.step, Step::Queued | Step::Copy) {
-        cx.moves.live(id).cancel.cancel();
+        cx.live(id).cancel.cancel();
     } else if journal.step.is_active() && lacks_node {
-        let live = cx.moves.live(id);
+        let live = cx.live(id);
         live.is_abandoned.store(true, Ordering::Relaxed);
         live.update(|progress| progress.is_waiting = false);
     } else {
@@ -73,10 +80,10 @@ fn find(store: &Store, id: &str) -> NodeApiResult<Journal> {
 }
 
 /// Adds the progress. A move shows its result early if the cleanup has to wait for a node.
-fn view(cx: &Maintenance, journal: &Journal) -> Move {
+fn view(cx: &Moves, journal: &Journal) -> Move {
     let mut view = journal.view.clone();
     if journal.step.is_active() {
-        let progress = cx.moves.live(&view.id).update(|progress| progress.clone());
+        let progress = cx.live(&view.id).update(|progress| progress.clone());
         if !progress.is_waiting {
             Move::RUNNING.clone_into(&mut view.status);
         }
@@ -86,12 +93,8 @@ fn view(cx: &Maintenance, journal: &Journal) -> Move {
     view
 }
 
-async fn start(
-    cx: &Maintenance,
-    store: &Store,
-    request: &MoveRequest,
-) -> NodeApiResult<Option<Move>> {
-    let _lock = cx.moves.requests.lock().await;
+async fn start(cx: &Moves, store: &Store, request: &MoveRequest) -> NodeApiResult<Option<Move>> {
+    let _lock = cx.requests.lock().await;
     let (ended, open): (Vec<_>, Vec<_>) =
         Journal::list(store)?.into_iter().partition(|journal| journal.step == Step::Done);
     let busy = |other: &Journal| {
@@ -130,7 +133,7 @@ async fn start(
     }
     journal.view.id = stead_sys::ids::uuid().chars().take(ID_LENGTH).collect();
     Move::RUNNING.clone_into(&mut journal.view.status);
-    cx.moves.live(&journal.view.id).is_requested.store(true, Ordering::Relaxed);
+    cx.live(&journal.view.id).is_requested.store(true, Ordering::Relaxed);
     journal.save(store).await?;
     Ok(Some(journal.view))
 }

@@ -1,10 +1,10 @@
 //! Checks that the configured Consul agent is reachable, accepts the token and has a leader.
 
+use stead_config::Config;
 use stead_consul::{Client, Error};
 use stead_model::consul::Query;
 
 use super::checks::{Finding, Severity};
-use crate::agent::config::Config;
 
 /// Returns `None` if the agent uses the built-in catalog.
 pub(super) fn finding(config: &Config) -> Option<Finding> {

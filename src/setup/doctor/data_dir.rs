@@ -1,8 +1,9 @@
 //! Checks the databases and key files in the data directory.
 
+use stead_config::Config;
+
 use super::checks::{Finding, Severity};
 use crate::agent;
-use crate::agent::config::Config;
 
 /// Returns a finding for each damaged or missing file. Needs root.
 pub(super) fn findings(config: &Config) -> Vec<Finding> {

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use stead_client::journal;
+use stead_config::Config;
 use stead_model::exposure::is_public;
 use stead_network::audit::{self, PublicPort};
 use stead_network::port_owner::{self, PortOwnerInfo};
 use stead_network::types::Protocol;
 
 use super::checks::{Finding, Severity};
-use crate::agent::config::Config;
 
 const CHECK: &str = "internet";
 

@@ -1,10 +1,10 @@
 //! Finds the firewalls that drop the traffic of tasks in bridge mode.
 
+use stead_config::Config;
 use stead_network::{audit, dns, firewall, rules};
 use stead_sys::command::command;
 
 use super::checks::{Finding, Severity, tables_dropping_forwarded};
-use crate::agent::config::Config;
 
 /// The output of the firewall tools.
 #[derive(Debug, Default)]

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use stead_ingress::table::EntryPoint;
+use stead_config::Config;
 use stead_network::audit;
 use stead_network::port_owner::{self, PortOwnerInfo};
 use stead_network::types::Protocol;
 use stead_proxy::Proxy;
+use stead_routes::table::EntryPoint;
 
 use super::checks::{Finding, Severity};
 use super::{exposure, firewall};
-use crate::agent::config::Config;
 
 const CHECK: &str = "ingress";
 
@@ -48,7 +48,7 @@ pub(super) fn has_port(config: &Config, port: u16) -> bool {
 }
 
 fn is_running(config: &Config) -> bool {
-    Proxy::new(config.data_dir.join(crate::agent::INGRESS_DIR), "").exists()
+    Proxy::new(config.data_dir.join(stead_ingress::feature::DIR), "").exists()
 }
 
 fn finding(found: String, cure: Option<String>) -> Finding {

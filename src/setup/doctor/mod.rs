@@ -19,9 +19,9 @@ use std::process::ExitCode;
 
 pub use checks::{Finding, Severity};
 
-use crate::agent::config::Config;
 use crate::agent::doctor::{Request, TIMEOUT_SECS};
 use crate::agent::{Options, run};
+use stead_config::Config;
 
 #[doc(hidden)]
 pub use crate::agent::doctor::VERB;

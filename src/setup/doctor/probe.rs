@@ -9,6 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use stead_config::Config;
 use stead_network::port_owner::{self, PortOwnerInfo};
 use stead_network::types::Protocol;
 use stead_sys::clock::monotonic;
@@ -17,7 +18,6 @@ use stead_sys::open_files::OpenFiles;
 
 use super::checks::{Facts, PortUse};
 use crate::agent;
-use crate::agent::config::Config;
 use crate::agent::doctor::Request;
 use crate::setup::plan::DATA;
 

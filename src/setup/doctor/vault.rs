@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use stead_config::Config;
 use stead_sys::error;
 use stead_vault::{Client, Health};
 
 use super::checks::{Finding, Severity};
-use crate::agent::config::Config;
 
 /// Time that the server has to respond.
 const TIMEOUT: Duration = Duration::from_secs(5);

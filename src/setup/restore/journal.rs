@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
+use stead_backup::feature::RestoredState;
 use stead_sys::fs::write_atomic;
 
 use crate::agent::recovery::JOURNAL;
-use crate::agent::recovery::scratch::Restored;
 
 /// Name of the journal from the commit until the service has started.
 const COMMITTED: &str = "restore-committed.json";
@@ -34,7 +34,7 @@ pub(crate) struct Journal {
     pub replaced: BTreeSet<PathBuf>,
     /// Paths that have been restored.
     pub completed: BTreeSet<PathBuf>,
-    pub state: Option<Restored>,
+    pub state: Option<RestoredState>,
 }
 
 impl Journal {

@@ -27,10 +27,10 @@ pub(crate) use self::aside::{has_data, is_system_path};
 pub(crate) use self::download::Download;
 pub(crate) use self::journal::Journal;
 use super::plan::CONFIG_DIR;
-use crate::agent::config::Config;
 use crate::agent::recovery::adapt::Adapted;
 use crate::agent::recovery::host::Staged;
 use crate::agent::recovery::{JOURNAL, LOCK, scratch};
+use stead_config::Config;
 
 /// Describes the jobs, variables and volumes that an agent has stored in `data_dir`. A new
 /// installation has none. Directories that contain one of `ignored` do not count.

@@ -2,15 +2,14 @@
 
 use stead_http::feature_api::JobOrigin;
 use stead_model::Job;
-use stead_update::record::{Journal, Phase};
-use stead_update::{policy, spec};
 
-use super::{JOURNAL, read_record};
-use crate::agent::maintenance::Maintenance;
+use super::{JOURNAL, Updates, read_record};
+use crate::record::{Journal, Phase};
+use crate::{policy, spec};
 
 /// Gives `job` the recorded digests. Returns warnings, or the reasons to refuse the job.
-pub(in crate::agent::maintenance) fn pin_images(
-    cx: &Maintenance,
+pub(crate) fn pin_images(
+    cx: &Updates,
     job: &mut Job,
     origin: JobOrigin,
 ) -> Result<Vec<String>, Vec<String>> {

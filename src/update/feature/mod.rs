@@ -1,44 +1,43 @@
-//! Automatic image updates. `stead_update` has the decisions.
+//! Automatic image updates as a feature of the agent.
 //!
-//! - `schedule` is the leader's loop. It alone writes the records.
-//! - `check` queries the registries, through `images` on a node of the job.
-//! - `run` performs the journaled steps of one update, with `jobs` and `snapshot`.
-//! - `api` serves the routes, and `admission` adjusts submitted jobs.
+//! `leader` schedules and performs them, `node` queries registries and pulls images, and `admission`
+//! adjusts submitted jobs.
 
 mod admission;
-mod api;
-mod check;
-mod images;
-mod jobs;
-mod run;
-mod schedule;
-mod snapshot;
+mod leader;
+mod node;
+mod routes;
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::ops::Deref;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use futures::FutureExt as _;
+use stead_alert::feature::Alerts;
+use stead_backup::feature::Backups;
+use stead_feature::{Context, Feature, Route, Store};
+use stead_http::feature_api::JobOrigin;
 use stead_http::node_api::NodeApiResult;
 use stead_image::{Digest, Image};
-use stead_model::{JobKey, Timestamp};
+use stead_model::{Job, JobKey, Timestamp};
 use stead_sys::clock;
-use stead_update::record::{Journal, Record};
-use stead_update::status::Checks;
 use tokio::sync::Notify;
 
-pub(super) use self::admission::pin_images;
-pub(super) use self::api::serve;
-pub(super) use self::images::{pull_image, release_images};
-pub(super) use self::schedule::lead;
-use super::Store;
+pub use self::node::{pull_image, release_images};
+use crate::record::{Journal, Record};
+use crate::status::Checks;
 
 /// The variable with the journal. It exists while an update is in progress.
 const JOURNAL: &str = "updates/journal";
 /// The prefix of the variables with the jobs' records.
 const RECORDS: &str = "updates/jobs/";
 
-/// The state in memory.
-#[derive(Debug, Default)]
-pub(super) struct Updates {
+/// The image updates of one agent.
+#[derive(Debug)]
+pub struct Updates {
+    cx: Arc<Context>,
+    alerts: Arc<Alerts>,
+    backups: Arc<Backups>,
     /// The leader's latest checks. Never held across an await.
     checks: Mutex<BTreeMap<JobKey, Checks>>,
     /// Held while a journal is created, so that only one update starts.
@@ -49,7 +48,46 @@ pub(super) struct Updates {
     held: Mutex<Vec<Image>>,
 }
 
+impl Deref for Updates {
+    type Target = Context;
+
+    fn deref(&self) -> &Context {
+        &self.cx
+    }
+}
+
+impl Feature for Updates {
+    fn routes() -> &'static [Route<Self>] {
+        routes::ALL
+    }
+
+    fn start(self: Arc<Self>) {
+        self.while_leading("image updates", &self, |it, store| leader::lead(it, store).boxed());
+    }
+
+    fn admit(&self, job: &mut Job, origin: JobOrigin) -> Result<Vec<String>, Vec<String>> {
+        admission::pin_images(self, job, origin)
+    }
+
+    fn activity(&self, store: &Store, job: &JobKey) -> NodeApiResult<Option<&'static str>> {
+        let journal = store.get::<Journal>(JOURNAL)?.filter(|journal| journal.key() == *job);
+        Ok(journal.map(|_| "an image update of the job is in progress"))
+    }
+}
+
 impl Updates {
+    pub fn new(cx: &Arc<Context>, alerts: &Arc<Alerts>, backups: &Arc<Backups>) -> Self {
+        Self {
+            cx: Arc::clone(cx),
+            alerts: Arc::clone(alerts),
+            backups: Arc::clone(backups),
+            checks: Mutex::default(),
+            starting: tokio::sync::Mutex::default(),
+            requested: Notify::new(),
+            held: Mutex::default(),
+        }
+    }
+
     fn checks(&self) -> MutexGuard<'_, BTreeMap<JobKey, Checks>> {
         self.checks.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -57,11 +95,6 @@ impl Updates {
     fn held(&self) -> MutexGuard<'_, Vec<Image>> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// Returns whether an update of the job is in progress.
-pub(super) fn is_updating(store: &Store, job: &JobKey) -> NodeApiResult<bool> {
-    Ok(store.get::<Journal>(JOURNAL)?.is_some_and(|journal| journal.key() == *job))
 }
 
 fn now() -> Timestamp {

@@ -8,17 +8,17 @@ use http::Method;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-use stead_http::feature_api::{FeatureRequest, FeatureResponse};
+use stead_feature::calls::{json_body, read_json};
+use stead_feature::{decode, fail};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_image::{Auth, Digest, ImageError, Name, Progress, Reference, Request, Store};
 use stead_model::bind_mount::items;
 use stead_model::{AllocId, Node, Task};
 use stead_sys::error::{self, ErrorKind};
-use stead_update::spec::{self, ImageName};
-use stead_update::version::{self, Follow};
 
-use crate::agent::maintenance::calls::{json_body, read_json};
-use crate::agent::maintenance::{Maintenance, decode, fail, respond, unknown_route};
+use super::Updates;
+use crate::spec::{self, ImageName};
+use crate::version::{self, Follow};
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(45);
 const PULL_TIMEOUT: Duration = Duration::from_hours(1);
@@ -50,7 +50,7 @@ pub(super) struct Found {
 
 /// Returns the newest image that a task follows.
 pub(super) async fn check(
-    cx: &Maintenance,
+    cx: &Updates,
     node: &Arc<Node>,
     source: Source,
     follow: &Follow,
@@ -60,7 +60,7 @@ pub(super) async fn check(
 
 /// Pulls `images` for a task, and keeps them on the node until [`release`].
 pub(super) async fn hold(
-    cx: &Maintenance,
+    cx: &Updates,
     node: &Arc<Node>,
     source: Source,
     images: Vec<String>,
@@ -69,17 +69,13 @@ pub(super) async fn hold(
 }
 
 /// Lets the node remove the images of [`hold`] that no task uses.
-pub(super) async fn release(cx: &Maintenance, node: &Arc<Node>) -> NodeApiResult<()> {
+pub(super) async fn release(cx: &Updates, node: &Arc<Node>) -> NodeApiResult<()> {
     call(cx, node, "release", &(), RELEASE_TIMEOUT).await
 }
 
 /// Pulls the image of a task that is about to run on `node`, and keeps it until [`release_images`].
 /// Skips an image that is not in a registry, or whose name or credentials only a task can expand.
-pub(in crate::agent::maintenance) async fn pull_image(
-    cx: &Maintenance,
-    node: &Arc<Node>,
-    task: &Task,
-) -> NodeApiResult<()> {
+pub async fn pull_image(cx: &Updates, node: &Arc<Node>, task: &Task) -> NodeApiResult<()> {
     let auth = task.config.iter().flatten().filter(|(key, _)| *key == "auth");
     let config: Map<String, Value> =
         auth.map(|(key, value)| (key.clone(), value.clone())).collect();
@@ -95,12 +91,12 @@ pub(in crate::agent::maintenance) async fn pull_image(
 }
 
 /// Like [`release`]. After a failure, the node keeps the images until its next update.
-pub(in crate::agent::maintenance) async fn release_images(cx: &Maintenance, node: &Arc<Node>) {
+pub async fn release_images(cx: &Updates, node: &Arc<Node>) {
     release(cx, node).await.unwrap_or_default();
 }
 
 async fn call<T: DeserializeOwned>(
-    cx: &Maintenance,
+    cx: &Updates,
     node: &Arc<Node>,
     action: &str,
     body: &(impl Serialize + Sync),
@@ -115,42 +111,36 @@ async fn call<T: DeserializeOwned>(
     })
 }
 
-/// Serves `PUT /v1/client/updates/*`.
-pub(super) async fn serve(
-    cx: &Maintenance,
-    request: FeatureRequest<'_>,
-) -> NodeApiResult<FeatureResponse> {
-    let store = cx.node()?.images();
-    let store = store.ok_or_else(|| fail(ErrorKind::Unavailable, "the node has no image store"))?;
-    match request.path {
-        "client/updates/check" => {
-            let (source, follow): (Source, String) = decode(request.body)?;
-            let follow: Follow = follow.parse().map_err(|cause| invalid(&cause))?;
-            let mut access = Access::of(cx, &source).await?;
-            let mut found = access.find(store, &source.image, &follow).await;
-            if access.falls_back(found.as_ref().err()) {
-                found = access.find(store, &source.image, &follow).await;
-            }
-            respond(&found?)
-        }
-        "client/updates/hold" => {
-            let (source, images): (Source, Vec<String>) = decode(request.body)?;
-            let mut access = Access::of(cx, &source).await?;
-            for image in &images {
-                let mut held = access.hold(cx, store, image).await;
-                if access.falls_back(held.as_ref().err()) {
-                    held = access.hold(cx, store, image).await;
-                }
-                held?;
-            }
-            respond(&())
-        }
-        "client/updates/release" => {
-            cx.updates.held().clear();
-            respond(&())
-        }
-        _ => Err(unknown_route(&request)),
+/// Serves [`check`].
+pub(super) async fn serve_check(cx: &Updates, body: &[u8]) -> NodeApiResult<Found> {
+    let store = image_store(cx)?;
+    let (source, follow): (Source, String) = decode(body)?;
+    let follow: Follow = follow.parse().map_err(|cause| invalid(&cause))?;
+    let mut access = Access::of(cx, &source).await?;
+    let found = access.find(store, &source.image, &follow).await;
+    if access.falls_back(found.as_ref().err()) {
+        return access.find(store, &source.image, &follow).await;
     }
+    found
+}
+
+/// Serves [`hold`].
+pub(super) async fn serve_hold(cx: &Updates, body: &[u8]) -> NodeApiResult<()> {
+    let store = image_store(cx)?;
+    let (source, images): (Source, Vec<String>) = decode(body)?;
+    let mut access = Access::of(cx, &source).await?;
+    for image in &images {
+        let mut held = access.hold(cx, store, image).await;
+        if access.falls_back(held.as_ref().err()) {
+            held = access.hold(cx, store, image).await;
+        }
+        held?;
+    }
+    Ok(())
+}
+
+fn image_store(cx: &Updates) -> NodeApiResult<&Store> {
+    cx.node()?.images().ok_or_else(|| fail(ErrorKind::Unavailable, "the node has no image store"))
 }
 
 fn invalid(cause: &(dyn std::error::Error + 'static)) -> NodeApiError {
@@ -178,7 +168,7 @@ struct Access {
 }
 
 impl Access {
-    async fn of(cx: &Maintenance, source: &Source) -> NodeApiResult<Self> {
+    async fn of(cx: &Updates, source: &Source) -> NodeApiResult<Self> {
         let mut request = Request::new(Reference::Registry(registry_name(&source.image)?));
         let node = cx.node()?;
         if node.alloc(source.alloc.as_str()).is_err() {
@@ -234,7 +224,7 @@ impl Access {
         })
     }
 
-    async fn hold(&self, cx: &Maintenance, store: &Store, image: &str) -> NodeApiResult<()> {
+    async fn hold(&self, cx: &Updates, store: &Store, image: &str) -> NodeApiResult<()> {
         let reference = Reference::Registry(registry_name(image)?);
         let request = Request { reference, ..self.request.clone() };
         store.pin(&self.request, &request).await.map_err(|cause| failed(&cause))?;
@@ -242,7 +232,7 @@ impl Access {
         let pulled = pulled.map_err(|cause| failed(&cause))?;
         // Makes it eligible for removal, in case no task ever runs it.
         store.note_task(&pulled);
-        let mut held = cx.updates.held();
+        let mut held = cx.held();
         held.retain(|known| known.id != pulled.id);
         held.push(pulled);
         Ok(())

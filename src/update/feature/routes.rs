@@ -2,66 +2,66 @@
 
 use std::sync::Arc;
 
+use stead_feature::{Route, Store, decode_or_default, fail, respond, routes};
 use stead_http::feature_api::{FeatureRequest, FeatureResponse};
 use stead_http::node_api::NodeApiResult;
-use stead_model::acl::{Capability, Permission};
+use stead_model::acl::Capability::{ReadJob, SubmitJob};
+use stead_model::acl::Permission;
 use stead_model::{Job, JobKey, Timestamp};
 use stead_sys::error::ErrorKind;
-use stead_update::policy::Mode;
-use stead_update::record::{Journal, Phase, Record};
-use stead_update::spec;
-use stead_update::status::Subject;
 use stead_view::{ImageStatus, ImageUpdates, UpdateRequest, UpdateRun};
 
-use super::{JOURNAL, RECORDS, check, images, now, read_record, record_path, run};
-use crate::agent::maintenance::{Maintenance, Store, decode, fail, respond, unknown_route};
+use super::leader::{check, run};
+use super::{JOURNAL, RECORDS, Updates, node, now, read_record, record_path};
+use crate::policy::Mode;
+use crate::record::{Journal, Phase, Record};
+use crate::spec;
+use crate::status::Subject;
 
 /// Maximum number of updates in a response.
 const MAX_HISTORY: usize = 100;
 
-/// Serves a request.
-pub(in crate::agent::maintenance) async fn serve(
-    cx: &Arc<Maintenance>,
-    request: FeatureRequest<'_>,
-) -> NodeApiResult<FeatureResponse> {
-    if request.path.starts_with("client/") {
-        return images::serve(cx, request).await;
+pub(super) const ALL: &[Route<Updates>] = routes! { |cx: Updates, r|
+    Get "updates", Namespace(&[ReadJob]), Leader
+        => respond(&list(cx, &cx.store()?, r, r.param("job"))?);
+    Put "updates/check", Namespace(&[SubmitJob]), Leader => serve_check(cx, r).await;
+    Put "updates/apply", Namespace(&[SubmitJob]), Leader => serve_apply(cx, r).await;
+    Put "client/updates/check", Management, Node => respond(&node::serve_check(cx, r.body).await?);
+    Put "client/updates/hold", Management, Node => respond(&node::serve_hold(cx, r.body).await?);
+    Put "client/updates/release", Management, Node => {
+        cx.held().clear();
+        respond(&())
+    };
+};
+
+async fn serve_check(cx: &Updates, request: FeatureRequest<'_>) -> NodeApiResult<FeatureResponse> {
+    let (store, body): (_, UpdateRequest) = (cx.store()?, decode_or_default(request.body)?);
+    let jobs = selected(&store, request, &body.job_id);
+    let mut subjects = Vec::new();
+    for job in &jobs {
+        subjects.extend(Subject::all(job).into_iter().map(|subject| (&**job, subject)));
     }
-    let store = cx.store()?;
-    if request.path == "updates" {
-        return respond(&list(cx, &store, request, request.param("job"))?);
+    check::run(cx, &store, &subjects).await;
+    cx.requested.notify_one();
+    respond(&list(cx, &store, request, &body.job_id)?)
+}
+
+async fn serve_apply(cx: &Updates, request: FeatureRequest<'_>) -> NodeApiResult<FeatureResponse> {
+    let (store, body): (_, UpdateRequest) = (cx.store()?, decode_or_default(request.body)?);
+    let namespace = Some(request.param("namespace")).filter(|name| !name.is_empty());
+    let key = JobKey::new(namespace.unwrap_or("default"), body.job_id.as_str());
+    if !request.allows(Permission::In(&key.namespace, &[SubmitJob])) {
+        return Err(fail(ErrorKind::Denied, "Permission denied"));
     }
-    let body: UpdateRequest =
-        if request.body.is_empty() { UpdateRequest::default() } else { decode(request.body)? };
-    match request.path {
-        "updates/check" => {
-            let jobs = selected(&store, request, &body.job_id);
-            let mut subjects = Vec::new();
-            for job in &jobs {
-                subjects.extend(Subject::all(job).into_iter().map(|subject| (&**job, subject)));
-            }
-            check::run(cx, &store, &subjects).await;
-            cx.updates.requested.notify_one();
-            respond(&list(cx, &store, request, &body.job_id)?)
-        }
-        "updates/apply" => {
-            let namespace = Some(request.param("namespace")).filter(|name| !name.is_empty());
-            let key = JobKey::new(namespace.unwrap_or("default"), body.job_id.as_str());
-            if !request.allows(Permission::In(&key.namespace, &[Capability::SubmitJob])) {
-                return Err(fail(ErrorKind::Denied, "Permission denied"));
-            }
-            let job = store.0.state().job(&key).cloned();
-            let job = job.ok_or_else(|| fail(ErrorKind::NotFound, "job not found"))?;
-            if let Some(reason) = request.refusal(&job) {
-                return Err(fail(ErrorKind::Denied, reason));
-            }
-            if request.param("rollback") == "true" {
-                return respond(&roll_back(cx, &store, &job).await?);
-            }
-            respond(&apply(cx, &store, &job).await?)
-        }
-        _ => Err(unknown_route(&request)),
+    let job = store.0.state().job(&key).cloned();
+    let job = job.ok_or_else(|| fail(ErrorKind::NotFound, "job not found"))?;
+    if let Some(reason) = request.refusal(&job) {
+        return Err(fail(ErrorKind::Denied, reason));
     }
+    if request.param("rollback") == "true" {
+        return respond(&roll_back(cx, &store, &job).await?);
+    }
+    respond(&apply(cx, &store, &job).await?)
 }
 
 /// Returns the jobs whose images the caller may see. An empty `id` selects all.
@@ -75,7 +75,7 @@ fn selected(store: &Store, request: FeatureRequest<'_>, id: &str) -> Vec<Arc<Job
 }
 
 fn list(
-    cx: &Maintenance,
+    cx: &Updates,
     store: &Store,
     request: FeatureRequest<'_>,
     id: &str,
@@ -122,7 +122,7 @@ fn reported(journal: &Journal) -> UpdateRun {
 
 /// Starts an update of the tasks that have opted in, or of all tasks if none has. Without a newer
 /// image, returns an applied update without changes.
-async fn apply(cx: &Maintenance, store: &Store, job: &Job) -> NodeApiResult<UpdateRun> {
+async fn apply(cx: &Updates, store: &Store, job: &Job) -> NodeApiResult<UpdateRun> {
     if !spec::is_updatable(job) {
         let text = "only a service, system, periodic or parameterized job that is not stopped can \
                     be updated";
@@ -151,7 +151,7 @@ async fn apply(cx: &Maintenance, store: &Store, job: &Job) -> NodeApiResult<Upda
 }
 
 /// Starts the rollback of an interrupted update whose snapshot was kept.
-async fn roll_back(cx: &Maintenance, store: &Store, job: &Job) -> NodeApiResult<UpdateRun> {
+async fn roll_back(cx: &Updates, store: &Store, job: &Job) -> NodeApiResult<UpdateRun> {
     let Some(kept) = read_record(store, &job.key())?.kept else {
         let text = "the job has no snapshot of an interrupted update; hint: `stead job revert` \
                     restores an image, and `stead backup restore` restores data";

@@ -4,12 +4,13 @@
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use stead_alert::config::{Channel, Heartbeat};
-use stead_alert::message::Message;
-use stead_alert::send::{self, HeartbeatClient};
+use stead_feature::{Store, now};
 use stead_sys::tasks::CancellationToken;
 
-use super::{Maintenance, Store, now};
+use crate::config::{Channel, Heartbeat};
+use crate::feature::Alerts;
+use crate::message::Message;
+use crate::send::{self, HeartbeatClient};
 
 /// Longest time for which a loop trusts the wall clock.
 const MAX_SLEEP_SECONDS: u64 = 60;
@@ -18,19 +19,19 @@ const HEARTBEAT_RETRY_SECONDS: u64 = 10;
 
 /// The result of the heartbeats that this agent has sent.
 #[derive(Debug, Clone, Default)]
-pub(super) struct LastPing {
+pub(crate) struct LastPing {
     pub success: i64,
     pub error: String,
 }
 
 /// Delivers the alerts of a channel until `outdated` is cancelled.
-pub(super) async fn channel(
-    cx: &Maintenance,
+pub(crate) async fn channel(
+    cx: &Alerts,
     store: &Store,
     channel: &Channel,
     outdated: &CancellationToken,
 ) {
-    let (journal, name) = (&cx.alerts.journal, channel.name.as_str());
+    let (journal, name) = (&cx.journal, channel.name.as_str());
     let mut changes = journal.subscribe();
     while !outdated.is_cancelled() {
         let time = now();
@@ -52,7 +53,7 @@ pub(super) async fn channel(
 }
 
 /// Sends a message once, and returns the error.
-pub(super) async fn attempt(channel: &Channel, message: &Message) -> Option<String> {
+pub(crate) async fn attempt(channel: &Channel, message: &Message) -> Option<String> {
     let (name, title) = (channel.name.as_str(), message.title.as_str());
     let error = send::send(channel, message).await.err().map(|error| error.to_string());
     if let Some(error) = &error {
@@ -64,7 +65,7 @@ pub(super) async fn attempt(channel: &Channel, message: &Message) -> Option<Stri
 }
 
 /// Sends heartbeats while this server has a quorum.
-pub(super) async fn heartbeat(cx: &Maintenance, store: &Store, heartbeat: Option<&Heartbeat>) {
+pub(crate) async fn heartbeat(cx: &Alerts, store: &Store, heartbeat: Option<&Heartbeat>) {
     let Some(heartbeat) = heartbeat else { return };
     let (mut client, stop) = (HeartbeatClient::default(), cx.tasks.stop_token());
     while !stop.is_cancelled() {
@@ -75,13 +76,13 @@ pub(super) async fn heartbeat(cx: &Maintenance, store: &Store, heartbeat: Option
 }
 
 /// Sends one heartbeat, records the result, and returns the error.
-pub(super) async fn ping(
-    cx: &Maintenance,
+pub(crate) async fn ping(
+    cx: &Alerts,
     client: &mut HeartbeatClient,
     heartbeat: &Heartbeat,
 ) -> Option<String> {
     let error = client.ping(heartbeat).await.err().map(|error| error.to_string());
-    let mut last = cx.alerts.heartbeat.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut last = cx.heartbeat.lock().unwrap_or_else(PoisonError::into_inner);
     match &error {
         Some(error) if last.error.is_empty() => {
             tracing::warn!(%error, "failed to send a heartbeat");

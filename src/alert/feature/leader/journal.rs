@@ -5,19 +5,20 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use stead_alert::ledger::Ledger;
+use stead_feature::Store;
 use stead_sys::clock;
 use tokio::sync::watch;
 
-use super::{STORE_RETRY, Store, read_config};
+use crate::feature::{STORE_RETRY, read_config};
+use crate::ledger::Ledger;
 
-pub(super) const LEDGER_PATH: &str = "alerts/ledger";
+pub(crate) const LEDGER_PATH: &str = "alerts/ledger";
 /// Time for which deliveries wait for a failing write if another server can become the leader. That
 /// server would not know of the deliveries, and would repeat them.
 const HANDOVER_WAIT: Duration = Duration::from_mins(1);
 
 #[derive(Debug, Default)]
-pub(super) struct Journal {
+pub(crate) struct Journal {
     cache: Mutex<Option<Cache>>,
     /// Held during a write, so that an older ledger cannot overwrite a newer one.
     writing: tokio::sync::Mutex<()>,
@@ -38,7 +39,7 @@ struct Cache {
 impl Journal {
     /// Reads or changes the ledger in memory. Returns `None` if this server does not lead, no
     /// channel exists, or the store is not readable.
-    pub(super) fn edit<T>(&self, store: &Store, work: impl FnOnce(&mut Ledger) -> T) -> Option<T> {
+    pub(crate) fn edit<T>(&self, store: &Store, work: impl FnOnce(&mut Ledger) -> T) -> Option<T> {
         let term = store.0.raft().leadership().borrow().term()?;
         let mut slot = self.lock();
         let config = read_config(store).ok()?;
@@ -65,7 +66,7 @@ impl Journal {
     }
 
     /// Stores the changes, and returns whether that succeeded.
-    pub(super) async fn save(&self, store: &Store) -> bool {
+    pub(crate) async fn save(&self, store: &Store) -> bool {
         let _writing = self.writing.lock().await;
         let term = store.0.raft().leadership().borrow().term();
         let is_due = |cache: &&Cache| Some(cache.term) == term && cache.unsaved_since.is_some();
@@ -83,7 +84,7 @@ impl Journal {
     }
 
     /// Stores every change, and retries failed writes.
-    pub(super) async fn keep_saved(&self, store: &Store) {
+    pub(crate) async fn keep_saved(&self, store: &Store) {
         let mut changes = self.subscribe();
         loop {
             if !self.save(store).await {
@@ -95,7 +96,7 @@ impl Journal {
     }
 
     /// Returns whether a delivery now would not be repeated by another leader.
-    pub(super) fn may_deliver(&self, store: &Store) -> bool {
+    pub(crate) fn may_deliver(&self, store: &Store) -> bool {
         let unsaved_since = self.lock().as_ref().and_then(|cache| cache.unsaved_since);
         let raft = store.0.raft();
         let voters = raft.members().iter().filter(|it| it.role == stead_raft::Role::Voter).count();
@@ -103,11 +104,11 @@ impl Journal {
     }
 
     /// Discards the ledger in memory.
-    pub(super) fn clear(&self) {
+    pub(crate) fn clear(&self) {
         *self.lock() = None;
     }
 
-    pub(super) fn subscribe(&self) -> watch::Receiver<()> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
     }
 

@@ -4,16 +4,17 @@ use std::time::Duration;
 
 use http::Method;
 use stead_acme::status::{Summary, format_time};
-use stead_alert::detect::{self, ServerContact};
-use stead_alert::ledger::{Finding, Ledger};
-use stead_alert::{Alert, Event};
+use stead_feature::calls::read_json;
+use stead_feature::{Store, now};
 use stead_http::Body;
 use stead_http::node_api::NodeApiResult;
 use stead_raft::{MemberStatus, RaftHandle};
 use stead_state::{Table, Topic};
 
-use super::{Maintenance, Store, now};
-use crate::agent::maintenance::calls::read_json;
+use crate::detect::{self, ServerContact};
+use crate::feature::Alerts;
+use crate::ledger::{Finding, Ledger};
+use crate::{Alert, Event};
 
 /// Shortest time between two scans.
 const DEBOUNCE: Duration = Duration::from_secs(1);
@@ -25,11 +26,11 @@ const CERTIFICATE_INTERVAL: Duration = Duration::from_mins(5);
 const ORDER_GRACE: i64 = 900;
 
 /// Scans the jobs and nodes.
-pub(super) async fn state(cx: &Maintenance, store: &Store) {
+pub(crate) async fn state(cx: &Alerts, store: &Store) {
     let tables = [Table::Jobs, Table::Allocs, Table::Deployments, Table::Evals, Table::Nodes];
     let changes = store.0.watch().wait_for(&tables.map(Topic::Table));
     let (raft, stop) = (store.0.raft(), cx.tasks.stop_token());
-    let (mut members, mut edits) = (raft.follow_members(), cx.alerts.journal.subscribe());
+    let (mut members, mut edits) = (raft.follow_members(), cx.journal.subscribe());
     while !stop.is_cancelled() {
         let state = store.0.state();
         let scan = |ledger: &mut Ledger| {
@@ -40,7 +41,7 @@ pub(super) async fn state(cx: &Maintenance, store: &Store) {
             }
             ledger.is_unsettled()
         };
-        let is_unsettled = cx.alerts.journal.edit(store, scan).unwrap_or(true);
+        let is_unsettled = cx.journal.edit(store, scan).unwrap_or(true);
         drop(state);
         let must_poll = is_unsettled || members.borrow_and_update().len() > 1;
         tokio::time::sleep(DEBOUNCE).await;
@@ -63,14 +64,14 @@ fn servers(raft: &RaftHandle) -> Vec<ServerContact> {
 }
 
 /// Scans the certificates of the ingress.
-pub(super) async fn certificates(cx: &Maintenance, store: &Store) {
+pub(crate) async fn certificates(cx: &Alerts, store: &Store) {
     let (changes, stop) = (store.changes(), cx.tasks.stop_token());
     while !stop.is_cancelled() {
         let list = list_certificates(cx).await;
         if let Ok(list) = &list {
             let findings: Vec<_> = list.iter().filter_map(certificate_problem).collect();
             let events = [Event::CertificateFailed];
-            cx.alerts.journal.edit(store, |ledger| ledger.observe(&events, findings, now()));
+            cx.journal.edit(store, |ledger| ledger.observe(&events, findings, now()));
         }
         drop(list);
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -81,7 +82,7 @@ pub(super) async fn certificates(cx: &Maintenance, store: &Store) {
     }
 }
 
-async fn list_certificates(cx: &Maintenance) -> NodeApiResult<Vec<Summary>> {
+async fn list_certificates(cx: &Alerts) -> NodeApiResult<Vec<Summary>> {
     read_json(cx.call_api(Method::GET, "ingress/certificates", Body::empty()).await?).await
 }
 

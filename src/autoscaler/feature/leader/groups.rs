@@ -3,20 +3,20 @@
 use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
-use stead_autoscaler::target::{GroupTarget, TargetStatus};
+use stead_feature::calls::json_body;
+use stead_feature::{Context, Store};
 use stead_model::{Allocation, ClientStatus, EvalStatus, EvalTrigger, JobType, Nanos, Timestamp};
 use stead_state::{RowTable, State};
 use stead_sys::text::excerpt;
 
-use super::now;
-use crate::agent::features::calls::json_body;
-use crate::agent::features::{Context, Store};
-use crate::agent::maintenance;
+use crate::feature::now;
+use crate::target::{GroupTarget, TargetStatus};
 
 /// An allocation that is pending for longer no longer delays the evaluations.
 const START_TIMEOUT: Nanos = Nanos::from_secs(60);
 
-pub(super) fn status(
+pub(crate) fn status(
+    cx: &Context,
     store: &Store,
     state: &State,
     target: &GroupTarget,
@@ -56,7 +56,8 @@ pub(super) fn status(
             "allocations of the group are starting",
         ),
     ];
-    let activity = maintenance::activity(store, key).map_err(|error| error.text)?;
+    let activity =
+        cx.features().and_then(|all| all.activity(store, key)).map_err(|error| error.text)?;
     let reason = reasons.iter().find(|(applies, _)| *applies).map(|(_, text)| *text);
     let busy = activity.or(reason).map(str::to_owned);
     Ok(TargetStatus { count: group.count, busy, changed_at: last_scaled(state, target) })
@@ -74,7 +75,7 @@ fn last_scaled(state: &State, target: &GroupTarget) -> Timestamp {
 
 /// Sets the count through the API, which enforces the job's limits. Fails if the job has changed
 /// since `state`.
-pub(super) async fn scale(
+pub(crate) async fn scale(
     cx: &Context,
     state: &State,
     target: &GroupTarget,

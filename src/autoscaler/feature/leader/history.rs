@@ -1,13 +1,13 @@
 //! The latest changes of each policy. They are stored, so that a new leader keeps the cooldown.
 
 use sha2::{Digest as _, Sha256};
+use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
 use stead_model::Nanos;
 use stead_view::AutoscalerEvent;
 
-use super::now;
-use super::policies::{Key, Policies};
-use crate::agent::features::Store;
+use crate::feature::now;
+use crate::feature::policies::{Key, Policies};
 
 const PREFIX: &str = "autoscaler/history/";
 const MAX_EVENTS: usize = 20;
@@ -21,12 +21,12 @@ fn path(key: &Key) -> String {
 }
 
 /// Returns the changes, newest first.
-pub(super) fn read(store: &Store, key: &Key) -> NodeApiResult<Vec<AutoscalerEvent>> {
+pub(crate) fn read(store: &Store, key: &Key) -> NodeApiResult<Vec<AutoscalerEvent>> {
     Ok(store.get(&path(key))?.unwrap_or_default())
 }
 
 /// Stores `event` before the `earlier` ones. A repeated failure replaces its predecessor.
-pub(super) async fn write(
+pub(crate) async fn write(
     store: &Store,
     key: &Key,
     event: &AutoscalerEvent,
@@ -46,7 +46,7 @@ fn shorten(text: &str) -> String {
 }
 
 /// Deletes the old records of policies that no longer exist.
-pub(super) async fn delete_unused(store: &Store, policies: &Policies) {
+pub(crate) async fn delete_unused(store: &Store, policies: &Policies) {
     let mut records = store.list::<Vec<AutoscalerEvent>>(PREFIX).unwrap_or_default();
     for key in policies.valid.keys() {
         records.remove(&path(key));

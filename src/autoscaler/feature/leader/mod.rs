@@ -3,6 +3,13 @@
 //! A worker is never cancelled because its policy changed. It finishes its evaluation, and then
 //! reads the policy again or exits.
 
+mod groups;
+mod history;
+pub(super) mod nodes;
+mod sources;
+pub(super) mod status;
+mod worker;
+
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::sync::Arc;
@@ -10,13 +17,13 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use stead_autoscaler::policy::Policy;
+use stead_feature::Store;
 use stead_state::{Table, Topic};
 use tokio::sync::watch;
 
+use super::Autoscaler;
 use super::policies::{Key, Policies};
-use super::{Autoscaler, history, worker};
-use crate::agent::features::Store;
+use crate::policy::Policy;
 
 /// Polling also notices a directory that is created, replaced or reached through a symlink.
 const FILE_POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -37,7 +44,7 @@ async fn follow_policies(
     store: &Store,
     sender: watch::Sender<Arc<Policies>>,
 ) {
-    let settings = &autoscaler.cx.config.autoscaler;
+    let settings = &autoscaler.settings;
     let jobs = store.0.watch().wait_for(&[Topic::Table(Table::ScalingPolicies)]);
     let mut files = autoscaler.files.load().await;
     while !sender.is_closed() {

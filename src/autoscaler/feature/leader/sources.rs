@@ -6,25 +6,25 @@ use std::time::Duration;
 use futures::future::join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use http::Method;
-use stead_autoscaler::decision::Reading;
-use stead_autoscaler::metrics;
-use stead_autoscaler::policy::{Check, Policy, Query, Resource, UsageQuery};
-use stead_autoscaler::target::Pool;
+use stead_feature::Context;
+use stead_feature::calls::read_json;
 use stead_http::Body;
 use stead_model::{Allocation, ClientStatus, Node, Timestamp};
 use stead_state::State;
 use stead_view::AllocStats;
 
-use super::Autoscaler;
-use crate::agent::features::Context;
-use crate::agent::features::calls::read_json;
+use crate::decision::Reading;
+use crate::feature::Autoscaler;
+use crate::metrics;
+use crate::policy::{Check, Policy, Query, Resource, UsageQuery};
+use crate::target::Pool;
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of concurrent requests to nodes, per query.
 const MAX_REQUESTS: usize = 16;
 
 /// Returns one reading per check. Checks with the same query get the same values.
-pub(super) async fn read(
+pub(crate) async fn read(
     autoscaler: &Autoscaler,
     state: &State,
     policy: &Policy,

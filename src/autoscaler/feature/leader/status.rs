@@ -1,23 +1,24 @@
 //! Serves `GET /v1/scaling/status`. The policies are also listed while the autoscaler is disabled,
 //! so that they can be checked first.
 
-use stead_autoscaler::policy::Policy;
-use stead_autoscaler::target::Target;
+use stead_feature::Store;
 use stead_http::feature_api::FeatureRequest;
 use stead_http::node_api::NodeApiResult;
 use stead_model::acl::{Level, Permission};
 use stead_view::{AutoscalerPolicy, AutoscalerServer, AutoscalerStatus};
 
-use super::policies::{Key, Policies};
+use super::history;
 use super::worker::INTERRUPTED;
-use super::{Autoscaler, history};
-use crate::agent::features::Store;
+use crate::feature::Autoscaler;
+use crate::feature::policies::{Key, Policies};
+use crate::policy::Policy;
+use crate::target::Target;
 
-pub(super) async fn read(
+pub(crate) async fn read(
     autoscaler: &Autoscaler,
     request: FeatureRequest<'_>,
 ) -> NodeApiResult<AutoscalerStatus> {
-    let (store, settings) = (autoscaler.cx.store()?, &autoscaler.cx.config.autoscaler);
+    let (store, settings) = (autoscaler.cx.store()?, &autoscaler.settings);
     let files = autoscaler.files.load().await;
     let Policies { valid, invalid: mut policies, mut errors } =
         Policies::collect(&store.0.state(), &files, settings);
@@ -44,7 +45,7 @@ fn describe(
     let mut history = history::read(store, key)?;
     let report = autoscaler.reports().get(key).cloned();
     let mut shown = report.unwrap_or_else(|| {
-        let (status, explanation) = if autoscaler.cx.config.autoscaler.enabled {
+        let (status, explanation) = if autoscaler.settings.enabled {
             (AutoscalerPolicy::WAITING, "the policy has not been evaluated yet")
         } else {
             (AutoscalerPolicy::INACTIVE, "the autoscaler is disabled")

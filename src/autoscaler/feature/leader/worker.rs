@@ -3,20 +3,21 @@
 use std::future::pending;
 use std::sync::Arc;
 
-use stead_autoscaler::decision::{self, Samples};
-use stead_autoscaler::policy::Policy;
-use stead_autoscaler::target::Target;
+use stead_feature::Store;
 use stead_model::Timestamp;
 use stead_state::State;
 use stead_view::{AutoscalerEvent, AutoscalerPolicy};
 use tokio::sync::watch;
 
-use super::policies::Key;
-use super::{Autoscaler, groups, history, now, sources};
-use crate::agent::features::Store;
+use super::{groups, history, sources};
+use crate::decision::{self, Samples};
+use crate::feature::policies::Key;
+use crate::feature::{Autoscaler, now};
+use crate::policy::Policy;
+use crate::target::Target;
 
 /// The error of a stored change until its result replaces it.
-pub(super) const INTERRUPTED: &str = "the leader changed before the result was recorded";
+pub(crate) const INTERRUPTED: &str = "the leader changed before the result was recorded";
 
 /// A status of [`AutoscalerPolicy`] and its explanation.
 type Outcome = (&'static str, String);
@@ -32,7 +33,7 @@ struct Worker<'a> {
 }
 
 /// Returns `key` when the policy has been removed.
-pub(super) async fn run(
+pub(crate) async fn run(
     autoscaler: &Autoscaler,
     store: &Store,
     key: Key,
@@ -89,7 +90,7 @@ impl Worker<'_> {
         }
         let state = store.0.state();
         let status = match &policy.target {
-            Target::Group(group) => groups::status(store, &state, group)?,
+            Target::Group(group) => groups::status(&self.autoscaler.cx, store, &state, group)?,
             Target::Nodes(nodes) => self.autoscaler.nodes.status(store, policy, nodes).await?,
         };
         self.report.count = Some(status.count);

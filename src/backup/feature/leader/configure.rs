@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use jiff::tz::TimeZone;
-use stead_backup::history::{self, History};
-use stead_backup::target::Target;
-use stead_backup::{Failure, RecoveryKey, Session, settings};
+use stead_feature::{Store, fail, now};
 use stead_http::node_api::NodeApiResult;
 use stead_model::Timestamp;
 use stead_sys::clock;
@@ -16,10 +14,12 @@ use tokio::sync::MutexGuard;
 use super::queue::Work;
 use super::records::{self, HISTORY, ITEMS, SETTINGS, Settings};
 use super::repository::{self, engine_error};
-use super::{now, runner};
-use crate::agent::features::Store;
-use crate::agent::maintenance::volumes::{self, Repository};
-use crate::agent::maintenance::{Maintenance, fail};
+use super::runner;
+use crate::feature::Backups;
+use crate::feature::node::{self, Repository};
+use crate::history::{self, History};
+use crate::target::Target;
+use crate::{Failure, RecoveryKey, Session, settings};
 
 /// Time for which a change of the repository waits for the running operation.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -28,12 +28,12 @@ const MAX_WARNINGS: usize = 10;
 const MAX_WARNING_BYTES: usize = 600;
 
 /// Applies a request. Nothing changes unless the leader can write to the target.
-pub(super) async fn apply(
-    cx: &Maintenance,
+pub(crate) async fn apply(
+    cx: &Backups,
     store: &Store,
     request: BackupConfigRequest,
 ) -> NodeApiResult<BackupConfigured> {
-    let _configuring = cx.backups.configuring.lock().await;
+    let _configuring = cx.configuring.lock().await;
     let current: Option<Settings> = store.get(SETTINGS)?;
     let before = current.as_ref().map_or_else(
         || settings::defaults(TimeZone::system().iana_name().unwrap_or("UTC")),
@@ -66,7 +66,7 @@ pub(super) async fn apply(
     // The response carries the key, so a full queue must not fail it.
     if same.is_none()
         && !request.skip_first_backup
-        && let Ok(first) = cx.backups.queue.push(store, Work::Backup, false)
+        && let Ok(first) = cx.queue.push(store, Work::Backup, false)
     {
         response.operation_id = first.id;
     }
@@ -74,8 +74,8 @@ pub(super) async fn apply(
 }
 
 /// Deletes the settings and the key. The repository stays.
-pub(super) async fn turn_off(cx: &Maintenance, store: &Store) -> NodeApiResult<()> {
-    let _configuring = cx.backups.configuring.lock().await;
+pub(crate) async fn turn_off(cx: &Backups, store: &Store) -> NodeApiResult<()> {
+    let _configuring = cx.configuring.lock().await;
     let _idle = wait_until_idle(cx).await?;
     store.delete(SETTINGS).await?;
     runner::resolve_alerts(cx).await;
@@ -86,8 +86,8 @@ fn schedules(config: &BackupConfig) -> [&str; 4] {
     [&config.schedule, &config.check_schedule, &config.prune_schedule, &config.time_zone]
 }
 
-async fn wait_until_idle(cx: &Maintenance) -> NodeApiResult<MutexGuard<'_, ()>> {
-    tokio::time::timeout(IDLE_TIMEOUT, cx.backups.operating.lock()).await.map_err(|_| {
+async fn wait_until_idle(cx: &Backups) -> NodeApiResult<MutexGuard<'_, ()>> {
+    tokio::time::timeout(IDLE_TIMEOUT, cx.operating.lock()).await.map_err(|_| {
         let text = "an operation is using the repository; hint: wait for it, or run \
                     `stead backup cancel`";
         fail(ErrorKind::Conflict, text)
@@ -118,7 +118,7 @@ fn requested_repository(
 
 /// Creates or adopts the repository, and writes to it.
 async fn open(
-    cx: &Maintenance,
+    cx: &Backups,
     repository: Repository,
     config: BackupConfig,
     request: &BackupConfigRequest,
@@ -142,14 +142,14 @@ async fn open(
 /// Collects the nodes' warnings. A node that cannot use the target yet is only reported in the
 /// response, because each backup reports it again.
 async fn probe_nodes(
-    cx: &Maintenance,
+    cx: &Backups,
     store: &Store,
     settings: &mut Settings,
     response: &mut BackupConfigured,
 ) {
     let repository = settings.repository();
     for node in repository::nodes(store) {
-        let probe = repository::on_node(store, &node, volumes::probe(cx, &node, &repository));
+        let probe = repository::on_node(store, &node, node::probe(cx, &node, &repository));
         let late = |_| Err(fail(ErrorKind::Unavailable, "no response within a minute"));
         match tokio::time::timeout(PROBE_TIMEOUT, probe).await.unwrap_or_else(late) {
             Ok(warnings) => {

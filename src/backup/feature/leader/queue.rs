@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use stead_backup::history;
+use stead_feature::{Store, fail, now};
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks::CancellationToken;
@@ -11,16 +11,15 @@ use stead_view::BackupOperation;
 use tokio::sync::Notify;
 
 use super::records::Settings;
-use super::{now, restore};
-use crate::agent::features::Store;
-use crate::agent::maintenance::fail;
+use super::restore;
+use crate::history;
 
 const MAX_QUEUED: usize = 8;
 const ID_LENGTH: usize = 8;
 
 /// The task of an operation.
 #[derive(Debug, Clone)]
-pub(super) enum Work {
+pub(crate) enum Work {
     Backup,
     /// Reads this percentage of the data.
     Check(u8),
@@ -41,41 +40,41 @@ impl Work {
 
 /// An operation that has not ended.
 #[derive(Debug)]
-pub(super) struct Operation {
+pub(crate) struct Operation {
     pub id: String,
     pub cancel: CancellationToken,
     view: Mutex<BackupOperation>,
 }
 
 impl Operation {
-    pub(super) fn new(view: BackupOperation) -> Self {
+    pub(crate) fn new(view: BackupOperation) -> Self {
         Self { id: view.id.clone(), cancel: CancellationToken::new(), view: Mutex::new(view) }
     }
 
-    pub(super) fn view(&self) -> BackupOperation {
+    pub(crate) fn view(&self) -> BackupOperation {
         lock(&self.view).clone()
     }
 
-    pub(super) fn update(&self, change: impl FnOnce(&mut BackupOperation)) {
+    pub(crate) fn update(&self, change: impl FnOnce(&mut BackupOperation)) {
         change(&mut lock(&self.view));
     }
 
     /// Starts a step.
-    pub(super) fn phase(&self, phase: impl Into<String>) {
+    pub(crate) fn phase(&self, phase: impl Into<String>) {
         self.update(|view| view.phase = phase.into());
         self.progress(0, 0);
     }
 
-    pub(super) fn progress(&self, done_bytes: u64, total_bytes: u64) {
+    pub(crate) fn progress(&self, done_bytes: u64, total_bytes: u64) {
         self.update(|view| (view.done_bytes, view.total_bytes) = (done_bytes, total_bytes));
     }
 
-    pub(super) fn warn(&self, warning: String) {
+    pub(crate) fn warn(&self, warning: String) {
         self.update(|view| view.warnings.push(warning));
     }
 
     /// Runs `work` until it ends or the operation is cancelled.
-    pub(super) async fn cancellable<T>(
+    pub(crate) async fn cancellable<T>(
         &self,
         work: impl Future<Output = NodeApiResult<T>>,
     ) -> NodeApiResult<T> {
@@ -94,7 +93,7 @@ struct Entry {
 
 /// The operations in the order of their execution.
 #[derive(Debug, Default)]
-pub(super) struct Queue {
+pub(crate) struct Queue {
     entries: Mutex<VecDeque<Entry>>,
     /// The result of the last operation, in case it could not be stored.
     last: Mutex<Option<BackupOperation>>,
@@ -103,7 +102,7 @@ pub(super) struct Queue {
 
 impl Queue {
     /// Adds an operation. A backup that has not started yet serves the request too.
-    pub(super) fn push(
+    pub(crate) fn push(
         &self,
         store: &Store,
         work: Work,
@@ -139,7 +138,7 @@ impl Queue {
     }
 
     /// Shows an operation of an earlier term as the running one.
-    pub(super) fn adopt(&self, store: &Store, view: BackupOperation) -> Arc<Operation> {
+    pub(crate) fn adopt(&self, store: &Store, view: BackupOperation) -> Arc<Operation> {
         let operation = Arc::new(Operation::new(view));
         let entry = Entry { operation: Arc::clone(&operation), work: None, term: term(store) };
         lock(&self.entries).push_front(entry);
@@ -147,7 +146,7 @@ impl Queue {
     }
 
     /// Starts the first operation. A request that arrived as an earlier term ended is dropped.
-    pub(super) fn next(&self, store: &Store) -> Option<(Arc<Operation>, Work)> {
+    pub(crate) fn next(&self, store: &Store) -> Option<(Arc<Operation>, Work)> {
         let (term, mut entries) = (term(store), lock(&self.entries));
         entries.retain(|entry| entry.term == term);
         let entry = entries.front_mut()?;
@@ -155,29 +154,29 @@ impl Queue {
     }
 
     /// Removes an operation that has ended.
-    pub(super) fn remove(&self, result: BackupOperation) {
+    pub(crate) fn remove(&self, result: BackupOperation) {
         let id = result.id.clone();
         *lock(&self.last) = Some(result);
         lock(&self.entries).retain(|entry| entry.operation.id != id);
     }
 
-    pub(super) fn clear(&self) {
+    pub(crate) fn clear(&self) {
         lock(&self.entries).clear();
     }
 
     /// Returns the operation with this ID, or the first one if `id` is empty.
-    pub(super) fn find(&self, id: &str) -> Option<Arc<Operation>> {
+    pub(crate) fn find(&self, id: &str) -> Option<Arc<Operation>> {
         let entries = lock(&self.entries);
         let found = entries.iter().find(|entry| id.is_empty() || entry.operation.id == id);
         found.map(|entry| Arc::clone(&entry.operation))
     }
 
-    pub(super) fn last(&self) -> Option<BackupOperation> {
+    pub(crate) fn last(&self) -> Option<BackupOperation> {
         lock(&self.last).clone()
     }
 
     /// Requests the end of an operation, which is selected as in [`Self::find`].
-    pub(super) fn cancel(&self, id: &str) -> NodeApiResult<BackupOperation> {
+    pub(crate) fn cancel(&self, id: &str) -> NodeApiResult<BackupOperation> {
         let operation = self.find(id);
         let operation = operation.ok_or_else(|| {
             fail(ErrorKind::NotFound, "no backup, check, prune or restore is running")

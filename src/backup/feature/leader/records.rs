@@ -1,29 +1,28 @@
 //! The variables in which the leader stores the settings and results of backups.
 
 use serde::{Deserialize, Serialize};
-use stead_backup::RecoveryKey;
-use stead_backup::history::{self, History};
-use stead_backup::manifest::{Item, Kind, Manifest, Status};
-use stead_backup::target::Target;
+use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::ErrorKind;
 use stead_view::{BackupConfig, BackupItem};
 
-use crate::agent::features::Store;
-use crate::agent::maintenance::fail;
-use crate::agent::maintenance::volumes::Repository;
+use crate::RecoveryKey;
+use crate::feature::node::Repository;
+use crate::history::{self, History};
+use crate::manifest::{Item, Kind, Manifest, Status};
+use crate::target::Target;
 
-pub(super) const SETTINGS: &str = "backup/settings";
-pub(super) const HISTORY: &str = "backup/history";
+pub(crate) const SETTINGS: &str = "backup/settings";
+pub(crate) const HISTORY: &str = "backup/history";
 /// The items of the newest manifest, so that the status needs no access to the target.
-pub(super) const ITEMS: &str = "backup/items";
+pub(crate) const ITEMS: &str = "backup/items";
 
 const MAX_REASON_BYTES: usize = 400;
 
 /// The repository and the operator's settings.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Settings {
+pub(crate) struct Settings {
     pub target: Target,
     pub key: RecoveryKey,
     /// Detects a target that holds another repository, such as a disk that is not mounted.
@@ -37,14 +36,14 @@ pub(super) struct Settings {
 
 impl Settings {
     /// Returns the settings, or fails if backups are not set up.
-    pub(super) fn require(store: &Store) -> NodeApiResult<Self> {
+    pub(crate) fn require(store: &Store) -> NodeApiResult<Self> {
         store.get(SETTINGS)?.ok_or_else(|| {
             let text = "backups are not set up; hint: run `stead backup init <target>`";
             fail(ErrorKind::NotFound, text)
         })
     }
 
-    pub(super) fn repository(&self) -> Repository {
+    pub(crate) fn repository(&self) -> Repository {
         Repository {
             target: self.target.clone(),
             key: self.key.clone(),
@@ -54,12 +53,12 @@ impl Settings {
     }
 }
 
-pub(super) fn history(store: &Store) -> NodeApiResult<History> {
+pub(crate) fn history(store: &Store) -> NodeApiResult<History> {
     Ok(store.get(HISTORY)?.unwrap_or_default())
 }
 
 /// Stores the items of a backup. If they do not fit, those that were not saved come first.
-pub(super) async fn put_items(store: &Store, manifest: &Manifest) -> NodeApiResult<()> {
+pub(crate) async fn put_items(store: &Store, manifest: &Manifest) -> NodeApiResult<()> {
     let mut items: Vec<&Item> = manifest.items.iter().collect();
     items.sort_by_key(|item| (item.status == Status::Saved, item.status == Status::Skipped));
     let mut bytes = 0;
@@ -71,7 +70,7 @@ pub(super) async fn put_items(store: &Store, manifest: &Manifest) -> NodeApiResu
     store.put(ITEMS, &items).await
 }
 
-pub(super) fn item_view(item: &Item) -> BackupItem {
+pub(crate) fn item_view(item: &Item) -> BackupItem {
     let users = item.jobs.iter().filter(|_| item.kind != Kind::Jobs);
     BackupItem {
         kind: item.kind.as_str().to_owned(),

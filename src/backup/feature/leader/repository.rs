@@ -7,8 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use stead_backup::catalog::Catalog;
-use stead_backup::{EngineError, Session};
+use stead_feature::{Store, fail};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::Node;
 use stead_model::node::NodeStatus;
@@ -17,27 +16,28 @@ use stead_sys::error::ErrorKind;
 use stead_sys::{remove_tree, tasks};
 
 use super::records::Settings;
-use crate::agent::features::Store;
-use crate::agent::maintenance::{Maintenance, fail};
+use crate::catalog::Catalog;
+use crate::feature::Backups;
+use crate::{EngineError, Session};
 
 /// Time in which a request must have read the manifests.
 const READ_TIMEOUT: Duration = Duration::from_mins(5);
 
-pub(super) async fn open(cx: &Maintenance, settings: &Settings) -> NodeApiResult<Session> {
+pub(crate) async fn open(cx: &Backups, settings: &Settings) -> NodeApiResult<Session> {
     Session::open(&settings.repository().options(cx)).await.map_err(engine_error)
 }
 
 /// Reads the manifests for a request, beside the running operation.
-pub(super) async fn read_catalog(cx: &Maintenance, settings: &Settings) -> NodeApiResult<Catalog> {
+pub(crate) async fn read_catalog(cx: &Backups, settings: &Settings) -> NodeApiResult<Catalog> {
     let read = async {
-        let _reading = cx.backups.reading.lock().await;
+        let _reading = cx.reading.lock().await;
         Catalog::read(&mut open(cx, settings).await?).await.map_err(engine_error)
     };
     let late = |_| Err(fail(ErrorKind::Unavailable, "failed to list the backups: timed out"));
     tokio::time::timeout(READ_TIMEOUT, read).await.unwrap_or_else(late)
 }
 
-pub(super) fn engine_error(error: EngineError) -> NodeApiError {
+pub(crate) fn engine_error(error: EngineError) -> NodeApiError {
     let (kind, message) = (error.kind(), error.message);
     match error.hint {
         Some(hint) => fail(kind, format!("{message}; hint: {hint}")),
@@ -46,14 +46,14 @@ pub(super) fn engine_error(error: EngineError) -> NodeApiError {
 }
 
 /// Returns all nodes, by name.
-pub(super) fn nodes(store: &Store) -> Vec<Arc<Node>> {
+pub(crate) fn nodes(store: &Store) -> Vec<Arc<Node>> {
     let mut nodes: Vec<Arc<Node>> = store.0.state().nodes().cloned().collect();
     nodes.sort_by(|a, b| a.name.cmp(&b.name));
     nodes
 }
 
 /// Runs a request to a node until it ends or the node misses its heartbeat.
-pub(super) async fn on_node<T>(
+pub(crate) async fn on_node<T>(
     store: &Store,
     node: &Node,
     request: impl Future<Output = NodeApiResult<T>>,
@@ -71,16 +71,16 @@ pub(super) async fn on_node<T>(
     }
 }
 
-pub(super) fn is_alive(node: &Node) -> bool {
+pub(crate) fn is_alive(node: &Node) -> bool {
     matches!(node.status, NodeStatus::Ready | NodeStatus::Initializing)
 }
 
 /// The temporary directory of the running operation. It is deleted when dropped.
-pub(super) struct Scratch(PathBuf);
+pub(crate) struct Scratch(PathBuf);
 
 impl Scratch {
     /// Creates the directory, and deletes the one that a killed agent left.
-    pub(super) async fn create(store: &Store) -> NodeApiResult<Self> {
+    pub(crate) async fn create(store: &Store) -> NodeApiResult<Self> {
         let path = store.0.directory().join("backup-scratch");
         let create = move || {
             if path.exists() {
@@ -92,11 +92,11 @@ impl Scratch {
         tasks::blocking(create).await.map_err(|error| Self::error(&error))
     }
 
-    pub(super) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.0
     }
 
-    pub(super) fn error(cause: &io::Error) -> NodeApiError {
+    pub(crate) fn error(cause: &io::Error) -> NodeApiError {
         fail(ErrorKind::Internal, format!("failed to write temporary files: {cause}"))
     }
 }

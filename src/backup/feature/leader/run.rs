@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use futures::TryStreamExt as _;
 use serde::{Deserialize, Serialize};
-use stead_backup::manifest::{self, Item, JobRef, Kind, Manifest, Status};
-use stead_backup::{Label, Saved, Session, Source};
+use stead_feature::{Store, fail, now};
 use stead_http::node_api::NodeApiResult;
 use stead_model::job::JobSubmission;
 use stead_model::{Job, Node};
@@ -15,13 +14,12 @@ use stead_sys::error::ErrorKind;
 use stead_sys::tasks;
 use tokio_util::io::StreamReader;
 
-use super::now;
 use super::queue::Operation;
 use super::records::{self, Settings};
 use super::repository::{self, Scratch, engine_error};
-use crate::agent::features::Store;
-use crate::agent::maintenance::{Maintenance, fail, volumes};
-use crate::agent::recovery;
+use crate::feature::{Backups, node};
+use crate::manifest::{self, Item, JobRef, Kind, Manifest, Status};
+use crate::{Label, Saved, Session, Source};
 
 /// Path of the files of an agent without a client.
 const SERVER_PATH: &str = "/stead/node";
@@ -29,14 +27,14 @@ const SERVER_PATH: &str = "/stead/node";
 /// An element of the file with the job definitions.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Definition {
+pub(crate) struct Definition {
     pub job: Job,
     pub submission: Option<JobSubmission>,
 }
 
 /// Creates a backup, and returns its summary. Items that failed are in the operation's error.
-pub(super) async fn back_up(
-    cx: &Maintenance,
+pub(crate) async fn back_up(
+    cx: &Backups,
     store: &Store,
     settings: &Settings,
     operation: &Operation,
@@ -75,8 +73,8 @@ pub(super) async fn back_up(
 
 /// Returns the summary of an interrupted backup if it wrote its manifest. That is always so in a
 /// cluster that was restored from it, because the state is saved while the backup runs.
-pub(super) async fn find(
-    cx: &Maintenance,
+pub(crate) async fn find(
+    cx: &Backups,
     store: &Store,
     operation: &Operation,
 ) -> NodeApiResult<Option<String>> {
@@ -116,12 +114,12 @@ async fn report(store: &Store, manifest: &Manifest, operation: &Operation) -> St
 }
 
 /// Returns a number with its noun, as in `2 nodes`.
-pub(super) fn counted(count: usize, noun: &str) -> String {
+pub(crate) fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 async fn save_state(
-    cx: &Maintenance,
+    cx: &Backups,
     settings: &Settings,
     session: &mut Session,
     operation: &Operation,
@@ -152,17 +150,15 @@ async fn save_jobs(store: &Store, session: &mut Session, id: &str) -> NodeApiRes
 
 /// Saves the configuration and identity of this agent, which has no client to do it.
 async fn save_server(
-    cx: &Maintenance,
+    cx: &Backups,
     store: &Store,
     session: &mut Session,
     id: &str,
 ) -> NodeApiResult<Item> {
     let scratch = Scratch::create(store).await?;
-    let (config, dir) = (cx.config.clone(), scratch.path().to_owned());
-    let staged = tasks::blocking(move || {
-        recovery::stage_host(&config, &dir).and_then(|()| dir.canonicalize())
-    })
-    .await;
+    let (recovery, dir) = (Arc::clone(&cx.recovery), scratch.path().to_owned());
+    let staged =
+        tasks::blocking(move || recovery.stage_host(&dir).and_then(|()| dir.canonicalize())).await;
     let dir = staged.map_err(|error| Scratch::error(&error))?;
     let node_name = cx.config.name.clone();
     let label = Label { host: node_name.clone(), ..label(id, Kind::Node.as_str(), SERVER_PATH) };
@@ -173,19 +169,19 @@ async fn save_server(
 
 /// Has a node upload its items. If the request fails, one failed item stands for all of them.
 async fn save_node(
-    cx: &Maintenance,
+    cx: &Backups,
     store: &Store,
     settings: &Settings,
     node: &Arc<Node>,
     operation: &Operation,
 ) -> Vec<Item> {
     operation.phase(format!("{}: starting", node.name));
-    let progress = |progress: volumes::Progress| {
+    let progress = |progress: node::Progress| {
         operation.phase(format!("{}: {}", node.name, progress.phase));
         operation.progress(progress.done, progress.total);
     };
     let repository = settings.repository();
-    let request = volumes::backup(cx, node, &repository, &operation.id, progress);
+    let request = node::backup(cx, node, &repository, &operation.id, progress);
     repository::on_node(store, node, request).await.unwrap_or_else(|error| {
         let state = store.0.state();
         let jobs = state.allocs_by_node(&node.id).filter(|alloc| alloc.next_allocation.is_empty());

@@ -7,18 +7,17 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use stead_alert::{Alert, Event};
-use stead_backup::history;
-use stead_backup::schedule::{self, Due, Times};
-use stead_backup::settings;
+use stead_feature::{Store, fail, now};
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::ErrorKind;
 use stead_view::BackupOperation;
 
 use super::queue::{Operation, Queue, Work};
 use super::records::{self, HISTORY, SETTINGS, Settings};
-use super::{now, restore, run, upkeep};
-use crate::agent::features::Store;
-use crate::agent::maintenance::{Maintenance, alert, fail};
+use super::{restore, run, upkeep};
+use crate::feature::Backups;
+use crate::schedule::{self, Due, Times};
+use crate::{history, settings};
 
 /// Delay after a failure to read or write a record.
 const RETRY_DELAY: Duration = Duration::from_secs(15);
@@ -40,9 +39,9 @@ impl Drop for Term<'_> {
 }
 
 /// Does the work of the leader during one term.
-pub(in crate::agent::maintenance) async fn lead(cx: &Arc<Maintenance>, store: &Store) {
-    let (_term, elected) = (Term(&cx.backups.queue), now());
-    cx.backups.elected.store(elected, Ordering::Relaxed);
+pub(crate) async fn lead(cx: &Arc<Backups>, store: &Store) {
+    let (_term, elected) = (Term(&cx.queue), now());
+    cx.elected.store(elected, Ordering::Relaxed);
     let stop = cx.tasks.stop_token();
     let operate = async {
         let changes = store.changes();
@@ -52,7 +51,7 @@ pub(in crate::agent::maintenance) async fn lead(cx: &Arc<Maintenance>, store: &S
                 Ok(wake) => tokio::select! {
                     () = sleep_until(wake) => {}
                     () = changes.changed() => {}
-                    () = cx.backups.queue.pushed.notified() => {}
+                    () = cx.queue.pushed.notified() => {}
                 },
                 Err(error) => {
                     tracing::warn!(%error, "failed to read or write the records of backups");
@@ -82,15 +81,15 @@ async fn sleep_until(time: Option<i64>) {
 }
 
 /// Returns the next time of each activity.
-pub(super) fn due(cx: &Maintenance, store: &Store, settings: &Settings) -> NodeApiResult<Due> {
-    let elected = cx.backups.elected.load(Ordering::Relaxed);
+pub(crate) fn due(cx: &Backups, store: &Store, settings: &Settings) -> NodeApiResult<Due> {
+    let elected = cx.elected.load(Ordering::Relaxed);
     let times = Times { configured: settings.configured, elected, now: now() };
     Ok(schedule::due(&settings.config, &records::history(store)?, times))
 }
 
 /// Executes at most one operation, and returns the time of the next step.
-async fn step(cx: &Maintenance, store: &Store) -> NodeApiResult<Option<i64>> {
-    let queue = &cx.backups.queue;
+async fn step(cx: &Backups, store: &Store) -> NodeApiResult<Option<i64>> {
+    let queue = &cx.queue;
     if let Some(interrupted) = records::history(store)?.running {
         let operation = queue.adopt(store, interrupted);
         let result = resume(cx, store, &operation).boxed().await;
@@ -101,7 +100,7 @@ async fn step(cx: &Maintenance, store: &Store) -> NodeApiResult<Option<i64>> {
     }
     let retry = restore::sweep(cx, store).boxed().await?.then(|| now() + RESTORE_RETRY);
     if let Some((operation, work)) = queue.next(store) {
-        let operating = cx.backups.operating.lock().await;
+        let operating = cx.operating.lock().await;
         let result = execute(cx, store, &operation, work).boxed().await;
         let view = finish(&operation, result);
         let recorded = record(cx, store, &view).await;
@@ -124,7 +123,7 @@ async fn step(cx: &Maintenance, store: &Store) -> NodeApiResult<Option<i64>> {
 
 /// Executes an operation, and returns its summary.
 async fn execute(
-    cx: &Maintenance,
+    cx: &Backups,
     store: &Store,
     operation: &Operation,
     work: Work,
@@ -133,7 +132,7 @@ async fn execute(
     let _exclusive = match work {
         Work::Backup | Work::Restore(_) => {
             operation.phase("waiting for an image update or a move");
-            Some(operation.cancellable(async { Ok(cx.backups.volumes.write().await) }).await?)
+            Some(operation.cancellable(async { Ok(cx.data.write().await) }).await?)
         }
         Work::Check(_) | Work::Prune => None,
     };
@@ -155,7 +154,7 @@ async fn execute(
 }
 
 /// Ends the operation that an earlier leader left.
-async fn resume(cx: &Maintenance, store: &Store, operation: &Operation) -> NodeApiResult<String> {
+async fn resume(cx: &Backups, store: &Store, operation: &Operation) -> NodeApiResult<String> {
     let kind = operation.view().kind;
     let summary = match kind.as_str() {
         history::BACKUP => operation.cancellable(run::find(cx, store, operation)).await?,
@@ -193,7 +192,7 @@ fn finish(operation: &Operation, result: NodeApiResult<String>) -> BackupOperati
 }
 
 /// Logs, reports and stores the result of an operation.
-async fn record(cx: &Maintenance, store: &Store, view: &BackupOperation) -> NodeApiResult<()> {
+async fn record(cx: &Backups, store: &Store, view: &BackupOperation) -> NodeApiResult<()> {
     let BackupOperation { id, kind, status, error, .. } = view;
     if view.succeeded() {
         tracing::info!(%id, %kind, summary = %view.summary, "backup operation succeeded");
@@ -207,14 +206,14 @@ async fn record(cx: &Maintenance, store: &Store, view: &BackupOperation) -> Node
         _ => None,
     };
     match subject.filter(|_| status != BackupOperation::CANCELLED && store.contains(SETTINGS)) {
-        Some(subject) if view.succeeded() => alert::resolve(cx, Event::BackupFailed, subject).await,
+        Some(subject) if view.succeeded() => cx.alerts.resolve(Event::BackupFailed, subject).await,
         Some(subject) => {
             let is_partial = status == BackupOperation::PARTIAL;
             let result = if is_partial { "is partial" } else { "failed" };
             let title = format!("The {subject} {result}");
             // The cause can quote the target's URL or a task's output.
             let detail = format!("Run `stead backup status` for the cause of operation {id}.");
-            alert::raise(cx, Alert::new(Event::BackupFailed, subject, &title, &detail)).await;
+            cx.alerts.raise(Alert::new(Event::BackupFailed, subject, &title, &detail)).await;
         }
         None => {}
     }
@@ -224,26 +223,26 @@ async fn record(cx: &Maintenance, store: &Store, view: &BackupOperation) -> Node
 }
 
 /// Raises or resolves the alert about a missing backup, and returns the time at which it is due.
-async fn report_missing(cx: &Maintenance, store: &Store) -> Option<i64> {
+async fn report_missing(cx: &Backups, store: &Store) -> Option<i64> {
     let settings: Settings = store.get(SETTINGS).ok()??;
     let due = due(cx, store, &settings).ok()?;
     if due.missing.is_some_and(|time| time <= now()) {
         let title = "No scheduled backup has succeeded in time";
         let detail = "Run `stead backup status` for the last backups.";
-        alert::raise(cx, Alert::new(Event::BackupMissing, BACKUP_SUBJECT, title, detail)).await;
+        cx.alerts.raise(Alert::new(Event::BackupMissing, BACKUP_SUBJECT, title, detail)).await;
         return None;
     }
     // A new leader delays the alert, which is no reason to resolve it.
     if !due.is_overdue {
-        alert::resolve(cx, Event::BackupMissing, BACKUP_SUBJECT).await;
+        cx.alerts.resolve(Event::BackupMissing, BACKUP_SUBJECT).await;
     }
     due.missing
 }
 
 /// Resolves all alerts about backups, after they were turned off.
-pub(super) async fn resolve_alerts(cx: &Maintenance) {
+pub(crate) async fn resolve_alerts(cx: &Backups) {
     for subject in [BACKUP_SUBJECT, CHECK_SUBJECT, PRUNE_SUBJECT] {
-        alert::resolve(cx, Event::BackupFailed, subject).await;
+        cx.alerts.resolve(Event::BackupFailed, subject).await;
     }
-    alert::resolve(cx, Event::BackupMissing, BACKUP_SUBJECT).await;
+    cx.alerts.resolve(Event::BackupMissing, BACKUP_SUBJECT).await;
 }

@@ -1,6 +1,6 @@
 //! The responses of the routes that only read.
 
-use stead_backup::manifest::Manifest;
+use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::ErrorKind;
 use stead_sys::text::excerpt;
@@ -8,11 +8,11 @@ use stead_view::{Backup, BackupOperation, BackupStatus};
 
 use super::records::{self, ITEMS, SETTINGS, Settings};
 use super::{repository, restore, runner};
-use crate::agent::features::Store;
-use crate::agent::maintenance::{Maintenance, fail};
+use crate::feature::Backups;
+use crate::manifest::Manifest;
 
-pub(super) fn status(cx: &Maintenance, store: &Store) -> NodeApiResult<BackupStatus> {
-    let running = cx.backups.queue.find("").map(|operation| operation.view());
+pub(crate) fn status(cx: &Backups, store: &Store) -> NodeApiResult<BackupStatus> {
+    let running = cx.queue.find("").map(|operation| operation.view());
     let history = records::history(store)?;
     let Some(settings) = store.get::<Settings>(SETTINGS)? else {
         return Ok(BackupStatus { history: history.ended, ..BackupStatus::default() });
@@ -38,18 +38,14 @@ pub(super) fn status(cx: &Maintenance, store: &Store) -> NodeApiResult<BackupSta
 }
 
 /// Returns the operation with this ID. Without an ID, returns the running or else the newest one.
-pub(super) fn operation(
-    cx: &Maintenance,
-    store: &Store,
-    id: &str,
-) -> NodeApiResult<BackupOperation> {
-    if let Some(queued) = cx.backups.queue.find(id) {
+pub(crate) fn operation(cx: &Backups, store: &Store, id: &str) -> NodeApiResult<BackupOperation> {
+    if let Some(queued) = cx.queue.find(id) {
         return Ok(queued.view());
     }
     let history = records::history(store)?;
     let newest = history.running.as_ref().or_else(|| history.ended.first());
     let stored = if id.is_empty() { newest } else { history.find(id) };
-    let found = stored.cloned().or_else(|| cx.backups.queue.last().filter(|last| last.id == id));
+    let found = stored.cloned().or_else(|| cx.queue.last().filter(|last| last.id == id));
     found.ok_or_else(|| {
         let text = format!(
             "operation `{}` not found; hint: a change of the leader drops operations that have not \
@@ -60,7 +56,7 @@ pub(super) fn operation(
     })
 }
 
-pub(super) async fn list(cx: &Maintenance, settings: &Settings) -> NodeApiResult<Vec<Backup>> {
+pub(crate) async fn list(cx: &Backups, settings: &Settings) -> NodeApiResult<Vec<Backup>> {
     let catalog = repository::read_catalog(cx, settings).await?;
     let with_items = |manifest: &Manifest| Backup {
         items: manifest.items.iter().map(records::item_view).collect(),
@@ -70,7 +66,7 @@ pub(super) async fn list(cx: &Maintenance, settings: &Settings) -> NodeApiResult
 }
 
 /// Returns a backup without its items.
-pub(super) fn backup_view(manifest: &Manifest) -> Backup {
+pub(crate) fn backup_view(manifest: &Manifest) -> Backup {
     Backup {
         id: manifest.id.clone(),
         time: manifest.started,

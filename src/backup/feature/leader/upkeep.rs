@@ -1,26 +1,24 @@
 //! Checks and prunes the repository.
 
-use stead_backup::catalog::Catalog;
-use stead_backup::manifest::{Kind, Manifest};
-use stead_backup::{Prune, retention};
+use stead_feature::{Store, fail, now};
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::ErrorKind;
 use stead_view::BackupPrune;
 use tokio::io::AsyncWriteExt as _;
 
-use super::now;
 use super::queue::Operation;
 use super::records::Settings;
 use super::repository::{self, Scratch, engine_error};
 use super::run::counted;
 use super::status::backup_view;
-use crate::agent::features::Store;
-use crate::agent::maintenance::{Maintenance, fail};
-use crate::agent::recovery;
+use crate::catalog::Catalog;
+use crate::feature::Backups;
+use crate::manifest::{Kind, Manifest};
+use crate::{Prune, retention};
 
 /// Verifies the repository's structure, a sample of its data, and the newest state.
-pub(super) async fn check(
-    cx: &Maintenance,
+pub(crate) async fn check(
+    cx: &Backups,
     settings: &Settings,
     percent: u8,
     operation: &Operation,
@@ -46,9 +44,9 @@ pub(super) async fn check(
     session.dump(&state.snapshot, &state.path, &mut file, |_| {}).await.map_err(engine_error)?;
     file.flush().await.map_err(|it| Scratch::error(&it))?;
     session.close().await;
-    let restored = recovery::check_snapshot(&path, settings.key.expose(), scratch.path()).await;
+    let restored = cx.recovery.check_snapshot(&path, settings.key.expose(), scratch.path()).await;
     let restored = restored.map_err(|error| {
-        let text = format!("failed to restore the state of backup {}: {error:#}", backup.id);
+        let text = format!("failed to restore the state of backup {}: {error}", backup.id);
         fail(ErrorKind::Internal, text)
     })?;
     Ok(format!(
@@ -63,7 +61,7 @@ pub(super) async fn check(
 }
 
 /// Returns the backups that a prune would keep and remove.
-pub(super) async fn plan_prune(cx: &Maintenance, store: &Store) -> NodeApiResult<BackupPrune> {
+pub(crate) async fn plan_prune(cx: &Backups, store: &Store) -> NodeApiResult<BackupPrune> {
     let settings = Settings::require(store)?;
     let catalog = repository::read_catalog(cx, &settings).await?;
     let (keep, remove) = divide(store, &settings, &catalog);
@@ -72,8 +70,8 @@ pub(super) async fn plan_prune(cx: &Maintenance, store: &Store) -> NodeApiResult
 }
 
 /// Removes expired backups, the snapshots of interrupted runs, and the data that only they use.
-pub(super) async fn prune(
-    cx: &Maintenance,
+pub(crate) async fn prune(
+    cx: &Backups,
     store: &Store,
     settings: &Settings,
     operation: &Operation,

@@ -5,8 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use std::{fs, io};
 
-use stead_backup::local::copier::{Copier, Pair, Request, Results};
-use stead_backup::local::{freezer, inventory};
+use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_sys::clock;
 use stead_sys::error::ErrorKind;
@@ -14,7 +13,8 @@ use stead_sys::error::ErrorKind;
 use super::journal::Entry;
 use super::survey::{self, Survey};
 use super::{Local, failed};
-use crate::agent::maintenance::fail;
+use crate::local::copier::{Copier, Pair, Request, Results};
+use crate::local::{freezer, inventory};
 
 /// Longest time for which tasks are frozen.
 const MAX_PAUSE: Duration = Duration::from_secs(30);

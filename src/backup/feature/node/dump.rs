@@ -3,12 +3,13 @@
 use std::io;
 use std::path::Path;
 
-use stead_backup::local::copier::check_space;
-use stead_backup::options::{DUMP_META, DUMP_TIMEOUT_META, Dump};
 use stead_client::volume::access::RunningTask;
 use stead_driver::{ExecEvent, ExecRequest};
 use stead_sys::error;
 use tokio::io::{AsyncWriteExt as _, BufWriter};
+
+use crate::local::copier::check_space;
+use crate::options::{DUMP_META, DUMP_TIMEOUT_META, Dump};
 
 /// Bytes between checks of the free space.
 const CHECK_BYTES: u64 = 8 << 20;

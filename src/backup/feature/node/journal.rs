@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
-use stead_backup::local::paths;
 use stead_client::ClientEndpoint;
 use stead_http::node_api::NodeApiResult;
 use stead_model::host_volume::HostVolume;
@@ -14,6 +13,7 @@ use stead_sys::tasks::blocking;
 
 use super::survey::Survey;
 use super::{Local, failed};
+use crate::local::paths;
 
 const SUFFIX: &str = ".operation.json";
 

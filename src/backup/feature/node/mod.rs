@@ -28,8 +28,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use serde_json::{Value, json};
-use stead_backup::EngineError;
-use stead_backup::local::paths;
 use stead_client::ClientEndpoint;
 use stead_http::feature_api::{FeatureRequest, FeatureResponse};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
@@ -38,22 +36,27 @@ use stead_sys::tasks::blocking;
 use tokio::sync::{OwnedMutexGuard, mpsc, watch};
 
 use self::protocol::{Event, Request};
-pub(super) use self::protocol::{Progress, Repository};
-pub(super) use self::remote::{
-    backup, commit, commit as discard, download, inventory, pending, probe, snapshot, swap,
-    swap as rollback, undo,
+pub(crate) use self::protocol::{Progress, Repository};
+pub(super) use self::remote::{backup, download, probe, undo};
+pub use self::remote::{
+    commit, commit as discard, inventory, pending, snapshot, swap, swap as rollback,
 };
-pub(super) use self::survey::running;
-use super::{Maintenance, decode, fail, unknown_route};
+pub use self::survey::running;
+use super::Backups;
+use crate::EngineError;
+use crate::local::paths;
+use stead_feature::{decode, fail};
 
 /// Interval of the progress events, which also show that the node is alive.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
+/// Start of the IDs of the client's holds that belong to moves, which a recovery must keep.
+pub const MOVE_HOLD_PREFIX: &str = "move.";
 /// ID of the local work of a backup. It is not valid in a request.
 const BACKUP_ID: &str = "backup.run";
 
 /// The state in memory.
 #[derive(Debug, Default)]
-pub(super) struct Volumes {
+pub(crate) struct Volumes {
     /// By ID of the operation.
     locks: Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>>,
     /// Held while tasks are paused.
@@ -75,7 +78,7 @@ impl Volumes {
 
 /// The context of one request on the node.
 struct Local<'a> {
-    cx: &'a Maintenance,
+    cx: &'a Backups,
     client: &'a ClientEndpoint,
     /// Holds the journals and, by default, the copies. It exists and has no symlinks.
     dir: PathBuf,
@@ -83,7 +86,7 @@ struct Local<'a> {
 }
 
 impl<'a> Local<'a> {
-    async fn new(cx: &'a Maintenance, progress: watch::Sender<Progress>) -> NodeApiResult<Self> {
+    async fn new(cx: &'a Backups, progress: watch::Sender<Progress>) -> NodeApiResult<Self> {
         let client = cx.node()?;
         let dir = journal::dir(client);
         let created =
@@ -101,13 +104,13 @@ impl<'a> Local<'a> {
 }
 
 /// Serves a request.
-pub(super) fn serve(
-    cx: &Arc<Maintenance>,
+pub(crate) fn serve(
+    cx: &Arc<Backups>,
     request: FeatureRequest<'_>,
 ) -> NodeApiResult<FeatureResponse> {
     let call: Request = decode(request.body)?;
-    if request.path.strip_prefix("client/backup/") != Some(call.name()) {
-        return Err(unknown_route(&request));
+    if request.id() != call.name() {
+        return Err(fail(ErrorKind::NotFound, format!("unknown route `{}`", request.path)));
     }
     call.validate()?;
     let (progress, updates) = watch::channel(Progress::default());
@@ -198,7 +201,7 @@ async fn dispatch(local: &Local<'_>, call: Request) -> NodeApiResult<Value> {
 
 /// Completes or undoes the work that the previous agent left. Meanwhile the client's journaled holds
 /// keep tasks from starting on that data.
-pub(super) async fn recover(cx: &Arc<Maintenance>) {
+pub(crate) async fn recover(cx: &Arc<Backups>) {
     let Some(client) = &cx.node else { return };
     if !journal::dir(client).exists() && client.holds().is_empty() {
         return;

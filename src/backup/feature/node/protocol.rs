@@ -4,21 +4,22 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use stead_backup::local::uses::Use;
-use stead_backup::manifest::Item;
-use stead_backup::target::Target;
-use stead_backup::{Options, RecoveryKey};
+use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::ErrorKind;
 
 use super::BACKUP_ID;
-use crate::agent::maintenance::{Maintenance, fail};
+use crate::feature::Backups;
+use crate::local::uses::Use;
+use crate::manifest::Item;
+use crate::target::Target;
+use crate::{Options, RecoveryKey};
 
 const MAX_ID_BYTES: usize = 64;
 
 /// The access to a repository.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::agent::maintenance) struct Repository {
+pub(crate) struct Repository {
     pub target: Target,
     pub key: RecoveryKey,
     /// The ID that the repository must have.
@@ -29,13 +30,13 @@ pub(in crate::agent::maintenance) struct Repository {
 
 impl Repository {
     /// Returns the options of a worker of this agent.
-    pub(in crate::agent::maintenance) fn options(&self, cx: &Maintenance) -> Options {
+    pub(crate) fn options(&self, cx: &Backups) -> Options {
         let mut options = Options::new(self.target.clone(), self.key.clone());
         options.repository_id.clone_from(&self.id);
         options.cache_dir = Some(cx.config.data_dir.join("backup/cache"));
         options.memory_limit_mb = self.memory_mb.into();
         if let Some(client) = &cx.config.client {
-            options.http.clone_from(&client.node.web);
+            options.http.clone_from(&client.web);
         }
         options
     }
@@ -43,7 +44,7 @@ impl Repository {
 
 /// The progress of a request.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(in crate::agent::maintenance) struct Progress {
+pub(crate) struct Progress {
     /// The current step, such as `uploading volume data`.
     pub phase: String,
     /// Bytes of this step that are done.

@@ -14,8 +14,8 @@ use std::time::Duration;
 use futures::TryStreamExt as _;
 use http::Method;
 use serde::de::DeserializeOwned;
-use stead_backup::local::uses::{self, Source, Use};
-use stead_backup::manifest::Item;
+use stead_feature::calls::json_body;
+use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_model::host_image::HOST_PATHS_ATTRIBUTE;
 use stead_model::{Node, project};
@@ -24,8 +24,9 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _};
 use tokio_util::io::StreamReader;
 
 use super::protocol::{Event, KINDS, Progress, Repository, Request};
-use crate::agent::maintenance::calls::json_body;
-use crate::agent::maintenance::{Maintenance, fail};
+use crate::feature::Backups;
+use crate::local::uses::{self, Source, Use};
+use crate::manifest::Item;
 
 /// A node that sends no event for this long is considered unreachable.
 const SILENCE_TIMEOUT: Duration = Duration::from_mins(2);
@@ -34,16 +35,13 @@ const MAX_EVENT_BYTES: u64 = 64 << 20;
 const MAX_INSTANCES: u64 = 64;
 
 /// Returns the node's volumes and dumps. The status `Saved` means that a backup would save the item.
-pub(in crate::agent::maintenance) async fn inventory(
-    cx: &Maintenance,
-    node: &Arc<Node>,
-) -> NodeApiResult<Vec<Item>> {
+pub async fn inventory(cx: &Backups, node: &Arc<Node>) -> NodeApiResult<Vec<Item>> {
     call(cx, node, Request::Inventory { uses: declared(cx, node) }, drop).await
 }
 
 /// Checks that the node can write to the repository, and returns warnings.
-pub(in crate::agent::maintenance) async fn probe(
-    cx: &Maintenance,
+pub(crate) async fn probe(
+    cx: &Backups,
     node: &Arc<Node>,
     repository: &Repository,
 ) -> NodeApiResult<Vec<String>> {
@@ -51,8 +49,8 @@ pub(in crate::agent::maintenance) async fn probe(
 }
 
 /// Saves the node's configuration, volumes and dumps, and returns the result of each.
-pub(in crate::agent::maintenance) async fn backup(
-    cx: &Maintenance,
+pub(crate) async fn backup(
+    cx: &Backups,
     node: &Arc<Node>,
     repository: &Repository,
     backup_id: &str,
@@ -66,8 +64,8 @@ pub(in crate::agent::maintenance) async fn backup(
 /// Stages `items`, and returns where each will be: a host path or, with `beside`, the name of a new
 /// volume. The file of a dump is in place at once.
 #[expect(clippy::too_many_arguments, reason = "they are the fields of the request")]
-pub(in crate::agent::maintenance) async fn download(
-    cx: &Maintenance,
+pub(crate) async fn download(
+    cx: &Backups,
     node: &Arc<Node>,
     repository: &Repository,
     id: &str,
@@ -82,55 +80,40 @@ pub(in crate::agent::maintenance) async fn download(
 
 /// Stages a local copy of the volumes with these host paths. Ignores those that are not local data,
 /// or that `stead_backup_exclude` names.
-pub(in crate::agent::maintenance) async fn snapshot(
-    cx: &Maintenance,
+pub async fn snapshot(
+    cx: &Backups,
     node: &Arc<Node>,
     id: &str,
     host_paths: &[String],
 ) -> NodeApiResult<()> {
     let (id, paths) = (id.to_owned(), host_paths.to_vec());
-    let target = crate::agent::maintenance::backup::target_directory(cx)?;
+    let target = crate::feature::target_directory(cx)?;
     call(cx, node, Request::Snapshot { id, paths, target, uses: declared(cx, node) }, drop).await
 }
 
 /// Puts the staged data in place once no task uses its volumes. After a failure other than
 /// `Conflict`, no task can start on them until this or [`undo`] succeeds.
-pub(in crate::agent::maintenance) async fn swap(
-    cx: &Maintenance,
-    node: &Arc<Node>,
-    id: &str,
-) -> NodeApiResult<()> {
+pub async fn swap(cx: &Backups, node: &Arc<Node>, id: &str) -> NodeApiResult<()> {
     call(cx, node, Request::Swap { id: id.to_owned() }, drop).await
 }
 
 /// Puts the replaced data back, and ends the operation.
-pub(in crate::agent::maintenance) async fn undo(
-    cx: &Maintenance,
-    node: &Arc<Node>,
-    id: &str,
-) -> NodeApiResult<()> {
+pub(crate) async fn undo(cx: &Backups, node: &Arc<Node>, id: &str) -> NodeApiResult<()> {
     call(cx, node, Request::Undo { id: id.to_owned() }, drop).await
 }
 
 /// Deletes the staged or replaced data, and ends the operation.
-pub(in crate::agent::maintenance) async fn commit(
-    cx: &Maintenance,
-    node: &Arc<Node>,
-    id: &str,
-) -> NodeApiResult<()> {
+pub async fn commit(cx: &Backups, node: &Arc<Node>, id: &str) -> NodeApiResult<()> {
     call(cx, node, Request::Commit { id: id.to_owned() }, drop).await
 }
 
 /// Returns the IDs of the operations that have not ended.
-pub(in crate::agent::maintenance) async fn pending(
-    cx: &Maintenance,
-    node: &Arc<Node>,
-) -> NodeApiResult<Vec<String>> {
+pub async fn pending(cx: &Backups, node: &Arc<Node>) -> NodeApiResult<Vec<String>> {
     call(cx, node, Request::Pending, drop).await
 }
 
 async fn call<T: DeserializeOwned>(
-    cx: &Maintenance,
+    cx: &Backups,
     node: &Arc<Node>,
     request: Request,
     mut on_progress: impl FnMut(Progress) + Send,
@@ -166,7 +149,7 @@ async fn call<T: DeserializeOwned>(
 }
 
 /// Returns the mounts of all jobs that may have data on `node`.
-fn declared(cx: &Maintenance, node: &Node) -> Vec<Use> {
+fn declared(cx: &Backups, node: &Node) -> Vec<Use> {
     let Some(server) = &cx.server else { return Vec::new() };
     let (state, mut all) = (server.state(), Vec::new());
     for job in state.jobs().filter(|job| job.parent_id.is_empty()) {

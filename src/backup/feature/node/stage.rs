@@ -5,10 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
-use stead_backup::Session;
-use stead_backup::local::copier::check_space;
-use stead_backup::local::{inventory, paths};
-use stead_backup::manifest::{Item, Kind, Status};
+use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_model::host_volume::{
     Capability, HostVolume, MKDIR_PLUGIN, NAMED_PLUGIN, READER_ONLY, WRITER, named_key,
@@ -21,7 +18,10 @@ use stead_sys::{clock, ids, mount_table};
 use super::journal::{Entry, Operation, Phase};
 use super::survey::Survey;
 use super::{Local, Repository, capture, engine_error, failed, swap};
-use crate::agent::maintenance::fail;
+use crate::Session;
+use crate::local::copier::check_space;
+use crate::local::{inventory, paths};
+use crate::manifest::{Item, Kind, Status};
 
 /// Characters of a volume's name that the name of its restored copy repeats.
 const MAX_STEM_CHARS: usize = 200;

@@ -6,11 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::json;
-use stead_backup::local::inventory::{self, Volume};
-use stead_backup::local::paths;
-use stead_backup::local::uses::{self, Source, Use};
-use stead_backup::manifest::{ABSENT, Item, Kind, Status};
-use stead_backup::options::{Dump, Mode, TaskOptions};
 use stead_client::ClientEndpoint;
 use stead_client::volume::access::{DynamicVolume, RunningTask, is_on_network_share};
 use stead_driver::HostMount;
@@ -18,6 +13,11 @@ use stead_http::node_api::NodeApiResult;
 use stead_sys::tasks::blocking;
 
 use super::{Local, failed};
+use crate::local::inventory::{self, Volume};
+use crate::local::paths;
+use crate::local::uses::{self, Source, Use};
+use crate::manifest::{ABSENT, Item, Kind, Status};
+use crate::options::{Dump, Mode, TaskOptions};
 
 /// Timeout of file system calls that normally return at once.
 const IO_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,7 +27,7 @@ const MAX_READ_ONLY_ENTRIES: usize = 1000;
 
 /// A running task with its mounts.
 #[derive(Debug)]
-pub(in crate::agent::maintenance) struct Mounted {
+pub(crate) struct Mounted {
     pub task: RunningTask,
     pub mounts: Vec<HostMount>,
 }
@@ -76,9 +76,7 @@ pub(super) fn on_node(local: &Local<'_>, item: Item) -> Item {
 }
 
 /// Returns the running tasks.
-pub(in crate::agent::maintenance) async fn running(
-    client: &ClientEndpoint,
-) -> NodeApiResult<Vec<Mounted>> {
+pub async fn running(client: &ClientEndpoint) -> NodeApiResult<Vec<Mounted>> {
     let tasks = client.running_tasks();
     let read = move || {
         let mut found = Vec::new();
@@ -98,7 +96,7 @@ pub(in crate::agent::maintenance) async fn running(
 pub(super) async fn survey(local: &Local<'_>, mut uses: Vec<Use>) -> NodeApiResult<Survey> {
     let (dynamic, volumes_dir) = local.client.dynamic_volumes().await;
     let mut volumes: Vec<Volume> = dynamic.into_iter().map(of_dynamic).collect();
-    for (name, info) in local.cx.config.client.iter().flat_map(|role| &role.node.host_volumes) {
+    for (name, info) in local.cx.config.client.iter().flat_map(|client| &client.host_volumes) {
         let (volume_key, name, host_path) =
             (name.clone(), name.clone(), info.path.display().to_string());
         let item = Item { volume_key, name, host_path, status: Status::Saved, ..Item::default() };

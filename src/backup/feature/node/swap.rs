@@ -9,8 +9,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use stead_backup::local::copier::{Copier, Pair, Request};
-use stead_backup::local::paths;
+use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_sys::clock;
 use stead_sys::error::ErrorKind;
@@ -18,7 +17,8 @@ use stead_sys::tasks::blocking;
 
 use super::journal::{self, Entry, Operation, Phase, Step};
 use super::{Local, capture, failed, survey};
-use crate::agent::maintenance::{fail, moves};
+use crate::local::copier::{Copier, Pair, Request};
+use crate::local::paths;
 
 /// Time for which a swap waits until no task uses its volumes.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
@@ -83,7 +83,7 @@ pub(super) async fn discard_unfinished(local: &Local<'_>, id: &str) {
 /// Completes the step that each operation was in.
 pub(super) async fn recover(local: &Local<'_>) -> NodeApiResult<()> {
     let mut ids = local.client.holds();
-    ids.retain(|id| id != capture::HOLD_ID && !id.starts_with(moves::HOLD_PREFIX));
+    ids.retain(|id| id != capture::HOLD_ID && !id.starts_with(super::MOVE_HOLD_PREFIX));
     for id in ids.into_iter().chain(journal::ids(local).await?) {
         let _lock = local.cx.volumes.lock(&id).await;
         let recovered = match Operation::load(local, &id).await.map(|it| it.map(|it| it.phase)) {

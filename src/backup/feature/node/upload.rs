@@ -5,12 +5,6 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use stead_backup::local::copier::Copied;
-use stead_backup::local::inventory::{self, Volume};
-use stead_backup::local::uses::Use;
-use stead_backup::manifest::{self, Item, Kind, Status};
-use stead_backup::options::{BACKUP_META, EXCLUDE_META};
-use stead_backup::{Label, Origin, Session, Source};
 use stead_http::node_api::NodeApiResult;
 use stead_sys::clock;
 use stead_sys::tasks::blocking;
@@ -18,7 +12,12 @@ use stead_sys::tasks::blocking;
 use super::journal::{self, Entry, Operation};
 use super::survey::{self, Mounted, Survey};
 use super::{BACKUP_ID, Local, Repository, capture, dump, engine_error, failed, swap};
-use crate::agent::recovery::stage_host;
+use crate::local::copier::Copied;
+use crate::local::inventory::{self, Volume};
+use crate::local::uses::Use;
+use crate::manifest::{self, Item, Kind, Status};
+use crate::options::{BACKUP_META, EXCLUDE_META};
+use crate::{Label, Origin, Session, Source};
 
 /// Path of a node's configuration and identity in its snapshot.
 const NODE_PATH: &str = "/stead/node";
@@ -171,10 +170,10 @@ impl Run<'_> {
             self.save(Item { method: "dump".to_owned(), ..item.clone() }, source).await?;
             journal::remove_dir(&path).await?;
         }
-        let (config, dir) = (local.cx.config.clone(), path.clone());
+        let (recovery, dir) = (std::sync::Arc::clone(&local.cx.recovery), path.clone());
         let staged = blocking(move || {
-            stead_backup::local::paths::create_private(&dir)?;
-            stage_host(&config, &dir)
+            crate::local::paths::create_private(&dir)?;
+            recovery.stage_host(&dir)
         });
         let staged = staged.await.map_err(failed("copy the node's configuration"));
         let source =

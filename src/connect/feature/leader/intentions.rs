@@ -3,27 +3,27 @@
 
 use std::cmp::Reverse;
 
-use stead_connect::identity::ServiceId;
-use stead_connect::intentions::{self, Intention, WILDCARD};
+use stead_feature::{Store, decode, fail, respond};
 use stead_http::feature_api::{FeatureRequest, FeatureResponse};
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::ErrorKind;
 use stead_view::{ConnectIntention, ConnectVerdict};
 
 use super::scan;
-use crate::agent::features::{Store, decode, fail, respond};
+use crate::identity::ServiceId;
+use crate::intentions::{self, Intention, WILDCARD};
 
 const PATH: &str = "connect/intentions";
 /// Size of the record's JSON. An intention with short names takes about 120 bytes.
 const MAX_BYTES: usize = 60 << 10;
 
 /// Returns the intentions, highest precedence first.
-pub(super) fn stored(store: &Store) -> NodeApiResult<Vec<Intention>> {
+pub(crate) fn stored(store: &Store) -> NodeApiResult<Vec<Intention>> {
     Ok(store.get(PATH)?.unwrap_or_default())
 }
 
 /// Lists the intentions, or returns the verdict on the connection in the query.
-pub(super) fn read(store: &Store, request: &FeatureRequest<'_>) -> NodeApiResult<FeatureResponse> {
+pub(crate) fn read(store: &Store, request: &FeatureRequest<'_>) -> NodeApiResult<FeatureResponse> {
     let (all, names) = (stored(store)?, [request.param("source"), request.param("destination")]);
     if names == ["", ""] {
         return respond(&all.iter().map(describe).collect::<Vec<_>>());
@@ -41,7 +41,7 @@ pub(super) fn read(store: &Store, request: &FeatureRequest<'_>) -> NodeApiResult
 }
 
 /// Adds or replaces an intention. The caller excludes other writers.
-pub(super) async fn put(
+pub(crate) async fn put(
     store: &Store,
     request: &FeatureRequest<'_>,
 ) -> NodeApiResult<FeatureResponse> {
@@ -67,7 +67,7 @@ pub(super) async fn put(
 }
 
 /// Deletes the intention in the query. The caller excludes other writers.
-pub(super) async fn delete(
+pub(crate) async fn delete(
     store: &Store,
     request: &FeatureRequest<'_>,
 ) -> NodeApiResult<FeatureResponse> {

@@ -1,15 +1,18 @@
 //! The leader's responses to nodes: the catalog of Connect services, and certificates.
 
-use stead_connect::catalog::{Catalog, Destination, Instance, SignRequest, SignResponse};
-use stead_connect::identity::{Authority, IdentityError, ServiceId};
+pub(super) mod intentions;
+mod scan;
+pub(super) mod status;
+
+use stead_feature::{Store, catalog, decode, fail, now, respond};
 use stead_http::feature_api::{FeatureRequest, FeatureResponse};
 use stead_http::node_api::NodeApiResult;
 use stead_model::AllocId;
 use stead_state::{State, Table};
 use stead_sys::error::{self, ErrorKind};
 
-use super::{intentions, scan};
-use crate::agent::features::{Store, catalog, decode, fail, now, respond};
+use crate::catalog::{Catalog, Destination, Instance, SignRequest, SignResponse};
+use crate::identity::{Authority, IdentityError, ServiceId};
 
 pub(super) const AUTHORITY_PATH: &str = "connect/authority";
 

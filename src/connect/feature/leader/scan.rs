@@ -8,15 +8,16 @@ use std::net::{IpAddr, SocketAddr};
 use stead_client::task::env::{self, Dirs, EnvInputs};
 use stead_client::task::interpolate::Interpolator;
 use stead_client::workload::TaskCredentials;
-use stead_connect::identity::ServiceId;
 use stead_model::connect::{self, Proxy};
 use stead_model::handover::HandoverPhase;
 use stead_model::{AllocId, Allocation, CheckStatus, ClientStatus, JobStatus, Task, TaskGroup};
 use stead_state::State;
 
+use crate::identity::ServiceId;
+
 /// A service with a sidecar, or an ingress gateway.
 #[derive(Debug, Default)]
-pub(super) struct Service {
+pub(crate) struct Service {
     /// A job that defines it.
     pub job: String,
     /// Whether it accepts connections, which a gateway does not.
@@ -28,7 +29,7 @@ pub(super) struct Service {
 
 /// A registered instance.
 #[derive(Debug)]
-pub(super) struct Instance {
+pub(crate) struct Instance {
     /// The published port of its sidecar.
     pub address: Option<SocketAddr>,
     pub is_healthy: bool,
@@ -47,7 +48,7 @@ impl Service {
 }
 
 /// Returns the services of the jobs that are not stopped, and those that are still registered.
-pub(super) fn services(state: &State) -> BTreeMap<ServiceId, Service> {
+pub(crate) fn services(state: &State) -> BTreeMap<ServiceId, Service> {
     let mut found: BTreeMap<ServiceId, Service> = BTreeMap::new();
     let jobs = state.jobs().filter(|job| !job.is_stopped() && job.status != JobStatus::Dead);
     for job in jobs {
@@ -92,20 +93,20 @@ fn instance(state: &State, alloc: &Allocation, proxy: &Proxy<'_>, name: &str) ->
 }
 
 /// Returns whether `alloc` has a sidecar or a gateway for the service `name`.
-pub(super) fn runs(state: &State, alloc: &Allocation, name: &str) -> bool {
+pub(crate) fn runs(state: &State, alloc: &Allocation, name: &str) -> bool {
     let proxies = alloc.group().map(connect::proxies).unwrap_or_default();
     proxies.iter().any(|proxy| interpolate(state, alloc, &proxy.service.name) == name)
 }
 
 /// Returns whether a node's proxy serves `alloc`.
-pub(super) fn is_proxied(alloc: &Allocation) -> bool {
+pub(crate) fn is_proxied(alloc: &Allocation) -> bool {
     let has_proxy = |group: &TaskGroup| group.tasks.iter().any(Task::is_built_in);
     !alloc.is_client_terminal() && alloc.group().is_some_and(has_proxy)
 }
 
 /// Returns the service to which an upstream of `source` leads. Consul has one catalog, so a name
 /// that the source's namespace lacks may be in another.
-pub(super) fn resolve<'a>(
+pub(crate) fn resolve<'a>(
     services: &'a BTreeMap<ServiceId, Service>,
     source: &ServiceId,
     (namespace, name): &(String, String),

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use http::Method;
-use stead_connect::identity::{Authority, ServiceId};
-use stead_connect::intentions::{self, Intention};
+use stead_feature::Context;
+use stead_feature::calls::read_json;
 use stead_http::Body;
 use stead_http::feature_api::FeatureRequest;
 use stead_http::node_api::NodeApiResult;
@@ -15,14 +15,14 @@ use stead_model::Node;
 use stead_model::acl::{Level, Permission};
 use stead_view::{ConnectNode, ConnectService, ConnectStatus, ConnectUpstream};
 
-use super::leader::AUTHORITY_PATH;
+use super::AUTHORITY_PATH;
 use super::scan::{self, Service};
-use crate::agent::features::Context;
-use crate::agent::features::calls::read_json;
+use crate::identity::{Authority, ServiceId};
+use crate::intentions::{self, Intention};
 
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(super) async fn read(
+pub(crate) async fn read(
     cx: &Context,
     request: &FeatureRequest<'_>,
 ) -> NodeApiResult<ConnectStatus> {

@@ -6,9 +6,6 @@ use std::time::Duration;
 
 use stead_client::ClientEndpoint;
 use stead_client::connect::{Member, Members, Readiness};
-use stead_connect::catalog::Catalog;
-use stead_connect::plan::Plan;
-use stead_connect::proxy::{Applied, Desired, Sandbox, Workload};
 use stead_model::AllocId;
 use stead_network::transparent_proxy;
 use stead_sys::clock;
@@ -16,6 +13,9 @@ use tokio::time::sleep;
 
 use super::Node;
 use super::leaf::Leaf;
+use crate::catalog::Catalog;
+use crate::plan::Plan;
+use crate::proxy::{Applied, Desired, Sandbox, Workload};
 
 /// Delay after a failure or an exit of the proxy. It doubles while these follow each other.
 const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(20);

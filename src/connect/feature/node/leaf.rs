@@ -4,9 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use stead_connect::catalog::{SignRequest, SignResponse};
-use stead_connect::identity;
-use stead_connect::proxy::Credentials;
+use stead_feature::now;
 use stead_model::AllocId;
 use stead_sys::error;
 use tokio::sync::watch;
@@ -14,7 +12,9 @@ use tokio::time::sleep;
 use tokio_util::sync::DropGuard;
 
 use super::Node;
-use crate::agent::features::now;
+use crate::catalog::{SignRequest, SignResponse};
+use crate::identity;
+use crate::proxy::Credentials;
 
 const SIGN_TIMEOUT: Duration = Duration::from_secs(15);
 /// Delay after a failure. It doubles with each further one.

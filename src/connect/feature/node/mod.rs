@@ -17,14 +17,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stead_client::connect::Members;
-use stead_connect::catalog::Catalog;
-use stead_connect::proxy::Proxy;
+use stead_feature::Context;
 use stead_model::AllocId;
 use stead_sys::tasks::TaskSet;
 use stead_view::ConnectNode;
 use tokio::sync::{Notify, watch};
 
-use crate::agent::features::Context;
+use crate::catalog::Catalog;
+use crate::proxy::Proxy;
 
 /// The proxy's directory in the data directory.
 const DIR: &str = "connect";

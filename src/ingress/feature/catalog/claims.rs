@@ -2,7 +2,7 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
-use stead_ingress::routes::Claim;
+use stead_routes::routes::Claim;
 
 use super::{Items, Variables};
 

@@ -1,5 +1,5 @@
 //! The servers' side of the built-in ingress: the blocking query for everything that routes are
-//! built from, and the RPCs of nodes. `agent::ingress` calls it.
+//! built from, and the RPCs of nodes.
 
 mod claims;
 mod preview;
@@ -11,18 +11,17 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-use stead_ingress::Settings;
-use stead_ingress::middleware::Middleware;
-use stead_ingress::routes::{GatewaySource, Problem, Routes, Source};
 use stead_model::{Index, NodeId};
+use stead_routes::Settings;
+use stead_routes::middleware::Middleware;
+use stead_routes::routes::{GatewaySource, Problem, Routes, Source};
 
 pub(crate) use self::claims::{CLAIMS_PREFIX, encode_claims};
 pub(crate) use self::preview::preview;
-pub(crate) use self::query::{decrypt, read, watch};
+pub(crate) use self::query::{read, watch};
 pub(crate) use self::scan::may_route;
+pub(crate) use stead_feature::Items;
 
-/// The items of a variable.
-pub(crate) type Items = BTreeMap<String, String>;
 /// Variables by path.
 pub(crate) type Variables = BTreeMap<String, Items>;
 
@@ -97,7 +96,7 @@ impl Catalog {
     /// Builds the routes of an agent with `settings`.
     pub(crate) fn routes(&self, settings: &Settings) -> Routes {
         let claims = claims::decode(&self.variables);
-        let mut routes = stead_ingress::routes(settings, &self.sources, &claims);
+        let mut routes = stead_routes::routes(settings, &self.sources, &claims);
         routes.problems.extend(self.problems.iter().cloned());
         for gateway in &self.gateways {
             gateway.add_to(&mut routes, settings);

@@ -1,13 +1,14 @@
 //! Finds the faults that the routes of a job will have, before the job is registered.
 
-use stead_ingress::Settings;
-use stead_ingress::routes::{Problem, Source};
 use stead_model::Job;
+use stead_routes::Settings;
+use stead_routes::routes::{Problem, Source};
 use stead_server::Server;
 use stead_state::State;
 
 use super::scan::{blocks, interpolate, scan};
-use super::{CLAIMS_PREFIX, Query, decrypt};
+use super::{CLAIMS_PREFIX, Query};
+use crate::feature::variables;
 
 /// Returns the problems of `job` once it has replaced its current version.
 pub(crate) fn preview(
@@ -37,7 +38,7 @@ pub(crate) fn preview(
     let mut catalog = scan(state, &query, None).unwrap_or_default();
     // Without the stored owners, the older job counts as the owner of a name.
     catalog.variables =
-        decrypt(server, state, |path| path.starts_with(CLAIMS_PREFIX)).unwrap_or_default();
+        variables(server).select(state, CLAIMS_PREFIX, |_| true).unwrap_or_default();
     catalog.problems.clear();
     catalog.sources.retain(|it| it.namespace != job.namespace || it.job != job.id);
     catalog.sources.extend(own);

@@ -1,30 +1,21 @@
 //! The RPCs with which a node reads its catalog and drains an allocation.
 
-use std::time::Duration;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use stead_http::{Body, Hop, Router};
+use stead_feature::catalog::{Blocked, block};
+use stead_feature::{Context, NodeMethod, RpcError, ServedBy};
+use stead_http::{Body, Hop};
 use stead_model::{AllocId, NodeId};
 use stead_server::{Server, ServerError};
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{self, ErrorKind};
 
 use super::{Catalog, Query};
-use crate::cluster::RpcError;
-use crate::cluster::rpc::node_endpoint::NodeCredentials;
 
 /// The method that takes a [`Query`]. It returns the catalog, or null if that has not changed.
 pub(crate) const CATALOG: &str = "ingress";
 /// The method that takes a [`Drain`].
 pub(crate) const DRAIN: &str = "ingress-drain";
-/// Maximum time that [`CATALOG`] blocks.
-pub(crate) const MAX_WAIT: Duration = Duration::from_mins(5);
-
-/// The body of either method.
-#[derive(Debug, Serialize, Deserialize)]
-pub(in crate::cluster) struct IngressRequest<T> {
-    pub proof: NodeCredentials,
-    pub request: T,
-}
 
 /// A request to wait until the proxies send no more traffic to an allocation. It is the body of
 /// `PUT /v1/ingress/drain`.
@@ -51,36 +42,38 @@ impl Drain {
     }
 }
 
-/// Serves [`CATALOG`] for an authenticated node.
-pub(in crate::cluster) async fn catalog(
-    server: &Server,
-    node: &NodeId,
-    query: &Query,
-) -> Result<Option<Catalog>, ServerError> {
-    let mut leadership = server.raft().leadership();
+/// Returns both methods. Any server can serve [`DRAIN`], since all nodes connect to it.
+pub(crate) fn methods(cx: &Arc<Context>) -> Vec<NodeMethod> {
+    let cx = Arc::clone(cx);
+    let serve_drain = move |server, node, request| drain(Arc::clone(&cx), server, node, request);
+    vec![
+        NodeMethod::new(CATALOG, ServedBy::Leader, catalog),
+        NodeMethod::new(DRAIN, ServedBy::AnyServer, serve_drain),
+    ]
+}
+
+async fn catalog(server: Server, node: NodeId, query: Query) -> Result<Option<Catalog>, RpcError> {
+    let failed = |cause: ServerError| RpcError::new(cause.kind(), error::chain(&cause));
     if !server.is_followed() {
-        return Err(ServerError::NoLeader);
+        return Err(failed(ServerError::NoLeader));
     }
-    tokio::select! {
-        biased;
-        // The state of a former leader may fall behind, so the node must query the next one.
-        () = async { drop(leadership.wait_for(|it| !it.is_leader()).await) } => Ok(None),
-        catalog = super::watch(server, Some(node), query) => catalog.map(Some),
-        () = tokio::time::sleep(MAX_WAIT) => Ok(None),
+    match block(&server, super::watch(&server, Some(&node), &query)).await {
+        Blocked::Changed(catalog) => catalog.map(Some).map_err(failed),
+        Blocked::Unchanged | Blocked::NotLeader => Ok(None),
     }
 }
 
-/// Serves [`DRAIN`] for an authenticated node. Any server can, since all nodes connect to it.
-pub(in crate::cluster) async fn drain(
-    server: &Server,
-    routes: &Router,
-    node: &NodeId,
+async fn drain(
+    cx: Arc<Context>,
+    server: Server,
+    node: NodeId,
     drain: Drain,
 ) -> Result<(), RpcError> {
-    if server.state().alloc(&drain.alloc).is_none_or(|alloc| alloc.node_id != *node) {
+    if server.state().alloc(&drain.alloc).is_none_or(|alloc| alloc.node_id != node) {
         let reason = format!("alloc {} is not on node {}", drain.alloc.short(), node.short());
         return Err(RpcError::new(ErrorKind::Denied, reason));
     }
-    drop(stead_http::answer(routes, Drain { all_nodes: true, ..drain }.request(), Hop::Node).await);
+    let api = cx.api().map_err(|error| RpcError::new(error.kind, error.text))?;
+    drop(stead_http::answer(&api, Drain { all_nodes: true, ..drain }.request(), Hop::Node).await);
     Ok(())
 }

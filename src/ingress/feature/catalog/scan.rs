@@ -8,8 +8,6 @@ use std::net::{IpAddr, SocketAddr};
 use stead_client::task::env::{self, Dirs, EnvInputs};
 use stead_client::task::interpolate::Interpolator;
 use stead_client::workload::TaskCredentials;
-use stead_ingress::routes::{GatewaySource, Instance, Problem, Source};
-use stead_ingress::settings::{has_ingress_tag, has_traefik_tag};
 use stead_model::connect::gateway::Gateway;
 use stead_model::handover::HandoverPhase;
 use stead_model::task_network::{Bridging, TaskNetwork};
@@ -17,6 +15,8 @@ use stead_model::{
     Allocation, CheckStatus, ClientStatus, Job, JobStatus, JobType, Node, NodeId, Registration,
     Service, Task, TaskGroup,
 };
+use stead_routes::routes::{GatewaySource, Instance, Problem, Source};
+use stead_routes::settings::{has_ingress_tag, has_traefik_tag};
 use stead_state::State;
 
 use super::{Catalog, HostPort, JobPort, Placement, Query};

@@ -1,18 +1,23 @@
 //! The leader's part: it builds the routes too, stores the owners of their names, and provides the
 //! login key and the certificates. It starts with the first route.
 
+pub(super) mod certificates;
+mod port_warnings;
+pub(super) mod status;
+pub(super) mod tag_warnings;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use stead_ingress::Settings;
-use stead_ingress::routes::Routes;
+use stead_routes::Settings;
+use stead_routes::routes::Routes;
 use stead_server::{Server, ServerError};
 use stead_sys::{error, ids};
 use tokio::sync::watch;
 
 use super::Ingress;
-use super::store::Store;
-use crate::cluster::ingress::{self, CLAIMS_PREFIX, Catalog, Items, Query, encode_claims};
+use super::catalog::{self, CLAIMS_PREFIX, Catalog, Items, Query, encode_claims};
+use crate::feature::variables;
 
 /// Path of the variable whose item `key` signs the cookies of logins.
 pub(super) const LOGIN_PATH: &str = "login";
@@ -26,20 +31,8 @@ pub(super) struct Snapshot {
     pub routes: Routes,
 }
 
-/// Does the leader's work in each term in which this server leads.
-pub(super) async fn run(ingress: &Ingress, server: &Server) {
-    let mut leadership = server.raft().leadership();
-    loop {
-        let term = leadership.borrow_and_update().term();
-        let changed = async { leadership.wait_for(|now| now.term() != term).await.is_ok() };
-        tokio::select! {
-            is_running = changed => if !is_running { return },
-            () = lead(ingress, server), if term.is_some() => return,
-        }
-    }
-}
-
-async fn lead(ingress: &Ingress, server: &Server) {
+/// Does the leader's work during one term.
+pub(super) async fn lead(ingress: &Ingress, server: &Server) {
     let mut settings = ingress.settings.clone();
     if let Some(first) = next(server, &mut settings, None).await {
         Box::pin(work(ingress, server, settings, first)).await;
@@ -61,9 +54,8 @@ async fn work(
             last = snapshot;
         }
     };
-    let store = Store(server.clone());
-    let certificates = super::certificates::run(ingress, &store, snapshots.clone());
-    tokio::join!(follow, certificates, keep_variables(&store, snapshots.clone()));
+    let certificates = certificates::run(ingress, server, snapshots.clone());
+    tokio::join!(follow, certificates, keep_variables(server, snapshots.clone()));
 }
 
 /// Waits for a snapshot that differs from `last`, or for the first with a route. Returns `None` if
@@ -83,7 +75,7 @@ async fn next(
             None => Some(String::new()),
         };
         let read = async {
-            let catalog = ingress::watch(server, None, &query).await;
+            let catalog = catalog::watch(server, None, &query).await;
             if let Err(error) = &catalog {
                 tracing::warn!(error = %error::chain(error), "ingress: failed to read the routes");
                 tokio::time::sleep(RETRY_INTERVAL).await;
@@ -101,10 +93,10 @@ async fn next(
     }
 }
 
-async fn keep_variables(store: &Store, mut snapshots: watch::Receiver<Arc<Snapshot>>) {
+async fn keep_variables(server: &Server, mut snapshots: watch::Receiver<Arc<Snapshot>>) {
     loop {
         let snapshot = Arc::clone(&snapshots.borrow_and_update());
-        if let Err(error) = write_variables(store, &snapshot).await {
+        if let Err(error) = write_variables(server, &snapshot).await {
             tracing::warn!(error = %error::chain(&error), "ingress: failed to store the owners of host names");
             tokio::time::sleep(RETRY_INTERVAL).await;
         } else if snapshots.changed().await.is_err() {
@@ -114,10 +106,11 @@ async fn keep_variables(store: &Store, mut snapshots: watch::Receiver<Arc<Snapsh
 }
 
 /// Stores the owners of the names, and creates the login key.
-async fn write_variables(store: &Store, snapshot: &Snapshot) -> Result<(), ServerError> {
+async fn write_variables(server: &Server, snapshot: &Snapshot) -> Result<(), ServerError> {
     if !snapshot.settings.enabled {
         return Ok(());
     }
+    let store = variables(server);
     let (stored, wanted) = (store.list(CLAIMS_PREFIX)?, encode_claims(&snapshot.routes.claims));
     for (path, items) in wanted.iter().filter(|(path, items)| stored.get(*path) != Some(*items)) {
         store.put(path, items.clone()).await?;

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use stead_ingress::routes::Routes;
-use stead_ingress::settings::WEBSECURE;
 use stead_model::{Job, NodeStatus, TaskGroup};
+use stead_routes::routes::Routes;
+use stead_routes::settings::WEBSECURE;
 use stead_state::State;
 
-use super::Ingress;
-use crate::cluster::ingress::{self, Catalog, Query, may_route};
+use crate::feature::Ingress;
+use crate::feature::catalog::{self, Catalog, Query, may_route};
 
 fn static_ports(job: &Job) -> BTreeSet<u16> {
     let networks = job.task_groups.iter().flat_map(|group| {
@@ -32,13 +32,13 @@ fn taken_ports(job: &Job, catalog: &Catalog, routes: &Routes) -> BTreeSet<u16> {
 impl Ingress {
     /// Returns the reason why `job` needs a management token: with the port of an entry point, it
     /// would receive the requests and ACME challenges for all names.
-    pub(super) fn port_refusal(&self, job: &Job) -> Option<String> {
+    pub(crate) fn port_refusal(&self, job: &Job) -> Option<String> {
         let settings = self.settings();
         let query = Query::of(&settings);
         if !settings.enabled || !static_ports(job).iter().any(|port| query.ports.contains(port)) {
             return None;
         }
-        let catalog = ingress::read(self.server.as_ref()?, None, &query).ok()??;
+        let catalog = catalog::read(self.server.as_ref()?, None, &query).ok()??;
         let port = taken_ports(job, &catalog, &catalog.routes(&settings)).pop_first()?;
         Some(format!(
             "static port {port} would be taken from the routes of the ingress, so the job needs a \
@@ -47,7 +47,7 @@ impl Ingress {
     }
 
     /// Returns the warnings for a submitted job. They name no other job.
-    pub(in crate::agent) fn port_warnings(&self, job: &Job, state: &State) -> Vec<String> {
+    pub(crate) fn port_warnings(&self, job: &Job, state: &State) -> Vec<String> {
         let settings = self.settings();
         let mut query = Query::of(&settings);
         let mut wanted = static_ports(job);
@@ -58,7 +58,7 @@ impl Ingress {
             return Vec::new();
         }
         query.always = true;
-        let catalog = self.server.as_ref().and_then(|it| ingress::read(it, None, &query).ok()?);
+        let catalog = self.server.as_ref().and_then(|it| catalog::read(it, None, &query).ok()?);
         let Some(catalog) = catalog else { return Vec::new() };
         let mut warnings = Vec::new();
         if !wanted.is_empty() {
@@ -72,7 +72,7 @@ impl Ingress {
         }
         let port = settings.entry_point(WEBSECURE).map(|entry| entry.address.port());
         if let Some(port) = port.filter(|_| is_routed) {
-            let is_other = |used: &&ingress::JobPort| {
+            let is_other = |used: &&catalog::JobPort| {
                 used.port == port && (&used.namespace, &used.job) != (&job.namespace, &job.id)
             };
             let taken: BTreeSet<_> =

@@ -1,15 +1,17 @@
 //! Warnings about the tags that define ingress routes.
 
-use stead_ingress::Settings;
-use stead_ingress::settings::{has_ingress_tag, has_traefik_tag};
 use stead_model::{Job, Service, Task, TaskGroup};
+use stead_routes::Settings;
+use stead_routes::settings::{has_ingress_tag, has_traefik_tag};
 use stead_server::Server;
 use stead_state::State;
 
-use crate::cluster::ingress::{may_route, preview};
+use crate::feature::catalog::{may_route, preview};
+
+const MAX_WARNINGS: usize = 50;
 
 /// Returns the warnings under `settings`, which stand for those of all nodes.
-pub(in crate::agent) fn warnings(
+pub(crate) fn warnings(
     server: &Server,
     state: &State,
     settings: &Settings,
@@ -60,7 +62,7 @@ pub(in crate::agent) fn warnings(
         }
     }
     found.dedup();
-    found.truncate(super::MAX_WARNINGS);
+    found.truncate(MAX_WARNINGS);
     found
 }
 

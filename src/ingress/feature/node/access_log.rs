@@ -15,13 +15,13 @@ use nix::fcntl::OFlag;
 use nix::sys::stat::Mode;
 use stead_http::feature_api::{FeatureRequest, FeatureResponse};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
-use stead_ingress::access_log::Entry;
 use stead_proxy::observe::LOG_FILES;
+use stead_routes::access_log::Entry;
 use stead_sys::error::ErrorKind;
 use stead_sys::fs::{open_beneath, reopen_regular_file};
 use stead_sys::tasks::blocking;
 
-use super::Ingress;
+use crate::feature::Ingress;
 
 const DEFAULT_LINES: usize = 100;
 const MAX_LINES: usize = 10_000;
@@ -105,7 +105,7 @@ impl Reader {
     }
 }
 
-pub(super) async fn read(
+pub(crate) async fn read(
     ingress: &Ingress,
     request: &FeatureRequest<'_>,
 ) -> NodeApiResult<FeatureResponse> {

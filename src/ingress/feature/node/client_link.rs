@@ -9,7 +9,7 @@ use stead_client::ingress::IngressHooks;
 use stead_model::Allocation;
 use tokio::sync::watch;
 
-use super::Ingress;
+use crate::feature::Ingress;
 
 /// Maximum wait for the agent to create the ingress, which follows the client's start at once.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
@@ -18,10 +18,10 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Connects a client to the ingress, which is created after it and holds it.
 #[derive(Debug, Default)]
-pub(crate) struct ClientLink(watch::Sender<Option<Weak<Ingress>>>);
+pub struct ClientLink(watch::Sender<Option<Weak<Ingress>>>);
 
 impl ClientLink {
-    pub(crate) fn connect(&self, ingress: &Arc<Ingress>) {
+    pub fn connect(&self, ingress: &Arc<Ingress>) {
         self.0.send_replace(Some(Arc::downgrade(ingress)));
     }
 

@@ -9,26 +9,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stead_http::Router;
-use stead_ingress::login_message::{AGENT_SOCKET, signing_key};
-use stead_ingress::middleware::Middleware;
-use stead_ingress::table::{EntryPoint, HttpRoute, Table};
+use stead_routes::login_message::{AGENT_SOCKET, signing_key};
+use stead_routes::middleware::Middleware;
+use stead_routes::table::{EntryPoint, HttpRoute, Table};
 use stead_sys::fs::listen_in;
 use stead_sys::tasks::{CancellationToken, TaskSet};
 use stead_ui::SiteKey;
 use tokio::net::UnixListener;
 
-use super::Ingress;
-use super::leader::LOGIN_PATH;
-use crate::agent::config::Config;
-use crate::cluster::ingress::Catalog;
+use crate::feature::Ingress;
+use crate::feature::catalog::Catalog;
+use crate::feature::leader::LOGIN_PATH;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// The reason why a route with a login, or that of the web UI, answers 503.
-pub(super) const NEEDS_ACLS: &str =
+pub(crate) const NEEDS_ACLS: &str =
     "the route needs a login, but ACLs are disabled; hint: set `acl { enabled = true }`";
 
 #[derive(Debug)]
-pub(super) struct Logins {
+pub struct Logins {
     key: SiteKey,
     /// The web UI on the agent's own address. Empty if it is disabled.
     own_ui_url: String,
@@ -38,18 +37,19 @@ pub(super) struct Logins {
 }
 
 impl Logins {
-    pub(super) fn new(config: &Config) -> Self {
+    /// `own_ui_url` is the web UI on the agent's own address, if that is enabled.
+    pub fn new(own_ui_url: Option<String>, is_acl_configured: bool) -> Self {
         Self {
             key: SiteKey::default(),
-            own_ui_url: if config.ui.enabled { config.http_url() } else { String::new() },
-            is_acl_configured: config.acl.is_some(),
+            own_ui_url: own_ui_url.unwrap_or_default(),
+            is_acl_configured,
             needed: CancellationToken::new(),
         }
     }
 }
 
 /// Returns whether the route is served only while ACLs are enabled.
-pub(super) fn needs_acls(route: &HttpRoute) -> bool {
+pub(crate) fn needs_acls(route: &HttpRoute) -> bool {
     route.middlewares.iter().any(|it| matches!(it, Middleware::Login(_) | Middleware::WebUi))
 }
 
@@ -65,19 +65,19 @@ fn authorities(route: &HttpRoute, entry_points: &[EntryPoint]) -> Vec<String> {
 }
 
 impl Ingress {
-    pub(in crate::agent) fn site_key(&self) -> SiteKey {
+    pub fn site_key(&self) -> SiteKey {
         self.logins.key.clone()
     }
 
     /// Returns whether ACLs are enabled on this agent or on any server.
-    pub(super) fn has_acl(&self) -> bool {
+    pub(crate) fn has_acl(&self) -> bool {
         self.logins.is_acl_configured
             || self.server.as_ref().is_some_and(stead_server::Server::has_acl)
             || self.others.as_ref().is_some_and(|others| others.have_acl())
     }
 
     /// Fills in the logins of `table`. Without ACLs they get no key, and so answer 503.
-    pub(super) fn complete_logins(&self, table: &mut Table, catalog: &Catalog) {
+    pub(crate) fn complete_logins(&self, table: &mut Table, catalog: &Catalog) {
         if !table.http.iter().any(needs_acls) {
             return;
         }
@@ -108,7 +108,7 @@ impl Ingress {
 
     /// Serves the proxy's calls from the first route that needs them until `stop` is cancelled.
     /// `ui` is the API with the web UI.
-    pub(in crate::agent) fn serve_proxy_calls(
+    pub fn serve_proxy_calls(
         self: &Arc<Self>,
         api: Router,
         ui: Router,

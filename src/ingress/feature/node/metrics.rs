@@ -2,12 +2,12 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
-use stead_ingress::statistics::{LATENCY_BOUNDS_MS, RouteStatistics};
 use stead_model::gauge::{Gauge, Labels, float};
 use stead_proxy::Status;
+use stead_routes::statistics::{LATENCY_BOUNDS_MS, RouteStatistics};
 
 /// Returns nothing while no proxy runs.
-pub(super) fn gauges(status: &Status) -> Vec<Gauge> {
+pub(crate) fn gauges(status: &Status) -> Vec<Gauge> {
     if status.pid.is_none() {
         return Vec::new();
     }

@@ -1,20 +1,22 @@
 //! The leader's side: stores the settings and the nodes' announcements, and serves the catalog.
 
+pub(super) mod status;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use serde_json::json;
 use stead_client::bridge_subnet::{ACTIVE, ASSIGNED};
+use stead_feature::catalog::{caller, serve};
+use stead_feature::{Store, decode, fail, respond};
 use stead_http::feature_api::{FeatureRequest, FeatureResponse};
 use stead_http::node_api::NodeApiResult;
-use stead_mesh::plan::{Announcement, Catalog, ClusterSettings, Directory, Entry, Record};
 use stead_model::{Node, NodeId, NodeStatus};
 use stead_state::Table;
 use stead_sys::error::ErrorKind;
 
 use super::Mesh;
-use crate::agent::features::catalog::{caller, serve};
-use crate::agent::features::{Store, decode, fail, respond};
+use crate::plan::{Announcement, Catalog, ClusterSettings, Directory, Entry, Record};
 
 const SETTINGS: &str = "mesh/settings";
 /// Prefix of the records, which the node's ID follows.
@@ -26,7 +28,7 @@ fn path(node: &NodeId) -> String {
 
 /// Returns whether agents on other hosts can join this server.
 pub(super) fn accepts_other_hosts(mesh: &Mesh) -> bool {
-    mesh.cx.config.tls.is_some() && !mesh.cx.config.rpc_bind.is_loopback()
+    mesh.config.rpc_bind.is_some_and(|address| !address.is_loopback())
 }
 
 fn settings(store: &Store) -> NodeApiResult<ClusterSettings> {
@@ -54,7 +56,7 @@ pub(super) fn directory(mesh: &Mesh, store: &Store) -> NodeApiResult<Directory> 
     };
     Ok(Directory {
         settings: settings(store)?,
-        is_on_by_default: mesh.is_on_by_default,
+        is_on_by_default: mesh.config.is_on_by_default,
         nodes: nodes.into_iter().map(entry).collect(),
         bypass_ports: bypass_ports(mesh, store),
     })
@@ -62,7 +64,7 @@ pub(super) fn directory(mesh: &Mesh, store: &Store) -> NodeApiResult<Directory> 
 
 /// Returns the configured ports and those of the servers. A client cannot add one.
 fn bypass_ports(mesh: &Mesh, store: &Store) -> Vec<u16> {
-    let mut ports: BTreeSet<u16> = mesh.cx.config.mesh.bypass_ports.iter().copied().collect();
+    let mut ports: BTreeSet<u16> = mesh.config.mesh.bypass_ports.iter().copied().collect();
     for server in store.0.raft().members() {
         let port = |address: &String| address.rsplit_once(':')?.1.parse::<u16>().ok();
         let addresses = [&server.member.address, &server.member.http_address];
@@ -82,7 +84,7 @@ pub(super) async fn catalog(
     }
     let read = || {
         // A cluster without a mesh does not pay for reading all nodes.
-        let is_off = !settings(&store)?.enabled.unwrap_or(mesh.is_on_by_default);
+        let is_off = !settings(&store)?.enabled.unwrap_or(mesh.config.is_on_by_default);
         Ok(if is_off { Catalog::default() } else { directory(mesh, &store)?.catalog(&id) })
     };
     serve(&store, request, &[Table::Nodes, Table::Variables], read).await

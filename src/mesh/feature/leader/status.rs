@@ -6,21 +6,22 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use http::Method;
+use stead_feature::calls::read_json;
+use stead_feature::fail;
 use stead_http::Body;
 use stead_http::node_api::NodeApiResult;
-use stead_mesh::plan::{Directory, Entry, Problem, Roster};
 use stead_model::Node;
 use stead_sys::error::ErrorKind;
 use stead_view::{MeshNode, MeshStatus};
 
-use super::{Mesh, announcer, leader, report};
-use crate::agent::features::calls::read_json;
-use crate::agent::features::fail;
+use crate::feature::node::{announcer, report};
+use crate::feature::{Mesh, leader};
+use crate::plan::{Directory, Entry, Problem, Roster};
 
 /// Time that a node has to respond.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(super) async fn collect(mesh: &Mesh) -> NodeApiResult<MeshStatus> {
+pub(crate) async fn collect(mesh: &Mesh) -> NodeApiResult<MeshStatus> {
     let store = mesh.cx.store()?;
     let directory = leader::directory(mesh, &store)?;
     let is_alone = directory.nodes.len() < 2 || !leader::accepts_other_hosts(mesh);

@@ -1,22 +1,21 @@
 //! Describes this node for the leader, and sends the description.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use serde_json::Value;
 use stead_client::{ClientEndpoint, bridge_subnet};
 use stead_http::node_api::NodeApiResult;
-use stead_mesh::IpNet;
-use stead_mesh::plan::{self, Announcement, Key, Offer};
 use stead_model::exposure::{DEFAULT_NETWORK, NodeExposure};
 use stead_sys::error::ErrorKind;
 use tokio::sync::watch;
 
-use super::Mesh;
-use crate::agent::config::Config;
+use crate::IpNet;
+use crate::feature::{Config, Mesh};
+use crate::plan::{self, Announcement, Key, Offer};
 
 /// The reason of a node whose traffic Tailscale encrypts instead.
-pub(super) const ON_TAILSCALE: &str = "it advertises its services on Tailscale";
+pub(crate) const ON_TAILSCALE: &str = "it advertises its services on Tailscale";
 
 const PATH: &str = "mesh/announce";
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -24,18 +23,17 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the reason why the configuration keeps the node out of the mesh, if it does.
-pub(super) fn exclusion(config: &Config) -> Option<&'static str> {
+pub(crate) fn exclusion(config: &Config) -> Option<&'static str> {
     if !config.mesh.enabled {
         return Some("its configuration has `mesh { enabled = false }`");
     }
-    let has_network = config.client.as_ref().is_some_and(|client| client.node.network.is_some());
-    (!has_network).then_some("its agent does not run as root")
+    config.bridge.is_none().then_some("its agent does not run as root")
 }
 
 /// Returns the announcement of the node as it is now.
-pub(super) fn describe(mesh: &Mesh, client: &ClientEndpoint, key: Option<&Key>) -> Announcement {
-    let offer = offer(&mesh.cx.config, client, key).map_err(str::to_owned);
-    Announcement { is_on_by_default: mesh.is_on_by_default, offer }
+pub(crate) fn describe(mesh: &Mesh, client: &ClientEndpoint, key: Option<&Key>) -> Announcement {
+    let offer = offer(&mesh.config, client, key).map_err(str::to_owned);
+    Announcement { is_on_by_default: mesh.config.is_on_by_default, offer }
 }
 
 fn offer(
@@ -58,10 +56,10 @@ fn offer(
     if addresses.is_empty() {
         return Err("it advertises no address that other hosts can reach");
     }
-    let rpc = config.server.as_ref().and_then(|_| config.rpc_advertise.parse::<SocketAddr>().ok());
+    let rpc = config.rpc_advertise.map(|it| it.ip());
     let endpoints = match config.mesh.advertise {
         Some(endpoint) => vec![endpoint],
-        None => plan::endpoints(&addresses, rpc.map(|it| it.ip()), &links, config.mesh.port),
+        None => plan::endpoints(&addresses, rpc, &links, config.mesh.port),
     };
     let v4 = node.attributes.get(bridge_subnet::ACTIVE).cloned();
     let v6 = client.bridge_subnet_v6().map(|subnet| subnet.to_string());
@@ -80,7 +78,7 @@ async fn send(mesh: &Mesh, announcement: &Announcement) -> NodeApiResult<()> {
 }
 
 /// Sends the announcement in `pending` while there is one. Returns when its sender is dropped.
-pub(super) async fn run(
+pub(crate) async fn run(
     mesh: &Mesh,
     client: &ClientEndpoint,
     mut pending: watch::Receiver<Option<Announcement>>,
@@ -100,7 +98,7 @@ pub(super) async fn run(
 }
 
 /// Announces that the node has left the mesh.
-pub(super) async fn withdraw(mesh: &Mesh) -> NodeApiResult<()> {
+pub(crate) async fn withdraw(mesh: &Mesh) -> NodeApiResult<()> {
     let offer = Err("it has ended its tasks".to_owned());
-    send(mesh, &Announcement { is_on_by_default: mesh.is_on_by_default, offer }).await
+    send(mesh, &Announcement { is_on_by_default: mesh.config.is_on_by_default, offer }).await
 }

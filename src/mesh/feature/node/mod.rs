@@ -1,21 +1,26 @@
 //! Keeps this node's tunnel equal to the leader's catalog, and rotates the node's key.
+//! `announcer` describes the node, and `report` explains its tunnel.
 //!
 //! Until a catalog arrives, and while the servers are unreachable, the stored one applies.
+
+pub(super) mod announcer;
+pub(super) mod report;
+pub(super) mod state;
 
 use std::io;
 use std::time::{Duration, Instant};
 
 use stead_client::ClientEndpoint;
-use stead_mesh::plan::{Announcement, Catalog, Key, Problem};
-use stead_mesh::{PrivateKey, Tunnel, TunnelStatus};
+use stead_feature::now;
 use stead_sys::{clock, error};
 use stead_view::MeshNode;
 use tokio::sync::watch;
 
-use super::report::{self, Observation};
-use super::state::NodeState;
-use super::{Mesh, ReportRequests, announcer};
-use crate::agent::features::now;
+use self::report::Observation;
+use self::state::NodeState;
+use super::{Mesh, ReportRequests};
+use crate::plan::{Announcement, Catalog, Key, Problem};
+use crate::{PrivateKey, Tunnel, TunnelStatus};
 
 /// Interval of the repairs of a working tunnel.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(30);
@@ -27,7 +32,7 @@ const EVENT_DELAY: Duration = Duration::from_secs(20);
 
 /// Runs the controller until `mesh.stop` is cancelled.
 pub(super) async fn run(mesh: &Mesh, client: &ClientEndpoint, requests: &mut ReportRequests) {
-    let config = &mesh.cx.config;
+    let config = &mesh.config;
     let (id, stored) = (client.node().id.clone(), NodeState::load(config).await);
     let state =
         if stored.node == id { stored } else { NodeState { node: id, ..NodeState::default() } };
@@ -112,7 +117,7 @@ impl Controller<'_> {
     /// Brings the tunnel, the file and the announcement up to date. Returns the delay until the next
     /// call, or `None` if only an event makes one necessary.
     async fn reconcile(&mut self) -> Option<Duration> {
-        let config = &self.mesh.cx.config;
+        let config = &self.mesh.config;
         let result = match self.state.tunnel_config(config) {
             Some(desired) => self.tunnel.apply(&desired).await.map(Some),
             // The tunnel of an agent that has lost its file works until the key is replaced.
@@ -159,7 +164,7 @@ impl Controller<'_> {
     /// Begins a rotation if one is due, and writes the file. A key that is not stored is never
     /// announced.
     async fn persist(&mut self) -> io::Result<()> {
-        let (config, mut state) = (&self.mesh.cx.config, self.state.clone());
+        let (config, mut state) = (&self.mesh.config, self.state.clone());
         if self.is_announcing()
             && announcer::exclusion(config).is_none()
             && state.keys.is_due(&state.catalog, config.mesh.key_rotation_secs, now())
@@ -189,7 +194,7 @@ impl Controller<'_> {
     }
 
     fn observation<'a>(&'a self, status: Option<&'a TunnelStatus>) -> Observation<'a> {
-        let (error, port) = (self.error.as_deref(), self.mesh.cx.config.mesh.port);
+        let (error, port) = (self.error.as_deref(), self.mesh.config.mesh.port);
         Observation { state: &self.state, status, error, port }
     }
 

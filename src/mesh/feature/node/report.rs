@@ -1,14 +1,14 @@
 //! Explains the state of this node's tunnel. Pure: no I/O, clock or randomness.
 
-use stead_mesh::plan::{Member, Problem};
-use stead_mesh::{PeerStatus, TunnelStatus};
 use stead_model::Node;
 use stead_view::{MeshNode, MeshPeer, MeshProblem};
 
 use super::state::NodeState;
+use crate::plan::{Member, Problem};
+use crate::{PeerStatus, TunnelStatus};
 
 /// Returns the report of a node without a tunnel.
-pub(super) fn outside(node: &Node) -> MeshNode {
+pub(crate) fn outside(node: &Node) -> MeshNode {
     MeshNode {
         node_id: node.id.to_string(),
         node_name: node.name.clone(),
@@ -17,12 +17,12 @@ pub(super) fn outside(node: &Node) -> MeshNode {
     }
 }
 
-pub(super) fn problem(Problem { message, hint }: Problem) -> MeshProblem {
+pub(crate) fn problem(Problem { message, hint }: Problem) -> MeshProblem {
     MeshProblem { message, hint }
 }
 
 /// The desired and the observed state of the tunnel.
-pub(super) struct Observation<'a> {
+pub(crate) struct Observation<'a> {
     pub state: &'a NodeState,
     pub status: Option<&'a TunnelStatus>,
     /// The reason why the last change failed.
@@ -40,7 +40,7 @@ impl Observation<'_> {
     }
 
     /// Returns the faults that interrupt traffic.
-    pub(super) fn faults(&self) -> Vec<Problem> {
+    pub(crate) fn faults(&self) -> Vec<Problem> {
         let hint = "fix the cause, or set `mesh { enabled = false }` on this node";
         let mut faults: Vec<_> =
             self.error.iter().map(|error| Problem::new(*error, hint)).collect();
@@ -60,7 +60,7 @@ impl Observation<'_> {
     }
 
     /// Completes the report of a node. `now` is in Unix nanoseconds.
-    pub(super) fn describe(&self, report: &mut MeshNode, now: i64) {
+    pub(crate) fn describe(&self, report: &mut MeshNode, now: i64) {
         let faults = self.faults();
         if !faults.is_empty() {
             MeshNode::DEGRADED.clone_into(&mut report.status);
@@ -91,7 +91,7 @@ impl Observation<'_> {
 }
 
 /// Returns the addresses and subnets of a member.
-pub(super) fn owned(member: &Member) -> Vec<String> {
+pub(crate) fn owned(member: &Member) -> Vec<String> {
     let addresses = member.addresses.iter().map(ToString::to_string);
     addresses.chain(member.subnets.iter().map(ToString::to_string)).collect()
 }

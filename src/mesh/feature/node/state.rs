@@ -5,20 +5,20 @@ use std::io;
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
-use stead_mesh::TunnelConfig;
-use stead_mesh::plan::{self, Catalog, Host, Keys};
 use stead_model::NodeId;
 use stead_sys::fs::write_atomic;
 use stead_sys::tasks::blocking;
 
-use crate::agent::config::Config;
+use crate::TunnelConfig;
+use crate::feature::Config;
+use crate::plan::{self, Catalog, Host, Keys};
 
 /// Name of the file in the data directory.
 const FILE: &str = "mesh.json";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct NodeState {
+pub(crate) struct NodeState {
     /// The node that the rest belongs to.
     pub node: NodeId,
     pub keys: Keys,
@@ -29,7 +29,7 @@ pub(super) struct NodeState {
 
 impl NodeState {
     /// Reads the file. A missing or damaged one gives the default, and so a new key.
-    pub(super) async fn load(config: &Config) -> Self {
+    pub(crate) async fn load(config: &Config) -> Self {
         let path = config.data_dir.join(FILE);
         let state = match blocking(move || std::fs::read(path)).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Self::default(),
@@ -42,13 +42,13 @@ impl NodeState {
         })
     }
 
-    pub(super) async fn save(&self, config: &Config) -> io::Result<()> {
+    pub(crate) async fn save(&self, config: &Config) -> io::Result<()> {
         let (path, bytes) = (config.data_dir.join(FILE), serde_json::to_vec(self)?);
         blocking(move || write_atomic(&path, &bytes, 0o600)).await
     }
 
     /// Replaces the catalog, and deletes the learned endpoints that it withdraws.
-    pub(super) fn set_catalog(&mut self, catalog: Catalog) {
+    pub(crate) fn set_catalog(&mut self, catalog: Catalog) {
         let before = std::mem::replace(&mut self.catalog, catalog);
         let now = &self.catalog;
         self.learned.retain(|id, endpoint| {
@@ -58,14 +58,14 @@ impl NodeState {
     }
 
     /// Returns the desired state of the tunnel, or `None` if the node needs none.
-    pub(super) fn tunnel_config(&self, config: &Config) -> Option<TunnelConfig> {
+    pub(crate) fn tunnel_config(&self, config: &Config) -> Option<TunnelConfig> {
         let key = self.keys.current().filter(|_| self.catalog.members.len() > 1)?;
         let links = stead_network::host_links().unwrap_or_default();
         let host = Host {
             id: &self.node,
             settings: &config.mesh,
             links: &links,
-            servers: &config.client.as_ref()?.node.ports.cluster_addresses,
+            servers: config.servers.as_ref()?,
             learned: &self.learned,
         };
         plan::tunnel_config(host, &key.secret, &self.catalog)

@@ -17,8 +17,8 @@ use stead_state::records::{RECORD_TABLE, Record};
 use stead_state::volume_claims::{VOLUME_CLAIMS_TABLE, volume_claims_key};
 use stead_state::{Operation, State};
 
-use super::journal::{Instance, Item, Journal};
 use super::users::allocs_of;
+use crate::feature::journal::{Instance, Item, Journal};
 
 /// The claims of any job, including a purged one.
 #[derive(Debug, Serialize, Deserialize)]
@@ -30,7 +30,7 @@ impl Record for Row {
 }
 
 /// Returns the jobs that a move has tied to `node`, as `namespace/id`.
-pub(super) fn tied_to(state: &State, node: &NodeId) -> Vec<String> {
+pub(crate) fn tied_to(state: &State, node: &NodeId) -> Vec<String> {
     let is_tied =
         |it: &VolumeClaim| it.volume == VolumeClaim::MOVED && !it.released && it.node_id == *node;
     let rows = state.records::<Row>("").filter(|row| row.value.0.claims.iter().any(is_tied));
@@ -39,7 +39,7 @@ pub(super) fn tied_to(state: &State, node: &NodeId) -> Vec<String> {
 
 /// The placement that the claims allow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Placement {
+pub(crate) enum Placement {
     Nowhere,
     /// On the destination, to which the claims of the moved volumes pass too.
     Target,
@@ -50,7 +50,7 @@ pub(super) enum Placement {
 }
 
 /// Returns the writes that are missing for `placement`.
-pub(super) fn changes(state: &State, journal: &Journal, placement: Placement) -> Vec<Operation> {
+pub(crate) fn changes(state: &State, journal: &Journal, placement: Placement) -> Vec<Operation> {
     let stored: BTreeMap<String, _> =
         state.records::<Row>("").map(|row| (Row::row_key(&row.key), row)).collect();
     let mut rows: BTreeMap<String, VolumeClaims> =
@@ -127,7 +127,7 @@ fn direct(row: &mut VolumeClaims, journal: &Journal, instance: &Instance, placem
 }
 
 /// Returns the write that puts the record of `item` on `node`, unless it is there.
-pub(super) fn relocation(
+pub(crate) fn relocation(
     state: &State,
     journal: &Journal,
     item: &Item,

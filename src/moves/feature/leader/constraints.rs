@@ -7,14 +7,14 @@ use stead_model::{Constraint, Job, Node};
 
 /// The values of one attribute that identifies a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Substitution {
+pub(crate) struct Substitution {
     attribute: String,
     from: String,
     to: String,
 }
 
 /// Returns the substitutions that turn constraints for `source` into those for `target`.
-pub(super) fn substitutions(source: &Node, target: &Node) -> Vec<Substitution> {
+pub(crate) fn substitutions(source: &Node, target: &Node) -> Vec<Substitution> {
     let values = |node: &Node| {
         let hostname = node.attributes.get("unique.hostname").cloned().unwrap_or_default();
         [node.id.to_string(), node.name.clone(), hostname]
@@ -32,7 +32,7 @@ fn find<'a>(constraint: &Constraint, all: &'a [Substitution]) -> Option<&'a Subs
 }
 
 /// Returns whether a constraint of `job` names `node`.
-pub(super) fn names(job: &Job, node: &Node) -> bool {
+pub(crate) fn names(job: &Job, node: &Node) -> bool {
     let of_groups = job.task_groups.iter().flat_map(|group| {
         group.constraints.iter().chain(group.tasks.iter().flat_map(|task| &task.constraints))
     });
@@ -41,7 +41,7 @@ pub(super) fn names(job: &Job, node: &Node) -> bool {
 }
 
 /// Returns the rewritten job, or `None` if it needs no change.
-pub(super) fn rewrite(job: &Job, all: &[Substitution]) -> Option<Job> {
+pub(crate) fn rewrite(job: &Job, all: &[Substitution]) -> Option<Job> {
     let mut new = job.clone();
     let of_groups = new.task_groups.iter_mut().flat_map(|group| {
         let of_tasks = group.tasks.iter_mut().flat_map(|task| &mut task.constraints);

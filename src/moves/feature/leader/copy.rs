@@ -2,20 +2,21 @@
 
 use std::path::PathBuf;
 
+use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_model::Task;
 use stead_sys::clock;
 use stead_sys::error::ErrorKind;
 use stead_transfer::passes;
+use stead_update::feature::{pull_image, release_images};
 
 use super::claims::Placement;
-use super::protocol::Action;
 use super::run::{Run, millis_since};
 use super::{jobs, plan, relay};
-use crate::agent::maintenance::{alert, fail, update};
+use crate::feature::protocol::Action;
 
 /// Returns once the jobs are stopped and only the destination offers the verified data.
-pub(super) async fn run(run: &mut Run<'_>) -> NodeApiResult<()> {
+pub(crate) async fn run(run: &mut Run<'_>) -> NodeApiResult<()> {
     let (cx, store) = (run.cx, run.store);
     pull_images(run).await?;
     let has_data = !run.journal.items.is_empty();
@@ -24,10 +25,10 @@ pub(super) async fn run(run: &mut Run<'_>) -> NodeApiResult<()> {
         converge(run, total_bytes).await?;
     }
     run.phase("checking the jobs", 0);
-    update::release_images(cx, &run.remote(&run.journal.target).lookup()?).await;
+    release_images(&cx.updates, &run.remote(&run.journal.target).lookup()?).await;
     plan::check_unchanged(cx, store, &run.journal).await?;
     for key in run.journal.jobs() {
-        alert::mute_job(cx, &key.namespace, &key.id).await;
+        cx.alerts.mute_job(&key.namespace, &key.id).await;
     }
     jobs::place(store, &run.journal, Placement::Nowhere).await?;
     if jobs::has_batch_runs(&store.0.state(), &run.journal) {
@@ -61,7 +62,7 @@ async fn pull_images(run: &Run<'_>) -> NodeApiResult<()> {
     run.phase(&format!("pulling images on {}", run.journal.view.to), 0);
     let node = target.lookup()?;
     for task in &tasks {
-        target.watched(update::pull_image(run.cx, &node, task)).await?;
+        target.watched(pull_image(&run.cx.updates, &node, task)).await?;
     }
     Ok(())
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use stead_feature::{Store, api_error, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::job::JobSubmission;
 use stead_model::volume_use::VolumeUse;
@@ -15,9 +16,8 @@ use stead_sys::error::ErrorKind;
 
 use super::claims::{self, Placement};
 use super::constraints;
-use super::journal::{Instance, Item, Journal};
 use super::users::allocs_of;
-use crate::agent::features::{Store, api_error, fail};
+use crate::feature::journal::{Instance, Item, Journal};
 
 const STOP_TIMEOUT: Duration = Duration::from_mins(15);
 const BATCH_TIMEOUT: Duration = Duration::from_hours(1);
@@ -34,14 +34,14 @@ fn allocs<'a>(state: &'a State, instance: &Instance) -> Vec<&'a Arc<Allocation>>
 }
 
 /// Returns the allocations of the move's instances that have not ended on the source.
-pub(super) fn on_source<'a>(state: &'a State, journal: &Journal) -> Vec<&'a Arc<Allocation>> {
+pub(crate) fn on_source<'a>(state: &'a State, journal: &Journal) -> Vec<&'a Arc<Allocation>> {
     let all = journal.instances.iter().flat_map(|instance| allocs(state, instance));
     all.filter(|alloc| alloc.node_id == journal.source && !alloc.is_client_terminal()).collect()
 }
 
 /// Returns the allocations that were placed on the source during the move, up to the index `until`.
 /// Their tasks may be waiting to start on the old copy of a volume.
-pub(super) fn latecomers<'a>(
+pub(crate) fn latecomers<'a>(
     state: &'a State,
     journal: &Journal,
     until: Index,
@@ -69,7 +69,7 @@ async fn wait<T>(
 }
 
 /// Writes the claims for `placement`, and evaluates the jobs if they can be placed.
-pub(super) async fn place(
+pub(crate) async fn place(
     store: &Store,
     journal: &Journal,
     placement: Placement,
@@ -106,20 +106,20 @@ pub(super) async fn place(
 }
 
 /// Returns whether an instance of a batch job runs on the source.
-pub(super) fn has_batch_runs(state: &State, journal: &Journal) -> bool {
+pub(crate) fn has_batch_runs(state: &State, journal: &Journal) -> bool {
     let is_batch =
         |alloc: &&Arc<Allocation>| alloc.job.as_ref().is_some_and(|it| it.kind == JobType::Batch);
     on_source(state, journal).iter().any(is_batch)
 }
 
-pub(super) async fn await_batch_runs(store: &Store, journal: &Journal) -> NodeApiResult<()> {
+pub(crate) async fn await_batch_runs(store: &Store, journal: &Journal) -> NodeApiResult<()> {
     let ended = wait(store, BATCH_TIMEOUT, |state| (!has_batch_runs(state, journal)).then_some(()));
     let text = "a batch job that uses the data did not complete within an hour; hint: stop it";
     ended.await.ok_or_else(|| fail(ErrorKind::Conflict, text))
 }
 
 /// Stops the allocations that `select` returns, and waits until their tasks have exited.
-pub(super) async fn stop(
+pub(crate) async fn stop(
     store: &Store,
     select: impl Fn(&State) -> Vec<&Arc<Allocation>> + Send + Sync,
 ) -> NodeApiResult<()> {
@@ -145,7 +145,7 @@ pub(super) async fn stop(
 }
 
 /// Registers the jobs whose constraints name the source again, with the destination.
-pub(super) async fn rewrite_constraints(store: &Store, journal: &Journal) -> NodeApiResult<()> {
+pub(crate) async fn rewrite_constraints(store: &Store, journal: &Journal) -> NodeApiResult<()> {
     for key in journal.jobs() {
         let state = store.0.state();
         let Some(job) = state.job(&key) else { continue };
@@ -221,11 +221,11 @@ async fn reach(store: &Store, journal: &Journal, wanted: Health) -> Result<(), S
 }
 
 /// Waits until the instances run on the destination.
-pub(super) async fn await_running(store: &Store, journal: &Journal) -> Result<(), String> {
+pub(crate) async fn await_running(store: &Store, journal: &Journal) -> Result<(), String> {
     reach(store, journal, Health::Running).await
 }
 
 /// Waits until the instances are healthy, by their `migrate` blocks or in their deployment.
-pub(super) async fn await_healthy(store: &Store, journal: &Journal) -> Result<(), String> {
+pub(crate) async fn await_healthy(store: &Store, journal: &Journal) -> Result<(), String> {
     reach(store, journal, Health::Healthy).await
 }

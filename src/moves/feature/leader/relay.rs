@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use futures::TryStreamExt as _;
 use serde_json::Value;
+use stead_feature::calls::read_json;
+use stead_feature::fail;
 use stead_http::Body;
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::ErrorKind;
@@ -11,11 +13,9 @@ use stead_transfer::message::{Control, Message};
 use tokio::sync::mpsc;
 use tokio_util::io::StreamReader;
 
-use super::Live;
-use super::protocol::read_message;
 use super::remote::Remote;
-use crate::agent::maintenance::calls::read_json;
-use crate::agent::maintenance::fail;
+use crate::feature::Live;
+use crate::feature::protocol::read_message;
 
 /// Time for which a pass may make no progress.
 const STALL_TIMEOUT: Duration = Duration::from_mins(10);
@@ -23,7 +23,7 @@ const STALL_TIMEOUT: Duration = Duration::from_mins(10);
 const QUEUED_BATCHES: usize = 2;
 
 /// Runs a pass, and returns the number of bytes that it has sent.
-pub(super) async fn pass(
+pub(crate) async fn pass(
     source: Remote<'_>,
     target: Remote<'_>,
     is_final: bool,

@@ -5,50 +5,50 @@ use std::time::Duration;
 
 use http::Method;
 use serde::de::DeserializeOwned;
+use stead_feature::calls::{json_body, read_json};
+use stead_feature::{Store, fail};
 use stead_http::Body;
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Node, NodeId, NodeStatus};
 use stead_state::{Table, Topic};
 use stead_sys::error::ErrorKind;
 
-use super::protocol::{Action, Call};
-use crate::agent::features::Store;
-use crate::agent::maintenance::calls::{json_body, read_json};
-use crate::agent::maintenance::{Maintenance, fail};
+use crate::feature::Moves;
+use crate::feature::protocol::{Action, Call};
 
 /// Timeout of one request to a node that is up. Reading back a large volume takes hours.
 const REQUEST_TIMEOUT: Duration = Duration::from_hours(24);
 
 /// One node of one move.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Remote<'a> {
-    pub cx: &'a Maintenance,
+pub(crate) struct Remote<'a> {
+    pub cx: &'a Moves,
     pub store: &'a Store,
     pub node: &'a NodeId,
     pub move_id: &'a str,
 }
 
 impl Remote<'_> {
-    pub(super) fn lookup(self) -> NodeApiResult<Arc<Node>> {
+    pub(crate) fn lookup(self) -> NodeApiResult<Arc<Node>> {
         let node = self.store.0.state().node(self.node).cloned();
         node.ok_or_else(|| {
             fail(ErrorKind::NotFound, format!("node {} was removed", self.node.short()))
         })
     }
 
-    pub(super) async fn call<T: DeserializeOwned>(self, action: Action) -> NodeApiResult<T> {
+    pub(crate) async fn call<T: DeserializeOwned>(self, action: Action) -> NodeApiResult<T> {
         let body = json_body(&Call { id: self.move_id.to_owned(), action });
         self.watched(async { read_json(self.send("call", body).await?).await }).await
     }
 
     /// Sends a request to `PUT /v1/client/moves/<route>`. The caller wraps it in [`Self::watched`].
-    pub(super) async fn send(self, route: &str, body: Body) -> NodeApiResult<Body> {
+    pub(crate) async fn send(self, route: &str, body: Body) -> NodeApiResult<Body> {
         let node = self.lookup()?;
         self.cx.call_node(&node, Method::PUT, &format!("client/moves/{route}"), body).await
     }
 
     /// Runs `work` unless the node is down, and adds the node's name to its error.
-    pub(super) async fn watched<T>(
+    pub(crate) async fn watched<T>(
         self,
         work: impl Future<Output = NodeApiResult<T>>,
     ) -> NodeApiResult<T> {

@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use serde::de::DeserializeOwned;
+use stead_feature::{Store, api_error, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::NodeId;
 use stead_state::Operation;
@@ -16,12 +17,11 @@ use stead_sys::error::ErrorKind;
 use stead_view::Move;
 
 use super::claims::{self, Placement};
-use super::journal::{Journal, Step};
-use super::protocol::Action;
 use super::remote::Remote;
-use super::{Live, Progress, copy, jobs};
-use crate::agent::features::{Store, api_error};
-use crate::agent::maintenance::{Maintenance, alert, fail};
+use super::{copy, jobs};
+use crate::feature::journal::{Journal, Step};
+use crate::feature::protocol::Action;
+use crate::feature::{Live, Moves, Progress};
 
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(250);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
@@ -30,7 +30,7 @@ const EXCLUSION_GRACE: Duration = Duration::from_secs(30);
 const INTERRUPTED: &str = "the move was interrupted by a restart or a change of the leader";
 
 /// Drives the moves during one term.
-pub(in crate::agent::maintenance) async fn lead(cx: &Arc<Maintenance>, store: &Store) {
+pub(crate) async fn lead(cx: &Arc<Moves>, store: &Store) {
     let (changes, stop) = (store.changes(), cx.tasks.stop_token());
     let mut running: FuturesUnordered<BoxFuture<'_, String>> = FuturesUnordered::new();
     let mut ids: BTreeSet<String> = BTreeSet::new();
@@ -41,7 +41,7 @@ pub(in crate::agent::maintenance) async fn lead(cx: &Arc<Maintenance>, store: &S
         }
         for journal in listed.as_deref().unwrap_or_default() {
             if journal.step.is_active() && ids.insert(journal.view.id.clone()) {
-                let live = cx.moves.live(&journal.view.id);
+                let live = cx.live(&journal.view.id);
                 let run = Run { cx, store, live, journal: journal.clone(), stopped: None };
                 running.push(run.drive().boxed());
             }
@@ -57,8 +57,8 @@ pub(in crate::agent::maintenance) async fn lead(cx: &Arc<Maintenance>, store: &S
 }
 
 /// One move.
-pub(super) struct Run<'a> {
-    pub cx: &'a Maintenance,
+pub(crate) struct Run<'a> {
+    pub cx: &'a Moves,
     pub store: &'a Store,
     pub live: Arc<Live>,
     pub journal: Journal,
@@ -66,17 +66,17 @@ pub(super) struct Run<'a> {
     pub stopped: Option<Instant>,
 }
 
-pub(super) fn millis_since(start: Instant) -> u64 {
+pub(crate) fn millis_since(start: Instant) -> u64 {
     u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX).max(1)
 }
 
 impl Run<'_> {
-    pub(super) fn remote<'a>(&'a self, node: &'a NodeId) -> Remote<'a> {
+    pub(crate) fn remote<'a>(&'a self, node: &'a NodeId) -> Remote<'a> {
         Remote { cx: self.cx, store: self.store, node, move_id: &self.journal.view.id }
     }
 
     /// Starts a phase with `total_bytes` of work, or 0 if that is unknown.
-    pub(super) fn phase(&self, phase: &str, total_bytes: u64) {
+    pub(crate) fn phase(&self, phase: &str, total_bytes: u64) {
         tracing::info!(id = %self.journal.view.id, phase, "move entered a phase");
         let progress = Progress { phase: phase.to_owned(), total_bytes, ..Progress::default() };
         self.live.update(|now| *now = progress);
@@ -94,7 +94,7 @@ impl Run<'_> {
             self.journal = latest;
             self.run().await;
         }
-        self.cx.moves.forget(&id);
+        self.cx.forget(&id);
         id
     }
 
@@ -226,7 +226,7 @@ impl Run<'_> {
 
     async fn unmute(&self) {
         for key in self.journal.jobs() {
-            alert::unmute_job(self.cx, &key.namespace, &key.id).await;
+            self.cx.alerts.unmute_job(&key.namespace, &key.id).await;
         }
     }
 

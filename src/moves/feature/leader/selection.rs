@@ -8,11 +8,11 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use super::journal::{Instance, Item};
+use crate::feature::journal::{Instance, Item};
 
 /// One mount of an item.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Use {
+pub(crate) struct Use {
     pub item: usize,
     pub writes: bool,
 }
@@ -20,7 +20,7 @@ pub(super) struct Use {
 /// An instance on the source.
 #[derive(Debug, Clone)]
 #[expect(clippy::struct_excessive_bools, reason = "independent properties")]
-pub(super) struct User {
+pub(crate) struct User {
     pub instance: Instance,
     pub uses: Vec<Use>,
     /// The reason why it cannot move.
@@ -34,7 +34,7 @@ pub(super) struct User {
 
 /// The data of the source, and its users.
 #[derive(Debug, Default)]
-pub(super) struct Survey {
+pub(crate) struct Survey {
     items: Vec<Item>,
     /// The path of each item without symlinks, or `None` if it is not local data.
     real: Vec<Option<PathBuf>>,
@@ -43,13 +43,13 @@ pub(super) struct Survey {
 
 /// Indexes into a survey.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Selection {
+pub(crate) struct Selection {
     pub items: BTreeSet<usize>,
     pub users: BTreeSet<usize>,
 }
 
 impl Survey {
-    pub(super) fn new(items: Vec<Item>, real: Vec<Option<PathBuf>>, mut users: Vec<User>) -> Self {
+    pub(crate) fn new(items: Vec<Item>, real: Vec<Option<PathBuf>>, mut users: Vec<User>) -> Self {
         for user in &mut users {
             user.uses.retain(|used| real.get(used.item).is_some_and(Option::is_some));
         }
@@ -64,20 +64,20 @@ impl Survey {
         survey
     }
 
-    pub(super) fn item(&self, index: usize) -> &Item {
+    pub(crate) fn item(&self, index: usize) -> &Item {
         &self.items[index]
     }
 
-    pub(super) fn users(&self) -> &[User] {
+    pub(crate) fn users(&self) -> &[User] {
         &self.users
     }
 
-    pub(super) fn real(&self, item: usize) -> Option<&Path> {
+    pub(crate) fn real(&self, item: usize) -> Option<&Path> {
         self.real.get(item)?.as_deref()
     }
 
     /// Returns the path of `inner` within `outer`, if it is there.
-    pub(super) fn offset(&self, inner: usize, outer: usize) -> Option<&Path> {
+    pub(crate) fn offset(&self, inner: usize, outer: usize) -> Option<&Path> {
         self.real(inner)?.strip_prefix(self.real(outer)?).ok()
     }
 
@@ -87,7 +87,7 @@ impl Survey {
     }
 
     /// Adds everything that must move with `selection`.
-    pub(super) fn complete(&self, mut selection: Selection) -> Selection {
+    pub(crate) fn complete(&self, mut selection: Selection) -> Selection {
         loop {
             let before = selection.clone();
             for (index, user) in self.users.iter().enumerate() {
@@ -119,7 +119,7 @@ impl Survey {
 
     /// Returns the next instance or volume that a drain would leave behind. The data of system jobs
     /// belongs to the node.
-    pub(super) fn next_to_evacuate(&self) -> Option<Selection> {
+    pub(crate) fn next_to_evacuate(&self) -> Option<Selection> {
         let has_data = |user: &User| user.uses.iter().any(|used| self.items[used.item].is_written);
         let user =
             self.users.iter().position(|it| !it.is_system && (it.needs_move || has_data(it)));
@@ -141,7 +141,7 @@ mod tests {
     use stead_model::JobKey;
 
     use super::*;
-    use crate::agent::maintenance::moves::journal::Kind;
+    use crate::feature::journal::Kind;
 
     /// Returns the jobs that move with the first. Each job has paths, with `:ro` if it only reads.
     fn moving(jobs: &[&[&str]]) -> Vec<usize> {

@@ -7,18 +7,19 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use stead_backup::feature::node::running;
 use stead_backup::local::{inventory, paths};
 use stead_client::ClientEndpoint;
 use stead_client::volume::access::{DynamicVolume, is_on_network_share};
+use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks::blocking;
 use stead_sys::{clock, quota};
 
-use crate::agent::maintenance::moves::journal::{Item, Kind};
-use crate::agent::maintenance::moves::protocol::{Data, Found};
-use crate::agent::maintenance::volumes::running;
-use crate::agent::maintenance::{Maintenance, fail};
+use crate::feature::Moves;
+use crate::feature::journal::{Item, Kind};
+use crate::feature::protocol::{Data, Found};
 
 /// Timeout of file system calls that normally return at once.
 const IO_TIMEOUT: Duration = Duration::from_secs(10);
@@ -47,7 +48,7 @@ pub(super) struct Inspector {
 }
 
 impl Inspector {
-    pub(super) async fn new(cx: &Maintenance, items: &[Item]) -> NodeApiResult<Self> {
+    pub(super) async fn new(cx: &Moves, items: &[Item]) -> NodeApiResult<Self> {
         let client = cx.node()?;
         let mounts = running(client).await?.into_iter().flat_map(|task| task.mounts);
         let mut writable: Vec<PathBuf> =

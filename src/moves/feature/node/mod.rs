@@ -15,9 +15,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use futures::FutureExt as _;
 use futures::future::join_all;
 use serde_json::{Value, json};
+use stead_backup::feature::node::MOVE_HOLD_PREFIX;
 use stead_backup::local::paths;
 use stead_client::ClientEndpoint;
-use stead_http::feature_api::{FeatureRequest, FeatureResponse};
+use stead_feature::fail;
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks::blocking;
@@ -25,12 +26,10 @@ use stead_transfer::message::Control;
 
 use self::inspect::Inspector;
 use self::worker::Worker;
+use super::Moves;
 use super::journal::Item;
 use super::protocol::{Action, Call, Found};
-use crate::agent::maintenance::{Maintenance, decode, fail, respond, unknown_route};
 
-/// Start of the IDs of the client's holds.
-pub(in crate::agent::maintenance) const HOLD_PREFIX: &str = "move.";
 const MAX_ENDED_IDS: usize = 64;
 
 /// The state in memory.
@@ -47,35 +46,20 @@ impl Sessions {
         self.workers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn worker(&self, id: &str) -> NodeApiResult<Arc<Worker>> {
+    pub(super) fn worker(&self, id: &str) -> NodeApiResult<Arc<Worker>> {
         let worker = self.workers().get(id).cloned();
         worker.ok_or_else(|| fail(ErrorKind::Conflict, "the agent was restarted during the copy"))
     }
 }
 
-/// Serves a request.
-pub(in crate::agent::maintenance) async fn serve(
-    cx: &Arc<Maintenance>,
-    request: FeatureRequest<'_>,
-) -> NodeApiResult<FeatureResponse> {
-    let worker = || cx.moves.node.worker(request.param("id"));
-    match request.path {
-        "client/moves/pass" => {
-            let messages = worker()?.pass(request.param("final") == "true").await?;
-            Ok(FeatureResponse::Stream("application/octet-stream", messages))
-        }
-        "client/moves/write" => respond(&worker()?.write(request.body).await?),
-        "client/moves/call" => {
-            let (Call { id, action }, owned) = (decode(request.body)?, Arc::clone(cx));
-            // A change must not stop halfway when the leader disconnects.
-            let work = async move {
-                let local = Local { cx: &owned, client: owned.node()?, id: &id };
-                local.run(action).await
-            };
-            cx.tasks.persist("move request", work.boxed()).await.map(FeatureResponse::Json)
-        }
-        _ => Err(unknown_route(&request)),
-    }
+/// Performs an action of the leader. A change must not stop halfway when the leader disconnects.
+pub(super) async fn call(cx: &Arc<Moves>, Call { id, action }: Call) -> NodeApiResult<Value> {
+    let owned = Arc::clone(cx);
+    let work = async move {
+        let local = Local { cx: &owned, client: owned.node()?, id: &id };
+        local.run(action).await
+    };
+    cx.tasks.persist("move request", work.boxed()).await
 }
 
 fn internal(cause: impl std::fmt::Display) -> NodeApiError {
@@ -84,14 +68,14 @@ fn internal(cause: impl std::fmt::Display) -> NodeApiError {
 
 /// The context of one request.
 struct Local<'a> {
-    cx: &'a Maintenance,
+    cx: &'a Moves,
     client: &'a ClientEndpoint,
     id: &'a str,
 }
 
 impl Local<'_> {
     async fn run(&self, action: Action) -> NodeApiResult<Value> {
-        let (client, sessions) = (self.client, &self.cx.moves.node);
+        let (client, sessions) = (self.client, &self.cx.sessions);
         Ok(match action {
             Action::InspectSource(items) => {
                 let inspector = Inspector::new(self.cx, &items).await?;
@@ -150,12 +134,12 @@ impl Local<'_> {
     }
 
     fn hold_id(&self) -> String {
-        format!("{HOLD_PREFIX}{}", self.id)
+        format!("{MOVE_HOLD_PREFIX}{}", self.id)
     }
 
     /// Waits for other changes, and fails if the move has ended.
     async fn begin(&self) -> NodeApiResult<tokio::sync::MutexGuard<'_, VecDeque<String>>> {
-        let ended = self.cx.moves.node.ended.lock().await;
+        let ended = self.cx.sessions.ended.lock().await;
         if self.id.is_empty() || ended.iter().any(|id| id == self.id) {
             return Err(fail(ErrorKind::Conflict, "the move has ended"));
         }
@@ -164,10 +148,10 @@ impl Local<'_> {
 
     /// Waits for other changes, and stops the worker.
     async fn end(&self) -> tokio::sync::MutexGuard<'_, VecDeque<String>> {
-        let mut ended = self.cx.moves.node.ended.lock().await;
+        let mut ended = self.cx.sessions.ended.lock().await;
         ended.push_front(self.id.to_owned());
         ended.truncate(MAX_ENDED_IDS);
-        let worker = self.cx.moves.node.workers().remove(self.id);
+        let worker = self.cx.sessions.workers().remove(self.id);
         if let Some(worker) = worker {
             worker.kill().await;
         }
@@ -178,7 +162,7 @@ impl Local<'_> {
         let worker = Worker::start().map(Arc::new);
         let worker =
             worker.map_err(|it| internal(format!("failed to start the copy process: {it}")))?;
-        self.cx.moves.node.workers().insert(self.id.to_owned(), Arc::clone(&worker));
+        self.cx.sessions.workers().insert(self.id.to_owned(), Arc::clone(&worker));
         Ok(worker)
     }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
+use stead_feature::fail;
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_sys::error::ErrorKind;
 use stead_transfer::message::{Control, Header, Message};
@@ -14,12 +15,11 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-use crate::agent::features::fail;
-use crate::agent::maintenance::moves::protocol::read_message;
+use crate::feature::protocol::read_message;
 
 /// The process, which is killed when this is dropped. It is unusable after a cancelled call.
 #[derive(Debug)]
-pub(super) struct Worker {
+pub(crate) struct Worker {
     child: Mutex<Child>,
     pipes: Arc<Mutex<Pipes>>,
 }
@@ -88,12 +88,12 @@ impl Worker {
     }
 
     /// Passes records to a receiver. A later call reports a failure to apply them.
-    pub(super) async fn write(&self, records: &[u8]) -> NodeApiResult<()> {
+    pub(crate) async fn write(&self, records: &[u8]) -> NodeApiResult<()> {
         self.pipes.lock().await.write(&Header::of_records(records.len()).encode(), records).await
     }
 
     /// Runs a pass of a sender, and returns its encoded messages.
-    pub(super) async fn pass(
+    pub(crate) async fn pass(
         &self,
         is_final: bool,
     ) -> NodeApiResult<BoxStream<'static, NodeApiResult<Bytes>>> {

@@ -13,11 +13,11 @@ use bytes::Bytes;
 use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
+use stead_config::Config;
 use stead_sys::clock;
 use tokio::net::UnixStream;
 
 use super::checks::{Finding, Severity};
-use crate::agent::config::Config;
 
 /// Time that the leader has to respond.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -27,7 +27,7 @@ const MAX_NAMES: usize = 5;
 
 /// Returns nothing if the agent is not running, or if it may not read the cluster's status.
 pub(super) fn findings(config: &Config) -> Vec<Finding> {
-    let socket = config.data_dir.join(crate::agent::admin_socket::SOCKET);
+    let socket = config.data_dir.join(stead_config::admin_socket::SOCKET);
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
         return Vec::new();
     };

@@ -3,18 +3,18 @@
 use std::sync::Arc;
 
 use futures::StreamExt as _;
+use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::{AllocId, Allocation, ClientStatus, Job, Node, NodeStatus};
 use stead_state::State;
 use stead_sys::error::ErrorKind;
-use stead_update::record::Record;
-use stead_update::spec;
-use stead_update::status::{self, Check, Subject};
 use stead_view::ImageStatus;
 
-use super::images::{self, Source};
-use super::{now, read_record};
-use crate::agent::maintenance::{Maintenance, Store, fail};
+use crate::feature::node::{self, Source};
+use crate::feature::{Updates, now, read_record};
+use crate::record::Record;
+use crate::spec;
+use crate::status::{self, Check, Subject};
 
 const MAX_CONCURRENT_CHECKS: usize = 4;
 /// Maximum length of a stored error.
@@ -22,7 +22,7 @@ const MAX_ERROR_CHARS: usize = 500;
 
 /// Returns the ready nodes that have an allocation of the task, running ones first. Without any,
 /// returns one node that can run its driver.
-pub(super) fn sources(state: &State, job: &Job, subject: &Subject<'_>) -> Vec<(Arc<Node>, Source)> {
+pub(crate) fn sources(state: &State, job: &Job, subject: &Subject<'_>) -> Vec<(Arc<Node>, Source)> {
     let Some(task) = job.group(subject.group).and_then(|group| group.task(subject.task)) else {
         return Vec::new();
     };
@@ -59,19 +59,19 @@ pub(super) fn sources(state: &State, job: &Job, subject: &Subject<'_>) -> Vec<(A
 }
 
 /// Checks the images of `subjects`. A failure becomes the result of its check.
-pub(super) async fn run(cx: &Maintenance, store: &Store, subjects: &[(&Job, Subject<'_>)]) {
+pub(crate) async fn run(cx: &Updates, store: &Store, subjects: &[(&Job, Subject<'_>)]) {
     let checks: Vec<_> = subjects.iter().map(|(job, it)| check(cx, store, job, it)).collect();
     futures::stream::iter(checks).buffer_unordered(MAX_CONCURRENT_CHECKS).count().await;
 }
 
-async fn check(cx: &Maintenance, store: &Store, job: &Job, subject: &Subject<'_>) {
+async fn check(cx: &Updates, store: &Store, job: &Job, subject: &Subject<'_>) {
     let source = sources(&store.0.state(), job, subject).into_iter().next();
     let found = match source {
-        Some((node, source)) => images::check(cx, &node, source, &subject.policy.follow).await,
+        Some((node, source)) => node::check(cx, &node, source, &subject.policy.follow).await,
         None => Err(fail(ErrorKind::Unavailable, "no node that can run the task is ready")),
     };
     let record = read_record(store, &job.key()).unwrap_or_default();
-    let mut all = cx.updates.checks();
+    let mut all = cx.checks();
     let check = all.entry(job.key()).or_default().entry(subject.key()).or_default();
     check.at = now();
     match found {
@@ -96,20 +96,20 @@ async fn check(cx: &Maintenance, store: &Store, job: &Job, subject: &Subject<'_>
 }
 
 /// Returns the latest check of a task's image.
-pub(super) fn latest(cx: &Maintenance, job: &Job, subject: &Subject<'_>) -> Option<Check> {
-    cx.updates.checks().get(&job.key())?.get(&subject.key()).cloned()
+pub(crate) fn latest(cx: &Updates, job: &Job, subject: &Subject<'_>) -> Option<Check> {
+    cx.checks().get(&job.key())?.get(&subject.key()).cloned()
 }
 
 /// Returns the status of each image of a job, in the order of [`Subject::all`].
-pub(super) fn statuses(cx: &Maintenance, job: &Job, record: &Record) -> Vec<ImageStatus> {
+pub(crate) fn statuses(cx: &Updates, job: &Job, record: &Record) -> Vec<ImageStatus> {
     let now = now();
     let of = |it: &Subject<'_>| status::of(job, it, latest(cx, job, it).as_ref(), record, now);
     Subject::all(job).iter().map(of).collect()
 }
 
 /// Checks all images of a job, and returns their status.
-pub(super) async fn refresh(
-    cx: &Maintenance,
+pub(crate) async fn refresh(
+    cx: &Updates,
     store: &Store,
     job: &Job,
 ) -> NodeApiResult<Vec<ImageStatus>> {

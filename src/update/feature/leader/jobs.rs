@@ -3,23 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use stead_feature::{Store, api_error};
 use stead_http::node_api::NodeApiResult;
 use stead_model::job::JobSubmission;
 use stead_model::{Deployment, DeploymentStatus, EvalStatus, Job, JobKey, MonotonicTime};
 use stead_server::RegisterJob;
 use stead_state::{State, Table, Topic};
 use stead_sys::clock;
-use stead_update::health::{Observer, Verdict, View};
-use stead_update::record::Journal;
 
-use crate::agent::features::api_error;
-use crate::agent::maintenance::Store;
+use crate::health::{Observer, Verdict, View};
+use crate::record::Journal;
 
 /// Time for all tasks to exit, including their shutdown delays and kill timeouts.
 const STOP_TIMEOUT: Duration = Duration::from_mins(15);
 
 /// Returns the topics of all changes to a job.
-pub(super) fn topics(key: &JobKey) -> Vec<Topic> {
+pub(crate) fn topics(key: &JobKey) -> Vec<Topic> {
     let tables = [Table::Allocs, Table::Deployments, Table::Evals];
     let own = tables.into_iter().map(|table| Topic::OfJob(table, key.clone()));
     own.chain([Topic::Table(Table::Jobs)]).collect()
@@ -43,19 +42,19 @@ fn view<'a>(state: &'a State, job: &'a Job) -> View<'a> {
 }
 
 /// Returns whether a job is healthy enough for a failure to be attributed to an update.
-pub(super) fn is_up(state: &State, key: &JobKey) -> bool {
+pub(crate) fn is_up(state: &State, key: &JobKey) -> bool {
     state.job(key).is_some_and(|job| job.is_parent() || view(state, job).is_up())
 }
 
 /// Returns the job, unless it was purged since the update started.
-pub(super) fn current(store: &Store, journal: &Journal) -> Option<Arc<Job>> {
+pub(crate) fn current(store: &Store, journal: &Journal) -> Option<Arc<Job>> {
     let job = store.0.state().job(&journal.key()).cloned();
     job.filter(|job| job.create_index == journal.create_index)
 }
 
 /// Registers an edited copy of `job`, unless the job has changed meanwhile. Returns the resulting
 /// version. The job file stays attached.
-pub(super) async fn register(
+pub(crate) async fn register(
     store: &Store,
     journal: &Journal,
     job: &Job,
@@ -80,7 +79,7 @@ pub(super) async fn register(
 
 /// Registers the version of the current phase once, and notes it in the journal. Returns `false`
 /// if an operator has changed the job.
-pub(super) async fn advance(
+pub(crate) async fn advance(
     store: &Store,
     journal: &mut Journal,
     edit: impl FnOnce(&mut Job) + Send,
@@ -94,7 +93,7 @@ pub(super) async fn advance(
 }
 
 /// Returns whether `job` is the result of `auto_revert` for the journal's version.
-pub(super) fn is_auto_reverted(state: &State, journal: &Journal, job: &Job) -> bool {
+pub(crate) fn is_auto_reverted(state: &State, journal: &Journal, job: &Job) -> bool {
     let key = journal.key();
     let has_reverted = |it: &Arc<Deployment>| {
         (it.job_create_index, it.job_version) == (journal.create_index, journal.version)
@@ -105,7 +104,7 @@ pub(super) fn is_auto_reverted(state: &State, journal: &Journal, job: &Job) -> b
 }
 
 /// Waits until no task of the job runs. Returns `false` after a timeout, or if the job changes.
-pub(super) async fn wait_until_stopped(store: &Store, journal: &Journal) -> bool {
+pub(crate) async fn wait_until_stopped(store: &Store, journal: &Journal) -> bool {
     let key = journal.key();
     let changes = store.0.watch().wait_for(&topics(&key));
     let has_stopped = |job: &Job| {
@@ -130,7 +129,7 @@ pub(super) async fn wait_until_stopped(store: &Store, journal: &Journal) -> bool
 
 /// The result of [`observe`].
 #[derive(Debug)]
-pub(super) enum Health {
+pub(crate) enum Health {
     Healthy,
     Failed(String),
     /// An operator has changed the job.
@@ -138,7 +137,7 @@ pub(super) enum Health {
 }
 
 /// Waits until the journal's version is healthy or has failed. Promotes healthy canaries.
-pub(super) async fn observe(store: &Store, journal: &Journal) -> NodeApiResult<Health> {
+pub(crate) async fn observe(store: &Store, journal: &Journal) -> NodeApiResult<Health> {
     let changes = store.0.watch().wait_for(&topics(&journal.key()));
     let steady = || MonotonicTime(clock::steady_nanos());
     let mut observer = Observer::new(journal.observe, steady());

@@ -1,4 +1,4 @@
-//! Performs the phases of one update. `stead_update::record` has their diagram.
+//! Performs the phases of one update. `crate::record` has their diagram.
 //!
 //! An error that is returned here leaves the journal as it is, so the phase is repeated.
 
@@ -6,18 +6,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stead_alert::{Alert, Event, job_subject};
+use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Job, Nanos, Node, Timestamp};
 use stead_sys::error::ErrorKind;
 use stead_sys::{clock, ids};
-use stead_update::record::{Journal, Phase, Record};
-use stead_update::spec::{self, ImageName, Pin};
-use stead_update::status::{self, Subject};
 use stead_view::{ImageChange, ImageStatus, UpdateRun, short_image};
 
 use super::jobs::{self, Health};
-use super::{JOURNAL, check, edit_record, images, now, read_record, snapshot};
-use crate::agent::maintenance::{Maintenance, Store, alert, fail};
+use super::{check, snapshot};
+use crate::feature::{JOURNAL, Updates, edit_record, node, now, read_record};
+use crate::record::{Journal, Phase, Record};
+use crate::spec::{self, ImageName, Pin};
+use crate::status::{self, Subject};
 
 /// Time for which a failing restore is retried.
 const RESTORE_TIMEOUT: Duration = Duration::from_mins(15);
@@ -33,7 +34,7 @@ const VERIFY_TIME: Nanos = Nanos::from_secs(3);
 const MAX_EXPLANATION_CHARS: usize = 600;
 
 /// Returns the journal of an update that applies `statuses`.
-pub(super) fn journal(job: &Job, statuses: &[ImageStatus]) -> Journal {
+pub(crate) fn journal(job: &Job, statuses: &[ImageStatus]) -> Journal {
     let run = UpdateRun {
         id: ids::uuid(),
         namespace: job.namespace.clone(),
@@ -54,7 +55,7 @@ pub(super) fn journal(job: &Job, statuses: &[ImageStatus]) -> Journal {
 }
 
 /// Fails if an update is in progress.
-pub(super) fn check_idle(store: &Store) -> NodeApiResult<()> {
+pub(crate) fn check_idle(store: &Store) -> NodeApiResult<()> {
     if store.contains(JOURNAL) {
         let text = "another update is in progress; hint: `stead job outdated -cached` shows it";
         return Err(fail(ErrorKind::Conflict, text));
@@ -63,17 +64,17 @@ pub(super) fn check_idle(store: &Store) -> NodeApiResult<()> {
 }
 
 /// Stores a new journal for the leader's loop.
-pub(super) async fn start(cx: &Maintenance, store: &Store, journal: &Journal) -> NodeApiResult<()> {
-    let _starting = cx.updates.starting.lock().await;
+pub(crate) async fn start(cx: &Updates, store: &Store, journal: &Journal) -> NodeApiResult<()> {
+    let _starting = cx.starting.lock().await;
     check_idle(store)?;
     let stored = store.put(JOURNAL, journal).await;
-    cx.updates.requested.notify_one();
+    cx.requested.notify_one();
     stored
 }
 
 /// Continues an update to its end.
-pub(super) async fn perform(
-    cx: &Maintenance,
+pub(crate) async fn perform(
+    cx: &Updates,
     store: &Store,
     mut journal: Journal,
 ) -> NodeApiResult<()> {
@@ -82,7 +83,7 @@ pub(super) async fn perform(
     while journal.phase != Phase::Finish {
         tracing::info!(job = %key.id, step = journal.phase.description(), "image update advanced");
         if journal.phase != Phase::Pull {
-            alert::mute_job(cx, &key.namespace, &key.id).await;
+            cx.alerts.mute_job(&key.namespace, &key.id).await;
         }
         journal.phase = step(cx, store, &mut journal).await?;
         journal.since = now().max(journal.since.plus(Nanos(1)));
@@ -94,7 +95,7 @@ pub(super) async fn perform(
 }
 
 /// Performs the journal's phase, and returns the next one.
-async fn step(cx: &Maintenance, store: &Store, journal: &mut Journal) -> NodeApiResult<Phase> {
+async fn step(cx: &Updates, store: &Store, journal: &mut Journal) -> NodeApiResult<Phase> {
     let phase = journal.phase;
     Ok(match phase {
         Phase::Pull => match jobs::current(store, journal).filter(|it| journal.is_unchanged(it)) {
@@ -156,7 +157,7 @@ fn changed<'a>(job: &'a Job, changes: &'a [ImageChange]) -> Vec<(Subject<'a>, &'
 
 /// Selects the volumes, and has the nodes hold both the previous and the new images.
 async fn prepare(
-    cx: &Maintenance,
+    cx: &Updates,
     store: &Store,
     journal: &mut Journal,
     job: &Job,
@@ -171,7 +172,7 @@ async fn prepare(
             }
             let previous = (!job.is_parent()).then(|| change.from.clone());
             let wanted = previous.into_iter().chain([change.to.clone()]).collect();
-            images::hold(cx, &node, source, wanted).await?;
+            node::hold(cx, &node, source, wanted).await?;
         }
     }
     if changed.iter().all(|(subject, _)| !subject.policy.takes_snapshot) {
@@ -192,7 +193,7 @@ async fn prepare(
     Ok(())
 }
 
-async fn take_snapshot(cx: &Maintenance, store: &Store, journal: &mut Journal) -> Phase {
+async fn take_snapshot(cx: &Updates, store: &Store, journal: &mut Journal) -> Phase {
     let mut result = Err(fail(ErrorKind::Conflict, "the tasks did not stop in time"));
     if jobs::wait_until_stopped(store, journal).await {
         for _ in 0..SNAPSHOT_ATTEMPTS {
@@ -286,7 +287,7 @@ fn restore_images(job: &mut Job, changes: &[ImageChange]) {
 }
 
 /// Restores the volumes. Submissions are refused meanwhile, but the job can be stopped or scaled.
-async fn restore(cx: &Maintenance, store: &Store, journal: &mut Journal) -> NodeApiResult<Phase> {
+async fn restore(cx: &Updates, store: &Store, journal: &mut Journal) -> NodeApiResult<Phase> {
     let (started, changes) = (clock::monotonic(), journal.run.changes.clone());
     let mut cause = "the tasks did not stop".to_owned();
     while started.elapsed() < RESTORE_TIMEOUT {
@@ -332,7 +333,7 @@ async fn revert(store: &Store, journal: &mut Journal) -> NodeApiResult<Phase> {
 
 /// Starts the groups that are still stopped, frees the snapshot and the images, and reports the
 /// result.
-async fn finish(cx: &Maintenance, store: &Store, journal: &Journal) -> NodeApiResult<()> {
+async fn finish(cx: &Updates, store: &Store, journal: &Journal) -> NodeApiResult<()> {
     let key = journal.key();
     if let Some(job) = jobs::current(store, journal).filter(|job| spec::is_paused(job)) {
         jobs::register(store, journal, &job, |job| spec::resume(job, i64::MAX)).await?;
@@ -354,10 +355,10 @@ async fn finish(cx: &Maintenance, store: &Store, journal: &Journal) -> NodeApiRe
     };
     for node in nodes {
         // The next update's release, or a restart of the node, also frees the images.
-        images::release(cx, &node).await.unwrap_or_default();
+        node::release(cx, &node).await.unwrap_or_default();
     }
     report(cx, journal).await;
-    alert::unmute_job(cx, &key.namespace, &key.id).await;
+    cx.alerts.unmute_job(&key.namespace, &key.id).await;
     let job = jobs::current(store, journal);
     let edit = |record: &mut Record| {
         record.add_run(UpdateRun { finished_at: journal.since, ..journal.run.clone() });
@@ -383,7 +384,7 @@ async fn finish(cx: &Maintenance, store: &Store, journal: &Journal) -> NodeApiRe
     store.delete(JOURNAL).await
 }
 
-async fn discard(cx: &Maintenance, store: &Store, journal: &Journal) {
+async fn discard(cx: &Updates, store: &Store, journal: &Journal) {
     for _ in 0..SNAPSHOT_ATTEMPTS {
         let Err(error) = snapshot::discard(cx, store, journal).await else { return };
         tracing::warn!(error = %error.text, "failed to delete the snapshot of an image update");
@@ -392,7 +393,7 @@ async fn discard(cx: &Maintenance, store: &Store, journal: &Journal) {
 }
 
 /// Sends the alert for the result. It quotes no error, which could contain a secret.
-async fn report(cx: &Maintenance, journal: &Journal) {
+async fn report(cx: &Updates, journal: &Journal) {
     const DETAILS: &str = "See `stead job outdated -all`.";
     let UpdateRun { id, namespace, job_id: job, changes, status, explanation, .. } = &journal.run;
     let images: Vec<String> = changes.iter().take(3).map(|it| short_image(&it.to)).collect();
@@ -421,5 +422,5 @@ async fn report(cx: &Maintenance, journal: &Journal) {
         }
         _ => return,
     };
-    alert::notify(cx, Alert::new(event, &job_subject(namespace, job), &title, &detail), id).await;
+    cx.alerts.notify(Alert::new(event, &job_subject(namespace, job), &title, &detail), id).await;
 }

@@ -5,17 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stead_alert::{Alert, Event, job_subject};
+use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Job, JobKey, Nanos, Timestamp};
 use stead_state::{Table, Topic};
-use stead_update::policy::{self, Mode};
-use stead_update::record::{Journal, Record};
-use stead_update::spec;
-use stead_update::status::Subject;
 use stead_view::{ImageStatus, short_image};
 
-use super::{JOURNAL, RECORDS, check, edit_record, jobs, now, run, snapshot};
-use crate::agent::maintenance::{Maintenance, Store, alert};
+use super::{check, jobs, run, snapshot};
+use crate::feature::{JOURNAL, RECORDS, Updates, edit_record, now};
+use crate::policy::{self, Mode};
+use crate::record::{Journal, Record};
+use crate::spec;
+use crate::status::Subject;
 
 /// Delay after a change of any job, which bounds the cost of a burst of changes.
 const DEBOUNCE: Duration = Duration::from_secs(1);
@@ -44,8 +45,8 @@ impl Wake {
 }
 
 /// Does the work of the leader during one term.
-pub(in crate::agent::maintenance) async fn lead(cx: &Arc<Maintenance>, store: &Store) {
-    cx.updates.checks().clear();
+pub(crate) async fn lead(cx: &Arc<Updates>, store: &Store) {
+    cx.checks().clear();
     let changes = store.0.watch().wait_for(&[Topic::Table(Table::Jobs)]);
     let stop = cx.tasks.stop_token();
     while !stop.is_cancelled() {
@@ -80,12 +81,12 @@ pub(in crate::agent::maintenance) async fn lead(cx: &Arc<Maintenance>, store: &S
         tokio::select! {
             () = due => {}
             () = changed => {}
-            () = cx.updates.requested.notified() => {}
+            () = cx.requested.notified() => {}
         }
     }
 }
 
-async fn pass(cx: &Maintenance, store: &Store) -> NodeApiResult<Wake> {
+async fn pass(cx: &Updates, store: &Store) -> NodeApiResult<Wake> {
     if let Some(journal) = store.get::<Journal>(JOURNAL)? {
         run::perform(cx, store, journal).await?;
     }
@@ -93,7 +94,7 @@ async fn pass(cx: &Maintenance, store: &Store) -> NodeApiResult<Wake> {
     maintain_records(cx, store, &mut wake).await?;
     let jobs: Vec<Arc<Job>> = {
         let state = store.0.state();
-        cx.updates.checks().retain(|key, checks| {
+        cx.checks().retain(|key, checks| {
             let subjects = state.job(key).map(|job| Subject::all(job)).unwrap_or_default();
             checks.retain(|key, _| subjects.iter().any(|subject| subject.key() == *key));
             !checks.is_empty()
@@ -115,7 +116,7 @@ async fn pass(cx: &Maintenance, store: &Store) -> NodeApiResult<Wake> {
 }
 
 /// Keeps the records in step with their jobs, and deletes expired snapshots and records.
-async fn maintain_records(cx: &Maintenance, store: &Store, wake: &mut Wake) -> NodeApiResult<()> {
+async fn maintain_records(cx: &Updates, store: &Store, wake: &mut Wake) -> NodeApiResult<()> {
     for (path, record) in store.list::<Record>(RECORDS)? {
         let (key, now) = (record.key(), now());
         let job = store.0.state().job(&key).cloned();
@@ -145,12 +146,7 @@ async fn maintain_records(cx: &Maintenance, store: &Store, wake: &mut Wake) -> N
 }
 
 /// Checks the images of a job that are due, and reports or starts their update.
-async fn consider(
-    cx: &Maintenance,
-    store: &Store,
-    job: &Job,
-    wake: &mut Wake,
-) -> NodeApiResult<()> {
+async fn consider(cx: &Updates, store: &Store, job: &Job, wake: &mut Wake) -> NodeApiResult<()> {
     let key = job.key();
     let is_up = jobs::is_up(&store.0.state(), &key);
     let mut subjects = Subject::all(job);
@@ -205,7 +201,7 @@ async fn consider(
 
 /// Sends one alert for each new image of a task that only notifies.
 async fn notify_available(
-    cx: &Maintenance,
+    cx: &Updates,
     store: &Store,
     job: &Job,
     statuses: &[ImageStatus],
@@ -219,13 +215,14 @@ async fn notify_available(
     let reported: Vec<&ImageStatus> = statuses.iter().filter(is_reported).collect();
     for status in reported {
         let digest = &status.available_digest;
-        if super::read_record(store, &key)?.notified.contains(digest) {
+        if crate::feature::read_record(store, &key)?.notified.contains(digest) {
             continue;
         }
         let image = short_image(&format!("{}@{digest}", status.available));
         let title = format!("A newer image is available for job {}", job.id);
         let detail = format!("Task {}: {image}. Apply it with `stead job upgrade`.", status.task);
-        alert::notify(cx, Alert::new(Event::UpdateAvailable, &subject, &title, &detail), digest)
+        cx.alerts
+            .notify(Alert::new(Event::UpdateAvailable, &subject, &title, &detail), digest)
             .await;
         let available: BTreeSet<&String> = statuses.iter().map(|it| &it.available_digest).collect();
         let edit = |record: &mut Record| {

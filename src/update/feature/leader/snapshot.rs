@@ -4,17 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use stead_backup::feature::node as volumes;
 use stead_backup::local::inventory;
 use stead_backup::manifest::{Item, JobRef, Kind};
+use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::named_volume::Backing;
 use stead_model::volume_use::VolumeUse;
 use stead_model::{Job, Node, NodeId, host_data};
 use stead_sys::error::ErrorKind;
-use stead_update::record::{Journal, Record};
 
-use super::RECORDS;
-use crate::agent::maintenance::{Maintenance, Store, fail, volumes};
+use crate::feature::{RECORDS, Updates};
+use crate::record::{Journal, Record};
 
 /// The prefix of the IDs of snapshots on the nodes.
 const ID_PREFIX: &str = "update-";
@@ -30,7 +31,7 @@ fn node(store: &Store, id: &NodeId) -> NodeApiResult<Arc<Node>> {
 
 /// The volumes of a job.
 #[derive(Debug, Default)]
-pub(super) struct Selection {
+pub(crate) struct Selection {
     /// The host paths of those that only this job uses, by node.
     pub volumes: BTreeMap<NodeId, Vec<String>>,
     /// The names of those that another job uses, or uses a part of.
@@ -39,7 +40,7 @@ pub(super) struct Selection {
 
 /// Selects the volumes for the snapshot. A rollback of a shared volume would discard the writes of
 /// another job.
-pub(super) async fn select(cx: &Maintenance, store: &Store, job: &Job) -> NodeApiResult<Selection> {
+pub(crate) async fn select(cx: &Updates, store: &Store, job: &Job) -> NodeApiResult<Selection> {
     let nodes: BTreeSet<NodeId> = {
         let (state, key) = (store.0.state(), job.key());
         let allocs = state.allocs_by_job(&key).filter(|alloc| {
@@ -55,7 +56,7 @@ pub(super) async fn select(cx: &Maintenance, store: &Store, job: &Job) -> NodeAp
     for id in nodes {
         let node = node(store, &id)?;
         discard_leftovers(cx, store, &node).await?;
-        let mut items = volumes::inventory(cx, &node).await?;
+        let mut items = volumes::inventory(&cx.backups, &node).await?;
         items.retain(|item| item.kind == Kind::Volume && !item.host_path.is_empty());
         for item in items.iter().filter(|item| item.jobs.iter().any(is_own)) {
             let path = Path::new(&item.host_path);
@@ -73,47 +74,39 @@ pub(super) async fn select(cx: &Maintenance, store: &Store, job: &Job) -> NodeAp
 }
 
 /// Deletes the snapshots of earlier updates that ended while the node was unreachable.
-async fn discard_leftovers(cx: &Maintenance, store: &Store, node: &Arc<Node>) -> NodeApiResult<()> {
+async fn discard_leftovers(cx: &Updates, store: &Store, node: &Arc<Node>) -> NodeApiResult<()> {
     let records = store.list::<Record>(RECORDS)?;
     let kept: Vec<String> = records.values().filter_map(|it| it.kept.as_ref()).map(id).collect();
-    for pending in volumes::pending(cx, node).await? {
+    for pending in volumes::pending(&cx.backups, node).await? {
         if pending.starts_with(ID_PREFIX) && !kept.contains(&pending) {
-            volumes::discard(cx, node, &pending).await?;
+            volumes::discard(&cx.backups, node, &pending).await?;
         }
     }
     Ok(())
 }
 
 /// Takes the snapshot. No task of the job may run.
-pub(super) async fn take(cx: &Maintenance, store: &Store, journal: &Journal) -> NodeApiResult<()> {
+pub(crate) async fn take(cx: &Updates, store: &Store, journal: &Journal) -> NodeApiResult<()> {
     for (node_id, paths) in &journal.volumes {
-        volumes::snapshot(cx, &node(store, node_id)?, &id(journal), paths).await?;
+        volumes::snapshot(&cx.backups, &node(store, node_id)?, &id(journal), paths).await?;
     }
     Ok(())
 }
 
 /// Replaces the volumes with the snapshot. No task of the job may run.
-pub(super) async fn restore(
-    cx: &Maintenance,
-    store: &Store,
-    journal: &Journal,
-) -> NodeApiResult<()> {
+pub(crate) async fn restore(cx: &Updates, store: &Store, journal: &Journal) -> NodeApiResult<()> {
     for node_id in journal.volumes.keys() {
-        volumes::rollback(cx, &node(store, node_id)?, &id(journal)).await?;
+        volumes::rollback(&cx.backups, &node(store, node_id)?, &id(journal)).await?;
     }
     Ok(())
 }
 
 /// Deletes the snapshot, or the data that it has replaced. Continues after a failure.
-pub(super) async fn discard(
-    cx: &Maintenance,
-    store: &Store,
-    journal: &Journal,
-) -> NodeApiResult<()> {
+pub(crate) async fn discard(cx: &Updates, store: &Store, journal: &Journal) -> NodeApiResult<()> {
     let mut result = Ok(());
     for node_id in journal.volumes.keys() {
         let Ok(node) = node(store, node_id) else { continue };
-        result = result.and(volumes::discard(cx, &node, &id(journal)).await);
+        result = result.and(volumes::discard(&cx.backups, &node, &id(journal)).await);
     }
     result
 }

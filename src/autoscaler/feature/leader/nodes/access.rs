@@ -2,8 +2,8 @@
 //! so a replaced token applies at once.
 
 use http::Method;
-use stead_autoscaler::hetzner::{Access, Api, ApiError, Join, Target, Template, Token, user_data};
-use stead_autoscaler::settings::Plugin;
+use stead_feature::Store;
+use stead_feature::calls::read_json;
 use stead_http::Body;
 use stead_model::{VariableKey, duration};
 use stead_sys::error::{self, ErrorKind};
@@ -12,8 +12,8 @@ use stead_sys::text_file;
 use stead_view::JoinToken;
 
 use super::Nodes;
-use crate::agent::features::Store;
-use crate::agent::features::calls::read_json;
+use crate::hetzner::{Access, Api, ApiError, Join, Target, Template, Token, user_data};
+use crate::settings::Plugin;
 
 /// The item of the variable that holds the token.
 const TOKEN_ITEM: &str = "token";
@@ -21,14 +21,14 @@ const TOKEN_ITEM: &str = "token";
 impl Nodes {
     /// Returns the label of the agent's `target` block, by which any leader finds its own copy.
     pub(super) fn plugin_label(&self, plugin: &Plugin) -> Result<String, String> {
-        let mut targets = self.cx.config.autoscaler.targets.iter();
+        let mut targets = self.settings.targets.iter();
         let found = targets.find(|(_, known)| known.config == plugin.config);
         found.map(|(label, _)| label.clone()).ok_or_else(|| missing_plugin("hcloud-server"))
     }
 
     /// Returns the client for the agent's `target` block with this label.
     pub(super) async fn api_of(&self, store: &Store, label: &str) -> Result<Api, String> {
-        let plugin = self.cx.config.autoscaler.targets.get(label);
+        let plugin = self.settings.targets.get(label);
         let access = Access::parse(&plugin.ok_or_else(|| missing_plugin(label))?.config)?;
         self.api(store, &access).await
     }

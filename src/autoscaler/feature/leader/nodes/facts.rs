@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use http::Method;
-use stead_autoscaler::hetzner::{Group, Server, Target};
-use stead_autoscaler::nodes::{Candidate, NodeFacts};
+use stead_feature::calls::read_json;
+use stead_feature::{Context, Store};
 use stead_http::Body;
 use stead_model::node::Eligibility;
 use stead_model::usage::Capacity;
@@ -17,9 +17,8 @@ use stead_state::State;
 use stead_view::{AutoscalerServer, RaftConfiguration};
 
 use super::Nodes;
-use crate::agent::features::Store;
-use crate::agent::features::calls::read_json;
-use crate::agent::maintenance;
+use crate::hetzner::{Group, Server, Target};
+use crate::nodes::{Candidate, NodeFacts};
 
 impl Nodes {
     /// Returns the servers of the cluster.
@@ -35,8 +34,10 @@ impl Nodes {
         servers: Vec<Server>,
     ) -> Result<Vec<Candidate>, String> {
         let members = self.members().await?;
-        let candidate =
-            |server: Server| Candidate { node: of(store, &members, &server.name), server };
+        let candidate = |server: Server| Candidate {
+            node: of(&self.cx, store, &members, &server.name),
+            server,
+        };
         Ok(servers.into_iter().map(candidate).collect())
     }
 }
@@ -57,7 +58,12 @@ pub(super) fn node_id(state: &State, name: &str) -> String {
 }
 
 /// Describes the server's newest node, with the volumes of all its nodes.
-pub(super) fn of(store: &Store, members: &RaftConfiguration, name: &str) -> Option<NodeFacts> {
+pub(super) fn of(
+    cx: &Context,
+    store: &Store,
+    members: &RaftConfiguration,
+    name: &str,
+) -> Option<NodeFacts> {
     let snapshot = store.0.state();
     let state: &State = &snapshot;
     let all = nodes(state, name);
@@ -70,7 +76,7 @@ pub(super) fn of(store: &Store, members: &RaftConfiguration, name: &str) -> Opti
     let mut volumes: BTreeSet<String> = all.iter().flat_map(|node| volumes(state, node)).collect();
     for node in &all {
         // A record that cannot be read keeps the server too.
-        let moved = maintenance::moved_data(store, &node.id);
+        let moved = cx.features().and_then(|all| all.data_on(store, &node.id));
         volumes.extend(moved.unwrap_or_else(|error| vec![error.text]));
     }
     // A member's name ends with its region.

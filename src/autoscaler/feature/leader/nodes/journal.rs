@@ -1,10 +1,10 @@
 //! The unfinished operations, in the replicated state.
 
 use serde::{Deserialize, Serialize};
-use stead_autoscaler::hetzner::Group;
-use stead_autoscaler::nodes::Operation;
+use stead_feature::Store;
 
-use crate::agent::features::Store;
+use crate::hetzner::Group;
+use crate::nodes::Operation;
 
 const PREFIX: &str = "autoscaler/servers/";
 

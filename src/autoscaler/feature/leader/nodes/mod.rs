@@ -16,17 +16,18 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use stead_autoscaler::hetzner::{Access, Api, Group, Join, Server, Target, user_data};
-use stead_autoscaler::nodes::{Candidate, Operation, Phase, select, servers_to_create};
-use stead_autoscaler::policy::Policy;
-use stead_autoscaler::target::{NodeTarget, TargetStatus};
+use stead_feature::{Context, Store};
 use stead_model::{Nanos, Timestamp};
 use stead_sys::{clock, ids};
 use stead_view::AutoscalerServer;
 
 use self::journal::Record;
-use super::now;
-use crate::agent::features::{self, Context, Store};
+use crate::feature::now;
+use crate::hetzner::{Access, Api, Group, Join, Server, Target, user_data};
+use crate::nodes::{Candidate, Operation, Phase, select, servers_to_create};
+use crate::policy::Policy;
+use crate::settings::Settings;
+use crate::target::{NodeTarget, TargetStatus};
 
 /// Age up to which a list of servers is reused. A project has 3,600 requests an hour.
 const LISTING_TTL: Duration = Duration::from_mins(1);
@@ -38,8 +39,9 @@ const MAX_CREATE_PAUSE: Duration = Duration::from_hours(1);
 
 /// The cloud servers of all policies. Each future is dropped when the term ends.
 #[derive(Debug)]
-pub(super) struct Nodes {
+pub(crate) struct Nodes {
     cx: Arc<Context>,
+    settings: Settings,
     /// Held from counting a group's servers until the change is journaled.
     deciding: tokio::sync::Mutex<()>,
     memory: Mutex<Memory>,
@@ -95,8 +97,13 @@ fn parse(store: &Store, target: &NodeTarget) -> Result<(Target, Access, Group), 
 }
 
 impl Nodes {
-    pub(super) fn new(cx: &Arc<Context>) -> Self {
-        Self { cx: Arc::clone(cx), deciding: tokio::sync::Mutex::new(()), memory: Mutex::default() }
+    pub(crate) fn new(cx: &Arc<Context>, settings: &Settings) -> Self {
+        Self {
+            cx: Arc::clone(cx),
+            settings: settings.clone(),
+            deciding: tokio::sync::Mutex::new(()),
+            memory: Mutex::default(),
+        }
     }
 
     fn memory(&self) -> MutexGuard<'_, Memory> {
@@ -108,7 +115,7 @@ impl Nodes {
     }
 
     /// Checks a target when its policy is loaded.
-    pub(super) fn validate(target: &NodeTarget) -> Result<(), String> {
+    pub(crate) fn validate(target: &NodeTarget) -> Result<(), String> {
         let parsed = Target::parse(&target.config)?;
         if !parsed.ignored.is_empty() {
             tracing::warn!(keys = ?parsed.ignored, "ignoring unknown keys of a scaling target");
@@ -119,7 +126,7 @@ impl Nodes {
     }
 
     /// Starts each evaluation. Calls for one policy never overlap with each other or with `scale`.
-    pub(super) async fn status(
+    pub(crate) async fn status(
         &self,
         store: &Store,
         policy: &Policy,
@@ -167,7 +174,7 @@ impl Nodes {
     }
 
     /// Changes the count, and returns when the change is complete.
-    pub(super) async fn scale(
+    pub(crate) async fn scale(
         &self,
         store: &Store,
         policy: &Policy,
@@ -194,7 +201,7 @@ impl Nodes {
                 let length = before.map_or(MIN_CREATE_PAUSE, |pause| pause.length * 2);
                 let length = length.min(MAX_CREATE_PAUSE);
                 let seconds = i64::try_from(length.as_secs()).unwrap_or_default();
-                let until = Timestamp(Nanos::from_secs(features::now() + seconds).0);
+                let until = Timestamp(Nanos::from_secs(stead_feature::now() + seconds).0);
                 memory.pause =
                     failure.clone().map(|cause| Pause { target: parsed, length, until, cause });
             }
@@ -256,7 +263,7 @@ impl Nodes {
     }
 
     /// Returns the servers of each policy by its name, also of policies that were removed.
-    pub(super) fn servers(&self, store: &Store) -> Vec<(String, AutoscalerServer)> {
+    pub(crate) fn servers(&self, store: &Store) -> Vec<(String, AutoscalerServer)> {
         let (state, memory, mut rows) = (store.0.state(), self.memory(), BTreeMap::new());
         for (policy, known) in &memory.policies {
             for row in &known.rows {

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use stead_autoscaler::hetzner::{ApiError, Template};
-use stead_autoscaler::nodes::{Operation, Step};
+use stead_feature::Store;
 use stead_model::NodeId;
 use stead_model::node::DrainStrategy;
 use stead_state::watch::WatchGuard;
@@ -15,7 +14,8 @@ use stead_sys::error;
 
 use super::journal::{self, Record};
 use super::{Nodes, facts, now};
-use crate::agent::features::Store;
+use crate::hetzner::{ApiError, Template};
+use crate::nodes::{Operation, Step};
 
 /// Delay after a failure. It doubles with each further one.
 const MIN_RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -39,7 +39,7 @@ struct Run<'a> {
 
 impl Nodes {
     /// Performs the operations of this and earlier leaders, for the whole term.
-    pub(in crate::agent::autoscaler) async fn resume(&self, store: &Store) {
+    pub(crate) async fn resume(&self, store: &Store) {
         // Another leader may have changed the servers.
         self.memory().generation += 1;
         let changes = store.changes();
@@ -100,7 +100,7 @@ impl Run<'_> {
             server = api.server(self.name).await.map_err(|error| error.to_string())?;
         }
         let members = self.nodes.members().await?;
-        let node = facts::of(store, &members, self.name);
+        let node = facts::of(&self.nodes.cx, store, &members, self.name);
         match operation.step(server.as_ref(), node.as_ref(), now()) {
             Step::Wait => self.wait(operation).await,
             Step::Advance(next) => self.advance(record, *next).await?,

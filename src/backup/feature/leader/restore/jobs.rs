@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use stead_feature::{Store, api_error, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::deployment::DeploymentStatus;
 use stead_model::job::JobStatus;
@@ -11,10 +12,8 @@ use stead_server::{DeregisterJob, RegisterJob};
 use stead_state::{State, Table, Topic};
 use stead_sys::error::ErrorKind;
 
-use crate::agent::features::Store;
-use crate::agent::features::api_error;
-use crate::agent::maintenance::backup::run::Definition;
-use crate::agent::maintenance::{Maintenance, alert, fail};
+use crate::feature::Backups;
+use crate::feature::leader::run::Definition;
 
 const STOP_TIMEOUT: Duration = Duration::from_mins(10);
 const START_TIMEOUT: Duration = Duration::from_mins(15);
@@ -45,13 +44,9 @@ impl AffectedJob {
 }
 
 /// Stops the jobs, and waits until their tasks have exited.
-pub(super) async fn stop(
-    cx: &Maintenance,
-    store: &Store,
-    jobs: &[AffectedJob],
-) -> NodeApiResult<()> {
+pub(super) async fn stop(cx: &Backups, store: &Store, jobs: &[AffectedJob]) -> NodeApiResult<()> {
     for AffectedJob { key, .. } in jobs {
-        alert::mute_job(cx, &key.namespace, &key.id).await;
+        cx.alerts.mute_job(&key.namespace, &key.id).await;
         let stopped = store.0.deregister_job(key, DeregisterJob::default()).await;
         stopped.map_err(|it| api_error(&it))?;
     }
@@ -106,9 +101,9 @@ pub(super) async fn revert(store: &Store, jobs: &[AffectedJob]) -> NodeApiResult
     Ok(())
 }
 
-pub(super) async fn unmute(cx: &Maintenance, jobs: &[AffectedJob]) {
+pub(super) async fn unmute(cx: &Backups, jobs: &[AffectedJob]) {
     for AffectedJob { key, .. } in jobs {
-        alert::unmute_job(cx, &key.namespace, &key.id).await;
+        cx.alerts.unmute_job(&key.namespace, &key.id).await;
     }
 }
 

@@ -21,19 +21,20 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use stead_alert::{Alert, Event};
-use stead_backup::history;
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Index, Node, NodeId};
 use stead_sys::error::ErrorKind;
 use stead_view::BackupOperation;
 
 use self::jobs::AffectedJob;
-pub(super) use self::plan::{Plan, UNKNOWN_ID, plan};
+pub(crate) use self::plan::{Plan, UNKNOWN_ID, plan};
 use super::queue::Operation;
 use super::records::Settings;
 use super::repository::on_node;
-use crate::agent::features::Store;
-use crate::agent::maintenance::{Maintenance, alert, fail, volumes};
+use crate::feature::{Backups, node};
+use crate::history;
+use stead_feature::Store;
+use stead_feature::fail;
 
 const JOURNALS: &str = "backup/restores/";
 /// The operation ends after this many failures of a step. [`sweep`] then continues it.
@@ -97,8 +98,8 @@ impl Journal {
 }
 
 /// Executes a plan, and returns its summary.
-pub(super) async fn execute(
-    cx: &Maintenance,
+pub(crate) async fn execute(
+    cx: &Backups,
     store: &Store,
     settings: &Settings,
     plan: &Plan,
@@ -131,24 +132,24 @@ pub(super) async fn execute(
 }
 
 /// Ends the restore of an earlier leader. Returns `None` if it had not begun.
-pub(super) async fn resume(
-    cx: &Maintenance,
+pub(crate) async fn resume(
+    cx: &Backups,
     store: &Store,
     operation: &Operation,
 ) -> NodeApiResult<Option<String>> {
     let Some(journal) = store.get(&format!("{JOURNALS}{}", operation.id))? else { return Ok(None) };
-    let _exclusive = cx.backups.volumes.write().await;
+    let _exclusive = cx.data.write().await;
     settle(cx, store, journal, operation).await.map(Some)
 }
 
 /// Continues the restores whose operation has ended, and deletes the journals of those that are
 /// complete. Returns whether one remains.
-pub(super) async fn sweep(cx: &Maintenance, store: &Store) -> NodeApiResult<bool> {
+pub(crate) async fn sweep(cx: &Backups, store: &Store) -> NodeApiResult<bool> {
     let mut remains = false;
     for (path, mut journal) in store.list::<Journal>(JOURNALS)? {
         let unobserved = Operation::new(BackupOperation::default());
         if advance(cx, store, &mut journal, &unobserved).await.is_ok() {
-            alert::resolve(cx, Event::BackupFailed, &subject(&journal)).await;
+            cx.alerts.resolve(Event::BackupFailed, &subject(&journal)).await;
             store.delete(&path).await?;
         } else {
             remains = true;
@@ -158,7 +159,7 @@ pub(super) async fn sweep(cx: &Maintenance, store: &Store) -> NodeApiResult<bool
 }
 
 /// Returns a warning for each restore that waits for a node.
-pub(super) fn unfinished(
+pub(crate) fn unfinished(
     store: &Store,
     running: Option<&BackupOperation>,
 ) -> NodeApiResult<Vec<String>> {
@@ -178,7 +179,7 @@ fn subject(journal: &Journal) -> String {
 
 /// Performs `Download` and `Swap`.
 async fn replace(
-    cx: &Maintenance,
+    cx: &Backups,
     store: &Store,
     settings: &Settings,
     plan: &Plan,
@@ -189,8 +190,8 @@ async fn replace(
     let mut results = Vec::new();
     for plan::Part { node, items } in &plan.parts {
         operation.phase(format!("{}: downloading", node.name));
-        let progress = |it: volumes::Progress| operation.progress(it.done, it.total);
-        let download = volumes::download(cx, node, &repository, id, items, plan.beside, progress);
+        let progress = |it: node::Progress| operation.progress(it.done, it.total);
+        let download = node::download(cx, node, &repository, id, items, plan.beside, progress);
         let places = on_node(store, node, download).await?;
         for (item, place) in items.iter().zip(places) {
             operation.update(|view| view.size_bytes += item.size_bytes);
@@ -215,7 +216,7 @@ async fn replace(
     jobs::stop(cx, store, &journal.jobs).await?;
     operation.phase("replacing the data");
     for node in journal.nodes(store) {
-        on_node(store, &node, volumes::swap(cx, &node, id)).await?;
+        on_node(store, &node, node::swap(cx, &node, id)).await?;
     }
     match &plan.definition {
         Some(definition) => jobs::define(store, definition).await,
@@ -225,7 +226,7 @@ async fn replace(
 
 /// Advances a restore to its end, with retries, and returns its result.
 async fn settle(
-    cx: &Maintenance,
+    cx: &Backups,
     store: &Store,
     mut journal: Journal,
     operation: &Operation,
@@ -254,7 +255,7 @@ async fn settle(
                 let title = "Jobs are stopped, because a failed restore cannot be undone yet";
                 let detail = "Run `stead backup status` for the cause.";
                 let subject = subject(&journal);
-                alert::raise(cx, Alert::new(Event::BackupFailed, &subject, title, detail)).await;
+                cx.alerts.raise(Alert::new(Event::BackupFailed, &subject, title, detail)).await;
             }
             Err(fail(ErrorKind::Internal, journal.cause))
         }
@@ -263,7 +264,7 @@ async fn settle(
 
 /// Performs steps until the restore has ended or one fails.
 async fn advance(
-    cx: &Maintenance,
+    cx: &Backups,
     store: &Store,
     journal: &mut Journal,
     operation: &Operation,
@@ -288,7 +289,7 @@ async fn advance(
                 operation.phase("deleting the replaced data");
                 jobs::unmute(cx, &journal.jobs).await;
                 for node in journal.nodes(store) {
-                    on_node(store, &node, volumes::commit(cx, &node, &id)).await?;
+                    on_node(store, &node, node::commit(cx, &node, &id)).await?;
                 }
                 Step::Restored
             }
@@ -300,7 +301,7 @@ async fn advance(
             Step::Undo => {
                 operation.phase("undoing the restore");
                 for node in journal.nodes(store) {
-                    on_node(store, &node, volumes::undo(cx, &node, &id)).await?;
+                    on_node(store, &node, node::undo(cx, &node, &id)).await?;
                 }
                 Step::Restart
             }

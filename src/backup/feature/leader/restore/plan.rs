@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use stead_backup::manifest::{Item, JobRef, Kind, Manifest};
-use stead_backup::selection::{self, SelectionError};
+use stead_feature::{Store, api_error, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::job::JobType;
 use stead_model::{Job, JobKey, Node};
@@ -13,20 +12,20 @@ use stead_sys::error::ErrorKind;
 use stead_view::{RestorePlan, RestoreRequest, RestoredVolume};
 
 use super::jobs::AffectedJob;
-use crate::agent::features::Store;
-use crate::agent::features::api_error;
-use crate::agent::maintenance::backup::records::Settings;
-use crate::agent::maintenance::backup::repository::{self, engine_error, on_node};
-use crate::agent::maintenance::backup::run::Definition;
-use crate::agent::maintenance::{Maintenance, fail, volumes};
+use crate::feature::leader::records::Settings;
+use crate::feature::leader::repository::{self, engine_error, on_node};
+use crate::feature::leader::run::Definition;
+use crate::feature::{Backups, node};
+use crate::manifest::{Item, JobRef, Kind, Manifest};
+use crate::selection::{self, SelectionError};
 
 /// Stands for the ID of the operation in the name of a new volume.
-pub(in crate::agent::maintenance::backup) const UNKNOWN_ID: &str = "<ID>";
+pub(crate) const UNKNOWN_ID: &str = "<ID>";
 const MAX_DEFINITIONS_BYTES: u64 = 256 << 20;
 
 /// The data that a restore downloads, and the job that it redefines.
 #[derive(Debug)]
-pub(in crate::agent::maintenance::backup) struct Plan {
+pub(crate) struct Plan {
     pub(super) backup_id: String,
     pub(super) parts: Vec<Part>,
     pub(super) beside: bool,
@@ -44,12 +43,12 @@ impl Plan {
     /// Returns the running jobs that use the data to replace, and the job to redefine.
     pub(super) async fn affected_jobs(
         &self,
-        cx: &Maintenance,
+        cx: &Backups,
         store: &Store,
     ) -> NodeApiResult<Vec<AffectedJob>> {
         let mut users: BTreeSet<JobRef> = BTreeSet::new();
         for Part { node, items } in &self.parts {
-            for present in on_node(store, node, volumes::inventory(cx, node)).await? {
+            for present in on_node(store, node, node::inventory(cx, node)).await? {
                 let mut replaced = items.iter().filter(|item| !is_copied(item, self.beside));
                 let is_inside = |item: &Item| {
                     !item.host_path.is_empty()
@@ -85,8 +84,8 @@ fn is_started(job: &Job) -> bool {
 }
 
 /// Returns the description of a restore, and its plan.
-pub(in crate::agent::maintenance::backup) async fn plan(
-    cx: &Maintenance,
+pub(crate) async fn plan(
+    cx: &Backups,
     store: &Store,
     request: &RestoreRequest,
 ) -> NodeApiResult<(RestorePlan, Plan)> {
@@ -173,7 +172,7 @@ fn parts(store: &Store, items: &[&Item]) -> NodeApiResult<Vec<Part>> {
 
 /// Reads a job from a backup, and fails if the cluster would refuse it.
 async fn read_definition(
-    cx: &Maintenance,
+    cx: &Backups,
     store: &Store,
     settings: &Settings,
     backup: &Manifest,
@@ -184,7 +183,7 @@ async fn read_definition(
         fail(ErrorKind::NotFound, text)
     };
     let item = backup.find(Kind::Jobs).ok_or_else(missing)?;
-    let _reading = cx.backups.reading.lock().await;
+    let _reading = cx.reading.lock().await;
     let mut session = repository::open(cx, settings).await?;
     let json = session.read(&item.snapshot, &item.path, MAX_DEFINITIONS_BYTES).await;
     let all: Vec<Definition> =

@@ -1,6 +1,6 @@
 //! Runs `stead_acme`'s certificate manager on the leader, and serves its routes.
 
-pub(super) mod api;
+pub(crate) mod api;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -11,17 +11,17 @@ use futures::future::BoxFuture;
 use stead_acme::manager::{self, Cluster};
 use stead_acme::stored::{Items, LocalCa, Record as _, Stored};
 use stead_acme::{Inputs, Listeners, local_ca};
+use stead_feature::api_error;
 use stead_http::node_api::{NodeApiError, NodeApiResult};
-use stead_ingress::settings::{WEB, WEBSECURE};
-use stead_server::ServerError;
+use stead_routes::settings::{WEB, WEBSECURE};
+use stead_server::{Server, ServerError};
 use stead_sys::clock;
 use stead_sys::error::{self, ErrorKind};
 use tokio::sync::{Mutex, watch};
 
-use super::leader::Snapshot;
-use super::report::NodeReport;
-use super::store::Store;
-use super::{Ingress, api_error};
+use super::Snapshot;
+use crate::feature::report::NodeReport;
+use crate::feature::{Ingress, variables};
 
 const REPORT_INTERVAL: Duration = Duration::from_millis(200);
 /// Time for which the names that are checked together share the nodes' reports.
@@ -32,24 +32,25 @@ const ABSENT_NODE_TIMEOUT: Duration = Duration::from_secs(10);
 const SERVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Keeps the certificates current. Drop the future when leadership ends.
-pub(super) async fn run(
+pub(crate) async fn run(
     ingress: &Ingress,
-    store: &Store,
+    server: &Server,
     snapshots: watch::Receiver<Arc<Snapshot>>,
 ) {
     let changes = Mutex::new(snapshots.clone());
-    manager::run(&Leader { ingress, store, snapshots, changes, listeners: Mutex::default() }).await;
+    manager::run(&Leader { ingress, server, snapshots, changes, listeners: Mutex::default() })
+        .await;
 }
 
-fn read(store: &Store, prefix: &str) -> Result<Stored, ServerError> {
-    let variables = store.list(prefix)?;
-    Ok(Stored::read(variables.iter().map(|(path, items)| (path.as_str(), items))))
+fn read(server: &Server, prefix: &str) -> Result<Stored, ServerError> {
+    let all = variables(server).list(prefix)?;
+    Ok(Stored::read(all.iter().map(|(path, items)| (path.as_str(), items))))
 }
 
 /// Returns the local CA, and creates it on first use.
-async fn open_local_ca(store: &Store) -> NodeApiResult<LocalCa> {
+async fn open_local_ca(server: &Server) -> NodeApiResult<LocalCa> {
     let find = || {
-        let stored = read(store, LocalCa::PREFIX).map_err(|error| api_error(&error));
+        let stored = read(server, LocalCa::PREFIX).map_err(|error| api_error(&error));
         stored.map(|mut stored| stored.local_ca.remove(local_ca::ROOT))
     };
     if let Some(ca) = find()? {
@@ -57,13 +58,13 @@ async fn open_local_ca(store: &Store) -> NodeApiResult<LocalCa> {
     }
     let failed = |text| NodeApiError { kind: ErrorKind::Unavailable, text };
     let (path, items) = LocalCa::generate().map_err(|error| failed(error.to_string()))?.encode();
-    store.create(&path, items).await.map_err(|error| api_error(&error))?;
+    variables(server).create(&path, items).await.map_err(|error| api_error(&error))?;
     find()?.ok_or_else(|| failed("failed to read the local CA".to_owned()))
 }
 
 struct Leader<'a> {
     ingress: &'a Ingress,
-    store: &'a Store,
+    server: &'a Server,
     snapshots: watch::Receiver<Arc<Snapshot>>,
     changes: Mutex<watch::Receiver<Arc<Snapshot>>>,
     listeners: Mutex<Option<(Instant, Listeners)>>,
@@ -75,7 +76,7 @@ impl Leader<'_> {
         if let Some((_, listeners)) = cached.as_ref().filter(|it| it.0.elapsed() < LISTENERS_TTL) {
             return listeners.clone();
         }
-        let (started, index) = (clock::monotonic(), self.store.0.state().index());
+        let (started, index) = (clock::monotonic(), self.server.state().index());
         loop {
             let reports = self.ingress.reports(index).await;
             let listeners = listeners(&reports);
@@ -90,7 +91,7 @@ impl Leader<'_> {
     }
 
     async fn await_tables(&self) -> Result<(), String> {
-        let (started, index) = (clock::monotonic(), self.store.0.state().index());
+        let (started, index) = (clock::monotonic(), self.server.state().index());
         loop {
             let reports = self.ingress.reports(index).await;
             let waited = started.elapsed();
@@ -145,7 +146,7 @@ impl Cluster for Leader<'_> {
             wanted: snapshot.routes.certificates.clone(),
             claims: snapshot.routes.claims.clone(),
             // The snapshot's variables may lack the latest writes.
-            stored: read(self.store, "").map_err(|error| error::chain(&error))?,
+            stored: read(self.server, "").map_err(|error| error::chain(&error))?,
         })
     }
 
@@ -156,15 +157,15 @@ impl Cluster for Leader<'_> {
     fn write(&self, path: String, items: Option<Items>) -> BoxFuture<'_, Result<(), String>> {
         let write = async move {
             match items {
-                Some(items) => self.store.put(&path, items).await,
-                None => self.store.delete(&path).await,
+                Some(items) => variables(self.server).put(&path, items).await,
+                None => variables(self.server).delete(&path).await,
             }
         };
         write.map(|result| result.map_err(|error| error::chain(&error))).boxed()
     }
 
     fn local_ca(&self) -> BoxFuture<'_, Result<LocalCa, String>> {
-        open_local_ca(self.store).map(|result| result.map_err(|error| error.text)).boxed()
+        open_local_ca(self.server).map(|result| result.map_err(|error| error.text)).boxed()
     }
 
     fn listeners(&self) -> BoxFuture<'_, Listeners> {

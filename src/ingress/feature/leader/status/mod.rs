@@ -3,20 +3,21 @@
 
 mod route;
 
+use stead_feature::{api_error, now};
 use stead_http::feature_api::FeatureRequest;
 use stead_http::node_api::NodeApiResult;
-use stead_ingress::routes::{Problem, RouteInfo};
 use stead_model::acl::{Level, Permission};
+use stead_routes::routes::{Problem, RouteInfo};
 use stead_state::Table;
 use stead_view::{IngressEntryPoint, IngressNode, IngressProblem, IngressStatus};
 
 use self::route::Facts;
-use super::report::NodeReport;
-use super::{Ingress, api_error, now};
-use crate::cluster::ingress::{self, Query};
+use crate::feature::Ingress;
+use crate::feature::catalog::{self, Query};
+use crate::feature::report::NodeReport;
 
 /// Returns the status. With `brief=true`, the nodes are not queried.
-pub(super) async fn read(
+pub(crate) async fn read(
     ingress: &Ingress,
     request: &FeatureRequest<'_>,
 ) -> NodeApiResult<IngressStatus> {
@@ -25,7 +26,7 @@ pub(super) async fn read(
     if !settings.enabled {
         return Ok(status);
     }
-    let catalog = ingress::read(server, None, &Query::of(&settings));
+    let catalog = catalog::read(server, None, &Query::of(&settings));
     let catalog = catalog.map_err(|error| api_error(&error))?.unwrap_or_default();
     let routes = catalog.routes(&settings);
     let may_read_nodes = request.allows(Permission::Node(Level::Read));

@@ -6,16 +6,16 @@ use std::net::IpAddr;
 
 use stead_acme::status::State;
 use stead_acme::stored::Stored;
-use stead_ingress::Settings;
-use stead_ingress::routes::{Instance, Problem, RouteInfo, Routes, UI_ROUTE};
-use stead_ingress::table::{Backend, TcpTls};
 use stead_model::NodeId;
+use stead_routes::Settings;
+use stead_routes::routes::{Instance, Problem, RouteInfo, Routes, UI_ROUTE};
+use stead_routes::table::{Backend, TcpTls};
 use stead_view::{IngressBackend, IngressCertificate, IngressRoute};
 
-use crate::agent::ingress::controller::reach::Viewpoint;
-use crate::agent::ingress::login::{NEEDS_ACLS, needs_acls};
-use crate::agent::ingress::report::{NodeReport, Report};
-use crate::cluster::ingress::{Catalog, Placement};
+use crate::feature::catalog::{Catalog, Placement};
+use crate::feature::node::controller::reach::Viewpoint;
+use crate::feature::node::login::{NEEDS_ACLS, needs_acls};
+use crate::feature::report::{NodeReport, Report};
 
 /// Everything that the description of a route is derived from.
 pub(super) struct Facts<'a> {

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-use stead_ingress::table::Table;
 use stead_model::Index;
 use stead_model::handover::MAX_DRAIN_TIMEOUT;
+use stead_routes::table::Table;
 
 use super::Listener;
 
@@ -72,8 +72,8 @@ impl Applied {
 mod tests {
     use std::time::Duration;
 
-    use stead_ingress::rule::Rule;
-    use stead_ingress::table::{Backend, HttpRoute, Service};
+    use stead_routes::rule::Rule;
+    use stead_routes::table::{Backend, HttpRoute, Service};
 
     use super::*;
 

@@ -5,13 +5,13 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::path::PathBuf;
 
-use stead_ingress::table::Table;
 use stead_model::NodeId;
 use stead_network::cni::tcp_socket;
+use stead_routes::table::Table;
 
 use super::ports::{Blocker, Listener};
-use crate::agent::ingress::Ingress;
-use crate::cluster::ingress::Catalog;
+use crate::feature::Ingress;
+use crate::feature::catalog::Catalog;
 
 const BACKLOG: u32 = 4096;
 

@@ -6,7 +6,7 @@
 mod applied;
 mod gateways;
 mod ports;
-pub(super) mod reach;
+pub(crate) mod reach;
 mod source;
 mod table;
 
@@ -14,16 +14,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stead_client::ClientEndpoint;
-use stead_ingress::Settings;
-use stead_ingress::table::Table;
 use stead_model::{Index, NodeId};
+use stead_routes::Settings;
+use stead_routes::table::Table;
 use stead_sys::clock;
 
-pub(super) use self::applied::Applied;
-pub(super) use self::ports::Listener;
+pub(crate) use self::applied::Applied;
+pub(crate) use self::ports::Listener;
 use self::ports::Ports;
-use super::{Ingress, now};
-use crate::cluster::ingress::{Catalog, Query};
+use crate::feature::Ingress;
+use crate::feature::catalog::{Catalog, Query};
+use stead_feature::now;
 
 /// Delay after a failure to apply a table or to bind a port.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -31,7 +32,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_EXPIRY_WAIT: Duration = Duration::from_hours(1);
 
 /// Runs the controller. Drop the future to stop it.
-pub(super) async fn run(ingress: &Ingress, node: &ClientEndpoint) {
+pub(crate) async fn run(ingress: &Ingress, node: &ClientEndpoint) {
     tokio::select! {
         () = follow_settings(ingress, node) => {}
         () = ingress.proxy.supervise() => {}

@@ -5,13 +5,13 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
-use stead_ingress::table::EntryPoint;
 use stead_network::port_owner::{self, PortOwnerInfo};
 use stead_network::types::Protocol;
 use stead_proxy::Port;
+use stead_routes::table::EntryPoint;
 use stead_sys::tasks::blocking;
 
-use crate::cluster::ingress::JobPort;
+use crate::feature::catalog::JobPort;
 
 /// An entry point that a route needs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -145,7 +145,7 @@ mod tests {
 
     #[test]
     fn blocked_ports_are_left_out_and_name_their_owner_only_with_permission() {
-        let mut entries = stead_ingress::Settings::default().entry_points;
+        let mut entries = stead_routes::Settings::default().entry_points;
         let holder = Holder { name: "nginx (pid 7)".to_owned(), was_absent: false };
         let mut ports = Ports(BTreeMap::from([(entries[0].address, holder)]));
         let (namespace, job) = ("team".to_owned(), "edge".to_owned());

@@ -8,10 +8,10 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use stead_ingress::table::{Backend, EntryPoint};
 use stead_model::NodeId;
+use stead_routes::table::{Backend, EntryPoint};
 
-use crate::cluster::ingress::{HostPort, Placement};
+use crate::feature::catalog::{HostPort, Placement};
 
 /// The reason why a proxy does not dial an instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -137,7 +137,7 @@ mod tests {
     }
 
     fn reach(from: &str, address: &str, at: &Placement) -> Result<String, Unreachable> {
-        let entry_points = &stead_ingress::Settings::default().entry_points;
+        let entry_points = &stead_routes::Settings::default().entry_points;
         let backend = Backend { address: address.parse().unwrap(), alloc: "new".to_owned() };
         let addresses: &[IpAddr] = &[[172, 26, 64, 1].into()];
         let found =

@@ -2,15 +2,16 @@
 
 use std::net::SocketAddr;
 
-use stead_ingress::Settings;
-use stead_ingress::middleware::Middleware;
-use stead_ingress::table::{Backend, Table};
+use stead_feature::now;
 use stead_model::NodeId;
+use stead_network::local_peer::host_addresses;
+use stead_routes::Settings;
+use stead_routes::middleware::Middleware;
+use stead_routes::table::{Backend, Table};
 
 use super::reach::Viewpoint;
-use crate::agent::ingress::{Ingress, now};
-use crate::agent::local_peer::host_addresses;
-use crate::cluster::ingress::Catalog;
+use crate::feature::Ingress;
+use crate::feature::catalog::Catalog;
 
 /// Returns the table with all entry points that routes need, and the next expiry of a certificate
 /// in Unix seconds. Another certificate may then be preferred.

@@ -14,17 +14,18 @@ use stead_sys::error::ErrorKind;
 use stead_sys::text::excerpt;
 use stead_view::MoveRequest;
 
-pub(super) use self::target::check_placement;
-use super::journal::Journal;
-use crate::agent::features::Store;
-use crate::agent::maintenance::{Maintenance, fail};
+pub(crate) use self::target::check_placement;
+use crate::feature::Moves;
+use crate::feature::journal::Journal;
+use stead_feature::Store;
+use stead_feature::fail;
 
 fn conflict(text: impl Into<String>) -> NodeApiError {
     fail(ErrorKind::Conflict, text)
 }
 
 /// Returns the node with this name or ID prefix, or `None` for an empty word.
-pub(super) fn find_node(state: &State, word: &str) -> NodeApiResult<Option<Arc<Node>>> {
+pub(crate) fn find_node(state: &State, word: &str) -> NodeApiResult<Option<Arc<Node>>> {
     if word.is_empty() {
         return Ok(None);
     }
@@ -43,8 +44,8 @@ pub(super) fn find_node(state: &State, word: &str) -> NodeApiResult<Option<Arc<N
 }
 
 /// Returns the move, or `None` if the request names only a node, and that has no data left.
-pub(super) async fn plan(
-    cx: &Maintenance,
+pub(crate) async fn plan(
+    cx: &Moves,
     store: &Store,
     request: &MoveRequest,
 ) -> NodeApiResult<Option<Journal>> {
@@ -76,8 +77,8 @@ pub(super) async fn plan(
 }
 
 /// Fails if the jobs have changed since `journal` was planned, in a way that affects the move.
-pub(super) async fn check_unchanged(
-    cx: &Maintenance,
+pub(crate) async fn check_unchanged(
+    cx: &Moves,
     store: &Store,
     journal: &Journal,
 ) -> NodeApiResult<()> {

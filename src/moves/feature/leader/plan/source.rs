@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::host_volume::HostVolume;
 use stead_model::{JobKey, Node, NodeId};
@@ -12,13 +13,12 @@ use stead_sys::text::excerpt;
 use stead_view::MoveRequest;
 
 use super::{conflict, find_node};
-use crate::agent::features::Store;
-use crate::agent::maintenance::moves::journal::{Item, Kind};
-use crate::agent::maintenance::moves::protocol::{Action, Found};
-use crate::agent::maintenance::moves::remote::Remote;
-use crate::agent::maintenance::moves::selection::{Selection, Survey, User};
-use crate::agent::maintenance::moves::users::{self, Located};
-use crate::agent::maintenance::{Maintenance, fail};
+use crate::feature::Moves;
+use crate::feature::journal::{Item, Kind};
+use crate::feature::leader::remote::Remote;
+use crate::feature::leader::selection::{Selection, Survey, User};
+use crate::feature::leader::users::{self, Located};
+use crate::feature::protocol::{Action, Found};
 
 /// Length of the short ID that lists show for a volume.
 const SHORT_ID_LENGTH: usize = 8;
@@ -128,7 +128,7 @@ fn locate_all(store: &Store, state: &State) -> Vec<Located> {
 
 /// Returns the selection of a request, or `None` for the drain of a node with no data left.
 pub(super) async fn select(
-    cx: &Maintenance,
+    cx: &Moves,
     store: &Store,
     request: &MoveRequest,
 ) -> NodeApiResult<Option<Selected>> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use stead_feature::{Store, api_error, fail, now};
 use stead_http::node_api::NodeApiResult;
 use stead_model::host_volume::plugin_attribute;
 use stead_model::node::Eligibility;
@@ -14,14 +15,13 @@ use stead_view::{Move, MoveRequest};
 
 use super::conflict;
 use super::source::Selected;
-use crate::agent::features::{Store, api_error, now};
-use crate::agent::maintenance::moves::claims::{self, Placement};
-use crate::agent::maintenance::moves::journal::{Instance, Item, Journal, Kind, Step};
-use crate::agent::maintenance::moves::protocol::{Action, Found};
-use crate::agent::maintenance::moves::remote::Remote;
-use crate::agent::maintenance::moves::selection::{Use, User};
-use crate::agent::maintenance::moves::{constraints, jobs};
-use crate::agent::maintenance::{Maintenance, fail};
+use crate::feature::Moves;
+use crate::feature::journal::{Instance, Item, Journal, Kind, Step};
+use crate::feature::leader::claims::{self, Placement};
+use crate::feature::leader::remote::Remote;
+use crate::feature::leader::selection::{Use, User};
+use crate::feature::leader::{constraints, jobs};
+use crate::feature::protocol::{Action, Found};
 
 /// Maximum number of volumes and host paths in one move.
 const MAX_ITEMS: usize = 64;
@@ -31,7 +31,7 @@ type Copies = BTreeMap<usize, Item>;
 
 /// Returns the journal of a move to `node`.
 pub(super) async fn fit(
-    cx: &Maintenance,
+    cx: &Moves,
     store: &Store,
     selected: &Selected,
     node: &Node,
@@ -254,10 +254,7 @@ fn rehearsal(state: &State, journal: &Journal, target: &Node) -> Vec<Operation> 
 }
 
 /// Fails unless the scheduler would place the running instances on the destination.
-pub(in crate::agent::maintenance::moves) fn check_placement(
-    store: &Store,
-    journal: &Journal,
-) -> NodeApiResult<()> {
+pub(crate) fn check_placement(store: &Store, journal: &Journal) -> NodeApiResult<()> {
     let (state, keys, to) = (store.0.state(), journal.jobs(), &journal.view.to);
     let target =
         state.node(&journal.target).ok_or_else(|| conflict(format!("node {to} was removed")))?;

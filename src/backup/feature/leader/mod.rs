@@ -1,0 +1,22 @@
+//! The leader's part of backups.
+//!
+//! ```text
+//! request ───┐                       ┌─ run      state, then each node, then the manifest
+//!            ├─▶ queue ─▶ runner ────┼─ upkeep   check, prune
+//! schedule ──┘                       └─ restore  journaled, so that any leader can end it
+//! ```
+//!
+//! The runner executes one operation at a time, and is dropped when the term ends. The decisions
+//! are in `schedule`, `retention` and `selection`.
+
+pub(super) mod configure;
+pub(super) mod queue;
+pub(super) mod records;
+mod repository;
+pub(super) mod restore;
+mod run;
+mod runner;
+pub(super) mod status;
+pub(super) mod upkeep;
+
+pub(super) use self::runner::lead;

@@ -1,0 +1,4 @@
+//! Moves data to another node, with the instances of jobs that use it. `stead_transfer` copies the
+//! directory trees.
+
+pub mod feature;
