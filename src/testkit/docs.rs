@@ -52,13 +52,26 @@ pub fn root() -> PathBuf {
 
 /// Returns the README, the changelog and every page under `docs/`.
 pub fn pages() -> Vec<Page> {
-    let entries = std::fs::read_dir(root().join("docs")).expect("docs/ is readable");
-    let files = entries.flatten().filter(|entry| entry.path().is_file());
-    let names = files.map(|entry| format!("docs/{}", entry.file_name().display()));
-    let mut paths: Vec<String> = names.collect();
+    let mut paths = markdown_files("docs");
     paths.sort();
     paths.extend(["README.md", "CHANGELOG.md"].map(str::to_owned));
     paths.iter().map(|path| Page::read(path)).collect()
+}
+
+/// Returns the Markdown files in `dir` and its subdirectories, relative to the repository root.
+fn markdown_files(dir: &str) -> Vec<String> {
+    let entries = std::fs::read_dir(root().join(dir));
+    let mut paths = Vec::new();
+    for entry in entries.unwrap_or_else(|error| panic!("failed to read {dir}: {error}")) {
+        let entry = entry.unwrap_or_else(|error| panic!("failed to read {dir}: {error}"));
+        let path = format!("{dir}/{}", entry.file_name().display());
+        if entry.path().is_dir() {
+            paths.extend(markdown_files(&path));
+        } else if entry.path().extension().is_some_and(|extension| extension == "md") {
+            paths.push(path);
+        }
+    }
+    paths
 }
 
 /// Returns the contents of the inline code spans in `text`.

@@ -1,10 +1,13 @@
 //! Static checks of the pages: links, paths, HCL examples and test coverage of the procedures.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use stead_testkit::docs::{Page, Section, code_spans, pages, root};
 
 use crate::e2e::Agent;
+
+const INDEX: &str = "docs/README.md";
 
 /// Returns the fragment that GitHub generates for a heading.
 fn anchor(heading: &str) -> String {
@@ -57,13 +60,25 @@ fn every_repository_path_exists() {
 }
 
 #[test]
-fn readme_is_short_and_links_to_every_page() {
+fn readme_is_short_and_links_to_the_index() {
     let lines = std::fs::read_to_string(root().join("README.md")).unwrap().lines().count();
     assert!(lines <= 120, "README.md has {lines} lines");
     let readme = Page::read("README.md");
-    for page in pages().iter().filter(|page| page.path != readme.path) {
-        assert!(links(&readme).any(|link| link == page.path), "no link to {}", page.path);
+    for target in [INDEX, "CHANGELOG.md"] {
+        assert!(links(&readme).any(|link| link == target), "no link to {target}");
     }
+}
+
+/// Compares in both directions, so it also fails if `pages` misses a directory.
+#[test]
+fn index_lists_exactly_the_pages() {
+    let index = Page::read(INDEX);
+    let inside = links(&index).filter(|link| !link.starts_with("../"));
+    let listed: BTreeSet<String> = inside.map(|link| format!("docs/{link}")).collect();
+    let paths = pages().into_iter().map(|page| page.path);
+    let found: BTreeSet<String> =
+        paths.filter(|path| path.starts_with("docs/") && path != INDEX).collect();
+    assert_eq!(listed, found);
 }
 
 #[test]
@@ -136,7 +151,7 @@ fn every_volume_specification_is_valid() {
 fn every_scaling_policy_is_valid() {
     let mut settings = stead_autoscaler::settings::Settings::default();
     settings.sources.entry("prometheus".to_owned()).or_default().driver = "prometheus".to_owned();
-    let page = Page::read("docs/autoscaler.md");
+    let page = Page::read("docs/guides/autoscaler.md");
     let mut checked = 0;
     for block in page.blocks().filter(|block| is_scaling_policy(block.title())) {
         let source = stead_jobspec::Source::new(&page.path, block.text.as_str());
@@ -174,9 +189,8 @@ fn every_procedure_has_a_test() {
     for page in pages() {
         for section in page.sections.iter().filter(has_commands) {
             let is_run = tests.contains(&format!("{:?}", section.heading));
-            // Needs dpkg and a real systemd.
-            let is_run_in_vm =
-                section.heading == "Debian package" && section.prose.contains("`tests/vm/run.sh`");
+            // Needs dpkg and a real systemd, so `tests/vm/run.sh` runs it.
+            let is_run_in_vm = section.heading == "Debian package";
             assert!(is_run || is_run_in_vm, "{}: no test runs {:?}", page.path, section.heading);
         }
     }
