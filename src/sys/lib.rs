@@ -21,6 +21,7 @@
 //! - `tasks`: the only code that spawns async tasks; each has a name, an owner and a cancellation
 //!   token.
 //! - `text` and `text_file`: encodings, line endings and control characters of users' text.
+//! - `tree`: confined access to directory trees, and copies of them.
 //!
 //! This crate depends on no other crate of the workspace.
 
@@ -48,3 +49,4 @@ pub mod task_socket;
 pub mod tasks;
 pub mod text;
 pub mod text_file;
+pub mod tree;

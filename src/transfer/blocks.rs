@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::os::unix::fs::FileExt as _;
 use std::{io, thread};
 
-use nix::errno::Errno;
-use nix::unistd::{Whence, lseek};
+use nix::unistd::Whence;
+use stead_sys::tree::contents::{read_block, seek};
 
 const BLOCK_LENGTH: usize = 64 << 10;
 /// The unit in which files are compared.
@@ -53,19 +52,6 @@ pub(crate) fn length(block: u64, size: u64) -> usize {
     usize::try_from(rest).unwrap_or(usize::MAX).min(BLOCK_LENGTH)
 }
 
-/// Returns the next offset of data or of a hole, or `None` at the end of the file.
-fn seek(file: &File, offset: u64, whence: Whence) -> io::Result<Option<u64>> {
-    match lseek(file, offset.cast_signed(), whence) {
-        Ok(found) => Ok(Some(found.cast_unsigned())),
-        Err(Errno::ENXIO) => Ok(None),
-        Err(errno) => Err(errno.into()),
-    }
-}
-
-pub(crate) fn is_sparse(file: &File, size: u64) -> io::Result<bool> {
-    Ok(seek(file, 0, Whence::SeekHole)?.is_some_and(|hole| hole < size))
-}
-
 /// Reads blocks into one buffer.
 #[derive(Debug)]
 pub(crate) struct Reader(Vec<u8>);
@@ -77,13 +63,8 @@ impl Reader {
 
     /// Reads a block of a file that had `size` bytes. If it has shrunk, the rest is zeros.
     pub(crate) fn read(&mut self, file: &File, block: u64, size: u64) -> io::Result<&[u8]> {
-        let (buffer, mut filled) = (&mut self.0[..length(block, size)], 0);
-        while filled < buffer.len() {
-            match file.read_at(&mut buffer[filled..], block * BLOCK_BYTES + filled as u64)? {
-                0 => break,
-                read => filled += read,
-            }
-        }
+        let buffer = &mut self.0[..length(block, size)];
+        let filled = read_block(file, buffer, block * BLOCK_BYTES)?.len();
         buffer[filled..].fill(0);
         Ok(buffer)
     }

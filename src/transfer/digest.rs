@@ -5,9 +5,10 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use stead_sys::tree::{Attributes, Entry, InodeId, XattrPolicy};
+
 use crate::blocks::{BLOCK_BYTES, Hashes, ZERO_HASH};
-use crate::record::{Attributes, Record};
-use crate::tree::{Entry, InodeId};
+use crate::record::Record;
 
 /// Hashes entries in the order of a walk.
 #[derive(Debug, Default)]
@@ -39,7 +40,7 @@ impl Digest {
         }
         Record::Create(path, entry.shape()?).encode(&mut bytes);
         // Reads change the access time, and some file systems store only seconds.
-        let mut attributes = Attributes::of(entry)?;
+        let mut attributes = Attributes::of(entry, XattrPolicy::Portable)?;
         (attributes.accessed, attributes.modified.1) = ((0, 0), 0);
         Record::Attributes(path, attributes).encode(&mut bytes);
         if let Some(content) = content {

@@ -12,7 +12,6 @@
 //! Each side runs in a [`worker`] process of its agent, and keeps its state in memory. This crate has
 //! no knowledge of volumes, jobs or the network.
 
-mod attributes;
 mod blocks;
 mod digest;
 pub mod message;

@@ -8,14 +8,14 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
-use nix::fcntl::{AT_FDCWD, AtFlags, FallocateFlags, PosixFadviseAdvice, fallocate, posix_fadvise};
-use nix::sys::stat::{Mode, SFlag, mkdirat, mknodat};
-use nix::unistd::{linkat, symlinkat, syncfs};
+use nix::fcntl::{FallocateFlags, PosixFadviseAdvice, fallocate, posix_fadvise};
+use nix::unistd::syncfs;
+use stead_sys::tree::{ChangeTime, Entry, InodeId, Shape, XattrPolicy, located};
 
 use crate::blocks::{self, BLOCK_BYTES, Hashes, ZEROS};
 use crate::digest::Digest;
-use crate::record::{Decoder, Record, Shape};
-use crate::tree::{ChangeTime, Entry, InodeId, located};
+use crate::record::{Decoder, Record};
+use crate::tree::open_root;
 
 /// The unit of holes within a block.
 const PAGE_BYTES: usize = 4 << 10;
@@ -54,7 +54,7 @@ fn invalid(text: &str) -> io::Error {
 
 impl Receiver {
     pub(crate) fn open(paths: &[PathBuf]) -> io::Result<Self> {
-        let roots = paths.iter().map(|path| Ok((path.clone(), Entry::root(path)?)));
+        let roots = paths.iter().map(|path| Ok((path.clone(), open_root(path)?)));
         let roots = roots.collect::<io::Result<_>>()?;
         Ok(Self { roots, tree: 0, opened: None, contents: HashMap::new() })
     }
@@ -87,7 +87,7 @@ impl Receiver {
             Record::Create(path, shape) => self.create(path, shape)?,
             Record::Link { path, existing } => {
                 let ((dir, name), existing) = (self.parent(path)?, self.entry(existing)?);
-                linkat(AT_FDCWD, &existing.path(), &dir.file, name, AtFlags::AT_SYMLINK_FOLLOW)?;
+                dir.link(name, &existing)?;
                 self.touch(&existing);
             }
             Record::Remove(path) => self.parent(path).and_then(|(dir, name)| dir.remove(name))?,
@@ -98,23 +98,23 @@ impl Receiver {
             Record::Punch(block) => self.change(*block)?.punch(*block)?,
             Record::Attributes(path, attributes) => {
                 let entry = self.entry(path)?;
-                attributes.apply(&entry)?;
+                attributes.apply(&entry, XattrPolicy::Portable)?;
                 self.touch(&entry);
             }
         }
         Ok(())
     }
 
+    fn root(&self) -> io::Result<&Entry> {
+        Ok(&self.roots.get(self.tree).ok_or_else(|| invalid("unknown tree"))?.1)
+    }
+
     fn entry(&self, path: &Path) -> io::Result<Entry> {
-        self.roots.get(self.tree).ok_or_else(|| invalid("unknown tree"))?.1.open(path)
+        self.root()?.open(path)
     }
 
     fn parent<'a>(&self, path: &'a Path) -> io::Result<(Entry, &'a OsStr)> {
-        let (parent, name) =
-            path.parent().zip(path.file_name()).ok_or(io::ErrorKind::InvalidData)?;
-        let dir = self.entry(parent)?;
-        // The path of a descriptor would lead through a symlink.
-        if dir.meta.is_dir() { Ok((dir, name)) } else { Err(io::ErrorKind::NotADirectory.into()) }
+        self.root()?.open_parent(path)
     }
 
     fn touch(&mut self, entry: &Entry) {
@@ -124,22 +124,14 @@ impl Receiver {
     }
 
     fn create(&mut self, path: &Path, shape: &Shape) -> io::Result<()> {
-        let ((dir, name), private) = (self.parent(path)?, Mode::S_IRUSR | Mode::S_IWUSR);
-        match shape {
+        let (dir, name) = self.parent(path)?;
+        match (dir.create(name, shape), shape) {
             // An empty `lost+found` may exist.
-            Shape::Directory => match mkdirat(&dir.file, name, Mode::S_IRWXU) {
-                Ok(()) | Err(Errno::EEXIST) => {}
-                Err(errno) => return Err(errno.into()),
-            },
-            Shape::Symlink(target) => symlinkat(target, &dir.file, name)?,
-            Shape::Special { format, device } => {
-                let format = SFlag::from_bits_truncate(*format) & SFlag::S_IFMT;
-                mknodat(&dir.file, name, format, private, *device)?;
-            }
-            Shape::File => {
-                mknodat(&dir.file, name, SFlag::S_IFREG, private, 0)?;
-                self.contents.insert(dir.open(Path::new(name))?.id(), Content::default());
-            }
+            (Err(error), Shape::Directory) if error.kind() == io::ErrorKind::AlreadyExists => {}
+            (created, _) => created?,
+        }
+        if *shape == Shape::File {
+            self.contents.insert(dir.open(Path::new(name))?.id(), Content::default());
         }
         Ok(())
     }
@@ -176,7 +168,7 @@ impl Receiver {
         let mut digest = Digest::default();
         let mut before = std::mem::take(&mut self.contents);
         for (path, _) in &self.roots {
-            let root = Entry::root(path)?;
+            let root = open_root(path)?;
             syncfs(File::open(root.path())?).map_err(|errno| located(path, &errno.into()))?;
             let walked = root.walk(&mut |path, entry| {
                 if !entry.meta.is_file() {

@@ -8,31 +8,7 @@ use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
-/// The properties of an inode that cannot change.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Shape {
-    Directory,
-    File,
-    Symlink(PathBuf),
-    /// A device or a FIFO. `format` has the `S_IFMT` bits.
-    Special {
-        format: u32,
-        device: u64,
-    },
-}
-
-/// The metadata that a copy preserves.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Attributes {
-    pub uid: u32,
-    pub gid: u32,
-    pub mode: u32,
-    /// Seconds and nanoseconds.
-    pub accessed: (i64, i64),
-    pub modified: (i64, i64),
-    /// Names and values, sorted by name.
-    pub extended: Vec<(Vec<u8>, Vec<u8>)>,
-}
+use stead_sys::tree::{Attributes, Shape};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Record<'a> {

@@ -6,11 +6,12 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, sym
 use std::path::{Path, PathBuf};
 
 use proptest::prelude::*;
+use stead_sys::tree::Shape;
 use tempfile::TempDir;
 
 use crate::message::Message;
 use crate::receiver::Receiver;
-use crate::record::{Record, Shape};
+use crate::record::Record;
 use crate::sender::Sender;
 
 struct Pair {

@@ -9,7 +9,6 @@
 use std::fs;
 use std::io;
 use std::net::IpAddr;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::Context as _;
@@ -17,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use stead_client::fingerprint;
 use stead_sys::fs::write_atomic;
+use stead_sys::tree::trusted;
 
 use crate::agent::cluster::SERVERS_FILE;
 use crate::agent::config::{self, Config, Options};
@@ -25,8 +25,7 @@ use crate::agent::{doctor, flag_settings, safe_defaults};
 /// Configuration directory of the service.
 const CONFIG_DIR: &str = "/etc/stead";
 const DESCRIPTION: &str = "host.json";
-/// Files beyond these limits are listed in [`Host::omitted`].
-const MAX_FILE_BYTES: u64 = 64 << 20;
+/// Deeper directories are listed in [`Host::omitted`].
 const MAX_DEPTH: usize = 8;
 
 /// Description of the agent.
@@ -56,7 +55,7 @@ pub(crate) fn stage_host(config: &Config, dir: &Path) -> io::Result<()> {
     for path in identity_paths(config)? {
         if is_normal(&path) && path.exists() && !path.starts_with(CONFIG_DIR) {
             let copy = mirror_parents(&path, &files)?;
-            copy_tree(&path, &copy, MAX_DEPTH, &mut omitted)?;
+            trusted::copy(&path, &copy, MAX_DEPTH, &mut omitted)?;
         }
     }
     let host = Host {
@@ -93,7 +92,7 @@ pub(crate) fn is_normal(path: &Path) -> bool {
 /// Writes a configuration directory that has the effect of `options`.
 fn stage_config(options: &Options, dir: &Path, omitted: &mut Vec<PathBuf>) -> io::Result<()> {
     if options.config == [Path::new(CONFIG_DIR)] {
-        copy_tree(Path::new(CONFIG_DIR), dir, MAX_DEPTH, omitted)?;
+        trusted::copy(Path::new(CONFIG_DIR), dir, MAX_DEPTH, omitted)?;
     } else {
         fs::create_dir(dir)?;
         let files = config::read::read(&options.config).map_err(io::Error::other)?;
@@ -170,13 +169,9 @@ fn identity_paths(config: &Config) -> io::Result<Vec<PathBuf>> {
             paths.extend(all.filter(|path| path.to_string_lossy().ends_with(".stead.json")));
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        Err(error) => return Err(about(&node.dynamic_volumes.dir, &error)),
+        Err(error) => return Err(trusted::about(&node.dynamic_volumes.dir, &error)),
     }
     Ok(paths)
-}
-
-fn about(path: &Path, error: &io::Error) -> io::Error {
-    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
 /// Creates the parents of `path` below `root` with their modes, and returns the path of the copy.
@@ -184,49 +179,9 @@ fn mirror_parents(path: &Path, root: &Path) -> io::Result<PathBuf> {
     let below = |path: &Path| root.join(path.strip_prefix("/").unwrap_or(path));
     let parents: Vec<&Path> = path.ancestors().skip(1).collect();
     for parent in parents.into_iter().rev() {
-        create_dir_like(&below(parent), &fs::metadata(parent)?)?;
+        trusted::create_dir_like(&below(parent), &fs::metadata(parent)?)?;
     }
     Ok(below(path))
-}
-
-/// Creates a directory with the owner and mode of `model`, unless it exists.
-fn create_dir_like(path: &Path, model: &fs::Metadata) -> io::Result<()> {
-    if path.is_dir() {
-        return Ok(());
-    }
-    fs::create_dir(path)?;
-    set_owner(path, model)?;
-    fs::set_permissions(path, fs::Permissions::from_mode(model.mode() | 0o700))
-}
-
-fn set_owner(path: &Path, model: &fs::Metadata) -> io::Result<()> {
-    if nix::unistd::geteuid().is_root() {
-        chown(path, Some(model.uid()), Some(model.gid()))?;
-    }
-    Ok(())
-}
-
-/// Copies regular files and directories. Follows symlinks, because their targets may not exist on
-/// another host. Tasks cannot write to these paths.
-fn copy_tree(from: &Path, to: &Path, depth: usize, omitted: &mut Vec<PathBuf>) -> io::Result<()> {
-    let metadata = match fs::metadata(from) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        metadata => metadata.map_err(|error| about(from, &error))?,
-    };
-    if metadata.is_dir() && depth > 0 {
-        create_dir_like(to, &metadata).map_err(|error| about(to, &error))?;
-        for entry in fs::read_dir(from).map_err(|error| about(from, &error))? {
-            let name = entry?.file_name();
-            copy_tree(&from.join(&name), &to.join(&name), depth - 1, omitted)?;
-        }
-    } else if metadata.is_file() && metadata.len() <= MAX_FILE_BYTES {
-        let bytes = fs::read(from).map_err(|error| about(from, &error))?;
-        let written = write_atomic(to, &bytes, metadata.mode() & 0o777);
-        written.and_then(|()| set_owner(to, &metadata)).map_err(|error| about(to, &error))?;
-    } else if metadata.is_file() || metadata.is_dir() {
-        omitted.push(from.to_owned());
-    }
-    Ok(())
 }
 
 /// A directory that [`stage_host`] wrote, restored from a backup.
@@ -268,12 +223,12 @@ impl Staged {
 
     /// Writes the identity files to their original paths.
     pub(crate) fn install_files(&self) -> io::Result<()> {
-        copy_tree(&self.dir.join("files"), Path::new("/"), usize::MAX, &mut Vec::new())
+        trusted::copy(&self.dir.join("files"), Path::new("/"), usize::MAX, &mut Vec::new())
     }
 
     /// Writes the configuration files into `dir`.
     pub(crate) fn install_config(&self, dir: &Path) -> io::Result<()> {
-        copy_tree(&self.config_dir(), dir, usize::MAX, &mut Vec::new())
+        trusted::copy(&self.config_dir(), dir, usize::MAX, &mut Vec::new())
     }
 }
 

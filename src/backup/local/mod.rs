@@ -1,11 +1,10 @@
 //! A node's work on the data of its volumes, apart from the repository.
 //!
 //! - [`uses`] and [`inventory`] decide which data a backup holds.
-//! - [`copier`] is the child process that copies it, with `mirror`, `contents` and `entries`.
+//! - [`copier`] is the child process that copies it, with `mirror` and `entries`.
 //! - [`freezer`] pauses tasks.
 //! - [`paths`] resolves the paths of volumes, and selects the directory for their copies.
 
-mod contents;
 pub mod copier;
 mod entries;
 pub mod freezer;

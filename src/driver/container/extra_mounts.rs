@@ -15,7 +15,6 @@ use nix::sys::stat::Mode;
 use nix::sys::statvfs::statvfs;
 use stead_sys::fs::open_in_root;
 
-use super::copy_tree::copy_tree;
 use super::extras::{Extras, Restriction, Tmpfs};
 use super::plan::MissingSourcePolicy;
 use super::rootfs::{self, Access};
@@ -64,7 +63,10 @@ fn create(tmpfs: &Tmpfs, dir: &Path, root: &Path, memory: Option<u64>) -> io::Re
     let flags = OFlag::O_PATH | OFlag::O_DIRECTORY;
     match open_in_root(rootfs::open_dir(root)?, &tmpfs.target, flags, Mode::empty()) {
         Ok(image) if tmpfs.copies_image => {
-            copy_tree(&PathBuf::from(format!("/proc/self/fd/{}/.", image.as_raw_fd())), &content)?;
+            stead_sys::tree::copy(
+                &PathBuf::from(format!("/proc/self/fd/{}/.", image.as_raw_fd())),
+                &content,
+            )?;
         }
         Ok(_) | Err(_) => {
             fs::create_dir(&content)?;

@@ -14,7 +14,6 @@ use nix::sys::stat::Mode;
 use stead_sys::fs::open_in_root;
 use stead_sys::remove_tree;
 
-use super::copy_tree::copy_tree;
 use super::plan::{ImageVolumes, MountPropagation};
 use super::rootfs;
 use super::spec::Bind;
@@ -87,7 +86,7 @@ fn create(dir: &Path, root: &OwnedFd, target: &Path, user: &UserIds) -> io::Resu
     match open_in_root(root, target, OFlag::O_PATH | OFlag::O_DIRECTORY, Mode::empty()) {
         Ok(content) => {
             let path = PathBuf::from(format!("/proc/self/fd/{}/.", content.as_raw_fd()));
-            if copy_tree(&path, &unfinished)? > 0 {
+            if stead_sys::tree::copy(&path, &unfinished)? > 0 {
                 nix::unistd::syncfs(fs::File::open(&unfinished)?)?;
             }
         }

@@ -27,7 +27,6 @@ pub(crate) mod caps;
 pub(crate) mod chroot;
 mod chroot_env;
 pub(crate) mod config;
-mod copy_tree;
 mod dev_mount;
 mod devices;
 mod entrypoint;

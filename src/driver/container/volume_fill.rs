@@ -23,7 +23,6 @@ use stead_sys::fs::open_in_root;
 use stead_sys::mount_table::fd_path;
 use stead_sys::{ids, remove_tree};
 
-use super::copy_tree::{copy_metadata, copy_tree};
 use super::rootfs;
 
 /// Prefix of unfinished copies. Two nodes may fill one network share at once, so each has its own.
@@ -61,7 +60,7 @@ pub(super) fn fill(volume: &Path, root: &Path, target: &Path, lock: &Path) -> io
         if is_new && fs::read_dir(content)?.next().is_some() {
             copy(content, &volume)?;
         }
-        copy_metadata(content, &fd_path(&volume).join("."), &fs::metadata(content)?)?;
+        stead_sys::tree::copy_attributes(content, &fd_path(&volume).join("."))?;
     }
     open_copied(&volume).map_or(Ok(()), |copied| move_up(&copied, &volume))
 }
@@ -101,7 +100,7 @@ fn remove_unfinished(volume: &File) -> io::Result<()> {
 
 fn copy(content: &Path, volume: &File) -> io::Result<()> {
     let unfinished = new_unfinished(volume);
-    let copied = copy_tree(content, &unfinished).and_then(|files| {
+    let copied = stead_sys::tree::copy(content, &unfinished).and_then(|files| {
         if files > 0 {
             nix::unistd::syncfs(volume)?;
         }

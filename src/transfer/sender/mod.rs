@@ -9,12 +9,14 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
+use stead_sys::tree::{Attributes, ChangeTime, Entry, InodeId, Shape, located};
+
 use self::output::Output;
 use crate::blocks::{Hashes, Pieces};
 use crate::digest::Digest;
 use crate::message::Message;
-use crate::record::{Attributes, Record, Shape};
-use crate::tree::{ChangeTime, Entry, InodeId, located};
+use crate::record::Record;
+use crate::tree::open_root;
 
 /// An entry that the receiver has.
 #[derive(Debug)]
@@ -71,7 +73,7 @@ pub(crate) struct Sender {
 impl Sender {
     pub(crate) fn open(paths: &[PathBuf]) -> io::Result<Self> {
         let open = |path: &PathBuf| {
-            Ok(Tree { path: path.clone(), root: Entry::root(path)?, model: Model::default() })
+            Ok(Tree { path: path.clone(), root: open_root(path)?, model: Model::default() })
         };
         Ok(Self { trees: paths.iter().map(open).collect::<io::Result<_>>()?, passes: 0 })
     }
@@ -102,7 +104,7 @@ impl Sender {
         for (index, Tree { path, root, model }) in (0..).zip(&mut self.trees) {
             output.push(&Record::Tree(index))?;
             // The model of a file that was replaced by a rename must follow the new file.
-            *root = Entry::root(path)?;
+            *root = open_root(path)?;
             let done = pass::run(root, model, self.passes, is_final, &mut output);
             done.map_err(|error| located(path, &error))?;
         }
@@ -113,7 +115,7 @@ impl Sender {
     pub(crate) fn verify(&self) -> io::Result<String> {
         let mut digest = Digest::default();
         for Tree { path, model, .. } in &self.trees {
-            let walked = Entry::root(path)?.walk(&mut |path, entry| {
+            let walked = open_root(path)?.walk(&mut |path, entry| {
                 if entry.meta.is_dir() {
                     return digest.add(path, entry, None);
                 }

@@ -20,12 +20,12 @@ use std::path::{Path, PathBuf};
 
 use nix::sys::statfs::{BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, fstatfs};
 use stead_sys::clock;
+use stead_sys::tree::{Attributes, Entry, Shape, XattrPolicy, contents};
 
 use super::output::Output;
 use super::{Inode, Kind, Model, Name};
 use crate::blocks::{self, BLOCK_BYTES, Hashes, PIECE_LENGTH, Pieces, Reader};
-use crate::record::{Attributes, Record, Shape};
-use crate::tree::Entry;
+use crate::record::Record;
 
 /// Exceeds the granularity of timestamps, which is 1 s on ext4 with small inodes.
 const SETTLE_SECONDS: i64 = 2;
@@ -83,7 +83,7 @@ fn write(
 
 impl Pass<'_, '_> {
     fn directory(&mut self, path: &Path, entry: &Entry) -> io::Result<()> {
-        let wanted = Attributes::of(entry)?;
+        let wanted = Attributes::of(entry, XattrPolicy::Portable)?;
         if let Some(Name { pass, kind: Kind::Directory { attributes, is_stale } }) =
             self.model.names.get_mut(path)
         {
@@ -150,7 +150,7 @@ impl Pass<'_, '_> {
             }
             self.content(path, &file, entry, inode)?;
         }
-        self.output.push(&Record::Attributes(path, Attributes::of(entry)?))
+        self.output.push(&Record::Attributes(path, Attributes::of(entry, XattrPolicy::Portable)?))
     }
 
     /// Sends the data that differs from the copy.
@@ -164,7 +164,7 @@ impl Pass<'_, '_> {
         let (size, is_recent) = (entry.meta.len(), entry.meta.mtime() > self.now - RECENT_SECONDS);
         let (output, mut before) = (&mut *self.output, std::mem::take(&mut inode.hashes));
         let mut pieces_before = std::mem::take(&mut inode.pieces);
-        output.push(&Record::Open { path, size, is_sparse: blocks::is_sparse(file, size)? })?;
+        output.push(&Record::Open { path, size, is_sparse: contents::is_sparse(file, size)? })?;
         for window in blocks::present(file, size)?.chunks(WINDOW_BLOCKS) {
             let current =
                 if before.is_empty() { Vec::new() } else { blocks::hash_all(file, size, window)? };

@@ -11,19 +11,17 @@
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
-use std::fs::{self, File, Metadata};
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
-use nix::fcntl::{AT_FDCWD, AtFlags, OFlag, readlinkat};
-use nix::sys::stat::{Mode, SFlag, mkdirat, mknodat};
 use nix::sys::statfs::{BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, FsType, XFS_SUPER_MAGIC, fstatfs};
-use nix::unistd::linkat;
 use stead_sys::clock;
+use stead_sys::tree::contents::{self, OnBytes};
+use stead_sys::tree::{Attributes, ChangeTime, Entry, Found, InodeId, Shape, XattrPolicy};
 
-use super::contents::{self, OnBytes};
-use super::entries::{self, Entry, Found, Kept};
+use super::entries::{self, Kept};
 
 /// Exceeds the granularity of timestamps, which is 1 s on ext4 with small inodes.
 const SETTLE_SECONDS: i64 = 2;
@@ -31,19 +29,12 @@ const SETTLE_SECONDS: i64 = 2;
 const MAX_FILE_SYNCS: usize = 256;
 const MAX_REPORTED_MOUNTS: usize = 16;
 
-/// Device and inode.
-type FileId = (u64, u64);
-
-fn id(meta: &Metadata) -> FileId {
-    (meta.dev(), meta.ino())
-}
-
 /// The source of a copied file.
 #[derive(Debug, Clone, Copy)]
 struct Origin {
-    id: FileId,
+    id: InodeId,
     /// The change time, if any later write changes it.
-    settled: Option<(i64, i64)>,
+    settled: Option<ChangeTime>,
 }
 
 /// A source and its copy.
@@ -69,7 +60,7 @@ struct Pass<'a> {
     origins: &'a mut HashMap<u64, Origin>,
     mounts: &'a mut Vec<String>,
     /// The first path of each file with several links.
-    links: HashMap<FileId, PathBuf>,
+    links: HashMap<InodeId, PathBuf>,
     /// Change times before this one are settled. `None` if no later pass can rely on them.
     settled_before: Option<i64>,
     may_reflink: bool,
@@ -142,8 +133,7 @@ impl Mirror {
 impl Pass<'_> {
     fn directory(&mut self, from: &Entry, to: &Entry, path: &Path) -> io::Result<()> {
         entries::check_depth(path)?;
-        let mut names = from.names()?;
-        names.sort_unstable();
+        let names = from.names()?;
         for name in to.names()?.iter().filter(|name| names.binary_search(name).is_err()) {
             entries::remove(to, name, &path.join(name), self.kept)?;
         }
@@ -166,7 +156,7 @@ impl Pass<'_> {
                 Found::MountPoint => {}
             }
         }
-        to.adopt_metadata(from)
+        copy_attributes(from, to)
     }
 
     fn subdirectory(
@@ -181,8 +171,8 @@ impl Pass<'_> {
             Found::Entry(entry) if entry.meta.is_dir() => entry,
             Found::Entry(_) | Found::Missing => {
                 entries::remove(dir, name, path, self.kept)?;
-                mkdirat(&dir.file, name, Mode::S_IRWXU)?;
-                dir.open(name)?
+                dir.create(name, &Shape::Directory)?;
+                dir.find(name)?.required()?
             }
         };
         self.directory(from, &to, path)
@@ -197,19 +187,19 @@ impl Pass<'_> {
             Found::Missing => None,
         };
         if kind.is_file() && meta.nlink() > 1 {
-            if let Some(first) = self.links.get(&id(meta)) {
-                let first = self.root.open(first.as_os_str())?;
-                if existing.is_none_or(|entry| id(&entry.meta) != id(&first.meta)) {
+            if let Some(first) = self.links.get(&from.id()) {
+                let first = self.root.find(first)?.required()?;
+                if existing.is_none_or(|entry| entry.id() != first.id()) {
                     entries::remove(dir, name, path, self.kept)?;
-                    linkat(AT_FDCWD, &first.path(), &dir.file, name, AtFlags::AT_SYMLINK_FOLLOW)?;
+                    dir.link(name, &first)?;
                 }
                 return Ok(());
             }
-            self.links.insert(id(meta), path.to_owned());
+            self.links.insert(from.id(), path.to_owned());
         }
         if let Some(to) = existing {
             let origin = self.origins.get(&to.meta.ino());
-            if kind.is_file() && to.meta.is_file() && origin.is_some_and(|it| it.id == id(meta)) {
+            if kind.is_file() && to.meta.is_file() && origin.is_some_and(|it| it.id == from.id()) {
                 return self.file(from, &to);
             }
             entries::remove(dir, name, path, self.kept)?;
@@ -217,28 +207,23 @@ impl Pass<'_> {
         if kind.is_socket() {
             return Ok(());
         }
-        if kind.is_symlink() {
-            std::os::unix::fs::symlink(readlinkat(&from.file, "")?, dir.path().join(name))?;
-        } else {
-            let format = SFlag::from_bits_truncate(meta.mode()) & SFlag::S_IFMT;
-            mknodat(&dir.file, name, format, Mode::S_IRUSR | Mode::S_IWUSR, meta.rdev())?;
-        }
-        let to = dir.open(name)?;
+        dir.create(name, &from.shape()?)?;
+        let to = dir.find(name)?.required()?;
         if to.meta.file_type() != kind {
             return Err(io::Error::other("the copy was replaced by another process"));
         }
         self.origins.remove(&to.meta.ino());
-        if kind.is_file() { self.file(from, &to) } else { to.adopt_metadata(from) }
+        if kind.is_file() { self.file(from, &to) } else { copy_attributes(from, &to) }
     }
 
     fn file(&mut self, from: &Entry, to: &Entry) -> io::Result<()> {
-        let (meta, changed) = (&from.meta, (from.meta.ctime(), from.meta.ctime_nsec()));
+        let (meta, changed) = (&from.meta, from.changed());
         let origin = self.origins.get(&to.meta.ino());
         if origin.is_some_and(|origin| origin.settled == Some(changed)) {
             return Ok(());
         }
         let is_known = origin.is_some();
-        let source = open_for_reading(from)?;
+        let source = from.read()?;
         let copy = File::options().read(true).write(true).open(to.path())?;
         if self.settled_before.is_some() {
             self.write_back(&source)?;
@@ -249,8 +234,8 @@ impl Pass<'_> {
             contents::copy(&source, &copy, meta.len(), self.on_bytes)?;
         }
         let settled = self.settled_before.filter(|limit| changed.0 < *limit).map(|_| changed);
-        self.origins.insert(to.meta.ino(), Origin { id: id(meta), settled });
-        to.adopt_metadata(from)
+        self.origins.insert(to.meta.ino(), Origin { id: from.id(), settled });
+        copy_attributes(from, to)
     }
 
     fn write_back(&mut self, file: &File) -> io::Result<()> {
@@ -263,11 +248,8 @@ impl Pass<'_> {
     }
 }
 
-/// Keeps the access time, unless the process lacks the permission.
-fn open_for_reading(entry: &Entry) -> io::Result<File> {
-    let mut options = fs::OpenOptions::new();
-    let opened = options.read(true).custom_flags(OFlag::O_NOATIME.bits()).open(entry.path());
-    opened.or_else(|_| File::open(entry.path()))
+fn copy_attributes(from: &Entry, to: &Entry) -> io::Result<()> {
+    Attributes::of(from, XattrPolicy::Local)?.apply(to, XattrPolicy::Local)
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
 use std::collections::BTreeMap;
+use std::fs;
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _, symlink};
 
+use nix::sys::stat::Mode;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 

@@ -1,4 +1,4 @@
-//! Copies the data of one regular file, which may be changing.
+//! Reads and copies the data of one regular file, which may be changing.
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
@@ -12,10 +12,10 @@ const STEP_BYTES: u64 = 32 << 20;
 const BLOCK_BYTES: u64 = 128 << 10;
 
 /// Receives the number of bytes that were processed, and can stop the copy.
-pub(super) type OnBytes<'a> = &'a mut dyn FnMut(u64) -> io::Result<()>;
+pub type OnBytes<'a> = &'a mut dyn FnMut(u64) -> io::Result<()>;
 
 /// Returns the next offset of data or of a hole, or `None` at the end of the file.
-fn seek(file: &File, offset: u64, whence: Whence) -> io::Result<Option<u64>> {
+pub fn seek(file: &File, offset: u64, whence: Whence) -> io::Result<Option<u64>> {
     match lseek(file, offset.cast_signed(), whence) {
         Ok(found) => Ok(Some(found.cast_unsigned())),
         Err(Errno::ENXIO) => Ok(None),
@@ -23,12 +23,13 @@ fn seek(file: &File, offset: u64, whence: Whence) -> io::Result<Option<u64>> {
     }
 }
 
-pub(super) fn is_sparse(file: &File, length: u64) -> io::Result<bool> {
+/// Returns whether the first `length` bytes of a file have a hole.
+pub fn is_sparse(file: &File, length: u64) -> io::Result<bool> {
     Ok(seek(file, 0, Whence::SeekHole)?.is_some_and(|hole| hole < length))
 }
 
 /// Replaces the data of `to`, and keeps the holes. The kernel shares the blocks where it can.
-pub(super) fn copy(from: &File, to: &File, length: u64, on_bytes: OnBytes<'_>) -> io::Result<()> {
+pub fn copy(from: &File, to: &File, length: u64, on_bytes: OnBytes<'_>) -> io::Result<()> {
     if to.metadata()?.len() > 0 {
         to.set_len(0)?;
     }
@@ -61,7 +62,7 @@ fn copy_range(mut from: &File, mut to: &File, offset: u64, length: u64) -> io::R
 }
 
 /// Writes only the blocks of `to` that differ.
-pub(super) fn update(from: &File, to: &File, length: u64, on_bytes: OnBytes<'_>) -> io::Result<()> {
+pub fn update(from: &File, to: &File, length: u64, on_bytes: OnBytes<'_>) -> io::Result<()> {
     to.set_len(length)?;
     let step = size(length.clamp(1, BLOCK_BYTES));
     let (mut new, mut old) = (vec![0; step], vec![0; step]);
@@ -76,7 +77,7 @@ pub(super) fn update(from: &File, to: &File, length: u64, on_bytes: OnBytes<'_>)
 }
 
 /// Fills `buffer`, unless the file ends first.
-fn read_block<'a>(file: &File, buffer: &'a mut [u8], offset: u64) -> io::Result<&'a [u8]> {
+pub fn read_block<'a>(file: &File, buffer: &'a mut [u8], offset: u64) -> io::Result<&'a [u8]> {
     let mut filled = 0;
     while filled < buffer.len() {
         match file.read_at(&mut buffer[filled..], offset + filled as u64)? {
