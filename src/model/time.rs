@@ -28,6 +28,11 @@ impl Nanos {
     pub fn to_std(self) -> std::time::Duration {
         std::time::Duration::from_nanos(u64::try_from(self.0).unwrap_or(0))
     }
+
+    /// Converts from `std`'s type. Saturates at about 292 years.
+    pub fn from_std(duration: std::time::Duration) -> Self {
+        Self(i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX))
+    }
 }
 
 /// Nanoseconds since the Unix epoch. Zero means "never".

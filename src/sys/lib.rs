@@ -1,6 +1,7 @@
 //! Operating system wrappers shared by the other crates.
 //!
 //! - `address`: server address parsing.
+//! - `backoff`: the delays between retries.
 //! - `clock`: the only code that reads clocks.
 //! - `command`: the only code that builds subprocess commands.
 //! - `crash`: attribution of panics and aborts to the work that caused them.
@@ -26,6 +27,7 @@
 //! This crate depends on no other crate of the workspace.
 
 pub mod address;
+pub mod backoff;
 pub mod clock;
 pub mod command;
 pub mod crash;

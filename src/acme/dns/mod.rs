@@ -9,6 +9,7 @@ use std::time::Duration;
 
 pub(crate) use lookup::Resolver;
 use stead_ingress::acme_settings::{AcmeSettings, Provider, Zone};
+use stead_sys::backoff::Backoff;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
@@ -17,8 +18,8 @@ use crate::stored::Failure;
 
 /// TTL of the records in seconds, which is the least that Cloudflare and Hetzner accept.
 const TTL: u32 = 60;
-/// First and longest interval of the propagation check.
-const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(5));
+/// Intervals of the propagation check.
+const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
 /// Further wait for public name servers, whose other anycast sites cannot be queried.
 const ANYCAST_DELAY: Duration = Duration::from_secs(10);
 
@@ -56,15 +57,14 @@ impl Txt<'_> {
     pub(crate) async fn await_propagation(&self, resolver: &Resolver) -> Result<(), Failure> {
         let mut is_certain = false;
         let poll = async {
-            let mut interval = POLL_INTERVAL.0;
+            let mut delays = POLL_BACKOFF.start();
             loop {
                 let answers = resolver.texts(self.record).await;
                 if answers.all_have(self.value) {
                     return answers.is_public_view;
                 }
                 is_certain = answers.is_authoritative;
-                sleep(interval).await;
-                interval = (interval * 2).min(POLL_INTERVAL.1);
+                delays.sleep().await;
             }
         };
         let limit = self.zone.propagation_timeout;

@@ -13,6 +13,7 @@ use stead_http::feature_api::{FeatureRequest, FeatureResponse};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::NodeId;
 use stead_state::{Table, Topic};
+use stead_sys::backoff::Backoff;
 use stead_sys::clock;
 use stead_sys::error::ErrorKind;
 
@@ -25,8 +26,7 @@ const MAX_WAIT: Duration = Duration::from_mins(5);
 /// Time that a response may take beyond the leader's wait.
 const RPC_MARGIN: Duration = Duration::from_secs(20);
 /// Delay after a failure. It doubles with each further one.
-const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(50);
-const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(2);
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 /// Delay until a leader of an earlier release is queried again.
 const UNSUPPORTED_INTERVAL: Duration = Duration::from_secs(15);
 /// A scan that finds no change is followed by a pause this many times as long, so that a burst of
@@ -120,20 +120,20 @@ impl Context {
         known: Option<&str>,
     ) -> Catalog<T> {
         let query = Query { known: known.map(str::to_owned) };
-        let mut interval = MIN_RETRY_INTERVAL;
+        let mut delays = RETRY_BACKOFF.start();
         loop {
             let error = match self.call_leader(path, &query, MAX_WAIT + RPC_MARGIN).await {
                 Ok(Some(catalog)) => return catalog,
                 Ok(None) => {
-                    interval = MIN_RETRY_INTERVAL;
+                    delays.reset();
                     continue;
                 }
                 Err(error) => error,
             };
             tracing::debug!(path, error = error.text, "failed to query the leader");
+            let interval = delays.advance();
             let delay = if is_unsupported(&error) { UNSUPPORTED_INTERVAL } else { interval };
             tokio::time::sleep(delay).await;
-            interval = (interval * 2).min(MAX_RETRY_INTERVAL);
         }
     }
 }

@@ -10,8 +10,9 @@ use futures::future::join_all;
 use stead_http::middleware::forward::Destination;
 use stead_model::handover::{self, DRAIN_TIMEOUT_META, MAX_DRAIN_TIMEOUT};
 use stead_model::{Allocation, NodeStatus};
+use stead_sys::backoff::Backoff;
 use stead_sys::clock;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::Ingress;
 use super::controller::Applied;
@@ -23,8 +24,7 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for requests if the route has no other instance, so that waiting prolongs an outage.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay between two counts of the requests. It doubles with each count.
-const MIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
-const MAX_POLL_INTERVAL: Duration = Duration::from_millis(250);
+const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(250));
 
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
@@ -100,7 +100,7 @@ impl Ingress {
         let is_outage = departure.is_some_and(|departure| departure.is_outage);
         let limit = bounded(if is_outage { drain.outage_timeout_ms } else { drain.timeout_ms });
         let deadline = departure.map_or_else(clock::monotonic, |departure| departure.at) + limit;
-        let mut interval = MIN_POLL_INTERVAL;
+        let mut delays = POLL_BACKOFF.start();
         while let Some(open) = self.proxy.status().await.in_flight.get(alloc).copied() {
             if clock::monotonic() >= deadline {
                 tracing::info!(
@@ -110,8 +110,7 @@ impl Ingress {
                 );
                 return;
             }
-            sleep(interval).await;
-            interval = (interval * 2).min(MAX_POLL_INTERVAL);
+            delays.sleep().await;
         }
     }
 }

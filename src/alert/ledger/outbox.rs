@@ -2,7 +2,10 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
+use stead_sys::backoff::Backoff;
 use stead_view::AlertChannel;
 
 use super::{Entry, Ledger};
@@ -16,7 +19,7 @@ const GROUP_WAIT: i64 = 2;
 const MESSAGE_INTERVAL: i64 = 60;
 /// Number of messages that are sent without that interval.
 const MESSAGE_BURST: i64 = 10;
-const MAX_RETRY_DELAY: i64 = 600;
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_mins(10));
 const MAX_ERROR_BYTES: usize = 240;
 
 /// The deliveries to one channel.
@@ -76,7 +79,7 @@ impl Ledger {
         let outbox = self.outboxes.get(channel)?;
         let oldest = self.waiting(outbox).next().map(|entry| entry.time);
         let oldest = oldest.or_else(|| (outbox.dropped > 0).then_some(0))?;
-        let retry = (1_i64 << outbox.failures.min(16)).min(MAX_RETRY_DELAY);
+        let retry = RETRY_BACKOFF.delay(outbox.failures).as_secs().cast_signed();
         // A start in the future means that the clock was set back.
         let after = |start: i64, wait: i64| if start > now { 0 } else { start + wait - now };
         let limited = outbox.refilled_at - (MESSAGE_BURST - 1) * MESSAGE_INTERVAL;

@@ -12,6 +12,7 @@ use rustic_core::{
     ALL_FILE_TYPES, BytesList, ErrorKind, FileType, Id, ReadBackend, RusticError, RusticResult,
     WriteBackend,
 };
+use stead_sys::backoff::Backoff;
 use stead_sys::{clock, ids};
 use tokio::runtime::{Builder, Handle, Runtime};
 
@@ -29,8 +30,7 @@ const STALE_SECONDS: i64 = 24 * 3600;
 /// Retry period until the target has responded once, so that a wrong address fails early.
 const FIRST_RETRY_PERIOD: Duration = Duration::from_secs(2);
 const RETRY_PERIOD: Duration = Duration::from_mins(2);
-const FIRST_BACKOFF: Duration = Duration::from_millis(250);
-const MAX_BACKOFF: Duration = Duration::from_secs(15);
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(15));
 
 pub(super) type StoreResult<T> = Result<T, TargetError>;
 
@@ -109,7 +109,7 @@ impl Backend {
         object: &str,
         attempt: impl Fn(&dyn Store) -> StoreResult<T>,
     ) -> StoreResult<T> {
-        let (mut first_failure, mut backoff) = (None, FIRST_BACKOFF);
+        let (mut first_failure, mut delays) = (None, RETRY_BACKOFF.start());
         loop {
             let error = match attempt(&*self.store) {
                 Ok(value) => {
@@ -123,11 +123,10 @@ impl Backend {
                 let has_responded = self.has_responded.load(Ordering::Relaxed);
                 let period = if has_responded { RETRY_PERIOD } else { FIRST_RETRY_PERIOD };
                 let waited = first_failure.get_or_insert_with(clock::monotonic).elapsed();
-                if waited + backoff < period && !self.is_down.load(Ordering::Relaxed) {
+                if waited + delays.peek() < period && !self.is_down.load(Ordering::Relaxed) {
                     tracing::debug!(%error, "retrying request to backup target");
                     #[expect(clippy::disallowed_methods, reason = "backoff on a blocking thread")]
-                    std::thread::sleep(backoff);
-                    backoff = (backoff * 2).min(MAX_BACKOFF);
+                    std::thread::sleep(delays.advance());
                     continue;
                 }
                 self.is_down.store(true, Ordering::Relaxed);

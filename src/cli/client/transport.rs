@@ -5,14 +5,16 @@ use std::time::Duration;
 use futures::future::LocalBoxFuture;
 use http_body_util::{BodyExt as _, Limited};
 use stead_migrate::{ApiError, MAX_RESPONSE_BYTES, Method, Reply, Transport};
+use stead_sys::backoff::Backoff;
 use stead_sys::error;
 
 use super::{Client, buffered};
 
 /// Time limit of a request, including its response.
 const TIMEOUT: Duration = Duration::from_mins(2);
-/// Number of retries of a request that hit a rate limit. The delay starts at 100 ms and doubles.
+/// Number of retries of a request that hit a rate limit.
 const MAX_RETRIES: u32 = 8;
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::MAX);
 
 impl Transport for Client {
     fn send<'a>(
@@ -31,7 +33,7 @@ impl Transport for Client {
                 if reply.status != 429 || retries == MAX_RETRIES {
                     return Ok(reply);
                 }
-                tokio::time::sleep(Duration::from_millis(100 << retries)).await;
+                tokio::time::sleep(RETRY_BACKOFF.delay(retries)).await;
                 retries += 1;
             }
         })

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use stead_model::{Allocation, handover};
 use stead_network::{Network, NetworkPlan};
+use stead_sys::backoff::Backoff;
 use stead_sys::error;
 
 use super::handover::for_tasks;
@@ -15,8 +16,7 @@ use crate::task::interpolate::Interpolator;
 
 /// Delay before the first count of the predecessor's connections. It covers those that were being
 /// established during the switch, and doubles with each count.
-const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
-const MAX_POLL_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(500));
 
 /// Time for which a promoted canary keeps the ports that its services were registered at. Templates
 /// delay their `change_mode` by up to 5 seconds by default.
@@ -67,12 +67,11 @@ pub(super) async fn drain(
 
 /// Polls, because the kernel has no notification for this. An error counts as open connections.
 async fn connections_closed(subsystem: &Network, alloc_id: &str) {
-    let mut interval = MIN_POLL_INTERVAL;
+    let mut delays = POLL_BACKOFF.start();
     loop {
-        tokio::time::sleep(interval).await;
+        delays.sleep().await;
         if subsystem.inbound_connections(alloc_id).await.is_ok_and(|count| count == 0) {
             return;
         }
-        interval = (interval * 2).min(MAX_POLL_INTERVAL);
     }
 }

@@ -15,10 +15,13 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+use std::time::Duration;
+
 use stead_model::{CheckStatus, MonotonicTime, Nanos};
+use stead_sys::backoff::Backoff;
 
 /// Delay after the first failed probe during start-up. Doubles after each failure.
-const INITIAL_BACKOFF: Nanos = Nanos::from_millis(50);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 
 /// Settings from the job's `check` block.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -96,7 +99,8 @@ pub struct Check {
     /// Whether a probe has passed, or a status was inherited, since `Begin`.
     has_passed: bool,
     started_at: MonotonicTime,
-    backoff: Nanos,
+    /// The latest delay during start-up.
+    backoff: Duration,
     round: u64,
     good: i64,
     bad: i64,
@@ -116,7 +120,7 @@ impl Check {
             inherited,
             has_passed: false,
             started_at: MonotonicTime::default(),
-            backoff: INITIAL_BACKOFF,
+            backoff: Duration::ZERO,
             round: 0,
             good: 0,
             bad: 0,
@@ -162,7 +166,7 @@ impl Check {
         let inherited = self.inherited.take();
         self.has_passed = inherited.is_some();
         (self.status, self.since) = (inherited.unwrap_or(self.config.initial), None);
-        (self.started_at, self.backoff) = (now, INITIAL_BACKOFF);
+        (self.started_at, self.backoff) = (now, Duration::ZERO);
         (self.good, self.bad, self.strikes) = (0, 0, 0);
         vec![self.start_probe()]
     }
@@ -177,9 +181,9 @@ impl Check {
         let startup_window = self.started_at..self.started_at.plus(self.config.interval);
         let is_starting = !self.has_passed && startup_window.contains(&now);
         if !well && is_starting {
-            let wait = self.backoff.min(self.config.interval);
-            self.backoff = Nanos(self.backoff.0.saturating_mul(2));
-            return vec![self.wait(wait, now)];
+            let policy = Backoff::new(INITIAL_BACKOFF, self.config.interval.to_std());
+            self.backoff = policy.after(self.backoff);
+            return vec![self.wait(Nanos::from_std(self.backoff), now)];
         }
         self.has_passed |= well;
         let mut actions = Vec::new();

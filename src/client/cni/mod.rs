@@ -27,6 +27,7 @@ pub(crate) use fingerprint::describe;
 pub(crate) use setup::{own_network, set_up};
 use stead_model::{Allocation, MonotonicTime, Nanos};
 use stead_network::cni::{Attachment, CniError, Phase, Runtime};
+use stead_sys::backoff::Backoff;
 use stead_sys::tasks::TaskSet;
 use stead_sys::{clock, error};
 use tokio::sync::{Notify, watch};
@@ -42,7 +43,7 @@ const MAX_ADD_ATTEMPTS: u32 = 3;
 const ADD_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// An ADD that took longer than this to fail is not repeated.
 const MAX_RETRIED_ADD_TIME: Duration = Duration::from_secs(5);
-const MAX_RETRY_INTERVAL_SECS: i64 = 3600;
+const DEL_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_hours(1));
 /// Number of failures, over about an hour, after which DEL of a rejected ADD is abandoned.
 const MAX_REJECTED_DEL_FAILURES: u32 = 13;
 const DNS_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -92,7 +93,7 @@ impl Cni {
     fn note_failure(&self, alloc_id: &str) -> u32 {
         let mut state = self.state();
         let before = state.retries.get(alloc_id).map_or(0, |retry| retry.failures);
-        let delay = Nanos::from_secs((1_i64 << before.min(12)).min(MAX_RETRY_INTERVAL_SECS));
+        let delay = Nanos::from_std(DEL_BACKOFF.delay(before));
         let retry = Retry { failures: before + 1, due: context::monotonic_now().plus(delay) };
         state.retries.insert(alloc_id.to_owned(), retry);
         self.changed.notify_one();

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stead_model::Node;
+use stead_sys::backoff::Backoff;
 use stead_sys::inotify::{Wanted, Watch};
 use stead_sys::tasks::{self, CancellationToken};
 use tokio::sync::{oneshot, watch};
@@ -57,7 +58,7 @@ impl Monitor {
     async fn run(&mut self) {
         let settings = Arc::clone(&self.client.devices.settings);
         let (root, period) = (self.client.devices.root(), settings.fingerprint_period);
-        let (mut watch, mut retry) = (None, FIRST_RETRY);
+        let (mut watch, mut retry) = (None, Backoff::new(FIRST_RETRY, period).start());
         loop {
             let own = Arc::clone(&settings);
             let present =
@@ -75,12 +76,10 @@ impl Monitor {
             let has_nvidia =
                 self.client.devices.current().iter().any(|one| one.family == Family::Nvidia);
             let pause = if self.errors.is_empty() {
-                retry = FIRST_RETRY;
+                retry.reset();
                 (has_nvidia || watch.is_none()).then_some(period)
             } else {
-                let pause = retry.min(period);
-                retry = pause.saturating_mul(2);
-                Some(pause)
+                Some(retry.advance())
             };
             wait(watch.as_ref(), pause).await;
         }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use stead_model::Nanos;
 use stead_model::task::WaitConfig;
+use stead_sys::backoff::Backoff;
 use stead_template::ExternalQuery;
 
 use crate::upstream;
@@ -66,11 +67,11 @@ impl RetryPolicy {
         if self.backoff.is_none() && self.max_backoff.is_none() {
             return upstream::retry_after(failures);
         }
-        let doublings = failures.saturating_sub(1).min(12);
-        let delay = Nanos(self.backoff.unwrap_or(BACKOFF).0.saturating_mul(1 << doublings));
+        let doublings = u32::try_from(failures.saturating_sub(1).min(12)).unwrap_or_default();
         let limit = self.max_backoff.unwrap_or(MAX_BACKOFF);
-        let delay = if limit == Nanos::ZERO { delay } else { delay.min(limit) };
-        delay.to_std().max(MIN_DELAY)
+        let limit = if limit == Nanos::ZERO { Nanos(i64::MAX) } else { limit };
+        let backoff = Backoff::new(self.backoff.unwrap_or(BACKOFF).to_std(), limit.to_std());
+        backoff.delay(doublings).max(MIN_DELAY)
     }
 
     /// Returns whether the first attempt and all retries have failed.

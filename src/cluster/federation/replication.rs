@@ -8,6 +8,7 @@ use stead_gossip::replication::{self, Key, Kind, Object, Replica, Step};
 use stead_model::job::JobStatus;
 use stead_model::{Index, Timestamp};
 use stead_state::{AclChange, RowTable, State};
+use stead_sys::backoff::Backoff;
 use stead_sys::clock;
 
 use super::listener::OBJECTS_PATH;
@@ -17,8 +18,7 @@ use super::{Federation, write_error};
 use crate::cluster::RpcError;
 
 /// Delay after a failure. It doubles with each further one.
-const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(100);
-const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 
 /// The state of replication in this server's current or last term.
 #[derive(Debug, Clone, Default)]
@@ -61,16 +61,16 @@ impl Federation {
     }
 
     async fn follow(&self, region: &str) {
-        let (mut snapshot, mut interval) = (None, MIN_RETRY_INTERVAL);
+        let (mut snapshot, mut delays) = (None, RETRY_BACKOFF.start());
         while !self.home.tasks.stop_token().is_cancelled() {
             let Err(RpcError { reason, .. }) = self.follow_once(region, &mut snapshot).await else {
                 if self.progress.borrow().error.is_none() {
-                    interval = MIN_RETRY_INTERVAL;
+                    delays.reset();
                 }
                 continue;
             };
             // Elections and restarts cause brief failures.
-            if (MAX_RETRY_INTERVAL / 2..MAX_RETRY_INTERVAL).contains(&interval) {
+            if (RETRY_BACKOFF.max() / 2..RETRY_BACKOFF.max()).contains(&delays.peek()) {
                 tracing::warn!(
                     region,
                     error = reason,
@@ -80,8 +80,7 @@ impl Federation {
             self.progress.send_modify(|progress| progress.error = Some(reason));
             // The next query then returns at once, which clears the error.
             snapshot = None;
-            tokio::time::sleep(interval).await;
-            interval = (interval * 2).min(MAX_RETRY_INTERVAL);
+            delays.sleep().await;
         }
     }
 

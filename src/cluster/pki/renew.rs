@@ -10,6 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rcgen::{KeyPair, PublicKeyData as _};
 use serde::{Deserialize, Serialize};
+use stead_sys::backoff::Backoff;
 use stead_sys::clock;
 use stead_sys::error::{self, ErrorKind};
 use stead_sys::tasks::CancellationToken;
@@ -25,11 +26,9 @@ pub(in crate::cluster) const RENEW_PATH: &str = "/renew";
 /// Remaining validity at which a certificate is renewed. An agent that was off for months can still
 /// connect.
 const RENEW_BEFORE_EXPIRY: Duration = Duration::from_hours(24 * 240);
-/// Longest interval between expiry checks.
-const MAX_CHECK_INTERVAL: Duration = Duration::from_hours(24);
-/// First interval between expiry checks. Short, because the certificate may have been issued before
-/// the clock was set.
-const INITIAL_CHECK_INTERVAL: Duration = Duration::from_mins(1);
+/// Intervals between expiry checks. The first is short, because the certificate may have been issued
+/// before the clock was set.
+const CHECK_BACKOFF: Backoff = Backoff::new(Duration::from_mins(1), Duration::from_hours(24));
 /// Delay after a failed renewal.
 const RENEW_RETRY_INTERVAL: Duration = Duration::from_hours(1);
 /// Timeout of the renewal RPC.
@@ -85,11 +84,11 @@ pub(crate) struct CertRenewer {
 impl CertRenewer {
     /// Checks the expiry until `stop`, doubling the interval up to one day.
     pub(crate) async fn run(self, stop: CancellationToken) {
-        let mut interval = INITIAL_CHECK_INTERVAL;
+        let mut delays = CHECK_BACKOFF.start();
         loop {
+            let interval = delays.advance();
             let is_fresh = valid_for(&self.files.cert) > RENEW_BEFORE_EXPIRY;
             let pause = if is_fresh { interval } else { self.renew().await.min(interval) };
-            interval = (interval * 2).min(MAX_CHECK_INTERVAL);
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
@@ -104,7 +103,7 @@ impl CertRenewer {
         match self.signed().await.and_then(|signed| Ok(ca::store_renewed(&self.files, &signed)?)) {
             Ok(()) => {
                 tracing::info!(%cert, "renewed this agent's certificate");
-                MAX_CHECK_INTERVAL
+                CHECK_BACKOFF.max()
             }
             Err(error) if valid_for(&self.files.cert).is_zero() => {
                 tracing::error!(
@@ -185,7 +184,7 @@ mod tests {
         assert_eq!(time_left(&files.cert), None);
         let signer = Signer::Local(authority);
         let renewer = CertRenewer { files: files.clone(), region: "global".to_owned(), signer };
-        assert_eq!(renewer.renew().await, MAX_CHECK_INTERVAL);
+        assert_eq!(renewer.renew().await, CHECK_BACKOFF.max());
         assert!(valid_for(&files.cert) > RENEW_BEFORE_EXPIRY);
         assert_eq!(std::fs::read(&files.key).unwrap(), secret);
         assert_ne!(serial(), first);

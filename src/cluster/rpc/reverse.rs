@@ -11,6 +11,7 @@ use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use stead_http::{Hop, Router};
+use stead_sys::backoff::Backoff;
 use stead_sys::error::{self, ErrorKind};
 use stead_sys::tasks::TaskSet;
 use tokio_util::sync::DropGuard;
@@ -25,10 +26,9 @@ use super::server::error_response;
 use crate::cluster::pki::tls::Tls;
 use crate::cluster::{Body, ErrorBody, RpcError, full_body, rpc_response};
 
-/// Delay before the first reconnect. It doubles after each failure.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
-/// Upper bound of the reconnect delay.
-const MAX_BACKOFF: Duration = Duration::from_secs(10);
+/// Upper bounds of the delays before reconnects.
+const RECONNECT_BACKOFF: Backoff =
+    Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 /// Concurrent requests per server. Each followed log uses one.
 const MAX_CONCURRENT_STREAMS: u32 = 256;
 /// Size limit of a server's rejection message.
@@ -160,9 +160,8 @@ impl ReverseDialer {
 /// Returns the delay after `failures` consecutive failures. `jitter` keeps nodes from reconnecting
 /// all at once.
 fn backoff(failures: u32, jitter: u64) -> Duration {
-    let ceiling = INITIAL_BACKOFF.saturating_mul(1 << failures.min(10)).min(MAX_BACKOFF);
-    let half = ceiling / 2;
-    half + half * u32::try_from(jitter % 1024).unwrap_or_default() / 1024
+    let half = RECONNECT_BACKOFF.delay(failures) / 2;
+    half + stead_sys::backoff::jitter(half, jitter)
 }
 
 #[cfg(test)]
@@ -172,10 +171,10 @@ mod tests {
     #[test]
     fn reconnect_backoff_grows_to_its_limit() {
         let delays: Vec<_> = (0..12).map(|failures| backoff(failures, 0)).collect();
-        assert!(delays.is_sorted() && delays[0] >= INITIAL_BACKOFF / 2);
+        assert!(delays.is_sorted() && delays[0] >= RECONNECT_BACKOFF.first() / 2);
         for jitter in [0, 1, 511, 1023, u64::MAX] {
-            assert!(backoff(u32::MAX, jitter) <= MAX_BACKOFF);
-            assert!(backoff(u32::MAX, jitter) >= MAX_BACKOFF / 2);
+            assert!(backoff(u32::MAX, jitter) <= RECONNECT_BACKOFF.max());
+            assert!(backoff(u32::MAX, jitter) >= RECONNECT_BACKOFF.max() / 2);
         }
     }
 }

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use stead_sys::backoff;
+
 use super::error::RegistryError;
 
-const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
-const MAX_BACKOFF: Duration = Duration::from_secs(15);
+const DELAYS: backoff::Backoff =
+    backoff::Backoff::new(Duration::from_millis(250), Duration::from_secs(15));
 /// Delay before a download that made progress is resumed.
 const RESUME_DELAY: Duration = Duration::from_millis(50);
 /// Consecutive retries of a request, about 8 s in total.
@@ -63,10 +65,9 @@ impl Backoff {
         if std::mem::take(&mut self.has_progressed) {
             return Some(RESUME_DELAY.max(retry_after));
         }
-        let backoff = (INITIAL_BACKOFF * (1 << self.retries)).min(MAX_BACKOFF);
+        let delay = DELAYS.delay(self.retries);
         self.retries += 1;
-        let jitter = backoff * u32::from(random.to_le_bytes()[0]) / 1024;
-        Some((backoff + jitter).max(retry_after))
+        Some((delay + backoff::jitter(delay, random % 256)).max(retry_after))
     }
 }
 
@@ -115,7 +116,7 @@ mod tests {
                 backoff.record_progress();
                 for _ in 0..=stalled_attempts {
                     let delay = backoff.next(Duration::ZERO, random);
-                    prop_assert!(delay.is_some_and(|delay| delay < MAX_BACKOFF * 2));
+                    prop_assert!(delay.is_some_and(|delay| delay < DELAYS.max() * 2));
                 }
             }
         }

@@ -21,6 +21,7 @@ use stead_autoscaler::nodes::{Candidate, Operation, Phase, select, servers_to_cr
 use stead_autoscaler::policy::Policy;
 use stead_autoscaler::target::{NodeTarget, TargetStatus};
 use stead_model::{Nanos, Timestamp};
+use stead_sys::backoff::Backoff;
 use stead_sys::{clock, ids};
 use stead_view::AutoscalerServer;
 
@@ -33,8 +34,7 @@ const LISTING_TTL: Duration = Duration::from_mins(1);
 const FAILED_LISTING_TTL: Duration = Duration::from_secs(10);
 /// Pause after a failed creation. It doubles with each further one, because a server that never
 /// joins is billed too.
-const MIN_CREATE_PAUSE: Duration = Duration::from_mins(1);
-const MAX_CREATE_PAUSE: Duration = Duration::from_hours(1);
+const CREATE_BACKOFF: Backoff = Backoff::new(Duration::from_mins(1), Duration::from_hours(1));
 
 /// The cloud servers of all policies. Each future is dropped when the term ends.
 #[derive(Debug)]
@@ -191,8 +191,7 @@ impl Nodes {
             let failure = memory.failures.first().cloned();
             if creates {
                 let before = memory.pause.take().filter(|pause| pause.target == parsed);
-                let length = before.map_or(MIN_CREATE_PAUSE, |pause| pause.length * 2);
-                let length = length.min(MAX_CREATE_PAUSE);
+                let length = CREATE_BACKOFF.after(before.map_or(Duration::ZERO, |it| it.length));
                 let seconds = i64::try_from(length.as_secs()).unwrap_or_default();
                 let until = Timestamp(Nanos::from_secs(features::now() + seconds).0);
                 memory.pause =

@@ -11,6 +11,7 @@ use stead_model::NodeId;
 use stead_model::node::DrainStrategy;
 use stead_state::watch::WatchGuard;
 use stead_state::{Table, Topic};
+use stead_sys::backoff::{Backoff, Delays};
 use stead_sys::error;
 
 use super::journal::{self, Record};
@@ -18,11 +19,9 @@ use super::{Nodes, facts, now};
 use crate::agent::features::Store;
 
 /// Delay after a failure. It doubles with each further one.
-const MIN_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-const MAX_RETRY_INTERVAL: Duration = Duration::from_mins(1);
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_mins(1));
 /// Interval of the requests while Hetzner deletes a server. It doubles too.
-const MIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
-const MAX_POLL_INTERVAL: Duration = Duration::from_secs(15);
+const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(15));
 /// Pause after each change of the state, so that a burst of writes causes few scans.
 const DEBOUNCE: Duration = Duration::from_millis(100);
 /// Maximum wait for a deadline, in case the clock is set.
@@ -34,7 +33,7 @@ struct Run<'a> {
     store: &'a Store,
     name: &'a str,
     changes: WatchGuard,
-    poll_interval: Duration,
+    polls: Delays,
 }
 
 impl Nodes {
@@ -67,9 +66,8 @@ impl Nodes {
     async fn perform(&self, store: &Store, name: String) -> String {
         let topics = [Topic::Table(Table::Nodes), Topic::Table(Table::Allocs)];
         let changes = store.0.watch().wait_for(&topics);
-        let mut run =
-            Run { nodes: self, store, name: &name, changes, poll_interval: MIN_POLL_INTERVAL };
-        let mut interval = MIN_RETRY_INTERVAL;
+        let mut run = Run { nodes: self, store, name: &name, changes, polls: POLL_BACKOFF.start() };
+        let mut delays = RETRY_BACKOFF.start();
         loop {
             let result = match journal::get(store, &name) {
                 Ok(Some(record)) => run.step(record).await,
@@ -79,11 +77,10 @@ impl Nodes {
             if let Err(error) = result {
                 tracing::warn!(server = %name, %error, "failed to scale a cloud server; retrying");
                 self.memory().errors.insert(name.clone(), error);
-                tokio::time::sleep(interval).await;
-                interval = (interval * 2).min(MAX_RETRY_INTERVAL);
+                delays.sleep().await;
             } else {
                 self.memory().errors.remove(&name);
-                interval = MIN_RETRY_INTERVAL;
+                delays.reset();
             }
         }
         drop(run);
@@ -143,8 +140,7 @@ impl Run<'_> {
     }
 
     async fn pause(&mut self) {
-        tokio::time::sleep(self.poll_interval).await;
-        self.poll_interval = (self.poll_interval * 2).min(MAX_POLL_INTERVAL);
+        self.polls.sleep().await;
     }
 
     async fn advance(&self, record: Record, operation: Operation) -> Result<(), String> {

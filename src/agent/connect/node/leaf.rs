@@ -8,6 +8,7 @@ use stead_connect::catalog::{SignRequest, SignResponse};
 use stead_connect::identity;
 use stead_connect::proxy::Credentials;
 use stead_model::AllocId;
+use stead_sys::backoff::Backoff;
 use stead_sys::error;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -18,8 +19,7 @@ use crate::agent::features::now;
 
 const SIGN_TIMEOUT: Duration = Duration::from_secs(15);
 /// Delay after a failure. It doubles with each further one.
-const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(100);
-const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(10);
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 /// Lower limit of the time until a renewal, for a node whose clock is ahead of the leader's.
 const MIN_RENEWAL_SECONDS: i64 = 60;
 /// Longest sleep, which bounds the effect of a change of the clock.
@@ -57,13 +57,13 @@ impl Leaf {
 }
 
 async fn renew(node: Arc<Node>, alloc: AllocId, service: String, out: watch::Sender<State>) {
-    let mut interval = MIN_RETRY_INTERVAL;
+    let mut delays = RETRY_BACKOFF.start();
     while !out.is_closed() {
         match sign(&node, &alloc, &service).await {
             Ok((credentials, not_after)) => {
                 out.send_replace(State { credentials: Some(credentials), error: None });
                 node.signed.notify_one();
-                interval = MIN_RETRY_INTERVAL;
+                delays.reset();
                 let half = not_after.saturating_sub(now()) / 2;
                 let due = now().saturating_add(half.max(MIN_RENEWAL_SECONDS));
                 while let Ok(left @ 1..) = u64::try_from(due - now()) {
@@ -74,8 +74,7 @@ async fn renew(node: Arc<Node>, alloc: AllocId, service: String, out: watch::Sen
                 let error = format!("failed to get a certificate for {service:?}: {cause}");
                 out.send_modify(|state| state.error = Some(error));
                 node.signed.notify_one();
-                sleep(interval).await;
-                interval = (interval * 2).min(MAX_RETRY_INTERVAL);
+                delays.sleep().await;
             }
         }
     }

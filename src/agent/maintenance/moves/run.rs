@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use stead_http::node_api::NodeApiResult;
 use stead_model::NodeId;
 use stead_state::Operation;
+use stead_sys::backoff::Backoff;
 use stead_sys::error::ErrorKind;
 use stead_view::Move;
 
@@ -23,8 +24,7 @@ use super::{Live, Progress, copy, jobs};
 use crate::agent::features::{Store, api_error};
 use crate::agent::maintenance::{Maintenance, alert, fail};
 
-const MIN_RETRY_DELAY: Duration = Duration::from_millis(250);
-const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(10));
 /// Time after the copy for which backups and updates still wait. A node may be down for long.
 const EXCLUSION_GRACE: Duration = Duration::from_secs(30);
 const INTERRUPTED: &str = "the move was interrupted by a restart or a change of the leader";
@@ -51,7 +51,7 @@ pub(in crate::agent::maintenance) async fn lead(cx: &Arc<Maintenance>, store: &S
             Some(id) = running.next() => {
                 ids.remove(&id);
             }
-            () = tokio::time::sleep(MAX_RETRY_DELAY), if listed.is_err() => {}
+            () = tokio::time::sleep(RETRY_BACKOFF.max()), if listed.is_err() => {}
         }
     }
 }
@@ -158,7 +158,7 @@ impl Run<'_> {
 
     /// Repeats `work` until it succeeds.
     async fn retry<T, F: Future<Output = NodeApiResult<T>>>(&self, work: impl Fn() -> F) -> T {
-        let (phase, mut delay) = (self.live.update(|it| it.phase.clone()), MIN_RETRY_DELAY);
+        let (phase, mut delays) = (self.live.update(|it| it.phase.clone()), RETRY_BACKOFF.start());
         loop {
             let error = match work().await {
                 Ok(value) => {
@@ -170,8 +170,7 @@ impl Run<'_> {
             tracing::debug!(id = %self.journal.view.id, %error, "retrying a step of a move");
             let waiting = format!("{phase}; retrying after: {}", error.text);
             self.live.update(|it| (it.phase, it.is_waiting) = (waiting, true));
-            tokio::time::sleep(delay).await;
-            delay = (delay * 2).min(MAX_RETRY_DELAY);
+            delays.sleep().await;
         }
     }
 

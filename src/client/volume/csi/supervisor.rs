@@ -8,6 +8,7 @@ use stead_csi::{Client, Fingerprint};
 use stead_model::allocation::TaskPhase;
 use stead_model::csi::PluginConfig;
 use stead_model::{Timestamp, duration};
+use stead_sys::backoff::Backoff;
 use stead_sys::tasks::TaskSet;
 use tokio::sync::oneshot;
 
@@ -24,9 +25,9 @@ use crate::task::restart::ExitReason;
 const HEALTHY: &str = "Plugin became healthy";
 const UNHEALTHY: &str = "Plugin became unhealthy";
 
-/// First and longest delay between attempts to reach a plugin that is starting.
-const FIRST_START_DELAY: Duration = Duration::from_millis(10);
-const MAX_START_DELAY: Duration = Duration::from_secs(1);
+/// Delays between attempts to reach a plugin that is starting.
+const START_BACKOFF: Backoff =
+    Backoff::new(Duration::from_millis(10), Duration::from_secs(1)).with_factor_percent(150);
 /// Interval of the probes of a healthy plugin, as in Nomad, and of the retries of failed cleanups.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 /// Interval of the probes of an unhealthy plugin.
@@ -106,14 +107,13 @@ impl Supervisor {
         let (client, config) = (&self.instance.client, &self.instance.config);
         let mut cause = "no response".to_owned();
         let attempts = async {
-            let mut delay = FIRST_START_DELAY;
+            let mut delays = START_BACKOFF.start();
             loop {
                 match client.fingerprint(config.kind).await {
                     Ok(fingerprint) => return fingerprint,
                     Err(error) => cause = format!("{} failed: {}", error.call, error.cause),
                 }
-                tokio::time::sleep(delay).await;
-                delay = (delay + delay / 2).min(MAX_START_DELAY);
+                delays.sleep().await;
             }
         };
         let result = tokio::time::timeout(config.health_timeout.to_std(), attempts).await;

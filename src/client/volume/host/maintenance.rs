@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use stead_model::host_volume::{HostVolume, ServerCall, VolumeState};
+use stead_sys::backoff::Backoff;
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks::TaskSet;
 use tokio::sync::{oneshot, watch};
@@ -23,8 +24,7 @@ const FINGERPRINT_WAIT: Duration = Duration::from_millis(250);
 /// out of its task's start. The leader already has the volume's record.
 const SAVE_DELAY: Duration = Duration::from_millis(150);
 /// Delays between checks of an unavailable volume.
-const MIN_RETRY: Duration = Duration::from_secs(1);
-const MAX_RETRY: Duration = Duration::from_mins(1);
+const CHECK_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_mins(1));
 /// Delay before volumes that the leader did not accept are reported again.
 const RESYNC_DELAY: Duration = Duration::from_secs(30);
 const MAX_CONCURRENT_CHECKS: usize = 16;
@@ -122,7 +122,7 @@ fn needs_check(status: &Status) -> bool {
 
 #[expect(clippy::infinite_loop, reason = "the caller cancels it")]
 async fn check_loop(client: &ClientContext) {
-    let (volumes, mut delay) = (&client.host_volumes, MIN_RETRY);
+    let (volumes, mut delays) = (&client.host_volumes, CHECK_BACKOFF.start());
     loop {
         let check = |key: String| async move {
             let _lock = volumes.lock(&key).await;
@@ -134,14 +134,13 @@ async fn check_loop(client: &ClientContext) {
         let keys = futures::stream::iter(keys_with(client, needs_check));
         keys.for_each_concurrent(MAX_CONCURRENT_CHECKS, check).await;
         if keys_with(client, needs_check).is_empty() {
-            delay = MIN_RETRY;
+            delays.reset();
             volumes.needs_check.notified().await;
         } else {
             // A reason that changes with every attempt must not cause a busy loop.
-            tokio::time::sleep(MIN_RETRY).await;
-            let rest = delay.saturating_sub(MIN_RETRY);
+            tokio::time::sleep(CHECK_BACKOFF.first()).await;
+            let rest = delays.advance().saturating_sub(CHECK_BACKOFF.first());
             drop(tokio::time::timeout(rest, volumes.needs_check.notified()).await);
-            delay = (delay * 2).min(MAX_RETRY);
         }
     }
 }

@@ -12,6 +12,7 @@ use nix::sys::stat::Mode;
 use stead_driver::{ExitResult, TaskHandle};
 use stead_model::gauge::{Gauge, Labels, float};
 use stead_model::host_volume::VolumeUsage;
+use stead_sys::backoff::Backoff;
 use stead_sys::clock;
 use stead_sys::fs::open_beneath;
 use stead_sys::mount_table::fd_path;
@@ -27,8 +28,7 @@ const MAX_WALK_TIME: Duration = Duration::from_secs(2);
 /// Timeout of a measurement that a scrape or a task's exit waits for.
 const SPACE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delays between checks of a running task's size-limited volumes.
-const MIN_POLL: Duration = Duration::from_secs(1);
-const MAX_POLL: Duration = Duration::from_secs(30);
+const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 /// Measures a volume with bounded work.
 pub(super) async fn measure(
@@ -204,10 +204,9 @@ pub(crate) async fn watch_task(
     let poll = async {
         let limited: Vec<&Path> =
             mounts.writable().filter(|path| mounts.is_limited(path)).collect();
-        let mut delay = MIN_POLL;
+        let mut delays = POLL_BACKOFF.start();
         while !limited.is_empty() {
-            tokio::time::sleep(delay).await;
-            delay = (delay * 2).min(MAX_POLL);
+            delays.sleep().await;
             for &path in &limited {
                 match mounts.check(path).await {
                     Some(message) if reported.insert(path) => emit(message),

@@ -1,13 +1,13 @@
 //! Tracks the steps that are running or backing off. Pure: no I/O, clock or randomness.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use stead_model::{Nanos, Timestamp};
+use stead_sys::backoff::Backoff;
 
-/// Delay after a step's first failure. It doubles with each further one.
-const MIN_DELAY: Nanos = Nanos::from_millis(250);
-/// Upper limit of the delay.
-const MAX_DELAY: Nanos = Nanos::from_secs(30);
+/// Delays after the failures of a step.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
 
 #[derive(Debug, Clone, Copy, Default)]
 struct Attempts {
@@ -44,7 +44,7 @@ impl<K: Ord + Clone> Retries<K> {
         if has_succeeded {
             self.0.remove(step);
         } else if let Some(attempts) = self.0.get_mut(step) {
-            let delay = Nanos(attempts.delay.0 * 2).clamp(MIN_DELAY, MAX_DELAY);
+            let delay = Nanos::from_std(BACKOFF.after(attempts.delay.to_std()));
             *attempts = Attempts { is_running: false, delay, not_before: now.plus(delay) };
         }
     }

@@ -14,6 +14,7 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use futures::{Stream, StreamExt as _, stream};
 use serde_json::{Value, json};
+use stead_sys::backoff::Backoff;
 use stead_sys::clock;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -34,7 +35,7 @@ const BYTES_PER_SEC: u64 = 256 * 1024;
 const LINE_COST: u64 = 32;
 const FRAME_COST: u64 = 512;
 const THROTTLE_PAUSE: Duration = Duration::from_secs(1);
-const MAX_RETRY_DELAY: Duration = Duration::from_secs(15);
+const RETRY_BACKOFF: Backoff = Backoff::new(THROTTLE_PAUSE, Duration::from_secs(15));
 /// Interval of pings and of the check for a logout.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 /// Limits a response to 4 MB per second, which leaves the worker to other requests.
@@ -121,7 +122,7 @@ impl Follower {
             }
             Err(error) => {
                 (self.reader, self.watch, self.has_problem) = (None, None, true);
-                self.delay = (self.delay * 2).clamp(THROTTLE_PAUSE, MAX_RETRY_DELAY);
+                self.delay = RETRY_BACKOFF.after(self.delay);
                 event("problem", &json!({ "source": self.index, "problem": error.message }))
             }
         }
