@@ -12,10 +12,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 use stead_model::AllocId;
-use stead_sys::daemon::{self, Daemon, wire};
+use stead_sys::daemon::{Connection, Daemon, Handle};
 use stead_sys::open_files::lacks_descriptors;
-use tokio::net::UnixStream;
-use tokio::time::timeout;
 
 use super::protocol::{Reply, Report, Request, Workload};
 use super::{Status, VERB, unix_socket};
@@ -29,8 +27,7 @@ const DAEMON: Daemon =
 /// Handle to the proxy of one directory. Dropping it leaves the proxy running.
 #[derive(Debug, Clone)]
 pub struct Proxy {
-    dir: PathBuf,
-    program: PathBuf,
+    daemon: Handle,
 }
 
 /// The place of an allocation on the host.
@@ -65,7 +62,7 @@ pub struct Applied {
 /// A connection to a process, which does not exit meanwhile.
 struct Session {
     socket: String,
-    stream: UnixStream,
+    connection: Connection,
     report: Report,
 }
 
@@ -73,7 +70,7 @@ impl Proxy {
     /// Returns a handle without any I/O. `dir` is created with the first process, and `program` is
     /// the stead binary: `/proc/self/exe` for an agent.
     pub fn new(dir: impl Into<PathBuf>, program: impl Into<PathBuf>) -> Self {
-        Self { dir: dir.into(), program: program.into() }
+        Self { daemon: Handle::new(DAEMON, dir.into(), program.into(), CALL_TIMEOUT) }
     }
 
     /// Starts, configures and replaces processes as needed. Call it again after an error. Calls
@@ -111,7 +108,7 @@ impl Proxy {
     /// Returns when the process that served `applied` has exited. Uses no timer.
     pub async fn exited(&self, applied: &Applied) {
         match &applied.socket {
-            Some(socket) => self.wait_for_exit(socket, &Request::Watch).await,
+            Some(socket) => self.daemon.wait_for_exit(socket, &Request::Watch).await,
             None => std::future::pending().await,
         }
     }
@@ -119,7 +116,7 @@ impl Proxy {
     /// Returns the state of all processes. One that does not respond is left out.
     pub async fn status(&self) -> Status {
         let mut sessions = Vec::new();
-        for socket in daemon::sockets(&self.dir) {
+        for socket in self.daemon.sockets() {
             sessions.extend(self.open(socket).await.ok());
         }
         let (serving, mut status) = (busiest(&sessions, |_| true), Status::default());
@@ -142,57 +139,41 @@ impl Proxy {
 
     /// Closes all connections, and waits for all processes to exit.
     pub async fn stop(&self) {
-        for socket in daemon::sockets(&self.dir) {
-            let exited = self.wait_for_exit(&socket, &Request::Stop);
-            timeout(CALL_TIMEOUT, exited).await.unwrap_or_default();
-            self.discard(&socket);
-        }
+        self.daemon.stop_all(&Request::Stop).await;
     }
 
     /// Connects to all processes, and deletes the sockets of those that have exited or hang.
     async fn sessions(&self) -> io::Result<Vec<Session>> {
         let mut sessions = Vec::new();
-        for socket in daemon::sockets(&self.dir) {
+        for socket in self.daemon.sockets() {
             match self.open(socket.clone()).await {
                 Ok(session) => sessions.push(session),
                 Err(error) if lacks_descriptors(&error) => return Err(error),
-                Err(_) => self.discard(&socket),
+                Err(_) => self.daemon.discard(&socket),
             }
         }
         Ok(sessions)
     }
 
-    /// Returns the position of a process that runs `program`, which it starts if there is none.
+    /// Returns the position of a process that runs the current binary, which it starts if there is none.
     async fn current(&self, sessions: &mut Vec<Session>) -> io::Result<usize> {
-        let build = daemon::build_id(&self.program)?;
+        let build = self.daemon.build_id()?;
         if let Some(at) = busiest(sessions, |report| report.build == build) {
             return Ok(at);
         }
-        let socket = DAEMON.start(&self.dir, &self.program).await?;
-        let session = self.open(socket.clone()).await.inspect_err(|_| self.discard(&socket))?;
+        let socket = self.daemon.start().await?;
+        let session =
+            self.open(socket.clone()).await.inspect_err(|_| self.daemon.discard(&socket))?;
         tracing::info!(pid = session.report.pid, "connect: started the proxy");
         sessions.push(session);
         Ok(sessions.len() - 1)
     }
 
     async fn open(&self, socket: String) -> io::Result<Session> {
-        let stream = daemon::connect(&self.dir, &socket).await?;
-        let mut session = Session { socket, stream, report: Report::default() };
+        let connection = self.daemon.connect(&socket).await?;
+        let mut session = Session { socket, connection, report: Report::default() };
         session.report = session.call(&Request::Report, &[]).await?.report;
         Ok(session)
-    }
-
-    async fn wait_for_exit(&self, socket: &str, request: &Request) {
-        if let Ok(mut stream) = daemon::connect(&self.dir, socket).await
-            && wire::send(&mut stream, request, &[]).await.is_ok()
-        {
-            wire::closed(&mut stream).await;
-        }
-    }
-
-    /// Deletes a socket, which makes its process exit if it still runs.
-    fn discard(&self, socket: &str) {
-        std::fs::remove_file(self.dir.join(socket)).unwrap_or_default();
     }
 }
 
@@ -204,11 +185,7 @@ fn busiest(sessions: &[Session], is_eligible: impl Fn(&Report) -> bool) -> Optio
 
 impl Session {
     async fn call(&mut self, request: &Request, fds: &[RawFd]) -> io::Result<Reply> {
-        let exchange = async {
-            wire::send(&mut self.stream, request, fds).await?;
-            wire::receive::<Reply>(&mut self.stream).await
-        };
-        Ok(timeout(CALL_TIMEOUT, exchange).await??.0)
+        Ok(self.connection.call(request, fds).await?.0)
     }
 
     /// Sends the catalog, and removes the allocations that have stopped.

@@ -6,8 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use stead_network::mesh::device::open_tun;
-use stead_sys::daemon::{self, Daemon, wire};
-use tokio::net::UnixStream;
+use stead_sys::daemon::{Connection, Daemon, Handle};
 use tokio::time::timeout;
 
 use super::{Reply, Request, VERB, udp};
@@ -21,17 +20,20 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// Handle on the process of a directory.
 #[derive(Debug)]
 pub(crate) struct Process {
-    dir: PathBuf,
-    program: PathBuf,
+    daemon: Handle,
     /// Identity of the binary when this agent first needed it.
     build: Option<String>,
     /// The socket name of the watched process, and a connection that closes when it exits.
-    watch: Option<(String, UnixStream)>,
+    watch: Option<(String, Connection)>,
 }
 
 impl Process {
     pub(crate) fn new(dir: PathBuf, program: PathBuf) -> Self {
-        Self { dir, program, build: None, watch: None }
+        Self {
+            daemon: Handle::new(DAEMON, dir, program, REQUEST_TIMEOUT),
+            build: None,
+            watch: None,
+        }
     }
 
     /// Returns the process's ID and peers. A missing process has neither.
@@ -42,7 +44,7 @@ impl Process {
 
     /// Configures the running process, or replaces one with another binary or port.
     pub(crate) async fn configure(&mut self, mut config: DeviceConfig) -> io::Result<()> {
-        let build = self.build.take().map_or_else(|| daemon::build_id(&self.program), Ok)?;
+        let build = self.build.take().map_or_else(|| self.daemon.build_id(), Ok)?;
         self.build = Some(build.clone());
         let socket = match self.find().await? {
             Some((socket, reply)) if reply.build == build && reply.port == Some(config.port) => {
@@ -63,8 +65,8 @@ impl Process {
             None => self.start(config, None, None).await?,
         };
         if self.watch.as_ref().is_none_or(|(watched, _)| *watched != socket) {
-            let stream = self.send(&socket, &Request::Watch, &[]).await?;
-            self.watch = Some((socket, stream));
+            let connection = self.daemon.send(&socket, &Request::Watch).await?;
+            self.watch = Some((socket, connection));
         }
         Ok(())
     }
@@ -72,7 +74,7 @@ impl Process {
     /// Returns when the configured process exits. Cancel-safe.
     pub(crate) async fn exited(&mut self) {
         match &mut self.watch {
-            Some((_, stream)) => wire::closed(stream).await,
+            Some((_, connection)) => connection.closed().await,
             None => std::future::pending().await,
         }
         self.watch = None;
@@ -92,7 +94,7 @@ impl Process {
     ) -> io::Result<String> {
         let udp = udp.map_or_else(|| udp::bind(config.port), Ok)?;
         let tun = tun.map_or_else(|| open_tun().map(OwnedFd::from), Ok)?;
-        let socket = DAEMON.start(&self.dir, &self.program).await?;
+        let socket = self.daemon.start().await?;
         // The file may have been replaced again since this agent started.
         self.build = Some(self.call(&socket, &Request::Status, &[]).await?.0.build);
         self.stop_others(&socket).await?;
@@ -103,18 +105,18 @@ impl Process {
 
     async fn stop_others(&mut self, kept: &str) -> io::Result<()> {
         self.watch = None;
-        for socket in daemon::sockets(&self.dir).into_iter().filter(|socket| socket != kept) {
-            if let Ok(mut stream) = self.send(&socket, &Request::Stop, &[]).await {
-                timeout(REQUEST_TIMEOUT, wire::closed(&mut stream)).await?;
+        for socket in self.daemon.sockets().into_iter().filter(|socket| socket != kept) {
+            if let Ok(mut connection) = self.daemon.send(&socket, &Request::Stop).await {
+                timeout(REQUEST_TIMEOUT, connection.closed()).await?;
             }
-            std::fs::remove_file(self.dir.join(socket)).unwrap_or_default();
+            self.daemon.discard(&socket);
         }
         Ok(())
     }
 
     /// Returns the socket name and the status of the configured process.
     async fn find(&self) -> io::Result<Option<(String, Reply)>> {
-        for socket in daemon::sockets(&self.dir) {
+        for socket in self.daemon.sockets() {
             match self.call(&socket, &Request::Status, &[]).await {
                 Ok((reply, _)) if reply.port.is_some() => return Ok(Some((socket, reply))),
                 Err(error) if error.kind() == io::ErrorKind::TimedOut => return Err(error),
@@ -125,19 +127,12 @@ impl Process {
         Ok(None)
     }
 
-    async fn send(&self, socket: &str, request: &Request, fds: &[RawFd]) -> io::Result<UnixStream> {
-        let mut stream = daemon::connect(&self.dir, socket).await?;
-        wire::send(&mut stream, request, fds).await?;
-        Ok(stream)
-    }
-
     async fn call(
         &self,
         socket: &str,
         request: &Request,
         fds: &[RawFd],
     ) -> io::Result<(Reply, Vec<OwnedFd>)> {
-        let exchange = async { wire::receive(&mut self.send(socket, request, fds).await?).await };
-        timeout(REQUEST_TIMEOUT, exchange).await?
+        self.daemon.call(socket, request, fds).await
     }
 }

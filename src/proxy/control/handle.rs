@@ -10,16 +10,24 @@ use std::time::Duration;
 use serde_json::value::{RawValue, to_raw_value};
 use stead_ingress::table::{EntryPoint, Table};
 use stead_sys::clock;
+use stead_sys::daemon::{Daemon, Handle, RESTART_BACKOFF};
 use tokio::sync::{Mutex, MutexGuard, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
-use super::wire::{self, MAX_LISTENERS, Reply, Request};
-use super::{Error, Port, Status, launch, listen};
+use super::wire::{MAX_LISTENERS, Reply, Request};
+use super::{Error, Port, Status, VERB, listen};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Delay of a restart. It doubles while processes exit sooner than `MAX_RESTART_DELAY`.
-const MIN_RESTART_DELAY: Duration = Duration::from_millis(20);
-const MAX_RESTART_DELAY: Duration = Duration::from_secs(5);
+/// hyper allocates a read buffer for each message. By default, glibc would return that memory to the
+/// kernel after each burst of requests, and would cache only 7 small blocks of a size per thread.
+const MALLOC_TUNABLES: &str = "glibc.malloc.trim_threshold=2097152:\
+    glibc.malloc.mmap_threshold=524288:glibc.malloc.tcache_count=64";
+const DAEMON: Daemon = Daemon {
+    name: "ingress",
+    verb: VERB,
+    description: "Ingress proxy of stead",
+    env: &[("GLIBC_TUNABLES", MALLOC_TUNABLES)],
+};
 
 /// Handle to the proxy of one directory. Cheap to clone; clones share state. Dropping it leaves the
 /// proxy running for the next handle to adopt.
@@ -28,8 +36,7 @@ pub struct Proxy(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    dir: PathBuf,
-    program: PathBuf,
+    daemon: Handle,
     state: Mutex<State>,
     /// Signalled when the serving process may have changed.
     changed: watch::Sender<()>,
@@ -40,7 +47,7 @@ struct Shared {
 struct State {
     is_adopted: bool,
     serving: Option<String>,
-    /// Whether `serving` runs another binary than `program`.
+    /// Whether `serving` runs another binary than a new process would.
     is_outdated: bool,
     draining: Vec<String>,
     /// Listeners by the address that their entry point names.
@@ -61,20 +68,20 @@ impl Proxy {
     /// Returns a handle without any I/O. `dir` is created with the first process, and `program` is
     /// the stead binary: `/proc/self/exe` for an agent.
     pub fn new(dir: impl Into<PathBuf>, program: impl Into<PathBuf>) -> Self {
-        let (dir, program) = (dir.into(), program.into());
+        let daemon = Handle::new(DAEMON, dir.into(), program.into(), CALL_TIMEOUT);
         let changed = watch::Sender::new(());
-        Self(Arc::new(Shared { dir, program, state: Mutex::default(), changed }))
+        Self(Arc::new(Shared { daemon, state: Mutex::default(), changed }))
     }
 
     /// Returns whether an earlier agent may have left a process.
     pub fn exists(&self) -> bool {
-        !launch::sockets(&self.0.dir).is_empty()
+        !self.0.daemon.sockets().is_empty()
     }
 
     /// Returns the directory of the access log. The proxy's user can write it, so its contents are
     /// untrusted.
     pub fn log_dir(&self) -> PathBuf {
-        self.0.dir.join(launch::LOG_DIR)
+        self.0.daemon.log_dir()
     }
 
     /// Serves `table`, and returns the result for each entry point. Starts, adopts or replaces the
@@ -146,7 +153,7 @@ impl Proxy {
     /// while the process runs. Drop the future to stop.
     pub async fn supervise(&self) {
         let mut changed = self.0.changed.subscribe();
-        let mut delay = MIN_RESTART_DELAY;
+        let mut delay = RESTART_BACKOFF.first();
         loop {
             changed.mark_unchanged();
             let (serving, is_needed) = {
@@ -157,7 +164,7 @@ impl Proxy {
             let exited = async {
                 match &serving {
                     _ if !is_needed => std::future::pending().await,
-                    Some(socket) => self.wait_for_exit(socket, &Request::Watch).await,
+                    Some(socket) => self.0.daemon.wait_for_exit(socket, &Request::Watch).await,
                     None => {}
                 }
             };
@@ -165,8 +172,8 @@ impl Proxy {
                 () = exited => {}
                 result = changed.changed() => if result.is_ok() { continue } else { return },
             }
-            let was_stable = started.elapsed() > MAX_RESTART_DELAY;
-            delay = if was_stable { MIN_RESTART_DELAY } else { MAX_RESTART_DELAY.min(delay * 2) };
+            let was_stable = started.elapsed() > RESTART_BACKOFF.max();
+            delay = if was_stable { RESTART_BACKOFF.first() } else { RESTART_BACKOFF.after(delay) };
             sleep(delay).await;
             if let Err(error) = self.converge(&mut *self.state().await).await {
                 tracing::warn!(%error, "ingress: failed to restart the proxy");
@@ -178,11 +185,7 @@ impl Proxy {
     pub async fn stop(&self) {
         let mut state = self.0.state.lock().await;
         *state = State { is_adopted: true, ..State::default() };
-        for socket in launch::sockets(&self.0.dir) {
-            let exited = self.wait_for_exit(&socket, &Request::Stop);
-            timeout(CALL_TIMEOUT, exited).await.unwrap_or_default();
-            self.discard(&socket);
-        }
+        self.0.daemon.stop_all(&Request::Stop).await;
         self.0.changed.send_replace(());
     }
 
@@ -193,10 +196,10 @@ impl Proxy {
             return state;
         }
         let mut found = State { is_adopted: true, ..State::default() };
-        let build = launch::build_id(&self.0.program).ok();
-        for socket in launch::sockets(&self.0.dir) {
+        let build = self.0.daemon.build_id().ok();
+        for socket in self.0.daemon.sockets() {
             match self.call(&socket, &Request::Adopt, &[]).await {
-                Err(_) => self.discard(&socket),
+                Err(_) => self.0.daemon.discard(&socket),
                 Ok((reply, _)) if reply.is_draining => found.draining.push(socket),
                 Ok((reply, fds)) => {
                     found.draining.extend(found.serving.replace(socket));
@@ -227,7 +230,7 @@ impl Proxy {
         for socket in state.draining.clone() {
             // A process that cannot read the table must not keep serving by an older one.
             if self.call(&socket, &drain, &[]).await.is_err() {
-                self.discard(&socket);
+                self.0.daemon.discard(&socket);
                 state.draining.retain(|other| *other != socket);
             }
         }
@@ -241,7 +244,7 @@ impl Proxy {
         if let Some(socket) = state.serving.clone().filter(|_| !state.is_outdated) {
             let Err(error) = self.call(&socket, &request, &fds).await else { return Ok(()) };
             tracing::warn!(%error, "ingress: the proxy exited or does not respond; starting another");
-            self.discard(&socket);
+            self.0.daemon.discard(&socket);
             state.serving = None;
         }
         let started = self.start(&request, &fds).await;
@@ -255,10 +258,10 @@ impl Proxy {
     }
 
     async fn start(&self, request: &Request, fds: &[RawFd]) -> Result<String, Error> {
-        let socket = launch::start(&self.0.dir, &self.0.program).await.map_err(Error::Start)?;
+        let socket = self.0.daemon.start().await.map_err(Error::Start)?;
         let replied = self.call(&socket, request, fds).await;
         let (reply, _) =
-            replied.inspect_err(|_| self.discard(&socket)).map_err(Error::Configure)?;
+            replied.inspect_err(|_| self.0.daemon.discard(&socket)).map_err(Error::Configure)?;
         tracing::info!(pid = reply.status.pid, "ingress: started the proxy");
         Ok(socket)
     }
@@ -269,28 +272,10 @@ impl Proxy {
         request: &Request,
         fds: &[RawFd],
     ) -> io::Result<(Reply, Vec<OwnedFd>)> {
-        let exchange = async {
-            let mut stream = launch::connect(&self.0.dir, socket).await?;
-            wire::send(&mut stream, request, fds).await?;
-            wire::receive::<Reply>(&mut stream).await
-        };
-        match timeout(CALL_TIMEOUT, exchange).await?? {
+        match self.0.daemon.call(socket, request, fds).await? {
             (Reply { error: Some(error), .. }, _) => Err(io::Error::other(error)),
             replied => Ok(replied),
         }
-    }
-
-    async fn wait_for_exit(&self, socket: &str, request: &Request) {
-        if let Ok(mut stream) = launch::connect(&self.0.dir, socket).await
-            && wire::send(&mut stream, request, &[]).await.is_ok()
-        {
-            wire::closed(&mut stream).await;
-        }
-    }
-
-    /// Deletes a socket, which makes its process exit if it still runs.
-    fn discard(&self, socket: &str) {
-        std::fs::remove_file(self.0.dir.join(socket)).unwrap_or_default();
     }
 }
 

@@ -10,7 +10,6 @@
 //! replaced. A draining process still receives every table.
 
 mod handle;
-pub(crate) mod launch;
 mod listen;
 pub(crate) mod wire;
 

@@ -11,9 +11,8 @@ use std::time::Duration;
 use stead_ingress::rule::Rule;
 use stead_ingress::table::{Backend, EntryPoint, HttpRoute, Service, Table};
 use stead_sys::clock;
-use stead_sys::daemon::open_socket_file;
+use stead_sys::daemon::{build_id, open_socket_file};
 
-use crate::control::launch::build_id;
 use crate::limits::Limits;
 use crate::server::{self, Options, worker};
 use crate::{Proxy, Status};

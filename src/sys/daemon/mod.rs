@@ -2,7 +2,9 @@
 //!
 //! Each process has a control socket in a directory that only root can enter. The agent binds the
 //! socket and passes it as standard input. A later agent finds the process by listing the directory.
+//! [`Handle`] is the agent's side; the messages belong to each kind of process.
 
+mod handle;
 mod scope;
 pub mod wire;
 
@@ -23,6 +25,7 @@ use nix::sys::stat::Mode;
 use nix::unistd::{Gid, Uid, chown, geteuid, setgid, setgroups, setsid, setuid};
 use tokio::net::UnixStream;
 
+pub use self::handle::{Connection, Handle, RESTART_BACKOFF};
 use crate::command::command;
 use crate::fs::listen_in;
 use crate::ids;

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use stead_client::ClientEndpoint;
 use stead_client::connect::{Member, Members, Readiness};
@@ -12,14 +11,12 @@ use stead_connect::proxy::{Applied, Desired, Sandbox, Workload};
 use stead_model::AllocId;
 use stead_network::transparent_proxy;
 use stead_sys::clock;
+use stead_sys::daemon::RESTART_BACKOFF;
 use tokio::time::sleep;
 
 use super::Node;
 use super::leaf::Leaf;
 
-/// Delay after a failure or an exit of the proxy. It doubles while these follow each other.
-const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(20);
-const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// The causes of the waits that every start has.
 const NO_CATALOG: &str = "the leader has not sent the services yet";
 const NO_CERTIFICATE: &str = "the leader has not signed a certificate yet";
@@ -43,7 +40,7 @@ struct Controller<'a> {
 pub(super) async fn run(node: &Arc<Node>, client: &ClientEndpoint) {
     let (mut members, mut catalogs) = (client.connect_members(), node.catalog.subscribe());
     let mut controller = Controller { node, entries: BTreeMap::new(), roots: Vec::new() };
-    let (mut delay, mut last_retry) = (MIN_RETRY_INTERVAL, clock::monotonic());
+    let (mut delay, mut last_retry) = (RESTART_BACKOFF.first(), clock::monotonic());
     loop {
         let current = members.borrow_and_update().clone();
         let catalog = catalogs.borrow_and_update().clone();
@@ -52,8 +49,8 @@ pub(super) async fn run(node: &Arc<Node>, client: &ClientEndpoint) {
             if !has_failed {
                 node.proxy.exited(&applied).await;
             }
-            let was_stable = last_retry.elapsed() > 2 * MAX_RETRY_INTERVAL;
-            let delay = if was_stable { MIN_RETRY_INTERVAL } else { delay };
+            let was_stable = last_retry.elapsed() > 2 * RESTART_BACKOFF.max();
+            let delay = if was_stable { RESTART_BACKOFF.first() } else { delay };
             sleep(delay).await;
             delay
         };
@@ -63,7 +60,7 @@ pub(super) async fn run(node: &Arc<Node>, client: &ClientEndpoint) {
             () = node.signed.notified() => continue,
             waited = retry => waited,
         };
-        (delay, last_retry) = ((waited * 2).min(MAX_RETRY_INTERVAL), clock::monotonic());
+        (delay, last_retry) = (RESTART_BACKOFF.after(waited), clock::monotonic());
     }
 }
 
