@@ -7,8 +7,9 @@
 use std::collections::BTreeSet;
 
 use stead_model::AllocMetric;
+use stead_model::reason::{Filter, FilterKind};
 use stead_view::failures::{image_error, missing_variable};
-use stead_view::placement::{NAMED_VOLUME, hint};
+use stead_view::placement::hint;
 use stead_view::{Allocation, CheckResults, TaskEvent};
 
 use super::format;
@@ -117,7 +118,8 @@ pub(super) fn placement_hints<'a>(
     let mut hints = BTreeSet::new();
     for metric in metrics {
         let reasons = &metric.constraint_filtered;
-        let is_constrained = reasons.keys().any(|reason| reason.starts_with("${"));
+        let is_constrained =
+            reasons.keys().any(|reason| Filter::of(reason).kind == FilterKind::PropertyConstraint);
         hints.extend(reasons.keys().filter_map(|reason| placement_hint(reason, is_constrained)));
     }
     hints
@@ -127,7 +129,11 @@ pub(super) fn placement_hints<'a>(
 /// the job's volume, so the remedies that keep the data come first.
 fn placement_hint(reason: &str, is_constrained: bool) -> Option<String> {
     let general = hint(reason)?;
-    match reason.strip_prefix(NAMED_VOLUME).and_then(|rest| rest.split_once("` on ")) {
+    let Filter { kind, detail, .. } = Filter::of(reason);
+    match detail
+        .filter(|_| kind == FilterKind::NamedVolume)
+        .and_then(|rest| rest.split_once("` on "))
+    {
         Some((_, node)) if is_constrained => Some(format!(
             "the job's constraints may exclude {node}, which has its volume: change them, or move \
              the volume with `stead job move JOB NODE`; otherwise {general}"

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use stead_model::AllocMetric;
+use stead_model::reason::{DeploymentCause, Exhaustion};
 use stead_sys::clock;
 use stead_view::{Allocation, Deployment, Evaluation, WriteResult};
 
@@ -98,7 +99,7 @@ pub(super) fn waits_for_stopping_alloc(eval: &Evaluation) -> bool {
 
 /// Whether a failed placement is waiting for a port held by a stopping allocation.
 pub(super) fn is_waiting_for_port(metric: &AllocMetric) -> bool {
-    metric.dimension_exhausted.keys().any(|dimension| dimension.contains("which is ending"))
+    metric.dimension_exhausted.keys().any(|dimension| Exhaustion::of(dimension).is_ending)
 }
 
 /// Prints the progress of one evaluation until it finishes, and returns its final state.
@@ -197,7 +198,7 @@ pub(super) async fn deployment(client: &Client, id: &str, verbose: bool) -> Outc
     if finished.status == "successful" {
         return Ok(0);
     }
-    if finished.status_description.contains("rolling back")
+    if finished.reason().rollback.is_some()
         && let Some(next) = successor(client, &finished).await?
     {
         watch_deployment(client, &next, verbose).await?;
@@ -233,7 +234,7 @@ fn is_awaited(alloc: &Allocation) -> bool {
 fn promotion_hint(current: &Deployment) -> Option<String> {
     let mut groups = current.task_groups.values();
     let is_waiting = current.status == "running"
-        && current.status_description.contains("manual promotion")
+        && current.reason().cause == Some(DeploymentCause::ManualPromotion)
         && groups.all(|group| group.healthy_allocs >= group.desired_canaries);
     is_waiting.then(|| {
         let job = JobRef { id: current.job_id.clone(), namespace: current.namespace.clone() };

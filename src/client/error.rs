@@ -1,6 +1,7 @@
 //! Errors of the node's API. Messages that Nomad's clients match use Nomad's text.
 
 use stead_driver::DriverError;
+use stead_model::reason::FileRefusal;
 use stead_sys::error::{self, ErrorKind};
 use stead_sys::node_api_error::NodeApiError;
 
@@ -20,10 +21,10 @@ pub enum ClientError {
     #[error("{}", error::multierror(.0))]
     Several(Vec<String>),
     /// A path escapes the allocation directory.
-    #[error("Path escapes the alloc directory")]
+    #[error("{}", FileRefusal::Escapes.text())]
     Escapes,
     /// The path is in a task's secrets directory.
-    #[error("Reading secret file prohibited: {0}")]
+    #[error("{phrase}: {0}", phrase = FileRefusal::Secret.text())]
     Secret(String),
     /// A directory was opened as a file.
     #[error("file {0:?} is a directory")]

@@ -109,7 +109,7 @@ impl From<&RpcError> for ErrorBody {
 impl From<ErrorBody> for RpcError {
     fn from(body: ErrorBody) -> Self {
         let kind = KINDS.iter().find(|(_, name)| *name == body.kind);
-        // Callers recognize a missing RPC by this text, which earlier releases word differently.
+        // Earlier releases have another text for `UnknownRpc`.
         let reworded = body.reason.strip_prefix("no call `").map(|it| format!("unknown RPC `{it}"));
         let reason = reworded.unwrap_or(body.reason);
         Self { kind: kind.map_or(ErrorKind::Internal, |(kind, _)| *kind), reason }

@@ -10,6 +10,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use stead_model::Index;
+use stead_model::reason::Refusal;
 
 /// Maximum size of a response.
 pub const MAX_RESPONSE_BYTES: usize = 64 << 20;
@@ -88,7 +89,7 @@ impl ApiError {
 
     /// Returns whether the server responded that it has ACLs disabled.
     pub(crate) fn is_acl_disabled(&self) -> bool {
-        matches!(self, Self::Status { text, .. } if text.contains("ACL support disabled"))
+        matches!(self, Self::Status { text, .. } if Refusal::of(text) == Some(Refusal::AclDisabled))
     }
 }
 

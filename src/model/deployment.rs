@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::id::{AllocId, DeploymentId, JobKey};
 use super::time::{self, Nanos, Timestamp};
 use super::{Index, go_json};
+use crate::reason::DeploymentReason;
 
 /// The rollout of one job version.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +51,11 @@ pub struct Deployment {
 }
 
 impl Deployment {
+    /// Parses the status description.
+    pub fn reason(&self) -> DeploymentReason {
+        DeploymentReason::of(&self.status_description)
+    }
+
     /// Returns the key of the job.
     pub fn job_key(&self) -> JobKey {
         JobKey::new(self.namespace.as_str(), self.job_id.as_str())

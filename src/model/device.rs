@@ -21,6 +21,7 @@ use super::bind_mount::items;
 use super::node::{Node, NodeDevice};
 use super::resources::{AllocatedDevice, AllocatedResources};
 use super::task::Task;
+use crate::reason::Exhaustion;
 
 /// Vendor and type of NVIDIA GPUs, as in a `device` block.
 pub const NVIDIA_GPU: &str = "nvidia/gpu";
@@ -260,7 +261,7 @@ pub fn check_available<'a>(
     let held = others.find_map(|other| {
         let is_live = other.id != alloc.id && !other.is_client_terminal();
         let id = conflict(node, alloc, other).filter(|_| is_live)?;
-        Some(format!("devices: {id} (held by job `{}`)", other.job_id))
+        Some(Exhaustion::held(&format!("devices: {id}"), &other.job_id))
     });
     held.map_or(Ok(()), Err)
 }

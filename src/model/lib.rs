@@ -57,6 +57,7 @@ pub mod node;
 pub mod plan;
 pub mod policy;
 pub mod project;
+pub mod reason;
 pub mod regexp;
 pub mod resources;
 pub mod root_key;

@@ -18,6 +18,7 @@ use super::allocation::Allocation;
 use super::id::AllocId;
 use super::node::Node;
 use super::resources::AllocatedResources;
+use crate::reason::Exhaustion;
 
 /// Resources available to tasks: the node's total minus its reservations.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -375,7 +376,7 @@ impl fmt::Display for ExhaustedDimension {
             Self::Cores => f.write_str("cores"),
             Self::Allocs => f.write_str("max allocs"),
             Self::Port { port, label, holder: _ } => {
-                write!(f, "network: reserved port collision {label}={port}")
+                write!(f, "{}{label}={port}", Exhaustion::PORT_COLLISION)
             }
             Self::Address { network } => {
                 write!(f, "network: no addresses available for \"{network}\" network")

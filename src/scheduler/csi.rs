@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use stead_model::csi::{self, NodeInfo, Plugin, PluginInfo, Usage, Volume};
 use stead_model::hash::HashSet;
+use stead_model::reason::{Filter, FilterKind};
 use stead_model::volume::VolumeRequest;
 use stead_model::{AllocId, AllocMetric, Allocation, Node, NodeId, TaskGroup};
 
@@ -201,8 +202,7 @@ fn node_plugin(volume: &Volume, node: &Node) -> Result<NodeInfo, String> {
 /// outside the volume's topologies, is skipped like one that fails a constraint.
 pub(crate) fn is_placement_failure(metrics: &AllocMetric) -> bool {
     metrics.constraint_filtered.keys().any(|reason| {
-        let is_csi = reason.starts_with("CSI ") || reason.starts_with("missing CSI ");
-        is_csi && !reason.contains(MISSING_PLUGIN)
+        Filter::of(reason).kind == FilterKind::Csi && !reason.contains(MISSING_PLUGIN)
     })
 }
 

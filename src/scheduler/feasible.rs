@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use sha2::{Digest as _, Sha256};
+use stead_model::reason::Filter;
 use stead_model::{Constraint, Job, Node, TaskGroup, connect, host_volume};
 
 use super::constraint::{ConstraintCache, DISTINCT_HOSTS, DISTINCT_PROPERTY, escapes_class, text};
@@ -59,7 +60,7 @@ impl Requirements {
         for driver in drivers {
             // Unlike Nomad's, these labels name the missing driver, network, volume or device.
             all.push(Check {
-                label: format!("missing drivers: {driver}"),
+                label: format!("{}: {driver}", Filter::MISSING_DRIVER),
                 kind: CheckKind::Driver(driver),
             });
         }

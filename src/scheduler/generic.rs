@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use stead_model::allocation::AllocDeploymentStatus;
 use stead_model::plan::PlanAnnotations;
+use stead_model::reason::Exhaustion;
 use stead_model::volume_claim::VolumeClaims;
 use stead_model::{
     AllocId, AllocMetric, Allocation, ClientStatus, DesiredStatus, EvalId, EvalStatus, EvalTrigger,
@@ -220,7 +221,7 @@ impl<'a> PlanBuilder<'a> {
         }
         // The predecessor's node may be of a class that the job can no longer use.
         self.waits_for_any_node = true;
-        let dimension = format!("{resource} (in use by the previous allocation, which is ending)");
+        let dimension = Exhaustion::held_by_predecessor(resource);
         metrics.dimension_exhausted.insert(dimension, 1);
         metrics
     }

@@ -1,6 +1,7 @@
 //! Restricts each instance of a job to the node that has its host volume data.
 //! Pure: no I/O, clock or randomness.
 
+use stead_model::reason::Filter;
 use stead_model::volume_claim::{VolumeClaim, VolumeClaims};
 use stead_model::volume_use::{VolumeUse, has_volumes};
 use stead_model::{Job, NodeId, TaskGroup};
@@ -8,14 +9,14 @@ use stead_model::{Job, NodeId, TaskGroup};
 use super::input::Input;
 
 /// Start of the placement failure for a claimed volume. The CLI matches it to print a hint.
-pub const CLAIMED_VOLUME: &str = "host volume data is on another node";
+pub const CLAIMED_VOLUME: &str = Filter::CLAIMED_VOLUME;
 
 /// Start of the placement failure for a sticky volume that the group has claimed.
-pub const STICKY_VOLUME: &str = "sticky host volume is on another node";
+pub const STICKY_VOLUME: &str = Filter::STICKY_VOLUME;
 /// Start of the placement failure for a Docker named volume that exists elsewhere.
-pub const NAMED_VOLUME: &str = "named volume is on another node";
+pub const NAMED_VOLUME: &str = Filter::NAMED_VOLUME;
 /// Start of the placement failure for a volume that a node lacks, or that the group may not use.
-pub const MISSING_VOLUME: &str = "missing compatible host volumes";
+pub const MISSING_VOLUME: &str = Filter::MISSING_VOLUME;
 
 /// The only node on which an allocation may be placed.
 #[derive(Debug, Clone)]

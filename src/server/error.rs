@@ -1,5 +1,6 @@
 //! The server's error type.
 
+use stead_model::reason::Refusal;
 use stead_raft::{MembershipError, ProposeError};
 use stead_state::ApplyError;
 use stead_sys::error::ErrorKind;
@@ -34,7 +35,7 @@ pub enum ServerError {
     #[error(transparent)]
     Members(MembershipError),
     /// The operation requires the leader, and this server is not the leader.
-    #[error("No cluster leader")]
+    #[error("{}", Refusal::NoLeader)]
     NoLeader,
 }
 

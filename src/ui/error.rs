@@ -1,5 +1,7 @@
 //! The error of a page or an action, in the form in which the user sees it.
 
+use stead_model::reason::Refusal;
+
 use axum::http::StatusCode;
 
 /// Result of a handler.
@@ -35,6 +37,11 @@ impl UiError {
 
     pub(crate) fn hint(self, hint: impl Into<String>) -> Self {
         Self { hint: Some(hint.into()), ..self }
+    }
+
+    /// Returns the cause that the API has reported, if it is a known one.
+    pub(crate) fn refusal(&self) -> Option<Refusal> {
+        Refusal::of(&self.message)
     }
 
     /// Whether the token is invalid or lacks a permission.

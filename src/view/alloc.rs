@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
+use stead_model::reason::EventReason;
 use stead_model::{AllocMetric, AllocatedResources};
 
 use super::Job;
@@ -119,7 +120,7 @@ impl TaskState {
                 | "Failed Artifact Download"
                 | "Failed Restoring Task"
                 | "Alloc Unhealthy" => true,
-                "Template" => event.display_message.contains("Missing: "),
+                "Template" => matches!(event.reason(), Some(EventReason::Missing(_))),
                 "Terminated" => event.exit_code != 0 && previous != "Killing",
                 _ => false,
             };
@@ -138,6 +139,18 @@ pub struct TaskEvent {
     pub display_message: String,
     pub exit_code: i64,
     pub details: BTreeMap<String, String>,
+}
+
+impl TaskEvent {
+    /// Parses the message.
+    pub fn reason(&self) -> Option<EventReason<'_>> {
+        EventReason::of(&self.display_message)
+    }
+
+    /// Returns whether the message names a health check as the cause of a restart.
+    pub fn is_from_health_check(&self) -> bool {
+        matches!(self.reason(), Some(EventReason::HealthCheck(_)))
+    }
 }
 
 /// The latest result of a health check.

@@ -2,14 +2,15 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+use stead_model::reason::{Filter, FilterKind};
 use stead_model::task::is_built_in_driver;
 
 /// Start of the reason for a host volume whose data the job has on another node.
-pub const CLAIMED_VOLUME: &str = "host volume data is on another node";
+pub const CLAIMED_VOLUME: &str = Filter::CLAIMED_VOLUME;
 /// Start of the reason for a named volume that exists on another node.
-pub const NAMED_VOLUME: &str = "named volume is on another node";
+pub const NAMED_VOLUME: &str = Filter::NAMED_VOLUME;
 /// Start of the reason for a sticky volume that the group has claimed on another node.
-pub const STICKY_VOLUME: &str = "sticky host volume is on another node";
+pub const STICKY_VOLUME: &str = Filter::STICKY_VOLUME;
 
 /// Hints for the reasons that concern a CSI volume or plugin, by a part of their text.
 const CSI_HINTS: [(&str, &str); 8] = [
@@ -43,58 +44,59 @@ const CSI_HINTS: [(&str, &str); 8] = [
 
 /// Returns the remedy for a key of `ConstraintFiltered`, if a change to the cluster would fix it.
 pub fn hint(reason: &str) -> Option<String> {
-    if reason.starts_with(CLAIMED_VOLUME) {
+    let Filter { kind, detail, .. } = Filter::of(reason);
+    if kind == FilterKind::ClaimedVolume {
         return Some(
             "the job waits for the node that has its data; `stead job move JOB NODE` moves both, \
              and after `stead job release-volumes JOB` it can start without the data"
                 .to_owned(),
         );
     }
-    if let Some(hint) = csi(reason) {
-        return Some(hint.to_owned());
+    if matches!(kind, FilterKind::Csi | FilterKind::Topology) {
+        return csi(reason).map(str::to_owned);
     }
-    let (description, name) = reason.split_once(": ")?;
-    if description == "missing drivers" && !is_built_in_driver(name) {
+    let name = detail?;
+    if kind == FilterKind::MissingDriver && !is_built_in_driver(name) {
         return Some(format!(
             "unknown driver \"{name}\": the built-in drivers are `container` (alias \
              `docker`), `exec` and `raw_exec`"
         ));
     }
-    let block = match description {
-        NAMED_VOLUME => {
+    let block = match kind {
+        FilterKind::NamedVolume => {
             let hint = "the job waits for the node that has its volume; `stead volume status` lists \
                         the volumes, and after `stead volume delete` the job gets an empty one";
             return Some(hint.to_owned());
         }
-        STICKY_VOLUME => {
+        FilterKind::StickyVolume => {
             let hint = "the group waits for the volume that it has claimed; to use another, run \
                         `stead volume claim list` and `stead volume claim delete`";
             return Some(hint.to_owned());
         }
-        "wrong datacenter" | "wrong node pool" | "node unavailable" => {
-            return Some(unmatched_hint(description, name).to_owned());
+        FilterKind::WrongDatacenter | FilterKind::WrongNodePool | FilterKind::NodeUnavailable => {
+            return Some(unmatched_hint(kind, name).to_owned());
         }
-        "missing compatible host volumes" if !name.contains(' ') => {
+        FilterKind::MissingHostVolume if !name.contains(' ') => {
             format!("client {{ host_volume \"{name}\" {{ path = \"/srv/{name}\" }} }}")
         }
-        "missing compatible host volumes" => return unusable_host_volume(name),
-        "missing drivers" if name == "raw_exec" => {
+        FilterKind::MissingHostVolume => return unusable_host_volume(name),
+        FilterKind::MissingDriver if name == "raw_exec" => {
             "plugin \"raw_exec\" { config { enabled = true } }".to_owned()
         }
         _ => return None,
     };
-    let is_volume = description == "missing compatible host volumes";
+    let is_volume = kind == FilterKind::MissingHostVolume;
     let other = if is_volume { ", or run `stead volume create`" } else { "" };
     Some(format!("add `{block}` to a node's agent configuration and restart the agent{other}"))
 }
 
 /// Returns the hint for a job that no node was even evaluated for.
-fn unmatched_hint(description: &str, detail: &str) -> &'static str {
-    match (description, detail) {
-        ("wrong datacenter", _) => {
+fn unmatched_hint(kind: FilterKind, detail: &str) -> &'static str {
+    match (kind, detail) {
+        (FilterKind::WrongDatacenter, _) => {
             "set `datacenters` in the job to that of a node, or remove it to allow any"
         }
-        ("wrong node pool", _) => {
+        (FilterKind::WrongNodePool, _) => {
             "set `node_pool` in the job to that of a node, or `client { node_pool }` on a node"
         }
         (_, "draining") => "end the drain with `stead node drain -disable NODE`",
@@ -105,8 +107,7 @@ fn unmatched_hint(description: &str, detail: &str) -> &'static str {
 
 /// Returns the hint for a constraint failure that concerns a CSI volume.
 fn csi(reason: &str) -> Option<&'static str> {
-    let is_csi = ["CSI ", "missing CSI ", "did not meet"].iter().any(|s| reason.starts_with(s));
-    CSI_HINTS.iter().find(|(part, _)| is_csi && reason.contains(part)).map(|(_, hint)| *hint)
+    CSI_HINTS.iter().find(|(part, _)| reason.contains(part)).map(|(_, hint)| *hint)
 }
 
 /// Returns the hint for a host volume that exists and cannot be used, given as `name (cause)`.

@@ -6,6 +6,7 @@ use serde::Deserialize;
 use stead_model::AllocMetric;
 use stead_model::deployment::DeploymentState;
 use stead_model::plan::PlanAnnotations;
+use stead_model::reason::DeploymentReason;
 
 /// An evaluation.
 #[derive(Debug, Default, Deserialize)]
@@ -80,6 +81,13 @@ pub struct Deployment {
     pub create_index: u64,
     pub create_time: i64,
     pub modify_time: i64,
+}
+
+impl Deployment {
+    /// Parses the status description.
+    pub fn reason(&self) -> DeploymentReason {
+        DeploymentReason::of(&self.status_description)
+    }
 }
 
 /// The response to reading the scheduler configuration.

@@ -12,6 +12,7 @@ use sha2::{Digest as _, Sha256};
 use stead_http::feature_api::{FeatureRequest, FeatureResponse};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::NodeId;
+use stead_model::reason::UnknownRpc;
 use stead_state::{Table, Topic};
 use stead_sys::backoff::Backoff;
 use stead_sys::clock;
@@ -140,5 +141,5 @@ impl Context {
 
 /// Returns whether the leader runs a release without these requests.
 pub(in crate::agent) fn is_unsupported(error: &NodeApiError) -> bool {
-    error.text.contains("unknown RPC")
+    UnknownRpc::of(&error.text).is_some()
 }

@@ -3,6 +3,7 @@
 //! Pure: no I/O, clock or randomness.
 
 use stead_model::TaskEvent;
+use stead_model::reason::EventReason;
 
 use super::seconds;
 
@@ -34,8 +35,8 @@ pub(super) fn incidents(events: &[TaskEvent]) -> Vec<Incident> {
             }
             "Restart Signaled" => {
                 is_requested = true;
-                let reason = event.details.get("restart_reason");
-                if !reason.is_some_and(|reason| reason.starts_with("healthcheck:")) {
+                let reason = event.details.get("restart_reason").and_then(|it| EventReason::of(it));
+                if !matches!(reason, Some(EventReason::HealthCheck(_))) {
                     continue;
                 }
                 "failed its health check".to_owned()

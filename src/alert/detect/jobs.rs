@@ -11,6 +11,7 @@ use stead_model::allocation::ClientStatus;
 use stead_model::deployment::DeploymentStatus;
 use stead_model::evaluation::{EvalStatus, SET_ASIDE_PREFIX};
 use stead_model::job::JobStatus;
+use stead_model::reason::DeploymentCause;
 use stead_model::{Allocation, Deployment, Evaluation, Job, JobType};
 use stead_state::State;
 
@@ -34,8 +35,6 @@ const CRASHES: usize = 3;
 const OOM_WINDOW: i64 = 3_600;
 /// Time for which a placement must fail. It covers the restart of a node's agent.
 const PLACEMENT_GRACE: i64 = 20;
-/// The part of a deployment's description that marks an automatic revert.
-const ROLLBACK: &str = " - rolling back to ";
 
 /// Records the problems of all jobs. Those of a periodic or dispatched run belong to its parent.
 pub fn scan_jobs(ledger: &mut Ledger, state: &State, now: i64) {
@@ -132,7 +131,7 @@ impl<'a> Scan<'a, '_> {
             Some(last) if last.status == DeploymentStatus::Successful => None,
             Some(last)
                 if last.job_version == self.job.version
-                    && !last.status_description.contains(ROLLBACK)
+                    && last.reason().reverted_to().is_none()
                     && seconds(last.modify_time) > self.muted_until =>
             {
                 let alert = self.alert(Event::DeploymentFailed, "failed to deploy", &cause(last));
@@ -154,7 +153,7 @@ impl<'a> Scan<'a, '_> {
     fn rollbacks(&self) -> Vec<(&'a Deployment, Alert)> {
         let is_new = |it: &&Deployment| {
             it.status == DeploymentStatus::Failed
-                && it.status_description.contains(ROLLBACK)
+                && it.reason().reverted_to().is_some()
                 && it.modify_time.0 > self.ledger.last_rollback_ns
                 && self.is_within(seconds(it.modify_time), WINDOW)
         };
@@ -273,9 +272,9 @@ fn is_failed(alloc: &Allocation) -> bool {
 }
 
 fn cause(deployment: &Deployment) -> String {
-    let cause = match deployment.status_description.as_str() {
-        text if text.contains("progress deadline") => "did not become healthy in time",
-        text if text.contains("unhealthy") => "had unhealthy allocations",
+    let cause = match deployment.reason().cause {
+        Some(DeploymentCause::ProgressDeadline) => "did not become healthy in time",
+        Some(DeploymentCause::Unhealthy) => "had unhealthy allocations",
         _ => "was marked as failed",
     };
     format!("Version {} {cause}.", deployment.job_version)

@@ -26,6 +26,7 @@ const SHORT_PASS: Duration = Duration::from_secs(1);
 const CHECK_BYTES: u64 = 8 << 20;
 /// Space that copies leave free for the tasks, unless it exceeds 5% of the file system.
 const RESERVE_BYTES: u64 = 512 << 20;
+const NO_SPACE: &str = "not enough disk space";
 const STACK_BYTES: usize = 8 << 20;
 
 /// A volume and its copy. Neither path has symlinks.
@@ -228,6 +229,11 @@ impl Work {
     }
 }
 
+/// Returns whether the failure of a copy comes from [`check_space`].
+pub fn is_out_of_space(failure: &str) -> bool {
+    failure.contains(NO_SPACE)
+}
+
 /// Fails if writing `needed` bytes in `dir` would leave too little space for the tasks.
 pub fn check_space(dir: &Path, needed: u64) -> io::Result<()> {
     let space = quota::space(dir)?;
@@ -236,7 +242,7 @@ pub fn check_space(dir: &Path, needed: u64) -> io::Result<()> {
         return Ok(());
     }
     let text = format!(
-        "not enough disk space for a local copy in {}: {} MiB are needed and {} MiB are free",
+        "{NO_SPACE} for a local copy in {}: {} MiB are needed and {} MiB are free",
         dir.display(),
         needed.div_ceil(1 << 20),
         space.available >> 20

@@ -17,6 +17,7 @@ use http_body_util::{BodyExt as _, Full, StreamBody};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
+use stead_model::reason::Refusal;
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -26,9 +27,6 @@ use tokio_tungstenite::tungstenite;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 
 use self::tls::TlsConfig;
-
-/// Nomad's error text for a cluster without a leader.
-const NO_LEADER: &str = "No cluster leader";
 
 /// Agent address, credentials and request defaults.
 #[derive(Clone, Default)]
@@ -207,7 +205,7 @@ impl Client {
         let Err(ClientError::Status { body: message, .. }) = &result else { return result };
         let path_query = path.split_once('?').map_or("", |(_, path_query)| path_query);
         let is_stale = path_query.contains("stale") || query.iter().any(|(key, _)| *key == "stale");
-        let is_leaderless = message.contains(NO_LEADER) && !is_stale;
+        let is_leaderless = Refusal::of(message) == Some(Refusal::NoLeader) && !is_stale;
         let Some(callback) = self.config.when_stale.filter(|_| is_leaderless) else {
             return result;
         };

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use http::Method;
 use serde_json::{Value, json};
+use stead_model::reason::Refusal;
 use stead_sys::clock;
 use stead_view::{Job, WriteResult};
 
@@ -119,7 +120,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
 /// Converts a submission error, using Nomad's wording for a `-check-index` mismatch.
 fn submit_failure(error: ClientError) -> Failure {
     if let ClientError::Status { body, .. } = &error
-        && let Some(start) = body.find("Enforcing job modify index")
+        && let Some(start) = body.find(Refusal::IndexConflict.text())
     {
         return Failure::new(format!("{}\nJob not updated", &body[start..]));
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::json;
+use stead_model::reason::Refusal;
 use stead_view::{GroupScaleStatus, Job, ScaleStatus};
 
 use super::no_change;
@@ -65,7 +66,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     });
     let result =
         job.put(&client, "/scale", &body, "Error scaling job").await.map_err(|failure| {
-            if !failure.text.contains("active deployment") {
+            if Refusal::of(&failure.text) != Some(Refusal::ActiveDeployment) {
                 return failure;
             }
             let list = no_change::command("deployments", &job);

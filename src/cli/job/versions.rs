@@ -4,6 +4,7 @@ use http::Method;
 use serde_json::{Value, json};
 use stead_api::diff::text::Color;
 use stead_api::diff::{self, JobDiff};
+use stead_model::reason::Refusal;
 use stead_view::{Job, JobVersions};
 
 use super::no_change::{self, command};
@@ -155,7 +156,8 @@ async fn revert_to(client: &Client, job: &JobRef, version: i64, monitor: Monitor
     let body = json!({ "JobID": job.id, "JobVersion": version });
     let result =
         job.put(client, "/revert", &body, "Error reverting job").await.map_err(|failure| {
-            if !failure.text.contains("current version") && !failure.text.contains("not found") {
+            let refusal = Refusal::of(&failure.text);
+            if !matches!(refusal, Some(Refusal::CurrentVersion | Refusal::NotFound)) {
                 return failure;
             }
             failure.hint(format!("{} lists the versions", command("history", job)))

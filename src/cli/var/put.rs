@@ -6,6 +6,7 @@ use bytes::Bytes;
 use http::Method;
 use stead_api::decode;
 use stead_api::variable::Variable;
+use stead_model::reason::Refusal;
 use stead_sys::text;
 
 use super::{route, show, write_failed};
@@ -173,7 +174,7 @@ fn file_value(path: &str) -> Result<String, Failure> {
 
 /// Explains a rejected path. The server's text is Nomad's, which does not state the rule.
 fn with_path_hint(failure: Failure) -> Failure {
-    if !failure.text.contains("invalid path") {
+    if Refusal::of(&failure.text) != Some(Refusal::InvalidPath) {
         return failure;
     }
     failure.hint(

@@ -1,6 +1,7 @@
 //! The `vault allow` command: writes a read policy for secrets, and grants it.
 
 use serde_json::{Value, json};
+use stead_model::reason::Refusal;
 use stead_model::vault::{SECRET_PREFIX, acl_name, clean_path, job_acl_name, read_policy};
 use stead_sys::error::ErrorKind;
 
@@ -37,7 +38,7 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
     let (client, route) = (connection.client(), format!("/v1/acl/policy/{name}"));
     let current: Value = match client.get_json(&route, &[]).await {
         Err(error) if error.kind() == ErrorKind::NotFound => Value::Null,
-        Err(error) if error.to_string().contains("ACL support disabled") => {
+        Err(error) if Refusal::of(&error.to_string()) == Some(Refusal::AclDisabled) => {
             output::line("ACLs are disabled, so every job with a `vault` block reads all secrets");
             return Ok(0);
         }

@@ -1,25 +1,28 @@
 //! Adds remedies to the servers' errors about volumes, whose texts are Nomad's.
 
+use stead_model::reason::Refusal;
+
 use crate::cli::exit::Failure;
 
-/// A part of an error and its remedy. The first match applies.
-const HINTS: [(&str, &str); 4] = [
+/// The remedy for each cause.
+const HINTS: [(Refusal, &str); 4] = [
     (
-        ": 0 nodes had existing volume",
+        Refusal::NoNodeForVolume,
         "check `plugin_id`, `node_pool` and the constraints; `stead node status -verbose` lists a \
          node's plugins as `plugins.host_volume.*`",
     ),
-    ("nodes had existing volume", "to update the existing volume, add `-id` with its name"),
-    ("no CSI plugin named", "run the plugin's job first; `stead plugin status` lists the plugins"),
+    (Refusal::VolumeNameTaken, "to update the existing volume, add `-id` with its name"),
+    (Refusal::UnknownPlugin, "run the plugin's job first; `stead plugin status` lists the plugins"),
     (
-        "in use by allocations",
+        Refusal::VolumeInUse,
         "`stead volume status` with the volume's name lists the allocations; stop their jobs first",
     ),
 ];
 
 /// Returns `failure` with a hint, if it has none and its cause is known.
 pub(super) fn explain(failure: Failure) -> Failure {
-    match HINTS.iter().find(|(cause, _)| failure.text.contains(cause)) {
+    let refusal = Refusal::of(&failure.text);
+    match HINTS.iter().find(|(cause, _)| Some(*cause) == refusal) {
         Some((_, hint)) if failure.hint.is_none() => failure.hint(*hint),
         Some(_) | None => failure,
     }

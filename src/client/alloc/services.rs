@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use stead_driver::{ExecEvent, ExecRequest, TaskHandle};
 use stead_model::consul::ServiceDetails;
+use stead_model::reason::EventReason;
 use stead_model::{AllocCheck, Allocation, CheckStatus, MonotonicTime, Registration, Task};
 use stead_sys::error;
 use tokio::sync::watch;
@@ -210,7 +211,8 @@ impl Services {
             match action {
                 Action::WakeAt(time) => requests.wake_at(time),
                 Action::Restart => {
-                    let reason = format!("healthcheck: check \"{}\" unhealthy", definition.name);
+                    let check = format!("check \"{}\" unhealthy", definition.name);
+                    let reason = EventReason::HealthCheck(&check).to_string();
                     requests.restarts.push((definition.task.clone(), reason));
                 }
                 // Only `Begin` and `Tick` produce this action.

@@ -13,6 +13,7 @@ use futures::stream::FuturesUnordered;
 use stead_driver::TaskHandle;
 use stead_image::Image;
 use stead_model::allocation::TaskPhase;
+use stead_model::reason::EventReason;
 use stead_model::{Allocation, MonotonicTime, Timestamp};
 use stead_sys::error;
 use stead_sys::tasks::{CancellationToken, TaskSet};
@@ -412,7 +413,7 @@ impl Runner {
 
     fn prepare(&mut self) {
         if self.row.state.started_at.is_never() {
-            self.emit(&TaskEventKind::Setup("Building Task Directory"));
+            self.emit(&TaskEventKind::Setup(EventReason::BUILDING_TASK_DIR));
         }
         self.preparing = CancellationToken::new();
         let cancelled = self.preparing.clone();

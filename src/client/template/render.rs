@@ -6,6 +6,7 @@ use std::io;
 use sha2::{Digest as _, Sha256};
 use stead_driver::TaskDirs;
 use stead_image::Digest;
+use stead_model::reason::EventReason;
 use stead_model::task::Template;
 use stead_model::{Allocation, Timestamp};
 use stead_sys::text::{self, EncodingError};
@@ -333,11 +334,12 @@ impl RenderPass {
             None | Some(0) => listed.join(", "),
             Some(more) => format!("{}, and {more} more", listed.join(", ")),
         };
-        Some(match &self.cause {
-            Some((name, cause)) if *name == names => format!("Missing: {name}: {cause}"),
-            Some((name, cause)) => format!("Missing: {names}; {name}: {cause}"),
-            None => format!("Missing: {names}"),
-        })
+        let missing = match &self.cause {
+            Some((name, cause)) if *name == names => format!("{name}: {cause}"),
+            Some((name, cause)) => format!("{names}; {name}: {cause}"),
+            None => names,
+        };
+        Some(EventReason::Missing(&missing).to_string())
     }
 }
 

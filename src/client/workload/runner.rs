@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use futures::future::OptionFuture;
 use stead_driver::Isolation;
+use stead_model::reason::EventReason;
 use stead_model::task::WorkloadIdentity;
 use stead_model::vault::Block;
 use stead_model::{Allocation, Task, Timestamp, Variable};
@@ -323,13 +324,14 @@ impl CredentialsHandle {
             let result = self.client.learn(query.clone(), after).await;
             let (index, result) = result.map_err(|error| refused(subject(), error))?;
             let WatchResult::Variable(found) = result else { return Err(unexpected(subject())) };
-            let message = match found {
-                None => format!("Missing: variable {}", secret.variable),
+            let missing = match found {
+                None => format!("variable {}", secret.variable),
                 Some(variable) => match secret::missing(task, secret, &variable.items) {
                     None => return Ok(variable),
-                    Some(key) => format!("Missing: item `{key}` of variable {}", secret.variable),
+                    Some(key) => format!("item `{key}` of variable {}", secret.variable),
                 },
             };
+            let message = EventReason::Missing(&missing).to_string();
             if message != last_message {
                 last_message.clone_from(&message);
                 notify(TaskEventKind::Source { source: "Secret", message });

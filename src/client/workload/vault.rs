@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use stead_model::allocation::TaskPhase;
+use stead_model::reason::EventReason;
 use stead_model::vault::{IDENTITY, Response, StoreReply, StoreRequest};
 use stead_model::{Items, Task};
 use stead_sys::error::{self, ErrorKind};
@@ -155,10 +156,12 @@ impl CredentialsHandle {
                     let items = block.items(&found);
                     match secret::missing_key(task, &block.name, &items) {
                         None => return Ok(items),
-                        Some(key) => format!("Missing: key `{key}` of {query}"),
+                        Some(key) => {
+                            EventReason::Missing(&format!("key `{key}` of {query}")).to_string()
+                        }
                     }
                 }
-                Ok(_) => format!("Missing: {query}"),
+                Ok(_) => EventReason::Missing(&query.to_string()).to_string(),
                 Err(error) if error.kind == ErrorKind::Invalid => {
                     return Err(refused(format!("secret `{}`", block.name), error));
                 }

@@ -12,6 +12,7 @@ use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use stead_gossip::swim::MAX_PACKET_BYTES;
 use stead_http::{Hop, Router};
+use stead_model::reason::UnknownRpc;
 use stead_sys::error::ErrorKind;
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
@@ -203,6 +204,6 @@ impl Federation {
 
 fn unknown(path: &str) -> RpcError {
     let path = stead_sys::text::excerpt(path);
-    let text = format!("unknown RPC `{path}`; this server may be older than the caller");
+    let text = format!("{}; this server may be older than the caller", UnknownRpc(&path));
     RpcError::new(ErrorKind::NotFound, text)
 }

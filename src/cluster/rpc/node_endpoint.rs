@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stead_client::bridge_subnet::Assignment;
 use stead_client::upstream::WatchQuery;
+use stead_model::reason::UnknownRpc;
 use stead_model::volume_call::ServerCall;
 use stead_model::{Allocation, Index, Node, NodeId};
 use stead_server::{AllocCursor, LeaderEpoch, NodeAllocs, NodeLease, Server, ServerError};
@@ -199,7 +200,7 @@ pub(in crate::cluster) async fn handle(
         "vault" => serve_vault(server, decode(body)?).await,
         ingress_rpc::CATALOG => read_ingress(server, body).await,
         "update" => update_allocs(server, decode(body)?).await,
-        _ => Err(RpcError::new(ErrorKind::NotFound, format!("unknown RPC `{method}`"))),
+        _ => Err(RpcError::new(ErrorKind::NotFound, UnknownRpc(method).to_string())),
     }
 }
 

@@ -12,6 +12,7 @@ use serde_json::Value;
 use stead_client::bridge_subnet::Assignment;
 use stead_client::upstream::{TaskIdentity, WatchQuery, WatchResult};
 use stead_client::{DesiredAllocs, Lease, Upstream, UpstreamError};
+use stead_model::reason::UnknownRpc;
 use stead_model::vault::{StoreReply, StoreRequest};
 use stead_model::volume_call::ServerCall;
 use stead_model::{Allocation, Index, Node, NodeId};
@@ -194,7 +195,7 @@ impl Upstream for RemoteUpstream {
     ) -> BoxFuture<'_, Result<(Index, stead_model::consul::Response), UpstreamError>> {
         let request = ConsulRequest { proof: self.credentials(node), request, after };
         let explain = |mut error: UpstreamError| {
-            if error.reason.contains("unknown RPC") {
+            if UnknownRpc::of(&error.reason).is_some() {
                 "this version has no built-in Consul catalog; hint: upgrade the servers"
                     .clone_into(&mut error.reason);
             }

@@ -11,6 +11,7 @@ use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use stead_http::{Hop, Router};
+use stead_model::reason::UnknownRpc;
 use stead_sys::backoff::Backoff;
 use stead_sys::error::{self, ErrorKind};
 use stead_sys::tasks::TaskSet;
@@ -150,7 +151,7 @@ impl ReverseDialer {
             }
             path => {
                 let reason =
-                    format!("unknown RPC `{path}`; this agent may be older than the server");
+                    format!("{}; this agent may be older than the server", UnknownRpc(path));
                 error_response(&RpcError::new(ErrorKind::NotFound, reason))
             }
         }

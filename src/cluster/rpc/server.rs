@@ -12,6 +12,7 @@ use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use rustls::server::Acceptor;
 use stead_http::{Hop, Router};
+use stead_model::reason::UnknownRpc;
 use stead_raft::RpcKind;
 use stead_server::Server;
 use stead_sys::clock;
@@ -381,7 +382,7 @@ impl RpcServer {
         }
         Err(RpcError::new(
             ErrorKind::NotFound,
-            format!("unknown RPC `{path}`; this server may be older than the caller"),
+            format!("{}; this server may be older than the caller", UnknownRpc(path)),
         ))
     }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
+use stead_model::reason::{Refusal, WarningKind};
 use stead_view::{JobPlan, WriteResult};
 
 use super::api::{Namespace, decode, failed_to};
@@ -12,11 +13,6 @@ use super::variables::{self, Stored, Write};
 use super::{Api, ApiError, Change, Error, Method, Request, groups, routes};
 use crate::convert::{Conversion, Domain, Options, variable_prefix};
 use crate::{Diagnostic, Loaded, Location, Project, convert};
-
-/// The API's text for a failed check-and-set of a job.
-const INDEX_CONFLICT: &str = "Enforcing job modify index";
-/// Part of every warning about a task that cannot work.
-const FATAL_WARNING: &str = "will not start";
 
 /// The changes that bring a project up. Nothing is changed until [`Plan::apply`].
 #[derive(Debug)]
@@ -146,7 +142,8 @@ fn writes(
 
 /// Fails if the servers would accept the job, but a service could not start.
 fn check_warnings(dry_run: &JobPlan, conversion: &Conversion) -> Result<(), Error> {
-    let lines = dry_run.warnings.lines().filter(|line| line.contains(FATAL_WARNING));
+    let lines =
+        dry_run.warnings.lines().filter(|line| WarningKind::of(line) == WarningKind::PreventsStart);
     let fatal: Vec<&str> = lines.map(|line| line.trim().trim_start_matches("* ")).collect();
     if fatal.is_empty() {
         return Ok(());
@@ -258,7 +255,7 @@ impl Plan {
         });
         let result = api.call(Method::Put, "/v1/jobs", &[], &body).await;
         result.and_then(decode).map_err(|error| {
-            let is_conflict = error.message.contains(INDEX_CONFLICT);
+            let is_conflict = Refusal::of(&error.message) == Some(Refusal::IndexConflict);
             let cause = if is_conflict { "another command changed it" } else { &error.message };
             ApiError { message: format!("failed to submit the job: {cause}"), ..error }
         })

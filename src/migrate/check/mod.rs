@@ -20,6 +20,7 @@ use serde::Serialize;
 use serde_json::Value;
 pub use setting::{Property, Setting};
 use stead_api::admission::{self, AdmissionContext, Warnings};
+use stead_model::reason::Refusal;
 use stead_model::vault::shell_word;
 use stead_model::{Job, Node, Task, TaskGroup, cni, csi};
 use stead_scheduler::constraint::{self, ConstraintCache};
@@ -306,7 +307,7 @@ fn condense(message: &str) -> String {
 }
 
 fn needs_real_vault(error: &str) -> bool {
-    error.contains("needs a real Vault")
+    Refusal::of(error) == Some(Refusal::NeedsVault)
 }
 
 fn template_errors(task: &Task) -> impl Iterator<Item = String> {

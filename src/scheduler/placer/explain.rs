@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use stead_model::reason::Exhaustion;
 use stead_model::usage::ExhaustedDimension;
 use stead_model::{AllocId, AllocMetric, Node};
 
@@ -23,10 +24,6 @@ pub(super) fn record_filtered(metrics: &mut AllocMetric, node: &Node, reason: &s
     }
     add(&mut metrics.constraint_filtered, reason);
 }
-
-/// Appended when the port's holder is already stopping. The CLI matches this text and keeps
-/// waiting, so it must not change.
-const HOLDER_STOPPING_SUFFIX: &str = ", which is ending";
 
 /// Records that the node is exhausted. A port conflict names the job that holds the port.
 pub(super) fn record_exhausted(
@@ -64,12 +61,11 @@ fn record_shortage(
     let holder = holder.and_then(|id| lookup.alloc(id));
     match holder {
         Some(alloc) => {
-            let (prefix, suffix) = if alloc.is_server_terminal() {
-                ("an allocation of ", HOLDER_STOPPING_SUFFIX)
+            let dimension = if alloc.is_server_terminal() {
+                Exhaustion::held_by_stopping(shortage, &alloc.job_id)
             } else {
-                ("", "")
+                Exhaustion::held(shortage, &alloc.job_id)
             };
-            let dimension = format!("{shortage} (held by {prefix}job `{}`{suffix})", alloc.job_id);
             add(&mut metrics.dimension_exhausted, &dimension);
         }
         None => add(&mut metrics.dimension_exhausted, shortage),

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use stead_model::deployment::DeploymentState;
+use stead_model::reason::DeploymentCause;
 use stead_model::{Deployment, DeploymentId, DeploymentStatus, Job, TaskGroup, Timestamp};
 
 use super::{AllocSet, Reconciler, status_update};
@@ -11,7 +12,7 @@ use super::{AllocSet, Reconciler, status_update};
 pub(crate) const STOPPED: &str = "Cancelled because job is stopped";
 pub(crate) const NEWER_JOB: &str = "Cancelled due to newer version of job";
 pub(super) const RUNNING: &str = "Deployment is running";
-pub(super) const NEEDS_PROMOTION: &str = "Deployment is running but requires manual promotion";
+pub(super) const NEEDS_PROMOTION: &str = DeploymentCause::ManualPromotion.text();
 pub(super) const AUTO_PROMOTION: &str = "Deployment is running pending automatic promotion";
 pub(crate) const SUCCESSFUL: &str = "Deployment completed successfully";
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use stead_model::plan::DeploymentStatusUpdate;
+use stead_model::reason::DeploymentCause;
 use stead_model::{
     AllocId, Deployment, DeploymentId, DeploymentStatus, EvalId, EvalTrigger, Evaluation, Index,
 };
@@ -65,7 +66,7 @@ impl Server {
         let (status, text) = match pause {
             true => (DeploymentStatus::Paused, "Deployment is paused"),
             false if deployment.requires_promotion() => {
-                (DeploymentStatus::Running, "Deployment is running but requires manual promotion")
+                (DeploymentStatus::Running, DeploymentCause::ManualPromotion.text())
             }
             false => (DeploymentStatus::Running, "Deployment is running"),
         };
@@ -83,7 +84,7 @@ impl Server {
         id: &DeploymentId,
     ) -> Result<DeploymentChanged, ServerError> {
         let deployment = self.active_deployment(id, "fail")?;
-        let text = "Deployment marked as failed";
+        let text = DeploymentCause::MarkedFailed.text();
         let reverts = deployment.task_groups.values().any(|group| group.auto_revert);
         let state = self.state();
         let versions: Vec<_> =

@@ -6,6 +6,7 @@ use serde_json::Value;
 use stead_model::allocation::DesiredTransition;
 use stead_model::job::JobSubmission;
 use stead_model::plan::PlanAnnotations;
+use stead_model::reason::Refusal;
 use stead_model::{
     AllocMetric, ClientStatus, EvalId, EvalTrigger, Evaluation, Index, Job, JobKey, Timestamp,
 };
@@ -271,12 +272,13 @@ impl Server {
         let state = self.state();
         let current = state.job(key).cloned().ok_or_else(ServerError::job_not_found)?;
         if version == current.version {
-            return Err(ServerError::Invalid("can't revert to current version".to_owned()));
+            return Err(ServerError::Invalid(Refusal::CurrentVersion.to_string()));
         }
         if let Some(enforced) = enforce.filter(|enforced| *enforced != current.version) {
             let text = format!(
-                "Current job has version {}; enforcing version {enforced}",
-                current.version
+                "Current job has version {}; {} {enforced}",
+                current.version,
+                Refusal::VersionConflict
             );
             return Err(ServerError::Conflict(text));
         }

@@ -2,6 +2,7 @@
 //! Pure: no I/O, clock or randomness.
 
 use stead_model::consul::{self, KV_PREFIX};
+use stead_model::reason::Refusal;
 use stead_model::vault::SECRET_PREFIX;
 use stead_model::{Items, Nanos, VariableKey};
 
@@ -30,7 +31,7 @@ pub fn check_path(key: &VariableKey) -> Result<(), String> {
     let is_allowed =
         |c: char| c.is_ascii_alphanumeric() || "-_~/".contains(c) || (c == '.' && allows_dots);
     if !(1..=MAX_PATH).contains(&path.len()) || !path.chars().all(is_allowed) {
-        return Err(format!("invalid path \"{path}\""));
+        return Err(format!("{} \"{path}\"", Refusal::InvalidPath));
     }
     let parts: Vec<&str> = path.split('/').collect();
     match parts.as_slice() {

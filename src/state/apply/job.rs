@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use stead_model::job::JobSubmission;
+use stead_model::reason::Refusal;
 use stead_model::{EvalId, Evaluation, Index, Job, JobKey, JobStatus};
 
 use super::transaction::Transaction;
@@ -28,7 +29,7 @@ pub(super) fn check_index(
             format!("job exists with conflicting job modify index: {current}")
         }
     };
-    Err(ApplyError::Conflict(format!("Enforcing job modify index {enforced}: {problem}")))
+    Err(ApplyError::Conflict(format!("{} {enforced}: {problem}", Refusal::IndexConflict)))
 }
 
 /// Rejects a second dispatch with the same idempotency token, so only one of two concurrent

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use stead_model::hash::HashSet;
 use stead_model::node::Eligibility;
+use stead_model::reason::Exhaustion;
 use stead_model::usage::Capacity;
 use stead_model::{
     AllocId, Allocation, ClientStatus, DesiredStatus, Job, JobKey, Node, NodeId, NodeStatus, Plan,
@@ -225,7 +226,7 @@ fn check_capacity(
         let holder = shortage.holder().and_then(|id| state.alloc(id));
         holder.map_or_else(
             || shortage.to_string(),
-            |alloc| format!("{shortage} (held by job `{}`)", alloc.job_id),
+            |alloc| Exhaustion::held(&shortage.to_string(), &alloc.job_id),
         )
     })
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
 use stead_model::group::ScalingPolicy;
+use stead_model::reason::Refusal;
 use stead_model::{Evaluation, Job, JobKey};
 
 use super::transaction::Transaction;
@@ -47,8 +48,7 @@ pub(super) fn scale(
                 ));
             }
             if deployment::is_active(tx, &existing) {
-                let text = "job scaling blocked due to active deployment";
-                return Err(ApplyError::Invalid(text.to_owned()));
+                return Err(ApplyError::Invalid(Refusal::ActiveDeployment.to_string()));
             }
             set_count(tx, &existing, scale.group, count)
         }

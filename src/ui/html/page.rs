@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use maud::{Markup, html};
+use stead_model::reason::Refusal;
 
 use super::{Icon, empty, format, link_button};
 use crate::context::Context;
@@ -152,7 +153,7 @@ impl Page {
             @if error.status.is_server_error() { p { "The page retries by itself." } }
             .buttons {
                 (link_button(Icon::OVERVIEW, "Go to the overview", "/ui/"))
-                @if error.message.contains("No cluster leader") {
+                @if error.refusal() == Some(Refusal::NoLeader) {
                     (link_button(Icon::SERVERS, "Check the servers", Section::SERVERS.url))
                 }
                 @if error.is_denied() {

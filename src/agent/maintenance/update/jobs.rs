@@ -99,7 +99,7 @@ pub(super) fn is_auto_reverted(state: &State, journal: &Journal, job: &Job) -> b
     let has_reverted = |it: &Arc<Deployment>| {
         (it.job_create_index, it.job_version) == (journal.create_index, journal.version)
             && it.status == DeploymentStatus::Failed
-            && it.status_description.contains(" - rolling back to job version")
+            && it.reason().reverted_to().is_some()
     };
     job.version == journal.version + 1 && state.deployments_by_job(&key).any(has_reverted)
 }

@@ -218,7 +218,7 @@ impl Run<'_> {
 }
 
 fn with_hint(reason: String) -> String {
-    if !reason.contains("not enough disk space") {
+    if !stead_backup::local::copier::is_out_of_space(&reason) {
         return reason;
     }
     format!(

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use stead_model::csi::{CreatedVolume, Expanded, NodeCall, Plugin, Secrets, Volume, volume_key};
+use stead_model::reason::Refusal;
 use stead_model::{AllocId, Index, NodeId};
 use stead_state::records::RECORD_TOPIC;
 use stead_state::{RowTable, State};
@@ -114,7 +115,7 @@ impl Server {
             return Err(ServerError::Invalid(text));
         }
         let plugin = self.state().csi_plugin(&volume.plugin_id).ok_or_else(|| {
-            let text = format!("no CSI plugin named: {} could be found", volume.plugin_id);
+            let text = format!("{}: {} could be found", Refusal::UnknownPlugin, volume.plugin_id);
             ServerError::NotFound(text)
         })?;
         match current {

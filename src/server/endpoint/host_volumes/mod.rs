@@ -15,6 +15,7 @@ use stead_model::Index;
 use stead_model::host_volume::{
     Deletion, HostVolume, NodeCall, Provisioned, TaskGroupClaim, VolumeState, VolumeUsage,
 };
+use stead_model::reason::Refusal;
 use stead_model::volume_call::CallError;
 use stead_state::host_volumes::record_key;
 
@@ -113,7 +114,8 @@ impl Server {
         let ids = users.iter().map(|alloc| alloc.id.as_str()).collect::<Vec<_>>().join(" ");
         if !ids.is_empty() {
             return Err(ServerError::Conflict(format!(
-                "volume {id} in use by allocations: [{ids}]"
+                "volume {id} {}: [{ids}]",
+                Refusal::VolumeInUse
             )));
         }
         drop(state);

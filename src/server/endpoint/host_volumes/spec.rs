@@ -9,6 +9,7 @@ use stead_model::host_volume::{
     ACCESS_MODES, BLOCK_DEVICE, Capability, FILE_SYSTEM, HostVolume, MAX_NAME_BYTES,
     MAX_VOLUMES_PER_NODE, MKDIR_PLUGIN, READER_ONLY, VolumeState, WRITER, plugin_attribute,
 };
+use stead_model::reason::Refusal;
 use stead_model::{Node, Timestamp, named_volume};
 use stead_scheduler::constraint::{self, ConstraintCache, DISTINCT_HOSTS, DISTINCT_PROPERTY};
 use stead_state::{RowTable, State};
@@ -234,8 +235,9 @@ fn select_node<'a>(state: &'a State, volume: &HostVolume) -> Result<&'a Arc<Node
     let best = feasible.into_iter().min_by_key(|(volumes, _)| *volumes);
     best.map(|(_, node)| node).ok_or_else(|| {
         format!(
-            "no node meets constraints: {taken} nodes had existing volume, 0 nodes filtered by \
-             node pool governance, {infeasible} nodes were infeasible"
+            "no node meets constraints: {taken} {}, 0 nodes filtered by \
+             node pool governance, {infeasible} nodes were infeasible",
+            Refusal::VolumeNameTaken
         )
     })
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use stead_model::acl::rules::VariableCapability;
+use stead_model::reason::Refusal;
 use stead_model::vault::{Location, Mount, Query, SECRET_PREFIX, clean_path};
 use stead_model::{Index, VariableKey};
 use stead_state::State;
@@ -50,8 +51,9 @@ impl Target {
             _ => format!("`{}` is not a KV mount", mount.path),
         };
         Err(ServerError::Invalid(format!(
-            "{query} needs a real Vault: {cause}, and the built-in store only reads KV secrets; \
-             hint: set `vault {{ address = \"https://…\" }}` in the agent configuration"
+            "{query} {}: {cause}, and the built-in store only reads KV secrets; \
+             hint: set `vault {{ address = \"https://…\" }}` in the agent configuration",
+            Refusal::NeedsVault
         )))
     }
 

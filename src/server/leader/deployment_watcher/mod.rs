@@ -22,6 +22,7 @@ use std::sync::Arc;
 
 use stead_model::deployment::DeploymentState;
 use stead_model::plan::DeploymentStatusUpdate;
+use stead_model::reason::{DeploymentCause, Rollback};
 use stead_model::{
     AllocId, Allocation, Deployment, DeploymentStatus, Index, Job, MonotonicTime, Timestamp,
     project,
@@ -231,8 +232,8 @@ fn may_be_replaced(alloc: &Allocation) -> bool {
 
 fn fail(view: &View<'_>, reason: FailureReason) -> Action {
     let text = match reason {
-        FailureReason::NoProgress => "Failed due to progress deadline",
-        FailureReason::Unhealthy => "Failed due to unhealthy allocations",
+        FailureReason::NoProgress => DeploymentCause::ProgressDeadline.text(),
+        FailureReason::Unhealthy => DeploymentCause::Unhealthy.text(),
     };
     let reverts = view.deployment.task_groups.iter().any(|(name, group)| {
         let is_fatal =
@@ -288,13 +289,9 @@ pub fn rollback(
         ..Job::clone(stable)
     };
     if reverted == **current {
-        let text = format!(
-            "{text} - not rolling back to stable job version {} as current job has same specification",
-            stable.version
-        );
-        return (text, None);
+        return (format!("{text}{}", Rollback::Skipped(stable.version)), None);
     }
-    (format!("{text} - rolling back to job version {}", stable.version), Some(reverted))
+    (format!("{text}{}", Rollback::Started(stable.version)), Some(reverted))
 }
 
 /// Whether all canaries are healthy and every group with canaries has `auto_promote`.

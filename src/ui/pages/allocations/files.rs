@@ -8,6 +8,7 @@ use axum::body::Bytes;
 use axum::http::request::Parts;
 use axum::response::Response;
 use maud::{Markup, html};
+use stead_model::reason::FileRefusal;
 use stead_sys::text::{escape_controls, unix_line_endings};
 use stead_view::FileInfo;
 
@@ -224,18 +225,19 @@ fn row(cx: &Context, alloc: &str, directory: &str, file: &FileInfo) -> Markup {
 
 fn failure(error: &UiError) -> Markup {
     let message = error.message.as_str();
-    let (icon, title, text) = if message.contains("secret file prohibited") {
+    let refusal = FileRefusal::of(message);
+    let (icon, title, text) = if refusal == Some(FileRefusal::Secret) {
         (Icon::LOCK, "This file is secret", "Only the task can read its secrets directory.")
     } else if error.is_denied() {
         let text = "Reading files needs the capability read-fs in this namespace.";
         (Icon::LOCK, "Your token does not allow this", text)
-    } else if message.contains("escapes the alloc directory") {
+    } else if refusal == Some(FileRefusal::Escapes) {
         (
             Icon::LOCK,
             "This symlink cannot be followed",
             "It leads out of the allocation's directory.",
         )
-    } else if message.ends_with("no such file or directory") {
+    } else if refusal == Some(FileRefusal::Missing) {
         (Icon::SEARCH, "There is no such file", "The task may have deleted it.")
     } else {
         (Icon::ALERT, "The files cannot be shown", message)

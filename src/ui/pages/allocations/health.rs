@@ -3,6 +3,7 @@
 //! Pure: no I/O, clock or randomness.
 
 use maud::{Markup, html};
+use stead_model::reason::EventReason;
 use stead_view::failures::missing_variable;
 use stead_view::{Allocation, TaskEvent, TaskState};
 
@@ -77,8 +78,8 @@ pub(super) fn failures(task: &TaskState) -> impl Iterator<Item = &TaskEvent> {
             .windows(2)
             .any(|pair| is_request(&pair[0]) && std::ptr::eq(&raw const pair[1], exit))
     };
-    let by_checks = (task.events.iter())
-        .filter(move |event| is_request(event) && event.display_message.starts_with("healthcheck"));
+    let by_checks =
+        (task.events.iter()).filter(move |event| is_request(event) && event.is_from_health_check());
     task.failures().filter(move |event| !is_requested(event)).chain(by_checks)
 }
 
@@ -124,7 +125,9 @@ pub(super) fn describe(event: &TaskEvent) -> String {
     let message = &event.display_message;
     match event.kind.as_str() {
         "Received" => "Assigned to the node".to_owned(),
-        "Task Setup" if message == "Building Task Directory" => "Preparing its files".to_owned(),
+        "Task Setup" if event.reason() == Some(EventReason::BuildingTaskDir) => {
+            "Preparing its files".to_owned()
+        }
         "Started" => "Started".to_owned(),
         "Restarting" => match restart_delay(event) {
             ..1_000_000_000 => "Restarting".to_owned(),

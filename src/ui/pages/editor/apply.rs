@@ -1,6 +1,7 @@
 //! Registers the job that was planned.
 
 use serde_json::json;
+use stead_model::reason::Refusal;
 use stead_view::WriteResult;
 
 use super::draft::{Draft, Rejection};
@@ -10,9 +11,6 @@ use crate::error::{Result, UiError};
 use crate::html::format;
 use crate::link;
 use crate::response::Outcome;
-
-/// The API's text for a failed check-and-set.
-const INDEX_CONFLICT: &str = "Enforcing job modify index";
 
 pub(super) async fn apply(cx: &Context) -> Result<Outcome> {
     let draft = Draft::from_form(cx);
@@ -37,7 +35,7 @@ async fn register(
     });
     let path = link::with_query("/v1/jobs", &[("namespace", &parsed.namespace)]);
     let result: WriteResult = cx.api.put(&path, &request).await.map_err(|error| {
-        if !error.message.contains(INDEX_CONFLICT) {
+        if error.refusal() != Some(Refusal::IndexConflict) {
             return draft.rejection(error);
         }
         let error =

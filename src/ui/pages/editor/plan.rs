@@ -4,6 +4,7 @@ use maud::{Markup, html};
 use serde_json::json;
 use stead_model::acl::{Capability, Permission};
 use stead_model::plan::DesiredUpdates;
+use stead_model::reason::WarningKind;
 use stead_view::JobPlan;
 
 use super::diagnostics;
@@ -42,7 +43,7 @@ async fn dry_run(cx: &Context, draft: &Draft) -> std::result::Result<Markup, Rej
     let (fatal, warnings): (Vec<_>, Vec<_>) =
         diagnostics::from_admission(&plan.warnings, &draft.source)
             .into_iter()
-            .partition(|warning| warning.message.contains("will not start"));
+            .partition(|warning| WarningKind::of(&warning.message) == WarningKind::PreventsStart);
     Ok(html! {
         (identity(cx, draft, &parsed, plan.job_modify_index))
         @if !fatal.is_empty() { (problems(Tone::Bad, "The job would be accepted, but not start", &fatal)) }

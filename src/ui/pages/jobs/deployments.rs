@@ -86,8 +86,8 @@ fn outcome(deployment: &Deployment) -> String {
         "successful" => "All allocations became healthy.",
         "paused" => "No further allocations are updated until you resume it.",
         "failed" => {
-            return match description.split_once(" - rolling back to job version ") {
-                Some((_, version)) => {
+            return match deployment.reason().reverted_to() {
+                Some(version) => {
                     format!("{} It was rolled back to version {version}.", failure_text(deployment))
                 }
                 None => failure_text(deployment),

@@ -3,6 +3,7 @@
 use axum::http::Method;
 use maud::{Markup, html};
 use serde_json::{Value, json};
+use stead_model::reason::Refusal;
 use stead_view::{Allocation, Job, Task, TaskGroup};
 
 use super::frame::{self, api_path};
@@ -144,11 +145,11 @@ pub(super) async fn scale(cx: &Context) -> Result<Outcome> {
         "JobModifyIndex": cx.form.number::<u64>("index")?,
     });
     cx.api.put::<Value>(&api_path(cx, "/scale"), &body).await.map_err(|error| {
-        if error.message.contains("active deployment") {
+        if error.refusal() == Some(Refusal::ActiveDeployment) {
             return UiError::invalid("A job cannot be scaled during a deployment.")
                 .hint("Wait for the deployment to end, or edit the count in the job.");
         }
-        if !error.message.contains("modify index") {
+        if error.refusal() != Some(Refusal::IndexConflict) {
             return error;
         }
         UiError::invalid("The job has changed since you opened this dialog.")

@@ -4,7 +4,8 @@
 
 use maud::{Markup, html};
 use stead_model::AllocMetric;
-use stead_view::placement::{self, CLAIMED_VOLUME, NAMED_VOLUME, STICKY_VOLUME};
+use stead_model::reason::{Exhausted, Exhaustion, Filter, FilterKind};
+use stead_view::placement;
 
 use crate::html::editor::with_code;
 use crate::html::{Tone, format, notice};
@@ -19,11 +20,20 @@ pub(crate) struct Reason {
     pub(crate) cause: String,
     /// Empty if no remedy is known.
     pub(crate) fix: String,
+    /// Set if the only reason is a port that a job holds.
+    pub(crate) held_port: Option<HeldPort>,
+}
+
+/// A static port, and the job whose running allocation holds it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct HeldPort {
+    pub(crate) port: String,
+    pub(crate) job: String,
 }
 
 impl Reason {
     fn new(cause: impl Into<String>, fix: impl Into<String>) -> Self {
-        Self { cause: cause.into(), fix: fix.into() }
+        Self { cause: cause.into(), fix: fix.into(), held_port: None }
     }
 }
 
@@ -50,9 +60,10 @@ pub(crate) fn reasons(metric: &AllocMetric) -> Vec<Reason> {
     let shortages = metric.dimension_exhausted.iter().map(|(key, n)| (exhausted(key, metric), n));
     let mismatches = metric.constraint_filtered.iter().map(|(key, n)| (filtered(key), n));
     let has_several = metric.dimension_exhausted.len() + metric.constraint_filtered.len() > 1;
-    let sentence = |(Reason { cause, fix }, nodes): (Reason, &i64)| {
+    let sentence = |(Reason { cause, fix, held_port }, nodes): (Reason, &i64)| {
         let nodes = format!(" ({})", format::count(nodes, "node"));
-        Reason::new(format!("{cause}{}.", if has_several { &nodes } else { "" }), fix)
+        let cause = format!("{cause}{}.", if has_several { &nodes } else { "" });
+        Reason { cause, fix, held_port: held_port.filter(|_| !has_several) }
     };
     let mut all: Vec<_> = shortages.chain(mismatches).take(MAX_REASONS).map(sentence).collect();
     if all.is_empty() {
@@ -97,64 +108,72 @@ fn exhausted(dimension: &str, metric: &AllocMetric) -> Reason {
 
 /// Explains a port, an address or a device that is in use.
 fn occupied(dimension: &str) -> Reason {
-    let (subject, holder) = dimension.split_once(" (held by ").unwrap_or((dimension, ""));
-    let holder = holder.strip_suffix(')').unwrap_or(holder);
-    let port = subject.strip_prefix("network: reserved port collision ");
-    let (subject, fix) = match (port, subject.strip_prefix("devices: ")) {
-        (Some(port), _) => (
-            format!("Port {}", port.rsplit('=').next().unwrap_or(port)),
-            if holder.is_empty() {
+    let exhaustion = Exhaustion::of(dimension);
+    let Exhaustion { resource, holder, is_ending, .. } = exhaustion;
+    let (subject, fix) = match resource {
+        Exhausted::Port(port) => (
+            format!("Port {port}"),
+            if holder.is_none() {
                 "A `static` port allows one allocation per node. Lower the count, choose another \
                  port, or use a dynamic port."
             } else {
                 "Choose another `static` port, use a dynamic port, or stop the job that has it."
             },
         ),
-        (None, Some(device)) if !holder.is_empty() => {
+        Exhausted::Device(device) if holder.is_some() => {
             (format!("Device `{device}`"), "Stop the job that has it, or request fewer devices.")
         }
-        (None, Some(device)) => {
+        Exhausted::Device(device) => {
             let cause = format!("No healthy device `{device}` is free");
             return Reason::new(cause, "The node's page lists its devices.");
         }
-        (None, None) => return Reason::new(format!("The node has no capacity: {dimension}"), ""),
+        _ => return Reason::new(format!("The node has no capacity: {dimension}"), ""),
     };
-    if holder.ends_with(", which is ending") {
+    if holder.is_some() && is_ending {
         let cause = format!("{subject} is still held by an allocation that is stopping");
         return Reason::new(cause, "The job starts by itself when it is free.");
     }
-    let holder = if holder.is_empty() { String::new() } else { format!(" by {holder}") };
-    Reason::new(format!("{subject} is already taken{holder}"), fix)
+    let held_port = match (resource, exhaustion.holding_job()) {
+        (Exhausted::Port(port), Some(job)) => {
+            Some(HeldPort { port: port.to_owned(), job: job.to_owned() })
+        }
+        _ => None,
+    };
+    let holder = holder.map(|holder| format!(" by {holder}")).unwrap_or_default();
+    Reason { held_port, ..Reason::new(format!("{subject} is already taken{holder}"), fix) }
 }
 
 /// Explains a key of `ConstraintFiltered`.
 fn filtered(reason: &str) -> Reason {
-    let (kind, detail) = reason.split_once(": ").unwrap_or((reason, ""));
+    let Filter { kind, label, detail, .. } = Filter::of(reason);
+    let detail = detail.unwrap_or_default();
     let (cause, fix) = match kind {
-        "missing drivers" => (format!("The driver `{detail}` is not available"), ""),
-        "missing compatible host volumes" => {
+        FilterKind::MissingDriver => (format!("The driver `{detail}` is not available"), ""),
+        FilterKind::MissingHostVolume => {
             (format!("The host volume `{detail}` is not available"), "")
         }
-        "missing devices" => (
+        FilterKind::MissingDevice => (
             format!("No device matches `{detail}`"),
             "Compare the `device` block with the devices on the node's page.",
         ),
-        "missing network" => (
+        FilterKind::MissingNetwork => (
             format!("The network mode `{detail}` is not available"),
             "Configure the network on a node, or change `mode` in the job.",
         ),
-        "node unavailable" => (format!("The node is {detail}"), ""),
-        "wrong datacenter" | "wrong node pool" => (format!("The {detail}"), ""),
-        "distinct_hosts" | "distinct_property" => (
-            format!("The constraint `{kind}` allows no further allocation"),
+        FilterKind::NodeUnavailable => (format!("The node is {detail}"), ""),
+        FilterKind::WrongDatacenter | FilterKind::WrongNodePool => (format!("The {detail}"), ""),
+        FilterKind::Distinct => (
+            format!("The constraint `{label}` allows no further allocation"),
             "Lower the count, remove the constraint, or add a node.",
         ),
-        CLAIMED_VOLUME | NAMED_VOLUME | STICKY_VOLUME => (format!("The {reason}"), ""),
-        _ if kind.starts_with("missing host network") => (
+        FilterKind::ClaimedVolume | FilterKind::NamedVolume | FilterKind::StickyVolume => {
+            (format!("The {reason}"), "")
+        }
+        FilterKind::MissingHostNetwork => (
             format::capitalize(reason),
             "Add a `host_network` block to a node's configuration, or change it in the job.",
         ),
-        _ if ["missing ", "CSI ", "did not meet"].iter().any(|it| kind.starts_with(it)) => {
+        FilterKind::MissingOther | FilterKind::Csi | FilterKind::Topology => {
             (format::capitalize(reason), "")
         }
         _ => (

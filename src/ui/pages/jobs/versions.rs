@@ -3,6 +3,7 @@
 use axum::http::Method;
 use maud::{Markup, html};
 use serde_json::{Value, json};
+use stead_model::reason::Refusal;
 use stead_view::{Job, JobVersions, WriteResult};
 
 use super::actions::quoted;
@@ -131,7 +132,7 @@ pub(super) async fn revert(cx: &Context) -> Result<Outcome> {
     let body = json!({ "JobVersion": version, "EnforcePriorVersion": current });
     let result =
         cx.api.put::<WriteResult>(&api_path(cx, "/revert"), &body).await.map_err(|error| {
-            if !error.message.contains("enforcing version") {
+            if error.refusal() != Some(Refusal::VersionConflict) {
                 return error;
             }
             UiError::invalid("The job has changed in the meantime, and was not reverted.")

@@ -6,6 +6,7 @@ use axum::http::Method;
 use maud::{Markup, html};
 use serde_json::Value;
 use stead_model::exposure::is_private;
+use stead_model::reason::Refusal;
 use stead_view::{AgentSelf, JoinToken, Node};
 
 use super::{api_path, state_badge};
@@ -130,7 +131,7 @@ pub(super) async fn create_token(cx: &Context) -> Result<Outcome> {
     let role = cx.form.required("role")?;
     let path = link::with_query(TOKEN_PATH, &[("role", role)]);
     let token: JoinToken = cx.api.put(&path, &Value::Null).await.map_err(|error| {
-        if error.message.starts_with("RPC is not enabled") {
+        if error.refusal() == Some(Refusal::RpcDisabled) {
             return UiError::invalid("The server does not accept other hosts yet.")
                 .hint("Complete step 1 first.");
         }

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use stead_api::variable::Variable;
 use stead_model::acl::Acl;
 use stead_model::acl::rules::VariableCapability;
+use stead_model::reason::Refusal;
 
 use super::detail::{self, MAX_ITEMS};
 use super::{api_path, hide_conflict, items};
@@ -146,7 +147,8 @@ pub(super) async fn save(cx: &Context) -> Result<Outcome> {
         .await;
     written.map_err(|error| {
         let message = error.message.trim_start_matches("RPC Error:: 400,");
-        let hint = message.contains("invalid path").then(|| PATH_RULE.to_owned()).or(error.hint);
+        let is_invalid = error.refusal() == Some(Refusal::InvalidPath);
+        let hint = is_invalid.then(|| PATH_RULE.to_owned()).or(error.hint);
         let error = UiError { message: format::capitalize(message), hint, status: error.status };
         hide_conflict(error, if index == 0 { EXISTS } else { CHANGED })
     })?;

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use stead_api::size;
 use stead_model::acl::{Capability, Permission};
 use stead_model::host_volume::{self, ACCESS_MODES, MKDIR_PLUGIN, NAMED_PLUGIN};
+use stead_model::reason::Refusal;
 use stead_view::NodeStub;
 
 use super::host_url;
@@ -94,9 +95,7 @@ pub(super) async fn create(cx: &Context) -> Result<Outcome> {
     let path = link::with_query("/v1/volume/host/create", &[("namespace", namespace)]);
     let body = json!({ "Volume": specification(&cx.form)? });
     let created: Value = cx.api.put(&path, &body).await.map_err(|error| {
-        let is_taken = error.message.contains("nodes had existing volume")
-            && !error.message.contains(": 0 nodes had");
-        if is_taken {
+        if error.refusal() == Some(Refusal::VolumeNameTaken) {
             error.hint("A node can have each name only once. Choose another name.")
         } else {
             error

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use stead_http::node_api::NodeApiResult;
 use stead_model::host_volume::plugin_attribute;
 use stead_model::node::Eligibility;
+use stead_model::reason::Filter;
 use stead_model::volume_claim::VolumeLocality;
 use stead_model::{AllocMetric, Allocation, ClientStatus, Node, project};
 use stead_state::{Operation, State};
@@ -279,7 +280,7 @@ pub(in crate::agent::maintenance::moves) fn check_placement(
 /// Returns the causes of a placement failure, without those that only exclude the other nodes.
 fn reasons(metric: &AllocMetric) -> String {
     let filtered =
-        metric.constraint_filtered.keys().filter(|it| !it.contains("is on another node"));
+        metric.constraint_filtered.keys().filter(|it| !Filter::of(it).is_data_elsewhere());
     let exhausted =
         metric.dimension_exhausted.keys().map(|dimension| format!("{dimension} exhausted"));
     filtered.cloned().chain(exhausted).collect::<Vec<_>>().join(", ")

@@ -2,6 +2,7 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+use stead_model::reason::EventReason;
 use stead_view::failures::{image_error, missing_variable};
 use stead_view::{JobReport, Suspect, TaskEvent, TaskState};
 
@@ -128,7 +129,7 @@ fn incidents(task: &TaskState, is_batch: bool) -> Vec<usize> {
             matches!(kind(position.wrapping_sub(1)), "Restart Signaled" | "Killing");
         match event.kind.as_str() {
             "Alloc Unhealthy" => false,
-            "Restart Signaled" => event.display_message.starts_with("healthcheck"),
+            "Restart Signaled" => event.is_from_health_check(),
             "Terminated" if was_requested => false,
             // A service that exits is restarted even if its exit code is 0.
             "Terminated" if event.exit_code == 0 => {
@@ -221,7 +222,7 @@ fn start_failure(job: &JobReport, suspect: &Suspect, task: &str, event: &TaskEve
         let create = Remedy::link(Icon::KEY, "Create it", url);
         return Problem::new(Tone::Warning, "Waiting", "waits for a variable", text).remedy(create);
     }
-    if let Some(missing) = event.display_message.strip_prefix("Missing: ") {
+    if let Some(EventReason::Missing(missing)) = event.reason() {
         let text = format!("A template of task `{name}` waits for `{missing}`.");
         let problem = Problem::new(Tone::Warning, "Waiting", "waits for a template", text);
         return problem.remedy(events(suspect));

@@ -9,6 +9,7 @@ mod tests;
 use std::cmp::Reverse;
 
 use maud::Markup;
+use stead_model::reason::DeploymentCause;
 use stead_view::{Deployment, JobReport};
 
 use super::placement;
@@ -175,12 +176,11 @@ fn unplaced(job: &JobReport) -> impl Iterator<Item = Problem> {
 
 /// Returns the cause and the fix, which differs if the job itself holds the port that it needs.
 fn placement_text(job: &JobReport, reason: &placement::Reason) -> String {
-    let own = format!(" is already taken by job `{}`.", job.id);
     // The cause names no namespace, so the holder of an idle job's port is its namesake.
     let is_running = job.count("running") > 0;
-    match reason.cause.strip_suffix(&own).filter(|it| is_running && it.starts_with("Port ")) {
-        Some(port) => format!(
-            "{port} is taken by another allocation of this job. A `static` port allows one \
+    match reason.held_port.as_ref().filter(|it| is_running && it.job == job.id) {
+        Some(placement::HeldPort { port, .. }) => format!(
+            "Port {port} is taken by another allocation of this job. A `static` port allows one \
              allocation per node: lower the count, use a dynamic port, or add a node."
         ),
         None => format!("{} {}", reason.cause, reason.fix),
@@ -238,12 +238,11 @@ fn of_deployment(job: &JobReport, deployment: &Deployment, now: i64) -> Option<P
 
 /// Returns the reason for a failed deployment as a sentence.
 pub(crate) fn failure_text(deployment: &Deployment) -> String {
-    let description = &deployment.status_description;
-    match description.split(" - ").next().unwrap_or_default() {
-        "Failed due to progress deadline" => "It did not become healthy in time.".to_owned(),
-        "Failed due to unhealthy allocations" => "Its allocations were unhealthy.".to_owned(),
-        "Deployment marked as failed" => "The deployment was marked as failed.".to_owned(),
-        _ => format!("{description}."),
+    match deployment.reason().cause {
+        Some(DeploymentCause::ProgressDeadline) => "It did not become healthy in time.".to_owned(),
+        Some(DeploymentCause::Unhealthy) => "Its allocations were unhealthy.".to_owned(),
+        Some(DeploymentCause::MarkedFailed) => "The deployment was marked as failed.".to_owned(),
+        _ => format!("{}.", deployment.status_description),
     }
 }
 

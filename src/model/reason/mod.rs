@@ -1,0 +1,15 @@
+//! Typed reasons for the messages that the API offers only as text.
+//!
+//! Nomad's API, and stead's peers of earlier releases, report many causes as a sentence without a
+//! code. Each type here owns such texts: the producer formats them with it, and the consumer parses
+//! them with it and decides on the result. The texts are part of the API and must not change.
+
+mod deployment;
+mod event;
+mod placement;
+mod refusal;
+
+pub use deployment::{DeploymentCause, DeploymentReason, Rollback};
+pub use event::{EventReason, WarningKind};
+pub use placement::{Exhausted, Exhaustion, Filter, FilterKind};
+pub use refusal::{FileRefusal, Refusal, UnknownRpc};

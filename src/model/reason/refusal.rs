@@ -1,0 +1,172 @@
+//! The causes of failed requests that callers distinguish.
+
+use std::fmt;
+
+/// The cause of a failed API request. It displays as the phrase that identifies it in an error.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Refusal {
+    /// The servers have no leader.
+    NoLeader,
+    /// The request needs ACLs.
+    AclDisabled,
+    /// The request needs a connection between agents.
+    RpcDisabled,
+    /// The job's modify index is not the expected one.
+    IndexConflict,
+    /// The job's version is not the expected one.
+    VersionConflict,
+    /// The target of a revert is the current version.
+    CurrentVersion,
+    /// A job cannot be scaled during its deployment.
+    ActiveDeployment,
+    /// The path of a variable is malformed.
+    InvalidPath,
+    /// The built-in secret store cannot serve the query.
+    NeedsVault,
+    /// No node is feasible for a host volume, and no node has one of its name.
+    NoNodeForVolume,
+    /// No node is feasible for a host volume, and some have one of its name.
+    VolumeNameTaken,
+    /// The CSI plugin of a volume is not registered.
+    UnknownPlugin,
+    /// Allocations use the volume.
+    VolumeInUse,
+    /// An object does not exist.
+    NotFound,
+}
+
+impl Refusal {
+    const SPECIFIC: [Self; 13] = [
+        Self::NoLeader,
+        Self::AclDisabled,
+        Self::RpcDisabled,
+        Self::IndexConflict,
+        Self::VersionConflict,
+        Self::CurrentVersion,
+        Self::ActiveDeployment,
+        Self::InvalidPath,
+        Self::NeedsVault,
+        Self::NoNodeForVolume,
+        Self::VolumeNameTaken,
+        Self::UnknownPlugin,
+        Self::VolumeInUse,
+    ];
+
+    /// Returns the identifying phrase.
+    pub const fn text(self) -> &'static str {
+        match self {
+            Self::NoLeader => "No cluster leader",
+            Self::AclDisabled => "ACL support disabled",
+            Self::RpcDisabled => "RPC is not enabled",
+            Self::IndexConflict => "Enforcing job modify index",
+            Self::VersionConflict => "enforcing version",
+            Self::CurrentVersion => "can't revert to current version",
+            Self::ActiveDeployment => "job scaling blocked due to active deployment",
+            Self::InvalidPath => "invalid path",
+            Self::NeedsVault => "needs a real Vault",
+            Self::NoNodeForVolume => ": 0 nodes had existing volume",
+            Self::VolumeNameTaken => "nodes had existing volume",
+            Self::UnknownPlugin => "no CSI plugin named",
+            Self::VolumeInUse => "in use by allocations",
+            Self::NotFound => "not found",
+        }
+    }
+
+    /// Classifies the text of an error, which may have a prefix. The earliest phrase counts, because
+    /// the rest may quote the user's input.
+    pub fn of(message: &str) -> Option<Self> {
+        let found = Self::SPECIFIC.iter().filter_map(|it| Some((message.find(it.text())?, *it)));
+        let earliest = found.min_by_key(|(position, _)| *position).map(|(_, refusal)| refusal);
+        earliest.or_else(|| message.contains(Self::NotFound.text()).then_some(Self::NotFound))
+    }
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.text())
+    }
+}
+
+/// The cause of a failed request for a file of an allocation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum FileRefusal {
+    /// The file is in a task's secrets directory.
+    Secret,
+    /// The path leads out of the allocation's directory.
+    Escapes,
+    /// The file does not exist.
+    Missing,
+}
+
+impl FileRefusal {
+    /// Returns the identifying phrase.
+    pub const fn text(self) -> &'static str {
+        match self {
+            Self::Secret => "Reading secret file prohibited",
+            Self::Escapes => "Path escapes the alloc directory",
+            Self::Missing => "no such file or directory",
+        }
+    }
+
+    /// Classifies the text of an error.
+    pub fn of(message: &str) -> Option<Self> {
+        let found =
+            [Self::Secret, Self::Escapes].into_iter().find(|it| message.contains(it.text()));
+        found.or_else(|| message.ends_with(Self::Missing.text()).then_some(Self::Missing))
+    }
+}
+
+/// The error of an agent that lacks an RPC, usually because it runs an earlier release.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct UnknownRpc<'a>(pub &'a str);
+
+impl<'a> UnknownRpc<'a> {
+    const PREFIX: &'static str = "unknown RPC `";
+
+    /// Finds this error in the text of an error, which other agents may have relayed.
+    pub fn of(message: &'a str) -> Option<Self> {
+        let (_, rest) = message.split_once(Self::PREFIX)?;
+        rest.split('`').next().map(Self)
+    }
+}
+
+impl fmt::Display for UnknownRpc<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}`", Self::PREFIX, self.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn released_texts_are_recognized() {
+        for (message, expected) in [
+            ("rpc error: No cluster leader: 1 of 3 voters", Some(Refusal::NoLeader)),
+            ("Enforcing job modify index 7: job does not exist", Some(Refusal::IndexConflict)),
+            ("Current job has version 3; enforcing version 2", Some(Refusal::VersionConflict)),
+            ("invalid path \"No cluster leader\"", Some(Refusal::InvalidPath)),
+            ("constraints: 0 nodes had existing volume", Some(Refusal::NoNodeForVolume)),
+            ("constraints: 10 nodes had existing volume", Some(Refusal::VolumeNameTaken)),
+            ("job not found", Some(Refusal::NotFound)),
+            ("Permission denied", None),
+        ] {
+            assert_eq!(Refusal::of(message), expected, "{message}");
+        }
+        for refusal in Refusal::SPECIFIC {
+            assert_eq!(Refusal::of(&format!("Error: {refusal}.")), Some(refusal));
+        }
+        let secret = "Reading secret file prohibited: no such file or directory";
+        assert_eq!(FileRefusal::of(secret), Some(FileRefusal::Secret));
+    }
+
+    #[test]
+    fn a_relayed_unknown_rpc_is_recognized() {
+        assert_eq!(UnknownRpc("a/b").to_string(), "unknown RPC `a/b`");
+        assert_eq!(UnknownRpc::of("leader: unknown RPC `a/b`; older"), Some(UnknownRpc("a/b")));
+        assert_eq!(UnknownRpc::of("unknown node"), None);
+    }
+}
