@@ -10,6 +10,7 @@ use stead_model::AllocMetric;
 use stead_model::reason::{Filter, FilterKind};
 use stead_view::failures::{image_error, missing_variable};
 use stead_view::placement::hint;
+use stead_view::status::CheckStatus;
 use stead_view::{Allocation, CheckResults, TaskEvent};
 
 use super::format;
@@ -75,7 +76,7 @@ impl FailureReporter {
         verbose: bool,
     ) -> Vec<String> {
         let mut lines = Vec::new();
-        for check in checks.values().filter(|check| check.status == "failure") {
+        for check in checks.values().filter(|check| check.status() == CheckStatus::Failure) {
             let (name, service) = (&check.check, &check.service);
             if self.reported.insert([id.to_owned(), service.clone(), name.clone()]) {
                 // An unnamed check has a generated name, which only repeats the service name.

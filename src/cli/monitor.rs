@@ -8,6 +8,7 @@ use std::time::Duration;
 use stead_model::AllocMetric;
 use stead_model::reason::{DeploymentCause, Exhaustion};
 use stead_sys::clock;
+use stead_view::status::{DeploymentStatus, EvalStatus};
 use stead_view::{Allocation, Deployment, Evaluation, WriteResult};
 
 use super::alloc::checks;
@@ -81,7 +82,7 @@ pub(super) async fn evaluation(client: &Client, id: &str, verbose: bool) -> Outc
             }
             code = 2;
         }
-        if eval.status != "failed" || eval.next_eval.is_empty() {
+        if eval.status() != EvalStatus::Failed || eval.next_eval.is_empty() {
             if eval.deployment_id.is_empty() || code != 0 {
                 return Ok(code);
             }
@@ -128,7 +129,8 @@ async fn watch_evaluation(client: &Client, id: &str, verbose: bool) -> Result<Ev
             step(&format!("Evaluation status changed: \"{status}\" -> \"{}\"", eval.status));
             status.clone_from(&eval.status);
         }
-        if matches!(status.as_str(), "complete" | "failed" | "canceled") {
+        if matches!(eval.status(), EvalStatus::Complete | EvalStatus::Failed | EvalStatus::Canceled)
+        {
             return Ok(eval);
         }
     }
@@ -140,11 +142,11 @@ fn report_result(eval: &Evaluation, verbose: bool) -> bool {
     let finished = format!("==> {}: Evaluation \"{id}\" finished with status \"{status}\"", now());
     if eval.failed_tg_allocs.is_empty() {
         output::line(finished);
-        if status == "failed" {
+        if eval.status() == EvalStatus::Failed {
             let hint = if eval.is_set_aside() { SET_ASIDE_HINT } else { "run the command again" };
             output::note(format!("{}\nhint: {hint}", eval.status_description));
         }
-        return status != "failed";
+        return eval.status() != EvalStatus::Failed;
     }
     output::line(format!("{finished} but failed to place all allocations:"));
     for (group, metric) in &eval.failed_tg_allocs {
@@ -195,7 +197,7 @@ async fn report_allocations(
 /// Returns 0 if `id` was successful.
 pub(super) async fn deployment(client: &Client, id: &str, verbose: bool) -> Outcome {
     let finished = watch_deployment(client, id, verbose).await?;
-    if finished.status == "successful" {
+    if finished.status() == DeploymentStatus::Successful {
         return Ok(0);
     }
     if finished.reason().rollback.is_some()
@@ -233,7 +235,7 @@ fn is_awaited(alloc: &Allocation) -> bool {
 /// Returns the command to continue with, if the deployment waits only for a manual promotion.
 fn promotion_hint(current: &Deployment) -> Option<String> {
     let mut groups = current.task_groups.values();
-    let is_waiting = current.status == "running"
+    let is_waiting = current.status() == DeploymentStatus::Running
         && current.reason().cause == Some(DeploymentCause::ManualPromotion)
         && groups.all(|group| group.healthy_allocs >= group.desired_canaries);
     is_waiting.then(|| {
@@ -283,9 +285,9 @@ async fn watch_deployment(client: &Client, id: &str, verbose: bool) -> Result<De
             output::note(hint);
             has_hinted = true;
         }
-        match current.status.as_str() {
-            "successful" => return Ok(current),
-            "failed" | "cancelled" | "blocked" => {
+        match current.status() {
+            DeploymentStatus::Successful => return Ok(current),
+            DeploymentStatus::Failed | DeploymentStatus::Cancelled | DeploymentStatus::Blocked => {
                 reporter.hint().into_iter().for_each(output::note);
                 return Ok(current);
             }

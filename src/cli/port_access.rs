@@ -6,6 +6,7 @@ use serde_json::Value;
 use stead_ingress::settings::{has_ingress_tag, has_traefik_tag};
 use stead_model::exposure::Reach;
 use stead_model::{Job, Port, TaskGroup, glob};
+use stead_view::status::NodeStatus;
 use stead_view::{Allocation, IngressStatus, Node, NodeStub, maps_ports, published_ports};
 
 use super::client::{Client, escape};
@@ -112,7 +113,7 @@ async fn candidate_nodes(client: &Client, job: &Job) -> Option<Vec<Node>> {
     let mut stubs: Vec<NodeStub> = try_get(client, "/v1/nodes", &[]).await?;
     stubs.retain(|node| {
         let datacenters = &job.datacenters;
-        node.status == "ready"
+        node.status() == NodeStatus::Ready
             && (matches!(job.node_pool.as_str(), "" | "all") || job.node_pool == node.node_pool)
             && (datacenters.is_empty()
                 || datacenters.iter().any(|pattern| glob::matches(pattern, &node.datacenter)))

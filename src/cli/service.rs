@@ -6,6 +6,7 @@ use std::time::Duration;
 use http::Method;
 use serde_json::Value;
 use stead_model::service::ServiceRegistration;
+use stead_view::status::CheckStatus;
 use stead_view::{CheckResult, NamespaceServices};
 
 use super::alloc::checks;
@@ -180,8 +181,9 @@ async fn unhealthy<'a>(
         instances.iter().map(|instance| instance.alloc_id.as_str()).collect();
     let check = async |alloc: &'a str| {
         let checks = checks::fetch_within(client, alloc, CHECKS_TIMEOUT).await;
-        let is_unhealthy =
-            |check: &CheckResult| check.service == service && check.status != "success";
+        let is_unhealthy = |check: &CheckResult| {
+            check.service == service && check.status() != CheckStatus::Success
+        };
         checks.values().any(is_unhealthy).then_some(alloc)
     };
     futures::future::join_all(allocs.into_iter().map(check)).await.into_iter().flatten().collect()

@@ -7,6 +7,7 @@ use stead_model::reason::EventReason;
 use stead_model::{AllocMetric, AllocatedResources};
 
 use super::Job;
+use crate::status::{ClientStatus, DesiredStatus, TaskStatus};
 
 /// An allocation, either in full or as a list stub.
 #[derive(Debug, Default, Deserialize)]
@@ -57,12 +58,15 @@ impl Allocation {
 
     /// Whether the allocation should run, and has not exited.
     pub fn is_active(&self) -> bool {
-        self.desired_status == "run" && !self.has_exited()
+        self.desired_status() == DesiredStatus::Run && !self.has_exited()
     }
 
     /// Whether the status that the node reported is final.
     pub fn has_exited(&self) -> bool {
-        matches!(self.client_status.as_str(), "complete" | "failed" | "lost")
+        matches!(
+            self.client_status(),
+            ClientStatus::Complete | ClientStatus::Failed | ClientStatus::Lost
+        )
     }
 
     /// Returns the name without the job: `group[index]`.
@@ -72,15 +76,16 @@ impl Allocation {
     }
 
     pub fn is_running(&self) -> bool {
-        self.client_status == "running"
+        self.client_status() == ClientStatus::Running
     }
 
     /// Whether the allocation belongs to `group`, and its task `task` is running.
     pub fn runs(&self, group: &str, task: &str) -> bool {
-        let is_up = self.task_states.get(task).is_some_and(|task| task.state == "running");
+        let is_up =
+            self.task_states.get(task).is_some_and(|task| task.state() == TaskStatus::Running);
         is_up
             && self.task_group == group
-            && matches!(self.client_status.as_str(), "pending" | "running")
+            && matches!(self.client_status(), ClientStatus::Pending | ClientStatus::Running)
     }
 }
 

@@ -8,6 +8,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::status::BackupItemStatus;
+
 /// The settings of backups, without secrets. The response of `GET /v1/backup/config`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -268,7 +270,7 @@ pub struct BackupItem {
 impl BackupItem {
     /// Returns whether the backup holds the item.
     pub fn is_saved(&self) -> bool {
-        self.status == "saved"
+        self.status() == BackupItemStatus::Saved
     }
 }
 

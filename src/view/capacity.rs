@@ -5,6 +5,7 @@
 use stead_model::node::{NodeReservedResources, NodeResources};
 
 use super::Allocation;
+use crate::status::ClientStatus;
 
 /// An amount of each schedulable resource.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -28,7 +29,7 @@ impl Capacity {
     pub fn reserved_by<'a>(allocs: impl IntoIterator<Item = &'a Allocation>) -> (Self, usize) {
         let (mut used, mut count) = (Self::default(), 0);
         for alloc in allocs {
-            if !matches!(alloc.client_status.as_str(), "pending" | "running") {
+            if !matches!(alloc.client_status(), ClientStatus::Pending | ClientStatus::Running) {
                 continue;
             }
             count += 1;

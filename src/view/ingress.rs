@@ -4,6 +4,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::status::CertificateStatus;
+
 /// The response of `GET /v1/ingress/status`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -111,7 +113,10 @@ impl IngressRoute {
 
     /// Returns the first certificate that is not valid, or else the first.
     pub fn worst_certificate(&self) -> Option<&IngressCertificate> {
-        let invalid = self.certificates.iter().find(|certificate| certificate.status != "valid");
+        let invalid = self
+            .certificates
+            .iter()
+            .find(|certificate| certificate.status() != CertificateStatus::Valid);
         invalid.or_else(|| self.certificates.first())
     }
 }

@@ -3,6 +3,7 @@
 //! The agent may be older or newer than the CLI, so decoding is lenient. `stead_api::decode`
 //! treats `null` and missing fields as zero values and ignores unknown fields. Statuses are
 //! strings rather than `model`'s enums, so that an unknown status is shown instead of rejected.
+//! [`status`] has the enums for decisions.
 //! Nested objects without enums reuse `model`'s types.
 //!
 //! These types are never serialized: `-json` and `-t` print the server's JSON, not a copy of it.
@@ -34,6 +35,7 @@ mod port;
 mod scaling;
 mod scheduling;
 mod start;
+pub mod status;
 mod update;
 
 pub use alert::*;

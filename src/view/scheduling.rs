@@ -8,6 +8,8 @@ use stead_model::deployment::DeploymentState;
 use stead_model::plan::PlanAnnotations;
 use stead_model::reason::DeploymentReason;
 
+use crate::status::EvalStatus;
+
 /// An evaluation.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -49,7 +51,7 @@ impl Evaluation {
 
     /// Formats the "Placement Failures" column of evaluation tables.
     pub fn placement_failures(&self) -> String {
-        if self.status == "blocked" {
+        if self.status() == EvalStatus::Blocked {
             "N/A - In Progress".to_owned()
         } else {
             (!self.failed_tg_allocs.is_empty()).to_string()

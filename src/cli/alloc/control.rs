@@ -4,6 +4,7 @@ use bytes::Bytes;
 use http::Method;
 use serde_json::json;
 use stead_view::WriteResult;
+use stead_view::status::ClientStatus;
 
 use super::select_task;
 use crate::cli::client::escape;
@@ -92,7 +93,10 @@ pub(in crate::cli) struct StopArgs {
 pub(in crate::cli) async fn stop(args: StopArgs, connection: &Connection) -> Outcome {
     let client = connection.client();
     let alloc = resolve::alloc(&client, &args.alloc).await?;
-    if !matches!(alloc.client_status.as_str(), "pending" | "running" | "unknown") {
+    if !matches!(
+        alloc.client_status(),
+        ClientStatus::Pending | ClientStatus::Running | ClientStatus::Disconnected
+    ) {
         output::note(format!("The allocation is already {}", alloc.client_status));
         output::note(format!("hint: `stead job allocs {}` lists the others", alloc.job_id));
     }

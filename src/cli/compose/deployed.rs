@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use stead_compose::convert::Options;
 use stead_model::project::PROJECT_META;
+use stead_view::status::{ClientStatus, DesiredStatus};
 use stead_view::{Allocation, Job};
 
 use crate::cli::client::{Client, ClientError};
@@ -69,7 +70,8 @@ pub(super) fn current(mut allocs: Vec<Allocation>) -> Vec<Allocation> {
     let mut seen = BTreeSet::new();
     allocs.retain(|alloc| {
         let is_newest = seen.insert(alloc.name.clone());
-        let was_removed = alloc.desired_status != "run" && alloc.client_status != "failed";
+        let was_removed = alloc.desired_status() != DesiredStatus::Run
+            && alloc.client_status() != ClientStatus::Failed;
         !alloc.has_exited() || (is_newest && !was_removed)
     });
     allocs

@@ -8,6 +8,7 @@ use stead_compose::convert::Options;
 use stead_compose::deploy;
 use stead_model::host_volume::HostVolumeStub;
 use stead_model::named_volume::named_mounts;
+use stead_view::status::ClientStatus;
 use stead_view::{Allocation, Job, WriteResult};
 
 use super::api::failure;
@@ -144,7 +145,9 @@ async fn stop(client: &Client, job: &JobRef) -> Result<(), Failure> {
         loop {
             let allocs: Vec<Allocation> =
                 watch(client, &allocs_path, &query, &mut index, context).await?;
-            if allocs.iter().all(|alloc| alloc.has_exited() || alloc.client_status == "unknown") {
+            if allocs.iter().all(|alloc| {
+                alloc.has_exited() || alloc.client_status() == ClientStatus::Disconnected
+            }) {
                 return Ok::<(), Failure>(());
             }
         }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use stead_view::Allocation;
+use stead_view::status::TaskStatus;
 
 use super::deployed::{self, instance_name};
 use super::project::ProjectArgs;
@@ -100,7 +101,9 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
 fn logs_of(alloc: &Allocation, width: usize) -> Vec<Log> {
     let mut logs = Vec::new();
     for (task, state) in &alloc.task_states {
-        if state.state == "running" || state.events.iter().any(|event| event.kind == "Started") {
+        if state.state() == TaskStatus::Running
+            || state.events.iter().any(|event| event.kind == "Started")
+        {
             let name = instance_name(alloc, task);
             logs.extend(STREAMS.map(|stream| Log {
                 alloc: alloc.id.clone(),

@@ -4,6 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde_json::Value;
+use stead_view::status::{
+    CheckStatus, ClientStatus, DeploymentStatus, DesiredStatus, EvalStatus, TaskStatus,
+};
 use stead_view::{Allocation, Deployment, Evaluation, TaskEvent, TaskState};
 use tokio::time::Instant;
 
@@ -57,7 +60,7 @@ pub(super) async fn follow(client: &Client, job: &JobRef, eval_id: &str) -> Resu
                 if is_deploying =>
             {
                 let deployment: Deployment = read?;
-                is_deploying = deployment.status != "successful";
+                is_deploying = deployment.status() != DeploymentStatus::Successful;
                 failure = deployment_failure(&deployment);
                 allocs = job.get(client, "/allocations", CONTEXT).await?;
             }
@@ -71,7 +74,9 @@ pub(super) async fn follow(client: &Client, job: &JobRef, eval_id: &str) -> Resu
             report_old_instances(client, job, version).await;
             return Err(failure);
         }
-        if !is_deploying && allocs.iter().all(|alloc| alloc.client_status != "pending") {
+        if !is_deploying
+            && allocs.iter().all(|alloc| alloc.client_status() != ClientStatus::Pending)
+        {
             return Ok(());
         }
     }
@@ -96,17 +101,21 @@ async fn placed(client: &Client, job: &JobRef, id: &str) -> Result<Evaluation, F
     loop {
         let path = format!("/v1/evaluation/{}", escape(&id));
         let eval: Evaluation = watch(client, &path, &job.query(), &mut index, CONTEXT).await?;
-        match eval.status.as_str() {
-            "failed" if !eval.next_eval.is_empty() => (id, index) = (eval.next_eval, 0),
-            "failed" => return Err(Failure::new(eval.status_description)),
-            "complete" | "canceled" if eval.failed_tg_allocs.is_empty() => return Ok(eval),
-            "complete"
+        match eval.status() {
+            EvalStatus::Failed if !eval.next_eval.is_empty() => (id, index) = (eval.next_eval, 0),
+            EvalStatus::Failed => return Err(Failure::new(eval.status_description)),
+            EvalStatus::Complete | EvalStatus::Canceled if eval.failed_tg_allocs.is_empty() => {
+                return Ok(eval);
+            }
+            EvalStatus::Complete
                 if !eval.blocked_eval.is_empty() && monitor::waits_for_stopping_alloc(&eval) =>
             {
                 output::line("Waiting for a stopping allocation to release its port");
                 (id, index) = (eval.blocked_eval, 0);
             }
-            "complete" | "canceled" => return Err(unplaced(&eval.failed_tg_allocs)),
+            EvalStatus::Complete | EvalStatus::Canceled => {
+                return Err(unplaced(&eval.failed_tg_allocs));
+            }
             _ => {}
         }
     }
@@ -123,11 +132,14 @@ pub(super) fn unplaced(groups: &BTreeMap<String, stead_model::AllocMetric>) -> F
 }
 
 fn deployment_failure(deployment: &Deployment) -> Option<Failure> {
-    matches!(deployment.status.as_str(), "failed" | "cancelled").then(|| {
-        let id = format::id(&deployment.id, false);
-        Failure::new(format!("Deployment \"{id}\": {}", deployment.status_description))
-            .hint("`stead compose ps -a` shows the services, and `stead compose logs` their output")
-    })
+    matches!(deployment.status(), DeploymentStatus::Failed | DeploymentStatus::Cancelled).then(
+        || {
+            let id = format::id(&deployment.id, false);
+            Failure::new(format!("Deployment \"{id}\": {}", deployment.status_description)).hint(
+                "`stead compose ps -a` shows the services, and `stead compose logs` their output",
+            )
+        },
+    )
 }
 
 /// Prints each line about an instance once.
@@ -149,7 +161,8 @@ impl Reporter<'_> {
 
     /// Whether the allocation is more than a record of an earlier attempt.
     fn concerns(&self, alloc: &Allocation) -> bool {
-        self.is_new(alloc) || (alloc.desired_status == "run" && alloc.next_allocation.is_empty())
+        self.is_new(alloc)
+            || (alloc.desired_status() == DesiredStatus::Run && alloc.next_allocation.is_empty())
     }
 
     fn is_recent(&self, alloc: &Allocation, event: &TaskEvent) -> bool {
@@ -209,13 +222,17 @@ impl Reporter<'_> {
         }
         let is_healthy = alloc.deployment_status.healthy == Some(true);
         if self.is_new(alloc) && is_healthy {
-            self.print(alloc, task, if state.state == "dead" { "Completed" } else { "Ready" });
+            self.print(
+                alloc,
+                task,
+                if state.state() == TaskStatus::Dead { "Completed" } else { "Ready" },
+            );
         }
         let name = instance_name(alloc, task);
         let since = (!failures.is_empty())
             .then(|| self.failing.entry(name).or_insert_with(Instant::now).elapsed());
         let is_looping = failures.len() >= CRASH_LOOP_FAILURES
-            && state.state != "running"
+            && state.state() != TaskStatus::Running
             && since.is_some_and(|time| time >= CRASH_LOOP_TIME);
         let text = match (state.failed, is_looping) {
             (true, _) => "failed",
@@ -231,7 +248,7 @@ impl Reporter<'_> {
     async fn report_checks(&mut self, allocs: &[Allocation]) {
         for alloc in allocs.iter().filter(|alloc| is_awaited(alloc)) {
             let checks = checks::fetch_within(self.client, &alloc.id, CHECK_INTERVAL).await;
-            for check in checks.values().filter(|check| check.status == "failure") {
+            for check in checks.values().filter(|check| check.status() == CheckStatus::Failure) {
                 let task = if check.task.is_empty() { &alloc.task_group } else { &check.task };
                 let cause = check.output.lines().next().unwrap_or_default();
                 let text = format!("The health check does not pass: {cause}");

@@ -6,6 +6,7 @@ use serde::Serialize;
 use serde_json::json;
 use stead_model::Timestamp;
 use stead_sys::clock;
+use stead_view::status::{CheckStatus, ClientStatus, DesiredStatus, TaskStatus};
 use stead_view::{Allocation, CheckResults, IngressStatus, TaskState};
 
 use super::deployed::{self, instance_name};
@@ -142,7 +143,7 @@ fn describe(alloc: &Allocation, name: &str, checks: &CheckResults, now: i64) -> 
     let exit = task.events.iter().rfind(|event| event.kind == "Terminated");
     let exit_code = exit.map_or_else(|| i64::from(task.failed), |event| event.exit_code);
     let own = checks.values().filter(|check| check.task.is_empty() || check.task == name);
-    let health = match own.map(|check| check.status != "success").max() {
+    let health = match own.map(|check| check.status() != CheckStatus::Success).max() {
         None => "",
         Some(false) => "healthy",
         Some(true) if alloc.deployment_status.healthy.is_none() => "starting",
@@ -153,14 +154,20 @@ fn describe(alloc: &Allocation, name: &str, checks: &CheckResults, now: i64) -> 
         format::span(now.saturating_sub(time) / 1_000_000_000)
     };
     let last_event = task.events.last().map_or("", |event| &event.display_message);
-    let (state, status) = match task.state.as_str() {
-        _ if matches!(alloc.client_status.as_str(), "lost" | "unknown") => {
+    let (state, status) = match task.state() {
+        _ if matches!(alloc.client_status(), ClientStatus::Lost | ClientStatus::Disconnected) => {
             ("lost", "Lost (its node is unreachable)".to_owned())
         }
-        "running" if alloc.desired_status != "run" => ("running", "Stopping".to_owned()),
-        "running" if health.is_empty() => ("running", format!("Up {}", since(&task.started_at))),
-        "running" => ("running", format!("Up {} ({health})", since(&task.started_at))),
-        "dead" => ("exited", format!("Exited ({exit_code}) {} ago", since(&task.finished_at))),
+        TaskStatus::Running if alloc.desired_status() != DesiredStatus::Run => {
+            ("running", "Stopping".to_owned())
+        }
+        TaskStatus::Running if health.is_empty() => {
+            ("running", format!("Up {}", since(&task.started_at)))
+        }
+        TaskStatus::Running => ("running", format!("Up {} ({health})", since(&task.started_at))),
+        TaskStatus::Dead => {
+            ("exited", format!("Exited ({exit_code}) {} ago", since(&task.finished_at)))
+        }
         _ if exit.is_some() => ("restarting", format!("Restarting ({exit_code})")),
         _ if last_event.is_empty() => ("created", "Created".to_owned()),
         _ => ("created", format!("Created ({})", stead_sys::text::excerpt(last_event))),

@@ -8,6 +8,7 @@ use http::Method;
 use serde_json::{Value, json};
 use stead_compose::project::{Service, Text};
 use stead_image::Reference;
+use stead_view::status::TaskStatus;
 use stead_view::{Allocation, Image};
 
 use crate::cli::client::{Client, ClientError, buffered};
@@ -129,7 +130,10 @@ fn find_outdated(
         let current = named(stored, &reference);
         let runs_service = |alloc: &&Allocation| {
             alloc.is_active()
-                && alloc.task_states.get(&service.name).is_some_and(|task| task.state == "running")
+                && alloc
+                    .task_states
+                    .get(&service.name)
+                    .is_some_and(|task| task.state() == TaskStatus::Running)
                 && stored.iter().any(|image| uses(alloc, image))
         };
         let running: Vec<&Allocation> = allocs.iter().filter(runs_service).collect();

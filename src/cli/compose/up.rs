@@ -8,6 +8,7 @@ use stead_compose::convert::{Domain, PublicPort};
 use stead_compose::deploy::{self, Change, Exposure, Plan, Request};
 use stead_compose::project::{MountKind, Service};
 use stead_sys::{clock, ids};
+use stead_view::status::NodeStatus;
 use stead_view::{AgentSelf, NodeStub};
 
 use super::api::failure;
@@ -200,7 +201,7 @@ async fn request(
 async fn first_node(client: &Client) {
     let mut index = 0;
     while let Ok(nodes) = watch::<Vec<NodeStub>>(client, "/v1/nodes", &[], &mut index, "").await {
-        if nodes.iter().any(|node| node.status == "ready") {
+        if nodes.iter().any(|node| node.status() == NodeStatus::Ready) {
             break;
         }
     }
@@ -217,7 +218,7 @@ async fn node_id(client: &Client, name: &str) -> Result<String, Failure> {
     match nodes
         .into_iter()
         .filter(|node| node.name == name)
-        .max_by_key(|node| node.status == "ready")
+        .max_by_key(|node| node.status() == NodeStatus::Ready)
     {
         Some(node) => Ok(node.id),
         None => Ok(resolve::node(client, name).await?.id),

@@ -2,6 +2,7 @@
 
 use serde_json::json;
 use stead_view::Deployment;
+use stead_view::status::DeploymentStatus;
 
 use crate::cli::client::{Client, escape};
 use crate::cli::connection::Connection;
@@ -57,7 +58,9 @@ pub(in crate::cli) async fn promote_one(
         selected.filter(|(name, _)| groups.is_empty() || groups.contains(*name)).peekable();
     let is_done = selected.peek().is_some()
         && selected.all(|(_, group)| group.promoted || group.desired_canaries == 0);
-    if is_done && matches!(deployment.status.as_str(), "running" | "paused") {
+    if is_done
+        && matches!(deployment.status(), DeploymentStatus::Running | DeploymentStatus::Paused)
+    {
         output::note("The canaries are already promoted");
         output::note(format!("hint: follow the rest with `stead deployment status -monitor {id}`"));
     }
@@ -86,13 +89,14 @@ pub(in crate::cli) async fn run(
     connection: &Connection,
 ) -> Outcome {
     let client = connection.client();
-    let Deployment { id, status, .. } = &resolve::deployment(&client, &args.deployment).await?;
-    match (action, status.as_str()) {
-        (DeploymentAction::Pause, "paused") => {
+    let deployment = resolve::deployment(&client, &args.deployment).await?;
+    let (id, status) = (&deployment.id, deployment.status());
+    match (action, status) {
+        (DeploymentAction::Pause, DeploymentStatus::Paused) => {
             output::note("The deployment is already paused");
             output::note(format!("hint: continue it with `stead deployment resume {id}`"));
         }
-        (DeploymentAction::Resume, "running") => {
+        (DeploymentAction::Resume, DeploymentStatus::Running) => {
             output::note("The deployment is not paused");
             output::note(format!("hint: `stead deployment status {id}` shows what it waits for"));
         }
@@ -107,8 +111,8 @@ pub(in crate::cli) async fn run(
     let path = format!("/v1/deployment/{verb}/{}", escape(id));
     let body = json!({ "DeploymentID": id, "Pause": matches!(action, DeploymentAction::Pause) });
     let response = put(&client, &path, &[], &body, context).await.map_err(|failure| {
-        match (action, status.as_str()) {
-            (DeploymentAction::Resume, "failed") => {
+        match (action, status) {
+            (DeploymentAction::Resume, DeploymentStatus::Failed) => {
                 failure.hint("try it again by running the same file with `stead job run`")
             }
             _ => failure,

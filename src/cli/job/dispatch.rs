@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use serde_json::json;
+use stead_view::status::{ClientStatus, JobStatus};
 use stead_view::{Allocation, Job, WriteResult};
 
 use crate::cli::client::Client;
@@ -117,14 +118,15 @@ async fn wait_until_dead(client: &Client, job: &JobRef) -> Outcome {
     loop {
         let current: Job =
             watch(client, &path, &job.query(), &mut index, "Error reading job").await?;
-        if current.status == "dead" {
+        if current.status() == JobStatus::Dead {
             break;
         }
     }
     let allocs: Vec<Allocation> =
         job.get(client, "/allocations", "Error reading allocations").await?;
-    let has_failed =
-        |alloc: &&Allocation| matches!(alloc.client_status.as_str(), "failed" | "lost");
+    let has_failed = |alloc: &&Allocation| {
+        matches!(alloc.client_status(), ClientStatus::Failed | ClientStatus::Lost)
+    };
     let (id, count) = (&job.id, allocs.iter().filter(has_failed).count());
     output::line(match count {
         0 => format!("Job \"{id}\" finished"),

@@ -1,6 +1,7 @@
 //! The launches of periodic and parameterized jobs, and the outcome of batch runs.
 
 use stead_model::job::GroupSummary;
+use stead_view::status::{ClientStatus, JobStatus};
 use stead_view::{Allocation, JobStub};
 
 use super::no_change::command;
@@ -51,7 +52,7 @@ pub(super) fn status_text(job: &JobStub) -> String {
         format!("{status} (stopped)")
     } else if failed == 0 || !matches!(job.kind.as_str(), "batch" | "sysbatch") {
         status.clone()
-    } else if failed == placed && status == "dead" {
+    } else if failed == placed && job.status() == JobStatus::Dead {
         format!("{status} (failed)")
     } else {
         format!("{status} ({failed} of {placed} allocations failed)")
@@ -64,7 +65,7 @@ pub(super) async fn report_last_failure(client: &Client, launches: &[JobStub], v
     let Some(launch) = failures.max_by_key(|launch| launch.create_index) else { return };
     let allocs = reference(launch).get::<Vec<Allocation>>(client, "/allocations", "").await;
     let allocs = allocs.unwrap_or_default();
-    let failed = allocs.iter().filter(|alloc| alloc.client_status == "failed");
+    let failed = allocs.iter().filter(|alloc| alloc.client_status() == ClientStatus::Failed);
     let mut reporter = FailureReporter::default();
     let newest = failed.max_by_key(|alloc| alloc.create_index);
     if let Some(cause) = newest.and_then(|alloc| reporter.latest(alloc, verbose)) {
@@ -86,7 +87,7 @@ pub(in crate::cli) async fn newest_placed(
 /// Names the launches that are still active after `parent` was stopped or purged.
 pub(super) async fn report_remaining(client: &Client, parent: &JobRef, is_purged: bool) {
     let mut launches = list(client, parent).await.unwrap_or_default();
-    launches.retain(|launch| launch.status != "dead" && !launch.stop);
+    launches.retain(|launch| launch.status() != JobStatus::Dead && !launch.stop);
     let Some(first) = launches.first() else { return };
     output::note(format!("These launches of job \"{}\" were not stopped:", parent.id));
     for launch in launches.iter().take(MAX_NAMED) {

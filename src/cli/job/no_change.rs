@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use stead_model::plan::DesiredUpdates;
+use stead_view::status::{ClientStatus, DeploymentStatus, DesiredStatus, EvalStatus};
 use stead_view::{Allocation, Deployment, Evaluation, Job};
 
 use crate::cli::client::{Client, escape};
@@ -52,7 +53,7 @@ async fn processed(client: &Client, job: &JobRef, id: &str) -> Option<Evaluation
     let (path, mut index) = (format!("/v1/evaluation/{}", escape(id)), 0);
     loop {
         let eval: Evaluation = watch(client, &path, &job.query(), &mut index, "").await.ok()?;
-        if eval.status != "pending" {
+        if eval.status() != EvalStatus::Pending {
             return Some(eval);
         }
     }
@@ -66,7 +67,7 @@ fn is_idle(eval: &Evaluation) -> bool {
             .chain([group.in_place_update, group.destructive_update])
             .any(|count| count > 0)
     };
-    eval.status == "complete"
+    eval.status() == EvalStatus::Complete
         && eval.failed_tg_allocs.is_empty()
         && !eval.plan_annotations.desired_tg_updates.values().any(changes)
 }
@@ -80,12 +81,13 @@ fn advice(
 ) -> (String, String) {
     let command = |words: &str| command(words, target);
     let has_failed = allocs.iter().any(|alloc| {
-        alloc.client_status == "failed"
-            && alloc.desired_status == "run"
+        alloc.client_status() == ClientStatus::Failed
+            && alloc.desired_status() == DesiredStatus::Run
             && alloc.next_allocation.is_empty()
             && alloc.version() == job.version
     });
-    let is_active = |alloc: &Allocation| alloc.is_running() || alloc.client_status == "pending";
+    let is_active =
+        |alloc: &Allocation| alloc.is_running() || alloc.client_status() == ClientStatus::Pending;
     let (is_active, kind) = (allocs.iter().any(is_active), job.kind.as_str());
     if let Some(advice) = deployment.and_then(|deployment| deployment_advice(target, deployment)) {
         return advice;
@@ -120,13 +122,17 @@ fn deployment_advice(target: &JobRef, deployment: &Deployment) -> Option<(String
     let id = format::id(&deployment.id, false);
     let mut groups = deployment.task_groups.values();
     let has_canaries = groups.any(|group| group.desired_canaries > 0 && !group.promoted);
-    let hint = match deployment.status.as_str() {
-        "failed" => "try it again by running the same file with `stead job run`".to_owned(),
-        "paused" => format!("continue it with `stead deployment resume {id}`"),
-        "running" if has_canaries => {
+    let hint = match deployment.status() {
+        DeploymentStatus::Failed => {
+            "try it again by running the same file with `stead job run`".to_owned()
+        }
+        DeploymentStatus::Paused => format!("continue it with `stead deployment resume {id}`"),
+        DeploymentStatus::Running if has_canaries => {
             format!("once the canaries are healthy, continue with {}", command("promote", target))
         }
-        "running" => format!("follow it with `stead deployment status -monitor {id}`"),
+        DeploymentStatus::Running => {
+            format!("follow it with `stead deployment status -monitor {id}`")
+        }
         _ => return None,
     };
     Some((format!("deployment \"{id}\" has the status \"{}\"", deployment.status), hint))

@@ -7,6 +7,7 @@ use serde_json::json;
 use stead_api::duration;
 use stead_model::{Nanos, Timestamp};
 use stead_sys::clock;
+use stead_view::status::{CheckStatus, ClientStatus, DesiredStatus, TaskStatus};
 use stead_view::{Allocation, CheckResult, CheckResults, Job, TaskState};
 
 use crate::cli::alloc::checks;
@@ -107,10 +108,12 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     let mut allocs: Vec<Allocation> =
         job.get(&client, "/allocations", "Error retrieving allocations").await?;
     let task = args.task.as_deref().unwrap_or_default();
-    let is_running = allocs.iter().any(|alloc| alloc.is_running() && alloc.desired_status == "run");
+    let is_running = allocs
+        .iter()
+        .any(|alloc| alloc.is_running() && alloc.desired_status() == DesiredStatus::Run);
     allocs.retain(|alloc| {
         alloc.is_running()
-            && alloc.desired_status == "run"
+            && alloc.desired_status() == DesiredStatus::Run
             && (args.group.is_empty() || args.group.contains(&alloc.task_group))
             && (task.is_empty() || alloc.task_states.contains_key(task))
     });
@@ -215,16 +218,19 @@ async fn wait_until_healthy(
     task: &str,
 ) -> Result<(), Failure> {
     let mut restarted: Vec<(&String, &TaskState)> = before.task_states.iter().collect();
-    restarted.retain(|(name, old)| old.state == "running" && (task.is_empty() || *name == task));
+    restarted.retain(|(name, old)| {
+        old.state() == TaskStatus::Running && (task.is_empty() || *name == task)
+    });
     let mut index = 0;
     let since = loop {
         let alloc = watch_alloc(client, id, &mut index).await?;
-        if !matches!(alloc.client_status.as_str(), "running" | "pending") {
+        if !matches!(alloc.client_status(), ClientStatus::Running | ClientStatus::Pending) {
             return Err(aborted(id, &format!("is {}", alloc.client_status)));
         }
         let starts = restarted.iter().map(|(name, old)| {
             let new = alloc.task_states.get(*name)?;
-            let has_restarted = new.state == "running" && new.started_at != old.started_at;
+            let has_restarted =
+                new.state() == TaskStatus::Running && new.started_at != old.started_at;
             Timestamp::parse_rfc3339(&new.started_at).filter(|_| has_restarted)
         });
         if let Some(starts) = starts.collect::<Option<Vec<Timestamp>>>() {
@@ -233,7 +239,7 @@ async fn wait_until_healthy(
     };
     // Check timestamps are whole seconds, so round them up.
     let has_passed = |check: &CheckResult| {
-        check.status == "success"
+        check.status() == CheckStatus::Success
             && check.timestamp.saturating_add(1).saturating_mul(1_000_000_000) >= since.0
     };
     loop {

@@ -7,6 +7,7 @@ use stead_model::Timestamp;
 use stead_model::job::{ChildrenSummary, JobSummary};
 use stead_model::policy::ParameterizedJobConfig;
 use stead_sys::clock;
+use stead_view::status::{ClientStatus, EvalStatus};
 use stead_view::{Allocation, Deployment, Evaluation, Job, JobAction, JobStub};
 
 use super::launches;
@@ -127,7 +128,7 @@ fn report_failures(job: &Job, allocs: &[Allocation], verbose: bool) {
         return;
     }
     let is_stuck = |alloc: &&Allocation| {
-        matches!(alloc.client_status.as_str(), "failed" | "pending")
+        matches!(alloc.client_status(), ClientStatus::Failed | ClientStatus::Pending)
             && alloc.version() == job.version
             && alloc.next_allocation.is_empty()
     };
@@ -338,19 +339,20 @@ fn evals_table(evals: &[Evaluation], verbose: bool) -> String {
 
 /// Returns the evaluation that set the current version of the job aside, if it still is.
 fn set_aside<'a>(job: &Job, evals: &'a [Evaluation]) -> Option<&'a Evaluation> {
-    let processed =
-        evals.iter().filter(|eval| matches!(eval.status.as_str(), "complete" | "failed"));
+    let processed = evals
+        .iter()
+        .filter(|eval| matches!(eval.status(), EvalStatus::Complete | EvalStatus::Failed));
     let latest = processed.max_by_key(|eval| eval.modify_index)?;
     (latest.is_set_aside() && latest.job_modify_index == job.job_modify_index).then_some(latest)
 }
 
 /// Returns the most recent evaluation with a placement failure, if an evaluation is still blocked.
 fn blocked_placement(evals: &[Evaluation]) -> Option<&Evaluation> {
-    let is_blocked = evals.iter().any(|eval| eval.status == "blocked");
+    let is_blocked = evals.iter().any(|eval| eval.status() == EvalStatus::Blocked);
     evals
         .iter()
         .filter(|eval| !eval.failed_tg_allocs.is_empty())
-        .filter(|eval| matches!(eval.status.as_str(), "complete" | "blocked"))
+        .filter(|eval| matches!(eval.status(), EvalStatus::Complete | EvalStatus::Blocked))
         .max_by_key(|eval| eval.modify_index)
         .filter(|_| is_blocked)
 }

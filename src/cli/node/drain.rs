@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use stead_sys::clock;
+use stead_view::status::{ClientStatus, Eligibility};
 use stead_view::{Allocation, JobStub, Node};
 
 use super::Target;
@@ -75,8 +76,9 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     let client = connection.client();
     let node = args.target.node(&client).await?;
     let (id, short_id) = (node.id.clone(), format::id(&node.id, false));
-    let makes_eligible =
-        args.disable && !args.keep_ineligible && node.scheduling_eligibility != "eligible";
+    let makes_eligible = args.disable
+        && !args.keep_ineligible
+        && node.scheduling_eligibility() != Eligibility::Eligible;
     if node.drain_strategy.is_none() && (args.monitor || (args.disable && !makes_eligible)) {
         output::note("The node is not draining");
         output::note(format!("hint: start a drain with `stead node drain -enable {short_id}`"));
@@ -165,7 +167,9 @@ async fn follow(client: &Client, id: &str) -> Outcome {
         }
         let node: Node = get(client, &node_path, &[], context).await?;
         if node.drain_strategy.is_none() {
-            let is_active = |status: &String| matches!(status.as_str(), "running" | "pending");
+            let is_active = |status: &String| {
+                matches!(ClientStatus::of(status), ClientStatus::Running | ClientStatus::Pending)
+            };
             if !statuses.values().any(is_active) {
                 print_event(&format!("All allocations on node \"{id}\" have stopped"));
             }

@@ -8,6 +8,7 @@ mod remove;
 pub(super) mod status;
 
 use stead_view::Node;
+use stead_view::status::{Eligibility, NodeStatus};
 
 use super::client::Client;
 use super::connection::Connection;
@@ -66,7 +67,9 @@ impl Target {
 /// Whether no node but `id` accepts allocations. False if the nodes cannot be listed.
 async fn is_last_eligible(client: &Client, id: &str) -> bool {
     let accepts = |node: &stead_view::NodeStub| {
-        node.id != id && node.status == "ready" && node.scheduling_eligibility == "eligible"
+        node.id != id
+            && node.status() == NodeStatus::Ready
+            && node.scheduling_eligibility() == Eligibility::Eligible
     };
     let nodes: Option<Vec<_>> = super::request::try_get(client, "/v1/nodes", &[]).await;
     nodes.is_some_and(|nodes| !nodes.iter().any(accepts))

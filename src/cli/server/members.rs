@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
+use stead_view::status::MemberStatus;
 use stead_view::{Member, Members};
 
 use crate::cli::connection::Connection;
@@ -24,7 +25,7 @@ pub(in crate::cli) struct Args {
 /// Returns the leader's address in each region that has a live server.
 async fn leaders(members: &[Member], connection: &Connection) -> BTreeMap<String, String> {
     let mut leaders = BTreeMap::new();
-    for member in members.iter().filter(|member| member.status == "alive") {
+    for member in members.iter().filter(|member| member.status() == MemberStatus::Alive) {
         let region = member.tags.get("region").and_then(|tag| tag.as_str()).unwrap_or_default();
         if !leaders.contains_key(region) {
             // The route needs no token, and another region may not know the caller's.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use stead_model::host_volume::HostVolumeStub;
+use stead_view::status::{Eligibility, NodeStatus};
 use stead_view::{Allocation, NodeStub};
 
 use super::api::{Namespace, failed_to};
@@ -97,8 +98,8 @@ impl Cluster {
         }
         let Some(nodes) = &self.nodes else { return Ok(request.preferred_node.clone()) };
         let usable = nodes.iter().filter(|node| {
-            node.status == "ready"
-                && node.scheduling_eligibility == "eligible"
+            node.status() == NodeStatus::Ready
+                && node.scheduling_eligibility() == Eligibility::Eligible
                 && matches!(node.node_pool.as_str(), "" | "default")
         });
         let best = usable.min_by_key(|node| {

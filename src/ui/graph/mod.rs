@@ -24,6 +24,7 @@ use maud::{Markup, html};
 pub(crate) use recent::{Recent, Trend, Trends, recent};
 use scale::Unit;
 use stead_view::Allocation;
+use stead_view::status::ClientStatus;
 
 use crate::context::Context;
 use crate::html::{Icon, empty, format, segments};
@@ -128,7 +129,9 @@ pub(crate) async fn usage(cx: &Context, subject: Subject<'_>) -> Markup {
 fn no_points(subject: Subject<'_>, range: &Range) -> Markup {
     let is_expected = match subject {
         Subject::Node(_) => true,
-        Subject::Alloc(alloc) => matches!(alloc.client_status.as_str(), "running" | "pending"),
+        Subject::Alloc(alloc) => {
+            matches!(alloc.client_status(), ClientStatus::Running | ClientStatus::Pending)
+        }
         Subject::Job { .. } => false,
     };
     if is_expected {

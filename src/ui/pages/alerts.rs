@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::http::Method;
 use maud::{Markup, html};
 use serde_json::Value;
+use stead_view::status::Severity;
 use stead_view::{AlertChannel, AlertEntry, AlertHeartbeat, AlertStatus, AlertTestResult};
 
 use super::cluster;
@@ -104,9 +105,9 @@ fn nanos(seconds: i64) -> i64 {
 }
 
 fn tone(entry: &AlertEntry) -> Tone {
-    match entry.severity.as_str() {
-        "critical" => Tone::Bad,
-        "warning" => Tone::Warning,
+    match entry.severity() {
+        Severity::Critical => Tone::Bad,
+        Severity::Warning => Tone::Warning,
         _ => Tone::Neutral,
     }
 }

@@ -4,6 +4,7 @@ use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
 use axum::response::Response;
 use maud::{Markup, html};
+use stead_view::status::FindingState;
 use stead_view::{AgentSelf, Finding, NodeStub};
 
 use super::cluster;
@@ -74,9 +75,9 @@ fn prose(text: &str) -> Markup {
 }
 
 fn tone(finding: &Finding) -> Tone {
-    match finding.state.as_str() {
-        "good" => Tone::Good,
-        "bad" => Tone::Bad,
+    match finding.state() {
+        FindingState::Good => Tone::Good,
+        FindingState::Bad => Tone::Bad,
         _ => Tone::Warning,
     }
 }

@@ -3,6 +3,7 @@
 use axum::http::Method;
 use maud::{Markup, html};
 use serde_json::{Value, json};
+use stead_view::status::NodeStatus;
 use stead_view::{Allocation, Image, NodeStub, RemovedImages};
 
 use super::cluster;
@@ -47,7 +48,9 @@ fn title(image: &Image) -> String {
 
 async fn list(cx: &Context) -> Result<Page> {
     let mut nodes: Vec<NodeStub> = cx.api.get("/v1/nodes").await?;
-    nodes.sort_by(|a, b| (a.status != "ready", &a.name).cmp(&(b.status != "ready", &b.name)));
+    nodes.sort_by(|a, b| {
+        (a.status() != NodeStatus::Ready, &a.name).cmp(&(b.status() != NodeStatus::Ready, &b.name))
+    });
     let page = Page::new(Section::IMAGES, "Images");
     let requested = nodes.iter().find(|node| node.id == cx.query.get("node"));
     let Some(node) = requested.or_else(|| nodes.first()) else {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use maud::{Markup, html};
+use stead_view::status::CertificateStatus;
 use stead_view::{IngressCertificate, IngressNode, IngressRoute, IngressStatus};
 
 use super::cluster;
@@ -147,10 +148,10 @@ fn job(route: &IngressRoute) -> Markup {
 }
 
 fn certificate_badge(certificate: &IngressCertificate) -> Markup {
-    let tone = match certificate.status.as_str() {
-        "valid" => Tone::Good,
-        "pending" => Tone::Info,
-        "expiring" => Tone::Warning,
+    let tone = match certificate.status() {
+        CertificateStatus::Valid => Tone::Good,
+        CertificateStatus::Pending => Tone::Info,
+        CertificateStatus::Expiring => Tone::Warning,
         _ => Tone::Bad,
     };
     badge(tone, &format::capitalize(&certificate.status))

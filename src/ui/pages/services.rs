@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
+use stead_view::status::CheckStatus;
 use stead_view::{Allocation, CheckResults, Node, ServiceInstance, host_port};
 
 use super::allocations::addresses::{self, Addresses};
@@ -121,7 +122,7 @@ async fn detail(cx: &Context) -> Result<Page> {
     let path = link::with_query(API_PATH, &[("namespace", namespace), ("name", name)]);
     let all: Vec<ServiceInstance> = cx.api.get(&path).await?;
     let mut instances: Vec<&ServiceInstance> = all.iter().collect();
-    instances.sort_by_key(|&it| (it.status == "success", &it.node_name, it.port));
+    instances.sort_by_key(|&it| (it.status() == CheckStatus::Success, &it.node_name, it.port));
     let Some(first) = instances.first() else {
         let error = UiError::not_found(format!(
             "No instance of the service “{}” is running.",
@@ -154,9 +155,9 @@ async fn detail(cx: &Context) -> Result<Page> {
 }
 
 fn instance_row(instance: &ServiceInstance) -> Markup {
-    let (tone, label) = match instance.status.as_str() {
-        "success" => (Tone::Good, "Healthy"),
-        "failure" => (Tone::Bad, "Failing"),
+    let (tone, label) = match instance.status() {
+        CheckStatus::Success => (Tone::Good, "Healthy"),
+        CheckStatus::Failure => (Tone::Bad, "Failing"),
         _ => (Tone::Info, "Starting"),
     };
     html! {
@@ -171,7 +172,8 @@ fn instance_row(instance: &ServiceInstance) -> Markup {
 
 /// Returns the output of the failed checks of the first few failing instances.
 async fn failures(cx: &Context, instances: &[&ServiceInstance]) -> Markup {
-    let failing: Vec<_> = instances.iter().filter(|it| it.status == "failure").collect();
+    let failing: Vec<_> =
+        instances.iter().filter(|it| it.status() == CheckStatus::Failure).collect();
     let mut requests = Vec::new();
     for instance in failing.iter().take(MAX_INSPECTED) {
         requests.push(Box::pin(failed_checks(cx, instance)));
@@ -189,8 +191,9 @@ async fn failures(cx: &Context, instances: &[&ServiceInstance]) -> Markup {
 async fn failed_checks(cx: &Context, instance: &ServiceInstance) -> Markup {
     let path = format!("/v1/client/allocation/{}/checks", link::escape(&instance.alloc_id));
     let checks: CheckResults = cluster::from_node(cx, &path).await.unwrap_or_default();
-    let failed =
-        checks.values().filter(|it| it.service == instance.service_name && it.status == "failure");
+    let failed = checks
+        .values()
+        .filter(|it| it.service == instance.service_name && it.status() == CheckStatus::Failure);
     html! {
         @for check in failed.take(MAX_INSPECTED) {
             p {

@@ -2,6 +2,7 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+use stead_view::status::BackupItemStatus;
 use stead_view::{BackupItem, BackupStatus};
 
 use super::{Finding, age, bad, good, names, warning};
@@ -13,7 +14,8 @@ const NANOS_PER_SEC: i64 = 1_000_000_000;
 const INTENDED_SKIPS: [&str; 4] = ["excluded by", "dump is saved", "operating system", "read-only"];
 
 fn is_gap(item: &BackupItem) -> bool {
-    item.status == "skipped" && !INTENDED_SKIPS.iter().any(|part| item.reason.contains(part))
+    item.status() == BackupItemStatus::Skipped
+        && !INTENDED_SKIPS.iter().any(|part| item.reason.contains(part))
 }
 
 pub(super) fn findings(status: &BackupStatus, now: i64) -> Vec<Finding> {

@@ -5,6 +5,7 @@
 use maud::{Markup, html};
 use stead_model::reason::EventReason;
 use stead_view::failures::missing_variable;
+use stead_view::status::{ClientStatus, DesiredStatus, TaskStatus};
 use stead_view::{Allocation, TaskEvent, TaskState};
 
 use crate::html::{Tone, badge, format};
@@ -25,22 +26,23 @@ impl Cause<'_> {
 
 /// Returns whether the task has stopped and waits for its next start.
 fn is_restarting(task: &TaskState) -> bool {
-    task.state == "pending" && task.events.iter().any(|event| event.kind == "Restarting")
+    task.state() == TaskStatus::Pending
+        && task.events.iter().any(|event| event.kind == "Restarting")
 }
 
 /// Returns the tone and the label of an allocation's state.
 pub(crate) fn state(alloc: &Allocation) -> (Tone, &'static str) {
-    let is_wanted = alloc.desired_status == "run";
-    match alloc.client_status.as_str() {
-        "failed" => (Tone::Bad, "Failed"),
-        "lost" => (Tone::Bad, "Lost"),
-        "unknown" => (Tone::Warning, "Disconnected"),
-        "complete" if is_wanted => (Tone::Neutral, "Completed"),
-        "complete" => (Tone::Neutral, "Stopped"),
+    let is_wanted = alloc.desired_status() == DesiredStatus::Run;
+    match alloc.client_status() {
+        ClientStatus::Failed => (Tone::Bad, "Failed"),
+        ClientStatus::Lost => (Tone::Bad, "Lost"),
+        ClientStatus::Disconnected => (Tone::Warning, "Disconnected"),
+        ClientStatus::Complete if is_wanted => (Tone::Neutral, "Completed"),
+        ClientStatus::Complete => (Tone::Neutral, "Stopped"),
         _ if !is_wanted => (Tone::Info, "Stopping"),
         _ if alloc.task_states.values().any(is_restarting) => (Tone::Warning, "Restarting"),
         _ if alloc.deployment_status.healthy == Some(false) => (Tone::Bad, "Unhealthy"),
-        "running" => (Tone::Good, "Running"),
+        ClientStatus::Running => (Tone::Good, "Running"),
         _ if cause(alloc).is_some() => (Tone::Warning, "Waiting"),
         _ => (Tone::Info, "Starting"),
     }
@@ -48,13 +50,13 @@ pub(crate) fn state(alloc: &Allocation) -> (Tone, &'static str) {
 
 /// Returns the tone and the label of a task's state.
 pub(crate) fn task_state(task: &TaskState) -> (Tone, &'static str) {
-    match task.state.as_str() {
-        "running" => (Tone::Good, "Running"),
-        "dead" if task.failed => (Tone::Bad, "Failed"),
-        "dead" if task.events.iter().any(|event| event.kind == "Killed") => {
+    match task.state() {
+        TaskStatus::Running => (Tone::Good, "Running"),
+        TaskStatus::Dead if task.failed => (Tone::Bad, "Failed"),
+        TaskStatus::Dead if task.events.iter().any(|event| event.kind == "Killed") => {
             (Tone::Neutral, "Stopped")
         }
-        "dead" => (Tone::Neutral, "Completed"),
+        TaskStatus::Dead => (Tone::Neutral, "Completed"),
         _ if is_restarting(task) => (Tone::Warning, "Restarting"),
         _ => (Tone::Info, "Starting"),
     }
@@ -86,7 +88,8 @@ pub(super) fn failures(task: &TaskState) -> impl Iterator<Item = &TaskEvent> {
 /// Returns the latest failure of a task that has not recovered from it.
 pub(crate) fn cause(alloc: &Allocation) -> Option<Cause<'_>> {
     let is_unhealthy = alloc.deployment_status.healthy == Some(false);
-    let is_affected = |task: &TaskState| task.failed || task.state == "pending" || is_unhealthy;
+    let is_affected =
+        |task: &TaskState| task.failed || task.state() == TaskStatus::Pending || is_unhealthy;
     let tasks = alloc.task_states.iter().filter(|(_, task)| is_affected(task));
     let causes = tasks.flat_map(|(task, state)| {
         let restart = state.events.iter().rfind(|event| event.kind == "Restart Signaled");

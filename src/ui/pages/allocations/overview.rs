@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::http::Method;
 use maud::{Markup, html};
 use serde_json::Value;
+use stead_view::status::CheckStatus;
 use stead_view::{AllocStats, Allocation, CheckResults};
 
 use super::addresses::{self, Addresses};
@@ -79,13 +80,15 @@ fn check_list(cx: &Context, checks: &CheckResults) -> Markup {
         return Markup::default();
     }
     let mut checks: Vec<_> = checks.values().collect();
-    checks.sort_by_key(|&check| (check.status != "failure", &check.service, &check.check));
+    checks.sort_by_key(|&check| {
+        (check.status() != CheckStatus::Failure, &check.service, &check.check)
+    });
     let rows = html! {
         ul.rows {
             @for check in checks.into_iter().take(MAX_CHECKS) {
-                @let (tone, label) = match check.status.as_str() {
-                    "success" => (Tone::Good, "Passing"),
-                    "failure" => (Tone::Bad, "Failing"),
+                @let (tone, label) = match check.status() {
+                    CheckStatus::Success => (Tone::Good, "Passing"),
+                    CheckStatus::Failure => (Tone::Bad, "Failing"),
                     _ => (Tone::Info, "Pending"),
                 };
                 // An unnamed check has a generated name, which only repeats the service's.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use maud::{Markup, html};
 use stead_model::TaskGroup;
 use stead_view::failures::{image_error, missing_variable};
+use stead_view::status::{ClientStatus, DesiredStatus, EvalStatus};
 use stead_view::{Allocation, Evaluation};
 
 use super::health::{self, Cause};
@@ -47,12 +48,16 @@ pub(super) async fn notice(cx: &Context, alloc: &Allocation, group: Option<&Task
         };
         return html::notice(tone, &format::truncate(&title, 600), &body);
     }
-    let (title, reason) = match alloc.client_status.as_str() {
-        "lost" => ("The allocation was lost", "Its node stopped sending heartbeats."),
-        "unknown" => ("The node is disconnected", "The tasks may still be running on it."),
-        "failed" => ("The allocation failed", alloc.client_description.as_str()),
-        _ if alloc.desired_status == "run" => return Markup::default(),
-        "complete" => ("The allocation was stopped", stop_reason(&alloc.desired_description)),
+    let (title, reason) = match alloc.client_status() {
+        ClientStatus::Lost => ("The allocation was lost", "Its node stopped sending heartbeats."),
+        ClientStatus::Disconnected => {
+            ("The node is disconnected", "The tasks may still be running on it.")
+        }
+        ClientStatus::Failed => ("The allocation failed", alloc.client_description.as_str()),
+        _ if alloc.desired_status() == DesiredStatus::Run => return Markup::default(),
+        ClientStatus::Complete => {
+            ("The allocation was stopped", stop_reason(&alloc.desired_description))
+        }
         _ => ("The allocation is stopping", stop_reason(&alloc.desired_description)),
     };
     let body = html! {
@@ -82,7 +87,7 @@ async fn outlook(cx: &Context, alloc: &Allocation) -> Markup {
     let eval: Evaluation = cx.api.get(&path).await.unwrap_or_default();
     let time = format::nanos(&eval.wait_until);
     html! {
-        @if eval.status == "pending" && time > cx.now {
+        @if eval.status() == EvalStatus::Pending && time > cx.now {
             p { "The scheduler replaces this allocation " (format::ago(time, cx.now)) "." }
         }
     }

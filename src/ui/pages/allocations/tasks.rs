@@ -2,6 +2,7 @@
 
 use maud::{Markup, html};
 use stead_model::{Task, TaskGroup};
+use stead_view::status::TaskStatus;
 use stead_view::{AllocStats, Allocation, ResourceUsage, TaskState};
 
 use super::{health, logs_url};
@@ -39,12 +40,12 @@ pub(super) fn list(
             @for task in tasks {
                 @let state = alloc.task_states.get(&task.name).unwrap_or(&not_started);
                 @let (tone, label) = health::task_state(state);
-                @let is_running = state.state == "running" && alloc.is_running();
+                @let is_running = state.state() == TaskStatus::Running && alloc.is_running();
                 li.alloc-task id=(element_id(&task.name)) {
                     .alloc-line {
                         h3 { (format::truncate(&task.name, 80)) }
                         // The last report of a lost node is out of date.
-                        @if !alloc.has_exited() || state.state == "dead" { (badge(tone, label)) }
+                        @if !alloc.has_exited() || state.state() == TaskStatus::Dead { (badge(tone, label)) }
                         @if let Some(role) = role(task) { span.tag { (role) } }
                         .buttons.end {
                             a.button.small href=(logs_url(&alloc.id, &task.name)) { (Icon::LOGS) "Logs" }
@@ -74,9 +75,9 @@ fn summary(cx: &Context, task: &Task, state: &TaskState) -> Markup {
     html! {
         p.subtitle {
             span.mono title={ "Driver: " (task.driver) } { (format::truncate(program, 160)) }
-            @if state.state == "running" {
+            @if state.state() == TaskStatus::Running {
                 span { "Started " (format::ago(started, cx.now)) }
-            } @else if state.state == "dead" && finished > 0 {
+            } @else if state.state() == TaskStatus::Dead && finished > 0 {
                 span { "Exited " (format::ago(finished, cx.now)) }
             }
             @if state.restarts > 0 { span { (format::count(state.restarts, "restart")) } }

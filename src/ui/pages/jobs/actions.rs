@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use serde_json::{Value, json};
+use stead_view::status::JobStatus;
 use stead_view::{Allocation, Job, JobVersions};
 
 use super::frame::{api_path, target};
@@ -30,7 +31,7 @@ pub(super) async fn stop(cx: &Context) -> Result<Outcome> {
 
 pub(super) async fn purge(cx: &Context) -> Result<Outcome> {
     let job: Job = cx.api.get(&api_path(cx, "")).await?;
-    if !job.stop && job.status != "dead" {
+    if !job.stop && job.status() != JobStatus::Dead {
         let error = UiError::invalid(format!("{} has been started again.", quoted(cx)));
         return Err(error.hint("Stop it before you purge it."));
     }

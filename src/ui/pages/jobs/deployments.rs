@@ -9,6 +9,7 @@ use maud::{Markup, html};
 use serde_json::{Value, json};
 use stead_model::deployment::DeploymentState;
 use stead_view::Deployment;
+use stead_view::status::DeploymentStatus;
 
 use super::frame::{api_path, frame};
 use super::health::{can_promote, failure_text, is_active};
@@ -56,7 +57,7 @@ fn row(cx: &Context, deployment: &Deployment) -> Markup {
             td.nowrap { strong { "Version " (deployment.job_version) } small.mono { (format::short_id(&deployment.id)) } }
             td {
                 (status(deployment))
-                @if deployment.status != "successful" { small { (outcome(deployment)) } }
+                @if deployment.status() != DeploymentStatus::Successful { small { (outcome(deployment)) } }
             }
             td.optional { (sum(|it| it.healthy_allocs)) " of " (sum(|it| it.desired_total)) }
             td.muted { (format::ago(deployment.create_time, cx.now)) }
@@ -71,10 +72,12 @@ fn awaits_operator(deployment: &Deployment) -> bool {
 }
 
 fn status(deployment: &Deployment) -> Markup {
-    match deployment.status.as_str() {
-        "running" if awaits_operator(deployment) => badge(Tone::Warning, "Needs promotion"),
-        "running" => badge(Tone::Info, "In progress"),
-        other => html::status(other),
+    match deployment.status() {
+        DeploymentStatus::Running if awaits_operator(deployment) => {
+            badge(Tone::Warning, "Needs promotion")
+        }
+        DeploymentStatus::Running => badge(Tone::Info, "In progress"),
+        _ => html::status(&deployment.status),
     }
 }
 
@@ -82,10 +85,10 @@ fn status(deployment: &Deployment) -> Markup {
 fn outcome(deployment: &Deployment) -> String {
     let groups = || deployment.task_groups.values();
     let description = &deployment.status_description;
-    let text = match deployment.status.as_str() {
-        "successful" => "All allocations became healthy.",
-        "paused" => "No further allocations are updated until you resume it.",
-        "failed" => {
+    let text = match deployment.status() {
+        DeploymentStatus::Successful => "All allocations became healthy.",
+        DeploymentStatus::Paused => "No further allocations are updated until you resume it.",
+        DeploymentStatus::Failed => {
             return match deployment.reason().reverted_to() {
                 Some(version) => {
                     format!("{} It was rolled back to version {version}.", failure_text(deployment))
@@ -93,16 +96,20 @@ fn outcome(deployment: &Deployment) -> String {
                 None => failure_text(deployment),
             };
         }
-        "running" if awaits_operator(deployment) => {
+        DeploymentStatus::Running if awaits_operator(deployment) => {
             "The canaries are healthy. Promote them to update the other allocations."
         }
-        "running" if groups().any(|group| group.desired_canaries > 0 && !group.promoted) => {
+        DeploymentStatus::Running
+            if groups().any(|group| group.desired_canaries > 0 && !group.promoted) =>
+        {
             "Waiting for the canaries to become healthy. The previous version keeps running."
         }
-        "running" if deployment.job_version > 0 && groups().any(|group| group.auto_revert) => {
+        DeploymentStatus::Running
+            if deployment.job_version > 0 && groups().any(|group| group.auto_revert) =>
+        {
             "Waiting for the allocations to become healthy. A failure rolls the job back."
         }
-        "running" => "Waiting for the allocations to become healthy.",
+        DeploymentStatus::Running => "Waiting for the allocations to become healthy.",
         _ => return format!("{description}."),
     };
     text.to_owned()
@@ -143,7 +150,7 @@ fn progress(cx: &Context, deployment: &Deployment, name: &str, group: &Deploymen
         (waiting, healthy + unhealthy, undecided),
     ];
     let deadline = group.require_progress_by.0;
-    let has_deadline = deployment.status == "running"
+    let has_deadline = deployment.status() == DeploymentStatus::Running
         && deadline > cx.now
         && healthy < group.desired_total
         && !can_promote(deployment);
@@ -184,14 +191,14 @@ async fn controls(cx: &Context, deployment: &Deployment) -> Markup {
          on the new version until you revert the job."
     };
     let title = format!("Fail the deployment of “{name}”?");
-    let first = match deployment.status.as_str() {
-        "paused" => Remedy::resume(deployment).button(cx).await,
+    let first = match deployment.status() {
+        DeploymentStatus::Paused => Remedy::resume(deployment).button(cx).await,
         _ if can_promote(deployment) => Remedy::promote(deployment).button(cx).await,
         _ => Markup::default(),
     };
     html! {
         (first)
-        @if deployment.status != "paused" { (action("Pause", "pause").allowed(may_pause)) }
+        @if deployment.status() != DeploymentStatus::Paused { (action("Pause", "pause").allowed(may_pause)) }
         (action("Fail", "fail").destructive(title, consequence).allowed(may_fail))
     }
 }

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use maud::{Markup, html};
 use stead_view::Evaluation;
+use stead_view::status::EvalStatus;
 
 use super::frame::{api_path, frame};
 use super::placement::{self, prose};
@@ -86,13 +87,13 @@ fn trigger(name: &str) -> &str {
 fn result(cx: &Context, eval: &Evaluation) -> Markup {
     let due = format::nanos(&eval.wait_until);
     html! {
-        @match eval.status.as_str() {
-            "blocked" => { (badge(Tone::Warning, "Waiting for capacity")) }
-            "complete" if !eval.failed_tg_allocs.is_empty() => { (badge(Tone::Warning, "Not placed")) }
-            other => { (status(other)) }
+        @match eval.status() {
+            EvalStatus::Blocked => { (badge(Tone::Warning, "Waiting for capacity")) }
+            EvalStatus::Complete if !eval.failed_tg_allocs.is_empty() => { (badge(Tone::Warning, "Not placed")) }
+            _ => { (status(&eval.status)) }
         }
-        @if eval.status == "pending" && due > cx.now { small { "Due " (format::ago(due, cx.now)) } }
-        @if matches!(eval.status.as_str(), "failed" | "canceled") && !eval.status_description.is_empty() {
+        @if eval.status() == EvalStatus::Pending && due > cx.now { small { "Due " (format::ago(due, cx.now)) } }
+        @if matches!(eval.status(), EvalStatus::Failed | EvalStatus::Canceled) && !eval.status_description.is_empty() {
             small { (format::capitalize(&format::truncate(&eval.status_description, 300))) }
         }
         @for (group, metric) in eval.failed_tg_allocs.iter().take(MAX_GROUPS) {

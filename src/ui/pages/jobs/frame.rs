@@ -2,6 +2,7 @@
 
 use axum::http::Method;
 use maud::{Markup, html};
+use stead_view::status::JobStatus;
 use stead_view::{Job, JobReport};
 
 use super::health::Health;
@@ -115,7 +116,7 @@ async fn actions(cx: &Context, job: &Job, report: &JobReport) -> Markup {
     let name = format::truncate(&job.id, 80);
     let action =
         |label: &str, suffix: &str, icon: Icon| Action::new(label, url(cx, suffix)).icon(icon);
-    let is_over = job.stop || (job.status == "dead" && job.kind.ends_with("batch"));
+    let is_over = job.stop || (job.status() == JobStatus::Dead && job.kind.ends_with("batch"));
     let mut first = None;
     if job.stop {
         let is_allowed = cx.api.may(Method::PUT, &api_path(cx, "/revert")).await;

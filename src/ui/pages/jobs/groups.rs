@@ -4,6 +4,7 @@ use axum::http::Method;
 use maud::{Markup, html};
 use serde_json::{Value, json};
 use stead_model::reason::Refusal;
+use stead_view::status::DesiredStatus;
 use stead_view::{Allocation, Job, Task, TaskGroup};
 
 use super::frame::{self, api_path};
@@ -21,7 +22,7 @@ const MAX_SLOTS: usize = 40;
 
 /// Whether the allocation fills one of its group's places, or was the last to do so.
 pub(super) fn is_current(alloc: &Allocation) -> bool {
-    alloc.desired_status == "run" && alloc.next_allocation.is_empty()
+    alloc.desired_status() == DesiredStatus::Run && alloc.next_allocation.is_empty()
 }
 
 pub(super) async fn card(cx: &Context, job: &Job, allocs: &[Allocation]) -> Markup {

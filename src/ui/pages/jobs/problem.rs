@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use axum::http::Method;
 use maud::{Markup, Render as _, html};
+use stead_view::status::CheckStatus;
 use stead_view::{CheckResults, Deployment, JobReport};
 
 use super::placement::prose;
@@ -210,7 +211,7 @@ async fn read(cx: &Context, probe: &Probe) -> Option<String> {
         Probe::Checks { alloc } => {
             let path = format!("/v1/client/allocation/{}/checks", link::escape(alloc));
             let checks: CheckResults = cx.api.unwatched().get(&path).await.ok()?;
-            let failing = checks.values().filter(|check| check.status == "failure");
+            let failing = checks.values().filter(|check| check.status() == CheckStatus::Failure);
             let lines = failing.map(|check| match check.status_code {
                 0 => {
                     format!("{}: {}", check.check, check.output.lines().next().unwrap_or_default())

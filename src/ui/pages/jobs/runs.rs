@@ -1,6 +1,7 @@
 //! The runs of a periodic or parameterized job.
 
 use maud::{Markup, html};
+use stead_view::status::JobStatus;
 use stead_view::{Job, JobReport};
 
 use super::health::{self, Health};
@@ -95,7 +96,7 @@ fn history(cx: &Context, runs: &[Assessed]) -> Markup {
 
 fn row(cx: &Context, run: &Assessed) -> Markup {
     let (job, (tone, label)) = (&run.job, outcome(&run.health));
-    let end = if job.status == "dead" { job.change_time } else { cx.now };
+    let end = if job.status() == JobStatus::Dead { job.change_time } else { cx.now };
     let name = job.id.strip_prefix(&job.parent_id).unwrap_or(&job.id).trim_start_matches('/');
 
     html! {

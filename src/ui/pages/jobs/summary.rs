@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use maud::{Markup, html};
+use stead_view::status::ClientStatus;
 use stead_view::{Allocation, Job};
 
 use super::frame::{self, api_path, assessed_frame, frame};
@@ -207,7 +208,7 @@ pub(super) async fn allocations(cx: &Context) -> Result<Page> {
     allocs.retain(|alloc| group.is_empty() || alloc.task_group == group);
     allocs.retain(|alloc| match show {
         "active" => alloc.is_active(),
-        "failed" => matches!(alloc.client_status.as_str(), "failed" | "lost"),
+        "failed" => matches!(alloc.client_status(), ClientStatus::Failed | ClientStatus::Lost),
         _ => true,
     });
     Ok(page.body(html! {

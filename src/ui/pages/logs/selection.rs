@@ -6,6 +6,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use stead_view::Allocation;
+use stead_view::status::ClientStatus;
 
 /// Time for which a failed allocation is shown next to its running replacement.
 const RECENT_FAILURE_NANOS: i64 = 3_600 * 1_000_000_000;
@@ -32,7 +33,7 @@ pub(super) fn of_job(allocs: &[Allocation], now: i64) -> Vec<&Allocation> {
     started.retain(|alloc| {
         let is_up =
             |other: &&Allocation| other.task_group == alloc.task_group && other.is_running();
-        alloc.client_status == "failed"
+        alloc.client_status() == ClientStatus::Failed
             && groups.insert(alloc.task_group.clone())
             && (now - alloc.modify_time < RECENT_FAILURE_NANOS || !current.iter().any(is_up))
     });

@@ -5,6 +5,7 @@ use maud::{Markup, html};
 use serde_json::{Value, json};
 use stead_model::node::DrainStrategy;
 use stead_model::{Nanos, duration};
+use stead_view::status::{Eligibility, NodeStatus};
 use stead_view::{Allocation, Node};
 
 use super::{api_path, detail};
@@ -28,7 +29,9 @@ const DEADLINES: [(&str, &str); 5] = [
 pub(super) async fn buttons(cx: &Context, node: &Node) -> Result<Markup> {
     let may = cx.api.may(Method::PUT, &api_path(&node.id, "/drain")).await;
     let has_other_node = cluster::nodes(cx).await?.iter().any(|other| {
-        other.id != node.id && other.status == "ready" && other.scheduling_eligibility == "eligible"
+        other.id != node.id
+            && other.status() == NodeStatus::Ready
+            && other.scheduling_eligibility() == Eligibility::Eligible
     });
     let (url, name) = (link::node(&node.id), cluster::name(&node.name));
     let action = |label: &str, path: &str| Action::new(label, format!("{url}/{path}")).allowed(may);
@@ -48,10 +51,10 @@ pub(super) async fn buttons(cx: &Context, node: &Node) -> Result<Markup> {
     Ok(html! {
         @if node.drain_strategy.is_some() {
             (action("Cancel drain", "cancel-drain").icon(Icon::CLOSE))
-        } @else if node.status == "down" {
+        } @else if node.status() == NodeStatus::Down {
             (purge)
         } @else {
-            @if node.scheduling_eligibility == "eligible" { (pause.icon(Icon::LOCK)) } @else { (resume.icon(Icon::PLAY).primary()) }
+            @if node.scheduling_eligibility() == Eligibility::Eligible { (pause.icon(Icon::LOCK)) } @else { (resume.icon(Icon::PLAY).primary()) }
             (open_dialog("drain", Icon::LOGOUT, "Drain", may))
             (drain_dialog(&name, action("Drain node", "drain"), has_other_node))
         }
@@ -119,7 +122,7 @@ pub(super) fn drain_notice(cx: &Context, node: &Node, allocs: &[Allocation]) -> 
         }
     };
     html! {
-        @if node.status == "ready" && node.scheduling_eligibility == "ineligible" {
+        @if node.status() == NodeStatus::Ready && node.scheduling_eligibility() == Eligibility::Ineligible {
             (notice(Tone::Warning, "This node accepts no new allocations", &body))
         }
     }
@@ -151,7 +154,7 @@ pub(super) async fn eligibility(cx: &Context) -> Result<Outcome> {
 pub(super) async fn purge(cx: &Context) -> Result<Outcome> {
     // The node may have returned while the confirmation was open.
     let node = detail::read(cx).await?;
-    if node.status != "down" {
+    if node.status() != NodeStatus::Down {
         return Err(UiError::invalid("The node is no longer down, so it was not removed."));
     }
     cx.api.put::<Value>(&api_path(&node.id, "/purge"), &Value::Null).await?;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 use stead_model::exposure::FIREWALL_ATTRIBUTE;
+use stead_view::status::NodeStatus;
 use stead_view::{Allocation, Capacity, HostStats, Node, NodeStub};
 
 use super::{actions, api_path, megahertz, share, state_badge};
@@ -72,7 +73,7 @@ fn attribute<'a>(node: &'a Node, name: &str) -> &'a str {
 
 /// Returns the current usage of the node's host, or `None` if the node does not respond.
 pub(super) async fn host_stats(cx: &Context, node: &Node) -> Option<HostStats> {
-    if node.status != "ready" {
+    if node.status() != NodeStatus::Ready {
         return None;
     }
     let path = link::with_query("/v1/client/stats", &[("node_id", &node.id)]);
@@ -83,14 +84,14 @@ pub(super) async fn overview(cx: &Context) -> Result<Page> {
     let (node, page) = frame(cx, "Overview").await?;
     let allocs: Vec<Allocation> = cx.api.get(&api_path(&node.id, "/allocations")).await?;
     let usage = async {
-        if node.status == "ready" {
+        if node.status() == NodeStatus::Ready {
             graph::usage(cx, Subject::Node(&node.id)).await
         } else {
             Markup::default()
         }
     };
     let ready: Vec<&str> =
-        (node.status == "ready").then_some(node.id.as_str()).into_iter().collect();
+        (node.status() == NodeStatus::Ready).then_some(node.id.as_str()).into_iter().collect();
     let (host, usage, recent) =
         futures::join!(host_stats(cx, &node), Box::pin(usage), Box::pin(graph::recent(cx, &ready)));
     let shows_all = cx.query.get("allocations") == "all";
@@ -124,7 +125,7 @@ fn problems(cx: &Context, node: &Node) -> Markup {
     };
     let firewall = attribute(node, FIREWALL_ATTRIBUTE);
     html! {
-        @if matches!(node.status.as_str(), "down" | "disconnected") {
+        @if matches!(node.status(), NodeStatus::Down | NodeStatus::Disconnected) {
             (notice(Tone::of(&node.status), "The servers have lost contact with this node", &offline))
         } @else if !firewall.is_empty() {
             (notice(Tone::Warning, "A firewall on this host affects tasks", &html! {

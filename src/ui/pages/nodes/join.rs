@@ -7,6 +7,7 @@ use maud::{Markup, html};
 use serde_json::Value;
 use stead_model::exposure::is_private;
 use stead_model::reason::Refusal;
+use stead_view::status::NodeStatus;
 use stead_view::{AgentSelf, JoinToken, Node};
 
 use super::{api_path, state_badge};
@@ -92,7 +93,8 @@ pub(in crate::pages) async fn token_button(cx: &Context, role: &str) -> Markup {
 pub(super) async fn page(cx: &Context) -> Result<Page> {
     let nodes = cluster::nodes(cx).await?;
     let listener =
-        Listener::read(cx, nodes.iter().filter(|it| it.status == "ready").count() > 1).await;
+        Listener::read(cx, nodes.iter().filter(|it| it.status() == NodeStatus::Ready).count() > 1)
+            .await;
     let current = if listener.is_open { 2 } else { 1 };
     let join = html! {
         p.muted {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
+use stead_view::status::{Eligibility, NodeStatus};
 use stead_view::{Allocation, Capacity, NodeStub};
 
 use super::{megahertz, share, state_badge};
@@ -21,7 +22,9 @@ const MIN_SEARCHED_NODES: usize = 6;
 
 pub(super) async fn page(cx: &Context) -> Result<Page> {
     let mut nodes: Vec<NodeStub> = cx.api.get("/v1/nodes?resources=true").await?;
-    nodes.sort_by(|a, b| (a.status == "ready", &a.name).cmp(&(b.status == "ready", &b.name)));
+    nodes.sort_by(|a, b| {
+        (a.status() == NodeStatus::Ready, &a.name).cmp(&(b.status() == NodeStatus::Ready, &b.name))
+    });
     let add = link_button(Icon::PLUS, "Add a node", "/ui/nodes/add");
     let page = Page::new(Section::NODES, "Nodes")
         .subtitle(html! { span { "The hosts that run your jobs" } });
@@ -36,8 +39,11 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
         })
         .collect();
     let (shown, pager) = paginate(cx, &matching);
-    let ready: Vec<&str> =
-        shown.iter().filter(|node| node.status == "ready").map(|node| node.id.as_str()).collect();
+    let ready: Vec<&str> = shown
+        .iter()
+        .filter(|node| node.status() == NodeStatus::Ready)
+        .map(|node| node.id.as_str())
+        .collect();
     let recent = graph::recent(cx, &ready).await;
     let mut by_node: BTreeMap<&str, Vec<&Allocation>> = BTreeMap::new();
     for alloc in allocs.iter().flatten() {
@@ -73,10 +79,12 @@ fn capacity(node: &NodeStub) -> Capacity {
 
 /// `allocs` is `None` if the token may not read jobs.
 fn totals(nodes: &[NodeStub], allocs: Option<&[Allocation]>) -> Markup {
-    let ready: Vec<&NodeStub> = nodes.iter().filter(|node| node.status == "ready").collect();
+    let ready: Vec<&NodeStub> =
+        nodes.iter().filter(|node| node.status() == NodeStatus::Ready).collect();
     let cpu: i64 = ready.iter().map(|node| capacity(node).cpu_mhz).sum();
     let memory: i64 = ready.iter().map(|node| capacity(node).memory_mib).sum();
-    let open = ready.iter().filter(|node| node.scheduling_eligibility == "eligible").count();
+    let open =
+        ready.iter().filter(|node| node.scheduling_eligibility() == Eligibility::Eligible).count();
     let nodes_detail = match (nodes.len() - ready.len(), ready.len() - open) {
         (0, 0) => "Accepting new work".to_owned(),
         (0, closed) => format!("{closed} not accepting new work"),

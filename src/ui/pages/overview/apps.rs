@@ -1,6 +1,7 @@
 //! The overview's cards of long-running jobs, and its table of scheduled and batch jobs.
 
 use maud::{Markup, html};
+use stead_view::status::JobStatus;
 use stead_view::{Allocation, IngressStatus};
 
 use crate::context::Context;
@@ -100,8 +101,9 @@ fn card(one: &Assessed, ports: &[Address], routes: &IngressStatus, recent: &Rece
 
 /// Returns the periodic and parameterized jobs by their next run, and the batch jobs that run.
 pub(super) fn scheduled(cx: &Context, jobs: &[Assessed]) -> Markup {
-    let is_shown =
-        |one: &&Assessed| one.job.is_batch() && !one.job.stop && one.job.status != "dead";
+    let is_shown = |one: &&Assessed| {
+        one.job.is_batch() && !one.job.stop && one.job.status() != JobStatus::Dead
+    };
     let mut found: Vec<(i64, &Assessed)> = jobs
         .iter()
         .filter(is_shown)

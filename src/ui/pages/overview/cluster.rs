@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use maud::{Markup, html};
 use serde_json::Value;
+use stead_view::status::{Eligibility, MemberStatus, NodeStatus};
 use stead_view::{ClusterHealth, NodeStub};
 
 use crate::context::Context;
@@ -40,7 +41,7 @@ impl Cluster {
     pub(super) async fn read(cx: &Context, jobs: &[Assessed]) -> Result<Self> {
         let nodes: Option<Vec<NodeStub>> = cx.api.optional("/v1/nodes").await?;
         let ready: Vec<(usize, &NodeStub)> = (nodes.iter().flatten().enumerate())
-            .filter(|(_, node)| node.status == "ready")
+            .filter(|(_, node)| node.status() == NodeStatus::Ready)
             .take(MAX_NODES)
             .collect();
         let mut ids: Vec<&str> = ready.iter().map(|(_, node)| node.id.as_str()).collect();
@@ -91,7 +92,7 @@ impl Cluster {
             return Markup::default();
         };
         let total = |part: fn(&Trends) -> &Trend| sum(self.usage.iter().map(|(_, it)| part(it)));
-        let ready = nodes.iter().filter(|node| node.status == "ready").count();
+        let ready = nodes.iter().filter(|node| node.status() == NodeStatus::Ready).count();
         let url =
             if let [only] = &nodes[..] { link::node(&only.id) } else { "/ui/nodes".to_owned() };
         html! {
@@ -208,7 +209,9 @@ fn of_servers(health: &ClusterHealth) -> impl Iterator<Item = Finding> {
     health.servers.iter().filter(|server| !server.healthy).map(|server| {
         let cause = match &server.trouble {
             Some(trouble) => format::capitalize(trouble.trim_end_matches('.')),
-            None if server.serf_status == "alive" => "It lags behind the leader".to_owned(),
+            None if server.serf_status() == MemberStatus::Alive => {
+                "It lags behind the leader".to_owned()
+            }
             None => "The leader cannot reach it. Check that its agent runs".to_owned(),
         };
         let is_critical = server.voter && health.failure_tolerance <= 0;
@@ -227,14 +230,14 @@ fn of_servers(health: &ClusterHealth) -> impl Iterator<Item = Finding> {
 }
 
 fn of_status(node: &NodeStub) -> Option<Problem> {
-    let (tone, label, predicate, text) = match node.status.as_str() {
-        "down" => (
+    let (tone, label, predicate, text) = match node.status() {
+        NodeStatus::Down => (
             Tone::Bad,
             "Down",
             "is down",
             "It stopped sending heartbeats. Check the host and `systemctl status stead`, or remove the node.",
         ),
-        "disconnected" => (
+        NodeStatus::Disconnected => (
             Tone::Warning,
             "Disconnected",
             "is disconnected",
@@ -243,7 +246,7 @@ fn of_status(node: &NodeStub) -> Option<Problem> {
         _ if node.drain => {
             (Tone::Warning, "Draining", "is draining", "Its allocations are moving to other nodes.")
         }
-        _ if node.scheduling_eligibility == "ineligible" => (
+        _ if node.scheduling_eligibility() == Eligibility::Ineligible => (
             Tone::Warning,
             "Ineligible",
             "accepts no new allocations",

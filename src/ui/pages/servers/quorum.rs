@@ -3,6 +3,7 @@
 //! Pure: no I/O, clock or randomness.
 
 use stead_model::{Nanos, duration};
+use stead_view::status::MemberStatus;
 use stead_view::{ClusterHealth, Member, host_port};
 
 use crate::html::{Tone, format};
@@ -61,7 +62,7 @@ pub(super) fn from_health(report: &ClusterHealth, members: &[Member]) -> Vec<Ser
         let member = members.iter().find(|member| tag(member, "id") == server.id);
         let health = match &server.trouble {
             _ if server.healthy => Health::Healthy,
-            _ if server.serf_status != "alive" => Health::Unreachable,
+            _ if server.serf_status() != MemberStatus::Alive => Health::Unreachable,
             Some(problem) => Health::Degraded(format::capitalize(problem)),
             None if server.leader => Health::Degraded("Its disk is full or failing".to_owned()),
             None => Health::Degraded("It responds slowly, or is catching up".to_owned()),
@@ -93,7 +94,11 @@ pub(super) fn from_members(members: &[Member], leader: &str, voters: &[String]) 
             } else {
                 follower_role(voters.contains(&address))
             },
-            health: if member.status == "alive" { Health::Healthy } else { Health::Unreachable },
+            health: if member.status() == MemberStatus::Alive {
+                Health::Healthy
+            } else {
+                Health::Unreachable
+            },
             address,
             last_contact: None,
             lag: None,

@@ -5,6 +5,7 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use maud::{Markup, html};
 use stead_view::Allocation;
+use stead_view::status::TaskStatus;
 
 use super::exec;
 use crate::context::Context;
@@ -26,7 +27,7 @@ const TOUCH_KEYS: [(&str, &str, &str); 7] = [
 ];
 
 fn running_tasks(alloc: &Allocation) -> impl Iterator<Item = &str> {
-    let running = alloc.task_states.iter().filter(|(_, task)| task.state == "running");
+    let running = alloc.task_states.iter().filter(|(_, task)| task.state() == TaskStatus::Running);
     running.map(|(name, _)| name.as_str())
 }
 

@@ -7,6 +7,7 @@ use stead_model::acl::{Capability, Permission};
 use stead_model::host_volume::{self, ACCESS_MODES, MKDIR_PLUGIN, NAMED_PLUGIN};
 use stead_model::reason::Refusal;
 use stead_view::NodeStub;
+use stead_view::status::NodeStatus;
 
 use super::host_url;
 use crate::context::Context;
@@ -21,7 +22,8 @@ use crate::response::Outcome;
 pub(super) async fn button(cx: &Context, nodes: &[NodeStub]) -> Result<Markup> {
     let mut namespaces = cluster::namespaces(cx).await?;
     namespaces.retain(|it| cx.allows(Permission::In(it, &[Capability::HostVolumeCreate])));
-    let ready: Vec<&NodeStub> = nodes.iter().filter(|node| node.status == "ready").collect();
+    let ready: Vec<&NodeStub> =
+        nodes.iter().filter(|node| node.status() == NodeStatus::Ready).collect();
     let text = |name: &str, placeholder: &str| {
         html! {
             input name=(name) placeholder=(placeholder) required[name == "name"] maxlength="255"

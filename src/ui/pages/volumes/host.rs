@@ -10,6 +10,7 @@ use serde_json::Value;
 use stead_model::host_volume::{
     HostVolume, MKDIR_PLUGIN, NAMED_PLUGIN, VolumeState, VolumeUsage, WRITER,
 };
+use stead_view::status::NodeStatus;
 use stead_view::{Allocation, NodeStub};
 
 use super::{Deletion, api_path, check_typed_name, host_url, mount_card, users, users_card};
@@ -187,7 +188,7 @@ pub(super) async fn configured(cx: &Context) -> Result<Page> {
     };
     let settings = if volume.read_only { "\n  read_only = true\n" } else { "" };
     Ok(Page::new(Section::VOLUMES, name)
-        .badges(status(if node.status == "ready" { "ready" } else { "unavailable" }))
+        .badges(status(if node.status() == NodeStatus::Ready { "ready" } else { "unavailable" }))
         .subtitle(html! { span { "Host directory on " (node_link) } })
         .body(html! {
             (users_card(cx, &allocs))

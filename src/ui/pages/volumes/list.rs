@@ -7,6 +7,7 @@ use stead_model::acl::Acl;
 use stead_model::csi::{PluginStub, VolumeStub};
 use stead_model::host_volume::{HostVolumeStub, NAMED_PLUGIN, VolumeState, named_key};
 use stead_view::NodeStub;
+use stead_view::status::NodeStatus;
 
 use super::users::{self, Mount};
 use super::{create, csi, csi_url, host, host_url, static_url};
@@ -46,7 +47,7 @@ fn rows(nodes: &[NodeStub], dynamic: &[HostVolumeStub], external: &[VolumeStub])
                 kind: "Host directory".to_owned(),
                 node_id: node.id.clone(),
                 key: key.clone(),
-                status: if node.status == "ready" { "ready" } else { "unavailable" },
+                status: if node.status() == NodeStatus::Ready { "ready" } else { "unavailable" },
                 ..Row::default()
             });
         }

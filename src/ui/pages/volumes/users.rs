@@ -6,6 +6,7 @@ use serde::Deserialize;
 use stead_model::node::HostVolumeInfo;
 use stead_model::volume_use::VolumeUse;
 use stead_model::{Job, Node};
+use stead_view::status::ClientStatus;
 
 use crate::context::Context;
 use crate::link;
@@ -48,10 +49,12 @@ pub(super) async fn of_node(
 
 fn mounts(allocs: &[Placed], node: &Node) -> Vec<Mount> {
     let mut mounts = Vec::new();
-    for alloc in allocs
-        .iter()
-        .filter(|it| matches!(it.client_status.as_str(), "pending" | "running" | "unknown"))
-    {
+    for alloc in allocs.iter().filter(|it| {
+        matches!(
+            it.client_status(),
+            ClientStatus::Pending | ClientStatus::Running | ClientStatus::Disconnected
+        )
+    }) {
         let job = &alloc.job;
         let Some(group) = job.task_groups.iter().find(|it| it.name == alloc.task_group) else {
             continue;

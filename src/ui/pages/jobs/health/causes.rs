@@ -4,6 +4,7 @@
 
 use stead_model::reason::EventReason;
 use stead_view::failures::{image_error, missing_variable};
+use stead_view::status::{ClientStatus, JobStatus, TaskStatus};
 use stead_view::{JobReport, Suspect, TaskEvent, TaskState};
 
 use super::MINUTE;
@@ -61,16 +62,16 @@ fn of_current(job: &JobReport, suspect: &Suspect, now: i64) -> Option<Problem> {
         || format!("Node `{}` has not reported on it.", alloc.node_name),
         |event| format!("Its last event is: {}.", event.display_message),
     );
-    let problem = match alloc.client_status.as_str() {
-        "lost" => {
+    let problem = match alloc.client_status() {
+        ClientStatus::Lost => {
             let text = format!("Node `{}` went down while it ran.", alloc.node_name);
             Problem::new(Tone::Bad, "Lost", "was lost", text).remedy(node())
         }
-        "unknown" => {
+        ClientStatus::Disconnected => {
             let text = format!("Node `{}` is disconnected. It may still run.", alloc.node_name);
             Problem::new(Tone::Warning, "Disconnected", "is out of contact", text).remedy(node())
         }
-        "failed" => {
+        ClientStatus::Failed => {
             let problem = of_tasks(job, suspect, now).unwrap_or_else(|| {
                 Problem::new(Tone::Bad, "Failed", "has failed", news).remedy(events(suspect))
             });
@@ -78,7 +79,7 @@ fn of_current(job: &JobReport, suspect: &Suspect, now: i64) -> Option<Problem> {
         }
         status => match of_tasks(job, suspect, now).or_else(|| of_checks(suspect)) {
             Some(problem) => problem,
-            None if status == "pending" && now - alloc.modify_time > START_TIMEOUT => {
+            None if status == ClientStatus::Pending && now - alloc.modify_time > START_TIMEOUT => {
                 Problem::new(Tone::Warning, "Slow start", "has not started yet", news)
                     .remedy(events(suspect))
             }
@@ -99,7 +100,7 @@ fn with_outlook(job: &JobReport, suspect: &Suspect, mut problem: Problem, now: i
     if suspect.reschedule_time > now {
         let delay = format::duration(suspect.reschedule_time - now);
         problem.text = format!("{} The next attempt starts in {delay}.", problem.text);
-    } else if job.status == "dead" && !job.is_batch() {
+    } else if job.status() == JobStatus::Dead && !job.is_batch() {
         problem.text = format!("{} It is no longer restarted.", problem.text);
     }
     // The scheduler runs a system batch job again only in a new version.
@@ -156,10 +157,12 @@ fn of_task(
 ) -> Option<Problem> {
     let incidents = incidents(task, job.is_batch());
     let (event, later) = task.events.get(*incidents.last()?..)?.split_first()?;
-    let has_restarted = task.state == "running" || later.iter().any(|it| it.kind == "Started");
+    let has_restarted =
+        task.state() == TaskStatus::Running || later.iter().any(|it| it.kind == "Started");
     let is_crash = matches!(event.kind.as_str(), "Terminated" | "Restart Signaled");
     let is_recent = |time: i64| now - time < CRASH_WINDOW;
-    if has_restarted && !(is_crash && task.state == "running" && is_recent(event.time)) {
+    if has_restarted && !(is_crash && task.state() == TaskStatus::Running && is_recent(event.time))
+    {
         return None;
     }
     if !is_crash {

@@ -10,6 +10,7 @@ use std::cmp::Reverse;
 
 use maud::Markup;
 use stead_model::reason::DeploymentCause;
+use stead_view::status::{DeploymentStatus, JobStatus};
 use stead_view::{Deployment, JobReport};
 
 use super::placement;
@@ -80,9 +81,9 @@ fn state(job: &JobReport) -> (Tone, &'static str) {
         };
     }
     if job.is_batch() {
-        return match job.status.as_str() {
+        return match job.status() {
             _ if running > 0 => (Tone::Info, "Running"),
-            "dead" => (Tone::Neutral, "Completed"),
+            JobStatus::Dead => (Tone::Neutral, "Completed"),
             _ if job.count("pending") == 0 && job.count("complete") > 0 => {
                 (Tone::Neutral, "Completed")
             }
@@ -109,7 +110,10 @@ pub(crate) fn expected(job: &JobReport) -> u64 {
 }
 
 pub(crate) fn is_active(deployment: &Deployment) -> bool {
-    !matches!(deployment.status.as_str(), "successful" | "failed" | "cancelled")
+    !matches!(
+        deployment.status(),
+        DeploymentStatus::Successful | DeploymentStatus::Failed | DeploymentStatus::Cancelled
+    )
 }
 
 /// Whether the deployment has canaries that are not promoted, and all of them are healthy.
@@ -190,7 +194,7 @@ fn placement_text(job: &JobReport, reason: &placement::Reason) -> String {
 fn of_deployment(job: &JobReport, deployment: &Deployment, now: i64) -> Option<Problem> {
     let (url, version) = (link::job(&job.namespace, &job.id), deployment.job_version);
     let versions = Remedy::link(Icon::REVERT, "Versions", format!("{url}/versions"));
-    if deployment.status == "paused" {
+    if deployment.status() == DeploymentStatus::Paused {
         let text = format!("Version {version} is not rolled out further until you resume it.");
         let problem = Problem::new(Tone::Warning, "Paused", "has a paused deployment", text);
         return Some(problem.remedy(Remedy::resume(deployment)).at(deployment.modify_time));
@@ -206,7 +210,7 @@ fn of_deployment(job: &JobReport, deployment: &Deployment, now: i64) -> Option<P
         let problem = problem.remedy(Remedy::promote(deployment)).remedy(changes);
         return Some(problem.at(deployment.modify_time));
     }
-    if deployment.status != "failed" {
+    if deployment.status() != DeploymentStatus::Failed {
         return None;
     }
     let is_rolled_back = version != job.version;
@@ -264,7 +268,7 @@ fn of_runs(job: &JobReport, now: i64) -> Vec<Problem> {
         // A run cannot be edited, and its parent can start a new one.
         problem.remedies.retain(|remedy| matches!(remedy.label(), "Logs" | "Events" | "Nodes"));
         match &job.periodic {
-            Some(_) if !job.parameterized && run.status == "dead" => {
+            Some(_) if !job.parameterized && run.status() == JobStatus::Dead => {
                 problem.remedy(Remedy::run_now(job))
             }
             _ => problem.remedy(open(run)),
@@ -272,7 +276,7 @@ fn of_runs(job: &JobReport, now: i64) -> Vec<Problem> {
     };
     for run in job.runs.iter().filter(|run| !run.stop) {
         let problem = first_problem(run);
-        if run.status != "dead" {
+        if run.status() != JobStatus::Dead {
             let Some(problem) = problem else { continue };
             let predicate = format!("has a run that {}", problem.predicate);
             return vec![adopt(run, Problem { predicate, ..problem })];
