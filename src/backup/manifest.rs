@@ -24,6 +24,18 @@ pub const STATE_PATH: &str = "/stead/state/state.snap";
 pub const JOBS_PATH: &str = "/stead/jobs/jobs.json";
 /// The reason of a skipped bind mount whose source is absent, as on a disk that is not mounted.
 pub const ABSENT: &str = "its path does not exist on this node";
+/// The reason of a skipped path that belongs to the operating system.
+pub const SYSTEM_PATH: &str = "it belongs to the operating system";
+/// The reason of a skipped volume whose data a dump holds.
+pub const DUMPED: &str = "the task's dump is saved instead";
+/// Start of the reason of an item that a job excludes.
+pub const EXCLUDED_BY: &str = "excluded by";
+
+/// Returns whether the reason of a skipped item needs no action from the operator. Manifests and the
+/// API have only its text.
+pub fn is_intended_skip(reason: &str) -> bool {
+    [SYSTEM_PATH, DUMPED, EXCLUDED_BY, "read-only"].iter().any(|part| reason.contains(part))
+}
 
 const BACKUP_TAG_PREFIX: &str = "backup:";
 

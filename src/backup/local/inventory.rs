@@ -6,7 +6,7 @@
 use std::path::{Component, Path, PathBuf};
 
 use super::uses::{Source, Use};
-use crate::manifest::{Item, JobRef, Status};
+use crate::manifest::{DUMPED, EXCLUDED_BY, Item, JobRef, SYSTEM_PATH, Status};
 use crate::options::{BACKUP_META, EXCLUDE_META, Mode};
 
 /// Directories that belong to the operating system, with everything below them.
@@ -104,10 +104,11 @@ impl Volume {
         }
         if is_disabled {
             let key = if is_excluded { EXCLUDE_META } else { BACKUP_META };
-            (self.item.status, self.item.reason) = (Status::Skipped, format!("excluded by {key}"));
+            (self.item.status, self.item.reason) =
+                (Status::Skipped, format!("{EXCLUDED_BY} {key}"));
         } else if is_dumped && self.item.status == Status::Saved {
             self.item.is_dumped = true;
-            self.leave_out(Status::Skipped, "the task's dump is saved instead");
+            self.leave_out(Status::Skipped, DUMPED);
         }
     }
 }
@@ -162,7 +163,7 @@ pub fn assign(volumes: &mut Vec<Volume>, uses: Vec<Use>) {
         let path = volume.path();
         let is_host_file = HOST_FILE_TREES.iter().any(|tree| path.starts_with(tree));
         if is_system(path) || (is_host_file && volume.is_read_only_bind()) {
-            volume.leave_out(Status::Skipped, "it belongs to the operating system");
+            volume.leave_out(Status::Skipped, SYSTEM_PATH);
         }
     }
 }

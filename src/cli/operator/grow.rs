@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use http::Method;
 use serde_json::Value;
+use stead_model::reason::Refusal;
 use stead_sys::error::chain;
 use stead_view::{AgentSelf, RaftConfiguration, RaftPeer, ResizeEvent};
 
@@ -137,7 +138,7 @@ async fn run(to: u64, keep: Option<&str>, context: &str, connection: &Connection
     let result = client.exchange(Method::PUT, path, &query, buffered(Bytes::new())).await;
     let mut chunks = result.map_err(|error| {
         let (message, failure) = (chain(&error), failed(context)(error));
-        let is_lost = ["answer did not come", "closed before", "reset by peer"];
+        let is_lost = [Refusal::ResponseLost.text(), "closed before", "reset by peer"];
         if is_lost.iter().any(|words| message.contains(words)) {
             failure.hint(RESUME_HINT)
         } else {

@@ -18,6 +18,7 @@ use stead_http::middleware::forward::{
 use stead_http::node_api::NodeApiError;
 use stead_http::region_api::RegionApi;
 use stead_http::{AuthExpiry, Hop};
+use stead_model::reason::Refusal;
 use stead_model::{Node, NodeStatus, Timestamp};
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks::TaskSet;
@@ -182,8 +183,8 @@ impl RpcForwarder {
         self.picker.discard(&conn).await;
         if was_sent && !is_read {
             let text = format!(
-                "{error}: the answer did not come; hint: check whether the request took \
-                 effect before retrying"
+                "{error}: {}; hint: check whether the request took effect before retrying",
+                Refusal::ResponseLost
             );
             return Err(ForwardError { text, was_sent, is_lost });
         }

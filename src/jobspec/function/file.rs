@@ -9,6 +9,8 @@ use std::borrow::Cow;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
+use stead_model::reason::Refusal;
+
 use super::{Call, CallError, Function, Outcome, check_length, fixed, string_result, text};
 use crate::host::{Entry, ReadError};
 use crate::value::{Type, Value};
@@ -61,7 +63,7 @@ fn allowed(call: &Call<'_>) -> Result<(), CallError> {
     if call.host.allows_files() {
         Ok(())
     } else {
-        Err(CallError::other("filesystem function disabled"))
+        Err(CallError::other(Refusal::FilesDisabled.text()))
     }
 }
 

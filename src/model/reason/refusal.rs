@@ -32,12 +32,16 @@ pub enum Refusal {
     UnknownPlugin,
     /// Allocations use the volume.
     VolumeInUse,
+    /// The job file calls `file()` or a similar function, and the agent parses it.
+    FilesDisabled,
+    /// A forwarded write has no response, so it may have taken effect.
+    ResponseLost,
     /// An object does not exist.
     NotFound,
 }
 
 impl Refusal {
-    const SPECIFIC: [Self; 13] = [
+    const SPECIFIC: [Self; 15] = [
         Self::NoLeader,
         Self::AclDisabled,
         Self::RpcDisabled,
@@ -51,6 +55,8 @@ impl Refusal {
         Self::VolumeNameTaken,
         Self::UnknownPlugin,
         Self::VolumeInUse,
+        Self::FilesDisabled,
+        Self::ResponseLost,
     ];
 
     /// Returns the identifying phrase.
@@ -69,6 +75,8 @@ impl Refusal {
             Self::VolumeNameTaken => "nodes had existing volume",
             Self::UnknownPlugin => "no CSI plugin named",
             Self::VolumeInUse => "in use by allocations",
+            Self::FilesDisabled => "filesystem function disabled",
+            Self::ResponseLost => "the answer did not come",
             Self::NotFound => "not found",
         }
     }

@@ -234,7 +234,7 @@ async fn inspect(local: &Local<'_>, volume: &mut Volume, writable: &Arc<Vec<Path
         }
         Ok((None, ..)) => ABSENT,
         Ok((_, true, _)) => "it is on a network file system",
-        Ok((_, _, real)) if inventory::is_system(&real) => "it belongs to the operating system",
+        Ok((_, _, real)) if inventory::is_system(&real) => stead_backup::manifest::SYSTEM_PATH,
         Ok((Some(meta), _, real)) if meta.is_dir() || meta.is_file() => {
             volume.item.is_file = meta.is_file();
             volume.real = Some(real);

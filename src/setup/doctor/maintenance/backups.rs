@@ -10,12 +10,10 @@ use super::{Finding, age, bad, good, names, warning};
 pub(super) const CHECK: &str = "backups";
 
 const NANOS_PER_SEC: i64 = 1_000_000_000;
-/// Parts of the reasons for skipped items that need no action.
-const INTENDED_SKIPS: [&str; 4] = ["excluded by", "dump is saved", "operating system", "read-only"];
 
 fn is_gap(item: &BackupItem) -> bool {
     item.status() == BackupItemStatus::Skipped
-        && !INTENDED_SKIPS.iter().any(|part| item.reason.contains(part))
+        && !stead_backup::manifest::is_intended_skip(&item.reason)
 }
 
 pub(super) fn findings(status: &BackupStatus, now: i64) -> Vec<Finding> {

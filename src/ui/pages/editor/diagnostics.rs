@@ -4,11 +4,11 @@
 
 use std::collections::BTreeSet;
 
+use stead_model::reason::Refusal;
+
 use super::outline::{Item, is_name_char, outline};
 use crate::html::{Problem, format};
 
-/// The parser's text for a call of `file()` or a similar function.
-pub(super) const FILES_DISABLED: &str = "filesystem function disabled";
 const FILES_ADVICE: &str = "The agent cannot read your files. Paste the file's contents here, or \
                             submit the job with `stead job run`.";
 /// Maximum number of problems for which a line is searched.
@@ -31,7 +31,7 @@ pub(super) fn from_parser(text: &str) -> Vec<Problem> {
             continue;
         }
         let mut problem = positioned(line).unwrap_or_else(|| unpositioned(line));
-        problem.message = if line.contains(FILES_DISABLED) {
+        problem.message = if Refusal::of(line) == Some(Refusal::FilesDisabled) {
             FILES_ADVICE.to_owned()
         } else {
             problem.message.replacen("; ", ". ", 1)

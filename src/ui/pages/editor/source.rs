@@ -4,9 +4,9 @@ use maud::{Markup, html};
 use serde_json::Value;
 use stead_api::diff::{self, DiffType};
 use stead_model::job::JobSubmission;
+use stead_model::reason::Refusal;
 use stead_view::JobVersions;
 
-use super::diagnostics::FILES_DISABLED;
 use super::variables;
 use crate::api;
 use crate::context::Context;
@@ -116,7 +116,7 @@ async fn reads_files(cx: &Context, namespace: &str, source: &str, variables: &st
     let path = link::with_query("/v1/jobs/parse", &[("namespace", namespace)]);
     let request = serde_json::json!({ "JobHCL": source, "Variables": variables });
     let parsed = cx.api.put::<Value>(&path, &request).await;
-    parsed.is_err_and(|error: UiError| error.message.contains(FILES_DISABLED))
+    parsed.is_err_and(|error: UiError| error.refusal() == Some(Refusal::FilesDisabled))
 }
 
 /// Formats a job without the fields that are unset or that the servers set.
