@@ -3,6 +3,8 @@
 //! The leader authenticates the node, and then serves `PUT /v1/node-call/<path>?caller=<node ID>`.
 
 use std::time::Duration;
+use stead_model::reason::UnknownRpc;
+use stead_sys::backoff::Backoff;
 
 use http::Method;
 use serde::de::DeserializeOwned;
@@ -25,9 +27,7 @@ use super::{Context, Store, decode, fail, respond};
 const MAX_WAIT: Duration = Duration::from_mins(5);
 /// Time that a node waits for the response to a blocking query.
 pub const QUERY_TIMEOUT: Duration = MAX_WAIT.saturating_add(Duration::from_secs(30));
-/// Delay after a failure. It doubles with each further one.
-const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(50);
-const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(2);
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 /// Delay until a leader of an earlier release is queried again.
 const UNSUPPORTED_INTERVAL: Duration = Duration::from_secs(15);
 /// A scan that finds no change is followed by a pause this many times as long, so that a burst of
@@ -129,12 +129,12 @@ pub async fn follow<T, F: Future<Output = NodeApiResult<Option<T>>>>(
     query: impl Fn() -> F,
     on_unsupported: impl Fn(),
 ) -> T {
-    let mut interval = MIN_RETRY_INTERVAL;
+    let mut delays = RETRY_BACKOFF.start();
     loop {
         let error = match query().await {
             Ok(Some(value)) => return value,
             Ok(None) => {
-                interval = MIN_RETRY_INTERVAL;
+                delays.reset();
                 continue;
             }
             Err(error) => error,
@@ -144,8 +144,7 @@ pub async fn follow<T, F: Future<Output = NodeApiResult<Option<T>>>>(
             on_unsupported();
             tokio::time::sleep(UNSUPPORTED_INTERVAL).await;
         } else {
-            tokio::time::sleep(interval).await;
-            interval = (interval * 2).min(MAX_RETRY_INTERVAL);
+            tokio::time::sleep(delays.advance()).await;
         }
     }
 }
@@ -202,5 +201,5 @@ impl Context {
 
 /// Returns whether the leader runs a release without these requests.
 pub fn is_unsupported(error: &NodeApiError) -> bool {
-    error.text.contains("unknown RPC")
+    UnknownRpc::of(&error.text).is_some()
 }

@@ -1,6 +1,7 @@
 //! Operating system wrappers shared by the other crates.
 //!
 //! - `address`: server address parsing.
+//! - `backoff`: the delays between retries.
 //! - `clock`: the only code that reads clocks.
 //! - `command`: the only code that builds subprocess commands.
 //! - `crash`: attribution of panics and aborts to the work that caused them.
@@ -21,10 +22,12 @@
 //! - `tasks`: the only code that spawns async tasks; each has a name, an owner and a cancellation
 //!   token.
 //! - `text` and `text_file`: encodings, line endings and control characters of users' text.
+//! - `tree`: confined access to directory trees, and copies of them.
 //!
 //! This crate depends on no other crate of the workspace.
 
 pub mod address;
+pub mod backoff;
 pub mod clock;
 pub mod command;
 pub mod crash;
@@ -48,3 +51,4 @@ pub mod task_socket;
 pub mod tasks;
 pub mod text;
 pub mod text_file;
+pub mod tree;

@@ -6,6 +6,9 @@ use serde::Deserialize;
 use stead_model::AllocMetric;
 use stead_model::deployment::DeploymentState;
 use stead_model::plan::PlanAnnotations;
+use stead_model::reason::DeploymentReason;
+
+use crate::status::EvalStatus;
 
 /// An evaluation.
 #[derive(Debug, Default, Deserialize)]
@@ -48,7 +51,7 @@ impl Evaluation {
 
     /// Formats the "Placement Failures" column of evaluation tables.
     pub fn placement_failures(&self) -> String {
-        if self.status == "blocked" {
+        if self.status() == EvalStatus::Blocked {
             "N/A - In Progress".to_owned()
         } else {
             (!self.failed_tg_allocs.is_empty()).to_string()
@@ -80,6 +83,13 @@ pub struct Deployment {
     pub create_index: u64,
     pub create_time: i64,
     pub modify_time: i64,
+}
+
+impl Deployment {
+    /// Parses the status description.
+    pub fn reason(&self) -> DeploymentReason {
+        DeploymentReason::of(&self.status_description)
+    }
 }
 
 /// The response to reading the scheduler configuration.

@@ -3,7 +3,9 @@
 //! Pure: no I/O, clock or randomness.
 
 use maud::{Markup, html};
+use stead_model::reason::EventReason;
 use stead_view::failures::missing_variable;
+use stead_view::status::{ClientStatus, DesiredStatus, TaskStatus};
 use stead_view::{Allocation, TaskEvent, TaskState};
 
 use crate::html::{Tone, badge, format};
@@ -24,22 +26,23 @@ impl Cause<'_> {
 
 /// Returns whether the task has stopped and waits for its next start.
 fn is_restarting(task: &TaskState) -> bool {
-    task.state == "pending" && task.events.iter().any(|event| event.kind == "Restarting")
+    task.state() == TaskStatus::Pending
+        && task.events.iter().any(|event| event.kind == "Restarting")
 }
 
 /// Returns the tone and the label of an allocation's state.
 pub(crate) fn state(alloc: &Allocation) -> (Tone, &'static str) {
-    let is_wanted = alloc.desired_status == "run";
-    match alloc.client_status.as_str() {
-        "failed" => (Tone::Bad, "Failed"),
-        "lost" => (Tone::Bad, "Lost"),
-        "unknown" => (Tone::Warning, "Disconnected"),
-        "complete" if is_wanted => (Tone::Neutral, "Completed"),
-        "complete" => (Tone::Neutral, "Stopped"),
+    let is_wanted = alloc.desired_status() == DesiredStatus::Run;
+    match alloc.client_status() {
+        ClientStatus::Failed => (Tone::Bad, "Failed"),
+        ClientStatus::Lost => (Tone::Bad, "Lost"),
+        ClientStatus::Disconnected => (Tone::Warning, "Disconnected"),
+        ClientStatus::Complete if is_wanted => (Tone::Neutral, "Completed"),
+        ClientStatus::Complete => (Tone::Neutral, "Stopped"),
         _ if !is_wanted => (Tone::Info, "Stopping"),
         _ if alloc.task_states.values().any(is_restarting) => (Tone::Warning, "Restarting"),
         _ if alloc.deployment_status.healthy == Some(false) => (Tone::Bad, "Unhealthy"),
-        "running" => (Tone::Good, "Running"),
+        ClientStatus::Running => (Tone::Good, "Running"),
         _ if cause(alloc).is_some() => (Tone::Warning, "Waiting"),
         _ => (Tone::Info, "Starting"),
     }
@@ -47,13 +50,13 @@ pub(crate) fn state(alloc: &Allocation) -> (Tone, &'static str) {
 
 /// Returns the tone and the label of a task's state.
 pub(crate) fn task_state(task: &TaskState) -> (Tone, &'static str) {
-    match task.state.as_str() {
-        "running" => (Tone::Good, "Running"),
-        "dead" if task.failed => (Tone::Bad, "Failed"),
-        "dead" if task.events.iter().any(|event| event.kind == "Killed") => {
+    match task.state() {
+        TaskStatus::Running => (Tone::Good, "Running"),
+        TaskStatus::Dead if task.failed => (Tone::Bad, "Failed"),
+        TaskStatus::Dead if task.events.iter().any(|event| event.kind == "Killed") => {
             (Tone::Neutral, "Stopped")
         }
-        "dead" => (Tone::Neutral, "Completed"),
+        TaskStatus::Dead => (Tone::Neutral, "Completed"),
         _ if is_restarting(task) => (Tone::Warning, "Restarting"),
         _ => (Tone::Info, "Starting"),
     }
@@ -77,15 +80,16 @@ pub(super) fn failures(task: &TaskState) -> impl Iterator<Item = &TaskEvent> {
             .windows(2)
             .any(|pair| is_request(&pair[0]) && std::ptr::eq(&raw const pair[1], exit))
     };
-    let by_checks = (task.events.iter())
-        .filter(move |event| is_request(event) && event.display_message.starts_with("healthcheck"));
+    let by_checks =
+        (task.events.iter()).filter(move |event| is_request(event) && event.is_from_health_check());
     task.failures().filter(move |event| !is_requested(event)).chain(by_checks)
 }
 
 /// Returns the latest failure of a task that has not recovered from it.
 pub(crate) fn cause(alloc: &Allocation) -> Option<Cause<'_>> {
     let is_unhealthy = alloc.deployment_status.healthy == Some(false);
-    let is_affected = |task: &TaskState| task.failed || task.state == "pending" || is_unhealthy;
+    let is_affected =
+        |task: &TaskState| task.failed || task.state() == TaskStatus::Pending || is_unhealthy;
     let tasks = alloc.task_states.iter().filter(|(_, task)| is_affected(task));
     let causes = tasks.flat_map(|(task, state)| {
         let restart = state.events.iter().rfind(|event| event.kind == "Restart Signaled");
@@ -124,7 +128,9 @@ pub(super) fn describe(event: &TaskEvent) -> String {
     let message = &event.display_message;
     match event.kind.as_str() {
         "Received" => "Assigned to the node".to_owned(),
-        "Task Setup" if message == "Building Task Directory" => "Preparing its files".to_owned(),
+        "Task Setup" if event.reason() == Some(EventReason::BuildingTaskDir) => {
+            "Preparing its files".to_owned()
+        }
         "Started" => "Started".to_owned(),
         "Restarting" => match restart_delay(event) {
             ..1_000_000_000 => "Restarting".to_owned(),

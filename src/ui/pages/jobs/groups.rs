@@ -3,6 +3,8 @@
 use axum::http::Method;
 use maud::{Markup, html};
 use serde_json::{Value, json};
+use stead_model::reason::Refusal;
+use stead_view::status::DesiredStatus;
 use stead_view::{Allocation, Job, Task, TaskGroup};
 
 use super::frame::{self, api_path};
@@ -20,7 +22,7 @@ const MAX_SLOTS: usize = 40;
 
 /// Whether the allocation fills one of its group's places, or was the last to do so.
 pub(super) fn is_current(alloc: &Allocation) -> bool {
-    alloc.desired_status == "run" && alloc.next_allocation.is_empty()
+    alloc.desired_status() == DesiredStatus::Run && alloc.next_allocation.is_empty()
 }
 
 pub(super) async fn card(cx: &Context, job: &Job, allocs: &[Allocation]) -> Markup {
@@ -144,11 +146,11 @@ pub(super) async fn scale(cx: &Context) -> Result<Outcome> {
         "JobModifyIndex": cx.form.number::<u64>("index")?,
     });
     cx.api.put::<Value>(&api_path(cx, "/scale"), &body).await.map_err(|error| {
-        if error.message.contains("active deployment") {
+        if error.refusal() == Some(Refusal::ActiveDeployment) {
             return UiError::invalid("A job cannot be scaled during a deployment.")
                 .hint("Wait for the deployment to end, or edit the count in the job.");
         }
-        if !error.message.contains("modify index") {
+        if error.refusal() != Some(Refusal::IndexConflict) {
             return error;
         }
         UiError::invalid("The job has changed since you opened this dialog.")

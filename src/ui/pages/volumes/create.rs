@@ -5,7 +5,9 @@ use serde_json::{Value, json};
 use stead_api::size;
 use stead_model::acl::{Capability, Permission};
 use stead_model::host_volume::{self, ACCESS_MODES, MKDIR_PLUGIN, NAMED_PLUGIN};
+use stead_model::reason::Refusal;
 use stead_view::NodeStub;
+use stead_view::status::NodeStatus;
 
 use super::host_url;
 use crate::context::Context;
@@ -20,7 +22,8 @@ use crate::response::Outcome;
 pub(super) async fn button(cx: &Context, nodes: &[NodeStub]) -> Result<Markup> {
     let mut namespaces = cluster::namespaces(cx).await?;
     namespaces.retain(|it| cx.allows(Permission::In(it, &[Capability::HostVolumeCreate])));
-    let ready: Vec<&NodeStub> = nodes.iter().filter(|node| node.status == "ready").collect();
+    let ready: Vec<&NodeStub> =
+        nodes.iter().filter(|node| node.status() == NodeStatus::Ready).collect();
     let text = |name: &str, placeholder: &str| {
         html! {
             input name=(name) placeholder=(placeholder) required[name == "name"] maxlength="255"
@@ -94,9 +97,7 @@ pub(super) async fn create(cx: &Context) -> Result<Outcome> {
     let path = link::with_query("/v1/volume/host/create", &[("namespace", namespace)]);
     let body = json!({ "Volume": specification(&cx.form)? });
     let created: Value = cx.api.put(&path, &body).await.map_err(|error| {
-        let is_taken = error.message.contains("nodes had existing volume")
-            && !error.message.contains(": 0 nodes had");
-        if is_taken {
+        if error.refusal() == Some(Refusal::VolumeNameTaken) {
             error.hint("A node can have each name only once. Choose another name.")
         } else {
             error

@@ -9,6 +9,8 @@ mod tests;
 use std::cmp::Reverse;
 
 use maud::Markup;
+use stead_model::reason::DeploymentCause;
+use stead_view::status::{DeploymentStatus, JobStatus};
 use stead_view::{Deployment, JobReport};
 
 use super::placement;
@@ -79,9 +81,9 @@ fn state(job: &JobReport) -> (Tone, &'static str) {
         };
     }
     if job.is_batch() {
-        return match job.status.as_str() {
+        return match job.status() {
             _ if running > 0 => (Tone::Info, "Running"),
-            "dead" => (Tone::Neutral, "Completed"),
+            JobStatus::Dead => (Tone::Neutral, "Completed"),
             _ if job.count("pending") == 0 && job.count("complete") > 0 => {
                 (Tone::Neutral, "Completed")
             }
@@ -108,7 +110,10 @@ pub(crate) fn expected(job: &JobReport) -> u64 {
 }
 
 pub(crate) fn is_active(deployment: &Deployment) -> bool {
-    !matches!(deployment.status.as_str(), "successful" | "failed" | "cancelled")
+    !matches!(
+        deployment.status(),
+        DeploymentStatus::Successful | DeploymentStatus::Failed | DeploymentStatus::Cancelled
+    )
 }
 
 /// Whether the deployment has canaries that are not promoted, and all of them are healthy.
@@ -175,12 +180,11 @@ fn unplaced(job: &JobReport) -> impl Iterator<Item = Problem> {
 
 /// Returns the cause and the fix, which differs if the job itself holds the port that it needs.
 fn placement_text(job: &JobReport, reason: &placement::Reason) -> String {
-    let own = format!(" is already taken by job `{}`.", job.id);
     // The cause names no namespace, so the holder of an idle job's port is its namesake.
     let is_running = job.count("running") > 0;
-    match reason.cause.strip_suffix(&own).filter(|it| is_running && it.starts_with("Port ")) {
-        Some(port) => format!(
-            "{port} is taken by another allocation of this job. A `static` port allows one \
+    match reason.held_port.as_ref().filter(|it| is_running && it.job == job.id) {
+        Some(placement::HeldPort { port, .. }) => format!(
+            "Port {port} is taken by another allocation of this job. A `static` port allows one \
              allocation per node: lower the count, use a dynamic port, or add a node."
         ),
         None => format!("{} {}", reason.cause, reason.fix),
@@ -190,7 +194,7 @@ fn placement_text(job: &JobReport, reason: &placement::Reason) -> String {
 fn of_deployment(job: &JobReport, deployment: &Deployment, now: i64) -> Option<Problem> {
     let (url, version) = (link::job(&job.namespace, &job.id), deployment.job_version);
     let versions = Remedy::link(Icon::REVERT, "Versions", format!("{url}/versions"));
-    if deployment.status == "paused" {
+    if deployment.status() == DeploymentStatus::Paused {
         let text = format!("Version {version} is not rolled out further until you resume it.");
         let problem = Problem::new(Tone::Warning, "Paused", "has a paused deployment", text);
         return Some(problem.remedy(Remedy::resume(deployment)).at(deployment.modify_time));
@@ -206,7 +210,7 @@ fn of_deployment(job: &JobReport, deployment: &Deployment, now: i64) -> Option<P
         let problem = problem.remedy(Remedy::promote(deployment)).remedy(changes);
         return Some(problem.at(deployment.modify_time));
     }
-    if deployment.status != "failed" {
+    if deployment.status() != DeploymentStatus::Failed {
         return None;
     }
     let is_rolled_back = version != job.version;
@@ -238,12 +242,11 @@ fn of_deployment(job: &JobReport, deployment: &Deployment, now: i64) -> Option<P
 
 /// Returns the reason for a failed deployment as a sentence.
 pub(crate) fn failure_text(deployment: &Deployment) -> String {
-    let description = &deployment.status_description;
-    match description.split(" - ").next().unwrap_or_default() {
-        "Failed due to progress deadline" => "It did not become healthy in time.".to_owned(),
-        "Failed due to unhealthy allocations" => "Its allocations were unhealthy.".to_owned(),
-        "Deployment marked as failed" => "The deployment was marked as failed.".to_owned(),
-        _ => format!("{description}."),
+    match deployment.reason().cause {
+        Some(DeploymentCause::ProgressDeadline) => "It did not become healthy in time.".to_owned(),
+        Some(DeploymentCause::Unhealthy) => "Its allocations were unhealthy.".to_owned(),
+        Some(DeploymentCause::MarkedFailed) => "The deployment was marked as failed.".to_owned(),
+        _ => format!("{}.", deployment.status_description),
     }
 }
 
@@ -265,7 +268,7 @@ fn of_runs(job: &JobReport, now: i64) -> Vec<Problem> {
         // A run cannot be edited, and its parent can start a new one.
         problem.remedies.retain(|remedy| matches!(remedy.label(), "Logs" | "Events" | "Nodes"));
         match &job.periodic {
-            Some(_) if !job.parameterized && run.status == "dead" => {
+            Some(_) if !job.parameterized && run.status() == JobStatus::Dead => {
                 problem.remedy(Remedy::run_now(job))
             }
             _ => problem.remedy(open(run)),
@@ -273,7 +276,7 @@ fn of_runs(job: &JobReport, now: i64) -> Vec<Problem> {
     };
     for run in job.runs.iter().filter(|run| !run.stop) {
         let problem = first_problem(run);
-        if run.status != "dead" {
+        if run.status() != JobStatus::Dead {
             let Some(problem) = problem else { continue };
             let predicate = format!("has a run that {}", problem.predicate);
             return vec![adopt(run, Problem { predicate, ..problem })];
