@@ -7,7 +7,7 @@ variable "image" {
   default = "docker.io/library/caddy:2"
 }
 
-# Only ports 80 and 443 answer on a public address; see docs/public-server.md.
+# Only ports 80 and 443 answer on a public address; see docs/guides/public-server.md.
 variable "port" {
   type    = number
   default = 8081

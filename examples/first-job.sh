@@ -13,7 +13,7 @@ bash tests/packages.sh build image
 
 if [ -z "${STEAD:-}" ]; then
   # The `quick` profile does not optimize. Install a release build for real use.
-  say "build stead (the first build compiles all dependencies; see docs/performance.md)"
+  say "build stead (the first build compiles all dependencies; see docs/internals/performance.md)"
   cargo build --locked --profile quick --bin stead
   STEAD=${CARGO_TARGET_DIR:-target}/quick/stead
 fi

@@ -1,7 +1,7 @@
 //! stead, a Nomad-compatible orchestrator in one binary.
 //!
 //! This crate assembles the agent and the command line from the `stead-*` crates of the workspace.
-//! `docs/architecture.md` describes the crates and the path of a job through them.
+//! `docs/internals/architecture.md` describes the crates and the path of a job through them.
 
 pub mod agent;
 mod commands;

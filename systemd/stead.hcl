@@ -1,4 +1,4 @@
-# Agent configuration. See docs/configuration.md; the format is Nomad's. After a change, run
+# Agent configuration. See docs/reference/configuration.md; the format is Nomad's. After a change, run
 # `systemctl restart stead`. Tasks keep running during the restart.
 
 # name     = "node1"              # default: the host name

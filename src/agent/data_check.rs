@@ -18,7 +18,7 @@ use stead_state::{State, disk};
 use stead_sys::error::chain;
 use stead_sys::fs::anonymous_file;
 
-const GUIDE: &str = "see \"Damaged or missing files\" in docs/backup-and-recovery.md";
+const GUIDE: &str = "see \"Damaged or missing files\" in docs/guides/disaster-recovery.md";
 /// Size of the index file that SQLite creates beside a database, even to read it.
 const WAL_INDEX_BYTES: usize = 32 << 10;
 

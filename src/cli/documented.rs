@@ -59,7 +59,7 @@ fn shell_lines_are_split_into_invocations() {
 fn every_documented_command_line_parses() {
     let (mut checked, mut problems) = (0, Vec::new());
     // The CLI reference is generated from the parser itself.
-    for page in pages().iter().filter(|page| page.path != "docs/cli.md") {
+    for page in pages().iter().filter(|page| page.path != "docs/reference/cli.md") {
         let scripts = page.blocks().filter(|block| block.language == "sh");
         let complete = scripts.flat_map(|block| block.text.lines()).map(|line| (line, true));
         let spans = page.sections.iter().flat_map(|section| code_spans(&section.prose));

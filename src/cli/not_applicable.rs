@@ -1,4 +1,4 @@
-//! Nomad's commands that have no meaning in stead, with the reasons. `docs/nomad-compatibility.md`
+//! Nomad's commands that have no meaning in stead, with the reasons. `docs/reference/nomad-compatibility.md`
 //! lists them.
 //!
 //! Pure: no I/O, clock or randomness.
@@ -74,7 +74,7 @@ mod tests {
 
     #[test]
     fn listed_commands_do_not_exist_and_are_documented() {
-        let page = stead_testkit::docs::root().join("docs/nomad-compatibility.md");
+        let page = stead_testkit::docs::root().join("docs/reference/nomad-compatibility.md");
         let page = std::fs::read_to_string(page).unwrap();
         for command in GROUPS.iter().flat_map(|group| group.commands) {
             let args: Vec<String> =

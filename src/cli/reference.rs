@@ -1,4 +1,4 @@
-//! Generates `docs/cli.md` from the command tree, and tests that it is complete and up to date.
+//! Generates `docs/reference/cli.md` from the command tree, and tests that it is complete and up to date.
 //!
 //! Test-only. To regenerate the page, run `STEAD_UPDATE_DOCS=1 cargo test --lib cli::reference`.
 
@@ -194,7 +194,7 @@ fn long_help_is_not_shadowed() {
 
 #[test]
 fn the_reference_page_is_up_to_date() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/cli.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/cli.md");
     let expected = reference();
     if std::env::var_os("STEAD_UPDATE_DOCS").is_some() {
         std::fs::write(path, &expected).unwrap();
@@ -203,7 +203,7 @@ fn the_reference_page_is_up_to_date() {
     let line = actual.lines().zip(expected.lines()).take_while(|(a, b)| a == b).count() + 1;
     assert!(
         actual == expected,
-        "docs/cli.md is out of date from line {line}; regenerate it with \
+        "docs/reference/cli.md is out of date from line {line}; regenerate it with \
          `STEAD_UPDATE_DOCS=1 cargo test --lib cli::reference`"
     );
 }

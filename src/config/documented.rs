@@ -1,4 +1,4 @@
-//! Checks `docs/configuration.md` against the schema and the real defaults.
+//! Checks `docs/reference/configuration.md` against the schema and the real defaults.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use stead_testkit::docs::{Page, code_spans};
 use super::schema::{self, Support};
 use super::tests::resolved;
 
-const REFERENCE: &str = "docs/configuration.md";
+const REFERENCE: &str = "docs/reference/configuration.md";
 
 /// Returns each key in the "Setting" tables, with its default if that is a literal.
 fn settings(page: &Page) -> Vec<(&str, Option<Value>)> {

@@ -81,7 +81,7 @@ pub const HTTP_PORT: u16 = 4646;
 
 const UPGRADED_WARNING: &str = "this data directory keeps the defaults of stead 0.1.0, under which \
     every port of every job answers on the public address; hint: set `safe_defaults = true` in the \
-    agent configuration, after reading docs/public-server.md";
+    agent configuration, after reading docs/guides/upgrade.md";
 
 /// Resolved configuration of an agent.
 #[derive(Debug, Clone)]

@@ -71,7 +71,7 @@ fn connection(block: &mut Block<'_>) -> Option<Connection> {
     }
     if block.settings.get("vault.token").is_some() {
         let reason = "the token is not used, because tasks log in with their workload identity; \
-            hint: set up Vault's JWT auth method as in docs/vault.md";
+            hint: set up Vault's JWT auth method as in docs/guides/vault.md";
         block.warn("token", reason);
     }
     Some(connection)

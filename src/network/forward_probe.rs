@@ -148,7 +148,7 @@ pub(crate) fn advice(bridge: &str) -> String {
          --permanent --zone=trusted --add-interface={bridge}; firewall-cmd --reload`. Otherwise, \
          accept `iifname {bridge}` and `oifname {bridge} ct status dnat` and established \
          connections in the chain that drops them. Except with ufw, every port that `stead doctor` \
-         lists as public is then open; see docs/public-server.md"
+         lists as public is then open; see docs/guides/public-server.md"
     )
 }
 

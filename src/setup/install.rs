@@ -91,7 +91,7 @@ pub(crate) fn check_writable(steps: &[Step]) -> anyhow::Result<()> {
         read_only.is_empty(),
         "nothing was changed, because these paths are on a read-only file system: {}\n\
          hint: on NixOS or another declarative system, define the service in the system \
-         configuration; see docs/nixos.md",
+         configuration; see docs/guides/nixos.md",
         Vec::from_iter(read_only).join(", ")
     );
     Ok(())

@@ -1,4 +1,4 @@
-//! Upper bounds on every count, length and quantity of a submitted job. `docs/limits.md` lists them.
+//! Upper bounds on every count, length and quantity of a submitted job. `docs/internals/bounds.md` lists them.
 //!
 //! The check walks the job's JSON, so a field without a rule of its own gets the default bounds. It
 //! runs before defaults are applied and anything is parsed. Stored jobs are never checked again.

@@ -129,7 +129,7 @@ impl Federation {
         let text = if own.eq_ignore_ascii_case(name) {
             format!(
                 "both servers are in a region named `{own}`; hint: to federate two clusters, give \
-                 one of them another `region`, as described in docs/regions.md"
+                 one of them another `region`, as described in docs/guides/regions.md"
             )
         } else if let Some(known) = self.regions().into_iter().find(is_taken) {
             format!(

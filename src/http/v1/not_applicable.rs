@@ -1,5 +1,5 @@
 //! Responses for the routes of Nomad that have no meaning in stead. Each is a 501 with the reason,
-//! after the route's permission check. `docs/nomad-compatibility.md` lists them.
+//! after the route's permission check. `docs/reference/nomad-compatibility.md` lists them.
 
 use crate::error::HttpError;
 use crate::response::HandlerResult;

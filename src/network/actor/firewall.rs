@@ -74,7 +74,7 @@ impl Actor {
         match probed {
             ForwardingMode::Forwarded if blocks_inbound => tracing::info!(
                 "network: ufw's rules apply to published ports, which a proxy serves; see \
-                 docs/public-server.md to preserve client addresses"
+                 docs/guides/public-server.md to preserve client addresses"
             ),
             ForwardingMode::Forwarded => tracing::info!("network: packet forwarding works again"),
             ForwardingMode::ForwardedV4 => tracing::warn!("network: for IPv6, {advice}"),

@@ -48,7 +48,7 @@ pub(super) fn findings(config: &Config) -> Vec<Finding> {
         } else if jobs.contains_key(number) && !config.safe_defaults {
             warning(
                 found,
-                "set `safe_defaults = true` to keep ports private; see docs/public-server.md",
+                "set `safe_defaults = true` to keep ports private; see docs/guides/upgrade.md",
             )
         } else {
             good(found)

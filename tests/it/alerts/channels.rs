@@ -61,7 +61,7 @@ fn channels_deliver_to_real_servers_and_hide_their_secrets() {
 /// Sends each JSON template of the manual.
 fn documented_bodies(agent: &Agent) {
     let receiver = Receiver::start();
-    let manual = fs::read_to_string(docs::root().join("docs/alerts.md")).unwrap();
+    let manual = fs::read_to_string(docs::root().join("docs/guides/alerts.md")).unwrap();
     let bodies: Vec<_> = manual.split('`').filter(|it| it.starts_with("{\"")).collect();
     assert_eq!(bodies.len(), 4);
     for body in bodies {

@@ -1,4 +1,4 @@
-//! Rebuilds lost servers on simulated hosts, and runs the procedures of docs/backups.md.
+//! Rebuilds lost servers on simulated hosts, and runs the manual's backup procedures.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -234,8 +234,8 @@ fn lab_with_a_volume(hosts: &[(&str, u8)]) -> Option<Lab> {
     for (host, _) in hosts {
         lab.sh(host, "mkdir -p disk; mount --bind disk /mnt");
     }
-    lab.follow("installation", "Install the service");
-    lab.follow("volumes", "Add a host volume");
+    lab.follow("start/installation", "Install the service");
+    lab.follow("guides/storage", "Add a host volume");
     lab.wait_for("server1", "[ -e /srv/photos/hello ]");
     lab.sh("server1", "echo first >/srv/photos/note; stead var put album name=first");
     Some(lab)
@@ -246,11 +246,11 @@ const RESTORE: &str = "stead backup restore -all -key-file recovery-key /mnt/bac
 #[test]
 fn a_single_server_is_restored_as_documented() {
     let Some(lab) = lab_with_a_volume(&[("server1", 1), ("server9", 9)]) else { return };
-    lab.follow("backups", "Set up backups");
+    lab.follow("start/first-backup", "Set up backups");
     let first = lab.sh("server1", "stead backup list -t '{{ (index . 0).ID }}'");
     lab.sh("server1", "echo second >/srv/photos/note; stead backup run");
     fs::copy(conda_program("restic").unwrap(), lab.home().join(".cargo/bin/restic")).unwrap();
-    lab.follow("backups", "Restore with restic alone");
+    lab.follow("guides/backups", "Restore with restic alone");
     assert_eq!(lab.sh("server1", "cat restored/note"), "second\n");
     destroy(&lab, "server1");
 
@@ -270,7 +270,7 @@ fn a_single_server_is_restored_as_documented() {
     let error = failure(&lab, "server9", "stead agent -config /etc/stead");
     assert!(error.contains("is incomplete"), "{error}");
     lab.sh("server9", "mount -o remount,rw /srv/photos");
-    lab.follow("backups", "Rebuild a lost server");
+    lab.follow("start/first-restore", "Rebuild a lost server");
     assert_eq!(lab.sh("server9", "cat /srv/photos/note"), "second\n");
     assert_eq!(lab.sh("server9", "stead var get -item name album"), "first");
 
@@ -287,19 +287,19 @@ fn a_single_server_is_restored_as_documented() {
 fn one_node_and_then_a_whole_cluster_are_restored_as_documented() {
     let hosts = [("server1", 1), ("server2", 2), ("server3", 3), ("server8", 8), ("server9", 9)];
     let Some(lab) = lab_with_a_volume(&hosts) else { return };
-    lab.follow("clustering", "Accept other agents");
-    lab.follow("clustering", "Grow to three servers");
+    lab.follow("guides/nodes", "Accept other agents");
+    lab.follow("guides/nodes", "Grow to three servers");
     let nodes = "stead node status -quiet -filter 'Status == \"ready\"' | sort";
     lab.wait_for("server1", &format!("[ $({nodes} | wc -l) = 3 ]"));
     let ids = lab.sh("server1", nodes);
-    lab.follow("backups", "Set up backups");
+    lab.follow("start/first-backup", "Set up backups");
 
     destroy(&lab, "server1");
     lab.wait_for("server2", "stead var put -force album name=second");
     assert!(failure(&lab, "server9", RESTORE).contains("server1, server2, server3"));
     let error = failure(&lab, "server9", &format!("{RESTORE} -node server1"));
     assert!(error.contains("-join") && error.contains("-new-cluster"), "{error}");
-    lab.follow("backups", "Replace one node of a running cluster");
+    lab.follow("guides/disaster-recovery", "Replace one node of a running cluster");
     assert_eq!(lab.sh("server9", "cat /srv/photos/note"), "first\n");
     assert_eq!(lab.sh("server9", "stead var get -item name album"), "second");
     assert_eq!(lab.sh("server9", nodes), ids);
@@ -308,7 +308,7 @@ fn one_node_and_then_a_whole_cluster_are_restored_as_documented() {
     for host in ["server9", "server2", "server3"] {
         destroy(&lab, host);
     }
-    lab.follow("backups", "Rebuild a whole cluster");
+    lab.follow("guides/disaster-recovery", "Rebuild a whole cluster");
     assert_eq!(lab.sh("server8", "stead var get -item name album"), "first");
     lab.wait_for("server8", &format!("[ $({nodes} | wc -l) = 2 ]"));
     assert_eq!(lab.sh("server9", "cat /srv/photos/note"), "first\n");

@@ -27,7 +27,7 @@ fn curl(lab: &Lab, pebble: &Pebble, options: &str) -> String {
 
 /// Installs stead and brings the example up, with the commands of the README.
 fn install(lab: &Lab, pebble: &Pebble) {
-    let (readme, guide) = (Page::read("README.md"), Page::read("docs/compose.md"));
+    let (readme, guide) = (Page::read("README.md"), Page::read("docs/guides/compose.md"));
     let [typed, printed] = &readme.section("Example").blocks[..] else { panic!("two blocks") };
     assert_eq!(guide.blocks().next().unwrap().text, typed.text);
     let commands: Vec<&str> = typed.text.lines().collect();

@@ -16,7 +16,7 @@ fn installed(hosts: &[(&str, u8)]) -> Option<Lab> {
         return None;
     }
     let lab = Lab::new(hosts);
-    lab.follow("installation", "Install the service");
+    lab.follow("start/installation", "Install the service");
     wait_for_nodes(&lab, "server1", 1);
     Some(lab)
 }
@@ -33,8 +33,8 @@ fn voters(lab: &Lab) -> usize {
 fn three_servers() -> Option<Lab> {
     let lab = installed(&SERVERS)?;
     lab.sh("server1", "stead var put photos album=1");
-    lab.follow("clustering", "Accept other agents");
-    lab.follow("clustering", "Grow to three servers");
+    lab.follow("guides/nodes", "Accept other agents");
+    lab.follow("guides/nodes", "Grow to three servers");
     assert_eq!(voters(&lab), 3);
     Some(lab)
 }
@@ -84,12 +84,12 @@ fn install_upgrade_and_uninstall() {
     // A trailing byte makes the installed binary differ from the one in ~/.cargo/bin.
     lab.sh("server1", "cd /usr/local/bin; cp stead old; echo >>old; mv old stead");
 
-    lab.follow("installation", "Upgrade");
+    lab.follow("guides/upgrade", "Upgrade");
     lab.sh("server1", "cmp /usr/local/bin/stead .cargo/bin/stead");
     assert_ne!(agent(), old_agent);
     assert_eq!(lab.sh("server1", "pgrep -x sleep"), task);
 
-    lab.follow("installation", "Uninstall");
+    lab.follow("start/installation", "Uninstall");
     lab.sh("server1", "[ -z \"$(pgrep -x sleep)\" ]");
     lab.sh("server1", "for path in /usr/local/bin /etc /var/lib; do [ ! -e $path/stead ]; done");
 }
@@ -97,7 +97,7 @@ fn install_upgrade_and_uninstall() {
 #[test]
 fn setup_changes_nothing_on_a_read_only_system() {
     let Some(lab) = installed(&SERVERS[..1]) else { return };
-    lab.follow("installation", "Uninstall");
+    lab.follow("start/installation", "Uninstall");
     lab.sh(
         "server1",
         "mkdir -p /etc/systemd/system; mount -t tmpfs -o ro units /etc/systemd/system",
@@ -111,7 +111,7 @@ fn setup_changes_nothing_on_a_read_only_system() {
 fn first_job() {
     let Some(lab) = installed(&SERVERS[..1]) else { return };
     preload(&lab, "redis:7", "redis-server");
-    let output = lab.follow("getting-started", "Run your first job");
+    let output = lab.follow("guides/jobs", "Run your first job");
     assert!(output.contains("Ready to accept connections") && output.contains("PONG"), "{output}");
 }
 
@@ -119,7 +119,7 @@ fn first_job() {
 fn update_a_job_and_pass_a_secret() {
     let Some(lab) = installed(&SERVERS[..1]) else { return };
     preload(&lab, "busybox:1", "busybox");
-    let output = lab.follow("jobs", "Update a job");
+    let output = lab.follow("guides/jobs", "Update a job");
     assert!(output.contains(r#""version 1\n" => "version 2\n""#), "{output}");
     let running = r#"{{ range . }}{{ if eq .DesiredStatus "run" }}{{ .ID }} {{ end }}{{ end }}"#;
     let script = format!(
@@ -130,7 +130,7 @@ fn update_a_job_and_pass_a_secret() {
     assert_eq!(lab.sh("server1", &script), "version 1\nversion 1\n");
 
     preload(&lab, "redis:7", "redis-server");
-    let output = lab.follow("services-and-templates", "Pass a secret to a task");
+    let output = lab.follow("guides/services-and-templates", "Pass a secret to a task");
     assert!(output.contains("10.0.0.1:6380"), "{output}");
     let ping = "password=$(stead var get -item password nomad/jobs/redis)
                 stead alloc exec -job redis redis-cli ping
@@ -142,7 +142,7 @@ fn update_a_job_and_pass_a_secret() {
 #[test]
 fn add_a_host_volume() {
     let Some(lab) = installed(&SERVERS[..1]) else { return };
-    lab.follow("volumes", "Add a host volume");
+    lab.follow("guides/storage", "Add a host volume");
     lab.wait_for("server1", "[ -e /srv/photos/hello ]");
 }
 
@@ -155,12 +155,12 @@ fn tokens_and_https() {
     };
     let leaked = lab.sh("server1", "cat /var/lib/stead/server/management.token");
     assert_eq!(status(&leaked), "200");
-    lab.follow("security", "Replace the management token");
+    lab.follow("guides/access", "Replace the management token");
     assert_eq!([status(&leaked), status("$TOKEN")], ["403", "200"]);
 
-    lab.follow("security", "Create a token");
+    lab.follow("guides/access", "Create a token");
     assert_eq!(status("$TOKEN"), "403", "the token is limited to its policy");
-    lab.follow("security", "Serve the API over HTTPS");
+    lab.follow("guides/access", "Serve the API over HTTPS");
 }
 
 #[test]
@@ -168,9 +168,9 @@ fn save_and_restore_a_snapshot() {
     let Some(lab) = installed(&SERVERS[..1]) else { return };
     let task = run_sleeper(&lab, "server1");
     lab.sh("server1", "stead var put photos album=1");
-    lab.follow("backup-and-recovery", "Save a snapshot");
+    lab.follow("guides/disaster-recovery", "Save a snapshot");
     lab.sh("server1", "stead var purge photos");
-    lab.follow("backup-and-recovery", "Restore a snapshot");
+    lab.follow("guides/disaster-recovery", "Restore a snapshot");
     assert_eq!(lab.sh("server1", "stead var get -item album photos"), "1");
     assert_eq!(lab.sh("server1", "pgrep -x sleep"), task);
 }
@@ -178,13 +178,13 @@ fn save_and_restore_a_snapshot() {
 #[test]
 fn grow_replace_a_server_and_shrink() {
     let Some(lab) = three_servers() else { return };
-    lab.follow("backup-and-recovery", "Replace a server's state");
+    lab.follow("guides/disaster-recovery", "Replace a server's state");
     // The replacement votes: it forms a quorum with server1.
     lab.sh("server2", "systemctl stop stead");
     lab.wait_for("server3", "stead var put -force photos album=2");
     lab.sh("server2", "systemctl start stead");
 
-    lab.follow("clustering", "Shrink to one server");
+    lab.follow("guides/nodes", "Shrink to one server");
     assert_eq!(voters(&lab), 1);
 }
 
@@ -196,7 +196,7 @@ fn federate_two_clusters() {
     lab.sh("server2", "stead setup -yes; [ -e /var/lib/stead/tls/cert.pem ]");
     wait_for_nodes(&lab, "server2", 1);
     lab.sh("server2", "stead var put photos album=1");
-    let members = lab.follow("regions", "Federate two clusters");
+    let members = lab.follow("guides/regions", "Federate two clusters");
     assert!(members.contains("server1.global") && members.contains("server2.eu"), "{members}");
     let read = "stead var get -region eu -token \"$TOKEN\" -item album photos";
     lab.wait_for("server1", &format!("[ $({read}) = 1 ]"));
@@ -210,7 +210,7 @@ fn recovers_from_quorum_loss(procedure: &str) {
         "server1",
         "(stead var put -force probe k=v 2>&1 || true) | grep 'No cluster leader'",
     );
-    lab.follow("backup-and-recovery", procedure);
+    lab.follow("guides/disaster-recovery", procedure);
     assert_eq!(lab.sh("server1", "stead var get -item album photos"), "1");
     lab.sh("server1", "stead var put -force photos album=2");
     assert_eq!(voters(&lab), 1);
@@ -229,8 +229,8 @@ fn recover_with_peers_json() {
 #[test]
 fn add_a_client_and_move_the_server() {
     let Some(lab) = installed(&[("server1", 1), ("server9", 9), ("client1", 11)]) else { return };
-    lab.follow("clustering", "Accept other agents");
-    lab.follow("clustering", "Add a client");
+    lab.follow("guides/nodes", "Accept other agents");
+    lab.follow("guides/nodes", "Add a client");
     wait_for_nodes(&lab, "server1", 2);
     let task = run_sleeper(&lab, "client1");
     let allocs =
@@ -239,8 +239,8 @@ fn add_a_client_and_move_the_server() {
     let before = lab.sh("server1", allocs);
     lab.sh("server1", "stead var put photos album=1");
 
-    lab.follow("backup-and-recovery", "Save a snapshot");
-    lab.follow("backup-and-recovery", "Move a server with a snapshot");
+    lab.follow("guides/disaster-recovery", "Save a snapshot");
+    lab.follow("guides/disaster-recovery", "Move a server with a snapshot");
     assert_eq!(lab.sh("server9", "stead var get -item album photos"), "1");
     lab.wait_for("server9", "[ \"$(stead alloc logs -stdout -job sleeper)\" = out ]");
     assert_eq!(lab.sh("server9", allocs), before);

@@ -35,7 +35,7 @@ impl Prometheus {
     /// Starts Prometheus with the documented configuration, changing only the agent's port and the
     /// scrape interval.
     pub(crate) fn scraping(agent: &Agent, port: u16) -> Self {
-        let page = stead_testkit::docs::Page::read("docs/monitoring.md");
+        let page = stead_testkit::docs::Page::read("docs/guides/monitoring.md");
         let shown = &page.section("Metrics").blocks[0].text;
         let address = agent.address().trim_start_matches("http://");
         let text = shown.replace("127.0.0.1:4646", address);

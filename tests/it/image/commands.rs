@@ -516,7 +516,7 @@ fn documented_image_commands_work() {
         &format!("oci:{}:v1", layout.display()),
         &format!("docker-archive:{}:app:1", archive.display()),
     ]);
-    let page = stead_testkit::docs::Page::read("docs/images.md");
+    let page = stead_testkit::docs::Page::read("docs/guides/images.md");
     let programs = Path::new(env!("CARGO_BIN_EXE_stead")).parent().unwrap();
     let mut message = Vec::new();
     for line in page.section("Manage images").blocks.iter().flat_map(|block| block.text.lines()) {

@@ -134,7 +134,7 @@ fn unchanged_jobs_render_the_same_files_after_the_move() {
     let offline = lab.sh(HOST, "stead job check source/jobs");
     assert!(offline.contains("0 ready, 3 with setup needed, 0 blocked"), "{offline}");
 
-    let report = lab.follow("migration", "Copy the state");
+    let report = lab.follow("guides/migration", "Copy the state");
     check_report(&report);
     check_copies(&lab);
     check_sides_stay_apart(&lab);
@@ -142,7 +142,7 @@ fn unchanged_jobs_render_the_same_files_after_the_move() {
     check_grants(&lab);
     check_repetition(&lab);
 
-    lab.follow("migration", "Switch over");
+    lab.follow("guides/migration", "Switch over");
     lab.sh(
         HOST,
         "[ -z \"$(pgrep -x 'nomad|consul|vault')\" ]; stead job periodic force -detach backup",
@@ -153,7 +153,7 @@ fn unchanged_jobs_render_the_same_files_after_the_move() {
     let plan = lab.sh(HOST, "stead job plan -var greeting=hello source/jobs/web.nomad.hcl");
     assert!(plan.contains("(1 ignore)"), "{plan}");
 
-    lab.follow("migration", "Go back");
+    lab.follow("guides/migration", "Go back");
     let status = old(&lab, "nomad operator api /v1/job/web | jq -c '[.Stop, .Version]'");
     assert_eq!(status, "[false,0]\n");
     // The lab uninstalls stead, which needs its port.

@@ -33,9 +33,9 @@ fn a_single_server_moves_to_new_hardware() {
     let lab = Lab::new(&[("server1", 1), ("server9", 9)]);
     fs::write(lab.home().join("web.tar"), busybox_archive(&json!({}))).unwrap();
     fs::write(lab.home().join("compose.yaml"), PROJECT).unwrap();
-    lab.follow("installation", "Install the service");
+    lab.follow("start/installation", "Install the service");
     lab.sh("server1", PLUGIN);
-    lab.follow("clustering", "Accept other agents");
+    lab.follow("guides/nodes", "Accept other agents");
     lab.wait_for("server1", "stead node status -self -verbose | grep host_volume.loop");
     lab.sh(
         "server1",
@@ -50,7 +50,7 @@ fn a_single_server_moves_to_new_hardware() {
     lab.sh("server1", &format!("echo kept >{}/file", path_of("limited")));
     lab.wait_for("server1", "stead job deployments -latest site | grep successful");
 
-    lab.follow("moving-data", "Join the new host");
+    lab.follow("guides/moving-data", "Join the new host");
     lab.wait_for("server1", "stead node status | grep server9 | grep ready");
     // Without the image, the job is not stopped, and the node is not drained.
     let error = lab.sh("server1", "! stead node drain -enable -self -move-volumes 2>&1");
@@ -60,7 +60,7 @@ fn a_single_server_moves_to_new_hardware() {
     let error = lab.sh("server1", "! stead volume move -dry-run registered server9 2>&1");
     assert!(error.contains("/srv/registered does not exist"), "{error}");
     lab.sh("server9", "mkdir -p /srv/registered");
-    lab.follow("moving-data", "Move everything and retire the old host");
+    lab.follow("guides/moving-data", "Move everything and retire the old host");
 
     assert_eq!(lab.sh("server9", "stead var get -item album photos"), "1");
     assert_eq!(lab.sh("server9", "stead operator raft list-peers").lines().count(), 2);

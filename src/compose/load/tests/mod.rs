@@ -229,6 +229,7 @@ fn every_key_is_in_the_manual() {
             _ => Vec::new(),
         }
     }
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/compose-reference.md");
+    let path =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/compose-reference.md");
     assert_eq!(missing(&PROJECT, &std::fs::read_to_string(path).unwrap()), [""; 0]);
 }

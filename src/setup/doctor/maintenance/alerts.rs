@@ -11,7 +11,7 @@ pub(super) const CHECK: &str = "alerts";
 pub(super) fn findings(status: &AlertStatus) -> Vec<Finding> {
     let mut findings = Vec::new();
     if status.channels.is_empty() {
-        let hint = "add ntfy, a webhook or email with `stead alert add`; see docs/alerts.md";
+        let hint = "add ntfy, a webhook or email with `stead alert add`; see docs/guides/alerts.md";
         findings.push(warning(CHECK, "no alert channel, so problems are not reported", hint));
     }
     let hint = "fix the destination, then run `stead alert test`";

@@ -23,7 +23,7 @@ pub(super) fn findings(status: &BackupStatus, now: i64) -> Vec<Finding> {
         return vec![warning(
             CHECK,
             found,
-            "run `stead backup init <target>`; see docs/backups.md",
+            "run `stead backup init <target>`; see docs/guides/backups.md",
         )];
     }
     let mut findings = Vec::new();
@@ -51,7 +51,7 @@ pub(super) fn findings(status: &BackupStatus, now: i64) -> Vec<Finding> {
         findings.push(warning(CHECK, format!("the backups do not cover {skipped}"), hint));
     }
     for text in &status.warnings {
-        let default = (text.as_str(), "see docs/backups.md");
+        let default = (text.as_str(), "see docs/guides/backups.md");
         let (found, hint) = text.split_once("; hint: ").unwrap_or(default);
         findings.push(warning(CHECK, found, hint));
     }
