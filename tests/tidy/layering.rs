@@ -5,10 +5,9 @@ use crate::source::{Source, uses_crate};
 
 /// Folders, and the sibling modules that they must not import.
 const FORBIDDEN_IMPORTS: &[(&str, &[&str])] = &[
-    ("src/agent/", &["crate::cli", "crate::setup"]),
-    ("src/cluster/", &["crate::agent", "crate::cli", "crate::setup"]),
+    ("src/agent/", &["crate::commands", "crate::setup"]),
     ("src/http/middleware/", &["crate::v1"]),
-    ("src/setup/", &["crate::cli"]),
+    ("src/setup/", &["crate::commands"]),
 ];
 
 /// Libraries that only a part of their crate may use, with the allowed path prefixes.

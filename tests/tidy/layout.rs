@@ -1,10 +1,12 @@
-//! File length, and files that exist but are never compiled or run.
+//! File length, the places of features, and files that exist but are never compiled or run.
 
 use crate::assert_none;
 use crate::source::Source;
 
 /// Production lines per file. A file whose first line contains `(table)` is exempt.
 const MAX_LINES: usize = 600;
+/// Lines of the root package, with its unit tests. It compiles last, so every change waits for it.
+const MAX_ROOT_LINES: usize = 15_000;
 
 #[test]
 fn no_file_is_too_long() {
@@ -14,6 +16,35 @@ fn no_file_is_too_long() {
         let is_table = source.text.lines().next().is_some_and(|line| line.contains("(table)"));
         if lines > MAX_LINES && !is_table {
             problems.push(format!("{}: {lines} lines, the limit is {MAX_LINES}", source.path));
+        }
+    }
+    assert_none(&problems);
+}
+
+#[test]
+fn root_package_only_assembles() {
+    let manifests = Source::below("src", "/Cargo.toml");
+    let crates: Vec<_> = manifests.iter().map(|it| it.path.trim_end_matches("Cargo.toml")).collect();
+    let mut root = Source::below("src", ".rs");
+    root.retain(|source| !crates.iter().any(|dir| source.path.starts_with(dir)));
+    let lines: usize = root.iter().map(|source| source.text.lines().count()).sum();
+    assert!((1..MAX_ROOT_LINES).contains(&lines), "the root package has {lines} lines");
+}
+
+#[test]
+fn every_feature_has_the_same_layout() {
+    let sources = Source::production();
+    let exists = |path: String| sources.iter().any(|source| source.path == path);
+    let mut features: Vec<_> = sources.iter().filter(|it| it.text.contains("impl Feature for ")).collect();
+    // The removal of nodes is one route of the agent itself.
+    features.retain(|source| source.path != "src/agent/node_removal.rs");
+    assert!(features.len() >= 8, "failed to find the features");
+    let mut problems = Vec::new();
+    for Source { path, .. } in features {
+        let dir = path.strip_suffix("/mod.rs").filter(|dir| dir.ends_with("/feature"));
+        let has = |file: &str| dir.is_some_and(|dir| exists(format!("{dir}/{file}")));
+        if !has("routes.rs") || !(has("leader.rs") || has("leader/mod.rs")) {
+            problems.push(format!("{path}: expected feature/mod.rs, with `routes` and `leader`"));
         }
     }
     assert_none(&problems);
