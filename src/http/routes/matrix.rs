@@ -66,7 +66,7 @@ fn line(all: &Table, route: &Route, grants: &[(String, Acl)]) -> Result<String, 
 }
 
 pub(super) fn access(policy_json: &Value) -> Result<Acl, String> {
-    let rules = rules(policy_json).map_err(|error| error.to_string())?;
+    let rules = rules(policy_json)?;
     let policy = AclPolicy { rules, ..AclPolicy::default() };
     Ok(Acl::Limited { policies: vec![Arc::new(policy)], own: None })
 }
