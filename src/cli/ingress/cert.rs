@@ -123,7 +123,9 @@ async fn await_renewal(client: &Client, old: &Summary) -> Outcome {
     while started.elapsed() < RENEW_TIMEOUT {
         let list: Vec<Summary> = get(client, PATH, &[], LIST_CONTEXT).await?;
         let new = list.into_iter().find(|it| it.name == old.name && it.source != "own");
-        let Some(new) = new.filter(|new| new.status() != CertificateStatus::Unused) else {
+        let Some(new) =
+            new.filter(|new| CertificateStatus::of(&new.status) != CertificateStatus::Unused)
+        else {
             return Err(Failure::new(format!("No route needs {} any more", old.name)));
         };
         if new.serial != old.serial && !new.serial.is_empty() {

@@ -382,7 +382,7 @@ impl RpcServer {
         }
         Err(RpcError::new(
             ErrorKind::NotFound,
-            format!("{}; this server may be older than the caller", UnknownRpc(path)),
+            format!("{}; this server may be older than the caller", UnknownRpc(&path)),
         ))
     }
 

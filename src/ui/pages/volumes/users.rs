@@ -51,7 +51,7 @@ fn mounts(allocs: &[Placed], node: &Node) -> Vec<Mount> {
     let mut mounts = Vec::new();
     for alloc in allocs.iter().filter(|it| {
         matches!(
-            it.client_status(),
+            ClientStatus::of(&it.client_status),
             ClientStatus::Pending | ClientStatus::Running | ClientStatus::Disconnected
         )
     }) {
