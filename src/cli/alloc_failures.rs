@@ -258,7 +258,7 @@ mod tests {
         use stead_scheduler::volume_claims as reasons;
         assert_eq!(
             [reasons::CLAIMED_VOLUME, reasons::NAMED_VOLUME, reasons::STICKY_VOLUME],
-            [placement::CLAIMED_VOLUME, NAMED_VOLUME, placement::STICKY_VOLUME]
+            [placement::CLAIMED_VOLUME, Filter::NAMED_VOLUME, placement::STICKY_VOLUME]
         );
     }
 
