@@ -147,8 +147,7 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
     if let Some(files) = config.tls.as_ref().filter(|files| files.is_own) {
         ensure_certificate(&config, files, &tasks).await?;
     }
-    let https =
-        config.https.as_ref().map(|files| https::acceptor(files, &config.process)).transpose()?;
+    let https = https::acceptor(&config)?;
     let cluster = open_cluster(&config, &tasks)?;
     Box::pin(stead_mesh::feature::restore(&features::mesh_config(&config))).await;
     let preparing = prepare(&config, &data_dir_lock)?;
@@ -161,9 +160,7 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
     let membership = member.map(|(it, server)| it.membership(&config, server)).transpose()?;
     let reloader = Reloader::new(&config, node.clone(), https.clone(), cluster.as_ref());
     let others = cluster.as_ref().map(|it| it.forwarder(server.as_ref(), membership.clone()));
-    let agent = features::agent_config(&config);
-    let cx =
-        stead_feature::Context::new(agent, server.clone(), node.clone(), others.clone(), &tasks);
+    let cx = features::context(&config, server.clone(), node.clone(), others.clone(), &tasks);
     let (features, ingress) = features::assemble(&cx, &config, reloader.ingress.subscribe());
     link.connect(&ingress);
     let facts = AgentInfo::new(config.clone(), server.as_ref(), &reloader, &features);
@@ -179,7 +176,8 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
     if let Some(cluster) = &cluster {
         cluster.spawn_cert_renewer(&config, membership.as_ref());
         if let Some((server, membership)) = server.as_ref().zip(membership) {
-            cluster.serve_rpc(&config, server, membership, rpc_listeners, &routes, &features);
+            cluster.spawn_membership(&config, server, &membership);
+            cluster.serve_rpc(server, membership, rpc_listeners, &routes, &features);
         }
         if let Some(node) = &node {
             cluster.dial_servers(node, server.as_ref(), &routes);
@@ -224,7 +222,7 @@ fn open_cluster(config: &Config, tasks: &TaskSet) -> anyhow::Result<Option<Clust
 /// Checks that the configured certificates load. Skips certificates from the built-in CA, which may
 /// not exist yet.
 pub(crate) fn check_certificates(config: &Config) -> anyhow::Result<()> {
-    config.https.as_ref().map(|files| https::acceptor(files, &config.process)).transpose()?;
+    https::acceptor(&config)?;
     if let Some(files) = config.tls.as_ref().filter(|files| !files.is_own) {
         Tls::load(files, &config.region, config.server.is_some())?;
     }

@@ -104,7 +104,7 @@ impl Cluster {
             nodes: NodeConnections::default(),
             peers,
             servers,
-            registration: RegistrationStatus::new(),
+            registration: RegistrationStatus::default(),
             federation: Arc::default(),
             tasks,
         }
@@ -177,19 +177,27 @@ impl Cluster {
         }
     }
 
+    /// Starts the loops that join and keep the cluster.
+    pub(crate) fn spawn_membership(
+        &self,
+        config: &Config,
+        server: &Server,
+        membership: &Membership,
+    ) {
+        if let Some(role) = config.server.as_ref().filter(|_| !config.ephemeral) {
+            membership.spawn_loops(server, role.join.clone(), &self.tasks);
+        }
+    }
+
     /// Starts a server's membership loops and serves RPC on `listeners`.
     pub(crate) fn serve_rpc(
         &self,
-        config: &Config,
         server: &Server,
         membership: Membership,
         listeners: Vec<TcpListener>,
         routes: &Router,
         features: &Features,
     ) {
-        if let Some(role) = config.server.as_ref().filter(|_| !config.ephemeral) {
-            membership.spawn_loops(server, role.join.clone(), &self.tasks);
-        }
         let peers = self.peers.with_separate_connections();
         let rpc_server = RpcServer {
             server: server.clone(),

@@ -7,12 +7,16 @@ use std::sync::Arc;
 use stead_alert::feature::Alerts;
 use stead_autoscaler::feature::Autoscaler;
 use stead_backup::feature::Backups;
+use stead_client::ClientEndpoint;
 use stead_config::Config;
 use stead_connect::feature::Connect;
 use stead_feature::{AgentConfig, Context, Features};
+use stead_http::Forwarder;
 use stead_ingress::feature::{Ingress, Logins};
 use stead_mesh::feature::Mesh;
 use stead_moves::feature::Moves;
+use stead_server::Server;
+use stead_sys::tasks::TaskSet;
 use stead_update::feature::Updates;
 use tokio::sync::watch;
 
@@ -40,13 +44,19 @@ pub(super) fn assemble(
     (Arc::new(all), ingress)
 }
 
-pub(super) fn agent_config(config: &Config) -> AgentConfig {
+pub(super) fn context(
+    config: &Config,
+    server: Option<Server>,
+    node: Option<ClientEndpoint>,
+    others: Option<Arc<dyn Forwarder>>,
+    tasks: &TaskSet,
+) -> Arc<Context> {
     let mut agent = AgentConfig::default();
     agent.name.clone_from(&config.name);
     agent.region.clone_from(&config.region);
     agent.data_dir.clone_from(&config.data_dir);
     agent.client = config.client.as_ref().map(|role| role.node.clone());
-    agent
+    Context::new(agent, server, node, others, tasks)
 }
 
 pub(super) fn mesh_config(config: &Config) -> stead_mesh::feature::Config {
@@ -69,7 +79,7 @@ mod tests {
 
     use stead_config::{HostFacts, Options};
     use stead_http::feature_api::{FeatureApi as _, route_matrix};
-    use stead_sys::tasks::{CancellationToken, TaskSet};
+    use stead_sys::tasks::CancellationToken;
 
     use super::*;
 
@@ -86,7 +96,7 @@ mod tests {
         let options = Options { dev: true, ..Options::default() };
         let config = stead_config::resolve(&[], &options, &host).unwrap();
         let tasks = TaskSet::new("test", &CancellationToken::new());
-        let cx = Context::new(agent_config(&config), None, None, None, &tasks);
+        let cx = context(&config, None, None, None, &tasks);
         let (features, _) = assemble(&cx, &config, watch::channel(Arc::default()).1);
         let matrix = route_matrix(features.routes()).unwrap();
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/agent/routes.txt");

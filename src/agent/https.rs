@@ -12,21 +12,19 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::sign::SingleCertAndKey;
 use stead_cluster::pki::reload::Reloading;
 use stead_cluster::pki::tls::{TlsError, certified_key, load_ca_roots};
-use stead_config::{HttpsFiles, ProcessConfig};
+use stead_config::{Config, HttpsFiles};
 use stead_http::Listener;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{Accept, TlsAcceptor};
 
-/// Loads the files into an acceptor that reloads when they change.
-pub(crate) fn acceptor(
-    files: &HttpsFiles,
-    process: &ProcessConfig,
-) -> Result<Arc<Reloading<TlsAcceptor>>, TlsError> {
-    let (owned, requires_tls13) = (files.clone(), process.requires_tls13);
+/// Loads the configured files, if any, into an acceptor that reloads when they change.
+pub(super) fn acceptor(config: &Config) -> Result<Option<Arc<Reloading<TlsAcceptor>>>, TlsError> {
+    let Some(files) = &config.https else { return Ok(None) };
+    let (owned, requires_tls13) = (files.clone(), config.process.requires_tls13);
     let paths = [&files.cert, &files.key].into_iter().chain(&files.clients);
-    Reloading::open(paths, move || read(&owned, requires_tls13)).map(Arc::new)
+    Ok(Some(Arc::new(Reloading::open(paths, move || read(&owned, requires_tls13))?)))
 }
 
 fn read(files: &HttpsFiles, requires_tls13: bool) -> Result<TlsAcceptor, TlsError> {

@@ -113,7 +113,7 @@ impl Browser {
 
     /// Opens `url` on the desktop, and returns whether it tried. It does not for a script, or under
     /// sudo, where the browser would run as root.
-    pub fn open(&self, url: &str) -> bool {
+    pub(crate) fn open(&self, url: &str) -> bool {
         if *self != Self::Local || invoking_user().is_some() || !output::is_terminal() {
             return false;
         }

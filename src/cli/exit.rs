@@ -26,12 +26,14 @@ impl Failure {
     }
 
     /// Sets the exit code.
+    #[must_use]
     pub fn code(mut self, code: u8) -> Self {
         self.code = code;
         self
     }
 
     /// Sets the hint.
+    #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self

@@ -51,7 +51,7 @@ mod node;
 mod not_applicable;
 mod operator;
 pub mod output;
-mod output_format;
+pub mod output_format;
 mod paging;
 mod plugin;
 mod port_access;

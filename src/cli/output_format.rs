@@ -9,7 +9,7 @@ use super::{format, output};
 
 /// Output flags shared by commands that print an API response.
 #[derive(Debug, Default, clap::Args)]
-pub(super) struct OutputFormat {
+pub struct OutputFormat {
     /// Print the API response as JSON
     #[arg(long)]
     json: bool,

@@ -46,12 +46,12 @@ impl Record for RevokedKey {
 }
 
 /// Returns the SHA-256 of a public key in DER.
-pub fn fingerprint(public_key: &[u8]) -> String {
+pub(crate) fn fingerprint(public_key: &[u8]) -> String {
     data_encoding::HEXLOWER.encode(&Sha256::digest(public_key))
 }
 
 /// Returns the fingerprint of the key in a certificate.
-pub fn certified_key(certificate: &[u8]) -> Option<String> {
+pub(crate) fn certified_key(certificate: &[u8]) -> Option<String> {
     let (_, parsed) = parse_x509_certificate(certificate).ok()?;
     Some(fingerprint(&parsed.public_key().subject_public_key.data))
 }

@@ -3,8 +3,6 @@
 //! The leader authenticates the node, and then serves `PUT /v1/node-call/<path>?caller=<node ID>`.
 
 use std::time::Duration;
-use stead_model::reason::UnknownRpc;
-use stead_sys::backoff::Backoff;
 
 use http::Method;
 use serde::de::DeserializeOwned;
@@ -15,8 +13,10 @@ use stead_cluster::rpc::feature_endpoint::{self, FeatureCall};
 use stead_http::feature_api::{FeatureRequest, FeatureResponse};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::NodeId;
+use stead_model::reason::UnknownRpc;
 use stead_server::Server;
 use stead_state::{Table, Topic};
+use stead_sys::backoff::Backoff;
 use stead_sys::clock;
 use stead_sys::error::ErrorKind;
 

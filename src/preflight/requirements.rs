@@ -48,7 +48,7 @@ pub(crate) enum AgentSetting {
 
 impl AgentSetting {
     /// Returns the setting as it is written in the agent's configuration.
-    pub fn hcl(self) -> &'static str {
+    pub(crate) fn hcl(self) -> &'static str {
         match self {
             Self::ConsulApi => "consul { builtin_api { enabled = true } }",
             Self::ConsulDns => "consul { builtin_dns { enabled = true } }",

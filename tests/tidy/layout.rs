@@ -24,7 +24,8 @@ fn no_file_is_too_long() {
 #[test]
 fn root_package_only_assembles() {
     let manifests = Source::below("src", "/Cargo.toml");
-    let crates: Vec<_> = manifests.iter().map(|it| it.path.trim_end_matches("Cargo.toml")).collect();
+    let crates: Vec<_> =
+        manifests.iter().map(|it| it.path.trim_end_matches("Cargo.toml")).collect();
     let mut root = Source::below("src", ".rs");
     root.retain(|source| !crates.iter().any(|dir| source.path.starts_with(dir)));
     let lines: usize = root.iter().map(|source| source.text.lines().count()).sum();
@@ -35,7 +36,8 @@ fn root_package_only_assembles() {
 fn every_feature_has_the_same_layout() {
     let sources = Source::production();
     let exists = |path: String| sources.iter().any(|source| source.path == path);
-    let mut features: Vec<_> = sources.iter().filter(|it| it.text.contains("impl Feature for ")).collect();
+    let mut features: Vec<_> =
+        sources.iter().filter(|it| it.text.contains("impl Feature for ")).collect();
     // The removal of nodes is one route of the agent itself.
     features.retain(|source| source.path != "src/agent/node_removal.rs");
     assert!(features.len() >= 8, "failed to find the features");

@@ -19,6 +19,12 @@ pub struct Progress {
     lines: Lines,
 }
 
+impl Default for Progress {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl Progress {
     pub fn new() -> Self {
         let bar = || ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());

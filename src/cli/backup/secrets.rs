@@ -18,7 +18,7 @@ const INTERRUPT: u8 = 3;
 
 /// Flags with the credentials of a target.
 #[derive(Debug, Default, PartialEq, Eq, clap::Args)]
-pub(super) struct AccessFlags {
+pub struct AccessFlags {
     /// File with the S3 credentials [default: the values of `AWS_ACCESS_KEY_ID` and
     /// `AWS_SECRET_ACCESS_KEY`]
     #[arg(long, value_name = "FILE")]

@@ -54,7 +54,7 @@ const MAX_STREAMS: u32 = 1024;
 
 impl Federation {
     /// Serves a connection until it closes, or until the peer's region is removed.
-    pub async fn serve(
+    pub(crate) async fn serve(
         self: &Arc<Self>,
         stream: TlsStream<TcpStream>,
         routes: &Router,

@@ -62,17 +62,17 @@ pub(crate) enum BootstrapDecision {
 }
 
 impl DiscoveredPeers {
-    pub fn new(own: u64, member: Member, expect: u64) -> Self {
+    pub(crate) fn new(own: u64, member: Member, expect: u64) -> Self {
         Self { own, expect, known: BTreeMap::from([(own, member)]) }
     }
 
-    pub fn known(&self) -> &BTreeMap<u64, Member> {
+    pub(crate) fn known(&self) -> &BTreeMap<u64, Member> {
         &self.known
     }
 
     /// Merges the peers that another server knows. A server that returns without its data has a new
     /// ID at the same address.
-    pub fn merge(&mut self, other: &PeerHello) {
+    pub(crate) fn merge(&mut self, other: &PeerHello) {
         if other.state == BootstrapState::Ephemeral {
             return;
         }
@@ -123,7 +123,7 @@ impl DiscoveredPeers {
 
     /// Decides on the next step from the responses of all known peers. With `expect` = 0 it never
     /// bootstraps.
-    pub fn decide(&self, hellos: &[PeerHello]) -> BootstrapDecision {
+    pub(crate) fn decide(&self, hellos: &[PeerHello]) -> BootstrapDecision {
         let name = |id: u64| self.known.get(&id).map_or("?", |member| member.name.as_str());
         if let Some(reason) = hellos.iter().find_map(|other| self.conflict(other, name(other.id))) {
             return BootstrapDecision::Wait(reason);

@@ -73,7 +73,7 @@ impl Membership {
     }
 
     /// Handles an RPC below [`MEMBERSHIP_PREFIX`] from another server.
-    pub async fn handle(&self, path: &str, body: &[u8]) -> Result<Bytes, RpcError> {
+    pub(crate) async fn handle(&self, path: &str, body: &[u8]) -> Result<Bytes, RpcError> {
         let invalid =
             |error: serde_json::Error| RpcError::new(ErrorKind::Invalid, error.to_string());
         let response = match path {
@@ -96,7 +96,11 @@ impl Membership {
     }
 
     /// Creates a join token. Returns it with the address to join.
-    pub fn join_token(&self, role: Role, until: Timestamp) -> Result<(String, String), RpcError> {
+    pub(crate) fn join_token(
+        &self,
+        role: Role,
+        until: Timestamp,
+    ) -> Result<(String, String), RpcError> {
         Ok((self.keys.join_token(role, until)?, self.local.member.address.clone()))
     }
 
@@ -124,7 +128,7 @@ impl Membership {
     }
 
     /// Prepares a forced recovery and stops the agent.
-    pub fn recover(&self) -> Result<(), RpcError> {
+    pub(crate) fn recover(&self) -> Result<(), RpcError> {
         recovery_check::request_recovery(&self.local, &self.keys.directory)
     }
 }

@@ -37,7 +37,7 @@ const CERT_VALIDITY: Duration = Duration::from_hours(24 * 365);
 
 /// Failure to load the CA, sign a certificate or verify a join token.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum CaError {
+pub enum CaError {
     /// A file could not be read or written.
     #[error("failed to access certificate file `{}`", .0.display())]
     File(PathBuf, #[source] io::Error),
@@ -134,7 +134,12 @@ impl CertificateAuthority {
     }
 
     /// Issues a certificate for `public_key`. Returns it in PEM, followed by the CA certificate.
-    pub fn sign(&self, public_key: &[u8], role: Role, region: &str) -> Result<String, CaError> {
+    pub(crate) fn sign(
+        &self,
+        public_key: &[u8],
+        role: Role,
+        region: &str,
+    ) -> Result<String, CaError> {
         let name = format!("{}.{region}.nomad", name(role));
         let mut params = CertificateParams::new(vec![name.clone()])?;
         params.distinguished_name.push(DnType::CommonName, name);
@@ -149,12 +154,12 @@ impl CertificateAuthority {
         Ok(format!("{}{}", signed.pem(), self.certificate))
     }
 
-    pub fn certificate(&self) -> &str {
+    pub(crate) fn certificate(&self) -> &str {
         &self.certificate
     }
 
     /// Returns the CA key in PEM, for sharing with a joining server.
-    pub fn key(&self) -> &str {
+    pub(crate) fn key(&self) -> &str {
         &self.key
     }
 
@@ -171,7 +176,7 @@ impl CertificateAuthority {
     }
 
     /// Creates a join token for `role` that expires at `until`.
-    pub fn token(&self, role: Role, until: Timestamp) -> Result<String, CaError> {
+    pub(crate) fn token(&self, role: Role, until: Timestamp) -> Result<String, CaError> {
         let hash = self.hash()?;
         let signed =
             [&hash[..], &until.0.to_be_bytes(), &[u8::from(role == Role::Server)]].concat();
@@ -180,7 +185,7 @@ impl CertificateAuthority {
     }
 
     /// Verifies a join token and returns the role it grants.
-    pub fn check(&self, token: &str, now: Timestamp) -> Result<Role, CaError> {
+    pub(crate) fn check(&self, token: &str, now: Timestamp) -> Result<Role, CaError> {
         let bytes = BASE64URL_NOPAD.decode(token.trim().as_bytes()).unwrap_or_default();
         let (signed, mac) = bytes
             .split_at_checked(41)
@@ -198,14 +203,14 @@ impl CertificateAuthority {
 }
 
 /// Returns the role's name in certificates.
-pub fn name(role: Role) -> &'static str {
+pub(crate) fn name(role: Role) -> &'static str {
     match role {
         Role::Server => "server",
         Role::Client => "client",
     }
 }
 
-pub fn fingerprint(certificate: &CertificateDer<'_>) -> [u8; 32] {
+pub(crate) fn fingerprint(certificate: &CertificateDer<'_>) -> [u8; 32] {
     Sha256::digest(certificate).into()
 }
 
@@ -232,7 +237,7 @@ pub(crate) struct PemBundle<'a> {
 
 /// Stores `bundle` in `files`. The agent's certificate is removed first and written last, so its
 /// presence means that the set is complete.
-pub fn store(files: &TlsFiles, bundle: &PemBundle<'_>) -> Result<(), CaError> {
+pub(crate) fn store(files: &TlsFiles, bundle: &PemBundle<'_>) -> Result<(), CaError> {
     let dir = files.ca.parent().unwrap_or_else(|| Path::new("/"));
     std::fs::create_dir_all(dir).map_err(|error| CaError::File(dir.to_owned(), error))?;
     match std::fs::remove_file(&files.cert) {

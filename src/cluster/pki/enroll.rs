@@ -55,7 +55,10 @@ struct EnrollResponse {
 }
 
 /// Handles an `EnrollRequest`.
-pub fn handle(authority: Option<&CertificateAuthority>, body: &[u8]) -> Result<Vec<u8>, RpcError> {
+pub(crate) fn handle(
+    authority: Option<&CertificateAuthority>,
+    body: &[u8],
+) -> Result<Vec<u8>, RpcError> {
     let rpc_error = |kind, reason: String| RpcError::new(kind, reason);
     let authority = authority.ok_or_else(no_ca_error)?;
     let request: EnrollRequest =
@@ -91,6 +94,12 @@ pub struct Enrollment<'a> {
     pub token: &'a str,
     pub is_server: bool,
     pub region: &'a str,
+}
+
+impl std::fmt::Debug for Enrollment<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Enrollment").field("region", &self.region).finish_non_exhaustive()
+    }
 }
 
 /// Obtains a certificate from the server at `address` and stores it in `files`.

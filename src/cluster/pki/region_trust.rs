@@ -26,7 +26,7 @@ pub(super) fn encode(certificate: &CertificateDer<'_>) -> String {
 }
 
 /// Returns a verifier that trusts exactly these encoded CA certificates.
-pub fn verifier(authorities: &[String]) -> Option<Arc<dyn ServerCertVerifier>> {
+pub(crate) fn verifier(authorities: &[String]) -> Option<Arc<dyn ServerCertVerifier>> {
     let mut roots = RootCertStore::empty();
     for authority in authorities {
         roots.add(STANDARD.decode(authority).ok()?.into()).ok()?;
@@ -43,7 +43,7 @@ pub(crate) struct PeerChain(Vec<CertificateDer<'static>>);
 
 impl PeerChain {
     /// Returns the chain of a completed handshake.
-    pub fn of(connection: &CommonState) -> Self {
+    pub(crate) fn of(connection: &CommonState) -> Self {
         Self(connection.peer_certificates().unwrap_or_default().to_vec())
     }
 
@@ -72,7 +72,7 @@ impl PeerChain {
 pub(crate) struct KeyPossession(WebPkiSupportedAlgorithms);
 
 impl KeyPossession {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(rustls::crypto::ring::default_provider().signature_verification_algorithms)
     }
 }

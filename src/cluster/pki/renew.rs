@@ -44,7 +44,7 @@ struct RenewRequest {
 
 /// Handles a `RenewRequest`. The new certificate has the caller's current role. `caller_key` is the
 /// fingerprint of a client's key. A certificate for another key would outlast the client's removal.
-pub fn handle(
+pub(crate) fn handle(
     authority: Option<&CertificateAuthority>,
     role: Role,
     caller_key: Option<&str>,

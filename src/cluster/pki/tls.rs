@@ -92,7 +92,7 @@ pub enum TlsError {
 
 /// The role that a certificate grants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Role {
+pub(crate) enum Role {
     /// May make every call.
     Server,
     /// May make node calls and forward API requests, which are subject to ACLs if those are
@@ -236,7 +236,7 @@ impl Tls {
     }
 
     /// Loads the files without checking the certificate's names.
-    pub fn unchecked(files: &TlsFiles, region: &str) -> Result<Self, TlsError> {
+    pub(crate) fn unchecked(files: &TlsFiles, region: &str) -> Result<Self, TlsError> {
         let names = RoleNames::for_region(region)?;
         let files = Arc::new(files.clone());
         let read = Arc::clone(&files);
@@ -250,7 +250,7 @@ impl Tls {
         self.configs.replace(&other.configs);
     }
 
-    pub fn acceptor(&self) -> TlsAcceptor {
+    pub(crate) fn acceptor(&self) -> TlsAcceptor {
         self.configs.current().acceptor
     }
 
@@ -284,7 +284,7 @@ impl Tls {
     }
 
     /// Returns the connector for outbound calls.
-    pub fn forward(&self) -> TlsConnector {
+    pub(crate) fn forward(&self) -> TlsConnector {
         let connector = self.configs.current().forward;
         let Target::Region(verifier) = &self.target else { return connector };
         let mut config = ClientConfig::clone(connector.config());
@@ -298,17 +298,17 @@ impl Tls {
     }
 
     /// Returns the connector for reverse connections.
-    pub fn reverse(&self) -> TlsConnector {
+    pub(crate) fn reverse(&self) -> TlsConnector {
         self.configs.current().reverse
     }
 
     /// Returns the name in every server certificate.
-    pub fn server_name(&self) -> ServerName<'static> {
+    pub(crate) fn server_name(&self) -> ServerName<'static> {
         self.names.server.clone()
     }
 
     /// Returns the role of a peer whose certificate the handshake has verified.
-    pub fn role(&self, certificate: Option<&CertificateDer<'_>>) -> Result<Role, RpcError> {
+    pub(crate) fn role(&self, certificate: Option<&CertificateDer<'_>>) -> Result<Role, RpcError> {
         let role = match certificate {
             Some(certificate) => self.names.role(certificate),
             None => Err("no client certificate was presented".to_owned()),
@@ -424,7 +424,7 @@ pub fn load_ca_roots(path: &Path) -> Result<RootCertStore, TlsError> {
     Ok(roots)
 }
 
-pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let handshake_error =
         |source| TlsError::File { path: path.to_owned(), what: "certificates", source };
     let text = text_file::read_pem(path).map_err(pem::Error::Io).map_err(handshake_error)?;

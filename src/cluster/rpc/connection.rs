@@ -79,7 +79,7 @@ pub(crate) struct RemoteEnd {
 
 impl RpcConnection {
     /// Connects to a server.
-    pub async fn dial(address: &str, tls: &Tls, tasks: &TaskSet) -> Result<Self, RpcError> {
+    pub(crate) async fn dial(address: &str, tls: &Tls, tasks: &TaskSet) -> Result<Self, RpcError> {
         let remote = format!("server at {address}");
         let stream = connect(address).await?;
         let tls_stream = tls.forward().connect(tls.server_name(), stream);
@@ -153,7 +153,7 @@ impl RpcConnection {
     }
 
     /// Sends a JSON request and decodes the buffered JSON response.
-    pub async fn call<Q: Serialize + Sync, A: DeserializeOwned>(
+    pub(crate) async fn call<Q: Serialize + Sync, A: DeserializeOwned>(
         &self,
         path: &str,
         request: &Q,
@@ -171,7 +171,12 @@ impl RpcConnection {
     }
 
     /// Sends a raw body and buffers the response.
-    pub async fn send(&self, path: &str, body: Body, timeout: Duration) -> Result<Bytes, RpcError> {
+    pub(crate) async fn send(
+        &self,
+        path: &str,
+        body: Body,
+        timeout: Duration,
+    ) -> Result<Bytes, RpcError> {
         let exchange = async {
             let response = self.post(path, body).await?;
             let is_success = response.status().is_success();
@@ -240,7 +245,7 @@ fn transport_error(remote: &str, error: &hyper::Error) -> RpcError {
 }
 
 /// Buffers a body of at most `max_bytes`.
-pub async fn collect(body: Incoming, max_bytes: usize) -> Result<Bytes, RpcError> {
+pub(crate) async fn collect(body: Incoming, max_bytes: usize) -> Result<Bytes, RpcError> {
     let limited = http_body_util::Limited::new(body, max_bytes);
     let collected = limited.collect().await;
     collected.map(http_body_util::Collected::to_bytes).map_err(|error| {
@@ -253,7 +258,7 @@ pub async fn collect(body: Incoming, max_bytes: usize) -> Result<Bytes, RpcError
 }
 
 /// Opens a TCP connection to `host:port`.
-pub async fn connect(address: &str) -> Result<TcpStream, RpcError> {
+pub(crate) async fn connect(address: &str) -> Result<TcpStream, RpcError> {
     let remote = format!("server at {address}");
     let stream = with_timeout(&remote, DIAL_TIMEOUT, connect_staggered(address)).await?;
     let stream = stream

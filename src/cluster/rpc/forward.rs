@@ -221,7 +221,7 @@ impl RpcForwarder {
 }
 
 /// Sends an API request, and returns the streamed response or proxies the WebSocket.
-pub async fn send(
+pub(crate) async fn send(
     conn: &RpcConnection,
     hop: Hop,
     request: Request<stead_http::Body>,

@@ -32,7 +32,7 @@ impl NodeConnections {
     }
 
     /// Registers a connection and returns its generation.
-    pub fn add(&self, hello: ReverseHello, conn: RpcConnection) -> u64 {
+    pub(crate) fn add(&self, hello: ReverseHello, conn: RpcConnection) -> u64 {
         let ReverseHello { proof: credentials, process } = hello;
         let mut connections = self.lock();
         let generation = connections.get(&credentials).map_or(1, |entry| entry.generation + 1);
@@ -50,7 +50,7 @@ impl NodeConnections {
     }
 
     /// Removes a connection, unless a newer one has replaced it.
-    pub fn remove(&self, credentials: &NodeCredentials, generation: u64) {
+    pub(crate) fn remove(&self, credentials: &NodeCredentials, generation: u64) {
         let mut connections = self.lock();
         if connections.get(credentials).is_some_and(|newest| newest.generation == generation) {
             connections.remove(credentials);

@@ -136,7 +136,7 @@ pub(super) fn encode<T: Serialize>(value: &T) -> Result<Bytes, RpcError> {
 }
 
 /// Handles the RPC at `/node/{method}`.
-pub async fn handle(server: &Server, method: &str, body: &Bytes) -> Result<Bytes, RpcError> {
+pub(crate) async fn handle(server: &Server, method: &str, body: &Bytes) -> Result<Bytes, RpcError> {
     match method {
         "register" => {
             if body.len() > MAX_REGISTRATION_BYTES {

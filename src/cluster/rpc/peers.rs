@@ -72,6 +72,7 @@ impl PeerPool {
 
     /// Returns a pool with separate connections, so that Raft traffic does not queue behind API
     /// responses.
+    #[must_use]
     pub fn with_separate_connections(&self) -> Self {
         Self { connections: Arc::default(), ..self.clone() }
     }

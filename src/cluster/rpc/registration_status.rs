@@ -12,21 +12,17 @@ use crate::RpcError;
 const FIRST_DECISION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The latest decision of any server. Cheap to clone; clones share state.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct RegistrationStatus(watch::Sender<Option<Result<(), String>>>);
 
 impl RegistrationStatus {
-    pub fn new() -> Self {
-        Self(watch::Sender::new(None))
-    }
-
     /// Records an acceptance, or a rejection with its reason. Returns whether the status changed.
-    pub fn record(&self, decision: Result<(), String>) -> bool {
+    pub(crate) fn record(&self, decision: Result<(), String>) -> bool {
         self.0.send_if_modified(|last| last.replace(decision.clone()) != Some(decision))
     }
 
     /// Fails if the latest decision is a rejection.
-    pub async fn check(&self) -> Result<(), RpcError> {
+    pub(crate) async fn check(&self) -> Result<(), RpcError> {
         let mut decisions = self.0.subscribe();
         let first = decisions.wait_for(Option::is_some);
         let decision =

@@ -52,6 +52,7 @@ impl RemoteUpstream {
     }
 
     /// Makes calls fail while the servers report that another machine has this node's ID.
+    #[must_use]
     pub fn with_registration(self, registration: RegistrationStatus) -> Self {
         Self { registration: Some(registration), ..self }
     }

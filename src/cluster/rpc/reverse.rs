@@ -49,10 +49,11 @@ pub struct ReverseDialer {
 impl ReverseDialer {
     pub fn new(tls: Tls, credentials: NodeCredentials, routes: Router, tasks: TaskSet) -> Self {
         let hello = ReverseHello { proof: credentials, process: stead_sys::ids::uuid() };
-        Self { tls, hello, routes, registration: RegistrationStatus::new(), tasks }
+        Self { tls, hello, routes, registration: RegistrationStatus::default(), tasks }
     }
 
     /// Records the servers' decisions in `registration`.
+    #[must_use]
     pub fn with_registration(self, registration: RegistrationStatus) -> Self {
         Self { registration, ..self }
     }

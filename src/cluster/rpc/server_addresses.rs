@@ -94,7 +94,7 @@ impl ServerAddresses {
     }
 
     /// Records the addresses that a server advertised.
-    pub fn update(&self, mut advertised: Vec<String>) {
+    pub(crate) fn update(&self, mut advertised: Vec<String>) {
         let is_loopback = |address: &String| {
             let address = address.parse::<std::net::SocketAddr>();
             address.is_ok_and(|address| address.ip().is_loopback())
@@ -111,7 +111,7 @@ impl ServerAddresses {
     }
 
     /// Replaces the advertised addresses.
-    pub fn set(&self, advertised: Vec<String>) {
+    pub(crate) fn set(&self, advertised: Vec<String>) {
         if *self.advertised.borrow() != advertised {
             self.advertised.send_replace(advertised);
             self.persist();

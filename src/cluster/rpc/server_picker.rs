@@ -59,7 +59,7 @@ impl ServerPicker {
     }
 
     /// Discards a connection after a failed call, so that the next call tries another server.
-    pub async fn discard(&self, conn: &RpcConnection) {
+    pub(crate) async fn discard(&self, conn: &RpcConnection) {
         if let Self::Any(any) = self {
             any.discard(conn).await;
         }

@@ -17,7 +17,7 @@ pub(crate) struct UnreachableSince {
 
 impl UnreachableSince {
     /// Records the outcome of a connection attempt. A success ends the outage.
-    pub fn record(&self, started: Instant, failure: Option<&RpcError>) {
+    pub(crate) fn record(&self, started: Instant, failure: Option<&RpcError>) {
         let mut failures = self.failures();
         let since = failures.as_ref().map_or(started, |(since, _)| *since);
         *failures = failure.map(|error| (since, error.clone()));

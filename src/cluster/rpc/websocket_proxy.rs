@@ -45,7 +45,7 @@ impl PendingUpgrade {
 
     /// Proxies between the caller and the socket that `response` opened, until the caller's access
     /// is revoked. Returns the response for the caller.
-    pub fn proxy<B>(
+    pub(crate) fn proxy<B>(
         self,
         mut response: Response<B>,
         auth_expiry: Option<AuthExpiry>,

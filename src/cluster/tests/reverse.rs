@@ -120,7 +120,7 @@ async fn clone_is_rejected_while_the_original_runs() {
     let (node, first) = joined(&harness).await;
     let own = NodeCredentials { node: node.id.clone(), secret: node.secret_id.clone() };
     let tls = harness.tls("client.global.nomad");
-    let registration = RegistrationStatus::new();
+    let registration = RegistrationStatus::default();
     let copy = ReverseDialer::new(tls.clone(), own, fake_node_routes(), harness.tasks.clone())
         .with_registration(registration.clone());
     let _copy = copy.connect_to(harness.address.clone());

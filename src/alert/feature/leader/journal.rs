@@ -84,7 +84,7 @@ impl Journal {
     }
 
     /// Stores every change, and retries failed writes.
-    pub(crate) async fn keep_saved(&self, store: &Store) {
+    pub(super) async fn keep_saved(&self, store: &Store) {
         let mut changes = self.subscribe();
         loop {
             if !self.save(store).await {
@@ -96,7 +96,7 @@ impl Journal {
     }
 
     /// Returns whether a delivery now would not be repeated by another leader.
-    pub(crate) fn may_deliver(&self, store: &Store) -> bool {
+    pub(super) fn may_deliver(&self, store: &Store) -> bool {
         let unsaved_since = self.lock().as_ref().and_then(|cache| cache.unsaved_since);
         let raft = store.0.raft();
         let voters = raft.members().iter().filter(|it| it.role == stead_raft::Role::Voter).count();
@@ -108,7 +108,7 @@ impl Journal {
         *self.lock() = None;
     }
 
-    pub(crate) fn subscribe(&self) -> watch::Receiver<()> {
+    pub(super) fn subscribe(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
     }
 

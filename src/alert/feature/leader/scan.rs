@@ -64,7 +64,7 @@ fn servers(raft: &RaftHandle) -> Vec<ServerContact> {
 }
 
 /// Scans the certificates of the ingress.
-pub(crate) async fn certificates(cx: &Alerts, store: &Store) {
+pub(super) async fn certificates(cx: &Alerts, store: &Store) {
     let (changes, stop) = (store.changes(), cx.tasks.stop_token());
     while !stop.is_cancelled() {
         let list = list_certificates(cx).await;

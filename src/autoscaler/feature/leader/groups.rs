@@ -75,7 +75,7 @@ fn last_scaled(state: &State, target: &GroupTarget) -> Timestamp {
 
 /// Sets the count through the API, which enforces the job's limits. Fails if the job has changed
 /// since `state`.
-pub(crate) async fn scale(
+pub(super) async fn scale(
     cx: &Context,
     state: &State,
     target: &GroupTarget,

@@ -26,7 +26,7 @@ pub(crate) fn read(store: &Store, key: &Key) -> NodeApiResult<Vec<AutoscalerEven
 }
 
 /// Stores `event` before the `earlier` ones. A repeated failure replaces its predecessor.
-pub(crate) async fn write(
+pub(super) async fn write(
     store: &Store,
     key: &Key,
     event: &AutoscalerEvent,
@@ -46,7 +46,7 @@ fn shorten(text: &str) -> String {
 }
 
 /// Deletes the old records of policies that no longer exist.
-pub(crate) async fn delete_unused(store: &Store, policies: &Policies) {
+pub(super) async fn delete_unused(store: &Store, policies: &Policies) {
     let mut records = store.list::<Vec<AutoscalerEvent>>(PREFIX).unwrap_or_default();
     for key in policies.valid.keys() {
         records.remove(&path(key));

@@ -17,7 +17,7 @@ use crate::policy::Policy;
 use crate::target::Target;
 
 /// The error of a stored change until its result replaces it.
-pub(crate) const INTERRUPTED: &str = "the leader changed before the result was recorded";
+pub(super) const INTERRUPTED: &str = "the leader changed before the result was recorded";
 
 /// A status of [`AutoscalerPolicy`] and its explanation.
 type Outcome = (&'static str, String);

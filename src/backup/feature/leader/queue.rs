@@ -55,7 +55,7 @@ impl Operation {
         lock(&self.view).clone()
     }
 
-    pub(crate) fn update(&self, change: impl FnOnce(&mut BackupOperation)) {
+    pub(super) fn update(&self, change: impl FnOnce(&mut BackupOperation)) {
         change(&mut lock(&self.view));
     }
 
@@ -74,7 +74,7 @@ impl Operation {
     }
 
     /// Runs `work` until it ends or the operation is cancelled.
-    pub(crate) async fn cancellable<T>(
+    pub(super) async fn cancellable<T>(
         &self,
         work: impl Future<Output = NodeApiResult<T>>,
     ) -> NodeApiResult<T> {
@@ -138,7 +138,7 @@ impl Queue {
     }
 
     /// Shows an operation of an earlier term as the running one.
-    pub(crate) fn adopt(&self, store: &Store, view: BackupOperation) -> Arc<Operation> {
+    pub(super) fn adopt(&self, store: &Store, view: BackupOperation) -> Arc<Operation> {
         let operation = Arc::new(Operation::new(view));
         let entry = Entry { operation: Arc::clone(&operation), work: None, term: term(store) };
         lock(&self.entries).push_front(entry);

@@ -13,9 +13,9 @@ use crate::manifest::{Item, Kind, Manifest, Status};
 use crate::target::Target;
 
 pub(crate) const SETTINGS: &str = "backup/settings";
-pub(crate) const HISTORY: &str = "backup/history";
+pub(super) const HISTORY: &str = "backup/history";
 /// The items of the newest manifest, so that the status needs no access to the target.
-pub(crate) const ITEMS: &str = "backup/items";
+pub(super) const ITEMS: &str = "backup/items";
 
 const MAX_REASON_BYTES: usize = 400;
 
@@ -53,12 +53,12 @@ impl Settings {
     }
 }
 
-pub(crate) fn history(store: &Store) -> NodeApiResult<History> {
+pub(super) fn history(store: &Store) -> NodeApiResult<History> {
     Ok(store.get(HISTORY)?.unwrap_or_default())
 }
 
 /// Stores the items of a backup. If they do not fit, those that were not saved come first.
-pub(crate) async fn put_items(store: &Store, manifest: &Manifest) -> NodeApiResult<()> {
+pub(super) async fn put_items(store: &Store, manifest: &Manifest) -> NodeApiResult<()> {
     let mut items: Vec<&Item> = manifest.items.iter().collect();
     items.sort_by_key(|item| (item.status == Status::Saved, item.status == Status::Skipped));
     let mut bytes = 0;
@@ -70,7 +70,7 @@ pub(crate) async fn put_items(store: &Store, manifest: &Manifest) -> NodeApiResu
     store.put(ITEMS, &items).await
 }
 
-pub(crate) fn item_view(item: &Item) -> BackupItem {
+pub(super) fn item_view(item: &Item) -> BackupItem {
     let users = item.jobs.iter().filter(|_| item.kind != Kind::Jobs);
     BackupItem {
         kind: item.kind.as_str().to_owned(),

@@ -28,7 +28,7 @@ pub(crate) async fn open(cx: &Backups, settings: &Settings) -> NodeApiResult<Ses
 }
 
 /// Reads the manifests for a request, beside the running operation.
-pub(crate) async fn read_catalog(cx: &Backups, settings: &Settings) -> NodeApiResult<Catalog> {
+pub(super) async fn read_catalog(cx: &Backups, settings: &Settings) -> NodeApiResult<Catalog> {
     let read = async {
         let _reading = cx.reading.lock().await;
         Catalog::read(&mut open(cx, settings).await?).await.map_err(engine_error)

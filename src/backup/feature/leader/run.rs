@@ -33,7 +33,7 @@ pub(crate) struct Definition {
 }
 
 /// Creates a backup, and returns its summary. Items that failed are in the operation's error.
-pub(crate) async fn back_up(
+pub(super) async fn back_up(
     cx: &Backups,
     store: &Store,
     settings: &Settings,

@@ -81,7 +81,7 @@ async fn sleep_until(time: Option<i64>) {
 }
 
 /// Returns the next time of each activity.
-pub(crate) fn due(cx: &Backups, store: &Store, settings: &Settings) -> NodeApiResult<Due> {
+pub(super) fn due(cx: &Backups, store: &Store, settings: &Settings) -> NodeApiResult<Due> {
     let elected = cx.elected.load(Ordering::Relaxed);
     let times = Times { configured: settings.configured, elected, now: now() };
     Ok(schedule::due(&settings.config, &records::history(store)?, times))
@@ -240,7 +240,7 @@ async fn report_missing(cx: &Backups, store: &Store) -> Option<i64> {
 }
 
 /// Resolves all alerts about backups, after they were turned off.
-pub(crate) async fn resolve_alerts(cx: &Backups) {
+pub(super) async fn resolve_alerts(cx: &Backups) {
     for subject in [BACKUP_SUBJECT, CHECK_SUBJECT, PRUNE_SUBJECT] {
         cx.alerts.resolve(Event::BackupFailed, subject).await;
     }

@@ -66,7 +66,7 @@ pub(crate) async fn list(cx: &Backups, settings: &Settings) -> NodeApiResult<Vec
 }
 
 /// Returns a backup without its items.
-pub(crate) fn backup_view(manifest: &Manifest) -> Backup {
+pub(super) fn backup_view(manifest: &Manifest) -> Backup {
     Backup {
         id: manifest.id.clone(),
         time: manifest.started,

@@ -41,7 +41,7 @@ pub(super) use self::remote::{backup, download, probe, undo};
 pub use self::remote::{
     commit, commit as discard, inventory, pending, snapshot, swap, swap as rollback,
 };
-pub use self::survey::running;
+pub use self::survey::{Mounted, running};
 use super::Backups;
 use crate::EngineError;
 use crate::local::paths;

@@ -27,7 +27,7 @@ const MAX_READ_ONLY_ENTRIES: usize = 1000;
 
 /// A running task with its mounts.
 #[derive(Debug)]
-pub(crate) struct Mounted {
+pub struct Mounted {
     pub task: RunningTask,
     pub mounts: Vec<HostMount>,
 }

@@ -18,7 +18,7 @@ const PATH: &str = "connect/intentions";
 const MAX_BYTES: usize = 60 << 10;
 
 /// Returns the intentions, highest precedence first.
-pub(crate) fn stored(store: &Store) -> NodeApiResult<Vec<Intention>> {
+pub(super) fn stored(store: &Store) -> NodeApiResult<Vec<Intention>> {
     Ok(store.get(PATH)?.unwrap_or_default())
 }
 

@@ -99,14 +99,14 @@ pub(crate) fn runs(state: &State, alloc: &Allocation, name: &str) -> bool {
 }
 
 /// Returns whether a node's proxy serves `alloc`.
-pub(crate) fn is_proxied(alloc: &Allocation) -> bool {
+pub(super) fn is_proxied(alloc: &Allocation) -> bool {
     let has_proxy = |group: &TaskGroup| group.tasks.iter().any(Task::is_built_in);
     !alloc.is_client_terminal() && alloc.group().is_some_and(has_proxy)
 }
 
 /// Returns the service to which an upstream of `source` leads. Consul has one catalog, so a name
 /// that the source's namespace lacks may be in another.
-pub(crate) fn resolve<'a>(
+pub(super) fn resolve<'a>(
     services: &'a BTreeMap<ServiceId, Service>,
     source: &ServiceId,
     (namespace, name): &(String, String),

@@ -77,7 +77,7 @@ impl Ingress {
     }
 
     /// Fills in the logins of `table`. Without ACLs they get no key, and so answer 503.
-    pub(crate) fn complete_logins(&self, table: &mut Table, catalog: &Catalog) {
+    pub(super) fn complete_logins(&self, table: &mut Table, catalog: &Catalog) {
         if !table.http.iter().any(needs_acls) {
             return;
         }

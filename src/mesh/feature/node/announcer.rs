@@ -23,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the reason why the configuration keeps the node out of the mesh, if it does.
-pub(crate) fn exclusion(config: &Config) -> Option<&'static str> {
+pub(super) fn exclusion(config: &Config) -> Option<&'static str> {
     if !config.mesh.enabled {
         return Some("its configuration has `mesh { enabled = false }`");
     }

@@ -40,7 +40,7 @@ impl Observation<'_> {
     }
 
     /// Returns the faults that interrupt traffic.
-    pub(crate) fn faults(&self) -> Vec<Problem> {
+    pub(super) fn faults(&self) -> Vec<Problem> {
         let hint = "fix the cause, or set `mesh { enabled = false }` on this node";
         let mut faults: Vec<_> =
             self.error.iter().map(|error| Problem::new(*error, hint)).collect();

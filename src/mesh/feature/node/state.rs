@@ -42,13 +42,13 @@ impl NodeState {
         })
     }
 
-    pub(crate) async fn save(&self, config: &Config) -> io::Result<()> {
+    pub(super) async fn save(&self, config: &Config) -> io::Result<()> {
         let (path, bytes) = (config.data_dir.join(FILE), serde_json::to_vec(self)?);
         blocking(move || write_atomic(&path, &bytes, 0o600)).await
     }
 
     /// Replaces the catalog, and deletes the learned endpoints that it withdraws.
-    pub(crate) fn set_catalog(&mut self, catalog: Catalog) {
+    pub(super) fn set_catalog(&mut self, catalog: Catalog) {
         let before = std::mem::replace(&mut self.catalog, catalog);
         let now = &self.catalog;
         self.learned.retain(|id, endpoint| {

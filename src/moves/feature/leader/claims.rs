@@ -127,7 +127,7 @@ fn direct(row: &mut VolumeClaims, journal: &Journal, instance: &Instance, placem
 }
 
 /// Returns the write that puts the record of `item` on `node`, unless it is there.
-pub(crate) fn relocation(
+pub(super) fn relocation(
     state: &State,
     journal: &Journal,
     item: &Item,

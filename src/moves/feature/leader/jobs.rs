@@ -34,14 +34,14 @@ fn allocs<'a>(state: &'a State, instance: &Instance) -> Vec<&'a Arc<Allocation>>
 }
 
 /// Returns the allocations of the move's instances that have not ended on the source.
-pub(crate) fn on_source<'a>(state: &'a State, journal: &Journal) -> Vec<&'a Arc<Allocation>> {
+pub(super) fn on_source<'a>(state: &'a State, journal: &Journal) -> Vec<&'a Arc<Allocation>> {
     let all = journal.instances.iter().flat_map(|instance| allocs(state, instance));
     all.filter(|alloc| alloc.node_id == journal.source && !alloc.is_client_terminal()).collect()
 }
 
 /// Returns the allocations that were placed on the source during the move, up to the index `until`.
 /// Their tasks may be waiting to start on the old copy of a volume.
-pub(crate) fn latecomers<'a>(
+pub(super) fn latecomers<'a>(
     state: &'a State,
     journal: &Journal,
     until: Index,
@@ -106,13 +106,13 @@ pub(crate) async fn place(
 }
 
 /// Returns whether an instance of a batch job runs on the source.
-pub(crate) fn has_batch_runs(state: &State, journal: &Journal) -> bool {
+pub(super) fn has_batch_runs(state: &State, journal: &Journal) -> bool {
     let is_batch =
         |alloc: &&Arc<Allocation>| alloc.job.as_ref().is_some_and(|it| it.kind == JobType::Batch);
     on_source(state, journal).iter().any(is_batch)
 }
 
-pub(crate) async fn await_batch_runs(store: &Store, journal: &Journal) -> NodeApiResult<()> {
+pub(super) async fn await_batch_runs(store: &Store, journal: &Journal) -> NodeApiResult<()> {
     let ended = wait(store, BATCH_TIMEOUT, |state| (!has_batch_runs(state, journal)).then_some(()));
     let text = "a batch job that uses the data did not complete within an hour; hint: stop it";
     ended.await.ok_or_else(|| fail(ErrorKind::Conflict, text))
@@ -145,7 +145,7 @@ pub(crate) async fn stop(
 }
 
 /// Registers the jobs whose constraints name the source again, with the destination.
-pub(crate) async fn rewrite_constraints(store: &Store, journal: &Journal) -> NodeApiResult<()> {
+pub(super) async fn rewrite_constraints(store: &Store, journal: &Journal) -> NodeApiResult<()> {
     for key in journal.jobs() {
         let state = store.0.state();
         let Some(job) = state.job(&key) else { continue };
@@ -221,11 +221,11 @@ async fn reach(store: &Store, journal: &Journal, wanted: Health) -> Result<(), S
 }
 
 /// Waits until the instances run on the destination.
-pub(crate) async fn await_running(store: &Store, journal: &Journal) -> Result<(), String> {
+pub(super) async fn await_running(store: &Store, journal: &Journal) -> Result<(), String> {
     reach(store, journal, Health::Running).await
 }
 
 /// Waits until the instances are healthy, by their `migrate` blocks or in their deployment.
-pub(crate) async fn await_healthy(store: &Store, journal: &Journal) -> Result<(), String> {
+pub(super) async fn await_healthy(store: &Store, journal: &Journal) -> Result<(), String> {
     reach(store, journal, Health::Healthy).await
 }

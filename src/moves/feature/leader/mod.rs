@@ -1,7 +1,7 @@
 //! The leader's part of moves: `plan` prepares one, and `run` performs its journaled steps.
 
 pub(super) mod claims;
-mod constraints;
+pub(super) mod constraints;
 mod copy;
 mod jobs;
 pub(super) mod plan;

@@ -66,7 +66,7 @@ pub(crate) struct Run<'a> {
     pub stopped: Option<Instant>,
 }
 
-pub(crate) fn millis_since(start: Instant) -> u64 {
+pub(super) fn millis_since(start: Instant) -> u64 {
     u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX).max(1)
 }
 

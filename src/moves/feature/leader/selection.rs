@@ -68,7 +68,7 @@ impl Survey {
         &self.items[index]
     }
 
-    pub(crate) fn users(&self) -> &[User] {
+    pub(super) fn users(&self) -> &[User] {
         &self.users
     }
 
@@ -77,7 +77,7 @@ impl Survey {
     }
 
     /// Returns the path of `inner` within `outer`, if it is there.
-    pub(crate) fn offset(&self, inner: usize, outer: usize) -> Option<&Path> {
+    pub(super) fn offset(&self, inner: usize, outer: usize) -> Option<&Path> {
         self.real(inner)?.strip_prefix(self.real(outer)?).ok()
     }
 
@@ -87,7 +87,7 @@ impl Survey {
     }
 
     /// Adds everything that must move with `selection`.
-    pub(crate) fn complete(&self, mut selection: Selection) -> Selection {
+    pub(super) fn complete(&self, mut selection: Selection) -> Selection {
         loop {
             let before = selection.clone();
             for (index, user) in self.users.iter().enumerate() {
@@ -119,7 +119,7 @@ impl Survey {
 
     /// Returns the next instance or volume that a drain would leave behind. The data of system jobs
     /// belongs to the node.
-    pub(crate) fn next_to_evacuate(&self) -> Option<Selection> {
+    pub(super) fn next_to_evacuate(&self) -> Option<Selection> {
         let has_data = |user: &User| user.uses.iter().any(|used| self.items[used.item].is_written);
         let user =
             self.users.iter().position(|it| !it.is_system && (it.needs_move || has_data(it)));

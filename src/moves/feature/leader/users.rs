@@ -19,7 +19,7 @@ use super::selection::{Use, User};
 use crate::feature::journal::{Instance, Item, Kind};
 
 /// Returns the allocations of a job and of its runs.
-pub(crate) fn allocs_of<'a>(state: &'a State, key: &JobKey) -> Vec<&'a Arc<Allocation>> {
+pub(super) fn allocs_of<'a>(state: &'a State, key: &JobKey) -> Vec<&'a Arc<Allocation>> {
     let keys = state.children(key).map(|child| child.key()).chain([key.clone()]);
     keys.flat_map(|key| state.allocs_by_job(&key).collect::<Vec<_>>()).collect()
 }
@@ -36,7 +36,7 @@ pub(crate) struct Located {
 }
 
 /// Returns the instances of a job that is not a run of another. `claims` are those that bind it.
-pub(crate) fn locate(state: &State, job: &Job, claims: &[VolumeClaim]) -> Vec<Located> {
+pub(super) fn locate(state: &State, job: &Job, claims: &[VolumeClaim]) -> Vec<Located> {
     let mut found = Vec::new();
     let all = allocs_of(state, &job.key());
     for group in &job.task_groups {
@@ -93,7 +93,7 @@ fn infer_node(
 }
 
 /// Returns the dynamic volumes of a node whose data is local.
-pub(crate) fn dynamic_items(state: &State, node: &Node) -> Vec<Item> {
+pub(super) fn dynamic_items(state: &State, node: &Node) -> Vec<Item> {
     let mut volumes = state.host_volumes_on(&node.id);
     volumes.retain(|it| VolumeLocality::of(node, &it.node_key()) != Some(VolumeLocality::Shared));
     let item = |volume: &stead_model::host_volume::HostVolume| {
@@ -103,7 +103,7 @@ pub(crate) fn dynamic_items(state: &State, node: &Node) -> Vec<Item> {
 }
 
 /// Returns the index of `item`, which is added if it is new.
-pub(crate) fn intern(items: &mut Vec<Item>, item: Item) -> usize {
+pub(super) fn intern(items: &mut Vec<Item>, item: Item) -> usize {
     let known = items.iter().position(|it| it.kind == item.kind && it.name == item.name);
     known.unwrap_or_else(|| {
         items.push(item);

@@ -22,7 +22,7 @@ const MAX_ERROR_CHARS: usize = 500;
 
 /// Returns the ready nodes that have an allocation of the task, running ones first. Without any,
 /// returns one node that can run its driver.
-pub(crate) fn sources(state: &State, job: &Job, subject: &Subject<'_>) -> Vec<(Arc<Node>, Source)> {
+pub(super) fn sources(state: &State, job: &Job, subject: &Subject<'_>) -> Vec<(Arc<Node>, Source)> {
     let Some(task) = job.group(subject.group).and_then(|group| group.task(subject.task)) else {
         return Vec::new();
     };

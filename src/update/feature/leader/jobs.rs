@@ -18,7 +18,7 @@ use crate::record::Journal;
 const STOP_TIMEOUT: Duration = Duration::from_mins(15);
 
 /// Returns the topics of all changes to a job.
-pub(crate) fn topics(key: &JobKey) -> Vec<Topic> {
+pub(super) fn topics(key: &JobKey) -> Vec<Topic> {
     let tables = [Table::Allocs, Table::Deployments, Table::Evals];
     let own = tables.into_iter().map(|table| Topic::OfJob(table, key.clone()));
     own.chain([Topic::Table(Table::Jobs)]).collect()
@@ -42,7 +42,7 @@ fn view<'a>(state: &'a State, job: &'a Job) -> View<'a> {
 }
 
 /// Returns whether a job is healthy enough for a failure to be attributed to an update.
-pub(crate) fn is_up(state: &State, key: &JobKey) -> bool {
+pub(super) fn is_up(state: &State, key: &JobKey) -> bool {
     state.job(key).is_some_and(|job| job.is_parent() || view(state, job).is_up())
 }
 
@@ -54,7 +54,7 @@ pub(crate) fn current(store: &Store, journal: &Journal) -> Option<Arc<Job>> {
 
 /// Registers an edited copy of `job`, unless the job has changed meanwhile. Returns the resulting
 /// version. The job file stays attached.
-pub(crate) async fn register(
+pub(super) async fn register(
     store: &Store,
     journal: &Journal,
     job: &Job,
@@ -79,7 +79,7 @@ pub(crate) async fn register(
 
 /// Registers the version of the current phase once, and notes it in the journal. Returns `false`
 /// if an operator has changed the job.
-pub(crate) async fn advance(
+pub(super) async fn advance(
     store: &Store,
     journal: &mut Journal,
     edit: impl FnOnce(&mut Job) + Send,
@@ -93,7 +93,7 @@ pub(crate) async fn advance(
 }
 
 /// Returns whether `job` is the result of `auto_revert` for the journal's version.
-pub(crate) fn is_auto_reverted(state: &State, journal: &Journal, job: &Job) -> bool {
+pub(super) fn is_auto_reverted(state: &State, journal: &Journal, job: &Job) -> bool {
     let key = journal.key();
     let has_reverted = |it: &Arc<Deployment>| {
         (it.job_create_index, it.job_version) == (journal.create_index, journal.version)
@@ -104,7 +104,7 @@ pub(crate) fn is_auto_reverted(state: &State, journal: &Journal, job: &Job) -> b
 }
 
 /// Waits until no task of the job runs. Returns `false` after a timeout, or if the job changes.
-pub(crate) async fn wait_until_stopped(store: &Store, journal: &Journal) -> bool {
+pub(super) async fn wait_until_stopped(store: &Store, journal: &Journal) -> bool {
     let key = journal.key();
     let changes = store.0.watch().wait_for(&topics(&key));
     let has_stopped = |job: &Job| {
@@ -137,7 +137,7 @@ pub(crate) enum Health {
 }
 
 /// Waits until the journal's version is healthy or has failed. Promotes healthy canaries.
-pub(crate) async fn observe(store: &Store, journal: &Journal) -> NodeApiResult<Health> {
+pub(super) async fn observe(store: &Store, journal: &Journal) -> NodeApiResult<Health> {
     let changes = store.0.watch().wait_for(&topics(&journal.key()));
     let steady = || MonotonicTime(clock::steady_nanos());
     let mut observer = Observer::new(journal.observe, steady());

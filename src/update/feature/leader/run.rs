@@ -73,7 +73,7 @@ pub(crate) async fn start(cx: &Updates, store: &Store, journal: &Journal) -> Nod
 }
 
 /// Continues an update to its end.
-pub(crate) async fn perform(
+pub(super) async fn perform(
     cx: &Updates,
     store: &Store,
     mut journal: Journal,

@@ -40,7 +40,7 @@ pub(crate) struct Selection {
 
 /// Selects the volumes for the snapshot. A rollback of a shared volume would discard the writes of
 /// another job.
-pub(crate) async fn select(cx: &Updates, store: &Store, job: &Job) -> NodeApiResult<Selection> {
+pub(super) async fn select(cx: &Updates, store: &Store, job: &Job) -> NodeApiResult<Selection> {
     let nodes: BTreeSet<NodeId> = {
         let (state, key) = (store.0.state(), job.key());
         let allocs = state.allocs_by_job(&key).filter(|alloc| {
@@ -86,7 +86,7 @@ async fn discard_leftovers(cx: &Updates, store: &Store, node: &Arc<Node>) -> Nod
 }
 
 /// Takes the snapshot. No task of the job may run.
-pub(crate) async fn take(cx: &Updates, store: &Store, journal: &Journal) -> NodeApiResult<()> {
+pub(super) async fn take(cx: &Updates, store: &Store, journal: &Journal) -> NodeApiResult<()> {
     for (node_id, paths) in &journal.volumes {
         volumes::snapshot(&cx.backups, &node(store, node_id)?, &id(journal), paths).await?;
     }
@@ -102,7 +102,7 @@ pub(crate) async fn restore(cx: &Updates, store: &Store, journal: &Journal) -> N
 }
 
 /// Deletes the snapshot, or the data that it has replaced. Continues after a failure.
-pub(crate) async fn discard(cx: &Updates, store: &Store, journal: &Journal) -> NodeApiResult<()> {
+pub(super) async fn discard(cx: &Updates, store: &Store, journal: &Journal) -> NodeApiResult<()> {
     let mut result = Ok(());
     for node_id in journal.volumes.keys() {
         let Ok(node) = node(store, node_id) else { continue };
