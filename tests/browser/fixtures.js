@@ -19,7 +19,8 @@
 //   request to another origin. A 4xx response is a console error: declare an expected one with
 //   `faults.allow(/status of 403/)`.
 // - `stead([...], stdin)` runs the CLI, and `api(path, body, method)` calls the API.
-// - Wait with `expect` or `expect.poll`; never sleep.
+// - Wait with `expect` or `expect.poll`; never sleep, and never repeat an action until it works.
+//   Widgets load after their page: call `open` or `ready` of support/crawl.js before you use one.
 //
 // Run specs against a new agent:
 //

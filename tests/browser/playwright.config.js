@@ -4,7 +4,7 @@ import { defineConfig } from "@playwright/test";
 
 /** The headless shell has no browser window to draw, which saves much CPU time. */
 const FIND_CHROMIUM = "command -v chromium-headless-shell || command -v chromium";
-const BEFORE_DEMO = ["empty.spec.js", "maintenance.spec.js"];
+const BEFORE_DEMO = ["empty.spec.js", "journey.spec.js", "maintenance.spec.js"];
 
 export default defineConfig({
   testDir: "specs",
@@ -13,6 +13,7 @@ export default defineConfig({
   workers: 1,
   timeout: 180_000,
   expect: { timeout: 45_000 },
+  retries: 0,
   forbidOnly: Boolean(process.env.CI),
   reporter: "list",
   use: {

@@ -1,6 +1,7 @@
 // The actions on the pages of variables, volumes and nodes, and doctor's findings.
 
 import { api, expect, test } from "../fixtures.js";
+import { open, ready } from "../support/crawl.js";
 
 const button = (scope, name) => scope.getByRole("button", { name, exact: true });
 
@@ -10,12 +11,10 @@ test("a variable's values stay hidden, and an edit changes only what was typed",
   cleanup(() => api(path, null, "DELETE"));
   await api(path, { Items: items });
 
-  const response = await page.goto("/ui/variables/var/cluster-spec/app@default");
+  const response = await open(page, "/ui/variables/var/cluster-spec/app@default");
   expect(await response.text()).not.toContain("first-secret");
-  await expect(async () => {
-    await button(page, "Show token").click();
-    await expect(page.getByText("first-secret")).toBeVisible({ timeout: 3000 });
-  }).toPass();
+  await button(page, "Show token").click();
+  await expect(page.getByText("first-secret")).toBeVisible();
   await button(page, "Show token").click();
   await expect(page.getByText("first-secret")).toHaveCount(0);
   await button(page, "Copy token").click();
@@ -23,10 +22,10 @@ test("a variable's values stay hidden, and an edit changes only what was typed",
 
   await page.getByRole("link", { name: "Edit" }).click();
   const [key, value] = [page.getByLabel("Key"), page.getByLabel("Value", { exact: true })];
-  await expect(async () => {
-    await button(page, "Add an item").click();
-    expect(await key.count()).toBeGreaterThan(2);
-  }).toPass();
+  await expect(button(page, "Save")).toBeVisible();
+  await ready(page);
+  await button(page, "Add an item").click();
+  await expect(key).toHaveCount(3);
   await key.last().fill("added");
   await value.last().fill(" a\nb\n");
   await button(page, "Show and edit the value").first().click();

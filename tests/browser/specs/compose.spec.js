@@ -1,6 +1,7 @@
 // A pasted compose file.
 
 import { api, expect, stead, test } from "../fixtures.js";
+import { ready } from "../support/crawl.js";
 
 const FILE = `services:
   app:
@@ -17,6 +18,8 @@ test("a pasted compose file is checked, planned and applied", async ({ page, job
   jobs.own(id);
   await page.goto("/ui/jobs/run");
   await page.getByRole("link", { name: "Paste a compose file instead" }).click();
+  await page.waitForURL("/ui/jobs/compose");
+  await ready(page);
   const source = page.getByRole("textbox", { name: "Compose file" });
   const button = (name) => page.getByRole("button", { name, exact: true });
   const plan = page.locator("#plan");

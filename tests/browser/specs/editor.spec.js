@@ -1,6 +1,7 @@
 // The job editor and the terminal, beyond the main flow.
 
 import { api, expect, shellJob, stead, test } from "../fixtures.js";
+import { open } from "../support/crawl.js";
 
 const button = (page, name) => page.getByRole("button", { name, exact: true });
 
@@ -9,7 +10,7 @@ test("the editor points at errors, and applies only what was planned", async ({ 
   const job = `variable "count" {}\n${shellJob(id, "sleep 999", { group: "count = var.count" })}`;
   jobs.own(id);
   await stead(["job", "run", "-detach", "-var", "count=0", "-"], job);
-  await page.goto(`/ui/jobs/${id}@default/edit`);
+  await open(page, `/ui/jobs/${id}@default/edit`);
   const source = page.getByRole("textbox", { name: "Job specification" });
   const plan = page.locator("#plan");
   await expect(page.getByRole("textbox", { name: "HCL variables" })).toHaveValue('count = "0"\n');
@@ -47,7 +48,7 @@ test("the editor points at errors, and applies only what was planned", async ({ 
 test("a terminal needs the CSRF token, survives a flood, and ends with its page", async ({ page, jobs }) => {
   await jobs.run("editor-terminal", shellJob("editor-terminal", "sleep 999"));
   const alloc = await jobs.running("editor-terminal");
-  await page.goto("/ui/exec/editor-terminal/app/main");
+  await open(page, "/ui/exec/editor-terminal/app/main");
   await expect(page).toHaveURL(`/ui/allocations/${alloc.ID}/terminal?task=main`);
   const refusal = await page.evaluate(() => new Promise((resolve) => {
     const socket = new WebSocket(`ws://${location.host}${location.pathname}/socket`);

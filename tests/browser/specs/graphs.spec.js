@@ -1,20 +1,18 @@
 // The usage graphs: the read-out by pointer and keyboard, and the range switch.
 
 import { api, expect, test } from "../fixtures.js";
+import { open } from "../support/crawl.js";
 
 test("a graph reads out its values, also after a live update", async ({ page }) => {
   const [{ ID }] = await api("/v1/nodes");
   const hasUsage = async () => (await api("/v1/client/stats/history")).Series.length;
-  await expect.poll(hasUsage, { timeout: 20_000 }).toBe(1);
-  await page.goto(`/ui/nodes/${ID}`);
+  await expect.poll(hasUsage).toBe(1);
+  await open(page, `/ui/nodes/${ID}`);
   const plot = page.getByRole("group", { name: /^Memory in the last/ });
   const readout = plot.locator(".graph-readout");
 
-  // The widget loads after the page.
-  await expect(async () => {
-    await plot.press("End");
-    await expect(readout).toContainText(/Used \d.*iB/, { timeout: 1000 });
-  }).toPass();
+  await plot.press("End");
+  await expect(readout).toContainText(/Used \d.*iB/);
   const last = await readout.locator("p").first().textContent();
   await plot.press("Home");
   await expect(readout).not.toContainText(last);

@@ -57,7 +57,7 @@ test("hostile text stays text on every page", async ({ page, context, jobs, clea
     await check("variable");
 
     await page.keyboard.press("Control+k");
-    await page.keyboard.type("xss");
+    await page.keyboard.insertText("xss");
     await expect(page.getByRole("option", { selected: true })).toContainText(fields.get("job"));
     await check("search");
     await page.keyboard.press("Enter");

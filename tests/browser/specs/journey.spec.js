@@ -1,6 +1,7 @@
 // A new user's first session, from the login link to a stopped job.
 
 import { api, expect, shellJob, stead, test } from "../fixtures.js";
+import { loadBusybox } from "../support/cluster.js";
 import { ready, violations } from "../support/crawl.js";
 
 const ID = "journey";
@@ -30,6 +31,7 @@ const SOURCE = shellJob(ID, SCRIPT, {
 test.use({ token: "none" });
 
 test("logs in, runs a job, uses its logs and terminal, edits, reverts and stops it", async ({ page, jobs }) => {
+  await loadBusybox();
   jobs.own(ID);
   const button = (name) => page.getByRole("button", { name, exact: true });
   const badge = page.locator(".title .badge");

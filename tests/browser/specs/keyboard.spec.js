@@ -1,13 +1,16 @@
-import { expect, test } from "../fixtures.js";
+import { api, expect, test } from "../fixtures.js";
 import { violations } from "../support/crawl.js";
 
 test("the jump-to search opens jobs and pages", async ({ page }) => {
   const search = page.getByRole("combobox", { name: "Jump to" });
   const selected = page.getByRole("option", { selected: true });
+  // The results are not live, and the demo's apps may still be starting.
+  await expect.poll(() => api("/v1/service/prometheus?namespace=monitoring")).toHaveLength(1);
   await page.goto("/ui/");
   await page.keyboard.press("/");
   await expect(search).toBeFocused();
-  await page.keyboard.type("prome");
+  // One input event, so that no results for a part of the text appear first.
+  await page.keyboard.insertText("prome");
   await expect(selected).toContainText("Job in monitoring");
   await page.keyboard.press("ArrowDown");
   await expect(selected).toContainText("Service in monitoring");
@@ -26,6 +29,38 @@ test("the jump-to search opens jobs and pages", async ({ page }) => {
   await page.keyboard.press("/");
   await page.keyboard.type("nodes\n");
   await page.waitForURL("/ui/nodes");
+});
+
+test("the jump-to search opens again in the frame in which it was closed", async ({ page }) => {
+  await page.goto("/ui/");
+  await page.keyboard.press("/");
+  await page.keyboard.insertText("old text");
+  await page.evaluate(() => {
+    document.getElementById("jump").close();
+    document.activeElement.dispatchEvent(new KeyboardEvent("keydown", { key: "/", bubbles: true, cancelable: true }));
+  });
+  await expect(page.getByRole("combobox", { name: "Jump to" })).toBeFocused();
+  await page.keyboard.type("nodes\n");
+  await page.waitForURL("/ui/nodes");
+});
+
+test("a late response of the jump-to search keeps the selection", async ({ page }) => {
+  const selected = page.getByRole("option", { selected: true });
+  await page.goto("/ui/");
+  await page.keyboard.press("/");
+  await expect(selected).toHaveId("hit-0");
+  await page.keyboard.press("Escape");
+
+  // Opening the dialog shows the previous results, and requests them again.
+  let release;
+  const released = new Promise((resolve) => (release = resolve));
+  await page.route(/\/ui\/search/, (route) => released.then(() => route.continue()));
+  await page.evaluate(() => document.getElementById("hit-0").classList.add("previous"));
+  await page.keyboard.press("/");
+  await page.keyboard.press("ArrowDown");
+  release();
+  await expect(page.locator("#jump-results .previous")).toHaveCount(0);
+  await expect(selected).toHaveId("hit-1");
 });
 
 test("a job can be found and opened without a mouse", async ({ page }) => {

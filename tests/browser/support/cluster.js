@@ -41,6 +41,11 @@ export function isSeeded() {
   return existsSync(`${DIR}/readonly`);
 }
 
+/** Loads the image that `shellJob` uses. The demo includes it. */
+export function loadBusybox() {
+  return run("bash", ["demo/images.sh", "busybox"]);
+}
+
 /** Starts the demo's apps. */
 export function seed() {
   return run("bash", ["demo/seed.sh"]);

@@ -13,7 +13,9 @@ export function startJump() {
   let sequenceEnd = 0;
   document.addEventListener("keydown", (event) => {
     if (event.defaultPrevented || document.querySelector("dialog[open]")) return;
-    const isTyping = event.target instanceof Element && event.target.matches("input, textarea, select");
+    // A control of a dialog that has just closed keeps the focus until the browser's next frame.
+    if (event.target instanceof HTMLElement && event.target.closest("dialog")) event.target.blur();
+    const isTyping = document.activeElement?.matches("input, textarea, select");
     const hasModifier = event.ctrlKey || event.metaKey;
     const isPlain = !isTyping && !hasModifier && !event.altKey;
     if ((event.key === "k" && hasModifier) || (event.key === "/" && isPlain)) {
@@ -43,7 +45,7 @@ function startSearch(dialog) {
 
   const select = (/** @type {number} */ position) => {
     const links = [...results.querySelectorAll("a")];
-    selected = (position + links.length) % links.length;
+    selected = (position + links.length) % links.length || 0;
     links.forEach((link, index) => (link.ariaSelected = String(index === selected)));
     input.setAttribute("aria-activedescendant", links[selected]?.id ?? "");
     links[selected]?.scrollIntoView({ block: "nearest" });
@@ -55,12 +57,14 @@ function startSearch(dialog) {
     const html = response?.ok && !response.redirected ? await response.text() : "";
     if (text !== input.value) return;
     results.replaceChildren(parse(html));
+    // A second response for the same text keeps the selection.
+    select(shown === text ? selected : 0);
     shown = text;
-    select(0);
   };
 
   input.addEventListener("focus", () => {
     input.select();
+    selected = 0;
     search();
   });
   input.addEventListener("input", () => {
@@ -72,7 +76,8 @@ function startSearch(dialog) {
     event.preventDefault();
     if (event.key !== "Enter") return select(selected + (event.key === "ArrowDown" ? 1 : -1));
     if (shown !== input.value) await search();
-    results.querySelectorAll("a")[selected]?.click();
+    // The user may have typed more or closed the dialog since.
+    if (shown === input.value && dialog.open) results.querySelectorAll("a")[selected]?.click();
   });
   dialog.addEventListener("click", (event) => event.target === dialog && dialog.close());
 }
