@@ -1,8 +1,6 @@
 //! Fuzzes job decoding and filter parsing. A decoded job must survive a JSON round trip, and an
 //! admitted job must have an empty diff against itself.
-#![no_main]
 
-use libfuzzer_sys::fuzz_target;
 use serde_json::{Value, json};
 use stead_api::admission::{AdmissionContext, admit};
 use stead_api::filter::{FieldType, Filter};
@@ -22,7 +20,7 @@ fn reparsed(job: &Job) -> Job {
     Job::decode(serde_json::to_value(job).unwrap()).unwrap().0
 }
 
-fuzz_target!(|body: &[u8]| {
+pub(crate) fn run(body: &[u8]) {
     if let Ok(text) = std::str::from_utf8(body) {
         filter(text);
     }
@@ -48,4 +46,4 @@ fuzz_target!(|body: &[u8]| {
             }
         }
     }
-});
+}

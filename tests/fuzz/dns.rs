@@ -1,8 +1,6 @@
 //! Fuzzes DNS query parsing. Every response must parse, echo the query ID and fit the query's size
 //! limit.
-#![no_main]
 
-use libfuzzer_sys::fuzz_target;
 use stead_client::discovery::dns::consul::{self, ConsulName, Target};
 use stead_client::discovery::dns::{Domain, Instance, Transport, answer, question};
 
@@ -36,7 +34,7 @@ fn consul_name(packet: &[u8]) {
     }
 }
 
-fuzz_target!(|packet: &[u8]| {
+pub(crate) fn run(packet: &[u8]) {
     consul_name(packet);
     let domain = Domain::parse("stead").unwrap();
     let instance = |address: &str| Instance { address: address.to_owned(), port: 80 };
@@ -58,4 +56,4 @@ fuzz_target!(|packet: &[u8]| {
             }
         }
     }
-});
+}

@@ -1,11 +1,9 @@
 //! Fuzzes the parsers for HCL, HCL's JSON syntax, API JSON, volume specifications and agent
 //! configurations in HCL 1. Every HCL error must have a location.
-#![no_main]
 
-use libfuzzer_sys::fuzz_target;
 use stead_jobspec::{Inputs, NoFiles, Source};
 
-fuzz_target!(|text: &str| {
+pub(crate) fn run(text: &str) {
     let source = Source::new("fuzz.hcl", text);
     match stead_jobspec::parse(&source, &Inputs::default(), &NoFiles) {
         Ok(_) => {}
@@ -24,4 +22,4 @@ fuzz_target!(|text: &str| {
         assert!(text.is_char_boundary(offset), "the error is outside of the text");
     }
     drop(stead_jobspec::parse_api_json(&source, &Inputs::default()));
-});
+}

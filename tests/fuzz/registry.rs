@@ -1,11 +1,9 @@
 //! Fuzzes the parsers of registry settings: Docker's `config.json`, which is decoded with the same
 //! rules as manifests and image configs, and mirrors.
-#![no_main]
 
-use libfuzzer_sys::fuzz_target;
 use stead_image::{Auth, Login, Mirror, docker_login, find_login};
 
-fuzz_target!(|bytes: &[u8]| {
+pub(crate) fn run(bytes: &[u8]) {
     let login = find_login(bytes, "docker.io");
     if let Ok(auth) = docker_login(bytes, "docker.io") {
         match login.unwrap() {
@@ -14,4 +12,4 @@ fuzz_target!(|bytes: &[u8]| {
         }
     }
     drop(String::from_utf8_lossy(bytes).parse::<Mirror>());
-});
+}

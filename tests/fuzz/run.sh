@@ -92,9 +92,9 @@ esac
 # Build a dictionary of the most frequent words in the seeds.
 cat "$corpus"/* | grep -aoE '[A-Za-z_]{3,24}' | sort | uniq -c | sort -rn | awk 'NR <= 800 { print "\"" $2 "\"" }' >"$words"
 
-RUSTC_WRAPPER=$PWD/tests/fuzz/rustc.sh CARGO_TARGET_DIR=$dir/build cargo build -p stead-fuzz --features libfuzzer --bin "fuzz-$target"
+RUSTC_WRAPPER=$PWD/tests/fuzz/rustc.sh CARGO_TARGET_DIR=$dir/build cargo build -p stead-fuzz --features libfuzzer --bin fuzz
 # Unpacked files are small and short-lived, so tmpfs is many times faster than a disk.
 memory=$(mktemp -d /dev/shm/stead-fuzz-XXXXXX)
 trap 'rm -rf "$memory"' EXIT
-TMPDIR=$memory "$dir/build/debug/fuzz-$target" -max_total_time="$seconds" -timeout=10 -report_slow_units=2 -rss_limit_mb=2048 \
+STEAD_FUZZ_TARGET=$target TMPDIR=$memory "$dir/build/debug/fuzz" -max_total_time="$seconds" -timeout=10 -report_slow_units=2 -rss_limit_mb=2048 \
   -max_len=65536 -dict="$words" -artifact_prefix="$found/" -print_final_stats=1 "$corpus"

@@ -1,11 +1,9 @@
 //! Fuzzes template rendering. Errors must have a location, and output must be bounded and
 //! deterministic.
-#![no_main]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use libfuzzer_sys::fuzz_target;
 use stead_model::consul::{KvPair, NodeServices, Query, Response, ServiceEntry};
 use stead_model::vault::{self, Secret};
 use stead_model::{ServiceRegistration, Timestamp, Variable, VariableMetadata};
@@ -107,7 +105,7 @@ fn consul(query: &Query) -> Response {
     }
 }
 
-fuzz_target!(|text: &str| {
+pub(crate) fn run(text: &str) {
     if let DataResult::Known(host) = FixedData.addresses() {
         assert_eq!(find_addresses("fuzz", text, &host), find_addresses("fuzz", text, &host));
     }
@@ -126,4 +124,4 @@ fuzz_target!(|text: &str| {
         }
     }
     assert_eq!(rendered, render("fuzz", text, &settings, &FixedData));
-});
+}

@@ -3,13 +3,11 @@
 //! A log must have the same lines however it is split into chunks.
 //!
 //! The same bytes are the output of a task in the web UI's terminal.
-#![no_main]
 
-use libfuzzer_sys::fuzz_target;
 use stead_sys::text;
 use stead_template::environment::{self, Options};
 
-fuzz_target!(|bytes: &[u8]| {
+pub(crate) fn run(bytes: &[u8]) {
     stead_ui::fuzz::job_texts(bytes);
     stead_ui::fuzz::terminal(bytes);
     stead_proxy::fuzz::request(bytes);
@@ -63,4 +61,4 @@ fuzz_target!(|bytes: &[u8]| {
         let parsed = environment::parse(&format!("A={}", serde_json::json!(text)));
         assert_eq!(parsed, Ok(vec![("A".to_owned(), text)]));
     }
-});
+}

@@ -1,5 +1,4 @@
 //! Fuzzes layer unpacking. No input may create or change a file outside the store.
-#![no_main]
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -7,7 +6,6 @@ use std::path::Path;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use libfuzzer_sys::fuzz_target;
 use sha2::{Digest as _, Sha256};
 use stead_image::{Progress, Store, StoreConfig};
 
@@ -70,7 +68,7 @@ static FIXTURE: LazyLock<Fixture> = LazyLock::new(|| {
     Fixture { dir, runtime, store }
 });
 
-fuzz_target!(|layer: &[u8]| {
+pub(crate) fn run(layer: &[u8]) {
     let Fixture { dir, runtime, store } = &*FIXTURE;
     let archive = dir.path().join("image.tar");
     let mut layer = layer.to_vec();
@@ -88,4 +86,4 @@ fuzz_target!(|layer: &[u8]| {
         std::fs::read_dir(dir.path()).unwrap().map(|e| e.unwrap().file_name()).collect();
     names.sort();
     assert_eq!(names, ["image.tar", "images", "outside"]);
-});
+}
