@@ -29,6 +29,16 @@ fn package_dir(manifest: &Source) -> &str {
     manifest.path.trim_end_matches("Cargo.toml")
 }
 
+/// Returns the files that `source` includes with `#[path]`, possibly from another crate.
+fn included_files(source: &Source) -> impl Iterator<Item = Source> {
+    let (dir, _) = source.path.rsplit_once('/').unwrap();
+    let paths = source
+        .text
+        .lines()
+        .filter_map(|line| line.strip_prefix("#[path = \"")?.strip_suffix("\"]"));
+    paths.map(move |path| Source::read(&format!("{dir}/{path}")))
+}
+
 #[test]
 fn every_dependency_is_used_by_its_crate() {
     let manifests = manifests();
@@ -42,6 +52,7 @@ fn every_dependency_is_used_by_its_crate() {
         let (mut production, mut all) = (String::new(), String::new());
         for source in sources.iter().flatten().filter(|source| owner(source) == Some(index)) {
             all.push_str(&source.text);
+            all.extend(included_files(source).map(|file| file.text));
             if !source.is_test() || source.path.starts_with("tests/fuzz/") {
                 production.extend(source.code().flat_map(|(_, line)| [line, "\n"]));
             }

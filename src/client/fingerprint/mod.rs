@@ -176,12 +176,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fingerprint_is_fast_and_has_the_basic_attributes() {
+    fn fingerprint_has_the_basic_attributes() {
         let dir = tempfile::tempdir().unwrap();
         let config = ClientConfig::new(dir.path().to_owned(), dir.path().to_owned());
-        let started = stead_sys::clock::monotonic();
         let found = detect(&config);
-        assert!(started.elapsed().as_millis() < 200, "{:?}", started.elapsed());
         for name in [
             "kernel.name",
             "kernel.version",

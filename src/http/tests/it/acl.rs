@@ -11,7 +11,7 @@ use stead_model::{Job, JobType};
 use tower::ServiceExt as _;
 
 use super::{Reply, StubAgent, send_to};
-use crate::server::harness::{Harness, job};
+use crate::harness::{Harness, job};
 
 struct AclFixture {
     harness: Harness,

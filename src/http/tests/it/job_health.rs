@@ -9,7 +9,7 @@ use stead_server::Dispatch;
 use stead_view::JobReport;
 
 use super::{StubAgent, send_to};
-use crate::server::harness::{Harness, job, key, node, running};
+use crate::harness::{Harness, job, key, node, running};
 
 async fn reports(harness: &Harness, query: &str) -> Vec<JobReport> {
     let (server, watch) = (Some(harness.server.clone()), Some(harness.server.watch().clone()));

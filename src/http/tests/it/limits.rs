@@ -6,7 +6,7 @@ use stead_http::Context;
 use stead_model::{JobType, job_alias};
 
 use super::{StubAgent, send_to};
-use crate::server::harness::{Harness, job, key};
+use crate::harness::{Harness, job, key};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_whose_id_does_not_fit_into_a_url_is_read_stopped_and_purged_by_its_alias() {

@@ -3,6 +3,9 @@
 
 mod acl;
 mod events;
+#[expect(dead_code, reason = "these tests need only a part of the server's harness")]
+#[path = "../../../server/tests/it/harness.rs"]
+mod harness;
 mod job_health;
 mod limits;
 
@@ -16,7 +19,7 @@ use stead_http::{AgentInfoSource, Context, LeaderContact, router};
 use stead_scheduler::input::Algorithm;
 use tower::ServiceExt as _;
 
-use crate::server::harness::Harness;
+use crate::harness::Harness;
 
 struct StubAgent;
 

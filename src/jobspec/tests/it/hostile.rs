@@ -2,9 +2,14 @@
 
 use std::time::Duration;
 
+use nix::time::ClockId;
 use proptest::prelude::*;
 use stead_jobspec::{Inputs, NoFiles, ParseError, Source};
-use stead_sys::clock;
+
+/// Returns the CPU time of this thread, which does not depend on the host's load.
+fn cpu_time() -> Duration {
+    ClockId::CLOCK_THREAD_CPUTIME_ID.now().unwrap().into()
+}
 
 fn parse(text: impl Into<Vec<u8>>) -> Result<serde_json::Value, ParseError> {
     stead_jobspec::parse(&Source::new("x.hcl", text), &Inputs::default(), &NoFiles)
@@ -58,7 +63,7 @@ fn deep_nesting_is_rejected() {
 
 #[test]
 fn nested_loops_run_out_of_fuel() {
-    let started = clock::monotonic();
+    let started = cpu_time();
     assert_rejected(
         &meta(
             "length([for a in range(1024) : [for b in range(1024) : [for c in range(1024) : a * b * c]]])",
@@ -71,7 +76,8 @@ fn nested_loops_run_out_of_fuel() {
         ),
         "takes too long",
     );
-    assert!(started.elapsed() < Duration::from_mins(1), "{:?}", started.elapsed());
+    let spent = cpu_time().saturating_sub(started);
+    assert!(spent < Duration::from_mins(1), "{spent:?}");
 }
 
 #[test]
@@ -139,10 +145,10 @@ fn long_repetitions_parse_in_linear_time() {
         fill("a {\n}\n"),
     ] {
         // Each input takes a few seconds unoptimized. In quadratic time it would take minutes.
-        let (started, beginning) = (clock::monotonic(), text.chars().take(40).collect::<String>());
+        let (started, beginning) = (cpu_time(), text.chars().take(40).collect::<String>());
         drop(parse(text));
-        let elapsed = started.elapsed();
-        assert!(elapsed < Duration::from_secs(40), "{elapsed:?} for {beginning:?}");
+        let spent = cpu_time().saturating_sub(started);
+        assert!(spent < Duration::from_secs(40), "{spent:?} for {beginning:?}");
     }
 }
 

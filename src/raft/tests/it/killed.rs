@@ -45,7 +45,7 @@ impl Drop for Child {
 fn write_and_kill(dir: &Path, rounds: usize) -> (u64, u64) {
     let this = std::env::current_exe().unwrap();
     let child = stead_sys::command::command(this)
-        .args(["--exact", "raft::killed::writes_until_it_is_killed", "--ignored", "--nocapture"])
+        .args(["--exact", "killed::writes_until_it_is_killed", "--ignored", "--nocapture"])
         .env(DIRECTORY, dir)
         .stdout(Stdio::piped())
         .stderr(Stdio::null())

@@ -1,4 +1,5 @@
 //! Raft tests with several servers in one process, on a network that can be partitioned.
+#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod cluster;
 mod killed;

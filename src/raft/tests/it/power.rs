@@ -33,7 +33,7 @@ fn record(dir: &Path) -> Vec<Event> {
         .arg(&trace)
         .args(["-e", "trace=write,pwrite64,ftruncate,fsync,fdatasync"])
         .arg(std::env::current_exe().unwrap())
-        .args(["--exact", "raft::killed::writes_until_it_is_killed", "--ignored", "--nocapture"])
+        .args(["--exact", "killed::writes_until_it_is_killed", "--ignored", "--nocapture"])
         .env(DIRECTORY, &files)
         .env(ROUNDS, "120")
         .output()

@@ -20,10 +20,8 @@ async fn becomes_leader_at_startup_and_after_a_restart() {
     assert_eq!(server.state().index(), 100);
     net.kill(server).await;
 
-    let begun = stead_sys::clock::monotonic();
     let server = net.start("a", dir.path(), Bootstrap::Alone).await;
     wait_until_leader(&server).await;
-    println!("open → leader with its log applied: {:?}", begun.elapsed());
     assert_eq!(server.id(), id);
     assert_eq!(server.state().index(), 100);
     assert_eq!(value(&server, "k1"), Some(99));

@@ -271,3 +271,15 @@ async fn dispatch_is_idempotent_per_token() {
     harness.until("it runs", |state| running(state, &first.job_id) == 1).await;
     harness.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrently_registered_jobs_are_all_placed() {
+    const JOBS: usize = 300;
+    let harness = Harness::new().await;
+    harness.server.register_node(node("a", 1_000_000, 1_000_000)).await.unwrap();
+    let all = (0..JOBS).map(|i| harness.register(job(&format!("job-{i}"), JobType::Service, 1, 1)));
+    futures::future::join_all(all).await;
+    let state = harness.until("all are placed", |state| state.allocs().count() == JOBS).await;
+    assert!(state.job(&key("job-0")).is_some());
+    harness.shutdown().await;
+}

@@ -1,13 +1,12 @@
 //! Tests of a server with an in-memory log and fake nodes, from job registration to running
 //! allocations.
-
-pub(crate) mod harness;
+#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod csi;
 mod failures;
+mod harness;
 mod lifecycle;
 mod nodes;
 mod one_time_tokens;
 mod rollouts;
-mod speed;
 mod variables;

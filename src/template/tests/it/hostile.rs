@@ -1,11 +1,18 @@
 //! Checks that no template can make the engine panic, hang or exhaust memory.
 
+use std::time::Duration;
+
+use nix::time::ClockId;
 use proptest::prelude::*;
-use stead_sys::clock;
 use stead_template::go::Limits;
 use stead_template::{Settings, render};
 
 use super::fixture::{FakeDataSource, default_settings};
+
+/// Returns the CPU time of this thread, which does not depend on the host's load.
+fn cpu_time() -> Duration {
+    ClockId::CLOCK_THREAD_CPUTIME_ID.now().unwrap().into()
+}
 
 /// Renders with a reduced step limit, to keep the tests fast.
 fn run(text: &str) -> Result<String, String> {
@@ -151,7 +158,7 @@ fn any_keys_can_be_sorted() {
 
 #[test]
 fn endless_work_runs_out_of_steps() {
-    let started = clock::monotonic();
+    let started = cpu_time();
     for text in [
         "{{range 9223372036854775807}}{{end}}",
         "{{range 100000}}{{range 100000}}{{end}}{{end}}",
@@ -165,7 +172,8 @@ fn endless_work_runs_out_of_steps() {
     ] {
         assert_rejected(text, "too long");
     }
-    assert!(started.elapsed().as_secs() < 60, "{:?}", started.elapsed());
+    let spent = cpu_time().saturating_sub(started);
+    assert!(spent < Duration::from_mins(1), "{spent:?}");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use stead_server::{ServerConfig, ServerError};
 use stead_state::State;
 
 use super::provider::{Lab, data, plugin_node, writer};
-use crate::server::harness::{changed, job, key, running};
+use crate::harness::{changed, job, key, running};
 
 fn has_problem(state: &State, text: &str) -> bool {
     data(state).problems().iter().any(|problem| problem.contains(text))

@@ -14,7 +14,7 @@ use stead_server::{PutCsiVolume, Server, ServerConfig, ServerError};
 use stead_state::State;
 use stead_sys::tasks::{CancellationToken, TaskSet};
 
-use crate::server::harness::{Harness, TIMEOUT, job, key, node};
+use crate::harness::{Harness, TIMEOUT, job, key, node};
 
 /// The storage provider's side of the plugin.
 #[derive(Debug, Default)]

@@ -9,7 +9,7 @@ use stead_server::{PutCsiVolume, Server, ServerConfig, ServerError};
 use stead_state::{RowTable, State};
 
 use super::provider::{Lab, data, plugin_node, spec};
-use crate::server::harness::TIMEOUT;
+use crate::harness::TIMEOUT;
 
 /// The rows of a snapshot, its manifest, and the key that opens it.
 struct Backup(Vec<StoredRow>, Manifest, String);
