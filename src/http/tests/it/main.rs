@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::{Request, StatusCode};
+use axum::http::{HeaderMap, Request, StatusCode};
 use serde_json::{Value, json};
 use stead_http::{AgentInfoSource, Context, LeaderContact, router};
 use stead_scheduler::input::Algorithm;
@@ -49,7 +49,7 @@ impl AgentInfoSource for StubAgent {
 
 struct Reply {
     status: StatusCode,
-    headers: http::HeaderMap,
+    headers: HeaderMap,
     text: String,
 }
 

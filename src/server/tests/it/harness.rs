@@ -7,7 +7,10 @@ use std::time::Duration;
 use stead_model::allocation::AllocDeploymentStatus;
 use stead_model::node::DriverInfo;
 use stead_model::policy::{MigrateStrategy, UpdateStrategy};
-use stead_model::*;
+use stead_model::{
+    Allocation, ClientStatus, DesiredStatus, Job, JobKey, JobType, Nanos, Node, NodeId, Task,
+    TaskGroup,
+};
 use stead_raft::{RaftConfig, RaftHandle, open};
 use stead_server::{AllocCursor, JobChanged, RegisterJob, Server, ServerConfig};
 use stead_state::State;
