@@ -1,0 +1,46 @@
+//! Suites in other languages, as tests, so that they share the queue, the timeouts and the tiers.
+
+use std::process::Command;
+
+use stead_testkit::{require_program, require_root};
+
+const STEAD: &str = env!("CARGO_BIN_EXE_stead");
+
+fn run(interpreter: &str, arguments: &[&str]) {
+    let mut command = Command::new(interpreter);
+    let output = command.args(arguments).current_dir(env!("CARGO_MANIFEST_DIR")).output().unwrap();
+    println!("{}", String::from_utf8_lossy(&output.stdout));
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+/// Runs the specs that `arguments` select. The script records its own skips.
+fn playwright(output: &str, arguments: &[&str]) {
+    let output = format!("--output={}/browser/{output}", env!("CARGO_TARGET_TMPDIR"));
+    run("bash", &[&["tests/browser/run.sh", STEAD, &output], arguments].concat());
+}
+
+#[test]
+fn browser_journey() {
+    playwright("journey", &["specs/journey.spec.js"]);
+}
+
+#[test]
+fn browser_specs() {
+    playwright("specs", &["--grep-invert=journey.spec.js"]);
+}
+
+fn check_release(version: &str) {
+    if require_root() && require_program("python3") {
+        run("python3", &["tests/compat/check.py", STEAD, &format!("tests/compat/{version}")]);
+    }
+}
+
+#[test]
+fn data_of_release_0_1_0_is_read() {
+    check_release("0.1.0");
+}
+
+#[test]
+fn data_of_release_0_2_0_is_read() {
+    check_release("0.2.0");
+}
