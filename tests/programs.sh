@@ -1,9 +1,11 @@
 #!/usr/bin/env bash
-# Installs the programs that the tests run and Debian lacks, and prints the path of each. Without arguments, installs all.
-# They go to $STEAD_TEST_PROGRAMS, by default target/programs. Needs micromamba, and Go for Pebble, unless they are there.
+# Installs the programs that the tests run and Debian lacks, and prints the path of each.
+# They go to $STEAD_TEST_PROGRAMS, by default target/programs. Needs micromamba, except for Pebble, which needs Go, and for
+# the Cargo subcommands.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 declare -A packages=(
+  [cargo-nextest]=cargo-nextest=0.9.132 [cargo-semver-checks]=cargo-semver-checks=0.51.0
   [caddy]=caddy=2.11.2 [consul]=consul=1.7.3 [docker]=docker-cli [docker-compose]=docker-compose=5.5.1 [nomad]=nomad=1.11.3
   [ntfy]=ntfy=2.21.0
   [pebble]=pebble=2.10.3 [pebble-challtestsrv]=pebble=2.10.3 [prometheus]=prometheus=2.34.0
@@ -12,19 +14,30 @@ declare -A packages=(
 root=$(realpath -m "${STEAD_TEST_PROGRAMS:-${CARGO_TARGET_DIR:-target}/programs}")
 mkdir -p "$root"
 
-install_package() {
-  local package=$1 prefix=$2 tool=micromamba
-  # Debian's Pebble has no renewal information (ARI), and conda-forge's package of that name is another program.
-  if [[ $package == pebble=* ]]; then tool=go; fi
-  command -v $tool >/dev/null || { echo "$tool is not installed" >&2; exit 1; }
-  if [ $tool = go ]; then
-    GOBIN=$prefix/bin go install "github.com/letsencrypt/pebble/v2/cmd/...@v${package#*=}"
-  else
-    micromamba create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge "$package"
-  fi
+require() { command -v "$1" >/dev/null || { echo "$1 is not installed" >&2; return 1; }; }
+
+# Installations share micromamba's package cache, so they run one at a time.
+from_conda() {
+  require micromamba &&
+    flock --close "$root/lock" micromamba create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge "$package"
 }
 
-if [ $# = 0 ]; then set -- "${!packages[@]}"; fi
+# An optimized build would take longer than all runs of the program.
+from_crates() {
+  env -u CARGO_TARGET_DIR CARGO_PROFILE_DEV_DEBUG=0 CARGO_INCREMENTAL=0 \
+    cargo install --quiet --locked --debug --root "$prefix" "${package/=/@}"
+}
+
+install_package() {
+  case $package in
+    # Debian's Pebble has no renewal information (ARI), and conda-forge's package of that name is another program.
+    pebble=*) require go && GOBIN=$prefix/bin go install "github.com/letsencrypt/pebble/v2/cmd/...@v${package#*=}" ;;
+    cargo-nextest=*) from_conda || from_crates ;;
+    cargo-semver-checks=*) from_crates ;;
+    *) from_conda ;;
+  esac
+}
+
 for program in "$@"; do
   package=${packages[$program]:?programs.sh: unknown program $program}
   prefix=$root/${package/=/-}
@@ -33,9 +46,9 @@ for program in "$@"; do
       flock 9
       if [ -e "$prefix/installed" ]; then exit; fi
       rm -rf "$prefix"
-      install_package "$package" "$prefix" >&2 9>&-
+      install_package >&2 9>&- || exit
       touch "$prefix/installed"
-    ) 9>"$root/lock"
+    ) 9>"$prefix.lock"
   fi
   echo "$prefix/bin/$program"
 done

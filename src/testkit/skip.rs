@@ -15,11 +15,9 @@ const LOG_VARIABLE: &str = "STEAD_SKIP_LOG";
 
 /// Records that the current test is skipped. `reason` reads like `needs root`.
 ///
-/// Call it on the test's own thread, because the thread's name identifies the test.
+/// In CI, a skip fails the run unless `tests/run.sh` expects its reason.
 pub fn skip(reason: impl Display) {
-    let thread = std::thread::current();
-    let program = std::env::current_exe().unwrap_or_default();
-    let test = format!("{} {}", crate_name(&program), thread.name().unwrap_or("(unnamed thread)"));
+    let test = current_test();
     let reason = reason.to_string().replace(['\t', '\n'], " ");
     // One write per line, so that concurrent tests do not interleave. Unlike `eprintln!`, a direct
     // write to stderr is not captured by the harness.
@@ -59,6 +57,16 @@ pub fn require_program(program: &str) -> bool {
 
 fn is_executable(path: &Path) -> bool {
     path.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
+}
+
+/// Returns the binary and the name of the test. Without nextest, the thread's name identifies it.
+fn current_test() -> String {
+    if let [Ok(binary), Ok(name)] = ["NEXTEST_BINARY_ID", "NEXTEST_TEST_NAME"].map(std::env::var) {
+        return format!("{binary} {name}");
+    }
+    let thread = std::thread::current();
+    let program = std::env::current_exe().unwrap_or_default();
+    format!("{} {}", crate_name(&program), thread.name().unwrap_or("(unnamed thread)"))
 }
 
 /// Returns the name of a test binary without the hash that Cargo appends.
