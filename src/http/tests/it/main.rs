@@ -3,6 +3,9 @@
 
 mod acl;
 mod events;
+#[expect(dead_code, reason = "these tests need only a part of the server's harness")]
+#[path = "../../../server/tests/it/harness.rs"]
+mod harness;
 mod job_health;
 mod limits;
 
@@ -10,13 +13,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::{Request, StatusCode};
+use axum::http::{HeaderMap, Request, StatusCode};
 use serde_json::{Value, json};
 use stead_http::{AgentInfoSource, Context, LeaderContact, router};
 use stead_scheduler::input::Algorithm;
 use tower::ServiceExt as _;
 
-use crate::server::harness::Harness;
+use crate::harness::Harness;
 
 struct StubAgent;
 
@@ -46,7 +49,7 @@ impl AgentInfoSource for StubAgent {
 
 struct Reply {
     status: StatusCode,
-    headers: http::HeaderMap,
+    headers: HeaderMap,
     text: String,
 }
 
