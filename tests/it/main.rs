@@ -34,3 +34,6 @@ mod regions;
 mod server;
 mod updates;
 mod vault;
+
+/// The binary under test.
+const STEAD: &str = env!("CARGO_BIN_EXE_stead");

@@ -1,34 +1,39 @@
-//! An agent in a network namespace of its own, with a LAN neighbour, a public link and a busybox
-//! image. The test runs in that namespace, so nothing that it sends reaches this machine's network.
-
-use std::sync::atomic::{AtomicU8, Ordering};
+//! An agent with a LAN neighbour, a public link and a busybox image. The test runs on its host.
 
 use serde_json::{Value, json};
 
-use super::handover::busybox_archive;
-use super::{Agent, eventually};
-use crate::network::harness::Namespace;
+use super::agent::printed;
+use super::api::newest_first;
+use super::{Agent, Namespace, busybox_archive, eventually, id, job};
+use crate::require_root;
 
 /// The host's address on the LAN.
-pub(crate) const LAN: &str = "10.77.0.1";
+pub const LAN: &str = "10.77.0.1";
 /// The host's public address.
-pub(crate) const PUBLIC: &str = "203.0.113.2";
+pub const PUBLIC: &str = "203.0.113.2";
 /// The bridge's address.
-pub(crate) const GATEWAY: &str = "172.31.0.1";
+pub const GATEWAY: &str = "172.31.0.1";
 
-pub(crate) struct Isolated {
-    pub(crate) agent: Agent,
-    pub(crate) host: Namespace,
+const BRIDGE: &str =
+    "client {\nbridge_network_name = \"own0\"\nbridge_network_subnet = \"172.31.0.0/24\"\n}\n";
+
+/// An agent and the hosts around it.
+#[derive(Debug)]
+pub struct Isolated {
+    /// The server and client.
+    pub agent: Agent,
+    /// The host of the agent and the test.
+    pub host: Namespace,
     /// A host on the LAN, with the address 10.77.0.2.
-    pub(crate) neighbour: Namespace,
+    pub neighbour: Namespace,
     /// The host's default gateway, on the public link.
-    pub(crate) internet: Namespace,
+    pub internet: Namespace,
 }
 
-/// Runs `test` with an agent that has the configuration `extra` and the image `web:1`.
-pub(crate) fn with_agent(extra: &'static str, test: impl FnOnce(&mut Isolated) + Send + 'static) {
-    static NUMBER: AtomicU8 = AtomicU8::new(0);
-    if !stead_testkit::require_root() {
+/// Runs `test` with an agent that has the configuration `extra` and the image `web:1`. Records a
+/// skip instead unless run as root.
+pub fn with_agent(stead: &str, extra: &str, test: impl FnOnce(&mut Isolated) + Send) {
+    if !require_root() {
         return;
     }
     let (host, neighbour, internet) = (Namespace::new(), Namespace::new(), Namespace::new());
@@ -37,88 +42,57 @@ pub(crate) fn with_agent(extra: &'static str, test: impl FnOnce(&mut Isolated) +
     neighbour.sh(&format!("ip addr add 10.77.0.2/24 dev eth0; ip route add default via {LAN}"));
     internet.sh(&format!("ip addr add 203.0.113.1/24 dev eth0; ip route add default via {PUBLIC}"));
     host.sh(&format!(
-        "ip link set lo up; ip addr add {LAN}/24 dev lan; ip addr add {PUBLIC}/24 dev wan
+        "ip addr add {LAN}/24 dev lan; ip addr add {PUBLIC}/24 dev wan
          ip route add default via 203.0.113.1"
     ));
     host.clone().run(move || {
-        // Agents share the runtime directory, in which the bridge's name keeps them apart.
-        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        let agent = Agent::with(&format!(
-            "client {{\nbridge_network_name = \"own{}x{number}\"\n\
-             bridge_network_subnet = \"172.31.0.0/24\"\n}}\n{extra}",
-            std::process::id()
-        ));
-        let archive = agent.dir().join("web.tar");
-        std::fs::write(&archive, busybox_archive(&json!({"Env": ["ORIGIN=store"]}))).unwrap();
-        let loaded = agent.as_root(&["image", "load", archive.to_str().unwrap()]);
-        assert!(loaded.status.success(), "{loaded:?}\n{}", agent.log());
+        let agent = Agent::with(stead, &format!("{BRIDGE}{extra}"));
+        agent.load_image(&busybox_archive(&json!({"Env": ["ORIGIN=store"]})));
         test(&mut Isolated { agent, host, neighbour, internet });
     });
 }
 
-/// Returns a `task` block that runs a shell script. `config` and `body` are added to its `config`
-/// and to the task. A container's image is `web:1`, unless `config` sets one.
-pub(crate) fn task(name: &str, driver: &str, config: &str, body: &str, script: &str) -> String {
-    let needs_image = matches!(driver, "docker" | "podman") && !config.contains("image");
-    let image = if needs_image { "image = \"web:1\"" } else { "" };
-    format!(
-        "task {name:?} {{\ndriver = {driver:?}\nkill_signal = \"SIGKILL\"\n{body}\n\
-         config {{\n{image}\ncommand = \"/bin/busybox\"\nargs = [\"sh\", \"-c\", {script:?}]\n\
-         {config}\n}}\nresources {{\ncpu = 10\nmemory = 32\n}}\n}}\n"
-    )
-}
-
-/// Returns a script that serves `text` over HTTP at `address`, which may be only a port.
-pub(crate) fn web_server(text: &str, address: &str) -> String {
-    format!("cd $NOMAD_TASK_DIR; echo {text} >index.html; exec /bin/busybox httpd -f -p {address}")
-}
-
-/// Returns a job with one group, whose failed allocations are not replaced.
-pub(crate) fn job(name: &str, kind: &str, group: &str) -> String {
-    format!(
-        "job {name:?} {{\ntype = {kind:?}\ngroup \"g\" {{\nrestart {{\nattempts = 0\n}}\n\
-         reschedule {{\nattempts = 0\nunlimited = false\n}}\n{group}\n}}\n}}\n"
-    )
-}
-
 /// Returns the page that `from` gets from `address`, if it gets one within a second.
-pub(crate) fn page(from: &Namespace, address: &str) -> Option<String> {
-    let text =
-        from.sh(&format!("timeout 1 /bin/busybox wget -Y off -qO- http://{address}/ || true"));
+pub fn page(from: &Namespace, address: &str) -> Option<String> {
+    // Only a failed request or a timeout means that there is no page.
+    let text = from.sh(&format!(
+        "timeout 1 /bin/busybox wget -Y off -qO- http://{address}/ || [ $? = 1 -o $? = 124 ]"
+    ));
     Some(text.trim().to_owned()).filter(|text| !text.is_empty())
 }
 
 /// Waits until `from` gets the page `text` from `address`.
-pub(crate) fn await_page(from: &Namespace, address: &str, text: &str) {
+pub fn await_page(from: &Namespace, address: &str, text: &str) {
     eventually(&format!("{address} serves {text}"), || page(from, address).filter(|it| it == text));
 }
 
 impl Isolated {
     /// Submits a job, and returns what the command printed.
-    pub(crate) fn submit(&self, name: &str, kind: &str, group: &str) -> String {
+    pub fn submit(&self, name: &str, kind: &str, group: &str) -> String {
         let file = self.agent.job(&format!("{name}.hcl"), &job(name, kind, group));
         let out = self.agent.cli(&["job", "run", "-detach", &file]);
-        let text = String::from_utf8_lossy(&[out.stdout, out.stderr].concat()).into_owned();
+        let text = printed(&out);
         assert!(out.status.success(), "{text}");
         text
     }
 
     /// Waits until the newest allocation of a job has one of `statuses`, and returns it.
-    pub(crate) fn newest(&self, name: &str, statuses: &[&str]) -> Value {
-        eventually(&format!("{name} is one of {statuses:?}"), || {
-            let newest = self.agent.allocs(name).into_iter().next();
+    pub fn newest(&self, name: &str, statuses: &[&str]) -> Value {
+        let path = format!("/v1/job/{name}/allocations");
+        self.agent.watch(&path, &format!("{name} is one of {statuses:?}"), |allocs| {
+            let newest = newest_first(allocs).into_iter().next();
             newest.filter(|alloc| statuses.iter().any(|status| alloc["ClientStatus"] == *status))
         })
     }
 
     /// Runs a service job, and returns the ID of its allocation once all tasks have started.
-    pub(crate) fn service(&self, name: &str, group: &str) -> String {
+    pub fn service(&self, name: &str, group: &str) -> String {
         self.submit(name, "service", group);
         self.started(name)
     }
 
     /// Waits until all tasks of a job's newest allocation have started, and returns its ID.
-    pub(crate) fn started(&self, name: &str) -> String {
+    pub fn started(&self, name: &str) -> String {
         eventually(&format!("the tasks of {name} have started"), || {
             let alloc = self.newest(name, &["running", "failed"]);
             assert_eq!(alloc["ClientStatus"], "running", "{}", alloc["TaskStates"]);
@@ -128,7 +102,7 @@ impl Isolated {
     }
 
     /// Runs a batch job, and returns the output of its task `t`, or the events if it fails.
-    pub(crate) fn batch(&self, name: &str, group: &str) -> Result<String, String> {
+    pub fn batch(&self, name: &str, group: &str) -> Result<String, String> {
         self.submit(name, "batch", group);
         let alloc = self.newest(name, &["complete", "failed"]);
         let logs = |stream| {
@@ -142,13 +116,12 @@ impl Isolated {
     }
 
     /// Runs a script in a task, and returns its output.
-    pub(crate) fn exec(&self, alloc: &str, task: &str, script: &str) -> String {
-        let command = ["alloc", "exec", "-task", task, alloc, "/bin/busybox", "sh", "-c", script];
-        String::from_utf8_lossy(&self.agent.cli(&command).stdout).trim().to_owned()
+    pub fn exec(&self, alloc: &str, task: &str, script: &str) -> String {
+        self.agent.exec(alloc, task, script)
     }
 
     /// Waits until a task gets the page `text` from `address`.
-    pub(crate) fn await_page_in(&self, alloc: &str, task: &str, address: &str, text: &str) {
+    pub fn await_page_in(&self, alloc: &str, task: &str, address: &str, text: &str) {
         let script = format!("timeout 1 wget -Y off -qO- http://{address}/");
         eventually(&format!("task {task} gets {text} from {address}"), || {
             (self.exec(alloc, task, &script) == text).then_some(())
@@ -156,14 +129,10 @@ impl Isolated {
     }
 
     /// Replaces `old` with `new` in the agent's configuration, and restarts the agent.
-    pub(crate) fn reconfigure(&mut self, old: &str, new: &str) {
+    pub fn reconfigure(&mut self, old: &str, new: &str) {
         let path = self.agent.dir().join("agent.hcl");
         std::fs::write(&path, std::fs::read_to_string(&path).unwrap().replace(old, new)).unwrap();
         self.agent.terminate();
         self.agent.launch();
     }
-}
-
-pub(crate) fn id(alloc: &Value) -> String {
-    alloc["ID"].as_str().unwrap().to_owned()
 }

@@ -1,26 +1,26 @@
 //! Simulated hosts on which documented commands run unchanged, as root.
 //!
 //! A host is a set of namespaces with private `/etc`, `/run`, `/srv`, `/usr/local/bin` and
-//! `/var/lib` (`host.sh`) and a stand-in for systemd (`systemctl.py`). The hosts share an isolated
-//! LAN, 10.0.0.0/24. They also share `/root` and the shell variable `TOKEN`, which stands for the
-//! operator copying files and tokens between them.
+//! `/var/lib` and a stand-in for systemd; see `host.sh` and `systemctl.py` in `tests/it/docs`. The
+//! hosts share an isolated LAN, 10.0.0.0/24. They also share `/root` and the shell variable `TOKEN`,
+//! which stands for the operator copying files and tokens between them.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
-use stead_testkit::docs::{Block, Page, root};
 use tempfile::TempDir;
 
-use crate::e2e::eventually;
-use crate::network::harness::Namespace;
+use super::{Namespace, Switch, eventually, succeed};
+use crate::docs::{Block, Page, root};
 
 const PATH: &str = "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/root/.cargo/bin";
 /// Time limit of one code block, in the syntax of timeout(1).
 const BLOCK_TIMEOUT: &str = "180s";
 
 /// An `unshare` process. Its namespaces and their processes are destroyed on drop.
+#[derive(Debug)]
 struct Namespaces(Child);
 
 impl Namespaces {
@@ -41,8 +41,8 @@ impl Namespaces {
         command
     }
 
-    fn configure_network(&self, script: &str) {
-        succeed(self.nsenter().args(["sh", "-ec", script]));
+    fn network(&self) -> Namespace {
+        Namespace::open(Path::new(&format!("/proc/{}/ns/net", self.0.id()))).unwrap()
     }
 }
 
@@ -53,29 +53,24 @@ impl Drop for Namespaces {
     }
 }
 
-/// Runs `command` on the real host and asserts that it succeeds.
-pub(crate) fn succeed(command: &mut Command) {
-    let out = command.output().unwrap();
-    assert!(out.status.success(), "{command:?}: {}", String::from_utf8_lossy(&out.stderr));
-}
-
-pub(crate) struct Lab {
+/// Simulated hosts on one switch.
+#[derive(Debug)]
+pub struct Machines {
     hosts: Vec<(String, Namespaces)>,
-    switch: Namespaces,
+    switch: Switch,
     dir: TempDir,
 }
 
-impl Lab {
+impl Machines {
     /// Creates hosts from their names and the last bytes of their addresses. Each has the binary
     /// but no service. The first runs the steps that name no host.
-    pub(crate) fn new(hosts: &[(&str, u8)]) -> Self {
+    pub fn new(stead: &str, hosts: &[(&str, u8)]) -> Self {
         // On the binary's filesystem, so that it can be hard-linked.
-        let dir = TempDir::with_prefix_in("lab-", env!("CARGO_TARGET_TMPDIR")).unwrap();
-        let script = "ip link add lan type bridge; ip link set lan up; echo ready; read -r _";
-        let switch =
-            Namespaces::spawn(Command::new("unshare").args(["--net", "sh", "-ec", script]));
-        let mut lab = Self { hosts: Vec::new(), switch, dir };
-        link_binary(Path::new(env!("CARGO_BIN_EXE_stead")), &lab.home().join(".cargo/bin"));
+        let parent = Path::new(stead).with_file_name("lab");
+        fs::create_dir_all(&parent).unwrap();
+        let dir = TempDir::new_in(parent).unwrap();
+        let mut lab = Self { hosts: Vec::new(), switch: Switch::new("10.0.0"), dir };
+        link_binary(Path::new(stead), &lab.home().join(".cargo/bin"));
         fs::write(lab.home().join(".token"), "").unwrap();
         succeed(Command::new("cp").arg("-r").arg(root().join("examples")).arg(lab.home()));
         for (name, number) in hosts {
@@ -101,30 +96,24 @@ impl Lab {
                 ])
                 .args([&scripts.join("host.sh"), Path::new(name), &dir, &self.home()]),
         );
-        self.switch.configure_network(&format!(
-            "ip link add {name} type veth peer name eth0 netns {}; ip link set {name} master lan up",
-            host.0.id()
-        ));
-        host.configure_network(&format!(
-            "ip link set lo up; ip link set eth0 up; ip address add 10.0.0.{number}/24 dev eth0
-             ip route add default via 10.0.0.254"
-        ));
+        host.network().sh("ip link set lo up");
+        self.switch.attach_with_route(&host.network(), "eth0", number);
         self.hosts.push((name.to_owned(), host));
     }
 
     /// Returns the directory that the hosts see as `/root`, their working directory.
-    pub(crate) fn home(&self) -> PathBuf {
+    pub fn home(&self) -> PathBuf {
         self.dir.path().join("home")
     }
 
     /// Returns the network namespace of a host.
-    pub(crate) fn network(&self, host: &str) -> Namespace {
+    pub fn network(&self, host: &str) -> Namespace {
         let (_, namespaces) = self.hosts.iter().find(|(name, _)| name == host).unwrap();
-        Namespace::open(Path::new(&format!("/proc/{}/ns/net", namespaces.0.id())))
+        namespaces.network()
     }
 
     /// Runs the numbered steps under `heading` in `docs/<page>.md`, and returns their output.
-    pub(crate) fn follow(&self, page: &str, heading: &str) -> String {
+    pub fn follow(&self, page: &str, heading: &str) -> String {
         let page = Page::read(&format!("docs/{page}.md"));
         let steps = &page.section(heading).steps;
         assert!(!steps.is_empty(), "{heading:?} has no steps");
@@ -139,7 +128,7 @@ impl Lab {
     }
 
     /// Runs shell blocks, and writes any other block to the file named on its first line.
-    pub(crate) fn run_blocks(&self, host: &str, blocks: &[Block]) -> String {
+    pub fn run_blocks(&self, host: &str, blocks: &[Block]) -> String {
         let script = |block: &Block| {
             if block.language == "sh" {
                 return block.text.clone();
@@ -151,7 +140,7 @@ impl Lab {
     }
 
     /// Runs a script that must succeed, and returns its standard output.
-    pub(crate) fn sh(&self, host: &str, script: &str) -> String {
+    pub fn sh(&self, host: &str, script: &str) -> String {
         let out = self.try_sh(host, script);
         let [stdout, stderr] = [&out.stdout, &out.stderr].map(|text| String::from_utf8_lossy(text));
         assert!(out.status.success(), "on {host}: {script}\n{}\n{stdout}{stderr}", out.status);
@@ -159,7 +148,7 @@ impl Lab {
     }
 
     /// Retries a script until it succeeds.
-    pub(crate) fn wait_for(&self, host: &str, script: &str) {
+    pub fn wait_for(&self, host: &str, script: &str) {
         eventually(script, || self.try_sh(host, script).status.success().then_some(()));
     }
 
@@ -174,7 +163,7 @@ impl Lab {
     }
 }
 
-impl Drop for Lab {
+impl Drop for Machines {
     fn drop(&mut self) {
         for (name, _) in &self.hosts {
             if std::thread::panicking() {

@@ -3,8 +3,9 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
 
-use super::harness::{Agent, Lan, SLEEPER, client_of};
-use crate::e2e::eventually;
+use stead_testkit::lab::{Agent, Lan, SLEEPER, client_of, eventually};
+
+use crate::STEAD;
 
 const ACL: &str = "acl {\n  enabled = true\n}\n";
 
@@ -17,11 +18,11 @@ fn get(agent: &Agent, token: &str, path: &str) -> Result<String, String> {
 
 #[test]
 fn client_enforces_the_servers_acls() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let mut server = lan.agent("server", &format!("server {{\n  enabled = true\n}}\n{ACL}"));
-    server.launch();
+    server.spawn();
     let root = eventually("the management token works", || {
-        let token = std::fs::read_to_string(server.dir.join("data/server/management.token"));
+        let token = std::fs::read_to_string(server.dir().join("data/server/management.token"));
         let token = token.ok()?.trim().to_owned();
         get(&server, &token, "/v1/jobs").is_ok().then_some(token)
     });
@@ -30,13 +31,13 @@ fn client_enforces_the_servers_acls() {
     let mut status = server.command(&["job", "status"]);
     let status = server.on(|| status.env_remove("STEAD_ADDR").output().unwrap());
     assert!(status.status.success(), "{status:?}");
-    let mut client = lan.agent("client", &format!("{}\n{ACL}", client_of(&server.address)));
-    client.launch();
+    let mut client = lan.agent("client", &format!("{}\n{ACL}", client_of(&server.ip)));
+    client.spawn();
     eventually("the node is ready", || {
         get(&server, &root, "/v1/nodes").ok()?.contains("\"Status\":\"ready\"").then_some(())
     });
 
-    let rules = client.dir.join("rules.hcl");
+    let rules = client.dir().join("rules.hcl");
     std::fs::write(&rules, "node { policy = \"read\" }").unwrap();
     let rules = rules.to_string_lossy().into_owned();
     client.ok(&["acl", "policy", "apply", "-token", &root, "nodes", &rules]);
@@ -55,7 +56,7 @@ fn client_enforces_the_servers_acls() {
     assert!(get(&client, &root, "/v1/agent/self").is_ok());
 
     // Log streams pass through the server, which re-checks the token.
-    let job = client.dir.join("sleeper.hcl");
+    let job = client.dir().join("sleeper.hcl");
     std::fs::write(&job, SLEEPER).unwrap();
     client.ok(&["job", "run", "-detach", "-token", &root, &job.to_string_lossy()]);
     let read = ["alloc", "logs", "-stdout", "-job", "sleeper", "-token", &root];
@@ -97,12 +98,12 @@ fn assert_revocation_closes_streams(client: &Agent, root: &str) {
 
 #[test]
 fn server_without_acls_adopts_the_clusters_mode() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let both = "server {\n  enabled = true\n}\nclient {\n  enabled = true\n}\n";
     let mut guarded = lan.agent("server", &format!("{both}{ACL}"));
-    guarded.launch();
+    guarded.spawn();
     let root = eventually("the management token works", || {
-        let token = std::fs::read_to_string(guarded.dir.join("data/server/management.token"));
+        let token = std::fs::read_to_string(guarded.dir().join("data/server/management.token"));
         let token = token.ok()?.trim().to_owned();
         get(&guarded, &token, "/v1/nodes").ok()?.contains("\"Status\":\"ready\"").then_some(token)
     });
@@ -110,11 +111,11 @@ fn server_without_acls_adopts_the_clusters_mode() {
     let nodes: serde_json::Value = serde_json::from_str(&nodes).unwrap();
     let stats = format!("/v1/client/stats?node_id={}", nodes[0]["ID"].as_str().unwrap());
     let mut open = lan.agent("server", super::resize::JOINS);
-    open.launch();
+    open.spawn();
     open.wait_for_log(&["enforcing ACLs because other servers enforce them"]);
     // A client-only agent adopts the ACL mode of its servers.
-    let mut client = lan.agent("client", &client_of(&open.address));
-    client.launch();
+    let mut client = lan.agent("client", &client_of(&open.ip));
+    client.spawn();
     eventually("the node is ready", || {
         let nodes = get(&guarded, &root, "/v1/nodes").ok()?;
         (nodes.matches("\"Status\":\"ready\"").count() == 2).then_some(())
@@ -130,16 +131,16 @@ fn server_without_acls_adopts_the_clusters_mode() {
 
 #[test]
 fn rotated_management_token_is_rejected_on_every_server() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let stored_token = |server: &Agent| {
-        let token = std::fs::read_to_string(server.dir.join("data/server/management.token"));
+        let token = std::fs::read_to_string(server.dir().join("data/server/management.token"));
         token.unwrap_or_default().trim().to_owned()
     };
     let is_accepted = |server: &Agent, token: &str| get(server, token, "/v1/jobs?stale").is_ok();
     let mut first = lan.agent("server", &format!("server {{\n  enabled = true\n}}\n{ACL}"));
     let mut second = lan.agent("server", &format!("{}\n{ACL}", super::resize::JOINS));
-    first.launch();
-    second.launch();
+    first.spawn();
+    second.spawn();
     let shared = |but: &str| {
         eventually("both have the same token", || {
             let token = stored_token(&first);
@@ -148,7 +149,7 @@ fn rotated_management_token_is_rejected_on_every_server() {
         })
     };
     let old = shared("");
-    let snapshot = first.dir.join("before.snap").to_string_lossy().into_owned();
+    let snapshot = first.dir().join("before.snap").to_string_lossy().into_owned();
     first.ok(&["operator", "snapshot", "save", &snapshot]);
     second.ok(&["acl", "rotate"]);
     let new = shared(&old);
@@ -156,7 +157,7 @@ fn rotated_management_token_is_rejected_on_every_server() {
 
     first.ok(&["operator", "snapshot", "restore", &snapshot]);
     first.kill();
-    first.launch();
+    first.spawn();
     eventually("the new token still works", || is_accepted(&first, &new).then_some(()));
     assert!(!is_accepted(&first, &old) && !is_accepted(&second, &old));
 }

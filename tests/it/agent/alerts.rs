@@ -7,12 +7,12 @@ use std::net::TcpListener;
 use std::path::PathBuf;
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use stead_testkit::lab::{Agent, Lan, client_of, eventually};
 
 use super::cluster::three;
-use super::harness::{Agent, Lan, client_of};
 use super::resize::JOINS;
+use crate::STEAD;
 use crate::alerts::receiver::{Receiver, alerts_in};
-use crate::e2e::eventually;
 
 const URL: &str = "http://127.0.0.1:9099/hook";
 
@@ -43,7 +43,7 @@ struct SmallDisk(PathBuf);
 
 impl SmallDisk {
     fn new(agent: &Agent) -> Self {
-        let path = agent.dir.join("data");
+        let path = agent.dir().join("data");
         fs::create_dir_all(&path).unwrap();
         let options = Some("size=64m,mode=700");
         mount(Some("tmpfs"), &path, Some("tmpfs"), MsFlags::empty(), options).unwrap();
@@ -70,12 +70,12 @@ impl Drop for SmallDisk {
 
 #[test]
 fn a_cluster_alerts_once_across_leaders_and_without_a_quorum() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::with_node_loss(STEAD) else { return };
     let mut servers = three(&lan);
     let receivers: Vec<_> = servers.iter().map(receiver_on).collect();
-    let mut client = lan.agent("client", &client_of(&servers[2].address));
+    let mut client = lan.agent("client", &client_of(&servers[2].ip));
     let disk = SmallDisk::new(&client);
-    client.launch();
+    client.spawn();
     servers[0].wait_for_nodes("ready", 1);
     disk.fill(5 << 20);
     servers[1].ok(&["alert", "add", "webhook", URL]);
@@ -91,8 +91,8 @@ fn a_cluster_alerts_once_across_leaders_and_without_a_quorum() {
     servers[..2].iter_mut().for_each(Agent::kill);
     await_alert(&receivers[2..], "cluster", "firing");
 
-    servers[1].launch();
-    client.launch();
+    servers[1].spawn();
+    client.spawn();
     for subject in ["cluster", "node client-4"] {
         await_alert(&receivers, subject, "resolved");
         assert_once(&receivers, subject);
@@ -102,43 +102,39 @@ fn a_cluster_alerts_once_across_leaders_and_without_a_quorum() {
 
 #[test]
 fn one_of_two_non_voters_reports_the_lost_leader() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let mut servers = [lan.server(), lan.agent("server", JOINS), lan.agent("server", JOINS)];
     let receivers: Vec<_> = servers.iter().map(receiver_on).collect();
     servers[0].ok(&["alert", "add", "webhook", URL]);
     for server in &mut servers[1..] {
-        server.launch();
-        eventually("the server has the state", || {
-            let members = server.cli(&["operator", "api", "/v1/jobs?stale"]);
-            members.status.success().then_some(())
-        });
+        server.spawn();
+        eventually("the server has the state", || server.try_api("/v1/jobs?stale"));
         server.wait_for_leader();
     }
     servers[0].ok(&["var", "put", "barrier", "k=v"]);
     for server in &servers[1..] {
         eventually("the server has the settings", || {
-            let out = server.cli(&["operator", "api", "/v1/vars?stale"]);
-            String::from_utf8_lossy(&out.stdout).contains("barrier").then_some(())
+            server.try_api("/v1/vars?stale")?.to_string().contains("barrier").then_some(())
         });
     }
     servers[0].kill();
     await_alert(&receivers, "cluster", "firing");
-    servers[0].launch();
+    servers[0].spawn();
     await_alert(&receivers, "cluster", "resolved");
     assert_once(&receivers, "cluster");
 }
 
 #[test]
 fn a_disk_that_rejects_all_writes_is_reported_once() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let mut server = lan.agent("server", "server {\n  enabled = true\n}");
     let disk = SmallDisk::new(&server);
     let (receivers, subject) = ([receiver_on(&server)], disk.subject("server-1"));
-    server.launch();
+    server.spawn();
     server.wait_for_leader();
     server.ok(&["alert", "add", "webhook", URL]);
     disk.fill(1 << 20);
-    assert!(!server.cli(&["var", "put", "a", "k=v"]).status.success());
+    server.fails(&["var", "put", "a", "k=v"], "is full");
     await_alert(&receivers, &subject, "firing");
     assert!(server.ok(&["alert", "status"]).contains("is nearly full"));
 

@@ -1,7 +1,8 @@
 //! Tests of the bridge subnets of several nodes.
 
-use super::harness::{Agent, Cluster, Lan, client_of};
-use crate::e2e::eventually;
+use stead_testkit::lab::{Agent, Cluster, Lan, client_of, eventually};
+
+use crate::STEAD;
 
 const DEFAULT: &str = "172.26.64.0/20";
 
@@ -47,7 +48,7 @@ fn wait_for_instances(server: &Agent, addresses: &[&str]) {
 }
 
 fn wait_for_attribute(server: &Agent, client: &Agent, name: &str, value: &str) {
-    let node = format!("client-{}", client.address.rsplit('.').next().unwrap());
+    let node = format!("client-{}", client.ip.rsplit('.').next().unwrap());
     eventually(&format!("{name} of {node} is {value}"), || {
         let nodes = server.api("/v1/nodes");
         let id =
@@ -59,24 +60,24 @@ fn wait_for_attribute(server: &Agent, client: &Agent, name: &str, value: &str) {
 
 /// Sets `safe_defaults` in the configuration of a stopped agent.
 fn opt_in(agent: &Agent) {
-    let path = agent.dir.join("agent.hcl");
+    let path = agent.dir().join("agent.hcl");
     let text = std::fs::read_to_string(&path).unwrap();
     std::fs::write(path, text.replace("safe_defaults = false", "safe_defaults = true")).unwrap();
 }
 
 #[test]
 fn each_node_has_its_own_subnet_across_restarts() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let server = lan.server();
-    // Dropped after the cluster, which waits for its tasks.
+
     let _first = lan.client_of(&server);
-    let client = lan.agent("client", &client_of(&server.address));
+    let client = lan.agent("client", &client_of(&server.ip));
     let mut cluster = Cluster { server, client };
     cluster.server.run_job("web.hcl", EVERYWHERE);
-    cluster.client.launch();
+    cluster.client.spawn();
     wait_for_instances(&cluster.server, &["172.26.64.2", "172.26.96.2"]);
     cluster.client.kill();
-    cluster.client.launch();
+    cluster.client.spawn();
     cluster.client.wait_for_leader();
     wait_for_attribute(&cluster.server, &cluster.client, "gateway", "172.26.96.1");
     cluster.client.namespace.sh("ip -o addr show stead0 | grep -q 172.26.96.1/20");
@@ -85,17 +86,16 @@ fn each_node_has_its_own_subnet_across_restarts() {
 
 #[test]
 fn upgraded_node_keeps_a_shared_subnet_while_its_tasks_run() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let server = lan.server();
     let _first = lan.client_of(&server);
-    let client =
-        lan.agent("client", &format!("safe_defaults = false\n{}", client_of(&server.address)));
+    let client = lan.agent("client", &format!("safe_defaults = false\n{}", client_of(&server.ip)));
     let mut cluster = Cluster { server, client };
-    cluster.client.launch();
+    cluster.client.spawn();
     cluster.client.wait_for_log(&[DEFAULT, "overlaps", "safe_defaults"]);
     cluster.server.run_job("web.hcl", EVERYWHERE);
     wait_for_instances(&cluster.server, &["172.26.64.2", "172.26.64.2"]);
-    let allocs = cluster.client.dir.join("data/alloc");
+    let allocs = cluster.client.dir().join("data/alloc");
     eventually("the task sees only its own node's instance", || {
         let alloc = std::fs::read_dir(&allocs).ok()?.next()?.ok()?.path();
         (std::fs::read_to_string(alloc.join("main/local/web")).ok()? == "172.26.64.2 ")
@@ -104,7 +104,7 @@ fn upgraded_node_keeps_a_shared_subnet_while_its_tasks_run() {
 
     cluster.client.terminate();
     opt_in(&cluster.client);
-    cluster.client.launch();
+    cluster.client.spawn();
     wait_for_attribute(&cluster.server, &cluster.client, "assigned_subnet", "172.26.96.0/20");
     cluster.client.wait_for_log(&["moves to 172.26.96.0/20"]);
     wait_for_attribute(&cluster.server, &cluster.client, "subnet", DEFAULT);
@@ -112,6 +112,6 @@ fn upgraded_node_keeps_a_shared_subnet_while_its_tasks_run() {
 
     cluster.server.clear();
     cluster.client.terminate();
-    cluster.client.launch();
+    cluster.client.spawn();
     wait_for_attribute(&cluster.server, &cluster.client, "subnet", "172.26.96.0/20");
 }

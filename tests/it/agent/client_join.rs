@@ -4,18 +4,22 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::Stdio;
 
-use super::harness::{Agent, Cluster, Lan, SLEEPER};
-use crate::e2e::eventually;
+use stead_testkit::lab::{Agent, Cluster, Lan, SLEEPER, client_of, eventually};
+
+use crate::STEAD;
 
 #[test]
 fn client_only_agent_runs_jobs_and_is_reached_through_a_server() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let cluster = Cluster::new(&lan);
     let (server, client) = (&cluster.server, &cluster.client);
     server.run_job("sleeper.hcl", SLEEPER);
-    let alloc = server.alloc_with("sleeper", "running")["ID"].as_str().unwrap().to_owned();
-    assert!(client.dir.join("data/alloc").join(&alloc).exists(), "the allocation is on the client");
-    assert!(!server.dir.join("data/alloc").exists(), "the server has no allocations");
+    let alloc = server.alloc_with("sleeper", "running");
+    assert!(
+        client.dir().join("data/alloc").join(&alloc).exists(),
+        "the allocation is on the client"
+    );
+    assert!(!server.dir().join("data/alloc").exists(), "the server has no allocations");
 
     eventually("stdout is readable through the server", || {
         (server.ok(&["alloc", "logs", "-stdout", &alloc]) == "out\n").then_some(())
@@ -33,7 +37,7 @@ fn client_only_agent_runs_jobs_and_is_reached_through_a_server() {
         "ip -4 -o addr; exit 7",
     ]);
     let shown = String::from_utf8_lossy(&out.stdout);
-    assert!(shown.contains(&client.address) && !shown.contains(&server.address), "{shown}");
+    assert!(shown.contains(&client.ip) && !shown.contains(&server.ip), "{shown}");
     assert_eq!(out.status.code(), Some(7));
     assert_eq!(piped(server, &alloc, &["cat"], b"to and fro\n"), b"to and fro\n");
 
@@ -41,15 +45,10 @@ fn client_only_agent_runs_jobs_and_is_reached_through_a_server() {
     let pid = server.ok(&["alloc", "fs", &alloc, "alloc/pid"]);
     let process = format!("/proc/{}", pid.trim());
     assert!(std::path::Path::new(&process).exists(), "{process}");
-    let gone = server.cli(&["alloc", "fs", &alloc, "alloc/none"]);
-    assert!(!gone.status.success(), "a missing file is an error");
-    let secret = client.dir.join("data/alloc").join(&alloc).join("main/secrets/word");
+    server.fails(&["alloc", "fs", &alloc, "alloc/none"], "alloc/none");
+    let secret = client.dir().join("data/alloc").join(&alloc).join("main/secrets/word");
     std::fs::write(secret, "hush").unwrap();
-    let secret = server.cli(&["alloc", "fs", &alloc, "main/secrets/word"]);
-    assert!(
-        !secret.status.success() && secret.stdout.is_empty(),
-        "a secret is not readable: {secret:?}"
-    );
+    server.fails(&["alloc", "fs", &alloc, "main/secrets/word"], "secret file prohibited");
     let stats = server.api(&format!("/v1/client/allocation/{alloc}/stats"));
     assert!(stats["Tasks"]["main"].is_object(), "{stats}");
 
@@ -85,11 +84,11 @@ pub(super) fn piped(server: &Agent, alloc: &str, command: &[&str], input: &[u8])
 
 #[test]
 fn node_keeps_running_through_a_server_restart() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let mut cluster = Cluster::new(&lan);
     cluster.server.run_job("sleeper.hcl", SLEEPER);
-    let alloc = cluster.server.alloc_with("sleeper", "running")["ID"].as_str().unwrap().to_owned();
-    let file = cluster.client.dir.join("data/alloc").join(&alloc).join("alloc/pid");
+    let alloc = cluster.server.alloc_with("sleeper", "running");
+    let file = cluster.client.dir().join("data/alloc").join(&alloc).join("alloc/pid");
     let pid = eventually("the task wrote its pid", || {
         std::fs::read_to_string(&file).ok().filter(|text| text.ends_with('\n'))
     });
@@ -97,7 +96,7 @@ fn node_keeps_running_through_a_server_restart() {
     cluster
         .client
         .wait_for_log(&["failed to fetch assigned allocations", "server at 10.88.0.1:4647"]);
-    cluster.server.launch();
+    cluster.server.spawn();
     cluster.server.wait_for_leader();
     let server = &cluster.server;
     server.wait_for_nodes("ready", 1);
@@ -107,7 +106,7 @@ fn node_keeps_running_through_a_server_restart() {
     let out = server.cli(&["alloc", "exec", "-i=false", &alloc, "/bin/sh", "-c", "echo again"]);
     assert_eq!(out.stdout, b"again\n");
     assert_eq!(
-        server.alloc_with("sleeper", "running")["ID"],
+        server.await_alloc("sleeper", "running")["ID"],
         alloc.as_str(),
         "the allocation is unchanged"
     );
@@ -117,12 +116,12 @@ fn node_keeps_running_through_a_server_restart() {
     );
 
     server.run_job("second.hcl", &SLEEPER.replace("\"sleeper\"", "\"second\""));
-    let second = server.alloc_with("second", "running")["ID"].as_str().unwrap().to_owned();
+    let second = server.alloc_with("second", "running");
     eventually("the new allocation's log is readable", || {
         (server.ok(&["alloc", "logs", "-stdout", &second]) == "out\n").then_some(())
     });
     server.ok(&["job", "stop", "-detach", "sleeper"]);
-    server.alloc_with("sleeper", "complete");
+    server.await_alloc("sleeper", "complete");
 }
 
 /// A host program with its own root and network namespace, and a published port.
@@ -152,18 +151,18 @@ job "site" {
 
 #[test]
 fn a_port_of_a_client_is_reached_from_the_servers_machine() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let cluster = Cluster::new(&lan);
     let (server, client) = (&cluster.server, &cluster.client);
     server.run_job("site.hcl", SITE);
-    let alloc = server.alloc_with("site", "running")["ID"].as_str().unwrap().to_owned();
+    let alloc = server.alloc_with("site", "running");
     let shown = server.api(&format!("/v1/allocation/{alloc}"));
     let port = &shown["AllocatedResources"]["Shared"]["Ports"][0];
-    assert_eq!(port["HostIP"], client.address.as_str(), "{shown}");
+    assert_eq!(port["HostIP"], client.ip.as_str(), "{shown}");
     let port = u16::try_from(port["Value"].as_u64().unwrap()).unwrap();
     let response = eventually("the port is reachable from the server", || {
         server.on(|| {
-            let mut stream = TcpStream::connect((client.address.as_str(), port)).ok()?;
+            let mut stream = TcpStream::connect((client.ip.as_str(), port)).ok()?;
             stream.write_all(b"GET / HTTP/1.0\r\n\r\n").ok()?;
             let mut response = String::new();
             stream.read_to_string(&mut response).ok()?;
@@ -181,13 +180,13 @@ fn a_port_of_a_client_is_reached_from_the_servers_machine() {
 
 #[test]
 fn bind_sources_are_looked_up_on_the_client() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let server = lan.server();
     let volumes = "\nplugin \"docker\" {\n  config {\n    volumes { enabled = true }\n  }\n}";
-    let mut client = lan.agent("client", &(super::harness::client_of(&server.address) + volumes));
-    client.launch();
+    let mut client = lan.agent("client", &(client_of(&server.ip) + volumes));
+    client.spawn();
     server.wait_for_nodes("ready", 1);
-    let (file, dir) = (server.dir.join("job.hcl"), client.dir.display());
+    let (file, dir) = (server.dir().join("job.hcl"), client.dir().display());
     let job = format!(
         "job \"j\" {{\ntask \"t\" {{\ndriver = \"docker\"\nconfig {{\nimage = \"unused\"\n\
          volumes = [\"{dir}/agent.hcl:/a\", \"{dir}/missing.hcl:/b\"]\n}}\n}}\n}}\n"
@@ -202,20 +201,20 @@ fn bind_sources_are_looked_up_on_the_client() {
 
 #[test]
 fn client_only_agent_drains_itself_on_shutdown() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let mut cluster = Cluster::new(&lan);
     cluster.server.run_job("sleeper.hcl", SLEEPER);
-    let first = cluster.server.alloc_with("sleeper", "running")["ID"].clone();
-    let path = cluster.client.dir.join("agent.hcl");
+    let first = cluster.server.await_alloc("sleeper", "running")["ID"].clone();
+    let path = cluster.client.dir().join("agent.hcl");
     let drain = "leave_on_terminate = true\nclient { drain_on_shutdown { force = true } }";
     std::fs::write(&path, std::fs::read_to_string(&path).unwrap() + drain).unwrap();
     cluster.client.ok(&["operator", "api", "-X", "PUT", "/v1/agent/reload"]);
     cluster.client.terminate();
-    assert_eq!(cluster.server.alloc_with("sleeper", "complete")["ID"], first);
+    assert_eq!(cluster.server.await_alloc("sleeper", "complete")["ID"], first);
     assert_eq!(cluster.server.api("/v1/nodes")[0]["SchedulingEligibility"], "ineligible");
-    cluster.client.launch();
-    assert_ne!(cluster.server.alloc_with("sleeper", "running")["ID"], first);
-    // The harness stops the client while the server may be gone.
+    cluster.client.spawn();
+    assert_ne!(cluster.server.await_alloc("sleeper", "running")["ID"], first);
+    // The lab stops the client without a drain.
     std::fs::write(&path, std::fs::read_to_string(&path).unwrap().replace(drain, "")).unwrap();
     cluster.client.ok(&["operator", "api", "-X", "PUT", "/v1/agent/reload"]);
 }

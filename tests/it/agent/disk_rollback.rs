@@ -3,20 +3,21 @@
 use std::path::Path;
 use std::process::Command;
 
+use stead_testkit::lab::{Agent, Cluster, Lan, SLEEPER, eventually};
+
 use super::cluster::three;
-use super::harness::{Agent, Cluster, Lan, SLEEPER};
 use super::resize::{JOINS, leader, votes};
-use crate::e2e::eventually;
+use crate::STEAD;
 
 fn server_data(agent: &Agent) -> std::path::PathBuf {
-    agent.dir.join("data/server")
+    agent.dir().join("data/server")
 }
 
 /// Saves a copy of the server's Raft directory.
 fn save_disk(agent: &mut Agent) {
     agent.kill();
-    copy_tree(&server_data(agent), &agent.dir.join("kept"));
-    agent.launch();
+    copy_tree(&server_data(agent), &agent.dir().join("kept"));
+    agent.spawn();
     agent.wait_for_leader();
 }
 
@@ -28,23 +29,23 @@ fn copy_tree(from: &Path, to: &Path) {
 fn roll_back_disk(agent: &mut Agent) {
     agent.kill();
     std::fs::remove_dir_all(server_data(agent)).unwrap();
-    copy_tree(&agent.dir.join("kept"), &server_data(agent));
-    agent.launch();
+    copy_tree(&agent.dir().join("kept"), &server_data(agent));
+    agent.spawn();
 }
 
 fn wipe_and_restart(agent: &mut Agent) {
     agent.kill();
     std::fs::remove_dir_all(server_data(agent)).unwrap();
-    agent.launch();
+    agent.spawn();
 }
 
 #[test]
 fn rolled_back_follower_is_fenced() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let mut servers = three(&lan);
     let led = eventually("there is a leader", || leader(&servers[0]));
-    let follower = servers.iter().position(|server| server.address != led).unwrap();
-    let leading = servers.iter().position(|server| server.address == led).unwrap();
+    let follower = servers.iter().position(|server| server.ip != led).unwrap();
+    let leading = servers.iter().position(|server| server.ip == led).unwrap();
     save_disk(&mut servers[follower]);
     for name in ["a", "b", "c"] {
         servers[leading].ok(&["var", "put", name, "k=v"]);
@@ -72,21 +73,21 @@ fn rolled_back_follower_is_fenced() {
 
 #[test]
 fn rolled_back_single_voter_fences_its_learner() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let mut cluster = Cluster::new(&lan);
     let mut learner = lan.agent("server", JOINS);
-    learner.launch();
+    learner.spawn();
     eventually("the second server is a learner", || {
         (votes(&cluster.server) == (1, 1)).then_some(())
     });
     cluster.server.run_job("kept.hcl", &SLEEPER.replace("sleeper", "kept"));
-    let kept = cluster.server.alloc_with("kept", "running")["ID"].clone();
+    let kept = cluster.server.await_alloc("kept", "running")["ID"].clone();
     save_disk(&mut cluster.server);
     for name in ["a", "b", "c", "d", "e"] {
         cluster.server.ok(&["var", "put", name, "k=v"]);
     }
     cluster.server.run_job("lost.hcl", &SLEEPER.replace("sleeper", "lost"));
-    let lost = cluster.server.alloc_with("lost", "running")["ID"].as_str().unwrap().to_owned();
+    let lost = cluster.server.alloc_with("lost", "running");
     let process = cluster.client.process_of(&lost);
     eventually("the learner has the variables", || {
         let known = learner.api("/v1/vars?stale");
@@ -97,29 +98,28 @@ fn rolled_back_single_voter_fences_its_learner() {
     cluster.server.wait_for_leader();
     learner.wait_for_log(&["this server has entries that the leader lacks"]);
     cluster.server.run_job("new.hcl", &SLEEPER.replace("sleeper", "new"));
-    cluster.server.alloc_with("new", "running");
+    cluster.server.await_alloc("new", "running");
     eventually("the task of the rolled-back job stops", || (!process.exists()).then_some(()));
     assert_eq!(
-        cluster.server.alloc_with("kept", "running")["ID"],
+        cluster.server.await_alloc("kept", "running")["ID"],
         kept,
         "the older allocation keeps running"
     );
 
     wipe_and_restart(&mut learner);
     eventually("the learner has the leader's jobs", || {
-        let known = learner.cli(&["operator", "api", "/v1/jobs?stale"]);
-        let known = String::from_utf8_lossy(&known.stdout).into_owned();
+        let known = learner.try_api("/v1/jobs?stale")?.to_string();
         (known.contains("\"ID\":\"new\"") && !known.contains("\"ID\":\"lost\"")).then_some(())
     });
 }
 
 #[test]
 fn cloned_server_is_rejected() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let mut servers = three(&lan);
     let led = eventually("there is a leader", || leader(&servers[0]));
-    let copied = servers.iter().position(|server| server.address != led).unwrap();
-    let leading = servers.iter().position(|server| server.address == led).unwrap();
+    let copied = servers.iter().position(|server| server.ip != led).unwrap();
+    let leading = servers.iter().position(|server| server.ip == led).unwrap();
     save_disk(&mut servers[copied]);
     let configuration =
         || servers[leading].api("/v1/operator/raft/configuration")["Servers"].clone();
@@ -128,9 +128,9 @@ fn cloned_server_is_rejected() {
         String::from_utf8_lossy(&health.stdout).contains("\"Healthy\": true").then(configuration)
     });
     let mut copy = lan.agent("server", JOINS);
-    std::fs::create_dir(copy.dir.join("data")).unwrap();
-    copy_tree(&servers[copied].dir.join("kept"), &server_data(&copy));
-    copy.launch();
+    std::fs::create_dir(copy.dir().join("data")).unwrap();
+    copy_tree(&servers[copied].dir().join("kept"), &server_data(&copy));
+    copy.spawn();
     copy.wait_for_log(&["ERROR", "one machine is a clone of the other"]);
     assert_eq!(configuration(), before);
     servers[leading].ok(&["var", "put", "a", "k=v"]);
@@ -139,19 +139,19 @@ fn cloned_server_is_rejected() {
 
 #[test]
 fn server_with_two_addresses_is_not_a_clone() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let mut servers = three(&lan);
     let led = eventually("there is a leader", || leader(&servers[0]));
-    let moved = servers.iter().position(|server| server.address != led).unwrap();
-    let leading = servers.iter().position(|server| server.address == led).unwrap();
+    let moved = servers.iter().position(|server| server.ip != led).unwrap();
+    let leading = servers.iter().position(|server| server.ip == led).unwrap();
     let server = &mut servers[moved];
     server.namespace.sh("ip addr add 10.88.0.99/24 dev lan");
-    let path = server.dir.join("agent.hcl");
+    let path = server.dir().join("agent.hcl");
     let text = std::fs::read_to_string(&path).unwrap();
     let text = text.replace("addresses {", "addresses {\n  rpc = \"0.0.0.0\"");
     std::fs::write(&path, format!("{text}advertise {{\n  rpc = \"10.88.0.99\"\n}}\n")).unwrap();
     server.kill();
-    server.launch();
+    server.spawn();
     eventually("the membership has the new address", || {
         let servers = servers[leading].api("/v1/operator/raft/configuration")["Servers"].clone();
         let known = servers.as_array()?.iter().any(|one| one["Address"] == "10.88.0.99:4647");
@@ -162,11 +162,11 @@ fn server_with_two_addresses_is_not_a_clone() {
 
 #[test]
 fn the_first_server_finds_the_others_when_its_disk_is_lost() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     // Its configuration has no join address.
     let mut servers = three(&lan);
     eventually("the peers are stored", || {
-        let kept = std::fs::read_to_string(servers[0].dir.join("data/servers.json"));
+        let kept = std::fs::read_to_string(servers[0].dir().join("data/servers.json"));
         kept.ok().filter(|kept| kept.contains("10.88.0.2") && kept.contains("10.88.0.3"))
     });
     // It must rejoin even if the peers are down and it restarts before they return.
@@ -174,9 +174,9 @@ fn the_first_server_finds_the_others_when_its_disk_is_lost() {
     wipe_and_restart(&mut servers[0]);
     servers[0].wait_for_log(&["lost its Raft data but had peers, so it joins"]);
     servers[0].kill();
-    servers[0].launch();
+    servers[0].spawn();
     servers[0].wait_for_log(&["server has not joined the cluster yet"]);
-    servers[1..].iter_mut().for_each(Agent::launch);
+    servers[1..].iter_mut().for_each(Agent::spawn);
     eventually("the server votes as a new member", || {
         let grown = servers[1].cli(&["operator", "grow", "-to", "3"]).status.success();
         (grown && votes(&servers[1]).0 == 3).then_some(())

@@ -4,9 +4,9 @@ use std::net::UdpSocket;
 use std::time::Duration;
 
 use nix::sched::{CloneFlags, unshare};
+use stead_testkit::lab::{Agent, Cluster, Lan, client_of, eventually};
 
-use super::harness::{Agent, Cluster, Lan, client_of};
-use crate::e2e::eventually;
+use crate::STEAD;
 
 const WEB: &str = r#"
 job "web" {
@@ -63,22 +63,22 @@ fn wait_until_resolves(server: &Agent, task: &str, name: &str, address: Option<&
 
 #[test]
 fn service_name_resolves_while_the_service_runs() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     // With a short heartbeat TTL, the allocations would be lost during the restart below.
     let mut server = lan.agent("server", "server {\n  enabled = true\n}");
-    server.launch();
+    server.spawn();
     let mut cluster = Cluster { client: lan.client_of(&server), server };
     cluster.server.run_job("web.hcl", WEB);
     cluster.server.run_job("asker.hcl", RESOLVER);
-    cluster.server.alloc_with("web", "running");
-    let asker = cluster.server.alloc_with("asker", "running")["ID"].as_str().unwrap().to_owned();
-    let address = cluster.client.address.clone();
+    cluster.server.await_alloc("web", "running");
+    let asker = cluster.server.alloc_with("asker", "running");
+    let address = cluster.client.ip.clone();
     for name in ["web", "web.default", "web.service.stead", "web.default.service.stead."] {
         wait_until_resolves(&cluster.server, &asker, name, Some(&address));
     }
 
     cluster.client.kill();
-    cluster.client.launch();
+    cluster.client.spawn();
     wait_until_resolves(&cluster.server, &asker, "web", Some(&address));
 
     cluster.server.ok(&["job", "stop", "-detach", "web"]);
@@ -109,7 +109,7 @@ fn serve_stub(socket: &UdpSocket) {
 
 #[test]
 fn exec_task_resolves_names_that_only_systemd_resolved_knows() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let test = std::thread::spawn(move || {
         unshare(CloneFlags::CLONE_NEWNS).unwrap();
         let mounted = stead_sys::command::command("sh").args(["-ec", RESOLVED_FILES]).output();
@@ -119,7 +119,7 @@ fn exec_task_resolves_names_that_only_systemd_resolved_knows() {
         let sender = socket.try_clone().unwrap();
         let stub = std::thread::spawn(move || serve_stub(&socket));
         cluster.server.run_job("asker.hcl", RESOLVER);
-        let asker = cluster.server.alloc_with("asker", "running");
+        let asker = cluster.server.await_alloc("asker", "running");
         let asker = asker["ID"].as_str().unwrap();
         wait_until_resolves(&cluster.server, asker, "nas.tailnet.example.", Some("100.64.0.99"));
         sender.send_to(&[], "127.0.0.53:53").unwrap();
@@ -138,16 +138,16 @@ fn looping_resolver() -> String {
 
 #[test]
 fn service_names_resolve_throughout_an_agent_restart() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     // The default heartbeat grace outlasts the restart, unlike that of `Lan::server`.
     let mut server = lan.agent("server", "server {\n  enabled = true\n}");
-    server.launch();
+    server.spawn();
     server.wait_for_leader();
     let mut cluster = Cluster { client: lan.client_of(&server), server };
     cluster.server.run_job("web.hcl", WEB);
     cluster.server.run_job("asker.hcl", &looping_resolver());
-    let asker = cluster.server.alloc_with("asker", "running")["ID"].as_str().unwrap().to_owned();
-    let log = cluster.client.dir.join("data/alloc").join(asker).join("alloc/logs/main.stdout.0");
+    let asker = cluster.server.alloc_with("asker", "running");
+    let log = cluster.client.dir().join("data/alloc").join(asker).join("alloc/logs/main.stdout.0");
     let read = || std::fs::read_to_string(&log).unwrap_or_default();
     let first = eventually("web resolves", || read().find("found"));
     let wait_for_lookups = || {
@@ -157,7 +157,7 @@ fn service_names_resolve_throughout_an_agent_restart() {
 
     cluster.client.terminate();
     wait_for_lookups();
-    cluster.client.launch();
+    cluster.client.spawn();
     eventually("the standby exits", || {
         let sockets = cluster.client.on(|| std::fs::read_to_string("/proc/thread-self/net/udp"));
         (!sockets.unwrap().contains("0200007F:122D")).then_some(())
@@ -201,16 +201,16 @@ const SERVES: &str = r#"
 
 #[test]
 fn a_service_on_one_machine_is_known_on_the_others() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let server = lan.server();
     // Dropped after the cluster, which waits for its tasks.
-    let mut reads = lan.agent("client", &client_of(&server.address));
-    reads.launch();
+    let mut reads = lan.agent("client", &client_of(&server.ip));
+    reads.spawn();
     server.wait_for_nodes("ready", 1);
-    let mut serves = lan.agent("client", &client_of(&server.address));
-    serves.launch();
+    let mut serves = lan.agent("client", &client_of(&server.ip));
+    serves.spawn();
     server.wait_for_nodes("ready", 2);
-    let name = |agent: &Agent| format!("client-{}", agent.address.rsplit('.').next().unwrap());
+    let name = |agent: &Agent| format!("client-{}", agent.ip.rsplit('.').next().unwrap());
     let on = |agent: &Agent, job: &str| {
         let node = format!("value = \"{}\"", name(agent));
         let constraint = format!(
@@ -218,8 +218,8 @@ fn a_service_on_one_machine_is_known_on_the_others() {
         );
         job.replacen("group \"app\" {", &constraint, 1)
     };
-    let address = serves.address.clone();
-    let seen_file = server.dir.join("told");
+    let address = serves.ip.clone();
+    let seen_file = server.dir().join("told");
     let with_seen_file = |job: &str| job.replace("TOLD", &seen_file.to_string_lossy());
     let sleeps = "\n        command = \"/bin/sleep\"\n        args    = [\"1000\"]\n      }\n";
     let web = with_seen_file(&on(&serves, &WEB.replace(sleeps, SERVES)));
@@ -229,8 +229,8 @@ fn a_service_on_one_machine_is_known_on_the_others() {
     let server = &cluster.server;
     server.run_job("reader.hcl", &reader);
     server.run_job("asker.hcl", &asker);
-    let reader = server.alloc_with("reader", "running")["ID"].as_str().unwrap().to_owned();
-    let asker = server.alloc_with("asker", "running")["ID"].as_str().unwrap().to_owned();
+    let reader = server.alloc_with("reader", "running");
+    let asker = server.alloc_with("asker", "running");
     let wait_for_log = |lines: &str| {
         eventually(&format!("the reader logged {lines:?}"), || {
             (server.ok(&["alloc", "logs", "-stdout", &reader]) == lines).then_some(())

@@ -7,9 +7,9 @@ use std::process::{Child, Stdio};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
+use stead_testkit::lab::{Agent, Lan, client_of, eventually};
 
-use super::harness::{Agent, Lan, client_of};
-use crate::e2e::eventually;
+use crate::STEAD;
 
 const PATH: &str = "/v1/agent/doctor";
 /// Reports a synchronized clock, unless another run of the checks is in progress.
@@ -27,12 +27,12 @@ impl Process {
     fn start(host: &Agent, flags: &[&str]) -> Self {
         // Without a route, the DNS check fails at once.
         host.namespace.sh("ip route del default");
-        let stub = host.dir.join("timedatectl");
+        let stub = host.dir().join("timedatectl");
         fs::write(&stub, TIMEDATECTL).unwrap();
         fs::set_permissions(&stub, fs::Permissions::from_mode(0o755)).unwrap();
-        let path = format!("{}:{}", host.dir.display(), std::env::var("PATH").unwrap());
+        let path = format!("{}:{}", host.dir().display(), std::env::var("PATH").unwrap());
         let mut command = host.command(&[&["agent", "-config", "agent.hcl"], flags].concat());
-        command.env("PATH", path).env("TMPDIR", &host.dir).stderr(Stdio::null());
+        command.env("PATH", path).env("TMPDIR", &host.dir()).stderr(Stdio::null());
         Self(host.on(|| command.stdout(Stdio::null()).spawn().unwrap()))
     }
 }
@@ -53,9 +53,9 @@ fn found(findings: &Value, check: &str) -> Vec<String> {
 
 #[test]
 fn a_dev_agent_checks_its_own_ports_and_directory_one_run_at_a_time() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let host = lan.agent("server", "");
-    fs::write(host.dir.join("agent.hcl"), "client {\n  enabled = false\n}\n").unwrap();
+    fs::write(host.dir().join("agent.hcl"), "client {\n  enabled = false\n}\n").unwrap();
     let process = Process::start(&host, &["-dev"]);
     host.wait_for_leader();
     // A `-dev` agent has no RPC listener, so another program may have that port.
@@ -69,14 +69,14 @@ fn a_dev_agent_checks_its_own_ports_and_directory_one_run_at_a_time() {
         assert_eq!(found(findings, "data"), ["good: no damaged or missing database or key file"]);
     }
 
-    let server = host.dir.join(format!("stead-dev-{}/server", process.0.id()));
+    let server = host.dir().join(format!("stead-dev-{}/server", process.0.id()));
     fs::create_dir_all(&server).unwrap();
     fs::write(server.join("state.db"), "not a database, but long enough to have a header").unwrap();
     let data = found(&host.api(PATH), "data");
     assert!(data[0].starts_with(&format!("bad: {}/state.db", server.display())), "{data:?}");
 
     // The agent would not start again with this file.
-    fs::write(host.dir.join("agent.hcl"), "unknown = 1\n").unwrap();
+    fs::write(host.dir().join("agent.hcl"), "unknown = 1\n").unwrap();
     let findings = host.api(PATH);
     assert!(found(&findings, "config")[0].starts_with("bad: "), "{findings}");
     assert_eq!(found(&findings, "port"), [""; 0]);
@@ -84,20 +84,19 @@ fn a_dev_agent_checks_its_own_ports_and_directory_one_run_at_a_time() {
 
 #[test]
 fn a_server_forwards_the_checks_to_a_node() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let server = lan.server();
     let more = "ports {\n  http = 5555\n}\nclient {\n  host_volume \"gone\" {\n    path = \"/no/such\"\n  }\n}";
-    let host = lan.agent("client", &client_of(&server.address));
-    fs::write(host.dir.join("more.hcl"), more).unwrap();
+    let host = lan.agent("client", &client_of(&server.ip));
+    fs::write(host.dir().join("more.hcl"), more).unwrap();
     let _process = Process::start(&host, &["-config", "more.hcl"]);
     server.wait_for_nodes("ready", 1);
     let node = server.api("/v1/nodes")[0]["ID"].as_str().unwrap().to_owned();
     let findings: Value = eventually("the node has its reverse connection", || {
-        let out = server.cli(&["operator", "api", &format!("{PATH}?node_id={node}")]);
-        serde_json::from_slice(&out.stdout).ok().filter(|_| out.status.success())
+        server.try_api(&format!("{PATH}?node_id={node}"))
     });
     assert_eq!(found(&findings, "port"), ["good: 5555 is in use by the stead agent"]);
     assert!(found(&findings, "config")[0].contains("/no/such does not exist"), "{findings}");
     let unknown = format!("{PATH}?node_id=00000000-0000-0000-0000-000000000001");
-    assert!(!server.cli(&["operator", "api", &unknown]).status.success());
+    server.fails(&["operator", "api", &unknown], "node");
 }

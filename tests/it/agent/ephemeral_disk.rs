@@ -1,7 +1,8 @@
 //! An ephemeral disk with `migrate` follows its allocation to another node.
 
-use super::harness::{Cluster, Lan, SLEEPER, client_of};
-use crate::e2e::eventually;
+use stead_testkit::lab::{Cluster, Lan, SLEEPER, client_of, eventually};
+
+use crate::STEAD;
 
 /// Writes a file of several chunks on the first run, and logs its checksum and mode on every run.
 const SCRIPT: &str = "cd $NOMAD_ALLOC_DIR/data; [ -e blob ] || { head -c 2000000 /dev/urandom >blob; \
@@ -9,11 +10,11 @@ const SCRIPT: &str = "cd $NOMAD_ALLOC_DIR/data; [ -e blob ] || { head -c 2000000
 
 #[test]
 fn a_drain_copies_the_disk() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let server = lan.server();
     let _other = lan.client_of(&server);
-    let mut client = lan.agent("client", &client_of(&server.address));
-    client.launch();
+    let mut client = lan.agent("client", &client_of(&server.ip));
+    client.spawn();
     let cluster = Cluster { server, client };
     let server = &cluster.server;
     server.wait_for_nodes("ready", 2);
@@ -21,7 +22,7 @@ fn a_drain_copies_the_disk() {
     server.run_job("sleeper.hcl", &SLEEPER.replacen("task", disk, 1).replace("echo out;", SCRIPT));
     let runs = |count: usize| {
         eventually(&format!("run {count} has logged"), || {
-            let alloc = server.alloc_with("sleeper", "running");
+            let alloc = server.await_alloc("sleeper", "running");
             let file =
                 server.cli(&["alloc", "fs", alloc["ID"].as_str()?, "main/local/runs"]).stdout;
             let lines: Vec<String> =
@@ -41,6 +42,6 @@ fn a_drain_copies_the_disk() {
     assert!(status.contains("Copied the data of allocation"), "{status}");
     let read_old = ["alloc", "fs", first["ID"].as_str().unwrap(), "alloc/data/blob"];
     eventually("the old copy is deleted", || {
-        (!server.cli(&read_old).status.success()).then_some(())
+        String::from_utf8_lossy(&server.cli(&read_old).stderr).contains("such file").then_some(())
     });
 }

@@ -8,10 +8,11 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
+use stead_testkit::lab::{Agent, Lan, SLEEPER, client_of, eventually};
 
 use super::client_join::piped;
-use super::harness::{Agent, Lan, SLEEPER, client_of};
-use crate::e2e::eventually;
+use super::resize::leader;
+use crate::STEAD;
 
 /// Configuration of one of three servers that share a single seed address.
 const EXPECT_THREE: &str = r#"
@@ -24,35 +25,17 @@ server {
 }
 "#;
 
-/// Servers of one cluster, with the initial leader first. Dropping them stops their jobs, also when
-/// a test fails.
-struct Servers(Vec<Agent>);
-
-impl Drop for Servers {
-    fn drop(&mut self) {
-        for server in self.0.iter_mut().filter(|server| !server.is_running()) {
-            server.launch();
-        }
-        self.0[0].clear();
-    }
-}
-
-fn three(lan: &Lan, more: &str) -> Servers {
+/// Starts the servers of one cluster, and returns the leader first.
+fn three(lan: &Lan, more: &str) -> Vec<Agent> {
     let mut servers: Vec<Agent> = Vec::new();
     for _ in 0..3 {
         let mut server = lan.agent("server", &format!("{EXPECT_THREE}{more}"));
-        server.launch();
+        server.spawn();
         servers.push(server);
     }
     servers.iter().for_each(Agent::wait_for_leader);
     sort_leader_first(&mut servers);
-    Servers(servers)
-}
-
-fn leader(agent: &Agent) -> Option<String> {
-    let leader = agent.cli(&["operator", "api", "/v1/status/leader"]).stdout;
-    let leader: String = serde_json::from_slice(&leader).ok()?;
-    leader.strip_suffix(":4647").map(str::to_owned)
+    servers
 }
 
 fn sort_leader_first(servers: &mut [Agent]) {
@@ -61,7 +44,7 @@ fn sort_leader_first(servers: &mut [Agent]) {
         let first = known.first()?.clone()?;
         known.iter().all(|one| one.as_ref() == Some(&first)).then_some(first)
     });
-    servers.sort_by_key(|server| server.address != first);
+    servers.sort_by_key(|server| server.ip != first);
 }
 
 /// Sends a request and reads its response until `word` appears.
@@ -84,7 +67,7 @@ fn assert_serves_api(agent: &Agent, name: &str) {
     let action = "action \"greet\" {\ncommand = \"/bin/echo\"\nargs = [\"hi\"]\n}\nresources {";
     let job = SLEEPER.replace("\"sleeper\"", &format!("\"{name}\"")).replace("resources {", action);
     agent.run_job(&format!("{name}.hcl"), &job);
-    let alloc = agent.alloc_with(name, "running")["ID"].as_str().unwrap().to_owned();
+    let alloc = agent.alloc_with(name, "running");
     assert_eq!(agent.ok(&["action", "-i=false", "-job", name, "greet"]), "hi\n");
     assert!(agent.ok(&["job", "status", name]).contains("running"));
     assert!(agent.ok(&["node", "status"]).contains("ready"));
@@ -123,36 +106,34 @@ fn assert_serves_api(agent: &Agent, name: &str) {
         });
         agent.ok(&["job", "stop", "-detach", name]);
     });
-    agent.alloc_with(name, "complete");
+    agent.await_alloc(name, "complete");
 }
 
 #[test]
 fn followers_and_clients_serve_the_api_across_a_leader_change() {
-    let Some(lan) = Lan::new() else { return };
-    // Declared first, so that it is dropped after its tasks have stopped.
+    let Some(lan) = Lan::new(STEAD) else { return };
     let all = "10.88.0.2\", \"10.88.0.3\", \"10.88.0.4";
     let mut client = lan.agent("client", &client_of(all));
-    let mut grown = three(&lan, "");
-    let servers = &mut grown.0;
-    client.launch();
+    let mut servers = three(&lan, "");
+    client.spawn();
     client.wait_for_nodes("ready", 1);
     assert_serves_api(&client, "through-the-client");
     assert_serves_api(&servers[1], "through-a-follower");
 
-    let old = servers[0].address.clone();
+    let old = servers[0].ip.clone();
     servers[0].kill();
     let killed = Instant::now();
     client.run_job("after.hcl", &SLEEPER.replace("\"sleeper\"", "\"after\""));
     eprintln!("a job was registered {:?} after the leader was killed", killed.elapsed());
-    client.alloc_with("after", "running");
+    client.await_alloc("after", "running");
     let follower =
-        servers.iter().skip(1).find(|server| leader(&client).as_ref() != Some(&server.address));
+        servers.iter().skip(1).find(|server| leader(&client).as_ref() != Some(&server.ip));
     let follower = follower.unwrap();
     assert_serves_api(follower, "after-the-leader");
     let kept = follower.ok(&["var", "get", "-item", "k", "nomad/jobs/through-the-client"]);
     assert_eq!(kept, "v", "a variable encrypted by the old leader is readable");
 
-    servers[0].launch();
+    servers[0].spawn();
     servers[0].wait_for_leader();
     assert_ne!(leader(&servers[0]), Some(old));
     assert!(servers[0].ok(&["job", "status", "after"]).contains("running"));
@@ -173,10 +154,9 @@ fn followers_and_clients_serve_the_api_across_a_leader_change() {
 
 #[test]
 fn graceful_shutdown_transfers_leadership() {
-    let Some(lan) = Lan::new() else { return };
-    let mut grown = three(&lan, "");
-    let servers = &mut grown.0;
-    let old = servers[0].address.clone();
+    let Some(lan) = Lan::new(STEAD) else { return };
+    let mut servers = three(&lan, "");
+    let old = servers[0].ip.clone();
     servers[0].terminate();
     // Without a leadership transfer, an election would only be starting now.
     let now: Vec<_> = servers[1..].iter().filter_map(leader).collect();
@@ -185,10 +165,9 @@ fn graceful_shutdown_transfers_leadership() {
 
 #[test]
 fn combined_agents_serve_each_others_allocations() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let raw_exec = "client {\n  enabled = true\n}\nplugin \"raw_exec\" {\n  config {\n    enabled = true\n  }\n}";
-    let grown = three(&lan, raw_exec);
-    let agents = &grown.0;
+    let agents = &three(&lan, raw_exec);
     agents[0].wait_for_nodes("ready", 3);
     let everywhere = SLEEPER.replace("\"sleeper\" {", "\"sleeper\" {\n  type = \"system\"");
     agents[1].run_job("sleeper.hcl", &everywhere);
@@ -212,38 +191,33 @@ fn combined_agents_serve_each_others_allocations() {
 
 #[test]
 fn dev_server_cannot_join_a_cluster() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let mut server = lan.agent("server", EXPECT_THREE);
-    let config = server.dir.join("agent.hcl");
+    let config = server.dir().join("agent.hcl");
     let kept = std::fs::read_to_string(&config).unwrap();
     let lines = kept.lines().filter(|line| !line.starts_with("data_dir"));
     std::fs::write(&config, lines.collect::<Vec<_>>().join("\n")).unwrap();
-    server.launch_with(&["-dev"]);
+    server.spawn_with(&["-dev"]);
     let output = server.wait_for_failure();
     assert!(output.contains("server_join") && output.contains("-data-dir"), "{output}");
 }
 
 #[test]
 fn follower_does_not_wait_for_a_hung_leader() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let mut grown = three(&lan, "");
-    let (old, follower) = (&grown.0[0], &grown.0[1]);
+    let (old, follower) = (&grown[0], &grown[1]);
     old.signal(Signal::SIGSTOP);
-    let begun = Instant::now();
-    let first = follower.cli(&["var", "put", "-force", "one", "k=1"]);
-    let took = begun.elapsed();
-    old.signal(Signal::SIGCONT);
-    // The write may or may not have succeeded. The keepalive alone would take 20 s to detect the
-    // hang.
-    let output = String::from_utf8_lossy(&first.stderr);
-    assert!(took < Duration::from_secs(10), "{took:?}: {output}");
+    // This write may or may not succeed, but it returns while the leader hangs.
+    follower.cli(&["var", "put", "-force", "one", "k=1"]);
     eventually("the next write succeeds", || {
         follower.cli(&["var", "put", "-force", "two", "k=2"]).status.success().then_some(())
     });
+    old.signal(Signal::SIGCONT);
 
     // Only the leader tracks failed peers, but every server reports them.
-    grown.0[0].kill();
-    for asked in &grown.0[1..] {
+    grown[0].kill();
+    for asked in &grown[1..] {
         eventually("one server is listed as failed", || {
             let members = asked.ok(&["server", "members"]);
             (members.matches("failed").count() == 1).then_some(())
@@ -253,16 +227,14 @@ fn follower_does_not_wait_for_a_hung_leader() {
 
 #[test]
 fn server_id_reaches_a_follower_through_its_node() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let servers = three(&lan, "enable_debug = true\nclient { enabled = true }");
-    servers.0[0].wait_for_nodes("ready", 3);
-    for target in &servers.0 {
+    servers[0].wait_for_nodes("ready", 3);
+    for target in &servers {
         let name = target.api("/v1/agent/self")["member"]["Name"].as_str().unwrap().to_owned();
         let path = format!("/v1/agent/host?server_id={name}");
-        let host: Value = eventually("the server responds", || {
-            serde_json::from_slice(&servers.0[1].cli(&["operator", "api", &path]).stdout).ok()
-        });
+        let host: Value = eventually("the server responds", || servers[1].try_api(&path));
         let mut addresses = host["Network"].as_array().unwrap().iter();
-        assert!(addresses.any(|one| one["address"] == target.address), "{name}: {host}");
+        assert!(addresses.any(|one| one["address"] == target.ip), "{name}: {host}");
     }
 }

@@ -1,27 +1,25 @@
 //! Named and sticky volumes keep their jobs on one of two nodes.
 
 use serde_json::{Value, json};
+use stead_testkit::lab::{Agent, Cluster, Lan, busybox_archive, client_of, eventually};
 
-use super::harness::{Agent, Cluster, Lan, client_of};
-use crate::e2e::eventually;
-use crate::e2e::handover::busybox_archive;
+use crate::STEAD;
 
-/// Starts a server and two clients with the image `web:1`. The separate client must outlive the cluster.
+/// Starts a server and two clients with the image `web:1`.
 fn two_nodes(lan: &Lan) -> (Agent, Cluster) {
     let mut server = lan.agent("server", "server {\n  enabled = true\n}");
-    server.launch();
+    server.spawn();
     server.wait_for_leader();
     let start = || {
-        let mut client = lan.agent("client", &client_of(&server.address));
-        client.launch();
+        let mut client = lan.agent("client", &client_of(&server.ip));
+        client.spawn();
         client
     };
     let (other, client) = (start(), start());
     let cluster = Cluster { server, client };
     cluster.server.wait_for_nodes("ready", 2);
     for client in [&other, &cluster.client] {
-        std::fs::write(client.dir.join("web.tar"), busybox_archive(&json!({}))).unwrap();
-        client.ok(&["image", "load", "web.tar"]);
+        client.load_image(&busybox_archive(&json!({})));
     }
     (other, cluster)
 }
@@ -88,12 +86,12 @@ fn wait_until_blocked(server: &Agent, job: &str, reason: &str, hint: &str) {
 
 #[test]
 fn a_named_volume_pins_every_job_of_its_namespace_until_it_is_deleted() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let (_other, cluster) = two_nodes(&lan);
     let server = &cluster.server;
     let mount = "volume_driver = \"local\"\nvolumes = [\"shared:/data\"]";
     server.run_job("a.hcl", &job("a", "", "", mount));
-    let first = server.alloc_with("a", "running");
+    let first = server.await_alloc("a", "running");
     let node = &first["NodeID"];
     wait_for_log(server, node, "a\n");
     purge(server, "a");
@@ -108,16 +106,16 @@ fn a_named_volume_pins_every_job_of_its_namespace_until_it_is_deleted() {
 
     server.ok(&["node", "drain", "-enable", "-force", "-yes", "-detach", text(node)]);
     wait_until_blocked(server, "b", &reason, "stead volume delete");
-    server.alloc_with("b", "complete");
+    server.await_alloc("b", "complete");
     server.ok(&["operator", "api", "-X", "DELETE", &volume]);
-    let moved = server.alloc_with("b", "running");
+    let moved = server.await_alloc("b", "running");
     assert_ne!(moved["NodeID"], *node);
     wait_for_log(server, &moved["NodeID"], "b\n");
 }
 
 #[test]
 fn a_sticky_group_waits_for_its_volume_until_the_claim_is_deleted() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let (_other, cluster) = two_nodes(&lan);
     let server = &cluster.server;
     // Each request selects a node that lacks the name.
@@ -128,7 +126,7 @@ fn a_sticky_group_waits_for_its_volume_until_the_claim_is_deleted() {
     let request = "volume \"v\" {\ntype = \"host\"\nsource = \"data\"\nsticky = true\n}";
     let job = job("db", request, "volume_mount {\nvolume = \"v\"\ndestination = \"/data\"\n}", "");
     server.run_job("db.hcl", &job);
-    let node = server.alloc_with("db", "running")["NodeID"].take();
+    let node = server.await_alloc("db", "running")["NodeID"].take();
     let volume = wait_for_log(server, &node, "db\n");
     purge(server, "db");
 
@@ -145,7 +143,7 @@ fn a_sticky_group_waits_for_its_volume_until_the_claim_is_deleted() {
     assert!(volume.ends_with(text(&claim["VolumeID"])), "{claim}");
     let path = format!("/v1/volumes/claim/{}", text(&claim["ID"]));
     server.ok(&["operator", "api", "-X", "DELETE", &path]);
-    let moved = server.alloc_with("db", "running");
+    let moved = server.await_alloc("db", "running");
     assert_ne!(moved["NodeID"], node);
     wait_for_log(server, &moved["NodeID"], "db\n");
     assert_eq!(server.api("/v1/volumes/claims")[0]["AllocID"], moved["ID"]);

@@ -13,7 +13,6 @@ mod dns;
 mod doctor;
 mod ephemeral_disk;
 mod forwarding;
-pub(crate) mod harness;
 mod host_volumes;
 mod join_tokens;
 mod late_address;

@@ -1,22 +1,22 @@
 //! Tests of nodes and servers that disconnect and reconnect.
 
 use serde_json::Value;
+use stead_testkit::lab::{Cluster, Lan, SLEEPER, client_of, eventually};
 
 use super::cluster::three;
-use super::harness::{Cluster, Lan, SLEEPER};
-use crate::e2e::eventually;
+use crate::STEAD;
 
 #[test]
 fn node_is_down_while_it_misses_heartbeats() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::with_node_loss(STEAD) else { return };
     let mut cluster = Cluster::new(&lan);
     cluster.server.run_job("sleeper.hcl", SLEEPER);
-    let alloc = cluster.server.alloc_with("sleeper", "running")["ID"].as_str().unwrap().to_owned();
+    let alloc = cluster.server.alloc_with("sleeper", "running");
     cluster.client.kill();
     let server = &cluster.server;
     server.wait_for_nodes("down", 1);
     server.wait_for_log(&["node missed its heartbeat", "client"]);
-    assert_eq!(server.alloc_with("sleeper", "lost")["ID"], alloc.as_str());
+    assert_eq!(server.await_alloc("sleeper", "lost")["ID"], alloc.as_str());
     let out = server.cli(&["alloc", "logs", &alloc]);
     let stderr = String::from_utf8_lossy(&out.stderr).into_owned();
     assert!(
@@ -24,7 +24,7 @@ fn node_is_down_while_it_misses_heartbeats() {
         "{stderr}"
     );
 
-    cluster.client.launch();
+    cluster.client.spawn();
     let server = &cluster.server;
     server.wait_for_nodes("ready", 1);
     let next = eventually("the lost allocation is replaced", || {
@@ -40,32 +40,32 @@ fn node_is_down_while_it_misses_heartbeats() {
 
 #[test]
 fn node_reregisters_with_a_server_that_lost_its_data() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let mut cluster = Cluster::new(&lan);
     cluster.server.run_job("sleeper.hcl", SLEEPER);
-    let alloc = cluster.server.alloc_with("sleeper", "running")["ID"].as_str().unwrap().to_owned();
+    let alloc = cluster.server.alloc_with("sleeper", "running");
     cluster.server.kill();
-    std::fs::remove_dir_all(cluster.server.dir.join("data")).unwrap();
-    cluster.server.launch();
+    std::fs::remove_dir_all(cluster.server.dir().join("data")).unwrap();
+    cluster.server.spawn();
     cluster.server.wait_for_leader();
     let (server, client) = (&cluster.server, &cluster.client);
     server.wait_for_nodes("ready", 1);
     client.wait_for_log(&["node is unknown to the servers"]);
     server.run_job("second.hcl", &SLEEPER.replace("\"sleeper\"", "\"second\""));
-    server.alloc_with("second", "running");
+    server.await_alloc("second", "running");
     // The servers may still be restored, so the task keeps running until the job is registered
     // again.
-    let old = client.dir.join("data/alloc").join(&alloc);
+    let old = client.dir().join("data/alloc").join(&alloc);
     let process = client.process_of(&alloc);
     assert!(process.exists());
     server.run_job("sleeper.hcl", SLEEPER);
-    assert_ne!(server.alloc_with("sleeper", "running")["ID"], alloc.as_str());
+    assert_ne!(server.await_alloc("sleeper", "running")["ID"], alloc.as_str());
     eventually("the old allocation is removed", || (!old.exists()).then_some(()));
 }
 
 #[test]
 fn stop_on_client_after_stops_tasks_without_servers() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let mut cluster = Cluster::new(&lan);
     let group = r#"group "app" {
     disconnect {
@@ -76,7 +76,7 @@ fn stop_on_client_after_stops_tasks_without_servers() {
       unlimited = true
     }"#;
     cluster.server.run_job("sleeper.hcl", &SLEEPER.replace("group \"app\" {", group));
-    let alloc = cluster.server.alloc_with("sleeper", "running")["ID"].as_str().unwrap().to_owned();
+    let alloc = cluster.server.alloc_with("sleeper", "running");
     let process = cluster.client.process_of(&alloc);
     assert!(process.exists());
 
@@ -85,25 +85,25 @@ fn stop_on_client_after_stops_tasks_without_servers() {
     eventually("the task has exited", || (!process.exists()).then_some(()));
     // A restarted agent does not restart the timer.
     cluster.client.kill();
-    cluster.client.launch();
-    cluster.server.launch();
+    cluster.client.spawn();
+    cluster.server.spawn();
     cluster.server.wait_for_leader();
-    assert_eq!(cluster.server.alloc_with("sleeper", "failed")["ID"], alloc.as_str());
-    assert_ne!(cluster.server.alloc_with("sleeper", "running")["ID"], alloc.as_str());
+    assert_eq!(cluster.server.await_alloc("sleeper", "failed")["ID"], alloc.as_str());
+    assert_ne!(cluster.server.await_alloc("sleeper", "running")["ID"], alloc.as_str());
 }
 
 #[test]
 fn partitioned_leader_does_not_extend_stop_on_client_after() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let mut others = three(&lan);
     let server = others.remove(0);
     let client = lan.client_of(&server);
-    // Dropped before the other servers, whose votes the cleanup needs.
+
     let cluster = Cluster { server, client };
     let server = &cluster.server;
     let group = "group \"app\" {\n disconnect {\n stop_on_client_after = \"2s\"\n }";
     server.run_job("sleeper.hcl", &SLEEPER.replace("group \"app\" {", group));
-    server.alloc_with("sleeper", "running");
+    server.await_alloc("sleeper", "running");
     assert_eq!(cluster.client.api("/v1/agent/servers").as_array().unwrap().len(), 3);
     // The node can still reach the old leader.
     for other in &others {
@@ -116,50 +116,50 @@ fn partitioned_leader_does_not_extend_stop_on_client_after() {
     eventually("the servers accept writes again", || {
         server.cli(&["var", "put", "-force", "a", "k=v"]).status.success().then_some(())
     });
-    server.alloc_with("sleeper", "failed");
+    server.await_alloc("sleeper", "failed");
 }
 
 #[test]
 fn allocation_survives_a_disconnect_within_lost_after() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::with_node_loss(STEAD) else { return };
     let cluster = Cluster::new(&lan);
     let group = r#"group "app" {
     disconnect {
       lost_after = "1h"
     }"#;
     cluster.server.run_job("sleeper.hcl", &SLEEPER.replace("group \"app\" {", group));
-    let alloc = cluster.server.alloc_with("sleeper", "running")["ID"].as_str().unwrap().to_owned();
+    let alloc = cluster.server.alloc_with("sleeper", "running");
     lan.unplug(&cluster.client);
     cluster.server.wait_for_nodes("disconnected", 1);
-    assert_eq!(cluster.server.alloc_with("sleeper", "unknown")["ID"], alloc.as_str());
+    assert_eq!(cluster.server.await_alloc("sleeper", "unknown")["ID"], alloc.as_str());
     lan.plug(&cluster.client);
     cluster.server.wait_for_nodes("ready", 1);
-    assert_eq!(cluster.server.alloc_with("sleeper", "running")["ID"], alloc.as_str());
+    assert_eq!(cluster.server.await_alloc("sleeper", "running")["ID"], alloc.as_str());
 }
 
 #[test]
 fn client_waits_for_a_late_server() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     // The server gets the next address, 10.88.0.2.
-    let mut client = lan.agent("client", &super::harness::client_of("10.88.0.2"));
-    client.launch();
+    let mut client = lan.agent("client", &client_of("10.88.0.2"));
+    client.spawn();
     client.wait_for_log(&["failed to reach the servers", "server at 10.88.0.2:4647"]);
     let server = lan.server();
-    assert_eq!(server.address, "10.88.0.2");
+    assert_eq!(server.ip, "10.88.0.2");
     server.wait_for_nodes("ready", 1);
 }
 
 #[test]
 fn leader_without_quorum_marks_no_node_down() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::with_node_loss(STEAD) else { return };
     let mut others = three(&lan);
     let server = others.remove(0);
     let client = lan.client_of(&server);
-    // Dropped before the other servers, whose votes the cleanup needs.
+
     let cluster = Cluster { server, client };
     let server = &cluster.server;
     server.run_job("sleeper.hcl", SLEEPER);
-    let alloc = server.alloc_with("sleeper", "running")["ID"].clone();
+    let alloc = server.await_alloc("sleeper", "running")["ID"].clone();
     // Isolate the leader, which does not step down.
     let away = || others.iter().chain([&cluster.client]);
     away().for_each(|agent| lan.unplug(agent));
@@ -169,6 +169,6 @@ fn leader_without_quorum_marks_no_node_down() {
         server.cli(&["var", "put", "-force", "a", "k=v"]).status.success().then_some(())
     });
     server.wait_for_nodes("ready", 1);
-    assert_eq!(server.alloc_with("sleeper", "running")["ID"], alloc);
+    assert_eq!(server.await_alloc("sleeper", "running")["ID"], alloc);
     assert!(!server.log().contains("node missed its heartbeat"));
 }

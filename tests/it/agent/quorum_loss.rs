@@ -4,11 +4,12 @@
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+use stead_testkit::lab::{Agent, Lan, eventually};
+
 use super::cluster::three;
 use super::forwarding::assert_response_contains;
-use super::harness::{Agent, Lan};
 use super::resize::votes;
-use crate::e2e::eventually;
+use crate::STEAD;
 
 /// Waits until the command fails within a second, and returns its stderr.
 fn fails_fast(agent: &Agent, args: &[&str]) -> String {
@@ -23,7 +24,7 @@ fn fails_fast(agent: &Agent, args: &[&str]) -> String {
 
 #[test]
 fn last_of_three_servers_recovers_alone() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let mut servers = three(&lan);
     let (last, others) = servers.split_first_mut().unwrap();
     last.ok(&["var", "put", "a", "k=v"]);
@@ -65,7 +66,7 @@ fn last_of_three_servers_recovers_alone() {
     last.ok(&["var", "put", "b", "k=alone"]);
 
     // The removed servers return, and form a majority of their old membership.
-    others.iter_mut().for_each(Agent::launch);
+    others.iter_mut().for_each(Agent::spawn);
     others.iter().for_each(Agent::wait_for_leader);
     for other in &mut *others {
         // They have a quorum, but are fenced.
@@ -79,8 +80,8 @@ fn last_of_three_servers_recovers_alone() {
     assert_eq!(last.ok(&["var", "get", "-item", "k", "b"]), "alone");
     for other in &mut *others {
         other.kill();
-        std::fs::remove_dir_all(other.dir.join("data")).unwrap();
-        other.launch();
+        std::fs::remove_dir_all(other.dir().join("data")).unwrap();
+        other.spawn();
     }
     assert!(last.ok(&["operator", "grow", "-to", "3"]).starts_with("3 voters"));
     assert_eq!(others[1].ok(&["var", "get", "-item", "k", "b"]), "alone");
@@ -92,15 +93,15 @@ fn last_of_three_servers_recovers_alone() {
 /// Recovers the last server with Nomad's `peers.json`, after a first attempt with a wrong address.
 fn assert_recovers_with_peers_json(last: &mut Agent) {
     last.kill();
-    let directory = last.dir.join("data/server/raft");
+    let directory = last.dir().join("data/server/raft");
     std::fs::create_dir_all(&directory).unwrap();
     std::fs::write(directory.join("peers.json"), r#"["10.88.0.9:4647"]"#).unwrap();
-    last.launch();
+    last.spawn();
     let stderr = last.wait_for_failure();
     assert!(stderr.contains("no cluster member has ID `` or address `10.88.0.9:4647`"), "{stderr}");
     let peers = r#"[{"id": "adf4238a-882b-9ddc-4a9d-5b6758e4159e", "address": "10.88.0.1:4647", "non_voter": false}]"#;
     std::fs::write(directory.join("peers.json"), peers).unwrap();
-    last.launch();
+    last.spawn();
     last.wait_for_leader();
     assert_eq!(votes(last), (1, 0));
     assert!(!directory.join("peers.json").exists());
@@ -109,7 +110,7 @@ fn assert_recovers_with_peers_json(last: &mut Agent) {
 
 #[test]
 fn recovery_is_cancelled_when_peers_return() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let mut servers = three(&lan);
     let (last, others) = servers.split_first_mut().unwrap();
     others.iter_mut().for_each(Agent::kill);
@@ -118,10 +119,10 @@ fn recovery_is_cancelled_when_peers_return() {
     recover.stdout(Stdio::piped()).stderr(Stdio::piped());
     let recovering = last.on(|| recover.spawn().unwrap());
     last.wait_for_exit();
-    others.iter_mut().for_each(Agent::launch);
+    others.iter_mut().for_each(Agent::spawn);
     others.iter().for_each(Agent::wait_for_leader);
     others[0].ok(&["var", "put", "a", "k=told"]);
-    last.launch();
+    last.spawn();
     let out = recovering.wait_with_output().unwrap();
     let stderr = String::from_utf8_lossy(&out.stderr).into_owned();
     assert!(stderr.contains("other servers of this cluster are reachable again"), "{stderr}");
@@ -133,13 +134,13 @@ fn recovery_is_cancelled_when_peers_return() {
 
 #[test]
 fn server_that_lost_its_disk_becomes_a_voter_again() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let mut servers = three(&lan);
     servers[0].ok(&["var", "put", "a", "k=v"]);
     let lost = &mut servers[2];
     lost.kill();
-    std::fs::remove_dir_all(lost.dir.join("data")).unwrap();
-    lost.launch();
+    std::fs::remove_dir_all(lost.dir().join("data")).unwrap();
+    lost.spawn();
     // The address now belongs to a new server, which is a learner.
     eventually("the new server is a learner", || (votes(&servers[0]) == (3, 1)).then_some(()));
     eventually("the old identity is listed as failed", || {
@@ -155,13 +156,13 @@ fn server_that_lost_its_disk_becomes_a_voter_again() {
 
 #[test]
 fn node_without_servers_fails_fast() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let mut server = lan.server();
     let client = lan.client_of(&server);
     server.kill();
     let refused = fails_fast(&client, &["var", "put", "a", "k=v"]);
     assert!(refused.contains("server at 10.88.0.1:4647"), "{refused}");
-    server.launch();
+    server.spawn();
     server.wait_for_leader();
     client.ok(&["var", "put", "a", "k=v"]);
 }

@@ -2,57 +2,45 @@
 
 use std::process::Stdio;
 
-use serde_json::Value;
+use stead_testkit::lab::{Agent, Lan, SLEEPER, eventually};
 
-use super::harness::{Agent, Lan, SLEEPER};
-use crate::e2e::eventually;
+use crate::STEAD;
 
 /// Configuration of a server that joins the first one.
 pub(super) const JOINS: &str =
     "server {\n  enabled = true\n  server_join {\n    retry_join = [\"10.88.0.1\"]\n  }\n}";
 
-/// The first server, which is also a client. Dropping it stops its jobs.
-struct First(Agent);
-
-impl Drop for First {
-    fn drop(&mut self) {
-        self.0.clear();
-    }
-}
-
-fn first(lan: &Lan) -> First {
+/// Starts the first server, which is also a client.
+fn first(lan: &Lan) -> Agent {
     let mut first = lan.agent(
         "server",
         "server {\n  enabled = true\n}\nclient {\n  enabled = true\n}\nplugin \"raw_exec\" {\n  config {\n    enabled = true\n  }\n}",
     );
-    first.launch();
+    first.spawn();
     first.wait_for_leader();
     first.wait_for_nodes("ready", 1);
-    First(first)
+    first
 }
 
 /// Returns the number of voters and learners known to `agent`.
 pub(super) fn votes(agent: &Agent) -> (usize, usize) {
-    let out = agent.cli(&["operator", "api", "/v1/operator/raft/configuration?stale"]);
-    let servers: Value = serde_json::from_slice(&out.stdout).unwrap_or_default();
+    let servers = agent.try_api("/v1/operator/raft/configuration?stale").unwrap_or_default();
     let servers = servers["Servers"].as_array().cloned().unwrap_or_default();
     let voters = servers.iter().filter(|server| server["Voter"] == true).count();
     (voters, servers.len() - voters)
 }
 
 pub(super) fn leader(agent: &Agent) -> Option<String> {
-    let leader = agent.cli(&["operator", "api", "/v1/status/leader"]).stdout;
-    let leader: String = serde_json::from_slice(&leader).ok()?;
-    leader.strip_suffix(":4647").map(str::to_owned)
+    agent.try_api("/v1/status/leader")?.as_str()?.strip_suffix(":4647").map(str::to_owned)
 }
 
 #[test]
 fn one_server_grows_to_three_and_survives_a_loss() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let mut first = first(&lan);
-    let one = &first.0;
+    let one = &first;
     one.run_job("sleeper.hcl", SLEEPER);
-    let alloc = one.alloc_with("sleeper", "running")["ID"].clone();
+    let alloc = one.await_alloc("sleeper", "running")["ID"].clone();
     one.ok(&["var", "put", "a", "k=v"]);
     let even = one.cli(&["operator", "grow", "-to", "2"]);
     let output = String::from_utf8_lossy(&even.stderr).into_owned();
@@ -68,7 +56,7 @@ fn one_server_grows_to_three_and_survives_a_loss() {
     killed.kill().unwrap();
     killed.wait().unwrap();
     let mut others = [lan.agent("server", JOINS), lan.agent("server", JOINS)];
-    others.iter_mut().for_each(Agent::launch);
+    others.iter_mut().for_each(Agent::spawn);
     eventually("both servers are learners", || (votes(one) == (1, 2)).then_some(()));
     assert_eq!(others[0].ok(&["var", "get", "-item", "k", "a"]), "v", "a learner serves reads");
     let grown = one.ok(&["operator", "grow", "-to", "3"]);
@@ -80,9 +68,9 @@ fn one_server_grows_to_three_and_survives_a_loss() {
     assert!(!health.contains("0001-01-01"), "every server has a stable-since time: {health}");
 
     // Losing the original server loses no data.
-    first.0.kill();
+    first.kill();
     eventually("another server is the leader", || {
-        leader(&others[0]).filter(|leader| *leader != first.0.address)
+        leader(&others[0]).filter(|leader| *leader != first.ip)
     });
     others[0].ok(&["var", "put", "b", "k=new"]);
     assert_eq!(
@@ -90,17 +78,17 @@ fn one_server_grows_to_three_and_survives_a_loss() {
         "v",
         "the encryption key was shared"
     );
-    let lost = format!("{}:4647", first.0.address);
+    let lost = format!("{}:4647", first.ip);
     eventually("a transfer to the dead server is rejected", || {
         let out =
             others[0].cli(&["operator", "raft", "transfer-leadership", "-peer-address", &lost]);
         String::from_utf8_lossy(&out.stderr).contains("is unreachable").then_some(())
     });
-    first.0.launch();
-    first.0.wait_for_leader();
-    assert_eq!(first.0.alloc_with("sleeper", "running")["ID"], alloc);
+    first.spawn();
+    first.wait_for_leader();
+    assert_eq!(first.await_alloc("sleeper", "running")["ID"], alloc);
 
-    assert_shrinks_to(&first.0, &mut others);
+    assert_shrinks_to(&first, &mut others);
 }
 
 /// Shrinks the cluster to the voter `one`. The others stay learners and can then be removed.
@@ -138,55 +126,55 @@ fn assert_shrinks_to(one: &Agent, others: &mut [Agent]) {
 
 #[test]
 fn voter_change_is_atomic_across_a_leader_crash() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let first = first(&lan);
     let mut others = [lan.agent("server", JOINS), lan.agent("server", JOINS)];
     // Rebind to drop it before the others, because any server may end up as the voter.
     let mut first = first;
-    others.iter_mut().for_each(Agent::launch);
-    eventually("both servers are learners", || (votes(&first.0) == (1, 2)).then_some(()));
+    others.iter_mut().for_each(Agent::spawn);
+    eventually("both servers are learners", || (votes(&first) == (1, 2)).then_some(()));
     for round in 0..4 {
         let to = if round % 2 == 0 { "3" } else { "1" };
-        let mut command = first.0.command(&["operator", "grow", "-to", to]);
-        let mut growing = first.0.on(|| command.stderr(Stdio::null()).spawn().unwrap());
+        let mut command = first.command(&["operator", "grow", "-to", to]);
+        let mut growing = first.on(|| command.stderr(Stdio::null()).spawn().unwrap());
         // Kill at a different point each round. The change takes tens of milliseconds.
         std::thread::park_timeout(std::time::Duration::from_millis(10 + 15 * round));
-        first.0.kill();
+        first.kill();
         growing.kill().unwrap_or_default();
         growing.wait().unwrap();
-        first.0.launch();
-        first.0.wait_for_leader();
-        let (voters, learners) = votes(&first.0);
+        first.spawn();
+        first.wait_for_leader();
+        let (voters, learners) = votes(&first);
         assert!(
             [(1, 2), (3, 0)].contains(&(voters, learners)),
             "{voters} voters, {learners} learners"
         );
-        let grown = first.0.ok(&["operator", "grow", "-to", to]);
+        let grown = first.ok(&["operator", "grow", "-to", to]);
         assert!(grown.starts_with(to), "{grown}");
     }
 }
 
 #[test]
 fn a_snapshot_of_another_cluster_reaches_every_server() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let first = first(&lan);
     let mut others = [lan.agent("server", JOINS), lan.agent("server", JOINS)];
     // Rebind to drop it before the others, whose votes the cleanup needs.
     let mut first = first;
-    others.iter_mut().for_each(Agent::launch);
-    assert!(first.0.ok(&["operator", "grow", "-to", "3"]).starts_with("3 voters"));
+    others.iter_mut().for_each(Agent::spawn);
+    assert!(first.ok(&["operator", "grow", "-to", "3"]).starts_with("3 voters"));
 
     let elsewhere = lan.server();
     elsewhere.ok(&["var", "put", "a", "k=from-elsewhere"]);
-    let at = |name: &str| elsewhere.dir.join(name).display().to_string();
+    let at = |name: &str| elsewhere.dir().join(name).display().to_string();
     let (passphrase, file) = (at("passphrase"), at("backup.snap"));
     std::fs::write(&passphrase, "a long walk").unwrap();
     elsewhere.ok(&["operator", "snapshot", "save", "-passphrase-file", &passphrase, &file]);
     let restore = ["operator", "snapshot", "restore", "-passphrase-file", &passphrase, &file];
     assert_eq!(others[0].ok(&restore), "Snapshot Restored\n", "any server accepts the restore");
-    first.0.kill();
+    first.kill();
     eventually("another server is the leader", || {
-        leader(&others[0]).filter(|leader| *leader != first.0.address)
+        leader(&others[0]).filter(|leader| *leader != first.ip)
     });
     for server in &others {
         assert_eq!(server.ok(&["var", "get", "-item", "k", "a"]), "from-elsewhere");
@@ -197,24 +185,24 @@ fn a_snapshot_of_another_cluster_reaches_every_server() {
 /// Changes the host's address and restarts its agent with it.
 pub(super) fn move_to(lan: &Lan, agent: &mut Agent, address: &str, more: &str) {
     agent.kill();
-    let (old, new) = (format!("{}/24", agent.address), format!("{address}/24"));
+    let (old, new) = (format!("{}/24", agent.ip), format!("{address}/24"));
     for change in [["addr", "del", &old], ["addr", "add", &new]] {
         let mut ip = std::process::Command::new("ip");
         assert!(agent.on(|| ip.args(change).args(["dev", "lan"]).status().unwrap()).success());
     }
-    address.clone_into(&mut agent.address);
-    agent.configure(&lan.authority.certify(&agent.dir.join("tls"), "server.global.nomad"), more);
-    agent.launch();
+    address.clone_into(&mut agent.ip);
+    agent.configure(&lan.authority.certify(&agent.dir().join("tls"), "server.global.nomad"), more);
+    agent.spawn();
 }
 
 #[test]
 fn servers_keep_their_identity_when_addresses_change() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let mut one = lan.agent("server", "server {\n  enabled = true\n}");
-    one.launch();
+    one.spawn();
     one.wait_for_leader();
     let mut others = [lan.agent("server", JOINS), lan.agent("server", JOINS)];
-    others.iter_mut().for_each(Agent::launch);
+    others.iter_mut().for_each(Agent::spawn);
     assert!(one.ok(&["operator", "grow", "-to", "3"]).starts_with("3 voters"));
     one.ok(&["var", "put", "a", "k=v"]);
     let known = |agent: &Agent, addresses: [&str; 3]| {
@@ -275,7 +263,7 @@ fn servers_keep_their_identity_when_addresses_change() {
     let peers = format!("[{}, {}, {}]", peer(221), peer(222), peer(223));
     for server in &mut servers {
         server.kill();
-        let directory = server.dir.join("data/server/raft");
+        let directory = server.dir().join("data/server/raft");
         std::fs::create_dir_all(&directory).unwrap();
         std::fs::write(directory.join("peers.json"), &peers).unwrap();
     }
@@ -285,6 +273,6 @@ fn servers_keep_their_identity_when_addresses_change() {
     for server in servers {
         known(server, ["10.88.0.221", "10.88.0.222", "10.88.0.223"]);
         assert_eq!(server.ok(&["var", "get", "-item", "k", "a"]), "v");
-        assert!(!server.dir.join("data/server/raft/peers.json").exists());
+        assert!(!server.dir().join("data/server/raft/peers.json").exists());
     }
 }

@@ -2,9 +2,9 @@
 //! both through a server and on the node.
 
 use serde_json::Value;
+use stead_testkit::lab::{Agent, Lan, SLEEPER, client_of, eventually};
 
-use super::harness::{Agent, Lan, SLEEPER, client_of};
-use crate::e2e::eventually;
+use crate::STEAD;
 
 const ACL: &str = "acl {\n  enabled = true\n}\n";
 const FAST: &str = "client {\n  usage_history {\n    interval = \"1s\"\n  }\n}\n";
@@ -21,45 +21,29 @@ fn namespaces(agent: &Agent, token: &str, path: &str) -> Result<Vec<String>, Str
 }
 
 fn token(server: &Agent, name: &str, rules: &str) -> String {
-    let file = server.dir.join("rules.hcl");
+    let file = server.dir().join("rules.hcl");
     std::fs::write(&file, rules).unwrap();
     server.ok(&["acl", "policy", "apply", name, file.to_str().unwrap()]);
     let created = server.ok(&["acl", "token", "create", "-policy", name, "-json"]);
     serde_json::from_str::<Value>(&created).unwrap()["SecretID"].as_str().unwrap().to_owned()
 }
 
-/// Stops the jobs, also when the test fails.
-struct Jobs<'a>(&'a Agent);
-
-impl Drop for Jobs<'_> {
-    fn drop(&mut self) {
-        for namespace in ["default", "team"] {
-            self.0.cli(&["job", "stop", "-detach", "-namespace", namespace, "sleeper"]);
-        }
-        eventually("the allocations have stopped", || {
-            let allocs = self.0.api("/v1/allocations?namespace=*");
-            let is_done = |alloc: &Value| alloc["ClientStatus"] == "complete";
-            allocs.as_array()?.iter().all(is_done).then_some(())
-        });
-    }
-}
-
 #[test]
 fn a_token_sees_only_its_namespaces() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let mut server = lan.agent("server", &format!("server {{\n  enabled = true\n}}\n{ACL}"));
-    server.launch();
+    server.spawn();
     let root = eventually("the management token works", || {
         let token =
-            std::fs::read_to_string(server.dir.join("data/server/management.token")).ok()?;
+            std::fs::read_to_string(server.dir().join("data/server/management.token")).ok()?;
         server.cli(&["job", "status"]).status.success().then(|| token.trim().to_owned())
     });
-    let mut client = lan.agent("client", &format!("{}\n{ACL}{FAST}", client_of(&server.address)));
-    client.launch();
+    let mut client = lan.agent("client", &format!("{}\n{ACL}{FAST}", client_of(&server.ip)));
+    client.spawn();
     server.wait_for_nodes("ready", 1);
     let node = format!("node_id={}", server.api("/v1/nodes")[0]["ID"].as_str().unwrap());
     server.ok(&["namespace", "apply", "team"]);
-    let (file, _jobs) = (server.dir.join("sleeper.hcl"), Jobs(&server));
+    let file = server.dir().join("sleeper.hcl");
     std::fs::write(&file, SLEEPER).unwrap();
     for namespace in ["default", "team"] {
         server.ok(&["job", "run", "-detach", "-namespace", namespace, file.to_str().unwrap()]);

@@ -6,10 +6,11 @@ use std::process::{Child, Command, Stdio};
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use serde_json::{Value, json};
+use stead_testkit::lab::{Agent, eventually};
 use stead_testkit::{conda_program, docs, require};
 
 use super::receiver::Receiver;
-use crate::e2e::{Agent, eventually, free_port};
+use crate::STEAD;
 
 const PYTHON: &str = "/usr/bin/python3";
 const NTFY_TOKEN: &str = "tk_s3cret0123456789abcdefghijklm";
@@ -40,7 +41,7 @@ fn assert_refused(agent: &Agent, args: &[&str], expected: &str) {
 
 #[test]
 fn channels_deliver_to_real_servers_and_hide_their_secrets() {
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     assert_refused(&agent, &["alert", "test"], "stead alert add");
     documented_bodies(&agent);
     let _receiver = webhook(&agent);
@@ -99,15 +100,15 @@ fn webhook(agent: &Agent) -> Receiver {
 }
 
 fn ntfy(agent: &Agent) -> Option<Server> {
-    let address = format!("127.0.0.1:{}", free_port());
+    let address = "127.0.0.1:2586";
     let mut command = Command::new(conda_program("ntfy")?);
-    command.args(["serve", "--config", &agent.job("ntfy.yml", ""), "--listen-http", &address]);
+    command.args(["serve", "--config", &agent.job("ntfy.yml", ""), "--listen-http", address]);
     command.env("NTFY_AUTH_FILE", agent.dir().join("ntfy.db"));
     command.env("NTFY_AUTH_DEFAULT_ACCESS", "read-only");
     command.env("NTFY_AUTH_USERS", format!("me:{NTFY_HASH}:admin"));
     command.env("NTFY_AUTH_TOKENS", format!("me:{NTFY_TOKEN}"));
     let server = Server(command.stderr(Stdio::null()).spawn().unwrap());
-    eventually("ntfy listens", || TcpStream::connect(&address).ok());
+    eventually("ntfy listens", || TcpStream::connect(address).ok());
 
     let topic = format!("http://{address}/s3cret-topic");
     assert_refused(agent, &["alert", "add", "ntfy", &topic], "check the token");
@@ -141,9 +142,9 @@ fn mail(agent: &Agent) -> Option<Server> {
     if !require(probe.is_ok_and(|output| output.status.success()), "needs python3-aiosmtpd") {
         return None;
     }
-    let (ca, ports) = (certify(agent), [(); 3].map(|()| free_port().to_string()));
+    let (ca, ports) = (certify(agent), ["2465", "2587", "2025"]);
     let mut command = Command::new(PYTHON);
-    command.args(["-c", include_str!("smtp.py")]).arg(agent.dir()).args(&ports);
+    command.args(["-c", include_str!("smtp.py")]).arg(agent.dir()).args(ports);
     let server = Server(command.stderr(Stdio::null()).spawn().unwrap());
     let mailbox = agent.dir().join("mail.jsonl");
     eventually("the mail servers listen", || mailbox.exists().then_some(()));

@@ -2,11 +2,11 @@
 
 use jiff::{Timestamp, ToSpan as _};
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
+use stead_testkit::lab::{Agent, eventually, job, task};
 use stead_testkit::require_root;
 
 use super::receiver::Receiver;
-use crate::e2e::isolated::{job, task};
-use crate::e2e::{Agent, eventually};
+use crate::STEAD;
 
 const PROBLEMS: [(&str, &str); 7] = [
     ("certificate-failed", "certificate old.example.com"),
@@ -91,7 +91,7 @@ fn each_problem_sends_one_alert_and_one_recovery_notice() {
     if !require_root() {
         return;
     }
-    let mut agent = Agent::start();
+    let mut agent = Agent::start(STEAD);
     let (receiver, filtered) = (Receiver::start(), Receiver::start());
     agent.ok(&["alert", "add", "webhook", &receiver.url()]);
     agent.ok(&["alert", "add", "webhook", "-name", "oom", "-events", "oom-kill", &filtered.url()]);

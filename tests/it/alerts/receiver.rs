@@ -6,11 +6,9 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
 
 use serde_json::Value;
-
-const DEADLINE: Duration = Duration::from_mins(1);
+use stead_testkit::lab::{WAIT_TIMEOUT, isolate};
 
 /// A recorded request.
 #[derive(Debug, Clone)]
@@ -43,6 +41,7 @@ pub(crate) struct Receiver {
 impl Receiver {
     /// Listens on a free port of the loopback interface.
     pub(crate) fn start() -> Self {
+        isolate();
         Self::on(TcpListener::bind("127.0.0.1:0").unwrap())
     }
 
@@ -95,7 +94,7 @@ impl Receiver {
     pub(crate) fn wait_until<T>(&self, what: &str, find: impl Fn(&[Received]) -> Option<T>) -> T {
         let requests = self.shared.requests.lock().unwrap();
         let waited =
-            self.shared.arrived.wait_timeout_while(requests, DEADLINE, |it| find(it).is_none());
+            self.shared.arrived.wait_timeout_while(requests, WAIT_TIMEOUT, |it| find(it).is_none());
         let requests = waited.unwrap().0.clone();
         find(&requests).unwrap_or_else(|| panic!("timed out waiting for {what}: {requests:#?}"))
     }
@@ -123,7 +122,7 @@ pub(crate) fn alerts_in(requests: &[Received]) -> Vec<Value> {
 }
 
 fn serve(mut stream: &TcpStream, shared: &Shared) -> io::Result<()> {
-    stream.set_read_timeout(Some(DEADLINE))?;
+    stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
     let mut reader = BufReader::new(stream);
     let mut lines = reader.by_ref().lines().map_while(Result::ok).take_while(|it| !it.is_empty());
     let first = lines.next().ok_or(io::ErrorKind::UnexpectedEof)?;

@@ -5,10 +5,11 @@ use std::net::TcpStream;
 use std::process::Command;
 
 use serde_json::{Value, json};
+use stead_testkit::lab::{Agent, eventually};
 use stead_testkit::{require_program, require_root};
 
+use crate::STEAD;
 use crate::e2e::prometheus::Prometheus;
-use crate::e2e::{Agent, eventually, free_port};
 
 const ENABLED: &str = "enabled = true\ndefault_evaluation_interval = \"300ms\"";
 
@@ -111,8 +112,7 @@ fn explains(agent: &Agent, name: &str, status: &str, text: &str) -> Value {
 
 /// Returns the counts that the scaling events of the group `app` have set, oldest first.
 fn counts(agent: &Agent, job: &str) -> Vec<i64> {
-    let out = agent.as_root(&["operator", "api", &format!("/v1/job/{job}/scale")]);
-    let scale: Value = serde_json::from_slice(&out.stdout).unwrap();
+    let scale = agent.try_api_as_root(&format!("/v1/job/{job}/scale")).unwrap();
     let events = scale["TaskGroups"]["app"]["Events"].as_array().into_iter().flatten();
     events.rev().map(|event| event["Count"].as_i64().unwrap()).collect()
 }
@@ -139,7 +139,7 @@ fn a_group_follows_its_load_without_oscillating() {
     // The page cache counts towards the task that fills it.
     let import = ["-ISc", "import mmap, socket, threading, encodings.idna"];
     assert!(Command::new("/usr/bin/python3").args(import).status().unwrap().success());
-    let agent = Agent::with(&format!("autoscaler {{\n{ENABLED}\n}}"));
+    let agent = Agent::with(STEAD, &format!("autoscaler {{\n{ENABLED}\n}}"));
     let script = agent.job("sessions.py", include_str!("sessions.py"));
     agent.ok(&[
         "job",
@@ -220,13 +220,16 @@ fn policy_files_scale_a_group_from_prometheus() {
     if !require_root() || !require_program("prometheus") {
         return;
     }
-    let (dir, port) = (tempfile::tempdir().unwrap(), free_port());
+    let (dir, port) = (tempfile::tempdir().unwrap(), 9090);
     let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
-    let agent = Agent::with(&format!(
-        "autoscaler {{\n{ENABLED}\npolicy_dir = \"{}\"\napm \"prometheus\" {{\n\
+    let agent = Agent::with(
+        STEAD,
+        &format!(
+            "autoscaler {{\n{ENABLED}\npolicy_dir = \"{}\"\napm \"prometheus\" {{\n\
          driver = \"prometheus\"\nconfig = {{\naddress = \"http://127.0.0.1:{port}\"\n}}\n}}\n}}",
-        dir.path().display()
-    ));
+            dir.path().display()
+        ),
+    );
     run_mock(&agent, "producer", "count = 2");
     run_mock(&agent, "consumer", "count = 1");
     write("follower.hcl", FOLLOWER);
@@ -271,7 +274,7 @@ fn the_autoscaler_acts_only_when_enabled_and_keeps_its_cooldown_after_a_crash() 
     if !require_root() {
         return;
     }
-    let mut agent = Agent::with("acl {\nenabled = true\n}");
+    let mut agent = Agent::with(STEAD, "acl {\nenabled = true\n}");
     let warning = run_mock(&agent, "web", &fixed(3, "cooldown = \"1h\""));
     assert!(warning.contains("scaling policy: not evaluated by stead"), "{warning}");
     explains(&agent, "web/app", "inactive", "the autoscaler is disabled");
@@ -305,7 +308,7 @@ fn the_autoscaler_acts_only_when_enabled_and_keeps_its_cooldown_after_a_crash() 
     let token = agent.as_root(&["acl", "token", "create", "-policy", "other", "-json"]);
     let token: Value = serde_json::from_slice(&token.stdout).unwrap();
     let as_reader = ["scaling", "status", "-token", token["SecretID"].as_str().unwrap()];
-    assert!(!agent.cli(&as_reader).status.success());
+    agent.fails(&as_reader, "Permission denied");
     let shown = agent.ok(&[&as_reader[..], &["-namespace", "*"]].concat());
     assert_eq!(shown.trim(), "No policies found");
 }

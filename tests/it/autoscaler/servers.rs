@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
+use stead_testkit::lab::eventually;
 use stead_testkit::require_program;
 
 use super::cloud::{Cloud, TOKEN, URL};
-use crate::e2e::eventually;
 
 /// The query drops a sample that is old enough to precede the last deployment.
 const WEB_JOB: &str = r#"

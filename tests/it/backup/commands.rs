@@ -6,13 +6,14 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
+use stead_testkit::lab::Agent;
 use stead_testkit::{require_program, require_root};
 
-use crate::e2e::Agent;
+use crate::STEAD;
 
 /// Runs `stead` on a terminal, types `reply`, and returns the screen.
 fn on_terminal(agent: &Agent, args: &str, reply: &str) -> String {
-    let line = format!("stty cols 120; {} {args}", env!("CARGO_BIN_EXE_stead"));
+    let line = format!("stty cols 120; {} {args}", STEAD);
     let mut script = Command::new("script");
     script.args(["--quiet", "--command", &line, "/dev/null"]);
     script.env("STEAD_ADDR", agent.address()).env("TERM", "xterm");
@@ -47,7 +48,7 @@ fn a_restore_in_place_needs_a_confirmation_and_failures_have_exit_codes() {
     if !require_root() || !require_program("script") {
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let spec = agent.job("data.hcl", "type = \"host\"\nname = \"data\"\nplugin_id = \"mkdir\"\n");
     agent.ok(&["volume", "create", &spec]);
     let volume: Value =

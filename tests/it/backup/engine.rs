@@ -27,6 +27,7 @@ use stead_testkit::require_root;
 use tempfile::TempDir;
 
 use super::servers::Restic;
+use crate::STEAD;
 
 const PATH: &str = "/stead/volumes/data";
 const NOW: Prune = Prune { dry_run: false, grace_seconds: 0 };
@@ -42,7 +43,7 @@ impl Fixture {
         fs::create_dir(dir.path().join("data")).unwrap();
         let target = dir.path().join("repository").to_str().unwrap().parse().unwrap();
         let mut options = Options::new(target, RecoveryKey::generate());
-        options.program = env!("CARGO_BIN_EXE_stead").into();
+        options.program = STEAD.into();
         let session = Session::init(&options).await.unwrap();
         assert!(session.created());
         (Self { dir, options }, session)

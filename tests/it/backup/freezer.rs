@@ -6,9 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 
 use stead_backup::local::freezer;
+use stead_testkit::lab::eventually;
 use stead_testkit::{require, require_root};
-
-use crate::e2e::eventually;
 
 /// A process that appends to a file, in a cgroup of its own.
 struct Writer {

@@ -2,13 +2,13 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use serde_json::Value;
-use stead_testkit::{conda_program, require};
+use stead_testkit::lab::Machines;
+use stead_testkit::{conda_program, prebuilt, require};
 
 use super::servers::{self, Restic, S3_KEY_ID, S3_SECRET, S3Server, SftpServer};
-use crate::docs::lab::{Lab, succeed};
+use crate::STEAD;
 
 const CONFIG: &str = r#"
 plugin "docker" {
@@ -87,18 +87,17 @@ const CERTIFICATE: &str = "(openssl s_client -connect 127.0.0.1:443 -servername 
     </dev/null 2>/dev/null || true) | openssl x509 -noout -fingerprint";
 
 /// Runs a script that must fail, and returns its output.
-fn failure(lab: &Lab, host: &str, script: &str) -> String {
+fn failure(lab: &Machines, host: &str, script: &str) -> String {
     lab.sh(host, &format!("if {script} 2>&1; then exit 1; fi"))
 }
 
-fn destroy(lab: &Lab, host: &str) {
+fn destroy(lab: &Machines, host: &str) {
     lab.sh(host, "stead setup -remove -purge -yes; rm -rf /srv/*; [ ! -e /var/lib/stead ]");
 }
 
 /// Starts the database on server1, with a client that inserts rows until the host is destroyed.
-fn start_database(lab: &Lab) {
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/postgres-image.sh");
-    succeed(Command::new("bash").arg(script).arg(lab.home().join("postgres.tar")));
+fn start_database(lab: &Machines) {
+    fs::copy(prebuilt("postgres.tar").unwrap(), lab.home().join("postgres.tar")).unwrap();
     fs::write(lab.home().join("site.hcl"), CONFIG).unwrap();
     fs::write(lab.home().join("db.hcl"), DATABASE).unwrap();
     lab.sh(
@@ -119,7 +118,7 @@ fn start_database(lab: &Lab) {
 
 /// Takes a backup while rows are inserted. Returns the ID of the last row that was committed before
 /// it began, and the output of [`rows`] for that ID.
-fn back_up_under_load(lab: &Lab, access: &str) -> (String, String) {
+fn back_up_under_load(lab: &Machines, access: &str) -> (String, String) {
     lab.sh("server1", &format!("stead backup init -no-backup {access}"));
     let last_id = sql("select coalesce(max(id), 0) from t");
     lab.wait_for("server1", &format!("[ $({last_id}) -ge 1000 ]"));
@@ -133,7 +132,7 @@ fn back_up_under_load(lab: &Lab, access: &str) -> (String, String) {
 }
 
 /// Checks a repository with restic, and returns the directory into which it restored the volumes.
-fn restore_with_restic(lab: &Lab, repository: &Path, name: &str) -> PathBuf {
+fn restore_with_restic(lab: &Machines, repository: &Path, name: &str) -> PathBuf {
     let key = fs::read_to_string(lab.home().join("key")).unwrap();
     let restic = Restic::new(repository, key.trim()).unwrap();
     restic.run(&["check", "--read-data"]);
@@ -154,7 +153,7 @@ fn postgresql_under_load_is_restored_from_s3_and_sftp_on_fresh_hosts() {
     if !servers::installed() || !require(has_postgres, "needs the package postgresql") {
         return;
     }
-    let lab = Lab::new(&[("server1", 1), ("server2", 2), ("server3", 3)]);
+    let lab = Machines::new(STEAD, &[("server1", 1), ("server2", 2), ("server3", 3)]);
     // The S3 client needs the system's CA certificates.
     fs::copy("/etc/ssl/certs/ca-certificates.crt", lab.home().join("ca.crt")).unwrap();
     for host in ["server1", "server2"] {
@@ -226,11 +225,11 @@ fn postgresql_under_load_is_restored_from_s3_and_sftp_on_fresh_hosts() {
 }
 
 /// Creates hosts that share the disk /mnt, and runs the job `photos` with a host volume on server1.
-fn lab_with_a_volume(hosts: &[(&str, u8)]) -> Option<Lab> {
+fn lab_with_a_volume(hosts: &[(&str, u8)]) -> Option<Machines> {
     if !servers::installed() {
         return None;
     }
-    let lab = Lab::new(hosts);
+    let lab = Machines::new(STEAD, hosts);
     for (host, _) in hosts {
         lab.sh(host, "mkdir -p disk; mount --bind disk /mnt");
     }

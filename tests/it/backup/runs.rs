@@ -5,12 +5,11 @@ use std::path::PathBuf;
 
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
+use stead_testkit::lab::{Agent, Cluster, Lan, busybox_archive, client_of, eventually};
 
 use super::servers::{self, Restic, S3Server};
-use crate::agent::harness::{Agent, Cluster, Lan, client_of};
+use crate::STEAD;
 use crate::alerts::receiver::Receiver;
-use crate::e2e::eventually;
-use crate::e2e::handover::busybox_archive;
 
 /// Fails soon if the volume has `poison`. On a stop, it does not exit while the volume has `hold`.
 const SCRIPT: &str = "test -e /data/poison && /bin/busybox sleep 1 && exit 1; \
@@ -60,20 +59,20 @@ fn job(name: &str, node: &str) -> String {
 fn two_nodes(lan: &Lan) -> Cluster {
     let mut server =
         lan.agent("server", "server {\n enabled = true\n}\nclient {\n enabled = true\n}");
-    server.launch();
+    server.spawn();
     server.wait_for_leader();
-    let mut client = lan.agent("client", &client_of(&server.address));
-    client.launch();
+    let mut client = lan.agent("client", &client_of(&server.ip));
+    client.spawn();
     let cluster = Cluster { server, client };
     let Cluster { server, client } = &cluster;
     server.wait_for_nodes("ready", 2);
     for (agent, name, node) in [(server, "near", "server-1"), (client, "far", "client-2")] {
-        fs::write(agent.dir.join("web.tar"), busybox_archive(&json!({}))).unwrap();
+        fs::write(agent.dir().join("web.tar"), busybox_archive(&json!({}))).unwrap();
         agent.ok(&["image", "load", "web.tar"]);
         server.run_job("job.hcl", &job(name, node));
     }
     for name in ["near", "far"] {
-        server.alloc_with(name, "running");
+        server.await_alloc(name, "running");
         fs::write(volume(server, name).join("file"), "first").unwrap();
     }
     cluster
@@ -134,7 +133,7 @@ fn restore(server: &Agent, request: &Value) -> Value {
 
 /// Sets up backups into a directory, and returns it with the first backup.
 fn init(server: &Agent) -> (PathBuf, Value) {
-    let repository = server.dir.join("repository");
+    let repository = server.dir().join("repository");
     server.ok(&["backup", "init", "-schedule", "off", &repository.to_string_lossy()]);
     put(server, "config", &json!({"CheckSchedule": "off", "PruneSchedule": "off"}));
     (repository, server.api("/v1/backup/status")["LastSuccess"].take())
@@ -148,13 +147,13 @@ fn receive_alerts(server: &Agent) -> Receiver {
 
 fn restart(server: &mut Agent) {
     server.kill();
-    server.launch();
+    server.spawn();
     server.wait_for_leader();
 }
 
 #[test]
 fn two_nodes_are_backed_up_restored_and_pruned() {
-    let Some(lan) = Lan::new().filter(|_| servers::installed()) else { return };
+    let Some(lan) = Lan::new(STEAD).filter(|_| servers::installed()) else { return };
     let mut cluster = two_nodes(&lan);
     let server = &cluster.server;
     let (repository, first) = init(server);
@@ -175,7 +174,7 @@ fn two_nodes_are_backed_up_restored_and_pruned() {
 
     server.ok(&["job", "stop", "-purge", "-detach", "far"]);
     server.ok(&["backup", "restore", "-job", "far", "-backup", text(&first["ID"]), "-yes"]);
-    server.alloc_with("far", "running");
+    server.await_alloc("far", "running");
     assert_eq!([content(server, "far"), content(server, "near")], ["first", "second"]);
 
     // Without a node, the backup is partial, and the node's last copy outlives the retention.
@@ -207,7 +206,7 @@ fn two_nodes_are_backed_up_restored_and_pruned() {
 
 #[test]
 fn a_killed_leader_ends_its_backup_and_undoes_or_completes_its_restore() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let mut cluster = two_nodes(&lan);
     let Cluster { server, client } = &mut cluster;
     let data = volume(server, "near");
@@ -223,7 +222,7 @@ fn a_killed_leader_ends_its_backup_and_undoes_or_completes_its_restore() {
     server.run_job("job.hcl", &undeployed);
     let failed = ends(server, &restore(server, &from(&poisoned)), "failed");
     assert!(text(&failed["Error"]).contains("job near failed"), "{failed:#}");
-    server.alloc_with("near", "running");
+    server.await_alloc("near", "running");
     assert!(content(server, "near") == "current" && !data.join("poison").exists());
 
     // The leader is killed before the swap.
@@ -271,9 +270,9 @@ fn a_killed_leader_ends_its_backup_and_undoes_or_completes_its_restore() {
 
 #[test]
 fn the_schedule_reports_an_unreachable_target_and_its_recovery() {
-    let Some(lan) = Lan::new().filter(|_| servers::installed()) else { return };
+    let Some(lan) = Lan::new(STEAD).filter(|_| servers::installed()) else { return };
     let server = &lan.server();
-    let mut s3 = server.on(|| S3Server::start(&server.dir)).unwrap();
+    let mut s3 = server.on(|| S3Server::start(&server.dir())).unwrap();
     let receiver = receive_alerts(server);
     assert!(refused(server, &["backup", "run"]).contains("stead backup init"));
     let mut request =

@@ -14,9 +14,8 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
 use stead_backup::target::{Access, Target, complete};
+use stead_testkit::lab::eventually;
 use stead_testkit::{conda_program, require, require_program, require_root};
-
-use crate::e2e::eventually;
 
 pub(crate) const S3_KEY_ID: &str = "backup-key-id";
 pub(crate) const S3_SECRET: &str = "s3-secret/key+7b41";

@@ -14,9 +14,9 @@ use nix::sched::{CloneFlags, unshare};
 use rustic_core::{BytesList, FileType, Id, ReadBackend as _, RusticResult, WriteBackend as _};
 use stead_backup::target::{Access, Backend, Failure, Target, TargetError, complete};
 use stead_sys::http_client::HttpClientConfig;
+use stead_testkit::lab::eventually;
 
 use super::servers::{Listener, S3_SECRET, S3Server, SSH_PASSWORD, SftpServer, generate_ssh_key};
-use crate::e2e::eventually;
 
 const PACK_BYTES: usize = 3 << 20;
 

@@ -10,10 +10,9 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 use stead_sys::clock;
+use stead_testkit::lab::{Agent, Lan, busybox_archive, eventually};
 
-use crate::agent::harness::{Agent, Lan};
-use crate::e2e::eventually;
-use crate::e2e::handover::busybox_archive;
+use crate::STEAD;
 
 /// Appends a line to one volume and then to the other, so `/a` is never behind or two lines ahead.
 const WRITER: &str = "trap 'exit 0' TERM; while :; do echo >> /a/log; echo >> /b/log; \
@@ -24,8 +23,7 @@ struct Host(Agent);
 
 impl Drop for Host {
     fn drop(&mut self) {
-        self.0.clear();
-        umount2(&self.0.dir.join("disk"), MntFlags::MNT_DETACH).unwrap_or_default();
+        umount2(&self.0.dir().join("disk"), MntFlags::MNT_DETACH).unwrap_or_default();
     }
 }
 
@@ -63,17 +61,17 @@ fn start(lan: &Lan) -> Host {
         plugin \"docker\" {\n config {\n volumes {\n enabled = true\n}\n}\n}";
     let mut host = Host(lan.agent("server", settings));
     let agent = &mut host.0;
-    let disk = agent.dir.join("disk");
+    let disk = agent.dir().join("disk");
     fs::create_dir_all(&disk).unwrap();
     mount(Some("tmpfs"), &disk, Some("tmpfs"), MsFlags::empty(), Some("size=64m")).unwrap();
-    agent.launch();
+    agent.spawn();
     agent.wait_for_leader();
     agent.wait_for_nodes("ready", 1);
-    fs::write(agent.dir.join("web.tar"), busybox_archive(&json!({}))).unwrap();
+    fs::write(agent.dir().join("web.tar"), busybox_archive(&json!({}))).unwrap();
     agent.ok(&["image", "load", "web.tar"]);
-    fs::write(agent.dir.join("settings"), "one").unwrap();
-    fs::write(agent.dir.join("small"), "one").unwrap();
-    fs::File::create(agent.dir.join("large")).unwrap().set_len(17 << 20).unwrap();
+    fs::write(agent.dir().join("settings"), "one").unwrap();
+    fs::write(agent.dir().join("small"), "one").unwrap();
+    fs::File::create(agent.dir().join("large")).unwrap().set_len(17 << 20).unwrap();
     let mounts = [
         ("disk", "/b"),
         ("settings", "/settings"),
@@ -82,13 +80,13 @@ fn start(lan: &Lan) -> Host {
         ("disk/inner", "/inner"),
     ];
     let [b, file, small, large, inner] =
-        mounts.map(|(name, to)| format!("{}:{to}", agent.dir.join(name).display()));
+        mounts.map(|(name, to)| format!("{}:{to}", agent.dir().join(name).display()));
     let meta = "stead_backup_exclude = \"/b/cache, media\"";
     let writer =
         task("main", WRITER, &["a:/a", "media:/media", &b, &file, &small, &large, &inner], meta);
     agent.run_job("app.hcl", &job("app", &writer));
     eventually("the task writes", || (lines(&disk) > 0).then_some(()));
-    let repository = agent.dir.join("repository").display().to_string();
+    let repository = agent.dir().join("repository").display().to_string();
     agent.ok(&["backup", "init", "-no-backup", "-schedule", "off", &repository]);
     let settings = json!({"CheckSchedule": "off", "PruneSchedule": "off"});
     agent.ok(&["operator", "api", "-X", "PUT", "/v1/backup/config", &settings.to_string()]);
@@ -123,7 +121,7 @@ fn volume(agent: &Agent, name: &str) -> PathBuf {
 
 fn stop(agent: &Agent, job: &str) {
     agent.ok(&["job", "stop", "-detach", job]);
-    agent.alloc_with(job, "complete");
+    agent.await_alloc(job, "complete");
 }
 
 fn read(path: impl AsRef<Path>) -> String {
@@ -131,22 +129,22 @@ fn read(path: impl AsRef<Path>) -> String {
 }
 
 fn copies(agent: &Agent) -> PathBuf {
-    agent.dir.join("data/client/volume-copies")
+    agent.dir().join("data/client/volume-copies")
 }
 
 #[test]
 fn volumes_are_saved_at_one_instant_and_replaced_in_place() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let mut host = start(&lan);
     let agent = &mut host.0;
-    let (a, b, file) = (volume(agent, "a"), agent.dir.join("disk"), agent.dir.join("settings"));
+    let (a, b, file) = (volume(agent, "a"), agent.dir().join("disk"), agent.dir().join("settings"));
     for (name, command) in [("db", "echo rows"), ("broken", "echo part; exit 3")] {
         let script = "/bin/busybox ln -s busybox /bin/sh; echo > /d/log; trap 'exit 0' TERM; \
             /bin/busybox sleep 600 & wait";
         let meta = format!("stead_backup_dump = \"{command}\"");
         agent
             .run_job("job.hcl", &job(name, &task("main", script, &[&format!("{name}:/d")], &meta)));
-        agent.alloc_with(name, "running");
+        agent.await_alloc(name, "running");
         let path = volume(agent, name);
         eventually("the task has a shell", || (lines(&path) > 0).then_some(()));
     }
@@ -211,12 +209,12 @@ fn volumes_are_restored(agent: &Agent, id: &str, a: &Path, b: &Path) {
     for dir in [a.as_path(), b] {
         let meta = dir.join("file").metadata().unwrap();
         assert_eq!((read(dir.join("hard")), meta.nlink(), meta.gid()), ("one".to_owned(), 2, 71));
-        assert_eq!(fs::read_link(dir.join("link")).unwrap(), agent.dir.join("settings"));
+        assert_eq!(fs::read_link(dir.join("link")).unwrap(), agent.dir().join("settings"));
         assert_eq!(dir.metadata().unwrap().uid(), 70);
     }
     assert_eq!(read(b.join("cache")), "two");
     assert!(!b.join("new").exists());
-    let mut dumps = fs::read_dir(agent.dir.join("data/restored-dumps")).unwrap();
+    let mut dumps = fs::read_dir(agent.dir().join("data/restored-dumps")).unwrap();
     assert_eq!(read(dumps.next().unwrap().unwrap().path().join("db.app.main.dump")), "rows\n");
 }
 
@@ -247,7 +245,7 @@ fn snapshots_survive_a_crash(agent: &mut Agent, a: &Path, b: &Path) {
     agent.kill();
     let record = copies(agent).join("second.operation.json");
     fs::write(&record, read(&record).replace("\"Staged\"", "\"Swapping\"")).unwrap();
-    agent.launch();
+    agent.spawn();
     agent.wait_for_leader();
     eventually("the swap completes", || read(&record).contains("\"Swapped\"").then_some(()));
     assert_eq!(contents(), ["two"; 2]);
@@ -315,10 +313,10 @@ fn copier(agent: &Agent) -> Pid {
 
 #[test]
 fn a_paused_task_is_resumed_after_a_kill() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let mut host = start(&lan);
     let agent = &mut host.0;
-    let disk = agent.dir.join("disk");
+    let disk = agent.dir().join("disk");
     // On a tmpfs, all data is compared during the pause.
     fs::write(disk.join("large"), vec![0; 48 << 20]).unwrap();
     for kills_copier in [false, true] {
@@ -331,11 +329,11 @@ fn a_paused_task_is_resumed_after_a_kill() {
             eventually("the copy process thaws the task", || (!is_frozen(&freezer)).then_some(()));
         }
         let before = lines(&disk);
-        agent.launch();
+        agent.spawn();
         agent.wait_for_leader();
         eventually("the task writes again", || (lines(&disk) > before).then_some(()));
     }
-    assert_eq!(agent.alloc_with("app", "running")["TaskStates"]["main"]["Restarts"], 0);
+    assert_eq!(agent.await_alloc("app", "running")["TaskStates"]["main"]["Restarts"], 0);
     agent.ok(&["backup", "run"]);
     assert_eq!(fs::read_dir(copies(agent)).unwrap().count(), 0);
 }

@@ -7,6 +7,7 @@ use stead_model::allocation::TaskPhase;
 use stead_model::policy::RestartPolicy;
 use stead_model::task::Lifecycle;
 use stead_model::{ClientStatus, JobType, Nanos, Task};
+use stead_testkit::lab::WAIT_TIMEOUT;
 
 use super::support::{NodeDir, NodeUnderTest, Servers, alloc, events, mock};
 
@@ -150,7 +151,7 @@ async fn coalesced_status_updates_are_never_lost() {
 
 /// Polls `condition` until it holds.
 pub(super) async fn until(description: &str, condition: impl Fn() -> bool) {
-    let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(20);
+    let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
     while !condition() {
         assert!(tokio::time::Instant::now() < deadline, "timed out waiting until {description}");
         tokio::time::sleep(std::time::Duration::from_millis(2)).await;

@@ -6,6 +6,7 @@ use serde_json::json;
 use stead_model::policy::RestartPolicy;
 use stead_model::{ClientStatus, JobType, Nanos, Task};
 use stead_sys::clock;
+use stead_testkit::lab::WAIT_TIMEOUT;
 use stead_testkit::require_root;
 
 use super::support::{NodeDir, NodeUnderTest, Servers, alloc, events, mock, script};
@@ -162,7 +163,7 @@ async fn leftover_allocation_directories_are_removed_at_startup() {
 }
 
 async fn until(description: &str, condition: impl Fn() -> bool) {
-    let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(20);
+    let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
     while !condition() {
         assert!(tokio::time::Instant::now() < deadline, "timed out waiting until {description}");
         tokio::time::sleep(std::time::Duration::from_millis(2)).await;

@@ -19,7 +19,10 @@ use stead_model::{
     Task, TaskGroup,
 };
 use stead_sys::tasks::CancellationToken;
+use stead_testkit::lab::WAIT_TIMEOUT;
 use tokio::sync::watch;
+
+use crate::STEAD;
 
 /// Path of a variable whose query panics, which crashes the runner that sends it.
 pub(super) const PANICS: &str = "query/panics";
@@ -122,7 +125,7 @@ impl Servers {
         let mut state = self.state.subscribe();
         let waited =
             state.wait_for(|state| state.allocs.get(&id).is_some_and(|alloc| condition(alloc)));
-        match tokio::time::timeout(Duration::from_secs(20), waited).await {
+        match tokio::time::timeout(WAIT_TIMEOUT, waited).await {
             Ok(state) => Arc::clone(&state.unwrap().allocs[&id]),
             Err(tokio::time::error::Elapsed { .. }) => {
                 panic!("{id} is not {description}: {:#?}", self.alloc(id.as_str()).task_states)
@@ -297,7 +300,7 @@ impl Drop for NodeDir {
 
 fn drivers() -> Drivers {
     Drivers::new(Settings {
-        program: env!("CARGO_BIN_EXE_stead").into(),
+        program: STEAD.into(),
         raw_exec: true,
         mock: true,
         ..Settings::default()

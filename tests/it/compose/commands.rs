@@ -4,10 +4,12 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
+use stead_testkit::lab::{
+    Agent, Isolated, LAN, PUBLIC, await_page, busybox_archive, eventually, job, page, succeed,
+    task, with_agent,
+};
 
-use crate::e2e::handover::busybox_archive;
-use crate::e2e::isolated::{Isolated, LAN, PUBLIC, await_page, page, with_agent};
-use crate::e2e::{Agent, eventually};
+use crate::STEAD;
 use crate::image::registry::Registry;
 
 const FILE: &str = r#"
@@ -89,8 +91,8 @@ fn check_refusals(agent: &Agent) {
     fails(agent, &format!("compose up -token {deployer}"), &["will not start", "volumes {"]);
     fails(agent, "compose up -f other.yaml -p shop", &["not in these files: ", "-remove-orphans"]);
 
-    let plain = crate::e2e::isolated::task("t", "docker", "", "", "true");
-    let plain = agent.job("plain.hcl", &crate::e2e::isolated::job("plain", "batch", &plain));
+    let plain = task("t", "docker", "", "", "true");
+    let plain = agent.job("plain.hcl", &job("plain", "batch", &plain));
     succeeds(agent, &format!("job run -detach {plain}"), &[]);
     fails(agent, "compose up -f other.yaml -p plain", &["not a Compose project"]);
     fails(agent, "compose down -p plain", &["not a Compose project"]);
@@ -155,7 +157,7 @@ fn check_images(lab: &mut Isolated) {
         let mut skopeo = Command::new("skopeo");
         skopeo.args(["--insecure-policy", "copy", "--dest-tls-verify=false"]);
         skopeo.arg(format!("docker-archive:{}", archive.display()));
-        crate::docs::lab::succeed(skopeo.arg(format!("docker://{name}")));
+        succeed(skopeo.arg(format!("docker://{name}")));
     };
     let file = format!(
         "name: pulled\nservices:\n  app:\n    image: {name}\n    \
@@ -197,7 +199,7 @@ fn check_conversion(agent: &Agent) {
 
 #[test]
 fn a_project_is_created_changed_inspected_and_removed() {
-    with_agent("acl {\nenabled = true\n}\n", |lab| {
+    with_agent(STEAD, "acl {\nenabled = true\n}\n", |lab| {
         let agent = &lab.agent;
         let (private, public) = (format!("{LAN}:8080"), format!("{PUBLIC}:8080"));
         agent.job("compose.yaml", FILE);
@@ -217,7 +219,7 @@ fn a_project_is_created_changed_inspected_and_removed() {
         check_external_volumes(agent);
 
         let log = agent.dir().join("followed");
-        let mut follow = Command::new(env!("CARGO_BIN_EXE_stead"));
+        let mut follow = Command::new(STEAD);
         follow.args(["compose", "-p", "shop", "logs", "-f", "web", "-address"]);
         follow.arg(format!("unix://{}/data/api.sock", agent.dir().display())).stdin(Stdio::null());
         let follower = crate::ingress::pebble::Process::start(&lab.host, follow, &log);

@@ -1,10 +1,11 @@
 //! The behaviour of converted projects, with real containers.
 
 use serde_json::{Value, json};
+use stead_testkit::lab::{
+    Isolated, LAN, PUBLIC, await_page, busybox_archive, eventually, id, page, task, with_agent,
+};
 
-use crate::e2e::eventually;
-use crate::e2e::handover::busybox_archive;
-use crate::e2e::isolated::{Isolated, LAN, PUBLIC, await_page, id, page, task, with_agent};
+use crate::STEAD;
 
 /// Starts every file. A service's `command` is one script.
 const HEADER: &str = "
@@ -83,7 +84,7 @@ volumes: {data: {}}
 
 #[test]
 fn services_start_in_order_and_one_shots_run_once_per_change() {
-    with_agent("", |node| {
+    with_agent(STEAD, "", |node| {
         let env =
             |schema: &str, title: &str| format!("FLAG=ready\nSCHEMA={schema}\nTITLE={title}\n");
         let log = |node: &Isolated| exec(node, "shop", "db", "echo $(cat /data/log)");
@@ -138,7 +139,7 @@ networks: {proxy: {external: true}}
 
 #[test]
 fn names_stay_in_their_project_and_follow_the_healthy_instance() {
-    with_agent("", |node| {
+    with_agent(STEAD, "", |node| {
         let service = "service {\nname = \"db\"\nprovider = \"nomad\"\n}";
         let other = node.service("catalog", &task("t", "docker", "", service, "sleep 1000"));
         up(node, "one", SITE, "NAME=one\nTEXT=first", &["-no-wait"]);
@@ -237,7 +238,7 @@ fn cgroup_value(alloc: &str, task: &str, controller: &str, files: [&str; 2]) -> 
 fn containers_get_their_values_files_ports_and_limits() {
     let config = "client {\nmemory_total_mb = 1900\ncpu_total_compute = 2000\n}\n\
                   plugin \"docker\" {\nconfig {\nvolumes { enabled = true }\n}\n}";
-    with_agent(config, |node| {
+    with_agent(STEAD, config, |node| {
         let env = |round: u8| format!("ROUND={round}\nVALUE='{VALUE}'\n");
         let archive = node.agent.dir().join("volumes.tar");
         std::fs::write(&archive, busybox_archive(&json!({"Volumes": {"/cache": {}}}))).unwrap();
@@ -294,7 +295,7 @@ fn containers_get_their_values_files_ports_and_limits() {
 
 #[test]
 fn an_operator_does_not_authorize_the_host_paths_that_another_user_has_stored() {
-    with_agent("acl {\nenabled = true\n}\n", |node| {
+    with_agent(STEAD, "acl {\nenabled = true\n}\n", |node| {
         let agent = &node.agent;
         let root = |args: &[&str]| {
             let out = agent.as_root(args);

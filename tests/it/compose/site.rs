@@ -3,10 +3,10 @@
 //! `STEAD_TEST_COMPOSE_UPDATES` sets the number of updates under load.
 
 use stead_testkit::docs::Page;
+use stead_testkit::lab::{Machines, eventually};
 
 use super::traffic::Traffic;
-use crate::docs::lab::Lab;
-use crate::e2e::eventually;
+use crate::STEAD;
 use crate::ingress::pebble::Pebble;
 
 const HOST: &str = "server1";
@@ -14,19 +14,19 @@ const ADDRESS: &str = "10.0.0.1";
 const NAME: &str = "photos.example.com";
 
 /// Runs a script in the example's directory as the user who ran `sudo stead setup`.
-fn as_user(lab: &Lab, script: &str) -> String {
+fn as_user(lab: &Machines, script: &str) -> String {
     let user = "setpriv --reuid 1500 --regid 1500 --clear-groups";
     lab.sh(HOST, &format!("cd examples/compose; {user} bash -eu 2>&1 <<'END'\n{script}\nEND"))
 }
 
-fn curl(lab: &Lab, pebble: &Pebble, options: &str) -> String {
+fn curl(lab: &Machines, pebble: &Pebble, options: &str) -> String {
     let root = pebble.root_file().display().to_string();
     let target = format!("--resolve {NAME}:443:{ADDRESS} https://{NAME}/");
     lab.sh(HOST, &format!("curl -sSf --cacert {root} {options} {target}"))
 }
 
 /// Installs stead and brings the example up, with the commands of the README.
-fn install(lab: &Lab, pebble: &Pebble) {
+fn install(lab: &Machines, pebble: &Pebble) {
     let (readme, guide) = (Page::read("README.md"), Page::read("docs/compose.md"));
     let [typed, printed] = &readme.section("Example").blocks[..] else { panic!("two blocks") };
     assert_eq!(guide.blocks().next().unwrap().text, typed.text);
@@ -59,7 +59,7 @@ fn install(lab: &Lab, pebble: &Pebble) {
 }
 
 /// The site does not lose its ports or its name by accident.
-fn check_conflicts(lab: &Lab) {
+fn check_conflicts(lab: &Machines) {
     let file = "services: {app: {image: 'localhost/guestbook-redis:1', ports: ['443:443']}}";
     let up = format!("echo \"{file}\" | stead compose -p other -f - up");
     let output = as_user(lab, &format!("{up} || echo exit $?"));
@@ -75,7 +75,7 @@ fn check_conflicts(lab: &Lab) {
 }
 
 /// Upgrades to a binary that differs by a trailing byte, and waits for the old proxy to exit.
-fn upgrade(lab: &Lab) {
+fn upgrade(lab: &Machines) {
     let proxies = "pgrep -f '^stead-ingress'";
     let old = lab.sh(HOST, proxies);
     lab.sh(HOST, "cp /usr/local/bin/stead new; echo >>new; ./new setup; rm new");
@@ -88,7 +88,7 @@ fn the_example_fails_no_request_through_updates_an_upgrade_and_a_renewal() {
         return;
     }
     let updates = std::env::var("STEAD_TEST_COMPOSE_UPDATES").map_or(3, |it| it.parse().unwrap());
-    let lab = Lab::new(&[(HOST, 1)]);
+    let lab = Machines::new(STEAD, &[(HOST, 1)]);
     let network = lab.network(HOST);
     let Some(pebble) = Pebble::start(&network, "127.0.0.1", ADDRESS) else { return };
     install(&lab, &pebble);

@@ -12,8 +12,7 @@ use std::time::Duration;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
-
-use crate::network::harness::Namespace;
+use stead_testkit::lab::{Namespace, WAIT_TIMEOUT};
 
 /// Pause between a client's requests, which leaves CPU time for the other tests.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -118,7 +117,7 @@ impl Shared {
     fn connect(&self) -> io::Result<Connection> {
         let stream = TcpStream::connect((self.address, 443))?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(Duration::from_secs(20)))?;
+        stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
         let name = ServerName::try_from(self.name).unwrap();
         let tls = ClientConnection::new(Arc::clone(&self.config), name).unwrap();
         Ok(BufReader::new(StreamOwned::new(tls, stream)))

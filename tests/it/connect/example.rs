@@ -7,12 +7,11 @@ use std::process::Command;
 
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
+use stead_testkit::lab::{Agent, Nodes, eventually};
 use stead_testkit::require_program;
 
 use super::{await_healthy, curl};
-use crate::agent::harness::Agent;
-use crate::e2e::eventually;
-use crate::mesh::lab::Lab;
+use crate::STEAD;
 
 const UNREACHABLE: &str = "The database is unreachable";
 
@@ -47,7 +46,7 @@ fn load_image(node: &Agent, tag: &str, programs: &[&str]) {
     let name = format!("{:x}.json", Sha256::digest(&config));
     let manifest =
         json!([{ "Config": name, "RepoTags": [tag], "Layers": ["layer.tar"] }]).to_string();
-    let file = node.dir.join("image.tar");
+    let file = node.dir().join("image.tar");
     let mut archive = tar::Builder::new(std::fs::File::create(&file).unwrap());
     let files = [
         (&*name, config.as_bytes()),
@@ -65,7 +64,7 @@ fn load_image(node: &Agent, tag: &str, programs: &[&str]) {
 }
 
 /// Runs a job of the example while only `node` is eligible.
-fn run_on(lab: &Lab, node: usize, job: &str, file: &str) {
+fn run_on(lab: &Nodes, node: usize, job: &str, file: &str) {
     for listed in lab.server().api("/v1/nodes").as_array().unwrap() {
         let flag = if listed["Name"] == lab.name(node) { "-enable" } else { "-disable" };
         lab.server().ok(&["node", "eligibility", flag, listed["ID"].as_str().unwrap()]);
@@ -74,18 +73,18 @@ fn run_on(lab: &Lab, node: usize, job: &str, file: &str) {
     let output = lab.server().cli(&["job", "run", "-detach", &path]);
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(output.status.success() && !text.contains("Warning"), "{text}");
-    assert_eq!(lab.server().alloc_with(job, "running")["NodeName"], lab.name(node));
+    assert_eq!(lab.server().await_alloc(job, "running")["NodeName"], lab.name(node));
 }
 
-fn page(lab: &Lab) -> String {
-    curl(&lab.nodes[2], &[&format!("http://{}:8080/", lab.nodes[2].address)])
+fn page(lab: &Nodes) -> String {
+    curl(&lab.nodes[2], &[&format!("http://{}:8080/", lab.nodes[2].ip)])
 }
 
-fn visit(lab: &Lab) -> Option<u32> {
+fn visit(lab: &Nodes) -> Option<u32> {
     page(lab).strip_prefix("Visit ")?.parse().ok()
 }
 
-fn check(lab: &Lab) -> (Option<i32>, String) {
+fn check(lab: &Nodes) -> (Option<i32>, String) {
     let output = lab.nodes[2].cli(&["connect", "intention", "check", "web", "db"]);
     (output.status.code(), String::from_utf8(output.stdout).unwrap().trim().to_owned())
 }
@@ -95,7 +94,7 @@ fn the_web_page_reaches_its_database_on_another_node_until_an_intention_denies_i
     if !require_program("redis-server") || !require_program("curl") {
         return;
     }
-    let Some(mut lab) = Lab::start(3, "") else { return };
+    let Some(mut lab) = Nodes::start(STEAD, 3, "") else { return };
     let redis = ["/usr/bin/redis-server", "/usr/bin/redis-cli"];
     load_image(&lab.nodes[1], "docker.io/library/redis:7", &redis);
     load_image(&lab.nodes[2], "docker.io/library/busybox:1", &["/bin/busybox"]);
@@ -117,7 +116,7 @@ fn the_web_page_reaches_its_database_on_another_node_until_an_intention_denies_i
     // The proxies keep their tables without any agent.
     lab.nodes.iter_mut().for_each(Agent::kill);
     assert_eq!(page(&lab), UNREACHABLE);
-    lab.nodes.iter_mut().for_each(Agent::launch);
+    lab.nodes.iter_mut().for_each(Agent::spawn);
     lab.nodes.iter().for_each(Agent::wait_for_leader);
     assert_eq!(page(&lab), UNREACHABLE);
 
@@ -127,7 +126,7 @@ fn the_web_page_reaches_its_database_on_another_node_until_an_intention_denies_i
     let again = eventually("the page counts again", || visit(&lab));
     lab.nodes.iter_mut().for_each(Agent::kill);
     assert_eq!(visit(&lab), Some(again + 1));
-    lab.nodes.iter_mut().for_each(Agent::launch);
+    lab.nodes.iter_mut().for_each(Agent::spawn);
     lab.nodes.iter().for_each(Agent::wait_for_leader);
     lab.server().ok(&["connect", "intention", "delete", "web", "db"]);
     eventually("the wildcard blocks the page", || (page(&lab) == UNREACHABLE).then_some(()));

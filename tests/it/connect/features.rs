@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
+use stead_testkit::lab::{Nodes, eventually};
 use stead_testkit::require_program;
 
 use super::{await_healthy, curl};
-use crate::e2e::eventually;
-use crate::mesh::lab::Lab;
+use crate::STEAD;
 
 /// Two instances that listen only on loopback. Each serves its index, and is healthy while the file
 /// `health` exists.
@@ -125,26 +125,26 @@ job "edge" {
 }"#;
 
 /// Runs a script in the client's task.
-fn in_client(lab: &Lab, script: &str) -> String {
+fn in_client(lab: &Nodes, script: &str) -> String {
     let exec = ["alloc", "exec", "-namespace", "apps", "-task", "main", "-job", "client"];
     let output = lab.server().cli(&[&exec[..], &["/bin/busybox", "sh", "-c", script]].concat());
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }
 
 /// Returns the distinct results of eight requests to `address`.
-fn responders(lab: &Lab, address: &str) -> BTreeSet<String> {
+fn responders(lab: &Nodes, address: &str) -> BTreeSet<String> {
     let get = format!("wget -qO- http://{address}/who || echo failed");
     let output = in_client(lab, &format!("for i in 1 2 3 4 5 6 7 8; do {get}; done"));
     output.lines().map(str::to_owned).collect()
 }
 
-fn await_responders(lab: &Lab, address: &str, expected: &[&str]) {
+fn await_responders(lab: &Nodes, address: &str, expected: &[&str]) {
     eventually(&format!("{address} responds with {expected:?}"), || {
         responders(lab, address).iter().eq(expected).then_some(())
     });
 }
 
-fn api_alloc(lab: &Lab, index: usize) -> Value {
+fn api_alloc(lab: &Nodes, index: usize) -> Value {
     let allocs = lab.server().api("/v1/job/api/allocations");
     let mut allocs = allocs.as_array().unwrap().iter();
     let found = allocs.find(|alloc| alloc["Name"] == format!("api.api[{index}]")).unwrap();
@@ -152,7 +152,7 @@ fn api_alloc(lab: &Lab, index: usize) -> Value {
 }
 
 /// The exposed port serves only its path, and the sidecar's port nothing without a certificate.
-fn check_ports(lab: &Lab) {
+fn check_ports(lab: &Nodes) {
     let alloc = api_alloc(lab, 0);
     let get = |label: &str, scheme: &str, path: &str| {
         let mut ports = alloc["AllocatedResources"]["Shared"]["Ports"].as_array().unwrap().iter();
@@ -168,7 +168,7 @@ fn check_ports(lab: &Lab) {
 }
 
 /// A node gets a certificate only for a service of its own allocation.
-fn check_signing(lab: &Lab) {
+fn check_signing(lab: &Nodes) {
     let (own, other) = (api_alloc(lab, 0), api_alloc(lab, 1));
     let (_, csr) = stead_connect::identity::new_request().unwrap();
     let sign = |alloc: &Value, service: &str| {
@@ -182,8 +182,8 @@ fn check_signing(lab: &Lab) {
     assert!(sign(&other, "api").contains("does not run"));
 }
 
-fn check_gateway(lab: &Lab) {
-    let (server, at) = (lab.server(), &lab.nodes[1].address);
+fn check_gateway(lab: &Nodes) {
+    let (server, at) = (lab.server(), &lab.nodes[1].ip);
     server.run_job("edge.hcl", &GATEWAY.replace("ON", &lab.on(1)));
     let tcp = || curl(server, &[&format!("http://{at}:8081/who")]);
     eventually("the TCP listener responds", || tcp().starts_with("payload").then_some(()));
@@ -194,7 +194,7 @@ fn check_gateway(lab: &Lab) {
     assert!(response.contains("payload") && response.contains("x-through: edge"), "{response}");
     assert!(http("other.example.com").starts_with("HTTP/1.1 404"));
     assert!(http("absent.ingress.consul").starts_with("HTTP/1.1 502"));
-    let root = server.dir.join("root.pem");
+    let root = server.dir().join("root.pem");
     std::fs::write(&root, server.ok(&["ingress", "ca"])).unwrap();
     let (name, root) = ("api.ingress.consul:8443", root.to_str().unwrap());
     let (resolve, url) = (format!("{name}:{at}"), format!("https://{name}/who"));
@@ -219,7 +219,7 @@ fn check_gateway(lab: &Lab) {
     eventually("the new gateway responds", || tcp().starts_with("payload").then_some(()));
 }
 
-fn check_invalid_intentions(lab: &Lab) {
+fn check_invalid_intentions(lab: &Nodes) {
     let stderr = |args: &[&str]| {
         let output = lab.server().cli(&[&["connect", "intention"], args].concat());
         (output.status.success(), String::from_utf8(output.stderr).unwrap())
@@ -242,7 +242,7 @@ fn upstreams_and_gateways_reach_only_healthy_instances_over_mutual_tls() {
     if !require_program("tcpdump") || !require_program("curl") {
         return;
     }
-    let Some(lab) = Lab::start(2, "mesh {\nenabled = false\n}\n") else { return };
+    let Some(lab) = Nodes::start(STEAD, 2, "mesh {\nenabled = false\n}\n") else { return };
     let (server, both) = (lab.server(), ["payload-0", "payload-1"]);
     server.ok(&["namespace", "apply", "apps"]);
     server.run_job("api.hcl", API);

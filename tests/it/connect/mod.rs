@@ -8,9 +8,7 @@ mod stored;
 use std::process::Command;
 
 use serde_json::Value;
-
-use crate::agent::harness::Agent;
-use crate::e2e::eventually;
+use stead_testkit::lab::{Agent, eventually};
 
 /// Runs `curl` on a host, and returns its output. It is empty if the connection fails.
 fn curl(host: &Agent, args: &[&str]) -> String {

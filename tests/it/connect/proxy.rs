@@ -12,12 +12,10 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 use stead_connect::proxy::USER_ID;
+use stead_testkit::lab::{Agent, Nodes, eventually, job, task};
 
 use super::await_healthy;
-use crate::agent::harness::Agent;
-use crate::e2e::eventually;
-use crate::e2e::isolated::{job, task};
-use crate::mesh::lab::Lab;
+use crate::STEAD;
 
 const TIMEOUT: Duration = Duration::from_mins(1);
 const SLEEP: &str = "echo $$ >$NOMAD_ALLOC_DIR/pid; exec /bin/busybox sleep 1000";
@@ -60,7 +58,7 @@ struct Pair {
 struct Link(TcpStream, TcpStream);
 
 impl Pair {
-    fn start(lab: &Lab) -> Self {
+    fn start(lab: &Nodes) -> Self {
         let node = lab.server();
         let transparent = "transparent_proxy {\nexclude_inbound_ports = [\"9002\"]\n}";
         submit(node, "my-db", "service", transparent, &sleeper());
@@ -150,12 +148,12 @@ fn check_batch(node: &Agent, pair: &Pair) {
     let mut received = String::new();
     pair.accept().read_to_string(&mut received).unwrap();
     assert_eq!(received, "127.0.0.1:5432\n");
-    let sidecar = &node.alloc_with("batch", "complete")["TaskStates"]["connect-proxy-batch"];
+    let sidecar = &node.await_alloc("batch", "complete")["TaskStates"]["connect-proxy-batch"];
     assert_eq!((&sidecar["State"], &sidecar["Failed"]), (&"dead".into(), &false.into()));
 }
 
 fn check_unix_socket(node: &Agent, pair: &Pair) {
-    let tmp = File::open(node.dir.join("data/alloc").join(&pair.web).join("alloc/tmp")).unwrap();
+    let tmp = File::open(node.dir().join("data/alloc").join(&pair.web).join("alloc/tmp")).unwrap();
     let path = format!("/proc/self/fd/{}/db.sock", std::os::fd::AsRawFd::as_raw_fd(&tmp));
     let mut client = UnixStream::connect(path).unwrap();
     client.write_all(b"unix").unwrap();
@@ -179,7 +177,7 @@ fn check_inbound_filter(node: &Agent, pair: &Pair) {
 fn check_unusable_address(node: &Agent) {
     let upstream = UPSTREAM.replace("5432", "5432\nlocal_bind_address = \"192.0.2.1\"");
     submit(node, "broken", "service", &upstream, &sleeper());
-    let states = node.alloc_with("broken", "failed")["TaskStates"].to_string();
+    let states = node.await_alloc("broken", "failed")["TaskStates"].to_string();
     assert!(states.contains("Connect proxy: failed to listen on 192.0.2.1:5432"), "{states}");
 }
 
@@ -197,8 +195,8 @@ fn check_memory(node: &Agent, pid: u64) {
 
 #[test]
 fn one_unprivileged_proxy_serves_the_node_through_restarts_and_exits_with_its_last_allocation() {
-    let Some(mut lab) = Lab::start(1, "") else { return };
-    assert!(!lab.server().dir.join("data/connect").exists());
+    let Some(mut lab) = Nodes::start(STEAD, 1, "") else { return };
+    assert!(!lab.server().dir().join("data/connect").exists());
     let pair = Pair::start(&lab);
     let (mut link, pid) = (pair.connect(), proxy_pid(lab.server()));
     assert_eq!(proc_field(pid, "Uid"), Some(USER_ID.to_string()));
@@ -212,7 +210,7 @@ fn one_unprivileged_proxy_serves_the_node_through_restarts_and_exits_with_its_la
     lab.nodes[0].kill();
     link.check();
     pair.connect();
-    lab.nodes[0].launch();
+    lab.nodes[0].spawn();
     let node = lab.server();
     node.wait_for_leader();
     check_memory(node, pid);
@@ -247,24 +245,22 @@ fn one_unprivileged_proxy_serves_the_node_through_restarts_and_exits_with_its_la
 #[test]
 #[ignore = "long: copies the binary"]
 fn an_upgrade_replaces_the_proxy_without_a_failed_connection() {
-    let Some(mut lab) = Lab::start(1, "") else { return };
+    let Some(mut lab) = Nodes::start(STEAD, 1, "") else { return };
     let pair = Pair::start(&lab);
     let (mut link, old) = (pair.connect(), proxy_pid(lab.server()));
     let node = &mut lab.nodes[0];
-    let upgraded = node.dir.join("upgraded");
-    std::fs::copy(&node.binary, &upgraded).unwrap();
+    let upgraded = node.dir().join("upgraded");
+    std::fs::copy(&node.program, &upgraded).unwrap();
     node.terminate();
-    node.binary = upgraded;
-    node.launch();
+    node.program = upgraded;
+    node.spawn();
     let connect_once = || {
         let client = inside(&pair.web_netns, || TcpStream::connect("127.0.0.1:5432")).unwrap();
         Link(client, pair.accept()).check();
     };
     let new = eventually("a new proxy serves", || {
         (0..5).for_each(|_| connect_once());
-        let status = node.cli(&["operator", "api", "/v1/client/connect"]).stdout;
-        let status: Value = serde_json::from_slice(&status).ok()?;
-        status["PID"].as_u64().filter(|pid| ![0, old].contains(pid))
+        node.try_api("/v1/client/connect")?["PID"].as_u64().filter(|pid| ![0, old].contains(pid))
     });
     link.check();
     drop(link);

@@ -1,10 +1,10 @@
 //! A job that a release without Connect stored and could not place.
 
+use stead_testkit::lab::{Nodes, eventually};
 use stead_testkit::skip;
 
 use super::await_healthy;
-use crate::e2e::eventually;
-use crate::mesh::lab::Lab;
+use crate::STEAD;
 
 /// A service that is its own upstream.
 const JOB: &str = r#"
@@ -40,10 +40,10 @@ fn a_job_of_the_previous_release_starts_after_the_upgrade() {
     let Some(before) = std::env::var_os("STEAD_TEST_BEFORE") else {
         return skip("STEAD_TEST_BEFORE is not set");
     };
-    let Some(mut lab) = Lab::new() else { return };
+    let Some(mut lab) = Nodes::new(STEAD) else { return };
     let node = lab.add("");
-    let current = std::mem::replace(&mut node.binary, before.into());
-    node.launch();
+    let current = std::mem::replace(&mut node.program, before.into());
+    node.spawn();
     node.wait_for_nodes("ready", 1);
     node.run_job("echo.hcl", JOB);
     eventually("the job is evaluated", || {
@@ -51,8 +51,8 @@ fn a_job_of_the_previous_release_starts_after_the_upgrade() {
         evaluations.as_array()?.iter().find(|it| it["Status"] == "complete").map(drop)
     });
     node.terminate();
-    node.binary = current;
-    node.launch();
+    node.program = current;
+    node.spawn();
     node.wait_for_leader();
     await_healthy(lab.server(), "echo", 1);
     let alloc = lab.started("echo");

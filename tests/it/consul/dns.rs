@@ -3,10 +3,11 @@
 use std::net::UdpSocket;
 
 use nix::sched::{CloneFlags, unshare};
+use stead_testkit::lab::{
+    GATEWAY, Isolated, LAN, Namespace, PUBLIC, eventually, task, web_server, with_agent,
+};
 
-use crate::e2e::eventually;
-use crate::e2e::isolated::{GATEWAY, Isolated, LAN, PUBLIC, task, web_server, with_agent};
-use crate::network::harness::Namespace;
+use crate::STEAD;
 
 /// The address that the host's resolver returns for the names that start with `elsewhere`.
 const ELSEWHERE: &str = "100.64.0.99";
@@ -28,7 +29,7 @@ pub(super) fn with_resolver(
         let mount = format!("mount --make-rslave /; mount --bind {path} /etc/resolv.conf");
         let mounted = stead_sys::command::command("sh").args(["-ec", &mount]).output().unwrap();
         assert!(mounted.status.success(), "{mounted:?}");
-        with_agent(extra, |node| {
+        with_agent(STEAD, extra, |node| {
             let socket = node.neighbour.run(|| UdpSocket::bind("10.77.0.2:53").unwrap());
             let resolver = std::thread::spawn(move || serve(&socket));
             test(node);
@@ -58,7 +59,9 @@ fn serve(socket: &UdpSocket) {
 
 /// Returns what `nslookup` prints after the server's own address. `query` is a type and a name.
 pub(super) fn lookup(from: &Namespace, query: &str, server: &str) -> String {
-    let text = from.sh(&format!("timeout 1 /bin/busybox nslookup -type={query} {server} || true"));
+    let text = from.sh(&format!(
+        "timeout 1 /bin/busybox nslookup -type={query} {server} || [ $? = 1 -o $? = 124 ]"
+    ));
     text.split_once("\n\n").unwrap_or_default().1.to_owned()
 }
 

@@ -7,11 +7,10 @@ use std::sync::mpsc::{Sender, channel};
 
 use serde_json::{Value, json};
 use stead_model::jwt::Claims;
+use stead_testkit::lab::{eventually, task};
 
 use super::dns::with_resolver;
 use super::server::{ADDRESS, ConsulServer, acl_config, api};
-use crate::e2e::eventually;
-use crate::e2e::isolated::task;
 
 const PROXY: &str = "127.0.0.1:8499";
 const AGENT_TOKEN: &str = "7c1d2b7a-3a52-4c57-8f0e-2d6f0b9a4e22";

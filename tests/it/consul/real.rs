@@ -1,11 +1,10 @@
 //! The same jobs with the built-in catalog and with a real Consul, through an outage of either side.
 
 use serde_json::{Value, json};
+use stead_testkit::lab::{Isolated, LAN, eventually, task, web_server};
 
 use super::dns::{lookup, run_nomad_service, with_resolver};
 use super::server::{ConsulServer, api};
-use crate::e2e::eventually;
-use crate::e2e::isolated::{Isolated, LAN, task, web_server};
 
 /// Stands for the agent's `consul` block until the test adds it.
 const NO_BLOCK: &str = "# consul";

@@ -5,9 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use serde_json::Value;
+use stead_testkit::lab::eventually;
 use tempfile::TempDir;
-
-use crate::e2e::eventually;
 
 /// Address of the HTTP API, in the test's namespace.
 pub(crate) const ADDRESS: &str = "127.0.0.1:8500";

@@ -11,10 +11,10 @@ use std::process::{Child, Command, Stdio};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use serde_json::{Value, json};
+use stead_testkit::lab::{Isolated, await_page, eventually, job, task, web_server, with_agent};
 use stead_testkit::{conda_program, require_root};
 
-use crate::e2e::eventually;
-use crate::e2e::isolated::{Isolated, await_page, job, task, web_server, with_agent};
+use crate::STEAD;
 
 const SECRET: &str = "value-of-a-variable-5d1c";
 
@@ -214,7 +214,7 @@ fn docker_cli_and_traefik_read_the_tasks_across_an_agent_restart() {
     );
     let test = std::thread::spawn(move || {
         hide_run();
-        with_agent(config.leak(), move |node| check_all(node, &docker, &traefik));
+        with_agent(STEAD, config.leak(), move |node| check_all(node, &docker, &traefik));
     });
     test.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
 }

@@ -4,6 +4,5 @@
 //! command line, and `src/agent/config/documented.rs` compares the configuration reference with
 //! the schema.
 
-pub(crate) mod lab;
 mod pages;
 mod procedures;

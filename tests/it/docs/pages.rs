@@ -3,8 +3,9 @@
 use std::path::Path;
 
 use stead_testkit::docs::{Page, Section, code_spans, pages, root};
+use stead_testkit::lab::Agent;
 
-use crate::e2e::Agent;
+use crate::STEAD;
 
 /// Returns the fragment that GitHub generates for a heading.
 fn anchor(heading: &str) -> String {
@@ -68,7 +69,7 @@ fn readme_is_short_and_links_to_every_page() {
 
 #[test]
 fn every_hcl_example_is_valid() {
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let task = |body: &str| {
         let driver = if body.lines().any(|line| line.starts_with("config {")) {
             "driver = \"docker\""
@@ -107,7 +108,7 @@ fn every_hcl_example_is_valid() {
 
 #[test]
 fn every_example_of_the_job_editor_is_valid() {
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let files = std::fs::read_dir(root().join("src/ui/pages/editor/examples")).unwrap();
     let files: Vec<_> = files.map(|entry| entry.unwrap().path()).collect();
     assert!(!files.is_empty());

@@ -2,35 +2,36 @@
 
 use std::process::Command;
 
+use stead_testkit::lab::{Machines, succeed};
 use stead_testkit::require_root;
 
-use super::lab::{Lab, succeed};
+use crate::STEAD;
 use crate::e2e::examples::image;
 
 const SERVERS: [(&str, u8); 3] = [("server1", 1), ("server2", 2), ("server3", 3)];
 
 /// Creates the hosts, and installs the service on the first, `server1`. Returns `None` if the test
 /// is skipped.
-fn installed(hosts: &[(&str, u8)]) -> Option<Lab> {
+fn installed(hosts: &[(&str, u8)]) -> Option<Machines> {
     if !require_root() {
         return None;
     }
-    let lab = Lab::new(hosts);
+    let lab = Machines::new(STEAD, hosts);
     lab.follow("installation", "Install the service");
     wait_for_nodes(&lab, "server1", 1);
     Some(lab)
 }
 
-fn wait_for_nodes(lab: &Lab, host: &str, count: usize) {
+fn wait_for_nodes(lab: &Machines, host: &str, count: usize) {
     let ready = "stead node status -quiet -filter 'Status == \"ready\"'";
     lab.wait_for(host, &format!("[ $({ready} | wc -l) = {count} ]"));
 }
 
-fn voters(lab: &Lab) -> usize {
+fn voters(lab: &Machines) -> usize {
     lab.sh("server1", "stead operator raft list-peers").matches("true").count()
 }
 
-fn three_servers() -> Option<Lab> {
+fn three_servers() -> Option<Machines> {
     let lab = installed(&SERVERS)?;
     lab.sh("server1", "stead var put photos album=1");
     lab.follow("clustering", "Accept other agents");
@@ -40,7 +41,7 @@ fn three_servers() -> Option<Lab> {
 }
 
 /// Loads the examples' image under a Docker Hub name, because the lab reaches no registry.
-fn preload(lab: &Lab, name: &str, entrypoint: &str) {
+fn preload(lab: &Machines, name: &str, entrypoint: &str) {
     let source = image().trim_start_matches("image=oci:").trim_end_matches(":all");
     let layout = lab.home().join(entrypoint);
     succeed(Command::new("cp").args(["-al", source]).arg(&layout));
@@ -51,7 +52,7 @@ fn preload(lab: &Lab, name: &str, entrypoint: &str) {
 }
 
 /// Runs a job on the node `host`, and returns the PID of its task.
-fn run_sleeper(lab: &Lab, host: &str) -> String {
+fn run_sleeper(lab: &Machines, host: &str) -> String {
     let job = format!(
         r#"job "sleeper" {{
   constraint {{

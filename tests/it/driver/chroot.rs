@@ -18,7 +18,7 @@ async fn a_host_program_runs_as_nobody_in_a_root_of_its_own() {
         std::os::unix::fs::PermissionsExt::from_mode(0o777),
     )
     .unwrap();
-    let script = "id -un; pwd; ls -d /root /home /work 2>/dev/null; touch /usr/x /etc/x 2>/dev/null || echo ro; \
+    let script = "id -un; pwd; ls -d /root /home /work 2>/dev/null; touch /usr/x /etc/x 2>&1 | grep -c 'Read-only file system'; \
                   echo l > /local/l; echo t > /tmp/t && cat /tmp/t; grep -c . /etc/hosts; cat /proc/1/comm; \
                   grep -E 'Seccomp:|NoNewPrivs|CapEff' /proc/self/status; ls /proc | grep -c '^[0-9]'";
     let config = json!({"command": "bash", "args": ["-c", script]});
@@ -26,7 +26,7 @@ async fn a_host_program_runs_as_nobody_in_a_root_of_its_own() {
     let exit = within(task.wait()).await;
     let text = fixture.log("stdout");
     assert_eq!(exit.exit_code, 0, "{text}{}", fixture.log("stderr"));
-    assert!(text.starts_with("nobody\n/\nro\nt\n"), "{text}");
+    assert!(text.starts_with("nobody\n/\n2\nt\n"), "{text}");
     assert!(
         text.contains("\nbash\nCapEff:\t0000000000000000\nNoNewPrivs:\t1\nSeccomp:\t2\n"),
         "{text}"

@@ -79,10 +79,10 @@ async fn security_defaults_match_docker() {
         "CapBnd:\t00000000a80405fb",
         "NoNewPrivs:\t0",
         "Seccomp:\t2",
-        "sys 1",
-        "touch 1",
-        "mount 1",
-        "unshare 1",
+        "sys 1\n",
+        "touch 1\n",
+        "mount 1\n",
+        "unshare 1\n",
         "0000000\n",
         "\n1\n",
     ] {
@@ -112,11 +112,25 @@ async fn a_container_cannot_raise_its_limits() {
         return;
     }
     let fixture = Fixture::new("c-raise");
-    let script = "for f in $(find_ /sys/fs/cgroup 2>/dev/null; ls -d /sys/fs/cgroup/* /sys/fs/cgroup/*/* \
-                  2>/dev/null); do case $f in *limit_in_bytes|*memory.max|*pids.max) \
-                  echo 999999999 > $f && echo RAISED $f;; esac; done; echo done";
-    let text = output(&fixture, shell(script), context(&fixture)).await;
-    assert_eq!(text, "done\n");
+    // With cgroup v2 the container sees its own cgroup, and with v1 none.
+    let script = "exec 2>&1
+        files=$(find /sys/fs/cgroup -name memory.max -o -name memory.limit_in_bytes) || exit
+        for file in $files; do echo 999997440 >$file; done
+        mount -t cgroup2 none /tmp; mount -t cgroup -o memory none /tmp; mount -o remount,rw /sys
+        echo tried; exec sleep 1000";
+    let task = start(&fixture, script).await;
+    until("the container has tried", || fixture.log("stdout").ends_with("tried\n")).await;
+    let (text, is_v2) =
+        (fixture.log("stdout"), fs::exists("/sys/fs/cgroup/cgroup.controllers").unwrap());
+    assert_eq!(text.matches("Read-only file system").count(), usize::from(is_v2), "{text}");
+    assert_eq!(text.matches("mount: permission denied").count(), 3, "{text}");
+    let file = if is_v2 { "memory.max" } else { "memory.limit_in_bytes" };
+    let limits = fixture.cgroups().into_iter().flat_map(|dir| fs::read_to_string(dir.join(file)));
+    assert_eq!(limits.collect::<Vec<_>>(), [format!("{}\n", 64 << 20)]);
+    task.signal(libc::SIGKILL).unwrap();
+    within(task.wait()).await;
+    within(task.destroy()).await.unwrap();
+    fixture.assert_nothing_is_left();
 }
 
 #[tokio::test]
@@ -126,10 +140,11 @@ async fn devices_that_were_not_given_cannot_be_opened() {
     }
     let fixture = Fixture::new("c-device");
     // 1:11 is `/dev/kmsg`, which is not allowed, and 1:3 is `/dev/null`, which is.
-    let script = "mknod /tmp/kmsg c 1 11 && head -c 1 /tmp/kmsg; echo kmsg $?; \
-                  mknod /tmp/null c 1 3; echo x > /tmp/null; echo null $?; echo y > /dev/null && echo dev";
+    let script = "exec 2>&1; mknod /tmp/kmsg c 1 11 && head -c 1 /tmp/kmsg; echo kmsg $?; \
+                  echo y > /dev/null; echo null $?";
     let text = output(&fixture, shell(script), context(&fixture)).await;
-    assert!(text.contains("kmsg 1") && text.contains("dev"), "{text}");
+    // Without a device filter in the kernel, `mknod` is the command that fails.
+    assert!(text.ends_with("/tmp/kmsg: Operation not permitted\nkmsg 1\nnull 0\n"), "{text}");
 }
 
 /// The filter must check clone(2)'s flags.

@@ -195,7 +195,7 @@ async fn image_volumes_are_seeded_writable_and_kept_across_restarts() {
     fs::create_dir_all(context.dirs.local.join("db/files")).unwrap();
     fs::write(context.dirs.local.join("db/files/job"), "job\n").unwrap();
     let script = "cat /data/seed /db/files/job && echo run >>/data/seed && touch /missing/x \
-                  && ! touch /x 2>/dev/null";
+                  && touch /x 2>&1 | grep -q 'Read-only file system'";
     let options = json!({"readonly_rootfs": true, "volumes": ["local/db:/db"]});
     let config = TaskConfig { config: object(with(shell(script), &options)) };
     let driver = fixture.driver("docker");

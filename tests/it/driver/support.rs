@@ -10,9 +10,9 @@ use stead_driver::{
     Driver, Drivers, EtcFiles, LogPolicy, Resources, Settings, TaskConfig, TaskContext, TaskDirs,
     TaskHandle,
 };
+use stead_testkit::lab::WAIT_TIMEOUT;
 
-/// Timeout for every wait. It is reached only if something hangs.
-pub(crate) const DEADLINE: Duration = Duration::from_secs(20);
+use crate::STEAD;
 
 /// Returns whether the test can run, and records a skip if not.
 pub(crate) fn may_run() -> bool {
@@ -42,12 +42,8 @@ impl Fixture {
         for sub in ["alloc/alloc/logs", "alloc/web/local", "alloc/web/secrets"] {
             fs::create_dir_all(dir.path().join(sub)).unwrap();
         }
-        let settings = Settings {
-            program: PathBuf::from(env!("CARGO_BIN_EXE_stead")),
-            raw_exec: true,
-            mock: true,
-            ..settings
-        };
+        let settings =
+            Settings { program: PathBuf::from(STEAD), raw_exec: true, mock: true, ..settings };
         let parent = format!("/stead-it-{name}-{}", std::process::id());
         Self { dir, parent, drivers: Drivers::new(settings) }
     }
@@ -210,9 +206,9 @@ pub(crate) fn object(value: Value) -> Map<String, Value> {
     }
 }
 
-/// Awaits `future`, and panics after [`DEADLINE`].
+/// Awaits `future`, and panics after [`WAIT_TIMEOUT`].
 pub(crate) async fn within<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(DEADLINE, future)
+    tokio::time::timeout(WAIT_TIMEOUT, future)
         .await
         .expect("the operation finishes before the deadline")
 }
@@ -225,7 +221,7 @@ pub(crate) async fn until(description: &str, mut condition: impl FnMut() -> bool
         }
     };
     assert!(
-        tokio::time::timeout(DEADLINE, waiting).await.is_ok(),
+        tokio::time::timeout(WAIT_TIMEOUT, waiting).await.is_ok(),
         "timed out waiting for {description}"
     );
 }
@@ -246,7 +242,7 @@ pub(crate) fn image(fixture: &Fixture) -> stead_driver::ImageRoot {
     fs::copy("/bin/busybox", base.join("bin/busybox"))
         .expect("the busybox-static package is installed");
     for name in
-        "sh cat echo id sleep mknod dd head tail touch grep stat ls mount umount hostname tty stty true env ip unshare chroot od mkdir readlink kill"
+        "sh cat echo id sleep mknod dd head tail touch grep stat ls mount umount hostname tty stty true env ip unshare chroot od mkdir readlink kill find"
             .split_whitespace()
     {
         std::os::unix::fs::symlink("busybox", base.join("bin").join(name)).unwrap();

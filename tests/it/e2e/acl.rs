@@ -6,10 +6,12 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::Output;
 
 use serde_json::{Value, json};
+use stead_testkit::lab::{Agent, eventually};
 use stead_testkit::require_root;
 use tokio_tungstenite::tungstenite::{self, Message};
 
-use super::{Agent, eventually, examples};
+use super::examples;
+use crate::STEAD;
 
 const ACL: &str = "acl {\n  enabled = true\n}\n";
 
@@ -58,7 +60,7 @@ fn only_root_needs_no_token() {
     if !require_root() {
         return;
     }
-    let mut agent = Agent::with(ACL);
+    let mut agent = Agent::with(STEAD, ACL);
     let denied = agent.cli(&["job", "status"]);
     let text = combined_output(&denied);
     assert!(!denied.status.success() && text.contains("403 (Permission denied)"), "{text}");
@@ -83,7 +85,7 @@ fn only_root_needs_no_token() {
     agent.kill();
     agent.launch();
     success_output(&agent.cli(&["job", "status", "-token", &reader]));
-    assert!(!agent.cli(&["node", "status", "-token", &reader]).status.success());
+    agent.fails(&["node", "status", "-token", &reader], "Permission denied");
     assert!(!agent.log().contains(&reader) && !agent.log().contains(secret.trim()));
 }
 
@@ -92,7 +94,7 @@ fn root_in_a_container_is_not_host_root() {
     if !require_root() {
         return;
     }
-    let agent = Agent::with(ACL);
+    let agent = Agent::with(STEAD, ACL);
     let port = agent.address().rsplit(':').next().unwrap();
     let image = examples::image().replacen('=', " = \"", 1);
     let job = format!(
@@ -122,8 +124,7 @@ job "intruder" {{
     );
     success_output(&agent.as_root(&["job", "run", "-detach", &agent.job("intruder.hcl", &job)]));
     let text = eventually("the task has received a response", || {
-        let allocs = agent.as_root(&["operator", "api", "/v1/job/intruder/allocations"]).stdout;
-        let allocs: Value = serde_json::from_slice(&allocs).ok()?;
+        let allocs = agent.try_api_as_root("/v1/job/intruder/allocations")?;
         let alloc = allocs.get(0).filter(|alloc| alloc["ClientStatus"] == "complete")?;
         Some(success_output(&agent.as_root(&["alloc", "logs", alloc["ID"].as_str()?])))
     });
@@ -154,13 +155,13 @@ fn exec_requires_the_exec_capabilities() {
     if !require_root() {
         return;
     }
-    let agent = Agent::with(ACL);
+    let agent = Agent::with(STEAD, ACL);
     let job = shell(&agent, "web", "exec sleep 600");
     let writer = token(&agent, "writer", "namespace \"default\" { policy = \"write\" }");
     let rules =
         r#"namespace "default" { capabilities = ["read-job", "alloc-exec", "alloc-node-exec"] }"#;
     let operator = token(&agent, "operator", rules);
-    assert!(!agent.cli(&["job", "run", "-token", &operator, &job]).status.success());
+    agent.fails(&["job", "run", "-token", &operator, &job], "Permission denied");
     success_output(&agent.cli(&["job", "run", "-token", &writer, &job]));
     let path = "/v1/job/web/allocations";
     let allocs = success_output(&agent.as_root(&["operator", "api", path]));
@@ -181,7 +182,7 @@ fn exec_requires_the_exec_capabilities() {
 /// Starts a streaming command and waits for its first output.
 fn start_streaming(agent: &Agent, token: &str, args: &[&str]) -> std::process::Child {
     eventually(&format!("{args:?} produces output"), || {
-        let mut listener = std::process::Command::new(env!("CARGO_BIN_EXE_stead"))
+        let mut listener = std::process::Command::new(STEAD)
             .args(args)
             .env("NOMAD_ADDR", agent.address())
             .env("NOMAD_TOKEN", token)
@@ -204,7 +205,7 @@ fn streams_close_when_their_token_is_deleted() {
     if !require_root() {
         return;
     }
-    let agent = Agent::with(ACL);
+    let agent = Agent::with(STEAD, ACL);
     let job = shell(&agent, "talker", "while :; do echo more; sleep 0.1; done");
     success_output(&agent.as_root(&["job", "run", "-detach", &job]));
     let rules = "namespace \"default\" { capabilities = [\"list-jobs\", \"read-job\", \"read-logs\", \"alloc-exec\", \"alloc-node-exec\"] }";

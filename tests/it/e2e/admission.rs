@@ -1,9 +1,11 @@
 //! Job admission, and flags that preserve or inspect the registered job.
 
+use stead_testkit::lab::{Agent, eventually};
 use stead_testkit::require_root;
 
+use super::examples;
 use super::traffic::get;
-use super::{Agent, eventually, examples, free_port};
+use crate::STEAD;
 
 fn job(namespace: &str, task: &str, driver: &str) -> String {
     format!(
@@ -40,7 +42,7 @@ fn assert_rejected(agent: &Agent, args: &[&str], expected: &str) {
 
 #[test]
 fn task_names_cannot_traverse_directories() {
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     for name in ["..", ".", "a/b"] {
         let file = agent.job("app.hcl", &job("default", name, "raw_exec"));
         assert_rejected(&agent, &["job", "run", &file], "validation failed: 1 error");
@@ -52,7 +54,7 @@ fn namespace_driver_limits_also_apply_to_reverts() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     agent.ok(&["namespace", "apply", "team"]);
     let run = |driver: &str| {
         let file = agent.job("app.hcl", &job("team", "main", driver));
@@ -73,7 +75,7 @@ fn preserve_counts_keeps_a_scaled_count() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let file = agent.job("app.hcl", &job("default", "main", "raw_exec"));
     agent.ok(&["job", "run", "-detach", &file]);
     agent.ok(&["job", "scale", "-detach", "app", "app", "2"]);
@@ -94,7 +96,7 @@ fn preserve_counts_keeps_a_scaled_count() {
 
 #[test]
 fn nomad_flags_used_by_scripts_work() {
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let text = job("default", "main", "mock_driver")
         .replacen("job", "variable \"size\" {\n  type = number\n}\njob", 1)
         .replace("count = 1", "count = var.size")
@@ -125,7 +127,7 @@ fn ports_are_published_without_a_group_network_mode() {
     if !require_root() {
         return;
     }
-    let (agent, port) = (Agent::with_bridge(), free_port());
+    let (agent, port) = (Agent::start(STEAD), 8080);
     let image = examples::image().replacen('=', " = \"", 1);
     let text = format!(
         r#"
@@ -173,7 +175,7 @@ fn without_acls_a_job_can_read_any_variable() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     agent.ok(&["var", "put", "shared/db", "host=db.lan"]);
     let template = r#"
       template {

@@ -7,8 +7,9 @@ use std::process::{Command, Stdio};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
+use stead_testkit::lab::{Agent, eventually};
 
-use super::{Agent, eventually};
+use crate::STEAD;
 
 const JOB: &str = r#"
 job "web" {
@@ -48,7 +49,7 @@ fn headers(url: &str) -> String {
 
 #[test]
 fn reload_applies_what_it_can_and_names_the_rest() {
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let (edit, log) = (editor(&agent), agent.dir().join("logs/agent.log"));
     assert_eq!(reload(&agent), Value::Null);
     let logging = format!("log_level = \"debug\"\nlog_file = {:?}\n", log.to_str().unwrap());
@@ -81,7 +82,7 @@ fn reload_applies_what_it_can_and_names_the_rest() {
     });
 
     // A monitor gets debug lines, which the agent's own log still lacks.
-    let mut monitor = Command::new(env!("CARGO_BIN_EXE_stead"))
+    let mut monitor = Command::new(STEAD)
         .args(["monitor", "-log-level", "debug", "-address", agent.address()])
         .stdout(Stdio::piped())
         .spawn()
@@ -103,6 +104,7 @@ fn reload_applies_what_it_can_and_names_the_rest() {
 #[test]
 fn headers_and_version_retention_follow_the_configuration() {
     let mut agent = Agent::with(
+        STEAD,
         "http_api_response_headers {\nX-Frame-Options = \"SAMEORIGIN\"\nX-Lab = \"1\"\n\
          Access-Control-Allow-Origin = \"https://a.example\"\n}",
     );
@@ -128,7 +130,7 @@ fn headers_and_version_retention_follow_the_configuration() {
 
 #[test]
 fn node_drains_on_shutdown_only_with_a_leave_setting() {
-    let mut agent = Agent::with("client { drain_on_shutdown { deadline = \"30s\" } }");
+    let mut agent = Agent::with(STEAD, "client { drain_on_shutdown { deadline = \"30s\" } }");
     run_job(&agent, 1, 1);
     let first = agent.alloc_with("web", "running");
     agent.terminate();

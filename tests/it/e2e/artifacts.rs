@@ -7,10 +7,11 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use stead_testkit::lab::{Agent, eventually, isolate};
 use stead_testkit::require_root;
 
 use super::variables::find_secret;
-use super::{Agent, eventually, free_port};
+use crate::STEAD;
 
 const SECRET: &str = "token-of-an-artifact-91c2e0";
 
@@ -42,6 +43,7 @@ struct FileServer {
 
 impl FileServer {
     fn serve(dir: PathBuf) -> Self {
+        isolate();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = format!("http://{}", listener.local_addr().unwrap());
         let requests = Arc::new(AtomicUsize::new(0));
@@ -105,7 +107,8 @@ impl Repository {
             git(&["commit", "--quiet", "-m", tag]);
             git(&["tag", tag]);
         }
-        let port = free_port();
+        isolate();
+        let port = 9418;
         // Run `git-daemon` directly: `git daemon` would spawn it as a child that survives the kill.
         let programs = Command::new("git").arg("--exec-path").output().unwrap().stdout;
         let programs = PathBuf::from(String::from_utf8(programs).unwrap().trim());
@@ -141,7 +144,7 @@ fn a_task_finds_its_artifacts() {
     assert!(generated.success());
     let (web, repository) =
         (FileServer::serve(dir.path().to_owned()), Repository::serve(dir.path()));
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     agent.ok(&["var", "put", "nomad/jobs/tool", &format!("token={SECRET}")]);
     let (url, sum) = (&web.address, sum(&dir.path().join("tool")));
     let artifacts = [
@@ -214,7 +217,7 @@ fn download_failures_are_reported_in_task_events() {
     let generated =
         Command::new("python3").args(["-c", GENERATE_FILES]).current_dir(&dir).status().unwrap();
     assert!(generated.success());
-    let (web, agent) = (FileServer::serve(dir.path().to_owned()), Agent::start());
+    let (web, agent) = (FileServer::serve(dir.path().to_owned()), Agent::start(STEAD));
     let url = &web.address;
     let zeros = "0".repeat(64);
     for (number, (source, options, expected)) in [

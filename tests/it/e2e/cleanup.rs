@@ -6,9 +6,10 @@ use std::process::{Child, Command};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use stead_testkit::lab::{Agent, eventually};
 use stead_testkit::require_root;
 
-use super::{Agent, eventually, free_port};
+use crate::STEAD;
 
 const ALLOC_COUNT: usize = 20;
 
@@ -44,33 +45,21 @@ job "slow" {
 }
 "#;
 
-/// Returns the agent's runtime directory and bridge name, located through an allocation's network
-/// namespace.
-pub(super) fn runtime_dir(alloc: &str) -> (PathBuf, String) {
-    let entries = |dir: &Path| {
-        let entries = std::fs::read_dir(dir).into_iter().flatten();
-        entries.map(|entry| entry.unwrap().path()).collect::<Vec<_>>()
-    };
-    let dirs = entries(Path::new("/run")).into_iter().flat_map(|dir| entries(&dir));
-    let netns = dirs.into_iter().find(|dir| dir.join(alloc).exists());
-    let netns = netns.expect("the network namespace is under /run");
-    let name = netns.file_name().unwrap().to_str().unwrap();
-    (netns.parent().unwrap().to_owned(), name.strip_suffix("-netns").unwrap().to_owned())
-}
-
 #[test]
 fn shutdown_while_tasks_are_stopping_leaves_nothing_behind() {
     if !require_root() {
         return;
     }
-    let mut agent = Agent::with_bridge();
+    let mut agent = Agent::start(STEAD);
     agent.ok(&["job", "run", "-detach", &agent.job("slow.hcl", SLOW)]);
-    let running = eventually("all allocations are running", || {
+    eventually("all allocations are running", || {
         let mut allocs = agent.allocs("slow");
         allocs.retain(|alloc| alloc["ClientStatus"] == "running");
-        (allocs.len() == ALLOC_COUNT).then_some(allocs)
+        (allocs.len() == ALLOC_COUNT).then_some(())
     });
-    let (dir, bridge) = runtime_dir(running[0]["ID"].as_str().unwrap());
+    let (dir, host) = (agent.runtime_dir(), agent.namespace.clone());
+    let has_bridge = || host.sh("ip -o link").contains(": stead0:");
+    assert!(dir.exists() && has_bridge());
     agent.ok(&["job", "stop", "-detach", "slow"]);
     eventually("all allocations are stopping", || {
         let is_signalled = |alloc: &serde_json::Value| {
@@ -86,7 +75,7 @@ fn shutdown_while_tasks_are_stopping_leaves_nothing_behind() {
         assert!(left.is_empty(), "{left:#?}");
     }
     assert!(!dir.exists(), "{}", dir.display());
-    assert!(!Path::new("/sys/class/net").join(bridge).exists());
+    assert!(!has_bridge());
 }
 
 #[test]
@@ -108,7 +97,7 @@ job "deaf" {
   }
 }
 "#;
-    let mut agent = Agent::start();
+    let mut agent = Agent::start(STEAD);
     agent.ok(&["job", "run", "-detach", &agent.job("deaf.hcl", job)]);
     let alloc = agent.alloc_with("deaf", "running");
     let pid: u32 = eventually("the task ignores signals", || {
@@ -128,12 +117,10 @@ job "deaf" {
 }
 
 /// Starts a `-dev` agent with its temporary files in `dir`.
-fn dev_agent(dir: &Path, agent: &Agent, http: u16, rpc: u16) -> Child {
+fn dev_agent(dir: &Path, agent: &Agent) -> Child {
     let config = dir.join("trial.hcl");
-    let text = format!(
-        "ports {{\n  http = {http}\n  rpc = {rpc}\n}}\nplugin \"raw_exec\" {{\n  config {{\n    enabled = true\n  }}\n}}\n"
-    );
-    std::fs::write(&config, text).unwrap();
+    std::fs::write(&config, "plugin \"raw_exec\" {\n  config {\n    enabled = true\n  }\n}\n")
+        .unwrap();
     let log = File::options().create(true).append(true).open(dir.join("trial.log")).unwrap();
     let mut command = Command::new(&agent.program);
     command.args(["agent", "-dev", "-config"]).arg(config).env("TMPDIR", dir);
@@ -145,9 +132,8 @@ fn a_dev_agent_cleans_up_after_a_killed_one() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
-    let (http, rpc) = (free_port(), free_port());
-    let address = format!("http://127.0.0.1:{http}");
+    let agent = Agent::start(STEAD);
+    let address = "http://127.0.0.1:4646";
     let dir = agent.dir().join("tmp");
     std::fs::create_dir(&dir).unwrap();
     let job = r#"
@@ -168,9 +154,9 @@ job "left" {
         let entries = std::fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path());
         entries.filter(|path| path.is_dir()).collect::<Vec<_>>()
     };
-    let mut first = dev_agent(&dir, &agent, http, rpc);
+    let mut first = dev_agent(&dir, &agent);
     eventually("the job is accepted", || {
-        let run = agent.cli(&["job", "run", "-detach", "-address", &address, &job]);
+        let run = agent.cli(&["job", "run", "-detach", "-address", address, &job]);
         run.status.success().then_some(())
     });
     let pid = eventually("the task is running", || {
@@ -183,9 +169,9 @@ job "left" {
     first.wait().unwrap();
     assert!(pid.exists() && dev_dirs().len() == 1);
 
-    let mut second = dev_agent(&dir, &agent, http, rpc);
+    let mut second = dev_agent(&dir, &agent);
     eventually("the second dev agent is ready", || {
-        agent.cli(&["node", "status", "-address", &address]).status.success().then_some(())
+        agent.cli(&["node", "status", "-address", address]).status.success().then_some(())
     });
     let log = std::fs::read_to_string(dir.join("trial.log")).unwrap();
     assert!(!pid.exists() && dev_dirs().len() == 1, "{log}");
@@ -193,23 +179,4 @@ job "left" {
     kill(second_pid, Signal::SIGTERM).unwrap();
     second.wait().unwrap();
     assert!(dev_dirs().is_empty(), "{log}");
-}
-
-/// Removes the record of sysctls that stay changed for another bridge, if this thread is in a network
-/// namespace that ends with its test. The runtime directory goes too, unless it holds anything else.
-pub(super) fn forget_sysctls_of_namespace(data_dir: &Path) {
-    use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-    let namespace = |of: &str| std::fs::read_link(format!("/proc/{of}/ns/net")).ok();
-    if namespace("thread-self") == namespace("self") {
-        return;
-    }
-    let mut hasher = DefaultHasher::new();
-    data_dir.hash(&mut hasher);
-    let dir = format!("/run/stead-{:08x}", hasher.finish() & 0xffff_ffff);
-    for entry in std::fs::read_dir(&dir).into_iter().flatten().flatten() {
-        if entry.file_name().to_string_lossy().contains("sysctls.json") {
-            std::fs::remove_file(entry.path()).unwrap();
-        }
-    }
-    drop(std::fs::remove_dir(dir));
 }

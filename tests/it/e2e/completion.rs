@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-const STEAD: &str = env!("CARGO_BIN_EXE_stead");
+use crate::STEAD;
 
 /// Runs `script` with `stead` on the `PATH`, in a directory that contains `web.hcl`. The command
 /// line to complete is in `$LINE`. Returns the candidates without their descriptions.

@@ -10,10 +10,11 @@ use std::process::{Command, Output};
 
 use serde::Deserialize;
 use serde_json::Value;
+use stead_testkit::lab::Agent;
 use stead_testkit::require_root;
 
-use super::Agent;
 use super::allow_list::{AllowList, Difference};
+use crate::STEAD;
 
 /// API sections that are compared. The others cover unimplemented resources or operations on
 /// several servers.
@@ -112,8 +113,7 @@ fn allow_lists_are_valid() {
 const AS_RECORDED: &str = r#"
 client {
   network_interface = "lo"
-  min_dynamic_port  = 20000
-  max_dynamic_port  = 32000
+  cgroup_parent     = "stead.slice"
 }
 "#;
 
@@ -123,7 +123,7 @@ fn api_matches_nomad() {
         return;
     }
     let Some(api) = scenario() else { return };
-    let agent = Agent::with(AS_RECORDED);
+    let agent = Agent::with(STEAD, AS_RECORDED);
     copy(&steps(&api.join("recorded/plain"), SECTIONS, PARTS), &agent.dir().join("old"));
     let mut drive = Command::new("python3");
     drive.arg(api.join("scenario.py")).args(["--addr", agent.address(), "--out"]);
@@ -159,7 +159,7 @@ fn acl_api_matches_nomad() {
     }
     let Some(api) = scenario() else { return };
     let acl = "acl {\n  enabled = true\n}\nclient {\n  network_interface = \"lo\"\n}\n";
-    let agent = Agent::with(acl);
+    let agent = Agent::with(STEAD, acl);
     let (old, new) = (agent.dir().join("old"), agent.dir().join("new"));
     copy(&steps(&api.join("recorded/acl"), ACL_SECTIONS, &[]), &old);
     let mut drive = Command::new("python3");
@@ -257,10 +257,10 @@ fn cli_matches_nomad() {
         return;
     }
     let Some(api) = scenario() else { return };
-    let agent = Agent::with(AS_RECORDED);
+    let agent = Agent::with(STEAD, AS_RECORDED);
     let new = agent.dir().join("new");
     let mut drive = Command::new("python3");
-    drive.arg(api.join("cli.py")).args(["--bin", env!("CARGO_BIN_EXE_stead")]);
+    drive.arg(api.join("cli.py")).args(["--bin", STEAD]);
     drive.args(["--addr", agent.address(), "--out"]).arg(&new);
     for section in CLI_SECTIONS {
         drive.args(["--section", section]);
@@ -276,9 +276,9 @@ fn acl_cli_matches_nomad() {
         return;
     }
     let Some(api) = scenario() else { return };
-    let agent = Agent::with("acl {\n  enabled = true\n}\n");
+    let agent = Agent::with(STEAD, "acl {\n  enabled = true\n}\n");
     let mut drive = Command::new("python3");
-    drive.arg(api.join("cli.py")).args(["--acl", "--bin", env!("CARGO_BIN_EXE_stead")]);
+    drive.arg(api.join("cli.py")).args(["--acl", "--bin", STEAD]);
     drive.args(["--addr", agent.address(), "--out"]).arg(agent.dir().join("new"));
     let driven = drive.output().unwrap();
     assert!(driven.status.success(), "{}\n-- agent --\n{}", text(&driven), agent.log());

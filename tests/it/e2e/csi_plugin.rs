@@ -5,77 +5,34 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::OnceLock;
 
 use serde_json::{Value, json};
-use sha2::{Digest as _, Sha256};
-use stead_testkit::{require_program, require_root, skip};
+use stead_testkit::lab::{eventually, image_archive};
+use stead_testkit::{prebuilt, require, require_program, require_root};
 use tempfile::TempDir;
 
-use super::{Agent, eventually};
-
-/// The name under which [`load_image`] loads the image. The plugin is its entrypoint, and it also
-/// has `/bin/busybox`.
+/// The image's name. The plugin is its entrypoint, and it also has `/bin/busybox`.
 pub(crate) const IMAGE: &str = "csi-test:1";
-
-const SANITY_PACKAGE: &str = "github.com/kubernetes-csi/csi-test/v5/cmd/csi-sanity";
 
 /// The programs that the plugin runs. The image has those that this host has.
 const TOOLS: [&str; 5] = ["mke2fs", "e2fsck", "resize2fs", "mkfs.xfs", "xfs_growfs"];
 
-fn go() -> Command {
-    let mut go = Command::new("go");
-    go.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/csi-plugin"));
-    go.env("CGO_ENABLED", "0");
-    go
-}
-
-/// Builds a static program. Returns the reason to skip if the Go modules are unavailable.
-///
-/// `.ci/lint-scripts` uses the same tags, so that Go compiles each package once.
-fn build(package: &str, name: &str) -> Result<PathBuf, String> {
-    let downloaded = go().args(["list", "-tags=grpcnotrace", "-deps", package]).output().unwrap();
-    if !downloaded.status.success() {
-        let cause = String::from_utf8_lossy(&downloaded.stderr);
-        return Err(format!("needs the Go modules of tests/csi-plugin: {}", cause.trim()));
-    }
-    let program = Path::new(env!("CARGO_TARGET_TMPDIR")).join("csi-plugin").join(name);
-    let mut build = go();
-    build.args(["build", "-tags=grpcnotrace", "-ldflags=-s -w", "-o"]).arg(&program).arg(package);
-    let built = build.output().unwrap();
-    assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
-    Ok(program)
-}
-
-fn or_skip(built: &'static Result<PathBuf, String>) -> Option<&'static Path> {
-    built.as_deref().inspect_err(|reason| skip(reason)).ok()
-}
-
-/// Builds the plugin once per test run. Records a skip and returns `None` if it cannot run here.
-pub(crate) fn program() -> Option<&'static Path> {
-    static PROGRAM: OnceLock<Result<PathBuf, String>> = OnceLock::new();
+/// Returns the plugin's binary. Records a skip and returns `None` if it cannot run here.
+pub(crate) fn program() -> Option<PathBuf> {
     let can_run = require_root()
-        && require_program("go")
         && require_program("mke2fs")
-        && stead_testkit::require(Path::new("/dev/loop-control").exists(), "needs loop devices");
-    can_run.then(|| PROGRAM.get_or_init(|| build(".", "csi-plugin"))).and_then(or_skip)
+        && require(Path::new("/dev/loop-control").exists(), "needs loop devices");
+    can_run.then(|| prebuilt("csi-plugin"))?
 }
 
-/// Builds the image once per test run, as an archive for `stead image load`. Records a skip and
-/// returns `None` if the plugin cannot run here.
-pub(crate) fn image_archive() -> Option<&'static Path> {
-    static ARCHIVE: OnceLock<PathBuf> = OnceLock::new();
-    let program = program()?;
-    Some(ARCHIVE.get_or_init(|| {
-        let path = program.with_file_name("image.tar");
-        std::fs::write(&path, archive(program)).unwrap();
-        path
-    }))
-}
-
-/// Loads [`IMAGE`] into the agent's store. Call it only after [`image_archive`] returned a path.
-pub(crate) fn load_image(agent: &Agent) {
-    agent.ok(&["image", "load", image_archive().unwrap().to_str().unwrap()]);
+/// Returns the archive of [`IMAGE`]. Records a skip and returns `None` if the plugin cannot run here.
+pub(crate) fn archive() -> Option<Vec<u8>> {
+    let plugin = ("bin/csi-plugin".to_owned(), std::fs::read(program()?).unwrap());
+    let read =
+        |path: PathBuf| (path.to_str().unwrap()[1..].to_owned(), std::fs::read(path).unwrap());
+    let files: Vec<_> = host_files().into_iter().map(read).chain([plugin]).collect();
+    let settings = json!({ "Entrypoint": ["/bin/csi-plugin"], "Env": ["PATH=/sbin:/bin"] });
+    Some(image_archive(&[IMAGE], &settings, &files))
 }
 
 /// Returns the host's copies of [`TOOLS`], their shared libraries and their configuration.
@@ -87,41 +44,6 @@ fn host_files() -> BTreeSet<PathBuf> {
     let libraries = linked.split_whitespace().filter(|w| w.starts_with('/') && !w.ends_with(':'));
     files.extend(libraries.chain(["/bin/busybox", "/etc/mke2fs.conf"]).map(PathBuf::from));
     files
-}
-
-fn tar(files: impl IntoIterator<Item = (PathBuf, Vec<u8>)>) -> Vec<u8> {
-    let mut builder = tar::Builder::new(Vec::new());
-    for (path, data) in files {
-        let mut header = tar::Header::new_gnu();
-        header.set_mode(0o755);
-        header.set_uid(0);
-        header.set_gid(0);
-        header.set_mtime(0);
-        header.set_size(data.len() as u64);
-        builder.append_data(&mut header, path, data.as_slice()).unwrap();
-    }
-    builder.into_inner().unwrap()
-}
-
-fn archive(program: &Path) -> Vec<u8> {
-    let files = host_files()
-        .into_iter()
-        .map(|path| (path.strip_prefix("/").unwrap().to_owned(), std::fs::read(&path).unwrap()));
-    let layer = tar(files.chain([("bin/csi-plugin".into(), std::fs::read(program).unwrap())]));
-    let config = json!({
-        "architecture": if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" },
-        "os": "linux",
-        "config": { "Entrypoint": ["/bin/csi-plugin"], "Env": ["PATH=/sbin:/bin"] },
-        "rootfs": { "type": "layers", "diff_ids": [format!("sha256:{:x}", Sha256::digest(&layer))] },
-    })
-    .to_string();
-    let name = format!("{:x}.json", Sha256::digest(&config));
-    let manifest = json!([{ "Config": name, "RepoTags": [IMAGE], "Layers": ["layer.tar"] }]);
-    tar([
-        (name.into(), config.into_bytes()),
-        ("layer.tar".into(), layer),
-        ("manifest.json".into(), manifest.to_string().into_bytes()),
-    ])
 }
 
 /// The plugin's state directory. Dropping it detaches the loop devices of its volumes.
@@ -185,16 +107,14 @@ impl Drop for Backend {
 
 /// The plugin as a process in a mount namespace of its own, and the `csi-sanity` to test it with.
 struct Sanity {
-    program: &'static Path,
+    program: PathBuf,
     plugin: Child,
     backend: Backend,
 }
 
 impl Sanity {
     fn start() -> Option<Self> {
-        static PROGRAM: OnceLock<Result<PathBuf, String>> = OnceLock::new();
-        let plugin = program()?;
-        let program = or_skip(PROGRAM.get_or_init(|| build(SANITY_PACKAGE, "csi-sanity")))?;
+        let (plugin, program) = (program()?, prebuilt("csi-sanity")?);
         let backend = Backend::new();
         let calls = "CreateVolume DeleteVolume ControllerPublishVolume ControllerUnpublishVolume \
                      ControllerValidateVolumeCapabilities ControllerExpandVolume NodeStageVolume \
@@ -222,7 +142,7 @@ impl Sanity {
 
     fn command(&self, flag: &str) -> Command {
         let dir = self.backend.dir();
-        let mut command = Command::new(self.program);
+        let mut command = Command::new(&self.program);
         command.arg("-csi.endpoint").arg(self.socket()).current_dir(dir);
         command.arg("-csi.mountdir").arg(dir.join("mount"));
         command.arg("-csi.stagingdir").arg(dir.join("staging"));

@@ -4,13 +4,14 @@
 use std::fs;
 use std::path::Path;
 
+use stead_testkit::lab::{Agent, eventually};
 use stead_testkit::require_root;
 
-use super::{Agent, eventually};
+use crate::STEAD;
 
 /// Returns a stopped agent that has stored the variable `a`.
 fn stopped_agent() -> Agent {
-    let mut agent = Agent::start();
+    let mut agent = Agent::start(STEAD);
     agent.ok(&["var", "put", "a", "k=v"]);
     agent.terminate();
     agent
@@ -102,7 +103,7 @@ fn a_lost_key_file_is_reported_until_it_is_restored() {
 
 #[test]
 fn tasks_can_be_stopped_despite_an_invalid_configuration() {
-    let mut agent = Agent::start();
+    let mut agent = Agent::start(STEAD);
     let job = r#"job "j" {
   group "g" {
     task "t" {
@@ -120,10 +121,11 @@ fn tasks_can_be_stopped_despite_an_invalid_configuration() {
     });
     agent.alloc_with("j", "running");
     agent.terminate();
-    let (config, ports) = (config(&agent), agent.dir().join("ports.hcl").display().to_string());
+    let (config, defaults) =
+        (config(&agent), agent.dir().join("defaults.hcl").display().to_string());
     let valid = fs::read_to_string(&config).unwrap();
     fs::write(&config, format!("{valid}client {{")).unwrap();
-    let out = agent.cli(&["agent", "-config", &ports, "-config", &config, "-end-tasks"]);
+    let out = agent.cli(&["agent", "-config", &defaults, "-config", &config, "-end-tasks"]);
     fs::write(&config, valid).unwrap();
     assert!(out.status.success(), "{out:?}");
     let command_line = fs::read(format!("/proc/{}/cmdline", pid.trim())).unwrap_or_default();

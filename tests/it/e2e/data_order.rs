@@ -2,9 +2,10 @@
 
 use std::os::unix::fs::PermissionsExt;
 
+use stead_testkit::lab::{Agent, eventually};
 use stead_testkit::require_root;
 
-use super::{Agent, eventually};
+use crate::STEAD;
 
 /// Logs its start and its end, and ends only once `/data/release` exists.
 const JOB: &str = r#"
@@ -43,8 +44,10 @@ fn a_run_after_a_purge_waits_for_the_stopping_one_across_an_agent_restart() {
     let disk = tempfile::Builder::new().prefix("stead-volume-").tempdir().unwrap();
     std::fs::set_permissions(disk.path(), PermissionsExt::from_mode(0o777)).unwrap();
     let path = disk.path().display();
-    let mut agent =
-        Agent::with(&format!("client {{\n  host_volume \"data\" {{ path = \"{path}\" }}\n}}\n"));
+    let mut agent = Agent::with(
+        STEAD,
+        &format!("client {{\n  host_volume \"data\" {{ path = \"{path}\" }}\n}}\n"),
+    );
     let log = || std::fs::read_to_string(disk.path().join("log")).unwrap_or_default();
     let job = agent.job("db.hcl", JOB);
     agent.ok(&["job", "run", "-detach", &job]);

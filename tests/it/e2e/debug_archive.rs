@@ -9,9 +9,9 @@ use std::process::{Command, Stdio};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use stead_testkit::lab::{Agent, eventually};
 
-use super::{Agent, eventually};
-use crate::network::harness::Namespace;
+use crate::STEAD;
 
 const CONFIG: &str = r#"
 acl { enabled = true }
@@ -77,7 +77,7 @@ fn root(agent: &Agent, args: &[&str]) -> String {
 
 /// Starts an agent with a log file, and with a secret in its environment.
 fn start() -> Agent {
-    let mut agent = Agent::with(CONFIG);
+    let mut agent = Agent::with(STEAD, CONFIG);
     let (config, wrapper) = (agent.dir().join("agent.hcl"), agent.dir().join("wrapper"));
     let log_file = format!("log_file = \"{}/\"\n", agent.dir().display());
     fs::write(&config, fs::read_to_string(&config).unwrap() + &log_file).unwrap();
@@ -112,7 +112,7 @@ fn unpack(archive: &Path) -> BTreeMap<String, String> {
 fn check_archive() {
     let (agent, out) = (start(), tempfile::tempdir().unwrap());
     let token = fs::read_to_string(agent.dir().join("data/server/management.token")).unwrap();
-    let debug = Command::new(env!("CARGO_BIN_EXE_stead"))
+    let debug = Command::new(STEAD)
         .args(["operator", "debug", "-duration=2m", "-interval=200ms", "-log-file-export=true"])
         .args(["-event-topic=all", "-event-index=1", "-vault-token=MARKER-flag"])
         .args(["-address", agent.address(), "-token", token.trim()])
@@ -169,10 +169,7 @@ fn check_archive() {
 
 #[test]
 fn archive_has_nomads_layout_and_no_secrets() {
-    if !stead_testkit::require_root() {
-        return;
+    if stead_testkit::require_root() {
+        check_archive();
     }
-    let host = Namespace::new();
-    host.sh("ip link set lo up");
-    host.run(check_archive);
 }

@@ -1,7 +1,10 @@
 //! Docker's bridge address and node attributes on a host without Docker.
 
-use super::eventually;
-use super::isolated::{GATEWAY, Isolated, await_page, page, task, web_server, with_agent};
+use stead_testkit::lab::{
+    GATEWAY, Isolated, await_page, eventually, page, task, web_server, with_agent,
+};
+
+use crate::STEAD;
 
 const ADDRESS: &str = "172.17.0.1";
 
@@ -23,7 +26,7 @@ fn await_lookup(node: &Isolated, alloc: &str, server: &str) {
 
 #[test]
 fn tasks_reach_the_host_and_nothing_else_does() {
-    with_agent("plugin \"docker\" {\nconfig { allow_privileged = true }\n}", |node| {
+    with_agent(STEAD, "plugin \"docker\" {\nconfig { allow_privileged = true }\n}", |node| {
         node.submit("listener", "service", &server("listener", "raw_exec", 9090, ""));
         node.submit("published", "service", &server("published", "docker", 8080, ""));
         let loopback = server("local", "raw_exec", 9091, "host_network = \"loopback\"");
@@ -41,7 +44,8 @@ fn tasks_reach_the_host_and_nothing_else_does() {
         };
         assert_reached(&bridged);
         await_page(&node.host, "127.0.0.1:9091", "local");
-        let closed = format!("timeout 1 wget -qO- http://{ADDRESS}:9091/ || echo closed");
+        let closed =
+            format!("timeout 1 wget -qO- http://{ADDRESS}:9091/ || [ $? = 127 ] || echo closed");
         assert_eq!(node.exec(&bridged, "t", &closed), "closed");
 
         let config = format!("network_mode = \"host\"\ndns_servers = [{ADDRESS:?}]");
@@ -67,7 +71,7 @@ fn tasks_reach_the_host_and_nothing_else_does() {
 
 #[test]
 fn address_yields_to_a_lan_and_to_docker() {
-    with_agent("", |node| {
+    with_agent(STEAD, "", |node| {
         let client = node.service("client", &task("t", "docker", "", "", "sleep 1000"));
         let alloc = node.agent.api(&format!("/v1/allocation/{client}"));
         let own = alloc["NetworkStatus"]["Address"].as_str().unwrap().to_owned();

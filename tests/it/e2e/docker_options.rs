@@ -1,16 +1,17 @@
 //! Docker's `load`, `cgroupns`, fixed addresses, aliases and shared networks.
 
 use serde_json::json;
+use stead_testkit::lab::{
+    LAN, await_page, busybox_archive, eventually, id, task, web_server, with_agent,
+};
 
-use super::eventually;
-use super::handover::busybox_archive;
-use super::isolated::{LAN, await_page, id, task, web_server, with_agent};
+use crate::STEAD;
 
 const PRESTART: &str = "lifecycle { hook = \"prestart\" }";
 
 #[test]
 fn load_reads_an_artifact_and_changes_no_other_jobs_image() {
-    with_agent("", |node| {
+    with_agent(STEAD, "", |node| {
         let www = node.agent.dir().join("www");
         std::fs::create_dir(&www).unwrap();
         // It has the same tags as the stored image.
@@ -42,7 +43,7 @@ fn load_reads_an_artifact_and_changes_no_other_jobs_image() {
 
 #[test]
 fn cgroup_namespace_of_the_host_needs_allow_privileged() {
-    with_agent("plugin \"docker\" {\nconfig { allow_privileged = false }\n}", |node| {
+    with_agent(STEAD, "plugin \"docker\" {\nconfig { allow_privileged = false }\n}", |node| {
         let reader = |mode: &str| {
             task("t", "docker", &format!("cgroupns = {mode:?}"), "", "readlink /proc/1/ns/cgroup")
         };
@@ -69,7 +70,7 @@ fn database(version: &str, mac: &str) -> String {
 
 #[test]
 fn fixed_addresses_and_aliases_survive_updates_and_restarts() {
-    with_agent("", |node| {
+    with_agent(STEAD, "", |node| {
         let db = node.service("db", &database("one", "02:42:ac:11:00:02"));
         let mac = |alloc: &str| node.exec(alloc, "t", "cat /sys/class/net/eth0/address");
         assert_eq!(mac(&db), "02:42:ac:11:00:02");
@@ -108,7 +109,7 @@ fn fixed_addresses_and_aliases_survive_updates_and_restarts() {
 
 #[test]
 fn container_joins_the_network_of_another_task() {
-    with_agent("", |node| {
+    with_agent(STEAD, "", |node| {
         let joined = "network_mode = \"container:vpn-${NOMAD_ALLOC_ID}\"";
         let group = |config: &str| {
             task("vpn", "docker", config, "", "sleep 1000")
@@ -135,7 +136,7 @@ fn container_joins_the_network_of_another_task() {
 
 #[test]
 fn service_advertises_the_ipv6_address() {
-    with_agent("", |node| {
+    with_agent(STEAD, "", |node| {
         let service = "service {\nname = \"six\"\nport = \"http\"\nprovider = \"nomad\"\n}";
         let server = task("t", "docker", "advertise_ipv6_address = true", service, "sleep 1000");
         node.service("six", &format!("network {{\nport \"http\" {{ to = 80 }}\n}}\n{server}"));

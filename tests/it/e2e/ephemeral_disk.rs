@@ -1,9 +1,11 @@
 //! Sticky ephemeral disks on one node.
 
+use stead_testkit::lab::{Agent, eventually};
 use stead_testkit::require_root;
 
+use super::examples;
 use super::killed::killed_at;
-use super::{Agent, eventually, examples};
+use crate::STEAD;
 
 const JOB: &str = r#"
 job "notes" {
@@ -44,9 +46,8 @@ fn submit(agent: &Agent, kind: &str, word: &str, more: &str) {
 
 /// Returns the lines of both files of the running allocation, once the last one is `word`.
 fn seen(agent: &Agent, word: &str) -> Option<String> {
-    let allocs = agent.cli(&["operator", "api", "/v1/job/notes/allocations"]).stdout;
-    let allocs: Vec<serde_json::Value> = serde_json::from_slice(&allocs).ok()?;
-    let id = allocs.iter().find(|alloc| alloc["ClientStatus"] == "running")?["ID"].as_str()?;
+    let alloc = agent.find_alloc("notes", "running")?;
+    let id = alloc["ID"].as_str()?;
     let read = |path| String::from_utf8(agent.cli(&["alloc", "fs", id, path]).stdout).ok();
     let (shared, local) = (read("alloc/data/seen")?, read("main/local/seen")?);
     let words: Vec<&str> = shared.lines().collect();
@@ -63,7 +64,7 @@ fn data_survives_updates_and_a_version_that_cannot_start() {
     if !require_root() {
         return;
     }
-    let agent = Agent::with_bridge();
+    let agent = Agent::start(STEAD);
     assert_eq!(update(&agent, "service", "one"), "one");
     assert_eq!(update(&agent, "service", "two"), "one two");
     let status = agent.ok(&["alloc", "status", &agent.alloc_with("notes", "running")]);
@@ -84,7 +85,7 @@ fn data_survives_an_agent_kill_at_every_step() {
     if !require_root() {
         return;
     }
-    let mut agent = Agent::with_bridge();
+    let mut agent = Agent::start(STEAD);
     let mut expected = update(&agent, "service", "0");
     for step in 1.. {
         let word = step.to_string();

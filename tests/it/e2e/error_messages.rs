@@ -3,9 +3,10 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
 
+use stead_testkit::lab::{Agent, eventually};
 use stead_testkit::require_root;
 
-use super::{Agent, eventually};
+use crate::STEAD;
 
 /// Returns a job with one task and no restart attempts.
 fn job(name: &str, kind: &str, driver: &str, script: &str) -> String {
@@ -46,7 +47,7 @@ fn monitoring_a_deployment_reports_why_it_failed() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let limits = r#"
   update {
     min_healthy_time  = "1s"
@@ -67,7 +68,7 @@ fn stopping_a_job_during_its_deployment_succeeds() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let text = job("young", "service", "raw_exec", "exec sleep 1000");
     agent.ok(&["job", "run", "-detach", &agent.job("young.hcl", &text)]);
     agent.alloc_with("young", "running");
@@ -79,7 +80,7 @@ fn logs_of_a_finished_task_are_found_by_job_name() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let text = job("once", "batch", "raw_exec", "echo done");
     agent.ok(&["job", "run", "-detach", &agent.job("once.hcl", &text)]);
     agent.alloc_with("once", "complete");
@@ -94,7 +95,7 @@ fn tail_prints_whole_lines_when_following() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let go = agent.dir().join("go");
     let script = format!(
         "echo one; echo two; until [ -e {} ]; do sleep 0.02; done; echo three; exec sleep 1000",
@@ -107,7 +108,7 @@ fn tail_prints_whole_lines_when_following() {
     eventually("both lines are in the log", || {
         (agent.ok(&[&logs[..], &[&alloc]].concat()) == "two\n").then_some(())
     });
-    let mut follower = Command::new(env!("CARGO_BIN_EXE_stead"))
+    let mut follower = Command::new(STEAD)
         .args(logs)
         .args(["-f", &alloc])
         .env("STEAD_ADDR", agent.address())
@@ -140,7 +141,7 @@ fn a_missing_executable_is_reported_and_does_not_block_shutdown() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let missing = job("missing", "batch", "exec", "").replace("/bin/sh", "/no/such");
     agent.ok(&["job", "run", "-detach", &agent.job("missing.hcl", &missing)]);
     let failed = agent.alloc_with("missing", "failed");
@@ -165,6 +166,7 @@ fn server_configuration_sets_job_limits_and_scheduler_defaults() {
         return;
     }
     let agent = Agent::with(
+        STEAD,
         r#"
 server {
   job_default_priority = 60
@@ -205,7 +207,7 @@ fn plan_warns_about_compose_style_volumes_and_ports() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let config = "image   = \"oci:/nowhere:a\"\n        volumes = [\"dbdata:/data\", \"local/x:/x\"]\n        ports   = [\"8080:80\"]\n";
     let text = job("db", "service", "docker", "true")
         .replace("config {\n", &format!("config {{\n        {config}"));
@@ -223,7 +225,7 @@ fn a_job_cannot_take_the_agents_port() {
     if !require_root() {
         return;
     }
-    let agent = Agent::with_bridge();
+    let agent = Agent::start(STEAD);
     let (_, port) = agent.address().rsplit_once(':').unwrap();
     let network = format!(
         "network {{\n      mode = \"bridge\"\n      port \"api\" {{\n        static = {port}\n      }}\n    }}\n    restart {{"

@@ -4,48 +4,24 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::OnceLock;
+use std::sync::LazyLock;
 
 use jiff::Timestamp;
-use stead_testkit::require_root;
+use stead_testkit::lab::{Agent, eventually};
+use stead_testkit::{prebuilt, require_root};
 
 use super::traffic::{during, get};
-use super::{Agent, eventually};
+use crate::STEAD;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
-/// Builds the image once per test run, and returns the `image=…` variable. Statics are never
-/// dropped, so each run deletes the previous run's image.
+/// Returns the `image=…` variable for the shared image, which the first call on a host builds.
 pub(crate) fn image() -> &'static str {
-    static IMAGE: OnceLock<String> = OnceLock::new();
-    IMAGE.get_or_init(|| {
-        let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("examples-image");
-        if dir.exists() {
-            std::fs::remove_dir_all(&dir).unwrap();
-        }
-        let (out, files) = (dir.join("image"), dir.join("files"));
-        for made in ["etc", "run", "var/log/nginx", "var/lib/nginx"] {
-            std::fs::create_dir_all(files.join(made)).unwrap();
-        }
-        let users = "root:x:0:0::/:/bin/sh\nnobody:x:65534:65534::/:/bin/false\n";
-        std::fs::write(files.join("etc/passwd"), users).unwrap();
-        std::fs::write(files.join("etc/group"), "root:x:0:\nnogroup:x:65534:\nnobody:x:65534:\n")
-            .unwrap();
-        make_world_readable(&files);
-        let made = Command::new("bash")
-            .arg(format!("{ROOT}/examples/image.sh"))
-            .args([&out, Path::new("all"), &files, Path::new("[]")])
-            .args(["busybox-static", "caddy", "nginx-light", "redis-server"])
-            .output()
-            .unwrap();
-        assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
-        format!("image=oci:{}:all", out.display())
-    })
-}
-
-fn make_world_readable(dir: &Path) {
-    let opened = Command::new("chmod").args(["-R", "go+rX"]).arg(dir).status().unwrap();
-    assert!(opened.success());
+    static IMAGE: LazyLock<String> = LazyLock::new(|| {
+        let layout = prebuilt("examples-image").expect("mmdebstrap is installed");
+        format!("image=oci:{}:all", layout.display())
+    });
+    &IMAGE
 }
 
 pub(super) fn example(name: &str) -> String {
@@ -55,7 +31,7 @@ pub(super) fn example(name: &str) -> String {
 /// Redeploys `app` repeatedly behind a reverse proxy, and kills the agent halfway. No request may
 /// fail.
 fn replace_behind(front: &str, settings: &[&str], port: u16, times: u32) {
-    let mut agent = Agent::with_bridge();
+    let mut agent = Agent::start(STEAD);
     let app = |agent: &Agent, version: u32| {
         let version = format!("version={version}");
         agent.ok(&["job", "run", "-var", image(), "-var", &version, &example("app.hcl")]);
@@ -137,7 +113,7 @@ fn job_restart_drops_no_requests() {
     if !require_root() {
         return;
     }
-    let agent = Agent::with_bridge();
+    let agent = Agent::start(STEAD);
     agent.ok(&["job", "run", "-var", image(), "-var", "version=0", &example("app.hcl")]);
     agent.ok(&["job", "run", "-var", image(), "-var", "port=8084", &example("nginx.hcl")]);
     let address = "127.0.0.1:8084";
@@ -179,7 +155,7 @@ fn rollout_survives_an_agent_kill_at_every_step() {
     if !require_root() {
         return;
     }
-    let mut agent = Agent::with_bridge();
+    let mut agent = Agent::start(STEAD);
     let app = |agent: &Agent, version: u32| {
         let version = format!("version={version}");
         let job = example("app.hcl");
@@ -243,7 +219,7 @@ fn redis_waits_for_its_password_and_does_not_leak_it() {
     if !require_root() {
         return;
     }
-    let agent = Agent::with_bridge();
+    let agent = Agent::start(STEAD);
     agent.ok(&["job", "run", "-detach", "-var", image(), &example("redis.hcl")]);
     eventually("the status names the missing variable", || {
         let status =
@@ -295,7 +271,7 @@ fn the_last_line_of_a_leader_is_shipped() {
     if !require_root() {
         return;
     }
-    let agent = Agent::with_bridge();
+    let agent = Agent::start(STEAD);
     agent.ok(&["job", "run", "-var", image(), &example("log-shipper.hcl")]);
     let alloc = agent.alloc_with("log-shipper", "complete");
     let shipped = agent.ok(&["alloc", "fs", &alloc, "alloc/data/shipped"]);

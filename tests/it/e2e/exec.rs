@@ -3,9 +3,10 @@
 use std::io::{Read as _, Write as _};
 use std::process::{Command, Stdio};
 
+use stead_testkit::lab::{Agent, eventually};
 use stead_testkit::require_root;
 
-use super::{Agent, eventually};
+use crate::STEAD;
 
 const SLEEPER: &str = r#"
 job "sleeper" {
@@ -23,14 +24,14 @@ job "sleeper" {
 
 /// Starts an agent with one idle allocation, and returns both.
 fn sleeper() -> (Agent, String) {
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     agent.ok(&["job", "run", "-detach", &agent.job("sleeper.hcl", SLEEPER)]);
     let alloc = agent.alloc_with("sleeper", "running");
     (agent, alloc)
 }
 
 fn session(agent: &Agent, args: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_stead"));
+    let mut command = Command::new(STEAD);
     command.args(["alloc", "exec"]).args(args).env("STEAD_ADDR", agent.address());
     command.stdin(Stdio::piped()).stdout(Stdio::piped());
     command
@@ -89,7 +90,7 @@ fn following_a_log_fails_when_the_agent_stops() {
     let (mut agent, alloc) = sleeper();
     let log = agent.dir().join(format!("data/alloc/{alloc}/alloc/logs/main.stdout.0"));
     std::fs::write(log, "x").unwrap();
-    let mut follow = Command::new(env!("CARGO_BIN_EXE_stead"));
+    let mut follow = Command::new(STEAD);
     follow.args(["alloc", "logs", "-f", "-stdout", &alloc]).env("STEAD_ADDR", agent.address());
     let mut follower = follow.stdout(Stdio::piped()).spawn().unwrap();
     follower.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();

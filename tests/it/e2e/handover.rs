@@ -5,11 +5,11 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use sha2::{Digest as _, Sha256};
+use stead_testkit::lab::{Agent, busybox_archive, eventually};
 use stead_testkit::require_root;
 
 use super::traffic::{during, get};
-use super::{Agent, eventually, free_port};
+use crate::STEAD;
 
 /// Serves `<version> <host port variable>`, and is healthy once `local/ready` exists.
 const JOB: &str = r#"
@@ -69,40 +69,6 @@ job "web" {
 }
 "#;
 
-/// Returns a Docker archive of an image with only busybox, tagged `web:1` and `web:2`. `settings` is
-/// the `config` object of its configuration.
-pub(crate) fn busybox_archive(settings: &Value) -> Vec<u8> {
-    let archive = |files: &[(&str, &[u8])]| {
-        let mut builder = tar::Builder::new(Vec::new());
-        for (path, data) in files {
-            let mut header = tar::Header::new_gnu();
-            header.set_mode(0o755);
-            header.set_uid(0);
-            header.set_gid(0);
-            header.set_mtime(0);
-            header.set_size(data.len() as u64);
-            builder.append_data(&mut header, path, *data).unwrap();
-        }
-        builder.into_inner().unwrap()
-    };
-    let layer = archive(&[("bin/busybox", &std::fs::read("/bin/busybox").unwrap())]);
-    let config = json!({
-        "architecture": if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" },
-        "os": "linux",
-        "config": settings,
-        "rootfs": { "type": "layers", "diff_ids": [format!("sha256:{:x}", Sha256::digest(&layer))] },
-    })
-    .to_string();
-    let name = format!("{:x}.json", Sha256::digest(&config));
-    let manifest =
-        json!([{ "Config": name, "RepoTags": ["web:1", "web:2"], "Layers": ["layer.tar"] }]);
-    archive(&[
-        (&name, config.as_bytes()),
-        ("layer.tar", &layer),
-        ("manifest.json", manifest.to_string().as_bytes()),
-    ])
-}
-
 /// An agent that runs [`JOB`].
 struct Web {
     agent: Agent,
@@ -115,10 +81,8 @@ impl Web {
         if !require_root() {
             return None;
         }
-        let web = Self { agent: Agent::with_bridge(), port: free_port() };
-        let archive = web.agent.dir().join("busybox.tar");
-        std::fs::write(&archive, busybox_archive(&json!({}))).unwrap();
-        web.agent.ok(&["image", "load", archive.to_str().unwrap()]);
+        let web = Self { agent: Agent::start(STEAD), port: 8080 };
+        web.agent.load_image(&busybox_archive(&json!({})));
         web.agent.job("web.hcl", JOB);
         web.submit(0, "web:1", variables);
         web.wait_until_settled(0);
@@ -306,7 +270,7 @@ fn without_overlap_the_image_is_pulled_before_the_old_instance_stops() {
     let old = web.alloc(0, "running");
     let report = during(&web.address(), || {
         // No registry listens on this port.
-        web.submit(1, &format!("127.0.0.1:{}/web:2", free_port()), &["overlap=false"]);
+        web.submit(1, "127.0.0.1:1/web:2", &["overlap=false"]);
         let failed = web.alloc(1, "failed");
         let status = web.agent.ok(&["alloc", "status", &failed]);
         assert!(status.contains("the previous allocation keeps running"), "{status}");

@@ -3,10 +3,12 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
-use super::{Agent, eventually};
+use stead_testkit::lab::{Agent, eventually};
+
+use crate::STEAD;
 
 fn stead(dir: &Path, args: &[&str]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_stead"));
+    let mut command = Command::new(STEAD);
     command.args(args).current_dir(dir).env_clear().output().unwrap()
 }
 
@@ -29,9 +31,12 @@ fn https_api_reloads_certificates_without_a_restart() {
     let file = |name: &str| files.path().join(name).display().to_string();
     let (ca, cert) = (file("nomad-agent-ca.pem"), file("global-server-nomad.pem"));
     let key = file("global-server-nomad-key.pem");
-    let agent = Agent::with(&format!(
-        "tls {{\n  http = true\n  verify_https_client = true\n  ca_file = \"{ca}\"\n  cert_file = \"{cert}\"\n  key_file = \"{key}\"\n}}"
-    ));
+    let agent = Agent::with(
+        STEAD,
+        &format!(
+            "tls {{\n  http = true\n  verify_https_client = true\n  ca_file = \"{ca}\"\n  cert_file = \"{cert}\"\n  key_file = \"{key}\"\n}}"
+        ),
+    );
     let address = agent.address().replace("http://", "https://");
     let node_status = |flags: &[&str]| {
         let words = [&["node", "status", "-address", &address, "-ca-cert", &ca], flags].concat();
@@ -41,7 +46,12 @@ fn https_api_reloads_certificates_without_a_restart() {
     let shown = ["-client-cert", &own, "-client-key", &own_key];
     let out = node_status(&shown);
     assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
-    assert!(!node_status(&[]).status.success(), "a client without a certificate is rejected");
+    let assert_rejected = |flags: &[&str], cause: &str| {
+        let out = node_status(flags);
+        let error = String::from_utf8_lossy(&out.stderr);
+        assert!(!out.status.success() && error.contains(cause), "{flags:?}: {error}");
+    };
+    assert_rejected(&[], "ertificate");
     let curl = Command::new("curl")
         .args(["-sS", "--cacert", &ca, "--cert", &own, "--key", &own_key])
         .arg(format!("{address}/v1/status/leader"))
@@ -50,7 +60,7 @@ fn https_api_reloads_certificates_without_a_restart() {
     assert!(curl.status.success(), "{}", String::from_utf8_lossy(&curl.stderr));
 
     let renamed = [&shown[..], &["-tls-server-name", "new.example"]].concat();
-    assert!(!node_status(&renamed).status.success(), "the certificate does not cover this name");
+    assert_rejected(&renamed, "new.example");
     std::fs::remove_file(&cert).unwrap();
     std::fs::remove_file(&key).unwrap();
     run_tls(&["cert", "create", "-server", "-additional-dnsname", "new.example"]);
@@ -68,8 +78,7 @@ fn https_api_reloads_certificates_without_a_restart() {
     run_tls(&["cert", "create", "-server"]);
     run_tls(&["cert", "create", "-cli"]);
     eventually("the new CA is trusted", || node_status(&shown).status.success().then_some(()));
-    let with_old_cert = node_status(&["-client-cert", &old, "-client-key", &old_key]);
-    assert!(!with_old_cert.status.success(), "the old CA is no longer trusted");
+    assert_rejected(&["-client-cert", &old, "-client-key", &old_key], "alert");
     check_reload(&agent, &ca);
 }
 

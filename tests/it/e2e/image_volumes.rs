@@ -1,10 +1,10 @@
 //! Lifetime of the data in an image's `VOLUME`.
 
 use serde_json::json;
+use stead_testkit::lab::{Agent, busybox_archive, eventually};
 use stead_testkit::require_root;
 
-use super::handover::busybox_archive;
-use super::{Agent, eventually};
+use crate::STEAD;
 
 /// Fails on its first run, and succeeds if the restart finds the first run's file.
 const JOB: &str = r#"
@@ -33,7 +33,7 @@ fn volume_survives_a_restart_and_is_removed_with_the_allocation() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let archive = agent.dir().join("busybox.tar");
     std::fs::write(&archive, busybox_archive(&json!({"Volumes": {"/data": {}}}))).unwrap();
     agent.ok(&["image", "load", archive.to_str().unwrap()]);

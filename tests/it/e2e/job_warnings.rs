@@ -2,9 +2,11 @@
 
 use std::process::{Command, Output};
 
+use stead_testkit::lab::{Agent, eventually};
 use stead_testkit::require_root;
 
-use super::{Agent, eventually, examples};
+use super::examples;
+use crate::STEAD;
 
 const VOLUMES: &str = "plugin \"docker\" {\n  config {\n    volumes { enabled = true }\n  }\n}\n";
 
@@ -46,7 +48,7 @@ fn bind_job(agent: &Agent, source: &str) -> String {
 
 #[test]
 fn validate_plan_and_run_print_the_warnings() {
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let file = agent.job("app.hcl", &job("service", "mock_driver", "", "kill_timeout = \"2m\""));
     for command in [&["validate"][..], &["plan"], &["run", "-detach"]] {
         let text = printed(&agent.cli(&[&["job"], command, &[&file]].concat()));
@@ -59,7 +61,7 @@ fn validation_without_an_agent_warns_too() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("app.hcl");
     std::fs::write(&file, job("service", "qemu", "", "")).unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_stead"));
+    let mut command = Command::new(STEAD);
     command.env_clear().env("STEAD_ADDR", format!("unix://{}/none.sock", dir.path().display()));
     let text = printed(&command.args(["job", "validate"]).arg(file).output().unwrap());
     assert!(text.contains("stead has no driver \"qemu\""), "{text}");
@@ -70,7 +72,7 @@ fn host_paths_are_checked_only_for_callers_that_could_mount_them() {
     if !require_root() {
         return;
     }
-    let agent = Agent::with(&format!("{VOLUMES}acl {{\n  enabled = true\n}}\n"));
+    let agent = Agent::with(STEAD, &format!("{VOLUMES}acl {{\n  enabled = true\n}}\n"));
     let token = |policy: &str| {
         let rules =
             agent.job("policy.hcl", &format!("namespace \"default\" {{ policy = \"{policy}\" }}"));
@@ -94,7 +96,7 @@ fn node_that_forbids_bind_mounts_reveals_no_paths() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let text = agent.ok(&["job", "validate", &bind_job(&agent, "missing")]);
     assert!(text.contains("volumes { enabled = true }") && !text.contains("bind source"), "{text}");
     let body = r#"[{"Path": "/missing"}, {"Device": "/dev/null"}, {"Device": "/dev/../etc"}]"#;
@@ -104,7 +106,7 @@ fn node_that_forbids_bind_mounts_reveals_no_paths() {
 
 #[test]
 fn misspelt_key_does_not_replace_a_running_version() {
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let run = |config: &str| {
         let file = agent.job("app.hcl", &job("service", "mock_driver", config, ""));
         agent.cli(&["job", "run", "-detach", &file])
@@ -122,7 +124,7 @@ fn misspelt_key_does_not_replace_a_running_version() {
 
 #[test]
 fn certain_faults_do_not_replace_a_running_version() {
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let group = "group \"app\" {\nnetwork {\nport \"http\" {}\n}\nservice {\nname = \"web\"\n\
                  provider = \"nomad\"\nport = \"http\"\ncheck {\ntype = \"tcp\"\n\
                  interval = \"5s\"\ntimeout = \"1s\"\n}\n}";
@@ -158,7 +160,7 @@ fn failed_task_is_logged_once_and_its_log_is_readable_until_collected() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let config = "command = \"/bin/sh\"\nargs = [\"-c\", \"seq -f %09000g 30; exit 3\"]";
     agent.ok(&[
         "job",
@@ -191,7 +193,7 @@ fn container_sees_new_renderings_of_a_mounted_file() {
     if !require_root() {
         return;
     }
-    let agent = Agent::with_bridge();
+    let agent = Agent::start(STEAD);
     let config = format!(
         "{}\"\nnetwork_mode = \"none\"\ncommand = \"busybox\"\nargs = [\"sleep\", \"600\"]\n\
          volumes = [\"local/app.conf:/etc/app.conf:ro\"]",
@@ -222,7 +224,7 @@ fn container_sees_new_renderings_of_a_mounted_file() {
 
 #[test]
 fn render_that_exhausts_the_agents_memory_is_set_aside() {
-    let mut agent = Agent::start();
+    let mut agent = Agent::start(STEAD);
     let template = r#"template {
         destination = "local/big"
         data        = "{{ with nomadVar \"nomad/jobs/app\" }}{{ sprig_repeat (sprig_atoi .n.Value) \"x\" }}{{ end }}"

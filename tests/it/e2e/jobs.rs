@@ -5,10 +5,11 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
+use stead_testkit::lab::{Agent, eventually};
 use stead_testkit::require_root;
 
 use super::examples::image;
-use super::{Agent, eventually, free_port};
+use crate::STEAD;
 
 const SLEEPER: &str = r#"
 job "sleeper" {
@@ -40,7 +41,7 @@ fn a_job_can_be_run_inspected_and_stopped() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let file = agent.job("sleeper.hcl", SLEEPER);
     let shown = agent.ok(&["job", "run", &file]);
     assert!(shown.contains("finished with status \"complete\""), "{shown}");
@@ -85,7 +86,7 @@ fn an_update_replaces_allocations_and_keeps_versions() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     agent.ok(&["job", "run", "-detach", &agent.job("one.hcl", SLEEPER)]);
     let first = agent.alloc_with("sleeper", "running");
     let changed = SLEEPER.replace("hello ", "bye ");
@@ -116,8 +117,8 @@ fn a_blocked_job_reports_the_cause_and_starts_when_unblocked() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
-    let port = free_port();
+    let agent = Agent::start(STEAD);
+    let port = 8080;
     let with_port = |name: &str| {
         SLEEPER.replace("\"sleeper\"", &format!("\"{name}\"")).replace(
             "group \"app\" {",
@@ -142,7 +143,7 @@ fn invalid_input_is_rejected_with_its_location() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let out =
         agent.cli(&["job", "run", &agent.job("bad.hcl", "job \"x\" {\n  grup \"a\" {}\n}\n")]);
     let text = String::from_utf8_lossy(&out.stderr).into_owned();
@@ -159,7 +160,7 @@ fn group_hostname_is_interpolated() {
     if !require_root() {
         return;
     }
-    let agent = Agent::with_bridge();
+    let agent = Agent::start(STEAD);
     let text = r#"
 job "named" {
   type = "batch"
@@ -193,8 +194,8 @@ fn ports_of_a_task_are_published() {
     if !require_root() {
         return;
     }
-    let agent = Agent::with_bridge();
-    let port = free_port();
+    let agent = Agent::start(STEAD);
+    let port = 8080;
     let text = format!(
         r#"
 job "old" {{
@@ -247,7 +248,7 @@ fn reserved_cores_are_exclusive() {
         stead_testkit::skip("needs two CPU cores");
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let named = |name: &str| SLEEPER.replace("\"sleeper\"", &format!("\"{name}\""));
     let cores_of = |job: &str| {
         let script = "grep ^Cpus_allowed_list /proc/self/status";
@@ -277,36 +278,33 @@ fn a_job_that_is_run_right_after_its_stop_waits_for_its_own_port() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
-    let text = format!(
-        r#"
-job "site" {{
-  update {{
+    let agent = Agent::start(STEAD);
+    let text = r#"
+job "site" {
+  update {
     min_healthy_time = "10ms"
-  }}
-  group "web" {{
-    network {{
-      port "http" {{
-        static = {}
-      }}
-    }}
-    task "main" {{
+  }
+  group "web" {
+    network {
+      port "http" {
+        static = 8080
+      }
+    }
+    task "main" {
       driver = "raw_exec"
-      config {{
+      config {
         command = "/bin/sh"
         args    = ["-c", "trap 'sleep 1; exit 0' INT; while :; do sleep 0.1; done"]
-      }}
-      resources {{
+      }
+      resources {
         cpu    = 20
         memory = 16
-      }}
-    }}
-  }}
-}}
-"#,
-        free_port()
-    );
-    let job = agent.job("site.hcl", &text);
+      }
+    }
+  }
+}
+"#;
+    let job = agent.job("site.hcl", text);
     agent.ok(&["job", "run", &job]);
     agent.ok(&["job", "stop", "-detach", "site"]);
     let stdout = agent.ok(&["job", "run", &job]);

@@ -6,11 +6,14 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use rusqlite::{Connection, OpenFlags};
+use stead_testkit::lab::{Agent, eventually, id};
 use stead_testkit::require_root;
 
-use super::{Agent, eventually, examples};
+use super::examples;
+use crate::STEAD;
 
 /// Driver and network settings of the task under test.
 struct TaskSetup {
@@ -38,6 +41,9 @@ job "killed" {
 "#;
 
 const SLEEP: &str = "command = \"/bin/sleep\"\n args = [\"WORD\"]";
+
+/// Pause between two queries, which leaves the CPU to the agent.
+const QUERY_PAUSE: Duration = Duration::from_millis(20);
 
 /// Counts the agent's commits through a read-only connection to its database.
 struct CommitCounter {
@@ -83,7 +89,7 @@ pub(crate) fn killed_at(
         scope.spawn(|| {
             // An API query takes far longer than a commit, so it runs on its own thread.
             while !is_killed.load(Ordering::Relaxed) && !is_done(agent) {
-                std::hint::spin_loop();
+                std::thread::park_timeout(QUERY_PAUSE);
             }
             is_over.store(true, Ordering::Relaxed);
         });
@@ -122,24 +128,20 @@ pub(crate) fn traces(agent: &Agent, alloc: &str) -> Vec<String> {
 }
 
 fn at_every_step(setup: &TaskSetup) {
-    let mut agent = Agent::with_bridge();
+    let mut agent = Agent::start(STEAD);
+    // It makes the command line of the task unique on the host.
+    let first_pid = agent.pid();
     let mut allocs = BTreeSet::new();
     let (mut up, mut down) = (true, true);
     for step in 1.. {
-        let word = format!("{}{step:03}", agent.address().rsplit(':').next().unwrap());
+        let word = format!("{first_pid}{step:03}");
         let text = JOB
             .replace("NETWORK", setup.network)
             .replace("DRIVER", setup.driver)
             .replace("CONFIG", &setup.config.replace("WORD", &word));
         let file = agent.job("killed.hcl", &text);
         // The agent may be killed before it responds.
-        let one = |agent: &Agent, status: &str| {
-            let response = agent.cli(&["operator", "api", "/v1/job/killed/allocations"]).stdout;
-            let response: serde_json::Value = serde_json::from_slice(&response).ok()?;
-            let found =
-                response.as_array()?.iter().find(|alloc| alloc["ClientStatus"] == status)?;
-            Some(found["ID"].as_str()?.to_owned())
-        };
+        let one = |agent: &Agent, status: &str| agent.find_alloc("killed", status).as_ref().map(id);
         let run = |agent: &Agent| drop(agent.ok(&["job", "run", "-detach", &file]));
         up &= killed_at(&mut agent, step, run, |agent| one(agent, "running").is_some());
         let before = processes(&word);

@@ -5,9 +5,10 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use stead_testkit::lab::{Agent, eventually};
 use stead_testkit::require_root;
 
-use super::{Agent, eventually};
+use crate::STEAD;
 
 const ACL: &str = "acl { enabled = true }\n";
 
@@ -37,7 +38,7 @@ fn call(agent: &Agent, request: &str, header: &str, body: &str) -> (u16, String)
 
 impl Guarded {
     fn start(config: &str) -> Self {
-        let agent = Agent::with(&format!("{ACL}{config}"));
+        let agent = Agent::with(STEAD, &format!("{ACL}{config}"));
         let root = std::fs::read_to_string(agent.dir().join("data/server/management.token"));
         let mut this =
             Self { agent, root: root.unwrap().trim().to_owned(), deployer: String::new() };
@@ -184,7 +185,11 @@ fn metrics_need_a_token_from_other_hosts_unless_they_are_public() {
     let with_token = |token| status(&agent, &format!("{proxied}\r\nAuthorization: Bearer {token}"));
     assert_eq!((with_token(deployer.as_str()), with_token("wrong")), (200, 403));
     for config in ["telemetry { public_metrics = true }\n", "safe_defaults = false\n"] {
-        assert_eq!(status(&Agent::with(&format!("{ACL}{config}")), proxied), 200, "{config}");
+        assert_eq!(
+            status(&Agent::with(STEAD, &format!("{ACL}{config}")), proxied),
+            200,
+            "{config}"
+        );
     }
 }
 

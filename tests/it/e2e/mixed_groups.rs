@@ -1,10 +1,12 @@
 //! Groups with a container on the bridge beside a task in the host's network.
 
-use super::eventually;
-use super::isolated::{
-    GATEWAY, Isolated, LAN, PUBLIC, await_page, job, page, task, web_server, with_agent,
+use stead_testkit::lab::{
+    Agent, GATEWAY, Isolated, LAN, PUBLIC, await_page, eventually, job, page, task, web_server,
+    with_agent,
 };
+
 use super::killed::{killed_at, traces};
+use crate::STEAD;
 
 /// Returns a service on the port `label`, with a check at the address that it registers.
 fn service(label: &str) -> String {
@@ -47,7 +49,7 @@ fn stop(node: &Isolated) {
 
 #[test]
 fn each_task_has_its_own_network_and_all_ports_stay_private() {
-    with_agent("", |node| {
+    with_agent(STEAD, "", |node| {
         let of_host = node.host.sh("readlink /proc/self/ns/net; /bin/busybox hostname");
         let facts = "readlink /proc/self/ns/net; hostname";
         for (driver, config) in [("exec", ""), ("docker", "network_mode = \"host\"")] {
@@ -84,7 +86,7 @@ fn each_task_has_its_own_network_and_all_ports_stay_private() {
 
 #[test]
 fn without_safe_defaults_the_tasks_share_the_hosts_network_until_they_are_replaced() {
-    with_agent("safe_defaults = false", |node| {
+    with_agent(STEAD, "safe_defaults = false", |node| {
         // Without ports, nothing about the network is journaled.
         let inner = task("inner", "docker", "", "", &web_server("inner", "127.0.0.1:8081"));
         let outer = task("outer", "raw_exec", "", "", "sleep 1000");
@@ -108,7 +110,7 @@ fn without_safe_defaults_the_tasks_share_the_hosts_network_until_they_are_replac
 
 #[test]
 fn container_beside_a_prestart_task_is_handed_over() {
-    with_agent("", |node| {
+    with_agent(STEAD, "", |node| {
         let version = |text: &str| {
             let first = task("first", "exec", "", "lifecycle { hook = \"prestart\" }", "true");
             let main = task("t", "docker", "ports = [\"http\"]", "", &web_server(text, "80"));
@@ -133,15 +135,12 @@ fn container_beside_a_prestart_task_is_handed_over() {
 
 #[test]
 fn agent_killed_at_every_step_keeps_the_networks_apart() {
-    with_agent("", |node| {
+    with_agent(STEAD, "", |node| {
         let text = job("mixed", "service", &group("raw_exec", ""));
         let file = node.agent.job("mixed.hcl", &text);
-        let runs = |agent: &super::Agent| {
-            let out = agent.cli(&["operator", "api", "/v1/job/mixed/allocations"]).stdout;
-            String::from_utf8_lossy(&out).contains("\"ClientStatus\":\"running\"")
-        };
+        let runs = |agent: &Agent| agent.find_alloc("mixed", "running").is_some();
         for step in 1.. {
-            let submit = |agent: &super::Agent| drop(agent.cli(&["job", "run", "-detach", &file]));
+            let submit = |agent: &Agent| drop(agent.cli(&["job", "run", "-detach", &file]));
             let was_reached = killed_at(&mut node.agent, step, submit, runs);
             node.agent.launch();
             let alloc = node.started("mixed");

@@ -1,6 +1,8 @@
 //! Commands that change nothing or less than expected, and failed runs of batch jobs.
 
-use super::{Agent, eventually};
+use stead_testkit::lab::{Agent, eventually};
+
+use crate::STEAD;
 
 /// Returns a job with one mock task that is neither restarted nor rescheduled.
 fn job(name: &str, settings: &str, config: &str) -> String {
@@ -45,7 +47,7 @@ fn says(agent: &Agent, line: &str, expected: &[&str]) {
 
 #[test]
 fn job_commands_that_change_nothing_name_the_one_that_would() {
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     agent.job("web.hcl", &job("web", QUICK, FOREVER));
     agent.ok(&["job", "run", "web.hcl"]);
     says(&agent, "job run web.hcl", &["is unchanged", "`stead job restart web`"]);
@@ -69,7 +71,7 @@ fn job_commands_that_change_nothing_name_the_one_that_would() {
 
 #[test]
 fn hint_for_a_finished_batch_job_runs_it_again() {
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     agent.job("once.hcl", &job("once", "type = \"batch\"", "run_for = \"1ms\""));
     agent.ok(&["job", "run", "once.hcl"]);
     agent.alloc_with("once", "complete");
@@ -85,7 +87,7 @@ fn hint_for_a_finished_batch_job_runs_it_again() {
 
 #[test]
 fn draining_the_only_node_says_that_jobs_stay_down() {
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     agent.ok(&["job", "run", &agent.job("web.hcl", &job("web", QUICK, FOREVER))]);
     says(&agent, "node drain -disable -self", &["is not draining"]);
     says(&agent, "node drain -monitor -self", &["is not draining"]);
@@ -105,7 +107,7 @@ fn draining_the_only_node_says_that_jobs_stay_down() {
 
 #[test]
 fn failed_launch_is_visible_by_the_name_of_its_periodic_job() {
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let script = "command = \"/bin/sh\"\n args = [\"-c\", \"echo no space; exit 3\"]";
     let text = job("backup", NIGHTLY, script).replace("mock_driver", "raw_exec");
     if !stead_testkit::require_root() {
@@ -125,7 +127,7 @@ fn failed_launch_is_visible_by_the_name_of_its_periodic_job() {
 
 #[test]
 fn stopping_a_periodic_job_names_the_launches_that_continue() {
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     agent.ok(&["job", "run", &agent.job("sync.hcl", &job("sync", NIGHTLY, FOREVER))]);
     agent.ok(&["job", "periodic", "force", "sync"]);
     says(&agent, "job stop sync", &["were not stopped", "`stead job stop sync/periodic-"]);

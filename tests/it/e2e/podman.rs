@@ -1,9 +1,11 @@
 //! Jobs for Podman's driver on the built-in runtime.
 
 use serde_json::json;
+use stead_testkit::lab::{
+    Agent, GATEWAY, LAN, await_page, busybox_archive, task, web_server, with_agent,
+};
 
-use super::handover::busybox_archive;
-use super::isolated::{GATEWAY, LAN, await_page, task, web_server, with_agent};
+use crate::STEAD;
 
 const OPTIONS: &str = r#"
 image       = "docker://web:1"
@@ -26,7 +28,7 @@ const FACTS: &str = "echo $PWD $HOSTNAME $(ulimit -n); grep containers.internal 
 
 #[test]
 fn options_have_podmans_names_and_meanings() {
-    with_agent("", |node| {
+    with_agent(STEAD, "", |node| {
         let facts = node.batch("facts", &task("t", "podman", OPTIONS, "", FACTS)).unwrap();
         let words = facts.split_whitespace().collect::<Vec<_>>().join(" ");
         for expected in [
@@ -69,7 +71,7 @@ fn options_have_podmans_names_and_meanings() {
 
 #[test]
 fn images_come_from_short_names_and_archives() {
-    with_agent("", |node| {
+    with_agent(STEAD, "", |node| {
         let archive = node.agent.dir().join("own.tar");
         std::fs::write(&archive, busybox_archive(&json!({"Env": ["ORIGIN=archive"]}))).unwrap();
         let path = archive.to_str().unwrap();
@@ -93,7 +95,7 @@ fn images_come_from_short_names_and_archives() {
 fn plugin_block_opens_only_what_it_says() {
     const BLOCK: &str =
         "plugin \"nomad-driver-podman\" {\nconfig {\nsocket_path = \"unix:///a.sock\"\n}\n}";
-    with_agent(BLOCK, |node| {
+    with_agent(STEAD, BLOCK, |node| {
         let mount = format!("volumes = [\"{}:/host:ro\"]", node.agent.dir().display());
         let reader = |driver| task("t", driver, &mount, "", "ls /host/web.tar");
         let events = node.batch("closed", &reader("podman")).unwrap_err();
@@ -109,7 +111,7 @@ fn plugin_block_opens_only_what_it_says() {
 
 #[test]
 fn denying_docker_denies_podman() {
-    let agent = super::Agent::with("client {\noptions { \"driver.denylist\" = \"docker\" }\n}");
+    let agent = Agent::with(STEAD, "client {\noptions { \"driver.denylist\" = \"docker\" }\n}");
     let drivers = &agent.api("/v1/nodes")[0]["Drivers"];
     assert!(drivers["podman"].is_null() && !drivers["raw_exec"].is_null(), "{drivers}");
 }

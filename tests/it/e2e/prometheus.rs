@@ -3,9 +3,10 @@
 use std::process::{Child, Command, Stdio};
 
 use serde_json::Value;
+use stead_testkit::lab::{Agent, eventually};
 use stead_testkit::require_root;
 
-use super::{Agent, eventually, free_port};
+use crate::STEAD;
 
 /// A job with one task that uses some memory.
 const JOB: &str = r#"
@@ -80,10 +81,10 @@ fn prometheus_scrapes_an_agent_and_its_tasks() {
     if !stead_testkit::require_program("prometheus") {
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let job = agent.job("shop.hcl", JOB);
     agent.ok(&["job", "run", &job]);
-    let prometheus = Prometheus::scraping(&agent, free_port());
+    let prometheus = Prometheus::scraping(&agent, 9090);
     for holds in [
         "up{job=\"stead\"} == 1",
         "nomad_nomad_job_summary_running{exported_job=\"shop\"} == 1",

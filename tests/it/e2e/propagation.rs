@@ -3,10 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use stead_sys::mount_table;
+use stead_testkit::lab::{Agent, eventually};
 use stead_testkit::require_root;
 
 use super::csi::harness::{AGENT_CONFIG, MountGuard};
-use super::{Agent, eventually, examples};
+use super::examples;
+use crate::STEAD;
 
 /// Returns a job with the host volume `media` at `/media`, and `config` in its container's config.
 fn job(script: &str, config: &str) -> String {
@@ -73,7 +75,7 @@ fn only_the_mounts_that_a_privileged_task_makes_reach_the_host() {
         "client {{\n host_volume \"media\" {{\n path = {media:?}\n}}\n}}",
         media = media.to_str().unwrap()
     );
-    let agent = Agent::with(&format!("{AGENT_CONFIG}{volume}"));
+    let agent = Agent::with(STEAD, &format!("{AGENT_CONFIG}{volume}"));
 
     // The container's own mount inside the shared one stays in the container.
     let own = "privileged = true\n volumes = [\"local:/media/own\"]";

@@ -5,10 +5,10 @@ use std::path::Path;
 use nix::mount::{MntFlags, umount2};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use stead_testkit::lab::{Agent, eventually};
 use stead_testkit::require_root;
 
-use super::cleanup::runtime_dir;
-use super::{Agent, eventually};
+use crate::STEAD;
 
 const LONG: &str = r#"
 job "long" {
@@ -53,7 +53,7 @@ fn tasks_outlive_a_killed_agent_and_are_adopted() {
     if !require_root() {
         return;
     }
-    let mut agent = Agent::start();
+    let mut agent = Agent::start(STEAD);
     let file = agent.job("long.hcl", LONG);
     agent.ok(&["job", "run", "-detach", &file]);
     let find = |agent: &Agent, group: &str| {
@@ -121,7 +121,7 @@ fn fifty_tasks_outlive_fifty_restarts() {
     if !require_root() {
         return;
     }
-    let mut agent = Agent::start();
+    let mut agent = Agent::start(STEAD);
     let file = agent.job("many.hcl", FIFTY_TASKS);
     agent.ok(&["job", "run", "-detach", &file]);
     let running = |agent: &Agent| {
@@ -169,7 +169,7 @@ fn fifty_tasks_outlive_fifty_restarts() {
 
 #[test]
 fn host_shutdown_stops_tasks_gracefully_and_they_restart_in_place() {
-    let mut agent = Agent::start();
+    let mut agent = Agent::start(STEAD);
     let script = "echo $$ >> ${NOMAD_TASK_DIR}/runs; trap 'echo ended > ${NOMAD_TASK_DIR}/end; exit 0' INT; while :; do sleep 0.1; done";
     let job = format!(
         "job \"kept\" {{\n type = \"batch\"\n group \"g\" {{\n task \"t\" {{\n driver = \"raw_exec\"\n config {{\n command = \"/bin/sh\"\n args = [\"-c\", \"{script}\"]\n }}\n }}\n }}\n}}"
@@ -224,7 +224,7 @@ fn after_a_reboot_tasks_run_again_in_their_own_networks() {
     if !require_root() {
         return;
     }
-    let mut agent = Agent::with_bridge();
+    let mut agent = Agent::start(STEAD);
     agent.ok(&["job", "run", "-detach", &agent.job("bridged.hcl", BRIDGED)]);
     let data = agent.dir().join("data");
     let networks = || {
@@ -235,12 +235,12 @@ fn after_a_reboot_tasks_run_again_in_their_own_networks() {
     };
     let all = |times| move |all: &Vec<String>| all.len() == ALLOC_COUNT * times;
     eventually("all tasks have started", || Some(networks()).filter(all(1)));
-    let alloc = agent.allocs("bridged")[0]["ID"].as_str().unwrap().to_owned();
+
     agent.kill();
-    simulate_reboot(&data.join("client/tasks"), &runtime_dir(&alloc).0);
+    simulate_reboot(&data.join("client/tasks"), &agent.runtime_dir());
     agent.launch();
     let networks = eventually("all tasks have started again", || Some(networks()).filter(all(2)));
-    let host = std::fs::read_link("/proc/self/ns/net").unwrap();
+    let host = std::fs::read_link("/proc/thread-self/ns/net").unwrap();
     assert!(!networks.contains(&host.to_str().unwrap().to_owned()), "{networks:?}");
 }
 

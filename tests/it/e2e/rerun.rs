@@ -1,8 +1,9 @@
 //! Restarted tasks, and jobs that reuse the ID of an earlier job.
 
+use stead_testkit::lab::{Agent, eventually};
 use stead_testkit::require_root;
 
-use super::{Agent, eventually};
+use crate::STEAD;
 
 const READER: &str = r#"
 job "reader" {
@@ -34,7 +35,7 @@ fn a_restarted_task_keeps_its_last_rendered_templates() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     agent.ok(&["var", "put", "nomad/jobs/reader", "word=one"]);
     agent.ok(&["job", "run", "-detach", &agent.job("reader.hcl", READER)]);
     let alloc = agent.alloc_with("reader", "running");
@@ -66,7 +67,7 @@ fn a_job_ignores_failures_of_a_purged_job_with_its_id() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let go = agent.dir().join("go");
     let text = format!(
         r#"
@@ -173,6 +174,7 @@ fn a_task_waits_for_an_item_and_for_the_first_instance() {
         return;
     }
     let agent = Agent::with(
+        STEAD,
         "client {\n  network_interface = \"lo\"\n  list_unhealthy_services = true\n}\n",
     );
     agent.ok(&["var", "put", "nomad/jobs/patient", "password=p"]);
@@ -201,7 +203,7 @@ fn rescheduling_a_system_job_replaces_its_allocation() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let text = r#"
 job "everywhere" {
   type = "system"

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use sha2::{Digest as _, Sha256};
+use stead_testkit::lab::{Isolated, eventually, task, with_agent};
 
-use super::eventually;
-use super::isolated::{Isolated, task, with_agent};
+use crate::STEAD;
 
 const SECRET: &str = "s3-secret/key+7b41";
 const BUCKET: &str = "s3::http://127.0.0.1:9000/bucket";
@@ -88,5 +88,5 @@ fn check(node: &Isolated, rclone: &Path) {
 #[test]
 fn objects_and_prefixes_are_downloaded_with_the_jobs_keys() {
     let Some(rclone) = stead_testkit::conda_program("rclone") else { return };
-    with_agent(CONFIG, move |node| check(node, &rclone));
+    with_agent(STEAD, CONFIG, move |node| check(node, &rclone));
 }

@@ -1,8 +1,9 @@
 //! Service registration, health checks, and deregistration before tasks are signalled.
 
+use stead_testkit::lab::{Agent, eventually};
 use stead_testkit::require_root;
 
-use super::{Agent, eventually};
+use crate::STEAD;
 
 /// An HTTP file server that prints its service's catalog entries when it receives SIGTERM.
 const SERVER: &str = r#"
@@ -19,7 +20,7 @@ http.server.HTTPServer(address, http.server.SimpleHTTPRequestHandler).serve_fore
 "#;
 
 fn agent() -> Agent {
-    let agent = Agent::with("client {\n  network_interface = \"lo\"\n}\n");
+    let agent = Agent::with(STEAD, "client {\n  network_interface = \"lo\"\n}\n");
     std::fs::write(agent.dir().join("server.py"), SERVER).unwrap();
     agent
 }

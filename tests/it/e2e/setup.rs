@@ -4,9 +4,10 @@
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
+use stead_testkit::lab::{Agent, eventually};
 use stead_testkit::require_root;
 
-use super::{Agent, eventually, free_port};
+use crate::STEAD;
 
 /// Whether any process has a command line that ends with `suffix`.
 fn runs(suffix: &str) -> bool {
@@ -16,8 +17,8 @@ fn runs(suffix: &str) -> bool {
 
 #[test]
 fn end_tasks_stops_tasks_and_the_next_agent_restarts_them() {
-    let mut agent = Agent::start();
-    let seconds = format!("777{}", std::process::id());
+    let mut agent = Agent::start(STEAD);
+    let seconds = format!("777{}", agent.pid());
     let job = format!(
         r#"job "kept" {{
   type = "batch"
@@ -76,11 +77,11 @@ fn stubborn(agent: &Agent) -> (PathBuf, PathBuf) {
 
 #[test]
 fn an_interrupted_end_tasks_is_completed_by_the_next_agent() {
-    let mut agent = Agent::start();
+    let mut agent = Agent::start(STEAD);
     let (process, _) = stubborn(&agent);
     agent.terminate();
     let config = agent.dir().join("agent.hcl");
-    let mut ending = Command::new(env!("CARGO_BIN_EXE_stead"))
+    let mut ending = Command::new(STEAD)
         .args(["agent", "-config", &config.to_string_lossy(), "-end-tasks"])
         .stdout(Stdio::null())
         .stderr(Stdio::null())
@@ -100,7 +101,7 @@ fn an_interrupted_end_tasks_is_completed_by_the_next_agent() {
 
 #[test]
 fn tasks_are_killed_when_the_client_database_is_lost() {
-    let mut agent = Agent::start();
+    let mut agent = Agent::start(STEAD);
     let (process, _) = stubborn(&agent);
     agent.kill();
     for file in ["client.db", "client.db-wal", "client.db-shm"] {
@@ -112,7 +113,7 @@ fn tasks_are_killed_when_the_client_database_is_lost() {
 
 #[test]
 fn doctor_reports_problems_and_sets_its_exit_code() {
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let out = agent.cli(&["doctor", "-json"]);
     let findings: Vec<serde_json::Value> = serde_json::from_slice(&out.stdout).unwrap();
     let kernel = findings.iter().find(|finding| finding["Check"] == "kernel").unwrap();
@@ -137,13 +138,11 @@ fn two_agents_never_share_their_data() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let data = agent.dir().join("data").display().to_string();
     // Quoted keys and block names are accepted.
     let text = format!(
-        "data_dir = \"{data}\"\nports {{\n  \"http\" = {}\n  \"rpc\" = {}\n}}\n\"client\" {{\n  enabled = false\n}}\nserver {{\n  enabled = true\n}}\n",
-        free_port(),
-        free_port()
+        "data_dir = \"{data}\"\nports {{\n  \"http\" = 5646\n  \"rpc\" = 5647\n}}\n\"client\" {{\n  enabled = false\n}}\nserver {{\n  enabled = true\n}}\n"
     );
     let config = agent.job("second.hcl", &text);
     let out = agent.cli(&["agent", "-config", &config]);

@@ -2,13 +2,16 @@
 
 use std::path::Path;
 
+use stead_testkit::lab::{Agent, eventually};
 use stead_testkit::require_root;
 
-use super::{Agent, eventually};
+use crate::STEAD;
 
-/// Server configuration that detects missed heartbeats quickly.
+/// Server configuration under which a node soon contacts a restored server.
 const FAST_HEARTBEATS: &str =
-    "server {\n  min_heartbeat_ttl = \"500ms\"\n  heartbeat_grace = \"1s\"\n}";
+    "server {\n  min_heartbeat_ttl = \"500ms\"\n  heartbeat_grace = \"10m\"\n}";
+/// The same, for a snapshot with a node that is gone.
+const NODE_LOSS: &str = "server {\n  min_heartbeat_ttl = \"500ms\"\n  heartbeat_grace = \"4s\"\n}";
 
 /// A job whose task records its PID on each start.
 const NOTES: &str = r#"
@@ -58,7 +61,7 @@ fn a_snapshot_moves_jobs_and_variables_to_another_host() {
     if !require_root() {
         return;
     }
-    let old = Agent::start();
+    let old = Agent::start(STEAD);
     run(&old, "notes");
     old.ok(&["var", "put", "nomad/jobs/notes", "password=plain-text-of-an-item"]);
     let passphrase = write(&old, "passphrase", "a long walk\n");
@@ -76,7 +79,7 @@ fn a_snapshot_moves_jobs_and_variables_to_another_host() {
     assert_eq!(state["Jobs"][0]["ID"], "notes");
     assert!(!state.to_string().contains("plain-text-of-an-item"), "variables stay encrypted");
 
-    let mut new = Agent::with(FAST_HEARTBEATS);
+    let mut new = Agent::with(STEAD, NODE_LOSS);
     run(&new, "own");
     let assert_rejected = |args: &[&str], expected: &str| {
         let out = new.cli(&[&["operator", "snapshot", "restore"], args].concat());
@@ -103,7 +106,7 @@ fn a_snapshot_moves_jobs_and_variables_to_another_host() {
     new.ok(&["operator", "snapshot", "restore", "-passphrase-file", &passphrase, &file]);
     let password = new.ok(&["var", "get", "-item", "password", "nomad/jobs/notes"]);
     assert_eq!(password, "plain-text-of-an-item");
-    assert!(!new.cli(&["job", "status", "own"]).status.success(), "the job is not in the snapshot");
+    new.fails(&["job", "status", "own"], "No job");
     let own = new.api("/v1/agent/self")["stats"]["client"]["node_id"].clone();
     let moved = eventually("the job runs on the new host", || {
         let allocs = new.allocs("notes");
@@ -128,7 +131,7 @@ fn token_secrets_are_encrypted_in_a_snapshot_and_valid_after_restore() {
     if !require_root() {
         return;
     }
-    let with_acls = || Agent::with("acl {\n  enabled = true\n}");
+    let with_acls = || Agent::with(STEAD, "acl {\n  enabled = true\n}");
     let (old, new) = (with_acls(), with_acls());
     let as_root = |agent: &Agent, args: &[&str]| {
         let out = agent.as_root(args);
@@ -152,15 +155,15 @@ fn token_secrets_are_encrypted_in_a_snapshot_and_valid_after_restore() {
         as_root(&old, &["acl", "token", "create", "-policy", "backup", "-t", "{{.SecretID}}"]);
     let other = old.dir().join("other.snap").display().to_string();
     let save = ["operator", "snapshot", "save", "-token", backup.trim()];
-    let with_key = old.cli(&[&save[..], &["-passphrase-file", &passphrase, &other]].concat());
-    assert!(
-        !with_key.status.success(),
-        "`snapshot-save` alone cannot export the keys: {with_key:?}"
+    // `snapshot-save` alone cannot export the keys.
+    old.fails(
+        &[&save[..], &["-passphrase-file", &passphrase, &other]].concat(),
+        "Permission denied",
     );
     old.ok(&[&save[..], &[&other]].concat());
 
     let with_token = ["var", "list", "-token", secret];
-    assert!(!new.cli(&with_token).status.success());
+    new.fails(&with_token, "token");
     as_root(&new, &["operator", "snapshot", "restore", "-passphrase-file", &passphrase, &file]);
     new.ok(&with_token);
 }
@@ -170,7 +173,7 @@ fn tasks_survive_server_data_loss_and_are_adopted_after_restore() {
     if !require_root() {
         return;
     }
-    let mut agent = Agent::with(FAST_HEARTBEATS);
+    let mut agent = Agent::with(STEAD, FAST_HEARTBEATS);
     let alloc = run(&agent, "notes");
     let replaced = run(&agent, "replaced");
     let file = agent.dir().join("backup.snap").display().to_string();
@@ -204,7 +207,7 @@ fn restore_after_server_data_loss_reverts_later_changes() {
     if !require_root() {
         return;
     }
-    let mut agent = Agent::with(FAST_HEARTBEATS);
+    let mut agent = Agent::with(STEAD, FAST_HEARTBEATS);
     let (old, stopped) = (run(&agent, "notes"), run(&agent, "stopped"));
     let file = agent.dir().join("backup.snap").display().to_string();
     let passphrase = write(&agent, "passphrase", "a long walk\n");
@@ -239,7 +242,7 @@ fn tasks_are_not_duplicated_after_total_data_loss() {
     if !require_root() {
         return;
     }
-    let mut agent = Agent::with(FAST_HEARTBEATS);
+    let mut agent = Agent::with(STEAD, NODE_LOSS);
     let alloc = run(&agent, "notes");
     let before = starts(&agent, &alloc).remove(0);
     let file = agent.dir().join("backup.snap").display().to_string();
@@ -273,7 +276,7 @@ fn restore_restarts_stopped_jobs_and_stops_newer_ones() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let batch = NOTES.replace("\"notes\" {", "\"count\" {\n  type = \"batch\"");
     agent.ok(&["job", "run", "-detach", &agent.job("count.hcl", &batch)]);
     let jobs = [("notes", run(&agent, "notes")), ("count", agent.alloc_with("count", "running"))];

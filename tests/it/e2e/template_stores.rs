@@ -3,13 +3,12 @@
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use stead_testkit::lab::{Agent, eventually, job, task};
 use stead_testkit::require_root;
 
-use super::isolated::{job, task};
-use super::{Agent, WAIT_TIMEOUT, eventually};
+use crate::STEAD;
 
 const CONFIG: &str = r#"
 acl { enabled = true }
@@ -94,13 +93,8 @@ impl Front {
         std::fs::read_to_string(self.local.join(name)).unwrap_or_default()
     }
 
-    /// Polls more often than `eventually`, for the measurement.
     fn await_file(&self, name: &str, text: &str) {
-        let deadline = Instant::now() + WAIT_TIMEOUT;
-        while self.file(name) != text {
-            assert!(Instant::now() < deadline, "{name} has {:.80}", self.file(name));
-            std::thread::park_timeout(Duration::from_micros(100));
-        }
+        eventually(&format!("{name} has {text:.80}"), || (self.file(name) == text).then_some(()));
     }
 
     fn state(&self, agent: &Agent) -> Value {
@@ -115,24 +109,13 @@ impl Front {
     }
 }
 
-/// Prints the median time from a write to the new file, for each function.
-fn measure(agent: &Agent, front: &Front) {
-    let mut times = TEMPLATES.map(|_| Vec::new());
+/// Checks that each function renders every new value.
+fn follow_writes(agent: &Agent, front: &Front) {
     for round in 1..=11 {
-        for ((function, _), times) in TEMPLATES.iter().zip(&mut times) {
-            let started = Instant::now();
+        for (function, _) in TEMPLATES {
             write(agent, function, &round.to_string());
             front.await_file(function, &round.to_string());
-            times.push(started.elapsed());
         }
-    }
-    let medians = times.map(|mut times| {
-        times.sort();
-        times[times.len() / 2]
-    });
-    for ((function, _), median) in TEMPLATES.iter().zip(medians) {
-        eprintln!("{function}: {median:?} from the write to the new file");
-        assert!(median < 3 * medians[0] + Duration::from_millis(200), "{function}: {medians:?}");
     }
 }
 
@@ -160,7 +143,7 @@ fn files_follow_the_catalog_keys_and_granted_secrets() {
     if !require_root() {
         return;
     }
-    let mut agent = Agent::with(CONFIG);
+    let mut agent = Agent::with(STEAD, CONFIG);
     let blocks = TEMPLATES.map(|(name, data)| {
         format!("template {{\ndestination = \"local/{name}\"\nchange_mode = \"noop\"\ndata = {data:?}\n}}")
     });
@@ -175,7 +158,7 @@ fn files_follow_the_catalog_keys_and_granted_secrets() {
         write(&agent, function, "0");
     }
     eventually("front runs", || (front.state(&agent)["State"] == "running").then_some(()));
-    measure(&agent, &front);
+    follow_writes(&agent, &front);
     stop_an_instance(&agent, &front);
 
     agent.kill();

@@ -1,10 +1,11 @@
 //! Templates in running tasks, including a real nginx whose upstreams are re-rendered during
 //! rollouts.
 
+use stead_testkit::lab::{Agent, eventually};
 use stead_testkit::require_root;
 
 use super::traffic::{during, get};
-use super::{Agent, eventually};
+use crate::STEAD;
 
 const SERVER: &str = r#"
 import http.server, os, signal
@@ -121,7 +122,7 @@ fn rollout_behind_nginx_drops_no_requests() {
     if !require_root() {
         return;
     }
-    let mut agent = Agent::with("client {\n  network_interface = \"lo\"\n}\n");
+    let mut agent = Agent::with(STEAD, "client {\n  network_interface = \"lo\"\n}\n");
     std::fs::write(agent.dir().join("server.py"), SERVER).unwrap();
     agent.ok(&["job", "run", &app(&agent, 0)]);
     let front = agent.job("front.hcl", FRONT);
@@ -184,7 +185,7 @@ fn a_slow_change_script_does_not_block_other_templates() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let (a, b) = ("nomad/jobs/slow", "nomad/jobs/slow/g");
     for path in [a, b] {
         agent.ok(&["var", "put", path, "k=old"]);
@@ -206,7 +207,7 @@ fn a_deployment_fails_whose_template_cannot_be_rendered() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let job = |text: &str| {
         let text = format!(
             r#"

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
+use stead_testkit::lab::WAIT_TIMEOUT;
 
 /// Returns the response body, or `None` unless the status is 200.
 pub(super) fn get(address: &str) -> Option<String> {
@@ -16,7 +17,7 @@ pub(super) fn get(address: &str) -> Option<String> {
 
 fn fetch(address: &str) -> io::Result<String> {
     let mut stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(Duration::from_secs(5)))?;
+    stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
     let mut response = String::new();
     stream.read_to_string(&mut response)?;

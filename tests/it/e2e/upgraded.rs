@@ -5,11 +5,12 @@
 
 use std::path::PathBuf;
 
+use stead_testkit::lab::Agent;
 use stead_testkit::require_root;
 
-use super::Agent;
 use super::examples::{example, image};
 use super::traffic::get;
+use crate::STEAD;
 
 const JOB: &str = r#"
 job "stays" {
@@ -82,7 +83,7 @@ fn upgrade_and_downgrade_preserve_tasks_and_state() {
     if !require_root() {
         return;
     }
-    let mut agent = Agent::with_bridge();
+    let mut agent = Agent::start(STEAD);
     let now = agent.program.clone();
     agent.ok(&["var", "put", "nomad/jobs/stays", "word=one"]);
     agent.ok(&["job", "run", &agent.job("stays.hcl", JOB)]);

@@ -1,9 +1,11 @@
 //! The usage history of real tasks, across a crash of the agent.
 
 use serde_json::Value;
+use stead_testkit::lab::{
+    Agent, Isolated, LAN, await_page, eventually, task, web_server, with_agent,
+};
 
-use super::isolated::{Isolated, LAN, await_page, task, web_server, with_agent};
-use super::{Agent, eventually};
+use crate::STEAD;
 
 const CONFIG: &str = "client {\nusage_history {\nenabled = true\ninterval = \"1s\"\n}\n}";
 /// Holds 4 MB, and keeps writing to the disk and using some CPU.
@@ -60,7 +62,7 @@ fn assert_node_is_recorded(agent: &Agent) {
 
 #[test]
 fn busy_tasks_are_recorded_before_and_after_a_crash() {
-    with_agent(CONFIG, |node| {
+    with_agent(STEAD, CONFIG, |node| {
         let web = task("web", "docker", "ports = [\"http\"]", "", &web_server("hello", "8080"));
         let busy = ["docker", "exec", "raw_exec"].map(|driver| task(driver, driver, "", "", BUSY));
         let group =

@@ -5,9 +5,10 @@ use std::fs::File;
 use std::process::{Command, Stdio};
 
 use serde_json::json;
+use stead_testkit::lab::{Agent, eventually};
 use stead_testkit::require_root;
 
-use super::{Agent, eventually};
+use crate::STEAD;
 
 fn utf16(text: &str) -> Vec<u8> {
     let text = format!("\u{feff}{}", text.replace('\n', "\r\n"));
@@ -59,7 +60,7 @@ fn a_secret_reaches_the_task_unchanged_or_the_task_fails_without_showing_it() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let jobs = [
         ("json.example.org", "a&b<c>\"'\\ #\n\u{1b}é", "PW={{ .pw | toJSON }}", None),
         ("hash", "hunter2#x", "PW={{ .pw }}", None),
@@ -92,7 +93,7 @@ fn commands_read_windows_files_and_print_no_control_characters() {
     if !require_root() {
         return;
     }
-    let agent = Agent::with("client {\n  meta {\n    unset = null\n  }\n}\n");
+    let agent = Agent::with(STEAD, "client {\n  meta {\n    unset = null\n  }\n}\n");
     let write = |name: &str, text: &str| std::fs::write(agent.dir().join(name), utf16(text));
     let evil = "a\u{1b}]0;t\u{7}\u{9b}\r\nPath = b";
     let quoted = json!(evil);
@@ -142,7 +143,7 @@ fn commands_read_windows_files_and_print_no_control_characters() {
 
     // A stream that is followed ends too. The CR is that of a shell script with CRLF line endings.
     for args in [&["var", "get", "a"][..], &["operator", "api", "/v1/jobs"], &["monitor"]] {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_stead"));
+        let mut command = Command::new(STEAD);
         command.args(args).env("STEAD_ADDR", format!("{}\r", agent.address())).stdin(Stdio::null());
         let out = command.stdout(File::create("/dev/full").unwrap()).output().unwrap();
         assert_eq!(out.status.code(), Some(1), "{args:?}");
@@ -155,7 +156,7 @@ fn a_configuration_directory_may_hold_windows_files() {
     let dir = tempfile::tempdir().unwrap();
     let validate = |json: &str| {
         std::fs::write(dir.path().join("CLIENT.JSON"), utf16(json)).unwrap();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_stead"));
+        let mut command = Command::new(STEAD);
         let out = command.args(["config", "validate"]).arg(dir.path()).output().unwrap();
         (out.status.success(), String::from_utf8(out.stderr).unwrap())
     };
@@ -170,7 +171,7 @@ fn a_configuration_directory_may_hold_windows_files() {
 fn a_closed_pipe_is_not_an_error() {
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
-    let mut command = Command::new(env!("CARGO_BIN_EXE_stead"));
+    let mut command = Command::new(STEAD);
     let out = command.arg("version").stdout(writer).output().unwrap();
     assert!(out.status.success() && out.stderr.is_empty(), "{out:?}");
 }

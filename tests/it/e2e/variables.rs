@@ -6,9 +6,10 @@ use std::process::{Command, Stdio};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use stead_testkit::lab::Agent;
 use stead_testkit::require_root;
 
-use super::Agent;
+use crate::STEAD;
 
 const SECRET: &str = "plain-text-of-an-item-7f3a";
 
@@ -48,7 +49,7 @@ pub(super) fn find_secret(agent: &Agent, secret: &str) -> Vec<String> {
 
 /// Runs `stead` with `input` on stdin.
 fn run_with_stdin(agent: &Agent, args: &[&str], input: &str) -> String {
-    let mut child = Command::new(env!("CARGO_BIN_EXE_stead"))
+    let mut child = Command::new(STEAD)
         .args(args)
         .env("STEAD_ADDR", agent.address())
         .stdin(Stdio::piped())
@@ -66,7 +67,7 @@ fn variable_values_never_appear_in_plaintext() {
     if !require_root() {
         return;
     }
-    let mut agent = Agent::start();
+    let mut agent = Agent::start(STEAD);
     run_with_stdin(&agent, &["var", "put", "nomad/jobs/db", "password=-"], SECRET);
     let spec = format!("path = \"other\"\nitems {{\n  password = \"{SECRET}\"\n}}\n");
     run_with_stdin(&agent, &["var", "put", "-in", "hcl", "-out", "none", "-"], &spec);
@@ -91,8 +92,8 @@ fn var_lock_is_mutually_exclusive() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
-    let stead = env!("CARGO_BIN_EXE_stead");
+    let agent = Agent::start(STEAD);
+    let stead = STEAD;
     let locked = format!("{stead} var lock -early-return locks/a true; echo $?; exit 7");
     let out = agent.cli(&["var", "lock", "-ttl", "10s", "locks/a", &locked]);
     let stderr = String::from_utf8_lossy(&out.stderr);
@@ -107,7 +108,7 @@ fn job_init_reads_templates_from_variables() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     agent.ok(&["var", "put", "nomad/job-templates/web", "template=job \"web\" {}"]);
     assert_eq!(agent.ok(&["job", "init", "-list-templates"]), "web\n");
     agent.ok(&["job", "init", "-template", "web", "web.hcl"]);

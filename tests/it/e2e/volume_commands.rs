@@ -6,11 +6,12 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 use stead_jobspec::{Source, parse_volume};
+use stead_testkit::lab::{Agent, eventually};
 use stead_testkit::{require_program, require_root};
 
 use super::csi::harness::{AGENT_CONFIG, Lab, PLUGIN, User, volume_spec};
 use super::examples::example;
-use super::{Agent, eventually};
+use crate::STEAD;
 
 #[track_caller]
 fn assert_has(text: &str, parts: &[&str]) {
@@ -40,7 +41,7 @@ fn create_host_volume(agent: &Agent) -> (String, PathBuf) {
 
 /// Runs `stead` on a terminal, types `reply`, and returns the screen.
 fn on_terminal(agent: &Agent, args: &str, reply: &str) -> String {
-    let line = format!("{} {args}", env!("CARGO_BIN_EXE_stead"));
+    let line = format!("{} {args}", STEAD);
     let mut script = Command::new("script");
     script.args(["--quiet", "--command", &line, "/dev/null"]).env("STEAD_ADDR", agent.address());
     let mut script = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
@@ -54,7 +55,7 @@ fn a_host_volume_is_found_by_name_and_its_data_is_deleted_only_on_confirmation()
     if !require_root() || !require_program("script") {
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let (id, path) = create_host_volume(&agent);
     let file = path.join("file");
     std::fs::write(&file, vec![1; 3 << 20]).unwrap();
@@ -109,7 +110,7 @@ fn claims_and_mounts_of_a_host_volume_are_listed() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let (id, _) = create_host_volume(&agent);
     agent.ok(&["job", "run", "-detach", &agent.job("db.hcl", STICKY_JOB)]);
     let alloc = agent.alloc_with("db", "running");
@@ -134,7 +135,7 @@ fn a_specification_is_checked_and_selects_its_namespace() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let spec = |more: &str| {
         agent.job("v.hcl", &format!("type = \"host\"\nname = \"a\"\nplugin_id = \"mkdir\"\n{more}"))
     };
@@ -205,7 +206,7 @@ fn csi_volumes_plugins_and_snapshots_are_shown() {
 /// Only validates the files: running the jobs would contact Hetzner and Docker Hub.
 #[test]
 fn the_hetzner_example_is_valid_and_consistent() {
-    let agent = Agent::with(AGENT_CONFIG);
+    let agent = Agent::with(STEAD, AGENT_CONFIG);
     let file = |name: &str| example(&format!("hetzner-csi/{name}"));
     let jobs = ["controller.nomad.hcl", "node.nomad.hcl", "redis.nomad.hcl"];
     let [controller, node, redis] = jobs.map(|name| {

@@ -2,9 +2,10 @@
 
 use std::os::unix::fs::PermissionsExt;
 
+use stead_testkit::lab::{Agent, eventually};
 use stead_testkit::require_root;
 
-use super::{Agent, eventually};
+use crate::STEAD;
 
 fn job(source: &str, more: &str, script: &str) -> String {
     format!(
@@ -42,8 +43,10 @@ fn a_job_stores_data_in_a_host_volume() {
     let disk = tempfile::Builder::new().prefix("stead-volume-").tempdir().unwrap();
     std::fs::set_permissions(disk.path(), PermissionsExt::from_mode(0o777)).unwrap();
     let path = disk.path().display();
-    let agent = Agent::with(&format!(
-        r#"
+    let agent = Agent::with(
+        STEAD,
+        &format!(
+            r#"
 client {{
   host_volume "photos" {{
     path = "{path}"
@@ -57,7 +60,8 @@ client {{
   }}
 }}
 "#
-    ));
+        ),
+    );
     let run_to_completion = |text: &str| {
         let file = agent.job("photos.hcl", text);
         agent.ok(&["job", "run", "-detach", &file]);

@@ -3,10 +3,11 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::Value;
+use stead_testkit::lab::{Agent, eventually};
 use stead_testkit::require_root;
 
 use super::variables::find_secret;
-use super::{Agent, eventually};
+use crate::STEAD;
 
 /// Python script that calls the task API with and without its token, and writes the responses to a
 /// file.
@@ -94,7 +95,7 @@ fn a_workload_token_grants_access_to_the_tasks_own_variables() {
     if !require_root() {
         return;
     }
-    let agent = Agent::with("server {\n  oidc_issuer = \"https://box.example\"\n}\n");
+    let agent = Agent::with(STEAD, "server {\n  oidc_issuer = \"https://box.example\"\n}\n");
     agent.ok(&["var", "put", "nomad/jobs/asker", "password=open sesame"]);
     agent.ok(&["var", "put", "other", "password=of others"]);
     let run = agent.ok(&["job", "run", &job(&agent)]);
@@ -187,7 +188,7 @@ fn task_secrets_are_never_written_to_disk() {
     if !require_root() {
         return;
     }
-    let mut agent = Agent::start();
+    let mut agent = Agent::start(STEAD);
     agent.ok(&["var", "put", "nomad/jobs/holders", &format!("password={SECRET}")]);
     let file = agent.job("holders.hcl", HOLDERS);
     agent.ok(&["job", "run", &file]);

@@ -16,8 +16,9 @@ use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
 use regex::Regex;
+use stead_testkit::lab::Agent;
 
-use crate::e2e::Agent;
+use crate::STEAD;
 
 /// Fixed node resources, so that plans do not depend on the host.
 const NODE: &str = r#"
@@ -43,7 +44,7 @@ fn golden_dir() -> PathBuf {
 }
 
 fn stead(address: &str, arguments: &str) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_stead"))
+    Command::new(STEAD)
         .args(arguments.split_whitespace())
         .env_clear()
         .env("STEAD_ADDR", address)
@@ -101,7 +102,7 @@ fn check_without_agent(name: &str) {
 }
 
 fn check_with_agent(name: &str) {
-    let agent = Agent::with(NODE);
+    let agent = Agent::with(STEAD, NODE);
     check(name, agent.address());
 }
 

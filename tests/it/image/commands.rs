@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
+use stead_testkit::lab::{Agent, eventually};
 use stead_testkit::require_root;
 
 use super::fake::{FakeRegistry, Response, blob_path};
@@ -13,18 +14,21 @@ use super::fixture::{
     Compression, Layer, TestImage, busybox, busybox_with, digest, runtime, skopeo, wait_until,
 };
 use super::registry::Registry;
-use crate::e2e::{Agent, eventually, free_port};
+use crate::STEAD;
 
 /// Starts an agent that may use plain HTTP with one registry.
 fn agent(insecure: &str) -> Agent {
-    Agent::with(&format!(
-        "server {{\n  enabled = true\n}}\nclient {{\n  enabled = true\n  insecure_registries = [\"{insecure}\"]\n}}"
-    ))
+    Agent::with(
+        STEAD,
+        &format!(
+            "server {{\n  enabled = true\n}}\nclient {{\n  enabled = true\n  insecure_registries = [\"{insecure}\"]\n}}"
+        ),
+    )
 }
 
 /// Runs the CLI with the given stdin and environment.
 fn stead(agent: &Agent, args: &[&str], stdin: Option<&[u8]>, env: &[(&str, &str)]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_stead"));
+    let mut command = Command::new(STEAD);
     command.args(args).env_clear().env("STEAD_ADDR", agent.address()).envs(env.iter().copied());
     command.stdin(if stdin.is_some() { Stdio::piped() } else { Stdio::null() });
     let mut child = command
@@ -141,7 +145,7 @@ fn pull_errors_name_their_cause() {
     assert!(message.contains("not found in registry") && message.contains("app:none"), "{message}");
     let message = pull(&["Not A Name"]);
     assert!(message.contains("image reference `Not A Name`"), "{message}");
-    let message = pull(&[&format!("127.0.0.1:{}/app:1", free_port())]);
+    let message = pull(&["127.0.0.1:1/app:1"]);
     assert!(message.contains("is not reachable") || message.contains("not trusted"), "{message}");
     let message = pull(&["-platform", "linux", &name]);
     assert!(message.contains("invalid platform `linux`"), "{message}");
@@ -258,11 +262,14 @@ fn credentials_come_from_standard_input_the_environment_or_a_file() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("config.json");
     fs::write(&file, config).unwrap();
-    let agent = Agent::with(&format!(
-        "server {{\n  enabled = true\n}}\nclient {{\n  enabled = true\n  insecure_registries = [\"{}\"]\n}}\nplugin \"docker\" {{\n  config {{\n    auth {{\n      config = \"{}\"\n    }}\n  }}\n}}",
-        registry.host,
-        file.display()
-    ));
+    let agent = Agent::with(
+        STEAD,
+        &format!(
+            "server {{\n  enabled = true\n}}\nclient {{\n  enabled = true\n  insecure_registries = [\"{}\"]\n}}\nplugin \"docker\" {{\n  config {{\n    auth {{\n      config = \"{}\"\n    }}\n  }}\n}}",
+            registry.host,
+            file.display()
+        ),
+    );
     agent.ok(&["image", "pull", &name]);
 }
 
@@ -429,7 +436,7 @@ fn an_upload_or_a_pull_that_is_interrupted_leaves_nothing() {
     let fake = runtime.block_on(FakeRegistry::start());
     let agent = agent(&fake.host);
     let start = |args: &[&str]| {
-        Command::new(env!("CARGO_BIN_EXE_stead"))
+        Command::new(STEAD)
             .args(args)
             .env("STEAD_ADDR", agent.address())
             .stdin(Stdio::piped())
@@ -467,7 +474,7 @@ fn progress_bar_is_shown_on_a_terminal() {
     let Some(registry) = Registry::start(None) else { return };
     let agent = agent(&registry.host);
     let name = push(&registry, &busybox(), agent.dir(), "app:1", &[]);
-    let line = format!("{} image pull {name}", env!("CARGO_BIN_EXE_stead"));
+    let line = format!("{} image pull {name}", STEAD);
     let out = Command::new("script")
         .args(["-qec", &line, "/dev/null"])
         .env("STEAD_ADDR", agent.address())
@@ -517,7 +524,7 @@ fn documented_image_commands_work() {
         &format!("docker-archive:{}:app:1", archive.display()),
     ]);
     let page = stead_testkit::docs::Page::read("docs/images.md");
-    let programs = Path::new(env!("CARGO_BIN_EXE_stead")).parent().unwrap();
+    let programs = Path::new(STEAD).parent().unwrap();
     let mut message = Vec::new();
     for line in page.section("Manage images").blocks.iter().flat_map(|block| block.text.lines()) {
         let out = Command::new("sh")

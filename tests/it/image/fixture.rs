@@ -9,10 +9,10 @@ use stead_image::{
     Image, ImageError, Progress, PullPolicy, RegistryConfig, Request, Store, StoreConfig,
 };
 use stead_sys::command::command;
-
-use crate::e2e::eventually;
+use stead_testkit::lab::{eventually, isolate};
 
 pub(super) fn runtime() -> tokio::runtime::Runtime {
+    isolate();
     tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap()
 }
 
@@ -256,17 +256,8 @@ pub(super) async fn ensure(
     store.ensure(&request, &Progress::none()).await
 }
 
-/// Waits up to ten seconds for `condition`.
 pub(super) fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = stead_sys::clock::monotonic() + std::time::Duration::from_secs(10);
-    while !condition() {
-        assert!(
-            stead_sys::clock::monotonic() < deadline,
-            "{description}: timed out after ten seconds"
-        );
-        std::thread::yield_now();
-        std::thread::park_timeout(std::time::Duration::from_millis(5));
-    }
+    eventually(description, || condition().then_some(()));
 }
 
 pub(super) fn skopeo(arguments: &[&str]) {

@@ -12,6 +12,7 @@ use stead_image::{
 use stead_sys::command::command;
 use stead_sys::error::{ErrorKind, chain};
 use stead_sys::http_client::HttpClientConfig;
+use stead_testkit::lab::WAIT_TIMEOUT;
 use stead_testkit::require_root;
 use tokio::sync::Notify;
 
@@ -302,7 +303,7 @@ fn cancelled_pull_leaves_only_complete_layers() {
         );
         let name = format!("{}/app:1", fake.host);
         let store = test_dir.store_for(&fake.host);
-        let cancelled = tokio::time::timeout(Duration::from_secs(2), async {
+        let cancelled = tokio::time::timeout(WAIT_TIMEOUT, async {
             tokio::select! {
                 biased;
                 result = ensure(&store, &name, PullPolicy::IfNotPresent) => panic!("{result:?}"),
@@ -375,7 +376,7 @@ fn a_pull_killed_in_the_middle_leaves_a_store_that_works() {
                 && test_dir.layers() == 1
                 && test_dir.leftovers() > 0
         });
-        let reached = tokio::time::timeout(Duration::from_secs(10), halfway).await;
+        let reached = tokio::time::timeout(WAIT_TIMEOUT, halfway).await;
         child.kill().unwrap();
         child.wait().unwrap();
         reached.unwrap();
@@ -538,7 +539,7 @@ fn endless_responses_are_size_limited() {
         let pull = async |tag: &str| {
             let name = format!("{}/app:{tag}", fake.host);
             let pulled = ensure(&store, &name, PullPolicy::Always);
-            tokio::time::timeout(Duration::from_secs(20), pulled).await.unwrap().unwrap_err()
+            tokio::time::timeout(WAIT_TIMEOUT, pulled).await.unwrap().unwrap_err()
         };
         let too_long = |error: &ImageError, expected: &str| {
             let ImageError::Registry { source: RegistryError::TooLong { what, .. }, .. } = error

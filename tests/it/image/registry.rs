@@ -7,6 +7,7 @@ use std::process::Child;
 use stead_image::{Auth, Progress, PullPolicy, Reference, RegistryConfig, Request};
 use stead_sys::command::command;
 use stead_sys::error::{ErrorKind, chain};
+use stead_testkit::lab::isolate;
 use stead_testkit::require_root;
 
 use super::fixture::{
@@ -34,6 +35,7 @@ impl Registry {
         if !require_root() {
             return None;
         }
+        isolate();
         let dir = tempfile::tempdir().unwrap();
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         let mut config = format!(

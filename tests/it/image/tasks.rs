@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use stead_testkit::lab::{Agent, eventually};
+
 use super::fake::{FakeRegistry, Response};
 use super::fixture::busybox;
 use super::pull::test;
-use crate::e2e::{Agent, eventually};
+use crate::STEAD;
 
 /// Runs the job `name`, and returns its task's events once the task has started.
 fn events(agent: &Agent, name: &str) -> String {
@@ -38,11 +40,14 @@ fn a_task_reports_that_it_runs_a_stale_image() {
         let fake = FakeRegistry::start().await;
         fake.serve_image("app", "latest", &busybox());
         // The proxy leads every request to the fake, so the name is never resolved.
-        let agent = Agent::with(&format!(
-            "client {{\n registry_proxy = \"http://{}\"\n registry_mirrors = [\"registry.invalid=http://mirror.invalid\"]\n \
+        let agent = Agent::with(
+            STEAD,
+            &format!(
+                "client {{\n registry_proxy = \"http://{}\"\n registry_mirrors = [\"registry.invalid=http://mirror.invalid\"]\n \
              insecure_registries = [\"http://registry.invalid\"]\n}}\n",
-            fake.host
-        ));
+                fake.host
+            ),
+        );
         assert!(!events(&agent, "first").contains("stale"));
         let path = "/v2/app/manifests/latest";
         assert_eq!(

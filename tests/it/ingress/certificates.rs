@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use serde_json::Value;
+use stead_testkit::lab::{Isolated, PUBLIC, eventually, task, with_agent};
 
 use super::pebble::Pebble;
-use crate::e2e::eventually;
-use crate::e2e::isolated::{Isolated, PUBLIC, task, with_agent};
+use crate::STEAD;
 
 /// Adds `text` to the agent's configuration, and reloads it.
 pub(super) fn configure(it: &Isolated, text: &str) {
@@ -70,7 +70,7 @@ fn error_of(it: &Isolated, args: &[&str]) -> String {
 
 #[test]
 fn certificates_are_ordered_explained_renewed_and_replaced() {
-    with_agent("", |it| {
+    with_agent(STEAD, "", |it| {
         let Some(pebble) = Pebble::start(&it.host, "127.0.0.1", PUBLIC) else { return };
         configure(it, &pebble.agent_config());
         pebble.resolve("moved.example.com", &["203.0.113.1"]);
@@ -124,7 +124,7 @@ fn a_snapshot_carries_the_certificates(it: &Isolated, pebble: &Pebble) {
     assert!(!it.host.sh(&format!("gzip -dc <{file} | tr -cd '[:print:]'")).contains("PRIVATE KEY"));
     let serial = await_valid(it, "a.example.com")["Serial"].clone();
     let (config, root) = (pebble.agent_config(), pebble.root_file());
-    with_agent("", move |new| {
+    with_agent(STEAD, "", move |new| {
         configure(new, &config);
         new.agent.ok(&["operator", "snapshot", "restore", "-passphrase-file", &passphrase, &file]);
         assert_eq!(await_valid(new, "a.example.com")["Serial"], serial);

@@ -3,38 +3,34 @@
 use std::fs;
 
 use serde_json::{Value, json};
+use stead_testkit::lab::{Switch, busybox_archive, eventually, job};
 
 use super::controller::draining_app;
 use super::harness::{Client, local_dir, route_of};
 use super::pebble::Pebble;
-use crate::e2e::eventually;
-use crate::e2e::handover::busybox_archive;
-use crate::e2e::isolated::job;
-use crate::network::public_server::{Host, Segment};
+use crate::network::public_server::Host;
 
 const URL: &str = "https://app.example.com";
 const ADDRESSES: [&str; 3] = ["203.0.113.2", "203.0.113.3", "203.0.113.4"];
 
-fn start_cluster(internet: &Segment, private: &Segment, extra: &str) -> [Host; 3] {
+fn start_cluster(internet: &Switch, private: &Switch, extra: &str) -> [Host; 3] {
     let [mut a, mut b, mut c] = [2, 3, 4].map(|number| {
         let host = Host::new(internet, number);
         private.attach(&host.namespace, "eth1", number);
         host
     });
-    // Agents share the runtime directory, in which the bridge's name keeps them apart.
+
     let config = |number: u8, server: &str, client: &str| {
         format!(
             "addresses {{ rpc = \"10.0.0.{number}\" }}\ntls {{ rpc = true }}\n\
-             server {{\n{server}\n}}\nclient {{\nenabled = true\n\
-             bridge_network_name = \"in{}x{number}\"\n{client}\n}}\n{extra}",
-            std::process::id()
+             server {{\n{server}\n}}\nclient {{\nenabled = true\n{client}\n}}\n{extra}"
         )
     };
     a.start("a", &config(2, "enabled = true", ""));
     a.await_node("a");
     for (host, flags) in [(&b, &[][..]), (&c, &["-client"])] {
-        let mut token = a.command(&[&["operator", "join-token"], flags].concat());
-        fs::write(host.path("data/join-token"), token.output().unwrap().stdout).unwrap();
+        let token = a.agent.as_root(&[&["operator", "join-token"], flags].concat());
+        fs::write(host.path("data/join-token"), token.stdout).unwrap();
     }
     b.start("b", &config(3, "enabled = true\nretry_join = [\"10.0.0.2\"]", ""));
     c.start("c", &config(4, "enabled = false", "servers = [\"10.0.0.2\"]"));
@@ -56,7 +52,7 @@ fn submit(through: &Host, text: &str) {
 }
 
 fn api(host: &Host, path: &str) -> Value {
-    serde_json::from_str(&host.cli(&["operator", "api", path])).unwrap_or_default()
+    host.agent.try_api_as_root(path).unwrap_or_default()
 }
 
 /// Waits until the newest version is the only one that runs, and returns its allocation.
@@ -75,16 +71,15 @@ fn every_node_serves_one_certificate_and_a_backend_on_another_node() {
     if !stead_testkit::require_root() {
         return;
     }
-    let (internet, private) = (Segment::new("203.0.113"), Segment::new("10.0.0"));
-    internet.namespace.sh("ip link set lo up");
+    let (internet, private) = (Switch::with_address("203.0.113"), Switch::with_address("10.0.0"));
+
     // The challenge arrives at the node that has no server.
     let Some(pebble) = Pebble::start(&internet.namespace, "203.0.113.1", ADDRESSES[2]) else {
         return;
     };
     let [mut a, mut b, c] = start_cluster(&internet, &private, &pebble.agent_config());
     let clients = ADDRESSES.map(|address| Client { from: internet.namespace.clone(), address });
-    fs::write(c.path("web.tar"), busybox_archive(&json!({}))).unwrap();
-    c.cli(&["image", "load", c.path("web.tar").to_str().unwrap()]);
+    c.agent.load_image(&busybox_archive(&json!({})));
     submit(&b, "v1");
     let status = eventually("the route is ready", || {
         let status = api(&b, "/v1/ingress/status");
@@ -112,9 +107,9 @@ fn every_node_serves_one_certificate_and_a_backend_on_another_node() {
     let second = await_settled(&a);
 
     // Without a leader, a new agent leaves its proxy's table alone.
-    a.stop();
+    a.agent.terminate();
     b.restart();
-    eventually("b is running", || b.log().contains("stead is running").then_some(()));
+    b.agent.wait_for_log(&["stead is running"]);
     assert_eq!(clients.each_ref().map(|client| client.curl(URL)), ["v2"; 3]);
     a.restart();
     eventually("every proxy runs", || {

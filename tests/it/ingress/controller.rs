@@ -1,10 +1,12 @@
 //! One agent: routes follow the jobs, and the proxy shares the host with jobs and programs.
 
 use serde_json::Value;
+use stead_testkit::lab::{
+    GATEWAY, Isolated, PUBLIC, eventually, job, task, web_server, with_agent,
+};
 
 use super::harness::{Client, app, local_dir, route_of};
-use crate::e2e::eventually;
-use crate::e2e::isolated::{GATEWAY, Isolated, PUBLIC, job, task, web_server, with_agent};
+use crate::STEAD;
 
 const URL: &str = "https://app.internal";
 const TAGS: &[&str] = &["ingress=app.internal", "ingress=plain.internal entrypoints=web"];
@@ -40,7 +42,7 @@ fn proxy_pid(host: &Isolated) -> Value {
 
 #[test]
 fn route_follows_health_updates_and_agent_restarts() {
-    with_agent("", |host| {
+    with_agent(STEAD, "", |host| {
         let (client, data) = (client(host), host.agent.dir().join("data"));
         assert!(host.agent.ok(&["ingress", "status"]).starts_with("No routes found"));
         assert!(!data.join("ingress").exists() && client.status("http://app.internal") == "000");
@@ -56,7 +58,7 @@ fn route_follows_health_updates_and_agent_restarts() {
         assert_eq!(route["Backends"][0]["AllocID"], first.as_str());
         let details = host.agent.ok(&["ingress", "status", "app.internal"]);
         assert!(details.contains("healthy") && details.contains("valid"), "{details}");
-        assert!(!host.agent.cli(&["ingress", "status", "other.internal"]).status.success());
+        host.agent.fails(&["ingress", "status", "other.internal"], "other.internal");
         await_deployment(host);
 
         let health = local_dir(&data, &first).join("health");
@@ -172,7 +174,7 @@ fn own_proxy() -> String {
 
 #[test]
 fn jobs_and_other_programs_keep_their_ports() {
-    with_agent("", |host| {
+    with_agent(STEAD, "", |host| {
         let (client, plain) = (client(host), "http://plain.internal");
         let output = host.submit("edge", "service", &own_proxy());
         assert!(!output.contains("ingress"), "{output}");
@@ -216,7 +218,7 @@ fn jobs_and_other_programs_keep_their_ports() {
 
 #[test]
 fn a_token_neither_sees_nor_displaces_the_routes_of_other_namespaces() {
-    with_agent("acl {\nenabled = true\n}", |host| {
+    with_agent(STEAD, "acl {\nenabled = true\n}", |host| {
         let agent = &host.agent;
         let root = |args: &[&str]| {
             let output = agent.as_root(args);
@@ -246,7 +248,7 @@ fn a_token_neither_sees_nor_displaces_the_routes_of_other_namespaces() {
         let refused = route_of(&seen, "app.internal");
         assert!(refused["Status"] == "failed" && refused["Certificates"][0].is_null(), "{seen}");
         assert!(root(&["ingress", "status"]).contains("secret"));
-        assert!(!agent.cli(&["ingress", "status"]).status.success());
+        agent.fails(&["ingress", "status"], "Permission denied");
 
         // The token cannot take the ports from the routes.
         let file = agent.job("edge.hcl", &job("edge", "service", &own_proxy()));

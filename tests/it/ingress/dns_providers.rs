@@ -10,11 +10,11 @@ use axum::extract::State;
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::{Json, Router};
 use serde_json::{Value, json};
+use stead_testkit::lab::{Isolated, eventually, with_agent};
 
 use super::certificates::{await_failure, await_trusted, await_valid, configure, route};
 use super::pebble::{EXTERNAL_ACCOUNT, Pebble, Process, await_listener};
-use crate::e2e::eventually;
-use crate::e2e::isolated::{Isolated, with_agent};
+use crate::STEAD;
 
 const TSIG_SECRET: &str = "dHNpZy1zZWNyZXQtb2YtdGhpcnR5LXR3by1ieXRlcyE=";
 const TOKEN: &str = "s3cret-token";
@@ -202,7 +202,7 @@ fn each_provider_proves_a_name_and_removes_its_record() {
     if !["knotd", "knsupdate", "kdig"].into_iter().all(stead_testkit::require_program) {
         return;
     }
-    with_agent("", |it| {
+    with_agent(STEAD, "", |it| {
         let dir = tempfile::tempdir().unwrap();
         let _knot = start_knot(it, dir.path());
         let _api = FakeApi::start(dir.path().join("update.sh"));

@@ -10,10 +10,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use serde_json::Value;
-
-use crate::e2e::eventually;
-use crate::e2e::isolated::task;
-use crate::network::harness::Namespace;
+use stead_testkit::lab::{Namespace, eventually, task};
 
 /// Returns the body of a group that serves `text` from the image `web:1`. `port` is added to its
 /// `port` block.

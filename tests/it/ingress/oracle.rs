@@ -14,9 +14,9 @@ use rustls::pki_types::{PrivatePkcs8KeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, ServerConfig, ServerConnection, StreamOwned};
 use serde_json::json;
 use stead_sys::insecure_tls::NoCertVerifier;
+use stead_testkit::lab::{Isolated, LAN, eventually, task, with_agent};
 
-use crate::e2e::eventually;
-use crate::e2e::isolated::{Isolated, LAN, task, with_agent};
+use crate::STEAD;
 
 const CONFIG: &str = r#"
 ingress {
@@ -310,7 +310,7 @@ fn check_warnings_and_reload(node: &Isolated) {
 #[test]
 fn tags_mean_the_same_as_in_traefik_and_faults_are_warnings() {
     let Some(traefik) = stead_testkit::conda_program("traefik") else { return };
-    with_agent(CONFIG, move |node| {
+    with_agent(STEAD, CONFIG, move |node| {
         compare(node, &traefik);
         check_warnings_and_reload(node);
     });

@@ -5,10 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 
 use serde_json::{Value, json};
+use stead_testkit::lab::{Namespace, eventually};
 use tempfile::TempDir;
-
-use crate::e2e::eventually;
-use crate::network::harness::Namespace;
 
 /// The credentials that [`Pebble::with_resolver`] requires for a new account.
 pub(crate) const EXTERNAL_ACCOUNT: (&str, &str) =

@@ -15,16 +15,14 @@ use stead_ingress::table::{
     Backend, EntryPoint, HttpRoute, KeyPair, Service, Table, TcpRoute, TcpTls,
 };
 use stead_proxy::{Proxy, USER_ID};
+use stead_testkit::lab::{Namespace, PUBLIC, eventually, with_agent};
 use stead_testkit::{require, require_program, require_root};
 use tokio::runtime::Runtime;
 
 use super::harness::{Client, app};
 use super::pebble::{Process, await_listener};
-use crate::e2e::eventually;
-use crate::e2e::isolated::{PUBLIC, with_agent};
-use crate::network::harness::Namespace;
+use crate::STEAD;
 
-const STEAD: &str = env!("CARGO_BIN_EXE_stead");
 /// Debian's interpreter, which has Debian's modules.
 const PYTHON: &str = "/usr/bin/python3";
 const APPS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/ingress/apps.py");
@@ -40,7 +38,7 @@ fn the_proxy_serves_real_clients_and_survives_its_agents() {
         return;
     }
     let (namespace, dir) = (Namespace::new(), tempfile::tempdir().unwrap());
-    namespace.sh("ip link set lo up");
+
     let mut apps = Command::new(PYTHON);
     apps.env_clear().args([APPS, "serve"]);
     let _apps = Process::start(&namespace, apps, &dir.path().join("apps.log"));
@@ -70,7 +68,7 @@ fn the_proxy_serves_real_clients_and_survives_its_agents() {
 
 #[test]
 fn an_agent_restarts_its_proxy_and_ends_it_with_the_tasks() {
-    with_agent("", |host| {
+    with_agent(STEAD, "", |host| {
         let client = Client { from: host.internet.clone(), address: PUBLIC };
         let group = app("", &["ingress=app.internal entrypoints=web"], "");
         host.submit("app", "service", &format!("count = 0\n{group}"));

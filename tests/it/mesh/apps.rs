@@ -1,10 +1,7 @@
 //! Web servers in the lab, and requests between them.
 
 use serde_json::Value;
-
-use super::lab::Lab;
-use crate::e2e::eventually;
-use crate::e2e::isolated::{job, task};
+use stead_testkit::lab::{Nodes, eventually, job, page, task};
 
 /// The text that every server responds with.
 pub(super) const PAYLOAD: &str = "payload-of-a-task";
@@ -29,7 +26,7 @@ pub(super) struct App {
 
 impl App {
     /// Runs an app on each node, with the names `app0`, `app1` and so on.
-    pub(super) fn on_each_node(lab: &Lab) -> Vec<Self> {
+    pub(super) fn on_each_node(lab: &Nodes) -> Vec<Self> {
         let names: Vec<String> = (0..lab.nodes.len()).map(|node| format!("app{node}")).collect();
         for (node, name) in names.iter().enumerate() {
             let group = format!(
@@ -46,7 +43,7 @@ impl App {
     }
 
     /// Returns the address of the app on its bridge.
-    pub(super) fn address(&self, lab: &Lab) -> String {
+    pub(super) fn address(&self, lab: &Nodes) -> String {
         eventually("the service is registered", || {
             let instances = lab.server().api(&format!("/v1/service/{}", self.name));
             instances[0]["Address"].as_str().map(str::to_owned)
@@ -54,12 +51,12 @@ impl App {
     }
 
     /// Runs a script in the app's container, and returns its output.
-    pub(super) fn sh(&self, lab: &Lab, script: &str) -> String {
+    pub(super) fn sh(&self, lab: &Nodes, script: &str) -> String {
         lab.exec(self.node, &self.alloc, "t", script)
     }
 
     /// Waits until the app receives both pages from `target` in full.
-    pub(super) fn await_reply(&self, lab: &Lab, target: &str) {
+    pub(super) fn await_reply(&self, lab: &Nodes, target: &str) {
         let get = format!("timeout 5 wget -Y off -qO- http://{target}");
         let (script, expected) =
             (format!("{get}/; {get}/big | wc -c"), format!("{PAYLOAD}\n{BIG_BYTES}"));
@@ -70,20 +67,19 @@ impl App {
 }
 
 /// Returns whether the host of `node` gets a page from `target` within a second.
-pub(super) fn host_reaches(lab: &Lab, node: usize, target: &str) -> bool {
-    let line = format!("timeout 1 /bin/busybox wget -Y off -qO- http://{target}/ || true");
-    lab.nodes[node].namespace.output(&line).contains(PAYLOAD)
+pub(super) fn host_reaches(lab: &Nodes, node: usize, target: &str) -> bool {
+    page(&lab.nodes[node].namespace, target).is_some_and(|text| text.contains(PAYLOAD))
 }
 
 /// Returns the part of a node in the JSON of `mesh status`, or null.
-pub(super) fn node_of(lab: &Lab, status: &Value, node: usize) -> Value {
+pub(super) fn node_of(lab: &Nodes, status: &Value, node: usize) -> Value {
     let mut nodes = status["Nodes"].as_array().into_iter().flatten();
     nodes.find(|it| it["NodeName"] == lab.name(node)).cloned().unwrap_or_default()
 }
 
 /// Replaces text in the configuration of a node, whose agent must be restarted.
-pub(super) fn reconfigure(lab: &Lab, node: usize, old: &str, new: &str) {
-    let path = lab.nodes[node].dir.join("agent.hcl");
+pub(super) fn reconfigure(lab: &Nodes, node: usize, old: &str, new: &str) {
+    let path = lab.nodes[node].dir().join("agent.hcl");
     let text = std::fs::read_to_string(&path).unwrap();
     assert!(text.contains(old), "{text}");
     std::fs::write(path, text.replace(old, new)).unwrap();

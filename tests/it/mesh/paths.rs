@@ -1,15 +1,14 @@
 //! Nodes that are not simply neighbours: behind NAT, behind a firewall, or with the mesh turned off.
 
+use stead_testkit::lab::{Agent, Namespace, Nodes, eventually};
 use stead_testkit::require_program;
 
 use super::apps::{App, PAYLOAD, host_reaches, node_of, reconfigure};
-use super::lab::Lab;
-use crate::agent::harness::{Agent, Namespace};
-use crate::e2e::eventually;
+use crate::STEAD;
 
 /// Gives the server only a public address. Moves the second node to 192.168.1.10, behind a router
 /// that changes source ports and admits only replies.
-fn move_behind_nat(lab: &Lab) -> Namespace {
+fn move_behind_nat(lab: &Nodes) -> Namespace {
     let (home, router) = (&lab.nodes[1].namespace, Namespace::new());
     let path = router.path();
     home.sh(&format!(
@@ -40,11 +39,11 @@ fn move_behind_nat(lab: &Lab) -> Namespace {
 #[test]
 fn a_node_behind_nat_needs_only_outgoing_connections() {
     let has_programs = || require_program("nft") && require_program("tcpdump");
-    let Some(mut lab) = Lab::new().filter(|_| has_programs()) else { return };
+    let Some(mut lab) = Nodes::new(STEAD).filter(|_| has_programs()) else { return };
     lab.add("");
     lab.add("");
     let router = move_behind_nat(&lab);
-    lab.nodes.iter_mut().for_each(Agent::launch);
+    lab.nodes.iter_mut().for_each(Agent::spawn);
     lab.await_nodes();
     let status = lab.await_mesh(2);
     let endpoint = node_of(&lab, &status, 0)["Peers"][0]["Endpoint"].clone();
@@ -66,23 +65,23 @@ fn a_node_behind_nat_needs_only_outgoing_connections() {
     // Like a reboot, this removes the tunnel. The next agent restores it without a server.
     lab.nodes.iter_mut().for_each(Agent::terminate);
     lab.nodes[1].ok(&["agent", "-config", "agent.hcl", "-end-tasks"]);
-    assert!(!lab.nodes[1].namespace.output("ip link").contains(stead_mesh::LINK));
-    lab.nodes[1].launch();
+    assert!(!lab.nodes[1].namespace.sh("ip link").contains(stead_mesh::LINK));
+    lab.nodes[1].spawn();
     eventually("the tunnel is restored", || host_reaches(&lab, 1, &server_app).then_some(()));
     assert!(!capture.contains(PAYLOAD));
 }
 
 #[test]
 fn a_blocked_port_is_reported_and_a_node_can_stay_outside() {
-    let Some(mut lab) = Lab::new().filter(|_| require_program("nft")) else { return };
-    lab.add("").launch();
+    let Some(mut lab) = Nodes::new(STEAD).filter(|_| require_program("nft")) else { return };
+    lab.add("").spawn();
     lab.add("mesh {\nenabled = true\n}\n").namespace.sh("nft 'add table inet wall
               add chain inet wall in { type filter hook input priority 0; }
               add rule inet wall in udp dport 4649 drop'");
-    lab.nodes[1].launch();
+    lab.nodes[1].spawn();
     lab.await_nodes();
     let apps = App::on_each_node(&lab);
-    let await_status = |lab: &Lab, words: &[&str]| {
+    let await_status = |lab: &Nodes, words: &[&str]| {
         eventually(&format!("the status has {words:?}"), || {
             let text = lab.server().ok(&["mesh", "status", "-verbose"]);
             words.iter().all(|word| text.contains(word)).then_some(())
@@ -99,8 +98,8 @@ fn a_blocked_port_is_reported_and_a_node_can_stay_outside() {
 
     lab.nodes[1].terminate();
     reconfigure(&lab, 1, "mesh {\nenabled = true", "mesh {\nenabled = false");
-    lab.nodes[1].launch();
+    lab.nodes[1].spawn();
     await_status(&lab, &["outside", "not encrypted", "enabled = false"]);
     apps[0].await_reply(&lab, "10.88.0.2:8080");
-    assert!(!lab.nodes[1].namespace.output("ip link").contains(stead_mesh::LINK));
+    assert!(!lab.nodes[1].namespace.sh("ip link").contains(stead_mesh::LINK));
 }

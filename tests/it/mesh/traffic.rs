@@ -4,28 +4,27 @@ use std::io::{Read as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 
 use serde_json::Value;
+use stead_testkit::lab::{Nodes, eventually, job, task};
 use stead_testkit::require_program;
 
 use super::apps::{App, PAYLOAD, host_reaches, node_of, serve};
-use super::lab::Lab;
-use crate::e2e::eventually;
-use crate::e2e::isolated::{job, task};
+use crate::STEAD;
 
 /// Nodes detect a new address with their next heartbeat, and a stopped agent does not become down.
 const HEARTBEATS: &str = "server {\nmin_heartbeat_ttl = \"1s\"\nheartbeat_grace = \"10m\"\n}\n";
 
 #[test]
 fn tasks_on_three_nodes_reach_each_other_only_through_the_mesh() {
-    let Some(mut lab) = Lab::new().filter(|_| require_program("tcpdump")) else { return };
+    let Some(mut lab) = Nodes::new(STEAD).filter(|_| require_program("tcpdump")) else { return };
     for extra in [HEARTBEATS, "", ""] {
         lab.add(extra).namespace.sh("ip link set lan mtu 1450");
     }
-    lab.nodes[0].launch();
+    lab.nodes[0].spawn();
     lab.server().wait_for_nodes("ready", 1);
     assert!(lab.server().ok(&["mesh", "status"]).contains("second host"));
-    assert!(!lab.server().namespace.output("ip link").contains(stead_mesh::LINK));
-    lab.nodes[1].launch();
-    lab.nodes[2].launch();
+    assert!(!lab.server().namespace.sh("ip link").contains(stead_mesh::LINK));
+    lab.nodes[1].spawn();
+    lab.nodes[2].spawn();
     lab.await_nodes();
     assert_eq!(lab.await_mesh(3)["Nodes"][0]["MTU"], 1450 - 60);
 
@@ -39,7 +38,7 @@ fn tasks_on_three_nodes_reach_each_other_only_through_the_mesh() {
     let apps = App::on_each_node(&lab);
     for (from, to) in [(0, 1), (1, 2), (2, 0)] {
         apps[from].await_reply(&lab, &apps[to].name);
-        apps[from].await_reply(&lab, &format!("{}:8080", lab.nodes[to].address));
+        apps[from].await_reply(&lab, &format!("{}:8080", lab.nodes[to].ip));
     }
     apps[2].await_reply(&lab, "10.88.0.2:9090");
     let links = apps[1].sh(&lab, "ip -6 -o addr show scope global");
@@ -65,7 +64,7 @@ fn tasks_on_three_nodes_reach_each_other_only_through_the_mesh() {
     lab.server().ok(&["mesh", "disable"]);
     for node in &lab.nodes[..2] {
         eventually("the tunnel is removed", || {
-            let state = node.namespace.output("ip link; ip rule; ip route show table all");
+            let state = node.namespace.sh("ip link; ip rule; ip route show table all");
             (!state.contains(stead_mesh::LINK)).then_some(())
         });
     }
@@ -76,15 +75,15 @@ fn tasks_on_three_nodes_reach_each_other_only_through_the_mesh() {
 }
 
 /// One connection lasts from before the restart of both agents until after it.
-fn restart_interrupts_nothing(lab: &mut Lab, apps: &[App]) {
+fn restart_interrupts_nothing(lab: &mut Nodes, apps: &[App]) {
     let target = format!("{}:80", apps[1].address(lab));
     let mut stream = lab.nodes[2].on(|| std::net::TcpStream::connect(&target).unwrap());
     stream.set_read_timeout(Some(std::time::Duration::from_mins(1))).unwrap();
     lab.nodes[1].kill();
     lab.nodes[2].terminate();
     eventually("the tunnels work without agents", || host_reaches(lab, 2, &target).then_some(()));
-    lab.nodes[1].launch();
-    lab.nodes[2].launch();
+    lab.nodes[1].spawn();
+    lab.nodes[2].spawn();
     lab.await_mesh(3);
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n").unwrap();
     let mut response = String::new();
@@ -92,8 +91,8 @@ fn restart_interrupts_nothing(lab: &mut Lab, apps: &[App]) {
     assert!(response.contains(PAYLOAD), "{response}");
 }
 
-fn keys_are_replaced(lab: &mut Lab, apps: &[App]) {
-    let keys = |lab: &Lab| {
+fn keys_are_replaced(lab: &mut Nodes, apps: &[App]) {
+    let keys = |lab: &Nodes| {
         let status = lab.await_mesh(3);
         [0, 1, 2].map(|node| node_of(lab, &status, node)["PublicKey"].clone())
     };
@@ -105,20 +104,20 @@ fn keys_are_replaced(lab: &mut Lab, apps: &[App]) {
 
     // A node whose key has reached its age replaces only that one.
     lab.nodes[1].terminate();
-    let file = lab.nodes[1].dir.join("data/mesh.json");
+    let file = lab.nodes[1].dir().join("data/mesh.json");
     assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     let mut stored: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
     let secret = stored["keys"]["current"]["secret"].as_str().unwrap().to_owned();
     stored["keys"]["current"]["created_at"] = 1.into();
     std::fs::write(&file, stored.to_string()).unwrap();
-    lab.nodes[1].launch();
+    lab.nodes[1].spawn();
     let last = eventually("the key is replaced", || Some(keys(lab)).filter(|it| it[1] != after[1]));
     assert_eq!([&last[0], &last[2]], [&after[0], &after[2]]);
     assert!(lab.nodes.iter().all(|node| !node.log().contains(&secret)));
     apps[0].await_reply(lab, "app1");
 }
 
-fn address_change_heals(lab: &Lab, apps: &[App]) {
+fn address_change_heals(lab: &Nodes, apps: &[App]) {
     lab.nodes[2].namespace.sh("echo 1 >/proc/sys/net/ipv4/conf/lan/promote_secondaries
          ip addr add 10.88.0.33/24 dev lan; ip addr del 10.88.0.3/24 dev lan");
     // Until then the other nodes do not know that the address belongs to a node.
@@ -126,7 +125,7 @@ fn address_change_heals(lab: &Lab, apps: &[App]) {
         let has_route = |node: usize| {
             lab.nodes[node]
                 .namespace
-                .output("ip route get 10.88.0.33 ipproto tcp")
+                .sh("ip route get 10.88.0.33 ipproto tcp")
                 .contains(stead_mesh::LINK)
         };
         (has_route(0) && has_route(1)).then_some(())
@@ -137,7 +136,7 @@ fn address_change_heals(lab: &Lab, apps: &[App]) {
 }
 
 /// The agent of the removed node keeps running, and so does its tunnel.
-fn removed_node_loses_access(lab: &Lab, apps: &[App], id: &str) {
+fn removed_node_loses_access(lab: &Nodes, apps: &[App], id: &str) {
     let target = apps[1].address(lab);
     eventually("the node has access", || host_reaches(lab, 2, &target).then_some(()));
     lab.server().ok(&["node", "remove", "-yes", id]);

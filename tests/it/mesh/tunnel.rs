@@ -11,14 +11,13 @@ use nix::unistd::Pid;
 use stead_mesh::{
     Backend, DEFAULT_PORT, Peer, PrivateKey, Tunnel, TunnelConfig, TunnelOptions, TunnelStatus,
 };
+use stead_testkit::lab::{Namespace, eventually};
 use stead_testkit::{require_program, require_root};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
-use crate::agent::harness::Namespace;
-use crate::e2e::eventually;
+use crate::STEAD;
 
-const STEAD: &str = env!("CARGO_BIN_EXE_stead");
 const TIMEOUT: Duration = Duration::from_mins(1);
 const PAYLOAD_BYTES: u32 = 300_000;
 const BYPASS_PORT: u16 = 22;
@@ -40,7 +39,7 @@ impl Host {
     fn new(namespace: Namespace, n: u8) -> Self {
         let task = Namespace::new();
         namespace.sh(&format!(
-            "ip link set lo up; ip link set lan mtu 1450 up
+            "ip link set lan mtu 1450 up
              ip addr add 10.88.0.{n}/24 dev lan; ip addr add fd88::{n}/64 dev lan nodad
              cd /proc/sys/net; echo 0 >ipv6/conf/default/accept_dad
              echo 1 | tee ipv4/ip_forward ipv6/conf/all/forwarding ipv4/conf/all/rp_filter
@@ -103,7 +102,7 @@ impl Host {
     }
 
     fn routing(&self) -> String {
-        self.namespace.output(
+        self.namespace.sh(
             "ip rule; ip -6 rule; ip route show table all | grep -w table.46.. | sed 's, linkdown,,' | sort
              nft list ruleset",
         )
@@ -193,7 +192,7 @@ fn tunnel_routes_repairs_itself_and_leaves_nothing() {
 
     each_kind_of_traffic_takes_its_path(&mut one, &two);
     let open = Connection::open(&one.task, &two.task, "172.26.2.2", 0);
-    let details = one.task.output("ss -tni state established");
+    let details = one.task.sh("ss -tni state established");
     assert!(details.contains(" mss:1338 "), "the MSS is not clamped: {details}");
 
     // An agent restart keeps the process, and an upgrade replaces it.
@@ -212,7 +211,7 @@ fn tunnel_routes_repairs_itself_and_leaves_nothing() {
 
     for host in [&mut one, &mut two] {
         host.namespace.run(|| host.runtime.block_on(host.tunnel.remove())).unwrap();
-        assert!(!host.tunnel.is_left() && !host.namespace.output("ip link").contains("stead-wg"));
+        assert!(!host.tunnel.is_left() && !host.namespace.sh("ip link").contains("stead-wg"));
     }
     assert_eq!(one.routing(), untouched);
     older.exchange();
@@ -314,7 +313,7 @@ fn tunnel_interoperates_with_wireguard_go() {
     command.args(["--foreground", &link]).stdout(Stdio::null()).stderr(Stdio::null());
     let _reference = Reference(other.run(|| command.spawn().unwrap()));
     eventually("wireguard-go listens", || {
-        other.output(&format!("wg show {link} || true")).contains("interface").then_some(())
+        other.sh(&format!("wg show {link} || true")).contains("interface").then_some(())
     });
     let (key, key_file) = (PrivateKey::generate().unwrap(), host.dir.path().join("key"));
     std::fs::write(&key_file, key.expose()).unwrap();

@@ -10,13 +10,11 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use stead_testkit::lab::{CLIENT, Namespace, Nodes, eventually, job, task};
 use stead_testkit::require_program;
 
 use super::apps::{App, PAYLOAD};
-use super::lab::{CLIENT, Lab};
-use crate::agent::harness::Namespace;
-use crate::e2e::eventually;
-use crate::e2e::isolated::{job, task};
+use crate::STEAD;
 
 const JOINS: &str = "server {\nenabled = true\nretry_join = [\"10.88.0.1\"]\n}\n";
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -75,21 +73,21 @@ fn http(target: &str, request: &str, text: &str) -> Result<(), String> {
     if response.contains(" 200 ") && response.contains(text) { Ok(()) } else { Err(response) }
 }
 
-fn start_old_cluster(lab: &mut Lab, before: &std::path::Path) {
+fn start_old_cluster(lab: &mut Nodes, before: &std::path::Path) {
     lab.add("");
     for _ in 0..2 {
         lab.nodes.push(lab.lan.agent("server", &format!("{JOINS}{CLIENT}")));
     }
     for node in &mut lab.nodes {
-        before.clone_into(&mut node.binary);
-        node.launch();
+        before.clone_into(&mut node.program);
+        node.spawn();
     }
     lab.await_nodes();
     lab.server().ok(&["operator", "grow", "-to", "3"]);
 }
 
 /// Runs an echo server on the second node.
-fn run_echo(lab: &Lab) {
+fn run_echo(lab: &Nodes) {
     let group = format!(
         "{}network {{\nmode = \"bridge\"\nport \"echo\" {{\nstatic = 7007\n}}\n}}\n{}",
         lab.on(1),
@@ -100,7 +98,7 @@ fn run_echo(lab: &Lab) {
 }
 
 /// Returns the network namespace of an app's container.
-fn namespace_of(lab: &Lab, app: &App) -> Namespace {
+fn namespace_of(lab: &Nodes, app: &App) -> Namespace {
     let link = app.sh(lab, "readlink /proc/self/ns/net");
     let paths = std::fs::read_dir("/proc").unwrap().map(|it| it.unwrap().path().join("ns/net"));
     let mut found = paths.filter(|path| path.read_link().is_ok_and(|it| it.as_os_str() == &*link));
@@ -118,7 +116,7 @@ fn a_cluster_upgrades_and_turns_the_mesh_on_without_a_failed_request() {
         stead_testkit::require(!has_mesh, "needs a binary without the mesh (STEAD_TEST_BEFORE)")
             && require_program("tcpdump")
     };
-    let Some(mut lab) = Lab::new().filter(|_| is_ready()) else { return };
+    let Some(mut lab) = Nodes::new(STEAD).filter(|_| is_ready()) else { return };
     start_old_cluster(&mut lab, &before);
     let apps = App::on_each_node(&lab);
     run_echo(&lab);
@@ -139,13 +137,13 @@ fn a_cluster_upgrades_and_turns_the_mesh_on_without_a_failed_request() {
             // A client sends its API requests to an agent that runs.
             *api_host.lock().unwrap() = hosts[(node + 1) % 3].clone();
             lab.nodes[node].terminate();
-            lab.nodes[node].binary = env!("CARGO_BIN_EXE_stead").into();
-            lab.nodes[node].launch();
+            lab.nodes[node].program = STEAD.into();
+            lab.nodes[node].spawn();
             lab.nodes[node].wait_for_leader();
             load.await_progress();
         }
         assert!(lab.server().ok(&["mesh", "status"]).contains("stead mesh enable"));
-        assert!(hosts.iter().all(|host| !host.output("ip link").contains(stead_mesh::LINK)));
+        assert!(hosts.iter().all(|host| !host.sh("ip link").contains(stead_mesh::LINK)));
         lab.server().ok(&["mesh", "enable"]);
         // All nodes of 0.1.0 have the same bridge subnet.
         assert!(lab.server().ok(&["mesh", "status"]).contains("overlaps that of node"));

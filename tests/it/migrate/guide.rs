@@ -9,9 +9,10 @@ use std::process::Command;
 
 use serde_json::Value;
 use stead_testkit::docs::root;
+use stead_testkit::lab::{Machines, succeed};
 use stead_testkit::{conda_program, require_root};
 
-use crate::docs::lab::{Lab, succeed};
+use crate::STEAD;
 
 const HOST: &str = "server1";
 /// The secrets in `source/start.sh`, by their API paths.
@@ -47,17 +48,17 @@ impl Drop for NomadCgroups {
 }
 
 /// Runs a script with the addresses and tokens of the old servers.
-fn old(lab: &Lab, script: &str) -> String {
+fn old(lab: &Machines, script: &str) -> String {
     lab.sh(HOST, &format!(". ./old.env\n{script}"))
 }
 
 /// Runs a command like [`old`], checks its exit code, and returns all its output.
-fn exits_with(lab: &Lab, code: u8, command: &str) -> String {
+fn exits_with(lab: &Machines, code: u8, command: &str) -> String {
     old(lab, &format!("code=0; {command} >out 2>&1 || code=$?; cat out; [ $code = {code} ]"))
 }
 
 /// Runs an import, and returns the actions other than `unchanged` by kind and name.
-fn import(lab: &Lab, code: u8, arguments: &str) -> BTreeMap<String, String> {
+fn import(lab: &Machines, code: u8, arguments: &str) -> BTreeMap<String, String> {
     let report = exits_with(lab, code, &format!("stead import {arguments} -json -yes"));
     let report: Value = serde_json::from_str(&report).unwrap();
     let changes = report["Changes"].as_array().unwrap().iter();
@@ -74,13 +75,13 @@ fn assert_actions(found: &BTreeMap<String, String>, expected: &[(&str, &str)]) {
 }
 
 /// Waits until the tasks have copied their rendered files to `/srv`, and removes the copies.
-fn take_rendered_files(lab: &Lab) -> String {
+fn take_rendered_files(lab: &Machines) -> String {
     lab.wait_for(HOST, "for job in backup films web; do [ -s /srv/$job ]; done");
     lab.sh(HOST, "head /srv/{backup,films,web}; rm /srv/{backup,films,web}")
 }
 
 /// Returns the secrets that Vault serves to the token of a running task.
-fn readable_in_vault(lab: &Lab, task: &str) -> Vec<&'static str> {
+fn readable_in_vault(lab: &Machines, task: &str) -> Vec<&'static str> {
     let token = lab.sh(HOST, &format!("cat state/nomad-client/alloc/*/{task}/secrets/vault_token"));
     let curl = format!("curl -s -o /dev/null -w '%{{http_code}}' -H 'X-Vault-Token: {token}'");
     let reads = |path: &&str| lab.sh(HOST, &format!("{curl} 127.0.0.1:8200/v1/{path}")) == "200";
@@ -88,7 +89,7 @@ fn readable_in_vault(lab: &Lab, task: &str) -> Vec<&'static str> {
 }
 
 /// Writes `probe.hcl`, a job that reads all secrets.
-fn write_probe(lab: &Lab, (namespace, id, vault): (&str, &str, &str)) {
+fn write_probe(lab: &Machines, (namespace, id, vault): (&str, &str, &str)) {
     let reads = SECRETS.map(|path| format!("{{{{ secret {path:?} }}}}")).concat();
     let job = format!(
         "job {id:?} {{\nnamespace = {namespace:?}\ngroup {id:?} {{\ncount = 0\ntask {id:?} {{\n\
@@ -99,7 +100,7 @@ fn write_probe(lab: &Lab, (namespace, id, vault): (&str, &str, &str)) {
 }
 
 /// Returns the secrets that stead's servers would serve to a job.
-fn readable_in_stead(lab: &Lab, job: (&str, &str, &str)) -> Vec<&'static str> {
+fn readable_in_stead(lab: &Machines, job: (&str, &str, &str)) -> Vec<&'static str> {
     write_probe(lab, job);
     let warnings = lab.sh(HOST, "stead job validate probe.hcl");
     let is_allowed =
@@ -107,9 +108,9 @@ fn readable_in_stead(lab: &Lab, job: (&str, &str, &str)) -> Vec<&'static str> {
     SECRETS.into_iter().filter(is_allowed).collect()
 }
 
-fn start_sources() -> Option<Lab> {
+fn start_sources() -> Option<Machines> {
     let programs = [conda_program("consul")?, conda_program("nomad")?, conda_program("vault")?];
-    let lab = Lab::new(&[(HOST, 1)]);
+    let lab = Machines::new(STEAD, &[(HOST, 1)]);
     for program in programs {
         // The host hides some directories, so a symlink may not resolve.
         let copy = lab.home().join(".cargo/bin").join(program.file_name().unwrap());
@@ -179,7 +180,7 @@ fn check_report(report: &str) {
     }
 }
 
-fn check_copies(lab: &Lab) {
+fn check_copies(lab: &Machines) {
     let api = |path: &str, filter: &str| {
         lab.sh(HOST, &format!("stead operator api '/v1/{path}' | jq -c '{filter}'"))
             .trim()
@@ -205,7 +206,7 @@ fn check_copies(lab: &Lab) {
     assert!(config.contains("path = \"/root/volume\"") && config.contains("\"home\""), "{config}");
 }
 
-fn check_sides_stay_apart(lab: &Lab) {
+fn check_sides_stay_apart(lab: &Machines) {
     let own =
         "STEAD_ADDR=http://127.0.0.1:5646 STEAD_TOKEN=$(</var/lib/stead/server/management.token)";
     for (command, expected) in [
@@ -225,7 +226,7 @@ fn check_sides_stay_apart(lab: &Lab) {
 }
 
 /// Checks that each server has received only GET requests, and no token but its own.
-fn check_only_reads(lab: &Lab) {
+fn check_only_reads(lab: &Machines) {
     for (source, token) in [("nomad", "NOMAD"), ("consul", "CONSUL_HTTP"), ("vault", "VAULT")] {
         let token = old(lab, &format!("printf %s ${token}_TOKEN"));
         let log = fs::read_to_string(lab.home().join(format!("{source}.requests"))).unwrap();
@@ -237,7 +238,7 @@ fn check_only_reads(lab: &Lab) {
     }
 }
 
-fn check_grants(lab: &Lab) {
+fn check_grants(lab: &Machines) {
     for job in JOBS {
         let expected = readable_in_vault(lab, job.1);
         assert!((1..SECRETS.len()).contains(&expected.len()), "{expected:?}");
@@ -271,7 +272,7 @@ fn check_grants(lab: &Lab) {
     lab.sh(HOST, "stead job stop -purge -detach -namespace media film-thief");
 }
 
-fn check_repetition(lab: &Lab) {
+fn check_repetition(lab: &Machines) {
     let put = r#"put() { curl -fsS -X PUT -H "X-Nomad-Token: $NOMAD_TOKEN" "$NOMAD_ADDR/v1/$1" -d "$2"; }"#;
     let idle = |priority: u8| {
         let task = r#"{"Name": "t", "Driver": "exec", "Config": {"command": "/bin/true"}}"#;

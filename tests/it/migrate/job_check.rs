@@ -5,8 +5,9 @@ use std::path::Path;
 use std::process::Command;
 
 use serde_json::{Value, json};
+use stead_testkit::lab::{eventually, job, task, with_agent};
 
-use crate::e2e::isolated::{job, task, with_agent};
+use crate::STEAD;
 
 /// Returns a job that needs most kinds of settings.
 fn demanding_job() -> String {
@@ -40,7 +41,7 @@ fn demanding_job() -> String {
 
 /// Runs `job check` where no agent is reachable. Returns its exit code and its report.
 fn check(dir: &Path, flags: &[&str]) -> (Option<i32>, Value) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_stead"));
+    let mut command = Command::new(STEAD);
     command.env_clear().env("STEAD_ADDR", format!("unix://{}/none.sock", dir.display()));
     let out = command.args(["job", "check", "-json"]).args(flags).arg(dir).output().unwrap();
     let report = serde_json::from_slice(&out.stdout);
@@ -112,7 +113,7 @@ fn a_directory_is_judged_without_an_agent() {
 
 #[test]
 fn the_printed_configuration_removes_the_warnings() {
-    with_agent("# more\n", |lab| {
+    with_agent(STEAD, "# more\n", |lab| {
         let file = lab.agent.job("proxy.nomad", &demanding_job());
         let warnings = lab.agent.ok(&["job", "validate", &file]);
         assert!(warnings.contains("cannot be placed"), "{warnings}");
@@ -127,7 +128,7 @@ fn the_printed_configuration_removes_the_warnings() {
         lab.reconfigure("# more\n", &config);
         lab.agent.ok(&["consul", "kv", "put", "app/color", "blue"]);
         // The node reports its new settings when it registers again.
-        crate::e2e::eventually("the node has its new datacenter", || {
+        eventually("the node has its new datacenter", || {
             (lab.agent.api("/v1/nodes")[0]["Datacenter"] == "home").then_some(())
         });
         assert_eq!(lab.agent.ok(&["job", "validate", &file]), "Job validation successful\n");

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use stead_testkit::lab::{Agent, Nodes, eventually};
 
 use super::{
     NO_MESH, WRITER, assert_no_lost_row, copies, fails, job, node_of, only_copy, run_on, settled,
 };
-use crate::e2e::eventually;
-use crate::mesh::lab::Lab;
+use crate::STEAD;
 
 /// The start of each phase's name, in their order.
 const PHASES: [&str; 13] = [
@@ -50,7 +50,7 @@ fn writer() -> String {
 
 /// A server without jobs, and two clients.
 struct Cluster {
-    lab: Lab,
+    lab: Nodes,
     /// The node with the job.
     owner: usize,
     blob: Vec<u8>,
@@ -58,7 +58,7 @@ struct Cluster {
 
 impl Cluster {
     fn start() -> Option<Self> {
-        let lab = Lab::start(3, NO_MESH)?;
+        let lab = Nodes::start(STEAD, 3, NO_MESH)?;
         run_on(&lab, 1, &writer());
         let mut blob = vec![0; BLOB_BYTES];
         File::open("/dev/urandom").unwrap().read_exact(&mut blob).unwrap();
@@ -74,7 +74,7 @@ impl Cluster {
     /// milliseconds, so the log is read without a pause.
     fn move_until(&self, phase: &str) -> String {
         let server = self.lab.server();
-        let mut log = File::open(server.dir.join("agent.log")).unwrap();
+        let mut log = File::open(server.dir().join("agent.log")).unwrap();
         log.seek(SeekFrom::End(0)).unwrap();
         let to = self.lab.name(self.other());
         let command = ["job", "move", "-detach", "-t", "{{.ID}}", "app", to.as_str()];
@@ -141,9 +141,9 @@ impl Cluster {
             self.lab.server().cli(&["volume", "moves", "cancel", &id]);
         }
         for node in &killed {
-            self.lab.nodes[*node].launch();
+            self.lab.nodes[*node].spawn();
         }
-        self.lab.nodes.iter().for_each(crate::agent::harness::Agent::wait_for_leader);
+        self.lab.nodes.iter().for_each(Agent::wait_for_leader);
         let ended = settled(&self.lab);
         println!("{fault:?} at {phase:?}: {} {}", ended["Status"], ended["Error"]);
         match ended["Status"].as_str().unwrap() {
@@ -186,7 +186,7 @@ fn kills_before_and_after_the_commit_lose_nothing() {
     let (lab, to) = (&cluster.lab, cluster.lab.name(cluster.other()));
     let patient = writer()
         .replace("migrate { min_healthy_time = \"10ms", "migrate { min_healthy_time = \"1m");
-    fs::write(lab.server().dir.join("job.hcl"), patient).unwrap();
+    fs::write(lab.server().dir().join("job.hcl"), patient).unwrap();
     lab.server().ok(&["job", "run", "job.hcl"]);
     fs::write(only_copy(lab, "rows", cluster.owner).join("broken"), "").unwrap();
     let error = fails(lab, 2, &["job", "move", "app", &to]);

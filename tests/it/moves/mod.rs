@@ -9,9 +9,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use serde_json::Value;
-
-use crate::e2e::eventually;
-use crate::mesh::lab::Lab;
+use stead_testkit::lab::{Nodes, eventually};
 
 /// Moves do not use the mesh.
 const NO_MESH: &str = "mesh {\nenabled = false\n}\n";
@@ -52,20 +50,20 @@ fn job(name: &str, group: &str, config: &str, task: &str, script: &str) -> Strin
 }
 
 /// Registers a job while only `node` is eligible, and waits for its deployment.
-fn run_on(lab: &Lab, node: usize, text: &str) {
+fn run_on(lab: &Nodes, node: usize, text: &str) {
     let set_others = |flag| {
         for (_, other) in lab.nodes.iter().enumerate().filter(|(index, _)| *index != node) {
             other.ok(&["node", "eligibility", flag, "-self"]);
         }
     };
     set_others("-disable");
-    fs::write(lab.server().dir.join("job.hcl"), text).unwrap();
+    fs::write(lab.server().dir().join("job.hcl"), text).unwrap();
     lab.server().ok(&["job", "run", "job.hcl"]);
     set_others("-enable");
 }
 
 /// Waits until exactly one allocation of `job` has not ended, and runs. Returns its node.
-fn node_of(lab: &Lab, job: &str) -> usize {
+fn node_of(lab: &Nodes, job: &str) -> usize {
     eventually(&format!("one allocation of {job} runs"), || {
         let allocs = lab.server().api(&format!("/v1/job/{job}/allocations"));
         let is_live =
@@ -78,7 +76,7 @@ fn node_of(lab: &Lab, job: &str) -> usize {
 }
 
 /// Waits until the volume `name` is ready, and returns its record.
-fn volume(lab: &Lab, name: &str) -> Value {
+fn volume(lab: &Nodes, name: &str) -> Value {
     eventually(&format!("volume {name} is ready"), || {
         let all = lab.server().api("/v1/volumes?type=host");
         let named: Vec<&Value> = all.as_array()?.iter().filter(|it| it["Name"] == name).collect();
@@ -89,14 +87,14 @@ fn volume(lab: &Lab, name: &str) -> Value {
 }
 
 /// Returns the nodes that have a directory for the volume `name`, each with its path.
-fn copies(lab: &Lab, name: &str) -> Vec<(usize, PathBuf)> {
+fn copies(lab: &Nodes, name: &str) -> Vec<(usize, PathBuf)> {
     let relative = format!("data/host_volumes/{}", volume(lab, name)["ID"].as_str().unwrap());
-    let paths = lab.nodes.iter().map(|node| node.dir.join(&relative)).enumerate();
+    let paths = lab.nodes.iter().map(|node| node.dir().join(&relative)).enumerate();
     paths.filter(|(_, path)| path.exists()).collect()
 }
 
 /// Returns the directory of the volume `name`, which must be on `node` and nowhere else.
-fn only_copy(lab: &Lab, name: &str, node: usize) -> PathBuf {
+fn only_copy(lab: &Nodes, name: &str, node: usize) -> PathBuf {
     let found = copies(lab, name);
     let path = PathBuf::from(volume(lab, name)["HostPath"].as_str().unwrap());
     assert_eq!(found, [(node, path.clone())]);
@@ -104,9 +102,9 @@ fn only_copy(lab: &Lab, name: &str, node: usize) -> PathBuf {
 }
 
 /// Returns the numbers that all allocations of [`WRITER`] have printed, sorted.
-fn acknowledged(lab: &Lab) -> Vec<usize> {
+fn acknowledged(lab: &Nodes) -> Vec<usize> {
     let allocs =
-        lab.nodes.iter().flat_map(|node| fs::read_dir(node.dir.join("data/alloc"))).flatten();
+        lab.nodes.iter().flat_map(|node| fs::read_dir(node.dir().join("data/alloc"))).flatten();
     let logs = allocs
         .flat_map(|dir| fs::read_to_string(dir.unwrap().path().join("alloc/logs/main.stdout.0")));
     let parse = |log: String| -> Vec<usize> {
@@ -118,7 +116,7 @@ fn acknowledged(lab: &Lab) -> Vec<usize> {
 }
 
 /// Asserts that [`WRITER`] is writing to `dir`, which has every row that was ever acknowledged.
-fn assert_no_lost_row(lab: &Lab, dir: &std::path::Path) {
+fn assert_no_lost_row(lab: &Nodes, dir: &std::path::Path) {
     let before = acknowledged(lab).len();
     let printed =
         eventually("the job writes", || Some(acknowledged(lab)).filter(|it| it.len() > before));
@@ -133,7 +131,7 @@ fn assert_no_lost_row(lab: &Lab, dir: &std::path::Path) {
 }
 
 /// Runs a command that must exit with `code`, and returns its error output.
-fn fails(lab: &Lab, code: i32, args: &[&str]) -> String {
+fn fails(lab: &Nodes, code: i32, args: &[&str]) -> String {
     let output = lab.server().cli(args);
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(code), "{args:?}: {text}");
@@ -141,7 +139,7 @@ fn fails(lab: &Lab, code: i32, args: &[&str]) -> String {
 }
 
 /// Waits until no move has work left, and returns the latest.
-fn settled(lab: &Lab) -> Value {
+fn settled(lab: &Nodes) -> Value {
     eventually("the moves have ended", || {
         let moves = lab.server().api("/v1/moves");
         let has_ended = |it: &Value| it["Status"] != "running" && it["Phase"] == "";

@@ -5,16 +5,15 @@
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
-use std::process::Command;
+
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use stead_testkit::require;
+use stead_testkit::lab::{Nodes, eventually};
+use stead_testkit::prebuilt;
 
 use super::{NO_MESH, node_of, only_copy, run_on, settled};
-use crate::docs::lab::succeed;
-use crate::e2e::eventually;
-use crate::mesh::lab::Lab;
+use crate::STEAD;
 
 const JOB: &str = r#"
 job "db" {
@@ -132,21 +131,14 @@ fn setting(name: &str) -> Option<u64> {
 
 #[test]
 fn postgresql_moves_under_writes_without_a_lost_row() {
-    if !require(
-        std::path::Path::new("/usr/lib/postgresql").exists(),
-        "needs the package postgresql",
-    ) {
-        return;
-    }
-    let Some(lab) = Lab::start(2, NO_MESH) else { return };
-    let (server, archive) = (lab.server(), lab.server().dir.join("postgres.tar"));
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/postgres-image.sh");
-    succeed(Command::new("bash").arg(script).arg(&archive));
+    let Some(archive) = prebuilt("postgres.tar") else { return };
+    let Some(lab) = Nodes::start(STEAD, 2, NO_MESH) else { return };
+    let server = lab.server();
     for node in &lab.nodes {
         node.ok(&["image", "load", archive.to_str().unwrap()]);
     }
     run_on(&lab, 0, JOB);
-    let addresses = [lab.nodes[0].address.as_str(), lab.nodes[1].address.as_str()];
+    let addresses = [lab.nodes[0].ip.as_str(), lab.nodes[1].ip.as_str()];
     let connect = |address| {
         eventually("the database responds", || server.on(|| Session::connect(address).ok()))
     };

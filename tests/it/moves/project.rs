@@ -3,10 +3,10 @@
 use std::fs;
 
 use serde_json::json;
+use stead_testkit::lab::{Machines, busybox_archive};
 use stead_testkit::{require_program, require_root};
 
-use crate::docs::lab::Lab;
-use crate::e2e::handover::busybox_archive;
+use crate::STEAD;
 
 const PROJECT: &str = r#"
 name: site
@@ -30,7 +30,7 @@ fn a_single_server_moves_to_new_hardware() {
     if !require_root() || !require_program("mkfs.ext4") {
         return;
     }
-    let lab = Lab::new(&[("server1", 1), ("server9", 9)]);
+    let lab = Machines::new(STEAD, &[("server1", 1), ("server9", 9)]);
     fs::write(lab.home().join("web.tar"), busybox_archive(&json!({}))).unwrap();
     fs::write(lab.home().join("compose.yaml"), PROJECT).unwrap();
     lab.follow("installation", "Install the service");

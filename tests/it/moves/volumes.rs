@@ -4,11 +4,13 @@ use std::fs::{self, File};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, chown};
 use std::path::Path;
 
+use stead_testkit::lab::{CLIENT, Nodes};
+
 use super::{
     NO_MESH, WRITER, assert_no_lost_row, copies, fails, job, node_of, only_copy, run_on, settled,
     volume,
 };
-use crate::mesh::lab::{CLIENT, Lab};
+use crate::STEAD;
 
 const IDLE: &str = "trap 'exit 0' TERM; while :; do /bin/busybox usleep 50000; done";
 const BLOCKS: &str = r#"
@@ -33,30 +35,30 @@ const MOUNTS: &str = r#"
       }"#;
 
 /// Starts two nodes, each with the static volume `photos` and its own name as the meta key `place`.
-fn start() -> Option<Lab> {
-    let mut lab = Lab::new()?;
+fn start() -> Option<Nodes> {
+    let mut lab = Nodes::new(STEAD)?;
     for place in ["old", "new"] {
         let agent = lab.add(NO_MESH);
-        let (photos, file) = (agent.dir.join("photos"), agent.dir.join("agent.hcl"));
+        let (photos, file) = (agent.dir().join("photos"), agent.dir().join("agent.hcl"));
         fs::create_dir(&photos).unwrap();
         let more = format!(
             "client {{\nhost_volume \"photos\" {{\npath = \"{}\"\n}}\nmeta {{\nplace = {place:?}\n}}\n}}\n{CLIENT}",
             photos.display()
         );
         fs::write(&file, fs::read_to_string(&file).unwrap().replace(CLIENT, &more)).unwrap();
-        agent.launch();
+        agent.spawn();
     }
     lab.await_nodes();
     Some(lab)
 }
 
-fn create_volume(lab: &Lab, name: &str) {
+fn create_volume(lab: &Nodes, name: &str) {
     let node = lab.server().ok(&["node", "status", "-self", "-t", "{{.ID}}"]);
     let spec = format!(
         "type = \"host\"\nname = {name:?}\nplugin_id = \"mkdir\"\nnode_id = {:?}\n",
         node.trim()
     );
-    fs::write(lab.server().dir.join("volume.hcl"), spec).unwrap();
+    fs::write(lab.server().dir().join("volume.hcl"), spec).unwrap();
     lab.server().ok(&["volume", "create", "volume.hcl"]);
     fs::write(only_copy(lab, name, 0).join("file"), name).unwrap();
 }
@@ -83,14 +85,14 @@ fn assert_special_files(dir: &Path) {
 }
 
 /// Requests that cannot succeed change nothing.
-fn assert_refusals(lab: &Lab, old: &str, new: &str) {
+fn assert_refusals(lab: &Nodes, old: &str, new: &str) {
     assert!(fails(lab, 1, &["job", "move", "app", old]).contains("job app is already on"));
     assert!(
         fails(lab, 1, &["job", "move", "app", "mars"])
             .contains("no node has the name or ID `mars`")
     );
     assert!(fails(lab, 1, &["volume", "move", "nothing", new]).contains("was not found"));
-    let stray = lab.nodes[1].dir.join("photos/stray");
+    let stray = lab.nodes[1].dir().join("photos/stray");
     fs::write(&stray, "").unwrap();
     assert!(fails(lab, 1, &["job", "move", "app", new]).contains("is not empty; hint: -overwrite"));
     fs::remove_file(stray).unwrap();
@@ -121,7 +123,7 @@ fn volumes_move_with_their_jobs_and_a_drain_moves_them_back() {
     run_on(&lab, 0, &job("reader", &lab.on(0), "volumes = [\"rows:/data:ro\"]", "", IDLE));
     run_on(&lab, 0, &job("stateless", "", "", "", IDLE));
     let (id, photos) =
-        (volume(&lab, "rows")["ID"].clone(), |node: usize| lab.nodes[node].dir.join("photos"));
+        (volume(&lab, "rows")["ID"].clone(), |node: usize| lab.nodes[node].dir().join("photos"));
     add_special_files(&only_copy(&lab, "rows", 0));
     add_special_files(&photos(0));
     assert_refusals(&lab, &old, &new);

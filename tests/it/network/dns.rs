@@ -1,10 +1,9 @@
 //! Routing of tasks' DNS queries: to the agent while it is reachable, otherwise to a host resolver.
 
-use std::time::Duration;
-
 use stead_network::{Network, NetworkConfig, NetworkPlan};
+use stead_testkit::lab::Namespace;
 
-use super::harness::{CLIENT, HOST, Harness, Namespace, bridge, inside, within};
+use super::fixture::{CLIENT, HOST, Harness, bridge, inside, until};
 
 const GATEWAY: &str = "172.26.64.1";
 const DNS: u16 = 4653;
@@ -20,7 +19,7 @@ fn config(harness: &Harness, dns_port: Option<u16>) -> NetworkConfig {
 /// external resolver sees the host's.
 async fn until_seen(from: &Namespace, source: &str) {
     let (from, source) = (from.clone(), source.to_owned());
-    within(Duration::from_secs(5), &format!("seen as {source}"), move || {
+    until(&format!("seen as {source}"), move || {
         from.udp(GATEWAY, 53).is_ok_and(|seen| seen == source)
             && from.tcp(GATEWAY, 53).is_ok_and(|seen| seen == source)
     })

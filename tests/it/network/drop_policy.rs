@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use stead_network::ForwardingMode;
 
-use super::harness::{
-    CLIENT, CLIENT_V6, HOST, HOST_V6, Harness, blocking, bridge, inside, port, within,
+use super::fixture::{
+    CLIENT, CLIENT_V6, HOST, HOST_V6, Harness, blocking, bridge, inside, port, until,
 };
 
 const DROP: &str = "nft -f - <<'EOF'
@@ -57,10 +57,8 @@ fn drop_policy_is_detected_and_ports_fall_back_to_the_proxy() {
         })
         .await;
         let client = harness.client.clone();
-        within(Duration::from_secs(1), "forwarded again", move || {
-            client.tcp(HOST, 18080).is_ok_and(|seen| seen == CLIENT)
-        })
-        .await;
+        until("forwarded again", move || client.tcp(HOST, 18080).is_ok_and(|seen| seen == CLIENT))
+            .await;
         assert_eq!(*network.reach().borrow(), ForwardingMode::Forwarded);
         network.teardown("docker").await.unwrap();
     });
@@ -87,7 +85,7 @@ fn docker_lets_the_bridge_through(iptables: &'static str) {
             .unwrap();
         let own = inside(&status);
         let (_server, _outside) = (own.serve(80), harness.client.serve(9000));
-        within(Duration::from_secs(5), "outbound traffic passes", move || {
+        until("outbound traffic passes", move || {
             own.tcp(CLIENT, 9000).is_ok_and(|seen| seen == HOST)
         })
         .await;
@@ -104,10 +102,7 @@ fn docker_lets_the_bridge_through(iptables: &'static str) {
         let (host, listing) = (harness.host.clone(), chain.clone());
         blocking(move || host.sh("ip link add stead-wg type bridge; nft add table inet mesh"))
             .await;
-        within(Duration::from_mins(1), "the mesh is admitted", move || {
-            listing().contains("-i stead-wg -o stead0")
-        })
-        .await;
+        until("the mesh is admitted", move || listing().contains("-i stead-wg -o stead0")).await;
 
         network.teardown("docker").await.unwrap();
         network.remove_all().await.unwrap();
@@ -142,10 +137,8 @@ fn a_drop_policy_that_comes_later_is_noticed() {
         });
         assert_eq!(seen.await.unwrap(), CLIENT);
         let client = harness.client.clone();
-        within(Duration::from_secs(1), "proxied", move || {
-            client.tcp(HOST, 18080).is_ok_and(|seen| seen == "172.26.64.1")
-        })
-        .await;
+        until("proxied", move || client.tcp(HOST, 18080).is_ok_and(|seen| seen == "172.26.64.1"))
+            .await;
         network.teardown("later").await.unwrap();
     });
 }
@@ -160,12 +153,11 @@ fn ipv6_drop_policy_does_not_affect_ipv4() {
         let _server = inside(&status).serve(80);
         let (client, host) = (harness.client.clone(), harness.host.clone());
         let requester = client.clone();
-        within(Duration::from_secs(10), "proxied", move || requester.tcp(HOST_V6, 18080).is_ok())
-            .await;
+        until("proxied", move || requester.tcp(HOST_V6, 18080).is_ok()).await;
         let requester = client.clone();
         assert_eq!(blocking(move || requester.tcp(HOST, 18080)).await.unwrap(), CLIENT);
         blocking(move || host.sh("nft delete table ip6 filter")).await;
-        within(Duration::from_secs(10), "forwarded again", move || {
+        until("forwarded again", move || {
             client.tcp(HOST_V6, 18080).is_ok_and(|seen| seen == CLIENT_V6)
         })
         .await;

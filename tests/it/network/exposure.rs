@@ -1,25 +1,21 @@
 //! Who reaches a port on a host with a public and a private link, and what the host forwards.
 
 use std::net::IpAddr;
-use std::time::Duration;
 
 use stead_model::exposure::Audience;
 use stead_network::access::{AllocAccess, PortAccess};
 use stead_network::firewall::FirewallEffect;
 use stead_network::{Exposure, Mode, Network, NetworkPlan, NetworkRequest, NetworkStatus, audit};
 use stead_sys::tasks::CancellationToken;
+use stead_testkit::lab::{Namespace, WAIT_TIMEOUT};
 use tokio::sync::watch;
 
-use super::harness::{
-    CLIENT, HOST, HOST_V6, Harness, Namespace, blocking, bridge, inside, port, within,
-};
+use super::fixture::{CLIENT, HOST, HOST_V6, Harness, blocking, bridge, inside, port, until};
 
 const PUBLIC: &str = "203.0.113.2";
 const PUBLIC_V6: &str = "2001:db8::2";
 const STRANGER: &str = "203.0.113.1";
 const GATEWAY: &str = "172.26.64.1";
-const TIMEOUT: Duration = Duration::from_secs(20);
-
 /// Adds the public link `wan`, whose neighbour routes all traffic through the host.
 fn internet(harness: &Harness) -> Namespace {
     let internet = Namespace::new();
@@ -43,7 +39,7 @@ fn access(id: &str, host_ip: &str, host_port: u16, audience: Audience) -> AllocA
 async fn open(harness: &Harness, plans: Vec<NetworkPlan>, exposure: Exposure) -> Network {
     // Waits for the bridge lock.
     let host = harness.host.clone();
-    within(TIMEOUT, "the bridge is free", move || {
+    until("the bridge is free", move || {
         !host.sh("cat /proc/thread-self/net/unix").contains("@stead-network:")
     })
     .await;
@@ -62,7 +58,7 @@ async fn publish(network: &Network, mode: Mode, access: AllocAccess) -> NetworkS
 async fn reaches(from: &Namespace, addresses: &[&str], number: u16) {
     for address in addresses {
         let (from, to) = (from.clone(), (*address).to_owned());
-        within(TIMEOUT, &format!("{address}:{number} answers"), move || {
+        until(&format!("{address}:{number} answers"), move || {
             from.tcp(&to, number).is_ok() && from.udp(&to, number).is_ok()
         })
         .await;
@@ -141,7 +137,7 @@ fn ports_follow_new_addresses_and_the_filter_is_restored_after_a_flush() {
 
         harness.host.sh("nft flush ruleset");
         let host = harness.host.clone();
-        within(TIMEOUT, "the filter is restored", move || {
+        until("the filter is restored", move || {
             let tables = host.sh("nft list tables");
             tables.contains("inet filter-") && tables.contains("inet stead")
         })
@@ -271,14 +267,14 @@ fn ufw_keeps_deciding(fix: &'static str) {
         let tls = publish(&network, Mode::Bridge, access("b", HOST, 443, Audience::Everyone)).await;
         let _servers = (inside(&web).serve(80), inside(&tls).serve(443), internet.serve(9000));
         let settled = effects.wait_for(|effects| *effects == [FirewallEffect::ProxiesInbound]);
-        drop(tokio::time::timeout(TIMEOUT, settled).await.unwrap().unwrap());
+        drop(tokio::time::timeout(WAIT_TIMEOUT, settled).await.unwrap().unwrap());
         reaches(&inside(&web), &[STRANGER], 9000).await;
         reaches(&inside(&web), &[HOST], 443).await;
         reaches(&internet, &[PUBLIC], 80).await;
         is_refused(&internet, &[PUBLIC], 443).await;
 
         harness.host.sh("iptables-nft -A ufw-user-forward -o stead0 -j ACCEPT");
-        within(TIMEOUT, "client addresses are preserved", move || {
+        until("client addresses are preserved", move || {
             internet.tcp(PUBLIC, 80).is_ok_and(|seen| seen == STRANGER)
         })
         .await;

@@ -1,6 +1,6 @@
 //! Moving published ports from one allocation to another.
 
-use super::harness::{CLIENT, HOST, Harness, blocking, bridge, inside, port};
+use super::fixture::{CLIENT, HOST, Harness, blocking, bridge, inside, port};
 
 #[test]
 fn a_moved_port_leads_to_the_successor_also_after_a_restart() {

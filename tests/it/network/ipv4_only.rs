@@ -1,15 +1,13 @@
 //! IPv6 clients of a task that listens only on IPv4.
 
-use std::time::Duration;
-
-use super::harness::{CLIENT, CLIENT_V6, HOST, HOST_V6, Harness, bridge, inside, port, within};
+use super::fixture::{CLIENT, CLIENT_V6, HOST, HOST_V6, Harness, bridge, inside, port, until};
 
 const GATEWAY: &str = "172.26.64.1";
 
 /// Waits until the task sees the client's requests to `address` as coming from `source`.
 async fn until_seen(harness: &Harness, address: &'static str, source: &'static str) {
     let client = harness.client.clone();
-    within(Duration::from_secs(20), &format!("{address} is served as {source}"), move || {
+    until(&format!("{address} is served as {source}"), move || {
         client.tcp(address, 8080).is_ok_and(|seen| seen == source)
             && client.udp(address, 8080).is_ok_and(|seen| seen == source)
     })
@@ -38,10 +36,7 @@ fn ipv6_clients_are_proxied_only_while_the_task_lacks_an_ipv6_listener() {
         // Processes forked by other tests can briefly hold copies of the server's sockets.
         drop(server);
         let namespace = task.clone();
-        within(Duration::from_secs(10), "the port is free", move || {
-            namespace.sh("ss -Hltun").is_empty()
-        })
-        .await;
+        until("the port is free", move || namespace.sh("ss -Hltun").is_empty()).await;
         let _server = task.serve(80);
         network.task_started("web");
         until_seen(&harness, HOST_V6, CLIENT_V6).await;

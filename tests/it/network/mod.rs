@@ -4,8 +4,8 @@
 mod dns;
 mod drop_policy;
 mod exposure;
+mod fixture;
 mod handover;
-pub(crate) mod harness;
 mod ipv4_only;
 mod port_reservation;
 pub(crate) mod public_server;

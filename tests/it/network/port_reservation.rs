@@ -1,13 +1,12 @@
 //! Port reservations, and errors that name the process using a port.
 
 use std::net::{Ipv6Addr, TcpListener, UdpSocket};
-use std::time::Duration;
 
 use stead_network::{Mode, Network, NetworkConfig, NetworkError, NetworkRequest};
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks::CancellationToken;
 
-use super::harness::{Harness, blocking, bridge, inside, port, within};
+use super::fixture::{Harness, blocking, bridge, inside, port, until};
 
 #[test]
 fn a_published_port_cannot_be_bound_by_others_and_is_seen_by_ss() {
@@ -26,7 +25,7 @@ fn a_published_port_cannot_be_bound_by_others_and_is_seen_by_ss() {
         // copies of the sockets until they exec.
         network.teardown("held").await.unwrap();
         let host = harness.host.clone();
-        within(Duration::from_millis(500), "the port is free", move || {
+        until("the port is free", move || {
             host.run(|| {
                 TcpListener::bind("0.0.0.0:18080").is_ok()
                     && UdpSocket::bind("0.0.0.0:18080").is_ok()

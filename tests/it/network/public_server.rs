@@ -1,38 +1,13 @@
 //! Real agents on hosts with a public address, each in its own network namespace.
 
-use std::fs::{self, File};
+use std::fs;
 use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
-use std::process::{Child, Command};
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
-use stead_sys::command::command;
-use tempfile::TempDir;
+use stead_testkit::lab::{Agent, Namespace, Switch, eventually};
 
-use super::harness::Namespace;
-use crate::e2e::eventually;
-
-/// A network with a switch, whose own address ends in `.1`.
-pub(crate) struct Segment {
-    pub(crate) namespace: Namespace,
-    prefix: &'static str,
-}
-
-impl Segment {
-    pub(crate) fn new(prefix: &'static str) -> Self {
-        let namespace = Namespace::new();
-        namespace.sh(&format!("ip link add br0 up type bridge; ip addr add {prefix}.1/24 dev br0"));
-        Self { namespace, prefix }
-    }
-
-    pub(crate) fn attach(&self, host: &Namespace, link: &str, number: u8) {
-        host.connect(link, &self.namespace, &format!("port{number}"));
-        self.namespace.sh(&format!("ip link set port{number} master br0"));
-        host.sh(&format!("ip addr add {}.{number}/24 dev {link}", self.prefix));
-    }
-}
+use crate::STEAD;
 
 fn connects(from: &Namespace, address: &str) -> bool {
     let address: SocketAddr = address.parse().unwrap();
@@ -43,38 +18,29 @@ fn reaches(from: &Namespace, address: &str) {
     eventually(&format!("{address} answers"), || connects(from, address).then_some(()));
 }
 
-/// A host with the address 203.0.113.`number`. Dropping it stops its agent and tasks.
+/// A host with the address 203.0.113.`number`, and its agent.
 pub(crate) struct Host {
     pub(crate) namespace: Namespace,
-    dir: TempDir,
-    agent: Option<Child>,
+    pub(crate) agent: Agent,
 }
 
 impl Host {
-    pub(crate) fn new(internet: &Segment, number: u8) -> Self {
+    pub(crate) fn new(internet: &Switch, number: u8) -> Self {
         let namespace = Namespace::new();
-        internet.attach(&namespace, "eth0", number);
-        namespace.sh("ip link set lo up; ip route add default via 203.0.113.1");
-        let dir = tempfile::Builder::new().prefix("stead-test-").tempdir().unwrap();
-        fs::create_dir(dir.path().join("data")).unwrap();
-        Self { namespace, dir, agent: None }
+        let ip = internet.attach(&namespace, "eth0", number);
+        namespace.sh("ip route add default via 203.0.113.1");
+        let agent = Agent::new(STEAD, namespace.clone(), &ip);
+        fs::create_dir(agent.dir().join("data")).unwrap();
+        Self { namespace, agent }
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
-        self.dir.path().join(name)
-    }
-
-    pub(crate) fn command(&self, args: &[&str]) -> Command {
-        let mut command = command(env!("CARGO_BIN_EXE_stead"));
-        let socket = format!("unix://{}", self.path("data/api.sock").display());
-        command.args(args).current_dir(self.dir.path()).env("STEAD_ADDR", socket);
-        command
+        self.agent.dir().join(name)
     }
 
     /// Returns stdout and stderr of a CLI command.
     pub(crate) fn cli(&self, args: &[&str]) -> String {
-        let mut command = self.command(args);
-        let output = self.namespace.run(move || command.output().unwrap());
+        let output = self.agent.as_root(args);
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
     }
 
@@ -85,35 +51,23 @@ impl Host {
              plugin \"raw_exec\" {{\n  config {{ enabled = true }}\n}}\n",
             data.to_str().unwrap()
         );
-        fs::write(self.path("agent.hcl"), config).unwrap();
+        self.agent.job("agent.hcl", &config);
         self.restart();
     }
 
     /// Starts the agent with its last configuration and an empty log.
     pub(crate) fn restart(&mut self) {
-        self.stop();
-        let log = File::create(self.path("log")).unwrap();
-        let mut command = self.command(&["agent", "-config", "agent.hcl"]);
-        command.stdout(log.try_clone().unwrap()).stderr(log);
-        self.agent = Some(self.namespace.run(move || command.spawn().unwrap()));
+        self.agent.terminate();
+        fs::write(self.agent.log_path(), "").unwrap();
+        self.agent.spawn();
     }
 
     pub(crate) fn await_node(&self, name: &str) {
         eventually(&format!("node {name} is ready"), || {
-            let is_ready =
-                |line: &str| line.contains(&format!(" {name} ")) && line.ends_with("ready");
-            self.cli(&["node", "status"]).lines().any(is_ready).then_some(())
+            let nodes = self.agent.try_api_as_root("/v1/nodes")?;
+            let mut nodes = nodes.as_array()?.iter();
+            nodes.any(|node| node["Name"] == name && node["Status"] == "ready").then_some(())
         });
-    }
-
-    pub(crate) fn stop(&mut self) {
-        let Some(mut agent) = self.agent.take() else { return };
-        kill(Pid::from_raw(agent.id().cast_signed()), Signal::SIGTERM).unwrap();
-        agent.wait().unwrap();
-    }
-
-    pub(crate) fn log(&self) -> String {
-        fs::read_to_string(self.path("log")).unwrap()
     }
 
     /// Runs a web server on node `a` with a static port, and returns the output of `job run`.
@@ -168,20 +122,11 @@ impl Host {
     }
 }
 
-impl Drop for Host {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            eprintln!("{}", fs::read_to_string(self.path("log")).unwrap_or_default());
-        }
-        self.stop();
-        self.cli(&["agent", "-config", "agent.hcl", "-end-tasks"]);
-    }
-}
-
 /// Returns the internet, a private network, and a host with the number 2 in both.
-fn world() -> Option<(Segment, Segment, Host)> {
+fn world() -> Option<(Switch, Switch, Host)> {
     stead_testkit::require_root().then(|| {
-        let (internet, private) = (Segment::new("203.0.113"), Segment::new("10.0.0"));
+        let (internet, private) =
+            (Switch::with_address("203.0.113"), Switch::with_address("10.0.0"));
         let host = Host::new(&internet, 2);
         private.attach(&host.namespace, "eth1", 2);
         (internet, private, host)
@@ -237,7 +182,7 @@ fn upgraded_host_keeps_public_ports_until_safe_defaults_are_set() {
     reaches(&internet.namespace, "203.0.113.2:5432");
     reaches(&internet.namespace, "203.0.113.2:9100");
     let doctor = host.doctor();
-    assert!(host.log().contains("safe_defaults = true"), "{}", host.log());
+    assert!(host.agent.log().contains("safe_defaults = true"), "{}", host.agent.log());
     assert!(doctor.contains("safe_defaults = true") && doctor.contains("job `db`"), "{doctor}");
 
     host.start("a", "safe_defaults = true");
@@ -261,7 +206,7 @@ fn explicit_interface_and_wildcard_are_obeyed() {
 
     host.start("a", "client { network_interface = \"eht1\" }");
     host.await_node("a");
-    for text in [host.log(), host.doctor(), host.cli(&["config", "validate", "agent.hcl"])] {
+    for text in [host.agent.log(), host.doctor(), host.cli(&["config", "validate", "agent.hcl"])] {
         assert!(text.contains("this host has no interface `eht1`"), "{text}");
     }
     assert!(!connects(&internet.namespace, "203.0.113.2:5432"));
@@ -276,7 +221,7 @@ fn nodes_with_only_public_addresses_admit_each_other() {
     if !stead_testkit::require_root() {
         return;
     }
-    let internet = Segment::new("203.0.113");
+    let internet = Switch::with_address("203.0.113");
     let (mut server, mut client) = (Host::new(&internet, 2), Host::new(&internet, 3));
     server.start("a", "addresses { rpc = \"203.0.113.2\" }\ntls { rpc = true }");
     server.await_node("a");
@@ -287,8 +232,8 @@ fn nodes_with_only_public_addresses_admit_each_other() {
     assert!(doctor.contains("4647/tcp on 203.0.113.2 is public: the agent's RPC"), "{doctor}");
     assert!(!doctor.contains("5432") && !doctor.contains("9100"), "{doctor}");
 
-    let mut token = server.command(&["operator", "join-token", "-client"]);
-    fs::write(client.path("data/join-token"), token.output().unwrap().stdout).unwrap();
+    let token = server.agent.as_root(&["operator", "join-token", "-client"]);
+    fs::write(client.path("data/join-token"), token.stdout).unwrap();
     client.start("b", "client {\n  enabled = true\n  servers = [\"203.0.113.2\"]\n}");
     server.await_node("b");
     for address in ["203.0.113.2:5432", "203.0.113.2:9100"] {

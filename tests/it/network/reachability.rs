@@ -1,9 +1,9 @@
 //! Reachability of published ports, and the source address that the server sees.
 
-use std::time::Duration;
+use stead_testkit::lab::Namespace;
 
-use super::harness::{
-    CLIENT, CLIENT_V6, HOST, HOST_V6, Harness, Namespace, blocking, bridge, inside, port, within,
+use super::fixture::{
+    CLIENT, CLIENT_V6, HOST, HOST_V6, Harness, blocking, bridge, inside, port, until,
 };
 
 /// Connects over TCP and UDP and checks the source address that the server reports.
@@ -150,7 +150,7 @@ fn a_udp_client_that_never_pauses_follows_the_port() {
         let client = std::sync::Arc::new(client);
         let responds = |description: &'static str| {
             let client = std::sync::Arc::clone(&client);
-            within(Duration::from_secs(2), description, move || {
+            until(description, move || {
                 let mut buffer = [0; 100];
                 drop(client.send(b"?"));
                 std::iter::from_fn(|| client.recv(&mut buffer).ok()).last().is_some()

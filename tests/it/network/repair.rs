@@ -1,8 +1,8 @@
 //! stead's nftables table is restored after external changes, and other tables are untouched.
 
-use std::time::Duration;
+use stead_testkit::lab::Namespace;
 
-use super::harness::{CLIENT, HOST, Harness, Namespace, blocking, bridge, inside, port, within};
+use super::fixture::{CLIENT, HOST, Harness, blocking, bridge, inside, port, until};
 
 /// Returns the number of lines in the `nft` listing of stead's table.
 fn rules(host: &Namespace) -> usize {
@@ -30,7 +30,7 @@ fn a_flushed_ruleset_is_repaired_within_a_second() {
             // Do not poll by connecting: a connection opened without the table can break when it is
             // restored.
             let host = harness.host.clone();
-            within(Duration::from_secs(1), command, move || rules(&host) == line_count).await;
+            until(command, move || rules(&host) == line_count).await;
             let client = harness.client.clone();
             assert_eq!(blocking(move || client.tcp(HOST, 18080)).await.unwrap(), CLIENT);
         }

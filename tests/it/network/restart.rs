@@ -1,11 +1,9 @@
 //! Recovery of networks after an agent restart.
 
-use std::time::Duration;
-
 use stead_network::Network;
 use stead_sys::tasks::CancellationToken;
 
-use super::harness::{CLIENT, HOST, Harness, blocking, bridge, inside, port, within};
+use super::fixture::{CLIENT, HOST, Harness, blocking, bridge, inside, port, until};
 
 #[test]
 fn a_running_allocation_keeps_its_network_and_is_adopted() {
@@ -53,10 +51,7 @@ fn a_running_allocation_keeps_its_network_and_is_adopted() {
         network.teardown("kept").await.unwrap();
         network.teardown("next").await.unwrap();
         let host = harness.host.clone();
-        within(Duration::from_secs(3), "links are gone", move || {
-            !host.sh("ip -o link").contains(" vs")
-        })
-        .await;
+        until("links are gone", move || !host.sh("ip -o link").contains(" vs")).await;
         network.remove_all().await.unwrap();
     });
 }
@@ -80,7 +75,7 @@ fn port_taken_during_restart_is_reported_and_the_allocation_keeps_running() {
         drop(squatter);
         let host = harness.host.clone();
         let is_held = move || host.run(|| std::net::TcpListener::bind("0.0.0.0:18080").is_err());
-        within(Duration::from_secs(20), "the port is reserved once it is free", is_held).await;
+        until("the port is reserved once it is free", is_held).await;
         network.teardown("kept").await.unwrap();
     });
 }

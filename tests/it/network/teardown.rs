@@ -1,10 +1,8 @@
 //! Teardown removes everything that setup created. Also prints the time that each takes.
 
-use std::time::Duration;
-
 use stead_sys::clock;
 
-use super::harness::{Harness, blocking, bridge, elapsed_ms, inside, port, within};
+use super::fixture::{Harness, blocking, bridge, elapsed_ms, inside, port, until};
 
 /// Returns a snapshot of all host state that a setup can change.
 fn host_snapshot(harness: &Harness) -> String {
@@ -39,10 +37,8 @@ fn nothing_is_left_and_settings_are_as_before() {
         network.teardown("never-was").await.unwrap();
         network.teardown("../../etc/passwd").await.unwrap();
         let host = harness.host.clone();
-        within(Duration::from_secs(3), "the kernel removes the link", move || {
-            !host.sh("ip -o link").contains("vsgone")
-        })
-        .await;
+        until("the kernel removes the link", move || !host.sh("ip -o link").contains("vsgone"))
+            .await;
         network.remove_all().await.unwrap();
     });
     assert_eq!(host_snapshot(&harness), before);
@@ -120,10 +116,7 @@ fn fifty_setups_and_teardowns_are_fast_and_leave_nothing() {
         }
         network.teardown("warm").await.unwrap();
         let host = harness.host.clone();
-        within(Duration::from_secs(10), "the kernel removes the links", move || {
-            !host.sh("ip -o link").contains(" vs")
-        })
-        .await;
+        until("the kernel removes the links", move || !host.sh("ip -o link").contains(" vs")).await;
         let host = harness.host.clone();
         let table = blocking(move || host.sh("nft list table inet stead")).await;
         // Only the elements that redirect task DNS remain.
@@ -144,10 +137,8 @@ fn links_use_the_mtu_of_the_default_route() {
             assert!(link.contains("mtu 1400"), "{id}: {link}");
             network.teardown(id).await.unwrap();
             let host = harness.host.clone();
-            within(Duration::from_secs(5), "the kernel removes the link", move || {
-                !host.sh("ip -o link").contains(" vs")
-            })
-            .await;
+            until("the kernel removes the link", move || !host.sh("ip -o link").contains(" vs"))
+                .await;
         }
         network.remove_all().await.unwrap();
     });

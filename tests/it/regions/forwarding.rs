@@ -4,24 +4,25 @@ use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 
 use serde_json::json;
+use stead_testkit::lab::{Agent, Cluster, Lan, SLEEPER, client_of};
 
 use super::{
     SERVER, fails, json_of, ok, server_with_shared_ca, until_ok, until_prints, wait_for_regions,
     write,
 };
-use crate::agent::harness::{Agent, Cluster, Lan, SLEEPER, client_of};
+use crate::STEAD;
 
 fn client(lan: &Lan, region: &str, server: &Agent) -> Agent {
     let mut agent = lan.agent("client", "");
-    let tls = lan.authority.certify(&agent.dir.join("tls"), &format!("client.{region}.nomad"));
-    agent.configure(&tls, &format!("region = \"{region}\"\n{}", client_of(&server.address)));
-    agent.launch();
+    let tls = lan.authority.certify(&agent.dir().join("tls"), &format!("client.{region}.nomad"));
+    agent.configure(&tls, &format!("region = \"{region}\"\n{}", client_of(&server.ip)));
+    agent.spawn();
     agent
 }
 
 #[test]
 fn requests_reach_the_other_region_and_survive_its_loss() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let [mut home, server] = ["global", "eu"].map(|it| server_with_shared_ca(&lan, it, SERVER));
     let laptop = client(&lan, "global", &home);
     let mut eu = Cluster { client: client(&lan, "eu", &server), server };
@@ -60,7 +61,7 @@ fn requests_reach_the_other_region_and_survive_its_loss() {
     wait_for_regions(&home, &["global"]);
     until_prints(&home, "server members", "failed");
     home.kill();
-    home.launch();
+    home.spawn();
     assert_eq!(until_ok(&home, "var get -item k during"), "v");
     assert_eq!(home.api("/v1/jobs"), json!([]));
     ok(&home, "server force-leave server-2.eu");
@@ -69,11 +70,11 @@ fn requests_reach_the_other_region_and_survive_its_loss() {
     // The lost region returns at another address.
     eu.server.kill();
     eu.server.namespace.sh("ip addr add 10.88.0.22/24 dev lan");
-    let config = eu.server.dir.join("agent.hcl");
+    let config = eu.server.dir().join("agent.hcl");
     let moved = std::fs::read_to_string(&config).unwrap().replace("10.88.0.2\"", "0.0.0.0\"");
     std::fs::write(config, format!("{moved}advertise {{\n  rpc = \"10.88.0.22\"\n}}\n")).unwrap();
     lan.plug(&eu.server);
-    eu.server.launch();
+    eu.server.spawn();
     until_prints(&laptop, "server members", "10.88.0.22");
     until_prints(&laptop, "job status -region eu", "sleeper");
 }
@@ -85,7 +86,7 @@ fn use_a_job_in_eu(laptop: &Agent) {
     // A tool that sets only the job's region, and not the parameter.
     write(laptop, "job.json", &ok(laptop, "job run -output sleeper.hcl"));
     let mut submit = laptop.command(&["operator", "api", "-X", "PUT", "/v1/jobs"]);
-    submit.stdin(std::fs::File::open(laptop.dir.join("job.json")).unwrap());
+    submit.stdin(std::fs::File::open(laptop.dir().join("job.json")).unwrap());
     let submitted = laptop.on(|| submit.output().unwrap());
     assert!(submitted.status.success(), "{submitted:?}");
     assert_eq!(json_of(laptop, "job inspect -region eu sleeper")["Job"]["Region"], "eu");

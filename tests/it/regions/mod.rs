@@ -5,18 +5,16 @@ mod replication;
 mod trust;
 
 use serde_json::{Value, json};
-
-use crate::agent::harness::{Agent, Lan};
-use crate::e2e::eventually;
+use stead_testkit::lab::{Agent, Lan, eventually};
 
 const SERVER: &str = "server {\n  enabled = true\n}\n";
 
 /// Starts a server of `region` with a certificate from the LAN's external CA.
 fn server_with_shared_ca(lan: &Lan, region: &str, more: &str) -> Agent {
     let mut agent = lan.agent("server", "");
-    let tls = lan.authority.certify(&agent.dir.join("tls"), &format!("server.{region}.nomad"));
+    let tls = lan.authority.certify(&agent.dir().join("tls"), &format!("server.{region}.nomad"));
     agent.configure(&tls, &format!("region = \"{region}\"\n{more}"));
-    agent.launch();
+    agent.spawn();
     agent
 }
 
@@ -58,12 +56,11 @@ fn until_prints(agent: &Agent, line: &str, expected: &str) {
 
 fn wait_for_regions(agent: &Agent, expected: &[&str]) {
     eventually(&format!("the regions are {expected:?}"), || {
-        let listed: Value =
-            serde_json::from_str(&run(agent, "operator api /v1/regions").ok()?).ok()?;
+        let listed = agent.try_api("/v1/regions")?;
         (listed == json!(expected)).then_some(())
     });
 }
 
 fn write(agent: &Agent, name: &str, text: &str) {
-    std::fs::write(agent.dir.join(name), text).unwrap();
+    std::fs::write(agent.dir().join(name), text).unwrap();
 }

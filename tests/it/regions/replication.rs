@@ -1,10 +1,10 @@
 //! Existing clusters with ACLs and their own CAs: join tokens, replication and removal.
 
 use serde_json::{Value, json};
+use stead_testkit::lab::{Agent, Lan, client_of, eventually};
 
 use super::{SERVER, fails, json_of, ok, run, until_ok, until_prints, wait_for_regions, write};
-use crate::agent::harness::{Agent, Lan, client_of};
-use crate::e2e::eventually;
+use crate::STEAD;
 
 const READ: &str = "namespace \"*\" { policy = \"read\" }";
 const NODES: &str = "node { policy = \"read\" }";
@@ -18,7 +18,7 @@ fn configure(agent: &Agent, region: &str, server: &str, acl: &str) {
 fn start(lan: &Lan, region: &str, server: &str) -> Agent {
     let mut agent = lan.agent("server", "");
     configure(&agent, region, server, "");
-    agent.launch();
+    agent.spawn();
     write(&agent, "read.hcl", READ);
     write(&agent, "nodes.hcl", NODES);
     agent
@@ -26,7 +26,7 @@ fn start(lan: &Lan, region: &str, server: &str) -> Agent {
 
 fn restart(agent: &mut Agent) {
     agent.kill();
-    agent.launch();
+    agent.spawn();
     until_ok(agent, "acl policy list");
 }
 
@@ -47,14 +47,14 @@ fn rules(agent: &Agent, policy: &str) -> Value {
 
 #[test]
 fn existing_clusters_keep_their_own_objects_and_copy_the_authoritative_ones() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let (mut home, mut eu) = (start(&lan, "home", FOLLOWS_HOME), start(&lan, "eu", FOLLOWS_HOME));
     let (token, for_clients) = (join_token(&home, ""), join_token(&home, " -client"));
     let own_token = join_token(&eu, "");
     // A follower joins, so the records and the requests must pass through the leader.
     let mut follower = lan.agent("server", "");
     configure(&follower, "eu", FOLLOWS_HOME, "");
-    follower.launch_with(&["-join", &eu.address, "-join-token", &own_token]);
+    follower.spawn_with(&["-join", &eu.ip, "-join-token", &own_token]);
 
     for line in ["readers read.hcl", "ops nodes.hcl"] {
         ok(&home, &format!("acl policy apply {line}"));
@@ -121,7 +121,7 @@ fn rebuild_home(home: &mut Agent, eu: &Agent) {
     let mut rebuild = |dirs: &[&str]| {
         home.kill();
         for dir in dirs {
-            std::fs::remove_dir_all(home.dir.join("data").join(dir)).unwrap();
+            std::fs::remove_dir_all(home.dir().join("data").join(dir)).unwrap();
         }
         restart(home);
         ok(home, &format!("acl policy apply new{} read.hcl", dirs.len()));
@@ -168,7 +168,7 @@ fn route_writes(home: &Agent, eu: &Agent, admin: &str) {
 
 #[test]
 fn a_third_region_is_introduced_and_can_be_removed() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let home = start(&lan, "home", SERVER);
     let [mut eu, us] = ["eu", "us"].map(|region| start(&lan, region, FOLLOWS_HOME));
     let token = join_token(&home, "");
@@ -209,13 +209,13 @@ fn a_third_region_is_introduced_and_can_be_removed() {
 #[test]
 #[ignore = "long: renames a cluster of three servers, and kills the leaders of two regions"]
 fn a_renamed_cluster_federates_and_survives_leader_changes() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let [mut home, mut eu] = ["home", "global"].map(|region| three_servers(&lan, region));
     let mut node = lan.agent("client", "");
     let mut enroll = |region: &str, server: &Agent| {
         node.kill();
-        configure(&node, region, &client_of(&server.address), "");
-        node.launch_with(&["-join-token", &join_token(server, " -client")]);
+        configure(&node, region, &client_of(&server.ip), "");
+        node.spawn_with(&["-join-token", &join_token(server, " -client")]);
         let token = create_token(server, "-type management").1;
         until_prints(&node, &format!("node status -token {token}"), "ready");
     };
@@ -223,20 +223,20 @@ fn a_renamed_cluster_federates_and_survives_leader_changes() {
     eu.iter_mut().for_each(Agent::kill);
     for server in &mut eu {
         configure(server, "eu", FOLLOWS_HOME, "");
-        server.launch();
+        server.spawn();
     }
     enroll("eu", &eu[0]);
 
     let (_, admin) = create_token(&home[0], "-global -type management");
     let token = join_token(&home[0], "");
-    until_ok(&eu[2], &format!("server join {} -join-token {token}", home[2].address));
+    until_ok(&eu[2], &format!("server join {} -join-token {token}", home[2].ip));
     eventually("all six servers are alive", || {
         let members = run(&home[1], "server members").ok()?;
         (members.matches("alive").count() == 6).then_some(())
     });
     for region in [&mut home, &mut eu] {
         let leader = ok(&region[0], "operator api /v1/status/leader");
-        let at = region.iter().position(|it| leader.contains(&format!("{}:", it.address))).unwrap();
+        let at = region.iter().position(|it| leader.contains(&format!("{}:", it.ip))).unwrap();
         lan.unplug(&region[at]);
         region.swap(at, 2);
     }
@@ -244,7 +244,7 @@ fn a_renamed_cluster_federates_and_survives_leader_changes() {
         &node,
         &format!(
             "acl policy apply -token {admin} -region home later {}/read.hcl",
-            home[0].dir.display()
+            home[0].dir().display()
         ),
     );
     until_ok(&home[0], &format!("acl policy info -token {admin} -region eu later"));
@@ -257,7 +257,7 @@ fn three_servers(lan: &Lan, region: &str) -> Vec<Agent> {
     for _ in 0..2 {
         let mut server = lan.agent("server", "");
         configure(&server, region, FOLLOWS_HOME, "");
-        server.launch_with(&["-join", &servers[0].address, "-join-token", &token]);
+        server.spawn_with(&["-join", &servers[0].ip, "-join-token", &token]);
         write(&server, "read.hcl", READ);
         servers.push(server);
     }

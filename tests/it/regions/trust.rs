@@ -8,14 +8,15 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde_json::json;
+use stead_testkit::lab::{Agent, Lan, TestCa};
 
 use super::{SERVER, fails, ok, server_with_shared_ca, until_ok, wait_for_regions};
-use crate::agent::harness::{Agent, Lan, TestCa};
+use crate::STEAD;
 
 /// Sends an RPC to the server of region `global` with the certificate of `from`, and returns the
 /// body of the response.
 fn call(from: &Agent, alpn: &str, path: &str) -> String {
-    let file = |name: &str| from.dir.join("tls").join(name);
+    let file = |name: &str| from.dir().join("tls").join(name);
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(file("ca.pem")).unwrap()).unwrap();
     let chain = vec![CertificateDer::from_pem_file(file("cert.pem")).unwrap()];
@@ -45,7 +46,7 @@ fn call(from: &Agent, alpn: &str, path: &str) -> String {
 
 #[test]
 fn another_region_reaches_only_the_calls_of_the_federation() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let home = server_with_shared_ca(&lan, "global", SERVER);
     let eu = server_with_shared_ca(&lan, "eu", &format!("acl {{\n  enabled = true\n}}\n{SERVER}"));
     let mut namesake = server_with_shared_ca(&lan, "global", SERVER);
@@ -71,7 +72,7 @@ fn another_region_reaches_only_the_calls_of_the_federation() {
 
     // The names in a certificate from another CA count for nothing.
     namesake.kill();
-    let (dir, stranger) = (namesake.dir.join("tls"), TestCa::new());
+    let (dir, stranger) = (namesake.dir().join("tls"), TestCa::new());
     for name in ["server.global.nomad", "server.eu.nomad"] {
         stranger.certify_trusting(&dir, name, &lan.authority);
         for path in ["/region/directory", "/founding/who", "/v1/jobs?region=global"] {
@@ -80,7 +81,7 @@ fn another_region_reaches_only_the_calls_of_the_federation() {
     }
     let tls = stranger.certify_trusting(&dir, "server.us.nomad", &lan.authority);
     namesake.configure(&tls, &format!("region = \"us\"\n{SERVER}"));
-    namesake.launch();
+    namesake.spawn();
     until_ok(&namesake, "job status");
     fails(&namesake, "server join 10.88.0.1", "no trusted certificate");
 
@@ -91,7 +92,7 @@ fn another_region_reaches_only_the_calls_of_the_federation() {
         &tls,
         &format!("region = \"us\"\nadvertise {{\n  rpc = \"10.88.0.3:1\"\n}}\n{SERVER}"),
     );
-    namesake.launch();
+    namesake.spawn();
     until_ok(&namesake, "job status");
     fails(&namesake, "server join 10.88.0.1", "failed to connect back");
     assert_eq!(home.api("/v1/regions?all"), json!(["eu", "global"]));

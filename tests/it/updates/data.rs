@@ -1,9 +1,9 @@
 //! Updates of a job with a volume.
 
 use serde_json::Value;
+use stead_testkit::lab::eventually;
 
 use super::{SERVE, Site};
-use crate::e2e::eventually;
 
 const VOLUME: &str = "mount {\n type = \"volume\"\n source = \"db\"\n target = \"/data\"\n}";
 const SETTINGS: &str = r#"

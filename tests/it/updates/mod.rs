@@ -6,9 +6,10 @@ mod stateless;
 
 use serde_json::Value;
 use stead_sys::command::command;
+use stead_testkit::lab::{Agent, eventually};
 
+use crate::STEAD;
 use crate::alerts::receiver::Receiver;
-use crate::e2e::{Agent, eventually};
 use crate::image::fixture::push_script;
 use crate::image::registry::Registry;
 
@@ -34,10 +35,13 @@ impl Site {
     /// Without `users`, the registry needs no password.
     fn with_users(users: Option<&str>) -> Option<Self> {
         let registry = Registry::start(users)?;
-        let agent = Agent::with(&format!(
-            "autoscaler {{\n enabled = true\n}}\nclient {{\n insecure_registries = [\"http://{}\"]\n}}\n",
-            registry.host
-        ));
+        let agent = Agent::with(
+            STEAD,
+            &format!(
+                "autoscaler {{\n enabled = true\n}}\nclient {{\n insecure_registries = [\"http://{}\"]\n}}\n",
+                registry.host
+            ),
+        );
         let receiver = Receiver::start();
         agent.ok(&["alert", "add", "webhook", &receiver.url()]);
         Some(Self { agent, registry, receiver })

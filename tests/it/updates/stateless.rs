@@ -1,7 +1,8 @@
 //! Updates without a snapshot: version ranges, canaries, system jobs and the schedule.
 
+use stead_testkit::lab::eventually;
+
 use super::{SERVE, Site};
-use crate::e2e::eventually;
 
 const CANARIES: &str = r#"
   meta {

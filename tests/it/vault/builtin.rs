@@ -1,9 +1,10 @@
 //! The built-in store: its response shapes, and the grants that protect it.
 
 use serde_json::{Value, json};
+use stead_testkit::lab::Agent;
 
-use super::jobs::{self, APP, Task, api, in_namespace, job, outcome, run, template};
-use crate::e2e::Agent;
+use super::jobs::{self, APP, Task, api, job, outcome, run, template};
+use crate::STEAD;
 
 const READ_BANK: &str = r#"{{ with secret "kv/data/bank" }}{{ .Data.data.pin }}{{ end }}"#;
 
@@ -16,6 +17,7 @@ struct Cluster {
 impl Cluster {
     fn start() -> Self {
         let agent = Agent::with(
+            STEAD,
             "acl {\nenabled = true\n}\nclient {\ntemplate {\nvault_retry {\nmax_backoff = \"250ms\"\n}\n}\n}",
         );
         let rules = "namespace \"*\" {\ncapabilities = [\"submit-job\", \"list-jobs\", \"read-job\", \"dispatch-job\"]\n}";
@@ -61,66 +63,64 @@ fn put_secrets(agent: &Agent, password: &str) {
 
 #[test]
 fn without_acls_a_job_reads_secrets_in_vaults_shapes() {
-    in_namespace(|_| {
-        let agent = Agent::start();
-        put_secrets(&agent, "first");
-        run(&agent, &["vault", "mount", "-version", "2", "secret"]);
-        assert_eq!(agent.ok(&["vault", "kv", "get", "-field", "port", "secret/app/db"]), "5432");
-        assert_eq!(agent.ok(&["vault", "kv", "list", "secret/app"]), "db\nmore/\n");
-        assert!(run(&agent, &["vault", "allow", "a", "kv/a"]).contains("ACLs are disabled"));
-        let submit = |text: &str| {
-            outcome(agent.cli(&["job", "run", "-detach", &agent.job("job.hcl", text)]))
-        };
-        let (is_ok, output) = submit(&job("app", "", APP));
-        assert!(
-            is_ok && !output.contains("stead vault") && !output.contains("no effect"),
-            "{output}"
-        );
-        let task = Task::of(&agent, "default/app");
-        task.await_file(&agent, "local/out", &jobs::rendered("first", 1));
-        put_secrets(&agent, "first");
-        put_secrets(&agent, "second");
-        task.await_file(&agent, "local/out", &jobs::rendered("second", 2));
-        task.await_file(&agent, "local/token", "stead-builtin-store-has-no-token\n");
-        agent.ok(&["vault", "kv", "delete", "old/app"]);
-        assert!(!agent.cli(&["vault", "kv", "get", "old/app"]).status.success());
-        for call in [
-            r#"secret "database/creds/app""#,
-            r#"secret (printf "aws/sts/%s" (env "A"))"#,
-            r#"secret "transit/encrypt/a" "plaintext=a""#,
-            r#"secret "secret/data/a" "b=c""#,
-            r#"pkiCert "pki/issue/web" "common_name=a""#,
-        ] {
-            let body = template("out", &format!("{{{{ {call} }}}}"));
-            let (is_ok, output) = submit(&job("dynamic", "vault {}", &body));
-            assert!(!is_ok && output.contains("needs a real Vault"), "{call}: {output}");
-        }
-    });
+    if !stead_testkit::require_root() {
+        return;
+    }
+    let agent = Agent::start(STEAD);
+    put_secrets(&agent, "first");
+    run(&agent, &["vault", "mount", "-version", "2", "secret"]);
+    assert_eq!(agent.ok(&["vault", "kv", "get", "-field", "port", "secret/app/db"]), "5432");
+    assert_eq!(agent.ok(&["vault", "kv", "list", "secret/app"]), "db\nmore/\n");
+    assert!(run(&agent, &["vault", "allow", "a", "kv/a"]).contains("ACLs are disabled"));
+    let submit =
+        |text: &str| outcome(agent.cli(&["job", "run", "-detach", &agent.job("job.hcl", text)]));
+    let (is_ok, output) = submit(&job("app", "", APP));
+    assert!(is_ok && !output.contains("stead vault") && !output.contains("no effect"), "{output}");
+    let task = Task::of(&agent, "default/app");
+    task.await_file(&agent, "local/out", &jobs::rendered("first", 1));
+    put_secrets(&agent, "first");
+    put_secrets(&agent, "second");
+    task.await_file(&agent, "local/out", &jobs::rendered("second", 2));
+    task.await_file(&agent, "local/token", "stead-builtin-store-has-no-token\n");
+    agent.ok(&["vault", "kv", "delete", "old/app"]);
+    agent.fails(&["vault", "kv", "get", "old/app"], "old/app");
+    for call in [
+        r#"secret "database/creds/app""#,
+        r#"secret (printf "aws/sts/%s" (env "A"))"#,
+        r#"secret "transit/encrypt/a" "plaintext=a""#,
+        r#"secret "secret/data/a" "b=c""#,
+        r#"pkiCert "pki/issue/web" "common_name=a""#,
+    ] {
+        let body = template("out", &format!("{{{{ {call} }}}}"));
+        let (is_ok, output) = submit(&job("dynamic", "vault {}", &body));
+        assert!(!is_ok && output.contains("needs a real Vault"), "{call}: {output}");
+    }
 }
 
 #[test]
 fn a_task_reads_only_through_policies_granted_to_its_job() {
-    in_namespace(|_| {
-        let cluster = Cluster::start();
-        for line in [
-            "vault kv put kv/bank pin=1234",
-            "vault kv put kv/open a=b",
-            "vault allow bank_ro kv/bank",
-            "vault allow open kv/open",
-            "vault grant bank_ro -job owner",
-            "vault grant bank_ro -job batch",
-            "vault grant open -all-jobs",
-            "namespace apply team",
-        ] {
-            cluster.operate(line);
-        }
-        // A task reports a denial after some seconds, so all of them are submitted first.
-        submit_without_a_deny_rule(&cluster);
-        let warning = cluster.submit(&job("new", "vault {}", &template("out", READ_BANK)));
-        submitters_are_denied(&cluster);
-        cluster.assert_denied("default/limited", "another policy of the job denies it");
-        grants_take_effect_at_once(&cluster, &warning);
-    });
+    if !stead_testkit::require_root() {
+        return;
+    }
+    let cluster = Cluster::start();
+    for line in [
+        "vault kv put kv/bank pin=1234",
+        "vault kv put kv/open a=b",
+        "vault allow bank_ro kv/bank",
+        "vault allow open kv/open",
+        "vault grant bank_ro -job owner",
+        "vault grant bank_ro -job batch",
+        "vault grant open -all-jobs",
+        "namespace apply team",
+    ] {
+        cluster.operate(line);
+    }
+    // A task reports a denial after some seconds, so all of them are submitted first.
+    submit_without_a_deny_rule(&cluster);
+    let warning = cluster.submit(&job("new", "vault {}", &template("out", READ_BANK)));
+    submitters_are_denied(&cluster);
+    cluster.assert_denied("default/limited", "another policy of the job denies it");
+    grants_take_effect_at_once(&cluster, &warning);
 }
 
 fn submitters_are_denied(cluster: &Cluster) {

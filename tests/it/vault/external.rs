@@ -8,11 +8,12 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 use stead_sys::command::command;
+use stead_testkit::lab::{Agent, Namespace, eventually, isolate};
 use tempfile::TempDir;
 
-use super::jobs::{self, APP, Task, api, in_namespace, job, outcome, run, template};
+use super::jobs::{self, APP, Task, api, job, outcome, run, template};
 use super::server::{ADDRESS, Vault};
-use crate::e2e::{Agent, eventually};
+use crate::STEAD;
 
 /// User and group that run `postgres`, which refuses to run as root.
 const NOBODY: u32 = 65534;
@@ -97,37 +98,42 @@ fn set_up(vault: &Vault, agent: &Agent) {
 
 #[test]
 fn tasks_use_a_real_vault_and_survive_its_outage() {
-    in_namespace(|namespace| {
-        let Some(_postgres) = Postgres::start() else { return };
-        let Some(vault) = Vault::start(namespace) else { return };
-        let mut agent = Agent::with(&format!(
+    if !stead_testkit::require_root() {
+        return;
+    }
+    isolate();
+    let namespace = &Namespace::current();
+    let Some(_postgres) = Postgres::start() else { return };
+    let Some(vault) = Vault::start(namespace) else { return };
+    let mut agent = Agent::with(
+        STEAD,
+        &format!(
             "vault {{\nenabled = true\naddress = \"{ADDRESS}\"\n}}\nclient {{\ntemplate {{\n\
-             vault_default_lease_duration = \"1s\"\nvault_retry {{\nmax_backoff = \"250ms\"\n}}\n}}\n}}"
-        ));
-        set_up(&vault, &agent);
-        let issue = r#"{{ with secret "pki/issue/web" "common_name=a.test" }}{{ .Data.serial_number }}{{ end }}"#;
-        let dynamic = [
-            template("user", READ_USER),
-            template("again", READ_USER),
-            template("serial", issue),
-            template("polled", r#"{{ secrets "secret/app" }}"#),
-        ];
-        for text in [
-            job("app", "", APP),
-            job("dynamic", "vault {}", &dynamic.concat()),
-            job("refused", "vault {\nrole = \"none\"\n}", ""),
-        ] {
-            run(&agent, &["job", "run", "-detach", &agent.job("job.hcl", &text)]);
-        }
-        let (app, dynamic) = (Task::of(&agent, "default/app"), Task::of(&agent, "default/dynamic"));
-        app.await_file(&agent, "local/out", &jobs::rendered("first", 1));
-        Task::of(&agent, "default/refused")
-            .await_event(&agent, "log in to Vault with the role `none`");
-        agent.ok(&["job", "stop", "-detach", "refused"]);
-        credentials_survive_an_agent_restart(&mut agent, &vault, &dynamic);
-        a_revoked_token_is_replaced(&agent, &vault, &dynamic);
-        an_outage_stops_no_task(&agent, &vault, &app);
-    });
+         vault_default_lease_duration = \"1s\"\nvault_retry {{\nmax_backoff = \"250ms\"\n}}\n}}\n}}"
+        ),
+    );
+    set_up(&vault, &agent);
+    let issue = r#"{{ with secret "pki/issue/web" "common_name=a.test" }}{{ .Data.serial_number }}{{ end }}"#;
+    let dynamic = [
+        template("user", READ_USER),
+        template("again", READ_USER),
+        template("serial", issue),
+        template("polled", r#"{{ secrets "secret/app" }}"#),
+    ];
+    for text in [
+        job("app", "", APP),
+        job("dynamic", "vault {}", &dynamic.concat()),
+        job("refused", "vault {\nrole = \"none\"\n}", ""),
+    ] {
+        run(&agent, &["job", "run", "-detach", &agent.job("job.hcl", &text)]);
+    }
+    let (app, dynamic) = (Task::of(&agent, "default/app"), Task::of(&agent, "default/dynamic"));
+    app.await_file(&agent, "local/out", &jobs::rendered("first", 1));
+    Task::of(&agent, "default/refused").await_event(&agent, "log in to Vault with the role `none`");
+    agent.ok(&["job", "stop", "-detach", "refused"]);
+    credentials_survive_an_agent_restart(&mut agent, &vault, &dynamic);
+    a_revoked_token_is_replaced(&agent, &vault, &dynamic);
+    an_outage_stops_no_task(&agent, &vault, &app);
 }
 
 fn leases(vault: &Vault) -> Vec<Value> {
@@ -175,12 +181,13 @@ fn a_revoked_token_is_replaced(agent: &Agent, vault: &Vault, task: &Task) {
     task.await_file(agent, "local/token", &format!("{token}\n"));
     eventually("the task has a new user", || (file("local/user") != old_user).then_some(()));
     assert_eq!(look_up(vault, &token).0, 200);
+    // With a long period, only a revocation can end the token.
+    vault.role("nomad-workloads", &["kv", "dynamic"], "1h");
+    let renewed = vault.put("auth/token/renew", &json!({ "token": token }));
+    assert_eq!(renewed["auth"]["lease_duration"], 3600);
     agent.ok(&["job", "stop", "-detach", "dynamic"]);
     task.await_event(agent, "Killed");
-    // The token would otherwise last for at least five more seconds.
-    let deadline = stead_sys::clock::monotonic() + std::time::Duration::from_secs(4);
     eventually("the token and its lease are revoked", || {
-        assert!(stead_sys::clock::monotonic() < deadline, "the token was left to expire");
         (look_up(vault, &token).0 != 200 && leases(vault).is_empty()).then_some(())
     });
     assert!(!agent.log().contains(&token) && !agent.log().contains(&old_token));

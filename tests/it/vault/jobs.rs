@@ -1,9 +1,7 @@
 //! The job that both backends must render alike, and access to the tasks of test jobs.
 
 use serde_json::{Value, json};
-
-use crate::e2e::{Agent, eventually};
-use crate::network::harness::Namespace;
+use stead_testkit::lab::{Agent, eventually};
 
 /// Reads KV v2 below `secret` and KV v1 below `old`, in templates and a `secret` block.
 pub(super) const APP: &str = r#"
@@ -52,15 +50,6 @@ pub(super) fn rendered(password: &str, version: u32) -> String {
     )
 }
 
-/// Runs `test` in a new network namespace.
-pub(super) fn in_namespace(test: impl FnOnce(&Namespace) + Send + 'static) {
-    if stead_testkit::require_root() {
-        let namespace = Namespace::new();
-        namespace.sh("ip link set lo up");
-        namespace.clone().run(move || test(&namespace));
-    }
-}
-
 /// Returns a job whose task `t` sleeps. `job` and `task` are added to these blocks.
 pub(super) fn job(name: &str, job: &str, task: &str) -> String {
     format!(
@@ -91,7 +80,7 @@ pub(super) fn run(agent: &Agent, args: &[&str]) -> String {
 }
 
 pub(super) fn api(agent: &Agent, path: &str) -> Value {
-    serde_json::from_slice(&agent.as_root(&["operator", "api", path]).stdout).unwrap()
+    agent.try_api_as_root(path).unwrap()
 }
 
 /// The task `t` of an allocation.

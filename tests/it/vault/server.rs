@@ -5,10 +5,8 @@ use std::process::{Child, Stdio};
 
 use serde_json::{Value, json};
 use stead_sys::command::command;
+use stead_testkit::lab::{Namespace, eventually};
 use tempfile::TempDir;
-
-use crate::e2e::eventually;
-use crate::network::harness::Namespace;
 
 /// Address of the server inside its namespace.
 pub(crate) const ADDRESS: &str = "http://127.0.0.1:8200";
@@ -24,7 +22,7 @@ pub(crate) struct Vault {
 }
 
 impl Vault {
-    /// Starts the server in `namespace`, whose loopback interface must be up. Returns `None`, and
+    /// Starts the server in `namespace`. Returns `None`, and
     /// records a skip, if Vault cannot be installed.
     pub(crate) fn start(namespace: &Namespace) -> Option<Self> {
         let program = stead_testkit::conda_program("vault")?;

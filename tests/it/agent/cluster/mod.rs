@@ -27,11 +27,10 @@ use clients::{Client, Recorder, request};
 use history::{Operation, Outcome, Request};
 use nemesis::Nemesis;
 use rng::Rng;
+use stead_testkit::lab::{Agent, CLIENT, Lan, Nodes, eventually};
 
-use super::harness::{Agent, Lan};
 use super::resize::{JOINS, leader};
-use crate::e2e::eventually;
-use crate::mesh::lab::{CLIENT, Lab};
+use crate::STEAD;
 
 /// Concurrent clients, spread evenly over the hosts.
 const CLIENTS: usize = 6;
@@ -43,7 +42,7 @@ fn setting(name: &str) -> Option<u64> {
 /// Starts three voting servers.
 pub(super) fn three(lan: &Lan) -> Vec<Agent> {
     let mut servers = vec![lan.server(), lan.agent("server", JOINS), lan.agent("server", JOINS)];
-    servers[1..].iter_mut().for_each(Agent::launch);
+    servers[1..].iter_mut().for_each(Agent::spawn);
     servers[0].ok(&["operator", "grow", "-to", "3"]);
     servers
 }
@@ -59,14 +58,14 @@ impl Drop for Closing<'_> {
 
 #[test]
 fn three_servers_are_linearizable_under_faults() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     run_with_faults(&lan, &mut three(&lan));
 }
 
 #[test]
 #[ignore = "long: repeats the test above with a client on each server"]
 fn three_nodes_in_a_mesh_are_linearizable_under_faults() {
-    let Some(mut lab) = Lab::new() else { return };
+    let Some(mut lab) = Nodes::new(STEAD) else { return };
     lab.lan.extra = CLIENT;
     lab.nodes = three(&lab.lan);
     lab.await_mesh(3);
@@ -129,7 +128,7 @@ fn run_with_faults(lan: &Lan, servers: &mut [Agent]) {
 #[test]
 #[ignore = "measurement, not a test"]
 fn measure_leader_failover() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let mut servers = three(&lan);
     let body = r#"{"Items": {"k": "v"}}"#;
     let is_written = || request("PUT", "/v1/var/a", body).is_some_and(|(status, _)| status == 200);
@@ -137,7 +136,7 @@ fn measure_leader_failover() {
     for _ in 0..setting("STEAD_TEST_CLUSTER_KILLS").unwrap_or(20) {
         let leads = eventually("all servers report the same leader", || {
             let known = servers.iter().map(leader).collect::<Option<BTreeSet<_>>>()?;
-            let leads = |server: &Agent| known.len() == 1 && known.contains(&server.address);
+            let leads = |server: &Agent| known.len() == 1 && known.contains(&server.ip);
             servers.iter().position(leads)
         });
         let asked = (leads + 1) % servers.len();
@@ -147,7 +146,7 @@ fn measure_leader_failover() {
         servers[asked]
             .on(|| eventually("a new leader accepts writes", || is_written().then_some(())));
         waits.push(killed.elapsed());
-        servers[leads].launch();
+        servers[leads].spawn();
     }
     waits.sort();
     let at = |percent: usize| waits[(waits.len() * percent).div_ceil(100) - 1];

@@ -4,12 +4,11 @@ use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
+use stead_testkit::lab::{Agent, Lan, eventually};
 
 use super::clients::request;
 use super::rng::Rng;
-use crate::agent::harness::{Agent, Lan};
 use crate::agent::resize::{JOINS, leader, move_to};
-use crate::e2e::eventually;
 
 /// The server that a fault hits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -141,7 +140,7 @@ impl Nemesis<'_> {
             Target::Index(position) => position,
             Target::Leader => eventually("there is a leader", || {
                 let leader = self.servers.iter().find_map(leader)?;
-                self.servers.iter().position(|server| server.address == leader)
+                self.servers.iter().position(|server| server.ip == leader)
             }),
         }
     }
@@ -154,7 +153,7 @@ impl Nemesis<'_> {
             Fault::Partition => self.route("replace", position),
             Fault::Lead => {
                 let server = &self.servers[position];
-                let to = format!("address={}:4647", server.address);
+                let to = format!("address={}:4647", server.ip);
                 let path = format!("/v1/operator/raft/transfer-leadership?{to}");
                 // The request may fail: the server may be a learner or unreachable.
                 server.on(|| request("PUT", &path, ""));
@@ -170,7 +169,7 @@ impl Nemesis<'_> {
     fn repair(&mut self, fault: Fault, position: usize) {
         match fault {
             Fault::Kill if self.servers[position].is_running() => {}
-            Fault::Kill => self.servers[position].launch(),
+            Fault::Kill => self.servers[position].spawn(),
             Fault::Pause => self.servers[position].signal(Signal::SIGCONT),
             Fault::Unplug => self.lan.plug(&self.servers[position]),
             Fault::Partition => self.route("del", position),
@@ -183,7 +182,7 @@ impl Nemesis<'_> {
     fn route(&self, change: &str, position: usize) {
         let pair = [&self.servers[position], &self.servers[(position + 1) % self.servers.len()]];
         for [one, other] in [pair, [pair[1], pair[0]]] {
-            one.namespace.sh(&format!("ip route {change} blackhole {} || true", other.address));
+            one.namespace.sh(&format!("ip route {change} blackhole {} || true", other.ip));
         }
     }
 }

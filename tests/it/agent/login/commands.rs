@@ -4,12 +4,14 @@ use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
+use stead_testkit::lab::{Agent, Lan};
 use stead_testkit::require_program;
 
 use super::jwt::{sign, token};
 use super::provider::{self, Provider, REDIRECT_URI};
 use super::session::Browser;
-use super::{Agent, Lan, get, put_method, put_rule, server, socket};
+use super::{get, put_method, put_rule, server, socket};
+use crate::STEAD;
 
 /// The result of a command.
 #[derive(Debug)]
@@ -55,10 +57,10 @@ fn acl(agent: &Agent, line: &str) -> Printed {
 
 #[test]
 fn a_method_and_a_rule_from_the_cli_let_a_jwt_log_in() {
-    let Some(lan) = Lan::new().filter(|_| require_program("node")) else { return };
+    let Some(lan) = Lan::new(STEAD).filter(|_| require_program("node")) else { return };
     let agent = &server(&lan);
     let signed = &sign(&json!({ "a": token("ES256", "key", &json!({})) }))["a"];
-    let write = |name: &str, text: &str| std::fs::write(agent.dir.join(name), text).unwrap();
+    let write = |name: &str, text: &str| std::fs::write(agent.dir().join(name), text).unwrap();
     let create =
         "auth-method create -name ci -type jwt -max-token-ttl 1h -default -config @ci.json";
     write("ci.json", "{\n  \"BoundAudiences\": \"stead\"\n}");
@@ -126,9 +128,9 @@ fn call_back(agent: &Agent, fields: &Value) -> String {
 
 #[test]
 fn login_waits_for_the_callback_of_its_own_attempt() {
-    let Some((lan, script)) = Lan::new().zip(provider::script()) else { return };
+    let Some((lan, script)) = Lan::new(STEAD).zip(provider::script()) else { return };
     let agent = &server(&lan);
-    let provider = Provider::start(script, agent);
+    let provider = Provider::start(&script, agent);
     put_method(agent, "OIDC", &provider.config(&json!({})));
     put_rule(agent, "admins in list.groups", "management", "");
     // The command sends the redacted client secret back.

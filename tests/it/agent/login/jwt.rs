@@ -9,13 +9,12 @@ use std::time::Instant;
 
 use nix::sys::socket::{Shutdown, shutdown};
 use serde_json::{Value, json};
+use stead_testkit::lab::{Agent, Lan, eventually};
 use stead_testkit::require_program;
 
 use super::provider::source;
-use super::{
-    Agent, Lan, Response, anonymous, as_root, get, merged, put_method, put_rule, send, server,
-};
-use crate::e2e::eventually;
+use super::{Response, anonymous, as_root, get, merged, put_method, put_rule, send, server};
+use crate::STEAD;
 
 const ALGORITHMS: [&str; 9] =
     ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "EdDSA"];
@@ -86,7 +85,7 @@ impl Drop for KeyServer {
 
 #[test]
 fn every_algorithm_works_with_static_keys_and_a_key_set() {
-    let Some(lan) = Lan::new().filter(|_| require_program("node")) else { return };
+    let Some(lan) = Lan::new(STEAD).filter(|_| require_program("node")) else { return };
     let agent = &server(&lan);
     let request = |alg: &str| {
         let key = if alg.starts_with('E') { alg } else { "rsa" };
@@ -109,7 +108,7 @@ fn every_algorithm_works_with_static_keys_and_a_key_set() {
 
 #[test]
 fn invalid_tokens_are_refused_without_a_write() {
-    let Some(lan) = Lan::new().filter(|_| require_program("node")) else { return };
+    let Some(lan) = Lan::new(STEAD).filter(|_| require_program("node")) else { return };
     let agent = &server(&lan);
     let rs256 = |changes: Value| token("RS256", "rsa", &changes);
     // Each name is a part of the expected error.
@@ -150,7 +149,7 @@ fn invalid_tokens_are_refused_without_a_write() {
 
 #[test]
 fn key_set_is_refetched_after_a_rotation_at_a_limited_rate() {
-    let Some(lan) = Lan::new().filter(|_| require_program("node")) else { return };
+    let Some(lan) = Lan::new(STEAD).filter(|_| require_program("node")) else { return };
     let agent = &server(&lan);
     let [old, new] = ["old", "new"].map(|key| token("ES256", key, &json!({})));
     let signed = sign(&json!({ "old": old, "new": new }));

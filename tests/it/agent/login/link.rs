@@ -4,19 +4,20 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
 use serde_json::json;
+use stead_testkit::lab::{Agent, Lan, client_of, eventually};
 use stead_testkit::require_program;
 
-use super::super::harness::client_of;
 use super::commands::{Printed, as_admin, run};
 use super::session::Browser;
-use super::{ACL, Agent, Lan, as_root, eventually, get, server, socket, wait_for_leader};
+use super::{ACL, as_root, get, server, socket, wait_for_leader};
+use crate::STEAD;
 
 const SSH: &str = "192.0.2.1 50000 203.0.113.5 2222";
 
 /// Runs a shell line as root in an SSH session. `$0` is the binary.
 fn shell(agent: &Agent, line: &str) -> Printed {
     let mut shell = Command::new("sh");
-    shell.args(["-ec", line, env!("CARGO_BIN_EXE_stead")]).current_dir(&agent.dir).env_clear();
+    shell.args(["-ec", line, STEAD]).current_dir(&agent.dir()).env_clear();
     shell.env("PATH", std::env::var_os("PATH").unwrap()).env("SSH_CONNECTION", SSH);
     run(agent, shell.env("STEAD_ADDR", format!("unix://{}", socket(agent))))
 }
@@ -27,7 +28,7 @@ fn secret_of(link: &str) -> &str {
 
 #[test]
 fn root_gets_a_tunnel_and_a_link_that_works_once() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let agent = &server(&lan);
     // As sudo does. The second command keeps the shell from replacing itself.
     let printed = shell(agent, "env -u SSH_CONNECTION SUDO_USER=ada \"$0\" ui -ttl 2h; true");
@@ -64,10 +65,10 @@ fn root_gets_a_tunnel_and_a_link_that_works_once() {
 
 #[test]
 fn a_link_leads_to_a_job_or_a_node_also_from_a_client() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let agent = &server(&lan);
-    let mut client = lan.agent("client", &format!("{}\n{ACL}", client_of(&agent.address)));
-    client.launch();
+    let mut client = lan.agent("client", &format!("{}\n{ACL}", client_of(&agent.ip)));
+    client.spawn();
     let node = eventually("the node registers", || get(agent, "nodes").get(0).cloned());
     let task = json!({ "Name": "t", "Driver": "exec", "Config": { "command": "true" } });
     let group = json!({ "Name": "g", "Count": 0, "Tasks": [task] });
@@ -94,10 +95,10 @@ fn a_link_leads_to_a_job_or_a_node_also_from_a_client() {
 
 #[test]
 fn the_ui_block_sets_a_label_or_disables_the_ui() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let start = |ui: &str| {
         let mut agent = lan.agent("server", &format!("server {{\n  enabled = true\n}}\n{ui}"));
-        agent.launch();
+        agent.spawn();
         agent.wait_for_leader();
         agent
     };
@@ -116,27 +117,27 @@ fn the_ui_block_sets_a_label_or_disables_the_ui() {
 
     // Only a terminal on a desktop opens the browser.
     if require_program("script") {
-        let opener = open.dir.join("xdg-open");
+        let opener = open.dir().join("xdg-open");
         std::fs::write(&opener, "#!/bin/sh\necho \"$1\" >>opened\n").unwrap();
         std::fs::set_permissions(opener, std::fs::Permissions::from_mode(0o755)).unwrap();
         let line = "export DISPLAY=:0 PATH=\"$PWD:$PATH\"; script -qec \"$0 ui\" /dev/null; \
                     unset SSH_CONNECTION; \"$0\" ui; \
                     script -qec \"$0 ui; until [ -s opened ]; do sleep 0.01; done\" /dev/null";
         shell(&open, &format!("timeout 60 sh -ec '{line}' \"$0\"")).success();
-        let opened = std::fs::read_to_string(open.dir.join("opened")).unwrap();
+        let opened = std::fs::read_to_string(open.dir().join("opened")).unwrap();
         assert_eq!(opened, "http://127.0.0.1:4646/ui/\n");
     }
 }
 
 #[test]
 fn the_link_follows_the_listener_and_the_longest_ttl() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let acl = "acl {\n  enabled = true\n  token_max_expiration_ttl = \"3h\"\n}";
     let mut agent = lan.agent("server", &format!("server {{\n  enabled = true\n}}\n{acl}"));
-    let listener = agent.dir.join("listener.hcl");
+    let listener = agent.dir().join("listener.hcl");
     std::fs::write(&listener, "addresses {\n  http = \"127.0.0.2\"\n}\nports {\n  http = 80\n}")
         .unwrap();
-    agent.launch_with(&["-config", listener.to_str().unwrap()]);
+    agent.spawn_with(&["-config", listener.to_str().unwrap()]);
     wait_for_leader(&agent);
     let printed = shell(&agent, "\"$0\" ui");
     printed.assert_notes("ssh -N -L 4646:127.0.0.2:80 -p 2222 root@203.0.113.5");

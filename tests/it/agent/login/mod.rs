@@ -12,9 +12,7 @@ mod session;
 use std::process::Command;
 
 use serde_json::{Value, json};
-
-use super::harness::{Agent, Lan};
-use crate::e2e::eventually;
+use stead_testkit::lab::{Agent, Lan, eventually};
 
 const ACL: &str = "acl {\n  enabled = true\n}\n";
 
@@ -68,7 +66,7 @@ fn with_token(agent: &Agent, token: &Value, request: &str) -> Response {
 }
 
 fn socket(agent: &Agent) -> String {
-    agent.dir.join("data/api.sock").display().to_string()
+    agent.dir().join("data/api.sock").display().to_string()
 }
 
 fn as_root(agent: &Agent, request: &str, body: &Value) -> Response {
@@ -88,14 +86,13 @@ fn operator(agent: &Agent, args: &[&str]) {
 }
 
 fn wait_for_leader(agent: &Agent) {
-    let is_ready = || as_root(agent, "GET acl/policies", &Value::Null).status == 200;
-    eventually("there is a leader", || is_ready().then_some(()));
+    eventually("there is a leader", || agent.try_api_as_root("/v1/acl/policies"));
 }
 
 /// Starts a server with ACLs and the policy `staff`, which can read jobs.
 fn server(lan: &Lan) -> Agent {
     let mut server = lan.agent("server", &format!("server {{\n  enabled = true\n}}\n{ACL}"));
-    server.launch();
+    server.spawn();
     wait_for_leader(&server);
     let policy = json!({ "Name": "staff", "Rules": "namespace \"*\" { policy = \"read\" }" });
     as_root(&server, "PUT acl/policy/staff", &policy).json();

@@ -3,12 +3,14 @@
 use std::process::Command;
 
 use serde_json::{Value, json};
+use stead_testkit::lab::{Agent, Lan};
 
 use super::provider::{Provider, REDIRECT_URI, script};
 use super::{
-    ACL, Agent, Lan, Response, anonymous, as_root, get, merged, one_time, operator, put_method,
-    put_rule, server, wait_for_leader, with_token,
+    ACL, Response, anonymous, as_root, get, merged, one_time, operator, put_method, put_rule,
+    server, wait_for_leader, with_token,
 };
+use crate::STEAD;
 use crate::agent::resize::JOINS;
 
 fn request(changes: &Value) -> Value {
@@ -43,9 +45,9 @@ fn configure(agent: &Agent, script: &std::path::Path) -> Provider {
 
 #[test]
 fn code_flow_grants_the_bound_access_and_refuses_everything_else() {
-    let (Some(lan), Some(script)) = (Lan::new(), script()) else { return };
+    let (Some(lan), Some(script)) = (Lan::new(STEAD), script()) else { return };
     let agent = &server(&lan);
-    let provider = &configure(agent, script);
+    let provider = &configure(agent, &script);
     put_rule(agent, "admins in list.groups", "management", "");
 
     let bob = log_in(agent, provider, "bob").json();
@@ -119,7 +121,7 @@ fn assert_secret_is_protected_and_restored(agent: &Agent, provider: &Provider) {
     assert_eq!(method["Config"]["OIDCClientSecret"], "redacted");
     as_root(agent, "PUT acl/auth-method/sso", &method).json();
     assert_eq!(get(agent, "vars?namespace=*"), json!([]));
-    let snapshot = agent.dir.join("backup.snap").display().to_string();
+    let snapshot = agent.dir().join("backup.snap").display().to_string();
     operator(agent, &["snapshot", "save", &snapshot]);
 
     as_root(agent, "DELETE acl/auth-method/sso", &Value::Null).json();
@@ -132,17 +134,18 @@ fn assert_secret_is_protected_and_restored(agent: &Agent, provider: &Provider) {
     assert_eq!(log_in(agent, provider, "bob").json()["Type"], "client");
     agent.wait_for_log(&["login claims verified", "staff"]);
     let mut grep = Command::new("grep");
-    let found = grep.args(["-rl", "-D", "skip", "stead-secret"]).arg(&agent.dir).output().unwrap();
+    let found =
+        grep.args(["-rl", "-D", "skip", "stead-secret"]).arg(&agent.dir()).output().unwrap();
     assert_eq!(found.status.code(), Some(1), "{found:?}");
 }
 
 #[test]
 fn login_works_across_three_servers_and_a_leader_change() {
-    let (Some(lan), Some(script)) = (Lan::new(), script()) else { return };
+    let (Some(lan), Some(script)) = (Lan::new(STEAD), script()) else { return };
     let joins = format!("{JOINS}\n{ACL}");
     let mut servers = [server(&lan), lan.agent("server", &joins), lan.agent("server", &joins)];
-    servers[1..].iter_mut().for_each(Agent::launch);
-    let provider = configure(&servers[0], script);
+    servers[1..].iter_mut().for_each(Agent::spawn);
+    let provider = configure(&servers[0], &script);
     operator(&servers[0], &["grow", "-to", "3"]);
     let callback = provider.log_in(&servers[1], &auth_url(&servers[1]), "bob");
     one_time::assert_single_use(&servers, &log_in(&servers[2], &provider, "bob").json());

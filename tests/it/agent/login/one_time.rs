@@ -3,8 +3,10 @@
 use std::process::Command;
 
 use serde_json::{Value, json};
+use stead_testkit::lab::{Agent, Lan};
 
-use super::{Agent, Lan, Response, anonymous, as_root, server, with_token};
+use super::{Response, anonymous, as_root, server, with_token};
+use crate::STEAD;
 
 /// Creates a one-time token for `token`. The result is also the body of its exchange.
 fn create(agent: &Agent, token: &Value) -> Value {
@@ -31,7 +33,7 @@ pub(super) fn assert_single_use(servers: &[Agent], token: &Value) {
 
 #[test]
 fn one_time_tokens_are_hashed_bounded_and_revoked_with_their_token() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let agent = &server(&lan);
     as_root(agent, "POST acl/token/onetime", &Value::Null).assert_error(400, "run `stead ui`");
     let token = json!({ "Type": "client", "Policies": ["staff"] });
@@ -39,7 +41,7 @@ fn one_time_tokens_are_hashed_bounded_and_revoked_with_their_token() {
     let created: Vec<Value> = (0..9).map(|_| create(agent, &token)).collect();
     let secret = created[8]["OneTimeSecretID"].as_str().unwrap();
     let mut grep = Command::new("grep");
-    let found = grep.args(["-rl", "-D", "skip", secret]).arg(&agent.dir).output().unwrap();
+    let found = grep.args(["-rl", "-D", "skip", secret]).arg(&agent.dir()).output().unwrap();
     assert_eq!(found.status.code(), Some(1), "{found:?}");
 
     exchange(agent, &created[0]).assert_error(403, "Permission denied");

@@ -4,12 +4,12 @@ use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::OnceLock;
 
 use serde_json::{Value, json};
-use stead_testkit::{require_program, skip};
+use stead_testkit::lab::Agent;
+use stead_testkit::prebuilt;
 
-use super::{Agent, merged};
+use super::merged;
 
 pub(super) const REDIRECT_URI: &str = "http://localhost:4649/oidc/callback";
 
@@ -17,32 +17,9 @@ pub(super) fn source(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/oidc-provider").join(file)
 }
 
-/// Installs the provider's packages unless they are current. Returns the path of its script.
-fn install() -> Result<PathBuf, String> {
-    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("oidc-provider");
-    fs::create_dir_all(&dir).unwrap();
-    for file in ["package.json", "package-lock.json", "provider.mjs"] {
-        fs::copy(source(file), dir.join(file)).unwrap();
-    }
-    let (lock, installed) = (fs::read(source("package-lock.json")).unwrap(), dir.join("installed"));
-    if !fs::read(&installed).is_ok_and(|installed| installed == lock) {
-        let mut npm = Command::new("npm");
-        npm.args(["ci", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline"]);
-        let output = npm.current_dir(&dir).output().unwrap();
-        if !output.status.success() {
-            let cause = String::from_utf8_lossy(&output.stderr);
-            return Err(format!("needs the npm packages of tests/oidc-provider: {}", cause.trim()));
-        }
-        fs::write(installed, lock).unwrap();
-    }
-    Ok(dir.join("provider.mjs"))
-}
-
 /// Returns the provider's script. Records a skip and returns `None` if it cannot run here.
-pub(crate) fn script() -> Option<&'static Path> {
-    static SCRIPT: OnceLock<Result<PathBuf, String>> = OnceLock::new();
-    let installed = require_program("npm").then(|| SCRIPT.get_or_init(install))?;
-    installed.as_deref().inspect_err(|reason| skip(reason)).ok()
+pub(crate) fn script() -> Option<PathBuf> {
+    Some(prebuilt("oidc-provider")?.join("provider.mjs"))
 }
 
 /// A provider that serves HTTPS with a self-signed certificate. Dropping it stops the process.
@@ -55,12 +32,13 @@ pub(super) struct Provider {
 impl Provider {
     /// Starts the provider on the host of `agent`.
     pub(super) fn start(script: &Path, agent: &Agent) -> Self {
-        let signed = rcgen::generate_simple_self_signed([agent.address.clone()]).unwrap();
-        let (certificate, key) = (agent.dir.join("provider.pem"), agent.dir.join("provider.key"));
+        let signed = rcgen::generate_simple_self_signed([agent.ip.clone()]).unwrap();
+        let (certificate, key) =
+            (agent.dir().join("provider.pem"), agent.dir().join("provider.key"));
         fs::write(&certificate, signed.cert.pem()).unwrap();
         fs::write(&key, signed.signing_key.serialize_pem()).unwrap();
         let mut node = Command::new("node");
-        node.arg(script).args(["--host", &agent.address, REDIRECT_URI]);
+        node.arg(script).args(["--host", &agent.ip, REDIRECT_URI]);
         node.arg("--cert").arg(&certificate).arg("--key").arg(key);
         node.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         let child = agent.on(|| node.spawn()).unwrap();

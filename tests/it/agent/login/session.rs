@@ -4,8 +4,10 @@ use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
+use stead_testkit::lab::{Agent, Lan};
 
-use super::{Agent, Lan, Response, as_root, server, wait_for_leader};
+use super::{Response, as_root, server, wait_for_leader};
+use crate::STEAD;
 
 const ORIGIN: &str = "http://127.0.0.1:4646";
 
@@ -94,7 +96,7 @@ fn management_token(agent: &Agent) -> Value {
 
 #[test]
 fn only_the_uis_own_pages_can_use_the_cookie() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let agent = &server(&lan);
     let (token, mut browser) = (management_token(agent), Browser::new());
     let redirect = browser.get(agent, "/ui/access?q=a&ott=b");
@@ -155,7 +157,7 @@ fn only_the_uis_own_pages_can_use_the_cookie() {
 
 #[test]
 fn a_session_survives_a_restart_and_ends_with_a_logout_or_its_token() {
-    let Some(lan) = Lan::new() else { return };
+    let Some(lan) = Lan::new(STEAD) else { return };
     let mut agent = server(&lan);
     let (token, mut kept, mut ended) = (management_token(&agent), Browser::new(), Browser::new());
     kept.log_in(&agent, &token);
@@ -165,10 +167,10 @@ fn a_session_survives_a_restart_and_ends_with_a_logout_or_its_token() {
     assert!(!ended.is_logged_in(&agent), "a copy of the cookie is revoked");
 
     agent.kill();
-    agent.launch();
+    agent.spawn();
     wait_for_leader(&agent);
     assert!(kept.is_logged_in(&agent) && !ended.is_logged_in(&agent));
-    let stored = std::fs::read_to_string(agent.dir.join("data/ui-sessions.json")).unwrap();
+    let stored = std::fs::read_to_string(agent.dir().join("data/ui-sessions.json")).unwrap();
     let id = kept.cookie.split_once('=').unwrap().1;
     assert!(
         [secret(&token), id].iter().all(|it| !stored.contains(it) && !agent.log().contains(it))

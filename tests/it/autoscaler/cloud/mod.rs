@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use serde_json::Value;
 use stead_testkit::docs::root;
+use stead_testkit::lab::{Machines, eventually};
 use stead_testkit::{require, require_program, require_root};
 
-use crate::docs::lab::Lab;
-use crate::e2e::eventually;
+use crate::STEAD;
 
 /// The `hcloud` CLI accepts only 64 characters.
 pub(super) const TOKEN: &str = "ApiToken0123456789012345678901234567890123456789012345678901234x";
@@ -44,7 +44,7 @@ autoscaler {
 "#;
 
 pub(super) struct Cloud {
-    pub(super) lab: Lab,
+    pub(super) lab: Machines,
 }
 
 impl Cloud {
@@ -65,7 +65,7 @@ impl Cloud {
         if !can_run {
             return None;
         }
-        let cloud = Self { lab: Lab::new(&[("server1", 1), ("cloud", 2)]) };
+        let cloud = Self { lab: Machines::new(STEAD, &[("server1", 1), ("cloud", 2)]) };
         let home = cloud.lab.home();
         fs::copy(description, home.join("openapi.json")).unwrap();
         fs::copy(root().join("tests/it/docs/host.sh"), home.join("host.sh")).unwrap();

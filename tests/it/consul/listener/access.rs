@@ -1,11 +1,13 @@
 //! Who can reach the listener, and who can write through it.
 
+use stead_testkit::lab::{GATEWAY, Isolated, LAN, PUBLIC, page, task, with_agent};
+
 use super::{ENABLED, curl, get, send};
-use crate::e2e::isolated::{GATEWAY, Isolated, LAN, PUBLIC, page, task, with_agent};
+use crate::STEAD;
 
 #[test]
 fn listener_is_private_and_writes_need_a_token() {
-    with_agent(ENABLED, |test| {
+    with_agent(STEAD, ENABLED, |test| {
         assert_eq!(send("PUT", "kv/greeting", "hello").body, "true");
         check_peers(test);
         let node = test.agent.api("/v1/nodes")[0]["ID"].as_str().unwrap().to_owned();

@@ -5,10 +5,10 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 use stead_model::consul::MAX_VALUE_BYTES;
+use stead_testkit::lab::{Agent, with_agent};
 
 use super::{ENABLED, get, send};
-use crate::e2e::Agent;
-use crate::e2e::isolated::with_agent;
+use crate::STEAD;
 
 /// Runs Consul's CLI against the listener, and returns its output or its error.
 fn run(program: &Path, args: &[&str]) -> Result<String, String> {
@@ -22,7 +22,7 @@ fn run(program: &Path, args: &[&str]) -> Result<String, String> {
 #[test]
 fn consuls_cli_and_steads_share_keys_and_services() {
     let Some(consul) = stead_testkit::conda_program("consul") else { return };
-    with_agent(ENABLED, move |test| {
+    with_agent(STEAD, ENABLED, move |test| {
         check_keys(&test.agent, &consul);
         check_services(&test.agent, &consul);
         check_blocking(&test.agent);

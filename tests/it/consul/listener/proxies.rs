@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use serde_json::json;
+use stead_testkit::lab::{Isolated, WAIT_TIMEOUT, eventually, task, web_server, with_agent};
 
 use super::{Daemon, ENABLED, curl, get};
-use crate::e2e::eventually;
-use crate::e2e::isolated::{Isolated, task, web_server, with_agent};
+use crate::STEAD;
 
 const TRAEFIK: [&str; 7] = [
     "--providers.file.filename=tls.yml",
@@ -85,7 +85,6 @@ fn submit(test: &Isolated, version: &str) {
 
 fn wait_for_deployment(test: &Isolated, version: u64) {
     eventually("the deployment has succeeded", || {
-        std::thread::park_timeout(Duration::from_millis(100));
         let deployment = test.agent.api("/v1/job/web/deployment");
         (deployment["JobVersion"] == version && deployment["Status"] == "successful").then_some(())
     });
@@ -95,7 +94,7 @@ fn wait_for_deployment(test: &Isolated, version: u64) {
 fn page() -> String {
     let mut response = String::new();
     let exchanged = TcpStream::connect("127.0.0.1:8080").and_then(|mut stream| {
-        stream.set_read_timeout(Some(Duration::from_secs(10)))?;
+        stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
         stream.write_all(b"GET / HTTP/1.0\r\nHost: web\r\n\r\n")?;
         stream.read_to_string(&mut response)
     });
@@ -137,7 +136,7 @@ fn under_load(work: impl FnOnce()) -> Vec<String> {
 fn traefik_fails_no_request_during_an_update_and_prometheus_finds_the_targets() {
     let programs = ["traefik", "prometheus"].map(stead_testkit::conda_program);
     let [Some(traefik), Some(prometheus)] = programs else { return };
-    with_agent(ENABLED, move |test| {
+    with_agent(STEAD, ENABLED, move |test| {
         let dir = test.agent.dir();
         write_default_certificate(test);
         let _traefik = Daemon::start(&traefik, dir, &TRAEFIK);

@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use serde_json::{Value, json};
+use stead_testkit::lab::{eventually, with_agent};
 
 use super::{Daemon, ENABLED, get, send};
-use crate::e2e::eventually;
-use crate::e2e::isolated::with_agent;
+use crate::STEAD;
 
 const NAS: &str = r#"{"node": "nas", "Address": "10.0.0.9", "NodeMeta": {"rack": "1"},
     "Service": {"Service": "smb", "Tags": ["a", "b"], "Port": 445, "Meta": {"v": "3"}},
@@ -98,10 +98,10 @@ fn real_responses(program: &Path, dir: &Path, name: &str) -> Vec<Value> {
 #[test]
 fn responses_equal_those_of_a_real_consul() {
     let Some(consul) = stead_testkit::conda_program("consul") else { return };
-    with_agent(ENABLED, move |test| {
+    with_agent(STEAD, ENABLED, move |test| {
         let name = get("agent/self").json()["Config"]["NodeName"].as_str().unwrap().to_owned();
         let dir = test.agent.dir().to_owned();
-        test.neighbour.sh("ip link set lo up");
+
         let real = test.neighbour.run(move || real_responses(&consul, &dir, &name));
         let pairs = REQUESTS.iter().zip(responses().into_iter().zip(real));
         let differences: Vec<_> = pairs

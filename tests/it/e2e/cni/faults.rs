@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 
 use nix::mount::{MntFlags, umount2};
 use serde_json::{Value, json};
+use stead_testkit::lab::{Agent, eventually};
 
 use super::{
     Site, await_page, await_text, bridge_network, node_path, on_site, stop, submit, web_job,
 };
 use crate::e2e::killed::{killed_at, traces};
-use crate::e2e::{Agent, eventually};
 
 const MAPPED: &str = r#"mode = "cni/mapped"
     port "http" {
@@ -113,10 +113,7 @@ fn cni_network_survives_an_agent_kill_at_every_step() {
         let mut agent = site.agent("");
         let file = web_job(&agent, "web", "one", MAPPED, "");
         // The agent may be killed before it responds.
-        let has = |agent: &Agent, status: &str| {
-            let response = agent.cli(&["operator", "api", "/v1/job/web/allocations"]).stdout;
-            String::from_utf8_lossy(&response).contains(&format!("\"ClientStatus\":\"{status}\""))
-        };
+        let has = |agent: &Agent, status: &str| agent.find_alloc("web", status).is_some();
         let (mut up, mut down, mut allocs) = (true, true, Vec::new());
         while up || down {
             let step = allocs.len() + 1;

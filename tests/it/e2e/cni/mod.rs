@@ -12,11 +12,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use stead_testkit::lab::{Agent, Namespace, eventually};
 use stead_testkit::require;
 use tempfile::TempDir;
 
-use super::{Agent, eventually, examples};
-use crate::network::harness::Namespace;
+use super::examples;
+use crate::STEAD;
 
 const DEBIAN_PLUGINS: &str = "/usr/lib/cni";
 
@@ -35,12 +36,11 @@ fn on_site(test: impl FnOnce(&Site) + Send + 'static) {
     {
         return;
     }
-    // The image is built outside the namespace.
-    examples::image();
+
     let (host, lan) = (Namespace::new(), Namespace::new());
     host.connect("eth0", &lan, "lan0");
     lan.sh("ip addr add 192.168.1.1/24 dev lan0");
-    host.sh("ip link set lo up; ip addr add 192.168.1.2/24 dev eth0
+    host.sh("ip addr add 192.168.1.2/24 dev eth0
              ip route add default via 192.168.1.1");
     let site = Site { host: host.clone(), lan, dir: tempfile::tempdir().unwrap() };
     host.run(move || test(&site));
@@ -54,10 +54,13 @@ impl Site {
     /// Starts an agent that has the site's own plugins before Debian's.
     fn agent(&self, settings: &str) -> Agent {
         let dir = self.dir.path().display();
-        Agent::with(&format!(
-            "client {{\n cni_config_dir = \"{dir}/config\"\n \
+        Agent::with(
+            STEAD,
+            &format!(
+                "client {{\n cni_config_dir = \"{dir}/config\"\n \
              cni_path = \"{dir}/bin:{DEBIAN_PLUGINS}\"\n {settings}\n}}"
-        ))
+            ),
+        )
     }
 
     fn write(&self, name: &str, text: &str, mode: u32) {

@@ -4,13 +4,12 @@ use std::fs;
 use std::process::{Child, Command, Stdio};
 
 use serde_json::{Value, json};
+use stead_testkit::lab::{Namespace, eventually};
 
 use super::{
     DEBIAN_PLUGINS, await_page, await_text, bridge_network, fetch, inside, node_path, on_site,
     stop, submit, web_job,
 };
-use crate::e2e::eventually;
-use crate::network::harness::Namespace;
 
 const STATIC: &str = r#"mode = "cni/macvlan-static"
     hostname = "nas"

@@ -1,10 +1,11 @@
 //! The HTTP API of CSI: permissions, redaction, lists and warnings.
 
 use serde_json::{Value, json};
+use stead_testkit::lab::Agent;
 use stead_testkit::require_root;
 
 use super::harness::{Lab, PLUGIN, User, volume_spec};
-use crate::e2e::Agent;
+use crate::STEAD;
 
 /// Runs `stead`, and returns both of its output streams.
 fn output(agent: &Agent, args: &[&str]) -> String {
@@ -62,7 +63,7 @@ fn volumes_and_plugins_need_nomads_capabilities() {
     if !require_root() {
         return;
     }
-    let agent = Agent::with("acl {\n  enabled = true\n}\n");
+    let agent = Agent::with(STEAD, "acl {\n  enabled = true\n}\n");
     let token = |name: &str, capabilities: &str, more: &str| {
         let rules =
             format!("namespace \"default\" {{\ncapabilities = [{capabilities}]\n}}\n{more}");

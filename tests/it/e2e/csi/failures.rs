@@ -1,8 +1,9 @@
 //! Plugins that hang, crash, fail or disappear. Each gives an event with the cause, and leaves no
 //! mount or claim.
 
+use stead_testkit::lab::eventually;
+
 use super::harness::{Lab, User, plugin_job, volume_spec};
-use crate::e2e::eventually;
 
 #[test]
 fn a_hanging_plugin_blocks_only_the_users_of_its_volume() {

@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 use nix::mount::{MntFlags, umount2};
 use serde_json::Value;
 use stead_sys::mount_table;
+use stead_testkit::lab::{Agent, eventually};
 
+use crate::STEAD;
 use crate::e2e::csi_plugin::{self, Backend, IMAGE};
-use crate::e2e::{Agent, eventually};
 
 /// The agent configuration that the plugin's jobs need.
 pub(crate) const AGENT_CONFIG: &str = r#"
@@ -181,9 +182,9 @@ pub(crate) struct Lab {
 impl Lab {
     /// Returns `None`, and records a skip, if the plugin cannot run here.
     pub(crate) fn new() -> Option<Self> {
-        csi_plugin::image_archive()?;
-        let agent = Agent::with(AGENT_CONFIG);
-        csi_plugin::load_image(&agent);
+        let image = csi_plugin::archive()?;
+        let agent = Agent::with(STEAD, AGENT_CONFIG);
+        agent.load_image(&image);
         Some(Self { _mounts: MountGuard(agent.dir().to_owned()), agent, backend: Backend::new() })
     }
 
@@ -218,8 +219,7 @@ impl Lab {
 
     /// Returns the response of the API, or null after an error.
     pub(crate) fn get(&self, path: &str) -> Value {
-        serde_json::from_slice(&self.agent.cli(&["operator", "api", path]).stdout)
-            .unwrap_or_default()
+        self.agent.try_api(path).unwrap_or_default()
     }
 
     /// Runs `volume create` or `volume register`.

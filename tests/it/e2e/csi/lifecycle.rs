@@ -2,8 +2,10 @@
 
 use std::process::Command;
 
+use stead_testkit::lab::eventually;
+
 use super::harness::{Lab, PLUGIN, User, plugin_job, volume_spec};
-use crate::e2e::{csi_plugin, eventually};
+use crate::e2e::csi_plugin;
 
 /// The plugin requires this secret, so it is also in the plugin's job.
 const SECRET: &str = "hunter2-of-the-provider";
@@ -133,7 +135,7 @@ fn split_plugins_share_one_staging_mount_of_a_registered_volume() {
     lab.wait_for_status(&writer, "complete");
     assert_eq!((lab.backend.calls("NodeUnstageVolume").len(), lab.mounts().len()), (0, 2));
     assert_eq!(lab.sh(&reader, "cat /data/file"), "one\n");
-    assert!(!lab.agent.cli(&["volume", "deregister", "data"]).status.success());
+    lab.agent.fails(&["volume", "deregister", "data"], "in use");
     lab.stop("reader");
     lab.wait_for_status(&reader, "complete");
     let node = lab.alloc(&reader)["NodeID"].as_str().unwrap().to_owned();

@@ -3,17 +3,14 @@
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
+use stead_testkit::lab::{Agent, eventually};
 
 use super::harness::{Lab, User, unmount_all};
 use crate::e2e::killed::{killed_at, processes};
-use crate::e2e::{Agent, eventually};
 
 /// Returns an allocation of the job `app` with this status. The agent may be down.
 fn app_with(agent: &Agent, status: &str) -> Option<String> {
-    let response = agent.cli(&["operator", "api", "/v1/job/app/allocations"]).stdout;
-    let allocs: Value = serde_json::from_slice(&response).ok()?;
-    let found = allocs.as_array()?.iter().find(|alloc| alloc["ClientStatus"] == status)?;
-    Some(found["ID"].as_str()?.to_owned())
+    Some(agent.find_alloc("app", status)?["ID"].as_str()?.to_owned())
 }
 
 #[test]
@@ -21,7 +18,7 @@ fn a_volume_survives_an_agent_kill_at_every_step() {
     let Some(mut lab) = Lab::with_volume() else { return };
     let (mut up, mut down) = (true, true);
     for step in 1.. {
-        let word = format!("{}{step:03}", lab.agent.address().rsplit(':').next().unwrap());
+        let word = format!("{}{step:03}", lab.agent.pid());
         let user = User { seconds: &word, ..User::new("app", "data") };
         let file = lab.agent.job("app.hcl", &user.text());
         let run = |agent: &Agent| drop(agent.ok(&["job", "run", "-detach", &file]));

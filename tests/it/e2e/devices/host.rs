@@ -7,11 +7,11 @@ use std::process::Command;
 
 use nix::sys::stat::{Mode, SFlag, makedev, mknod};
 use serde_json::{Value, json};
-use sha2::{Digest as _, Sha256};
+use stead_testkit::lab::{Agent, eventually, image_archive};
 use stead_testkit::{require_program, require_root};
 use tempfile::TempDir;
 
-use crate::e2e::{Agent, eventually};
+use crate::STEAD;
 
 /// Reserved for local use, so no driver has it. Opening such a node fails with `NO_DRIVER` once the
 /// file mode and the cgroup have allowed it.
@@ -107,10 +107,10 @@ impl Host {
     /// Starts an agent on this host, and waits until it offers `count` devices.
     pub(super) fn agent(&self, config: &str, count: usize) -> Agent {
         let root = self.0.path();
-        let agent = Agent::with(&format!(
-            "client {{\n  device_root = \"{}\"\n}}\n{config}",
-            root.display()
-        ));
+        let agent = Agent::with(
+            STEAD,
+            &format!("client {{\n  device_root = \"{}\"\n}}\n{config}", root.display()),
+        );
         eventually("the node has its devices", || (instances(&agent).len() == count).then_some(()));
         agent
     }
@@ -143,38 +143,7 @@ pub(super) fn load_image(agent: &Agent, has_cache: bool, env: &[&str]) {
         files.push((inside, read(path)));
     }
     files.extend(has_cache.then(|| ("etc/ld.so.cache".to_owned(), read("/etc/ld.so.cache"))));
-    let layer = archive(&files);
-    let config = json!({
-        "architecture": if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" },
-        "os": "linux",
-        "config": { "Env": env },
-        "rootfs": { "type": "layers", "diff_ids": [format!("sha256:{:x}", Sha256::digest(&layer))] },
-    })
-    .to_string();
-    let name = format!("{:x}.json", Sha256::digest(&config));
-    let manifest = json!([{ "Config": name, "RepoTags": ["gpu:1"], "Layers": ["layer.tar"] }]);
-    let image = archive(&[
-        (name, config.into_bytes()),
-        ("layer.tar".to_owned(), layer),
-        ("manifest.json".to_owned(), manifest.to_string().into_bytes()),
-    ]);
-    let path = agent.dir().join("image.tar");
-    fs::write(&path, image).unwrap();
-    agent.ok(&["image", "load", path.to_str().unwrap()]);
-}
-
-fn archive(files: &[(String, Vec<u8>)]) -> Vec<u8> {
-    let mut builder = tar::Builder::new(Vec::new());
-    for (path, data) in files {
-        let mut header = tar::Header::new_gnu();
-        header.set_mode(0o755);
-        header.set_uid(0);
-        header.set_gid(0);
-        header.set_mtime(0);
-        header.set_size(data.len() as u64);
-        builder.append_data(&mut header, path, data.as_slice()).unwrap();
-    }
-    builder.into_inner().unwrap()
+    agent.load_image(&image_archive(&["gpu:1"], &json!({ "Env": env }), &files));
 }
 
 /// A batch job with one task that runs a shell script.

@@ -1,12 +1,12 @@
 //! NVIDIA GPUs: fingerprint, scheduling, injection and failures.
 
 use serde_json::json;
+use stead_testkit::lab::eventually;
 
 use super::host::{
     Host, Job, LIBRARIES, MAJOR, NO_DRIVER, assert_has, instances, load_image, node, output,
     wait_for,
 };
-use crate::e2e::eventually;
 
 const ANY: &str = "device \"nvidia/gpu\" {}";
 const LARGE: &str = r#"device "nvidia/gpu" {

@@ -1,7 +1,8 @@
 //! Render nodes and USB devices.
 
+use stead_testkit::lab::eventually;
+
 use super::host::{Host, Job, NO_DRIVER, assert_has, instances, load_image, wait_for};
-use crate::e2e::eventually;
 
 const RENDER_GROUP: u32 = 4104;
 const DIALOUT_GROUP: u32 = 4020;

@@ -3,11 +3,11 @@
 use std::process::Output;
 
 use serde_json::{Value, json};
+use stead_testkit::lab::{Agent, eventually};
 use stead_testkit::require_root;
 
-use super::{
-    Agent, agent_with, assert_has, eventually, output_text, requesting, run, volume, volumes,
-};
+use super::{agent_with, assert_has, output_text, requesting, run, volume, volumes};
+use crate::STEAD;
 
 /// Creates a volume with `mkdir` and returns its ID.
 pub(super) fn create(agent: &Agent, spec: &Value) -> String {
@@ -62,7 +62,7 @@ fn lists_are_filtered_paged_and_block_until_a_change() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let id = create(&agent, &json!({"Name": "alpha", "Parameters": {"mode": "0750"}}));
     create(&agent, &json!({"Name": "beta"}));
     volume(&agent, "alpha", "ready");
@@ -91,7 +91,7 @@ fn tokens_reach_only_the_volumes_and_operations_of_their_namespace() {
     if !require_root() {
         return;
     }
-    let agent = Agent::with("acl {\n  enabled = true\n}\n");
+    let agent = Agent::with(STEAD, "acl {\n  enabled = true\n}\n");
     let root = |args: &[&str]| {
         let out = agent.as_root(args);
         assert!(out.status.success(), "{}", output_text(&out));

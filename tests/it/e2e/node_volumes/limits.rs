@@ -2,13 +2,13 @@
 
 use std::process::Command;
 
+use stead_testkit::lab::{Agent, eventually, succeed};
 use stead_testkit::{require, require_program, require_root};
 
 use super::{
     Unmount, agent_with, assert_has, driver_options, entries, events, install_plugins, mounting,
-    output_text, requesting, run, spec, submit, succeed, volume, volumes_dir,
+    output_text, requesting, run, spec, submit, volume, volumes_dir,
 };
-use crate::e2e::{Agent, eventually};
 
 const MIB: u64 = 1 << 20;
 const FILL: &str = "dd if=/dev/zero of=/data/big bs=64k count=512 conv=fsync";

@@ -14,8 +14,9 @@ use std::process::{Command, Output};
 
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
+use stead_testkit::lab::{Agent, eventually, succeed};
 
-use super::{Agent, eventually};
+use crate::STEAD;
 
 /// Number of files in the image's `/many`.
 const MANY_FILES: usize = 300;
@@ -60,7 +61,7 @@ fn agent_with(config: &str) -> Agent {
         ("layer.tar".to_owned(), 0, Some(layer.as_slice())),
         ("manifest.json".to_owned(), 0, Some(manifest.to_string().as_bytes())),
     ]);
-    let agent = Agent::with(config);
+    let agent = Agent::with(STEAD, config);
     std::fs::write(agent.dir().join("app.tar"), bytes).unwrap();
     agent.ok(&["image", "load", "app.tar"]);
     agent
@@ -172,8 +173,8 @@ fn spec(agent: &Agent, name: &str, plugin: &str, more: &str) -> String {
 }
 
 fn volumes(agent: &Agent) -> Vec<Value> {
-    let out = agent.cli(&["operator", "api", "/v1/volumes?type=host&namespace=*"]);
-    serde_json::from_slice(&out.stdout).unwrap_or_default()
+    let volumes = agent.try_api("/v1/volumes?type=host&namespace=*").unwrap_or_default();
+    volumes.as_array().cloned().unwrap_or_default()
 }
 
 /// A volume as the API shows it.
@@ -242,11 +243,6 @@ fn install_plugins(agent: &Agent, plugins: &[(&str, &str)]) {
     nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGHUP).unwrap();
     let attribute = format!("plugins.host_volume.{}.version", plugins.last().unwrap().0);
     eventually("the plugin is offered", || node(agent)["Attributes"].get(&attribute).map(drop));
-}
-
-fn succeed(command: &mut Command) {
-    let out = command.output().unwrap();
-    assert!(out.status.success(), "{command:?}: {}", output_text(&out));
 }
 
 /// Detaches the mounts at and below a path when dropped.

@@ -5,13 +5,13 @@ use std::os::fd::AsRawFd as _;
 use std::process::Command;
 
 use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrIn};
+use stead_testkit::lab::eventually;
 use stead_testkit::require_root;
 
 use super::{
     MANY_FILES, agent_with, assert_has, driver_options, entries, mount, mounting, output_text,
     requesting, run, submit, task, volume, volumes, volumes_dir,
 };
-use crate::e2e::eventually;
 
 const HOST_PATHS: &str = "plugin \"docker\" {\nconfig {\nvolumes {\nenabled = true\n}\n}\n}";
 

@@ -2,14 +2,15 @@
 
 use std::os::unix::fs::MetadataExt as _;
 
+use stead_testkit::lab::{Agent, eventually};
 use stead_testkit::require_root;
 
 use super::{
     Unmount, agent_with, assert_has, entries, install_plugins, mounting, node, output_text,
     requesting, run, spec, volume, volumes, volumes_dir, wait_for_node_event,
 };
+use crate::STEAD;
 use crate::e2e::killed::processes;
-use crate::e2e::{Agent, eventually};
 
 /// Logs its environment, mounts a tmpfs, and selects its behaviour by volume name.
 const PLUGIN: &str = r#"#!/bin/sh
@@ -33,7 +34,7 @@ fn mkdir_sets_the_owner_and_the_mode() {
     if !require_root() {
         return;
     }
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     assert_eq!(node(&agent)["Attributes"]["plugins.host_volume.mkdir.version"], "0.0.1");
     let parameters = "parameters {\nmode = \"0750\"\nuid = 70\ngid = 71\n}";
     agent.ok(&["volume", "create", &spec(&agent, "v", "mkdir", parameters)]);
@@ -116,7 +117,7 @@ fn the_next_agent_stops_the_plugin_of_a_killed_one_and_rolls_back() {
     if !require_root() {
         return;
     }
-    let mut agent = Agent::with("client {\nhost_volume_plugin_timeout = \"2s\"\n}");
+    let mut agent = Agent::with(STEAD, "client {\nhost_volume_plugin_timeout = \"2s\"\n}");
     let _mounts = Unmount(volumes_dir(&agent));
     install_plugins(&agent, &[("test", PLUGIN)]);
     let (file, sleep) = (spec(&agent, "hangs", "test", ""), format!("600.{}", agent.pid()));

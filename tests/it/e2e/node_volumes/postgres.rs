@@ -1,11 +1,10 @@
 //! A real database on a named volume.
 
-use std::process::Command;
+use stead_testkit::lab::{Agent, eventually};
+use stead_testkit::{prebuilt, require_root};
 
-use stead_testkit::{require, require_root};
-
-use super::{succeed, volume};
-use crate::e2e::{Agent, eventually};
+use super::volume;
+use crate::STEAD;
 
 const JOB: &str = r#"
 job "db" {
@@ -47,14 +46,9 @@ fn insert(agent: &Agent, version: &str, row: &str) -> String {
 
 #[test]
 fn postgresql_keeps_its_data_across_an_update_a_purge_and_a_reboot() {
-    let is_installed = std::path::Path::new("/usr/lib/postgresql").exists();
-    if !require_root() || !require(is_installed, "needs the package postgresql") {
-        return;
-    }
-    let mut agent = Agent::start();
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/postgres-image.sh");
-    succeed(Command::new("bash").arg(script).arg(agent.dir().join("postgres.tar")));
-    agent.ok(&["image", "load", "postgres.tar"]);
+    let Some(image) = prebuilt("postgres.tar").filter(|_| require_root()) else { return };
+    let mut agent = Agent::start(STEAD);
+    agent.ok(&["image", "load", image.to_str().unwrap()]);
     let deploy = |agent: &Agent, version| {
         agent.ok(&[
             "job",

@@ -2,14 +2,15 @@
 
 use std::process::{Child, Command, Stdio};
 
+use stead_testkit::lab::{Agent, eventually, succeed};
 use stead_testkit::require_root;
 
 use super::{
     MANY_FILES, Unmount, agent_with, assert_has, entries, finish, mounting, node, requesting, run,
-    spec, submit, succeed, volume, volumes, volumes_dir, wait_for_node_event,
+    spec, submit, volume, volumes, volumes_dir, wait_for_node_event,
 };
+use crate::STEAD;
 use crate::e2e::killed::killed_at;
-use crate::e2e::{Agent, eventually};
 
 /// Starts a command without waiting for its response.
 pub(super) fn spawn_cli(agent: &Agent, args: &[&str]) -> Child {
@@ -37,7 +38,7 @@ fn interrupt(
 
 #[test]
 fn creation_and_deletion_survive_an_agent_kill_at_every_step() {
-    let mut agent = Agent::start();
+    let mut agent = Agent::start(STEAD);
     let file = spec(&agent, "v", "mkdir", "parameters {\nmode = \"0751\"\n}");
     for step in 1.. {
         let is_ready = |agent: &Agent| volumes(agent).iter().any(|one| one["State"] == "ready");
@@ -141,7 +142,7 @@ fn a_registered_mount_point_needs_its_mount_and_volumes_follow_their_directory()
     if !require_root() {
         return;
     }
-    let mut agent = Agent::start();
+    let mut agent = Agent::start(STEAD);
     let (disk, moved) = (agent.dir().join("disk"), agent.dir().join("moved"));
     let mount = || {
         succeed(Command::new("mount").args(["-t", "tmpfs", "tmpfs"]).arg(&disk));

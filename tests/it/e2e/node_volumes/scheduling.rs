@@ -1,10 +1,11 @@
 //! Jobs on dynamic host volumes: waiting for them, access modes, namespaces and `per_alloc`.
 
 use serde_json::json;
+use stead_testkit::lab::{Agent, eventually};
 use stead_testkit::require_root;
 
 use super::api::create;
-use super::{Agent, agent_with, assert_has, entries, eventually, output_text, task, volume};
+use super::{agent_with, assert_has, entries, output_text, task, volume};
 
 /// Submits a service whose instances each create a file in the volume and then sleep. `request` is
 /// added to the `volume` block. Returns the command's output.

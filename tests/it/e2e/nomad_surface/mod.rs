@@ -10,9 +10,9 @@ use std::net::TcpStream;
 use std::process::Output;
 
 use serde_json::{Value, json};
+use stead_testkit::lab::{Agent, eventually, with_agent};
 
-use super::isolated::with_agent;
-use super::{Agent, eventually};
+use crate::STEAD;
 
 /// The value of an environment variable and of a variable, which no dump may contain.
 const SECRET: &str = "hunter2-correct-horse";
@@ -117,7 +117,7 @@ impl Fixture<'_> {
 
 #[test]
 fn less_common_routes_and_commands_work() {
-    with_agent("acl {\n  enabled = true\n}\n", |isolated| {
+    with_agent(STEAD, "acl {\n  enabled = true\n}\n", |isolated| {
         let agent = &isolated.agent;
         let root =
             std::fs::read_to_string(agent.dir().join("data/server/management.token")).unwrap();

@@ -4,7 +4,7 @@ use std::io::{BufRead as _, BufReader};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
-use crate::e2e::Agent;
+use stead_testkit::lab::Agent;
 
 #[derive(Debug)]
 pub(super) struct Response {

@@ -10,8 +10,9 @@ use std::net::{TcpListener, TcpStream};
 use serde_json::Value;
 
 use self::browser::{Browser, curl, open_stream};
-use crate::e2e::isolated::{Isolated, task, with_agent};
-use crate::e2e::{Agent, eventually};
+use stead_testkit::lab::{Agent, Isolated, eventually, task, with_agent};
+
+use crate::STEAD;
 
 const CONFIG: &str = "ingress {\nui_host = \"ui.test\"\naccess_log = true\n}\n";
 const UI: &str = "https://ui.test";
@@ -197,7 +198,7 @@ fn check_without_ui_host(agent: &Agent, family: &str) {
 #[test]
 fn routes_with_a_login_and_the_ui_host() {
     let provider = crate::agent::login::provider::script();
-    with_agent(CONFIG, move |it| {
+    with_agent(STEAD, CONFIG, move |it| {
         start_without_acls(it);
         let agent = &mut it.agent;
         configure(agent, "ingress {", "acl {\nenabled = true\n}\ningress {");
@@ -226,7 +227,7 @@ fn routes_with_a_login_and_the_ui_host() {
         ];
         root(agent, &["acl", "token", "delete", &accessor]);
         check_log_and_metrics(agent);
-        if let Some(script) = provider {
+        if let Some(script) = &provider {
             single_sign_on::check(agent, script);
         }
         let attempts = curl("https://ui.test/ui/login?[1-40]", &["-d", "token=wrong"]);

@@ -4,10 +4,10 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use serde_json::json;
+use stead_testkit::lab::Agent;
 
 use super::browser::{Browser, Process, Response};
 use super::{UI, root};
-use crate::e2e::Agent;
 
 /// Opens the route as `user`, and returns its response after the login.
 fn log_in(agent: &Agent, user: &str) -> Response {
