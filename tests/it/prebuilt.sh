@@ -6,7 +6,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 declare -A sources=(
-  [examples-image]=examples/image.sh [postgres.tar]=tests/postgres-image.sh
+  [busybox-image]=/bin/busybox [examples-image]=examples/image.sh [postgres.tar]=tests/postgres-image.sh
   [csi-plugin]=tests/csi-plugin [csi-sanity]=tests/csi-plugin/go.sum
   [go-client]=tests/clients/go [python-nomad]=tests/clients/python/client.py [oidc-provider]="tests/oidc-provider/*.*"
 )
@@ -16,6 +16,7 @@ umask 022
 
 unavailable() { echo "needs $1" >&2; exit 69; }
 need() { command -v "$1" >/dev/null || unavailable "the program \`$1\`"; }
+need_root() { [ "$(id -u)" = 0 ] || unavailable root; }
 
 # .ci/lint-scripts uses the same tags, so that Go compiles each package once.
 build_go() { # OUT MODULE PACKAGE
@@ -24,23 +25,49 @@ build_go() { # OUT MODULE PACKAGE
   CGO_ENABLED=0 go -C "$2" build -buildvcs=false -tags=grpcnotrace -ldflags='-s -w' -o "$1" "$3"
 }
 
-# An OCI layout with the tag `all`, in place of the registry images of the jobs in examples/.
+# Packs a directory as an OCI layout with the tag `all`, and removes the directory.
+pack_image() { # OUT ROOT
+  mkdir -p "$2"/{etc,run,tmp}
+  chmod 1777 "$2/tmp"
+  printf 'root:x:0:0::/:/bin/sh\nnobody:x:65534:65534::/:/bin/false\n' >"$2/etc/passwd"
+  printf 'root:x:0:\nnogroup:x:65534:\nnobody:x:65534:\n' >"$2/etc/group"
+  umoci init --layout "$1"
+  umoci new --image "$1:all"
+  umoci config --image "$1:all" --config.env PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
+  tar --create --file "$2.tar" --directory "$2" --numeric-owner .
+  umoci raw add-layer --image "$1:all" "$2.tar"
+  rm -r "$2" "$2.tar"
+}
+
+# Stands in for the registry images of the jobs in examples/.
 build_examples_image() { # OUT
-  local files=$1.files
-  need mmdebstrap
-  [ "$(id -u)" = 0 ] || unavailable root
-  mkdir -p "$files"/{etc,run,var/log/nginx,var/lib/nginx}
-  printf 'root:x:0:0::/:/bin/sh\nnobody:x:65534:65534::/:/bin/false\n' >"$files/etc/passwd"
-  printf 'root:x:0:\nnogroup:x:65534:\nnobody:x:65534:\n' >"$files/etc/group"
-  bash examples/image.sh "$1" all "$files" '[]' busybox-static caddy nginx-light redis-server
+  local files=$1.files full=$1.full layer
+  mkdir -p "$files"/var/{log,lib}/nginx
+  bash examples/image.sh "$full" all "$files" '[]' busybox-static caddy nginx-light redis-server
+  # Every agent unpacks the image, so it omits the large parts that no job uses.
+  layer=$(find "$full/blobs" -type f -size +1M)
+  tar --extract --file "$layer" --directory "$files" --exclude={'perl*','libperl*',gconv,locale,doc,man}
+  rm -r "$full"
+  pack_image "$1" "$files"
 }
 
 build() { # NAME OUT
   case $1 in
-    examples-image) build_examples_image "$2" ;;
+    busybox-image)
+      need umoci
+      need_root
+      install -D /bin/busybox "$2.files/bin/busybox"
+      pack_image "$2" "$2.files"
+      ;;
+    examples-image)
+      need umoci
+      need mmdebstrap
+      need_root
+      build_examples_image "$2"
+      ;;
     postgres.tar)
       [ -d /usr/lib/postgresql ] || unavailable "the package postgresql"
-      [ "$(id -u)" = 0 ] || unavailable root
+      need_root
       bash tests/postgres-image.sh "$2"
       ;;
     csi-plugin) build_go "$2" tests/csi-plugin . ;;

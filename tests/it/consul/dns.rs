@@ -23,7 +23,8 @@ pub(super) fn with_resolver(
     let thread = std::thread::spawn(move || {
         unshare(CloneFlags::CLONE_NEWNS).unwrap();
         let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(file.path(), "nameserver 10.77.0.2\noptions timeout:1 attempts:1\n")
+        // Tasks inherit the options, and repeat a query that an agent loses or answers late.
+        std::fs::write(file.path(), "nameserver 10.77.0.2\noptions timeout:1 attempts:5\n")
             .unwrap();
         let path = file.path().display();
         let mount = format!("mount --make-rslave /; mount --bind {path} /etc/resolv.conf");
@@ -99,7 +100,7 @@ fn services() -> String {
 
 /// A task that logs the result of each lookup. The job has no `.consul` name if `name` has none.
 fn polling_task(driver: &str, config: &str, name: &str) -> String {
-    // A handover can lose a query that is in flight, and the resolver repeats it after 5 s.
+    // A handover can lose a query that is in flight, and the resolver repeats it.
     let script = format!(
         "while :; do timeout 15 wget -Y off -qO- http://{name}:8080/ || echo missing; sleep 0.1; done"
     );
@@ -176,13 +177,13 @@ fn check_own_port(node: &Isolated) {
         ("a elsewhere.service.consul", "NXDOMAIN"),
         ("a elsewhere.example", "REFUSED"),
     ] {
-        let found = lookup(&node.neighbour, query, &format!("{LAN}:8600"));
-        assert!(found.contains(expected), "{query}: {found}");
+        await_lookup(&node.neighbour, query, &format!("{LAN}:8600"), expected);
     }
     let connects = |from: &Namespace| {
         let address = format!("{PUBLIC}:8600").parse().unwrap();
         let timeout = std::time::Duration::from_millis(200);
         from.run(move || std::net::TcpStream::connect_timeout(&address, timeout).is_ok())
     };
-    assert!(connects(&node.host) && !connects(&node.internet));
+    eventually("the host connects", || connects(&node.host).then_some(()));
+    assert!(!connects(&node.internet));
 }

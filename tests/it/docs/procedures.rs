@@ -6,7 +6,7 @@ use stead_testkit::lab::{Machines, succeed};
 use stead_testkit::require_root;
 
 use crate::STEAD;
-use crate::e2e::examples::image;
+use crate::e2e::examples;
 
 const SERVERS: [(&str, u8); 3] = [("server1", 1), ("server2", 2), ("server3", 3)];
 
@@ -40,11 +40,12 @@ fn three_servers() -> Option<Machines> {
     Some(lab)
 }
 
-/// Loads the examples' image under a Docker Hub name, because the lab reaches no registry.
+/// Loads a prebuilt image under a Docker Hub name, because the lab reaches no registry.
 fn preload(lab: &Machines, name: &str, entrypoint: &str) {
-    let source = image().trim_start_matches("image=oci:").trim_end_matches(":all");
+    let source =
+        examples::layout(if entrypoint == "busybox" { "busybox-image" } else { "examples-image" });
     let layout = lab.home().join(entrypoint);
-    succeed(Command::new("cp").args(["-al", source]).arg(&layout));
+    succeed(Command::new("cp").arg("-al").args([&source, &layout]));
     let tagged = format!("{}:all", layout.display());
     let mut umoci = Command::new("umoci");
     succeed(umoci.args(["config", "--image", &tagged, "--config.cmd", entrypoint]));

@@ -96,7 +96,7 @@ fn root_in_a_container_is_not_host_root() {
     }
     let agent = Agent::with(STEAD, ACL);
     let port = agent.address().rsplit(':').next().unwrap();
-    let image = examples::image().replacen('=', " = \"", 1);
+    let image = format!("image = {:?}", examples::busybox());
     let job = format!(
         r#"
 job "intruder" {{
@@ -112,7 +112,7 @@ job "intruder" {{
         B = "/bin/busybox"
       }}
       config {{
-        {image}"
+        {image}
         command = "/bin/busybox"
         # Its own would not lead it to the agent at all.
         network_mode = "host"

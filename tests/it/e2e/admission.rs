@@ -128,7 +128,7 @@ fn ports_are_published_without_a_group_network_mode() {
         return;
     }
     let (agent, port) = (Agent::start(STEAD), 8080);
-    let image = examples::image().replacen('=', " = \"", 1);
+    let image = format!("image = {:?}", examples::busybox());
     let text = format!(
         r#"
 job "plain" {{
@@ -146,7 +146,7 @@ job "plain" {{
         data        = "on {{{{ env \"attr.kernel.name\" }}}}"
       }}
       config {{
-        {image}"
+        {image}
         entrypoint  = [""]
         command     = "busybox"
         args        = ["httpd", "-f", "-p", "8080", "-h", "/local"]

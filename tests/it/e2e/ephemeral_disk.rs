@@ -39,7 +39,7 @@ job "notes" {
 "#;
 
 fn submit(agent: &Agent, kind: &str, word: &str, more: &str) {
-    let image = format!("{}\"", examples::image().replacen('=', " = \"", 1));
+    let image = format!("image = {:?}", examples::busybox());
     let text = JOB.replace("TYPE", kind).replace("WORD", word).replace("MORE", more);
     agent.ok(&["job", "run", "-detach", &agent.job("notes.hcl", &text.replace("IMAGE", &image))]);
 }

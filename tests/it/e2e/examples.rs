@@ -15,12 +15,20 @@ use crate::STEAD;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
-/// Returns the `image=…` variable for the shared image, which the first call on a host builds.
-pub(crate) fn image() -> &'static str {
-    static IMAGE: LazyLock<String> = LazyLock::new(|| {
-        let layout = prebuilt("examples-image").expect("mmdebstrap is installed");
-        format!("image=oci:{}:all", layout.display())
-    });
+/// Returns the path of an OCI layout of `tests/it/prebuilt.sh`, whose image has the tag `all`.
+pub(crate) fn layout(name: &str) -> PathBuf {
+    prebuilt(name).expect("the packages of tests/packages.sh are installed")
+}
+
+/// Returns the reference of an image with only busybox.
+pub(super) fn busybox() -> String {
+    format!("oci:{}:all", layout("busybox-image").display())
+}
+
+/// Returns the `image=…` variable for an image that also has Caddy, nginx and Redis.
+pub(super) fn image() -> &'static str {
+    static IMAGE: LazyLock<String> =
+        LazyLock::new(|| format!("image=oci:{}:all", layout("examples-image").display()));
     &IMAGE
 }
 
@@ -272,7 +280,7 @@ fn the_last_line_of_a_leader_is_shipped() {
         return;
     }
     let agent = Agent::start(STEAD);
-    agent.ok(&["job", "run", "-var", image(), &example("log-shipper.hcl")]);
+    agent.ok(&["job", "run", "-var", &format!("image={}", busybox()), &example("log-shipper.hcl")]);
     let alloc = agent.alloc_with("log-shipper", "complete");
     let shipped = agent.ok(&["alloc", "fs", &alloc, "alloc/data/shipped"]);
     assert_eq!(shipped, "line 1\nline 2\nline 3\nthe last line\n");

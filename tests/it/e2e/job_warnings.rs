@@ -195,9 +195,9 @@ fn container_sees_new_renderings_of_a_mounted_file() {
     }
     let agent = Agent::start(STEAD);
     let config = format!(
-        "{}\"\nnetwork_mode = \"none\"\ncommand = \"busybox\"\nargs = [\"sleep\", \"600\"]\n\
+        "image = {:?}\nnetwork_mode = \"none\"\ncommand = \"busybox\"\nargs = [\"sleep\", \"600\"]\n\
          volumes = [\"local/app.conf:/etc/app.conf:ro\"]",
-        examples::image().replacen('=', " = \"", 1)
+        examples::busybox()
     );
     let template = r#"kill_timeout = "1ms"
       template {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use stead_testkit::lab::{Agent, eventually};
 use stead_testkit::require_root;
 
-use super::examples::image;
+use super::examples::busybox;
 use crate::STEAD;
 
 const SLEEPER: &str = r#"
@@ -223,7 +223,7 @@ job "old" {{
   }}
 }}
 "#,
-        image().trim_start_matches("image=")
+        busybox()
     );
     agent.ok(&["job", "run", "-detach", &agent.job("old.hcl", &text)]);
     eventually("the published port responds", || {

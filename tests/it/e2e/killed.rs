@@ -201,8 +201,8 @@ fn container_survives_an_agent_kill_at_every_step() {
     if !require_root() {
         return;
     }
-    let image = examples::image().replacen('=', " = \"", 1);
-    let config = format!("{image}\"\n command = \"/bin/busybox\"\n args = [\"sleep\", \"WORD\"]");
+    let image = format!("image = {:?}", examples::busybox());
+    let config = format!("{image}\n command = \"/bin/busybox\"\n args = [\"sleep\", \"WORD\"]");
     at_every_step(&TaskSetup {
         driver: "container",
         network: "network {\n mode = \"bridge\"\n port \"http\" {\n to = 80\n }\n }",

@@ -12,7 +12,7 @@ use crate::STEAD;
 
 /// Returns a job with the host volume `media` at `/media`, and `config` in its container's config.
 fn job(script: &str, config: &str) -> String {
-    let image = examples::image().replacen('=', " = \"", 1);
+    let image = format!("image = {:?}", examples::busybox());
     format!(
         r#"
 job "mounter" {{
@@ -25,7 +25,7 @@ job "mounter" {{
     task "main" {{
       driver = "docker"
       config {{
-        {image}"
+        {image}
         command      = "/bin/busybox"
         args         = ["sh", "-ec", "{script}"]
         network_mode = "none"

@@ -128,7 +128,7 @@ fn bridge_network(name: &str, chained: &[Value]) -> Value {
 /// Writes a job whose container serves `body` on port 80, and returns its path. `network` and
 /// `group` are added to those blocks.
 fn web_job(agent: &Agent, name: &str, body: &str, network: &str, group: &str) -> String {
-    let image = examples::image().trim_start_matches("image=");
+    let image = examples::busybox();
     let text = format!(
         r#"job "{name}" {{
           group "web" {{
