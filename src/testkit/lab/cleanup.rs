@@ -24,6 +24,7 @@ impl Drop for Agent {
         }
         self.request_stop(Signal::SIGTERM);
         let has_stopped = self.child.take().is_none_or(|child| reap(child, || ()).is_some());
+        let had_tasks = entries(&self.dir().join("data/client/tasks")).next().is_some();
         let ended = self.end_tasks();
         if has_failed || !has_stopped || ended.is_err() {
             self.remove_by_force();
@@ -31,7 +32,10 @@ impl Drop for Agent {
         self.remove_host_records();
         if !has_failed {
             assert!(has_stopped, "{} ignored SIGTERM:\n{}", self.name, self.log());
-            ended.unwrap_or_else(|log| panic!("failed to stop the tasks of {}:\n{log}", self.name));
+            // A test may leave an agent without tasks unable to start.
+            if let (Err(log), true) = (ended, had_tasks) {
+                panic!("failed to stop the tasks of {}:\n{log}", self.name);
+            }
         }
     }
 }

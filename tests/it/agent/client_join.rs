@@ -13,7 +13,8 @@ fn client_only_agent_runs_jobs_and_is_reached_through_a_server() {
     let Some(lan) = Lan::new(STEAD) else { return };
     let cluster = Cluster::new(&lan);
     let (server, client) = (&cluster.server, &cluster.client);
-    server.run_job("sleeper.hcl", SLEEPER);
+    let restart = "restart {\n      delay = \"100ms\"\n    }\n    task";
+    server.run_job("sleeper.hcl", &SLEEPER.replacen("task", restart, 1));
     let alloc = server.alloc_with("sleeper", "running");
     assert!(
         client.dir().join("data/alloc").join(&alloc).exists(),

@@ -64,10 +64,7 @@ fn wait_until_resolves(server: &Agent, task: &str, name: &str, address: Option<&
 #[test]
 fn service_name_resolves_while_the_service_runs() {
     let Some(lan) = Lan::new(STEAD) else { return };
-    // With a short heartbeat TTL, the allocations would be lost during the restart below.
-    let mut server = lan.agent("server", "server {\n  enabled = true\n}");
-    server.spawn();
-    let mut cluster = Cluster { client: lan.client_of(&server), server };
+    let mut cluster = Cluster::new(&lan);
     cluster.server.run_job("web.hcl", WEB);
     cluster.server.run_job("asker.hcl", RESOLVER);
     cluster.server.await_alloc("web", "running");
@@ -139,11 +136,7 @@ fn looping_resolver() -> String {
 #[test]
 fn service_names_resolve_throughout_an_agent_restart() {
     let Some(lan) = Lan::new(STEAD) else { return };
-    // The default heartbeat grace outlasts the restart, unlike that of `Lan::server`.
-    let mut server = lan.agent("server", "server {\n  enabled = true\n}");
-    server.spawn();
-    server.wait_for_leader();
-    let mut cluster = Cluster { client: lan.client_of(&server), server };
+    let mut cluster = Cluster::new(&lan);
     cluster.server.run_job("web.hcl", WEB);
     cluster.server.run_job("asker.hcl", &looping_resolver());
     let asker = cluster.server.alloc_with("asker", "running");

@@ -40,6 +40,9 @@ fn token(agent: &Agent, name: &str, rules: &str) -> String {
 fn shell(agent: &Agent, name: &str, script: &str) -> String {
     let job = format!(
         r#"job "{name}" {{
+  update {{
+    min_healthy_time = "0s"
+  }}
   group "app" {{
     task "main" {{
       driver = "raw_exec"

@@ -166,10 +166,14 @@ fn a_task_finds_its_artifacts() {
     let text = format!(
         r#"
 job "tool" {{
+  update {{
+    min_healthy_time = "0s"
+  }}
   group "g" {{
     task "reader" {{
-      driver = "exec"
-      user   = "nobody"
+      driver      = "exec"
+      user        = "nobody"
+      kill_signal = "SIGKILL"
       config {{
         command = "tool"
       }}

@@ -11,6 +11,9 @@ use crate::STEAD;
 /// A job with one task that uses some memory.
 const JOB: &str = r#"
 job "shop" {
+  update {
+    min_healthy_time = "0s"
+  }
   group "app" {
     task "web" {
       driver = "raw_exec"

@@ -191,6 +191,9 @@ fn a_service_without_a_provider_is_registered() {
         "old.hcl",
         r#"
 job "old" {
+  update {
+    min_healthy_time = "0s"
+  }
   group "g" {
     network {
       port "http" {}

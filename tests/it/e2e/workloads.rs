@@ -149,6 +149,9 @@ const SECRET: &str = "plain-text-of-a-secret-91c2";
 
 const HOLDERS: &str = r#"
 job "holders" {
+  update {
+    min_healthy_time = "0s"
+  }
   group "app" {
     task "exec" {
       driver = "exec"
