@@ -32,3 +32,6 @@ mod regions;
 mod scripts;
 mod updates;
 mod vault;
+
+/// The binary under test.
+const STEAD: &str = env!("CARGO_BIN_EXE_stead");

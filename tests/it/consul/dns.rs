@@ -3,10 +3,11 @@
 use std::net::UdpSocket;
 
 use nix::sched::{CloneFlags, unshare};
+use stead_testkit::lab::{
+    GATEWAY, Isolated, LAN, Namespace, PUBLIC, eventually, task, web_server, with_agent,
+};
 
-use crate::e2e::eventually;
-use crate::e2e::isolated::{GATEWAY, Isolated, LAN, PUBLIC, task, web_server, with_agent};
-use crate::network::harness::Namespace;
+use crate::STEAD;
 
 /// The address that the host's resolver returns for the names that start with `elsewhere`.
 const ELSEWHERE: &str = "100.64.0.99";
@@ -22,13 +23,14 @@ pub(super) fn with_resolver(
     let thread = std::thread::spawn(move || {
         unshare(CloneFlags::CLONE_NEWNS).unwrap();
         let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(file.path(), "nameserver 10.77.0.2\noptions timeout:1 attempts:1\n")
+        // Tasks inherit the options, and repeat a query that an agent loses or answers late.
+        std::fs::write(file.path(), "nameserver 10.77.0.2\noptions timeout:1 attempts:5\n")
             .unwrap();
         let path = file.path().display();
         let mount = format!("mount --make-rslave /; mount --bind {path} /etc/resolv.conf");
         let mounted = stead_sys::command::command("sh").args(["-ec", &mount]).output().unwrap();
         assert!(mounted.status.success(), "{mounted:?}");
-        with_agent(extra, |node| {
+        with_agent(STEAD, extra, |node| {
             let socket = node.neighbour.run(|| UdpSocket::bind("10.77.0.2:53").unwrap());
             let resolver = std::thread::spawn(move || serve(&socket));
             test(node);
@@ -58,7 +60,9 @@ fn serve(socket: &UdpSocket) {
 
 /// Returns what `nslookup` prints after the server's own address. `query` is a type and a name.
 pub(super) fn lookup(from: &Namespace, query: &str, server: &str) -> String {
-    let text = from.sh(&format!("timeout 1 /bin/busybox nslookup -type={query} {server} || true"));
+    let text = from.sh(&format!(
+        "timeout 1 /bin/busybox nslookup -type={query} {server} || [ $? = 1 -o $? = 124 ]"
+    ));
     text.split_once("\n\n").unwrap_or_default().1.to_owned()
 }
 
@@ -96,7 +100,7 @@ fn services() -> String {
 
 /// A task that logs the result of each lookup. The job has no `.consul` name if `name` has none.
 fn polling_task(driver: &str, config: &str, name: &str) -> String {
-    // A handover can lose a query that is in flight, and the resolver repeats it after 5 s.
+    // A handover can lose a query that is in flight, and the resolver repeats it.
     let script = format!(
         "while :; do timeout 15 wget -Y off -qO- http://{name}:8080/ || echo missing; sleep 0.1; done"
     );
@@ -173,13 +177,13 @@ fn check_own_port(node: &Isolated) {
         ("a elsewhere.service.consul", "NXDOMAIN"),
         ("a elsewhere.example", "REFUSED"),
     ] {
-        let found = lookup(&node.neighbour, query, &format!("{LAN}:8600"));
-        assert!(found.contains(expected), "{query}: {found}");
+        await_lookup(&node.neighbour, query, &format!("{LAN}:8600"), expected);
     }
     let connects = |from: &Namespace| {
         let address = format!("{PUBLIC}:8600").parse().unwrap();
         let timeout = std::time::Duration::from_millis(200);
         from.run(move || std::net::TcpStream::connect_timeout(&address, timeout).is_ok())
     };
-    assert!(connects(&node.host) && !connects(&node.internet));
+    eventually("the host connects", || connects(&node.host).then_some(()));
+    assert!(!connects(&node.internet));
 }

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use stead_testkit::docs::{Page, Section, code_spans, pages, root};
+use stead_testkit::lab::Agent;
 
-use crate::e2e::Agent;
+use crate::STEAD;
 
 const INDEX: &str = "docs/README.md";
 
@@ -83,7 +84,7 @@ fn index_lists_exactly_the_pages() {
 
 #[test]
 fn every_hcl_example_is_valid() {
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let task = |body: &str| {
         let driver = if body.lines().any(|line| line.starts_with("config {")) {
             "driver = \"docker\""
@@ -122,7 +123,7 @@ fn every_hcl_example_is_valid() {
 
 #[test]
 fn every_example_of_the_job_editor_is_valid() {
-    let agent = Agent::start();
+    let agent = Agent::start(STEAD);
     let files = std::fs::read_dir(root().join("src/ui/pages/editor/examples")).unwrap();
     let files: Vec<_> = files.map(|entry| entry.unwrap().path()).collect();
     assert!(!files.is_empty());

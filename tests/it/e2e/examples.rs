@@ -4,48 +4,32 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::OnceLock;
+use std::sync::LazyLock;
 
 use jiff::Timestamp;
-use stead_testkit::require_root;
+use stead_testkit::lab::{Agent, eventually};
+use stead_testkit::{prebuilt, require_root};
 
 use super::traffic::{during, get};
-use super::{Agent, eventually};
+use crate::STEAD;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
-/// Builds the image once per test run, and returns the `image=…` variable. Statics are never
-/// dropped, so each run deletes the previous run's image.
-pub(crate) fn image() -> &'static str {
-    static IMAGE: OnceLock<String> = OnceLock::new();
-    IMAGE.get_or_init(|| {
-        let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("examples-image");
-        if dir.exists() {
-            std::fs::remove_dir_all(&dir).unwrap();
-        }
-        let (out, files) = (dir.join("image"), dir.join("files"));
-        for made in ["etc", "run", "var/log/nginx", "var/lib/nginx"] {
-            std::fs::create_dir_all(files.join(made)).unwrap();
-        }
-        let users = "root:x:0:0::/:/bin/sh\nnobody:x:65534:65534::/:/bin/false\n";
-        std::fs::write(files.join("etc/passwd"), users).unwrap();
-        std::fs::write(files.join("etc/group"), "root:x:0:\nnogroup:x:65534:\nnobody:x:65534:\n")
-            .unwrap();
-        make_world_readable(&files);
-        let made = Command::new("bash")
-            .arg(format!("{ROOT}/examples/image.sh"))
-            .args([&out, Path::new("all"), &files, Path::new("[]")])
-            .args(["busybox-static", "caddy", "nginx-light", "redis-server"])
-            .output()
-            .unwrap();
-        assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
-        format!("image=oci:{}:all", out.display())
-    })
+/// Returns the path of an OCI layout of `tests/it/prebuilt.sh`, whose image has the tag `all`.
+pub(crate) fn layout(name: &str) -> PathBuf {
+    prebuilt(name).expect("the packages of tests/packages.sh are installed")
 }
 
-fn make_world_readable(dir: &Path) {
-    let opened = Command::new("chmod").args(["-R", "go+rX"]).arg(dir).status().unwrap();
-    assert!(opened.success());
+/// Returns the reference of an image with only busybox.
+pub(super) fn busybox() -> String {
+    format!("oci:{}:all", layout("busybox-image").display())
+}
+
+/// Returns the `image=…` variable for an image that also has Caddy, nginx and Redis.
+pub(super) fn image() -> &'static str {
+    static IMAGE: LazyLock<String> =
+        LazyLock::new(|| format!("image=oci:{}:all", layout("examples-image").display()));
+    &IMAGE
 }
 
 pub(super) fn example(name: &str) -> String {
@@ -55,7 +39,7 @@ pub(super) fn example(name: &str) -> String {
 /// Redeploys `app` repeatedly behind a reverse proxy, and kills the agent halfway. No request may
 /// fail.
 fn replace_behind(front: &str, settings: &[&str], port: u16, times: u32) {
-    let mut agent = Agent::with_bridge();
+    let mut agent = Agent::start(STEAD);
     let app = |agent: &Agent, version: u32| {
         let version = format!("version={version}");
         agent.ok(&["job", "run", "-var", image(), "-var", &version, &example("app.hcl")]);
@@ -137,7 +121,7 @@ fn job_restart_drops_no_requests() {
     if !require_root() {
         return;
     }
-    let agent = Agent::with_bridge();
+    let agent = Agent::start(STEAD);
     agent.ok(&["job", "run", "-var", image(), "-var", "version=0", &example("app.hcl")]);
     agent.ok(&["job", "run", "-var", image(), "-var", "port=8084", &example("nginx.hcl")]);
     let address = "127.0.0.1:8084";
@@ -179,7 +163,7 @@ fn rollout_survives_an_agent_kill_at_every_step() {
     if !require_root() {
         return;
     }
-    let mut agent = Agent::with_bridge();
+    let mut agent = Agent::start(STEAD);
     let app = |agent: &Agent, version: u32| {
         let version = format!("version={version}");
         let job = example("app.hcl");
@@ -243,7 +227,7 @@ fn redis_waits_for_its_password_and_does_not_leak_it() {
     if !require_root() {
         return;
     }
-    let agent = Agent::with_bridge();
+    let agent = Agent::start(STEAD);
     agent.ok(&["job", "run", "-detach", "-var", image(), &example("redis.hcl")]);
     eventually("the status names the missing variable", || {
         let status =
@@ -295,8 +279,8 @@ fn the_last_line_of_a_leader_is_shipped() {
     if !require_root() {
         return;
     }
-    let agent = Agent::with_bridge();
-    agent.ok(&["job", "run", "-var", image(), &example("log-shipper.hcl")]);
+    let agent = Agent::start(STEAD);
+    agent.ok(&["job", "run", "-var", &format!("image={}", busybox()), &example("log-shipper.hcl")]);
     let alloc = agent.alloc_with("log-shipper", "complete");
     let shipped = agent.ok(&["alloc", "fs", &alloc, "alloc/data/shipped"]);
     assert_eq!(shipped, "line 1\nline 2\nline 3\nthe last line\n");
