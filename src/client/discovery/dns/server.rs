@@ -3,13 +3,14 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 
-use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use hickory_proto::op::ResponseCode;
 use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -28,6 +29,10 @@ const PER_CLIENT_DIVISOR: usize = 4;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of a UDP query.
 const MAX_QUERY_BYTES: usize = 4096;
+/// Longest time for which a stopped listener serves the queries in flight.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(150);
+/// Time without a query after which a stopped listener closes.
+const DRAIN_IDLE: Duration = Duration::from_millis(5);
 /// Pause after a socket error that would recur immediately, such as EMFILE.
 const ERROR_BACKOFF: Duration = Duration::from_millis(100);
 
@@ -135,7 +140,8 @@ impl Drop for ClientPermit {
 
 type Reply = (Option<Vec<u8>>, SocketAddr);
 
-/// Serves UDP queries until stopped.
+/// Serves UDP queries until stopped, and then those in flight. A client whose query is lost asks its
+/// next resolver, which denies that the name of a service exists.
 pub(super) async fn udp(responder: Arc<Responder>, socket: UdpSocket, stop: CancellationToken) {
     let reply = |(answer, to): Reply| {
         if let Some(answer) = answer {
@@ -146,10 +152,13 @@ pub(super) async fn udp(responder: Arc<Responder>, socket: UdpSocket, stop: Canc
     let mut waiting: FuturesUnordered<BoxFuture<'static, Reply>> = FuturesUnordered::new();
     let limiter = Arc::new(ClientLimiter::default());
     let mut buffer = vec![0; MAX_QUERY_BYTES];
+    let after_stop = |delay| stop.cancelled().then(move |()| tokio::time::sleep(delay));
+    let mut drain_timeout = pin!(after_stop(DRAIN_TIMEOUT));
     loop {
+        let is_idle = waiting.is_empty();
         tokio::select! {
             biased;
-            () = stop.cancelled() => return,
+            () = &mut drain_timeout => return,
             // Cancel safe: `FuturesUnordered` keeps its pending futures.
             Some(answered) = waiting.next() => reply(answered),
             // Cancel safe: an unread datagram stays queued.
@@ -179,6 +188,7 @@ pub(super) async fn udp(responder: Arc<Responder>, socket: UdpSocket, stop: Canc
                     tracing::debug!(%from, "dns: too many pending queries; dropping one");
                 }
             }
+            () = after_stop(DRAIN_IDLE), if is_idle => return,
         }
     }
 }

@@ -214,3 +214,19 @@ async fn hostname_instance_resolves_through_a_cname() {
     let found = server.addresses("web.service.stead.", RecordType::AAAA).await.unwrap();
     assert_eq!(found, ["web.team.service.example.com."]);
 }
+
+#[tokio::test]
+async fn a_stopped_server_answers_the_queries_that_it_has_received() {
+    let server = TestServer::start(Some(vec![instance("192.0.2.9", 80)]), None).await;
+    let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    socket.connect(server.address).await.unwrap();
+    socket.writable().await.unwrap();
+    // The runtime has one thread, so the server reads the query only after its stop.
+    socket.try_send(&question("web.service.stead.", RecordType::A)).unwrap();
+    let timeout = std::time::Duration::from_secs(30);
+    assert!(server.tasks.shutdown(timeout).await);
+    let mut response = [0; 512];
+    let received = tokio::time::timeout(timeout, socket.recv(&mut response)).await;
+    let response = Message::from_vec(&response[..received.unwrap().unwrap()]).unwrap();
+    assert_eq!(response.answers[0].data, RData::A(A::new(192, 0, 2, 9)));
+}
