@@ -33,7 +33,7 @@ struct TestServer {
 }
 
 impl TestCluster {
-    async fn new() -> Self {
+    async fn new(timing: Timing) -> Self {
         let (authority, dir) = (TestCa::new(), tempfile::tempdir().unwrap());
         let mut servers = Vec::new();
         for number in 1..=3 {
@@ -46,7 +46,7 @@ impl TestCluster {
                 storage: Storage::Directory(dir.path().join(&member.name)),
                 member: member.clone(),
                 bootstrap: Bootstrap::Wait,
-                timing: Timing { propose_ms: 5_000, ..Timing::default() },
+                timing,
                 transport: Arc::new(PeerPool::new(tls.clone(), tasks.clone())),
                 ..RaftConfig::in_memory()
             };
@@ -114,7 +114,7 @@ impl TestServer {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_servers_replicate_and_a_node_survives_leader_loss() {
-    let mut cluster = TestCluster::new().await;
+    let mut cluster = TestCluster::new(Timing { propose_ms: 5_000, ..Timing::default() }).await;
     let leader = cluster.leader().await;
     let mut addresses: Vec<_> =
         cluster.servers.iter().map(|one| one.member.address.clone()).collect();
@@ -146,7 +146,9 @@ async fn three_servers_replicate_and_a_node_survives_leader_loss() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_forwards_many_concurrent_node_calls() {
-    let cluster = TestCluster::new().await;
+    // All servers and nodes share this process, so the nodes' handshakes delay Raft's heartbeats.
+    let timing = Timing { election_min_ms: 5_000, election_max_ms: 8_000, ..Timing::default() };
+    let cluster = TestCluster::new(timing).await;
     let leader = cluster.leader().await;
     let follower = vec![cluster.servers[(leader + 1) % 3].member.address.clone()];
     let tasks = TaskSet::new("nodes", &CancellationToken::new());
