@@ -222,7 +222,7 @@ fn open_cluster(config: &Config, tasks: &TaskSet) -> anyhow::Result<Option<Clust
 /// Checks that the configured certificates load. Skips certificates from the built-in CA, which may
 /// not exist yet.
 pub(crate) fn check_certificates(config: &Config) -> anyhow::Result<()> {
-    https::acceptor(&config)?;
+    https::acceptor(config)?;
     if let Some(files) = config.tls.as_ref().filter(|files| !files.is_own) {
         Tls::load(files, &config.region, config.server.is_some())?;
     }

@@ -100,6 +100,6 @@ mod tests {
         let (features, _) = assemble(&cx, &config, watch::channel(Arc::default()).1);
         let matrix = route_matrix(features.routes()).unwrap();
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/agent/routes.txt");
-        stead_testkit::golden::assert_golden(path.as_ref(), &matrix);
+        stead_testkit::assert_golden(path.as_ref(), &matrix);
     }
 }

@@ -168,7 +168,7 @@ impl Reloader {
     /// Switches to the configured certificates. Returns `false`, and changes nothing, if TLS is
     /// used differently than at startup.
     fn replace_certificates(&self, config: &Config) -> anyhow::Result<bool> {
-        let https = super::https::acceptor(&config)?;
+        let https = super::https::acceptor(config)?;
         let supplied = config.tls.as_ref().filter(|files| !files.is_own);
         let rpc = supplied.map(|files| Tls::load(files, &config.region, config.server.is_some()));
         let rpc = rpc.transpose()?;

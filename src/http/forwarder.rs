@@ -3,6 +3,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use stead_model::reason::Refusal;
 
 use axum::body::Body;
 use axum::http::{Method, Request, Response, header};
@@ -14,7 +15,7 @@ use crate::node_api::NodeApiError;
 use crate::region_api::RegionApi;
 
 /// Nomad's error text, which clients match.
-pub const NO_LEADER: &str = "No cluster leader";
+pub const NO_LEADER: &str = Refusal::NoLeader.text();
 
 /// An agent's position in the forwarding chain. Requests are forwarded only to later positions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -30,6 +30,7 @@ mod unsupported;
 mod validate;
 mod warnings;
 
+pub use self::warnings::shutdown_delay_warnings;
 pub use errors::MultiError;
 pub use fatal::{service_with_lost_checks, start_errors};
 

@@ -19,7 +19,9 @@ pub(super) fn collect(job: &Job, context: &AdmissionContext) -> MultiError {
             .push("cron is deprecated and may be removed in a future release. Use crons instead");
     }
     for group in &job.task_groups {
-        shutdown_delay(group, &mut warnings);
+        for warning in shutdown_delay_warnings(group) {
+            warnings.push(warning);
+        }
     }
     for task in job.task_groups.iter().flat_map(|group| &group.tasks) {
         let vault = task.identities.iter().find(|i| i.name.starts_with("vault_"));
@@ -133,11 +135,12 @@ fn identity_warnings(identity: &WorkloadIdentity) -> Vec<&'static str> {
     found
 }
 
-/// Warns about services without `shutdown_delay`: connections fail if a task stops before its
+/// Returns the warnings about services without `shutdown_delay`: connections fail if a task stops before its
 /// deregistration has propagated.
-fn shutdown_delay(group: &TaskGroup, warnings: &mut MultiError) {
+pub fn shutdown_delay_warnings(group: &TaskGroup) -> Vec<String> {
+    let mut warnings = Vec::new();
     if group.shutdown_delay.is_some_and(|delay| delay != Nanos::ZERO) {
-        return;
+        return warnings;
     }
     let delayed = |task: &Task| task.shutdown_delay != Nanos::ZERO;
     for service in group.services.iter().filter(|service| !service.task_name.is_empty()) {
@@ -166,6 +169,7 @@ fn shutdown_delay(group: &TaskGroup, warnings: &mut MultiError) {
             group.name
         ));
     }
+    warnings
 }
 
 fn oversubscription(job: &Job, warnings: &mut MultiError) {

@@ -6,6 +6,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use stead_api::acl::{self, TokenRequest};
 use stead_model::acl::{ANONYMOUS, AclToken, Permission, RoleLink, Secret, TokenType};
+use stead_model::reason::Refusal;
 use stead_model::{Index, Timestamp};
 use stead_state::{AclChange, RowKey, State, Table, Topic};
 use stead_sys::error::ErrorKind;
@@ -70,7 +71,7 @@ pub(crate) fn acls_disabled(path: &str, query: &Query) -> HandlerResult {
         "policy/self" => Err(HttpError::nomad(ErrorKind::Denied, "Permission denied")),
         "identity/client-introduction-token" => super::not_applicable::introduction_token(),
         "token/self" => placeholder_token(query, "acls-disabled", "ACLs disabled token", &[]),
-        _ => Err(HttpError::bad_request("ACL support disabled")),
+        _ => Err(HttpError::bad_request(Refusal::AclDisabled.text())),
     }
 }
 

@@ -78,7 +78,7 @@ pub(crate) fn health(cx: &Context, query: &Query) -> HandlerResult {
     if wants("server") && cx.server.is_some() {
         let disk_problem = cx.server.as_ref().and_then(|server| server.raft().disk_trouble());
         health["server"] = if cx.facts.leader().is_empty() {
-            json!({ "ok": false, "message": "No cluster leader" })
+            json!({ "ok": false, "message": crate::forwarder::NO_LEADER })
         } else if let Some(disk_problem) = disk_problem {
             json!({ "ok": false, "message": disk_problem.to_string() })
         } else {

@@ -237,8 +237,7 @@ fn deployment(state: &State, job: &Job) -> Value {
             || (latest.status == DeploymentStatus::Failed && latest.job_version == job.version)
     });
     let rolled_back = own.iter().find(|deployment| {
-        deployment.job_version + 1 == job.version
-            && deployment.status_description.contains(" - rolling back to ")
+        deployment.job_version + 1 == job.version && deployment.reason().reverted_to().is_some()
     });
     view::value(&latest.or(rolled_back))
 }

@@ -147,13 +147,10 @@ pub(crate) fn pin_images(
 /// Removes Nomad's warnings about `shutdown_delay` for the groups that the ingress drains.
 fn omit_shutdown_delay_warnings(cx: &Context, job: &Job, warnings: &mut MultiError) {
     let Some(ingress) = cx.facts.ingress() else { return };
-    let is_needless = |text: &str| {
-        text.ends_with("shutdown_delay set")
-            && job.task_groups.iter().any(|group| {
-                text.contains(&format!("group \"{}\" ", group.name)) && ingress.drains(group)
-            })
-    };
-    for text in std::mem::take(warnings).list().iter().filter(|text| !is_needless(text)) {
+    let drained = job.task_groups.iter().filter(|group| ingress.drains(group));
+    let needless: Vec<_> =
+        drained.flat_map(stead_api::admission::shutdown_delay_warnings).collect();
+    for text in std::mem::take(warnings).list().iter().filter(|text| !needless.contains(text)) {
         warnings.push(text.as_str());
     }
 }
