@@ -44,7 +44,7 @@ class Merger:
         key = (number, old)
         summary = self.crates[number]["paths"].get(str(old))
         if summary and summary["crate_id"] != 0:
-            key = self.definitions.get(definition(summary), key)
+            key = self.definitions.setdefault(definition(summary), key)
         if key not in self.ids:
             self.ids[key] = len(self.ids) + 1
             self.pending.append(key)
@@ -68,11 +68,11 @@ class Merger:
             return None
         if key == "links":
             return {}
-        if key in ("impls", "implementations"):
-            value = [old for old in value if not self.is_blanket_impl(number, old)]
         if isinstance(value, dict):
             return {name: self.copy(number, inner, name) for name, inner in value.items()}
         if isinstance(value, list):
+            if key in ("impls", "implementations"):
+                value = [old for old in value if not self.is_blanket_impl(number, old)]
             return [self.copy(number, inner, key) for inner in value]
         if type(value) is int and key in ID_KEYS:
             return self.new_id(number, value)
@@ -80,12 +80,17 @@ class Merger:
 
     def merge(self) -> Any:
         modules = [self.new_id(number, crate["root"]) for number, crate in enumerate(self.crates)]
+        # cargo-semver-checks needs this trait even if no item names it.
+        for number, crate in enumerate(self.crates):
+            for old, summary in crate["paths"].items():
+                if definition(summary) == ("trait", "core", "marker", "Sized"):
+                    self.new_id(number, int(old))
         index: dict[int, Any] = {}
         paths: dict[int, Any] = {}
         while self.pending:
-            number, old = key = self.pending.pop()
+            number, item = key = self.pending.pop()
             for table, merged in (("index", index), ("paths", paths)):
-                if entry := self.crates[number][table].get(str(old)):
+                if entry := self.crates[number][table].get(str(item)):
                     merged[self.ids[key]] = self.copy(number, entry)
         for summary in paths.values():
             if summary["crate_id"] == 0:
