@@ -66,7 +66,10 @@ impl<'a> Variables<'a> {
     /// result.
     pub async fn create(self, path: &str, items: Items) -> Result<(), ServerError> {
         let items = stead_model::Items(items);
-        self.server.put_reserved_variable(self.key(path), &items, Some(0)).await
+        match self.server.put_reserved_variable(self.key(path), &items, Some(0)).await {
+            Err(ServerError::Conflict(_)) => Ok(()),
+            result => result,
+        }
     }
 
     /// Deletes a variable. Succeeds if it does not exist.

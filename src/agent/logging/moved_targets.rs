@@ -51,7 +51,9 @@ pub(super) fn current(filter: &str) -> String {
             None => format!("{target}{level}"),
         });
         let is_child = |old: &str| old.strip_prefix(target).is_some_and(|it| it.starts_with("::"));
-        let children = MOVED.iter().filter(|(old, _)| target != "stead" && is_child(old));
+        // Only the features left their parent in the latest release, and `stead` matches all crates.
+        let children = MOVED.iter().filter(|(_, new)| target != "stead" && new.contains("feature"));
+        let children = children.filter(|(old, _)| is_child(old));
         current.extend(children.map(|(_, new)| format!("{new}{level}")));
     }
     current.join(",")
@@ -75,6 +77,7 @@ mod tests {
         let filter = current("stead::agent::mesh=off,stead::agent=debug");
         assert!(filter.starts_with("stead::agent=debug,"), "{filter}");
         assert!(filter.contains(",stead_ingress::feature=debug,"), "{filter}");
+        assert!(!filter.contains("stead_cluster"), "{filter}");
         assert!(filter.ends_with(",stead_mesh::feature=off"), "{filter}");
     }
 }
