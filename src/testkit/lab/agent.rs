@@ -13,6 +13,7 @@ use tempfile::TempDir;
 
 use super::{Namespace, eventually};
 
+pub(super) const DEFAULT_HTTP_PORT: u16 = 4646;
 pub(super) const ACL_DISABLED: &str = "acl {\n  enabled = false\n}\n";
 
 /// An agent on its own host. Dropping it stops the agent and its tasks.
@@ -51,7 +52,7 @@ pub(super) enum Kind {
 impl Agent {
     /// Returns a stopped agent without `agent.hcl`, on a host that has the address `ip`.
     pub fn new(stead: &str, namespace: Namespace, ip: &str) -> Self {
-        Self::with_port(stead, namespace, ip, 4646)
+        Self::with_port(stead, namespace, ip, DEFAULT_HTTP_PORT)
     }
 
     pub(super) fn with_port(stead: &str, namespace: Namespace, ip: &str, http_port: u16) -> Self {

@@ -6,6 +6,7 @@ use std::os::unix::net::UnixStream;
 
 use serde_json::Value;
 
+use super::agent::DEFAULT_HTTP_PORT;
 use super::http::{self, Response};
 use super::{Agent, WAIT_TIMEOUT, eventually, id};
 
@@ -14,7 +15,7 @@ use super::{Agent, WAIT_TIMEOUT, eventually, id};
 const BLOCKING_TIME: &str = "1s";
 
 impl Agent {
-    /// Sends a GET request without a token, asserts success and returns the JSON response.
+    /// Sends a GET request with the rights of [`Self::cli`], asserts success and returns the JSON.
     #[track_caller]
     pub fn api(&self, path: &str) -> Value {
         match self.get(path) {
@@ -34,6 +35,10 @@ impl Agent {
     }
 
     fn get(&self, path: &str) -> io::Result<Response> {
+        // At the default address, the CLI of root needs no token.
+        if self.http_port == DEFAULT_HTTP_PORT && self.socket().exists() {
+            return self.get_as_root(path);
+        }
         let stream = self.on(|| TcpStream::connect((Ipv4Addr::LOCALHOST, self.http_port)))?;
         stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
         http::get(stream, path)
