@@ -32,7 +32,7 @@ impl Process {
         fs::set_permissions(&stub, fs::Permissions::from_mode(0o755)).unwrap();
         let path = format!("{}:{}", host.dir().display(), std::env::var("PATH").unwrap());
         let mut command = host.command(&[&["agent", "-config", "agent.hcl"], flags].concat());
-        command.env("PATH", path).env("TMPDIR", &host.dir()).stderr(Stdio::null());
+        command.env("PATH", path).env("TMPDIR", host.dir()).stderr(Stdio::null());
         Self(host.on(|| command.stdout(Stdio::null()).spawn().unwrap()))
     }
 }

@@ -13,7 +13,7 @@ use crate::STEAD;
 
 /// Runs `stead` on a terminal, types `reply`, and returns the screen.
 fn on_terminal(agent: &Agent, args: &str, reply: &str) -> String {
-    let line = format!("stty cols 120; {} {args}", STEAD);
+    let line = format!("stty cols 120; {STEAD} {args}");
     let mut script = Command::new("script");
     script.args(["--quiet", "--command", &line, "/dev/null"]);
     script.env("STEAD_ADDR", agent.address()).env("TERM", "xterm");

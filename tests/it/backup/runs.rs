@@ -272,7 +272,7 @@ fn a_killed_leader_ends_its_backup_and_undoes_or_completes_its_restore() {
 fn the_schedule_reports_an_unreachable_target_and_its_recovery() {
     let Some(lan) = Lan::new(STEAD).filter(|_| servers::installed()) else { return };
     let server = &lan.server();
-    let mut s3 = server.on(|| S3Server::start(&server.dir())).unwrap();
+    let mut s3 = server.on(|| S3Server::start(server.dir())).unwrap();
     let receiver = receive_alerts(server);
     assert!(refused(server, &["backup", "run"]).contains("stead backup init"));
     let mut request =

@@ -166,9 +166,6 @@ fn a_task_finds_its_artifacts() {
     let text = format!(
         r#"
 job "tool" {{
-  update {{
-    min_healthy_time = "0s"
-  }}
   group "g" {{
     task "reader" {{
       driver      = "exec"
@@ -193,7 +190,7 @@ job "tool" {{
         artifacts.concat()
     );
     std::fs::write(dir.path().join("tool.hcl"), text).unwrap();
-    agent.ok(&["job", "run", &format!("{url}/tool.hcl")]);
+    agent.ok(&["job", "run", "-detach", &format!("{url}/tool.hcl")]);
     let id = agent.alloc_with("tool", "running");
     let logs = || agent.ok(&["alloc", "logs", &id]);
     let all = "bzip2\nbzip2\nxz\ngzip\nreader from zip\ngit\n";

@@ -41,7 +41,7 @@ fn create_host_volume(agent: &Agent) -> (String, PathBuf) {
 
 /// Runs `stead` on a terminal, types `reply`, and returns the screen.
 fn on_terminal(agent: &Agent, args: &str, reply: &str) -> String {
-    let line = format!("{} {args}", STEAD);
+    let line = format!("{STEAD} {args}");
     let mut script = Command::new("script");
     script.args(["--quiet", "--command", &line, "/dev/null"]).env("STEAD_ADDR", agent.address());
     let mut script = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();

@@ -474,7 +474,7 @@ fn progress_bar_is_shown_on_a_terminal() {
     let Some(registry) = Registry::start(None) else { return };
     let agent = agent(&registry.host);
     let name = push(&registry, &busybox(), agent.dir(), "app:1", &[]);
-    let line = format!("{} image pull {name}", STEAD);
+    let line = format!("{STEAD} image pull {name}");
     let out = Command::new("script")
         .args(["-qec", &line, "/dev/null"])
         .env("STEAD_ADDR", agent.address())

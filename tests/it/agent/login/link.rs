@@ -17,7 +17,7 @@ const SSH: &str = "192.0.2.1 50000 203.0.113.5 2222";
 /// Runs a shell line as root in an SSH session. `$0` is the binary.
 fn shell(agent: &Agent, line: &str) -> Printed {
     let mut shell = Command::new("sh");
-    shell.args(["-ec", line, STEAD]).current_dir(&agent.dir()).env_clear();
+    shell.args(["-ec", line, STEAD]).current_dir(agent.dir()).env_clear();
     shell.env("PATH", std::env::var_os("PATH").unwrap()).env("SSH_CONNECTION", SSH);
     run(agent, shell.env("STEAD_ADDR", format!("unix://{}", socket(agent))))
 }

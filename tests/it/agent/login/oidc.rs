@@ -134,8 +134,7 @@ fn assert_secret_is_protected_and_restored(agent: &Agent, provider: &Provider) {
     assert_eq!(log_in(agent, provider, "bob").json()["Type"], "client");
     agent.wait_for_log(&["login claims verified", "staff"]);
     let mut grep = Command::new("grep");
-    let found =
-        grep.args(["-rl", "-D", "skip", "stead-secret"]).arg(&agent.dir()).output().unwrap();
+    let found = grep.args(["-rl", "-D", "skip", "stead-secret"]).arg(agent.dir()).output().unwrap();
     assert_eq!(found.status.code(), Some(1), "{found:?}");
 }
 

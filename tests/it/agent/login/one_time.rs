@@ -41,7 +41,7 @@ fn one_time_tokens_are_hashed_bounded_and_revoked_with_their_token() {
     let created: Vec<Value> = (0..9).map(|_| create(agent, &token)).collect();
     let secret = created[8]["OneTimeSecretID"].as_str().unwrap();
     let mut grep = Command::new("grep");
-    let found = grep.args(["-rl", "-D", "skip", secret]).arg(&agent.dir()).output().unwrap();
+    let found = grep.args(["-rl", "-D", "skip", secret]).arg(agent.dir()).output().unwrap();
     assert_eq!(found.status.code(), Some(1), "{found:?}");
 
     exchange(agent, &created[0]).assert_error(403, "Permission denied");
