@@ -5,13 +5,13 @@
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::Child;
+use std::process::{Child, Command};
 
 use nix::mount::{MntFlags, umount2};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::agent::printed;
+use super::agent::{Kind, printed};
 use super::wait::poll;
 use super::{Agent, id};
 
@@ -65,6 +65,12 @@ impl Agent {
         if !self.dir().join("data/client").exists() {
             return Ok(());
         }
+        // CSI plugins need their tasks and the servers until they have unmounted their volumes.
+        let has_plugins = entries(&self.dir().join("data/client/csi")).next().is_some();
+        if matches!(self.kind, Kind::OnLan { .. }) && !has_plugins {
+            // A server could otherwise place an allocation here meanwhile, which would remain.
+            drop(self.on(|| Command::new("ip").args(["link", "set", "lan", "down"]).output()));
+        }
         let path = self.dir().join("end-tasks.log");
         let log = File::create(&path).map_err(|error| error.to_string())?;
         let mut command = self.command(&[
@@ -76,8 +82,7 @@ impl Agent {
             "agent.hcl",
         ]);
         let child = self.on(|| command.stderr(log.try_clone()?).stdout(log).spawn());
-        // Killing the tasks saves their kill timeouts. CSI plugins must first unmount their volumes.
-        let has_plugins = entries(&self.dir().join("data/client/csi")).next().is_some();
+        // Killing the tasks saves their kill timeouts.
         let hurry = || self.task_processes().filter(|_| !has_plugins).for_each(kill_process);
         match reap(child.map_err(|error| error.to_string())?, hurry) {
             Some(true) => Ok(()),
