@@ -92,11 +92,18 @@ def filterset(tests: set[Test], selected: set[Test]) -> str:
     return " | ".join(terms)
 
 
+def affects(path: str, area: Area) -> bool:
+    """Returns whether the area names the path, or lists a test that the file contains."""
+    module = path.removeprefix("tests/it/").removesuffix(".rs").removesuffix("/mod").replace("/", "::")
+    has_test = any(pattern.startswith(f"{module}::") or fnmatchcase(f"{module}::", pattern) for pattern in area.tests)
+    return has_test or path.startswith(tuple(area.paths))
+
+
 def affordable_areas(paths: list[str], seconds: int) -> list[str]:
-    """Returns the affected areas that fit into `seconds`, preferring those with the most changed files."""
-    changes = {name: sum(path.startswith(tuple(area.paths)) for path in paths) for name, area in AREAS.items()}
+    """Returns the affected areas that fit into `seconds`, preferring those with the most changed files per second."""
+    changes = {name: sum(affects(path, area) for path in paths) for name, area in AREAS.items()}
     chosen, left_out = [], []
-    for name in sorted(filter(changes.__getitem__, AREAS), key=lambda name: -changes[name]):
+    for name in sorted(filter(changes.__getitem__, AREAS), key=lambda name: -changes[name] / AREAS[name].seconds):
         if AREAS[name].seconds <= seconds:
             seconds -= AREAS[name].seconds
             chosen.append(name)

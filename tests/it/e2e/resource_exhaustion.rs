@@ -193,10 +193,11 @@ fn a_failed_disk_is_reported_and_reads_still_work() {
     agent.ok(&["var", "put", "a", "k=v"]);
 
     disk.fail();
-
+    let started = std::time::Instant::now();
     let refused = agent.cli(&["var", "put", "a", "k=w"]);
     let stderr = String::from_utf8_lossy(&refused.stderr).into_owned();
     assert!(!refused.status.success() && stderr.contains("rejects writes"), "{stderr}");
+    assert!(started.elapsed().as_secs() < 10, "the write waited for Raft's timeout");
     let status = agent.cli(&["node", "status"]);
     let stderr = String::from_utf8_lossy(&status.stderr).into_owned();
     assert!(status.status.success() && stderr.contains("rejects writes"), "{status:?}");
