@@ -148,8 +148,7 @@ pub(crate) fn pin_images(
 fn omit_shutdown_delay_warnings(cx: &Context, job: &Job, warnings: &mut MultiError) {
     let Some(ingress) = cx.facts.ingress() else { return };
     let drained = job.task_groups.iter().filter(|group| ingress.drains(group));
-    let needless: Vec<_> =
-        drained.flat_map(stead_api::admission::shutdown_delay_warnings).collect();
+    let needless: Vec<_> = drained.flat_map(admission::shutdown_delay_warnings).collect();
     for text in std::mem::take(warnings).list().iter().filter(|text| !needless.contains(text)) {
         warnings.push(text.as_str());
     }

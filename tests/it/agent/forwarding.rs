@@ -209,7 +209,7 @@ fn follower_does_not_wait_for_a_hung_leader() {
     let (old, follower) = (&grown[0], &grown[1]);
     old.signal(Signal::SIGSTOP);
     // This write may or may not succeed. The keepalive alone would end it after 20 s.
-    let started = std::time::Instant::now();
+    let started = Instant::now();
     let first = follower.cli(&["var", "put", "-force", "one", "k=1"]);
     assert!(started.elapsed().as_secs() < 19, "only the keepalive ended the write: {first:?}");
     eventually("the next write succeeds", || {

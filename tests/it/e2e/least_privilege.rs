@@ -20,7 +20,8 @@ struct Guarded {
 }
 
 fn connect(agent: &Agent, head: &str, body: &str) -> TcpStream {
-    let mut stream = TcpStream::connect(agent.address().trim_start_matches("http://")).unwrap();
+    let address = agent.address().trim_start_matches("http://");
+    let mut stream = agent.on(|| TcpStream::connect(address)).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
     let length = body.len();
     let request = format!("{head}\r\nHost: x\r\nContent-Length: {length}\r\n\r\n{body}");

@@ -97,12 +97,12 @@ fn plugin_block_opens_only_what_it_says() {
         "plugin \"nomad-driver-podman\" {\nconfig {\nsocket_path = \"unix:///a.sock\"\n}\n}";
     with_agent(STEAD, BLOCK, |node| {
         let mount = format!("volumes = [\"{}:/host:ro\"]", node.agent.dir().display());
-        let reader = |driver| task("t", driver, &mount, "", "ls /host/web.tar");
+        let reader = |driver| task("t", driver, &mount, "", "ls /host/agent.hcl");
         let events = node.batch("closed", &reader("podman")).unwrap_err();
         assert!(events.contains("nomad-driver-podman"), "{events}");
         assert!(node.agent.log().contains("`socket_path` has no effect"));
         node.reconfigure("socket_path = \"unix:///a.sock\"", "volumes { enabled = true }");
-        assert_eq!(node.batch("open", &reader("podman")).unwrap(), "/host/web.tar\n");
+        assert_eq!(node.batch("open", &reader("podman")).unwrap(), "/host/agent.hcl\n");
         assert!(node.batch("docker", &reader("docker")).unwrap_err().contains("not allowed"));
         let privileged = task("t", "podman", "privileged = true", "", "true");
         assert!(node.batch("privileged", &privileged).unwrap_err().contains("allow_privileged"));

@@ -11,8 +11,14 @@ use stead_image::{
 use stead_sys::command::command;
 use stead_testkit::lab::{eventually, isolate};
 
+/// Set in a test that another test runs as its child process.
+pub(super) const CHILD: &str = "STEAD_TEST_CHILD";
+
 pub(super) fn runtime() -> tokio::runtime::Runtime {
-    isolate();
+    // A child stays in the namespace of its parent's servers.
+    if std::env::var_os(CHILD).is_none() {
+        isolate();
+    }
     tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap()
 }
 

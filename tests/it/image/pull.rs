@@ -366,6 +366,7 @@ fn a_pull_killed_in_the_middle_leaves_a_store_that_works() {
         );
         let mut child = command(std::env::current_exe().unwrap())
             .args(["image::pull::a_pull_for_the_parent_to_kill", "--exact", "--ignored"])
+            .env(super::fixture::CHILD, "1")
             .env("STEAD_TEST_HOST", &fake.host)
             .env("STEAD_TEST_DIR", test_dir.path("store"))
             .stdout(std::process::Stdio::null())

@@ -9,7 +9,7 @@ use stead_sys::command::command;
 use stead_sys::error::{ErrorKind, chain};
 
 use super::fake::{FakeRegistry, Response, blob_path};
-use super::fixture::TestDir;
+use super::fixture::{CHILD, TestDir};
 use super::pull::{image, test};
 use super::resilience::{MANIFEST, password, pull};
 
@@ -21,7 +21,10 @@ fn open(test_dir: &TestDir, registry: RegistryConfig, sources: RegistrySources) 
 /// Runs the test `name` of this module in a child process with more environment variables.
 async fn rerun(name: &str, env: &[(&str, &str)]) {
     let mut child = command(std::env::current_exe().unwrap());
-    child.args([&format!("image::sources::{name}"), "--exact"]).envs(env.iter().copied());
+    child
+        .args([&format!("image::sources::{name}"), "--exact"])
+        .env(CHILD, "1")
+        .envs(env.iter().copied());
     let output = tokio::process::Command::from(child).output().await.unwrap();
     let stdout = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && stdout.contains("1 passed"), "{stdout}");
@@ -56,7 +59,7 @@ fn mirrors_come_first_get_no_credentials_and_fall_back() {
 fn the_proxy_of_the_environment_is_used() {
     test(async || {
         let host = "registry.invalid:5000";
-        if std::env::var_os("STEAD_TEST_CHILD").is_some() {
+        if std::env::var_os(CHILD).is_some() {
             let test_dir = TestDir::new();
             pull(&test_dir.store_for(host), host, Auth::Anonymous).await.unwrap();
             // The fake proxy rejects the tunnel.
@@ -66,7 +69,7 @@ fn the_proxy_of_the_environment_is_used() {
         let (plain, tunnel) = (FakeRegistry::start().await, FakeRegistry::start().await);
         plain.serve_image("app", "1", &image(1, 1));
         let urls = [&plain, &tunnel].map(|proxy| format!("http://{}", proxy.host));
-        let env = [("STEAD_TEST_CHILD", "1"), ("http_proxy", &urls[0]), ("HTTPS_PROXY", &urls[1])];
+        let env = [("http_proxy", &urls[0]), ("HTTPS_PROXY", &urls[1])];
         rerun("the_proxy_of_the_environment_is_used", &env).await;
         assert_eq!(plain.recorded(&format!("http://{host}{MANIFEST}")).len(), 1);
         assert_eq!(tunnel.recorded("secure.invalid:443")[0].method, "CONNECT");

@@ -218,7 +218,7 @@ async fn hostname_instance_resolves_through_a_cname() {
 #[tokio::test]
 async fn a_stopped_server_answers_the_queries_that_it_has_received() {
     let server = TestServer::start(Some(vec![instance("192.0.2.9", 80)]), None).await;
-    let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     socket.connect(server.address).await.unwrap();
     socket.writable().await.unwrap();
     // The runtime has one thread, so the server reads the query only after its stop.
