@@ -161,6 +161,7 @@ pub struct ClientHandle {
     updates: Arc<PendingUpdates>,
     networks: LazyNetwork,
     halting: Arc<AtomicBool>,
+    accepts_allocs: Arc<tokio::sync::Mutex<bool>>,
     resolver: Option<Resolver>,
     standby: Standby,
     writer: journal::Writer,
@@ -179,6 +180,8 @@ impl ClientHandle {
     /// their state, the next agent runs the allocations again.
     pub async fn destroy(self) {
         self.updates.hide_ends();
+        // An allocation that started later would outlive the agent.
+        *self.accepts_allocs.lock().await = false;
         let allocs = self.allocs.borrow().clone();
         // CSI plugins stop last, because they unmount the volumes of the others.
         let (plugins, others): (Vec<_>, Vec<_>) =
@@ -314,6 +317,7 @@ impl ClientEndpoint {
             return Err(StartError::Network(error));
         }
         let allocs = supervisor.handles.subscribe();
+        let accepts_allocs = Arc::clone(&supervisor.accepts_allocs);
         let registered = spawn_server_sync(&client, &config, desired_out, &tasks).await;
         tasks.spawn("status", Arc::clone(&updates).run(identity.id, upstream, tasks.stop_token()));
         tasks.spawn("supervisor", supervisor.run(tasks.stop_token()));
@@ -326,6 +330,7 @@ impl ClientEndpoint {
             updates,
             networks,
             halting: Arc::clone(&client.halts),
+            accepts_allocs,
             writer,
             grace: config.grace,
             sockets: Some(task_sockets),

@@ -249,6 +249,8 @@ pub(crate) struct AllocSupervisor {
     pub desired: watch::Receiver<Option<Arc<DesiredAllocs>>>,
     pub handles: watch::Sender<AllocHandles>,
     pub gc_policy: GcPolicy,
+    /// Whether new allocations are started. Held during their start.
+    pub accepts_allocs: Arc<tokio::sync::Mutex<bool>>,
     /// Allocations that were removed or declined but that the servers still list.
     settled: BTreeSet<AllocId>,
     /// Jobs from a previous cluster that still run here, as last reported in a node event.
@@ -278,6 +280,7 @@ impl AllocSupervisor {
             desired,
             handles,
             gc_policy,
+            accepts_allocs: Arc::new(true.into()),
             settled: BTreeSet::new(),
             orphaned_jobs: BTreeSet::new(),
             epoch: None,
@@ -386,6 +389,10 @@ impl AllocSupervisor {
             self.updates.put(declined(&alloc));
         }
         for alloc in diff.start {
+            let accepts = Arc::clone(&self.accepts_allocs).lock_owned().await;
+            if !*accepts {
+                return;
+            }
             let cluster = Arc::clone(&cluster);
             let row = AllocRow { alloc, cluster, since: context::now(), ..AllocRow::default() };
             self.start(row, None).await;

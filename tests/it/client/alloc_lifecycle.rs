@@ -39,6 +39,21 @@ async fn service_runs_until_stopped_and_is_removed_when_purged() {
 }
 
 #[tokio::test]
+async fn an_allocation_placed_while_the_node_ends_its_tasks_does_not_start() {
+    const LATE: &str = "42734d69-a3a0-4c9b-d8a0-8acb8ec34fb9";
+    let dir = NodeDir::new();
+    let servers = Servers::new();
+    let node = NodeUnderTest::start(&dir, &servers).await;
+    servers.place(alloc(ID, JobType::Service, vec![mock("main", json!({ "kill_after": "1s" }))]));
+    servers.until_status(ID, ClientStatus::Running).await;
+    let place = async { servers.place(alloc(LATE, JobType::Service, vec![forever("main")])) };
+    tokio::join!(biased; node.destroy(), place);
+    for id in [ID, LATE] {
+        assert!(!dir.path().join("alloc").join(id).exists(), "{id}");
+    }
+}
+
+#[tokio::test]
 async fn a_batch_task_fails_after_its_restarts() {
     let dir = NodeDir::new();
     let servers = Servers::new();

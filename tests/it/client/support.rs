@@ -328,6 +328,10 @@ impl NodeUnderTest {
         Self { client, running, stop }
     }
 
+    pub(super) async fn destroy(self) {
+        self.running.destroy().await;
+    }
+
     pub(super) async fn shutdown(self) {
         self.stop.cancel();
         self.running.shutdown().await;
