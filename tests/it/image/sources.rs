@@ -69,7 +69,7 @@ fn the_proxy_of_the_environment_is_used() {
         let (plain, tunnel) = (FakeRegistry::start().await, FakeRegistry::start().await);
         plain.serve_image("app", "1", &image(1, 1));
         let urls = [&plain, &tunnel].map(|proxy| format!("http://{}", proxy.host));
-        let env = [("http_proxy", &urls[0]), ("HTTPS_PROXY", &urls[1])];
+        let env = [("http_proxy", urls[0].as_str()), ("HTTPS_PROXY", urls[1].as_str())];
         rerun("the_proxy_of_the_environment_is_used", &env).await;
         assert_eq!(plain.recorded(&format!("http://{host}{MANIFEST}")).len(), 1);
         assert_eq!(tunnel.recorded("secure.invalid:443")[0].method, "CONNECT");
