@@ -102,6 +102,76 @@ fn job_id_that_looks_like_an_action_needs_deregister_permission() {
     assert!(delete("job/x/versions/v/tag") && !delete("job/x/tag") && !delete("job/x"));
 }
 
+#[test]
+fn purging_a_job_needs_more_than_deregister_permission() {
+    let delete = |capability: &str, target: &str| {
+        let rules = json!({ "namespace": { "default": { "capabilities": [capability] } } });
+        allowed(&access(&rules), &State::new(), &Method::DELETE, target, "")
+    };
+    assert!(delete("deregister-job", "job/x") && delete("deregister-job", "job/x?purge=false"));
+    for target in ["job/x?purge=true", "job/x?purge=invalid"] {
+        assert!(!delete("deregister-job", target) && delete("purge-job", target), "{target}");
+    }
+}
+
+#[test]
+fn only_lists_accept_the_wildcard_namespace() {
+    let team = access(&json!({ "namespace": { "team": { "policy": "write" } } }));
+    for (method, target, expected) in [
+        (Method::GET, "jobs?namespace=*", true),
+        (Method::GET, "services?namespace=*", true),
+        (Method::POST, "jobs/statuses?namespace=*", true),
+        (Method::GET, "services?namespace=other", false),
+        (Method::PUT, "jobs?namespace=*", false),
+        (Method::PUT, "job/x/dispatch?namespace=*", false),
+        (Method::GET, "allocation/a?namespace=*", false),
+    ] {
+        assert_eq!(allowed(&team, &State::new(), &method, target, ""), expected, "{target}");
+    }
+}
+
+#[test]
+fn a_body_selects_the_target_only_where_the_handler_reads_it() {
+    let variables = json!({ "path": { "*": { "capabilities": ["read", "write", "destroy"] } } });
+    let team = access(&json!({
+        "namespace": { "team": { "policy": "write", "variables": variables } },
+        "node_pool": { "own": { "policy": "write" } },
+    }));
+    let volume = |namespace| json!({ "Volume": { "Namespace": namespace } });
+    for (method, target, body, expected) in [
+        (Method::PUT, "var/a", json!({ "Namespace": "team" }), true),
+        (Method::PUT, "var/a?namespace=team", json!({ "Namespace": "other" }), false),
+        (Method::GET, "var/a", json!({ "Namespace": "team" }), false),
+        (Method::DELETE, "var/a", json!({ "Namespace": "team" }), false),
+        (Method::PUT, "volume/host/create", volume("team"), true),
+        (Method::PUT, "volume/host/create?namespace=team", volume(""), true),
+        (Method::PUT, "volume/host/create?namespace=team", volume("other"), false),
+        (Method::PUT, "job/x/plan", json!({ "Namespace": "team", "Job": {} }), false),
+        (Method::PUT, "node/pools", json!({ "Name": "own" }), true),
+        (Method::PUT, "node/pool/other", json!({ "Name": "own" }), false),
+    ] {
+        let is_allowed = allowed(&team, &State::new(), &method, target, &body.to_string());
+        assert_eq!(is_allowed, expected, "{method} {target} {body}");
+    }
+}
+
+#[test]
+fn exec_needs_node_access_only_if_it_selects_a_task_without_isolation() {
+    let task =
+        |driver: &str| Task { name: driver.into(), driver: driver.into(), ..Task::default() };
+    let tasks = vec![task("docker"), task("raw_exec")];
+    let group = TaskGroup { name: "g".into(), tasks, ..TaskGroup::default() };
+    let job = Job { id: "j".into(), task_groups: vec![group].into(), ..Job::default() };
+    let alloc = json!({ "ID": "a", "Namespace": "team", "TaskGroup": "g", "Job": job });
+    let mut state = State::new();
+    state.restore_row(stead_state::Table::Allocs, "a", &alloc.to_string()).unwrap();
+    let team = access(&json!({ "namespace": { "team": { "policy": "write" } } }));
+    let exec = |task| {
+        allowed(&team, &state, &Method::GET, &format!("client/allocation/a/exec?task={task}"), "")
+    };
+    assert_eq!(["docker", "raw_exec", ""].map(exec), [true, false, false]);
+}
+
 fn forwarded_to(method: &str, uri: &str, body: &'static str) -> RequestTarget {
     let (path, query) = uri.split_once('?').unwrap_or((uri, ""));
     let method = method.parse().unwrap();

@@ -3,7 +3,12 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::acl::rules::{PathRule, VariablesRule, namespace_policy};
+use crate::Timestamp;
+use crate::acl::rules::{
+    OperatorRule, PathRule, VariablesRule, host_volume_policy, namespace_policy, node_pool_policy,
+    operator_policy,
+};
+use crate::acl::{AclToken, INGRESS_NAMESPACE, MAINTENANCE_NAMESPACE, Secret, login};
 
 fn rule(name: &str, capabilities: &[Capability]) -> NamespaceRule {
     let capabilities = capabilities.to_vec();
@@ -90,6 +95,124 @@ fn levels_include_lower_levels_and_deny_overrides() {
     assert!(!with(&[Level::Read]).allows(Permission::Node(Level::Write)));
     assert!(!with(&[Level::Write, Level::Deny]).allows(Permission::Node(Level::Read)));
     assert!(!with(&[Level::Write]).allows(Permission::Agent(Level::Read)));
+}
+
+fn with_rules(rules: impl IntoIterator<Item = Rules>) -> Acl {
+    let policy = |rules| Arc::new(AclPolicy { rules, ..AclPolicy::default() });
+    Acl::Limited { policies: rules.into_iter().map(policy).collect(), own: None }
+}
+
+#[test]
+fn a_pattern_is_as_distant_as_its_wildcards_are_long() {
+    for (pattern, expected) in [
+        ("team-ab", Some(0)),
+        ("team-ab*", Some(1)),
+        ("team-*", Some(3)),
+        ("t*m-*b", Some(4)),
+        ("*", Some(8)),
+        ("*am*am*", None),
+        ("*-*a*b*", Some(5)),
+        ("*-a*a*", None),
+    ] {
+        assert_eq!(distance(pattern, "team-ab"), expected, "{pattern}");
+    }
+}
+
+#[test]
+fn no_token_can_access_the_variables_of_a_reserved_namespace() {
+    let reads = |access: &Acl, namespace: &str| {
+        let key = VariableKey::new(namespace, "key");
+        access.allows(Permission::Variable(&key, VariableCapability::Read))
+    };
+    let secrets = [crate::csi::SECRETS_NAMESPACE, login::SECRETS_NAMESPACE];
+    for access in [Acl::Everything, limited([variables("*", "*", &[VariableCapability::Read])])] {
+        assert!(reads(&access, "default"));
+        for namespace in secrets.into_iter().chain([INGRESS_NAMESPACE, MAINTENANCE_NAMESPACE]) {
+            assert!(!reads(&access, namespace), "{namespace}");
+        }
+    }
+}
+
+#[test]
+fn a_deny_of_the_path_or_the_namespace_overrides_a_variable_grant() {
+    use VariableCapability::{Deny, List, Read, Write};
+    let allows = |rules: &[NamespaceRule], capability| {
+        let key = VariableKey::new("team", "db");
+        limited(rules.to_vec()).allows(Permission::Variable(&key, capability))
+    };
+    let path = |capability| variables("team", "db", &[capability]);
+    assert!(allows(&[path(Write)], Write) && !allows(&[path(Write)], List));
+    assert!(allows(&[path(List)], List) && !allows(&[path(List)], Read));
+    assert!(!allows(&[path(Read), path(Deny)], Read));
+    assert!(!allows(&[path(Read), rule("team", &[Capability::Deny])], Read));
+    let some = |rule| limited([rule]).allows(Permission::SomeVariable);
+    assert!(some(path(List)) && !some(path(Deny)) && !some(rule("team", &[Capability::ReadJob])));
+}
+
+#[test]
+fn shorthands_grant_only_their_capabilities_and_deny_overrides() {
+    use HostVolumeCapability::{MountReadonly, MountReadwrite};
+    use OperatorCapability::{KeyringRead, SnapshotSave};
+    let rules = |word: &str| {
+        let (name, policy) = (|| "a*".to_owned(), || word.to_owned());
+        Rules {
+            namespaces: vec![rule("a*", &namespace_policy(word).unwrap())],
+            node_pools: vec![Rule {
+                name: name(),
+                policy: policy(),
+                capabilities: node_pool_policy(word).unwrap(),
+            }],
+            host_volumes: vec![Rule {
+                name: name(),
+                policy: policy(),
+                capabilities: host_volume_policy(word).unwrap(),
+            }],
+            operator: Some(OperatorRule {
+                policy: policy(),
+                capabilities: operator_policy(word).unwrap(),
+            }),
+            ..Rules::default()
+        }
+    };
+    let pairs = [
+        [Permission::Anything("ab"), Permission::In("ab", &[Capability::SubmitJob])],
+        [
+            Permission::NodePool("ab", NodePoolCapability::Read),
+            Permission::NodePool("ab", NodePoolCapability::Delete),
+        ],
+        [Permission::HostVolume("ab", MountReadonly), Permission::HostVolume("ab", MountReadwrite)],
+        [Permission::Servers(KeyringRead), Permission::Servers(SnapshotSave)],
+        [Permission::Operator(Level::Read), Permission::Operator(Level::Write)],
+    ];
+    for (words, expected) in [
+        (&["read"][..], [true, false]),
+        (&["write"], [true, true]),
+        (&["write", "deny"], [false, false]),
+        (&[], [false, false]),
+    ] {
+        let access = with_rules(words.iter().copied().map(rules));
+        for pair in pairs {
+            assert_eq!(pair.map(|it| access.allows(it)), expected, "{words:?} {pair:?}");
+        }
+        assert!(!access.allows(Permission::HostVolume("b", MountReadonly)));
+    }
+}
+
+#[test]
+fn a_token_expires_at_its_expiration_time() {
+    let token = AclToken { expiration_time: Timestamp(10), ..AclToken::default() };
+    assert_eq!([9, 10, 11].map(|now| token.is_over(Timestamp(now))), [false, true, true]);
+    assert!(!AclToken::default().is_over(Timestamp(11)));
+}
+
+#[test]
+fn secrets_are_equal_only_if_every_byte_is() {
+    let secret = |text: &str| Secret::from(text.to_owned());
+    assert_eq!((secret("aa"), secret("aa").reveal()), (secret("aa"), "aa"));
+    // The differences of "bb" cancel out under XOR.
+    for other in ["", "a", "aaa", "ab", "ba", "bb"] {
+        assert_ne!(secret("aa"), secret(other), "{other}");
+    }
 }
 
 fn capability() -> impl Strategy<Value = Capability> {
