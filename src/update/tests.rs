@@ -5,11 +5,11 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde_json::{Value, json};
-use stead_model::{Allocation, Job, MonotonicTime, Nanos, Timestamp};
-use stead_view::ImageChange;
+use stead_model::{Allocation, Deployment, Job, JobKey, JobType, MonotonicTime, Nanos, Timestamp};
+use stead_view::{ImageChange, UpdateRun};
 
 use crate::health::{Observer, Verdict, View};
-use crate::record::{Journal, Record};
+use crate::record::{Journal, Phase, Record};
 use crate::status::{self, Check, Subject};
 use crate::window::Window;
 use crate::{policy, spec, version};
@@ -170,6 +170,231 @@ fn without_a_deployment_a_restart_resets_the_observation() {
         .max_by_key(|verdict| matches!(verdict, Verdict::Failed(_) | Verdict::Healthy));
     assert!(matches!(last, Some(Verdict::Failed(_))), "{last:?}");
     assert!(matches!(step(&mut new(), "failed", 0, 1), Verdict::Failed(_)));
+}
+
+/// Returns a running allocation of `job`, with `fields` in place of the defaults.
+fn alloc(job: &Job, fields: &Value) -> Allocation {
+    let tasks = json!({ "t": { "State": "running" } });
+    let mut alloc = json!({ "TaskGroup": "g", "ClientStatus": "running", "TaskStates": tasks });
+    alloc.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+    serde_json::from_value::<Allocation>(alloc).unwrap().attached(Arc::new(job.clone()))
+}
+
+fn deployment(status: &str, groups: &Value) -> Deployment {
+    serde_json::from_value(json!({ "Status": status, "TaskGroups": groups })).unwrap()
+}
+
+#[test]
+fn only_a_wanted_allocation_with_running_tasks_and_passing_checks_is_up() {
+    let mut job = job("app", &json!({}));
+    for (name, hook) in [("before", "prestart"), ("after", "poststop")] {
+        let task = json!({ "Name": name, "Lifecycle": { "Hook": hook } });
+        job.task_groups[0].tasks.push(serde_json::from_value(task).unwrap());
+    }
+    for (fields, expected) in [
+        (json!({}), true),
+        (json!({ "TaskStates": { "before": { "State": "dead" } } }), true),
+        (json!({ "TaskStates": { "after": { "State": "pending" } } }), true),
+        (json!({ "TaskStates": { "before": { "State": "pending" } } }), false),
+        (json!({ "TaskStates": { "t": { "State": "pending" } } }), false),
+        (json!({ "Services": [{ "Status": "success" }] }), true),
+        (json!({ "Services": [{ "Status": "failure" }] }), false),
+        (json!({ "ClientStatus": "pending" }), false),
+        (json!({ "DesiredStatus": "stop" }), false),
+        (json!({ "NextAllocation": "b" }), false),
+        (json!({ "TaskGroup": "other" }), false),
+    ] {
+        let alloc = alloc(&job, &fields);
+        let view = View { job: &job, deployment: None, allocs: vec![&alloc] };
+        assert_eq!(view.is_up(), expected, "{fields}");
+    }
+}
+
+#[test]
+fn a_job_is_up_only_with_all_allocations_on_its_current_groups() {
+    let is_up = |job: &Job, allocs: &[&Allocation]| {
+        View { job, deployment: None, allocs: allocs.to_vec() }.is_up()
+    };
+    let old = alloc(&job("app:1", &json!({})), &json!({}));
+    assert!(is_up(&Job { version: 1, ..job("app:1", &json!({})) }, &[&old]));
+    let mut new = Job { version: 1, ..job("app:2", &json!({})) };
+    new.task_groups[0].count = 2;
+    let (up, lost) = (alloc(&new, &json!({})), alloc(&new, &json!({ "ClientStatus": "lost" })));
+    assert!(is_up(&new, &[&up, &up]) && !is_up(&new, &[&up]) && !is_up(&new, &[&up, &old]));
+    // A system job has no count.
+    new.kind = JobType::System;
+    assert!(is_up(&new, &[&up]) && is_up(&new, &[&up, &lost]));
+    assert!(!is_up(&new, &[&up, &old]) && !is_up(&new, &[&lost]) && !is_up(&new, &[]));
+}
+
+#[test]
+fn canaries_await_promotion_once_all_are_healthy() {
+    let job = job("app", &json!({}));
+    let group = |healthy, promoted| json!({ "DesiredCanaries": 2, "HealthyAllocs": healthy, "Promoted": promoted });
+    for (status, groups, expected) in [
+        ("running", json!({ "g": group(2, false) }), true),
+        ("running", json!({ "g": group(2, false), "h": group(0, true) }), true),
+        ("running", json!({ "g": group(2, false), "h": group(1, false) }), false),
+        ("running", json!({ "g": group(2, true) }), false),
+        ("paused", json!({ "g": group(2, false) }), false),
+    ] {
+        let deployment = deployment(status, &groups);
+        let view = View { job: &job, deployment: Some(&deployment), allocs: Vec::new() };
+        assert_eq!(view.awaits_promotion(), expected, "{status} {groups}");
+    }
+}
+
+#[test]
+fn the_verdict_follows_the_deployment_and_the_healthy_deadline() {
+    let at = |secs| MonotonicTime(0).plus(Nanos::from_secs(secs));
+    let verdict = |status, deadline_secs, fields: Value| {
+        let mut job = job("app", &json!({}));
+        job.task_groups[0].update.get_or_insert_default().healthy_deadline =
+            Nanos::from_secs(deadline_secs);
+        let (alloc, deployment) = (alloc(&job, &fields), deployment(status, &json!({})));
+        let view = View { job: &job, deployment: Some(&deployment), allocs: vec![&alloc] };
+        Observer::new(Nanos::ZERO, at(0)).step(&view, at(0))
+    };
+    let health = |healthy| json!({ "DeploymentStatus": { "Healthy": healthy } });
+    assert_eq!(verdict("successful", 60, health(true)), Verdict::Healthy);
+    assert_eq!(verdict("running", 60, health(true)), Verdict::Undecided(at(6 * 3600)));
+    assert!(matches!(verdict("failed", 60, health(true)), Verdict::Failed(_)));
+    assert!(matches!(verdict("running", 60, health(false)), Verdict::Failed(_)));
+    let pending = || json!({ "ClientStatus": "pending" });
+    assert_eq!(verdict("successful", 60, pending()), Verdict::Undecided(at(60)));
+    assert_eq!(verdict("successful", 0, pending()), Verdict::Undecided(at(300)));
+}
+
+#[test]
+fn an_update_is_scheduled_only_after_opt_in_and_with_a_known_running_digest() {
+    let status = |meta: &Value, running: &str| {
+        let job = job("app:1", meta);
+        let check = Check { running: running.into(), digest: "new".into(), ..Check::default() };
+        status::of(&job, &Subject::all(&job)[0], Some(&check), &Record::default(), Timestamp(1))
+            .status
+    };
+    let automatic = json!({ "stead_auto_update": "digest" });
+    assert_eq!(
+        ["old", "new", ""].map(|it| status(&automatic, it)),
+        ["scheduled", "current", "error"]
+    );
+    assert_eq!(status(&json!({}), "old"), "available");
+}
+
+#[test]
+fn a_scheduled_update_names_its_task_and_the_reason_for_its_delay() {
+    let meta = json!({
+        "stead_auto_update": "digest",
+        "stead_auto_update_min_age": "1h",
+        "stead_auto_update_window": "03:00-05:00",
+    });
+    let at = |clock| time(&format!("2026-01-01T{clock}:00Z"));
+    let job = Job { namespace: "n".into(), ..job("app:1@old", &meta) };
+    let subject = &Subject::all(&job)[0];
+    assert_eq!(subject.key(), ["g", "t", "app:1@old", "digest"]);
+    let (running, digest) = ("old".to_owned(), "new".to_owned());
+    let check = Check { running, digest, first_seen: at("00:00"), ..Check::default() };
+    let record = Record { retry_at: at("02:00"), ..Record::default() };
+    for (now, reason) in
+        [("00:59", "minimum age"), ("01:00", "retry"), ("02:00", "window"), ("03:00", "healthy")]
+    {
+        let status = status::of(&job, subject, Some(&check), &record, at(now));
+        assert!(status.explanation.contains(reason), "{now}: {}", status.explanation);
+    }
+    let it = status::of(&job, subject, None, &record, at("00:00"));
+    assert_eq!([&it.namespace, &it.job_id, &it.group, &it.task], ["n", "j", "g", "t"]);
+    assert_eq!([&it.mode, &it.follows, &it.status], ["auto", "digest", "unchecked"]);
+    assert_eq!(status::change(&it).from, "app:1@old");
+}
+
+#[test]
+fn images_without_a_tag_in_a_registry_are_not_followed() {
+    for text in ["", "oci:/srv/app", "localhost/app:1", "app@sha256:a", &"a".repeat(513)] {
+        assert_eq!(spec::ImageName::parse(text), None, "{text}");
+    }
+    assert!(spec::ImageName::parse(&"a".repeat(512)).is_some());
+}
+
+#[test]
+fn an_update_records_the_image_of_the_job_file() {
+    for (image, recorded) in [("db:16@sha256:a", ""), ("db:16", "db:15")] {
+        let mut job = job(image, &json!({}));
+        job.task_groups[0].tasks[0].meta.insert(spec::FROM_META.into(), recorded.into());
+        spec::set_image(&mut job, "g", "t", "db:17@sha256:b");
+        assert_eq!(spec::pins(&job)[0].written, image);
+    }
+}
+
+#[test]
+fn stopped_dispatched_and_one_off_jobs_are_not_updated() {
+    for (fields, expected) in [
+        (json!({ "Type": "service" }), true),
+        (json!({ "Type": "batch", "Periodic": {} }), true),
+        (json!({ "Type": "batch" }), false),
+        (json!({ "Type": "service", "Stop": true }), false),
+        (json!({ "Type": "service", "ParentID": "p" }), false),
+    ] {
+        let job = serde_json::from_value(fields.clone()).unwrap();
+        assert_eq!(spec::is_updatable(&job), expected, "{fields}");
+    }
+}
+
+#[test]
+fn a_group_that_was_scaled_during_a_pause_keeps_its_count() {
+    let mut job = job("app", &json!({}));
+    job.task_groups[0].count = 3;
+    spec::pause(&mut job);
+    assert_eq!((spec::is_paused(&job), spec::max_count(&job)), (true, 3));
+    job.task_groups[0].count = 2;
+    spec::resume(&mut job, 3);
+    assert_eq!((spec::is_paused(&job), job.task_groups[0].count), (false, 2));
+}
+
+#[test]
+fn a_journal_recognizes_only_its_own_job_versions() {
+    let mut journal =
+        Journal { create_index: 7, version: 3, since: Timestamp(50), ..Journal::default() };
+    for (create_index, version, submitted, expected) in [
+        (7, 3, 50, [true, false]),
+        (7, 4, 50, [false, true]),
+        (7, 4, 51, [false, false]),
+        (8, 3, 50, [false, false]),
+        (8, 4, 50, [false, false]),
+    ] {
+        let job =
+            Job { create_index, version, submit_time: Timestamp(submitted), ..Job::default() };
+        assert_eq!([journal.is_unchanged(&job), journal.has_registered(&job)], expected);
+    }
+    assert_eq!(journal.conclude(UpdateRun::FAILED, "reason"), Phase::Finish);
+    assert_eq!([journal.run.status, journal.run.explanation], [UpdateRun::FAILED, "reason"]);
+}
+
+#[test]
+fn a_record_keeps_each_digest_and_original_once() {
+    let key = JobKey::new("n", "j");
+    let mut record = Record::new(&key);
+    assert_eq!(record.key(), key);
+    for digest in ["a", "b", "a"] {
+        record.add_tried(digest);
+    }
+    assert_eq!(record.tried, ["b", "a"]);
+    let pin = spec::Pin { image: "app:1@old".into(), ..spec::Pin::default() };
+    record.add_original(Timestamp(10), pin.clone());
+    record.add_original(Timestamp(10), pin.clone());
+    let of = |time| record.originals_of(&Job { submit_time: Timestamp(time), ..Job::default() });
+    assert_eq!([9, 10, 11].map(of), [vec![pin], vec![], vec![]]);
+}
+
+#[test]
+fn the_history_replaces_a_run_and_limits_the_changes() {
+    let mut record = Record::default();
+    let mut add = |id: &str, changes| {
+        let changes = vec![ImageChange::default(); changes];
+        record.add_run(UpdateRun { id: id.into(), changes, ..UpdateRun::default() });
+        record.history.iter().map(|run| run.id.as_str()).collect::<String>()
+    };
+    let runs = [("a", 1), ("b", spec::MAX_TASKS), ("a", spec::MAX_TASKS), ("c", 1)];
+    assert_eq!(runs.map(|(id, changes)| add(id, changes)), ["a", "ba", "ab", "ca"]);
 }
 
 proptest! {
