@@ -309,15 +309,13 @@ impl ClientEndpoint {
             safe_defaults: config.safe_defaults,
             sockets,
         });
-        let (updates, (desired_out, desired)) = (Arc::default(), watch::channel(None));
-        let mut supervisor = alloc_supervisor(&client, &config, &updates, desired, &tasks);
+        let (mut supervisor, updates, desired_out) = alloc_supervisor(&client, &config, &tasks);
         let (restored, ()) = tokio::join!(networks.take_over(plans), supervisor.recover(recovered));
         if let Err(error) = restored {
             tasks.shutdown(config.grace).await;
             return Err(StartError::Network(error));
         }
-        let allocs = supervisor.handles.subscribe();
-        let accepts_allocs = Arc::clone(&supervisor.accepts_allocs);
+        let (allocs, accepts_allocs) = supervisor.share();
         let registered = spawn_server_sync(&client, &config, desired_out, &tasks).await;
         tasks.spawn("status", Arc::clone(&updates).run(identity.id, upstream, tasks.stop_token()));
         tasks.spawn("supervisor", supervisor.run(tasks.stop_token()));
@@ -340,15 +338,18 @@ impl ClientEndpoint {
     }
 }
 
+type DesiredSender = watch::Sender<Option<Arc<DesiredAllocs>>>;
+
+/// Returns the supervisor, with its queue of statuses and the sender of the desired allocations.
 fn alloc_supervisor(
     client: &Arc<ClientContext>,
     config: &ClientConfig,
-    updates: &Arc<PendingUpdates>,
-    desired: watch::Receiver<Option<Arc<DesiredAllocs>>>,
     tasks: &TaskSet,
-) -> AllocSupervisor {
-    let gc = GcPolicy::of(config);
-    AllocSupervisor::new(Arc::clone(client), Arc::clone(updates), tasks.clone(), desired, gc)
+) -> (AllocSupervisor, Arc<PendingUpdates>, DesiredSender) {
+    let (updates, (desired_out, desired)) = (Arc::default(), watch::channel(None));
+    let (client, gc) = (Arc::clone(client), GcPolicy::of(config));
+    let supervisor = AllocSupervisor::new(client, Arc::clone(&updates), tasks.clone(), desired, gc);
+    (supervisor, updates, desired_out)
 }
 
 fn artifacts(config: &ClientConfig, tasks: &TaskSet) -> Result<ArtifactFetcher, StartError> {

@@ -250,7 +250,7 @@ pub(crate) struct AllocSupervisor {
     pub handles: watch::Sender<AllocHandles>,
     pub gc_policy: GcPolicy,
     /// Whether new allocations are started. Held during their start.
-    pub accepts_allocs: Arc<tokio::sync::Mutex<bool>>,
+    accepts_allocs: Arc<tokio::sync::Mutex<bool>>,
     /// Allocations that were removed or declined but that the servers still list.
     settled: BTreeSet<AllocId>,
     /// Jobs from a previous cluster that still run here, as last reported in a node event.
@@ -287,6 +287,11 @@ impl AllocSupervisor {
             changed: Arc::default(),
             scopes: BTreeMap::new(),
         }
+    }
+
+    /// Returns the handles of the allocations, and the switch for the start of new ones.
+    pub(crate) fn share(&self) -> (watch::Receiver<AllocHandles>, Arc<tokio::sync::Mutex<bool>>) {
+        (self.handles.subscribe(), Arc::clone(&self.accepts_allocs))
     }
 
     /// Restarts the runners from the journal without contacting a server, and removes leftovers
