@@ -4,7 +4,7 @@
 //!   symlink or enter another mount. [`Entry::walk`] visits a whole tree.
 //! - [`Attributes`] are the owner, mode, times and extended attributes of an entry.
 //! - [`contents`] copies the data of a regular file, and keeps its holes.
-//! - [`copy`] copies a tree once. Backups and moves build their passes from the parts above.
+//! - [`copy()`] copies a tree once. Backups and moves build their passes from the parts above.
 //! - [`trusted`] copies files that only root can write, and is the only part that follows symlinks.
 
 mod attributes;
