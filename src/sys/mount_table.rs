@@ -40,7 +40,7 @@ fn parse(table: &[u8]) -> Vec<MountEntry> {
 }
 
 /// Decodes octal escapes such as `\040`.
-fn unescape(mut bytes: &[u8]) -> PathBuf {
+pub(crate) fn unescape(mut bytes: &[u8]) -> PathBuf {
     let mut plain = Vec::with_capacity(bytes.len());
     while let Some((first, rest)) = bytes.split_first() {
         let octal = rest
