@@ -271,6 +271,17 @@ impl PullStream {
     }
 }
 
+fn pull_request(request: PullRequest) -> NodeApiResult<Request> {
+    let reference: Reference = request.reference.parse().map_err(|error| invalid(&error))?;
+    let auth = match request.auth {
+        Some(auth) if !auth.token.is_empty() => Auth::Bearer(auth.token),
+        Some(auth) => Auth::Basic { username: auth.username, password: auth.password },
+        None => Auth::Configured,
+    };
+    let wanted = Request::new(reference).policy(PullPolicy::Always).auth(auth);
+    Ok(wanted.for_platform(platform(&request.platform)?))
+}
+
 impl ImageApi for LocalImageApi {
     fn list(&self) -> Vec<ImageInfo> {
         self.infos(|_| true)
@@ -283,19 +294,25 @@ impl ImageApi for LocalImageApi {
 
     fn pull(&self, request: PullRequest) -> BoxFuture<'_, NodeApiResult<ImageEvents>> {
         async move {
-            let reference: Reference =
-                request.reference.parse().map_err(|error| invalid(&error))?;
-            let auth = match request.auth {
-                Some(auth) if !auth.token.is_empty() => Auth::Bearer(auth.token),
-                Some(auth) => Auth::Basic { username: auth.username, password: auth.password },
-                None => Auth::Configured,
-            };
-            let wanted = Request::new(reference)
-                .policy(PullPolicy::Always)
-                .auth(auth)
-                .for_platform(platform(&request.platform)?);
+            let wanted = pull_request(request)?;
             self.events(|store, progress| async move {
                 store.ensure(&wanted, &progress).await.map(|image| vec![image])
+            })
+            .await
+        }
+        .boxed()
+    }
+
+    fn pull_unchanged(&self, request: PullRequest) -> BoxFuture<'_, NodeApiResult<ImageEvents>> {
+        async move {
+            let wanted = pull_request(request)?;
+            self.events(|store, progress| async move {
+                let is_known = store.last_digest(&wanted).is_some();
+                match store.ensure_unchanged(&wanted, &progress).await {
+                    // The job may have a digest of its own. If not, its task reports this error.
+                    Err(error) if is_known && error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+                    pulled => pulled.map(|image| vec![image]),
+                }
             })
             .await
         }

@@ -142,6 +142,10 @@ pub trait ImageApi: fmt::Debug + Send + Sync {
     /// Pulls an image. A failure before the first event is returned directly and not through the
     /// stream.
     fn pull(&self, request: PullRequest) -> BoxFuture<'_, ImageResult<ImageEvents>>;
+    /// Like [`Self::pull`], but a tag whose image was garbage-collected gets that image again.
+    fn pull_unchanged(&self, request: PullRequest) -> BoxFuture<'_, ImageResult<ImageEvents>> {
+        self.pull(request)
+    }
     /// Imports an archive or OCI layout directory from the node's filesystem.
     fn load<'a>(
         &'a self,

@@ -13,6 +13,9 @@ use serde::{Deserialize, Serialize};
 use super::config::ImageConfig;
 use super::digest::Digest;
 
+/// Number of tags whose digest is remembered after their image was collected.
+const MAX_COLLECTED_TAGS: usize = 1024;
+
 /// An image whose layers are all in the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Record {
@@ -69,6 +72,8 @@ pub(crate) struct Removal {
 pub(crate) struct Catalog {
     images: BTreeMap<Digest, Arc<Record>>,
     names: BTreeMap<String, Target>,
+    /// The tags whose image was garbage-collected. None is in `names`.
+    collected: BTreeMap<String, Target>,
     /// Sizes of all layers on disk, including those that no image references.
     layers: BTreeMap<Digest, u64>,
     pinned: HashMap<Digest, usize>,
@@ -92,8 +97,31 @@ impl Catalog {
         self.names.get(name)
     }
 
-    pub(crate) fn names(&self) -> &BTreeMap<String, Target> {
-        &self.names
+    /// Returns the names to store, including those of collected images.
+    pub(crate) fn names(&self) -> BTreeMap<String, Target> {
+        self.collected.iter().chain(&self.names).map(|(name, it)| (name.clone(), *it)).collect()
+    }
+
+    /// Returns the last target of a name, whose image may have been collected.
+    pub(crate) fn last_target(&self, name: &str) -> Option<&Target> {
+        self.names.get(name).or_else(|| self.collected.get(name))
+    }
+
+    /// Records the target of a tag whose image is not in the store, if a registry has it.
+    pub(crate) fn set_collected(&mut self, name: String, target: Target) {
+        self.names.remove(&name);
+        if name.contains('@') || target.reported.or(target.manifest).is_none() {
+            return;
+        }
+        if self.collected.len() >= MAX_COLLECTED_TAGS {
+            // Tags accumulate in a repository with one for each build, and those do not move.
+            let repository = |name: &'_ str| name.rsplit_once(':').map(|it| it.0.to_owned());
+            let names: Vec<&String> = self.collected.keys().collect();
+            let groups = names.chunk_by(|one, other| repository(one) == repository(other));
+            let evicted = groups.max_by_key(|group| group.len()).map(|group| group[0].clone());
+            self.collected.remove(&evicted.unwrap_or_default());
+        }
+        self.collected.insert(name, target);
     }
 
     pub(crate) fn names_of(&self, id: &Digest) -> Vec<String> {
@@ -142,6 +170,7 @@ impl Catalog {
 
     /// Points `name` at an image. The previous target keeps its other names, if any.
     pub(crate) fn set_name(&mut self, name: String, target: Target) {
+        self.collected.remove(&name);
         self.names.insert(name, target);
     }
 
@@ -174,7 +203,7 @@ impl Catalog {
         if expired.is_empty() {
             return (Removal { images: Vec::new(), layers: Vec::new() }, next);
         }
-        (self.remove_all(&expired.into_iter().collect()), next)
+        (self.collect_all(&expired.into_iter().collect()), next)
     }
 
     pub(crate) fn pin_layers(&mut self, diff_ids: &[Digest]) {
@@ -221,7 +250,16 @@ impl Catalog {
             .filter(|id| !self.is_pinned(id) && !in_use.contains(id) && idle(id))
             .copied()
             .collect();
-        self.remove_all(&victims)
+        self.collect_all(&victims)
+    }
+
+    fn collect_all(&mut self, victims: &BTreeSet<Digest>) -> Removal {
+        for (name, target) in self.names.clone() {
+            if victims.contains(&target.image) {
+                self.set_collected(name, target);
+            }
+        }
+        self.remove_all(victims)
     }
 
     fn remove_all(&mut self, victims: &BTreeSet<Digest>) -> Removal {

@@ -53,6 +53,7 @@ pub(crate) struct Disk {
 #[derive(Debug, Default)]
 pub(crate) struct Contents {
     pub(crate) records: Vec<Arc<Record>>,
+    /// Includes the tags of images that were collected.
     pub(crate) names: BTreeMap<String, Target>,
     /// Intact layers that no image references.
     pub(crate) unreferenced: Vec<Layer>,
@@ -191,9 +192,6 @@ impl Disk {
             }
         }
         contents.names = self.read_names();
-        contents
-            .names
-            .retain(|_, target| contents.records.iter().any(|record| record.id == target.image));
         let same_boot = self.is_same_boot();
         for (diff_id, path) in on_disk {
             match read_json::<LayerFile>(&path.join("layer.json")) {

@@ -20,6 +20,7 @@
 //! for `image pull|list|load|remove|gc`.
 
 mod catalog;
+mod collected;
 mod config;
 mod credentials;
 mod digest;

@@ -86,6 +86,10 @@ impl Name {
     pub fn digest(&self) -> Option<&Digest> {
         self.digest.as_ref()
     }
+
+    pub(crate) fn with_digest(&self, digest: Option<Digest>) -> Self {
+        Self { digest, ..self.clone() }
+    }
 }
 
 impl Reference {

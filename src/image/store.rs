@@ -221,7 +221,7 @@ impl Inner {
         let inner = Arc::clone(self);
         let mut saved = Arc::clone(&self.saved_names).lock_owned().await;
         blocking("image names", move || {
-            let names = inner.catalog().names().clone();
+            let names = inner.catalog().names();
             // `take` clears the cached copy, because a failed write may still have replaced the
             // file.
             if saved.take().as_ref() != Some(&names) {
@@ -272,7 +272,11 @@ impl Store {
             catalog.add_layer(layer);
         }
         for (name, target) in contents.names {
-            catalog.set_name(name, target);
+            if catalog.image(&target.image).is_some() {
+                catalog.set_name(name, target);
+            } else {
+                catalog.set_collected(name, target);
+            }
         }
         let leftovers = disk.leftovers()?;
         // Removing large leftovers is slow, so do it in the background if there is a runtime.
@@ -461,8 +465,7 @@ impl Store {
             apply_removal(&inner.disk, &removal)
         })
         .await?;
-        // Sweep first, so that a full disk has space for `names.json`. Names of removed images are
-        // ignored on load.
+        // Sweep first, so that a full disk has space for `names.json`.
         let removed = self.sweep_removed(removed).await?;
         self.inner.save_names().await?;
         Ok(removed)
@@ -485,8 +488,7 @@ impl Store {
             apply_removal(&inner.disk, &removal)
         })
         .await?;
-        // Sweep first, so that a full disk has space for `names.json`. Names of removed images are
-        // ignored on load.
+        // Sweep first, so that a full disk has space for `names.json`.
         let removed = self.sweep_removed(removed).await?;
         self.inner.save_names().await?;
         Ok(removed)

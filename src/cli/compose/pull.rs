@@ -60,6 +60,7 @@ pub(super) async fn images(
             let request = json!({ "Reference": key.0, "Platform": platform.unwrap_or_default() });
             let body = buffered(Bytes::from(request.to_string()));
             let context = format!("Error pulling the image of \"{}\"", service.name);
+            let query = [query[0], ("unchanged", if is_refreshed { "false" } else { "true" })];
             let events =
                 match client.exchange(Method::PUT, "/v1/client/images/pull", &query, body).await {
                     Err(ClientError::Status { status: 403, .. }) => return refused(policy),

@@ -24,6 +24,9 @@ const MIN_PROGRESS_BYTES: u64 = 1 << 20;
 /// image is used.
 const UPDATE_CHECK_TIMEOUT: Duration = Duration::from_secs(4);
 
+const REPEATED_PULL: &str = "Downloading the image that last ran; `stead image pull` or `stead \
+                             compose up -pull always` gets the newest";
+
 /// State of the check for a newer image. Every successful response updates it.
 #[derive(Debug, Default)]
 struct UpdateCheck {
@@ -85,16 +88,21 @@ async fn ensure(
         return Ok(image);
     }
     // With automatic updates, a restart must not bypass the snapshot and the rollback.
-    let is_latest = reference.is_latest()
-        && !is_podman
-        && !project::is_project(job)
-        && !stead_model::update_policy::is_automatic(job, group, task);
+    let keeps_image =
+        project::is_project(job) || stead_model::update_policy::is_automatic(job, group, task);
+    let is_latest = reference.is_latest() && !is_podman && !keeps_image;
     let request = Request::new(reference).for_platform(platform);
-    let stored = store.find(&request).filter(|_| !requirement.force_pull);
+    let stored = store.find_pinned(&request).await.map_err(PrepareError::Image)?;
+    let stored = stored.filter(|_| !requirement.force_pull);
+    let is_repeated = keeps_image
+        && stored.is_none()
+        && !requirement.force_pull
+        && store.last_digest(&request).is_some();
     let policy = if stored.is_some() && !is_latest {
         PullPolicy::IfNotPresent
     } else {
-        emit(TaskEventKind::Driver("Downloading image".to_owned()));
+        let text = if is_repeated { REPEATED_PULL } else { "Downloading image" };
+        emit(TaskEventKind::Driver(text.to_owned()));
         PullPolicy::Always
     };
     let auth = requirement.auth.as_ref().map_or(Auth::Configured, |auth| Auth::Basic {
@@ -106,7 +114,7 @@ async fn ensure(
     let reason = tokio::select! {
         biased;
         // Cancel safe: completed layers stay in the store.
-        pulled = pull(store, request, requirement, &progress) => match pulled {
+        pulled = pull(store, request, requirement, &progress, is_repeated) => match pulled {
             Err(error) if stored.is_some() => error::chain(&error),
             pulled => return pulled,
         },
@@ -170,18 +178,26 @@ async fn update_check_timeout(mut check: watch::Receiver<UpdateCheck>) -> String
 }
 
 /// Pulls an image within its timeout. With `auth_soft_fail`, retries anonymously if the registry
-/// rejects the credentials.
+/// rejects the credentials. `is_repeated` selects the image that the tag last had on this node.
 async fn pull(
     store: &Store,
     request: Request,
     requirement: &ImageRequirement,
     progress: &Progress,
+    is_repeated: bool,
 ) -> Result<Image, PrepareError> {
+    let ensure = |request: Request| async move {
+        if is_repeated {
+            Box::pin(store.ensure_unchanged(&request, progress)).await
+        } else {
+            store.ensure(&request, progress).await
+        }
+    };
     let pulled = async {
-        match store.ensure(&request, progress).await {
+        match ensure(request.clone()).await {
             Err(error) if requirement.auth_soft_fail && error.kind() == ErrorKind::Denied => {
                 tracing::warn!(image = %request.reference, "registry rejected the credentials; retrying anonymously");
-                store.ensure(&request.auth(Auth::Anonymous), progress).await
+                ensure(request.auth(Auth::Anonymous)).await
             }
             pulled => pulled,
         }

@@ -67,7 +67,9 @@ pub(crate) async fn remove(cx: &Context, query: &Query) -> HandlerResult {
 
 pub(crate) async fn pull(cx: &Context, query: &Query, body: &Bytes) -> HandlerResult {
     let request: PullRequest = body::decode(body)?;
-    let events = store(cx, query)?.pull(request).await.map_err(|error| store_error(&error))?;
+    let (store, is_unchanged) = (store(cx, query)?, query.non_empty("unchanged") == Some("true"));
+    let events = if is_unchanged { store.pull_unchanged(request) } else { store.pull(request) };
+    let events = events.await.map_err(|error| store_error(&error))?;
     Ok(event_response(events))
 }
 
