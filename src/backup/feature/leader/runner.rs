@@ -147,7 +147,7 @@ async fn execute(
         Work::Prune => upkeep::prune(cx, store, &settings, operation).boxed(),
         // A cancelled restore must still undo its steps.
         Work::Restore(plan) => {
-            return restore::execute(cx, store, &settings, &plan, operation).await;
+            return restore::execute(cx, store, &plan, operation).await;
         }
     };
     operation.cancellable(work).await

@@ -15,6 +15,9 @@
 
 mod jobs;
 mod plan;
+mod prepare;
+mod saved;
+mod variables;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,9 +30,9 @@ use stead_sys::error::ErrorKind;
 use stead_view::BackupOperation;
 
 use self::jobs::AffectedJob;
+use self::plan::Downloaded;
 pub(crate) use self::plan::{Plan, UNKNOWN_ID, plan};
 use super::queue::Operation;
-use super::records::Settings;
 use super::repository::on_node;
 use crate::feature::{Backups, node};
 use crate::history;
@@ -101,7 +104,6 @@ impl Journal {
 pub(crate) async fn execute(
     cx: &Backups,
     store: &Store,
-    settings: &Settings,
     plan: &Plan,
     operation: &Operation,
 ) -> NodeApiResult<String> {
@@ -119,8 +121,7 @@ pub(crate) async fn execute(
         cause: "the restore was interrupted by a restart or a change of the leader".to_owned(),
     };
     journal.enter(store, Step::Download).await?;
-    let replaced =
-        operation.cancellable(replace(cx, store, settings, plan, &mut journal, operation));
+    let replaced = operation.cancellable(replace(cx, store, plan, &mut journal, operation));
     match Box::pin(replaced).await {
         Ok(()) => {
             journal.index = store.0.state().index();
@@ -181,30 +182,13 @@ fn subject(journal: &Journal) -> String {
 async fn replace(
     cx: &Backups,
     store: &Store,
-    settings: &Settings,
     plan: &Plan,
     journal: &mut Journal,
     operation: &Operation,
 ) -> NodeApiResult<()> {
-    let (repository, id) = (settings.repository(), &operation.id);
-    let mut results = Vec::new();
-    for plan::Part { node, items } in &plan.parts {
-        operation.phase(format!("{}: downloading", node.name));
-        let progress = |it: node::Progress| operation.progress(it.done, it.total);
-        let download = node::download(cx, node, &repository, id, items, plan.beside, progress);
-        let places = on_node(store, node, download).await?;
-        for (item, place) in items.iter().zip(places) {
-            operation.update(|view| view.size_bytes += item.size_bytes);
-            let is_new = plan::is_copied(item, plan.beside);
-            results.push(if is_new {
-                format!("{} as {place}", item.label())
-            } else {
-                item.label()
-            });
-        }
-    }
-    results.extend(plan.definition.iter().map(|it| format!("the definition of job {}", it.job.id)));
-    let summary = format!("Restored from backup {}: {}", plan.backup_id, results.join(", "));
+    let id = &operation.id;
+    let Downloaded { summary, damage } = plan.download(cx, store, operation).await?;
+    operation.update(|view| view.error = damage.unwrap_or_default());
     journal.summary = history::clip(&summary, MAX_TEXT_BYTES);
 
     // Jobs may have started or stopped during the download.
@@ -218,6 +202,7 @@ async fn replace(
     for node in journal.nodes(store) {
         on_node(store, &node, node::swap(cx, &node, id)).await?;
     }
+    plan.prepare_job(store).await?;
     match &plan.definition {
         Some(definition) => jobs::define(store, definition).await,
         None => Ok(()),
@@ -291,6 +276,9 @@ async fn advance(
                 for node in journal.nodes(store) {
                     on_node(store, &node, node::commit(cx, &node, &id)).await?;
                 }
+                for job in &journal.jobs {
+                    prepare::forget(store, &job.key).await?;
+                }
                 Step::Restored
             }
             Step::Stop => {
@@ -306,6 +294,9 @@ async fn advance(
                 Step::Restart
             }
             Step::Restart => {
+                for job in &journal.jobs {
+                    prepare::revert(store, &job.key).await?;
+                }
                 jobs::revert(store, &journal.jobs).await?;
                 jobs::unmute(cx, &journal.jobs).await;
                 Step::Undone

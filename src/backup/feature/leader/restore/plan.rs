@@ -7,21 +7,22 @@ use std::sync::Arc;
 use stead_feature::{Store, api_error, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::job::JobType;
-use stead_model::{Job, JobKey, Node};
+use stead_model::{Items, Job, JobKey, Node, VariableKey};
 use stead_sys::error::ErrorKind;
 use stead_view::{RestorePlan, RestoreRequest, RestoredVolume};
 
 use super::jobs::AffectedJob;
+use super::{prepare, saved};
+use crate::feature::leader::queue::Operation;
 use crate::feature::leader::records::Settings;
-use crate::feature::leader::repository::{self, engine_error, on_node};
+use crate::feature::leader::repository::{self, on_node};
 use crate::feature::leader::run::Definition;
 use crate::feature::{Backups, node};
-use crate::manifest::{Item, JobRef, Kind, Manifest};
+use crate::manifest::{Item, JobRef, Kind};
 use crate::selection::{self, SelectionError};
 
 /// Stands for the ID of the operation in the name of a new volume.
 pub(crate) const UNKNOWN_ID: &str = "<ID>";
-const MAX_DEFINITIONS_BYTES: u64 = 256 << 20;
 
 /// The data that a restore downloads, and the job that it redefines.
 #[derive(Debug)]
@@ -30,6 +31,16 @@ pub(crate) struct Plan {
     pub(super) parts: Vec<Part>,
     pub(super) beside: bool,
     pub(super) definition: Option<Definition>,
+    variables: Vec<(VariableKey, Items)>,
+    repository: node::Repository,
+}
+
+/// The result of a download.
+#[derive(Debug)]
+pub(super) struct Downloaded {
+    pub summary: String,
+    /// Names the data that could not be restored. It makes the restore partial.
+    pub damage: Option<String>,
 }
 
 /// The items of one node.
@@ -40,6 +51,49 @@ pub(super) struct Part {
 }
 
 impl Plan {
+    /// Stages the data on its nodes, under the ID of the operation.
+    pub(super) async fn download(
+        &self,
+        cx: &Backups,
+        store: &Store,
+        operation: &Operation,
+    ) -> NodeApiResult<Downloaded> {
+        let id = &operation.id;
+        let mut results = Vec::new();
+        for Part { node, items } in &self.parts {
+            operation.phase(format!("{}: downloading", node.name));
+            let progress = |it: node::Progress| operation.progress(it.done, it.total);
+            let download =
+                node::download(cx, node, &self.repository, id, items, self.beside, progress);
+            let places = on_node(store, node, download).await?;
+            for (item, place) in items.iter().zip(places) {
+                operation.update(|view| view.size_bytes += item.size_bytes);
+                let is_new = is_copied(item, self.beside);
+                results.push(if is_new {
+                    format!("{} as {place}", item.label())
+                } else {
+                    item.label()
+                });
+            }
+        }
+        results.extend(
+            self.definition.iter().map(|it| format!("the definition of job {}", it.job.id)),
+        );
+        let summary = format!("Restored from backup {}: {}", self.backup_id, results.join(", "));
+        Ok(Downloaded { summary, damage: None })
+    }
+
+    /// Writes the variables and claims with which the job can start. It must be stopped.
+    pub(super) async fn prepare_job(&self, store: &Store) -> NodeApiResult<()> {
+        let Some(Definition { job, .. }) = &self.definition else { return Ok(()) };
+        for Part { node, items } in &self.parts {
+            for item in items.iter().filter(|item| item.node_id != node.id.as_str()) {
+                prepare::move_claims(store, &job.key(), &item.node_id, node).await?;
+            }
+        }
+        prepare::write_variables(store, &job.key(), &self.variables).await
+    }
+
     /// Returns the running jobs that use the data to replace, and the job to redefine.
     pub(super) async fn affected_jobs(
         &self,
@@ -100,15 +154,27 @@ pub(crate) async fn plan(
         let text = format!("backup {} holds no volume of the job", backup.id);
         return Err(fail(ErrorKind::NotFound, text));
     }
-    let definition = match selected.job.as_ref().filter(|_| !beside) {
-        Some(job) => Some(read_definition(cx, store, &settings, backup, job).await?),
-        None => None,
-    };
+    let (mut definition, mut variables, mut warnings) = (None, Vec::new(), selected.warnings);
+    if let Some(job) = selected.job.as_ref().filter(|_| !beside) {
+        let _reading = cx.reading.lock().await;
+        let mut session = repository::open(cx, &settings).await?;
+        let job = &definition.insert(saved::definition(&mut session, backup, job).await?).job;
+        store.0.plan_job(Job { stop: true, ..job.clone() }).map_err(|it| api_error(&it))?;
+        let state = saved::SavedState::read(&mut session, backup).await?;
+        variables =
+            prepare::find_variables(store, job, state.as_ref(), &settings.key, &mut warnings)?;
+    }
     let parts = parts(store, &selected.items)?;
-    let plan = Plan { backup_id: backup.id.clone(), parts, beside, definition };
+    let plan = Plan {
+        backup_id: backup.id.clone(),
+        parts,
+        beside,
+        definition,
+        variables,
+        repository: settings.repository(),
+    };
     let affected = plan.affected_jobs(cx, store).await?;
 
-    let mut warnings = selected.warnings;
     if store.0.state().cluster_id().unwrap_or_default() != backup.cluster_id {
         warnings.push(format!("backup {} is from another cluster", backup.id));
     }
@@ -168,29 +234,4 @@ fn parts(store: &Store, items: &[&Item]) -> NodeApiResult<Vec<Part>> {
         }
     }
     Ok(parts)
-}
-
-/// Reads a job from a backup, and fails if the cluster would refuse it.
-async fn read_definition(
-    cx: &Backups,
-    store: &Store,
-    settings: &Settings,
-    backup: &Manifest,
-    job: &JobRef,
-) -> NodeApiResult<Definition> {
-    let missing = || {
-        let text = format!("backup {} has no readable definition of job {}", backup.id, job.id);
-        fail(ErrorKind::NotFound, text)
-    };
-    let item = backup.find(Kind::Jobs).ok_or_else(missing)?;
-    let _reading = cx.reading.lock().await;
-    let mut session = repository::open(cx, settings).await?;
-    let json = session.read(&item.snapshot, &item.path, MAX_DEFINITIONS_BYTES).await;
-    let all: Vec<Definition> =
-        serde_json::from_slice(&json.map_err(engine_error)?).map_err(|_| missing())?;
-    let found = all.into_iter().find(|it| it.job.namespace == job.namespace && it.job.id == job.id);
-    let definition = found.ok_or_else(missing)?;
-    let stopped = Job { stop: true, ..definition.job.clone() };
-    store.0.plan_job(stopped).map_err(|it| api_error(&it))?;
-    Ok(definition)
 }
