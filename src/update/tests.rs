@@ -48,6 +48,33 @@ fn tags_keep_their_form() {
 }
 
 #[test]
+fn counters_and_dates_rise_but_variants_stay() {
+    for (old, new, expected) in [
+        ("5.1.2-r3-ls45", "5.1.2-r3-ls100", true),
+        ("5.1.2-r3-ls45", "5.1.3-r0-ls46", true),
+        ("1.41.3.9314-a0bfb8370-ls250", "1.41.4.9463-630c9f557-ls256", true),
+        ("16.4-alpine3.20", "16.4-alpine3.21", true),
+        ("16.4-alpine3.20", "16.9-alpine3.22", true),
+        ("2025-11-30", "2025-12-01", true),
+        ("RELEASE.2025-04-22T22-12-26Z", "RELEASE.2025-09-07T16-13-09Z", true),
+        ("4.3.0-2", "4.3.0-10", true),
+        ("1.2-slim-20250101", "1.2-slim-20250301", true),
+        ("23.10", "24.04", true),
+        ("RELEASE.2025-04-22T22-12-26Z", "RELEASE.2025-09-07T16-13-09Z-cpuv1", false),
+        ("2025-11-30", "2025.12.01", false),
+        ("5.1.2", "20.04.1", false),
+        ("2.17.2-pg16", "2.18.0-pg17", false),
+        ("16-3.4", "16-3.5", false),
+        ("3.9-temurin-17", "3.9-temurin-21", false),
+        ("1.0-arm32v6", "1.1-arm32v7", false),
+        ("sha-1abcdef01", "sha-2bcdef012", false),
+    ] {
+        assert_eq!(version::is_newer(new, old), expected, "{old} to {new}");
+        assert!(!version::is_newer(old, new), "{new} to {old}");
+    }
+}
+
+#[test]
 fn windows_cross_midnight_and_follow_daylight_saving_time() {
     let night = "Sat 23:00-02:00 Europe/Berlin";
     for (window, now, expected) in [
@@ -407,8 +434,8 @@ proptest! {
 
     #[test]
     fn the_newest_tag_has_no_successor(
-        current in "v?[0-3]\\.[0-3](-a)?",
-        tags in proptest::collection::vec("v?[0-3](\\.[0-3]){0,2}(-a)?", 0..40),
+        current in "v?[0-3]\\.[0-3](-a|-ls[0-3])?",
+        tags in proptest::collection::vec("v?[0-3](\\.[0-3]){0,2}(-a|-ls[0-3])?", 0..40),
     ) {
         if let Some(newest) = version::newest(&current, &tags, &version::Follow::Minor) {
             prop_assert!(version::is_newer(newest, &current));
