@@ -20,6 +20,7 @@ use stead_sys::tasks::TaskSet;
 use stead_update::feature::Updates;
 use tokio::sync::watch;
 
+use super::canaries::StrictCanaries;
 use super::node_removal::NodeRemoval;
 use super::recovery::AgentRecovery;
 use super::safe_defaults;
@@ -41,6 +42,9 @@ pub(super) fn assemble(
     let updates = all.add(Updates::new(cx, &alerts, &backups));
     all.add(Moves::new(cx, &alerts, &backups, &updates));
     all.add(NodeRemoval(Arc::clone(cx)));
+    if config.safe_defaults && safe_defaults::includes_strict_canaries(&config.data_dir) {
+        all.add(StrictCanaries(Arc::clone(cx)));
+    }
     (Arc::new(all), ingress)
 }
 

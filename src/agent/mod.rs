@@ -22,6 +22,7 @@
 //! - `self_info` serves `/v1/agent/self`.
 
 pub mod build;
+mod canaries;
 mod cluster;
 mod consul_advertise;
 mod consul_api;

@@ -13,6 +13,8 @@ use stead_sys::fs::write_atomic;
 pub(super) const MARKER: &str = "safe-defaults";
 /// The marker's line that releases with the mesh add.
 const MESH_LINE: &str = "A cluster of such directories has the mesh on by default.\n";
+/// The marker's line that releases after 0.2.0 add.
+const CANARY_LINE: &str = "A job must allow its canaries to write its volumes.\n";
 /// Files that show that an agent has used the data directory.
 const AGENT_FILES: [&str; 4] = [LOCK, "server/raft.db", "server/state.db", "client/client.db"];
 
@@ -28,13 +30,24 @@ pub(super) fn mark_if_new(data_dir: &Path) -> io::Result<()> {
     if marker.exists() || is_upgraded(data_dir) {
         return Ok(());
     }
-    let text = format!("The default of `safe_defaults` is true for this directory.\n{MESH_LINE}");
+    let text = format!(
+        "The default of `safe_defaults` is true for this directory.\n{MESH_LINE}{CANARY_LINE}"
+    );
     write_atomic(&marker, text.as_bytes(), 0o644)
 }
 
 /// Returns whether a release with the mesh created `data_dir`.
 pub(super) fn includes_mesh(data_dir: &Path) -> bool {
-    std::fs::read_to_string(data_dir.join(MARKER)).is_ok_and(|text| text.contains(MESH_LINE))
+    has_line(data_dir, MESH_LINE)
+}
+
+/// Returns whether a release that refuses canaries on writable volumes created `data_dir`.
+pub(super) fn includes_strict_canaries(data_dir: &Path) -> bool {
+    has_line(data_dir, CANARY_LINE)
+}
+
+fn has_line(data_dir: &Path, line: &str) -> bool {
+    std::fs::read_to_string(data_dir.join(MARKER)).is_ok_and(|text| text.contains(line))
 }
 
 #[cfg(test)]

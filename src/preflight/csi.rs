@@ -65,7 +65,7 @@ fn sharing_problem(job: &Job, group: &TaskGroup, request: &VolumeRequest) -> Opt
         ("the job runs on only one node", "use a multi-node access mode")
     } else if group.count > 1 {
         ("only one instance runs", "set `per_alloc = true`, or `count = 1`")
-    } else if group.update.as_ref().is_some_and(|update| update.canary > 0) {
+    } else if !usage.writes() && group.update.as_ref().is_some_and(|update| update.canary > 0) {
         ("a canary cannot be placed", "set `canary = 0`")
     } else {
         return None;

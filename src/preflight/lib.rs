@@ -15,11 +15,13 @@
 //! - `consul`: missing keys, invalid queries and names that do not resolve.
 //! - `docker_socket`: mounts of Docker's socket on nodes that do not serve it.
 //! - `csi`: CSI volumes that are missing or that the group cannot share.
+//! - `canary`: canaries that would write the running version's data.
 //! - `job_check`: these checks for `stead job check` and `stead import`.
 //! - `host`: the only part with I/O. It looks up resources on this node.
 //!
 //! The admission code of `stead_api` warns about options without effect.
 
+pub mod canary;
 mod cni;
 mod consul;
 mod csi;
@@ -93,6 +95,7 @@ pub fn check(job: &Job, state: Option<&State>) -> Preflight {
     let has_service =
         |name: &str| state.is_none_or(|state| state.services().any(|(key, _)| &*key.name == name));
     let mut found = check_in(job, &Cluster { nodes, has_key: &has_key, has_service: &has_service });
+    found.warnings.extend(canary::warnings(job));
     found.warnings.extend(csi::warnings(job, state));
     found.warnings.extend(stead_backup::options::check(job));
     found.warnings.dedup();

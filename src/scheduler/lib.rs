@@ -23,6 +23,7 @@
 #![warn(clippy::wildcard_enum_match_arm)]
 
 pub mod assign;
+pub mod canary_data;
 pub mod constraint;
 mod csi;
 pub mod device;

@@ -120,6 +120,7 @@ impl PlanBuilder<'_> {
         options: &SelectOptions<'_>,
     ) -> Selection {
         self.check_canary_address(place, group)?;
+        self.check_canary_data(place, group)?;
         let mut metrics = match self.placer.place(&place.job, group, options) {
             Ok(placed) => return Ok(Successor::at_once(placed)),
             Err(metrics) => metrics,

@@ -7,6 +7,7 @@ mod admission;
 mod agent_settings;
 mod allow_list;
 mod artifacts;
+mod canary_data;
 mod cleanup;
 mod clients;
 mod cni;

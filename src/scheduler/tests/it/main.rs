@@ -3,6 +3,7 @@
 mod fixed_address;
 mod harness;
 
+mod canary_data;
 mod constraints;
 mod csi;
 mod devices;

@@ -1,0 +1,22 @@
+//! Refuses a job whose canary would write the running version's data without the job's consent.
+
+use std::sync::Arc;
+
+use stead_feature::{Context, Feature, Route};
+use stead_http::feature_api::JobOrigin;
+use stead_model::Job;
+
+/// The check. Only new installations have it; the others only warn.
+pub(super) struct StrictCanaries(pub(super) Arc<Context>);
+
+impl Feature for StrictCanaries {
+    fn routes() -> &'static [Route<Self>] {
+        &[]
+    }
+
+    fn admit(&self, job: &mut Job, _: JobOrigin) -> Result<Vec<String>, Vec<String>> {
+        let stored = self.0.server.as_ref().and_then(|it| it.state().job(&job.key()).cloned());
+        let errors = stead_preflight::canary::errors(job, stored.as_deref());
+        if errors.is_empty() { Ok(Vec::new()) } else { Err(errors) }
+    }
+}
