@@ -225,6 +225,14 @@ impl Channel {
         Ok(MailServer { host, port: url.port().unwrap_or(default_port), security })
     }
 
+    /// Makes the login of a new channel its sender, if it is an address and no sender is set. Most
+    /// providers reject other senders.
+    pub(crate) fn default_sender_to_login(&mut self) {
+        if self.from.is_empty() && self.user.parse::<lettre::Address>().is_ok() {
+            self.from.clone_from(&self.user);
+        }
+    }
+
     /// Returns the sender and the recipients.
     pub(crate) fn mailboxes(&self) -> Result<(Mailbox, Vec<Mailbox>), Invalid> {
         let parse = |text: &String| {
@@ -346,6 +354,7 @@ pub fn fuzz(text: &str) {
     }
     drop(Channel { headers: vec![text.to_owned()], ..Channel::default() }.header_map());
     drop(parse_interval(text));
+    crate::send::reply::fuzz(text);
 }
 
 #[cfg(test)]

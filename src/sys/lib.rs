@@ -48,7 +48,7 @@ pub mod open_files;
 pub mod proxy_env;
 pub mod quota;
 pub mod remove_tree;
-mod self_signed;
+pub mod self_signed;
 pub mod task_socket;
 pub mod tasks;
 pub mod text;

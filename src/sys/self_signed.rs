@@ -3,11 +3,13 @@
 //! `openssl req -x509` marks its certificate as a CA. Go and OpenSSL accept it as a server
 //! certificate if it is in the trust store, but webpki never does.
 
+use std::io;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_name;
 use rustls::crypto::CryptoProvider;
+use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, SignatureScheme};
@@ -26,6 +28,21 @@ pub(crate) fn client_config(
         .with_no_client_auth();
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(config)
+}
+
+/// Verifies the DER certificates that `host` presented, against the system's CAs and the PEM text
+/// `trusted`. It is for TLS clients that accept no verifier. Blocks for about 100 ms.
+pub fn verify_chain(chain: Vec<Vec<u8>>, host: &str, trusted: &str) -> io::Result<()> {
+    let trusted = CertificateDer::pem_slice_iter(trusted.as_bytes()).collect::<Result<_, _>>();
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let verifier = verifier(trusted.map_err(io::Error::other)?, &provider);
+    let name = ServerName::try_from(host).map_err(io::Error::other)?;
+    let chain: Vec<_> = chain.into_iter().map(CertificateDer::from).collect();
+    let verified = verifier.and_then(|verifier| {
+        let (own, issuers) = chain.split_first().ok_or(rustls::Error::NoCertificatesPresented)?;
+        verifier.verify_server_cert(own, issuers, &name, &[], UnixTime::now())
+    });
+    verified.map(drop).map_err(io::Error::other)
 }
 
 /// Returns a verifier that trusts the system's CAs and `trusted`.

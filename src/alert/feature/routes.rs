@@ -68,7 +68,8 @@ fn status(cx: &Alerts, store: &Store) -> NodeApiResult<FeatureResponse> {
 }
 
 async fn add(cx: &Alerts, store: &Store, request: &FeatureRequest<'_>) -> NodeApiResult<()> {
-    let channel: Channel = decode(request.body)?;
+    let mut channel: Channel = decode(request.body)?;
+    channel.default_sender_to_login();
     channel.validate().map_err(|error| invalid(&error))?;
     let (name, replaces) = (channel.name.clone(), request.param("replace") == "true");
     let check = |config: &Config| match config.channels.contains_key(&name) {

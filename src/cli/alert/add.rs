@@ -23,7 +23,7 @@ pub(crate) enum Command {
         /// Address of a recipient; can be repeated
         #[arg(long, value_name = "address", required = true)]
         to: Vec<String>,
-        /// Address of the sender [default: the first recipient]
+        /// Address of the sender [default: -user if it is an address, or else the first recipient]
         #[arg(long, value_name = "address")]
         from: Option<String>,
         /// User name for the login

@@ -137,18 +137,50 @@ fn certify(agent: &Agent) -> String {
     path
 }
 
-fn mail(agent: &Agent) -> Option<Server> {
+/// Starts the mail servers with the certificate in the agent's directory.
+fn mail_servers(agent: &Agent, ports: [&str; 3]) -> Option<Server> {
     let probe = Command::new(PYTHON).args(["-c", "import aiosmtpd"]).output();
     if !require(probe.is_ok_and(|output| output.status.success()), "needs python3-aiosmtpd") {
         return None;
     }
-    let (ca, ports) = (certify(agent), ["2465", "2587", "2025"]);
     let mut command = Command::new(PYTHON);
     command.args(["-c", include_str!("smtp.py")]).arg(agent.dir()).args(ports);
     let server = Server(command.stderr(Stdio::null()).spawn().unwrap());
     let mailbox = agent.dir().join("mail.jsonl");
     eventually("the mail servers listen", || mailbox.exists().then_some(()));
+    Some(server)
+}
 
+#[test]
+fn mail_trusts_only_the_given_self_signed_certificate() {
+    let agent = Agent::start(STEAD);
+    // As `openssl req -x509` creates them. The server gets the last key.
+    let [other, own] = ["other.pem", "cert.pem"].map(|name| {
+        let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let key = KeyPair::generate().unwrap();
+        agent.job("key.pem", &key.serialize_pem());
+        agent.job(name, &params.self_signed(&key).unwrap().pem())
+    });
+    let Some(_server) = mail_servers(&agent, ["3465", "3587", "3025"]) else { return };
+    let password = agent.job("password", "pass word");
+    let login = ["-user", "me@example.com", "-password-file", &password, "-ca-file"];
+    let add = [&["alert", "add", "email", "-replace", "-to", "a@example.org"], &login[..]].concat();
+    let urls = ["smtps://localhost:3465", "smtp://localhost:3587"];
+    for (ca, url) in [(&other, urls[0]), (&other, urls[1]), (&own, "smtps://127.0.0.1:3465")] {
+        assert_refused(&agent, &[&add[..], &[ca, url]].concat(), "certificate");
+    }
+    assert!(!agent.dir().join("login").exists());
+    for url in urls {
+        agent.ok(&[&add[..], &[&own, url]].concat());
+    }
+    let mails = fs::read_to_string(agent.dir().join("mail.jsonl")).unwrap();
+    assert_eq!(mails.matches(r#""from": "me@example.com""#).count(), 2, "{mails}");
+}
+
+fn mail(agent: &Agent) -> Option<Server> {
+    let (ca, ports) = (certify(agent), ["2465", "2587", "2025"]);
+    let (server, mailbox) = (mail_servers(agent, ports)?, agent.dir().join("mail.jsonl"));
     let tls = format!("smtps://localhost:{}", ports[0]);
     let [starttls, plain] = [1, 2].map(|it| format!("smtp://localhost:{}", ports[it]));
     let (password, wrong) = (agent.job("password", "pass word\n"), agent.job("wrong", "s3cret"));

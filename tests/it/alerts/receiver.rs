@@ -27,6 +27,8 @@ struct Shared {
     requests: Mutex<Vec<Received>>,
     arrived: Condvar,
     status: AtomicU16,
+    /// Further header lines, and the body.
+    content: Mutex<(&'static str, &'static str)>,
     is_stopped: AtomicBool,
 }
 
@@ -67,6 +69,12 @@ impl Receiver {
     /// Sets the status of the following responses.
     pub(crate) fn respond_with(&self, status: u16) {
         self.shared.status.store(status, Ordering::SeqCst);
+    }
+
+    /// Sets the following responses. Each line of `headers` ends with CRLF.
+    pub(crate) fn respond_fully(&self, status: u16, headers: &'static str, body: &'static str) {
+        *self.shared.content.lock().unwrap() = (headers, body);
+        self.respond_with(status);
     }
 
     /// Returns all requests, oldest first.
@@ -133,9 +141,11 @@ fn serve(mut stream: &TcpStream, shared: &Shared) -> io::Result<()> {
     let mut body = vec![0; headers.get("content-length").map_or(0, |it| it.parse().unwrap())];
     reader.read_exact(&mut body)?;
     let status = shared.status.load(Ordering::SeqCst);
+    let (extra, content) = *shared.content.lock().unwrap();
     let request = first.trim_end_matches(" HTTP/1.1").to_owned();
     let body = String::from_utf8(body).unwrap();
     shared.requests.lock().unwrap().push(Received { request, headers, body, status });
     shared.arrived.notify_all();
-    write!(stream, "HTTP/1.1 {status} Status\r\ncontent-length: 0\r\nconnection: close\r\n\r\n")
+    let headers = format!("{extra}content-length: {}\r\nconnection: close\r\n", content.len());
+    write!(stream, "HTTP/1.1 {status} Status\r\n{headers}\r\n{content}")
 }

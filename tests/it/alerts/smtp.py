@@ -1,7 +1,8 @@
 """Three mail servers: with TLS, with STARTTLS, and without encryption.
 
 Arguments: a directory with cert.pem and key.pem, and the three ports. The first two servers require
-the login me / "pass word". Each mail is appended to mail.jsonl in the directory.
+the login me or me@example.com, with "pass word". Each mail is appended to mail.jsonl in the
+directory, and any login creates the file login.
 """
 import email
 import email.policy
@@ -19,10 +20,19 @@ context.load_cert_chain(f"{directory}/cert.pem", f"{directory}/key.pem")
 
 
 def authenticate(_server, _session, _envelope, _mechanism, login):
-    return AuthResult(success=(login.login, login.password) == (b"me", b"pass word"), handled=False)
+    open(f"{directory}/login", "a", encoding="utf-8").close()
+    is_known = login.login in (b"me", b"me@example.com")
+    return AuthResult(success=is_known and login.password == b"pass word", handled=False)
 
 
 class Handler:
+    async def handle_EHLO(self, _server, session, _envelope, hostname, responses):
+        # As smtp-relay.gmail.com does.
+        if hostname in ("[127.0.0.1]", "localhost"):
+            return ["421 4.7.0 Try again later, closing connection. (EHLO)"]
+        session.host_name = hostname
+        return responses
+
     async def handle_DATA(self, _server, _session, envelope):
         mail = email.message_from_bytes(envelope.content, policy=email.policy.default)
         record = {"from": envelope.mail_from, "to": envelope.rcpt_tos, "subject": mail["subject"],

@@ -14,8 +14,8 @@ use crate::send::{self, HeartbeatClient};
 
 /// Longest time for which a loop trusts the wall clock.
 const MAX_SLEEP_SECONDS: u64 = 60;
-/// Longest delay after a failed heartbeat.
-const HEARTBEAT_RETRY_SECONDS: u64 = 10;
+/// Longest delay after a failed heartbeat. Healthchecks.io ignores more than five a minute.
+const HEARTBEAT_RETRY_SECONDS: u64 = 20;
 
 /// The result of the heartbeats that this agent has sent.
 #[derive(Debug, Clone, Default)]
@@ -39,8 +39,11 @@ pub(crate) async fn channel(
             journal.edit(store, |it| (it.delay(name, time), it.batch(name, &cx.config.name, time)));
         let (delay, batch) = next.unwrap_or_default();
         if let Some(batch) = batch.filter(|_| journal.may_deliver(store)) {
-            let error = attempt(channel, &batch.message).await;
+            let (error, retry_after) = attempt_with_delay(channel, &batch.message).await.unzip();
             journal.edit(store, |it| it.record(name, Some(&batch), error.as_deref(), now()));
+            if let Some(delay) = retry_after {
+                outdated.run_until_cancelled(tokio::time::sleep(delay)).await;
+            }
             continue;
         }
         let seconds = delay.unwrap_or_default().unsigned_abs().clamp(1, MAX_SLEEP_SECONDS);
@@ -54,9 +57,15 @@ pub(crate) async fn channel(
 
 /// Sends a message once, and returns the error.
 pub(crate) async fn attempt(channel: &Channel, message: &Message) -> Option<String> {
+    attempt_with_delay(channel, message).await.map(|(error, _)| error)
+}
+
+/// Like [`attempt`], and also returns the delay that the server requested.
+async fn attempt_with_delay(channel: &Channel, message: &Message) -> Option<(String, Duration)> {
     let (name, title) = (channel.name.as_str(), message.title.as_str());
-    let error = send::send(channel, message).await.err().map(|error| error.to_string());
-    if let Some(error) = &error {
+    let failure = send::deliver(channel, message).await.err();
+    let error = failure.map(|it| (it.error.to_string(), it.retry_after));
+    if let Some((error, _)) = &error {
         tracing::warn!(channel = name, title, %error, "failed to send an alert");
     } else {
         tracing::info!(channel = name, title, "sent an alert");
