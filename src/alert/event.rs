@@ -16,7 +16,7 @@ pub enum Event {
     BackupFailed,
     /// No backup has succeeded for longer than the schedule allows.
     BackupMissing,
-    /// A job's tasks fail repeatedly.
+    /// A job's tasks fail repeatedly, stay unhealthy or have stopped.
     CrashLoop,
     /// The kernel killed a task that exceeded its memory limit.
     OomKill,
@@ -40,7 +40,7 @@ pub enum Event {
     UpdateApplied,
     /// An update failed, and the previous image and data were restored.
     UpdateRolledBack,
-    /// An update could not start, or could not be rolled back.
+    /// An update could not start or be rolled back, or the registry checks keep failing.
     UpdateFailed,
     /// The message of `stead alert test`.
     Test,

@@ -1,4 +1,5 @@
-//! Finds crash loops, OOM kills, failed deployments and periodic runs, and missing placements.
+//! Finds crash loops, services that are down, OOM kills, failed deployments and periodic runs, and
+//! missing placements.
 //!
 //! The evidence is that of `GET /v1/jobs/health`. Garbage collection removes evidence, so a problem
 //! ends only when the state shows a success, or the job is stopped.
@@ -12,10 +13,11 @@ use stead_model::deployment::DeploymentStatus;
 use stead_model::evaluation::{EvalStatus, SET_ASIDE_PREFIX};
 use stead_model::job::JobStatus;
 use stead_model::reason::DeploymentCause;
-use stead_model::{Allocation, Deployment, Evaluation, Job, JobType};
+use stead_model::{Allocation, CheckStatus, Deployment, Evaluation, Job, JobType};
 use stead_state::State;
 
 use super::incidents::{incidents, is_oom_kill};
+use super::outages::{Outage, outages};
 use super::seconds;
 use crate::event::{Alert, Event, job_subject};
 use crate::ledger::{Finding, Ledger};
@@ -35,17 +37,24 @@ const CRASHES: usize = 3;
 const OOM_WINDOW: i64 = 3_600;
 /// Time for which a placement must fail. It covers the restart of a node's agent.
 const PLACEMENT_GRACE: i64 = 20;
+/// Time for which a health check must fail.
+const UNHEALTHY_GRACE: i64 = 45;
+/// Time for which a task must wait to start. It covers the pull of a large image.
+const WAITING_GRACE: i64 = 900;
 
 /// Records the problems of all jobs. Those of a periodic or dispatched run belong to its parent.
 pub fn scan_jobs(ledger: &mut Ledger, state: &State, now: i64) {
-    let (mut findings, mut rollbacks) = (Vec::new(), Vec::new());
+    let (mut findings, mut rollbacks, mut exits) = (Vec::new(), Vec::new(), Vec::new());
     for job in state.jobs().filter(|job| !job.stop) {
         let id = if job.parent_id.is_empty() { &job.id } else { &job.parent_id };
         let subject = job_subject(&job.namespace, id);
         let muted_until = ledger.muted_until(&subject);
+        let scan = Scan { ledger: &*ledger, state, job, subject, muted_until, now };
+        // An operation causes none of these.
+        findings.extend(scan.outages(&mut exits).into_iter().map(Some));
         if muted_until < now {
-            let scan = Scan { ledger: &*ledger, state, job, subject, muted_until, now };
-            findings.extend([scan.crash_loop(), scan.oom_kill(), scan.deployment()]);
+            let failing = scan.crash_loop().or_else(|| scan.unhealthy());
+            findings.extend([failing, scan.oom_kill(), scan.deployment()]);
             findings.extend([scan.periodic_run(), scan.placement()]);
             rollbacks.extend(scan.rollbacks());
         }
@@ -55,6 +64,10 @@ pub fn scan_jobs(ledger: &mut Ledger, state: &State, now: i64) {
     let muted = muted.filter(|alert| EVENTS.contains(&alert.event));
     findings.extend(muted.map(|alert| Some(alert.clone().into())));
     ledger.observe(&EVENTS, findings.into_iter().flatten().collect(), now);
+    for (alert, time) in exits {
+        ledger.last_exit_ns = ledger.last_exit_ns.max(time);
+        ledger.notify(alert, &time.to_string(), now);
+    }
     for (deployment, alert) in rollbacks {
         ledger.last_rollback_ns = ledger.last_rollback_ns.max(deployment.modify_time.0);
         ledger.notify(alert, &deployment.create_index.to_string(), now);
@@ -100,6 +113,69 @@ impl<'a> Scan<'a, '_> {
             return Some(self.alert(Event::CrashLoop, "has failed", &detail).into());
         }
         self.ongoing(Event::CrashLoop).filter(|_| last.is_some() || failed.is_some())
+    }
+
+    /// Reports a failing health check, or a failure that has outlasted a mute.
+    fn unhealthy(&self) -> Option<Finding> {
+        let alert = self.deployed_allocs().find_map(|alloc| {
+            let (group, node) = (&alloc.task_group, &alloc.node_name);
+            if is_failed(alloc) {
+                let detail = format!("Group {group} failed on {node}.");
+                return Some(self.alert(Event::CrashLoop, "has failed", &detail));
+            }
+            let is_unhealthy = alloc.client_status == ClientStatus::Running
+                && !alloc.is_server_terminal()
+                && !is_starting_again(alloc, self.now)
+                && alloc.services.iter().any(|service| service.status == CheckStatus::Failure);
+            is_unhealthy.then(|| {
+                let detail = format!("A health check of group {group} keeps failing on {node}.");
+                self.alert(Event::CrashLoop, "is unhealthy", &detail)
+            })
+        })?;
+        Some(Finding { alert, grace: UNHEALTHY_GRACE })
+    }
+
+    /// Reports each task that is down as its own problem, which hides no later one of the job. Adds
+    /// the exits that may be intended to `exits`, with their times in nanoseconds.
+    fn outages(&self, exits: &mut Vec<(Alert, i64)>) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        for alloc in self.deployed_allocs() {
+            for (task, outage) in outages(alloc) {
+                let (title, cause, grace) = match outage {
+                    Outage::Waiting => ("does not start", "still waits to start", WAITING_GRACE),
+                    Outage::Stopped | Outage::Exited => {
+                        ("has stopped", "exited with code 0, and is not restarted", 0)
+                    }
+                };
+                let title = format!("has a task that {title}");
+                let detail = format!("Task {task} on {} {cause}.", alloc.node_name);
+                let subject = Alert::subject(&format!("{} task {task}", self.subject));
+                let alert = Alert { subject, ..self.alert(Event::CrashLoop, &title, &detail) };
+                if outage != Outage::Exited {
+                    findings.push(Finding { alert, grace });
+                } else if let Some(end) = alloc.task_states.get(task).map(|it| it.finished_at)
+                    && end.0 > self.ledger.last_exit_ns
+                    && self.is_within(seconds(end), WINDOW)
+                {
+                    exits.push((alert, end.0));
+                }
+            }
+        }
+        findings
+    }
+
+    /// Returns the allocations of a service or system job, except those that a deployment still
+    /// judges or has reported.
+    fn deployed_allocs(&self) -> impl Iterator<Item = &'a Allocation> {
+        let is_service = matches!(self.job.kind, JobType::Service | JobType::System);
+        let is_reported = self.ongoing(Event::DeploymentFailed).is_some();
+        self.allocs(self.job).filter(move |alloc| {
+            let was_healthy =
+                alloc.deployment_status.as_ref().is_some_and(|it| it.healthy == Some(true));
+            let judges =
+                |it: &Deployment| it.id == alloc.deployment_id && (is_reported || it.is_active());
+            is_service && (was_healthy || !self.deployments().any(judges))
+        })
     }
 
     fn oom_kill(&self) -> Option<Finding> {
@@ -269,6 +345,16 @@ fn is_failed(alloc: &Allocation) -> bool {
     alloc.client_status == ClientStatus::Failed
         && alloc.next_allocation.is_empty()
         && !alloc.is_server_terminal()
+}
+
+/// Whether a task has restarted since its deployment, as after a reboot, and its `healthy_deadline`
+/// has not passed.
+fn is_starting_again(alloc: &Allocation, now: i64) -> bool {
+    let update = alloc.group().and_then(|group| group.update.as_ref());
+    update.zip(alloc.deployment_status.as_ref()).is_some_and(|(update, deployed)| {
+        let mut starts = alloc.task_states.values().map(|task| task.started_at);
+        starts.any(|at| at > deployed.timestamp && now < seconds(at.plus(update.healthy_deadline)))
+    })
 }
 
 fn cause(deployment: &Deployment) -> String {

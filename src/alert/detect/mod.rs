@@ -8,6 +8,7 @@
 pub mod disks;
 mod incidents;
 mod jobs;
+mod outages;
 
 use stead_model::node::NodeStatus;
 use stead_state::State;

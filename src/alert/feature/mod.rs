@@ -82,6 +82,11 @@ impl Alerts {
         self.report(|ledger| ledger.resolve(event, &Alert::subject(subject), now())).await;
     }
 
+    /// Ends the active problems that `has_ended` selects.
+    pub async fn resolve_all(&self, has_ended: impl Fn(&Alert) -> bool) {
+        self.report(|ledger| ledger.clear(has_ended, now())).await;
+    }
+
     /// Reports a single event. A call with the event, subject and `id` of a recent one sends nothing.
     pub async fn notify(&self, alert: Alert, id: &str) {
         self.report(|ledger| ledger.notify(alert, id, now())).await;

@@ -141,6 +141,8 @@ pub struct Ledger {
     mutes: BTreeMap<String, i64>,
     /// Time of the newest rollback of a deployment that was reported, in nanoseconds.
     pub(crate) last_rollback_ns: i64,
+    /// Time of the newest exit of a service that was reported, in nanoseconds.
+    pub(crate) last_exit_ns: i64,
     /// The start of each finding that is within its grace. A new leader starts these again.
     #[serde(skip)]
     pending: BTreeMap<(Event, String), i64>,
@@ -281,7 +283,7 @@ impl Ledger {
         self.log.iter().rev().filter(|entry| entry.phase != Phase::Firing).map(view).collect()
     }
 
-    fn clear(&mut self, is_gone: impl Fn(&Alert) -> bool, now: i64) {
+    pub(crate) fn clear(&mut self, is_gone: impl Fn(&Alert) -> bool, now: i64) {
         for problem in &mut self.problems {
             if problem.status == Status::Firing && is_gone(&problem.alert) {
                 problem.status = Status::Clearing(now);

@@ -3,4 +3,6 @@
 
 mod channels;
 mod jobs;
+mod outages;
 pub(crate) mod receiver;
+mod replies;
