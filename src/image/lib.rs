@@ -54,8 +54,10 @@ pub use manifest::{Platform, PlatformError};
 pub use progress::{Event, Notice, Progress};
 pub use reference::{Name, Reference, ReferenceError};
 pub use registry::{
-    HelperError, Mirror, MirrorError, RegistryConfig, RegistryError, RegistrySources, helper_login,
+    HelperError, Mirror, MirrorError, RegistryConfig, RegistryError, RegistrySources, TagFilter,
+    TagList, helper_login,
 };
+pub use remote::Build;
 pub use store::{Image, PullPolicy, Removed, Request, Store, StoreConfig, Summary};
 pub use unpack::UnpackLimit;
 pub use upload::Upload;

@@ -183,6 +183,12 @@ impl Platform {
         }
     }
 
+    /// Returns whether an image for `architecture` runs without the fallback to 32 bits.
+    pub(crate) fn is_native(&self, architecture: &str) -> bool {
+        let other = Self { architecture: architecture.to_owned(), ..Self::default() };
+        architecture.is_empty() || self.normalized().0 == other.normalized().0
+    }
+
     /// Scores an image built for `other` on this platform. Higher is better; `None` means
     /// incompatible. As in Docker, a 64-bit platform falls back to its 32-bit counterpart.
     fn match_score(&self, other: &Self) -> Option<u16> {

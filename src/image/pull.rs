@@ -37,7 +37,7 @@ const CHUNK_CHANNEL_CAPACITY: usize = 32;
 /// across images.
 const MAX_CONCURRENT_LAYERS_PER_IMAGE: usize = 3;
 /// Maximum number of indexes between a tag and its image manifest.
-const MAX_INDEX_DEPTH: usize = 4;
+pub(crate) const MAX_INDEX_DEPTH: usize = 4;
 
 /// Local input that contains images.
 pub(crate) enum LocalInput {

@@ -1,12 +1,30 @@
 //! Registry queries that pull nothing, for the check for newer images.
 
+use serde_json::Value;
+
 use super::catalog::Target;
 use super::credentials::Auth;
 use super::digest::Digest;
 use super::error::ImageError;
+use super::local::MAX_JSON_BYTES;
+use super::manifest::{Manifest, ManifestError, Platform};
 use super::progress::Progress;
+use super::pull::MAX_INDEX_DEPTH;
 use super::reference::{Name, Reference};
+use super::registry::{TagFilter, TagList};
 use super::store::{Request, Store};
+
+/// The image that a registry has for one platform.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Build {
+    /// Digest of the image config. Unlike that of an index, it does not depend on other platforms.
+    pub id: Digest,
+    /// The build time that the image declares, in Unix seconds.
+    pub created: Option<i64>,
+    /// The image's architecture, if it is not that of the platform.
+    pub foreign_architecture: Option<String>,
+}
 
 impl Store {
     /// Returns the digest that `name` has in its registry or a mirror.
@@ -16,11 +34,60 @@ impl Store {
         remote.map_err(failed)?.resolve().await.map_err(failed)
     }
 
-    /// Returns the tags of the repository of `name`.
+    /// Returns the tags of the repository of `name`, or those of a mirror if the registry fails.
     pub async fn remote_tags(&self, name: &Name, auth: &Auth) -> Result<Vec<String>, ImageError> {
+        let mut list = TagList::default();
+        match self.list_tags(name, auth, &mut list, &|_| true).await {
+            Ok(()) => Ok(list.tags),
+            Err(error) => self.mirrored_tags(name, &|_| true).await.ok_or(error),
+        }
+    }
+
+    /// Completes `list` with the tags that the registry of `name` has. Cancel safe.
+    pub async fn list_tags(
+        &self,
+        name: &Name,
+        auth: &Auth,
+        list: &mut TagList,
+        keep: TagFilter<'_>,
+    ) -> Result<(), ImageError> {
         let failed = |source| ImageError::Registry { image: name.to_string(), source };
         let remote = self.inner.registries.remote(name, auth, &Progress::none()).await;
-        remote.map_err(failed)?.tags().await.map_err(failed)
+        remote.map_err(failed)?.list_tags(list, keep).await.map_err(failed)
+    }
+
+    /// Returns the tags that a mirror lists, which may be only those that it has cached.
+    pub async fn mirrored_tags(&self, name: &Name, keep: TagFilter<'_>) -> Option<Vec<String>> {
+        let remote = self.inner.registries.remote(name, &Auth::Anonymous, &Progress::none()).await;
+        remote.ok()?.mirrored_tags(keep).await
+    }
+
+    /// Describes the image that a pull of `name` would select, or returns `None` if its index has
+    /// none for `platform`. Docker Hub counts this as a pull.
+    pub async fn remote_build(
+        &self,
+        name: &Name,
+        auth: &Auth,
+        platform: &Platform,
+    ) -> Result<Option<Build>, ImageError> {
+        let failed = |source| ImageError::Registry { image: name.to_string(), source };
+        let invalid = |source| ImageError::Manifest { image: name.to_string(), source };
+        let remote = self.inner.registries.remote(name, auth, &Progress::none()).await;
+        let (remote, mut digest) = (remote.map_err(failed)?, name.digest().copied());
+        for _ in 0..=MAX_INDEX_DEPTH {
+            let fetched = remote.manifest(digest.as_ref()).await.map_err(failed)?;
+            match Manifest::parse(&fetched.bytes).map_err(invalid)? {
+                Manifest::Index(entries) => match platform.choose(&entries) {
+                    Ok(entry) => digest = Some(entry.digest),
+                    Err(_) => return Ok(None),
+                },
+                Manifest::Image { config, .. } => {
+                    let bytes = remote.blob(&config, MAX_JSON_BYTES).await.map_err(failed)?;
+                    return Ok(Some(describe(&bytes, platform)));
+                }
+            }
+        }
+        Err(invalid(ManifestError::MediaType("deeply nested index".to_owned())))
     }
 
     /// Returns the ID and the registry's digest of the image that was pulled for `request`.
@@ -40,5 +107,17 @@ impl Store {
         let Some(target) = target else { return Ok(()) };
         self.inner.catalog().set_name(pinned.name(), target);
         self.inner.save_names().await
+    }
+}
+
+/// Reads an image config. The pull reports an invalid one.
+fn describe(config: &[u8], platform: &Platform) -> Build {
+    let fields: Value = serde_json::from_slice(config).unwrap_or_default();
+    let created = fields["created"].as_str().and_then(|it| it.parse::<jiff::Timestamp>().ok());
+    let foreign = fields["architecture"].as_str().filter(|it| !platform.is_native(it));
+    Build {
+        id: Digest::of(config),
+        created: created.map(jiff::Timestamp::as_second),
+        foreign_architecture: foreign.map(|it| it.chars().take(32).collect()),
     }
 }

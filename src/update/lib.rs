@@ -1,11 +1,14 @@
 //! Automatic image updates. [`feature`] performs them in the agent; the other modules only decide.
 //!
 //! - [`policy`] reads a task's `meta` keys, with [`version`] for tags and [`window`] for times.
-//! - [`status`] decides from a registry check whether and when an image is replaced.
+//! - [`status`] decides from a registry check whether and when an image is replaced. `candidates`
+//!   tracks the age of new images, and `companions` keeps the images of one application together.
 //! - [`spec`] writes digests into a job, and keeps them when the job file is submitted again.
 //! - [`health`] decides whether a deployed update works.
 //! - [`record`] has the journal of the update in progress, and the history of a job.
 
+mod candidates;
+mod companions;
 pub mod feature;
 pub mod health;
 pub mod policy;

@@ -35,6 +35,7 @@ pub(crate) use download::RemoteImage;
 pub use error::RegistryError;
 pub use helper::{HelperError, helper_login};
 pub use hosts::{Mirror, MirrorError};
+pub use tags::{TagFilter, TagList};
 
 /// Registry connection settings. The default is HTTPS with the host's CA certificates and no
 /// credentials.

@@ -7,14 +7,38 @@ use serde::Deserialize;
 use super::auth::{Fetch, RepositoryClient};
 use super::download::RemoteImage;
 use super::error::RegistryError;
-use super::retry::{Backoff, Failure};
+use super::retry::{Backoff, Failure, Recovery};
 use crate::digest::Digest;
 use crate::reference::is_tag;
 
 const FIRST_PAGE: &str = "n=1000";
-const MAX_PAGES: usize = 100;
-/// Maximum size of all pages together.
-const MAX_LIST_BYTES: u64 = 8 << 20;
+/// Quay sends 100 tags a page, and repositories with a tag for each commit have over 200,000.
+const MAX_PAGES: u32 = 10_000;
+const MAX_PAGE_BYTES: u64 = 16 << 20;
+/// Maximum size of the selected tags together.
+const MAX_KEPT_BYTES: usize = 8 << 20;
+
+/// The selected tags of the pages that were read. A listing that failed or was cancelled continues
+/// at its next page.
+#[derive(Debug, Clone, Default)]
+pub struct TagList {
+    pub tags: Vec<String>,
+    /// Number of pages that were read.
+    pub pages: u32,
+    /// The query of the next page.
+    next: Option<String>,
+    kept_bytes: usize,
+}
+
+impl TagList {
+    /// Returns whether the last page was read.
+    pub fn is_complete(&self) -> bool {
+        self.pages > 0 && self.next.is_none()
+    }
+}
+
+/// Selects the tags to keep.
+pub type TagFilter<'a> = &'a (dyn Fn(&str) -> bool + Sync);
 
 #[derive(Deserialize)]
 struct Page {
@@ -30,40 +54,66 @@ impl RemoteImage {
         }
     }
 
-    /// Returns the valid tags of the repository.
-    pub(crate) async fn tags(&self) -> Result<Vec<String>, RegistryError> {
+    /// Completes `list` from the registry itself. A mirror lists only the tags that it has cached.
+    pub(crate) async fn list_tags(
+        &self,
+        list: &mut TagList,
+        keep: TagFilter<'_>,
+    ) -> Result<(), RegistryError> {
         let mut backoff = Backoff::default();
-        loop {
-            let (position, source) = self.source();
-            match list(source).await {
-                Ok(tags) => return Ok(tags),
-                Err(failure) => self.recover(position, failure, &mut backoff).await?,
+        while !list.is_complete() {
+            match read_page(&self.registry, list, keep).await {
+                Ok(()) => backoff = Backoff::default(),
+                Err(failure) => {
+                    // The position may be the cause.
+                    if failure.recovery == Recovery::Never {
+                        *list = TagList::default();
+                    }
+                    self.recover(self.mirrors.len(), failure, &mut backoff).await?;
+                }
             }
         }
+        Ok(())
+    }
+
+    /// Returns the selected tags of the first mirror that has a list.
+    pub(crate) async fn mirrored_tags(&self, keep: TagFilter<'_>) -> Option<Vec<String>> {
+        for mirror in &self.mirrors {
+            let mut list = TagList::default();
+            while read_page(mirror, &mut list, keep).await.is_ok() {
+                if list.is_complete() {
+                    return Some(list.tags);
+                }
+            }
+        }
+        None
     }
 }
 
-async fn list(source: &RepositoryClient) -> Result<Vec<String>, Failure> {
-    let (mut tags, mut query, mut size) = (Vec::new(), FIRST_PAGE.to_owned(), 0);
-    for _ in 0..MAX_PAGES {
-        let path = format!("tags/list?{query}");
-        let response = source.request(&path, Fetch::get("application/json")).await?;
-        let link = response.headers().get(LINK).and_then(|link| link.to_str().ok());
-        let next = link.and_then(|link| next_query(response.url(), link));
-        let bytes = source.bytes(response, "tag list", MAX_LIST_BYTES).await?;
-        size += bytes.len() as u64;
-        if size > MAX_LIST_BYTES {
-            break;
-        }
-        let page: Page = serde_json::from_slice(&bytes)
-            .map_err(|_| source.invalid_response("the tag list is not valid JSON"))?;
-        tags.extend(page.tags.into_iter().flatten().filter(|tag| is_tag(tag)));
-        match next {
-            Some(next) if next != query => query = next,
-            Some(_) | None => return Ok(tags),
-        }
+/// Adds the next page to `list`. Cancel safe.
+async fn read_page(
+    source: &RepositoryClient,
+    list: &mut TagList,
+    keep: TagFilter<'_>,
+) -> Result<(), Failure> {
+    if list.pages >= MAX_PAGES || list.kept_bytes > MAX_KEPT_BYTES {
+        return Err(source.invalid_response("the tag list has more than 10,000 pages or 8 MiB"));
     }
-    Err(source.invalid_response("the tag list has more than 100 pages or 8 MiB"))
+    let query = list.next.as_deref().unwrap_or(FIRST_PAGE);
+    let path = format!("tags/list?{query}");
+    let response = source.request(&path, Fetch::get("application/json")).await?;
+    let link = response.headers().get(LINK).and_then(|link| link.to_str().ok());
+    let next = link.and_then(|link| next_query(response.url(), link)).filter(|it| it != query);
+    let bytes = source.bytes(response, "tag list", MAX_PAGE_BYTES).await?;
+    let page: Page = serde_json::from_slice(&bytes)
+        .map_err(|_| source.invalid_response("the tag list is not valid JSON"))?;
+    for tag in page.tags.into_iter().flatten().filter(|tag| is_tag(tag) && keep(tag)) {
+        list.kept_bytes += tag.len();
+        list.tags.push(tag);
+    }
+    list.pages += 1;
+    list.next = next;
+    Ok(())
 }
 
 /// Returns the query of the next page in a `Link` header. Its host and path are ignored, so that

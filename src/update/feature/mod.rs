@@ -4,9 +4,11 @@
 //! adjusts submitted jobs.
 
 mod admission;
+mod finder;
 mod leader;
 mod node;
 mod routes;
+mod tag_lists;
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -23,9 +25,9 @@ use stead_model::{Job, JobKey, Timestamp};
 use stead_sys::clock;
 use tokio::sync::Notify;
 
+use self::leader::check::Checks;
 pub use self::node::{pull_image, release_images};
 use crate::record::{Journal, Record};
-use crate::status::Checks;
 
 /// The variable with the journal. It exists while an update is in progress.
 const JOURNAL: &str = "updates/journal";
@@ -46,6 +48,7 @@ pub struct Updates {
     requested: Notify,
     /// The images that this node keeps for the update in progress. Never held across an await.
     held: Mutex<Vec<Image>>,
+    cache: finder::Cache,
 }
 
 impl Deref for Updates {
@@ -85,6 +88,7 @@ impl Updates {
             starting: tokio::sync::Mutex::default(),
             requested: Notify::new(),
             held: Mutex::default(),
+            cache: finder::Cache::default(),
         }
     }
 

@@ -17,8 +17,9 @@ use stead_model::{AllocId, Node, Task};
 use stead_sys::error::{self, ErrorKind};
 
 use super::Updates;
+use super::finder::{Finder, LIST_TIMEOUT};
 use crate::spec::{self, ImageName};
-use crate::version::{self, Follow};
+use crate::version::Follow;
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(45);
 const PULL_TIMEOUT: Duration = Duration::from_hours(1);
@@ -36,8 +37,33 @@ pub(super) struct Source {
     pub config: Map<String, Value>,
 }
 
+/// The occasion of a check, which decides whether tags are listed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Urgency {
+    /// An operator waits for the result.
+    #[default]
+    Requested,
+    /// The interval has passed. A long tag list may come from the cache.
+    Scheduled,
+    /// An update of the job is about to start.
+    BeforeUpdate,
+}
+
+/// The request of `PUT /v1/client/updates/check`. 0.2.0 has only the source.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Query {
+    #[serde(flatten)]
+    pub source: Source,
+    #[serde(default)]
+    pub urgency: Urgency,
+    /// The tags and digests of the earlier results that may still be deployed.
+    #[serde(default)]
+    pub known: Vec<(String, String)>,
+}
+
 /// The response of `PUT /v1/client/updates/check`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct Found {
     /// Digest of the image that the task runs, or empty.
     pub running: String,
@@ -46,16 +72,23 @@ pub(super) struct Found {
     pub digest: String,
     /// The highest tag of the same form, if it is above `tag`.
     pub newest_tag: String,
+    /// ID of the image that `digest` has for the task's platform, or empty.
+    pub image_id: String,
+    /// Whether `digest` has no other image for that platform than the running one.
+    pub is_current: bool,
+    /// The digests of [`Query::known`] that the registry has deleted.
+    pub withdrawn: Vec<String>,
 }
 
 /// Returns the newest image that a task follows.
 pub(super) async fn check(
     cx: &Updates,
     node: &Arc<Node>,
-    source: Source,
+    query: Query,
     follow: &Follow,
 ) -> NodeApiResult<Found> {
-    call(cx, node, "check", &(source, follow.to_string()), CHECK_TIMEOUT).await
+    let listing = if *follow == Follow::Digest { Duration::ZERO } else { LIST_TIMEOUT };
+    call(cx, node, "check", &(query, follow.to_string()), CHECK_TIMEOUT + listing).await
 }
 
 /// Pulls `images` for a task, and keeps them on the node until [`release`].
@@ -113,13 +146,12 @@ async fn call<T: DeserializeOwned>(
 
 /// Serves [`check`].
 pub(super) async fn serve_check(cx: &Updates, body: &[u8]) -> NodeApiResult<Found> {
-    let store = image_store(cx)?;
-    let (source, follow): (Source, String) = decode(body)?;
+    let (query, follow): (Query, String) = decode(body)?;
     let follow: Follow = follow.parse().map_err(|cause| invalid(&cause))?;
-    let mut access = Access::of(cx, &source).await?;
-    let found = access.find(store, &source.image, &follow).await;
+    let mut access = Access::of(cx, &query.source).await?;
+    let found = access.find(cx, &query, &follow).await;
     if access.falls_back(found.as_ref().err()) {
-        return access.find(store, &source.image, &follow).await;
+        return access.find(cx, &query, &follow).await;
     }
     found
 }
@@ -147,11 +179,11 @@ fn invalid(cause: &(dyn std::error::Error + 'static)) -> NodeApiError {
     fail(ErrorKind::Invalid, error::chain(cause))
 }
 
-fn failed(cause: &ImageError) -> NodeApiError {
+pub(super) fn failed(cause: &ImageError) -> NodeApiError {
     fail(cause.kind(), error::chain(cause))
 }
 
-fn registry_name(image: &str) -> NodeApiResult<Name> {
+pub(super) fn registry_name(image: &str) -> NodeApiResult<Name> {
     match image.parse::<Reference>().map_err(|cause| invalid(&cause))? {
         Reference::Registry(name) => Ok(name),
         _ => Err(fail(ErrorKind::Invalid, format!("image `{image}` is not in a registry"))),
@@ -199,29 +231,16 @@ impl Access {
         retries
     }
 
-    async fn find(&self, store: &Store, image: &str, follow: &Follow) -> NodeApiResult<Found> {
-        let name = ImageName::parse(image);
-        let name = name.ok_or_else(|| fail(ErrorKind::Invalid, "the image has no tag"))?;
-        let auth = &self.request.auth;
-        let mut tags = Vec::new();
-        if version::is_version(name.tag) {
-            match store.remote_tags(&registry_name(image)?, auth).await {
-                Ok(listed) => tags = listed,
-                Err(cause) if *follow != Follow::Digest => return Err(failed(&cause)),
-                // The list would only have provided `newest_tag`.
-                Err(_) => {}
-            }
-        }
-        let tag = version::newest(name.tag, &tags, follow).unwrap_or(name.tag);
-        let digest = store.remote_digest(&registry_name(&name.with(tag, ""))?, auth).await;
-        let stored = store.stored_digest(&self.request);
-        let stored = stored.filter(|(id, _)| self.running.is_none_or(|running| running == *id));
-        Ok(Found {
-            running: stored.map(|(_, digest)| digest.to_string()).unwrap_or_default(),
-            tag: tag.to_owned(),
-            digest: digest.map_err(|cause| failed(&cause))?.to_string(),
-            newest_tag: version::newest(tag, &tags, &Follow::Major).unwrap_or_default().to_owned(),
-        })
+    async fn find(&self, cx: &Updates, query: &Query, follow: &Follow) -> NodeApiResult<Found> {
+        let name = ImageName::parse(&query.source.image);
+        let finder = Finder {
+            store: image_store(cx)?,
+            cache: &cx.cache,
+            request: &self.request,
+            name: name.ok_or_else(|| fail(ErrorKind::Invalid, "the image has no tag"))?,
+            running: self.running,
+        };
+        Box::pin(finder.find(follow, query)).await
     }
 
     async fn hold(&self, cx: &Updates, store: &Store, image: &str) -> NodeApiResult<()> {

@@ -156,7 +156,10 @@ async fn serve<S: AsyncRead + AsyncWrite + Unpin>(stream: S, shared: Arc<Shared>
         shared.recorded.lock().unwrap().push(recorded.clone());
         // A request to a proxy has a whole URL.
         let start = recorded.path.find("/v2/").unwrap_or(0);
-        let path = recorded.path[start..].split('?').next().unwrap_or_default().to_owned();
+        let mut path = recorded.path[start..].to_owned();
+        if !shared.responses.lock().unwrap().contains_key(&path) {
+            path.truncate(path.find('?').unwrap_or(path.len()));
+        }
         let guard = shared.guard.lock().unwrap().clone();
         let mut response =
             shared.responses.lock().unwrap().get(&path).cloned().unwrap_or_else(|| Response {

@@ -13,3 +13,4 @@ mod resilience;
 mod sources;
 mod store;
 mod tasks;
+mod update_checks;

@@ -1,24 +1,80 @@
 //! Checks the registries for the images of a job, and reports their status.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::StreamExt as _;
 use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
-use stead_model::{AllocId, Allocation, ClientStatus, Job, Node, NodeStatus};
+use stead_model::{AllocId, Allocation, ClientStatus, Job, Node, NodeStatus, Timestamp};
 use stead_state::State;
 use stead_sys::error::ErrorKind;
 use stead_view::ImageStatus;
 
-use crate::feature::node::{self, Source};
+use super::tracking;
+use crate::candidates::{Candidate, Candidates};
+use crate::feature::node::{self, Found, Query, Source, Urgency};
 use crate::feature::{Updates, now, read_record};
+use crate::policy::Mode;
 use crate::record::Record;
-use crate::spec;
 use crate::status::{self, Check, Subject};
+use crate::version::Follow;
+use crate::{companions, spec};
 
 const MAX_CONCURRENT_CHECKS: usize = 4;
 /// Maximum length of a stored error.
 const MAX_ERROR_CHARS: usize = 500;
+
+/// The checks of a job's images, by [`Subject::key`].
+pub(crate) type Checks = BTreeMap<[String; 4], Tracked>;
+
+/// The results of the checks of one image.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Tracked {
+    pub check: Check,
+    pub candidates: Candidates,
+    /// Number of consecutive checks that have failed.
+    pub failures: u32,
+    /// Time of the last check that could not use a cached tag list.
+    pub uncached_at: Timestamp,
+}
+
+impl Tracked {
+    fn accept(&mut self, found: Found, subject: &Subject<'_>, record: &Record) {
+        let Found { running, tag, digest, image_id, .. } = found;
+        let check = &mut self.check;
+        check.error.clear();
+        // Another task may have moved the node's copy of the tag since the last check.
+        if !running.is_empty() && subject.name.digest.is_empty() {
+            check.running = running;
+        }
+        check.tag.clone_from(&tag);
+        if digest == check.running || (found.is_current && !check.running.is_empty()) {
+            check.digest.clone_from(&check.running);
+            self.candidates = Candidates::default();
+            return;
+        }
+        let first_seen = record.first_seen.get(&digest).copied().unwrap_or(check.at);
+        let candidate = Candidate { tag, digest, image_id, first_seen };
+        self.candidates.reject(&record.tried);
+        self.candidates.observe(candidate, &found.withdrawn, subject.policy.min_age);
+        if let Some(newest) = &self.candidates.newest {
+            (check.digest, check.first_seen) = (newest.digest.clone(), newest.first_seen);
+        }
+    }
+
+    /// Returns the check, with the image that an automatic update would deploy.
+    fn into_scheduled(mut self, subject: &Subject<'_>, record: &Record) -> Check {
+        self.candidates.reject(&record.tried);
+        let overdue = self.candidates.overdue(subject.policy.min_age, now());
+        match overdue.filter(|_| subject.policy.mode == Mode::Auto).cloned() {
+            Some(Candidate { tag, digest, first_seen, .. }) => {
+                Check { tag, digest, first_seen, ..self.check }
+            }
+            None => self.check,
+        }
+    }
+}
 
 /// Returns the ready nodes that have an allocation of the task, running ones first. Without any,
 /// returns one node that can run its driver.
@@ -58,62 +114,99 @@ pub(super) fn sources(state: &State, job: &Job, subject: &Subject<'_>) -> Vec<(A
     found
 }
 
-/// Checks the images of `subjects`. A failure becomes the result of its check.
+/// Checks the images of `subjects` for an operator. A failure becomes the result of its check.
 pub(crate) async fn run(cx: &Updates, store: &Store, subjects: &[(&Job, Subject<'_>)]) {
-    let checks: Vec<_> = subjects.iter().map(|(job, it)| check(cx, store, job, it)).collect();
+    run_as(cx, store, subjects, Urgency::Requested).await;
+}
+
+pub(super) async fn run_as(
+    cx: &Updates,
+    store: &Store,
+    subjects: &[(&Job, Subject<'_>)],
+    urgency: Urgency,
+) {
+    let checks: Vec<_> =
+        subjects.iter().map(|(job, it)| check(cx, store, job, it, urgency)).collect();
     futures::stream::iter(checks).buffer_unordered(MAX_CONCURRENT_CHECKS).count().await;
 }
 
-async fn check(cx: &Updates, store: &Store, job: &Job, subject: &Subject<'_>) {
+async fn check(cx: &Updates, store: &Store, job: &Job, subject: &Subject<'_>, urgency: Urgency) {
+    let before = tracked(cx, job, subject).unwrap_or_else(|| Tracked {
+        check: Check { running: subject.name.digest.to_owned(), ..Check::default() },
+        candidates: tracking::load(store, job, subject),
+        ..Tracked::default()
+    });
+    let known = before.candidates.iter().map(|it| (it.tag.clone(), it.digest.clone())).collect();
     let source = sources(&store.0.state(), job, subject).into_iter().next();
+    let follow = &subject.policy.follow;
     let found = match source {
-        Some((node, source)) => node::check(cx, &node, source, &subject.policy.follow).await,
+        Some((node, source)) => {
+            node::check(cx, &node, Query { source, urgency, known }, follow).await
+        }
         None => Err(fail(ErrorKind::Unavailable, "no node that can run the task is ready")),
     };
     let record = read_record(store, &job.key()).unwrap_or_default();
     let mut all = cx.checks();
-    let check = all.entry(job.key()).or_default().entry(subject.key()).or_default();
-    check.at = now();
+    let own = all.entry(job.key()).or_default().entry(subject.key()).or_insert(before);
+    own.check.at = now();
+    if urgency != Urgency::Scheduled {
+        own.uncached_at = own.check.at;
+    }
     match found {
         Ok(found) => {
-            // Another task may have moved the node's copy of the tag since the last check.
-            if !found.running.is_empty() {
-                check.running = found.running;
+            // The other checks list no tags.
+            if urgency == Urgency::Requested || *follow != Follow::Digest {
+                own.check.newest_tag.clone_from(&found.newest_tag);
             }
-            if check.digest != found.digest {
-                check.first_seen =
-                    record.first_seen.get(&found.digest).copied().unwrap_or(check.at);
-            }
-            (check.tag, check.digest, check.newest_tag) =
-                (found.tag, found.digest, found.newest_tag);
-            check.error.clear();
+            own.accept(found, subject, &record);
         }
-        Err(error) => check.error = error.text.chars().take(MAX_ERROR_CHARS).collect(),
+        Err(error) => own.check.error = error.text.chars().take(MAX_ERROR_CHARS).collect(),
     }
-    if !subject.name.digest.is_empty() {
-        subject.name.digest.clone_into(&mut check.running);
-    }
+    let status = status::of(job, subject, Some(&own.check), &record, own.check.at).status;
+    own.failures = if status == ImageStatus::ERROR { own.failures.saturating_add(1) } else { 0 };
+}
+
+pub(super) fn tracked(cx: &Updates, job: &Job, subject: &Subject<'_>) -> Option<Tracked> {
+    cx.checks().get(&job.key())?.get(&subject.key()).cloned()
 }
 
 /// Returns the latest check of a task's image.
 pub(crate) fn latest(cx: &Updates, job: &Job, subject: &Subject<'_>) -> Option<Check> {
-    cx.checks().get(&job.key())?.get(&subject.key()).cloned()
+    tracked(cx, job, subject).map(|it| it.check)
 }
 
 /// Returns the status of each image of a job, in the order of [`Subject::all`].
 pub(crate) fn statuses(cx: &Updates, job: &Job, record: &Record) -> Vec<ImageStatus> {
-    let now = now();
-    let of = |it: &Subject<'_>| status::of(job, it, latest(cx, job, it).as_ref(), record, now);
-    Subject::all(job).iter().map(of).collect()
+    let (subjects, now) = (Subject::all(job), now());
+    let of = |subject: &Subject<'_>| {
+        let check = tracked(cx, job, subject).map(|it| it.into_scheduled(subject, record));
+        status::of(job, subject, check.as_ref(), record, now)
+    };
+    let mut statuses: Vec<_> = subjects.iter().map(of).collect();
+    companions::align(&subjects, &mut statuses);
+    statuses
 }
 
-/// Checks all images of a job, and returns their status.
+/// Checks all images of a job for an operator's update, and returns the status of the newest ones.
+/// Fails if the update could leave a companion behind.
 pub(crate) async fn refresh(
     cx: &Updates,
     store: &Store,
     job: &Job,
 ) -> NodeApiResult<Vec<ImageStatus>> {
     let subjects: Vec<_> = Subject::all(job).into_iter().map(|subject| (job, subject)).collect();
-    run(cx, store, &subjects).await;
-    Ok(statuses(cx, job, &read_record(store, &job.key())?))
+    run_as(cx, store, &subjects, Urgency::BeforeUpdate).await;
+    let (record, now) = (read_record(store, &job.key())?, now());
+    let of = |it: &Subject<'_>| status::of(job, it, latest(cx, job, it).as_ref(), &record, now);
+    let all: Vec<_> = subjects.iter().map(|(_, subject)| of(subject)).collect();
+    let is_off = |it: &ImageStatus| it.mode == Mode::Off.as_str();
+    let mut updated =
+        all.iter().filter(|it| it.has_update() && (!is_off(it) || all.iter().all(is_off)));
+    match updated.find_map(|it| companions::failed(it, &all)) {
+        Some(ImageStatus { task, explanation, .. }) => {
+            let text = format!("the update could leave task {task:?} behind: {explanation}");
+            Err(fail(ErrorKind::Conflict, text))
+        }
+        None => Ok(all),
+    }
 }

@@ -9,5 +9,6 @@ mod jobs;
 pub(super) mod run;
 mod schedule;
 mod snapshot;
+mod tracking;
 
 pub(super) use self::schedule::lead;

@@ -11,7 +11,9 @@ use stead_model::{Job, JobKey, Nanos, Timestamp};
 use stead_state::{Table, Topic};
 use stead_view::{ImageStatus, short_image};
 
-use super::{check, jobs, run, snapshot};
+use super::{check, jobs, run, snapshot, tracking};
+use crate::companions::are_companions;
+use crate::feature::node::Urgency;
 use crate::feature::{JOURNAL, RECORDS, Updates, edit_record, now};
 use crate::policy::{self, Mode};
 use crate::record::{Journal, Record};
@@ -23,6 +25,8 @@ const DEBOUNCE: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Longest time between a failed check and the next one.
 const ERROR_INTERVAL: Nanos = Nanos::from_secs(15 * 60);
+/// Age up to which a companion's check is not repeated before an update.
+const RECENT: Nanos = Nanos::from_secs(30);
 /// Longest sleep before a deadline, because the wall clock can be set.
 const MAX_SLEEP: Duration = Duration::from_mins(15);
 /// Time for which the snapshot of an interrupted update is kept.
@@ -102,6 +106,7 @@ async fn pass(cx: &Updates, store: &Store) -> NodeApiResult<Wake> {
         let has_opted_in = |job: &&Arc<Job>| spec::is_updatable(job) && policy::is_mentioned(job);
         state.jobs().filter(has_opted_in).cloned().collect()
     };
+    tracking::retain(cx, store, &jobs).await?;
     for job in &jobs {
         if store.contains(JOURNAL) {
             break;
@@ -163,11 +168,13 @@ async fn consider(cx: &Updates, store: &Store, job: &Job, wake: &mut Wake) -> No
     let is_due = |subject: &&Subject<'_>| next_check(subject) <= now();
     let due: Vec<_> = subjects.iter().filter(is_due).map(|it| (job, it.clone())).collect();
     if is_up {
-        check::run(cx, store, &due).await;
+        check::run_as(cx, store, &due, Urgency::Scheduled).await;
+        check_companions(cx, store, job).await?;
     } else if !due.is_empty() {
         wake.jobs.push(key);
         return Ok(());
     }
+    tracking::record(cx, store, job, &subjects).await?;
     let checks: Vec<_> = subjects.iter().filter_map(|it| check::latest(cx, job, it)).collect();
     let record = edit_record(store, &key, |record| {
         // A failed check does not reset the age.
@@ -183,7 +190,7 @@ async fn consider(cx: &Updates, store: &Store, job: &Job, wake: &mut Wake) -> No
     }
     let mut statuses = check::statuses(cx, job, &record);
     notify_available(cx, store, job, &statuses).await?;
-    statuses.retain(|status| status.status == ImageStatus::SCHEDULED);
+    statuses.retain(has_start);
     let now = now();
     for status in statuses.iter().filter(|status| status.apply_after > now) {
         wake.by(status.apply_after);
@@ -197,6 +204,30 @@ async fn consider(cx: &Updates, store: &Store, job: &Job, wake: &mut Wake) -> No
         return Ok(());
     }
     run::start(cx, store, &run::journal(job, &statuses)).await
+}
+
+/// Whether an update starts at [`ImageStatus::apply_after`].
+fn has_start(status: &ImageStatus) -> bool {
+    status.status == ImageStatus::SCHEDULED && !status.apply_after.is_never()
+}
+
+/// Checks the companions of the images that are about to be updated. Their last check may precede
+/// the release, or have used a cached list.
+async fn check_companions(cx: &Updates, store: &Store, job: &Job) -> NodeApiResult<()> {
+    let statuses = check::statuses(cx, job, &crate::feature::read_record(store, &job.key())?);
+    let is_due = |it: &ImageStatus| has_start(it) && it.apply_after <= now();
+    let mut companions = Vec::new();
+    for (subject, own) in Subject::all(job).into_iter().zip(&statuses) {
+        if statuses.iter().any(|it| it != own && is_due(it) && are_companions(it, own)) {
+            companions.push((job, subject));
+        }
+    }
+    let is_recent = |subject: &Subject<'_>| {
+        check::tracked(cx, job, subject).is_some_and(|it| now().since(it.uncached_at) < RECENT)
+    };
+    companions.retain(|(_, subject)| !is_recent(subject));
+    check::run_as(cx, store, &companions, Urgency::BeforeUpdate).await;
+    Ok(())
 }
 
 /// Sends one alert for each new image of a task that only notifies.

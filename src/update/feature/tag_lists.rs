@@ -1,0 +1,85 @@
+//! A node's cache of the tags above those that its tasks use.
+//!
+//! Registries throttle listings. A long list is therefore reused, and one that takes longer than a
+//! check is continued by the next check.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use stead_feature::fail;
+use stead_http::node_api::NodeApiResult;
+use stead_image::{Auth, Name, Store, TagList};
+use stead_sys::clock;
+use stead_sys::error::ErrorKind;
+
+use super::node::failed;
+use crate::version;
+
+/// A full cache is cleared.
+const MAX_LISTS: usize = 256;
+/// Time for which a list is reused, for each page after the first.
+const REUSE_PER_PAGE: Duration = Duration::from_mins(5);
+/// Longest time for which a list is reused or continued.
+const MAX_AGE: Duration = Duration::from_hours(6);
+
+#[derive(Debug, Default)]
+struct Listing {
+    list: TagList,
+    /// Time of the completion, or of the start while the list is incomplete.
+    at: Option<Instant>,
+}
+
+/// Locked during a listing, so that concurrent checks share it.
+type Slot = Arc<tokio::sync::Mutex<Listing>>;
+
+/// The lists, by image and credentials. Never held across an await.
+#[derive(Debug, Default)]
+pub(super) struct TagLists(Mutex<HashMap<(Name, Auth), Slot>>);
+
+impl TagLists {
+    /// Returns the tags of the same form above that of `name`.
+    pub(super) async fn above(
+        &self,
+        store: &Store,
+        name: &Name,
+        auth: &Auth,
+        may_reuse: bool,
+        timeout: Duration,
+    ) -> NodeApiResult<Vec<String>> {
+        let (slot, requested) = (self.slot(name, auth), clock::monotonic());
+        let work = async {
+            let mut listing = slot.lock().await;
+            let max_age = match (listing.list.is_complete(), may_reuse) {
+                (false, _) => MAX_AGE,
+                (true, true) => MAX_AGE.min(REUSE_PER_PAGE * (listing.list.pages - 1)),
+                (true, false) => Duration::ZERO,
+            };
+            if listing.at.is_none_or(|at| at + max_age < requested) {
+                *listing = Listing { list: TagList::default(), at: Some(requested) };
+            }
+            if !listing.list.is_complete() {
+                let keep = |tag: &str| version::is_newer(tag, name.tag().unwrap_or_default());
+                let listed = store.list_tags(name, auth, &mut listing.list, &keep).await;
+                listed.map_err(|cause| failed(&cause))?;
+                listing.at = Some(clock::monotonic());
+            }
+            Ok(listing.list.tags.clone())
+        };
+        tokio::time::timeout(timeout, work).await.unwrap_or_else(|_| {
+            let text = format!(
+                "failed to list the tags of `{name}` within {} s; the next check continues the list",
+                timeout.as_secs()
+            );
+            Err(fail(ErrorKind::Unavailable, text))
+        })
+    }
+
+    fn slot(&self, name: &Name, auth: &Auth) -> Slot {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if all.len() >= MAX_LISTS {
+            all.clear();
+        }
+        Arc::clone(all.entry((name.clone(), auth.clone())).or_default())
+    }
+}
