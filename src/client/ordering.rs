@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use stead_model::{AllocId, Allocation, Node, host_data, host_volume, named_volume};
+use stead_model::{AllocId, Allocation, Node, host_data, host_volume, image_volume, named_volume};
 
 use super::alloc::handle::AllocSnapshot;
 use super::reconcile::AllocDiff;
@@ -109,7 +109,16 @@ fn shares_data(old: &Allocation, new: &Allocation, node: &Node) -> bool {
     let is_rerun = (&old.namespace, &old.name) == (&new.namespace, &new.name);
     old_paths.iter().any(overlaps)
         || shares_named_volume(old, new)
+        || shares_image_volume(old, new, node)
         || (is_rerun && (is_unconfined(old) || is_unconfined(new)))
+}
+
+fn shares_image_volume(old: &Allocation, new: &Allocation, node: &Node) -> bool {
+    if (&old.namespace, &old.job_id) != (&new.namespace, &new.job_id) {
+        return false;
+    }
+    let written = image_volume::of_alloc(old, node);
+    image_volume::of_alloc(new, node).iter().any(|name| written.contains(name))
 }
 
 /// Compares names, because the node may not have created or listed the volume yet.

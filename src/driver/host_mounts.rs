@@ -47,9 +47,10 @@ pub(crate) fn of_container(plan: &ContainerPlan, context: &TaskContext) -> Vec<H
         add(source, &volume.target, volume.read_only);
     }
     if let Some(volumes) = &plan.image_volumes {
+        let own = mounts.len();
         for target in &volumes.paths {
-            let is_covered = plan.mounts.iter().any(|mount| mount.target == *target)
-                || mounts.iter().any(|mount| mount.target == *target);
+            let is_covered = plan.mounts.iter().any(|mount| target.starts_with(&mount.target))
+                || mounts.iter().take(own).any(|mount| target.starts_with(&mount.target));
             if !is_covered {
                 let (source, target) = (volumes.dir.clone(), target.clone());
                 mounts.push(HostMount { source, target, read_only: false });

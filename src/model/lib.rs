@@ -45,6 +45,7 @@ pub mod host_data;
 pub mod host_image;
 pub mod host_volume;
 pub mod id;
+pub mod image_volume;
 pub mod job;
 pub mod job_alias;
 pub mod jwt;

@@ -170,6 +170,9 @@ impl PlanBuilder<'_> {
         {
             return Some(HOST_NETWORKING.to_owned());
         }
+        if let Some(volume) = stead_model::image_volume::of_alloc(old, &node).first() {
+            return Some(format!("the group writes to volume `{volume}`"));
+        }
         let running = old.job.as_deref().zip(old.group());
         overlap_obstacle(job, group).or_else(|| {
             let (job, group) = running?;

@@ -7,6 +7,7 @@ use http::Method;
 use stead_compose::convert::Options;
 use stead_compose::deploy;
 use stead_model::host_volume::HostVolumeStub;
+use stead_model::image_volume;
 use stead_model::named_volume::named_mounts;
 use stead_view::status::ClientStatus;
 use stead_view::{Allocation, Job, WriteResult};
@@ -23,6 +24,8 @@ use crate::{format, output};
 
 /// Time for all services to stop, after which the command leaves the rest to a later one.
 const STOP_TIMEOUT: Duration = Duration::from_mins(10);
+/// Replicas of each service whose image volumes are looked up, since it may have been scaled down.
+const MIN_REPLICAS: u64 = 64;
 
 /// Stop the project's services, and delete its job and variables
 ///
@@ -122,7 +125,15 @@ fn volumes(files: &ProjectArgs, name: &str, stored: Option<&Job>) -> BTreeMap<St
         .iter()
         .map(|volume| ((*volume).to_owned(), has_prefix(volume) && !external.contains(volume)))
         .collect();
+    let of_image = |service: &str, count: i64| -> Vec<_> {
+        let indexes = 0..count.unsigned_abs().max(MIN_REPLICAS);
+        indexes.map(|index| (image_volume::name_in_project(name, service, index), true)).collect()
+    };
+    for group in groups() {
+        found.extend(group.tasks.iter().flat_map(|task| of_image(&task.name, group.count)));
+    }
     let Some(project) = files.load_quietly().map(|loaded| loaded.project) else { return found };
+    found.extend(project.services.iter().flat_map(|service| of_image(&service.name, 0)));
     // The conversion names the anonymous volumes.
     let options = Options { directory: Some(project.directory.clone()), ..Options::default() };
     let converted = stead_compose::convert(&project, &options).unwrap_or_default().volumes;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use stead_driver::ImageRequirement;
-use stead_image::Digest;
+use stead_image::{Digest, Request};
 use stead_sys::error;
 
 use super::ClientEndpoint;
@@ -11,6 +11,14 @@ use crate::error::ClientError;
 use crate::task::prepare;
 
 impl ClientEndpoint {
+    /// Returns the registry's digest of the image `id`, if `wanted` still refers to that image.
+    pub fn registry_digest(&self, wanted: &ImageRequirement, id: Digest) -> Option<Digest> {
+        let platform = wanted.platform.as_deref().and_then(|text| text.parse().ok());
+        let request = Request::new(wanted.reference.parse().ok()?).for_platform(platform);
+        let (stored, digest) = self.client.images.as_ref()?.stored_digest(&request)?;
+        (stored == id).then_some(digest)
+    }
+
     /// Returns the pull options of a task, after interpolation, and the ID of the image that it
     /// runs. Waits for the task's secrets and templates, so the caller must set a timeout.
     pub async fn image_source(

@@ -270,9 +270,6 @@ pub(super) async fn prepare(
     if let (Some(store), Some(image)) = (&client.images, &image) {
         store.note_task(image);
     }
-    super::project::unmounted_volume(task_ref, image.as_ref()).into_iter().for_each(&emit);
-    let volumes = image.iter().flat_map(|image| &image.config.volumes);
-    plan.set_image_volumes(client.image_volumes_dir(&alloc.id).join(task), volumes);
     volume::host::prepare_named(client, task_ref, &mut plan, &emit).await?;
     let root = image.as_ref().map(image::root);
     let kill_signal = match task_ref.task.kill_signal.as_str() {
@@ -303,6 +300,9 @@ pub(super) async fn prepare(
     super::network::leave_namespace(task_ref, &mut context);
     docker_api::mount(client, alloc, sockets, &mut context)?;
     super::attach::attach(client, task_ref, &mut plan, &mut context, &emit).await?;
+    let paths = image.iter().flat_map(|image| &image.config.volumes).cloned().collect();
+    Box::pin(volume::host::image::prepare(client, task_ref, paths, &mut plan, &context, &emit))
+        .await?;
     device::inject(client, task_ref, devices, (&mut plan, &mut context), &emit).await?;
     let (driver, permit) = (task_ref.task.driver.clone(), StartPermit::default());
     Ok(PreparedTask { driver, plan, context, kill_signal, image, permit })

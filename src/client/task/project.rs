@@ -1,15 +1,9 @@
 //! Applies the settings of a [project] to a container.
 
-use std::path::Path;
-
 use serde_json::{Map, Value};
-use stead_image::Image;
-use stead_model::bind_mount::items;
 use stead_model::project::{self, COMMAND_KEYS};
 use stead_model::task::secret_references;
-use stead_sys::text::excerpt;
 
-use super::event::TaskEventKind;
 use super::interpolate::Interpolator;
 use super::prepare::{PrepareError, TaskRef};
 use crate::workload::TaskCredentials;
@@ -45,25 +39,4 @@ pub(super) fn cpu_fraction(task_ref: TaskRef<'_>) -> Option<f64> {
     // The driver multiplies by the same count.
     let cores = u32::try_from(std::thread::available_parallelism().ok()?.get()).ok()?;
     task_ref.task.is_container().then(|| (limit / f64::from(cores)).min(1.0))
-}
-
-/// Returns a warning if the image has a `VOLUME` on which the task mounts nothing. Compose keeps
-/// such data across updates, but here it belongs to the allocation.
-pub(super) fn unmounted_volume(
-    task_ref: TaskRef<'_>,
-    image: Option<&Image>,
-) -> Option<TaskEventKind> {
-    let config = task_ref.task.config.as_ref().filter(|_| project::is_project(task_ref.job))?;
-    let short = items(config, "volumes").iter().filter_map(|it| it.as_str()?.split(':').nth(1));
-    let blocks = items(config, "mount").iter().filter_map(|block| block["target"].as_str());
-    let volume_mounts = task_ref.task.volume_mounts.iter().map(|it| it.destination.as_str());
-    let targets: Vec<&str> = short.chain(blocks).chain(volume_mounts).collect();
-    let is_mounted = |path: &String| targets.iter().any(|top| Path::new(path).starts_with(top));
-    let path = image?.config.volumes.iter().find(|path| !is_mounted(path))?;
-    let message = format!(
-        "The image keeps data in {}, which an update discards; hint: to keep it, add that path to \
-         the service's `volumes`",
-        excerpt(path)
-    );
-    Some(TaskEventKind::Source { source: "Volume", message })
 }

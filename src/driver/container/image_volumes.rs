@@ -1,7 +1,7 @@
 //! Directories for an image's `VOLUME` paths.
 //!
 //! Each is filled from the image on the task's first start, and reused when the task restarts. The
-//! client removes them with the allocation.
+//! client decides whether they outlive the allocation.
 
 use std::fs;
 use std::io;
@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::OFlag;
 use nix::sys::stat::Mode;
+use stead_model::image_volume::dir_name;
 use stead_sys::fs::open_in_root;
 use stead_sys::remove_tree;
 
@@ -69,11 +70,6 @@ fn select(mut declared: Vec<PathBuf>, taken: &[PathBuf]) -> Vec<PathBuf> {
     declared.sort();
     declared.dedup();
     declared
-}
-
-/// Encodes a path as one file name. Different paths get different names.
-fn dir_name(target: &Path) -> String {
-    target.to_string_lossy().replace('%', "%25").replace('+', "%2b").replace('/', "+")
 }
 
 /// Creates `dir` atomically, because later starts trust an existing directory.

@@ -166,3 +166,17 @@ fn volumes_move_with_their_jobs_and_a_drain_moves_them_back() {
     assert_special_files(&photos(0));
     assert_eq!(fs::read(only_copy(&lab, "unused", 0).join("file")).unwrap(), b"unused");
 }
+
+#[test]
+fn the_volume_of_an_image_moves_with_its_job() {
+    let Some(lab) = Nodes::start(STEAD, 2, NO_MESH) else { return };
+    let settings = serde_json::json!({"Volumes": {"/data": {}}});
+    for node in &lab.nodes {
+        node.load_image(&stead_testkit::lab::busybox_archive(&settings));
+    }
+    run_on(&lab, 0, &job("db", "", "", "", WRITER));
+    lab.server().ok(&["job", "move", "db", &lab.name(1)]);
+    assert_eq!(node_of(&lab, "db"), 1);
+    let name = lab.server().api("/v1/volumes?type=host")[0]["Name"].take();
+    assert_no_lost_row(&lab, &only_copy(&lab, name.as_str().unwrap(), 1).join("+data"));
+}

@@ -14,6 +14,7 @@
 //! Operations on one volume are serialized. Those on different volumes never wait for each other.
 
 mod calls;
+pub(crate) mod image;
 mod maintenance;
 mod mkdir;
 mod mounts;

@@ -31,7 +31,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const QUIET_ATTEMPTS: usize = 3;
 
 /// Returns an error that the task's restart policy retries.
-fn failed(task: &str, reason: String) -> PrepareError {
+pub(super) fn failed(task: &str, reason: String) -> PrepareError {
     PrepareError::Driver(DriverError::Start { task: task.to_owned(), reason })
 }
 
@@ -66,6 +66,7 @@ async fn find(
     if volumes.static_names.contains(name) {
         return Ok(client.node.borrow().host_volumes.get(name).cloned());
     }
+    super::image::check_mountable(name)?;
     let known_key = || {
         let keys = [name.to_owned(), named_key(namespace, name)];
         let is_own = |entry: Entry| {
@@ -106,6 +107,7 @@ pub(crate) async fn prepare_named(
                 wanted.dir = parent.join(format!("anonymous-{index}"));
                 create_anonymous(&wanted.dir).await?;
             } else {
+                super::image::check_mountable(&wanted.name)?;
                 provide(client, alloc, wanted, emit).await?;
             }
             match &mut wanted.mount {
@@ -136,7 +138,7 @@ async fn create_anonymous(dir: &Path) -> Result<(), String> {
     blocking(create).await.map_err(|error| format!("failed to create {}: {error}", dir.display()))
 }
 
-async fn provide(
+pub(super) async fn provide(
     client: &ClientContext,
     alloc: &Allocation,
     wanted: &mut NamedVolume,

@@ -142,6 +142,12 @@ pub(crate) fn user(
         };
         uses.extend(item.map(|item| Use { item, writes: used.writes }));
     }
+    for name in stead_model::image_volume::of_instance(job, group, instance.index) {
+        let is_it = |item: &Item| {
+            item.volume().is_some_and(|it| it.namespace == job.namespace && it.name == name)
+        };
+        uses.extend(items.iter().position(is_it).map(|item| Use { item, writes: true }));
+    }
     let containers = group.tasks.iter().filter(|task| task.is_container());
     for bind in containers.filter_map(|task| task.config.as_ref()).flat_map(bind_mounts) {
         // Nomad's variables at the start of a path name the allocation's directories.

@@ -12,12 +12,16 @@ use super::harness::{Harness, first_alive, group, job, node, port, rescheduling,
 
 fn one_node(memory: i64) -> Harness {
     let mut harness = Harness::new();
+    harness.add_node(bridged_node(memory));
+    harness
+}
+
+fn bridged_node(memory: i64) -> Node {
     let mut node = node("only", 4000, memory);
     node.attributes.insert(NODE_ATTRIBUTE.into(), "1".into());
     let bridge = NodeNetwork { mode: "bridge".into(), ..NodeNetwork::default() };
     node.node_resources.node_networks.push(bridge);
-    harness.add_node(node);
-    harness
+    node
 }
 
 /// Returns a bridged group with a static port.
@@ -71,6 +75,29 @@ fn report_pulled(harness: &mut Harness, id: &AllocId) {
     harness.change(id, |alloc| {
         alloc.handover.as_mut().expect("a handover").phase = HandoverPhase::Pulled;
     });
+}
+
+#[test]
+fn a_successor_does_not_run_beside_the_writer_of_its_image_volume() {
+    let container = |image| {
+        let mut group = web(image, 0);
+        group.tasks[0].driver = "docker".into();
+        group
+    };
+    for has_volume in [false, true] {
+        let task = &container("app:1").tasks[0].name;
+        let name = image_volume::name(&job("web", JobType::Service, vec![]), "app", task, 0);
+        let mut node = bridged_node(1000);
+        node.drivers.insert("docker".into(), node.drivers["mock_driver"].clone());
+        let key = has_volume.then(|| host_volume::named_key("default", &name));
+        node.host_volumes.extend(key.map(|key| (key, node::HostVolumeInfo::default())));
+        let mut harness = Harness::new();
+        harness.add_node(node);
+        deploy(&mut harness, container("app:1"));
+        submit(&mut harness, container("app:2"));
+        let overlaps = successor(&harness).handover_phase() == Some(HandoverPhase::Standby);
+        assert_eq!(overlaps, !has_volume);
+    }
 }
 
 #[test]

@@ -6,7 +6,7 @@ use stead_model::host_volume::{
 };
 use stead_model::volume_call::encode;
 use stead_model::volume_use::needs_own_copies;
-use stead_model::{AllocId, Allocation, NodeId, NodeStatus, named_volume};
+use stead_model::{AllocId, Allocation, NodeId, NodeStatus, image_volume, named_volume};
 use stead_state::State;
 use stead_state::host_volumes::record_key;
 
@@ -36,10 +36,16 @@ impl Server {
         is_local: bool,
     ) -> Result<FirstUse, ServerError> {
         let alloc = self.state().alloc(alloc_id).cloned();
+        let is_of_image = |alloc: &Allocation| {
+            let index = alloc.index().unwrap_or_default();
+            alloc.job.as_deref().zip(alloc.group()).is_some_and(|(job, group)| {
+                image_volume::of_instance(job, group, index).any(|own| own == name)
+            })
+        };
         let is_entitled = |alloc: &Allocation| {
             alloc.node_id == *node
                 && !alloc.is_client_terminal()
-                && alloc.group().is_some_and(named_volume::is_used_by)
+                && (alloc.group().is_some_and(named_volume::is_used_by) || is_of_image(alloc))
         };
         let Some(alloc) = alloc.filter(|alloc| is_entitled(alloc)) else {
             return Ok(FirstUse::Refused("the allocation no longer runs on this node".to_owned()));
@@ -59,7 +65,10 @@ impl Server {
             return Ok(FirstUse::Refused(reason));
         }
         let owner = alloc.job.as_deref().zip(alloc.group());
-        let may_copy = !is_local || owner.is_some_and(|(job, group)| needs_own_copies(job, group));
+        // The volume of an image does not tie its job to a node.
+        let may_copy = !is_local
+            || image_volume::is_name(&volume.name)
+            || owner.is_some_and(|(job, group)| needs_own_copies(job, group));
         if let Some(decided) = decide(&self.state(), &volume, may_copy) {
             return Ok(decided);
         }

@@ -1,0 +1,122 @@
+//! The named volume that holds the `VOLUME` paths of a task's image, so that they outlive the
+//! allocation. Each instance of a task has one, with a subdirectory for each path.
+//!
+//! Only the node knows the image, and creates the volume. Other components derive the name from the
+//! job, and look it up.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use std::path::Path;
+
+use sha2::{Digest as _, Sha256};
+
+use super::allocation::Allocation;
+use super::group::TaskGroup;
+use super::host_volume::named_key;
+use super::job::{Job, JobType};
+use super::node::Node;
+use super::project;
+use super::task::Task;
+
+/// Job, group or task key: `keep`, or `discard` to give each allocation the image's content.
+pub const META: &str = "stead_image_volumes";
+
+const INFIX: &str = ".image-";
+const HASH_DIGITS: usize = 12;
+const MAX_STEM_CHARS: usize = 100;
+
+/// Returns whether [`META`] keeps the task's data, if the key has a valid value.
+pub fn choice(job: &Job, group: &TaskGroup, task: &Task) -> Option<bool> {
+    match [&task.meta, &group.meta, &job.meta].iter().find_map(|meta| meta.get(META))?.as_str() {
+        "keep" => Some(true),
+        "discard" => Some(false),
+        _ => None,
+    }
+}
+
+/// Returns whether the task uses the volume. Canaries and runs of a batch job would be its second
+/// writer.
+pub fn is_kept(job: &Job, group: &TaskGroup, task: &Task, safe_defaults: bool) -> bool {
+    task.is_container()
+        && matches!(job.kind, JobType::Service | JobType::System)
+        && group.update.as_ref().is_none_or(|update| update.canary == 0)
+        && choice(job, group, task).unwrap_or_else(|| safe_defaults || project::is_project(job))
+}
+
+/// Returns the name of the volume of the task's instance with this index.
+pub fn name(job: &Job, group: &str, task: &str, index: u64) -> String {
+    // A service of a project changes its group with its `network_mode`.
+    let group = if project::is_project(job) { "" } else { group };
+    compose(&job.id, group, task, index)
+}
+
+/// Like [`name`], for a service of a project.
+pub fn name_in_project(project: &str, service: &str, index: u64) -> String {
+    compose(project, "", service, index)
+}
+
+fn compose(job: &str, group: &str, task: &str, index: u64) -> String {
+    let hash = format!("{:x}", Sha256::digest(format!("{job}\0{group}\0{task}\0{index}")));
+    let allowed = |c: char| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' };
+    let stem: String = format!("{job}_{task}").chars().take(MAX_STEM_CHARS).map(allowed).collect();
+    let stem = Some(stem.trim_start_matches(['_', '-'])).filter(|stem| !stem.is_empty());
+    format!("{}{INFIX}{hash:.HASH_DIGITS$}", stem.unwrap_or("task"))
+}
+
+/// Returns whether `name` has the form of [`name`].
+pub fn is_name(name: &str) -> bool {
+    name.rsplit_once(INFIX).is_some_and(|(_, hash)| {
+        hash.len() == HASH_DIGITS && hash.bytes().all(|byte| byte.is_ascii_hexdigit())
+    })
+}
+
+/// Returns the names of the volumes that an instance of `group` may have.
+pub fn of_instance(job: &Job, group: &TaskGroup, index: u64) -> impl Iterator<Item = String> {
+    let tasks = group.tasks.iter().filter(move |task| is_kept(job, group, task, true));
+    tasks.map(move |task| name(job, &group.name, &task.name, index))
+}
+
+/// Returns the names of the volumes that `alloc` has on `node`.
+pub fn of_alloc(alloc: &Allocation, node: &Node) -> Vec<String> {
+    let found = alloc.job.as_deref().zip(alloc.group()).filter(|_| !node.host_volumes.is_empty());
+    let Some((job, group)) = found else { return Vec::new() };
+    of_instance(job, group, alloc.index().unwrap_or_default())
+        .filter(|name| node.host_volumes.contains_key(&named_key(&alloc.namespace, name)))
+        .collect()
+}
+
+/// Returns the subdirectory for an absolute path. It starts with `+`, and differs for each path.
+pub fn dir_name(target: &Path) -> String {
+    target.to_string_lossy().replace('%', "%25").replace('+', "%2b").replace('/', "+")
+}
+
+/// Returns the path in the task that a subdirectory holds.
+pub fn target_of(dir_name: &str) -> Option<String> {
+    let decode = || dir_name.replace('+', "/").replace("%2b", "+").replace("%25", "%");
+    dir_name.starts_with('+').then(decode)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]
+
+        #[test]
+        fn each_instance_has_its_own_valid_name(job in ".{0,200}", task in ".{0,200}") {
+            let name = compose(&job, "", &task, 0);
+            prop_assert!(is_name(&name) && crate::named_volume::check_name(&name).is_ok());
+            prop_assert_ne!(&name, &compose(&job, "", &task, 1));
+            prop_assert_ne!(&name, &compose(&job, "g", &task, 0));
+        }
+
+        #[test]
+        fn a_subdirectory_identifies_its_path(path in "/[/+%25b]{0,6}") {
+            prop_assert_eq!(target_of(&dir_name(Path::new(&path))), Some(path));
+        }
+    }
+}
