@@ -1,5 +1,8 @@
 //! Reads the manifests of a repository, and relates its snapshots to them.
 
+use std::collections::BTreeMap;
+
+use crate::details::{Details, Document};
 use crate::manifest::{self, Manifest};
 use crate::{EngineError, Failure, Session, Snapshot};
 
@@ -14,6 +17,8 @@ pub struct Catalog {
     pub backups: Vec<Manifest>,
     /// IDs of the backups whose manifest is damaged, or from a newer version of stead.
     pub unreadable: Vec<String>,
+    /// By ID of the backup.
+    details: BTreeMap<String, Details>,
     snapshots: Vec<Snapshot>,
     /// Whether a snapshot file is damaged. It may be that of a manifest.
     has_damaged_snapshots: bool,
@@ -24,11 +29,15 @@ impl Catalog {
     pub async fn read(session: &mut Session) -> Result<Self, EngineError> {
         let listing = session.snapshots().await?;
         let (mut backups, mut unreadable) = (Vec::new(), Vec::new());
+        let mut details = BTreeMap::new();
         for snapshot in listing.snapshots.iter().filter(|snapshot| is_manifest(snapshot)) {
             let Some(id) = manifest::backup_id(&snapshot.tags) else { continue };
             let read = session.read(&snapshot.id, manifest::MANIFEST_PATH, MAX_MANIFEST_BYTES);
             let parsed = match read.await {
-                Ok(json) => serde_json::from_slice::<Manifest>(&json).ok(),
+                Ok(json) => serde_json::from_slice::<Document>(&json).ok().map(|document| {
+                    details.insert(id.to_owned(), document.details);
+                    document.manifest
+                }),
                 Err(error) if matches!(error.failure, Failure::Damaged | Failure::NotFound) => None,
                 Err(error) => return Err(error),
             };
@@ -39,7 +48,18 @@ impl Catalog {
         }
         backups.sort_by_key(|backup| std::cmp::Reverse((backup.started, backup.index)));
         let has_damaged_snapshots = !listing.damaged.is_empty();
-        Ok(Self { backups, unreadable, snapshots: listing.snapshots, has_damaged_snapshots })
+        Ok(Self {
+            backups,
+            unreadable,
+            details,
+            snapshots: listing.snapshots,
+            has_damaged_snapshots,
+        })
+    }
+
+    /// Returns the details of the backup with this ID.
+    pub fn details(&self, backup_id: &str) -> &Details {
+        self.details.get(backup_id).unwrap_or(Details::NONE)
     }
 
     /// Returns a message for each backup that cannot be restored completely.
@@ -109,7 +129,7 @@ mod tests {
             backups: ["kept", "expired", "hollow"].map(backup).into(),
             unreadable: vec!["newer".into()],
             snapshots: states.into_iter().chain(manifests).map(snapshot).collect(),
-            has_damaged_snapshots: false,
+            ..Catalog::default()
         }
     }
 

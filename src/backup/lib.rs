@@ -1,6 +1,7 @@
 //! Backups in restic's repository format. [`feature`] runs them in the agent.
 
 pub mod catalog;
+pub mod details;
 mod error;
 mod excludes;
 pub mod feature;
@@ -15,6 +16,7 @@ pub mod schedule;
 pub mod selection;
 pub mod settings;
 pub mod target;
+mod verdict;
 pub mod worker;
 
 pub use error::{EngineError, Failure};

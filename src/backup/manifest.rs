@@ -6,6 +6,8 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+use std::path::Path;
+
 use serde::{Deserialize, Serialize};
 
 /// Version of the manifest's format.
@@ -30,11 +32,19 @@ pub const SYSTEM_PATH: &str = "it belongs to the operating system";
 pub const DUMPED: &str = "the task's dump is saved instead";
 /// Start of the reason of an item that a job excludes.
 pub const EXCLUDED_BY: &str = "excluded by";
+/// Start of the reason of a job's data that backups cannot save, and that the job does not exclude.
+pub const NOT_COVERED: &str = "not covered";
+pub(crate) const TARGET: &str = "it is the backup's target";
+pub(crate) const AGENT_DIR: &str = "it is the agent's own directory";
+pub(crate) const SPECIAL_FILE: &str = "it is a socket or a device";
+const IN_MEMORY: &str = "it is on tmpfs";
 
 /// Returns whether the reason of a skipped item needs no action from the operator. Manifests and the
 /// API have only its text.
 pub fn is_intended_skip(reason: &str) -> bool {
-    [SYSTEM_PATH, DUMPED, EXCLUDED_BY, "read-only"].iter().any(|part| reason.contains(part))
+    [SYSTEM_PATH, DUMPED, EXCLUDED_BY, TARGET, AGENT_DIR, SPECIAL_FILE, IN_MEMORY]
+        .iter()
+        .any(|start| reason.starts_with(start))
 }
 
 const BACKUP_TAG_PREFIX: &str = "backup:";
@@ -82,6 +92,26 @@ impl Manifest {
     /// Returns whether no item failed.
     pub fn is_complete(&self) -> bool {
         self.items.iter().all(|item| item.status != Status::Failed)
+    }
+
+    /// Returns whether an item failed or is not covered.
+    pub fn is_partial(&self) -> bool {
+        !self.is_complete() || self.items.iter().any(Item::is_uncovered)
+    }
+
+    /// Returns this backup's good copy of an item of the backup `later`. The copy may be from a node
+    /// that the item has left since.
+    pub(crate) fn copy_of(&self, item: &Item, later: &Self) -> Option<&Item> {
+        if let Some(own) = self.items.iter().find(|it| it.is_same(item) && !it.is_absent()) {
+            return Some(own).filter(|own| own.status == Status::Saved);
+        }
+        let may_remain = |old: &Item| {
+            later.items.iter().filter(|it| it.node_name == old.node_name).any(|it| {
+                (it.is_same(old) && !it.is_absent())
+                    || (it.kind == Kind::Node && it.status == Status::Failed)
+            })
+        };
+        self.saved().find(|old| !item.is_absent() && old.is_namesake(item) && !may_remain(old))
     }
 
     /// Returns the items that the backup holds.
@@ -201,7 +231,7 @@ pub struct Item {
     pub reason: String,
     /// The way in which a consistent copy was taken.
     pub method: String,
-    /// The paths that the job excluded, relative to `host_path`.
+    /// The paths that are excluded or are items of their own, relative to `host_path`.
     pub excluded: Vec<String>,
     /// Whether a volume was skipped because the backup holds a dump of its task.
     pub is_dumped: bool,
@@ -222,6 +252,32 @@ impl Item {
     pub fn is_same(&self, other: &Self) -> bool {
         (self.kind, &self.node_name, &self.namespace, &self.name)
             == (other.kind, &other.node_name, &other.namespace, &other.name)
+    }
+
+    /// Returns whether both items would be the same data after a move to another node.
+    pub(crate) fn is_namesake(&self, other: &Self) -> bool {
+        (self.kind, &self.namespace, &self.name) == (other.kind, &other.namespace, &other.name)
+            && (!self.namespace.is_empty() || self.jobs.iter().any(|job| other.jobs.contains(job)))
+    }
+
+    /// Returns the relative path of this item, if it is a mount or subvolume within `outer`.
+    pub fn offset_in(&self, outer: &Self) -> Option<&Path> {
+        let offset = Path::new(&self.host_path).strip_prefix(&outer.host_path).ok()?;
+        let is_nested = self.node_name == outer.node_name
+            && outer.excluded.iter().any(|path| offset.starts_with(path))
+            && Path::new(&outer.name).join(offset) == Path::new(&self.name)
+            && outer.jobs.iter().all(|job| self.jobs.contains(job));
+        is_nested.then_some(offset)
+    }
+
+    /// Returns whether it is a job's data that is neither saved nor excluded.
+    pub fn is_uncovered(&self) -> bool {
+        self.status == Status::Skipped && self.reason.starts_with(NOT_COVERED)
+    }
+
+    /// Returns whether it was uploaded, but is empty, much smaller or on another disk than before.
+    pub fn is_suspect(&self) -> bool {
+        self.status == Status::Failed && !self.snapshot.is_empty()
     }
 
     /// Returns whether the item was skipped because its path does not exist.

@@ -8,17 +8,22 @@ use std::path::{Component, Path};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use stead_model::{Job, Task, TaskGroup, duration};
+use stead_model::{Job, Task, TaskGroup, duration, image_volume, project};
 use stead_sys::text::excerpt;
 
 /// `true`, `false` or `live`. See [`Mode`].
 pub const BACKUP_META: &str = "stead_backup";
 /// Names of volumes and absolute paths in the task, separated by commas.
 pub const EXCLUDE_META: &str = "stead_backup_exclude";
-/// Task key: a shell command whose output is saved instead of the task's volumes.
+/// Task key: a shell command whose output is saved.
 pub const DUMP_META: &str = "stead_backup_dump";
 /// Task key: the timeout of the dump command.
 pub const DUMP_TIMEOUT_META: &str = "stead_backup_dump_timeout";
+/// Task key: the volumes that the dump describes completely, and replaces in the backup.
+pub const DUMP_COVERS_META: &str = "stead_backup_dump_covers";
+/// Like [`EXCLUDE_META`], for the snapshots of updates. Without this key, they omit the entries of
+/// [`EXCLUDE_META`] and all data of a [`Mode::Live`] task.
+pub const SNAPSHOT_EXCLUDE_META: &str = "stead_snapshot_exclude";
 
 const MAX_EXCLUDES: usize = 64;
 const MAX_VALUE_BYTES: usize = 4096;
@@ -52,12 +57,54 @@ impl TaskOptions {
     pub fn of(job: &Job, group: &TaskGroup, task: &Task) -> Self {
         let levels = [&task.meta, &group.meta, &job.meta];
         let mode = levels.iter().find_map(|meta| meta.get(BACKUP_META));
-        let lists = levels.iter().filter_map(|meta| parse_excludes(meta.get(EXCLUDE_META)?).ok());
         Self {
             mode: mode.and_then(|text| parse_mode(text).ok()).unwrap_or_default(),
-            excludes: lists.flatten().collect(),
+            excludes: entries(job, &levels, EXCLUDE_META),
         }
     }
+}
+
+/// The kind of copy for which an inventory is taken.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Backup,
+    /// The snapshot of an update.
+    Snapshot,
+}
+
+impl Purpose {
+    /// Returns the options of a task for such a copy.
+    pub(crate) fn options(self, job: &Job, group: &TaskGroup, task: &Task) -> TaskOptions {
+        let mut options = TaskOptions::of(job, group, task);
+        if self == Self::Snapshot {
+            let levels = [&task.meta, &group.meta, &job.meta];
+            let is_live = std::mem::take(&mut options.mode) == Mode::Live;
+            if levels.iter().any(|meta| meta.contains_key(SNAPSHOT_EXCLUDE_META)) {
+                options.excludes = entries(job, &levels, SNAPSHOT_EXCLUDE_META);
+            } else if is_live {
+                options.excludes = vec![EVERYTHING.to_owned()];
+            }
+        }
+        options
+    }
+}
+
+/// The exclusion of all of a task's data.
+pub(crate) const EVERYTHING: &str = "/";
+
+/// Returns the entries of [`DUMP_COVERS_META`].
+pub(crate) fn dump_covers(job: &Job, task: &Task) -> Vec<String> {
+    entries(job, &[&task.meta], DUMP_COVERS_META)
+}
+
+/// Combines the valid lists of names and paths under `key`.
+fn entries(job: &Job, levels: &[&BTreeMap<String, String>], key: &str) -> Vec<String> {
+    let lists = levels.iter().filter_map(|meta| parse_excludes(meta.get(key)?).ok());
+    let written: Vec<String> = lists.flatten().collect();
+    // A Compose file names its volumes without the project's prefix.
+    let names = written.iter().filter(|entry| project::is_project(job) && !entry.contains('/'));
+    let prefixed: Vec<String> = names.map(|name| format!("{}_{name}", job.id)).collect();
+    [written, prefixed].concat()
 }
 
 /// A dump command.
@@ -124,12 +171,14 @@ fn parse_timeout(text: &str) -> Result<Duration, String> {
 pub fn check_value(key: &str, value: &str) -> Result<(), String> {
     match key {
         BACKUP_META => parse_mode(value).map(drop),
-        EXCLUDE_META => parse_excludes(value).map(drop),
+        EXCLUDE_META | DUMP_COVERS_META | SNAPSHOT_EXCLUDE_META => parse_excludes(value).map(drop),
+        image_volume::META if matches!(value, "keep" | "discard") => Ok(()),
+        image_volume::META => Err("expected `keep` or `discard`".to_owned()),
         DUMP_META => parse_command(value).map(drop),
         DUMP_TIMEOUT_META => parse_timeout(value).map(drop),
         _ => Err(format!(
-            "expected one of the keys `{BACKUP_META}`, `{EXCLUDE_META}`, `{DUMP_META}` and \
-             `{DUMP_TIMEOUT_META}`"
+            "expected one of the keys `{BACKUP_META}`, `{EXCLUDE_META}`, `{DUMP_META}`, \
+             `{DUMP_COVERS_META}`, `{DUMP_TIMEOUT_META}` and `{SNAPSHOT_EXCLUDE_META}`"
         )),
     }
 }
@@ -137,9 +186,13 @@ pub fn check_value(key: &str, value: &str) -> Result<(), String> {
 /// Returns a warning for each key of `job` that backups ignore.
 pub fn check(job: &Job) -> Vec<String> {
     let mut warnings = Vec::new();
+    let is_own = |key: &str| {
+        [BACKUP_META, "stead_snapshot", image_volume::META].iter().any(|it| key.starts_with(it))
+    };
     let mut check_level = |place: &str, meta: &BTreeMap<String, String>, is_task: bool| {
-        for (key, value) in meta.iter().filter(|(key, _)| key.starts_with(BACKUP_META)) {
-            let is_misplaced = !is_task && [DUMP_META, DUMP_TIMEOUT_META].contains(&key.as_str());
+        for (key, value) in meta.iter().filter(|(key, _)| is_own(key)) {
+            let is_misplaced = !is_task
+                && [DUMP_META, DUMP_COVERS_META, DUMP_TIMEOUT_META].contains(&key.as_str());
             let problem = if is_misplaced {
                 Some("expected it in the `meta` block of a task".to_owned())
             } else {

@@ -54,21 +54,28 @@ pub fn kept<'a>(
 /// Returns the backups with the last copy of an item that the newest backup failed to save.
 fn last_copies<'a>(backups: &[&'a Manifest]) -> Vec<&'a Manifest> {
     let Some(newest) = backups.first() else { return Vec::new() };
-    let is_lacking = |item: &&Item| item.status == Status::Failed || item.is_absent();
-    let failed: Vec<&Item> = newest.items.iter().filter(is_lacking).collect();
-    let is_failing = |item: &Item| {
-        let is_its_node = |it: &Item| it.kind == Kind::Node && it.node_name == item.node_name;
+    let is_lacking =
+        |item: &&Item| item.status == Status::Failed || item.is_absent() || item.is_uncovered();
+    let lacking: Vec<&Item> = newest.items.iter().filter(is_lacking).collect();
+    let is_unreachable = |item: &Item| {
         // The servers garbage-collect a node that stays down.
         let is_node_gone = newest.items.iter().all(|it| it.node_name != item.node_name);
         (is_node_gone && item.kind != Kind::Node)
-            || failed.iter().any(|it| it.is_same(item) || is_its_node(it))
+            || lacking.iter().any(|it| it.kind == Kind::Node && it.node_name == item.node_name)
     };
-    let (mut seen, mut kept) = (Vec::<&Item>::new(), Vec::new());
+    let last_copy = |item: &Item, later: &Manifest| {
+        backups.iter().find(|backup| backup.copy_of(item, later).is_some()).copied()
+    };
+    let mut kept: Vec<_> = lacking.iter().filter_map(|item| last_copy(item, newest)).collect();
+    let mut seen = Vec::<&Item>::new();
     for backup in backups {
-        for item in backup.saved().filter(|item| is_failing(item)) {
+        for item in backup.items.iter().filter(|item| is_unreachable(item)) {
             if !seen.iter().any(|newer| newer.is_same(item)) {
                 seen.push(item);
-                kept.push(*backup);
+                let copy = last_copy(item, backup);
+                // Only `backup` links the item to a copy from the node that it was moved from.
+                let is_link = copy.is_some_and(|it| it.saved().all(|old| !old.is_same(item)));
+                kept.extend(copy.into_iter().chain(is_link.then_some(*backup)));
             }
         }
     }

@@ -25,6 +25,10 @@ pub const CPU_LIMIT_META: &str = "stead_cpu_limit";
 /// Task key that only the servers set: a management token submitted the task's host paths.
 pub const HOST_PATHS_META: &str = "stead_host_paths";
 
+/// Start of the job's description, which ends with the project's directory. Unlike a change of
+/// `meta`, a change of the description replaces no task.
+pub const DESCRIPTION: &str = "Compose project in ";
+
 /// Maximum number of entries in [`DEPENDS_ON_META`] and in [`NETWORKS_META`].
 pub const MAX_ENTRIES: usize = 64;
 
@@ -90,6 +94,11 @@ fn entries(list: &str) -> impl Iterator<Item = &str> {
 /// Whether the job is a project.
 pub fn is_project(job: &Job) -> bool {
     job.meta.contains_key(PROJECT_META)
+}
+
+/// Returns the directory from which a project was started, as its submitter claims it.
+pub fn directory(job: &Job) -> Option<&str> {
+    job.ui.as_ref().filter(|_| is_project(job))?.description.strip_prefix(DESCRIPTION)
 }
 
 /// Whether `memory_max` applies to the group without memory oversubscription. That grants nothing

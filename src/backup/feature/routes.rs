@@ -11,7 +11,7 @@ use stead_view::{BackupCheckRequest, BackupKey, BackupPrune, BackupPruneRequest,
 
 use super::leader::queue::Work;
 use super::leader::records::Settings;
-use super::leader::{configure, restore, status, upkeep};
+use super::leader::{configure, project_files, restore, review, status, upkeep};
 use super::{Backups, node};
 use crate::settings;
 
@@ -26,6 +26,12 @@ pub(super) const ALL: &[Route<Backups>] = routes! { |cx: Backups, r|
         => respond(&configure::apply(cx, &cx.store()?, decode(r.body)?).await?);
     Delete "backup/config", Management, Leader => {
         configure::turn_off(cx, &cx.store()?).await?;
+        respond(&serde_json::Map::new())
+    };
+    Put "backup/accept", Management, Leader
+        => respond(&review::accept(cx, &cx.store()?, decode(r.body)?).await?);
+    Put "backup/project-files", Management, Leader => {
+        project_files::put(&cx.store()?, decode(r.body)?).await?;
         respond(&serde_json::Map::new())
     };
     Get "backup/key", Management, Leader

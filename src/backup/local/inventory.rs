@@ -5,9 +5,11 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use super::uses::{Source, Use};
+use stead_model::image_volume;
+
+use super::uses::{PROJECT_FILES, Source, Use};
 use crate::manifest::{DUMPED, EXCLUDED_BY, Item, JobRef, SYSTEM_PATH, Status};
-use crate::options::{BACKUP_META, EXCLUDE_META, Mode};
+use crate::options::{BACKUP_META, EVERYTHING, EXCLUDE_META, Mode};
 
 /// Directories that belong to the operating system, with everything below them.
 const SYSTEM_TREES: &[&str] = &[
@@ -33,7 +35,20 @@ const SYSTEM_DIRS: &[&str] = &["/", "/etc", "/tmp", "/usr", "/var", "/var/lib", 
 
 /// Directories from which tasks mount files of the operating system read-only, such as `/etc/passwd`.
 /// A restore must not replace those.
-const HOST_FILE_TREES: &[&str] = &["/etc", "/usr", "/var/log", "/var/lib/dbus"];
+pub(crate) const HOST_FILE_TREES: &[&str] = &["/etc", "/usr", "/var/log", "/var/lib/dbus"];
+
+/// Directories within [`SYSTEM_TREES`] in which other programs keep their users' data.
+const FOREIGN_DATA_TREES: &[&str] = &["/run/media", "/run/mount", "/var/lib/docker/volumes"];
+
+/// Returns the reason for leaving out a path for which [`is_system`] holds.
+pub(crate) fn system_reason(path: &Path) -> &'static str {
+    let is_data = |tree: &&str| path.parent().is_some_and(|parent| parent.starts_with(tree));
+    if FOREIGN_DATA_TREES.iter().any(is_data) {
+        "it is in a directory of the operating system; hint: move it to a directory such as /srv"
+    } else {
+        SYSTEM_PATH
+    }
+}
 
 /// Returns whether `path` belongs to the operating system.
 pub fn is_system(path: &Path) -> bool {
@@ -65,6 +80,40 @@ impl Volume {
         self.item.volume_key.is_empty() && self.uses.iter().all(|used| !used.writes)
     }
 
+    /// Returns the path without symlinks, if that is known.
+    pub(crate) fn location(&self) -> &Path {
+        self.real.as_deref().unwrap_or_else(|| self.path())
+    }
+
+    /// Sets the item's jobs and readers from the uses.
+    pub(crate) fn list_users(&mut self) {
+        for used in &self.uses {
+            add_job(&mut self.item.jobs, &used.job);
+        }
+        let only_reads = |job: &&JobRef| !self.uses.iter().any(|it| it.writes && it.job == **job);
+        self.item.readers = self.item.jobs.iter().filter(only_reads).cloned().collect();
+    }
+
+    /// Rewrites the uses of an image's volume as if the task mounted all of it at its root.
+    /// `targets` are the paths in the task that it holds.
+    pub(crate) fn map_image_paths(&mut self, targets: &[String]) {
+        for used in &mut self.uses {
+            let (mut mapped, mut is_whole) = (Vec::new(), !targets.is_empty());
+            for target in targets {
+                used.target = target.into();
+                let dir = image_volume::dir_name(&used.target);
+                if is_excluded(used, &self.item.name) {
+                    mapped.push(format!("/{dir}"));
+                } else {
+                    mapped.extend(below(used).iter().map(|rest| format!("/{dir}/{rest}")));
+                    is_whole = false;
+                }
+            }
+            used.target = "/".into();
+            used.options.excludes = if is_whole { vec![EVERYTHING.to_owned()] } else { mapped };
+        }
+    }
+
     /// Leaves the volume out, unless it already is.
     pub fn leave_out(&mut self, status: Status, reason: impl Into<String>) {
         if self.item.status == Status::Saved {
@@ -73,15 +122,12 @@ impl Volume {
     }
 
     /// Applies the options of the tasks. Data is left out only if all its writers agree.
-    /// `has_dump` returns whether the backup holds a dump of the task.
+    /// `has_dump` returns whether the backup holds a dump of the task that covers the mount.
     pub fn apply_options(&mut self, has_dump: impl Fn(&Use) -> bool) {
         let has_writer = self.uses.iter().any(|used| used.writes);
         let deciding: Vec<&Use> = self.uses.iter().filter(|it| it.writes || !has_writer).collect();
         let name = self.item.name.as_str();
-        let excludes_all = |used: &Use| {
-            let covers = |entry: &String| entry == name || used.target.starts_with(entry);
-            used.options.excludes.iter().any(covers)
-        };
+        let excludes_all = |used: &Use| is_excluded(used, name);
         let all = |holds: &dyn Fn(&Use) -> bool| {
             !deciding.is_empty() && deciding.iter().all(|used| holds(used))
         };
@@ -111,6 +157,13 @@ impl Volume {
             self.leave_out(Status::Skipped, DUMPED);
         }
     }
+}
+
+/// Returns whether the task excludes the whole mount of the volume called `name`.
+pub(crate) fn is_excluded(used: &Use, name: &str) -> bool {
+    let is_all = |entry: &String| entry == EVERYTHING && used.task != PROJECT_FILES;
+    let covers = |entry: &String| entry == name || is_all(entry) || used.target.starts_with(entry);
+    used.options.excludes.iter().any(covers)
 }
 
 /// Returns the excluded paths within a mount, relative to it.
@@ -153,17 +206,16 @@ pub fn assign(volumes: &mut Vec<Volume>, uses: Vec<Use>) {
             Some(volumes.len() - 1)
         });
         if let Some(volume) = index.and_then(|index| volumes.get_mut(index)) {
-            add_job(&mut volume.item.jobs, &used.job);
             volume.uses.push(used);
         }
     }
     for volume in volumes {
-        let only_reads = |job: &&JobRef| !volume.uses.iter().any(|it| it.writes && it.job == **job);
-        volume.item.readers = volume.item.jobs.iter().filter(only_reads).cloned().collect();
+        volume.list_users();
         let path = volume.path();
-        let is_host_file = HOST_FILE_TREES.iter().any(|tree| path.starts_with(tree));
+        let is_host_file = HOST_FILE_TREES.iter().any(|tree| path.starts_with(tree))
+            && volume.uses.iter().all(|used| used.task != PROJECT_FILES);
         if is_system(path) || (is_host_file && volume.is_read_only_bind()) {
-            volume.leave_out(Status::Skipped, SYSTEM_PATH);
+            volume.leave_out(Status::Skipped, system_reason(path));
         }
     }
 }

@@ -1,6 +1,6 @@
 //! A node's work on the data of its volumes, apart from the repository.
 //!
-//! - [`uses`] and [`inventory`] decide which data a backup holds.
+//! - [`uses`], [`inventory`] and `nested` decide which data a backup holds.
 //! - [`copier`] is the child process that copies it, with `mirror` and `entries`.
 //! - [`freezer`] pauses tasks.
 //! - [`paths`] resolves the paths of volumes, and selects the directory for their copies.
@@ -10,5 +10,6 @@ mod entries;
 pub mod freezer;
 pub mod inventory;
 mod mirror;
+pub(crate) mod nested;
 pub mod paths;
 pub mod uses;

@@ -7,10 +7,14 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use stead_model::bind_mount::bind_mounts;
 use stead_model::volume_claim::VolumeClaims;
-use stead_model::{Job, Task, TaskGroup, host_volume, named_volume};
+use stead_model::{Job, Task, TaskGroup, host_volume, image_volume, named_volume};
 
+use crate::details::TaskImage;
 use crate::manifest::JobRef;
-use crate::options::TaskOptions;
+use crate::options::{Purpose, TaskOptions};
+
+/// [`Use::task`] of a project's files, and the name by which a job excludes them.
+pub(crate) const PROJECT_FILES: &str = "project-files";
 
 /// The source of a mount.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,7 +47,7 @@ pub struct Use {
     pub writes: bool,
     /// The task's options.
     pub options: TaskOptions,
-    /// Name of the task, for finding its dump.
+    /// Name of the task. In requests to a node, it starts with the group and a slash.
     pub task: String,
 }
 
@@ -65,6 +69,54 @@ pub fn declared(job: &Job, group: &TaskGroup, index: u64) -> Vec<Use> {
         }
     }
     uses
+}
+
+/// Like [`declared`], with the volumes of images, the options for `purpose`, and [`task_key`]s.
+pub(crate) fn of_instance(job: &Job, group: &TaskGroup, index: u64, purpose: Purpose) -> Vec<Use> {
+    let mut uses = Vec::new();
+    for task in &group.tasks {
+        let mut mounts = mounts(job, group, task, index);
+        if image_volume::is_kept(job, group, task, true) {
+            let name = image_volume::name(job, &group.name, &task.name, index);
+            mounts.push((Source::Named(name), "", true));
+        }
+        for (source, target, writes) in mounts {
+            let (options, task) =
+                (purpose.options(job, group, task), task_key(&group.name, &task.name));
+            uses.push(Use {
+                job: owner(job),
+                source,
+                target: target.into(),
+                writes,
+                options,
+                task,
+            });
+        }
+    }
+    uses
+}
+
+/// Returns the [`Use::task`] that identifies a task within its job.
+pub(crate) fn task_key(group: &str, task: &str) -> String {
+    format!("{group}/{task}")
+}
+
+/// Returns the group in a [`task_key`]. The name of a task has no slash.
+pub(crate) fn group_of(used: &Use) -> &str {
+    used.task.rsplit_once('/').map_or("", |(group, _)| group)
+}
+
+/// Returns the image of a container as far as its job defines it.
+pub(crate) fn image(job: &Job, group: &TaskGroup, task: &Task) -> Option<TaskImage> {
+    let image = task.config.as_ref().filter(|_| task.is_container())?.get("image")?.as_str()?;
+    let (group, task) = (group.name.clone(), task.name.clone());
+    Some(TaskImage {
+        job: owner(job),
+        group,
+        task,
+        image: image.to_owned(),
+        ..TaskImage::default()
+    })
 }
 
 /// Returns the source and the target of each mount, and whether it is writable.

@@ -3,6 +3,7 @@
 //! The leader runs each backup, check, prune and restore as an operation, which continues without
 //! the CLI. Only `restore -all` accesses the target itself.
 
+mod accept;
 pub mod list;
 pub(super) mod operation;
 mod point_in_time;
@@ -22,6 +23,7 @@ pub const NANOS_PER_SEC: i64 = 1_000_000_000;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
+    Accept(accept::Args),
     /// Cancel the running backup, check, prune or restore
     ///
     /// Earlier backups stay valid. A cancelled restore leaves the previous data in place.
@@ -44,6 +46,7 @@ pub(super) enum Command {
 pub(super) async fn run(command: Command, connection: &Connection, host: &Host) -> Outcome {
     let client = connection.client();
     let outcome = match command {
+        Command::Accept(args) => accept::run(args, connection).await,
         Command::Cancel => operation::cancel(&client).await,
         Command::Check(args) => operation::check(&args, &client).await,
         Command::Configure(args) => settings::configure(*args, &client).await,

@@ -1,5 +1,7 @@
 //! The flags that select a project, and its files on this host.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -56,6 +58,19 @@ impl Files for Disk {
     }
 }
 
+/// Records the paths of the regular files that it reads from [`Disk`].
+#[derive(Default)]
+struct Recorder(RefCell<BTreeSet<String>>);
+
+impl Files for Recorder {
+    fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, String> {
+        if path.is_file() {
+            self.0.borrow_mut().insert(path.display().to_string());
+        }
+        Disk.read(path)
+    }
+}
+
 fn read_bounded(reader: impl Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     reader.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes).map(|_| bytes)
@@ -80,7 +95,14 @@ impl ProjectArgs {
 
     /// Loads the project. Prints the diagnostics only if the files are invalid.
     pub(super) fn load(&self) -> Result<Loaded, Failure> {
-        stead_compose::load(&Disk, &self.options()?).map_err(|diagnostics| rejected(&diagnostics))
+        self.load_with_paths().map(|(loaded, _)| loaded)
+    }
+
+    /// Like [`Self::load`], and also returns the paths of all files that define the project.
+    pub(super) fn load_with_paths(&self) -> Result<(Loaded, BTreeSet<String>), Failure> {
+        let files = Recorder::default();
+        let loaded = stead_compose::load(&files, &self.options()?);
+        Ok((loaded.map_err(|diagnostics| rejected(&diagnostics))?, files.0.into_inner()))
     }
 
     /// Loads the project if it has valid files.

@@ -85,10 +85,10 @@ pub(crate) struct Args {
 
 pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection) -> Outcome {
     let files = args.project.clone().after(outer);
-    let mut loaded = files.load()?;
+    let (mut loaded, mut paths) = files.load_with_paths()?;
     // As in Compose, naming a service enables its profile.
     if args.services.iter().any(|name| loaded.project.disabled_services.contains(name)) {
-        loaded = files.clone().with_all_profiles().load()?;
+        (loaded, paths) = files.clone().with_all_profiles().load_with_paths()?;
     }
     if loaded.has_errors() {
         return Err(project::rejected(&loaded.diagnostics));
@@ -127,6 +127,7 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
     }
     let result = plan.apply(&client).await.map_err(failure)?;
     print_warnings(&result.warnings);
+    record_files(&client, &job, &loaded.project, &paths).await;
     if args.no_wait {
         output::line(format!("Evaluation ID: {}", result.eval_id));
         return Ok(0);
@@ -138,6 +139,21 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
             .hint("they keep starting; `stead compose ps` shows their status")
     })??;
     summary::print(&client, &job, &plan).await
+}
+
+/// Has backups include the project's files.
+async fn record_files(client: &Client, job: &JobRef, project: &Project, paths: &BTreeSet<String>) {
+    let body = serde_json::json!({
+        "Job": { "Namespace": job.namespace, "ID": job.id },
+        "Directory": project.directory.display().to_string(),
+        "Paths": paths,
+    });
+    let (method, path) = (deploy::Method::Put, "/v1/backup/project-files");
+    let error = deploy::Api::call(client, method, path, &[], &body).await.err();
+    // Without a management token there is no record, which each backup reports.
+    if let Some(error) = error.filter(|error| !matches!(error.status, Some(403..=405))) {
+        output::note(format!("warning: backups may lack the project's files: {}", error.message));
+    }
 }
 
 /// Pulls the images, except in a dry run. Returns the services to replace because of a new image.

@@ -1,5 +1,4 @@
-//! Converts a service's `x-stead-auto-update…` and `x-stead-backup…` keys to `meta` keys of the
-//! same names.
+//! Converts a service's `x-stead-…` keys to `meta` keys of the same names.
 
 use serde_json::Value as Json;
 use stead_model::duration;
@@ -39,6 +38,9 @@ fn check(key: &str, value: &str) -> Result<(), &'static str> {
     match key {
         "stead_backup" if !matches!(value, "true" | "false" | "live") => {
             Err("`true`, `false` or `live`")
+        }
+        stead_model::image_volume::META if !matches!(value, "keep" | "discard") => {
+            Err("`keep` or `discard`")
         }
         "stead_backup_dump_timeout" if duration::parse(value).is_err() => {
             Err("a duration such as `1h`")

@@ -3,15 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
-use stead_model::project::PROJECT_META;
+use stead_model::project::{DESCRIPTION, PROJECT_META};
 
 use super::api::{Namespace, failed_to, unexpected};
 use super::{Api, Error};
 use crate::convert::Options;
-
-/// Start of the job's description, which ends with the project's directory. Unlike a change of
-/// `meta`, a change of the description replaces no task.
-const DESCRIPTION: &str = "Compose project in ";
 
 /// Reads the node, domains, public ports and directory of a project. Returns `None` without a job.
 pub async fn remembered<A: Api>(

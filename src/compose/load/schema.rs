@@ -228,8 +228,11 @@ pub(super) const SERVICE: Shape = Object(&[
     key("x-stead-auto-update-window", Text),
     key("x-stead-backup", Text),
     key("x-stead-backup-dump", Text),
+    key("x-stead-backup-dump-covers", TEXT_OR_LIST),
     key("x-stead-backup-dump-timeout", Text),
     key("x-stead-backup-exclude", TEXT_OR_LIST),
+    key("x-stead-image-volumes", Text),
+    key("x-stead-snapshot-exclude", TEXT_OR_LIST),
 ]);
 
 const EXTENDS: Shape = Object(&[key("service", Text), key("file", Path)]);

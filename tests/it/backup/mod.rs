@@ -1,6 +1,7 @@
 //! Backups, against real S3 and SFTP servers and the real restic.
 
 mod commands;
+mod coverage;
 mod engine;
 mod freezer;
 mod lost_server;

@@ -141,7 +141,7 @@ fn volumes_are_saved_at_one_instant_and_replaced_in_place() {
     for (name, command) in [("db", "echo rows"), ("broken", "echo part; exit 3")] {
         let script = "/bin/busybox ln -s busybox /bin/sh; echo > /d/log; trap 'exit 0' TERM; \
             /bin/busybox sleep 600 & wait";
-        let meta = format!("stead_backup_dump = \"{command}\"");
+        let meta = format!("stead_backup_dump = \"{command}\"\nstead_backup_dump_covers = \"/d\"");
         agent
             .run_job("job.hcl", &job(name, &task("main", script, &[&format!("{name}:/d")], &meta)));
         agent.await_alloc(name, "running");
@@ -166,7 +166,7 @@ fn volumes_are_saved_at_one_instant_and_replaced_in_place() {
         ("/disk", "saved", "paused for"),
         ("/settings", "saved", "paused for"),
         ("/small", "saved", "copy\""),
-        ("/large", "skipped", "read-only"),
+        ("/large", "saved", "17825792"),
         ("media", "skipped", "stead_backup_exclude"),
         ("db", "skipped", "dump is saved instead"),
         ("db.app.main", "saved", "dump"),

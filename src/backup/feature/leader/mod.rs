@@ -10,10 +10,12 @@
 //! are in `schedule`, `retention` and `selection`.
 
 pub(super) mod configure;
+pub(super) mod project_files;
 pub(super) mod queue;
 pub(super) mod records;
 mod repository;
 pub(super) mod restore;
+pub(super) mod review;
 mod run;
 mod runner;
 pub(super) mod status;

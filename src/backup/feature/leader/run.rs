@@ -17,6 +17,9 @@ use tokio_util::io::StreamReader;
 use super::queue::Operation;
 use super::records::{self, Settings};
 use super::repository::{self, Scratch, engine_error};
+use super::review::review;
+use crate::catalog::Catalog;
+use crate::details::{Details, Document};
 use crate::feature::{Backups, node};
 use crate::manifest::{self, Item, JobRef, Kind, Manifest, Status};
 use crate::{Label, Saved, Session, Source};
@@ -59,16 +62,45 @@ pub(super) async fn back_up(
     }
     // The worker would hold memory and an idle connection for as long as the nodes upload.
     session.close().await;
+    let mut details = Details::default();
     for node in repository::nodes(store) {
-        manifest.items.extend(save_node(cx, store, settings, &node, operation).await);
+        let mut items = save_node(cx, store, settings, &node, operation).await;
+        match repository::on_node(store, &node, node::describe(cx, &node, &items)).await {
+            Ok(found) => {
+                details.places.extend(found.places);
+                details.images.extend(found.images);
+            }
+            Err(error) => items.extend(unchecked(&items, &error.text)),
+        }
+        manifest.items.extend(items);
     }
 
     operation.phase("saving the manifest");
     manifest.finished = now();
     let label = label(&operation.id, "manifest", manifest::MANIFEST_PATH);
     let mut session = repository::open(cx, settings).await?;
-    session.save_bytes(&label, &encode(&manifest)?).await.map_err(engine_error)?;
-    Ok(report(store, &manifest, operation).await)
+    let mut backup = Document { manifest, details };
+    review(store, &Catalog::read(&mut session).await.map_err(engine_error)?, &mut backup)?;
+    session.save_bytes(&label, &encode(&backup)?).await.map_err(engine_error)?;
+    Ok(report(store, &backup.manifest, operation).await)
+}
+
+/// Returns the item that makes the backup partial if a node has saved data without describing it.
+/// A node of version 0.2.0 does so, and also omits nested mounts and ignores failures of dumps.
+fn unchecked(items: &[Item], cause: &str) -> Option<Item> {
+    let saved = items.iter().find(|it| it.kind != Kind::Node && it.status == Status::Saved)?;
+    Some(Item {
+        name: "nested mounts".to_owned(),
+        node_id: saved.node_id.clone(),
+        node_name: saved.node_name.clone(),
+        status: Status::Skipped,
+        reason: format!(
+            "{}: failed to check the node's disks: {cause}; hint: upgrade the node if it runs an \
+             older release",
+            manifest::NOT_COVERED
+        ),
+        ..Item::default()
+    })
 }
 
 /// Returns the summary of an interrupted backup if it wrote its manifest. That is always so in a
@@ -93,12 +125,12 @@ async fn report(store: &Store, manifest: &Manifest, operation: &Operation) -> St
     }
     let describe = |item: &Item| format!("{}: {}", item.label(), item.reason);
     let failed = manifest.items.iter().filter(|item| item.status == Status::Failed);
-    let failed: Vec<String> = failed.map(describe).collect();
-    let is_notable = |item: &&Item| {
-        item.is_absent() || (item.status == Status::Saved && !item.reason.is_empty())
-    };
+    let uncovered = manifest.items.iter().filter(|item| item.is_uncovered());
+    let failed: Vec<String> = failed.chain(uncovered).map(describe).collect();
+    let is_notable = |item: &&Item| item.status == Status::Saved && !item.reason.is_empty();
     operation.update(|view| {
         (view.size_bytes, view.added_bytes) = (manifest.size_bytes(), manifest.added_bytes());
+        view.warnings.extend(failed.iter().skip(1).cloned());
         view.warnings.extend(manifest.items.iter().filter(is_notable).map(describe));
         view.error = match failed.as_slice() {
             [] => String::new(),

@@ -70,7 +70,7 @@ pub(super) fn backup_view(manifest: &Manifest) -> Backup {
     Backup {
         id: manifest.id.clone(),
         time: manifest.started,
-        complete: manifest.is_complete(),
+        complete: !manifest.is_partial(),
         size_bytes: manifest.size_bytes(),
         added_bytes: manifest.added_bytes(),
         items: Vec::new(),

@@ -11,6 +11,8 @@
 //! except one that changes a volume.
 
 mod capture;
+mod declared;
+mod describe;
 mod dump;
 mod journal;
 mod protocol;
@@ -19,6 +21,7 @@ mod stage;
 mod survey;
 mod swap;
 mod upload;
+mod written;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -37,11 +40,12 @@ use tokio::sync::{OwnedMutexGuard, mpsc, watch};
 
 use self::protocol::{Event, Request};
 pub(crate) use self::protocol::{Progress, Repository};
-pub(super) use self::remote::{backup, download, probe, undo};
+pub(super) use self::remote::{backup, describe, download, probe, undo};
 pub use self::remote::{
-    commit, commit as discard, inventory, pending, snapshot, swap, swap as rollback,
+    commit, commit as discard, inventory, pending, snapshot, swap, swap as rollback, written_by,
 };
 pub use self::survey::{Mounted, running};
+pub use self::written::WrittenItem;
 use super::Backups;
 use crate::EngineError;
 use crate::local::paths;
@@ -174,6 +178,10 @@ async fn run(
 async fn dispatch(local: &Local<'_>, call: Request) -> NodeApiResult<Value> {
     Ok(match call {
         Request::Inventory { uses } => json!(survey::survey(local, uses).await?.items(local)),
+        Request::Written { job, tasks, uses } => {
+            json!(written::select(&survey::for_snapshot(local, uses).await?.volumes, &job, &tasks))
+        }
+        Request::Describe { paths } => json!(describe::describe(local, paths).await?),
         Request::Probe { repository } => json!(upload::probe(local, &repository).await?),
         Request::Backup { repository, backup_id, uses } => {
             json!(upload::backup(local, &repository, &backup_id, uses).await?)
@@ -184,7 +192,7 @@ async fn dispatch(local: &Local<'_>, call: Request) -> NodeApiResult<Value> {
             json!(stage::download(local, &survey, &repository, &id, items, beside).await?)
         }
         Request::Snapshot { id, paths, uses, target } => {
-            let mut survey = survey::survey(local, uses).await?;
+            let mut survey = survey::for_snapshot(local, uses).await?;
             survey.exclude_target(target.as_deref());
             stage::snapshot(local, &survey, &id, &paths).await.map(|()| Value::Null)?
         }

@@ -11,7 +11,7 @@ use stead_sys::error::ErrorKind;
 use super::BACKUP_ID;
 use crate::feature::Backups;
 use crate::local::uses::Use;
-use crate::manifest::Item;
+use crate::manifest::{Item, JobRef};
 use crate::target::Target;
 use crate::{Options, RecoveryKey};
 
@@ -61,6 +61,14 @@ pub(super) enum Request {
     Inventory {
         uses: Vec<Use>,
     },
+    Written {
+        job: JobRef,
+        tasks: Vec<(String, String)>,
+        uses: Vec<Use>,
+    },
+    Describe {
+        paths: Vec<String>,
+    },
     Probe {
         repository: Repository,
     },
@@ -100,6 +108,8 @@ impl Request {
     pub(super) fn name(&self) -> &'static str {
         match self {
             Self::Inventory { .. } => "inventory",
+            Self::Written { .. } => "written",
+            Self::Describe { .. } => "describe",
             Self::Probe { .. } => "probe",
             Self::Backup { .. } => "backup",
             Self::Download { .. } => "download",
@@ -116,6 +126,7 @@ impl Request {
         match self {
             Self::Inventory { .. } | Self::Probe { .. } | Self::Pending => None,
             Self::Backup { .. } => Some(BACKUP_ID),
+            Self::Written { .. } | Self::Describe { .. } => None,
             Self::Download { id, .. }
             | Self::Snapshot { id, .. }
             | Self::Swap { id }

@@ -17,26 +17,49 @@ use serde::de::DeserializeOwned;
 use stead_feature::calls::json_body;
 use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
-use stead_model::host_image::HOST_PATHS_ATTRIBUTE;
-use stead_model::{Node, project};
+use stead_model::{JobKey, Node};
 use stead_sys::error::ErrorKind;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _};
 use tokio_util::io::StreamReader;
 
+use super::declared::{declared, declared_for};
 use super::protocol::{Event, KINDS, Progress, Repository, Request};
+use super::written::WrittenItem;
+use crate::details::Details;
 use crate::feature::Backups;
-use crate::local::uses::{self, Source, Use};
-use crate::manifest::Item;
+use crate::manifest::{Item, JobRef};
+use crate::options::Purpose;
 
 /// A node that sends no event for this long is considered unreachable.
 const SILENCE_TIMEOUT: Duration = Duration::from_mins(2);
 const MAX_EVENT_BYTES: u64 = 64 << 20;
-/// Instances of a group whose volumes are attributed to it while it is stopped.
-const MAX_INSTANCES: u64 = 64;
 
 /// Returns the node's volumes and dumps. The status `Saved` means that a backup would save the item.
 pub async fn inventory(cx: &Backups, node: &Arc<Node>) -> NodeApiResult<Vec<Item>> {
     call(cx, node, Request::Inventory { uses: declared(cx, node) }, drop).await
+}
+
+/// Returns the local data that `tasks` can write, apart from that which they exclude from snapshots.
+/// Each task is the name of its group with its own name.
+pub async fn written_by(
+    cx: &Backups,
+    node: &Arc<Node>,
+    job: &JobKey,
+    tasks: &[(String, String)],
+) -> NodeApiResult<Vec<WrittenItem>> {
+    let job = JobRef { namespace: job.namespace.to_string(), id: job.id.to_string() };
+    let uses = declared_for(cx, node, Purpose::Snapshot);
+    call(cx, node, Request::Written { job, tasks: tasks.to_vec(), uses }, drop).await
+}
+
+/// Returns the places of the node's `items`, and the images of its running tasks.
+pub(crate) async fn describe(
+    cx: &Backups,
+    node: &Arc<Node>,
+    items: &[Item],
+) -> NodeApiResult<Details> {
+    let paths = items.iter().map(|item| item.host_path.clone()).filter(|path| !path.is_empty());
+    call(cx, node, Request::Describe { paths: paths.collect() }, drop).await
 }
 
 /// Checks that the node can write to the repository, and returns warnings.
@@ -79,7 +102,7 @@ pub(crate) async fn download(
 }
 
 /// Stages a local copy of the volumes with these host paths. Ignores those that are not local data,
-/// or that `stead_backup_exclude` names.
+/// or that are excluded from snapshots.
 pub async fn snapshot(
     cx: &Backups,
     node: &Arc<Node>,
@@ -88,7 +111,8 @@ pub async fn snapshot(
 ) -> NodeApiResult<()> {
     let (id, paths) = (id.to_owned(), host_paths.to_vec());
     let target = crate::feature::target_directory(cx)?;
-    call(cx, node, Request::Snapshot { id, paths, target, uses: declared(cx, node) }, drop).await
+    let uses = declared_for(cx, node, Purpose::Snapshot);
+    call(cx, node, Request::Snapshot { id, paths, target, uses }, drop).await
 }
 
 /// Puts the staged data in place once no task uses its volumes. After a failure other than
@@ -146,34 +170,4 @@ async fn call<T: DeserializeOwned>(
             }
         }
     }
-}
-
-/// Returns the mounts of all jobs that may have data on `node`.
-fn declared(cx: &Backups, node: &Node) -> Vec<Use> {
-    let Some(server) = &cx.server else { return Vec::new() };
-    let (state, mut all) = (server.state(), Vec::new());
-    for job in state.jobs().filter(|job| job.parent_id.is_empty()) {
-        let key = job.key();
-        // The allocations of a stopped job are garbage-collected, so it may have run anywhere.
-        let may_be_here = state.allocs_by_job(&key).next().is_none()
-            || state.allocs_by_job(&key).any(|alloc| alloc.node_id == node.id);
-        for group in &job.task_groups {
-            let may_bind = node.attributes.contains_key(HOST_PATHS_ATTRIBUTE)
-                || group.tasks.iter().any(project::may_mount_host_paths);
-            let mut of_group: Vec<Use> = Vec::new();
-            let count = u64::try_from(group.count).unwrap_or_default().clamp(1, MAX_INSTANCES);
-            for used in (0..count).flat_map(|index| uses::declared(job, group, index)) {
-                let applies = match used.source {
-                    Source::Block(_) | Source::Named(_) => true,
-                    Source::Path(_) => may_be_here && may_bind,
-                    Source::Unsupported { .. } => may_be_here,
-                };
-                if applies && !of_group.contains(&used) {
-                    of_group.push(used);
-                }
-            }
-            all.append(&mut of_group);
-        }
-    }
-    all
 }

@@ -10,20 +10,20 @@ use stead_client::ClientEndpoint;
 use stead_client::volume::access::{DynamicVolume, RunningTask, is_on_network_share};
 use stead_driver::HostMount;
 use stead_http::node_api::NodeApiResult;
+use stead_model::{JobType, image_volume};
 use stead_sys::tasks::blocking;
 
-use super::{Local, failed};
+use super::{Local, dump, failed};
 use crate::local::inventory::{self, Volume};
-use crate::local::paths;
 use crate::local::uses::{self, Source, Use};
-use crate::manifest::{ABSENT, Item, Kind, Status};
-use crate::options::{Dump, Mode, TaskOptions};
+use crate::local::{nested, paths};
+use crate::manifest::{ABSENT, AGENT_DIR, Item, Kind, SPECIAL_FILE, SYSTEM_PATH, Status, TARGET};
+use crate::options::{Dump, Mode, Purpose, TaskOptions};
 
 /// Timeout of file system calls that normally return at once.
 const IO_TIMEOUT: Duration = Duration::from_secs(10);
-/// Limits of a read-only bind mount that is backed up.
-const MAX_READ_ONLY_MIB: u64 = 16;
-const MAX_READ_ONLY_ENTRIES: usize = 1000;
+/// Timeout of the search for nested mounts, which reads all directories of a volume on btrfs.
+const SEARCH_TIMEOUT: Duration = Duration::from_mins(30);
 
 /// A running task with its mounts.
 #[derive(Debug)]
@@ -56,7 +56,7 @@ impl Survey {
     pub(super) fn exclude_target(&mut self, target: Option<&Path>) {
         let Some(target) = target else { return };
         for volume in &mut self.volumes {
-            exclude(volume, target, "it is the backup's target");
+            exclude(volume, target, TARGET);
         }
     }
 
@@ -93,7 +93,17 @@ pub async fn running(client: &ClientEndpoint) -> NodeApiResult<Vec<Mounted>> {
 }
 
 /// Combines the node's volumes, the mounts of its tasks, and the mounts in `uses`.
-pub(super) async fn survey(local: &Local<'_>, mut uses: Vec<Use>) -> NodeApiResult<Survey> {
+pub(super) async fn survey(local: &Local<'_>, uses: Vec<Use>) -> NodeApiResult<Survey> {
+    take(local, uses, Purpose::Backup).await
+}
+
+/// Like [`survey`], with the exclusions of update snapshots instead of those of backups.
+pub(super) async fn for_snapshot(local: &Local<'_>, uses: Vec<Use>) -> NodeApiResult<Survey> {
+    take(local, uses, Purpose::Snapshot).await
+}
+
+async fn take(local: &Local<'_>, mut uses: Vec<Use>, purpose: Purpose) -> NodeApiResult<Survey> {
+    let mut read_only = Vec::new();
     let (dynamic, volumes_dir) = local.client.dynamic_volumes().await;
     let mut volumes: Vec<Volume> = dynamic.into_iter().map(of_dynamic).collect();
     for (name, info) in local.cx.config.client.iter().flat_map(|client| &client.host_volumes) {
@@ -102,16 +112,20 @@ pub(super) async fn survey(local: &Local<'_>, mut uses: Vec<Use>) -> NodeApiResu
         let item = Item { volume_key, name, host_path, status: Status::Saved, ..Item::default() };
         let mut volume = Volume { item, ..Volume::default() };
         if info.read_only {
-            volume.leave_out(Status::Skipped, "it is a read-only host volume");
+            read_only.push(volume.item.volume_key.clone());
+            if inventory::HOST_FILE_TREES.iter().any(|tree| info.path.starts_with(tree)) {
+                volume.leave_out(Status::Skipped, SYSTEM_PATH);
+            }
         }
         volumes.push(volume);
     }
     let running = running(local.client).await?;
-    uses.extend(running.iter().flat_map(|mounted| live_uses(local, mounted)));
+    uses.extend(running.iter().flat_map(|mounted| live_uses(local, mounted, purpose)));
     inventory::assign(&mut volumes, uses);
     let is_writable = |volume: &&Volume| {
         let is_offered = !volume.item.volume_key.is_empty() && volume.item.status == Status::Saved;
-        (is_offered || volume.uses.iter().any(|used| used.writes))
+        ((is_offered && !read_only.contains(&volume.item.volume_key))
+            || volume.uses.iter().any(|used| used.writes))
             && volume.path().is_absolute()
             && !inventory::is_system(volume.path())
     };
@@ -123,18 +137,66 @@ pub(super) async fn survey(local: &Local<'_>, mut uses: Vec<Use>) -> NodeApiResu
     let writable = Arc::new(writable);
     let mut dumps: Vec<_> = running.iter().filter_map(|mounted| dump_of(&mounted.task)).collect();
     dumps.sort_by(|(one, ..), (other, ..)| one.name.cmp(&other.name));
-    for volume in &mut volumes {
-        inspect(local, volume, &writable).await;
-        if volume.is_read_only_bind() {
-            limit_read_only(volume).await;
+    dumps.retain(|_| purpose == Purpose::Backup);
+    let mut survey = Survey { volumes, dumps, running, writable, volumes_dir };
+    // Outer volumes come first, because they pass their users on to the mounts within them.
+    let mut pending: Vec<usize> = (0..survey.volumes.len()).collect();
+    while let Some(index) =
+        pending.iter().copied().min_by_key(|it| survey.volumes[*it].item.host_path.len())
+    {
+        pending.retain(|other| *other != index);
+        for inner in examine(local, &mut survey, index).await {
+            let is_it =
+                |it: &&mut Volume| (&it.item.name, it.path()) == (&inner.item.name, inner.path());
+            if let Some(known) = survey.volumes.iter_mut().find(is_it) {
+                known.uses.extend(inner.uses);
+            } else {
+                pending.push(survey.volumes.len());
+                survey.volumes.push(inner);
+            }
         }
-        volume.apply_options(|used| {
-            dumps
-                .iter()
-                .any(|(item, task, _)| task.name == used.task && item.jobs.contains(&used.job))
-        });
     }
-    Ok(Survey { volumes, dumps, running, writable, volumes_dir })
+    Ok(survey)
+}
+
+/// Decides whether a volume is saved, and returns the mounts and subvolumes within it.
+async fn examine(local: &Local<'_>, survey: &mut Survey, index: usize) -> Vec<Volume> {
+    let volume = &mut survey.volumes[index];
+    volume.item = on_node(local, std::mem::take(&mut volume.item));
+    volume.list_users();
+    inspect(local, volume, &survey.writable).await;
+    let name = volume.item.name.clone();
+    let mut image_paths = Vec::new();
+    if let Some(real) = volume.real.clone().filter(|_| image_volume::is_name(&name)) {
+        let read = move || {
+            let names = real.read_dir()?.flatten().map(|entry| entry.file_name());
+            Ok(names.filter_map(|name| image_volume::target_of(name.to_str()?)).collect())
+        };
+        image_paths = with_timeout(read).await.unwrap_or_default();
+        volume.map_image_paths(&image_paths);
+    }
+    volume.apply_options(|used| {
+        let is_own = |(item, task, _): &&(Item, RunningTask, Dump)| {
+            item.jobs.contains(&used.job)
+                && uses::task_key(&task.alloc.task_group, &task.name) == used.task
+        };
+        let Some((_, task, _)) = survey.dumps.iter().find(is_own) else { return false };
+        let entries = dump::covered(task);
+        let has = |path: &Path| entries.iter().any(|entry| Path::new(entry) == path);
+        entries.contains(&name)
+            || has(&used.target)
+            || (!image_paths.is_empty() && image_paths.iter().all(|path| has(Path::new(path))))
+    });
+    let Item { status, is_dumped, is_file, excluded, .. } = volume.item.clone();
+    let is_searched = !is_file && (status == Status::Saved || is_dumped);
+    let Some(real) = volume.real.clone().filter(|_| is_searched) else { return Vec::new() };
+    let found = within(SEARCH_TIMEOUT, move || nested::find(&real, &excluded)).await;
+    let found = found.unwrap_or_else(|error| {
+        (volume.item.status, volume.item.reason) = (Status::Failed, error.to_string());
+        Vec::new()
+    });
+    volume.item.excluded.extend(found.iter().map(|inner| inner.offset.clone()));
+    found.iter().map(|inner| inner.volume(volume)).collect()
 }
 
 fn of_dynamic(
@@ -162,16 +224,25 @@ fn of_dynamic(
 }
 
 /// Returns the mounts of a running task, whose paths are interpolated.
-fn live_uses(local: &Local<'_>, Mounted { task: running, mounts }: &Mounted) -> Vec<Use> {
+fn live_uses(
+    local: &Local<'_>,
+    Mounted { task: running, mounts }: &Mounted,
+    purpose: Purpose,
+) -> Vec<Use> {
     let Some((job, group)) = running.alloc.job.as_deref().zip(running.alloc.group()) else {
         return Vec::new();
     };
     let Some(task) = group.task(&running.name) else { return Vec::new() };
-    let (settings, options) = (local.client.settings(), TaskOptions::of(job, group, task));
+    let (settings, options) = (local.client.settings(), purpose.options(job, group, task));
+    let is_scratch = matches!(job.kind, JobType::Batch | JobType::Sysbatch)
+        || image_volume::choice(job, group, task) == Some(false);
     let is_in = |path: &Path, name: &str| path.starts_with(settings.state_dir.join(name));
     let of_mount = |mount: &HostMount| {
         let path = mount.source.as_path();
         let source = if is_in(path, "image-volumes") {
+            if is_scratch {
+                return None;
+            }
             Source::Unsupported {
                 name: format!(
                     "{} of {}.{}",
@@ -179,8 +250,7 @@ fn live_uses(local: &Local<'_>, Mounted { task: running, mounts }: &Mounted) -> 
                     uses::owner(job).id,
                     task.name
                 ),
-                reason: "anonymous volumes are not backed up; hint: mount a named volume"
-                    .to_owned(),
+                reason: "it ends with its allocation; hint: mount a named volume there".to_owned(),
             }
         } else if is_in(path, "private")
             || is_in(path, "csi")
@@ -190,7 +260,8 @@ fn live_uses(local: &Local<'_>, Mounted { task: running, mounts }: &Mounted) -> 
         } else {
             Source::Path(path.to_owned())
         };
-        let (job, target, task) = (uses::owner(job), mount.target.clone(), task.name.clone());
+        let (job, target, task) =
+            (uses::owner(job), mount.target.clone(), uses::task_key(&group.name, &task.name));
         Some(Use { job, source, target, writes: !mount.read_only, options: options.clone(), task })
     };
     mounts.iter().filter_map(of_mount).collect()
@@ -223,6 +294,8 @@ async fn inspect(local: &Local<'_>, volume: &mut Volume, writable: &Arc<Vec<Path
     let (path, writable) = (volume.path().to_owned(), Arc::clone(writable));
     let found = with_timeout(move || {
         let real = paths::resolve(&path, &writable)?;
+        // Reading a directory mounts it, if it is an automount point.
+        drop(real.read_dir());
         Ok((paths::inspect(&real)?, is_on_network_share(&real), real))
     });
     let reason = match found.await {
@@ -232,37 +305,18 @@ async fn inspect(local: &Local<'_>, volume: &mut Volume, writable: &Arc<Vec<Path
         }
         Ok((None, ..)) => ABSENT,
         Ok((_, true, _)) => "it is on a network file system",
-        Ok((_, _, real)) if inventory::is_system(&real) => crate::manifest::SYSTEM_PATH,
+        Ok((_, _, real)) if inventory::is_system(&real) => inventory::system_reason(&real),
         Ok((Some(meta), _, real)) if meta.is_dir() || meta.is_file() => {
             volume.item.is_file = meta.is_file();
             volume.real = Some(real);
             let settings = local.client.settings();
             for own in [&local.cx.config.data_dir, &settings.state_dir, &settings.alloc_dir] {
-                exclude(volume, own, "it is the agent's own directory");
+                exclude(volume, own, AGENT_DIR);
             }
             return;
         }
-        Ok(_) => "it is a socket or a device",
+        Ok(_) => SPECIAL_FILE,
     };
-    volume.leave_out(Status::Skipped, reason);
-}
-
-/// Keeps a read-only bind mount only if it is small, like the configuration files of a project.
-async fn limit_read_only(volume: &mut Volume) {
-    if volume.item.status == Status::Failed {
-        volume.item.status = Status::Skipped;
-    }
-    let Some(real) = volume.real.clone() else { return };
-    let measure = move || paths::is_within(&real, MAX_READ_ONLY_ENTRIES, MAX_READ_ONLY_MIB << 20);
-    let reason = match with_timeout(measure).await {
-        Ok(true) => return,
-        Ok(false) => format!(
-            "it is mounted read-only, and has more than {MAX_READ_ONLY_MIB} MiB or \
-             {MAX_READ_ONLY_ENTRIES} files"
-        ),
-        Err(error) => format!("it is mounted read-only, and cannot be measured: {error}"),
-    };
-    volume.real = None;
     volume.leave_out(Status::Skipped, reason);
 }
 
@@ -280,9 +334,17 @@ fn exclude(volume: &mut Volume, dir: &Path, reason: &str) {
     }
 }
 
-async fn with_timeout<T: Send + 'static>(
+/// Runs file system calls that block if a disk or a server hangs.
+pub(super) async fn with_timeout<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    let result = tokio::time::timeout(IO_TIMEOUT, blocking(work)).await;
+    within(IO_TIMEOUT, work).await
+}
+
+async fn within<T: Send + 'static>(
+    timeout: Duration,
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let result = tokio::time::timeout(timeout, blocking(work)).await;
     result.unwrap_or_else(|_| Err(io::Error::other("its file system does not respond")))
 }

@@ -1,0 +1,99 @@
+//! The part of a manifest that describes the surroundings of its items: disks, directories and
+//! images. Manifests and nodes of version 0.2.0 have none.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+use stead_sys::file_system::FileSystem;
+
+use crate::manifest::{Item, JobRef, Manifest};
+
+/// The contents of a manifest's file.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+#[non_exhaustive]
+pub struct Document {
+    #[serde(flatten)]
+    pub manifest: Manifest,
+    #[serde(default)]
+    pub details: Details,
+}
+
+/// The surroundings of a backup's items.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+#[non_exhaustive]
+pub struct Details {
+    /// One for each volume with a host path, saved or not.
+    pub places: Vec<Place>,
+    /// One for each container task and node. A stopped task has the image that it last ran.
+    pub images: Vec<TaskImage>,
+}
+
+impl Details {
+    /// The details of a backup that has none.
+    pub const NONE: &Self = &Self { places: Vec::new(), images: Vec::new() };
+
+    /// Returns the place of an item of the same backup.
+    pub fn place(&self, item: &Item) -> Option<&Place> {
+        self.places.iter().find(|it| it.host_path == item.host_path && it.node_id == item.node_id)
+    }
+}
+
+/// The location of an item on its node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Place {
+    #[serde(rename = "NodeID")]
+    pub node_id: String,
+    pub host_path: String,
+    pub file_system: FileSystem,
+    /// Changes when the node is rebuilt, which may give it other disks.
+    pub installation: String,
+    /// The ancestors of `host_path` that exist, outermost first and without the root.
+    pub parents: Vec<Directory>,
+    /// The item itself, if it is a directory.
+    pub own: Option<Directory>,
+}
+
+/// The owner and mode of a directory.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Directory {
+    pub path: PathBuf,
+    pub uid: u32,
+    pub gid: u32,
+    /// The permission bits, without the file type.
+    pub mode: u32,
+}
+
+/// The image with which a task wrote its data.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct TaskImage {
+    pub job: JobRef,
+    pub group: String,
+    pub task: String,
+    #[serde(rename = "NodeID")]
+    pub node_id: String,
+    pub node_name: String,
+    /// The `image` as the job spells it.
+    pub image: String,
+    /// The same after interpolation.
+    pub reference: String,
+    /// Digest of the image's configuration. Empty if it is unknown.
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// The registry's digest. Empty for a loaded image.
+    pub digest: String,
+}
+
+impl TaskImage {
+    /// Returns whether both describe the same task with the same `image`, on any node.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        (&self.job, &self.group, &self.task, &self.image)
+            == (&other.job, &other.group, &other.task, &other.image)
+    }
+}

@@ -1,0 +1,53 @@
+//! The mounts in the definitions of jobs, which the leader sends with its requests to a node.
+
+use stead_model::host_image::HOST_PATHS_ATTRIBUTE;
+use stead_model::{Node, project};
+
+use crate::feature::Backups;
+use crate::feature::leader::project_files;
+use crate::local::uses::{self, Source, Use};
+use crate::options::Purpose;
+
+/// Instances of a group whose volumes are attributed to it while it is stopped.
+const MAX_INSTANCES: u64 = 64;
+
+/// Returns the mounts of all jobs that may have data on `node`, and the files of projects.
+pub(super) fn declared(cx: &Backups, node: &Node) -> Vec<Use> {
+    declared_for(cx, node, Purpose::Backup)
+}
+
+/// Like [`declared`], with the options that apply to `purpose`.
+pub(super) fn declared_for(cx: &Backups, node: &Node, purpose: Purpose) -> Vec<Use> {
+    let Some(server) = &cx.server else { return Vec::new() };
+    let store = stead_feature::Store(server.clone());
+    let (state, mut all) = (server.state(), Vec::new());
+    for job in state.jobs().filter(|job| job.parent_id.is_empty()) {
+        let key = job.key();
+        // The allocations of a stopped job are garbage-collected, so it may have run anywhere.
+        let may_be_here = state.allocs_by_job(&key).next().is_none()
+            || state.allocs_by_job(&key).any(|alloc| alloc.node_id == node.id);
+        if purpose == Purpose::Backup {
+            // The files are on the host on which `compose up` ran, which may be any node.
+            let files = project_files::uses(&store, job).into_iter();
+            all.extend(files.filter(|it| may_be_here || matches!(it.source, Source::Path(_))));
+        }
+        for group in &job.task_groups {
+            let may_bind = node.attributes.contains_key(HOST_PATHS_ATTRIBUTE)
+                || group.tasks.iter().any(project::may_mount_host_paths);
+            let mut of_group: Vec<Use> = Vec::new();
+            let count = u64::try_from(group.count).unwrap_or_default().clamp(1, MAX_INSTANCES);
+            for used in (0..count).flat_map(|index| uses::of_instance(job, group, index, purpose)) {
+                let applies = match used.source {
+                    Source::Block(_) | Source::Named(_) => true,
+                    Source::Path(_) => may_be_here && may_bind,
+                    Source::Unsupported { .. } => may_be_here,
+                };
+                if applies && !of_group.contains(&used) {
+                    of_group.push(used);
+                }
+            }
+            all.append(&mut of_group);
+        }
+    }
+    all
+}

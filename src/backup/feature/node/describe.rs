@@ -1,0 +1,73 @@
+//! Reads the [`Details`] of a node's part of a backup.
+
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
+
+use stead_client::volume::access::RunningTask;
+use stead_http::node_api::NodeApiResult;
+use stead_sys::file_system::FileSystem;
+
+use super::survey::with_timeout;
+use super::{Local, failed};
+use crate::details::{Details, Directory, Place, TaskImage};
+use crate::local::uses;
+
+/// Time for a task's secrets and templates, on which the name of its image may depend.
+const IMAGE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Describes `host_paths` and the running tasks. Omits a path whose file system does not respond.
+pub(super) async fn describe(local: &Local<'_>, host_paths: Vec<String>) -> NodeApiResult<Details> {
+    let installation = installation(&local.dir).map_err(failed("read the state directory"))?;
+    let mut details = Details::default();
+    for host_path in host_paths {
+        let (node_id, installation) = (local.client.node().id.to_string(), installation.clone());
+        let read = move || {
+            let path = Path::new(&host_path);
+            let mut parents: Vec<_> = path.ancestors().skip(1).filter_map(directory).collect();
+            parents.reverse();
+            let (file_system, own) = (FileSystem::of(path)?, directory(path));
+            Ok(Place { node_id, host_path, file_system, installation, parents, own })
+        };
+        details.places.extend(with_timeout(read).await);
+    }
+    for task in local.client.running_tasks() {
+        let image = image(local, &task).await.filter(|image| !details.images.contains(image));
+        details.images.extend(image);
+    }
+    Ok(details)
+}
+
+/// Identifies a directory that no backup holds, and that a rebuilt node therefore creates again.
+fn installation(dir: &Path) -> io::Result<String> {
+    let meta = dir.metadata()?;
+    let created = meta.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    Ok(created.map_or_else(|| meta.ino().to_string(), |time| time.as_nanos().to_string()))
+}
+
+fn directory(path: &Path) -> Option<Directory> {
+    let meta = path.metadata().ok().filter(|meta| meta.is_dir() && path.parent().is_some())?;
+    let (uid, gid, mode) = (meta.uid(), meta.gid(), meta.mode() & 0o7777);
+    Some(Directory { path: path.to_owned(), uid, gid, mode })
+}
+
+async fn image(local: &Local<'_>, running: &RunningTask) -> Option<TaskImage> {
+    let (job, group) = running.alloc.job.as_deref().zip(running.alloc.group())?;
+    let written = uses::image(job, group, group.task(&running.name)?)?;
+    let source = local.client.image_source(running.alloc.id.as_str(), &running.name);
+    let (wanted, id) = tokio::time::timeout(IMAGE_TIMEOUT, source).await.ok()?.ok()?;
+    let (wanted, id, node) = (wanted?, id?, local.client.node());
+    Some(TaskImage {
+        node_id: node.id.to_string(),
+        node_name: node.name.clone(),
+        digest: local
+            .client
+            .registry_digest(&wanted, id)
+            .map(|it| it.to_string())
+            .unwrap_or_default(),
+        reference: wanted.reference,
+        id: id.to_string(),
+        ..written
+    })
+}

@@ -1,0 +1,198 @@
+//! Decides whether a new backup holds the data, by comparing each item with its last good copy.
+//!
+//! A failed item never becomes the basis of a comparison, so it fails until the data is back or the
+//! operator accepts the change. An acceptance is a small backup in the history, with only that item.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use std::path::Path;
+
+use crate::details::{Details, Document};
+use crate::manifest::{self, ABSENT, Item, Kind, Manifest, NOT_COVERED, Status};
+use crate::options::EXCLUDE_META;
+
+/// Start of the reason of a failed item that an earlier backup holds, and the node no longer has.
+const MISSING: &str = "it is missing";
+/// The reason of a missing item after an acceptance.
+const ACCEPTED: &str = "excluded by `stead backup accept`";
+/// Smallest size of which the loss of nine tenths is suspect.
+const MIN_BYTES_FOR_TENTH: u64 = 4 << 10;
+/// Smallest loss that is suspect if it exceeds half of the size.
+const MIN_LOSS_FOR_HALF: u64 = 1 << 20;
+
+/// An earlier backup, or an acceptance.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Past<'a> {
+    pub manifest: &'a Manifest,
+    pub details: &'a Details,
+}
+
+impl<'a> From<&'a Document> for Past<'a> {
+    fn from(document: &'a Document) -> Self {
+        Self { manifest: &document.manifest, details: &document.details }
+    }
+}
+
+/// Fails the items that have lost data, and marks those that are not covered. `history` is sorted
+/// newest first.
+pub(crate) fn judge(backup: &mut Document, history: &[Past<'_>]) {
+    let now = Past::from(&*backup);
+    let mut judged = Vec::new();
+    for item in &now.manifest.items {
+        if !matches!(item.kind, Kind::Volume | Kind::Dump) {
+            judged.push(item.clone());
+        } else if item.is_absent() {
+            judged.extend(judge_absent(item, now, history));
+        } else if item.status == Status::Saved {
+            judged
+                .push(loss(item, now, history).map_or_else(|| item.clone(), |it| fail(item, &it)));
+        } else if item.status == Status::Skipped
+            && !item.jobs.is_empty()
+            && !manifest::is_intended_skip(&item.reason)
+        {
+            judged.push(uncovered(item));
+        } else {
+            judged.push(item.clone());
+        }
+    }
+    for outer in &now.manifest.items {
+        for inner in vanished(outer, now, history) {
+            if !judged.iter().any(|known| known.is_same(&inner)) {
+                judged.push(inner);
+            }
+        }
+    }
+    backup.manifest.items = judged;
+}
+
+/// Returns the record of accepting `item` of `backup` as it is, if it failed a comparison.
+pub(crate) fn acceptance(backup: Past<'_>, item: &Item) -> Option<Document> {
+    let (status, reason) = if item.is_suspect() {
+        (Status::Saved, "")
+    } else if item.status == Status::Failed && item.reason.starts_with(MISSING) {
+        (Status::Skipped, ACCEPTED)
+    } else {
+        return None;
+    };
+    let mut accepted = Document::default();
+    let (reason, definition) = (reason.to_owned(), serde_json::Value::Null);
+    accepted.manifest = Manifest {
+        items: vec![Item { status, reason, definition, ..item.clone() }],
+        ..backup.manifest.clone()
+    };
+    let place = backup.details.place(item).cloned();
+    let place = place.map(|it| crate::details::Place { parents: Vec::new(), own: None, ..it });
+    accepted.details.places.extend(place);
+    Some(accepted)
+}
+
+/// Returns the last good or accepted state of `item`.
+fn basis<'a>(item: &Item, now: Past<'_>, history: &[Past<'a>]) -> Option<(Past<'a>, &'a Item)> {
+    history.iter().find_map(|past| {
+        let accepted =
+            past.manifest.items.iter().find(|it| it.reason == ACCEPTED && it.is_same(item));
+        Some((*past, accepted.or_else(|| past.manifest.copy_of(item, now.manifest))?))
+    })
+}
+
+/// Returns `None` if the path is on another node, because a stopped job names it on all nodes.
+fn judge_absent(item: &Item, now: Past<'_>, history: &[Past<'_>]) -> Option<Item> {
+    let mut others = now.manifest.items.iter().filter(|it| it.is_namesake(item) && !it.is_absent());
+    match basis(item, now, history) {
+        Some((_, old)) if old.status != Status::Saved => {
+            Some(Item { reason: ACCEPTED.to_owned(), ..item.clone() })
+        }
+        Some((past, _)) => {
+            let has_moved = others.any(|it| past.manifest.saved().all(|old| !old.is_same(it)));
+            (!has_moved).then(|| fail(item, &format!("{MISSING}: {ABSENT}")))
+        }
+        None => others.next().is_none().then(|| uncovered(item)),
+    }
+}
+
+/// Describes the sign that a saved item has lost data, if there is one.
+fn loss(item: &Item, now: Past<'_>, history: &[Past<'_>]) -> Option<String> {
+    let (past, old) = basis(item, now, history).filter(|(_, old)| old.status == Status::Saved)?;
+    if let Some((before, after)) = past.details.place(old).zip(now.details.place(item))
+        && (&before.installation, &before.host_path) == (&after.installation, &after.host_path)
+        && !after.file_system.mount_point.starts_with(&before.file_system.mount_point)
+    {
+        return Some(format!("it was on {}, which is not mounted", before.file_system));
+    }
+    let (before, mut after) = (old.size_bytes, item.size_bytes);
+    for path in item.excluded.iter().filter(|path| !old.excluded.contains(path)) {
+        let is_there = |inner: &&Item| inner.offset_in(item) == Some(Path::new(path));
+        // The path is a new mount, or else a new exclusion that explains any size.
+        after = after.saturating_add(now.manifest.items.iter().find(is_there)?.size_bytes);
+    }
+    let id = &past.manifest.id;
+    is_much_smaller(before, after).then(|| match after {
+        0 => format!("it is empty, but had {before} bytes in backup {id}"),
+        _ => format!("it has {after} bytes, but had {before} in backup {id}"),
+    })
+}
+
+fn is_much_smaller(before: u64, after: u64) -> bool {
+    (after == 0 && before > 0)
+        || (after < before / 10 && before >= MIN_BYTES_FOR_TENTH)
+        || (after < before / 2 && before - after >= MIN_LOSS_FOR_HALF)
+}
+
+/// Returns a failed item for each mount that earlier backups found in `outer`, and this one lacks.
+fn vanished(outer: &Item, now: Past<'_>, history: &[Past<'_>]) -> Vec<Item> {
+    let mut found = Vec::new();
+    if outer.status == Status::Skipped {
+        return found;
+    }
+    for past in history {
+        let old =
+            past.manifest.items.iter().find(|it| !it.excluded.is_empty() && it.is_same(outer));
+        let Some((old, place)) = old.and_then(|old| Some((old, past.details.place(old)?))) else {
+            continue;
+        };
+        if now.details.place(outer).is_some_and(|it| it.installation != place.installation) {
+            continue;
+        }
+        for inner in past.manifest.saved() {
+            let Some(offset) = inner.offset_in(old) else { continue };
+            // A directory that was mounted on itself is now a part of `outer`.
+            let was_separate = past.details.place(inner).is_some_and(|it| {
+                it.file_system != place.file_system || it.file_system.kind == "btrfs"
+            });
+            if was_separate
+                && !outer.excluded.iter().any(|path| offset.starts_with(path))
+                && basis(inner, now, history).is_some_and(|(_, it)| it.status == Status::Saved)
+            {
+                let (jobs, readers) = (outer.jobs.clone(), outer.readers.clone());
+                let mut item =
+                    Item { jobs, readers, size_bytes: 0, added_bytes: 0, ..inner.clone() };
+                (item.snapshot, item.path, item.method) = Default::default();
+                found.push(fail(&item, &format!("{MISSING}: nothing is mounted there")));
+            }
+        }
+    }
+    found
+}
+
+fn fail(item: &Item, problem: &str) -> Item {
+    let reason = format!(
+        "{problem}; hint: mount its disk or restore it; if the change is intended, run `stead \
+         backup accept {}`",
+        item.name
+    );
+    Item { status: Status::Failed, reason, ..item.clone() }
+}
+
+fn uncovered(item: &Item) -> Item {
+    let advice =
+        if item.reason.contains("; hint: ") { ", or" } else { "; hint: save it otherwise, and" };
+    let reason = format!(
+        "{NOT_COVERED}: {}{advice} add its name or its path in the task to the job's meta \
+         `{EXCLUDE_META}` (`x-stead-backup-exclude` in Compose)",
+        item.reason
+    );
+    Item { reason, ..item.clone() }
+}
+
+#[cfg(test)]
+mod tests;
