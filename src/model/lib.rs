@@ -68,6 +68,7 @@ pub mod sparse_json;
 pub mod task;
 pub mod task_network;
 pub mod time;
+pub mod trash;
 pub mod update_policy;
 pub mod usage;
 pub mod variable;

@@ -24,6 +24,8 @@ pub const COMPLETION_META: &str = "stead_completion";
 pub const CPU_LIMIT_META: &str = "stead_cpu_limit";
 /// Task key that only the servers set: a management token submitted the task's host paths.
 pub const HOST_PATHS_META: &str = "stead_host_paths";
+/// Group key with the external volumes that the group mounts, separated by spaces.
+pub const EXTERNAL_VOLUMES_META: &str = "stead_external_volumes";
 
 /// Start of the job's description, which ends with the project's directory. Unlike a change of
 /// `meta`, a change of the description replaces no task.

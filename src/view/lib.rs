@@ -58,6 +58,7 @@ pub use node::*;
 pub use port::*;
 pub use scaling::*;
 pub use scheduling::*;
+pub use stead_model::trash::{TrashEntry, TrashList, trash_notice};
 pub use update::*;
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ const RECREATED_META: &str = "stead_recreated";
 
 /// Group key with the external volumes that the group mounts, separated by spaces. It protects them
 /// from a `down` that has no files.
-pub const EXTERNAL_VOLUMES_META: &str = "stead_external_volumes";
+pub const EXTERNAL_VOLUMES_META: &str = stead_model::project::EXTERNAL_VOLUMES_META;
 
 /// The effect of an `up` on a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,0 +1,123 @@
+//! Deletes entries: on request, when they expire, and when their disk runs short.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+
+use stead_model::trash::TrashEntry;
+use stead_sys::fs::remove_with_temporaries;
+use stead_sys::quota;
+
+use crate::{Claim, Record, Trash, disk};
+
+impl Claim<'_> {
+    fn delete_data(&self) -> io::Result<()> {
+        let (record, partial) = (&self.record, self.record.partial());
+        // Without its disk, the data would be left behind.
+        record.parent().metadata()?;
+        if record.has_data() {
+            disk::check_no_mounts(record.data())?;
+            disk::rename(record.data(), &partial)?;
+        }
+        if record.definition.as_ref().is_some_and(|volume| volume.capacity_bytes > 0) {
+            // A full btrfs subvolume refuses to remove files. Other failures do not matter.
+            drop(quota::set_limit(&partial, 0));
+        }
+        disk::remove(&partial)
+    }
+
+    pub(crate) fn delete(&self) -> io::Result<()> {
+        if !self.record.is_evicted {
+            self.delete_data()?;
+        }
+        remove_with_temporaries(&self.path())?;
+        self.trash.state().records.remove(&self.record.entry.id);
+        Ok(())
+    }
+
+    /// Deletes the data first, because the record cannot be written on a full disk.
+    fn evict(mut self) -> io::Result<()> {
+        self.delete_data()?;
+        let TrashEntry { id, name, .. } = &self.record.entry;
+        tracing::warn!(id, name, "deleted a trash entry early: its disk is nearly full");
+        self.record.is_evicted = true;
+        self.publish();
+        // Some file systems count the space as free only after a sync.
+        disk::sync(self.record.parent())?;
+        self.save()
+    }
+}
+
+impl Trash {
+    /// Deletes an entry that is not held.
+    pub fn remove(&self, id: &str) -> io::Result<TrashEntry> {
+        let claim = self.claim(id, "")?;
+        claim.delete().map(|()| claim.record.entry.clone())
+    }
+
+    /// Deletes the entries that an operation holds or has reserved.
+    pub fn remove_held(&self, holder: &str) -> io::Result<()> {
+        self.for_each_held(holder, |claim| claim.delete())
+    }
+
+    /// Returns the entries that were deleted early. [`Self::remove`] drops their records.
+    pub fn evicted(&self) -> Vec<TrashEntry> {
+        self.select(|it| it.is_evicted).into_iter().map(|record| record.entry).collect()
+    }
+
+    /// Deletes expired entries, the remains of a crash, and the oldest entries on disks that are
+    /// short of space. `now` is in Unix seconds. Returns whether a later sweep may have work.
+    pub fn sweep(&self, now: i64) -> bool {
+        let is_due = |it: &Record| {
+            let is_absent = it.data().try_exists().is_ok_and(|exists| !exists);
+            !it.is_evicted && (it.entry.expires <= now || is_absent)
+        };
+        let mut records = self.select(|it| !it.is_evicted);
+        records.retain(|record| record.parent().exists());
+        for record in records.iter().filter(|it| is_due(it)) {
+            let Ok(claim) = self.claim(&record.entry.id, "") else { continue };
+            // The data of a new entry may have arrived before the claim.
+            if is_due(&claim.record)
+                && let Err(error) = claim.delete()
+            {
+                tracing::warn!(id = record.entry.id, %error, "failed to delete a trash entry");
+            }
+        }
+        for dir in records.iter().map(Record::parent).collect::<BTreeSet<_>>() {
+            self.evict_while(dir, || disk::shortage(dir, 0).is_ok_and(|bytes| bytes > 0));
+        }
+        self.state().records.values().any(|it| it.entry.expires > now || it.parent().exists())
+    }
+
+    /// Deletes the oldest entries on the file system of `dir` until `bytes` more fit there. Deletes
+    /// nothing if all of them would not be enough. Returns whether the bytes fit.
+    pub fn make_room(&self, dir: &Path, bytes: u64) -> io::Result<bool> {
+        let sizes = self.evictable(dir).into_iter().map(|it| it.entry.size_bytes);
+        if disk::shortage(dir, bytes)? <= sizes.fold(0, u64::saturating_add) {
+            self.evict_while(dir, || disk::shortage(dir, bytes).is_ok_and(|bytes| bytes > 0));
+        }
+        Ok(disk::shortage(dir, bytes)? == 0)
+    }
+
+    fn evictable(&self, dir: &Path) -> Vec<Record> {
+        let mut all = self.list();
+        all.retain(|it| it.held_by.is_empty() && disk::is_same(it.parent(), dir));
+        all
+    }
+
+    pub(crate) fn evict_while(&self, dir: &Path, is_short: impl Fn() -> bool) {
+        if !is_short() {
+            return;
+        }
+        for record in self.evictable(dir).iter().take_while(|_| is_short()) {
+            match self.claim(&record.entry.id, "").map(Claim::evict) {
+                Ok(Ok(())) => {}
+                Ok(Err(error)) => {
+                    tracing::warn!(id = record.entry.id, %error, "failed to delete a trash entry");
+                }
+                // Another thread may be freeing the space, so younger entries wait for the next sweep.
+                Err(_) => return,
+            }
+        }
+    }
+}
