@@ -79,6 +79,8 @@ pub struct ClientContext {
     pub(crate) host_volumes: crate::volume::host::HostVolumes,
     /// The holds and pauses of backups and restores.
     pub(crate) volume_access: crate::volume::access::VolumeAccess,
+    /// Replaced and deleted data.
+    pub(crate) trash: Arc<stead_trash::Trash>,
     /// Secrets from the built-in store or a Vault server.
     pub(crate) vault: crate::vault::Vault,
     /// Service DNS server, or `None` if it is disabled.

@@ -289,6 +289,7 @@ impl ClientEndpoint {
             docker_api: config.docker_api.clone().map(docker_api::DockerApi::new),
             host_volumes: volume::host::HostVolumes::new(&config),
             volume_access: volume::access::VolumeAccess::new(&journal),
+            trash: stead_trash::Trash::new(&config.state_dir),
             resolver: resolver.clone(),
             consul,
             vault: vault::Vault::new(&config, &upstream, &identity.id),

@@ -568,7 +568,12 @@ async fn remove_leftovers(client: &ClientContext, handles: &AllocHandles) {
                 continue;
             }
             client.drivers.end_unknown(&client.settings.cgroup_parent, &name).await;
-            match AllocDir::new(&dir, &name.as_str().into()).remove() {
+            let id = name.as_str().into();
+            if let Err(error) = crate::volume::trash::keep_image_volumes(client, &id, None).await {
+                tracing::warn!(alloc = %name, error, "keeping a leftover allocation directory");
+                continue;
+            }
+            match AllocDir::new(&dir, &id).remove() {
                 Ok(()) => tracing::info!(alloc = %name, "removed leftover allocation directory"),
                 Err(error) => {
                     tracing::warn!(error = %error::chain(&error), "failed to remove leftover allocation directory");

@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use stead_model::trash;
 use stead_model::volume_call::{CallError, NodeCall, ServerCall, decode};
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks::TaskSet;
@@ -91,6 +93,12 @@ async fn run(client: &Arc<ClientContext>, id: &str, call: Value) {
 }
 
 async fn dispatch(client: &Arc<ClientContext>, call: Value) -> Result<Value, CallError> {
+    if let Ok(trash::NodeCall::TrashVolume { volume, confirmed, no_trash }) =
+        Deserialize::deserialize(&call)
+    {
+        let options = volume::host::DeleteOptions { confirmed, no_trash };
+        return Box::pin(volume::host::serve_trash(client, *volume, options)).await;
+    }
     match decode(call)? {
         NodeCall::Host(call) => Box::pin(volume::host::serve(client, *call)).await,
         NodeCall::Disk(call) => Box::pin(disk::serve(client, call)).await,

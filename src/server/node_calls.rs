@@ -131,7 +131,16 @@ impl Server {
         call: impl Into<NodeCall>,
         timeout: Duration,
     ) -> Result<T, CallError> {
-        let request = encode(&call.into())?;
+        self.call_node_with(node, encode(&call.into())?, timeout).await
+    }
+
+    /// Like [`Self::try_call_node`], for an encoded call.
+    pub(crate) async fn call_node_with<T: DeserializeOwned>(
+        &self,
+        node: &NodeId,
+        request: Value,
+        timeout: Duration,
+    ) -> Result<T, CallError> {
         let name = match self.state().node(node) {
             None => return Err(CallError::NotFound(format!("node {} not found", node.short()))),
             Some(node) if node.status == NodeStatus::Down => {

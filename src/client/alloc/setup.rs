@@ -283,16 +283,19 @@ pub(super) async fn remove(
     let id = row.alloc.id.clone();
     let records = client.settings.state_dir.join("tasks").join(id.as_str());
     let etc = etc_dir(&client, id.as_str());
-    let image_volumes = client.image_volumes_dir(&id);
     if row.alloc.job.is_none() {
         // The task list is lost, so no task runner will stop the processes.
         client.drivers.end_unknown(&client.settings.cgroup_parent, id.as_str()).await;
     }
+    let alloc = Arc::clone(&row.alloc);
     let mut failures = tear_down(Arc::clone(&client), row, dir.clone()).await;
+    let kept = volume::trash::keep_image_volumes(&client, &id, Some(&alloc)).await;
+    let image_volumes = kept.is_ok().then(|| client.image_volumes_dir(&id));
+    failures.extend(kept.err());
     let removed = blocking(move || {
         let mut failures: Vec<String> =
             dir.remove().err().map(|error| error::chain(&error)).into_iter().collect();
-        for dir in [records, etc, image_volumes] {
+        for dir in [records, etc].into_iter().chain(image_volumes) {
             let failed = remove_tree::remove(&dir).err();
             failures.extend(
                 failed.map(|error| format!("failed to remove `{}`: {error}", dir.display())),

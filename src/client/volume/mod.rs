@@ -9,6 +9,7 @@ pub mod access;
 pub(crate) mod csi;
 pub mod host;
 pub(crate) mod propagation;
+pub(crate) mod trash;
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};

@@ -5,6 +5,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use stead_model::acl::{Capability, Permission};
 use stead_model::host_volume::{HOLDS_DATA, HostVolume, TaskGroupClaim};
+use stead_model::trash::MOUNTED_BY;
 use stead_server::{DeleteHostVolume, HostVolumeAction, HostVolumeDeleted};
 use stead_state::State;
 use stead_state::records::RECORD_TOPIC;
@@ -150,13 +151,30 @@ async fn write(
     response::indexed(query, done.index, &result)
 }
 
-/// `DELETE /v1/volume/host/<id>`. With `if_empty`, which Nomad lacks, a volume with data is kept.
+/// `DELETE /v1/volume/host/<id>`. Nomad lacks three parameters: `if_empty` keeps a volume with data,
+/// `if_unused` keeps one that a stopped job mounts, and `no_trash` deletes the data at once.
 pub(crate) async fn delete(cx: &Context, query: &Query, id: &str) -> HandlerResult {
     let (force, if_empty) = (query.flag("force", false)?, query.flag("if_empty", false)?);
     let options = DeleteHostVolume { force, if_empty };
-    let result = cx.server()?.delete_host_volume(query.namespace(), id, options).await;
-    match result.map_err(HttpError::from_server)? {
-        HostVolumeDeleted::At(index) => response::indexed(query, index, &json!({ "Index": index })),
+    let (server, no_trash) = (cx.server()?, query.flag("no_trash", false)?);
+    if query.flag("if_unused", false)? {
+        let jobs = server.idle_volume_users(query.namespace(), id);
+        if !jobs.is_empty() {
+            let noun = if jobs.len() == 1 { "job" } else { "jobs" };
+            let text = format!("{MOUNTED_BY} the stopped {noun} {}", jobs.join(", "));
+            return Err(HttpError::standard(ErrorKind::Conflict, text));
+        }
+    }
+    let result = server.trash_host_volume(query.namespace(), id, options, no_trash).await;
+    let (deleted, entries) = result.map_err(HttpError::from_server)?;
+    match deleted {
+        HostVolumeDeleted::At(index) => {
+            let mut result = json!({ "Index": index });
+            if !entries.is_empty() {
+                result["Trash"] = json!(entries);
+            }
+            response::indexed(query, index, &result)
+        }
         HostVolumeDeleted::HoldsData(usage) => {
             let (size, files) = (stead_api::size::binary(usage.used_bytes), usage.files);
             let bound = if usage.partial { "at least " } else { "" };

@@ -6,11 +6,12 @@ use serde_json::Value;
 use stead_model::host_volume::{
     Deletion, HostVolume, MAX_VOLUMES_PER_NODE, NodeCall, Provisioned, VolumeUsage,
 };
+use stead_model::trash::Trashed;
 use stead_model::volume_call::{CallError, encode};
 
 use super::mkdir::Parameters;
 use super::record::{Origin, Phase, Record};
-use super::{Entry, HostVolumes, Stage, Status, parking, provision, usage};
+use super::{Entry, HostVolumes, Stage, Status, parking, provision, trash, usage};
 use crate::context::ClientContext;
 
 /// Runs one call of the leader.
@@ -20,7 +21,7 @@ pub(crate) async fn serve(client: &Arc<ClientContext>, call: NodeCall) -> Result
         NodeCall::Create(volume) => encode(&put(client, *volume, Origin::Plugin).await?),
         NodeCall::Register(volume) => encode(&put(client, *volume, Origin::Registered).await?),
         NodeCall::Delete { volume, confirmed } => {
-            encode(&delete(client, *volume, confirmed).await?)
+            encode(&delete(client, *volume, DeleteOptions { confirmed, no_trash: false }).await?)
         }
         NodeCall::Usage { id } => {
             let record = find(&client.host_volumes, &id)
@@ -28,6 +29,28 @@ pub(crate) async fn serve(client: &Arc<ClientContext>, call: NodeCall) -> Result
             encode(&usage::measure(client, &record).await.map_err(CallError::Failed)?)
         }
     }
+}
+
+/// The choices of a deletion.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct DeleteOptions {
+    /// Whether a volume that holds data is deleted.
+    pub confirmed: bool,
+    /// Whether the data is deleted at once.
+    pub no_trash: bool,
+}
+
+/// Deletes a volume, and responds with its trash entries.
+pub(crate) async fn serve_trash(
+    client: &ClientContext,
+    volume: HostVolume,
+    options: DeleteOptions,
+) -> Result<Value, CallError> {
+    client.host_volumes.reached(Stage::Loaded).await;
+    let operation = trash::deletion_id(&volume.id);
+    let deletion = delete(client, volume, options).await?;
+    let entries = crate::volume::trash::created_by(client, &operation).await;
+    encode(&Trashed { deletion, entries })
 }
 
 fn find(volumes: &HostVolumes, id: &str) -> Option<Record> {
@@ -138,7 +161,7 @@ fn merged(before: &Record, requested: Record) -> Record {
 async fn delete(
     client: &ClientContext,
     volume: HostVolume,
-    confirmed: bool,
+    DeleteOptions { confirmed, no_trash }: DeleteOptions,
 ) -> Result<Deletion, CallError> {
     let volumes = &client.host_volumes;
     validate(&volume).map_err(CallError::Invalid)?;
@@ -171,8 +194,16 @@ async fn delete(
             return Ok(Deletion::HoldsData(usage));
         }
     }
+    let refused =
+        |cause| CallError::Conflict(format!("failed to delete {}: {cause}", record.subject()));
+    trash::check_no_mounts(client, &record).await.map_err(refused)?;
+    // The plugin may have data that is not at the volume's path now.
+    let is_hidden = matches!(&status, Status::Unavailable(reason) if !reason.is_empty());
+    if is_hidden && !no_trash && !record.is_built_in() && provision::owns_data(&record) {
+        return Err(refused(trash::refusal("the volume is unavailable")));
+    }
     provision::stop_orphans(client, &record).await;
-    provision::delete(client, record).await.map_err(CallError::Failed)?;
+    provision::delete(client, Record { no_trash, ..record }).await.map_err(CallError::Failed)?;
     // A report that still lists the volume must not reach the leader after this response.
     drop(volumes.syncing.lock().await);
     Ok(Deletion::Deleted)

@@ -25,6 +25,7 @@ mod provision;
 mod record;
 mod restore;
 pub mod teardown;
+mod trash;
 mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +34,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-pub(crate) use calls::serve;
+pub(crate) use calls::{DeleteOptions, serve, serve_trash};
 pub(crate) use maintenance::start;
 pub(crate) use mounts::{prepare_named, resolve_requests};
 use record::{Phase, Record};

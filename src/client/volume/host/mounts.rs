@@ -6,12 +6,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use stead_driver::{DriverError, MountOptions, NamedVolume, Plan};
-use stead_model::Allocation;
 use stead_model::host_image::HOST_PATHS_ATTRIBUTE;
 use stead_model::host_volume::{self, FirstUse, HostVolume, ServerCall, VolumeState, named_key};
 use stead_model::named_volume::Backing;
 use stead_model::node::HostVolumeInfo;
 use stead_model::volume::VolumeRequest;
+use stead_model::{Allocation, project};
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks::blocking;
 use tokio::net::{TcpStream, lookup_host};
@@ -155,6 +155,7 @@ pub(super) async fn provide(
         create_granted(client, granted, wanted, &mut notices).await?
     };
     let mut record = before.clone();
+    notices.extend(compare_options(&mut record, wanted, is_declared(alloc, &wanted.name)));
     apply_options(client, &mut record, wanted).await?;
     if record != before {
         notices.extend(provision::update(client, &before, &mut record).await?);
@@ -230,6 +231,43 @@ async fn create_granted(
         volumes.needs_sync.notify_one();
     }
     Ok(record)
+}
+
+/// Returns whether the job states all options of a volume, as a project does for its own volumes.
+fn is_declared(alloc: &Allocation, name: &str) -> bool {
+    let external = alloc.group().and_then(|group| group.meta.get(project::EXTERNAL_VOLUMES_META));
+    alloc.job.as_deref().is_some_and(project::is_project)
+        && external.is_none_or(|names| names.split(' ').all(|it| it != name))
+}
+
+/// Returns a notice if the task's options differ from the volume's. A tmpfs that is no longer
+/// declared is dropped. Other options stay, because the data would not follow.
+fn compare_options(record: &mut Record, wanted: &NamedVolume, is_declared: bool) -> Option<String> {
+    let subject = record.subject();
+    let is_tmpfs = |mount: &MountOptions| mount.kind == "tmpfs" && !mount.is_bind();
+    let hint = "hint: give the volume another name, and copy the data";
+    Some(match (&wanted.mount, &record.mount) {
+        (None, Some(stored)) if is_tmpfs(stored) && is_declared => {
+            (record.mount, record.is_redacted, record.is_shared) = (None, false, false);
+            format!("The {subject} is now stored on disk")
+        }
+        (None, Some(stored)) if is_tmpfs(stored) => format!(
+            "The {subject} was created as a tmpfs, so a restart empties it; hint: delete it with \
+             `stead volume delete`"
+        ),
+        (None, Some(stored)) if is_declared => {
+            format!("The {subject} stays on {stored}, although it has no `driver_opts`; {hint}")
+        }
+        (Some(new), Some(stored)) if new.device != stored.device && !is_tmpfs(stored) => {
+            format!("The {subject} is now on {new}; its previous data stays on {stored}")
+        }
+        (None, None)
+            if is_declared && wanted.size.is_none() && record.volume.capacity_bytes > 0 =>
+        {
+            format!("The {subject} keeps its size limit, although it has no `driver_opts`; {hint}")
+        }
+        _ => return None,
+    })
 }
 
 /// Copies the task's options to the record. A task without options gets those of the record.

@@ -12,9 +12,10 @@
 use std::path::{Path, PathBuf};
 
 use stead_model::host_volume::HostVolume;
+use stead_model::trash::TrashEntry;
 
 use super::record::{Origin, Phase, Record};
-use super::{Entry, IO_TIMEOUT, Stage, Status, calls, provision, set_entry};
+use super::{Entry, IO_TIMEOUT, Stage, Status, calls, provision, set_entry, trash};
 use crate::ClientEndpoint;
 use crate::context::ClientContext;
 
@@ -124,6 +125,17 @@ impl ClientEndpoint {
 
     /// Deletes the parked volumes of a move. With `even_unparked`, also those that are in use again.
     pub async fn discard_volumes(&self, move_id: &str, even_unparked: bool) -> Result<(), String> {
+        self.trash_volumes(move_id, even_unparked, None).await
+    }
+
+    /// Like [`Self::discard_volumes`]. With an `origin`, the data goes to the trash under its
+    /// operation and cause.
+    pub async fn trash_volumes(
+        &self,
+        move_id: &str,
+        even_unparked: bool,
+        origin: Option<&TrashEntry>,
+    ) -> Result<(), String> {
         let (client, volumes) = (&*self.client, &self.client.host_volumes);
         for key in keys_of(client, move_id).await {
             let _lock = volumes.lock(&key).await;
@@ -136,6 +148,10 @@ impl ClientEndpoint {
                 drop(volumes.syncing.lock().await);
             }
             provision::stop_orphans(client, &record).await;
+            trash::check_no_mounts(client, &record).await?;
+            if let Some(origin) = origin {
+                trash::keep(client, &record, origin.clone()).await?;
+            }
             provision::destroy(client, &record, volumes.settings.plugin_timeout).await?;
             provision::forget(client, &record).await?;
         }

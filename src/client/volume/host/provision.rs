@@ -12,13 +12,14 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use stead_model::trash::TrashEntry;
 use stead_sys::quota;
 use stead_sys::tasks::blocking;
 
 use super::mkdir::{self, Parameters};
 use super::plugin::{self, Failure};
 use super::record::{KIND, Origin, Phase, Record};
-use super::{Entry, IO_TIMEOUT, Status, publish, set_entry};
+use super::{Entry, IO_TIMEOUT, Status, publish, set_entry, trash};
 use crate::context::ClientContext;
 use crate::fingerprint::is_on_network_share;
 
@@ -282,6 +283,11 @@ pub(super) async fn delete(client: &ClientContext, mut record: Record) -> Result
     set_entry(client, record.clone(), Status::Unavailable(String::new()));
     let deleted = async {
         record.save_in_journal(client).await?;
+        if !record.no_trash {
+            let (operation, cause) = (trash::deletion_id(&record.volume.id), "deletion".to_owned());
+            trash::keep(client, &record, TrashEntry { operation, cause, ..TrashEntry::default() })
+                .await?;
+        }
         destroy(client, &record, client.host_volumes.settings.plugin_timeout).await?;
         forget(client, &record).await
     };

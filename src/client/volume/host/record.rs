@@ -46,6 +46,7 @@ pub(super) enum Origin {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent properties")]
 pub(super) struct Record {
     /// As the leader sent it, with the current path and capacity.
     pub volume: HostVolume,
@@ -64,6 +65,8 @@ pub(super) struct Record {
     /// The move that last parked the volume.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub move_id: String,
+    /// Whether the deletion in progress bypasses the trash.
+    pub no_trash: bool,
 }
 
 impl Record {

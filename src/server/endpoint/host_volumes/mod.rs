@@ -3,8 +3,10 @@
 //! The node acts first, and the record follows. `stead_model::host_volume` describes the protocol.
 //!
 //! - `spec`: validation, updates and node selection.
+//! - `delete`: deletion, and the jobs that it affects.
 //! - `node_calls`: the requests of nodes.
 
+mod delete;
 mod node_calls;
 mod spec;
 
@@ -13,10 +15,8 @@ use std::time::Duration;
 pub use spec::HostVolumeAction;
 use stead_model::Index;
 use stead_model::host_volume::{
-    Deletion, HostVolume, NodeCall, Provisioned, TaskGroupClaim, VolumeState, VolumeUsage,
+    HostVolume, NodeCall, Provisioned, TaskGroupClaim, VolumeState, VolumeUsage,
 };
-use stead_model::reason::Refusal;
-use stead_model::volume_call::CallError;
 use stead_state::host_volumes::record_key;
 
 use crate::{Server, ServerError, now};
@@ -97,61 +97,6 @@ impl Server {
             self.evaluate_node(&volume.node_id).await?;
         }
         Ok(())
-    }
-
-    /// Deletes a volume that no allocation uses, with its data and its claims.
-    pub async fn delete_host_volume(
-        &self,
-        namespace: &str,
-        id: &str,
-        options: DeleteHostVolume,
-    ) -> Result<HostVolumeDeleted, ServerError> {
-        let state = self.state();
-        let Some(volume) = state.host_volume(namespace, id) else {
-            return Err(ServerError::NotFound(format!("no such volume: {id}")));
-        };
-        let users = state.host_volume_users(&volume);
-        let ids = users.iter().map(|alloc| alloc.id.as_str()).collect::<Vec<_>>().join(" ");
-        if !ids.is_empty() {
-            return Err(ServerError::Conflict(format!(
-                "volume {id} {}: [{ids}]",
-                Refusal::VolumeInUse
-            )));
-        }
-        drop(state);
-        let server = self.clone();
-        let work = async move { server.remove_host_volume(volume, options).await };
-        self.inner.tasks.persist("host-volume", work).await
-    }
-
-    async fn remove_host_volume(
-        &self,
-        volume: HostVolume,
-        options: DeleteHostVolume,
-    ) -> Result<HostVolumeDeleted, ServerError> {
-        let (node, key) = (volume.node_id.clone(), record_key(&volume.namespace, &volume.id));
-        let call = NodeCall::Delete { volume: Box::new(volume), confirmed: !options.if_empty };
-        let result = self.try_call_node::<Deletion>(&node, call, CALL_TIMEOUT).await;
-        match result {
-            Ok(Deletion::Deleted) => {}
-            Ok(Deletion::HoldsData(usage)) => return Ok(HostVolumeDeleted::HoldsData(usage)),
-            Err(error)
-                if matches!(error, CallError::Unavailable(_))
-                    || self.state().node(&node).is_none() =>
-            {
-                if !options.force {
-                    return Err(ServerError::Conflict(format!(
-                        "volume cannot be removed from unknown node without force=true: {error}"
-                    )));
-                }
-            }
-            Err(error) => return Err(error.into()),
-        }
-        match self.delete_record::<HostVolume>(&key).await {
-            // A concurrent request has deleted it.
-            Err(ServerError::NotFound(_)) => Ok(HostVolumeDeleted::At(self.state().index())),
-            result => result.map(HostVolumeDeleted::At),
-        }
     }
 
     /// Has the volume's node measure it.
