@@ -64,6 +64,8 @@ impl Feature for Backups {
     fn start(self: Arc<Self>) {
         let backups = Arc::clone(&self);
         self.spawn("volume recovery", async move { node::recover(&backups).await });
+        let backups = Arc::clone(&self);
+        self.spawn("trash", async move { node::maintain_trash(&backups).await });
         self.while_leading("backups", &self, |it, store| leader::lead(it, store).boxed());
     }
 }

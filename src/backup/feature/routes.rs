@@ -11,7 +11,7 @@ use stead_view::{BackupCheckRequest, BackupKey, BackupPrune, BackupPruneRequest,
 
 use super::leader::queue::Work;
 use super::leader::records::Settings;
-use super::leader::{configure, project_files, restore, review, status, upkeep};
+use super::leader::{configure, project_files, restore, review, status, trash, upkeep};
 use super::{Backups, node};
 use crate::settings;
 
@@ -43,6 +43,15 @@ pub(super) const ALL: &[Route<Backups>] = routes! { |cx: Backups, r|
     Put "backup/cancel", Operator(Write), Leader => respond(&cx.queue.cancel(r.param("id"))?);
     Put "backup/restore", Management, Leader => start_restore(cx, &decode(r.body)?).await;
     Put "client/backup/*", Management, Node => node::serve(cx, r);
+    Get "trash", Operator(Read), Leader => respond(&trash::list(cx, &cx.store()?).await);
+    Delete "trash", Management, Leader => {
+        let ids = (r.param("all") != "true").then(|| r.param("id"));
+        respond(&trash::empty(cx, &cx.store()?, ids).await?)
+    };
+    Put "node-call/trash/evicted", Management, Leader => {
+        trash::evicted(cx, &cx.store()?, &stead_feature::catalog::caller(&r), decode(r.body)?).await;
+        respond(&())
+    };
 };
 
 fn check(cx: &Backups, request: &BackupCheckRequest) -> NodeApiResult<FeatureResponse> {

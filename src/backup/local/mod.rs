@@ -4,6 +4,7 @@
 //! - [`copier`] is the child process that copies it, with `mirror` and `entries`.
 //! - [`freezer`] pauses tasks.
 //! - [`paths`] resolves the paths of volumes, and selects the directory for their copies.
+//! - [`vacate`] moves the content of a path to the trash.
 
 pub mod copier;
 mod entries;
@@ -13,3 +14,4 @@ mod mirror;
 pub(crate) mod nested;
 pub mod paths;
 pub mod uses;
+pub mod vacate;

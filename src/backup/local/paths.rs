@@ -13,7 +13,7 @@ use stead_sys::mount_table::{self, Location, open_without_symlinks};
 use stead_sys::quota;
 
 /// Name of the directory for copies at the root of a file system. Copies skip it.
-pub(super) const WORK_DIR: &str = ".stead-backup";
+pub(super) const WORK_DIR: &str = stead_trash::PRIVATE_DIR;
 const MAX_SYMLINKS: usize = 40;
 
 /// Returns `path` without symlinks. It may be missing. Fails for a symlink below one of `writable`,

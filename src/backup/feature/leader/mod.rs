@@ -19,6 +19,7 @@ pub(super) mod review;
 mod run;
 mod runner;
 pub(super) mod status;
+pub(super) mod trash;
 pub(super) mod upkeep;
 
 pub(super) use self::runner::lead;

@@ -27,6 +27,10 @@ pub(super) enum Phase {
     Swapping,
     Swapped,
     Undoing,
+    /// The volumes stay as they are, and the [`Entry::leftover`]s go to the trash.
+    Committed,
+    /// Like `Committed`, but the trash entries that were staged stay in the trash.
+    Undone,
 }
 
 /// The way in which a volume's data is being replaced.
@@ -39,6 +43,8 @@ pub(super) enum Step {
     Exchange(u64),
     /// The volume's data is saved in [`Entry::replaced`], and may be overwritten.
     Overwrite,
+    /// Like `Overwrite`, and an undo has saved the volume's new data in [`Entry::own_copy`].
+    Revert,
 }
 
 /// One volume of an operation.
@@ -58,10 +64,20 @@ pub(super) struct Entry {
     pub is_new: bool,
     pub work_dir: PathBuf,
     pub step: Step,
+    /// The data of a trash entry, which is staged in its place for lack of disk space.
+    pub lent: Option<PathBuf>,
+    /// Describes the volume in the trash.
+    pub subject: stead_trash::Record,
+    /// The data that goes to the trash when the operation ends.
+    pub leftover: Option<PathBuf>,
 }
 
 impl Entry {
     pub(super) fn staged(&self) -> PathBuf {
+        self.lent.clone().unwrap_or_else(|| self.own_copy())
+    }
+
+    pub(super) fn own_copy(&self) -> PathBuf {
         self.work_dir.join("staged")
     }
 
@@ -76,8 +92,12 @@ pub(super) struct Operation {
     pub id: String,
     pub phase: Phase,
     pub entries: Vec<Entry>,
-    /// The response of the download.
+    /// The response of the download. Empty for a snapshot.
     pub locations: Vec<String>,
+    /// Whether tasks could start on the staged data.
+    pub was_swapped: bool,
+    /// The cause of its trash entries.
+    pub cause: String,
 }
 
 /// Returns the directory of the records.
@@ -133,6 +153,7 @@ impl Operation {
         // Several agents may share a file system.
         entry.work_dir = parent.join(format!("{}.{:016x}", self.id, stead_sys::ids::random_u64()));
         entry.aliases.extend(survey.aliases(&entry.path));
+        entry.subject = super::trash::describe(survey, &entry);
         self.entries.push(entry.clone());
         self.save(local)?;
         let action = format!("create {}", entry.work_dir.display());
@@ -140,7 +161,7 @@ impl Operation {
         Ok(entry)
     }
 
-    /// Removes the work directories, and then the record.
+    /// Removes the work directories and the holds on trash entries, and then the record.
     pub(super) async fn remove(mut self, local: &Local<'_>) -> NodeApiResult<()> {
         if self.phase != Phase::Disposable {
             self.phase = Phase::Disposable;
@@ -153,6 +174,9 @@ impl Operation {
         for entry in &self.entries {
             remove_dir(&entry.work_dir).await?;
         }
+        let id = self.id.clone();
+        let released = local.client.trash().run(move |trash| trash.release(&id)).await;
+        released.map_err(failed("release the entries of the trash"))?;
         self.remove_record(local)
     }
 

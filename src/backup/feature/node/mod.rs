@@ -5,6 +5,7 @@
 //!                                  upload.rs    backup: capture.rs or dump.rs, then the worker
 //!                                  stage.rs     download or snapshot, beside the volume
 //!                                  swap.rs      swap, undo, commit, and recovery after a crash
+//!                                  trash.rs     list, stage and delete the entries of the trash
 //! ```
 //!
 //! Each response is a stream of [`Event`]s, one JSON document per line. Closing it cancels a request,
@@ -20,6 +21,7 @@ mod remote;
 mod stage;
 mod survey;
 mod swap;
+mod trash;
 mod upload;
 mod written;
 
@@ -40,11 +42,13 @@ use tokio::sync::{OwnedMutexGuard, mpsc, watch};
 
 use self::protocol::{Event, Request};
 pub(crate) use self::protocol::{Progress, Repository};
-pub(super) use self::remote::{backup, describe, download, probe, undo};
+pub(super) use self::remote::{backup, describe, download, probe};
 pub use self::remote::{
-    commit, commit as discard, inventory, pending, snapshot, swap, swap as rollback, written_by,
+    commit, empty_trash, inventory, pending, snapshot, stage_trash, swap, swap as rollback, trash,
+    undo, written_by,
 };
 pub use self::survey::{Mounted, running};
+pub(super) use self::trash::maintain as maintain_trash;
 pub use self::written::WrittenItem;
 use super::Backups;
 use crate::EngineError;
@@ -197,8 +201,23 @@ async fn dispatch(local: &Local<'_>, call: Request) -> NodeApiResult<Value> {
             stage::snapshot(local, &survey, &id, &paths).await.map(|()| Value::Null)?
         }
         Request::Swap { id } => swap::swap(local, &id).await.map(|()| Value::Null)?,
-        Request::Undo { id } => swap::undo(local, &id).await.map(|()| Value::Null)?,
-        Request::Commit { id } => swap::commit(local, &id).await.map(|()| Value::Null)?,
+        Request::Undo { id, cause } => {
+            swap::undo(local, &id, &cause).await?;
+            json!(Some(local.client.trashed_by(&id).await).filter(|_| !cause.is_empty()))
+        }
+        Request::Commit { id, cause, no_trash } => {
+            swap::commit(local, &id, &cause, !no_trash).await?;
+            json!(Some(local.client.trashed_by(&id).await).filter(|_| !cause.is_empty()))
+        }
+        Request::Trash => json!(trash::list(local).await?),
+        Request::StageTrash { id, entries, elsewhere, target, uses } => {
+            let mut survey = survey::survey(local, uses).await?;
+            survey.exclude_target(target.as_deref());
+            json!(trash::stage(local, &survey, &id, entries, &elsewhere).await?)
+        }
+        Request::EmptyTrash { entries } => {
+            trash::empty(local, entries).await.map(|()| Value::Null)?
+        }
         Request::Pending => {
             json!(
                 journal::ids(local).await?.iter().filter(|id| *id != BACKUP_ID).collect::<Vec<_>>()

@@ -96,9 +96,28 @@ pub(super) enum Request {
     },
     Undo {
         id: String,
+        /// Empty from a leader of version 0.2.0, which expects no entries in the response.
+        #[serde(default)]
+        cause: String,
     },
     Commit {
         id: String,
+        #[serde(default)]
+        cause: String,
+        #[serde(default)]
+        no_trash: bool,
+    },
+    Trash,
+    StageTrash {
+        id: String,
+        entries: Vec<String>,
+        /// The keys of the dynamic volumes on other nodes.
+        elsewhere: Vec<String>,
+        target: Option<PathBuf>,
+        uses: Vec<Use>,
+    },
+    EmptyTrash {
+        entries: Vec<String>,
     },
     Pending,
 }
@@ -117,6 +136,9 @@ impl Request {
             Self::Swap { .. } => "swap",
             Self::Undo { .. } => "undo",
             Self::Commit { .. } => "commit",
+            Self::Trash => "trash",
+            Self::StageTrash { .. } => "stage-trash",
+            Self::EmptyTrash { .. } => "empty-trash",
             Self::Pending => "pending",
         }
     }
@@ -130,8 +152,10 @@ impl Request {
             Self::Download { id, .. }
             | Self::Snapshot { id, .. }
             | Self::Swap { id }
-            | Self::Undo { id }
-            | Self::Commit { id } => Some(id),
+            | Self::StageTrash { id, .. }
+            | Self::Undo { id, .. }
+            | Self::Commit { id, .. } => Some(id),
+            Self::Trash | Self::EmptyTrash { .. } => None,
         }
     }
 

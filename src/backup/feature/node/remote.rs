@@ -3,9 +3,9 @@
 //! A restore and a rollback replace data in the same steps, under an ID that the caller selects:
 //!
 //! ```text
-//! download, snapshot ──▶ staged ──swap──▶ swapped ──commit──▶ the replaced data is deleted
-//!                          │                 └──────undo────▶ the replaced data is back
-//!                          └──commit, undo──▶ the staged data is deleted
+//! download, snapshot, ──▶ staged ──swap──▶ swapped ──commit──▶ the replaced data is in the trash
+//! stage_trash               │                 └──────undo────▶ the new data is in the trash
+//!                           └──commit, undo──▶ a snapshot is in the trash, other data is deleted
 //! ```
 
 use std::sync::Arc;
@@ -19,6 +19,7 @@ use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_model::{JobKey, Node};
 use stead_sys::error::ErrorKind;
+use stead_view::TrashEntry;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _};
 use tokio_util::io::StreamReader;
 
@@ -121,14 +122,65 @@ pub async fn swap(cx: &Backups, node: &Arc<Node>, id: &str) -> NodeApiResult<()>
     call(cx, node, Request::Swap { id: id.to_owned() }, drop).await
 }
 
-/// Puts the replaced data back, and ends the operation.
-pub(crate) async fn undo(cx: &Backups, node: &Arc<Node>, id: &str) -> NodeApiResult<()> {
-    call(cx, node, Request::Undo { id: id.to_owned() }, drop).await
+/// Puts the replaced data back, ends the operation, and returns its trash entries.
+pub async fn undo(
+    cx: &Backups,
+    node: &Arc<Node>,
+    id: &str,
+    cause: &str,
+) -> NodeApiResult<Vec<TrashEntry>> {
+    let request = Request::Undo { id: id.to_owned(), cause: cause.to_owned() };
+    call(cx, node, request, drop).await.map(Option::unwrap_or_default)
 }
 
-/// Deletes the staged or replaced data, and ends the operation.
-pub async fn commit(cx: &Backups, node: &Arc<Node>, id: &str) -> NodeApiResult<()> {
-    call(cx, node, Request::Commit { id: id.to_owned() }, drop).await
+/// Ends the operation, and returns its trash entries. Without `keep`, or on a node of version 0.2.0,
+/// the snapshot or the replaced data is deleted at once.
+pub async fn commit(
+    cx: &Backups,
+    node: &Arc<Node>,
+    id: &str,
+    cause: &str,
+    keep: bool,
+) -> NodeApiResult<Vec<TrashEntry>> {
+    let request = Request::Commit { id: id.to_owned(), cause: cause.to_owned(), no_trash: !keep };
+    call(cx, node, request, drop).await.map(Option::unwrap_or_default)
+}
+
+/// Returns the entries of the node's trash, oldest first. Fails for a node of version 0.2.0.
+pub async fn trash(cx: &Backups, node: &Arc<Node>) -> NodeApiResult<Vec<TrashEntry>> {
+    call(cx, node, Request::Trash, drop).await.map_err(|error| match error.kind {
+        ErrorKind::Invalid | ErrorKind::NotFound => {
+            let text = format!("node {} has no trash; hint: upgrade its agent", node.name);
+            fail(ErrorKind::Conflict, text)
+        }
+        _ => error,
+    })
+}
+
+/// Stages entries of the trash, and returns where each will be: a host path or the name of a new
+/// volume. They leave the trash when the swap is committed.
+pub async fn stage_trash(
+    cx: &Backups,
+    node: &Arc<Node>,
+    id: &str,
+    entry_ids: &[String],
+) -> NodeApiResult<Vec<String>> {
+    let elsewhere = (cx.server()?.state().host_volumes("*"))
+        .filter(|volume| volume.node_id != node.id)
+        .map(|volume| volume.node_key())
+        .collect();
+    let (id, entries, uses) = (id.to_owned(), entry_ids.to_vec(), declared(cx, node));
+    let target = crate::feature::target_directory(cx)?;
+    call(cx, node, Request::StageTrash { id, entries, elsewhere, target, uses }, drop).await
+}
+
+/// Deletes entries of the trash.
+pub async fn empty_trash(
+    cx: &Backups,
+    node: &Arc<Node>,
+    entry_ids: &[String],
+) -> NodeApiResult<()> {
+    call(cx, node, Request::EmptyTrash { entries: entry_ids.to_vec() }, drop).await
 }
 
 /// Returns the IDs of the operations that have not ended.

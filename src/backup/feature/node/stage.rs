@@ -29,13 +29,13 @@ const MAX_STEM_CHARS: usize = 200;
 const SPACE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Returns the operation if it was staged before, and otherwise removes its remains.
-async fn finished(local: &Local<'_>, id: &str) -> NodeApiResult<Option<Operation>> {
+pub(super) async fn finished(local: &Local<'_>, id: &str) -> NodeApiResult<Option<Operation>> {
     swap::discard_unfinished(local, id).await;
     Ok(Operation::load(local, id).await?.filter(|it| it.phase != Phase::Disposable))
 }
 
 /// Makes the staged data durable, and records that it is complete.
-async fn complete(local: &Local<'_>, mut operation: Operation) -> NodeApiResult<()> {
+pub(super) async fn complete(local: &Local<'_>, mut operation: Operation) -> NodeApiResult<()> {
     let dirs: Vec<PathBuf> = operation.entries.iter().map(|it| it.work_dir.clone()).collect();
     let synced = blocking(move || dirs.iter().try_for_each(|dir| paths::sync(dir))).await;
     synced.map_err(failed("sync the local copy"))?;
@@ -239,7 +239,7 @@ fn renew(survey: &Survey, volume: HostVolume) -> HostVolume {
     }
 }
 
-fn new_volume(survey: &Survey, id: &str, item: &Item) -> NodeApiResult<(String, Entry)> {
+pub(super) fn new_volume(survey: &Survey, id: &str, item: &Item) -> NodeApiResult<(String, Entry)> {
     let stem = item.name.rsplit('/').next().unwrap_or_default().chars().take(MAX_STEM_CHARS);
     let allowed = |c: char| if c.is_ascii_alphanumeric() || "_.-".contains(c) { c } else { '-' };
     let name = format!("{}-restored-{id:.8}", stem.map(allowed).collect::<String>());
@@ -262,7 +262,7 @@ fn new_volume(survey: &Survey, id: &str, item: &Item) -> NodeApiResult<(String, 
     Ok((name, Entry { path, definition: Some(volume), ..Entry::default() }))
 }
 
-fn in_place(survey: &Survey, item: &Item) -> NodeApiResult<(String, Entry)> {
+pub(super) fn in_place(survey: &Survey, item: &Item) -> NodeApiResult<(String, Entry)> {
     let mut all = survey.volumes.iter().map(|volume| &volume.item);
     let current = all.find(|now| {
         (&now.volume_key, &now.namespace, &now.name)

@@ -2,7 +2,8 @@
 //! performed, and a hold keeps tasks off the volumes until all are complete.
 //!
 //! Where a rename is possible, the two trees exchange their places atomically. A mount point or a
-//! directory with a quota must stay, so its data is saved and then overwritten.
+//! directory with a quota must stay, so its data is saved and then overwritten. The data that is
+//! left over at the end goes to the trash.
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -18,20 +19,20 @@ use stead_sys::tasks::blocking;
 use super::journal::{self, Entry, Operation, Phase, Step};
 use super::{Local, capture, failed, survey};
 use crate::local::copier::{Copier, Pair, Request};
-use crate::local::paths;
+use crate::local::{paths, vacate};
 
 /// Time for which a swap waits until no task uses its volumes.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) async fn swap(local: &Local<'_>, id: &str) -> NodeApiResult<()> {
-    let staged = Operation::load(local, id).await?.filter(|it| it.phase != Phase::Disposable);
+    let staged = Operation::load(local, id).await?.filter(|it| !has_ended(it.phase));
     let mut operation = staged.ok_or_else(|| {
         fail(ErrorKind::NotFound, format!("the node has no local copy with the ID {id}"))
     })?;
     match operation.phase {
         Phase::Undoing => return Err(fail(ErrorKind::Conflict, "the operation is being undone")),
-        Phase::Swapped | Phase::Disposable => {}
+        Phase::Swapped | Phase::Disposable | Phase::Committed | Phase::Undone => {}
         Phase::Staged | Phase::Swapping => {
             begin(local, &mut operation, Phase::Swapping).await?;
             for index in 0..operation.entries.len() {
@@ -45,28 +46,90 @@ pub(super) async fn swap(local: &Local<'_>, id: &str) -> NodeApiResult<()> {
     Ok(())
 }
 
-pub(super) async fn undo(local: &Local<'_>, id: &str) -> NodeApiResult<()> {
+pub(super) async fn undo(local: &Local<'_>, id: &str, cause: &str) -> NodeApiResult<()> {
     let Some(mut operation) = Operation::load(local, id).await? else { return Ok(()) };
-    if !matches!(operation.phase, Phase::Disposable | Phase::Staged) {
-        begin(local, &mut operation, Phase::Undoing).await?;
-        for entry in operation.entries.iter().rev() {
-            undo_entry(entry).await?;
+    if !has_ended(operation.phase) {
+        cause.clone_into(&mut operation.cause);
+        operation.was_swapped |= operation.phase == Phase::Swapped;
+        if operation.phase != Phase::Staged {
+            begin(local, &mut operation, Phase::Undoing).await?;
+            for index in (0..operation.entries.len()).rev() {
+                undo_entry(local, &mut operation, index).await?;
+            }
         }
-        operation.phase = Phase::Disposable;
+        // A download that no task has used can be repeated.
+        let is_unique = operation.was_swapped || operation.locations.is_empty();
+        if !is_unique && operation.phase == Phase::Staged {
+            local.client.release_paths(id).await;
+            return operation.remove(local).await;
+        }
+        for entry in &mut operation.entries {
+            entry.leftover = is_unique.then(|| entry.own_copy());
+        }
+        operation.phase = Phase::Undone;
         operation.save(local)?;
     }
-    local.client.release_paths(id).await;
+    end(local, operation).await
+}
+
+pub(super) async fn commit(
+    local: &Local<'_>,
+    id: &str,
+    cause: &str,
+    keep: bool,
+) -> NodeApiResult<()> {
+    let Some(mut operation) = Operation::load(local, id).await? else { return Ok(()) };
+    match operation.phase {
+        Phase::Swapping | Phase::Undoing => {
+            let text =
+                format!("the data of operation {id} is partly replaced, so its copies are kept");
+            return Err(fail(ErrorKind::Conflict, text));
+        }
+        Phase::Staged if keep => return undo(local, id, cause).await,
+        Phase::Swapped => {
+            for entry in operation.entries.iter_mut().filter(|_| keep) {
+                let is_exchanged = matches!(entry.step, Step::Exchange(_));
+                entry.leftover = Some(if is_exchanged { entry.staged() } else { entry.replaced() });
+            }
+            (operation.phase, operation.was_swapped) = (Phase::Committed, true);
+            cause.clone_into(&mut operation.cause);
+            operation.save(local)?;
+        }
+        Phase::Staged | Phase::Disposable | Phase::Committed | Phase::Undone => {}
+    }
+    end(local, operation).await
+}
+
+/// Moves the leftovers to the trash, and removes the operation.
+async fn end(local: &Local<'_>, operation: Operation) -> NodeApiResult<()> {
+    local.client.release_paths(&operation.id).await;
+    let ended = operation.clone();
+    let moved = local.client.trash().run(move |trash| {
+        for entry in &ended.entries {
+            let Some(leftover) = &entry.leftover else { continue };
+            let parent = entry.work_dir.parent().unwrap_or(&entry.work_dir);
+            let near = vacate::near(parent).unwrap_or(parent);
+            trash.put(&trash_record(&ended, entry, leftover), leftover, near)?;
+        }
+        if ended.phase == Phase::Committed { trash.remove_held(&ended.id) } else { Ok(()) }
+    });
+    moved.await.map_err(failed("move the replaced data to the trash"))?;
     operation.remove(local).await
 }
 
-pub(super) async fn commit(local: &Local<'_>, id: &str) -> NodeApiResult<()> {
-    let Some(operation) = Operation::load(local, id).await? else { return Ok(()) };
-    if is_partial(operation.phase) {
-        let text = format!("the data of operation {id} is partly replaced, so its copies are kept");
-        return Err(fail(ErrorKind::Conflict, text));
+fn trash_record(operation: &Operation, entry: &Entry, data: &Path) -> stead_trash::Record {
+    let mut record = entry.subject.clone();
+    let new = &mut record.entry;
+    // Version 0.2.0 records no subject, and sends no cause.
+    if new.name.is_empty() {
+        new.name = entry.path.display().to_string();
+        new.host_path.clone_from(&new.name);
     }
-    local.client.release_paths(id).await;
-    operation.remove(local).await
+    new.cause.clone_from(if operation.cause.is_empty() { &operation.id } else { &operation.cause });
+    new.operation.clone_from(&operation.id);
+    new.excluded.clone_from(&entry.keep);
+    (new.is_file, new.is_snapshot) = (data.is_file(), !operation.was_swapped);
+    record
 }
 
 /// Removes the copies of a request that failed or was cancelled.
@@ -86,9 +149,12 @@ pub(super) async fn recover(local: &Local<'_>) -> NodeApiResult<()> {
     ids.retain(|id| id != capture::HOLD_ID && !id.starts_with(super::MOVE_HOLD_PREFIX));
     for id in ids.into_iter().chain(journal::ids(local).await?) {
         let _lock = local.cx.volumes.lock(&id).await;
-        let recovered = match Operation::load(local, &id).await.map(|it| it.map(|it| it.phase)) {
-            Ok(Some(Phase::Swapping)) => swap(local, &id).await,
-            Ok(Some(Phase::Undoing)) => undo(local, &id).await,
+        let recovered = match Operation::load(local, &id).await {
+            Ok(Some(it)) if it.phase == Phase::Swapping => swap(local, &id).await,
+            Ok(Some(it)) if it.phase == Phase::Undoing => undo(local, &id, &it.cause).await,
+            Ok(Some(it)) if matches!(it.phase, Phase::Committed | Phase::Undone) => {
+                end(local, it).await
+            }
             Ok(_) => {
                 local.client.release_paths(&id).await;
                 discard_unfinished(local, &id).await;
@@ -101,6 +167,10 @@ pub(super) async fn recover(local: &Local<'_>) -> NodeApiResult<()> {
         }
     }
     Ok(())
+}
+
+fn has_ended(phase: Phase) -> bool {
+    matches!(phase, Phase::Disposable | Phase::Committed | Phase::Undone)
 }
 
 fn is_partial(phase: Phase) -> bool {
@@ -187,11 +257,7 @@ async fn swap_entry(
     }
     if entry.step != Step::Overwrite {
         let (from, keep) = (entry.path.clone(), entry.keep.clone());
-        // Unlike `Replace`, these requests check the free space.
-        copy(&[Request::Begin(vec![Pair { from, to: entry.replaced(), keep }]), Request::Finish])
-            .await?;
-        let dir = entry.work_dir.clone();
-        blocking(move || paths::sync(&dir)).await.map_err(failed(action))?;
+        save(Pair { from, to: entry.replaced(), keep }).await?;
         entry.step = Step::Overwrite;
         record(&entry)?;
     }
@@ -217,20 +283,38 @@ async fn create(local: &Local<'_>, entry: &Entry) -> NodeApiResult<()> {
     }
 }
 
-async fn undo_entry(entry: &Entry) -> NodeApiResult<()> {
+async fn undo_entry(
+    local: &Local<'_>,
+    operation: &mut Operation,
+    index: usize,
+) -> NodeApiResult<()> {
+    let entry = operation.entries[index].clone();
     let action = format!("put back {}", entry.path.display());
+    let pair = |from, to| Pair { from, to, keep: entry.keep.clone() };
+    if entry.step == Step::Overwrite && operation.was_swapped {
+        journal::remove_dir(&entry.own_copy()).await?;
+        save(pair(entry.path.clone(), entry.own_copy())).await?;
+        operation.entries[index].step = Step::Revert;
+        operation.save(local)?;
+    }
     match entry.step {
-        // An empty volume must not remain, because a job would start on it.
-        _ if entry.is_new => journal::remove_dir(&entry.path).await,
         Step::Exchange(staged) if inode(&entry.path).map_err(failed(&action))? == Some(staged) => {
-            exchange(entry).await.map_err(failed(action))
+            exchange(&entry).await.map_err(failed(action))?;
         }
-        Step::Untouched | Step::Exchange(_) => Ok(()),
-        Step::Overwrite => {
-            let (to, keep) = (entry.path.clone(), entry.keep.clone());
-            copy(&[Request::Replace(Pair { from: entry.replaced(), to, keep })]).await
+        Step::Untouched | Step::Exchange(_) => {}
+        Step::Overwrite | Step::Revert => {
+            copy(&[Request::Replace(pair(entry.replaced(), entry.path.clone()))]).await?;
         }
     }
+    // An empty volume must not remain, because a job would start on it.
+    if entry.is_new { journal::remove_dir(&entry.path).await } else { Ok(()) }
+}
+
+/// Durably copies data that is not changing. Unlike `Replace`, this checks the free space.
+pub(super) async fn save(pair: Pair) -> NodeApiResult<()> {
+    let to = pair.to.clone();
+    copy(&[Request::Begin(vec![pair]), Request::Finish]).await?;
+    blocking(move || paths::sync(&to)).await.map_err(failed("sync the local copy"))
 }
 
 async fn exchange(entry: &Entry) -> io::Result<()> {

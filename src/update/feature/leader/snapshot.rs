@@ -79,7 +79,7 @@ async fn discard_leftovers(cx: &Updates, store: &Store, node: &Arc<Node>) -> Nod
     let kept: Vec<String> = records.values().filter_map(|it| it.kept.as_ref()).map(id).collect();
     for pending in volumes::pending(&cx.backups, node).await? {
         if pending.starts_with(ID_PREFIX) && !kept.contains(&pending) {
-            volumes::discard(&cx.backups, node, &pending).await?;
+            volumes::commit(&cx.backups, node, &pending, "update", true).await?;
         }
     }
     Ok(())
@@ -106,7 +106,8 @@ pub(super) async fn discard(cx: &Updates, store: &Store, journal: &Journal) -> N
     let mut result = Ok(());
     for node_id in journal.volumes.keys() {
         let Ok(node) = node(store, node_id) else { continue };
-        result = result.and(volumes::discard(&cx.backups, &node, &id(journal)).await);
+        result = result
+            .and(volumes::commit(&cx.backups, &node, &id(journal), "update", true).await.map(drop));
     }
     result
 }

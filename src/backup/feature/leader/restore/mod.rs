@@ -274,7 +274,10 @@ async fn advance(
                 operation.phase("deleting the replaced data");
                 jobs::unmute(cx, &journal.jobs).await;
                 for node in journal.nodes(store) {
-                    on_node(store, &node, node::commit(cx, &node, &id)).await?;
+                    on_node(store, &node, async {
+                        node::commit(cx, &node, &id, "restore", true).await.map(drop)
+                    })
+                    .await?;
                 }
                 for job in &journal.jobs {
                     prepare::forget(store, &job.key).await?;
@@ -289,7 +292,10 @@ async fn advance(
             Step::Undo => {
                 operation.phase("undoing the restore");
                 for node in journal.nodes(store) {
-                    on_node(store, &node, node::undo(cx, &node, &id)).await?;
+                    on_node(store, &node, async {
+                        node::undo(cx, &node, &id, "restore").await.map(drop)
+                    })
+                    .await?;
                 }
                 Step::Restart
             }

@@ -1,0 +1,109 @@
+//! The trash of all nodes. The leader stores nothing about it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use stead_alert::{Alert, Event};
+use stead_feature::{Store, fail};
+use stead_http::node_api::NodeApiResult;
+use stead_model::{Node, NodeId, NodeStatus};
+use stead_sys::error::ErrorKind;
+use stead_sys::text::excerpt;
+use stead_view::{TrashEntry, TrashList};
+
+use crate::feature::{Backups, node};
+
+const LIST_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Returns the entries of the nodes that respond.
+pub(crate) async fn list(cx: &Backups, store: &Store) -> TrashList {
+    let nodes: Vec<Arc<Node>> = store.0.state().nodes().cloned().collect();
+    let mut all = TrashList::default();
+    for result in join_all(nodes.iter().map(|node| of_node(cx, node)).collect::<Vec<_>>()).await {
+        match result {
+            Ok(entries) => all.entries.extend(entries),
+            Err(text) => all.errors.push(text),
+        }
+    }
+    all.entries.sort_by_key(|entry| entry.created);
+    all
+}
+
+async fn of_node(cx: &Backups, node: &Arc<Node>) -> Result<Vec<TrashEntry>, String> {
+    if node.status == NodeStatus::Down {
+        return Err(format!("node {} is down", node.name));
+    }
+    let listed = tokio::time::timeout(LIST_TIMEOUT, node::trash(cx, node)).await;
+    listed.map_err(|_| format!("node {} does not respond", node.name))?.map_err(|it| it.text)
+}
+
+/// Returns the entries with the comma-separated `ids`.
+fn select(
+    TrashList { mut entries, errors }: TrashList,
+    ids: &str,
+) -> NodeApiResult<Vec<TrashEntry>> {
+    entries.retain(|entry| ids.split(',').any(|id| id == entry.id));
+    let Some(id) = ids.split(',').find(|id| entries.iter().all(|entry| entry.id != *id)) else {
+        return Ok(entries);
+    };
+    let cause = errors.first().map(|error| format!(", but {error}")).unwrap_or_default();
+    let text =
+        format!("the trash has no entry `{}`{cause}; hint: run `stead trash list`", excerpt(id));
+    Err(fail(ErrorKind::NotFound, text))
+}
+
+/// Returns the entries with the comma-separated `ids`, and the node that has them all.
+pub(crate) async fn find(
+    cx: &Backups,
+    store: &Store,
+    ids: &str,
+) -> NodeApiResult<(Arc<Node>, Vec<TrashEntry>)> {
+    let entries = select(list(cx, store).await, ids)?;
+    let has_all = |node: &&Arc<Node>| entries.iter().all(|it| it.node_id == node.id.as_str());
+    let node = store.0.state().nodes().find(has_all).cloned();
+    let text = "the entries are on several nodes; hint: put them back one by one";
+    Ok((node.ok_or_else(|| fail(ErrorKind::Invalid, text))?, entries))
+}
+
+/// Deletes the entries with the comma-separated `ids`, or all, and returns those that are gone.
+pub(crate) async fn empty(
+    cx: &Backups,
+    store: &Store,
+    ids: Option<&str>,
+) -> NodeApiResult<TrashList> {
+    let mut result = list(cx, store).await;
+    if let Some(ids) = ids {
+        result = TrashList { entries: select(result, ids)?, errors: Vec::new() };
+    }
+    let nodes: Vec<Arc<Node>> = store.0.state().nodes().cloned().collect();
+    for node in nodes {
+        let is_own = |entry: &TrashEntry| entry.node_id == node.id.as_str();
+        let own: Vec<String> =
+            result.entries.iter().filter(|it| is_own(it)).map(|it| it.id.clone()).collect();
+        if !own.is_empty()
+            && let Err(error) = node::empty_trash(cx, &node, &own).await
+        {
+            result.errors.push(format!("node {}: {}", node.name, error.text));
+            let left = of_node(cx, &node).await;
+            let is_gone =
+                |id: &str| left.as_ref().is_ok_and(|left| left.iter().all(|it| it.id != id));
+            result.entries.retain(|entry| !is_own(entry) || is_gone(&entry.id));
+        }
+    }
+    Ok(result)
+}
+
+/// Sends the alert about entries that a node has deleted early.
+pub(crate) async fn evicted(cx: &Backups, store: &Store, node: &NodeId, entries: Vec<TrashEntry>) {
+    let name = store.0.state().node(node).map(|node| node.name.clone());
+    let Some((name, last)) = name.zip(entries.last()) else { return };
+    let title = format!("Trash entries on {name} were deleted early");
+    let detail = format!(
+        "A disk was short of space, so its oldest entries were deleted: {}.\n\
+         Free some space to keep the others; `stead trash list` shows them.",
+        stead_model::trash::names(&entries)
+    );
+    let alert = Alert::new(Event::DiskFilling, &format!("trash on {name}"), &title, &detail);
+    cx.alerts.notify(alert, &excerpt(&last.id)).await;
+}
