@@ -59,6 +59,8 @@ pub(super) enum Kind {
     Static,
     /// The source of a bind mount.
     HostPath,
+    /// The update snapshot of another item, in the trash.
+    Snapshot(Box<stead_view::TrashEntry>),
 }
 
 /// A directory or a file that moves.
@@ -76,6 +78,9 @@ pub(super) struct Item {
     pub is_written: bool,
     /// Whether the move creates the path on the destination.
     pub is_new: bool,
+    /// Whether it is a file of a project, which the destination's own version cannot stand in for.
+    #[serde(default)]
+    pub is_project_file: bool,
 }
 
 impl Item {
@@ -88,14 +93,20 @@ impl Item {
             target_path: path.into(),
             is_file: false,
             is_new: false,
+            is_project_file: false,
         }
     }
 
     pub(super) fn volume(&self) -> Option<&HostVolume> {
         match &self.kind {
             Kind::Dynamic(volume) => Some(volume),
-            Kind::Static | Kind::HostPath => None,
+            Kind::Static | Kind::HostPath | Kind::Snapshot(_) => None,
         }
+    }
+
+    /// Returns whether the plan, and not the destination, chooses its `target_path`.
+    pub(super) fn has_fixed_path(&self) -> bool {
+        !self.has_plugin() && !matches!(self.kind, Kind::Snapshot(_))
     }
 
     /// Returns whether a plugin creates and deletes its directory.

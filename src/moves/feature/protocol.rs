@@ -31,7 +31,13 @@ pub(super) enum Action {
     /// Starts the source's worker. Returns the size of each item.
     Send(Vec<Item>),
     /// Keeps tasks off the items, creates them and starts the destination's worker. Returns their paths.
-    Receive { items: Vec<Item>, sizes: Vec<u64>, overwrite: bool },
+    Receive {
+        items: Vec<Item>,
+        sizes: Vec<u64>,
+        overwrite: bool,
+        #[serde(default)]
+        no_trash: bool,
+    },
     /// Keeps tasks off the source's items, and fails if one uses them.
     Hold(Vec<Item>),
     /// Returns the digest of the node's copy.
@@ -46,8 +52,14 @@ pub(super) enum Action {
     Resume,
     /// Undoes the move on the destination, unless that was released.
     Abort(Vec<Item>),
-    /// Deletes the source's parked volumes.
+    /// Like `Abort`, but the copy goes to the trash, because the source is lost.
+    Abandon(Vec<Item>),
+    /// Moves the source's parked volumes to the trash.
     Discard,
+    /// Deletes the source's parked volumes at once.
+    Destroy,
+    /// Returns the trash entries that the move has created on the node.
+    Trashed,
 }
 
 /// The state of an item's path.
@@ -69,6 +81,8 @@ pub(super) struct Data {
     pub is_empty: bool,
     /// Equal on two nodes if they share a host and this inode.
     pub identity: String,
+    /// SHA-256 of a project's file.
+    pub digest: Option<[u8; 32]>,
 }
 
 /// Reads one message of a worker.

@@ -74,7 +74,8 @@ async fn begin(run: &mut Run<'_>) -> NodeApiResult<u64> {
     let sizes: Vec<u64> = run.remote(&journal.source).call(Action::Send(items.clone())).await?;
     let total_bytes = sizes.iter().fold(0_u64, |sum, size| sum.saturating_add(*size));
     run.phase(&format!("creating the volumes on {}", journal.view.to), 0);
-    let receive = Action::Receive { items, sizes, overwrite: journal.request.overwrite };
+    let receive =
+        Action::Receive { items, sizes, overwrite: journal.request.overwrite, no_trash: false };
     let paths: Vec<PathBuf> = run.remote(&journal.target).call(receive).await?;
     for (item, path) in run.journal.items.iter_mut().zip(paths) {
         item.target_path = path;

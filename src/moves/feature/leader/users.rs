@@ -3,8 +3,10 @@
 //! Pure: no I/O, clock or randomness.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
 
+use stead_backup::manifest::{self, JobRef, Status};
 use stead_model::bind_mount::bind_mounts;
 use stead_model::named_volume::Backing;
 use stead_model::volume_claim::{VolumeClaim, VolumeLocality};
@@ -170,6 +172,41 @@ pub(crate) fn user(
         moves_with_job: is_named || project::is_project(job),
         needs_move: is_named && project::is_project(job),
     })
+}
+
+/// Adds the data that the node's inventory has for a job, and that the job's definition does not show.
+pub(super) fn add_inventory(
+    inventory: &[manifest::Item],
+    users: &mut [User],
+    items: &mut Vec<Item>,
+) {
+    let unnamed =
+        |it: &&manifest::Item| it.kind == manifest::Kind::Volume && it.volume_key.is_empty();
+    for data in inventory.iter().filter(unnamed) {
+        for job in &data.jobs {
+            let mut own: Vec<&mut User> = users.iter_mut().filter(|it| is_of(it, job)).collect();
+            let path = Path::new(&data.host_path);
+            if own.iter().flat_map(|it| &it.uses).any(|it| path.starts_with(&items[it.item].path)) {
+                continue;
+            }
+            let writes = !data.readers.contains(job);
+            for user in &mut own {
+                if path.is_absolute() && data.status == Status::Saved {
+                    let item =
+                        intern(items, Item::new(&data.host_path, Kind::HostPath, &data.host_path));
+                    items[item].is_project_file |= data.is_file && !writes;
+                    user.uses.push(Use { item, writes });
+                } else if data.status == Status::Failed {
+                    let reason = format!("{} cannot be copied: {}", data.name, data.reason);
+                    user.obstacle.get_or_insert(reason);
+                }
+            }
+        }
+    }
+}
+
+fn is_of(User { instance, .. }: &User, job: &JobRef) -> bool {
+    instance.job == JobKey::new(job.namespace.as_str(), job.id.as_str())
 }
 
 /// Returns the reason why the instances of a group cannot be stopped and placed again.

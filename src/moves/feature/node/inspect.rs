@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use sha2::{Digest as _, Sha256};
 use stead_backup::feature::node::running;
 use stead_backup::local::{inventory, paths};
 use stead_client::ClientEndpoint;
@@ -28,6 +29,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Space that a copy leaves free, unless that exceeds 5% of the file system.
 const RESERVE_BYTES: u64 = 256 << 20;
+/// A larger file of a project counts as different on each node.
+const MAX_HASHED_BYTES: u64 = 4 << 20;
 /// Trees in which a new file can run as root.
 const PRIVILEGED_TREES: [&str; 4] = ["/etc", "/root", "/usr", "/var/spool"];
 /// Directories of the operating system whose subdirectories hold data: disks, and Docker's volumes.
@@ -45,6 +48,7 @@ pub(super) struct Inspector {
     writable: Arc<Vec<PathBuf>>,
     /// The agent's own directories.
     own: Arc<Vec<PathBuf>>,
+    state_dir: PathBuf,
 }
 
 impl Inspector {
@@ -59,7 +63,11 @@ impl Inspector {
         let settings = client.settings();
         let own = [&cx.config.data_dir, &settings.state_dir, &settings.alloc_dir];
         let own = own.map(|dir| dir.canonicalize().unwrap_or_else(|_| dir.clone())).to_vec();
-        Ok(Self { writable: Arc::new(writable), own: Arc::new(own) })
+        Ok(Self {
+            writable: Arc::new(writable),
+            own: Arc::new(own),
+            state_dir: settings.state_dir.clone(),
+        })
     }
 
     /// Returns `path` without symlinks. It may be missing.
@@ -67,6 +75,11 @@ impl Inspector {
         let (owned, writable) = (path.to_owned(), Arc::clone(&self.writable));
         let resolved = with_timeout(move || paths::resolve(&owned, &writable)).await;
         resolved.map_err(|error| fail(ErrorKind::Internal, format!("{}: {error}", path.display())))
+    }
+
+    /// Returns the private directory for copies of the `real` path. Blocks.
+    pub(super) fn work_parent(&self, real: &Path) -> io::Result<PathBuf> {
+        paths::work_parent(real, &self.state_dir.canonicalize()?, &self.writable)
     }
 
     /// Inspects an item on the source. `volumes` are the node's.
@@ -96,7 +109,7 @@ impl Inspector {
         {
             return Found::Refused(reason);
         }
-        if item.has_plugin() {
+        if !item.has_fixed_path() {
             return Found::Missing;
         }
         let found = self.path(item, &item.target_path).await;
@@ -108,12 +121,13 @@ impl Inspector {
     }
 
     async fn path(&self, item: &Item, path: &Path) -> Found {
-        let (this, path, is_bind) = (self.clone(), path.to_owned(), item.kind == Kind::HostPath);
-        let found = with_timeout(move || this.examine(&path, is_bind)).await;
+        let (this, path, item) = (self.clone(), path.to_owned(), item.clone());
+        let found = with_timeout(move || this.examine(&path, &item)).await;
         found.unwrap_or_else(|error| Found::Refused(error.to_string()))
     }
 
-    fn examine(&self, path: &Path, is_bind: bool) -> io::Result<Found> {
+    fn examine(&self, path: &Path, item: &Item) -> io::Result<Found> {
+        let is_bind = item.kind == Kind::HostPath;
         let system = || Found::NotLocal("it belongs to the operating system".to_owned());
         if is_system(path) {
             return Ok(system());
@@ -134,7 +148,10 @@ impl Inspector {
             return Ok(Found::Refused("it contains the agent's own directory".to_owned()));
         }
         let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
+        let is_hashed = item.is_project_file && meta.is_file() && meta.len() <= MAX_HASHED_BYTES;
+        let content = is_hashed.then(|| std::fs::read(&real)).transpose()?;
         Ok(Found::Data(Data {
+            digest: content.map(|bytes| Sha256::digest(bytes).into()),
             is_file: meta.is_file(),
             is_empty: stead_transfer::is_empty(&real)?,
             identity: format!("{}:{}:{}", boot.trim(), meta.dev(), meta.ino()),
@@ -230,7 +247,13 @@ mod tests {
             |found| matches!(registered(Path::new("/srv/a"), found, &own), Found::Refused(_));
         let at = |real: &str| {
             let identity = String::new();
-            Found::Data(Data { real: real.into(), is_file: false, is_empty: true, identity })
+            Found::Data(Data {
+                real: real.into(),
+                is_file: false,
+                is_empty: true,
+                identity,
+                digest: None,
+            })
         };
         assert!(is_refused(Found::Missing));
         assert!(is_refused(at("/etc/cron.d")));

@@ -5,6 +5,7 @@
 //! shows that the paths contain nothing but the move's copy.
 
 mod inspect;
+mod trash;
 mod worker;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -23,11 +24,12 @@ use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks::blocking;
 use stead_transfer::message::Control;
+use stead_trash::Trash;
 
 use self::inspect::Inspector;
 use self::worker::Worker;
 use super::Moves;
-use super::journal::Item;
+use super::journal::{Item, Kind};
 use super::protocol::{Action, Call, Found};
 
 const MAX_ENDED_IDS: usize = 64;
@@ -66,6 +68,14 @@ fn internal(cause: impl std::fmt::Display) -> NodeApiError {
     fail(ErrorKind::Internal, cause.to_string())
 }
 
+/// The treatment of the content that a path of the destination already has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Content {
+    Refuse,
+    Trash,
+    Delete,
+}
+
 /// The context of one request.
 struct Local<'a> {
     cx: &'a Moves,
@@ -89,9 +99,14 @@ impl Local<'_> {
                 json!(join_all(found).await)
             }
             Action::Send(items) => json!(self.send(&items).await?),
-            Action::Receive { items, sizes, overwrite } => {
+            Action::Receive { items, sizes, overwrite, no_trash } => {
                 let _lock = self.begin().await?;
-                json!(self.receive(items, sizes, overwrite).await?)
+                let content = match (overwrite, no_trash) {
+                    (false, _) => Content::Refuse,
+                    (true, false) => Content::Trash,
+                    (true, true) => Content::Delete,
+                };
+                json!(self.receive(items, sizes, content).await?)
             }
             Action::Hold(items) => {
                 let _lock = self.begin().await?;
@@ -110,31 +125,47 @@ impl Local<'_> {
             }
             Action::Activate => {
                 let _lock = self.begin().await?;
+                self.in_trash(Trash::complete).await?;
                 json!(client.unpark_volumes(self.id).await.map_err(internal)?)
             }
             Action::Release => {
                 let _lock = self.end().await;
-                json!(client.release_paths(&self.hold_id()).await)
+                json!(self.release().await?)
             }
             Action::Resume => {
                 let _lock = self.end().await;
                 client.unpark_volumes(self.id).await.map_err(internal)?;
-                client.release_paths(&self.hold_id()).await;
+                self.release().await?;
                 let (volumes, _) = client.dynamic_volumes().await;
                 json!(volumes.iter().map(|it| &it.volume.id).collect::<Vec<_>>())
             }
-            Action::Abort(items) => {
-                let _lock = self.end().await;
-                json!(self.abort(items).await?)
+            Action::Abort(items) => json!(self.abort(items, false).await?),
+            Action::Abandon(items) => json!(self.abort(items, true).await?),
+            Action::Discard | Action::Destroy => {
+                let origin = matches!(action, Action::Discard).then(|| self.origin());
+                json!(
+                    client
+                        .trash_volumes(self.id, false, origin.as_ref())
+                        .await
+                        .map_err(internal)?
+                )
             }
-            Action::Discard => {
-                json!(client.discard_volumes(self.id, false).await.map_err(internal)?)
-            }
+            Action::Trashed => json!(client.trashed_by(&self.origin().operation).await),
         })
     }
 
     fn hold_id(&self) -> String {
         format!("{MOVE_HOLD_PREFIX}{}", self.id)
+    }
+
+    /// Returns the ID of the hold on paths that still have their own content.
+    fn early_hold_id(&self) -> String {
+        format!("{}.early", self.hold_id())
+    }
+
+    async fn release(&self) -> NodeApiResult<()> {
+        self.client.release_paths(&self.hold_id()).await;
+        self.in_trash(Trash::release).await
     }
 
     /// Waits for other changes, and fails if the move has ended.
@@ -172,6 +203,11 @@ impl Local<'_> {
             real.push(inspector.resolve(&item.path).await?);
         }
         let lock = self.begin().await?;
+        for item in items {
+            if let Kind::Snapshot(entry) = item.kind.clone() {
+                self.in_trash(move |trash, holder| trash.hold(&entry.id, holder)).await?;
+            }
+        }
         let worker = self.start_worker()?;
         drop(lock);
         match worker.call(Control::Send(real)).await? {
@@ -191,16 +227,16 @@ impl Local<'_> {
         inspect::check_unused(self.client, &held).await
     }
 
-    /// Holds the paths of the items without a plugin, if they are unused and may be filled.
+    /// Holds the paths of the items with a fixed path, if they are unused and may be filled.
     async fn hold_target(
         &self,
         inspector: &Inspector,
         items: &[Item],
-        overwrite: bool,
+        content: Content,
     ) -> NodeApiResult<Vec<PathBuf>> {
-        let mut held = Vec::new();
+        let (mut held, overwrite) = (Vec::new(), content != Content::Refuse);
         for item in items {
-            if !item.has_plugin() {
+            if item.has_fixed_path() {
                 held.extend([
                     item.target_path.clone(),
                     inspector.resolve(&item.target_path).await?,
@@ -225,27 +261,32 @@ impl Local<'_> {
             Ok(())
         };
         check().await?;
-        self.client.hold_paths(&self.hold_id(), held.clone()).await.map_err(internal)?;
-        // A task may have started before the hold, and its data must not be deleted.
-        if let Err(error) = check().await {
-            self.client.release_paths(&self.hold_id()).await;
-            return Err(error);
-        }
-        Ok(held)
+        let taken = async {
+            self.client.hold_paths(&self.early_hold_id(), held.clone()).await.map_err(internal)?;
+            // A task may have started before the hold, and its data must not be deleted.
+            check().await?;
+            if content == Content::Trash {
+                self.vacate(inspector, items).await?;
+            }
+            self.client.hold_paths(&self.hold_id(), held.clone()).await.map_err(internal)
+        };
+        let taken = taken.await;
+        self.client.release_paths(&self.early_hold_id()).await;
+        taken.map(|()| held)
     }
 
     async fn receive(
         &self,
         items: Vec<Item>,
         sizes: Vec<u64>,
-        overwrite: bool,
+        content: Content,
     ) -> NodeApiResult<Vec<PathBuf>> {
         let inspector = Inspector::new(self.cx, &[]).await?;
-        let mut held = self.hold_target(&inspector, &items, overwrite).await?;
+        let mut held = self.hold_target(&inspector, &items, content).await?;
         let (mut spelled, mut real) = (Vec::new(), Vec::new());
         for item in &items {
             let mut path = item.target_path.clone();
-            if !item.has_plugin() {
+            if item.has_fixed_path() {
                 let (new, is_file) = (inspector.resolve(&path).await?, item.is_file);
                 let created = blocking(move || paths::create_empty(&new, is_file)).await;
                 created
@@ -253,6 +294,9 @@ impl Local<'_> {
             }
             if let Some(volume) = item.volume() {
                 path = self.client.stage_volume(self.id, volume.clone()).await.map_err(internal)?;
+            }
+            if let Kind::Snapshot(entry) = &item.kind {
+                path = self.reserve(&inspector, entry, &items).await?;
             }
             real.push(inspector.resolve(&path).await?);
             spelled.push(path);
@@ -268,14 +312,23 @@ impl Local<'_> {
         Ok(spelled)
     }
 
-    async fn abort(&self, items: Vec<Item>) -> NodeApiResult<()> {
+    /// Removes the destination's copy. With `keep`, it goes to the trash.
+    async fn abort(&self, items: Vec<Item>, keep: bool) -> NodeApiResult<()> {
+        let _lock = self.end().await;
+        self.client.release_paths(&self.early_hold_id()).await;
         if !self.client.holds().contains(&self.hold_id()) {
             return Ok(());
         }
-        self.client.discard_volumes(self.id, true).await.map_err(internal)?;
+        let origin = keep.then(|| self.origin());
+        self.client.trash_volumes(self.id, true, origin.as_ref()).await.map_err(internal)?;
         let inspector = Inspector::new(self.cx, &[]).await?;
+        if keep {
+            self.vacate(&inspector, &items).await?;
+        } else {
+            self.in_trash(Trash::remove_held).await?;
+        }
         for item in items {
-            if item.has_plugin() {
+            if !item.has_fixed_path() {
                 continue;
             }
             let path = inspector.resolve(&item.target_path).await?;
@@ -289,7 +342,6 @@ impl Local<'_> {
                 Ok(()) | Err(_) => {}
             }
         }
-        self.client.release_paths(&self.hold_id()).await;
-        Ok(())
+        self.release().await
     }
 }

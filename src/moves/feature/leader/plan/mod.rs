@@ -2,6 +2,7 @@
 //!
 //! `source` selects the data and its users, and `target` checks that a node can take them.
 
+mod snapshots;
 mod source;
 mod target;
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use stead_backup::feature::node::inventory;
 use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::host_volume::HostVolume;
@@ -141,12 +142,14 @@ pub(super) async fn select(
         let job = state.job(&instance.job);
         all.extend(job.and_then(|job| users::user(&state, job, instance, &node, &mut items)));
     }
+    let remote = Remote { cx, store, node: &node.id, move_id: "" };
+    let inventory = remote.watched(inventory(&cx.backups, &node)).await?;
+    users::add_inventory(&inventory, &mut all, &mut items);
     let named = (!request.volume.is_empty()).then(|| named_item(request, &node, &mut items));
     let named = named.transpose()?;
     for used in all.iter().flat_map(|user| &user.uses) {
         items[used.item].is_written |= used.writes;
     }
-    let remote = Remote { cx, store, node: &node.id, move_id: "" };
     let found: Vec<Found> = remote.call(Action::InspectSource(items.clone())).await?;
     if found.len() != items.len() {
         return Err(fail(ErrorKind::Internal, format!("invalid response of node {}", node.name)));

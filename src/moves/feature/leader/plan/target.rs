@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 
+use stead_backup::feature::node::trash;
 use stead_feature::{Store, api_error, fail, now};
 use stead_http::node_api::NodeApiResult;
 use stead_model::host_volume::plugin_attribute;
@@ -14,15 +16,15 @@ use stead_state::{Operation, State};
 use stead_sys::error::ErrorKind;
 use stead_view::{Move, MoveRequest};
 
-use super::conflict;
 use super::source::Selected;
+use super::{conflict, snapshots};
 use crate::feature::Moves;
 use crate::feature::journal::{Instance, Item, Journal, Kind, Step};
 use crate::feature::leader::claims::{self, Placement};
 use crate::feature::leader::remote::Remote;
 use crate::feature::leader::selection::{Use, User};
 use crate::feature::leader::{constraints, jobs};
-use crate::feature::protocol::{Action, Found};
+use crate::feature::protocol::{Action, Data, Found};
 
 /// Maximum number of volumes and host paths in one move.
 const MAX_ITEMS: usize = 64;
@@ -35,7 +37,7 @@ pub(super) async fn fit(
     cx: &Moves,
     store: &Store,
     selected: &Selected,
-    node: &Node,
+    node: &Arc<Node>,
 ) -> NodeApiResult<Journal> {
     if !node.is_ready() {
         return Err(conflict(format!("node {} is down, draining or ineligible", node.name)));
@@ -61,7 +63,14 @@ pub(super) async fn fit(
             |reason| conflict(format!("failed to move {name} to {}: {reason}", node.name));
         copies.extend(copy.map_err(refused)?.map(|item| (index, item)));
     }
-    let journal = journal(&store.0.state(), selected, node, &copies)?;
+    let mut journal = journal(&store.0.state(), selected, node, &copies)?;
+    if !journal.items.is_empty() {
+        // This also refuses a node that has no trash, and would delete data at once.
+        let (here, there) =
+            (trash(&cx.backups, &selected.node).await?, trash(&cx.backups, node).await?);
+        let snapshots = snapshots::following(&journal.items, &here, &there);
+        journal.items.extend(snapshots);
+    }
     check_placement(store, &journal).map(|()| journal)
 }
 
@@ -87,7 +96,7 @@ fn placed(item: &Item, node: &Node) -> NodeApiResult<Item> {
                 "node {node_name} lacks the plugin {plugin} of volume {name}"
             )));
         }
-        Kind::Dynamic(_) | Kind::HostPath => item.path.clone(),
+        Kind::Dynamic(_) | Kind::HostPath | Kind::Snapshot(_) => item.path.clone(),
     };
     Ok(Item { target_path, ..item.clone() })
 }
@@ -96,14 +105,20 @@ fn placed(item: &Item, node: &Node) -> NodeApiResult<Item> {
 fn decide(item: Item, here: &Found, there: Found, overwrite: bool) -> Result<Option<Item>, String> {
     let Found::Data(here) = here else { return Ok(None) };
     let path = item.target_path.display();
+    let can_stand_in = |there: &Data| {
+        if item.is_project_file {
+            there.identity == here.identity
+                || (here.digest.is_some() && there.digest == here.digest)
+        } else {
+            !there.is_empty || here.is_empty
+        }
+    };
     let is_new = match there {
         Found::Missing => true,
         Found::Refused(reason) => return Err(reason),
         Found::NotLocal(_) if !item.is_written => return Ok(None),
         Found::NotLocal(reason) => return Err(reason),
-        Found::Data(there) if !item.is_written && (!there.is_empty || here.is_empty) => {
-            return Ok(None);
-        }
+        Found::Data(there) if !item.is_written && can_stand_in(&there) => return Ok(None),
         Found::Data(there) if there.identity == here.identity => {
             return Err(format!("{path} is the same directory on both nodes"));
         }
@@ -111,7 +126,9 @@ fn decide(item: Item, here: &Found, there: Found, overwrite: bool) -> Result<Opt
             return Err(format!("{path} is a file on one node and a directory on the other"));
         }
         Found::Data(there) if !there.is_empty && !overwrite => {
-            return Err(format!("{path} is not empty; hint: -overwrite deletes its content"));
+            return Err(format!(
+                "{path} is not empty; hint: -overwrite moves its content to the trash"
+            ));
         }
         Found::Data(_) => false,
     };
@@ -156,7 +173,7 @@ fn journal(
     // Only a writer of a static volume on a node with safe defaults has a claim of its own.
     let lacks_claim = |used: &Use| {
         copies.get(&used.item).is_some_and(|item| match item.kind {
-            Kind::Dynamic(_) => false,
+            Kind::Dynamic(_) | Kind::Snapshot(_) => false,
             Kind::Static => {
                 !used.writes || VolumeLocality::of(node, &item.name) != Some(VolumeLocality::Local)
             }
@@ -215,7 +232,7 @@ fn rehearsal(state: &State, journal: &Journal, target: &Node) -> Vec<Operation> 
     let volumes = journal.items.iter().filter_map(Item::volume);
     node.host_volumes.extend(volumes.map(|volume| (volume.node_key(), volume.node_info())));
     let stopped = jobs::on_source(state, journal);
-    let ended = |alloc: &&std::sync::Arc<Allocation>| Allocation {
+    let ended = |alloc: &&Arc<Allocation>| Allocation {
         client_status: ClientStatus::Complete,
         ..Allocation::clone(alloc)
     };

@@ -1,0 +1,96 @@
+//! The data of a move in the node's trash: overwritten content, copies that are given up, and the
+//! update snapshots that follow their volumes.
+
+use std::io;
+use std::path::PathBuf;
+
+use stead_backup::feature::node::running;
+use stead_backup::local::{paths, vacate};
+use stead_http::node_api::NodeApiResult;
+use stead_model::host_volume::HostVolume;
+use stead_trash::{Record, Trash, disk};
+use stead_view::TrashEntry;
+
+use super::inspect::Inspector;
+use super::{Local, internal};
+use crate::feature::journal::{Item, Kind};
+
+impl Local<'_> {
+    /// Returns the operation and the cause of the move's entries.
+    pub(super) fn origin(&self) -> TrashEntry {
+        let (operation, cause) = (format!("move-{}", self.id), format!("move {}", self.id));
+        TrashEntry { operation, cause, ..TrashEntry::default() }
+    }
+
+    /// Runs `work` with the trash and the name under which the move holds entries.
+    pub(super) async fn in_trash<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Trash, &str) -> io::Result<T> + Send + 'static,
+    ) -> NodeApiResult<T> {
+        let holder = self.origin().operation;
+        self.client.trash().run(move |trash| work(trash, &holder)).await.map_err(internal)
+    }
+
+    /// Moves the content of the destination's static volumes and host paths to the trash.
+    pub(super) async fn vacate(&self, inspector: &Inspector, items: &[Item]) -> NodeApiResult<()> {
+        let tasks = running(self.client).await?;
+        for item in items {
+            if !item.has_fixed_path() {
+                continue;
+            }
+            let (path, real) = (&item.target_path, inspector.resolve(&item.target_path).await?);
+            let is_reading = (tasks.iter().flat_map(|task| &task.mounts))
+                .any(|it| it.source.starts_with(path) || it.source.starts_with(&real));
+            let entry = TrashEntry {
+                name: item.name.clone(),
+                volume_key: if item.kind == Kind::Static {
+                    item.name.clone()
+                } else {
+                    String::new()
+                },
+                host_path: path.display().to_string(),
+                ..self.origin()
+            };
+            let inspector = inspector.clone();
+            let moved = self.in_trash(move |trash, _| {
+                let parent = inspector.work_parent(&real)?;
+                vacate::vacate(trash, entry, &real, vacate::near(&parent), is_reading)
+            });
+            moved.await.map_err(|error| {
+                internal(format!("failed to move {} to the trash: {error}", path.display()))
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Creates the empty copy of a snapshot on the file system of its volume, and returns its path.
+    pub(super) async fn reserve(
+        &self,
+        inspector: &Inspector,
+        snapshot: &TrashEntry,
+        items: &[Item],
+    ) -> NodeApiResult<PathBuf> {
+        let is_it = |volume: &HostVolume| volume.node_key() == snapshot.volume_key;
+        let owner = items.iter().find(|item| item.volume().is_some_and(is_it));
+        let (definition, entry) = (owner.and_then(Item::volume).cloned(), snapshot.clone());
+        let has_plugin = owner.is_some_and(Item::has_plugin);
+        let dir = if has_plugin {
+            self.client.dynamic_volumes().await.1
+        } else {
+            inspector.resolve(entry.host_path.as_ref()).await?
+        };
+        let (inspector, state_dir) = (inspector.clone(), self.client.settings().state_dir.clone());
+        self.in_trash(move |trash, holder| {
+            let near = if has_plugin {
+                Some(dir).filter(|dir| !disk::is_same(dir, &state_dir))
+            } else {
+                vacate::near(&inspector.work_parent(&dir)?).map(PathBuf::from)
+            };
+            let (is_file, held_by) = (entry.is_file, holder.to_owned());
+            let record = Record { entry, definition, held_by, ..Record::default() };
+            let path = trash.reserve(record, near.as_deref())?;
+            paths::create_empty(&path, is_file).map(|()| path)
+        })
+        .await
+    }
+}
