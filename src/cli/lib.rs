@@ -70,6 +70,7 @@ mod status;
 mod system;
 mod tls;
 mod tls_info;
+mod trash;
 mod ui;
 mod usage;
 mod var;
@@ -185,6 +186,9 @@ enum Command {
     /// Create and inspect TLS certificates
     #[command(subcommand)]
     Tls(tls::Command),
+    /// List, put back or delete the data that was replaced or deleted
+    #[command(subcommand)]
+    Trash(trash::Command),
     Ui(ui::Args),
     /// Manage variables (encrypted configuration and secrets)
     #[command(subcommand)]
@@ -395,6 +399,7 @@ async fn run_async(command: Command, connection: &Connection, host: &Host) -> Ou
         Command::AgentInfo(args) => agent_info::run(args, connection).await,
         Command::Alert(command) => alert::run(command, connection).await,
         Command::Alloc(command) => alloc::run(command, connection).await,
+        Command::Trash(command) => Box::pin(trash::run(command, &connection.client())).await,
         Command::Backup(command) => Box::pin(backup::run(command, connection, host)).await,
         Command::Check(args) => check::run(args, connection).await,
         Command::Compose(args) => Box::pin(compose::run(*args, connection)).await,

@@ -67,7 +67,10 @@ struct Options {
     /// Keep the old copy of named and dynamic volumes until `volume moves discard`
     #[arg(long)]
     keep: bool,
-    /// Delete the content of static volumes and host paths on the destination first
+    /// Delete the old copy and overwritten content at once instead of moving them to the trash
+    #[arg(long)]
+    no_trash: bool,
+    /// Move the content of static volumes and host paths on the destination to the trash first
     #[arg(long)]
     overwrite: bool,
     /// List the affected jobs and volumes without moving them
@@ -89,10 +92,13 @@ pub(super) enum Command {
         /// ID of the move
         id: String,
     },
-    /// Delete the old copy that a move has kept on its source node
+    /// Move the old copy that a move has kept on its source node to the trash
     Discard {
         /// ID of the move
         id: String,
+        /// Delete the old copy at once
+        #[arg(long)]
+        no_trash: bool,
     },
     /// List running and recent moves
     List {
@@ -116,7 +122,7 @@ pub(super) async fn job(args: JobArgs, client: &Client) -> Outcome {
 pub(super) async fn evacuate(client: &Client, from: &str, to: &str) -> Result<(), Failure> {
     let request =
         MoveRequest { from: from.to_owned(), to: to.to_owned(), ..MoveRequest::default() };
-    while let Some(started) = submit(client, &request).await? {
+    while let Some(started) = submit(client, &request, false).await? {
         announce(&started, "Moving");
         let ended = wait(client, &started.id).await?;
         print_warnings(&ended, started.warnings.len());
@@ -133,11 +139,13 @@ pub(super) async fn run(command: Command, client: &Client) -> Outcome {
             return format.print(moves, |moves: Vec<Move>| list(&moves));
         }
         Command::Cancel { id } => ("/v1/moves/cancel", id, "Error cancelling the move"),
-        Command::Discard { id } => ("/v1/moves/discard", id, "Error discarding the old copy"),
+        Command::Discard { id, .. } => ("/v1/moves/discard", id, "Error discarding the old copy"),
     };
-    send::<Move>(client, Method::PUT, path, &[("id", id.as_str())], context).await?;
+    let no_trash = matches!(command, Command::Discard { no_trash: true, .. }).to_string();
+    let query = [("id", id.as_str()), ("no_trash", &no_trash)];
+    let before: Move = send(client, Method::PUT, path, &query, context).await?;
     let ended = wait(client, id).await?;
-    print_warnings(&ended, ended.warnings.len());
+    print_warnings(&ended, before.warnings.len());
     if matches!(command, Command::Cancel { .. }) {
         output::line(format!("Move {id}: {}", ended.status));
     } else if ended.kept.is_empty() {
@@ -146,16 +154,23 @@ pub(super) async fn run(command: Command, client: &Client) -> Outcome {
     Ok(0)
 }
 
-async fn submit(client: &Client, request: &MoveRequest) -> Result<Option<Move>, Failure> {
-    let started = put(client, "/v1/moves", &[], &json!(request), "Error starting the move").await?;
+async fn submit(
+    client: &Client,
+    request: &MoveRequest,
+    no_trash: bool,
+) -> Result<Option<Move>, Failure> {
+    let query = [("no_trash", if no_trash { "true" } else { "false" })];
+    let started =
+        put(client, "/v1/moves", &query, &json!(request), "Error starting the move").await?;
     (!started.is_null()).then(|| decode(started)).transpose()
 }
 
 async fn start(client: &Client, subject: MoveRequest, options: Options) -> Outcome {
-    let Options { node: to, from, keep, overwrite, dry_run, detach, format } = options;
+    let Options { node: to, from, keep, no_trash, overwrite, dry_run, detach, format } = options;
     let request =
         MoveRequest { from: from.unwrap_or_default(), to, keep, overwrite, dry_run, ..subject };
-    let started = submit(client, &request).await?.ok_or_else(|| Failure::new("Nothing to move"))?;
+    let started =
+        submit(client, &request, no_trash).await?.ok_or_else(|| Failure::new("Nothing to move"))?;
     announce(&started, if dry_run { "Would move" } else { "Moving" });
     let known_warnings = started.warnings.len();
     let last = if dry_run || detach { started } else { wait(client, &started.id).await? };

@@ -75,7 +75,7 @@ pub(super) async fn cancel(client: &Client) -> Outcome {
 }
 
 /// Waits for an operation unless `detach`, and prints it.
-pub(super) async fn finish(
+pub(crate) async fn finish(
     client: &Client,
     started: BackupOperation,
     detach: bool,

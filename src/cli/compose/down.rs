@@ -9,13 +9,14 @@ use stead_compose::deploy;
 use stead_model::host_volume::HostVolumeStub;
 use stead_model::image_volume;
 use stead_model::named_volume::named_mounts;
+use stead_model::trash::MOUNTED_BY;
 use stead_view::status::ClientStatus;
 use stead_view::{Allocation, Job, WriteResult};
 
 use super::api::failure;
 use super::deployed;
 use super::project::ProjectArgs;
-use crate::client::{Client, escape};
+use crate::client::{Client, ClientError, escape};
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::request::{failed, get, send, watch};
@@ -29,12 +30,17 @@ const MIN_REPLICAS: u64 = 64;
 
 /// Stop the project's services, and delete its job and variables
 ///
-/// Keeps the volumes unless -volumes is given. Bind mounts and external volumes are always kept.
+/// Keeps the volumes unless -volumes is given. Bind mounts and external volumes are always kept,
+/// and so is a volume that another job mounts, even a stopped one.
 #[derive(Debug, clap::Args)]
+#[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(crate) struct Args {
-    /// Also delete the project's volumes and their data
+    /// Also delete the project's volumes; their data goes to the trash for 7 days
     #[arg(long, short)]
     volumes: bool,
+    /// Delete the data of the volumes at once
+    #[arg(long, requires = "volumes")]
+    no_trash: bool,
     /// Accepted for Compose compatibility; all services of the project are removed
     #[arg(long)]
     remove_orphans: bool,
@@ -90,7 +96,7 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
             let node = format::id(&node, false);
             output::line(format!("Kept volume {} on node {node}, with ID {}", stub.name, stub.id));
         } else if args.volumes && volumes[&stub.name] {
-            code = code.max(delete(&client, &job, stub).await);
+            code = code.max(delete(&client, &job, stub, args.no_trash).await);
         } else {
             output::line(format!("Kept volume {}", stub.name));
         }
@@ -172,13 +178,23 @@ async fn stop(client: &Client, job: &JobRef) -> Result<(), Failure> {
 }
 
 /// Deletes a volume, and returns the exit code.
-async fn delete(client: &Client, job: &JobRef, stub: &HostVolumeStub) -> u8 {
-    let path = format!("/v1/volume/host/{}", escape(&stub.id));
-    let Err(error) = client.send(Method::DELETE, &path, &job.query(), None).await else {
-        output::line(format!("Deleted volume {}", stub.name));
-        return 0;
-    };
-    output::note(failed(&format!("Error deleting volume {}", stub.name))(error).text);
+async fn delete(client: &Client, job: &JobRef, stub: &HostVolumeStub, no_trash: bool) -> u8 {
+    let (path, name) = (format!("/v1/volume/host/{}", escape(&stub.id)), &stub.name);
+    let no_trash = no_trash.to_string();
+    let query = [job.query()[0], ("if_unused", "true"), ("no_trash", &no_trash)];
+    match client.send(Method::DELETE, &path, &query, None).await {
+        Ok(response) => {
+            output::line(format!("Deleted volume {name}"));
+            crate::trash::print_notice(&response.json().unwrap_or_default());
+            return 0;
+        }
+        Err(ClientError::Status { body, .. }) if body.starts_with(MOUNTED_BY) => {
+            output::note(format!(
+                "Kept volume {name}: {body}\nhint: `stead volume delete {name}` deletes it anyway"
+            ))
+        }
+        Err(error) => output::note(failed(&format!("Error deleting volume {name}"))(error).text),
+    }
     1
 }
 

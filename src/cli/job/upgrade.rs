@@ -23,6 +23,7 @@ const RETRY_TIME: Duration = Duration::from_mins(1);
 /// A job with volumes is stopped for a snapshot. The update continues if this command is
 /// interrupted. Exits with 0 if the update was applied or there is none, and with 1 otherwise.
 #[derive(Debug, clap::Args)]
+#[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(crate) struct Args {
     /// Job ID or ID prefix
     job: String,
@@ -30,6 +31,9 @@ pub(crate) struct Args {
     /// discard all data written since
     #[arg(long)]
     rollback: bool,
+    /// Delete the snapshot or the replaced data at once instead of moving it to the trash
+    #[arg(long)]
+    no_trash: bool,
     /// Return without waiting for the result
     #[arg(long)]
     detach: bool,
@@ -42,7 +46,9 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let job = resolve::job(&client, &args.job).await?;
     let rollback = if args.rollback { "true" } else { "false" };
-    let query = [("namespace", job.namespace.as_str()), ("rollback", rollback)];
+    let no_trash = if args.no_trash { "true" } else { "false" };
+    let query =
+        [("namespace", job.namespace.as_str()), ("rollback", rollback), ("no_trash", no_trash)];
     let body = json!({ "JobID": job.id });
     let started: Value = put(&client, "/v1/updates/apply", &query, &body, CONTEXT).await?;
     let mut run: UpdateRun = decode(started)?;

@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
 
 use http::Method;
+use serde_json::Value;
 use stead_model::csi::Volume;
 use stead_model::host_volume::HOLDS_DATA;
+use stead_model::trash::MOUNTED_BY;
 
 use super::resolve::{self, Prefix, VolumeRef};
 use super::{Kind, client_with_secrets};
@@ -19,10 +21,12 @@ const DELETE_CONTEXT: &str = "Error deleting volume";
 
 /// Delete a volume and its data
 ///
-/// A host volume that holds data needs a confirmation. The content of a CSI volume is unknown, so
-/// the command always asks on a terminal, and never in a script. The directory of a host volume
+/// The data of a host volume goes to the trash for 7 days. A host volume that holds data, or that a
+/// stopped job mounts, needs a confirmation. A CSI volume has no trash, and its content is unknown,
+/// so the command always asks on a terminal, and never in a script. The directory of a host volume
 /// that was registered without a plugin is kept.
 #[derive(Debug, clap::Args)]
+#[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(crate) struct DeleteArgs {
     /// Volume ID or name, or the short ID of a host volume
     volume: String,
@@ -32,6 +36,9 @@ pub(crate) struct DeleteArgs {
     /// Remove a host volume from the cluster even if its node is gone
     #[arg(long)]
     force: bool,
+    /// Delete the data at once instead of moving it to the trash
+    #[arg(long)]
+    no_trash: bool,
     /// Secret for the CSI plugin; repeatable
     #[arg(long, value_name = "KEY=VALUE")]
     secret: Vec<String>,
@@ -92,38 +99,50 @@ pub(super) async fn delete(args: DeleteArgs, connection: &Connection) -> Outcome
         }
         found => found?,
     };
-    let is_deleted = match volume.kind {
+    let deleted = match volume.kind {
         Kind::Host => delete_host(&client, &volume, &args).await?,
-        Kind::Csi => delete_csi(&client, &volume, &args).await?,
+        Kind::Csi => delete_csi(&client, &volume, &args).await?.then_some(Value::Null),
     };
-    if !is_deleted {
-        return Err(Failure::new("The volume was not deleted"));
-    }
+    let response = deleted.ok_or_else(|| Failure::new("The volume was not deleted"))?;
     output::line(format!("Successfully deleted volume \"{}\"!", volume.id));
+    crate::trash::print_notice(&response);
     Ok(0)
 }
 
-/// Returns false if the user declines. The node checks for data as part of the deletion, so a file
-/// that is written in between is not lost without a confirmation.
+/// Returns the response, or `None` if the user declines. The checks are part of the deletion, so a
+/// file that is written in between is not deleted without a confirmation.
 async fn delete_host(
     client: &Client,
     volume: &VolumeRef,
     args: &DeleteArgs,
-) -> Result<bool, Failure> {
-    let force = ("force", flag(args.force));
-    let mut result = send_delete(client, volume, "", &[force, ("if_empty", flag(!args.yes))]).await;
-    if let Err(ClientError::Status { status: 409, body, .. }) = &result
-        && let Some(details) = body.strip_prefix(HOLDS_DATA)
-    {
-        let details = details.split("; hint").next().unwrap_or_default();
+) -> Result<Option<Value>, Failure> {
+    let options = [("force", flag(args.force)), ("no_trash", flag(args.no_trash))];
+    let checks = [("if_unused", "true"), ("if_empty", flag(!args.yes))];
+    let (path, query) = (volume.path(""), [&options, volume.query().as_slice()].concat());
+    let checked = [query.as_slice(), &checks].concat();
+    let mut result = client.send(Method::DELETE, &path, &checked, None).await;
+    if let Some(problem) = result.as_ref().err().and_then(objection) {
+        let question = if args.no_trash { "Delete it permanently" } else { "Move it to the trash" };
         let name = &volume.name;
-        let prompt = format!("Volume \"{name}\" holds data{details}. Delete it permanently? [y/N]");
-        if !output::confirm(&prompt)? {
-            return Ok(false);
+        if args.yes {
+            output::note(format!("warning: volume \"{name}\" {problem}"));
+        } else if !output::confirm(&format!("Volume \"{name}\" {problem}. {question}? [y/N]"))? {
+            return Ok(None);
         }
-        result = send_delete(client, volume, "", &[force]).await;
+        result = client.send(Method::DELETE, &path, &query, None).await;
     }
-    result.map(|()| true).map_err(failed(DELETE_CONTEXT)).map_err(super::errors::explain)
+    let response = result.map_err(failed(DELETE_CONTEXT)).map_err(super::errors::explain)?;
+    Ok(Some(response.json().unwrap_or_default()))
+}
+
+/// Returns the reason why a deletion needs a confirmation.
+fn objection(error: &ClientError) -> Option<String> {
+    let ClientError::Status { status: 409, body, .. } = error else { return None };
+    let text = body.split("; hint").next()?;
+    if let Some(jobs) = text.strip_prefix(MOUNTED_BY) {
+        return Some(format!("is in use by{jobs}, whose next start will lack its data"));
+    }
+    Some(format!("holds data{}", text.strip_prefix(HOLDS_DATA)?))
 }
 
 /// Returns false if the user declines.

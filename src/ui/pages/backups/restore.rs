@@ -144,7 +144,7 @@ pub(super) async fn plan(cx: &Context) -> Result<Outcome> {
     } else {
         start.destructive(
             format!("Replace the current data of {name}?"),
-            "All changes since the backup are lost. If the restore fails, the current data stays.",
+            "The current data goes to the trash for 7 days. If the restore fails, it stays in place.",
         )
     };
     Ok(Outcome::show(card("Plan", &html! { (describe(&plan, cx.now)) .buttons { (start) } })))

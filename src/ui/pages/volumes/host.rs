@@ -53,9 +53,13 @@ pub(super) async fn dynamic(cx: &Context) -> Result<Page> {
         consequence: if volume.plugin_id.is_empty() {
             "Jobs can no longer mount it. The directory and its data stay on the node."
         } else {
-            "All data in the volume is destroyed. This cannot be undone, and cluster snapshots do not include volumes."
+            "Its data goes to the trash for 7 days, unless you delete it at once."
         },
         options: html! {
+            label.check { input type="checkbox" name="even_if_used"; "Delete it even if a stopped job mounts it" }
+            @if !volume.plugin_id.is_empty() {
+                label.check { input type="checkbox" name="no_trash"; "Delete the data at once. This cannot be undone." }
+            }
             @if volume.state == VolumeState::Unavailable {
                 label.check { input type="checkbox" name="force"; "If the node is unreachable, delete only the record. Its jobs then start elsewhere with an empty volume." }
             }
@@ -152,10 +156,17 @@ pub(super) async fn usage(cx: Context, _: Parts) -> Result<Response> {
 pub(super) async fn delete(cx: &Context) -> Result<Outcome> {
     let (volume, _) = read(cx).await?;
     check_typed_name(cx, &volume.name)?;
-    let force = if cx.form.flag("force") { "true" } else { "" };
+    let flag = |is_set| if is_set { "true" } else { "" };
+    let query = [
+        ("force", flag(cx.form.flag("force"))),
+        ("no_trash", flag(cx.form.flag("no_trash"))),
+        ("if_unused", flag(!cx.form.flag("even_if_used") && !cx.form.flag("force"))),
+    ];
     let path = api_path("host", &volume.namespace, &volume.id, "");
-    cx.api.delete(&link::with_query(&path, &[("force", force)])).await?;
-    Ok(Outcome::done(format!("Deleted the volume {}.", cluster::name(&volume.name)))
+    let deleted = cx.api.delete(&link::with_query(&path, &query)).await?;
+    let kept =
+        if deleted["Trash"].is_array() { " Its data is in the trash for 7 days." } else { "" };
+    Ok(Outcome::done(format!("Deleted the volume {}.{kept}", cluster::name(&volume.name)))
         .then_go("/ui/volumes"))
 }
 

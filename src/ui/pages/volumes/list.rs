@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use axum::http::Method;
 use maud::{Markup, html};
 use stead_model::acl::Acl;
 use stead_model::csi::{PluginStub, VolumeStub};
@@ -10,10 +11,12 @@ use stead_view::NodeStub;
 use stead_view::status::NodeStatus;
 
 use super::users::{self, Mount};
-use super::{create, csi, csi_url, host, host_url, static_url};
+use super::{create, csi, csi_url, host, host_url, static_url, trash};
 use crate::context::Context;
 use crate::error::Result;
-use crate::html::{Icon, Page, Section, empty, format, paginate, search_box, status, table};
+use crate::html::{
+    Icon, Page, Section, empty, format, link_button, paginate, search_box, status, table,
+};
 use crate::pages::cluster;
 
 /// Maximum number of nodes whose allocations are read for one page of the list.
@@ -119,9 +122,11 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
         p { "A container's files are deleted with it. A volume keeps data across restarts and updates. "
             "A named volume is created when a job first mounts it." }
     };
+    let create = create::button(cx, &nodes).await?;
+    let has_trash = cx.api.may(Method::GET, trash::API_PATH).await;
     Ok(Page::new(Section::VOLUMES, "Volumes")
         .subtitle(html! { span { "Storage that outlives your jobs" } })
-        .actions(create::button(cx, &nodes).await?)
+        .actions(html! { @if has_trash { (link_button(Icon::TRASH, "Trash", trash::URL)) } (create) })
         .body(html! {
             @if is_empty { (empty(Icon::VOLUMES, title, &help)) } @else {
                 form.toolbar data-filter { (search_box(cx, "Search volumes")) }

@@ -4,6 +4,7 @@ mod create;
 mod csi;
 mod host;
 mod list;
+mod trash;
 mod users;
 
 use maud::{Markup, html};
@@ -20,6 +21,9 @@ use crate::route::{Route, action, page, raw, redirect};
 pub(super) const ROUTES: &[Route] = &[
     page!("volumes", list::page),
     action!("volumes/create", create::create),
+    page!("volumes/trash", trash::page),
+    action!("volumes/trash/restore", trash::restore),
+    action!("volumes/trash/empty", trash::delete),
     page!("volumes/host/*", host::dynamic),
     raw!("volumes/host/*/usage", host::usage),
     action!("volumes/host/*/delete", host::delete),

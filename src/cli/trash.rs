@@ -1,0 +1,154 @@
+//! The `trash` commands. Nomad has no equivalent.
+
+use http::Method;
+use serde_json::{Value, json};
+use stead_view::{TrashEntry, TrashList, trash_notice};
+
+use super::backup::{NANOS_PER_SEC, operation};
+use super::client::Client;
+use super::exit::{Failure, Outcome};
+use super::format;
+use super::output::{self, row, table};
+use super::output_format::OutputFormat;
+use super::request::{decode, get, send};
+
+const PATH: &str = "/v1/trash";
+
+#[derive(Debug, clap::Subcommand)]
+pub(super) enum Command {
+    /// Delete entries of the trash permanently
+    Empty {
+        /// IDs of the entries [default: all]
+        #[arg(value_name = "id")]
+        ids: Vec<String>,
+        /// Do not ask for a confirmation
+        #[arg(short, long)]
+        yes: bool,
+        #[command(flatten)]
+        format: OutputFormat,
+    },
+    /// List the data that was replaced or deleted in the last 7 days
+    List {
+        /// Also show the path of each entry on its node
+        #[arg(long)]
+        verbose: bool,
+        #[command(flatten)]
+        format: OutputFormat,
+    },
+    /// Put entries of the trash back
+    ///
+    /// Stops the jobs that use the volume, replaces its data and starts them again. The current data
+    /// goes to the trash. A deleted volume is created again. The old copy of a moved volume and the
+    /// data of a removed allocation become a new volume.
+    Restore {
+        /// IDs of entries on one node
+        #[arg(value_name = "id", required = true)]
+        ids: Vec<String>,
+        /// Do not ask for a confirmation
+        #[arg(short, long)]
+        yes: bool,
+        /// Return without waiting for the result
+        #[arg(long)]
+        detach: bool,
+        #[command(flatten)]
+        format: OutputFormat,
+    },
+}
+
+pub(super) async fn run(command: Command, client: &Client) -> Outcome {
+    match command {
+        Command::List { verbose, format } => {
+            let listed = list(client).await?;
+            for error in &listed.errors {
+                output::note(format!("warning: the list is incomplete: {error}"));
+            }
+            format.print(json!(listed.entries), |all: Vec<TrashEntry>| describe(&all, verbose))
+        }
+        Command::Restore { ids, yes, detach, format } => {
+            if !yes {
+                confirm(client, &ids, "Put this data back, and restart the jobs that use it?")
+                    .await?;
+            }
+            let (ids, context) = (ids.join(","), "Error putting the data back");
+            let query = [("id", ids.as_str())];
+            let started = send(client, Method::PUT, "/v1/trash/restore", &query, context).await?;
+            operation::finish(client, started, detach, &format).await
+        }
+        Command::Empty { ids, yes, format } => {
+            if !yes {
+                confirm(client, &ids, "Delete this data permanently?").await?;
+            }
+            empty(client, &ids, &format).await
+        }
+    }
+}
+
+/// Prints the notice about the entries in the response to a volume's deletion.
+pub(crate) fn print_notice(response: &Value) {
+    let entries: Vec<TrashEntry> = decode(response["Trash"].clone()).unwrap_or_default();
+    if !entries.is_empty() {
+        output::line(trash_notice(&entries));
+    }
+}
+
+async fn list(client: &Client) -> Result<TrashList, Failure> {
+    get(client, PATH, &[], "Error listing the trash").await
+}
+
+/// Shows the entries with these IDs, or all, and fails unless the user agrees.
+async fn confirm(client: &Client, ids: &[String], question: &str) -> Result<(), Failure> {
+    let TrashList { mut entries, .. } = list(client).await?;
+    entries.retain(|entry| ids.is_empty() || ids.contains(&entry.id));
+    if let Some(id) = ids.iter().find(|id| entries.iter().all(|entry| entry.id != **id)) {
+        return Err(
+            Failure::new(format!("The trash has no entry `{id}`")).hint("run `stead trash list`")
+        );
+    }
+    let prompt = format!("{}\n{question} [y/N]", describe(&entries, false));
+    if entries.is_empty() || output::confirm(&prompt)? {
+        return Ok(());
+    }
+    Err(Failure::new("Nothing was changed"))
+}
+
+async fn empty(client: &Client, ids: &[String], format: &OutputFormat) -> Outcome {
+    let (joined, context) = (ids.join(","), "Error emptying the trash");
+    let query = [if ids.is_empty() { ("all", "true") } else { ("id", joined.as_str()) }];
+    let TrashList { entries, errors } = send(client, Method::DELETE, PATH, &query, context).await?;
+    format.print(json!(entries), |all: Vec<TrashEntry>| {
+        let size = format::bytes(all.iter().map(|it| it.size_bytes).fold(0, u64::saturating_add));
+        let noun = if all.len() == 1 { "entry" } else { "entries" };
+        format!("Deleted {} {noun} with {size}", all.len())
+    })?;
+    if errors.is_empty() {
+        Ok(0)
+    } else {
+        Err(Failure::new(format!("{context}: {}", errors.join("\n"))))
+    }
+}
+
+fn describe(entries: &[TrashEntry], verbose: bool) -> String {
+    if entries.is_empty() {
+        return "The trash is empty".to_owned();
+    }
+    let time = |seconds: i64| format::time(seconds.saturating_mul(NANOS_PER_SEC));
+    let mut rows = vec![row(["ID", "Data", "Node", "Size", "Cause", "Created", "Expires", "Path"])];
+    for it in entries {
+        let (size, created, expires) =
+            (format::bytes(it.size_bytes), time(it.created), time(it.expires));
+        rows.push(row([
+            &it.id,
+            &it.name,
+            &it.node_name,
+            &size,
+            &it.cause,
+            &created,
+            &expires,
+            &it.location,
+        ]));
+    }
+    for row in rows.iter_mut().filter(|_| !verbose) {
+        row.pop();
+    }
+    table(&rows)
+}

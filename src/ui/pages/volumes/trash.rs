@@ -1,0 +1,119 @@
+//! The trash of all nodes.
+
+use std::time::Duration;
+
+use axum::http::Method;
+use maud::{Markup, html};
+use serde_json::Value;
+use stead_model::trash::RETENTION_DAYS;
+use stead_view::{BackupOperation, TrashEntry, TrashList};
+
+use crate::context::Context;
+use crate::error::{Result, UiError};
+use crate::html::{Action, Icon, Page, Section, Tone, empty, format, notice, paginate, table};
+use crate::pages::cluster;
+use crate::response::Outcome;
+use crate::{api, link};
+
+pub(super) const URL: &str = "/ui/volumes/trash";
+pub(super) const API_PATH: &str = "/v1/trash";
+const REFRESH_INTERVAL: Duration = Duration::from_secs(3);
+const NANOS_PER_SEC: i64 = 1_000_000_000;
+
+pub(super) async fn page(cx: &Context) -> Result<Page> {
+    let TrashList { mut entries, errors } = cx.api.get(API_PATH).await?;
+    entries.reverse();
+    let is_allowed = cx.api.may(Method::DELETE, API_PATH).await;
+    let (shown, pager) = paginate(cx, &entries);
+    let head = html! {
+        th { "Data" } th.optional { "Node" } th.optional.number { "Size" } th.optional { "Expires" }
+        th.end { span.visually-hidden { "Actions" } }
+    };
+    let rows = html! { @for entry in shown { (row(entry, is_allowed, cx.now)) } };
+    let delete_all = Action::new("Empty the trash", format!("{URL}/empty"))
+        .icon(Icon::TRASH)
+        .field("all", true)
+        .destructive("Empty the trash?", "All entries are deleted. This cannot be undone.")
+        .allowed(is_allowed);
+    let help = html! { p { "Deleted volumes appear here, and so does the data that a restore, an update or a move replaces." } };
+    let progress = progress(cx).await;
+    Ok(Page::new(Section::VOLUMES, "Trash")
+        .subtitle(html! { span { "Replaced and deleted data stays for " (RETENTION_DAYS) " days, unless its disk runs short" } })
+        .actions(html! { @if !entries.is_empty() { (delete_all) } })
+        .refresh(REFRESH_INTERVAL)
+        .body(html! {
+            @if let Some(progress) = progress { (progress) }
+            @if !errors.is_empty() {
+                (notice(Tone::Warning, "The list is incomplete", &html! { @for error in &errors { p { (format::capitalize(error)) } } }))
+            }
+            @if entries.is_empty() { (empty(Icon::TRASH, "The trash is empty", &help)) }
+            @else { (table("Trash", &head, &rows)) (pager) }
+        }))
+}
+
+/// Describes the operation that the page has started.
+async fn progress(cx: &Context) -> Option<Markup> {
+    let id = Some(cx.query.get("operation")).filter(|id| !id.is_empty())?;
+    let path = link::with_query("/v1/backup/operation", &[("id", id)]);
+    let operation: BackupOperation = cx.api.get(&path).await.ok()?;
+    let (tone, title, text) = if operation.is_running() {
+        (Tone::Neutral, "Putting the data back", &operation.phase)
+    } else if operation.succeeded() {
+        (Tone::Good, "The data is back", &operation.summary)
+    } else {
+        (Tone::Bad, "The data was not put back", &operation.error)
+    };
+    let lines = [text, &operation.hint].into_iter().chain(&operation.warnings);
+    Some(notice(
+        tone,
+        title,
+        &html! { @for line in lines.filter(|it| !it.is_empty()) { p { (format::capitalize(line)) } } },
+    ))
+}
+
+fn row(entry: &TrashEntry, is_allowed: bool, now: i64) -> Markup {
+    let name = cluster::name(&entry.name);
+    let action = |label: &str, verb: &str| {
+        Action::new(label, format!("{URL}/{verb}"))
+            .field("id", &entry.id)
+            .small()
+            .allowed(is_allowed)
+    };
+    let restore = action("Put back", "restore").confirm(
+        format!("Put back {name}?"),
+        "The jobs that use it restart, and its current data goes to the trash.",
+    );
+    let delete = action("Delete", "empty")
+        .destructive(format!("Delete this copy of {name}?"), "This cannot be undone.");
+    html! {
+        tr id={ "trash-" (entry.id) } {
+            td.cluster-name {
+                strong { (name) }
+                small { (format::capitalize(&entry.cause)) ", " (format::ago(entry.created.saturating_mul(NANOS_PER_SEC), now)) }
+            }
+            td.optional.cluster-name { (cluster::name(&entry.node_name)) }
+            td.optional.number { (format::bytes(entry.size_bytes)) }
+            td.optional { (format::time(entry.expires.saturating_mul(NANOS_PER_SEC))) }
+            td.end { .buttons { (restore) (delete) } }
+        }
+    }
+}
+
+pub(super) async fn restore(cx: &Context) -> Result<Outcome> {
+    let path = link::with_query("/v1/trash/restore", &[("id", cx.form.get("id"))]);
+    let started: BackupOperation = cx.api.put(&path, &Value::Null).await?;
+    let url = link::with_query(URL, &[("operation", started.id.as_str())]);
+    Ok(Outcome::done("Started to put the data back").then_go(url))
+}
+
+pub(super) async fn delete(cx: &Context) -> Result<Outcome> {
+    let query = [("id", cx.form.get("id")), ("all", cx.form.get("all"))];
+    let deleted: TrashList =
+        api::decode(cx.api.delete(&link::with_query(API_PATH, &query)).await?)?;
+    if !deleted.errors.is_empty() {
+        return Err(
+            UiError::invalid("Some entries were not deleted.").hint(deleted.errors.join("\n"))
+        );
+    }
+    Ok(Outcome::done("Deleted the data permanently"))
+}
