@@ -1,5 +1,6 @@
 // The actions on the pages of variables, volumes and nodes, and doctor's findings.
 
+import { readFileSync, writeFileSync } from "node:fs";
 import { api, expect, test } from "../fixtures.js";
 import { open, ready } from "../support/crawl.js";
 
@@ -49,7 +50,7 @@ test("a variable's values stay hidden, and an edit changes only what was typed",
   await expect(api(path)).rejects.toThrow("404");
 });
 
-test("a volume is created, and deleted only with its name", async ({ page, cleanup }) => {
+test("a volume is created, deleted only with its name, and put back", async ({ page, cleanup }) => {
   const volumes = () => api("/v1/volumes?type=host&prefix=cluster-spec");
   cleanup(async () => Promise.all((await volumes()).map(({ ID }) => api(`/v1/volume/host/${ID}`, null, "DELETE"))));
   await page.goto("/ui/storage/volumes");
@@ -58,10 +59,12 @@ test("a volume is created, and deleted only with its name", async ({ page, clean
   await page.getByLabel("Owner").fill("1000:1000");
   await button(page, "Create volume").click();
   await expect(page.getByText("No size limit")).toBeVisible();
+  const file = async () => `${(await api(`/v1/volume/host/${(await volumes())[0].ID}`)).HostPath}/file`;
+  writeFileSync(await file(), "rows");
 
   await button(page, "Delete").click();
   const dialog = page.getByRole("dialog");
-  await expect(dialog).toContainText("All data in the volume is destroyed");
+  await expect(dialog).toContainText("Its data goes to the trash");
   await dialog.getByRole("textbox").fill("cluster");
   await button(dialog, "Delete volume").click();
   await expect(dialog.getByRole("alert")).toContainText("does not match");
@@ -70,6 +73,17 @@ test("a volume is created, and deleted only with its name", async ({ page, clean
   await button(dialog, "Delete volume").click();
   await expect(page).toHaveURL("/ui/volumes");
   expect(await volumes()).toEqual([]);
+
+  await page.getByRole("link", { name: "Trash" }).click();
+  await button(page.getByRole("row", { name: "cluster-spec" }), "Put back").click();
+  await page.locator("#confirm-button").click();
+  await expect(page.getByText("The data is back")).toBeVisible();
+  expect(readFileSync(await file(), "utf8")).toBe("rows");
+
+  await api(`/v1/volume/host/${(await volumes())[0].ID}`, null, "DELETE");
+  await button(page, "Empty the trash").click();
+  await page.locator("#confirm-button").click();
+  await expect(page.getByText("The trash is empty")).toBeVisible();
 });
 
 test("draining the only node warns that everything stops", async ({ page }) => {

@@ -47,4 +47,7 @@ fn volume_survives_a_restart_and_is_removed_with_the_allocation() {
         agent.ok(&["system", "gc"]);
         (!data.exists()).then_some(())
     });
+    let entry = agent.api("/v1/trash")["Entries"][0].take();
+    assert_eq!(entry["Name"], "twice.t:/data");
+    assert!(std::path::Path::new(entry["Location"].as_str().unwrap()).join("ran").exists());
 }

@@ -45,7 +45,7 @@ fn a_single_server_moves_to_new_hardware() {
         spec() { printf 'type = "host"\nname = "%s"\nnode_id = "%s"\n%b\n' $1 $node "$2"; }
         spec registered 'host_path = "/srv/registered"' | stead volume register -
         spec limited 'plugin_id = "loop"\ncapacity_max = "16MiB"' | stead volume create -
-        cp compose.yaml /srv/site; cd /srv/site; echo conf >app.conf; stead compose up -detach"#,
+        cp compose.yaml /srv/site; cd /srv/site; echo conf >app.conf; echo A=1 >.env; stead compose up -detach"#,
     );
     lab.sh("server1", &format!("echo kept >{}/file", path_of("limited")));
     lab.wait_for("server1", "stead job deployments -latest site | grep successful");
@@ -59,12 +59,16 @@ fn a_single_server_moves_to_new_hardware() {
     lab.wait_for("server1", "stead volume move -dry-run limited server9");
     let error = lab.sh("server1", "! stead volume move -dry-run registered server9 2>&1");
     assert!(error.contains("/srv/registered does not exist"), "{error}");
-    lab.sh("server9", "mkdir -p /srv/registered");
+    lab.sh("server9", "mkdir -p /srv/registered /srv/site; echo A=0 >/srv/site/.env");
+    let error = lab.sh("server1", "! stead job move -dry-run site server9 2>&1");
+    assert!(error.contains("/srv/site/.env is not empty"), "{error}");
+    lab.sh("server9", "rm /srv/site/.env");
     lab.follow("guides/moving-data", "Move everything and retire the old host");
 
     assert_eq!(lab.sh("server9", "stead var get -item album photos"), "1");
     assert_eq!(lab.sh("server9", "stead operator raft list-peers").lines().count(), 2);
     lab.sh("server9", "stead var put -force photos album=2");
+    assert_eq!(lab.sh("server9", "cd /srv/site; cat .env compose.yaml"), format!("A=1\n{PROJECT}"));
     let (state, limited) = (path_of("site_state"), path_of("limited"));
     let files =
         format!("cat /srv/site/files/starts {state}/starts /srv/registered/file {limited}/file");

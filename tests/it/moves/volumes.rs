@@ -180,3 +180,47 @@ fn the_volume_of_an_image_moves_with_its_job() {
     let name = lab.server().api("/v1/volumes?type=host")[0]["Name"].take();
     assert_no_lost_row(&lab, &only_copy(&lab, name.as_str().unwrap(), 1).join("+data"));
 }
+
+#[test]
+fn old_copies_go_to_the_trash_and_a_snapshot_follows_its_volume() {
+    let Some(lab) = start() else { return };
+    let (server, old, new) = (lab.server(), lab.name(0), lab.name(1));
+    let read = |dir: &Path| fs::read_to_string(dir.join("file")).unwrap();
+    let trash = |node: &str, text: &str| {
+        let entries = server.api("/v1/trash")["Entries"].as_array().unwrap().clone();
+        let mut own = entries.into_iter().filter(|it| it["NodeName"] == node);
+        own.find(|it| read(it["Location"].as_str().unwrap().as_ref()) == text)
+    };
+    let put_back = |node: &str, text: &str| {
+        let id = trash(node, text).unwrap()["ID"].as_str().unwrap().to_owned();
+        server.ok(&["trash", "restore", "-yes", &id]);
+        id
+    };
+    create_volume(&lab, "cache");
+    let path = only_copy(&lab, "cache", 0);
+    for name in ["snapshot", "commit"] {
+        let body = serde_json::json!({name: {"id": "update-1", "paths": [path], "uses": []}});
+        let route = format!("/v1/client/backup/{name}");
+        server.ok(&["operator", "api", "-X", "PUT", &route, &body.to_string()]);
+    }
+    fs::write(path.join("file"), "migrated").unwrap();
+    let moved = server.cli(&["volume", "move", "cache", &new]);
+    assert!(String::from_utf8_lossy(&moved.stderr).contains("is in the trash"), "{moved:?}");
+    let (path, snapshot) = (only_copy(&lab, "cache", 1), trash(&new, "cache").unwrap());
+    assert_eq!(snapshot["Operation"], "update-1");
+    assert_eq!(snapshot["HostPath"].as_str(), path.to_str());
+    put_back(&new, "cache");
+    assert_eq!(read(&path), "cache");
+    let beside = format!("cache-restored-{}", put_back(&old, "migrated"));
+    assert_eq!(read(&only_copy(&lab, &beside, 0)), "migrated");
+    server.ok(&["volume", "move", "-no-trash", &beside, &new]);
+    assert_eq!(trash(&old, "migrated"), None);
+
+    let photos = [0, 1].map(|node| lab.nodes[node].dir().join("photos"));
+    fs::write(photos[0].join("file"), "moved").unwrap();
+    fs::write(photos[1].join("file"), "overwritten").unwrap();
+    server.ok(&["volume", "move", "-overwrite", "photos", &new]);
+    assert_eq!(read(&photos[1]), "moved");
+    put_back(&new, "overwritten");
+    assert_eq!(read(&photos[1]), "overwritten");
+}

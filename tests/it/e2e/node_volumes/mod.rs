@@ -7,6 +7,7 @@ mod plugins;
 mod postgres;
 mod recovery;
 mod scheduling;
+mod trash;
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
