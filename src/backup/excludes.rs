@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::error::{EngineError, Failure, Result};
+use crate::local::entries::Kept;
 
 type Matcher = dyn Fn(&Path, bool) -> bool + Send + Sync;
 
@@ -36,6 +37,11 @@ impl Excludes {
         }
         let globs = compile(patterns).map_err(|_| invalid(&patterns.join(",")))?;
         Ok(Self(Arc::new(move |path: &Path, is_dir| globs.matched(path, is_dir).is_ignore())))
+    }
+
+    /// Returns the exclusion of these relative paths, and of the agent's own directories.
+    pub(crate) fn kept(paths: Vec<String>) -> Self {
+        Self(Arc::new(move |path: &Path, _| Kept(&paths).contains(path)))
     }
 
     /// Whether a relative path is excluded. The caller must not descend into an excluded directory.

@@ -9,10 +9,10 @@ use stead_sys::tree::{Entry, Found, MAX_DEPTH};
 
 /// The paths of a volume that a copy neither reads nor changes, relative to its root.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Kept<'a>(pub &'a [String]);
+pub(crate) struct Kept<'a>(pub &'a [String]);
 
 impl Kept<'_> {
-    pub(super) fn contains(self, path: &Path) -> bool {
+    pub(crate) fn contains(self, path: &Path) -> bool {
         path.ends_with(super::paths::WORK_DIR) || self.0.iter().any(|kept| path == Path::new(kept))
     }
 }

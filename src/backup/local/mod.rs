@@ -2,14 +2,16 @@
 //!
 //! - [`uses`], [`inventory`] and `nested` decide which data a backup holds.
 //! - [`copier`] is the child process that copies it, with `mirror` and `entries`.
-//! - [`freezer`] pauses tasks.
+//! - [`freezer`] pauses tasks, and [`fs_snapshot`] takes snapshots of file systems, with `kernel`.
 //! - [`paths`] resolves the paths of volumes, and selects the directory for their copies.
 //! - [`vacate`] moves the content of a path to the trash.
 
 pub mod copier;
-mod entries;
+pub(crate) mod entries;
 pub mod freezer;
+pub mod fs_snapshot;
 pub mod inventory;
+pub(crate) mod kernel;
 mod mirror;
 pub(crate) mod nested;
 pub mod paths;

@@ -63,15 +63,11 @@ pub(super) fn synthetic(name: &OsStr, kind: NodeType, mode: u32, time: Timestamp
     Node::new_node(name, kind, meta)
 }
 
-/// Returns the node of a file, without its extended attributes and its identity.
+/// Returns the node of an entry that is not a regular file, without its extended attributes.
 pub(super) fn node(name: &OsStr, kind: NodeType, stat: &fs::Metadata) -> Node {
     let mut node = synthetic(name, kind, stat.mode(), timestamp(stat.mtime(), stat.mtime_nsec()));
     node.meta.uid = Some(stat.uid());
     node.meta.gid = Some(stat.gid());
-    if stat.is_file() {
-        node.meta.size = stat.len();
-        node.meta.links = stat.nlink();
-    }
     node
 }
 

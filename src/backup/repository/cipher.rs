@@ -49,9 +49,12 @@ impl Cipher {
     }
 
     pub(super) fn encrypt_json(&self, value: &impl serde::Serialize) -> Result<Vec<u8>> {
+        self.encrypt(&serde_json::to_vec(value).map_err(failed)?)
+    }
+
+    pub(super) fn encrypt(&self, plain: &[u8]) -> Result<Vec<u8>> {
         let nonce = random::<NONCE_BYTES>()?;
-        let json = serde_json::to_vec(value).map_err(failed)?;
-        let encrypted = self.0.encrypt(&Nonce::from(nonce), json.as_slice()).map_err(failed)?;
+        let encrypted = self.0.encrypt(&Nonce::from(nonce), plain).map_err(failed)?;
         Ok([nonce.as_slice(), encrypted.as_slice()].concat())
     }
 

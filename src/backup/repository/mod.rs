@@ -1,6 +1,6 @@
 //! A restic repository, through `rustic_core`. Everything here blocks, and runs in the worker only.
 //!
-//! `rustic_core` chunks, packs, indexes, checks and prunes. Reading and writing directory trees is
+//! `rustic_core` loads the index, checks and prunes. Reading and writing directory trees is
 //! done here, because tasks control their content: every access is relative to an open directory,
 //! no symlink is followed, and no error is skipped.
 
@@ -48,6 +48,8 @@ pub(crate) struct Repository {
     index: Option<(Vec<Id>, Arc<Indexed>)>,
     /// Snapshots that have been read. Their files never change.
     known: BTreeMap<Id, SnapshotFile>,
+    written: save::Written,
+    capture: Option<save::Capture>,
 }
 
 impl Repository {
@@ -86,7 +88,16 @@ impl Repository {
                 .with_hint("attach the original storage, or run `stead backup init` again"));
         }
         let master_key = plain.key();
-        let this = Self { store, meter, master_key, plain, index: None, known: BTreeMap::new() };
+        let this = Self {
+            store,
+            meter,
+            master_key,
+            plain,
+            index: None,
+            known: BTreeMap::new(),
+            written: save::Written::default(),
+            capture: None,
+        };
         if open.create && !created {
             this.probe()?;
         }

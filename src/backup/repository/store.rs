@@ -1,8 +1,8 @@
 //! The backend that `rustic_core` sees: the target, with a cache, verification of whole files, and
 //! a record of the current request's first failure.
 //!
-//! `rustic_core` logs and skips files that it cannot read, and loses the types of errors. After a
-//! recorded failure the store refuses to write a snapshot, so an incomplete one never exists.
+//! `rustic_core` loses the types of errors. After a recorded failure the store refuses
+//! to write a snapshot, so an incomplete one never exists.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,10 +24,6 @@ pub(super) struct Store {
     cache: Option<Cache>,
     /// Whether reads bypass the cache.
     pub(super) uncached: AtomicBool,
-    /// Whether the next snapshot is dropped instead of written.
-    pub(super) discard_snapshot: AtomicBool,
-    /// Whether a snapshot has been dropped, so that the next one must be written.
-    pub(super) is_second_pass: AtomicBool,
     failure: Mutex<Option<EngineError>>,
     warnings: Mutex<Vec<String>>,
 }
@@ -38,8 +34,6 @@ impl Store {
             backend,
             cache,
             uncached: AtomicBool::new(false),
-            discard_snapshot: AtomicBool::new(false),
-            is_second_pass: AtomicBool::new(false),
             failure: Mutex::default(),
             warnings: Mutex::default(),
         }
@@ -49,8 +43,6 @@ impl Store {
         *self.failure() = None;
         self.take_warnings();
         self.uncached.store(false, Ordering::Relaxed);
-        self.discard_snapshot.store(false, Ordering::Relaxed);
-        self.is_second_pass.store(false, Ordering::Relaxed);
     }
 
     fn failure(&self) -> MutexGuard<'_, Option<EngineError>> {
@@ -244,11 +236,7 @@ impl WriteBackend for Store {
         content: BytesList,
     ) -> RusticResult<()> {
         if kind == FileType::Snapshot {
-            // A damaged parent only makes the backup read more files.
             self.proceed()?;
-            if self.discard_snapshot.load(Ordering::Relaxed) {
-                return Ok(());
-            }
         }
         let is_metadata = cacheable || matches!(kind, FileType::Snapshot | FileType::Index);
         let cached = self.cache().filter(|_| is_metadata).map(|cache| (cache, content.clone()));

@@ -5,6 +5,7 @@
 //! never outlives its parent. A snapshot is written after all of its data, so a kill at any moment
 //! leaves only unreferenced files, which a prune removes.
 
+pub mod capture;
 mod limits;
 pub(crate) mod protocol;
 mod serve;

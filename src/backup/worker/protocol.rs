@@ -37,6 +37,9 @@ pub(crate) enum Request {
         label: Label,
         source: Source,
     },
+    BeginCapture(Vec<super::capture::Volume>),
+    StageCapture,
+    FinishCapture,
     /// Followed by [`Input`] messages.
     SaveStream {
         label: Label,

@@ -67,6 +67,9 @@ fn serve(stdin: &mut StdinLock<'_>) -> io::Result<()> {
             Request::Close => return Ok(()),
             Request::Probe => respond(repository.probe()),
             Request::Save { label, source } => respond(repository.save(&label, &source)),
+            Request::BeginCapture(volumes) => respond(repository.begin_capture(&volumes)),
+            Request::StageCapture => respond(repository.stage_capture()),
+            Request::FinishCapture => respond(repository.finish_capture()),
             Request::SaveStream { label, in_memory } => {
                 let file = spool(stdin, spool_file(in_memory, open.cache_dir.as_deref()))?;
                 respond(file.and_then(|file| repository.save_file(&label, &file)));

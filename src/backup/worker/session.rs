@@ -16,6 +16,7 @@ use tokio::io::{
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::time::timeout;
 
+use super::capture::{Captured, Volume};
 use super::protocol::{Event, Input, Open, Opened, Request};
 use super::{Checked, Label, Listing, Progress, Prune, Pruned, Restored, Saved, Source, VERB};
 use crate::RecoveryKey;
@@ -169,6 +170,30 @@ impl Session {
     ) -> Result<Saved> {
         let request = Request::Save { label: label.clone(), source: source.clone() };
         self.call(&request, Streams { progress: Some(&mut progress), ..Streams::default() }).await
+    }
+
+    /// Starts a [capture](super::capture), and returns the number of volumes that could be read.
+    pub async fn begin_capture(
+        &mut self,
+        volumes: Vec<Volume>,
+        mut progress: impl FnMut(Progress) + Send,
+    ) -> Result<usize> {
+        let streams = Streams { progress: Some(&mut progress), ..Streams::default() };
+        self.call(&Request::BeginCapture(volumes), streams).await
+    }
+
+    /// Records the state of the capture's volumes, which must not change during the call.
+    pub async fn stage_capture(&mut self) -> Result<()> {
+        self.call(&Request::StageCapture, Streams::default()).await
+    }
+
+    /// Saves the recorded state, and returns the result of each volume.
+    pub async fn finish_capture(
+        &mut self,
+        mut progress: impl FnMut(Progress) + Send,
+    ) -> Result<Vec<Result<Captured>>> {
+        let streams = Streams { progress: Some(&mut progress), ..Streams::default() };
+        self.call(&Request::FinishCapture, streams).await
     }
 
     /// Saves bytes as a snapshot of one file, without writing them to a local disk.

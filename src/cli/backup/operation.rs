@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use http::Method;
 use serde_json::{Value, json};
+use stead_sys::backoff::Backoff;
 use stead_sys::clock;
 use stead_view::{BackupCheckRequest, BackupOperation};
 
@@ -14,7 +15,9 @@ use crate::output;
 use crate::output_format::OutputFormat;
 use crate::request::{decode, failed, put, send};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The polls of an operation slow down, so that they delay its result by about 4 %.
+const POLL_BACKOFF: Backoff =
+    Backoff::new(Duration::from_millis(10), Duration::from_millis(200)).with_factor_percent(104);
 /// Time for which a wait tolerates errors, such as those during an election or a restart.
 const OUTAGE_TIMEOUT: Duration = Duration::from_mins(1);
 const CONTINUES: &str =
@@ -136,6 +139,7 @@ pub(super) async fn wait(client: &Client, id: &str) -> Result<BackupOperation, F
 
 async fn poll(client: &Client, id: &str) -> Result<BackupOperation, Failure> {
     let (mut progress, mut answered) = (Progress::new(), clock::monotonic());
+    let mut delays = POLL_BACKOFF.start();
     loop {
         match client.get_json::<Value>("/v1/backup/operation", &[("id", id)]).await {
             Ok(json) => {
@@ -153,7 +157,7 @@ async fn poll(client: &Client, id: &str) -> Result<BackupOperation, Failure> {
                 return Err(failed("Error reading the operation's status")(error).hint(CONTINUES));
             }
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        delays.sleep().await;
     }
 }
 

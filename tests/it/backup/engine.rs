@@ -29,16 +29,16 @@ use tempfile::TempDir;
 use super::servers::Restic;
 use crate::STEAD;
 
-const PATH: &str = "/stead/volumes/data";
+pub(super) const PATH: &str = "/stead/volumes/data";
 const NOW: Prune = Prune { dry_run: false, grace_seconds: 0 };
 
-struct Fixture {
+pub(super) struct Fixture {
     dir: TempDir,
-    options: Options,
+    pub(super) options: Options,
 }
 
 impl Fixture {
-    async fn new() -> (Self, Session) {
+    pub(super) async fn new() -> (Self, Session) {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("data")).unwrap();
         let target = dir.path().join("repository").to_str().unwrap().parse().unwrap();
@@ -49,11 +49,11 @@ impl Fixture {
         (Self { dir, options }, session)
     }
 
-    fn path(&self, relative: &str) -> PathBuf {
+    pub(super) fn path(&self, relative: &str) -> PathBuf {
         self.dir.path().join(relative)
     }
 
-    fn write(&self, name: &str, content: impl AsRef<[u8]>) -> PathBuf {
+    pub(super) fn write(&self, name: &str, content: impl AsRef<[u8]>) -> PathBuf {
         let path = self.path("data").join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(&path, content).unwrap();
@@ -64,11 +64,15 @@ impl Fixture {
         Source::Directory { dir: self.path("data"), excludes: Vec::new(), origin: None }
     }
 
-    async fn save(&self, session: &mut Session) -> Saved {
+    pub(super) async fn save(&self, session: &mut Session) -> Saved {
         session.save(&label(PATH), &self.source(), |_| {}).await.unwrap()
     }
 
-    async fn restore(&self, session: &mut Session, saved: &Saved) -> BTreeMap<PathBuf, String> {
+    pub(super) async fn restore(
+        &self,
+        session: &mut Session,
+        saved: &Saved,
+    ) -> BTreeMap<PathBuf, String> {
         let out = tempfile::tempdir_in(self.dir.path()).unwrap();
         let restored = session.restore(&saved.snapshot, PATH, out.path(), |_| {}).await.unwrap();
         assert_eq!((restored.files, restored.bytes), (saved.files, saved.bytes));
@@ -76,23 +80,23 @@ impl Fixture {
         describe(out.path())
     }
 
-    fn restic(&self) -> Option<Restic> {
+    pub(super) fn restic(&self) -> Option<Restic> {
         Restic::new(self.path("repository"), self.options.key.expose())
     }
 
-    fn largest_pack(&self) -> PathBuf {
+    pub(super) fn largest_pack(&self) -> PathBuf {
         let data = self.path("repository/data");
         let files = describe(&data).into_keys().map(|name| data.join(name));
         files.filter(|path| path.is_file()).max_by_key(|it| it.metadata().unwrap().len()).unwrap()
     }
 }
 
-fn label(path: &str) -> Label {
+pub(super) fn label(path: &str) -> Label {
     Label { host: "server1".into(), path: path.into(), tags: vec!["stead".into()] }
 }
 
 /// Returns incompressible bytes.
-fn noise(seed: u64, length: usize) -> Vec<u8> {
+pub(super) fn noise(seed: u64, length: usize) -> Vec<u8> {
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let mut bytes = Vec::with_capacity(length + 8);
     while bytes.len() < length {
@@ -106,7 +110,7 @@ fn noise(seed: u64, length: usize) -> Vec<u8> {
 }
 
 /// Returns the content and attributes of a tree's entries.
-fn describe(root: &Path) -> BTreeMap<PathBuf, String> {
+pub(super) fn describe(root: &Path) -> BTreeMap<PathBuf, String> {
     let (mut entries, mut pending) = (BTreeMap::new(), vec![root.to_owned()]);
     while let Some(path) = pending.pop() {
         let stat = path.symlink_metadata().unwrap();

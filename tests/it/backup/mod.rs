@@ -1,5 +1,6 @@
 //! Backups, against real S3 and SFTP servers and the real restic.
 
+mod capture;
 mod commands;
 mod coverage;
 mod engine;

@@ -1,7 +1,7 @@
-//! Copies volumes as they are at one instant: first while their tasks run, and then the difference
-//! while the tasks are frozen.
+//! Records volumes as they are at one instant: first while their tasks run, and then the difference
+//! while the tasks are frozen. A backup uploads them, and an update copies them.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
@@ -9,18 +9,21 @@ use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_sys::clock;
 use stead_sys::error::ErrorKind;
+use stead_sys::tasks::blocking;
 
 use super::journal::Entry;
 use super::survey::{self, Survey};
-use super::{Local, failed};
+use super::{Local, engine_error, failed};
+use crate::Session;
 use crate::local::copier::{Copier, Pair, Request, Results};
-use crate::local::{freezer, inventory};
+use crate::local::{freezer, fs_snapshot, inventory};
 
 /// Longest time for which tasks are frozen.
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 /// Time for which a capture waits for a task that is being started.
 const START_TIMEOUT: Duration = Duration::from_mins(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
+const PAUSE: &str = "pause the tasks";
 /// Lists the frozen cgroups for the next agent.
 const FROZEN_FILE: &str = "frozen.json";
 /// ID of the hold during a pause. No operation has it.
@@ -31,8 +34,6 @@ pub(super) const HOLD_ID: &str = "backup.pause";
 pub(super) struct Captured {
     /// One for each entry.
     pub results: Results,
-    /// Duration of the pause, if a task was running.
-    pub pause: Option<Duration>,
 }
 
 /// Copies each entry's volume to its staging path.
@@ -48,10 +49,41 @@ pub(super) async fn capture(
     let results = copier.call(&request, local.phase(format!("copying {label}"))).await;
     let results = results.map_err(failed("copy the data"))?;
     if results.iter().all(Result::is_err) {
-        return Ok(Captured { results, pause: None });
+        return Ok(Captured { results });
     }
     let remaining = entries.iter().zip(&results).filter(|(_, result)| result.is_ok());
     let entries: Vec<&Entry> = remaining.map(|(entry, _)| entry).collect();
+    let finish =
+        async { copier.call(&Request::Finish, |_, _| {}).await.map_err(failed("copy the data")) };
+    Ok(Captured { results: paused(local, survey, &entries, finish).await?.0 })
+}
+
+/// Has the worker stage the changes of its capture. Returns the pause, if a task was running.
+pub(super) async fn stage(
+    local: &Local<'_>,
+    survey: &Survey,
+    entries: &[&Entry],
+    session: &mut Session,
+) -> NodeApiResult<Option<Duration>> {
+    let stage = async { session.stage_capture().await.map_err(engine_error) };
+    Ok(paused(local, survey, entries, stage).await?.1)
+}
+
+/// Destroys the file system snapshot in a work directory, if the worker took one.
+pub(super) async fn remove_snapshot(work_dir: &Path) {
+    let dir = work_dir.to_owned();
+    if let Err(error) = blocking(move || fs_snapshot::remove(&dir)).await {
+        tracing::warn!(%error, "failed to destroy the file system snapshot of a backup");
+    }
+}
+
+/// Runs `work` while no task can write the entries' volumes.
+async fn paused<T>(
+    local: &Local<'_>,
+    survey: &Survey,
+    entries: &[&Entry],
+    work: impl Future<Output = NodeApiResult<T>>,
+) -> NodeApiResult<(T, Option<Duration>)> {
     let mut paths: Vec<PathBuf> = entries.iter().flat_map(|it| it.aliases.clone()).collect();
     // A task also writes a volume through a mount of one of its parents.
     let mut parents = Vec::new();
@@ -66,7 +98,7 @@ pub(super) async fn capture(
     let _only_pause = local.cx.volumes.pause.lock().await;
     let held = local.client.hold_paths(HOLD_ID, paths.clone()).await;
     let result = match held {
-        Ok(()) => finish(local, &mut copier, &paths, &parents).await,
+        Ok(()) => Box::pin(freeze_for(local, &paths, &parents, work)).await,
         Err(reason) => Err(fail(ErrorKind::Internal, reason)),
     };
     local.client.release_paths(HOLD_ID).await;
@@ -80,12 +112,12 @@ pub(super) async fn release(local: &Local<'_>) {
     }
 }
 
-async fn finish(
+async fn freeze_for<T>(
     local: &Local<'_>,
-    copier: &mut Copier,
     paths: &[PathBuf],
     parents: &[PathBuf],
-) -> NodeApiResult<Captured> {
+    work: impl Future<Output = NodeApiResult<T>>,
+) -> NodeApiResult<(T, Option<Duration>)> {
     let started = async {
         while local.client.is_starting_on(paths) {
             tokio::time::sleep(10 * POLL_INTERVAL).await;
@@ -105,34 +137,33 @@ async fn finish(
         }
     }
     if files.is_empty() {
-        let results = copier.call(&Request::Finish, |_, _| {}).await;
-        return Ok(Captured { results: results.map_err(failed("copy the data"))?, pause: None });
+        return Ok((work.await?, None));
     }
+    // This process thaws the tasks if the agent is killed.
+    let mut guard = Copier::start().map_err(failed(PAUSE))?;
+    guard.call(&Request::Guard(files.clone()), |_, _| {}).await.map_err(failed(PAUSE))?;
     let frozen = Frozen { record: local.dir.join(FROZEN_FILE), files };
     let paused = async {
         // No freezer outlives a power cut, so this needs no sync.
-        fs::write(&frozen.record, serde_json::to_vec(&frozen.files)?)?;
-        copier.call(&Request::Guard(frozen.files.clone()), |_, _| {}).await?;
-        while frozen.freeze()? > 0 {
+        let record = serde_json::to_vec(&frozen.files).map_err(io::Error::from);
+        record.and_then(|json| fs::write(&frozen.record, json)).map_err(failed(PAUSE))?;
+        while frozen.freeze().map_err(failed(PAUSE))? > 0 {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        copier.call(&Request::Finish, |_, _| {}).await
+        work.await
     };
     let (checks, since) = (local.client.pause_checks(), clock::monotonic());
     let results = tokio::time::timeout(MAX_PAUSE, paused).await;
     drop((frozen, checks));
     let results = results.map_err(|_| {
         let text = format!(
-            "the changes could not be copied within a pause of {} s; hint: set the task's meta \
-             `stead_backup_dump`, or exclude the files that change",
+            "the changes could not be copied within a pause of {} s; hint: free some disk space, \
+             exclude the files that change, or replace them with the task's meta `stead_backup_dump`",
             MAX_PAUSE.as_secs()
         );
         fail(ErrorKind::Internal, text)
     })?;
-    Ok(Captured {
-        results: results.map_err(failed("copy the data"))?,
-        pause: Some(since.elapsed()),
-    })
+    Ok((results?, Some(since.elapsed())))
 }
 
 /// Thaws its tasks when it is dropped.

@@ -172,6 +172,7 @@ impl Operation {
             }
         }
         for entry in &self.entries {
+            super::capture::remove_snapshot(&entry.work_dir).await;
             remove_dir(&entry.work_dir).await?;
         }
         let id = self.id.clone();

@@ -5,19 +5,17 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use stead_http::node_api::NodeApiResult;
-use stead_sys::clock;
+use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_sys::tasks::blocking;
 
 use super::journal::{self, Entry, Operation};
 use super::survey::{self, Mounted, Survey};
 use super::{BACKUP_ID, Local, Repository, capture, dump, engine_error, failed, swap};
-use crate::local::copier::Copied;
 use crate::local::inventory::{self, Volume};
 use crate::local::uses::Use;
 use crate::manifest::{self, Item, Kind, Status};
-use crate::options::{BACKUP_META, EXCLUDE_META};
-use crate::{Label, Origin, Session, Source};
+use crate::worker::capture::{self as worker, Captured, Method};
+use crate::{Label, Options, Saved, Session, Source};
 
 /// Path of a node's configuration and identity in its snapshot.
 const NODE_PATH: &str = "/stead/node";
@@ -44,6 +42,7 @@ struct Run<'a> {
     local: &'a Local<'a>,
     survey: &'a Survey,
     backup_id: &'a str,
+    options: Options,
     session: Session,
     operation: Operation,
     items: Vec<Item>,
@@ -57,21 +56,22 @@ pub(super) async fn backup(
     uses: Vec<Use>,
 ) -> NodeApiResult<Vec<Item>> {
     swap::discard_unfinished(local, BACKUP_ID).await;
-    let session = Session::open(&repository.options(local.cx)).await.map_err(engine_error)?;
+    let options = repository.options(local.cx);
+    let session = Session::open(&options).await.map_err(engine_error)?;
     let mut survey = survey::survey(local, uses).await?;
     survey.exclude_target(repository.target.directory());
     let (operation, survey) = (Operation::new(BACKUP_ID), &survey);
-    let mut run = Run { local, survey, backup_id, session, operation, items: Vec::new() };
+    let mut run = Run { local, survey, backup_id, options, session, operation, items: Vec::new() };
     let (saved, left_out): (Vec<&Volume>, Vec<&Volume>) =
         survey.volumes.iter().partition(|volume| volume.item.status == Status::Saved);
     let (live, copied): (Vec<&Volume>, Vec<&Volume>) = saved.into_iter().partition(|it| it.is_live);
     for part in inventory::partition(copied.len(), &links(&survey.running, &copied)) {
         let volumes: Vec<&Volume> = part.into_iter().map(|index| copied[index]).collect();
-        run.copy_and_save(&volumes).await?;
+        run.capture(&volumes).await?;
     }
     for volume in live {
         let item = Item { method: "live".to_owned(), ..volume.item.clone() };
-        let source = source(volume, volume.real.clone().unwrap_or_default(), None);
+        let source = source(volume, volume.real.clone().unwrap_or_default());
         run.save(item, Ok(source)).await?;
     }
     run.dumps_and_host().await?;
@@ -84,14 +84,21 @@ fn links(running: &[Mounted], volumes: &[&Volume]) -> Vec<Vec<usize>> {
     let of_alloc = |first: &Mounted| {
         let tasks = running.iter().filter(|other| other.task.alloc.id == first.task.alloc.id);
         let written = tasks.flat_map(|task| &task.mounts).filter(|mount| !mount.read_only);
-        let index = |path: &PathBuf| volumes.iter().position(|volume| volume.path() == path);
-        written.filter_map(|mount| index(&mount.source)).collect()
+        let is_written = |index: &usize| {
+            let path = volumes[*index].path();
+            // The writer of a volume within another also writes the outer one.
+            written.clone().any(|it| {
+                it.source.starts_with(path)
+                    || (path.starts_with(&it.source) && !inventory::is_system(&it.source))
+            })
+        };
+        (0..volumes.len()).filter(is_written).collect()
     };
     running.iter().map(of_alloc).collect()
 }
 
 /// Returns the source for the data of `volume` at `path`.
-fn source(volume: &Volume, path: PathBuf, origin: Option<Origin>) -> Source {
+fn source(volume: &Volume, path: PathBuf) -> Source {
     if volume.item.is_file {
         return Source::File(path);
     }
@@ -100,7 +107,7 @@ fn source(volume: &Volume, path: PathBuf, origin: Option<Origin>) -> Source {
         std::iter::once('/').chain(path.chars().flat_map(escape)).collect::<String>()
     };
     let excludes = volume.item.excluded.iter().map(literal).collect();
-    Source::Directory { dir: path, excludes, origin }
+    Source::Directory { dir: path, excludes, origin: None }
 }
 
 /// Returns the path of an item in its snapshot.
@@ -118,45 +125,67 @@ fn snapshot_path(item: &Item) -> String {
     }
 }
 
-fn describe(item: &mut Item, copied: &Copied, pause: Option<Duration>) {
-    let kind = if copied.may_reflink { "reflink copy" } else { "copy" };
-    item.method = pause.map_or_else(
-        || kind.to_owned(),
-        |pause| format!("{kind}, paused for {} ms", pause.as_millis()),
-    );
-    if !copied.mounts.is_empty() {
-        item.reason = format!("mounts within it are left out: {}", copied.mounts.join(", "));
+fn describe(item: &mut Item, captured: &Captured, pause: Option<Duration>) {
+    let kind = match captured.method {
+        Method::Snapshot => "file system snapshot".to_owned(),
+        Method::Reflinks => "reflink copy".to_owned(),
+        Method::Copy if captured.staged_bytes == 0 => "no copy".to_owned(),
+        Method::Copy => format!("{} KiB copy", captured.staged_bytes.div_ceil(1024)),
+    };
+    let pause = pause.map(|pause| format!(", paused for {} ms", pause.as_millis()));
+    item.method = kind + &pause.unwrap_or_default();
+    if !captured.mounts.is_empty() {
+        item.reason = format!("mounts within it are left out: {}", captured.mounts.join(", "));
     }
 }
 
 impl Run<'_> {
-    async fn copy_and_save(&mut self, volumes: &[&Volume]) -> NodeApiResult<()> {
-        let mut entries = Vec::new();
+    /// Saves volumes as they are at one instant.
+    async fn capture(&mut self, volumes: &[&Volume]) -> NodeApiResult<()> {
+        let mut wanted = Vec::new();
         for volume in volumes {
-            let (path, keep) =
-                (volume.real.clone().unwrap_or_default(), volume.item.excluded.clone());
-            let entry = Entry { path, keep, ..Entry::default() };
-            entries.push(self.operation.add(self.local, self.survey, entry).await?);
+            let entry = Entry { path: volume.real.clone().unwrap_or_default(), ..Entry::default() };
+            let entry = self.operation.add(self.local, self.survey, entry).await?;
+            wanted.push(worker::Volume {
+                label: self.label(&volume.item),
+                path: entry.path,
+                is_file: volume.item.is_file,
+                is_read_only: volume.is_read_only_bind(),
+                excluded: volume.item.excluded.clone(),
+                work_dir: entry.work_dir,
+            });
         }
         let names: Vec<&str> = volumes.iter().map(|volume| volume.item.name.as_str()).collect();
-        let copied_at = clock::unix_nanos();
-        let (results, pause) =
-            match capture::capture(self.local, self.survey, &entries, &names.join(", ")).await {
-                Ok(captured) => (captured.results, captured.pause),
-                Err(error) => (vec![Err(error.text); entries.len()], None),
-            };
-        for ((volume, entry), result) in volumes.iter().zip(&entries).zip(results) {
+        let (results, pause) = match self.upload(wanted, &names.join(", ")).await {
+            Ok(uploaded) => uploaded,
+            Err(error) => (vec![Err(self.tolerate(error).await?); volumes.len()], None),
+        };
+        for (volume, result) in volumes.iter().zip(results) {
             let mut item = volume.item.clone();
-            let source = result.map(|copied| {
-                describe(&mut item, &copied, pause);
-                let origin = Origin { dir: entry.path.clone(), copied_at };
-                source(volume, entry.staged(), copied.has_reliable_times.then_some(origin))
-            });
-            self.save(item, source.map_err(with_hint)).await?;
+            let result = result.inspect(|captured| describe(&mut item, captured, pause));
+            self.record(item, result.map(|captured| captured.saved));
+        }
+        for entry in std::mem::take(&mut self.operation.entries) {
+            capture::remove_snapshot(&entry.work_dir).await;
             journal::remove_dir(&entry.work_dir).await?;
         }
-        self.operation.entries.clear();
         Ok(())
+    }
+
+    /// Runs the steps of a capture, and returns the result of each volume with the pause.
+    async fn upload(
+        &mut self,
+        volumes: Vec<worker::Volume>,
+        names: &str,
+    ) -> NodeApiResult<(Vec<Result<Captured, String>>, Option<Duration>)> {
+        let report = self.local.phase(format!("uploading volume {names}"));
+        let begun = self.session.begin_capture(volumes, |it| report(it.done, it.total));
+        let is_readable = begun.await.map_err(engine_error)? > 0;
+        let entries: Vec<&Entry> = self.operation.entries.iter().filter(|_| is_readable).collect();
+        let pause = capture::stage(self.local, self.survey, &entries, &mut self.session).await?;
+        let results = self.session.finish_capture(|it| report(it.done, it.total)).await;
+        let results = results.map_err(engine_error)?.into_iter();
+        Ok((results.map(|it| it.map_err(|error| engine_error(error).text)).collect(), pause))
     }
 
     async fn dumps_and_host(&mut self) -> NodeApiResult<()> {
@@ -176,31 +205,46 @@ impl Run<'_> {
             recovery.stage_host(&dir)
         });
         let staged = staged.await.map_err(failed("copy the node's configuration"));
-        let source =
-            staged.map_err(|error| error.text).map(|()| source(&Volume::default(), path, None));
+        let source = staged.map_err(|error| error.text).map(|()| source(&Volume::default(), path));
         self.save(Item { kind: Kind::Node, ..Item::default() }, source).await
     }
 
     /// Uploads an item, or records why it has no source.
-    async fn save(&mut self, mut item: Item, source: Result<Source, String>) -> NodeApiResult<()> {
-        let (host, path) = (self.local.client.node().name.clone(), snapshot_path(&item));
-        let tags = manifest::tags(self.backup_id, item.kind.as_str());
-        let label = Label { host, path: path.clone(), tags };
+    async fn save(&mut self, item: Item, source: Result<Source, String>) -> NodeApiResult<()> {
+        let label = self.label(&item);
         let saved = match source {
             Ok(source) => {
                 let report =
                     self.local.phase(format!("uploading {} {}", item.kind.as_str(), item.name));
-                let saved =
-                    self.session.save(&label, &source, |it| report(it.done, it.total)).await;
-                match saved.map_err(engine_error) {
+                match self.session.save(&label, &source, |it| report(it.done, it.total)).await {
                     Ok(saved) => Ok(saved),
-                    // The remaining items would be paused and copied in vain.
-                    Err(error) if self.session.probe().await.is_err() => return Err(error),
-                    Err(error) => Err(error.text),
+                    Err(error) => Err(self.tolerate(engine_error(error)).await?),
                 }
             }
             Err(reason) => Err(reason),
         };
+        self.record(item, saved);
+        Ok(())
+    }
+
+    fn label(&self, item: &Item) -> Label {
+        let tags = manifest::tags(self.backup_id, item.kind.as_str());
+        Label { host: self.local.client.node().name.clone(), path: snapshot_path(item), tags }
+    }
+
+    /// Returns the text of an item's failure, or fails if the remaining items would fail too.
+    async fn tolerate(&mut self, error: NodeApiError) -> NodeApiResult<String> {
+        // The end of a pause that was too long, or a lack of memory, kills the worker.
+        if self.session.pid().is_none()
+            && let Ok(session) = Session::open(&self.options).await
+        {
+            self.session = session;
+        }
+        if self.session.probe().await.is_ok() { Ok(error.text) } else { Err(error) }
+    }
+
+    fn record(&mut self, mut item: Item, saved: Result<Saved, String>) {
+        let path = snapshot_path(&item);
         match saved {
             Ok(saved) => {
                 (item.status, item.snapshot, item.path) = (Status::Saved, saved.snapshot, path);
@@ -212,16 +256,5 @@ impl Run<'_> {
             Err(reason) => (item.status, item.reason) = (Status::Failed, reason),
         }
         self.items.push(item);
-        Ok(())
     }
-}
-
-fn with_hint(reason: String) -> String {
-    if !crate::local::copier::is_out_of_space(&reason) {
-        return reason;
-    }
-    format!(
-        "{reason}; hint: free some space, or set the job's meta `{EXCLUDE_META}`, or \
-         `{BACKUP_META} = \"live\"` to upload without a copy"
-    )
 }

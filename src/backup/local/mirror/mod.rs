@@ -16,7 +16,7 @@ use std::io;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
-use nix::sys::statfs::{BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, FsType, XFS_SUPER_MAGIC, fstatfs};
+use nix::sys::statfs::{BTRFS_SUPER_MAGIC, FsType, XFS_SUPER_MAGIC, fstatfs};
 use stead_sys::clock;
 use stead_sys::tree::contents::{self, OnBytes};
 use stead_sys::tree::{Attributes, ChangeTime, Entry, Found, InodeId, Shape, XattrPolicy};
@@ -82,8 +82,7 @@ impl Mirror {
         let (source, copy): (FsType, FsType) = (file_system(&from)?, file_system(&to)?);
         let is_same_xfs = source == XFS_SUPER_MAGIC && from.meta.dev() == to.meta.dev();
         Ok(Self {
-            has_reliable_times: [EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, BTRFS_SUPER_MAGIC]
-                .contains(&source),
+            has_reliable_times: super::kernel::has_reliable_times(&from.file),
             may_reflink: is_same_xfs || (source == BTRFS_SUPER_MAGIC && copy == source),
             from,
             to,
