@@ -60,6 +60,7 @@ pub fn complete(url: &str, access: &Access) -> Result<Completed, TargetError> {
     };
     let endpoint = variable(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]);
     let location = Location::parse(url, endpoint.as_deref())?;
+    location.reject_bucket_in_host()?;
     reject_unused_options(&location, access)?;
     let (mut target, mut notes) = (Target { location, s3: None, ssh: None }, Vec::new());
     match &target.location {

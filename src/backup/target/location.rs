@@ -12,6 +12,8 @@ use super::TargetError;
 const MAX_URL_BYTES: usize = 1024;
 const FORMS: &str = "use `/directory`, `s3:https://host/bucket/prefix`, `s3://bucket/prefix`, \
                      `sftp:user@host:path` or `sftp://user@host:port/path`";
+pub(super) const BUCKET_HINT: &str =
+    "put the bucket in the path, not in the host name: `s3:https://host/bucket/prefix`";
 const AMAZON: &str = "https://s3.amazonaws.com";
 pub(super) const SSH_PORT: u16 = 22;
 
@@ -68,6 +70,12 @@ impl Location {
         if location.to_string().len() > MAX_URL_BYTES { Err(too_long()) } else { Ok(location) }
     }
 
+    /// Fails for a known provider's URL with the bucket in the host name. Stored URLs are not checked.
+    pub(super) fn reject_bucket_in_host(&self) -> Result<(), TargetError> {
+        let Self::S3(S3Location { endpoint, bucket, prefix }) = self else { return Ok(()) };
+        bucket_in_host(endpoint, &format!("{bucket}/{prefix}")).map_or(Ok(()), Err)
+    }
+
     fn directory(path: &str) -> Result<Self, TargetError> {
         match clean(path)? {
             _ if !path.starts_with('/') => Err(invalid("a directory needs an absolute path")),
@@ -104,6 +112,10 @@ impl S3Location {
         }
         let path = clean(path)?;
         let (bucket, prefix) = path.split_once('/').unwrap_or((&path, ""));
+        if bucket.is_empty() {
+            let missing = || invalid("expected a bucket name").with_hint(BUCKET_HINT);
+            return Err(bucket_in_host(&endpoint, "").unwrap_or_else(missing));
+        }
         if !is_name(bucket, "._-") {
             return Err(invalid("expected a bucket name of letters, digits, `.`, `_` and `-`"));
         }
@@ -135,17 +147,18 @@ impl SftpLocation {
             return Err(invalid("expected a user name of letters, digits, `.`, `_`, `-` and `@`"));
         }
         let (host, rest) = split_host(rest)?;
+        // A Storage Box accepts OpenSSH keys only on port 23.
+        let default_port = if is_storage_box(host) { 23 } else { SSH_PORT };
         let (port, path) = if is_url {
             let (port, path) = rest.split_once('/').unwrap_or((rest, ""));
             let number = port.strip_prefix(':').and_then(|it| it.parse().ok());
-            let number = if port.is_empty() { Some(SSH_PORT) } else { number };
+            let number = if port.is_empty() { Some(default_port) } else { number };
             let number = number.filter(|number| *number != 0);
             (number.ok_or_else(|| invalid("expected a port from 1 to 65535"))?, path)
         } else {
             let path = rest.strip_prefix(':');
             let path = path.ok_or_else(|| invalid("expected `:` and a path after the host"))?;
-            // A Storage Box accepts OpenSSH keys only on port 23.
-            (if is_storage_box(host) { 23 } else { SSH_PORT }, path)
+            (default_port, path)
         };
         if is_url && path.contains(['?', '#', '%']) {
             return Err(invalid("the path of an `sftp://` URL must not contain `?`, `#` or `%`"));
@@ -184,6 +197,23 @@ fn is_provider(host: &str) -> bool {
     [".amazonaws.com", ".backblazeb2.com", ".wasabisys.com", ".your-objectstorage.com"]
         .iter()
         .any(|domain| host.ends_with(domain))
+}
+
+/// Returns the error for a known provider's host name that starts with a bucket.
+fn bucket_in_host(endpoint: &Url, path: &str) -> Option<TargetError> {
+    let host = endpoint.host_str()?;
+    // These endpoints are one label, such as a region, and the domain.
+    let regional = [".your-objectstorage.com", ".digitaloceanspaces.com", ".linodeobjects.com"];
+    let end = match regional.iter().find_map(|domain| host.strip_suffix(domain)) {
+        Some(labels) => labels.rfind('.')?,
+        None if is_provider(host) && !host.ends_with(".vpce.amazonaws.com") => {
+            host.rfind(".s3.").max(host.rfind(".s3-"))?
+        }
+        None => return None,
+    };
+    let url = format!("s3:{}://{}/{}/{path}", endpoint.scheme(), &host[end + 1..], &host[..end]);
+    let hint = format!("put the bucket in the path: `{}`", url.trim_end_matches('/'));
+    Some(invalid("the bucket is in the host name").with_hint(hint))
 }
 
 /// Splits `[scheme://]host/path`.

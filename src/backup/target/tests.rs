@@ -62,6 +62,21 @@ fn invalid_urls_are_explained_without_being_quoted() {
 }
 
 #[test]
+fn a_bucket_in_the_host_name_gets_the_correct_url() {
+    for (url, correct) in [
+        ("b.fsn1.your-objectstorage.com", "fsn1.your-objectstorage.com/b"),
+        ("b.fsn1.your-objectstorage.com/x/y", "fsn1.your-objectstorage.com/b/x/y"),
+        ("a.b.s3.eu-west-1.amazonaws.com/x", "s3.eu-west-1.amazonaws.com/a.b/x"),
+        ("b.s3.us-west-004.backblazeb2.com/x", "s3.us-west-004.backblazeb2.com/b/x"),
+        ("b.nas.lan", "host/bucket/prefix"),
+    ] {
+        let hint = complete(&format!("s3:https://{url}"), &keys()).unwrap_err().hint.unwrap();
+        assert!(hint.ends_with(&format!("`s3:https://{correct}`")), "{hint}");
+        complete(&format!("s3:https://{correct}"), &keys()).unwrap();
+    }
+}
+
+#[test]
 fn region_is_derived_from_the_endpoint() {
     for (host, region) in [
         ("s3.amazonaws.com", None),

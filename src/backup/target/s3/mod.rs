@@ -24,7 +24,7 @@ use transfer::Response;
 use url::Url;
 
 use super::backend::{self, Entry, IoThread, MAX_FILE_BYTES, Store, StoreResult, found, lock};
-use super::location::S3Location;
+use super::location::{BUCKET_HINT, S3Location};
 use super::{Failure, TargetError};
 
 const DEFAULT_REGION: &str = "us-east-1";
@@ -180,9 +180,11 @@ impl Store for S3 {
             let body = action.body();
             self.client.put(signer.sign(&action)).header(CONTENT_LENGTH, body.len()).body(body)
         };
-        self.send(request, None, MAX_PAGE_BYTES).map(drop).map_err(|error| {
-            error.with_hint("the bucket does not exist; check its name, or create it first")
-        })
+        self.send(request, None, MAX_PAGE_BYTES).map_err(|error| {
+            error.with_hint(format!("check that the bucket exists, and {BUCKET_HINT}"))
+        })?;
+        // With a bucket in the host name, the server takes both requests for those of an object.
+        found(self.list_page(&self.key("keys/"), None))?.map(drop).ok_or_else(not_s3)
     }
 
     fn list(&self, dir: &str, _is_nested: bool) -> StoreResult<Vec<Entry>> {
@@ -280,7 +282,7 @@ fn bucket(location: &S3Location, region: &str) -> StoreResult<Bucket> {
 
 fn not_s3() -> TargetError {
     TargetError::new(Failure::Other, "the response is not an S3 listing")
-        .with_hint("use the address of the S3 API, not of a web console")
+        .with_hint(format!("{BUCKET_HINT}; the host and the port must be those of the S3 API"))
 }
 
 fn unix_seconds() -> i64 {

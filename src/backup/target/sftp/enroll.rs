@@ -66,6 +66,11 @@ fn rejected(at: &SftpLocation) -> TargetError {
 
 fn unauthorized(at: &SftpLocation, key: &Path) -> TargetError {
     let SftpLocation { user, host, port, .. } = at;
+    if is_storage_box(host) && *port == SSH_PORT {
+        return rejected(at).with_hint(
+            "use port 23; on port 22, a Storage Box accepts only keys in the format of RFC 4716",
+        );
+    }
     // A Storage Box has no shell, so the key is installed through SFTP.
     let mode = if is_storage_box(host) { " -s" } else { "" };
     let key = key.display().to_string().replace('\'', "'\\''");
@@ -73,6 +78,16 @@ fn unauthorized(at: &SftpLocation, key: &Path) -> TargetError {
         "run `ssh-copy-id{mode} -p {port} -i '{key}' {user}@{host}` and repeat this command, or \
          pass -ssh-key or -ssh-password-file"
     ))
+}
+
+fn no_server(SftpLocation { host, port, .. }: &SftpLocation) -> TargetError {
+    let message = format!("failed to reach {host}: no SSH server responds on port {port}");
+    TargetError::new(Failure::Unreachable, message).with_hint(if is_storage_box(host) {
+        "enable SSH support for the Storage Box in Hetzner's console, and external reachability \
+         for nodes outside Hetzner"
+    } else {
+        "check the host name and the port; aliases in ~/.ssh/config are not used"
+    })
 }
 
 /// Reads a private key, and checks that it needs no passphrase.
@@ -131,9 +146,7 @@ fn host_keys(
     // The order is Ed25519, ECDSA, RSA, as in `ssh`.
     keys.sort_by_key(|key| (!key.starts_with("ssh-ed25519"), key.clone()));
     if keys.is_empty() {
-        let message = format!("failed to reach {host}: no SSH server responds on port {port}");
-        return Err(TargetError::new(Failure::Unreachable, message)
-            .with_hint("check the host name and the port; aliases in ~/.ssh/config are not used"));
+        return Err(no_server(at));
     }
     let mut offered = Vec::new();
     for key in keys {
@@ -177,4 +190,20 @@ fn run(program: &str, arguments: &[&str]) -> StoreResult<String> {
     let output = command(program).args(arguments).output();
     let output = output.map_err(|error| ssh::spawn_error(program, &error))?;
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::target::location::Location;
+
+    #[test]
+    fn hints_for_a_storage_box_name_the_port_that_accepts_the_key() {
+        for (port, expected) in [("", "ssh-copy-id -s -p 23 "), (":22", "use port 23")] {
+            let url = format!("sftp://u1@u1.your-storagebox.de{port}/a");
+            let Ok(Location::Sftp(at)) = Location::parse(&url, None) else { panic!() };
+            assert!(unauthorized(&at, Path::new("key")).hint.unwrap().contains(expected));
+            assert!(no_server(&at).hint.unwrap().contains("enable SSH"));
+        }
+    }
 }
