@@ -10,6 +10,8 @@ use crate::target::{self, TargetError};
 
 /// Longest message, in characters. Messages quote file names and the responses of servers.
 const MAX_MESSAGE_CHARS: usize = 2000;
+/// Number of files that a message names.
+pub(crate) const MAX_NAMED: usize = 5;
 
 /// Cause of an [`EngineError`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,10 +71,7 @@ impl EngineError {
 
     pub(crate) fn damaged(detail: impl Display) -> Self {
         Self::new(Failure::Damaged, format!("the backup repository is damaged: {detail}"))
-            .with_hint(
-                "check the target's storage; backups that do not use the damaged files still \
-                 restore, and new backups are safest in a new repository",
-            )
+            .with_hint("check the target's storage, then run `stead backup repair`")
     }
 
     pub(crate) fn out_of_memory(limit_mb: u64) -> Self {
@@ -116,4 +115,22 @@ impl From<TargetError> for EngineError {
 pub(crate) fn one_line(text: &str) -> String {
     let short: String = text.trim().chars().take(MAX_MESSAGE_CHARS).collect();
     escape_controls(&short, &[]).into_owned()
+}
+
+/// Maps an error about damaged or missing data to `None`.
+pub(crate) fn unless_lost<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if matches!(error.failure, Failure::Damaged | Failure::NotFound) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Names the first of `count` files, as in `` `a`, `b` and 3 more ``.
+pub(crate) fn name_files(names: &[String], count: u64) -> String {
+    let named: Vec<String> = names.iter().take(MAX_NAMED).map(|it| format!("`{it}`")).collect();
+    let text = one_line(&named.join(", "));
+    match count.saturating_sub(named.len() as u64) {
+        0 => text,
+        more => format!("{text} and {more} more"),
+    }
 }

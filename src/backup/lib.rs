@@ -15,6 +15,7 @@ pub mod retention;
 pub mod schedule;
 pub mod selection;
 pub mod settings;
+mod spare;
 pub mod target;
 mod verdict;
 pub mod worker;
@@ -23,6 +24,6 @@ pub use error::{EngineError, Failure};
 pub use excludes::Excludes;
 pub use key::RecoveryKey;
 pub use worker::{
-    Checked, Label, Listing, Options, Origin, Progress, Prune, Pruned, Restored, Saved, Session,
-    Snapshot, Source,
+    Checked, FileEntry, Label, Listing, Options, Origin, Progress, Prune, Pruned, Repaired,
+    Restored, Salvaged, Saved, Session, Snapshot, Source,
 };

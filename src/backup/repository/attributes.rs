@@ -4,13 +4,13 @@ use std::ffi::OsStr;
 use std::fs;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd as _};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, fchown};
+use std::path::PathBuf;
 
 use data_encoding::BASE64;
 use nix::errno::Errno;
 use nix::fcntl::AT_FDCWD;
-use nix::sys::stat::{UtimensatFlags, utimensat};
+use nix::sys::stat::{UtimensatFlags, futimens, utimensat};
 use nix::sys::time::TimeSpec;
 use rustic_core::jiff::Timestamp;
 use rustic_core::repofile::{Metadata, Node, NodeType};
@@ -44,7 +44,7 @@ fn go_mode(kind: &NodeType, mode: u32) -> u32 {
     special.fold(kind_bits | (mode & 0o777), |bits, (go, _)| bits | go)
 }
 
-fn linux_mode(mode: u32) -> u32 {
+pub(super) fn linux_mode(mode: u32) -> u32 {
     let special = SPECIAL_BITS.iter().filter(|(go, _)| mode & go != 0);
     special.fold(mode & 0o777, |bits, (_, linux)| bits | linux)
 }
@@ -92,11 +92,12 @@ pub(super) fn read_xattrs(fd: &impl AsFd, node: &mut Node) -> io::Result<bool> {
 /// Applies a node's attributes to an open file. Those that the file system or the user's privileges
 /// do not allow are passed to `warn`.
 pub(super) fn apply(
-    fd: &impl AsFd,
+    file: &fs::File,
     node: &Node,
     warn: impl Fn(&str, &io::Error),
 ) -> io::Result<()> {
-    let path: &Path = &fd_path(fd);
+    // Other entries are open with `O_PATH`, and need the much slower path through `/proc`.
+    let path = (!node.is_file()).then(|| fd_path(file));
     let attempt = |what: &str, result: io::Result<()>| match result {
         Ok(()) => Ok(true),
         Err(error) if is_errno(&error, REFUSALS) => {
@@ -106,19 +107,29 @@ pub(super) fn apply(
         Err(error) => Err(error),
     };
     // The owner is first, because changing it clears capabilities and the set-user-ID bit.
-    let is_owned = attempt("owner", std::os::unix::fs::chown(path, node.meta.uid, node.meta.gid))?;
+    let (uid, gid) = (node.meta.uid, node.meta.gid);
+    let set = path.as_ref().map_or_else(|| fchown(file, uid, gid), |path| chown(path, uid, gid));
+    let is_owned = attempt("owner", set)?;
     for attribute in &node.meta.extended_attributes {
         let value = attribute.value.as_deref().unwrap_or_default();
         let what = format!("attribute {}", attribute.name);
-        attempt(&what, xattr::set_deref(path, &attribute.name, value))?;
+        attempt(&what, xattr::set_deref(fd_path(file), &attribute.name, value))?;
     }
     if let Some(mode) = node.meta.mode.filter(|_| !node.is_symlink()) {
         let mode = linux_mode(mode) & if is_owned { 0o7777 } else { 0o1777 };
-        attempt("mode", fs::set_permissions(path, fs::Permissions::from_mode(mode)))?;
+        let mode = fs::Permissions::from_mode(mode);
+        let set = match &path {
+            Some(path) => fs::set_permissions(path, mode),
+            None => file.set_permissions(mode),
+        };
+        attempt("mode", set)?;
     }
     if let Some(mtime) = node.meta.mtime {
         let (atime, mtime) = (timespec(node.meta.atime.unwrap_or(mtime)), timespec(mtime));
-        let set = utimensat(AT_FDCWD, path, &atime, &mtime, UtimensatFlags::FollowSymlink);
+        let set = match &path {
+            Some(path) => utimensat(AT_FDCWD, path, &atime, &mtime, UtimensatFlags::FollowSymlink),
+            None => futimens(file, &atime, &mtime),
+        };
         attempt("time", set.map_err(io::Error::from))?;
     }
     Ok(())

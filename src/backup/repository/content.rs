@@ -1,63 +1,34 @@
-//! Download and verification of file content. Blobs that are close together in a pack share one
-//! request.
+//! Download and verification of blobs. Those that are close together in a pack share one request.
 
-use std::num::NonZeroU32;
+use rustic_core::repofile::{BlobType, Node};
 
-use rustic_core::repofile::PackId;
-use rustic_core::{DataId, FileType, ReadBackend as _};
-
-use super::cipher::{Cipher, sha256};
-use super::store::Store;
-use super::{Indexed, MIB, Repository};
+use super::cipher::sha256;
+use super::index::{Blob, Index};
+use super::pack::Entry;
+use super::{MIB, Repository};
 use crate::error::{EngineError, Failure, Result};
 
 /// Largest request, unless one blob is larger.
 const MAX_RANGE_BYTES: u64 = 2 * MIB as u64;
 /// Largest unused part between two blobs of a request.
 const MAX_GAP_BYTES: u64 = 256 * 1024;
-/// Nonce and authentication tag.
-const OVERHEAD_BYTES: u32 = 32;
 
-/// Location of a blob.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Blob {
-    pack: PackId,
-    offset: u32,
-    length: u32,
-    uncompressed: Option<NonZeroU32>,
-    id: DataId,
-}
-
-impl Blob {
-    pub(super) fn locate(index: &Indexed, id: DataId) -> Result<Self> {
-        let entry = (index.get_index_entry(&id))
-            .map_err(|_| EngineError::damaged(format!("blob {id} is not in the index")))?;
-        let (pack, at) = (entry.pack, entry.location);
-        let uncompressed = at.uncompressed_length;
-        Ok(Self { pack, offset: at.offset, length: at.length, uncompressed, id })
-    }
-
-    /// Returns the size of the content.
-    pub(super) fn size(&self) -> u64 {
-        let stored = self.length.saturating_sub(OVERHEAD_BYTES);
-        self.uncompressed.map_or(stored, NonZeroU32::get).into()
-    }
-
-    fn end(&self) -> u64 {
-        u64::from(self.offset) + u64::from(self.length)
-    }
+/// Returns the blobs of a file.
+pub(super) fn blobs(index: &Index, file: &Node) -> Result<Vec<Blob>> {
+    file.content.iter().flatten().map(|id| index.locate(BlobType::Data, **id)).collect()
 }
 
 /// Splits blobs into requests, and keeps their order.
-pub(super) fn ranges<T>(blobs: Vec<(Blob, T)>) -> Vec<Vec<(Blob, T)>> {
+pub(super) fn ranges<T>(blobs: impl IntoIterator<Item = (Blob, T)>) -> Vec<Vec<(Blob, T)>> {
     let mut ranges: Vec<Vec<(Blob, T)>> = Vec::new();
     for (blob, value) in blobs {
         let joins = |range: &&mut Vec<(Blob, T)>| {
             range.first().zip(range.last()).is_some_and(|((first, _), (last, _))| {
+                let end = last.entry.end();
                 *last == blob
                     || (last.pack == blob.pack
-                        && (last.end()..=last.end() + MAX_GAP_BYTES).contains(&blob.offset.into())
-                        && blob.end() - u64::from(first.offset) <= MAX_RANGE_BYTES)
+                        && (end..=end + MAX_GAP_BYTES).contains(&blob.entry.offset.into())
+                        && blob.entry.end() - u64::from(first.entry.offset) <= MAX_RANGE_BYTES)
             })
         };
         match ranges.last_mut().filter(joins) {
@@ -70,8 +41,7 @@ pub(super) fn ranges<T>(blobs: Vec<(Blob, T)>) -> Vec<Vec<(Blob, T)>> {
 
 /// Reads ranges, and reuses its buffers.
 pub(super) struct Fetcher<'a> {
-    store: &'a Store,
-    cipher: &'a Cipher,
+    index: &'a Index,
     zstd: zstd::bulk::Decompressor<'static>,
     content: Vec<u8>,
     /// The blob in `content`.
@@ -79,52 +49,87 @@ pub(super) struct Fetcher<'a> {
 }
 
 impl<'a> Fetcher<'a> {
-    pub(super) fn new(store: &'a Store, cipher: &'a Cipher) -> Result<Self> {
+    pub(super) fn new(index: &'a Index) -> Result<Self> {
         let zstd = zstd::bulk::Decompressor::new()
             .map_err(|error| EngineError::new(Failure::Other, error))?;
-        Ok(Self { store, cipher, zstd, content: Vec::new(), current: None })
+        Ok(Self { index, zstd, content: Vec::new(), current: None })
     }
 
-    /// Passes the verified content of each blob of one of [`ranges`] to `consume`.
+    /// Passes each blob of one of [`ranges`] to `consume`: its verified content, or its damage.
     pub(super) fn fetch<T>(
         &mut self,
         range: Vec<(Blob, T)>,
-        mut consume: impl FnMut(&[u8], T) -> Result<()>,
+        mut consume: impl FnMut(Result<&[u8]>, T) -> Result<()>,
     ) -> Result<()> {
         let Some((&(first, _), &(last, _))) = range.first().zip(range.last()) else {
             return Ok(());
         };
-        let length = u32::try_from(last.end() - u64::from(first.offset)).unwrap_or(u32::MAX);
-        let data =
-            (self.store.read_partial(FileType::Pack, &first.pack, false, first.offset, length))
-                .map_err(|error| self.store.explain(&error))?;
+        let start = first.entry.offset;
+        let length = u32::try_from(last.entry.end() - u64::from(start)).unwrap_or(u32::MAX);
+        let data = self.index.store.range(&first.pack, first.entry.kind, start, length)?;
+        let data = data.unwrap_or_default();
         for (blob, value) in range {
-            if self.current != Some(blob) {
-                let start = (blob.offset - first.offset) as usize;
-                let message = data.get(start..start + blob.length as usize);
-                self.current = message.and_then(|message| self.decode(blob, message));
-            }
-            if self.current.is_none() {
+            let is_intact = self.current.take() == Some(blob)
+                || self.decode(blob.entry, &data, start).is_some()
+                || self.decode_any_copy(blob)?;
+            self.current = is_intact.then_some(blob);
+            let content = is_intact.then_some(self.content.as_slice()).ok_or_else(|| {
                 let pack = blob.pack.to_hex();
-                return Err(EngineError::damaged(format!("pack {} fails verification", &*pack)));
-            }
-            consume(&self.content, value)?;
+                EngineError::damaged(format!("pack {} is missing or fails verification", &*pack))
+            });
+            consume(content, value)?;
         }
         Ok(())
     }
 
-    fn decode(&mut self, blob: Blob, message: &[u8]) -> Option<Blob> {
-        let plain = self.cipher.decrypt(message)?;
-        if let Some(length) = blob.uncompressed {
+    /// Requests each copy on its own, because the damage can be elsewhere in the range.
+    fn decode_any_copy(&mut self, blob: Blob) -> Result<bool> {
+        for Blob { pack, entry } in self.index.copies(blob.entry.kind, blob.entry.id)? {
+            let data = self.index.store.range(&pack, entry.kind, entry.offset, entry.length)?;
+            if data.and_then(|data| self.decode(entry, &data, entry.offset)).is_some() {
+                return Ok(entry.size() == blob.entry.size());
+            }
+        }
+        Ok(false)
+    }
+
+    fn decode(&mut self, entry: Entry, data: &[u8], start: u32) -> Option<()> {
+        let plain = self.index.cipher.decrypt(entry.within(data, start)?)?;
+        if let Some(length) = entry.uncompressed {
             self.content.clear();
             self.content.reserve(length.get() as usize);
             self.zstd.decompress_to_buffer(&plain, &mut self.content).ok()?;
         } else {
             self.content = plain;
         }
-        (self.content.len() as u64 == blob.size() && sha256(&self.content) == *blob.id)
-            .then_some(blob)
+        (self.content.len() as u64 == entry.size() && sha256(&self.content) == entry.id)
+            .then_some(())
     }
+}
+
+/// Passes the content of a file of at most `limit` bytes to `output`, and returns its size.
+pub(super) fn read(
+    index: &Index,
+    file: &Node,
+    limit: u64,
+    mut output: impl FnMut(&[u8]),
+) -> Result<u64> {
+    let invalid = |reason: String| {
+        EngineError::new(Failure::Invalid, format!("failed to read `{}`: {reason}", file.name))
+    };
+    if !file.is_file() {
+        return Err(invalid("it is not a regular file".to_owned()));
+    }
+    let blobs = blobs(index, file)?;
+    let size = blobs.iter().map(|blob| blob.entry.size()).sum();
+    if size > limit {
+        return Err(invalid(format!("it has {size} bytes, and the limit is {limit}")));
+    }
+    let mut fetcher = Fetcher::new(index)?;
+    for range in ranges(blobs.into_iter().map(|blob| (blob, ()))) {
+        fetcher.fetch(range, |content, ()| content.map(&mut output))?;
+    }
+    Ok(size)
 }
 
 impl Repository {
@@ -136,29 +141,11 @@ impl Repository {
         limit: u64,
         output: impl Fn(&[u8]),
     ) -> Result<u64> {
-        let (index, node, _) = self.find(snapshot, path)?;
-        let invalid = |reason: String| {
-            EngineError::new(Failure::Invalid, format!("failed to read `{path}`: {reason}"))
-        };
-        if !node.is_file() {
-            return Err(invalid("it is not a regular file".to_owned()));
-        }
-        let blobs = node.content.iter().flatten().map(|id| Ok((Blob::locate(&index, *id)?, ())));
-        let blobs = blobs.collect::<Result<Vec<_>>>()?;
-        let size = blobs.iter().map(|(blob, ())| blob.size()).sum();
-        if size > limit {
-            return Err(invalid(format!("it has {size} bytes, and the limit is {limit}")));
-        }
-        self.meter.start(size);
-        let cipher = Cipher::new(&self.master_key)?;
-        let mut fetcher = Fetcher::new(&self.store, &cipher)?;
-        for range in ranges(blobs) {
-            fetcher.fetch(range, |content, ()| {
-                output(content);
-                self.meter.add(content.len() as u64);
-                Ok(())
-            })?;
-        }
-        Ok(size)
+        let node = self.find(snapshot, path)?.node;
+        self.meter.start(node.meta.size);
+        read(&*self.index_for_reading()?, &node, limit, |content| {
+            output(content);
+            self.meter.add(content.len() as u64);
+        })
     }
 }

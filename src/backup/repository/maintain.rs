@@ -5,19 +5,19 @@ use std::sync::atomic::Ordering;
 
 use rustic_core::jiff::Span;
 use rustic_core::repofile::{BlobType, IndexFile, IndexId};
-use rustic_core::{
-    BlobId, CheckOptions, FileType, PruneOptions, ReadBackend as _, ReadSubsetOption,
-};
+use rustic_core::{BlobId, CheckOptions, FileType, LimitOption, PruneOptions, ReadSubsetOption};
 
 use super::attributes::timestamp;
 use super::cipher::Cipher;
 use super::store::condense;
 use super::{Repository, parse_id};
-use crate::error::{EngineError, Result};
+use crate::error::{EngineError, Failure, Result};
 use crate::{Checked, Prune, Pruned};
 
 /// Larger than any pack, so that a sample is never empty.
 const MIN_SAMPLE_BYTES: u64 = 64 << 20;
+/// Each round of an immediate prune repacks a tenth of the repository at most.
+const MAX_REPACK_ROUNDS: usize = 10;
 const MAX_LISTED_PROBLEMS: usize = 3;
 
 impl Repository {
@@ -35,23 +35,75 @@ impl Repository {
         self.index = None;
         if !options.dry_run {
             self.store.remove_stale_temporaries();
-            self.pin_ambiguous_packs()?;
         }
-        let first = self.prune_once(options)?;
+        if options.grace_seconds == 0 && !options.dry_run {
+            return self.prune_now(options);
+        }
+        let pruned = self.prune_once(options, true)?;
         if options.grace_seconds > 0 {
-            return Ok(first);
+            return Ok(pruned);
         }
-        if options.dry_run {
-            let freed_bytes = first.freed_bytes + first.pending_bytes;
-            return Ok(Pruned { freed_bytes, pending_bytes: 0, ..first });
-        }
-        let second = self.prune_once(options)?;
-        Ok(Pruned { freed_bytes: first.freed_bytes + second.freed_bytes, ..second })
+        let freed_bytes = pruned.freed_bytes + pruned.pending_bytes;
+        Ok(Pruned { freed_bytes, pending_bytes: 0, ..pruned })
     }
 
-    fn prune_once(&self, prune: Prune) -> Result<Pruned> {
+    /// Deletes before it repacks, so that it works on a full target.
+    fn prune_now(&mut self, options: Prune) -> Result<Pruned> {
+        let before = self.pack_bytes()?;
+        let pruned = match self.prune_once(options, false) {
+            Err(error) if error.failure == Failure::Full => {
+                self.store.reset();
+                self.delete_unused_packs()?;
+                self.prune_once(options, false).map_err(|error| match error.failure {
+                    Failure::Full => error.with_hint("lower the retention, or add space"),
+                    _ => error,
+                })?
+            }
+            result => result?,
+        };
+        for _ in 0..MAX_REPACK_ROUNDS {
+            match self.prune_once(options, true) {
+                Ok(round) if round.pending_bytes == 0 => break,
+                Ok(_) => {}
+                Err(error) if error.failure == Failure::Full => {
+                    self.store.reset();
+                    // Deletes the packs of the unfinished round.
+                    self.prune_once(options, false)?;
+                    break;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        let freed_bytes = before.saturating_sub(self.pack_bytes()?);
+        Ok(Pruned { freed_bytes, pending_bytes: 0, ..pruned })
+    }
+
+    /// Frees space without a write. The index lists the deleted packs until a prune succeeds, but
+    /// no backup reuses a missing pack.
+    fn delete_unused_packs(&mut self) -> Result<()> {
+        if let Some(id) = self.load_snapshots()?.first() {
+            return Err(EngineError::damaged(format!("snapshot {id} is unreadable")));
+        }
+        let trees = self.known.values().map(|file| file.tree).collect();
+        let unused = self.index_for_reading()?.unused_packs(trees)?;
+        self.index = None;
+        unused.iter().try_for_each(|id| self.store.delete(FileType::Pack, id))
+    }
+
+    fn pack_bytes(&self) -> Result<u64> {
+        Ok(self.store.pack_sizes()?.into_values().map(u64::from).sum())
+    }
+
+    fn prune_once(&self, prune: Prune, may_repack: bool) -> Result<Pruned> {
+        if !prune.dry_run {
+            self.pin_ambiguous_packs()?;
+        }
         let mut options = PruneOptions::default();
         options.keep_delete = Span::new().seconds(i64::from(prune.grace_seconds));
+        options.instant_delete = prune.grace_seconds == 0;
+        if !may_repack {
+            options.max_repack = LimitOption::Percentage(0);
+        }
         let plan = self.plain.prune_plan(&options).map_err(|error| self.store.damage(&error))?;
         let (stats, sizes) = (&plan.stats, plan.stats.size_sum());
         let pruned = Pruned {
@@ -115,9 +167,7 @@ impl Repository {
         self.index = None;
         self.store.uncached.store(true, Ordering::Relaxed);
         let snapshots = self.store.ids(FileType::Snapshot)?.len() as u64;
-        let packs = self.store.list_with_size(FileType::Pack);
-        let packs = packs.map_err(|error| self.store.explain(&error))?;
-        let total_bytes: u64 = packs.iter().map(|(_, size)| u64::from(*size)).sum();
+        let total_bytes = self.pack_bytes()?;
         let sample = (total_bytes / 100 * u64::from(percent)).max(MIN_SAMPLE_BYTES);
         let mut options = CheckOptions::default();
         options.read_data = true;

@@ -1,6 +1,6 @@
 //! A restic repository, through `rustic_core`. Everything here blocks, and runs in the worker only.
 //!
-//! `rustic_core` loads the index, checks and prunes. Reading and writing directory trees is
+//! `rustic_core` opens the repository, checks and prunes. Reading and writing directory trees is
 //! done here, because tasks control their content: every access is relative to an open directory,
 //! no symlink is followed, and no error is skipped.
 
@@ -8,27 +8,34 @@ mod attributes;
 mod cache;
 mod cipher;
 mod content;
+mod index;
+mod lookup;
 mod maintain;
 mod meter;
+mod pack;
+mod repair;
 mod restore;
 mod save;
 mod store;
 mod walk;
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::sync::Arc;
 
+pub(crate) use lookup::Roots;
 pub(crate) use meter::Meter;
-use rustic_core::repofile::{BlobType, MasterKey, Node, SnapshotFile, SnapshotId, Tree};
+pub(crate) use pack::fuzz_header;
+pub(crate) use repair::{LOST_TAG, REPLACES_TAG};
+use rustic_core::repofile::{MasterKey, SnapshotFile, SnapshotId};
 use rustic_core::{
-    ConfigOptions, Credentials, FileType, Id, IndexedFullStatus, KeyOptions, OpenStatus,
-    RepositoryBackends, RepositoryOptions, TreeId, WriteBackend,
+    ConfigOptions, Credentials, FileType, Id, KeyOptions, OpenStatus, RepositoryBackends,
+    RepositoryOptions, WriteBackend,
 };
 use stead_sys::http_client::HttpClientConfig;
 
 use self::cache::Cache;
-use self::cipher::{Cipher, sha256};
+use self::cipher::Cipher;
+use self::index::Index;
 use self::store::Store;
 use crate::error::{EngineError, Failure, Result};
 use crate::worker::protocol::{Open, Opened};
@@ -36,19 +43,18 @@ use crate::{Listing, RecoveryKey, Snapshot};
 
 const MIB: u32 = 1024 * 1024;
 
-type Indexed = rustic_core::Repository<IndexedFullStatus>;
-
 /// An open repository.
 pub(crate) struct Repository {
     store: Arc<Store>,
     meter: Arc<Meter>,
     master_key: MasterKey,
     plain: rustic_core::Repository<OpenStatus>,
-    /// The index, and the index files from which it was loaded.
-    index: Option<(Vec<Id>, Arc<Indexed>)>,
+    is_append_only: bool,
+    index: Option<Arc<Index>>,
+    /// Whether `index` was updated after the last snapshot file was read.
+    is_index_current: bool,
     /// Snapshots that have been read. Their files never change.
     known: BTreeMap<Id, SnapshotFile>,
-    written: save::Written,
     capture: Option<save::Capture>,
 }
 
@@ -93,9 +99,10 @@ impl Repository {
             meter,
             master_key,
             plain,
+            is_append_only: target.is_append_only(),
             index: None,
+            is_index_current: false,
             known: BTreeMap::new(),
-            written: save::Written::default(),
             capture: None,
         };
         if open.create && !created {
@@ -115,7 +122,9 @@ impl Repository {
         let content = Id::random().to_hex().as_bytes().to_vec();
         let id = self.store.put(FileType::Pack, content)?;
         let read = self.store.get(FileType::Pack, &id);
-        self.store.delete(FileType::Pack, &id)?;
+        if !self.is_append_only {
+            self.store.delete(FileType::Pack, &id)?;
+        }
         read.map(drop)
     }
 
@@ -139,62 +148,17 @@ impl Repository {
     /// Updates `known`, and returns the IDs of damaged snapshots.
     fn load_snapshots(&mut self) -> Result<Vec<String>> {
         let ids = self.store.ids(FileType::Snapshot)?;
+        self.is_index_current = false;
         self.known.retain(|id, _| ids.binary_search(id).is_ok());
         let new = ids.iter().filter(|id| !self.known.contains_key(id));
         let new = new.copied().map(SnapshotId::from).collect();
         let files = self.plain.stream_files_list::<SnapshotFile>(new);
         let files = files.map_err(|error| self.store.damage(&error))?;
         for file in files {
-            match file {
-                Ok((id, file)) => drop(self.known.insert(*id, file)),
-                Err(_) => self.store.tolerate_damage()?,
-            }
+            self.known.extend(self.store.unless_damaged(file)?.map(|(id, file)| (*id, file)));
         }
         let unread = ids.iter().filter(|id| !self.known.contains_key(id));
         Ok(unread.map(|id| id.to_hex().to_string()).collect())
-    }
-
-    /// Returns the current index.
-    fn indexed(&mut self) -> Result<Arc<Indexed>> {
-        let files = self.store.ids(FileType::Index)?;
-        // Taken first, so that two indexes are never in memory.
-        let index = match self.index.take().filter(|(loaded, _)| *loaded == files) {
-            Some((_, index)) => index,
-            None => Arc::new(
-                handle(&self.store, &self.meter)?
-                    .open(&Credentials::Masterkey(self.master_key.clone()))
-                    .and_then(rustic_core::Repository::to_indexed)
-                    .map_err(|error| self.store.damage(&error))?,
-            ),
-        };
-        self.index = Some((files, Arc::clone(&index)));
-        Ok(index)
-    }
-
-    /// Returns the index, the entry at `path` in a snapshot, and the snapshot's size.
-    fn find(&mut self, snapshot: &str, path: &str) -> Result<(Arc<Indexed>, Node, u64)> {
-        let missing = |what: String| EngineError::new(Failure::NotFound, what);
-        let id = parse_id(snapshot)?;
-        let file = if let Some(file) = self.known.get(&id) {
-            file.clone()
-        } else if self.store.ids(FileType::Snapshot)?.contains(&id) {
-            let file = self.plain.get_file::<SnapshotFile>(&id.into());
-            file.map_err(|error| self.store.damage(&error))?
-        } else {
-            return Err(missing(format!("the repository has no snapshot {id}")));
-        };
-        let index = self.indexed()?;
-        let node_type = rustic_core::repofile::NodeType::Dir;
-        let mut node = Node { node_type, subtree: Some(file.tree), ..Node::default() };
-        for name in Path::new(path).iter().filter(|name| *name != "/") {
-            let children = match node.subtree {
-                Some(tree) => read_tree(&self.store, &index, tree)?,
-                None => Vec::new(),
-            };
-            node = (children.into_iter().find(|child| child.name() == name))
-                .ok_or_else(|| missing(format!("snapshot {id} does not contain `{path}`")))?;
-        }
-        Ok((index, node, file.summary.map_or(0, |it| it.total_bytes_processed)))
     }
 }
 
@@ -203,13 +167,6 @@ fn parse_id(text: &str) -> Result<Id> {
         let message = format!("invalid snapshot ID `{text}`: expected 64 hexadecimal digits");
         EngineError::new(Failure::Invalid, message)
     })
-}
-
-fn read_tree(store: &Store, index: &Indexed, id: TreeId) -> Result<Vec<Node>> {
-    let json =
-        index.cat_blob(BlobType::Tree, &id.to_hex()).map_err(|error| store.damage(&error))?;
-    let tree = serde_json::from_slice::<Tree>(&json).ok().filter(|_| sha256(&json) == *id);
-    Ok(tree.ok_or_else(|| EngineError::damaged(format!("tree {id} fails verification")))?.nodes)
 }
 
 fn handle(store: &Arc<Store>, meter: &Arc<Meter>) -> Result<rustic_core::Repository<()>> {
@@ -234,7 +191,7 @@ fn create(
     store.create().map_err(|error| store.explain(&error))?;
     // Keys of an interrupted attempt would open nothing.
     for id in store.ids(FileType::Key)? {
-        store.delete(FileType::Key, &id)?;
+        store.delete(FileType::Key, &id).map_err(|it| it.with_hint("choose an empty target"))?;
     }
     let master_key = MasterKey::new();
     store.put(FileType::Key, Cipher::key_file(&master_key, key)?)?;

@@ -3,9 +3,10 @@
 //! One thread walks the trees and creates the entries; others download and write the content.
 //! Snapshots are untrusted. Each name must be one path component, and is created exclusively in a
 //! directory that the restore created, so nothing outside the destination is reachable. Only its
-//! owner can enter the destination until the restore is complete.
+//! owner can enter the destination until the restore is complete. A file with a damaged blob is
+//! deleted at the end, so that it cannot pass for an intact one.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ffi::OsStr;
 use std::fs::{self, File, Permissions};
 use std::io;
@@ -17,17 +18,18 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use nix::fcntl::{AtFlags, OFlag, PosixFadviseAdvice, openat, posix_fadvise};
 use nix::sys::stat::{Mode, SFlag, mkdirat, mknodat};
-use nix::unistd::{linkat, symlinkat, syncfs};
+use nix::unistd::{UnlinkatFlags, linkat, symlinkat, syncfs, unlinkat};
 use rustic_core::repofile::{Node, NodeType};
 
 use super::attributes::{self, fd_path};
-use super::cipher::Cipher;
-use super::content::{Blob, Fetcher, ranges};
+use super::content::{self, Fetcher, ranges};
+use super::index::{Blob, Index};
+use super::lookup::Found;
 use super::store::Store;
 use super::walk::{MAX_DEPTH, open_entry};
-use super::{Indexed, Meter, Repository, read_tree};
-use crate::Restored;
-use crate::error::{EngineError, Failure, Result};
+use super::{Meter, Repository, repair};
+use crate::error::{EngineError, Failure, Result, name_files, one_line};
+use crate::{Restored, Salvaged};
 
 const THREADS: usize = 4;
 /// Blobs that are sorted into requests together. Each may hold a file open.
@@ -36,6 +38,7 @@ const BATCH_BLOBS: usize = 128;
 const HOLE_BYTES: usize = 32 * 1024;
 /// Writeback of larger blobs starts at once, which shortens the final sync.
 const WRITEBACK_BYTES: usize = 256 * 1024;
+const MAX_LISTED_DAMAGE: usize = 1000;
 
 /// A file whose content is being written. Its last holder applies the attributes.
 struct Output {
@@ -49,55 +52,124 @@ struct Output {
 type Place = (Arc<Output>, u64);
 type Range = Vec<(Blob, Place)>;
 
+/// The entries that cannot be restored.
+#[derive(Default)]
+struct Damage {
+    /// Each path, with the size of the file if one was created.
+    entries: BTreeMap<PathBuf, Option<u64>>,
+    first_cause: Option<EngineError>,
+}
+
+/// Returns the value of `read`, or records its damage. Other errors are returned.
+fn tolerate<T>(
+    damage: &Mutex<Damage>,
+    path: &Path,
+    created_bytes: Option<u64>,
+    read: Result<T>,
+) -> Result<Option<T>> {
+    match read {
+        Err(error) if error.failure == Failure::Damaged => {
+            let mut damage = damage.lock().unwrap_or_else(PoisonError::into_inner);
+            damage.entries.insert(path.to_owned(), created_bytes);
+            damage.first_cause.get_or_insert(error);
+            Ok(None)
+        }
+        read => read.map(Some),
+    }
+}
+
 struct Planner<'a> {
     store: &'a Store,
-    index: &'a Indexed,
+    index: &'a Index,
     root: &'a File,
+    damage: &'a Mutex<Damage>,
     writers: SyncSender<Range>,
     batch: Range,
-    /// First path of each file with several links, by device and inode number.
-    links: HashMap<(u64, u64), PathBuf>,
+    /// The paths of each file with several links, by device and inode number.
+    links: HashMap<(u64, u64), Vec<PathBuf>>,
     restored: Restored,
 }
 
 impl Repository {
-    pub(crate) fn restore(&mut self, snapshot: &str, path: &str, to: &Path) -> Result<Restored> {
-        let (index, node, total) = self.find(snapshot, path)?;
-        let cipher = Cipher::new(&self.master_key)?;
-        let (store, meter, cipher) = (&*self.store, &*self.meter, &cipher);
+    pub(crate) fn restore(
+        &mut self,
+        snapshot: &str,
+        path: &str,
+        to: &Path,
+        omit_damaged: bool,
+    ) -> Result<Salvaged> {
+        self.is_index_current = false;
+        let Found { snapshot, node } = self.find(snapshot, path)?;
+        let index = &*self.index_for_reading()?;
+        let (store, meter, damage) = (&*self.store, &*self.meter, Mutex::default());
+        let entries = if node.is_dir() { children(index, &node, 0)? } else { vec![node.clone()] };
         let root = prepare(to).map_err(|error| unwritable(to, &error))?;
-        meter.start(total);
+        meter.start(snapshot.summary.map_or(0, |it| it.total_bytes_processed));
         let (writers, queue) = sync_channel(THREADS);
-        let queue = &Mutex::new(queue);
-        let mut restored = std::thread::scope(|scope| {
+        let queue = Mutex::new(queue);
+        let (restored, links) = std::thread::scope(|scope| {
             for _ in 0..THREADS {
-                scope.spawn(move || write_ranges(queue, store, cipher, meter));
+                scope.spawn(|| write_ranges(&queue, index, meter, &damage));
             }
             let mut planner = Planner {
                 store,
-                index: &index,
+                index,
                 root: &root,
+                damage: &damage,
                 writers,
                 batch: Vec::new(),
                 links: HashMap::new(),
                 restored: Restored::default(),
             };
-            let planned = if node.is_dir() {
-                planner.fill(&root, Path::new(""), &node, 0)
-            } else {
-                planner.create(&root, Path::new(""), node.clone(), 0)
-            };
-            planned.unwrap_or_else(|error| store.fail(error));
+            planner.fill(&root, Path::new(""), entries, 0).unwrap_or_else(|it| store.fail(it));
             planner.flush();
-            planner.restored
+            (planner.restored, planner.links)
         });
         store.status()?;
+        let Damage { mut entries, first_cause } =
+            damage.into_inner().unwrap_or_else(PoisonError::into_inner);
+        for paths in links.into_values() {
+            if let Some(&size) = paths.first().and_then(|first| entries.get(first)) {
+                entries.extend(paths.into_iter().map(|path| (path, size)));
+            }
+        }
+        let mut salvaged = remove_damaged(&root, &entries, restored)?;
+        if let Some(cause) = first_cause.filter(|_| !omit_damaged || salvaged.restored.files == 0) {
+            let names = name_files(&salvaged.damaged, salvaged.damaged_count);
+            let message = format!("failed to restore {names}: {cause}");
+            return Err(EngineError { message, ..cause });
+        }
         if node.is_dir() {
             set_attributes(store, &root, to, &node)?;
         }
         syncfs(&root).map_err(|errno| unwritable(to, &errno.into()))?;
-        restored.warnings = store.take_warnings();
-        Ok(restored)
+        salvaged.restored.warnings = store.take_warnings();
+        Ok(salvaged)
+    }
+}
+
+fn remove_damaged(
+    root: &File,
+    entries: &BTreeMap<PathBuf, Option<u64>>,
+    mut restored: Restored,
+) -> Result<Salvaged> {
+    for (path, size) in entries.iter().filter_map(|(path, size)| Some((path, (*size)?))) {
+        let removed = unlinkat(root, path, UnlinkatFlags::NoRemoveDir);
+        removed.map_err(|errno| unwritable(path, &errno.into()))?;
+        restored.files -= 1;
+        restored.bytes = restored.bytes.saturating_sub(size);
+    }
+    let damaged = entries.keys().take(MAX_LISTED_DAMAGE).map(|it| one_line(&it.to_string_lossy()));
+    Ok(Salvaged { restored, damaged: damaged.collect(), damaged_count: entries.len() as u64 })
+}
+
+/// Returns the entries of a directory, and none for any other node.
+fn children(index: &Index, node: &Node, depth: usize) -> Result<Vec<Node>> {
+    match node.subtree {
+        _ if repair::is_lost(node) => Err(repair::lost_error(Path::new(&node.name))),
+        _ if !node.is_dir() => Ok(Vec::new()),
+        Some(tree) if depth <= MAX_DEPTH => index.tree(tree),
+        _ => Err(EngineError::damaged(format!("directory `{}` is invalid", node.name))),
     }
 }
 
@@ -115,11 +187,8 @@ fn prepare(destination: &Path) -> io::Result<File> {
 
 impl Planner<'_> {
     /// Creates the children of a directory.
-    fn fill(&mut self, dir: &File, path: &Path, node: &Node, depth: usize) -> Result<()> {
-        let tree = node.subtree.filter(|_| depth <= MAX_DEPTH).ok_or_else(|| {
-            EngineError::damaged(format!("directory `{}` is invalid", path.display()))
-        })?;
-        for child in read_tree(self.store, self.index, tree)? {
+    fn fill(&mut self, dir: &File, path: &Path, children: Vec<Node>, depth: usize) -> Result<()> {
+        for child in children {
             self.store.status()?;
             self.create(dir, path, child, depth + 1)?;
         }
@@ -133,6 +202,8 @@ impl Planner<'_> {
             return Err(EngineError::damaged(detail));
         }
         let (name, path) = (name.as_os_str(), parent.join(&name));
+        let children = children(self.index, &node, depth);
+        let Some(children) = tolerate(self.damage, &path, None, children)? else { return Ok(()) };
         let failed = |error: io::Error| unwritable(&path, &error);
         let special = |kind, device| mknodat(dir, name, kind, Mode::S_IRUSR, device);
         let created = match &node.node_type {
@@ -147,27 +218,26 @@ impl Planner<'_> {
         created.map_err(|errno| failed(errno.into()))?;
         let entry = open_entry(dir, name).map_err(failed)?;
         if node.is_dir() {
-            self.fill(&entry, &path, &node, depth)?;
+            self.fill(&entry, &path, children, depth)?;
         } else {
             self.restored.files += 1;
         }
         set_attributes(self.store, &entry, &path, &node)
     }
 
-    fn create_file(&mut self, dir: &File, name: &OsStr, path: &Path, mut node: Node) -> Result<()> {
+    fn create_file(&mut self, dir: &File, name: &OsStr, path: &Path, node: Node) -> Result<()> {
         let failed = |errno: nix::Error| unwritable(path, &errno.into());
-        let blobs =
-            node.content.take().into_iter().flatten().map(|id| Blob::locate(self.index, id));
-        let blobs = blobs.collect::<Result<Vec<_>>>()?;
-        let size = blobs.iter().map(Blob::size).sum();
+        let blobs = content::blobs(self.index, &node);
+        let Some(blobs) = tolerate(self.damage, path, None, blobs)? else { return Ok(()) };
+        let size = blobs.iter().map(|blob| blob.entry.size()).sum();
         self.restored.files += 1;
         self.restored.bytes += size;
         if node.meta.links > 1 {
-            let identity = (node.meta.device_id, node.meta.inode);
-            if let Some(first) = self.links.get(&identity) {
+            let paths = self.links.entry((node.meta.device_id, node.meta.inode)).or_default();
+            paths.push(path.to_owned());
+            if let [first, _, ..] = paths.as_slice() {
                 return linkat(self.root, first, dir, name, AtFlags::empty()).map_err(failed);
             }
-            self.links.insert(identity, path.to_owned());
         }
         let flags = OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_CLOEXEC;
         let file = openat(dir, name, flags, Mode::S_IRUSR | Mode::S_IWUSR).map_err(failed)?.into();
@@ -175,7 +245,7 @@ impl Planner<'_> {
         let mut offset = 0;
         for blob in blobs {
             self.batch.push((blob, (Arc::clone(&output), offset)));
-            offset += blob.size();
+            offset += blob.entry.size();
             if self.batch.len() >= BATCH_BLOBS {
                 self.flush();
             }
@@ -193,12 +263,20 @@ impl Planner<'_> {
 }
 
 /// Drains the queue even after a failure, so that the planner never blocks.
-fn write_ranges(queue: &Mutex<Receiver<Range>>, store: &Store, cipher: &Cipher, meter: &Meter) {
-    let mut fetcher = Fetcher::new(store, cipher).map_err(|error| store.fail(error));
+fn write_ranges(
+    queue: &Mutex<Receiver<Range>>,
+    index: &Index,
+    meter: &Meter,
+    damage: &Mutex<Damage>,
+) {
+    let store = &*index.store;
+    let mut fetcher = Fetcher::new(index).map_err(|error| store.fail(error));
     let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).recv();
     while let Ok(range) = next() {
         let (Ok(fetcher), Ok(())) = (&mut fetcher, store.status()) else { continue };
         let written = fetcher.fetch(range, |content, (output, offset)| {
+            let content = tolerate(damage, &output.path, Some(output.size), content)?;
+            let Some(content) = content else { return Ok(()) };
             write_sparse(&output, content, offset).map_err(|it| unwritable(&output.path, &it))?;
             meter.add(content.len() as u64);
             release(store, output)

@@ -4,17 +4,19 @@
 //! `rustic_core` loses the types of errors. After a recorded failure the store refuses
 //! to write a snapshot, so an incomplete one never exists.
 
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use rustic_core::repofile::BlobType;
 use rustic_core::{
     BytesList, ErrorKind, FileType, Id, ReadBackend, RusticError, RusticResult, WriteBackend,
 };
 
 use super::cache::Cache;
 use super::cipher::sha256;
-use crate::error::{EngineError, Failure, Result, one_line};
+use crate::error::{EngineError, Failure, Result, one_line, unless_lost};
 use crate::target::{self, Backend, TargetError};
 
 const MAX_WARNINGS: usize = 20;
@@ -68,6 +70,17 @@ impl Store {
         self.status()
     }
 
+    /// Maps the failure to read a damaged or missing file to `None`.
+    pub(super) fn unless_damaged<T>(&self, read: RusticResult<T>) -> Result<Option<T>> {
+        match read.map_err(|error| describe(&error)) {
+            Ok(file) => Ok(Some(file)),
+            Err(text) if crate::worker::is_out_of_memory(&text) => {
+                Err(EngineError::new(Failure::OutOfMemory, text))
+            }
+            Err(_) => self.tolerate_damage().map(|()| None),
+        }
+    }
+
     pub(super) fn warn(&self, text: &str) {
         let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
         match warnings.len() {
@@ -96,6 +109,37 @@ impl Store {
         let mut ids = self.list(kind).map_err(|error| self.explain(&error))?;
         ids.sort_unstable();
         Ok(ids)
+    }
+
+    pub(super) fn pack_sizes(&self) -> Result<HashMap<Id, u32>> {
+        let packs = self.list_with_size(FileType::Pack).map_err(|error| self.explain(&error))?;
+        Ok(packs.into_iter().collect())
+    }
+
+    /// Reads a range of a pack. Returns `None`, and records no failure, if these bytes are lost.
+    pub(super) fn range(
+        &self,
+        id: &Id,
+        kind: BlobType,
+        offset: u32,
+        length: u32,
+    ) -> Result<Option<Bytes>> {
+        self.proceed().map_err(|error| self.explain(&error))?;
+        let read = self.read_range(id, kind == BlobType::Tree, offset, length);
+        unless_lost(read).inspect_err(|error| self.fail(error.clone()))
+    }
+
+    /// Reads a pack without verifying it. A missing one is empty.
+    pub(super) fn whole_pack(&self, id: &Id) -> Result<Bytes> {
+        match self.backend.read(FileType::Pack, id, None) {
+            Err(error) if error.failure == target::Failure::NotFound => Ok(Bytes::new()),
+            // The error can be temporary, so the operator decides.
+            Err(error) if error.failure == target::Failure::Damaged => {
+                Err(EngineError::from(error)
+                    .with_hint("replace the file with a copy of its readable parts, or delete it"))
+            }
+            read => Ok(read?),
+        }
     }
 
     pub(super) fn get(&self, kind: FileType, id: &Id) -> Result<Bytes> {
@@ -137,15 +181,26 @@ impl Store {
         self.cache.as_ref().filter(|_| !self.uncached.load(Ordering::Relaxed))
     }
 
-    /// Reads a range of a tree pack through the cache, which holds whole packs.
-    fn cached_range(&self, id: &Id, offset: u32, length: u32) -> RusticResult<Option<Vec<u8>>> {
-        let Some(cache) = self.cache() else { return Ok(None) };
-        let range = cache.get_range(id, offset, length);
-        if range.is_some() || cache.is_full() {
-            return Ok(range);
+    /// Reads a range of a pack. Trees are read through the cache, which holds whole packs.
+    fn read_range(&self, id: &Id, is_tree: bool, offset: u32, length: u32) -> Result<Bytes> {
+        if let Some(cache) = self.cache().filter(|_| is_tree) {
+            let mut range = cache.get_range(id, offset, length);
+            if range.is_none() && !cache.is_full() {
+                cache.insert(id, &self.backend.read(FileType::Pack, id, None)?);
+                range = cache.get_range(id, offset, length);
+            }
+            if let Some(range) = range {
+                return Ok(range.into());
+            }
         }
-        cache.insert(id, &self.record(self.backend.read_full(FileType::Pack, id))?);
-        Ok(cache.get_range(id, offset, length))
+        let start = u64::from(offset);
+        Ok(self.backend.read(FileType::Pack, id, Some(&(start..start + u64::from(length))))?)
+    }
+
+    /// Records a failure, and returns the error for `rustic_core`.
+    fn refuse(&self, error: EngineError) -> Box<RusticError> {
+        self.fail(error.clone());
+        RusticError::with_source(ErrorKind::Backend, "the backup target failed", error)
     }
 }
 
@@ -191,7 +246,7 @@ impl ReadBackend for Store {
         if let Some(content) = cache.and_then(|cache| cache.get(id)) {
             return Ok(content.into());
         }
-        let content = self.record(self.backend.read_full(kind, id))?;
+        let content = self.backend.read(kind, id, None).map_err(|it| self.refuse(it.into()))?;
         if kind != FileType::Config && sha256(&content) != *id {
             let name = format!("{}/{}", kind.dirname(), id.to_hex().as_str());
             self.fail(EngineError::damaged(format!("{name} does not match its checksum")));
@@ -205,17 +260,14 @@ impl ReadBackend for Store {
 
     fn read_partial(
         &self,
-        kind: FileType,
+        _kind: FileType,
         id: &Id,
         cacheable: bool,
         offset: u32,
         length: u32,
     ) -> RusticResult<Bytes> {
         self.proceed()?;
-        if cacheable && let Some(range) = self.cached_range(id, offset, length)? {
-            return Ok(range.into());
-        }
-        self.record(self.backend.read_partial(kind, id, cacheable, offset, length))
+        self.read_range(id, cacheable, offset, length).map_err(|error| self.refuse(error))
     }
 
     fn warmup_path(&self, kind: FileType, id: &Id) -> String {

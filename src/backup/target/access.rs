@@ -62,7 +62,8 @@ pub fn complete(url: &str, access: &Access) -> Result<Completed, TargetError> {
     let location = Location::parse(url, endpoint.as_deref())?;
     location.reject_bucket_in_host()?;
     reject_unused_options(&location, access)?;
-    let (mut target, mut notes) = (Target { location, s3: None, ssh: None }, Vec::new());
+    let (mut target, mut notes) =
+        (Target { location, s3: None, ssh: None, append_only: false }, Vec::new());
     match &target.location {
         Location::Directory(_) => {}
         Location::S3(_) => {

@@ -62,6 +62,7 @@ pub(super) trait Store: Send + Sync {
 pub struct Backend {
     url: String,
     store: Box<dyn Store>,
+    is_append_only: bool,
     has_responded: AtomicBool,
     /// Set when a retry period has run out, so that queued operations do not each wait for another.
     is_down: AtomicBool,
@@ -71,10 +72,11 @@ pub struct Backend {
 }
 
 impl Backend {
-    pub(super) fn new(url: String, store: Box<dyn Store>) -> Self {
+    pub(super) fn new(url: String, store: Box<dyn Store>, is_append_only: bool) -> Self {
         Self {
             url,
             store,
+            is_append_only,
             has_responded: AtomicBool::new(false),
             is_down: AtomicBool::new(false),
             has_written: AtomicBool::new(false),
@@ -146,10 +148,43 @@ impl Backend {
         object: &str,
         attempt: impl Fn(&dyn Store) -> StoreResult<T>,
     ) -> RusticResult<T> {
-        self.retry(verb, object, attempt).map_err(|error| {
-            *lock(&self.last_error) = Some(error.clone());
-            RusticError::with_source(ErrorKind::Backend, "the backup target failed", error)
+        self.retry(verb, object, attempt).map_err(|error| self.record(error))
+    }
+
+    fn record(&self, error: TargetError) -> Box<RusticError> {
+        *lock(&self.last_error) = Some(error.clone());
+        RusticError::with_source(ErrorKind::Backend, "the backup target failed", error)
+    }
+
+    /// Reads a file or a range of it. Unlike [`Self::last_error`], the error is never that of
+    /// another thread.
+    pub(crate) fn read(
+        &self,
+        tpe: FileType,
+        id: &Id,
+        range: Option<&Range<u64>>,
+    ) -> Result<Bytes, TargetError> {
+        let path = path_of(tpe, id);
+        self.retry("read", &path, |store| match range.map(|range| range.end - range.start) {
+            Some(0) => Ok(Bytes::new()),
+            Some(length) if length > MAX_FILE_BYTES => Err(TargetError::too_long()),
+            _ => store.read(&path, range.cloned()).or_else(|error| {
+                if matches!(error.failure, Failure::NotFound | Failure::Damaged) {
+                    self.check_attached(store)?;
+                }
+                Err(error)
+            }),
         })
+    }
+
+    /// An unmounted disk must not pass for a repository that has lost files.
+    fn check_attached(&self, store: &dyn Store) -> StoreResult<()> {
+        let has_seen_config = self.has_seen_config.load(Ordering::Relaxed);
+        if has_seen_config && found(store.size(FileType::Config.dirname()))?.is_none() {
+            return Err(TargetError::new(Failure::Other, "the repository has disappeared")
+                .with_hint("check that the target's disk is mounted"));
+        }
+        Ok(())
     }
 }
 
@@ -174,11 +209,8 @@ impl ReadBackend for Backend {
         }
         let files = self.run("list", name, |store| {
             let files = store.list(name, tpe == FileType::Pack)?;
-            // An unmounted disk must not pass for a repository without snapshots.
-            let is_suspect = files.is_empty() && self.has_seen_config.load(Ordering::Relaxed);
-            if is_suspect && found(store.size(FileType::Config.dirname()))?.is_none() {
-                return Err(TargetError::new(Failure::Other, "the repository has disappeared")
-                    .with_hint("check that the target's disk is mounted"));
+            if files.is_empty() {
+                self.check_attached(store)?;
             }
             Ok(files)
         })?;
@@ -187,8 +219,7 @@ impl ReadBackend for Backend {
     }
 
     fn read_full(&self, tpe: FileType, id: &Id) -> RusticResult<Bytes> {
-        let path = path_of(tpe, id);
-        self.run("read", &path, |store| store.read(&path, None))
+        self.read(tpe, id, None).map_err(|error| self.record(error))
     }
 
     fn read_partial(
@@ -199,12 +230,8 @@ impl ReadBackend for Backend {
         offset: u32,
         length: u32,
     ) -> RusticResult<Bytes> {
-        let (path, start) = (path_of(tpe, id), u64::from(offset));
-        self.run("read", &path, |store| match u64::from(length) {
-            0 => Ok(Bytes::new()),
-            length if length > MAX_FILE_BYTES => Err(TargetError::too_long()),
-            length => store.read(&path, Some(start..start + length)),
-        })
+        let range = u64::from(offset)..u64::from(offset) + u64::from(length);
+        self.read(tpe, id, Some(&range)).map_err(|error| self.record(error))
     }
 
     fn warmup_path(&self, tpe: FileType, id: &Id) -> String {
@@ -224,18 +251,39 @@ impl WriteBackend for Backend {
         _cacheable: bool,
         content: BytesList,
     ) -> RusticResult<()> {
-        if !self.has_written.swap(true, Ordering::Relaxed)
+        if !self.is_append_only
+            && !self.has_written.swap(true, Ordering::Relaxed)
             && let Err(error) = self.remove_stale_temporaries()
         {
             tracing::debug!(%error, "failed to remove stale temporary files");
         }
         let path = path_of(tpe, id);
-        self.run("write", &path, |store| store.write(&path, content.slice()))
+        self.run("write", &path, |store| {
+            store.write(&path, content.slice()).or_else(|error| {
+                // An attempt whose response was lost can have stored the file, and the target
+                // refuses to overwrite it.
+                let is_stored = self.is_append_only
+                    && error.failure != Failure::Unreachable
+                    && store.read(&path, None).is_ok_and(|it| it == content.slice().concat());
+                if is_stored { Ok(()) } else { Err(error) }
+            })
+        })
     }
 
     fn remove(&self, tpe: FileType, id: &Id, _cacheable: bool) -> RusticResult<()> {
         let path = path_of(tpe, id);
-        self.run("remove", &path, |store| found(store.remove(&path))).map(drop)
+        let remove = |store: &dyn Store| {
+            if self.is_append_only {
+                return Err(TargetError::new(Failure::ReadOnly, "the target is append-only"));
+            }
+            found(store.remove(&path)).map(drop).map_err(|error| match error.failure {
+                Failure::Denied => TargetError { failure: Failure::ReadOnly, ..error }.with_hint(
+                    "allow the credentials to delete, or run `stead backup init -append-only`",
+                ),
+                _ => error,
+            })
+        };
+        self.run("remove", &path, remove)
     }
 }
 

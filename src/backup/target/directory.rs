@@ -11,6 +11,7 @@ use nix::errno::Errno;
 use nix::fcntl::OFlag;
 
 use super::backend::{self, Entry, MAX_FILE_BYTES, Store, StoreResult, found};
+use super::error::FULL;
 use super::{Failure, TargetError};
 
 pub(super) struct Directory {
@@ -85,7 +86,15 @@ impl Store for Directory {
         let capacity = capacity.ok_or_else(TargetError::too_long)?;
         let mut bytes = Vec::with_capacity(capacity);
         file.seek(SeekFrom::Start(range.start)).map_err(explain)?;
-        file.take(length).read_to_end(&mut bytes).map_err(explain)?;
+        file.take(length).read_to_end(&mut bytes).map_err(|error| {
+            match error.raw_os_error().map(Errno::from_raw) {
+                // A bad sector, or a wrong checksum on btrfs or ZFS.
+                Some(Errno::EIO) if path.starts_with("data/") => {
+                    TargetError::new(Failure::Damaged, error.to_string())
+                }
+                _ => explain(error),
+            }
+        })?;
         if bytes.len() < capacity { Err(TargetError::too_short()) } else { Ok(bytes.into()) }
     }
 
@@ -132,9 +141,7 @@ fn explain(error: io::Error) -> TargetError {
     let with_cause = |failure| TargetError::new(failure, error.to_string());
     match error.kind() {
         ErrorKind::NotFound => TargetError::new(Failure::NotFound, "no such file or directory"),
-        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
-            TargetError::new(Failure::Full, "the target is full")
-        }
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => TargetError::new(Failure::Full, FULL),
         ErrorKind::ReadOnlyFilesystem => {
             TargetError::new(Failure::ReadOnly, "the file system is read-only")
                 .with_hint("mount it read-write")

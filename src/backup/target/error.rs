@@ -4,6 +4,14 @@
 use serde::{Deserialize, Serialize};
 use stead_sys::error::ErrorKind;
 
+/// The message of [`Failure::Full`].
+pub(super) const FULL: &str = "the target is full";
+
+/// Returns whether an error, which nodes report only as text, was caused by a full target.
+pub(crate) fn reports_full(text: &str) -> bool {
+    text.contains(FULL)
+}
+
 /// Class of a [`TargetError`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Failure {
@@ -42,7 +50,7 @@ impl TargetError {
     pub(super) fn new(failure: Failure, message: impl Into<String>) -> Self {
         let hint = match failure {
             Failure::Unreachable => Some("check the target's address and this node's network"),
-            Failure::Full => Some("free space on the target, or raise its quota"),
+            Failure::Full => Some("run `stead backup prune -now`, or add space to the target"),
             Failure::ReadOnly => Some("allow writes to the target"),
             Failure::Damaged => Some("run `stead backup check`"),
             Failure::Invalid | Failure::Denied | Failure::NotFound | Failure::Other => None,

@@ -2,9 +2,10 @@
 
 use super::location::Location;
 
-/// Parses `text` as a target URL and as a credentials file. Panics if a URL changes its meaning
-/// when it is stored, or could pass an option to `ssh`.
+/// Parses `text` as a target URL, a credentials file and a pack header. Panics if a URL changes its
+/// meaning when it is stored, or could pass an option to `ssh`.
 pub fn check(text: &str) {
+    crate::repository::fuzz_header(text.as_bytes());
     drop(super::access::parse_credentials(text, "default"));
     let Ok(location) = Location::parse(text, None) else { return };
     assert_eq!(Location::parse(&location.to_string(), None).as_ref(), Ok(&location));

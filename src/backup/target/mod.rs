@@ -23,6 +23,7 @@ use std::sync::Arc;
 pub use access::{Access, Completed, complete};
 pub use backend::Backend;
 use backend::Store;
+pub(crate) use error::reports_full;
 pub use error::{Failure, TargetError};
 use location::Location;
 use serde::{Deserialize, Serialize};
@@ -41,9 +42,22 @@ pub struct Target {
     s3: Option<s3::Credentials>,
     #[serde(rename = "SSH", default, skip_serializing_if = "Option::is_none")]
     ssh: Option<sftp::Credentials>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    append_only: bool,
 }
 
 impl Target {
+    /// Declares whether the credentials can only add files. Nothing is then deleted or overwritten.
+    #[must_use]
+    pub fn with_append_only(self, append_only: bool) -> Self {
+        Self { append_only, ..self }
+    }
+
+    /// Returns whether the credentials can only add files.
+    pub fn is_append_only(&self) -> bool {
+        self.append_only
+    }
+
     /// Returns the path of a directory target.
     pub fn directory(&self) -> Option<&Path> {
         match &self.location {
@@ -79,7 +93,7 @@ impl Target {
             (Location::Sftp(at), _, Some(keys)) => Box::new(sftp::Sftp::new(at, keys)?),
             (Location::S3(_) | Location::Sftp(_), ..) => return Err(self.incomplete()),
         };
-        Ok(Arc::new(Backend::new(self.to_string(), store)))
+        Ok(Arc::new(Backend::new(self.to_string(), store, self.append_only)))
     }
 
     fn incomplete(&self) -> TargetError {
@@ -93,7 +107,7 @@ impl FromStr for Target {
 
     /// Parses a URL. The result has no credentials.
     fn from_str(url: &str) -> Result<Self, TargetError> {
-        Ok(Self { location: Location::parse(url, None)?, s3: None, ssh: None })
+        Ok(Self { location: Location::parse(url, None)?, s3: None, ssh: None, append_only: false })
     }
 }
 

@@ -56,7 +56,7 @@ fn limit_cpus() -> nix::Result<()> {
 }
 
 /// Whether a message of the allocator, zstd or the standard library reports a lack of memory.
-pub(super) fn is_out_of_memory(text: &str) -> bool {
+pub(crate) fn is_out_of_memory(text: &str) -> bool {
     const SIGNS: [&str; 6] = [
         "memory allocation",
         "out of memory",

@@ -12,10 +12,12 @@ mod serve;
 mod session;
 mod types;
 
+pub(crate) use limits::is_out_of_memory;
 pub use serve::main;
 pub use session::{DEFAULT_MEMORY_LIMIT_MB, Options, Session};
 pub use types::{
-    Checked, Label, Listing, Origin, Progress, Prune, Pruned, Restored, Saved, Snapshot, Source,
+    Checked, FileEntry, Label, Listing, Origin, Progress, Prune, Pruned, Repaired, Restored,
+    Salvaged, Saved, Snapshot, Source,
 };
 
 /// The first argument that selects the worker.

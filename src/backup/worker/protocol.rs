@@ -55,7 +55,16 @@ pub(crate) enum Request {
         snapshot: String,
         path: String,
         destination: PathBuf,
+        omit_damaged: bool,
     },
+    ListFiles {
+        snapshot: String,
+        path: String,
+    },
+    Roots {
+        snapshots: Vec<String>,
+    },
+    Repair,
     Forget {
         snapshots: Vec<String>,
     },

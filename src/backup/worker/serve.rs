@@ -79,9 +79,14 @@ fn serve(stdin: &mut StdinLock<'_>) -> io::Result<()> {
                 let output = |bytes: &[u8]| emit(&Event::Data(bytes.len()), bytes);
                 respond(repository.dump(&snapshot, &path, limit, output));
             }
-            Request::Restore { snapshot, path, destination } => {
-                respond(repository.restore(&snapshot, &path, &destination));
+            Request::Restore { snapshot, path, destination, omit_damaged } => {
+                respond(repository.restore(&snapshot, &path, &destination, omit_damaged));
             }
+            Request::ListFiles { snapshot, path } => {
+                respond(repository.list_files(&snapshot, &path));
+            }
+            Request::Roots { snapshots } => respond(repository.roots(&snapshots)),
+            Request::Repair => respond(repository.repair()),
             Request::Forget { snapshots } => respond(repository.forget(&snapshots)),
             Request::Prune(options) => respond(repository.prune(options)),
             Request::Check { percent } => respond(repository.check(percent)),

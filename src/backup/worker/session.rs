@@ -18,9 +18,13 @@ use tokio::time::timeout;
 
 use super::capture::{Captured, Volume};
 use super::protocol::{Event, Input, Open, Opened, Request};
-use super::{Checked, Label, Listing, Progress, Prune, Pruned, Restored, Saved, Source, VERB};
+use super::{
+    Checked, FileEntry, Label, Listing, Progress, Prune, Pruned, Repaired, Restored, Salvaged,
+    Saved, Source, VERB,
+};
 use crate::RecoveryKey;
 use crate::error::{EngineError, Failure, Result};
+use crate::repository::Roots;
 use crate::target::Target;
 
 /// Default limit of a worker's heap and stacks.
@@ -156,7 +160,7 @@ impl Session {
         self.process.as_ref()?.child.id()
     }
 
-    /// Writes, reads and deletes a small file on the target.
+    /// Writes, reads and deletes a small file. It stays on an append-only target.
     pub async fn probe(&mut self) -> Result<()> {
         self.call(&Request::Probe, Streams::default()).await
     }
@@ -255,8 +259,41 @@ impl Session {
         mut progress: impl FnMut(Progress) + Send,
     ) -> Result<Restored> {
         let (snapshot, path) = (snapshot.to_owned(), path.to_owned());
-        let request = Request::Restore { snapshot, path, destination: destination.to_owned() };
+        let destination = destination.to_owned();
+        let request = Request::Restore { snapshot, path, destination, omit_damaged: false };
+        let streams = Streams { progress: Some(&mut progress), ..Streams::default() };
+        Ok(self.call::<Salvaged>(&request, streams).await?.restored)
+    }
+
+    /// Like [`Self::restore`], but omits and names the damaged entries. Fails if no file is intact.
+    pub async fn salvage(
+        &mut self,
+        snapshot: &str,
+        path: &str,
+        destination: &Path,
+        mut progress: impl FnMut(Progress) + Send,
+    ) -> Result<Salvaged> {
+        let (snapshot, path) = (snapshot.to_owned(), path.to_owned());
+        let destination = destination.to_owned();
+        let request = Request::Restore { snapshot, path, destination, omit_damaged: true };
         self.call(&request, Streams { progress: Some(&mut progress), ..Streams::default() }).await
+    }
+
+    /// Returns the entries of the directory `path` of a snapshot, or the file `path` itself.
+    pub async fn list_files(&mut self, snapshot: &str, path: &str) -> Result<Vec<FileEntry>> {
+        let request = Request::ListFiles { snapshot: snapshot.to_owned(), path: path.to_owned() };
+        self.call(&request, Streams::default()).await
+    }
+
+    pub(crate) async fn roots(&mut self, snapshots: Vec<String>) -> Result<Roots> {
+        self.call(&Request::Roots { snapshots }, Streams::default()).await
+    }
+
+    /// Reads all data, and removes the damaged parts. A replaced snapshot stays readable under its
+    /// old ID. The caller must ensure that no backup or prune is running.
+    pub async fn repair(&mut self, mut progress: impl FnMut(Progress) + Send) -> Result<Repaired> {
+        let streams = Streams { progress: Some(&mut progress), ..Streams::default() };
+        self.call(&Request::Repair, streams).await
     }
 
     /// Deletes snapshots in the given order, but not their data. Missing snapshots are ignored.

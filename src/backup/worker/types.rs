@@ -105,6 +105,49 @@ pub struct Restored {
     pub warnings: Vec<String>,
 }
 
+/// Result of a restore that omits damaged entries.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Salvaged {
+    /// The intact entries.
+    pub restored: Restored,
+    /// Relative paths of the omitted files and directories, sorted. At most 1,000.
+    pub damaged: Vec<String>,
+    /// Number of omitted files and directories.
+    pub damaged_count: u64,
+}
+
+/// An entry of a directory in a snapshot.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileEntry {
+    /// Last component of the path.
+    pub name: String,
+    /// `file`, `dir`, `symlink`, `special`, or `lost` if a repair has removed its content.
+    pub kind: String,
+    /// Size of a file, in bytes.
+    pub size: u64,
+    /// Modification time, in Unix seconds.
+    pub mtime: i64,
+    /// Numeric owner.
+    pub uid: u32,
+    /// Numeric group.
+    pub gid: u32,
+    /// Permission bits.
+    pub mode: u32,
+}
+
+/// Numbers of the repository's files that a repair has changed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Repaired {
+    /// Damaged or missing packs.
+    pub packs: usize,
+    /// Damaged index files.
+    pub index_files: usize,
+    /// Packs that were added to the index. Interrupted backups and prunes leave some too.
+    pub unlisted_packs: usize,
+    /// Replaced or deleted snapshots.
+    pub snapshots: usize,
+}
+
 /// Options of a prune.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Prune {

@@ -136,7 +136,15 @@ async fn open(
     (response.created, response.key) = (session.created(), key.expose().to_owned());
     let repository_id = session.repository_id().to_owned();
     let config = BackupConfig { target: target.to_string(), ..config };
-    Ok(Settings { target, key, repository_id, config, configured: 0, warnings: Vec::new() })
+    Ok(Settings {
+        name: records::MAIN.to_owned(),
+        target,
+        key,
+        repository_id,
+        config,
+        configured: 0,
+        warnings: Vec::new(),
+    })
 }
 
 /// Collects the nodes' warnings. A node that cannot use the target yet is only reported in the

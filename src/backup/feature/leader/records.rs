@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::ErrorKind;
+use stead_sys::text::excerpt;
 use stead_view::{BackupConfig, BackupItem};
 
 use crate::RecoveryKey;
@@ -13,16 +14,22 @@ use crate::manifest::{Item, Kind, Manifest, Status};
 use crate::target::Target;
 
 pub(crate) const SETTINGS: &str = "backup/settings";
+/// Name of the first target.
+pub(super) const MAIN: &str = "main";
+/// Prefix of the settings of the other targets.
+const TARGETS: &str = "backup/targets/";
 pub(super) const HISTORY: &str = "backup/history";
 /// The items of the newest manifest, so that the status needs no access to the target.
 pub(super) const ITEMS: &str = "backup/items";
 
 const MAX_REASON_BYTES: usize = 400;
 
-/// The repository and the operator's settings.
+/// One target's repository, and the operator's settings.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Settings {
+    #[serde(default = "main_name")]
+    pub name: String,
     pub target: Target,
     pub key: RecoveryKey,
     /// Detects a target that holds another repository, such as a disk that is not mounted.
@@ -34,13 +41,48 @@ pub(crate) struct Settings {
     pub warnings: Vec<String>,
 }
 
+fn main_name() -> String {
+    MAIN.to_owned()
+}
+
 impl Settings {
-    /// Returns the settings, or fails if backups are not set up.
+    /// Returns the first target, or fails if backups are not set up.
     pub(crate) fn require(store: &Store) -> NodeApiResult<Self> {
         store.get(SETTINGS)?.ok_or_else(|| {
             let text = "backups are not set up; hint: run `stead backup init <target>`";
             fail(ErrorKind::NotFound, text)
         })
+    }
+
+    /// Returns all targets, starting with the first. Only the retention is their own.
+    pub(crate) fn all(store: &Store) -> NodeApiResult<Vec<Self>> {
+        let Some(main) = store.get::<Self>(SETTINGS)? else { return Ok(Vec::new()) };
+        let shared = main.config.clone();
+        let others = store.list::<Self>(TARGETS)?.into_values();
+        let others = others.map(|it| Self { config: with_own(&shared, &it.config), ..it });
+        Ok(std::iter::once(main).chain(others).collect())
+    }
+
+    /// Returns the target with this name, or all if `name` is empty. The result is never empty.
+    pub(crate) fn select(store: &Store, name: &str) -> NodeApiResult<Vec<Self>> {
+        let (found, others): (Vec<Self>, Vec<Self>) =
+            Self::all(store)?.into_iter().partition(|it| name.is_empty() || it.name == name);
+        if !found.is_empty() {
+            return Ok(found);
+        }
+        Self::require(store)?;
+        let names = others.into_iter().map(|it| it.name).collect::<Vec<_>>().join(", ");
+        let text = format!("target `{}` not found; hint: use one of {names}", excerpt(name));
+        Err(fail(ErrorKind::NotFound, text))
+    }
+
+    /// Returns the target with this name, or the first if `name` is empty.
+    pub(crate) fn of_target(store: &Store, name: &str) -> NodeApiResult<Self> {
+        Ok(Self::select(store, name)?.swap_remove(0))
+    }
+
+    pub(super) fn path(&self) -> String {
+        if self.name == MAIN { SETTINGS.to_owned() } else { format!("{TARGETS}{}", self.name) }
     }
 
     pub(crate) fn repository(&self) -> Repository {
@@ -50,6 +92,18 @@ impl Settings {
             id: Some(self.repository_id.clone()),
             memory_mb: self.config.memory_mb,
         }
+    }
+}
+
+/// Returns the `shared` settings with a target's `own` URL and retention.
+pub(super) fn with_own(shared: &BackupConfig, own: &BackupConfig) -> BackupConfig {
+    BackupConfig {
+        target: own.target.clone(),
+        keep_last: own.keep_last,
+        keep_daily: own.keep_daily,
+        keep_weekly: own.keep_weekly,
+        keep_monthly: own.keep_monthly,
+        ..shared.clone()
     }
 }
 

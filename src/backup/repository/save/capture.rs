@@ -44,8 +44,7 @@ struct Part {
 impl Repository {
     pub(crate) fn begin_capture(&mut self, volumes: &[Volume]) -> Result<usize> {
         self.capture = None;
-        let (packer, lanes) =
-            self.packer(&volumes.iter().map(|it| &it.label).collect::<Vec<_>>())?;
+        let (packer, lanes) = self.packer()?;
         let parts = volumes.iter().map(|volume| self.part(volume, &packer)).collect();
         let mut capture = Capture { packer, lanes, parts, is_staged: false };
         let mut previous = Duration::MAX;
@@ -76,7 +75,6 @@ impl Repository {
             results.push(part.and_then(|part| part.finish(&packer, &mut lanes)));
             packer.flush(&mut lanes)?;
         }
-        self.written = packer.into_written();
         Ok(results)
     }
 

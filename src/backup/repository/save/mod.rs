@@ -22,33 +22,24 @@ mod scan;
 mod spool;
 mod trees;
 
-use std::collections::{BTreeSet, HashSet};
 use std::fs::File;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
 
-use rustic_core::repofile::{BlobType, SnapshotFile};
-use rustic_core::{FileType, Id};
+use rustic_core::Id;
+use rustic_core::repofile::SnapshotFile;
 
 pub(super) use self::capture::Capture;
 use self::draft::Draft;
 use self::packer::{Lane, Packer};
 use self::scan::{Root, Times};
 use super::walk::unreadable;
-use super::{Indexed, MIB, Repository};
+use super::{MIB, Repository};
 use crate::error::Result;
 use crate::{Excludes, Label, Saved, Source};
 
 /// Uploading a stream of this size again is cheaper than loading the index.
 const SMALL_STREAM_BYTES: u64 = MIB as u64;
-
-/// The session's additions to the loaded index, which spare it a reload after each snapshot.
-#[derive(Default)]
-pub(super) struct Written {
-    index_files: Vec<Id>,
-    blobs: HashSet<(BlobType, Id)>,
-}
 
 impl Repository {
     pub(crate) fn save(&mut self, label: &Label, source: &Source) -> Result<Saved> {
@@ -59,12 +50,10 @@ impl Repository {
                 ..Root::new(dir, false, origin.clone().map_or(Times::Own, Times::Origin))
             },
         };
-        let (packer, mut lanes) = self.packer(&[label])?;
+        let (packer, mut lanes) = self.packer()?;
         let mut draft = Draft::new(label, root, self.parent(label), &packer)?;
         draft.last_pass(&packer, &mut lanes, None)?;
-        let saved = draft.write(&packer, &mut lanes)?;
-        self.written = packer.into_written();
-        Ok(saved)
+        draft.write(&packer, &mut lanes)
     }
 
     /// Saves a buffered stream as a file with mode 0600.
@@ -73,9 +62,9 @@ impl Repository {
         let failed = |error| unreadable(path, &error);
         file.set_permissions(std::fs::Permissions::from_mode(0o600)).map_err(failed)?;
         let (packer, mut lanes) = if file.metadata().map_err(failed)?.len() > SMALL_STREAM_BYTES {
-            self.packer(&[])?
+            self.packer()?
         } else {
-            Packer::new(self, None, Mutex::default())?
+            Packer::new(self, None)?
         };
         let mut draft = Draft::new(label, Root::new(path, true, Times::Ignored), None, &packer)?;
         draft.root.unlinked = Some(file.try_clone().map_err(failed)?);
@@ -90,21 +79,10 @@ impl Repository {
             .max_by_key(|(_, file)| file.time.timestamp())
     }
 
-    /// Returns a packer that knows all blobs of the repository, and can read the labels' parents.
-    fn packer(&mut self, labels: &[&Label]) -> Result<(Packer, Vec<Lane>)> {
+    /// Returns a packer that knows all blobs of the repository.
+    fn packer(&mut self) -> Result<(Packer, Vec<Lane>)> {
         self.load_snapshots()?;
-        let written = std::mem::take(&mut self.written);
-        let listed: BTreeSet<Id> = self.store.ids(FileType::Index)?.into_iter().collect();
-        let is_current = |(loaded, index): &&(Vec<Id>, Arc<Indexed>)| {
-            let mut parents = labels.iter().filter_map(|label| self.parent(label));
-            listed == loaded.iter().chain(&written.index_files).copied().collect()
-                && parents.all(|(_, file)| index.get_index_entry(&file.tree).is_ok())
-        };
-        let current = self.index.as_ref().filter(is_current).map(|(_, index)| Arc::clone(index));
-        let (index, written) = match current {
-            Some(index) => (index, written),
-            None => (self.indexed()?, Written::default()),
-        };
-        Packer::new(self, Some(index), Mutex::new(written))
+        let index = self.index_for_writing()?;
+        Packer::new(self, Some(index))
     }
 }

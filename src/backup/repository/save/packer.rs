@@ -3,27 +3,29 @@
 //! A blob counts as stored once a thread has claimed it. A failure after that point is recorded in
 //! the store, which then refuses to write a snapshot.
 
+use std::collections::HashSet;
+use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use data_encoding::HEXLOWER;
 use rustic_core::jiff::Timestamp;
 use rustic_core::repofile::{BlobType, ConfigFile};
-use rustic_core::{DataId, FileType, Id, TreeId, WriteBackend as _};
+use rustic_core::{FileType, Id};
 use serde::Serialize;
 use stead_sys::clock;
 use zstd::bulk::{Compressor, Decompressor};
 
-use super::Written;
 use super::chunker::Chunker;
 use super::model::SECOND;
 use super::parallel::{self, lock};
 use crate::error::{EngineError, Failure, Result};
 use crate::repository::attributes::timestamp;
-use crate::repository::cipher::{Cipher, sha256};
+use crate::repository::cipher::Cipher;
+use crate::repository::index::Index;
+use crate::repository::pack::{Builder, Pack};
 use crate::repository::store::Store;
-use crate::repository::{Indexed, MIB, Meter, Repository};
+use crate::repository::{MIB, Meter, Repository};
 
 /// Each thread also waits for its own reads and uploads.
 pub(super) const THREADS: usize = 4;
@@ -35,48 +37,23 @@ const INDEX_INTERVAL: Duration = Duration::from_mins(5);
 /// First byte of a compressed index or snapshot.
 const COMPRESSED_FILE: u8 = 2;
 
-/// An entry of an index file. `rustic_core` has no constructor for its own.
-#[derive(Serialize)]
-struct IndexBlob {
-    id: Id,
-    #[serde(rename = "type")]
-    kind: BlobType,
-    offset: usize,
-    length: u32,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    uncompressed_length: Option<u32>,
-}
-
-#[derive(Serialize)]
-struct IndexPack {
-    id: Id,
-    blobs: Vec<IndexBlob>,
-    time: Timestamp,
-}
-
 #[derive(Default, Serialize)]
 struct IndexFile {
-    packs: Vec<IndexPack>,
+    packs: Vec<Pack>,
     #[serde(skip)]
     started: Option<Instant>,
-}
-
-#[derive(Default)]
-struct Pack {
-    bytes: Vec<u8>,
-    blobs: Vec<IndexBlob>,
 }
 
 /// The state of one thread. With a pack for each, the chunks of a small file stay together.
 pub(super) struct Lane {
     /// `None` in a repository without compression.
     zstd: Option<(Compressor<'static>, Decompressor<'static>)>,
-    data: Pack,
-    trees: Pack,
+    data: Builder,
+    trees: Builder,
 }
 
 impl Lane {
-    fn pack(&mut self, kind: BlobType) -> &mut Pack {
+    fn pack(&mut self, kind: BlobType) -> &mut Builder {
         if kind == BlobType::Tree { &mut self.trees } else { &mut self.data }
     }
 }
@@ -86,11 +63,11 @@ pub(super) struct Packer {
     pub meter: Arc<Meter>,
     pub chunker: Chunker,
     /// Without it, blobs that the repository has are stored again.
-    pub index: Option<Arc<Indexed>>,
+    pub index: Option<Arc<Index>>,
     cipher: Cipher,
     config: ConfigFile,
     level: Option<i32>,
-    written: Mutex<Written>,
+    written: Mutex<HashSet<(BlobType, Id)>>,
     unindexed: Mutex<IndexFile>,
     /// Estimate of the repository's size.
     size: AtomicU64,
@@ -99,8 +76,7 @@ pub(super) struct Packer {
 impl Packer {
     pub(super) fn new(
         repository: &Repository,
-        index: Option<Arc<Indexed>>,
-        written: Mutex<Written>,
+        index: Option<Arc<Index>>,
     ) -> Result<(Self, Vec<Lane>)> {
         let (store, config) = (&repository.store, repository.plain.config());
         let level = config.zstd().map_err(|error| store.explain(&error))?;
@@ -113,7 +89,7 @@ impl Packer {
             cipher: Cipher::new(&repository.master_key)?,
             config: config.clone(),
             level,
-            written,
+            written: Mutex::default(),
             unindexed: Mutex::default(),
             size: sizes.map(|it| it.total_bytes_processed).max().unwrap_or(0).into(),
         };
@@ -121,14 +97,9 @@ impl Packer {
             let zstd =
                 level.map(|it| std::io::Result::Ok((Compressor::new(it)?, Decompressor::new()?)));
             let zstd = zstd.transpose().map_err(failed)?;
-            Ok(Lane { zstd, data: Pack::default(), trees: Pack::default() })
+            Ok(Lane { zstd, data: Builder::default(), trees: Builder::default() })
         };
         Ok((packer, (0..THREADS).map(lane).collect::<Result<_>>()?))
-    }
-
-    /// Must follow a successful [`Self::flush`].
-    pub(super) fn into_written(self) -> Written {
-        std::mem::take(&mut lock(&self.written))
     }
 
     /// Returns a number that grows by the stored size of each new blob.
@@ -137,15 +108,11 @@ impl Packer {
     }
 
     pub(super) fn is_indexed(&self, kind: BlobType, id: Id) -> bool {
-        self.index.as_ref().is_some_and(|index| match kind {
-            BlobType::Data => index.get_index_entry(&DataId::from(id)).is_ok(),
-            BlobType::Tree => index.get_index_entry(&TreeId::from(id)).is_ok(),
-        })
+        self.index.as_ref().is_some_and(|index| index.reusable(kind, id).is_some())
     }
 
     pub(super) fn has_data(&self, id: Id) -> bool {
-        self.is_indexed(BlobType::Data, id)
-            || lock(&self.written).blobs.contains(&(BlobType::Data, id))
+        self.is_indexed(BlobType::Data, id) || lock(&self.written).contains(&(BlobType::Data, id))
     }
 
     /// Stores a blob with the hash `id`, unless the repository has it.
@@ -156,7 +123,7 @@ impl Packer {
         id: Id,
         content: &[u8],
     ) -> Result<()> {
-        if self.is_indexed(kind, id) || !lock(&self.written).blobs.insert((kind, id)) {
+        if self.is_indexed(kind, id) || !lock(&self.written).insert((kind, id)) {
             return Ok(());
         }
         self.append(lane, kind, id, content).inspect_err(|error| self.store.fail(error.clone()))
@@ -164,18 +131,10 @@ impl Packer {
 
     fn append(&self, lane: &mut Lane, kind: BlobType, id: Id, content: &[u8]) -> Result<()> {
         let message = self.encode(lane, content)?;
-        let length = narrow(message.len())?;
-        let uncompressed_length = lane.zstd.is_some().then_some(narrow(content.len())?);
-        self.size.fetch_add(length.into(), Ordering::Relaxed);
+        let uncompressed = NonZeroU32::new(narrow(content.len())?).filter(|_| lane.zstd.is_some());
+        self.size.fetch_add(message.len() as u64, Ordering::Relaxed);
         let pack = lane.pack(kind);
-        pack.blobs.push(IndexBlob {
-            id,
-            kind,
-            offset: pack.bytes.len(),
-            length,
-            uncompressed_length,
-        });
-        pack.bytes.extend_from_slice(&message);
+        pack.add(kind, id, uncompressed, &message)?;
         if self.is_full(pack, kind) { self.upload(std::mem::take(pack)) } else { Ok(()) }
     }
 
@@ -196,31 +155,17 @@ impl Packer {
     }
 
     /// Packs grow with the square root of the repository's size, as a prune expects.
-    fn is_full(&self, pack: &Pack, kind: BlobType) -> bool {
+    fn is_full(&self, pack: &Builder, kind: BlobType) -> bool {
         let (base, factor, limit) = self.config.packsize(kind);
         let target = u64::from(base) + u64::from(factor) * self.size().isqrt();
-        pack.blobs.len() >= MAX_PACK_BLOBS
-            || pack.bytes.len() as u64 >= target.min(limit.min(MAX_PACK_BYTES).into())
+        pack.count() >= MAX_PACK_BLOBS
+            || pack.bytes() as u64 >= target.min(limit.min(MAX_PACK_BYTES).into())
     }
 
-    /// Appends the header and its length, and writes the pack.
-    fn upload(&self, Pack { mut bytes, blobs }: Pack) -> Result<()> {
-        let is_tree = blobs.iter().any(|blob| blob.kind == BlobType::Tree);
-        let mut header = Vec::new();
-        for blob in &blobs {
-            header.push(u8::from(is_tree) + 2 * u8::from(blob.uncompressed_length.is_some()));
-            header.extend(blob.length.to_le_bytes());
-            header.extend(blob.uncompressed_length.into_iter().flat_map(u32::to_le_bytes));
-            header.extend(HEXLOWER.decode(blob.id.to_hex().as_bytes()).map_err(failed)?);
-        }
-        let header = self.cipher.encrypt(&header)?;
-        bytes.extend_from_slice(&header);
-        bytes.extend(narrow(header.len())?.to_le_bytes());
-        let id = sha256(&bytes);
-        let written = self.store.write_bytes(FileType::Pack, &id, is_tree, bytes.into());
-        written.map_err(|error| self.store.explain(&error))?;
+    fn upload(&self, pack: Builder) -> Result<()> {
+        let pack = pack.store(&self.store, &self.cipher)?;
         let mut index = lock(&self.unindexed);
-        index.packs.push(IndexPack { id, blobs, time: now() });
+        index.packs.extend(pack);
         let is_due = index.started.get_or_insert_with(clock::monotonic).elapsed() > INDEX_INTERVAL
             || index.packs.iter().map(|pack| pack.blobs.len()).sum::<usize>() >= MAX_INDEX_BLOBS;
         drop(index);
@@ -230,8 +175,7 @@ impl Packer {
     fn write_index(&self) -> Result<()> {
         let index = std::mem::take(&mut *lock(&self.unindexed));
         if !index.packs.is_empty() {
-            let id = self.put(FileType::Index, &index)?;
-            lock(&self.written).index_files.push(id);
+            self.put(FileType::Index, &index)?;
         }
         Ok(())
     }
@@ -251,20 +195,16 @@ impl Packer {
         self.store.status()?;
         let mut packs = Vec::new();
         for kind in [BlobType::Data, BlobType::Tree] {
-            let mut merged = Pack::default();
-            for Pack { bytes, blobs } in lanes.iter_mut().map(|it| std::mem::take(it.pack(kind))) {
-                let start = merged.bytes.len();
-                merged.blobs.extend(
-                    blobs.into_iter().map(|it| IndexBlob { offset: start + it.offset, ..it }),
-                );
-                merged.bytes.extend(bytes);
+            let mut merged = Builder::default();
+            for lane in &mut *lanes {
+                merged.append(std::mem::take(lane.pack(kind)))?;
                 if self.is_full(&merged, kind) {
                     packs.push(std::mem::take(&mut merged));
                 }
             }
             packs.push(merged);
         }
-        packs.retain(|pack| !pack.blobs.is_empty());
+        packs.retain(|pack| pack.count() > 0);
         parallel::map(lanes, packs.into_iter(), |_, pack| self.upload(pack))
             .and_then(|_| self.write_index())
             .inspect_err(|error| self.store.fail(error.clone()))

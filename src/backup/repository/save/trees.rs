@@ -12,11 +12,10 @@ use rustic_core::repofile::{BlobType, Node, NodeType, Tree};
 use super::model::{Chunk, Entry, Inode, Key, Model};
 use super::packer::{self, Lane, Packer, THREADS};
 use super::parallel::{self, lock};
-use crate::error::Result;
+use crate::error::{Result, unless_lost};
 use crate::repository::attributes::{self, timestamp};
 use crate::repository::cipher::sha256;
-use crate::repository::content::Blob;
-use crate::repository::{Indexed, read_tree};
+use crate::repository::index::Index;
 
 /// The subdirectories of a directory with this many are written in parallel.
 const MIN_PARALLEL_DIRS: usize = 2 * THREADS;
@@ -45,15 +44,16 @@ pub(super) fn load(packer: &Packer, root: TreeId, model: &mut Model) -> Result<H
 }
 
 fn read_intact(packer: &Packer, id: TreeId) -> Result<Option<Vec<Node>>> {
-    let nodes = packer.index.as_ref().and_then(|index| read_tree(&packer.store, index, id).ok());
-    packer.store.tolerate_damage().map(|()| nodes)
+    let index = packer.index.as_ref().filter(|_| packer.is_indexed(BlobType::Tree, *id));
+    index.map_or(Ok(None), |index| unless_lost(index.tree(id)))
 }
 
 /// Returns `None` unless the node is a file whose content is complete in the index.
-fn inode(index: &Indexed, node: Node) -> Option<(Key, Box<Inode>)> {
+fn inode(index: &Index, node: Node) -> Option<(Key, Box<Inode>)> {
     let ids = node.content.as_ref().filter(|_| node.is_file())?.iter();
-    let chunks =
-        ids.map(|id| Some(Chunk { id: **id, length: Blob::locate(index, *id).ok()?.size() }));
+    let chunks = ids.map(|id| {
+        Some(Chunk { id: **id, length: index.reusable(BlobType::Data, **id)?.entry.size() })
+    });
     let mut inode = Box::new(Inode { version: node.meta.ctime, ..Inode::default() });
     inode.set_chunks(chunks.collect::<Option<_>>()?);
     inode.stat.modified = node.meta.mtime?;

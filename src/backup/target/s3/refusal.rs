@@ -5,6 +5,7 @@ use jiff::fmt::rfc2822::DateTimeParser;
 use reqwest::StatusCode;
 use reqwest::header::HeaderMap;
 
+use crate::target::error::FULL;
 use crate::target::{Failure, TargetError};
 
 /// The parts of an error response that are safe to show. Its message can repeat the signature.
@@ -44,7 +45,7 @@ impl Refusal {
         };
         let is_full = self.is_over_cap || code.contains("Quota") || code.contains("StorageFull");
         match (status, code) {
-            _ if is_full || status == 507 => error(Failure::Full, "the target is full"),
+            _ if is_full || status == 507 => error(Failure::Full, FULL),
             (_, "NoSuchBucket") => error(Failure::NotFound, "the bucket does not exist"),
             // A reverse proxy sends this while the server is down. It must not pass for an empty
             // repository.
@@ -65,7 +66,7 @@ impl Refusal {
                 .with_hint("run `stead backup init` with a permanent access key"),
             (403, "AccessDenied") if is_upload => {
                 error(Failure::ReadOnly, "the access key may not write")
-                    .with_hint("allow s3:PutObject and s3:DeleteObject on the bucket")
+                    .with_hint("allow s3:PutObject on the bucket")
             }
             (401 | 403, _) | (_, "InvalidAccessKeyId" | "InvalidToken") => {
                 error(Failure::Denied, "the server rejected the credentials").with_hint(

@@ -18,6 +18,7 @@ use tokio::time::timeout;
 use super::Credentials;
 use super::ssh::{self, MemoryFile};
 use crate::target::backend::{self, Entry, MAX_FILE_BYTES, StoreResult, found};
+use crate::target::error::FULL;
 use crate::target::location::SftpLocation;
 use crate::target::{Failure, TargetError};
 
@@ -270,7 +271,7 @@ impl Session {
                 TargetError::new(Failure::ReadOnly, "the server's file system is read-only")
             }
             Ok(disk) if disk.blocks_avail.saturating_mul(disk.fragment_size) < FULL_BYTES => {
-                TargetError::new(Failure::Full, "the target is full")
+                TargetError::new(Failure::Full, FULL)
             }
             Ok(_) | Err(_) => error.with_hint("check the account's quota and free space"),
         }
