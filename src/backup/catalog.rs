@@ -1,14 +1,22 @@
-//! Reads the manifests of a repository, and relates its snapshots to them.
+//! Reads and writes the manifests of a repository, and relates its snapshots to them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use serde::Serialize;
 
 use crate::details::{Details, Document};
-use crate::manifest::{self, Manifest};
-use crate::{EngineError, Failure, Session, Snapshot};
+use crate::error::unless_lost;
+use crate::manifest::{self, Item, MANIFEST_PATH, MANIFEST_TAG, Manifest, Status};
+use crate::repository::{LOST_TAG, REPLACES_TAG};
+use crate::spare::{self, Spare};
+use crate::{EngineError, Failure, Label, Session, Snapshot};
 
+/// Start of the reason of an item that was saved, and has lost files since.
+const LOST: &str = "lost to damage";
+const REPAIR_HINT: &str = "hint: run `stead backup repair`, and use restic only to read";
 const MAX_MANIFEST_BYTES: u64 = 16 << 20;
 /// Age in seconds from which a snapshot without a manifest cannot belong to a running backup.
-const ORPHAN_AGE: i64 = 24 * 3600;
+pub(crate) const ORPHAN_AGE: i64 = 24 * 3600;
 
 /// The backups in a repository.
 #[derive(Debug, Clone, Default)]
@@ -19,42 +27,112 @@ pub struct Catalog {
     pub unreadable: Vec<String>,
     /// By ID of the backup.
     details: BTreeMap<String, Details>,
-    snapshots: Vec<Snapshot>,
+    /// By ID.
+    snapshots: BTreeMap<String, Snapshot>,
+    /// IDs of the backups that have a spare.
+    spared: HashSet<String>,
+    /// IDs of the backups whose stored manifest is damaged, or predates a repair.
+    outdated: HashSet<String>,
+    /// Those of `unreadable` of which no copy is left.
+    destroyed: Vec<String>,
     /// Whether a snapshot file is damaged. It may be that of a manifest.
     has_damaged_snapshots: bool,
 }
 
 impl Catalog {
-    /// Reads all manifests. A damaged one does not hide the others.
+    /// Reads all manifests. The spare stands in for a damaged one.
     pub async fn read(session: &mut Session) -> Result<Self, EngineError> {
         let listing = session.snapshots().await?;
-        let (mut backups, mut unreadable) = (Vec::new(), Vec::new());
-        let mut details = BTreeMap::new();
-        for snapshot in listing.snapshots.iter().filter(|snapshot| is_manifest(snapshot)) {
-            let Some(id) = manifest::backup_id(&snapshot.tags) else { continue };
-            let read = session.read(&snapshot.id, manifest::MANIFEST_PATH, MAX_MANIFEST_BYTES);
-            let parsed = match read.await {
-                Ok(json) => serde_json::from_slice::<Document>(&json).ok().map(|document| {
-                    details.insert(id.to_owned(), document.details);
-                    document.manifest
-                }),
-                Err(error) if matches!(error.failure, Failure::Damaged | Failure::NotFound) => None,
-                Err(error) => return Err(error),
-            };
-            match parsed.filter(|parsed| parsed.format <= manifest::FORMAT && parsed.id == id) {
-                Some(parsed) => backups.push(parsed),
-                None => unreadable.push(id.to_owned()),
+        let mut catalog =
+            Self { has_damaged_snapshots: !listing.damaged.is_empty(), ..Self::default() };
+        // The manifests of each backup, newest first, and then its spares.
+        let mut copies: BTreeMap<&str, Vec<&Snapshot>> = BTreeMap::new();
+        for tag in [MANIFEST_TAG, spare::TAG] {
+            for snapshot in listing.snapshots.iter().rev().filter(|it| has_tag(it, tag)) {
+                let Some(id) = manifest::backup_id(&snapshot.tags) else { continue };
+                copies.entry(id).or_default().push(snapshot);
+                if tag == spare::TAG && values(snapshot, LOST_TAG).next().is_none() {
+                    catalog.spared.insert(id.to_owned());
+                }
             }
         }
-        backups.sort_by_key(|backup| std::cmp::Reverse((backup.started, backup.index)));
-        let has_damaged_snapshots = !listing.damaged.is_empty();
-        Ok(Self {
-            backups,
-            unreadable,
-            details,
-            snapshots: listing.snapshots,
-            has_damaged_snapshots,
-        })
+        for (id, copies) in copies {
+            let json = catalog.read_first_intact(session, id, &copies).await?;
+            let parsed = json.and_then(|json| serde_json::from_slice::<Document>(&json).ok());
+            match parsed.filter(|it| it.manifest.format <= manifest::FORMAT && it.manifest.id == id)
+            {
+                Some(Document { manifest, details }) => {
+                    catalog.details.insert(id.to_owned(), details);
+                    catalog.backups.push(manifest);
+                }
+                None => catalog.unreadable.push(id.to_owned()),
+            }
+        }
+        catalog.backups.sort_by_key(|backup| std::cmp::Reverse((backup.started, backup.index)));
+        catalog.follow_repairs(&listing.snapshots);
+        catalog.snapshots = listing.snapshots.into_iter().map(|it| (it.id.clone(), it)).collect();
+        Ok(catalog)
+    }
+
+    async fn read_first_intact(
+        &mut self,
+        session: &mut Session,
+        id: &str,
+        copies: &[&Snapshot],
+    ) -> Result<Option<Vec<u8>>, EngineError> {
+        for copy in copies {
+            let json = if has_tag(copy, MANIFEST_TAG) {
+                unless_lost(session.read(&copy.id, MANIFEST_PATH, MAX_MANIFEST_BYTES).await)?
+            } else {
+                self.outdated.insert(id.to_owned());
+                let json =
+                    unless_lost(session.read(&copy.id, spare::PATH, spare::MAX_BYTES).await)?;
+                let spare = json.and_then(|json| serde_json::from_slice::<Spare>(&json).ok());
+                spare.map(|spare| spare.manifest.into_bytes())
+            };
+            if json.is_some() {
+                return Ok(json);
+            }
+        }
+        self.destroyed.push(id.to_owned());
+        Ok(None)
+    }
+
+    /// Points items to the snapshots that a repair has written. It can have been interrupted before
+    /// [`Self::rewrite`].
+    fn follow_repairs(&mut self, snapshots: &[Snapshot]) {
+        let replaced = |new| values(new, REPLACES_TAG).map(move |old| (old, new));
+        let replacements: HashMap<&str, &Snapshot> = snapshots.iter().flat_map(replaced).collect();
+        for backup in &mut self.backups {
+            for item in &mut backup.items {
+                let Some(new) = replacements.get(item.snapshot.as_str()) else { continue };
+                self.outdated.insert(backup.id.clone());
+                item.snapshot.clone_from(&new.id);
+                if let Some(names) = values(new, LOST_TAG).next() {
+                    mark_lost(item, names);
+                }
+            }
+        }
+    }
+
+    /// Stores the results of [`Session::repair`] in the manifests, and gives each backup a spare.
+    /// Returns the new catalog, and the IDs of the backups that have no manifest left.
+    pub(crate) async fn rewrite(session: &mut Session) -> Result<(Self, Vec<String>), EngineError> {
+        let old = Self::read(session).await?;
+        let mut obsolete: HashSet<&str> = old.destroyed.iter().map(String::as_str).collect();
+        for backup in &old.backups {
+            if old.defect_of(backup).is_none() && old.spared.contains(&backup.id) {
+                continue;
+            }
+            let (mut manifest, details) = (backup.clone(), old.details(&backup.id).clone());
+            for item in manifest.items.iter_mut().filter(|item| old.lacks_snapshot(item)) {
+                mark_lost(item, "");
+            }
+            write(session, &Document { manifest, details }).await?;
+            obsolete.insert(&backup.id);
+        }
+        session.forget(&old.snapshots_where(|id, _| obsolete.contains(id)).0).await?;
+        Ok((Self::read(session).await?, old.destroyed))
     }
 
     /// Returns the details of the backup with this ID.
@@ -62,51 +140,109 @@ impl Catalog {
         self.details.get(backup_id).unwrap_or(Details::NONE)
     }
 
-    /// Returns a message for each backup that cannot be restored completely.
+    /// Returns a message for each backup that needs a repair.
     pub fn faults(&self) -> Vec<String> {
         let unreadable = self.unreadable.iter();
         let unreadable = unreadable.map(|id| format!("the manifest of backup {id} is unreadable"));
-        unreadable.chain(self.backups.iter().filter_map(|backup| self.fault_of(backup))).collect()
+        unreadable.chain(self.backups.iter().filter_map(|backup| self.defect_of(backup))).collect()
     }
 
-    /// Returns a message if the snapshot of one of a backup's items is missing.
+    /// Returns a message if the snapshot of one of a backup's items is missing, and has no spare.
     pub fn fault_of(&self, backup: &Manifest) -> Option<String> {
-        let exists = |id: &str| self.snapshots.iter().any(|snapshot| snapshot.id == id);
-        let lost = backup.saved().find(|item| !exists(&item.snapshot))?;
-        Some(format!(
-            "backup {} has lost the snapshot of {}; hint: use restic only to read this repository",
-            backup.id,
-            lost.label()
-        ))
+        self.lost_snapshot(backup).filter(|_| !self.spared.contains(&backup.id))
+    }
+
+    /// Returns a message if a backup needs a repair, even if its spare keeps it restorable.
+    pub(crate) fn defect_of(&self, backup: &Manifest) -> Option<String> {
+        let outdated = self.outdated.get(&backup.id);
+        let text = |id| format!("the manifest of backup {id} is damaged; {REPAIR_HINT}");
+        outdated.map(text).or_else(|| self.lost_snapshot(backup))
+    }
+
+    fn lost_snapshot(&self, backup: &Manifest) -> Option<String> {
+        let lost = backup.items.iter().find(|item| self.lacks_snapshot(item))?.label();
+        Some(format!("backup {} has lost the snapshot of {lost}; {REPAIR_HINT}", backup.id))
+    }
+
+    fn lacks_snapshot(&self, item: &Item) -> bool {
+        !item.snapshot.is_empty() && !self.snapshots.contains_key(&item.snapshot)
     }
 
     /// Returns the snapshots of `expired` and of interrupted runs: the IDs of the manifests, and
     /// those of the others. Snapshots that stead did not write are never among them.
     pub fn removable(&self, expired: &[&Manifest], now: i64) -> (Vec<String>, Vec<String>) {
-        let (mut manifests, mut others) = (Vec::new(), Vec::new());
-        for snapshot in &self.snapshots {
-            let Some(id) = manifest::backup_id(&snapshot.tags) else { continue };
-            let is_orphan = !self.has_damaged_snapshots
-                && snapshot.time / 1_000_000_000 < now - ORPHAN_AGE
-                && self.backups.iter().all(|backup| backup.id != id)
-                && self.unreadable.iter().all(|unreadable| unreadable != id);
-            if is_orphan || expired.iter().any(|backup| backup.id == id) {
-                let list = if is_manifest(snapshot) { &mut manifests } else { &mut others };
-                list.push(snapshot.id.clone());
+        let expired: HashSet<&str> = expired.iter().map(|backup| backup.id.as_str()).collect();
+        let known = self.backups.iter().map(|backup| &backup.id).chain(&self.unreadable);
+        let known: HashSet<&str> = known.map(String::as_str).collect();
+        self.snapshots_where(|id, snapshot| {
+            let is_old = snapshot.time / 1_000_000_000 < now - ORPHAN_AGE;
+            expired.contains(id) || (is_old && !self.has_damaged_snapshots && !known.contains(id))
+        })
+    }
+
+    /// Selects snapshots by their backup's ID. The first list has the spares and then the manifests:
+    /// deleted in this order, no backup is left with only its spare.
+    fn snapshots_where(
+        &self,
+        is_selected: impl Fn(&str, &Snapshot) -> bool,
+    ) -> (Vec<String>, Vec<String>) {
+        let (mut spares, mut manifests, mut others) = (Vec::new(), Vec::new(), Vec::new());
+        for (id, snapshot) in &self.snapshots {
+            match manifest::backup_id(&snapshot.tags).filter(|it| is_selected(it, snapshot)) {
+                Some(_) if has_tag(snapshot, spare::TAG) => spares.push(id.clone()),
+                Some(_) if has_tag(snapshot, MANIFEST_TAG) => manifests.push(id.clone()),
+                Some(_) => others.push(id.clone()),
+                None => {}
             }
         }
-        (manifests, others)
+        ([spares, manifests].concat(), others)
     }
 }
 
-fn is_manifest(snapshot: &Snapshot) -> bool {
-    snapshot.tags.iter().any(|tag| tag == manifest::MANIFEST_TAG)
+/// Writes the manifest, which makes a backup exist, and then its spare.
+pub(crate) async fn write(session: &mut Session, backup: &Document) -> Result<(), EngineError> {
+    let label = |kind, path: &str| Label {
+        host: manifest::CLUSTER_HOST.to_owned(),
+        path: path.to_owned(),
+        tags: manifest::tags(&backup.manifest.id, kind),
+    };
+    let snapshots = backup.manifest.items.iter().map(|item| item.snapshot.clone());
+    let roots = session.roots(snapshots.filter(|id| !id.is_empty()).collect()).await?;
+    let manifest = encode(backup)?;
+    session.save_bytes(&label("manifest", MANIFEST_PATH), manifest.as_bytes()).await?;
+    let json = encode(&Spare { manifest, roots })?;
+    session.save_bytes(&label(spare::KIND, spare::PATH), json.as_bytes()).await.map(drop)
+}
+
+pub(crate) fn has_lost_files(item: &Item) -> bool {
+    item.status == Status::Failed && item.reason.starts_with(LOST)
+}
+
+/// Without `names`, nothing of the item is left.
+fn mark_lost(item: &mut Item, names: &str) {
+    if names.is_empty() {
+        item.snapshot.clear();
+    }
+    let names = if names.is_empty() { "all of its data" } else { names };
+    (item.status, item.reason) = (Status::Failed, format!("{LOST}: {names}"));
+}
+
+fn encode(value: &impl Serialize) -> Result<String, EngineError> {
+    serde_json::to_string_pretty(value).map_err(|error| EngineError::new(Failure::Other, error))
+}
+
+fn has_tag(snapshot: &Snapshot, tag: &str) -> bool {
+    snapshot.tags.iter().any(|it| it == tag)
+}
+
+/// Returns the rest of each tag that starts with `prefix`.
+fn values<'a>(snapshot: &'a Snapshot, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+    snapshot.tags.iter().filter_map(move |tag| tag.strip_prefix(prefix))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::manifest::{Item, Status};
 
     const NOW: i64 = 10 * ORPHAN_AGE;
 
@@ -128,7 +264,12 @@ mod tests {
         Catalog {
             backups: ["kept", "expired", "hollow"].map(backup).into(),
             unreadable: vec!["newer".into()],
-            snapshots: states.into_iter().chain(manifests).map(snapshot).collect(),
+            snapshots: states
+                .into_iter()
+                .chain(manifests)
+                .map(snapshot)
+                .map(|it| (it.id.clone(), it))
+                .collect(),
             ..Catalog::default()
         }
     }

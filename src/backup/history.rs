@@ -11,6 +11,8 @@ pub const BACKUP: &str = "backup";
 pub const CHECK: &str = "check";
 /// `BackupOperation::kind` of a prune.
 pub const PRUNE: &str = "prune";
+/// `BackupOperation::kind` of a repair.
+pub const REPAIR: &str = "repair";
 /// `BackupOperation::kind` of a restore.
 pub const RESTORE: &str = "restore";
 
@@ -65,6 +67,8 @@ impl History {
                 self.last_run = Some(operation.clone());
             }
             CHECK => self.last_check = Some(operation.clone()),
+            // A repair ends with a check.
+            REPAIR if operation.succeeded() => self.last_check = Some(operation.clone()),
             PRUNE => self.last_prune = operation.started,
             _ => {}
         }
@@ -73,6 +77,21 @@ impl History {
         self.ended.truncate(MAX_OPERATIONS);
         while self.ended.len() > 1 && json_bytes(self) > MAX_RECORD_BYTES {
             self.ended.pop();
+        }
+    }
+
+    /// Records that a backup has lost data. If it is the newest, the schedule retries it.
+    pub(crate) fn revoke(&mut self, id: &str, error: &str) {
+        let is_it = |it: &BackupOperation| it.id == id && it.succeeded();
+        self.failures += usize::from(self.last_run.as_ref().is_some_and(is_it));
+        for backup in self.ended.iter_mut().chain(&mut self.last_run).filter(|it| is_it(it)) {
+            BackupOperation::PARTIAL.clone_into(&mut backup.status);
+            "run `stead backup run`".clone_into(&mut backup.hint);
+            backup.error = clip(error, MAX_WARNING_BYTES);
+        }
+        if self.last_success.as_ref().is_some_and(is_it) {
+            let earlier = self.ended.iter().find(|it| it.kind == BACKUP && it.succeeded());
+            self.last_success = earlier.cloned();
         }
     }
 

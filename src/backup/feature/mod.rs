@@ -39,6 +39,8 @@ pub struct Backups {
     elected: AtomicI64,
     /// Held by the running operation, and while the repository is replaced or turned off.
     operating: Mutex<()>,
+    /// Shared by restores until they are queued, and exclusive while a prune removes backups.
+    planning: tokio::sync::RwLock<()>,
     /// Held while the settings change.
     configuring: Mutex<()>,
     /// Held while a request reads the repository, so that requests start one worker at a time.
@@ -79,6 +81,7 @@ impl Backups {
             queue: Queue::default(),
             elected: AtomicI64::default(),
             operating: Mutex::default(),
+            planning: ().into(),
             configuring: Mutex::default(),
             reading: Mutex::default(),
             data: RwLock::default(),

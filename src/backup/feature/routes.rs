@@ -2,30 +2,33 @@
 
 use std::sync::Arc;
 
+use serde::Deserialize;
 use stead_feature::{Route, decode, decode_or_default, fail, respond, routes};
 use stead_http::feature_api::FeatureResponse;
 use stead_http::node_api::NodeApiResult;
 use stead_model::acl::Level::{Read, Write};
 use stead_sys::error::ErrorKind;
-use stead_view::{BackupCheckRequest, BackupKey, BackupPrune, BackupPruneRequest, RestoreRequest};
+use stead_view::{BackupCheckRequest, BackupKey, BackupOperation, BackupPrune, RestoreRequest};
 
 use super::leader::queue::Work;
 use super::leader::records::Settings;
+use super::leader::upkeep::{Task, Upkeep};
 use super::leader::{configure, project_files, restore, review, status, trash, upkeep};
 use super::{Backups, node};
 use crate::settings;
 
 pub(super) const ALL: &[Route<Backups>] = routes! { |cx: Backups, r|
-    Get "backup/status", Operator(Read), Leader => respond(&status::status(cx, &cx.store()?)?);
+    Get "backup/status", Operator(Read), Leader
+        => respond(&status::overview(cx, &cx.store()?, r.param("target"))?);
     Get "backup/list", Operator(Read), Leader
-        => respond(&status::list(cx, &Settings::require(&cx.store()?)?).await?);
+        => respond(&status::list(cx, &target(cx, r.param("target"))?).await?);
     Get "backup/operation", Operator(Read), Leader
         => respond(&status::operation(cx, &cx.store()?, r.param("id"))?);
-    Get "backup/config", Management, Leader => respond(&Settings::require(&cx.store()?)?.config);
+    Get "backup/config", Management, Leader => respond(&target(cx, r.param("target"))?.config);
     Put "backup/config", Management, Leader
-        => respond(&configure::apply(cx, &cx.store()?, decode(r.body)?).await?);
+        => respond(&configure::apply(cx, &cx.store()?, r.param("target"), decode(r.body)?).await?);
     Delete "backup/config", Management, Leader => {
-        configure::turn_off(cx, &cx.store()?).await?;
+        configure::turn_off(cx, &cx.store()?, r.param("target")).await?;
         respond(&serde_json::Map::new())
     };
     Put "backup/accept", Management, Leader
@@ -35,11 +38,17 @@ pub(super) const ALL: &[Route<Backups>] = routes! { |cx: Backups, r|
         respond(&serde_json::Map::new())
     };
     Get "backup/key", Management, Leader
-        => respond(&BackupKey { key: Settings::require(&cx.store()?)?.key.expose().to_owned() });
+        => respond(&BackupKey { key: target(cx, r.param("target"))?.key.expose().to_owned() });
     Put "backup/run", Operator(Write), Leader
         => respond(&cx.queue.push(&cx.store()?, Work::Backup, false)?);
-    Put "backup/check", Operator(Write), Leader => check(cx, &decode_or_default(r.body)?);
-    Put "backup/prune", Management, Leader => prune(cx, &decode_or_default(r.body)?).await;
+    Put "backup/check", Operator(Write), Leader
+        => check(cx, r.param("target"), &decode_or_default(r.body)?);
+    Put "backup/prune", Management, Leader
+        => prune(cx, r.param("target"), decode_or_default(r.body)?).await;
+    Put "backup/repair", Management, Leader => {
+        let RepairRequest { target } = decode_or_default(r.body)?;
+        respond(&start(cx, Task::Repair, r.param("target"), target)?)
+    };
     Put "backup/cancel", Operator(Write), Leader => respond(&cx.queue.cancel(r.param("id"))?);
     Put "backup/restore", Management, Leader => start_restore(cx, &decode(r.body)?).await;
     Put "client/backup/*", Management, Node => node::serve(cx, r);
@@ -54,24 +63,60 @@ pub(super) const ALL: &[Route<Backups>] = routes! { |cx: Backups, r|
     };
 };
 
-fn check(cx: &Backups, request: &BackupCheckRequest) -> NodeApiResult<FeatureResponse> {
+/// The body of `PUT /v1/backup/prune`, which extends [`stead_view::BackupPruneRequest`].
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct PruneRequest {
+    dry_run: bool,
+    now: bool,
+    /// See [`Upkeep::access`].
+    target: Option<serde_json::Value>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
+struct RepairRequest {
+    /// See [`Upkeep::access`].
+    target: Option<serde_json::Value>,
+}
+
+fn target(cx: &Backups, name: &str) -> NodeApiResult<Settings> {
+    Settings::of_target(&cx.store()?, name)
+}
+
+fn start(
+    cx: &Backups,
+    task: Task,
+    name: &str,
+    access: Option<serde_json::Value>,
+) -> NodeApiResult<BackupOperation> {
+    // The parser's message can quote a credential.
+    let access = access.map(serde_json::from_value).transpose();
+    let access = access.map_err(|_| fail(ErrorKind::Invalid, "invalid target"))?;
+    let (store, upkeep) = (&cx.store()?, Upkeep { task, name: name.to_owned(), access });
+    upkeep.targets(store)?;
+    cx.queue.push(store, Work::Upkeep(Box::new(upkeep)), false)
+}
+
+fn check(cx: &Backups, name: &str, request: &BackupCheckRequest) -> NodeApiResult<FeatureResponse> {
     let store = &cx.store()?;
     let percent = request.percent.unwrap_or(Settings::require(store)?.config.check_percent);
     let percent = settings::check_percent(percent).map_err(|it| fail(ErrorKind::Invalid, it))?;
-    respond(&cx.queue.push(store, Work::Check(percent), false)?)
+    respond(&start(cx, Task::Check(percent), name, None)?)
 }
 
-async fn prune(cx: &Backups, request: &BackupPruneRequest) -> NodeApiResult<FeatureResponse> {
+async fn prune(cx: &Backups, name: &str, request: PruneRequest) -> NodeApiResult<FeatureResponse> {
     let store = &cx.store()?;
     if request.dry_run {
-        return respond(&upkeep::plan_prune(cx, store).await?);
+        return respond(&upkeep::plan_prune(cx, store, name).await?);
     }
-    let operation = Some(cx.queue.push(store, Work::Prune, false)?);
+    let operation = Some(start(cx, Task::Prune { now: request.now }, name, request.target)?);
     respond(&BackupPrune { operation, ..BackupPrune::default() })
 }
 
 async fn start_restore(cx: &Backups, wanted: &RestoreRequest) -> NodeApiResult<FeatureResponse> {
     let store = &cx.store()?;
+    let _planning = cx.planning.read().await;
     let (mut view, plan) = restore::plan(cx, store, wanted).await?;
     if !wanted.dry_run {
         let operation = cx.queue.push(store, Work::Restore(Arc::new(plan)), false)?;

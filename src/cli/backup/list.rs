@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 use stead_view::{Backup, BackupItem};
 
+use super::target::TargetFlag;
 use super::{time, time_and_age};
 use crate::client::Client;
 use crate::exit::{Failure, Outcome};
@@ -20,11 +21,14 @@ pub struct Args {
     #[arg(value_name = "backup")]
     backup: Option<String>,
     #[command(flatten)]
+    target: TargetFlag,
+    #[command(flatten)]
     format: OutputFormat,
 }
 
 pub async fn run(args: &Args, client: &Client) -> Outcome {
-    let response: Value = get(client, PATH, &[], "Error listing the backups").await?;
+    let query = args.target.query(client).await?;
+    let response: Value = get(client, PATH, &query, "Error listing the backups").await?;
     let Some(prefix) = &args.backup else {
         return args.format.print(response, |all: Vec<Backup>| {
             if all.is_empty() { "No backups found".to_owned() } else { backups(&all) }

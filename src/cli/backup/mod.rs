@@ -9,10 +9,12 @@ pub(super) mod operation;
 mod point_in_time;
 pub mod progress;
 mod prune;
+mod repair;
 pub mod restore;
 pub mod secrets;
 mod settings;
 pub(super) mod status;
+mod target;
 
 use super::connection::Connection;
 use super::exit::{Failure, Outcome};
@@ -24,7 +26,7 @@ pub const NANOS_PER_SEC: i64 = 1_000_000_000;
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
     Accept(accept::Args),
-    /// Cancel the running backup, check, prune or restore
+    /// Cancel the running backup, check, prune, repair or restore
     ///
     /// Earlier backups stay valid. A cancelled restore leaves the previous data in place.
     Cancel,
@@ -35,9 +37,10 @@ pub(super) enum Command {
     /// Print the recovery key
     ///
     /// Needs a management token. Only the key is written to stdout.
-    Key,
+    Key(target::TargetFlag),
     List(list::Args),
-    Prune(prune::Args),
+    Prune(Box<prune::Args>),
+    Repair(Box<repair::Args>),
     Restore(Box<restore::Args>),
     Run(operation::RunArgs),
     Status(status::Args),
@@ -52,9 +55,10 @@ pub(super) async fn run(command: Command, connection: &Connection, host: &Host) 
         Command::Configure(args) => settings::configure(*args, &client).await,
         Command::Disable(args) => settings::disable(&args, &client).await,
         Command::Init(args) => settings::init(*args, connection).await,
-        Command::Key => settings::key(connection).await,
+        Command::Key(target) => settings::key(&target, connection).await,
         Command::List(args) => list::run(&args, &client).await,
         Command::Prune(args) => prune::run(&args, &client).await,
+        Command::Repair(args) => repair::run(&args, &client).await,
         Command::Restore(args) if args.all => (host.restore_all)(&args).await,
         Command::Restore(args) => restore::run(&args, connection).await,
         Command::Run(args) => operation::run(&args, &client).await,

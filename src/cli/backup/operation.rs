@@ -9,6 +9,7 @@ use stead_sys::clock;
 use stead_view::{BackupCheckRequest, BackupOperation};
 
 use super::progress::Progress;
+use super::target::TargetFlag;
 use crate::client::{Client, ClientError};
 use crate::exit::{Failure, Outcome};
 use crate::output;
@@ -42,13 +43,15 @@ pub(crate) struct RunArgs {
 
 /// Test that the backups can be restored
 ///
-/// Verifies the repository's structure and a sample of its data, and restores the newest cluster
+/// Verifies each target's structure and a sample of its data, and restores the newest cluster
 /// state into a scratch agent. Exits with 1 if the check fails.
 #[derive(Debug, clap::Args)]
 pub(crate) struct CheckArgs {
     /// Percentage of the data to download and verify [default: that of scheduled checks]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=100))]
     percent: Option<u32>,
+    #[command(flatten)]
+    target: TargetFlag,
     /// Return without waiting for the result
     #[arg(long)]
     detach: bool,
@@ -64,7 +67,9 @@ pub(super) async fn run(args: &RunArgs, client: &Client) -> Outcome {
 
 pub(super) async fn check(args: &CheckArgs, client: &Client) -> Outcome {
     let body = json!(BackupCheckRequest { percent: args.percent });
-    let started = put(client, "/v1/backup/check", &[], &body, "Error starting the check").await?;
+    let query = args.target.query(client).await?;
+    let started =
+        put(client, "/v1/backup/check", &query, &body, "Error starting the check").await?;
     finish(client, decode(started)?, args.detach, &args.format).await
 }
 

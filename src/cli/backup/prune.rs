@@ -1,8 +1,10 @@
 //! The `backup prune` command.
 
 use serde_json::json;
-use stead_view::{BackupPrune, BackupPruneRequest};
+use stead_view::BackupPrune;
 
+use super::secrets::AccessFlags;
+use super::target::{self, TargetFlag};
 use super::{list, operation};
 use crate::client::Client;
 use crate::exit::Outcome;
@@ -11,22 +13,37 @@ use crate::request::{decode, put};
 
 /// Remove the backups that the retention does not keep, and free their space
 ///
-/// A prune also runs on its own schedule. `stead backup configure` changes the retention.
+/// A prune also runs on its own schedule. `stead backup configure` changes the retention. An
+/// append-only target needs credentials that can delete, which are not stored.
 #[derive(Debug, clap::Args)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(crate) struct Args {
-    /// List the backups that would be kept and removed, and change nothing
+    /// List one target's backups that would be kept and removed, and change nothing
     #[arg(long)]
     dry_run: bool,
     /// Return without waiting for the result
     #[arg(long, conflicts_with = "dry_run")]
     detach: bool,
+    /// Free the space at once, not after 23 hours. No other cluster may be writing to the target
+    #[arg(long)]
+    now: bool,
+    #[command(flatten)]
+    target: TargetFlag,
+    #[command(flatten)]
+    access: AccessFlags,
     #[command(flatten)]
     format: OutputFormat,
 }
 
 pub(super) async fn run(args: &Args, client: &Client) -> Outcome {
-    let body = json!(BackupPruneRequest { dry_run: args.dry_run });
-    let response = put(client, "/v1/backup/prune", &[], &body, "Error pruning the backups").await?;
+    if args.now {
+        target::list(client, "").await?;
+    }
+    let access = args.target.with_access(client, &args.access).await?;
+    let body = json!({"DryRun": args.dry_run, "Now": args.now, "Target": access});
+    let query = args.target.query(client).await?;
+    let response =
+        put(client, "/v1/backup/prune", &query, &body, "Error pruning the backups").await?;
     match decode::<BackupPrune>(response.clone())?.operation {
         Some(started) => operation::finish(client, started, args.detach, &args.format).await,
         None => args.format.print(response, |plan: BackupPrune| describe(&plan)),

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use stead_view::{BackupConfig, BackupConfigRequest, BackupConfigured, BackupKey};
 
 use super::secrets::{self, AccessFlags};
+use super::target::{self, TargetFlag};
 use super::{operation, time_and_age};
 use crate::client::Client;
 use crate::connection::Connection;
@@ -23,7 +24,7 @@ const RULE: &str = "============================================================
 ///
 /// A backup holds the cluster state, and the configuration and volumes of every node. It is
 /// encrypted, and has restic's format. The first backup starts at once. Run the command again to
-/// change the target or its credentials.
+/// change the target or its credentials, or with -name to add a second target.
 ///
 /// Examples:
 ///
@@ -35,10 +36,17 @@ const RULE: &str = "============================================================
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
 #[expect(clippy::doc_markdown, rustdoc::bare_urls, reason = "the examples are shown as help")]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(crate) struct InitArgs {
     /// Directory, S3 URL or SFTP URL of the repository
     #[arg(value_name = "target")]
     target: String,
+    /// Name of a further target, which also receives each backup and has its own retention
+    #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    name: Option<String>,
+    /// Never delete or overwrite a file on the target, for credentials that cannot
+    #[arg(long)]
+    append_only: bool,
     /// File with the recovery key of an existing repository, or - for stdin [default: the value of
     /// `STEAD_BACKUP_KEY`, else the current or a new key]
     #[arg(long, value_name = "FILE")]
@@ -64,6 +72,8 @@ pub(crate) struct InitArgs {
 #[derive(Debug, clap::Args)]
 pub(crate) struct ConfigureArgs {
     #[command(flatten)]
+    target: TargetFlag,
+    #[command(flatten)]
     settings: Settings,
     #[command(flatten)]
     format: OutputFormat,
@@ -71,12 +81,15 @@ pub(crate) struct ConfigureArgs {
 
 /// Turn backups off, and delete the recovery key from the cluster
 ///
-/// The repository is not changed. `stead backup init -key-file` resumes its use.
+/// The repository is not changed. `stead backup init -key-file` resumes its use. With -target,
+/// backups to the other targets continue.
 #[derive(Debug, clap::Args)]
 pub(crate) struct DisableArgs {
     /// Skip the confirmation prompt
     #[arg(long, short)]
     yes: bool,
+    #[command(flatten)]
+    target: TargetFlag,
 }
 
 #[derive(Debug, Default, PartialEq, Eq, clap::Args)]
@@ -133,7 +146,8 @@ impl From<Settings> for BackupConfigRequest {
 
 pub(super) async fn init(args: InitArgs, connection: &Connection) -> Outcome {
     let key = secrets::given_key(args.key_file.as_deref())?;
-    let target = secrets::target(&args.target, &args.access).await?;
+    let target =
+        secrets::target(&args.target, &args.access).await?.with_append_only(args.append_only);
     let request = BackupConfigRequest {
         target: Some(json!(target)),
         key,
@@ -142,7 +156,12 @@ pub(super) async fn init(args: InitArgs, connection: &Connection) -> Outcome {
     };
     connection.warn_if_unencrypted("the recovery key");
     let client = connection.client();
-    let response = put(&client, PATH, &[], &json!(request), "Error setting up backups").await?;
+    if args.append_only {
+        target::list(&client, "").await?;
+    }
+    let flag = TargetFlag { name: args.name };
+    let query = flag.query(&client).await?;
+    let response = put(&client, PATH, &query, &json!(request), "Error setting up backups").await?;
     let configured: BackupConfigured = decode(response.clone())?;
     let credentials = target.directory().is_none().then(|| args.access.arguments());
     // The key comes before the wait, which may be long or interrupted.
@@ -153,6 +172,13 @@ pub(super) async fn init(args: InitArgs, connection: &Connection) -> Outcome {
         }
     });
     print_warnings(&configured);
+    if args.append_only {
+        output::note(format!(
+            "Scheduled prunes skip this target. To free space, run `stead backup prune -now -target \
+             {}` with a -credentials-file or -ssh-key that can delete.",
+            flag.name.as_deref().unwrap_or("main")
+        ));
+    }
     if args.detach || configured.operation_id.is_empty() {
         return Ok(0);
     }
@@ -165,37 +191,43 @@ pub(super) async fn init(args: InitArgs, connection: &Connection) -> Outcome {
 }
 
 pub(super) async fn configure(args: ConfigureArgs, client: &Client) -> Outcome {
+    let query = args.target.query(client).await?;
     if args.settings == Settings::default() {
-        let config: Value = get(client, PATH, &[], READ_CONTEXT).await?;
+        let config: Value = get(client, PATH, &query, READ_CONTEXT).await?;
         return args.format.print(config, |config: BackupConfig| output::pairs(&rows(&config)));
     }
     let request = json!(BackupConfigRequest::from(args.settings));
-    let response = put(client, PATH, &[], &request, "Error changing the backup settings").await?;
+    let response =
+        put(client, PATH, &query, &request, "Error changing the backup settings").await?;
     print_warnings(&decode(response.clone())?);
     args.format.print(response, |configured: BackupConfigured| describe(&configured))
 }
 
-pub(super) async fn key(connection: &Connection) -> Outcome {
+pub(super) async fn key(target: &TargetFlag, connection: &Connection) -> Outcome {
     connection.warn_if_unencrypted("the recovery key");
     let context = "Error reading the recovery key";
-    let key: BackupKey = get(&connection.client(), "/v1/backup/key", &[], context).await?;
+    let client = connection.client();
+    let query = target.query(&client).await?;
+    let key: BackupKey = get(&client, "/v1/backup/key", &query, context).await?;
     output::line(key.key);
     Ok(0)
 }
 
 pub(super) async fn disable(args: &DisableArgs, client: &Client) -> Outcome {
-    let config: BackupConfig = get(client, PATH, &[], READ_CONTEXT).await?;
+    let query = args.target.query(client).await?;
+    let scope = args.target.name.as_ref().map(|it| format!(" for target {it}")).unwrap_or_default();
+    let config: BackupConfig = get(client, PATH, &query, READ_CONTEXT).await?;
     let prompt = format!(
         "The backups in {} can only be restored with the recovery key, which the cluster deletes. \
-         `stead backup key` prints it.\nTurn backups off? (y/N)",
+         `stead backup key` prints it.\nTurn backups off{scope}? (y/N)",
         config.target
     );
     if !args.yes && !output::confirm(&prompt)? {
         return Err(Failure::new("Backups stay on"));
     }
-    let deleted = client.send(Method::DELETE, PATH, &[], None).await;
+    let deleted = client.send(Method::DELETE, PATH, &query, None).await;
     deleted.map_err(failed("Error turning backups off"))?;
-    output::line(format!("Turned backups off. The existing ones stay in {}", config.target));
+    output::line(format!("Turned backups off{scope}. The existing ones stay in {}", config.target));
     Ok(0)
 }
 

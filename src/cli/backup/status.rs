@@ -2,8 +2,9 @@
 
 use serde_json::Value;
 use stead_sys::clock;
-use stead_view::{BackupOperation, BackupStatus};
+use stead_view::{BackupOperation, BackupOverview, BackupStatus, BackupTarget};
 
+use super::target::TargetFlag;
 use super::{NANOS_PER_SEC, list, time, time_and_age};
 use crate::client::Client;
 use crate::exit::Outcome;
@@ -26,20 +27,24 @@ pub(crate) struct Args {
     #[arg(long)]
     verbose: bool,
     #[command(flatten)]
+    target: TargetFlag,
+    #[command(flatten)]
     format: OutputFormat,
 }
 
 pub(super) async fn run(args: &Args, client: &Client) -> Outcome {
-    let response: Value = get(client, PATH, &[], "Error reading the backup status").await?;
+    let query = args.target.query(client).await?;
+    let response: Value = get(client, PATH, &query, "Error reading the backup status").await?;
     let (status, now): (BackupStatus, _) =
         (decode(response.clone())?, clock::unix_nanos() / NANOS_PER_SEC);
     let count = if args.verbose { usize::MAX } else { RECENT_OPERATIONS };
-    args.format.print(response, |status: BackupStatus| describe(&status, count, now))?;
+    args.format.print(response, |it: BackupOverview| describe(&it, count, now))?;
     let is_healthy = status.configured && status.problems(now).is_empty();
     Ok(if args.exit_code && !is_healthy { 2 } else { 0 })
 }
 
-fn describe(status: &BackupStatus, operations: usize, now: i64) -> String {
+fn describe(overview: &BackupOverview, operations: usize, now: i64) -> String {
+    let status = &overview.status;
     if !status.configured {
         return "Backups are not set up\nhint: run `stead backup init <target>`".to_owned();
     }
@@ -74,11 +79,24 @@ fn describe(status: &BackupStatus, operations: usize, now: i64) -> String {
     let sections = [
         ("Problems", problems.collect::<Vec<_>>().join("\n")),
         ("Warnings", status.warnings.join("\n")),
+        ("Targets", targets(&overview.targets)),
         ("Covered", list::saved_items(&status.items)),
         ("Not Covered", list::missing_items(&status.items)),
         ("Operations", history(&status.history, operations)),
     ];
     list::with_sections(pairs(&rows), sections)
+}
+
+/// Formats a table of the targets, unless the summary already describes the only one.
+fn targets(all: &[BackupTarget]) -> String {
+    let line = |it: &BackupTarget| {
+        let success = it.last_success.as_ref().map(|it| time(it.finished));
+        let mode = if it.append_only { " (append-only)" } else { "" };
+        let (success, url) = (success.as_deref().unwrap_or("never"), &it.config.target);
+        row([&it.name, &it.health, success, &it.config.retention(), &format!("{url}{mode}")])
+    };
+    let shown = all.iter().filter(|it| all.len() > 1 || it.append_only);
+    list::with_header(&["Name", "Status", "Last Success", "Retention", "URL"], shown.map(line))
 }
 
 fn in_progress(operation: &BackupOperation) -> String {

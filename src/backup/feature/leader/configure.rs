@@ -8,13 +8,15 @@ use stead_http::node_api::NodeApiResult;
 use stead_model::Timestamp;
 use stead_sys::clock;
 use stead_sys::error::ErrorKind;
+use stead_sys::text::excerpt;
 use stead_view::{BackupConfig, BackupConfigRequest, BackupConfigured};
 use tokio::sync::MutexGuard;
 
 use super::queue::Work;
-use super::records::{self, HISTORY, ITEMS, SETTINGS, Settings};
+use super::records::{self, HISTORY, ITEMS, MAIN, Settings};
 use super::repository::{self, engine_error};
 use super::runner;
+use super::targets::Results;
 use crate::feature::Backups;
 use crate::feature::node::{self, Repository};
 use crate::history::{self, History};
@@ -24,45 +26,68 @@ use crate::{Failure, RecoveryKey, Session, settings};
 /// Time for which a change of the repository waits for the running operation.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const PROBE_TIMEOUT: Duration = Duration::from_mins(1);
+const MAX_TARGETS: usize = 4;
+const MAX_NAME_BYTES: usize = 32;
 const MAX_WARNINGS: usize = 10;
 const MAX_WARNING_BYTES: usize = 600;
 
-/// Applies a request. Nothing changes unless the leader can write to the target.
+/// Applies a request to the target `name`, by default the first. Nothing changes unless the leader
+/// can write to the target.
 pub(crate) async fn apply(
     cx: &Backups,
     store: &Store,
+    name: &str,
     request: BackupConfigRequest,
 ) -> NodeApiResult<BackupConfigured> {
     let _configuring = cx.configuring.lock().await;
-    let current: Option<Settings> = store.get(SETTINGS)?;
-    let before = current.as_ref().map_or_else(
+    let name = if name.is_empty() { MAIN } else { name };
+    let (mut own, others): (Vec<_>, Vec<_>) =
+        Settings::all(store)?.into_iter().partition(|it| it.name == name);
+    let current = own.pop();
+    // A new target starts with the key and the retention of the first.
+    let model = current.as_ref().or_else(|| others.first());
+    if request.target.is_none() && name != MAIN {
+        Settings::of_target(store, name)?;
+    }
+    let before = model.map_or_else(
         || settings::defaults(TimeZone::system().iana_name().unwrap_or("UTC")),
         |current| current.config.clone(),
     );
     let config = settings::apply(&before, &request, Timestamp(clock::unix_nanos()))
         .map_err(|text| fail(ErrorKind::Invalid, text))?;
+    if name != MAIN {
+        check_further_target(name, &others, &config)?;
+    }
     let is_rescheduled = schedules(&config) != schedules(&before);
     let mut response = BackupConfigured::default();
     let mut idle = None;
     let mut settings = if request.target.is_some() || request.key.is_some() {
         idle = Some(wait_until_idle(cx).await?);
-        let repository = requested_repository(&request, current.as_ref(), &config)?;
-        let mut settings = open(cx, repository, config, &request, &mut response).await?;
+        let repository = requested_repository(&request, model, &config)?;
+        let mut settings = open(cx, name, repository, config, &request, &mut response).await?;
+        if let Some(other) = others.iter().find(|it| it.repository_id == settings.repository_id) {
+            let text = format!(
+                "target {} has the same repository; hint: choose an empty target",
+                other.name
+            );
+            return Err(fail(ErrorKind::Conflict, text));
+        }
         probe_nodes(cx, store, &mut settings, &mut response).await;
         settings
     } else {
-        Settings { config, ..Settings::require(store)? }
+        Settings { config, ..Settings::of_target(store, name)? }
     };
 
     let same = current.filter(|current| current.repository_id == settings.repository_id);
     settings.configured =
         same.as_ref().filter(|_| !is_rescheduled).map_or_else(now, |same| same.configured);
     if same.is_none() {
-        forget_results(store).await?;
+        forget_results(store, name).await?;
     }
-    store.put(SETTINGS, &settings).await?;
+    store.put(&settings.path(), &settings).await?;
     drop(idle);
-    response.next_run = runner::due(cx, store, &settings)?.backup.unwrap_or_default();
+    response.next_run =
+        runner::due(cx, store, &Settings::require(store)?)?.backup.unwrap_or_default();
     // The response carries the key, so a full queue must not fail it.
     if same.is_none()
         && !request.skip_first_backup
@@ -73,11 +98,52 @@ pub(crate) async fn apply(
     Ok(BackupConfigured { config: settings.config, ..response })
 }
 
-/// Deletes the settings and the key. The repository stays.
-pub(crate) async fn turn_off(cx: &Backups, store: &Store) -> NodeApiResult<()> {
+/// Validates a target other than the first.
+fn check_further_target(
+    name: &str,
+    others: &[Settings],
+    config: &BackupConfig,
+) -> NodeApiResult<()> {
+    let is_name = name.len() <= MAX_NAME_BYTES
+        && !name.starts_with('-')
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'));
+    let text = match others.first() {
+        _ if !is_name => format!(
+            "invalid target name `{}`: expected up to {MAX_NAME_BYTES} letters, digits, `-` and `_`",
+            excerpt(name)
+        ),
+        None => format!("the first target is named `{MAIN}`; hint: omit -name"),
+        Some(_) if others.len() >= MAX_TARGETS => format!(
+            "backups have {MAX_TARGETS} targets; hint: remove one with `stead backup disable -target`"
+        ),
+        Some(main) if records::with_own(&main.config, config) != *config => {
+            "targets share all settings but the retention; hint: change those with `stead backup \
+             configure`, without -target"
+                .to_owned()
+        }
+        Some(_) => return Ok(()),
+    };
+    Err(fail(ErrorKind::Invalid, text))
+}
+
+/// Deletes the settings and the key of the target `name`, by default of all. The repositories stay.
+pub(crate) async fn turn_off(cx: &Backups, store: &Store, name: &str) -> NodeApiResult<()> {
     let _configuring = cx.configuring.lock().await;
     let _idle = wait_until_idle(cx).await?;
-    store.delete(SETTINGS).await?;
+    let all = Settings::all(store)?;
+    if name == MAIN && all.len() > 1 {
+        let text = "the first target cannot be removed alone; hint: replace it with `stead backup \
+                    init`, or omit -target to turn backups off";
+        return Err(fail(ErrorKind::Invalid, text));
+    }
+    let removed = if name.is_empty() { all } else { Settings::select(store, name)? };
+    for settings in removed.iter().rev() {
+        store.delete(&settings.path()).await?;
+        Results::delete(store, &settings.name).await?;
+    }
+    if store.contains(records::SETTINGS) {
+        return Ok(());
+    }
     runner::resolve_alerts(cx).await;
     store.delete(ITEMS).await
 }
@@ -119,6 +185,7 @@ fn requested_repository(
 /// Creates or adopts the repository, and writes to it.
 async fn open(
     cx: &Backups,
+    name: &str,
     repository: Repository,
     config: BackupConfig,
     request: &BackupConfigRequest,
@@ -137,7 +204,7 @@ async fn open(
     let repository_id = session.repository_id().to_owned();
     let config = BackupConfig { target: target.to_string(), ..config };
     Ok(Settings {
-        name: records::MAIN.to_owned(),
+        name: name.to_owned(),
         target,
         key,
         repository_id,
@@ -175,7 +242,11 @@ async fn probe_nodes(
 }
 
 /// Drops the results that describe another repository.
-async fn forget_results(store: &Store) -> NodeApiResult<()> {
+async fn forget_results(store: &Store, name: &str) -> NodeApiResult<()> {
+    Results::update(store, name, |it| *it = Results::default()).await?;
+    if name != MAIN {
+        return Ok(());
+    }
     let History { ended, running, .. } = records::history(store)?;
     store.put(HISTORY, &History { running, ended, ..History::default() }).await?;
     store.delete(ITEMS).await

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! request ───┐                       ┌─ run      state, then each node, then the manifest
-//!            ├─▶ queue ─▶ runner ────┼─ upkeep   check, prune
+//!            ├─▶ queue ─▶ runner ────┼─ upkeep   check, prune, repair
 //! schedule ──┘                       └─ restore  journaled, so that any leader can end it
 //! ```
 //!
@@ -13,12 +13,14 @@ pub(super) mod configure;
 pub(super) mod project_files;
 pub(super) mod queue;
 pub(super) mod records;
+mod repair;
 mod repository;
 pub(super) mod restore;
 pub(super) mod review;
 mod run;
 mod runner;
 pub(super) mod status;
+mod targets;
 pub(super) mod trash;
 pub(super) mod upkeep;
 

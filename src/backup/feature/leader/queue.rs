@@ -12,6 +12,7 @@ use tokio::sync::Notify;
 
 use super::records::Settings;
 use super::restore;
+use super::upkeep::Upkeep;
 use crate::history;
 
 const MAX_QUEUED: usize = 8;
@@ -21,9 +22,7 @@ const ID_LENGTH: usize = 8;
 #[derive(Debug, Clone)]
 pub(crate) enum Work {
     Backup,
-    /// Reads this percentage of the data.
-    Check(u8),
-    Prune,
+    Upkeep(Box<Upkeep>),
     Restore(Arc<restore::Plan>),
 }
 
@@ -31,8 +30,7 @@ impl Work {
     fn kind(&self) -> &'static str {
         match self {
             Self::Backup => history::BACKUP,
-            Self::Check(_) => history::CHECK,
-            Self::Prune => history::PRUNE,
+            Self::Upkeep(upkeep) => upkeep.task.kind(),
             Self::Restore(_) => history::RESTORE,
         }
     }
@@ -169,6 +167,15 @@ impl Queue {
         let entries = lock(&self.entries);
         let found = entries.iter().find(|entry| id.is_empty() || entry.operation.id == id);
         found.map(|entry| Arc::clone(&entry.operation))
+    }
+
+    /// Returns the IDs of the backups from which the waiting operations restore.
+    pub(super) fn needed_backups(&self) -> Vec<String> {
+        let needed = |entry: &Entry| match &entry.work {
+            Some(Work::Restore(plan)) => Some(plan.backup_id.clone()),
+            _ => None,
+        };
+        lock(&self.entries).iter().filter_map(needed).collect()
     }
 
     pub(crate) fn last(&self) -> Option<BackupOperation> {

@@ -18,7 +18,7 @@ use super::queue::Operation;
 use super::records::{self, Settings};
 use super::repository::{self, Scratch, engine_error};
 use super::review::review;
-use crate::catalog::Catalog;
+use crate::catalog::{self, Catalog};
 use crate::details::{Details, Document};
 use crate::feature::{Backups, node};
 use crate::manifest::{self, Item, JobRef, Kind, Manifest, Status};
@@ -36,11 +36,13 @@ pub(crate) struct Definition {
 }
 
 /// Creates a backup, and returns its summary. Items that failed are in the operation's error.
+/// `index` is the Raft index at the start of the operation.
 pub(super) async fn back_up(
     cx: &Backups,
     store: &Store,
     settings: &Settings,
     operation: &Operation,
+    index: u64,
 ) -> NodeApiResult<String> {
     let mut manifest = Manifest {
         format: manifest::FORMAT,
@@ -50,7 +52,7 @@ pub(super) async fn back_up(
         leader: cx.config.name.clone(),
         servers: store.0.raft().members().len(),
         started: operation.view().started,
-        index: store.0.state().index(),
+        index,
         ..Manifest::default()
     };
     let mut session = repository::open(cx, settings).await?;
@@ -77,11 +79,10 @@ pub(super) async fn back_up(
 
     operation.phase("saving the manifest");
     manifest.finished = now();
-    let label = label(&operation.id, "manifest", manifest::MANIFEST_PATH);
     let mut session = repository::open(cx, settings).await?;
     let mut backup = Document { manifest, details };
     review(store, &Catalog::read(&mut session).await.map_err(engine_error)?, &mut backup)?;
-    session.save_bytes(&label, &encode(&backup)?).await.map_err(engine_error)?;
+    catalog::write(&mut session, &backup).await.map_err(engine_error)?;
     Ok(report(store, &backup.manifest, operation).await)
 }
 
@@ -108,14 +109,16 @@ fn unchecked(items: &[Item], cause: &str) -> Option<Item> {
 pub(crate) async fn find(
     cx: &Backups,
     store: &Store,
+    settings: &Settings,
     operation: &Operation,
-) -> NodeApiResult<Option<String>> {
+) -> NodeApiResult<String> {
     operation.phase("looking for the manifest");
-    let catalog = repository::read_catalog(cx, &Settings::require(store)?).await?;
+    let catalog = repository::read_catalog(cx, settings).await?;
     let Some(manifest) = catalog.backups.iter().find(|backup| backup.id == operation.id) else {
-        return Ok(None);
+        let text = "the backup was interrupted by a restart or a change of the leader";
+        return Err(fail(ErrorKind::Unavailable, text));
     };
-    Ok(Some(report(store, manifest, operation).await))
+    Ok(report(store, manifest, operation).await)
 }
 
 /// Transfers the result of a backup to its operation and to the status.

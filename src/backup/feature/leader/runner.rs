@@ -14,7 +14,8 @@ use stead_view::BackupOperation;
 
 use super::queue::{Operation, Queue, Work};
 use super::records::{self, HISTORY, SETTINGS, Settings};
-use super::{restore, run, upkeep};
+use super::upkeep::{self, Task};
+use super::{restore, targets};
 use crate::feature::Backups;
 use crate::schedule::{self, Due, Times};
 use crate::{history, settings};
@@ -84,7 +85,9 @@ async fn sleep_until(time: Option<i64>) {
 pub(super) fn due(cx: &Backups, store: &Store, settings: &Settings) -> NodeApiResult<Due> {
     let elected = cx.elected.load(Ordering::Relaxed);
     let times = Times { configured: settings.configured, elected, now: now() };
-    Ok(schedule::due(&settings.config, &records::history(store)?, times))
+    let due = schedule::due(&settings.config, &records::history(store)?, times);
+    let can_prune = Settings::all(store)?.iter().any(|it| !it.target.is_append_only());
+    Ok(Due { prune: due.prune.filter(|_| can_prune), ..due })
 }
 
 /// Executes at most one operation, and returns the time of the next step.
@@ -111,8 +114,11 @@ async fn step(cx: &Backups, store: &Store) -> NodeApiResult<Option<i64>> {
     let Some(settings) = store.get::<Settings>(SETTINGS)? else { return Ok(retry) };
     let due = due(cx, store, &settings)?;
     let percent = settings::check_percent(settings.config.check_percent).unwrap_or(100);
-    let works =
-        [(due.backup, Work::Backup), (due.prune, Work::Prune), (due.check, Work::Check(percent))];
+    let works = [
+        (due.backup, Work::Backup),
+        (due.prune, Task::Prune { now: false }.into()),
+        (due.check, Task::Check(percent).into()),
+    ];
     let next = works.into_iter().filter_map(|(time, work)| Some((time?, work)));
     let Some((time, work)) = next.min_by_key(|(time, _)| *time) else { return Ok(retry) };
     if time <= now() {
@@ -134,7 +140,7 @@ async fn execute(
             operation.phase("waiting for an image update or a move");
             Some(operation.cancellable(async { Ok(cx.data.write().await) }).await?)
         }
-        Work::Check(_) | Work::Prune => None,
+        Work::Upkeep(_) => None,
     };
     operation.phase("opening the repository");
     operation.update(|view| view.started = now());
@@ -142,9 +148,8 @@ async fn execute(
     history.running = Some(operation.view());
     store.put(HISTORY, &history).await?;
     let work = match work {
-        Work::Backup => run::back_up(cx, store, &settings, operation).boxed(),
-        Work::Check(percent) => upkeep::check(cx, &settings, percent, operation).boxed(),
-        Work::Prune => upkeep::prune(cx, store, &settings, operation).boxed(),
+        Work::Backup => targets::back_up(cx, store, operation).boxed(),
+        Work::Upkeep(work) => upkeep::execute(cx, store, work, operation).boxed(),
         // A cancelled restore must still undo its steps.
         Work::Restore(plan) => {
             return restore::execute(cx, store, &plan, operation).await;
@@ -157,7 +162,9 @@ async fn execute(
 async fn resume(cx: &Backups, store: &Store, operation: &Operation) -> NodeApiResult<String> {
     let kind = operation.view().kind;
     let summary = match kind.as_str() {
-        history::BACKUP => operation.cancellable(run::find(cx, store, operation)).await?,
+        history::BACKUP => {
+            Some(operation.cancellable(targets::resume(cx, store, operation)).await?)
+        }
         history::RESTORE => restore::resume(cx, store, operation).await?,
         _ => None,
     };
@@ -166,7 +173,7 @@ async fn resume(cx: &Backups, store: &Store, operation: &Operation) -> NodeApiRe
 }
 
 /// Returns the final form of an operation.
-fn finish(operation: &Operation, result: NodeApiResult<String>) -> BackupOperation {
+pub(super) fn finish(operation: &Operation, result: NodeApiResult<String>) -> BackupOperation {
     let mut view = BackupOperation { finished: now(), ..operation.view() };
     let status = match result {
         Ok(summary) => {
@@ -201,11 +208,12 @@ async fn record(cx: &Backups, store: &Store, view: &BackupOperation) -> NodeApiR
     }
     let subject = match kind.as_str() {
         history::BACKUP => Some(BACKUP_SUBJECT),
-        history::CHECK => Some(CHECK_SUBJECT),
+        history::CHECK | history::REPAIR => Some(CHECK_SUBJECT),
         history::PRUNE => Some(PRUNE_SUBJECT),
         _ => None,
     };
     match subject.filter(|_| status != BackupOperation::CANCELLED && store.contains(SETTINGS)) {
+        Some(_) if view.succeeded() && targets::failure(store, kind)?.is_some() => {}
         Some(subject) if view.succeeded() => cx.alerts.resolve(Event::BackupFailed, subject).await,
         Some(subject) => {
             let is_partial = status == BackupOperation::PARTIAL;

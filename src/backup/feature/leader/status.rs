@@ -4,21 +4,47 @@ use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::ErrorKind;
 use stead_sys::text::excerpt;
-use stead_view::{Backup, BackupOperation, BackupStatus};
+use stead_view::{Backup, BackupOperation, BackupOverview, BackupStatus};
 
 use super::records::{self, ITEMS, SETTINGS, Settings};
+use super::targets::{self, Results};
 use super::{repository, restore, runner};
 use crate::feature::Backups;
+use crate::history;
 use crate::manifest::Manifest;
 
-pub(crate) fn status(cx: &Backups, store: &Store) -> NodeApiResult<BackupStatus> {
+/// Returns the status of the target with this name, or of all together if `name` is empty.
+pub(crate) fn overview(cx: &Backups, store: &Store, name: &str) -> NodeApiResult<BackupOverview> {
+    let (mut status, mut targets) = (status(cx, store)?, Vec::new());
+    if !status.configured {
+        return Ok(BackupOverview { status, targets });
+    }
+    status.last_check = targets::failure(store, history::CHECK)?.or(status.last_check);
+    for settings in Settings::select(store, name)? {
+        let results = Results::read(store, &settings.name)?;
+        if !name.is_empty() {
+            let own = results.history.clone();
+            status.overdue &= own.last_run.as_ref().is_none_or(|run| {
+                !run.succeeded() || status.last_run.as_ref().is_some_and(BackupOperation::succeeded)
+            });
+            (status.last_success, status.last_run) = (own.last_success, own.last_run);
+            (status.last_check, status.config) = (own.last_check, settings.config.clone());
+        }
+        status.warnings.extend(settings.warnings.iter().cloned());
+        status.warnings.extend(results.is_damaged.then(|| targets::damage_notice(&settings.name)));
+        targets.push(results.view(&settings));
+    }
+    Ok(BackupOverview { status, targets })
+}
+
+fn status(cx: &Backups, store: &Store) -> NodeApiResult<BackupStatus> {
     let running = cx.queue.find("").map(|operation| operation.view());
     let history = records::history(store)?;
     let Some(settings) = store.get::<Settings>(SETTINGS)? else {
         return Ok(BackupStatus { history: history.ended, ..BackupStatus::default() });
     };
     let due = runner::due(cx, store, &settings)?;
-    let mut warnings = settings.warnings;
+    let mut warnings = Vec::new();
     warnings.extend(restore::unfinished(store, history.running.as_ref())?);
     Ok(BackupStatus {
         configured: true,
@@ -60,6 +86,7 @@ pub(crate) async fn list(cx: &Backups, settings: &Settings) -> NodeApiResult<Vec
     let catalog = repository::read_catalog(cx, settings).await?;
     let with_items = |manifest: &Manifest| Backup {
         items: manifest.items.iter().map(records::item_view).collect(),
+        complete: !manifest.is_partial() && catalog.fault_of(manifest).is_none(),
         ..backup_view(manifest)
     };
     Ok(catalog.backups.iter().map(with_items).collect())

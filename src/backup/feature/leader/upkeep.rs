@@ -1,24 +1,113 @@
-//! Checks and prunes the repository.
+//! Checks and prunes repositories, and starts repairs.
 
+use futures::FutureExt as _;
 use stead_feature::{Store, fail, now};
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::ErrorKind;
 use stead_view::BackupPrune;
 use tokio::io::AsyncWriteExt as _;
 
-use super::queue::Operation;
+use super::queue::{Operation, Work};
 use super::records::Settings;
+use super::repair::repair;
 use super::repository::{self, Scratch, engine_error};
 use super::run::counted;
 use super::status::backup_view;
-use crate::catalog::Catalog;
+use super::targets::{self, Results};
+use crate::catalog::{Catalog, ORPHAN_AGE};
 use crate::feature::Backups;
 use crate::manifest::{Kind, Manifest};
-use crate::{Prune, retention};
+use crate::target::Target;
+use crate::{EngineError, Failure, Prune, history, retention};
+
+/// An operation on repositories alone.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Task {
+    /// Reads this percentage of the data.
+    Check(u8),
+    /// With `now`, deletes unused data without the grace period.
+    Prune {
+        now: bool,
+    },
+    Repair,
+}
+
+impl Task {
+    pub(super) fn kind(self) -> &'static str {
+        match self {
+            Self::Check(_) => history::CHECK,
+            Self::Prune { .. } => history::PRUNE,
+            Self::Repair => history::REPAIR,
+        }
+    }
+}
+
+impl From<Task> for Work {
+    fn from(task: Task) -> Self {
+        Self::Upkeep(Box::new(Upkeep { task, name: String::new(), access: None }))
+    }
+}
+
+/// A task and its targets.
+#[derive(Debug, Clone)]
+pub(crate) struct Upkeep {
+    pub task: Task,
+    /// Name of the target, or empty for all.
+    pub name: String,
+    /// The target with credentials that can delete. They are never stored.
+    pub access: Option<Target>,
+}
+
+impl Upkeep {
+    /// Returns the targets that allow the task, and a notice about each of the others.
+    pub(crate) fn targets(&self, store: &Store) -> NodeApiResult<(Vec<Settings>, Vec<String>)> {
+        if let Some(target) = self.access.clone() {
+            let settings = Settings::of_target(store, &self.name)?;
+            if target.to_string() != settings.target.to_string() {
+                return Err(fail(ErrorKind::Invalid, "the credentials are for another target"));
+            }
+            return Ok((vec![Settings { target, ..settings }], Vec::new()));
+        }
+        let allows =
+            |it: &Settings| matches!(self.task, Task::Check(_)) || !it.target.is_append_only();
+        let (allowed, others): (Vec<_>, Vec<_>) =
+            Settings::select(store, &self.name)?.into_iter().partition(allows);
+        let notice = |Settings { name, .. }| {
+            format!(
+                "target {name} is append-only; hint: run `stead backup {} -target {name}` with a \
+                 -credentials-file or -ssh-key that can delete",
+                self.task.kind()
+            )
+        };
+        let notices: Vec<String> = others.into_iter().map(notice).collect();
+        match notices.first().filter(|_| allowed.is_empty()) {
+            Some(notice) => Err(fail(ErrorKind::Invalid, notice)),
+            None => Ok((allowed, notices)),
+        }
+    }
+}
+
+pub(super) async fn execute(
+    cx: &Backups,
+    store: &Store,
+    upkeep: Box<Upkeep>,
+    operation: &Operation,
+) -> NodeApiResult<String> {
+    let (targets, notices) = upkeep.targets(store)?;
+    let result = targets::on_each(store, operation, &targets, |it| match upkeep.task {
+        Task::Check(percent) => check(cx, store, it, percent, operation).boxed(),
+        Task::Prune { now } => prune(cx, store, it, now, operation).boxed(),
+        Task::Repair => repair(cx, store, it, operation).boxed(),
+    });
+    let result = result.await;
+    operation.update(|view| view.warnings.extend(notices));
+    result
+}
 
 /// Verifies the repository's structure, a sample of its data, and the newest state.
-pub(crate) async fn check(
+async fn check(
     cx: &Backups,
+    store: &Store,
     settings: &Settings,
     percent: u8,
     operation: &Operation,
@@ -26,7 +115,14 @@ pub(crate) async fn check(
     let mut session = repository::open(cx, settings).await?;
     operation.phase("checking the repository");
     let checked = session.check(percent, |it| operation.progress(it.done, it.total));
-    checked.await.map_err(engine_error)?;
+    let checked = checked.await;
+    let is_damaged = matches!(checked, Err(EngineError { failure: Failure::Damaged, .. }));
+    if is_damaged || (checked.is_ok() && percent == 100) {
+        Results::update(store, &settings.name, |it| it.is_damaged = is_damaged).await?;
+    }
+    checked.map_err(engine_error)?;
+    // Another sample can miss the damage.
+    refuse_damage(store, settings)?;
     let catalog = Catalog::read(&mut session).await.map_err(engine_error)?;
     if let Some(fault) = catalog.faults().first() {
         return Err(fail(ErrorKind::Internal, fault));
@@ -38,7 +134,7 @@ pub(crate) async fn check(
     };
 
     operation.phase("restoring the state into a scratch agent");
-    let scratch = Scratch::create(&cx.store()?).await?;
+    let scratch = Scratch::create(store).await?;
     let path = scratch.path().join("state.snap");
     let mut file = tokio::fs::File::create(&path).await.map_err(|it| Scratch::error(&it))?;
     session.dump(&state.snapshot, &state.path, &mut file, |_| {}).await.map_err(engine_error)?;
@@ -60,50 +156,80 @@ pub(crate) async fn check(
     ))
 }
 
+fn refuse_damage(store: &Store, settings: &Settings) -> NodeApiResult<()> {
+    if Results::read(store, &settings.name)?.is_damaged {
+        return Err(fail(ErrorKind::Conflict, targets::damage_notice(&settings.name)));
+    }
+    Ok(())
+}
+
 /// Returns the backups that a prune would keep and remove.
-pub(crate) async fn plan_prune(cx: &Backups, store: &Store) -> NodeApiResult<BackupPrune> {
-    let settings = Settings::require(store)?;
+pub(crate) async fn plan_prune(
+    cx: &Backups,
+    store: &Store,
+    name: &str,
+) -> NodeApiResult<BackupPrune> {
+    let settings = Settings::of_target(store, name)?;
     let catalog = repository::read_catalog(cx, &settings).await?;
-    let (keep, remove) = divide(store, &settings, &catalog);
+    let (keep, remove) = divide(cx, store, &settings, &catalog);
     let views = |backups: Vec<&Manifest>| backups.into_iter().map(backup_view).collect();
     Ok(BackupPrune { keep: views(keep), remove: views(remove), operation: None })
 }
 
 /// Removes expired backups, the snapshots of interrupted runs, and the data that only they use.
-pub(crate) async fn prune(
+async fn prune(
     cx: &Backups,
     store: &Store,
     settings: &Settings,
+    is_forced: bool,
     operation: &Operation,
 ) -> NodeApiResult<String> {
+    // A damaged backup must not displace the older ones. A repair can need the space, though.
+    if !is_forced {
+        refuse_damage(store, settings)?;
+    }
     let mut session = repository::open(cx, settings).await?;
     let catalog = Catalog::read(&mut session).await.map_err(engine_error)?;
-    let (keep, remove) = divide(store, settings, &catalog);
-    // A backup that has lost data must not displace the older ones.
-    let newest = keep.first().into_iter().chain(keep.iter().find(|backup| backup.is_complete()));
-    if let Some(fault) = newest.filter_map(|backup| catalog.fault_of(backup)).min() {
+    // The queue excludes the backups of this cluster, so only others need the grace period.
+    let own = store.0.state().cluster_id().unwrap_or_default().to_owned();
+    let is_exclusive = catalog.backups.iter().all(|backup| backup.cluster_id == own);
+    let is_full = Results::read(store, &settings.name)?.is_full();
+    let is_immediate = is_forced || (is_exclusive && is_full);
+
+    operation.phase("removing expired backups");
+    let planning = cx.planning.write().await;
+    let (keep, remove) = divide(cx, store, settings, &catalog);
+    if let Some(fault) = keep.iter().find_map(|backup| catalog.defect_of(backup)) {
         return Err(fail(ErrorKind::Internal, fault));
     }
-    operation.phase("removing expired backups");
+    let time = now() + if is_immediate && is_exclusive { ORPHAN_AGE + 1 } else { 0 };
     // The manifests go first, so that an interruption leaves no backup without its data.
-    let (manifests, rest) = catalog.removable(&remove, now());
-    for snapshots in [manifests, rest].iter().filter(|snapshots| !snapshots.is_empty()) {
-        session.forget(snapshots).await.map_err(engine_error)?;
-    }
+    let (manifests, rest) = catalog.removable(&remove, time);
+    session.forget(&[manifests, rest].concat()).await.map_err(engine_error)?;
+    drop(planning);
+
     operation.phase("deleting unused data");
-    let pruned = session.prune(Prune::default(), |it| operation.progress(it.done, it.total));
-    let pruned = pruned.await.map_err(engine_error)?;
-    Ok(format!(
-        "Removed {} and kept {}; freed {} MiB, and the next prune frees {} MiB",
-        counted(remove.len(), "backup"),
-        keep.len(),
-        pruned.freed_bytes >> 20,
-        pruned.pending_bytes >> 20,
-    ))
+    let progress = |it: crate::Progress| operation.progress(it.done, it.total);
+    let at_once = Prune { dry_run: false, grace_seconds: 0 };
+    let options = if is_immediate { at_once } else { Prune::default() };
+    let pruned = match session.prune(options, progress).await {
+        Err(error) if error.failure == Failure::Full && is_exclusive && !is_immediate => {
+            session.prune(at_once, progress).await
+        }
+        result => result,
+    };
+    let pruned = pruned.map_err(engine_error)?;
+    let later = match pruned.pending_bytes >> 20 {
+        0 => String::new(),
+        mib => format!(", and a prune after 23 hours or with -now frees {mib} MiB"),
+    };
+    let (removed, freed) = (counted(remove.len(), "backup"), pruned.freed_bytes >> 20);
+    Ok(format!("Removed {removed} and kept {}; freed {freed} MiB{later}", keep.len()))
 }
 
-/// Returns the backups to keep, and those to remove.
+/// Returns the backups that the retention or a waiting restore keeps, and those to remove.
 fn divide<'a>(
+    cx: &Backups,
     store: &Store,
     settings: &Settings,
     catalog: &'a Catalog,
@@ -111,5 +237,6 @@ fn divide<'a>(
     let state = store.0.state();
     let cluster_id = state.cluster_id().unwrap_or_default();
     let kept = retention::kept(&catalog.backups, &settings.config, cluster_id);
-    catalog.backups.iter().partition(|backup| kept.contains(backup.id.as_str()))
+    let needed = cx.queue.needed_backups();
+    catalog.backups.iter().partition(|it| kept.contains(it.id.as_str()) || needed.contains(&it.id))
 }

@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use rustic_core::jiff::Timestamp;
 use rustic_core::repofile::{BlobType, ConfigFile};
 use rustic_core::{FileType, Id};
 use serde::Serialize;
@@ -17,10 +16,8 @@ use stead_sys::clock;
 use zstd::bulk::{Compressor, Decompressor};
 
 use super::chunker::Chunker;
-use super::model::SECOND;
 use super::parallel::{self, lock};
 use crate::error::{EngineError, Failure, Result};
-use crate::repository::attributes::timestamp;
 use crate::repository::cipher::Cipher;
 use crate::repository::index::Index;
 use crate::repository::pack::{Builder, Pack};
@@ -209,11 +206,6 @@ impl Packer {
             .and_then(|_| self.write_index())
             .inspect_err(|error| self.store.fail(error.clone()))
     }
-}
-
-pub(super) fn now() -> Timestamp {
-    let now = clock::unix_nanos();
-    timestamp(now / SECOND, now % SECOND)
 }
 
 fn narrow(length: usize) -> Result<u32> {

@@ -3,13 +3,14 @@
 
 mod restore;
 mod tables;
+mod targets;
 
 use std::time::Duration;
 
 use axum::http::Method;
 use maud::{Markup, html};
 use serde_json::Value;
-use stead_view::{BackupOperation, BackupProblem, BackupStatus};
+use stead_view::{BackupOperation, BackupOverview, BackupProblem, BackupStatus};
 
 use super::cluster;
 use super::jobs::placement::prose;
@@ -29,6 +30,8 @@ pub(super) const ROUTES: &[Route] = &[
     action!("backups/run", run),
     action!("backups/check", check),
     action!("backups/cancel", cancel),
+    action!("backups/repair", targets::repair),
+    action!("backups/prune", targets::prune),
     action!("backups/plan", restore::plan),
     action!("backups/restore", restore::start),
 ];
@@ -40,7 +43,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 const NANOS_PER_SEC: i64 = 1_000_000_000;
 
 async fn show(cx: &Context) -> Result<Page> {
-    let status: BackupStatus = cx.api.get(STATUS_PATH).await?;
+    let BackupOverview { status, targets } = cx.api.get(STATUS_PATH).await?;
     let page = Page::new(Section::BACKUPS, "Backups").refresh(IDLE_INTERVAL);
     if !status.configured {
         let subtitle =
@@ -50,6 +53,7 @@ async fn show(cx: &Context) -> Result<Page> {
     if cx.query.flag("restore") {
         return restore::form(cx).await;
     }
+    let targets = targets::list(cx, &targets).await;
     let may_run = cx.api.may(Method::PUT, RUN_PATH).await;
     let problems = status.problems(cx.now / NANOS_PER_SEC);
     let actions = html! {
@@ -74,6 +78,7 @@ async fn show(cx: &Context) -> Result<Page> {
         }
         @if !status.warnings.is_empty() { (notice(Tone::Warning, "Risks", &paragraphs(&status.warnings))) }
         (figures(&status, cx.now))
+        (targets)
         (tables::missing(&status.items))
         (tables::covered(&status.items))
         (tables::history(&status.history, cx.now))
@@ -202,7 +207,6 @@ fn settings(status: &BackupStatus) -> Markup {
                 ("Checks", check),
                 ("Prunes", cluster::mono(&config.prune_schedule)),
                 ("Time zone", html! { (config.time_zone) }),
-                ("Retention", html! { (format::capitalize(&config.retention())) }),
             ]))
             p.muted {
                 code { "stead backup configure" } " changes these settings, and "

@@ -16,6 +16,7 @@ use crate::error::Result;
 use crate::html::{
     Action, Icon, Page, Section, Tone, card, empty, facts, field, format, notice, table,
 };
+use crate::link;
 use crate::response::Outcome;
 
 const RESTORE_PATH: &str = "/v1/backup/restore";
@@ -33,7 +34,9 @@ struct Subject<'a> {
 
 pub(super) async fn form(cx: &Context) -> Result<Page> {
     let page = Page::new(Section::BACKUPS, "Restore").fixed();
-    let backups: Vec<Backup> = cx.api.get("/v1/backup/list").await?;
+    let from = cx.query.get("from");
+    let path = link::with_query("/v1/backup/list", &[("target", from)]);
+    let backups: Vec<Backup> = cx.api.get(&path).await?;
     if backups.is_empty() {
         let help = html! { p { "The repository has no backup yet." } };
         return Ok(page.body(empty(Icon::BACKUPS, "Nothing to restore", &help)));
@@ -48,6 +51,8 @@ pub(super) async fn form(cx: &Context) -> Result<Page> {
     };
     let fields = html! {
         form.stack method="post" action="/ui/backups/plan" data-target="restore-plan" {
+            input type="hidden" name="from" value=(from);
+            @if !from.is_empty() { p { "From the target " (cluster::mono(from)) } }
             .cluster-fields {
                 (field("Volume or job", &subject_select(&subjects(&backups, &jobs)), ""))
                 (field("Backup", &backup_select(&backups), ""))
@@ -129,14 +134,22 @@ fn request(cx: &Context) -> RestoreRequest {
     RestoreRequest { volume, job, namespace, node, backup_id, beside, ..RestoreRequest::default() }
 }
 
+/// Adds the form's target to a request.
+fn body(cx: &Context, request: &RestoreRequest) -> Value {
+    let mut body = json!(request);
+    body["Target"] = json!(cx.form.get("from"));
+    body
+}
+
 pub(super) async fn plan(cx: &Context) -> Result<Outcome> {
     let request = RestoreRequest { dry_run: true, ..request(cx) };
-    let plan: RestorePlan = cx.api.put(RESTORE_PATH, &json!(request)).await?;
+    let plan: RestorePlan = cx.api.put(RESTORE_PATH, &body(cx, &request)).await?;
     let name = cluster::name(if request.job.is_empty() { &request.volume } else { &request.job });
     // The button names the planned backup, so a newer one cannot take its place.
     let start = Action::new(format!("Restore {name}"), "/ui/backups/restore")
         .icon(Icon::REVERT)
         .field("subject", cx.form.get("subject"))
+        .field("from", cx.form.get("from"))
         .field("backup", &plan.backup_id)
         .field("beside", request.beside);
     let start = if request.beside {
@@ -151,7 +164,7 @@ pub(super) async fn plan(cx: &Context) -> Result<Outcome> {
 }
 
 pub(super) async fn start(cx: &Context) -> Result<Outcome> {
-    cx.api.put::<Value>(RESTORE_PATH, &json!(request(cx))).await?;
+    cx.api.put::<Value>(RESTORE_PATH, &body(cx, &request(cx))).await?;
     Ok(Outcome::done("Started the restore").then_go(Section::BACKUPS.url))
 }
 

@@ -27,7 +27,7 @@ pub(crate) const UNKNOWN_ID: &str = "<ID>";
 /// The data that a restore downloads, and the job that it redefines.
 #[derive(Debug)]
 pub(crate) struct Plan {
-    pub(super) backup_id: String,
+    pub backup_id: String,
     pub(super) parts: Vec<Part>,
     pub(super) beside: bool,
     pub(super) definition: Option<Definition>,

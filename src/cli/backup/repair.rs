@@ -1,0 +1,36 @@
+//! The `backup repair` command.
+
+use serde_json::json;
+
+use super::operation;
+use super::secrets::AccessFlags;
+use super::target::TargetFlag;
+use crate::client::Client;
+use crate::exit::Outcome;
+use crate::output_format::OutputFormat;
+use crate::request::{decode, put};
+
+/// Repair damaged repositories, and name the files that are lost
+///
+/// Downloads all data of each target, and keeps everything that is readable. Backups that have lost
+/// files become partial, and the next backup uploads those files again. An append-only target needs
+/// credentials that can delete, which are not stored.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Return without waiting for the result
+    #[arg(long)]
+    detach: bool,
+    #[command(flatten)]
+    target: TargetFlag,
+    #[command(flatten)]
+    access: AccessFlags,
+    #[command(flatten)]
+    format: OutputFormat,
+}
+
+pub(super) async fn run(args: &Args, client: &Client) -> Outcome {
+    let body = json!({"Target": args.target.with_access(client, &args.access).await?});
+    let (query, context) = (args.target.query(client).await?, "Error starting the repair");
+    let started = put(client, "/v1/backup/repair", &query, &body, context).await?;
+    operation::finish(client, decode(started)?, args.detach, &args.format).await
+}
