@@ -30,7 +30,7 @@ fn run(agent: &Agent, line: &str) -> (i32, String) {
 }
 
 #[track_caller]
-fn expect(agent: &Agent, line: &str, code: i32, parts: &[&str]) {
+pub(super) fn expect(agent: &Agent, line: &str, code: i32, parts: &[&str]) {
     let (actual, text) = run(agent, line);
     assert!(actual == code && parts.iter().all(|it| text.contains(it)), "{line}: {actual}\n{text}");
 }

@@ -3,8 +3,10 @@
 mod capture;
 mod commands;
 mod coverage;
+mod damage;
 mod engine;
 mod freezer;
+mod further_targets;
 mod lost_server;
 mod runs;
 pub(crate) mod servers;
