@@ -13,6 +13,7 @@ use super::identity::Identity;
 use super::ingress::IngressHooks;
 use super::journal::{self, Journal, Recovered};
 use super::metadata::Metadata;
+use super::volume::guard::KnownDisks;
 use super::{ClientDeps, StartError, bridge_subnet, context, node};
 
 /// A client that is fingerprinted but not yet started.
@@ -38,6 +39,7 @@ impl InitializedClient {
         super::alloc::mixed::keep_shared_networks(&mut journal.2);
         let subnet_attributes = bridge_subnet::restore(&mut config, &journal.2);
         let mut found = fingerprint::detect(&config);
+        fingerprint::add_unmounted_volumes(&mut found, &config, &KnownDisks::of(&journal.0));
         found.attributes.extend(subnet_attributes);
         let node = build_node(&config, &identity, &found, &deps.drivers);
         Ok(Self { config, deps, identity, meta, journal, node, ingress: None })

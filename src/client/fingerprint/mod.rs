@@ -20,6 +20,7 @@ pub use selection::AddressSelection;
 pub(crate) use volumes::is_on_network_share;
 
 use super::config::{ClientConfig, HostNetwork, HostVolume};
+use crate::volume::guard::KnownDisks;
 
 /// Detected properties of the host.
 #[derive(Debug, Clone, Default)]
@@ -114,6 +115,23 @@ fn available_volumes(config: &ClientConfig) -> BTreeMap<String, HostVolume> {
     };
     let available = config.host_volumes.iter().filter(exists);
     available.map(|(name, volume)| (name.clone(), volume.clone())).collect()
+}
+
+/// Adds the volumes that are absent because a known disk is not mounted. Their tasks then wait for
+/// the disk, and start without a restart of the agent.
+pub(crate) fn add_unmounted_volumes(
+    found: &mut Fingerprint,
+    config: &ClientConfig,
+    disks: &KnownDisks,
+) {
+    let mut absent = config.host_volumes.clone();
+    absent.retain(|name, volume| {
+        let paths = std::slice::from_ref(&volume.path);
+        !found.host_volumes.contains_key(name)
+            && disks.missing(paths, false).is_ok_and(|missing| !missing.is_empty())
+    });
+    found.attributes.extend(volumes::attributes(config, &absent));
+    found.host_volumes.extend(absent);
 }
 
 /// Returns the free space on the filesystem of `path`, in MiB.

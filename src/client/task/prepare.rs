@@ -67,11 +67,16 @@ pub(super) struct PreparedTask {
 }
 
 impl PreparedTask {
-    /// Waits until no backup or restore holds the task's volumes.
-    pub(super) async fn admit(&mut self, client: &ClientContext, emit: impl Fn(TaskEventKind)) {
+    /// Waits until the task's data is present, and no backup or restore holds it.
+    pub(super) async fn admit(
+        &mut self,
+        client: &ClientContext,
+        task_ref: TaskRef<'_>,
+        emit: impl Fn(TaskEventKind),
+    ) {
         let mounts = self.plan.host_mounts(&self.context);
         let sources = mounts.into_iter().map(|mount| mount.source).collect();
-        self.permit = client.volume_access.admit(sources, emit).await;
+        self.permit = Box::pin(volume::guard::admit(client, task_ref, sources, &emit)).await;
     }
 }
 
@@ -264,7 +269,8 @@ pub(super) async fn prepare(
     if let Some(label) = plan.ports.iter().find(|label| known.iter().all(|p| p.label != **label)) {
         return Err(PrepareError::NoSuchPort(label.clone()));
     }
-    let mounts = Box::pin(mounts(client, task_ref, interpolator, driver.isolation())).await?;
+    let mounts =
+        Box::pin(mounts(client, task_ref, interpolator, driver.isolation(), &emit)).await?;
     let user = interpolator.fill(&task_ref.task.user);
     let image = image::of_plan(client, task_ref, &plan, &dirs.task, &emit).await?;
     if let (Some(store), Some(image)) = (&client.images, &image) {
@@ -399,6 +405,7 @@ async fn mounts(
     task_ref: TaskRef<'_>,
     interpolator: Interpolator<'_>,
     isolation: Isolation,
+    emit: &impl Fn(TaskEventKind),
 ) -> Result<Vec<Mount>, PrepareError> {
     let requested = &task_ref.task.volume_mounts;
     if isolation == Isolation::None && !requested.is_empty() {
@@ -410,7 +417,7 @@ async fn mounts(
     };
     let on_host = requested.iter().filter(|mount| !super::attach::is_csi(task_ref.group, mount));
     let requested: Vec<VolumeMount> = on_host.map(fill).collect();
-    let (requests, offered) = volume::host::resolve_requests(client, task_ref).await?;
+    let (requests, offered) = volume::host::resolve_requests(client, task_ref, emit).await?;
     let binds = volume::binds(&requested, &requests, &offered)?;
     let mount = |bind: volume::Bind| Mount {
         source: bind.source,

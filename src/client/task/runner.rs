@@ -7,9 +7,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use stead_driver::TaskHandle;
 use stead_image::Image;
 use stead_model::allocation::TaskPhase;
@@ -36,7 +36,7 @@ use crate::node;
 use crate::template::handle::TemplateHandle;
 use crate::template::runner as template;
 use crate::volume::access::StartPermit;
-use crate::volume::csi;
+use crate::volume::{csi, guard};
 use crate::workload::runner::CredentialsHandle;
 
 const MAILBOX_CAPACITY: usize = 64;
@@ -133,6 +133,8 @@ impl Runner {
                 (Lifecycle::new(config, tracker), recovered)
             }
             (TaskPhase::Pending | TaskPhase::Running, Some(recovered)) => {
+                let recorded = guard::record(&client, &alloc, &task, guard::sources(&recovered));
+                background.push(Box::pin(recorded.map(|()| Completion::Nothing)));
                 let (client, handle) = (Arc::clone(&client), recovered.clone());
                 background.push(Box::pin(wait_for_recovered_exit(client, handle, mailbox.clone())));
                 let signaled = context::past_to_monotonic(row.asked_at);
@@ -344,6 +346,9 @@ impl Runner {
                 let (client, mailbox) = (Arc::clone(&self.client), self.mailbox.clone());
                 self.background.push(Box::pin(wait_for_exit(client, handle.clone(), mailbox)));
                 self.handle = Some(handle);
+                let sources = self.permit.as_deref().cloned().unwrap_or_default();
+                let recorded = guard::record(&self.client, &self.alloc, &self.task, sources);
+                self.background.push(Box::pin(recorded.map(|()| Completion::Nothing)));
                 self.client.crowd_changed.notify_one();
                 self.client.networks.task_started(self.alloc.id.as_str());
                 Some(Event::Started)
@@ -448,7 +453,7 @@ impl Runner {
                 let mut ready =
                     prepare::prepare(&client, &alloc, &task, &sandbox, templates, emit).await?;
                 client.projects.wait_for_dependencies(&alloc, &task, has_run, emit).await;
-                ready.admit(&client, emit).await;
+                ready.admit(&client, prepare::TaskRef::find(&alloc, &task)?, emit).await;
                 Ok::<_, prepare::PrepareError>(ready)
             };
             match prepared.await {

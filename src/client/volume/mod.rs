@@ -1,12 +1,14 @@
 //! Resolves a task's `volume_mount` blocks to bind mounts of host volumes.
 //!
 //! `host` manages dynamic host volumes, `csi` mounts CSI volumes, and `propagation` lets the mounts
-//! of tasks reach the host. `access` coordinates tasks with backups and restores.
+//! of tasks reach the host. `access` coordinates tasks with backups and restores, and `guard`
+//! keeps them from starting without their data.
 //!
 //! Pure: no I/O, clock or randomness.
 
 pub mod access;
 pub(crate) mod csi;
+pub(crate) mod guard;
 pub mod host;
 pub(crate) mod propagation;
 pub(crate) mod trash;

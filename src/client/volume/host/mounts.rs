@@ -22,6 +22,7 @@ use crate::context::ClientContext;
 use crate::task::event::TaskEventKind;
 use crate::task::prepare::{PrepareError, TaskRef};
 use crate::upstream::retry_after;
+use crate::volume::guard;
 
 /// Time that a task waits for the servers' records of a volume that the node does not know.
 const SYNC_WAIT: Duration = Duration::from_secs(10);
@@ -40,6 +41,7 @@ pub(super) fn failed(task: &str, reason: String) -> PrepareError {
 pub(crate) async fn resolve_requests(
     client: &ClientContext,
     task_ref: TaskRef<'_>,
+    emit: &impl Fn(TaskEventKind),
 ) -> Result<(BTreeMap<String, VolumeRequest>, BTreeMap<String, HostVolumeInfo>), PrepareError> {
     let TaskRef { alloc, group, task, .. } = task_ref;
     let (mut requests, mut offered) = (group.volumes.clone(), BTreeMap::new());
@@ -49,7 +51,7 @@ pub(crate) async fn resolve_requests(
             continue;
         }
         request.source = host_volume::source_name(request, alloc.index().unwrap_or_default());
-        let found = find(client, &alloc.namespace, &request.source).await;
+        let found = find(client, &alloc.namespace, &request.source, emit).await;
         let found = found.map_err(|reason| failed(&task.name, reason))?;
         offered.extend(found.map(|info| (request.source.clone(), info)));
     }
@@ -61,6 +63,7 @@ async fn find(
     client: &ClientContext,
     namespace: &str,
     name: &str,
+    emit: &impl Fn(TaskEventKind),
 ) -> Result<Option<HostVolumeInfo>, String> {
     let volumes = &client.host_volumes;
     if volumes.static_names.contains(name) {
@@ -79,6 +82,7 @@ async fn find(
         drop(tokio::time::timeout(SYNC_WAIT, volumes.reached(Stage::Synced)).await);
     }
     let Some(key) = known_key() else { return Ok(None) };
+    wait_for_disk(client, &key, emit).await;
     let _lock = volumes.lock(&key).await;
     let Some(entry) = volumes.entry(&key) else { return Ok(None) };
     let record = provision::ensure(client, entry).await?;
@@ -90,6 +94,15 @@ async fn find(
         ));
     }
     Ok(Some(record.volume.node_info()))
+}
+
+/// Waits for the disk of the volume `key`, but not for a mount that the volume's plugin creates.
+async fn wait_for_disk(client: &ClientContext, key: &str, emit: &impl Fn(TaskEventKind)) {
+    let volumes = &client.host_volumes;
+    let registered = volumes.entry(key).filter(|it| it.record.volume.plugin_id.is_empty());
+    let path =
+        registered.map_or_else(|| volumes.settings.dir.clone(), |it| it.record.path().into());
+    guard::wait_for_disk(client, &path, emit).await;
 }
 
 /// Sets the directory of each Docker volume in `plan`, and creates those that are new.
@@ -146,6 +159,7 @@ pub(super) async fn provide(
 ) -> Result<(), String> {
     let (volumes, key) = (&client.host_volumes, named_key(&alloc.namespace, &wanted.name));
     volumes.reached(Stage::Loaded).await;
+    wait_for_disk(client, &key, emit).await;
     let _lock = volumes.lock(&key).await;
     let mut notices = Vec::new();
     let before = if let Some(entry) = volumes.entry(&key) {

@@ -2,6 +2,7 @@
 
 mod api;
 mod limits;
+mod missing;
 mod named;
 mod plugins;
 mod postgres;

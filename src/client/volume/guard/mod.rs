@@ -1,0 +1,139 @@
+//! Keeps a task from starting on an empty directory in place of its data.
+//!
+//! After a task has started, the journal records the `disks` that hold its mounts, and the `paths`
+//! of its bind mounts. A later start waits while one of them is missing. Only a start
+//! that needs a recorded disk reads the mount table.
+
+mod disks;
+mod paths;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(crate) use disks::KnownDisks;
+use serde_json::Value;
+use stead_driver::TaskHandle;
+use stead_model::bind_mount::items;
+use stead_model::{Allocation, Task};
+use stead_sys::tasks::blocking;
+
+use super::access::StartPermit;
+use crate::ClientEndpoint;
+use crate::context::ClientContext;
+use crate::task::event::TaskEventKind;
+use crate::task::prepare::TaskRef;
+
+/// Interval of the checks while a task waits.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Directories whose contents and mounts the operating system manages.
+const SYSTEM_TREES: [&str; 5] = ["/dev", "/proc", "/run", "/sys", "/var/run"];
+
+/// Waits until the data of `sources` is present, and no backup or restore holds it.
+pub(crate) async fn admit(
+    client: &ClientContext,
+    task_ref: TaskRef<'_>,
+    sources: Vec<PathBuf>,
+    emit: &impl Fn(TaskEventKind),
+) -> StartPermit {
+    let (data, mut reported) = (data_paths(client, &sources), String::new());
+    let nested = needs_nested_mounts(task_ref.task);
+    loop {
+        let permit = client.volume_access.admit(sources.clone(), emit).await;
+        let mut problem = disks::check(&client.journal, &data, nested).await;
+        if problem.is_none() {
+            problem = paths::check(&client.journal, task_ref, &data).await;
+        }
+        let Some(problem) = problem else { return permit };
+        // A restore can bring the data back meanwhile.
+        drop(permit);
+        report_and_pause(problem, &mut reported, emit).await;
+    }
+}
+
+/// Waits until the disk that holds `path` is mounted.
+pub(crate) async fn wait_for_disk(
+    client: &ClientContext,
+    path: &Path,
+    emit: &impl Fn(TaskEventKind),
+) {
+    let (paths, mut reported) = ([path.to_owned()], String::new());
+    while let Some(problem) = disks::check(&client.journal, &paths, false).await {
+        report_and_pause(problem, &mut reported, emit).await;
+    }
+}
+
+async fn report_and_pause(problem: String, reported: &mut String, emit: &impl Fn(TaskEventKind)) {
+    if problem != *reported {
+        tracing::warn!(cause = problem, "task waits for its data");
+        let message = format!("Waiting for the task's data: {problem}");
+        emit(TaskEventKind::Source { source: "Volume", message });
+        *reported = problem;
+    }
+    tokio::time::sleep(CHECK_INTERVAL).await;
+}
+
+/// Records the disks and paths of a task that has started with the mounts `sources`.
+pub(crate) fn record(
+    client: &Arc<ClientContext>,
+    alloc: &Arc<Allocation>,
+    task: &str,
+    sources: Vec<PathBuf>,
+) -> impl Future<Output = ()> + use<> {
+    let (client, alloc, task) = (Arc::clone(client), Arc::clone(alloc), task.to_owned());
+    async move {
+        let data = data_paths(&client, &sources);
+        let found = TaskRef::find(&alloc, &task).ok().filter(|_| !data.is_empty());
+        let Some(task_ref) = found else { return };
+        disks::record(&client.journal, data.clone(), needs_nested_mounts(task_ref.task)).await;
+        paths::record(&client.journal, task_ref, data).await;
+    }
+}
+
+/// Returns the mounts of a task that still runs. The release that started it may have recorded none.
+pub(crate) fn sources(handle: &TaskHandle) -> Vec<PathBuf> {
+    let mounts = handle.is_alive().then(|| handle.host_mounts().unwrap_or_default());
+    mounts.into_iter().flatten().map(|mount| mount.source).collect()
+}
+
+/// Returns the sources that can hold the operator's data. A view of the whole host does not.
+fn data_paths(client: &ClientContext, sources: &[PathBuf]) -> Vec<PathBuf> {
+    let own = [&client.settings.state_dir, &client.settings.alloc_dir];
+    let is_data = |path: &&PathBuf| {
+        !SYSTEM_TREES.iter().any(|tree| path.starts_with(tree))
+            && !own.iter().any(|dir| path.starts_with(dir) || dir.starts_with(path))
+    };
+    sources.iter().filter(is_data).cloned().collect()
+}
+
+/// Returns false if the task uses mount propagation. It then expects mounts to appear later, or
+/// creates them itself.
+fn needs_nested_mounts(task: &Task) -> bool {
+    let is_mode = |word: &str| matches!(word, "shared" | "rshared" | "slave" | "rslave");
+    let propagates = |mount: &Value| match mount.as_str() {
+        Some(entry) => entry.split([':', ',']).skip(2).any(is_mode),
+        None => mount["bind_options"].to_string().split('"').any(is_mode),
+    };
+    let keys = ["volumes", "mount", "mounts"];
+    let mut mounts = task.config.iter().flat_map(|it| keys.map(|key| items(it, key))).flatten();
+    task.volume_mounts.iter().all(|it| matches!(it.propagation_mode.as_str(), "" | "private"))
+        && !mounts.any(propagates)
+}
+
+/// Runs `work`, which accesses file systems. An error is logged, and gives the default.
+async fn inspect<T: Default + Send + 'static>(
+    work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
+) -> T {
+    blocking(work).await.unwrap_or_else(|error| {
+        tracing::warn!(%error, "failed to inspect the mounts of a task");
+        T::default()
+    })
+}
+
+impl ClientEndpoint {
+    /// Fails with the cause and its fix if a disk that tasks have used at, above or below one of
+    /// `paths` is not mounted.
+    pub async fn check_disks(&self, paths: &[PathBuf]) -> Result<(), String> {
+        disks::check(&self.client.journal, paths, true).await.map_or(Ok(()), Err)
+    }
+}
