@@ -24,6 +24,7 @@ mod e2e;
 mod golden;
 mod image;
 mod ingress;
+mod lifecycle;
 mod mesh;
 mod migrate;
 mod moves;

@@ -5,7 +5,7 @@ mod acl_forwarding;
 mod alerts;
 mod bridge_subnets;
 mod client_join;
-mod cluster;
+pub(crate) mod cluster;
 mod consul_api;
 mod csi;
 mod disk_rollback;

@@ -32,14 +32,19 @@ impl Drop for Registry {
 impl Registry {
     /// Starts a registry, or returns `None` if it is not installed or the test is not run as root.
     pub(crate) fn start(users: Option<&str>) -> Option<Self> {
+        Self::start_on("127.0.0.1", users)
+    }
+
+    /// Like [`Self::start`], on another address of the thread's host.
+    pub(crate) fn start_on(ip: &str, users: Option<&str>) -> Option<Self> {
         if !require_root() {
             return None;
         }
         isolate();
         let dir = tempfile::tempdir().unwrap();
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let port = TcpListener::bind((ip, 0)).unwrap().local_addr().unwrap().port();
         let mut config = format!(
-            "version: 0.1\nlog:\n  level: error\nstorage:\n  filesystem:\n    rootdirectory: {}\nhttp:\n  addr: 127.0.0.1:{port}\n",
+            "version: 0.1\nlog:\n  level: error\nstorage:\n  filesystem:\n    rootdirectory: {}\nhttp:\n  addr: {ip}:{port}\n",
             dir.path().join("data").display()
         );
         if let Some(users) = users {
@@ -62,8 +67,8 @@ impl Registry {
             stead_testkit::skip("needs the program `docker-registry`");
             return None;
         };
-        let registry = Self { host: format!("127.0.0.1:{port}"), child, _dir: dir };
-        wait_until("the registry listens", || TcpStream::connect(("127.0.0.1", port)).is_ok());
+        let registry = Self { host: format!("{ip}:{port}"), child, _dir: dir };
+        wait_until("the registry listens", || TcpStream::connect((ip, port)).is_ok());
         Some(registry)
     }
 }

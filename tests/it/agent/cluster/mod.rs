@@ -17,7 +17,7 @@ mod checker;
 mod clients;
 mod history;
 mod nemesis;
-mod rng;
+pub(crate) mod rng;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

@@ -1,0 +1,228 @@
+//! A host that can lose power, or a disk. Each boot has new mount and PID namespaces and a new boot
+//! ID. The disks are tmpfs mounts of the test's thread, so the test can read them at any time.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use nix::mount::{MsFlags, mount};
+use nix::sys::statvfs::statvfs;
+use stead_testkit::lab::{Namespace, eventually, succeed};
+
+use super::records::entries;
+
+/// The path of the binary on a host.
+pub(super) const STEAD: &str = "/run/stead-binary";
+const DISK_BYTES: u64 = 64 << 30;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Disk {
+    /// Holds the named volumes.
+    Volumes,
+    /// Is mounted inside a bind mount.
+    Archive,
+}
+
+impl Disk {
+    pub(super) const ALL: [Self; 2] = [Self::Volumes, Self::Archive];
+
+    pub(super) fn mount_point(self) -> &'static str {
+        match self {
+            Self::Volumes => "/srv/volumes",
+            Self::Archive => "/srv/photos/albums/archive",
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum DiskFault {
+    Missing,
+    Full,
+}
+
+pub(super) struct Host {
+    name: &'static str,
+    pub(super) faults: BTreeMap<Disk, DiskFault>,
+    pub(super) cgroup: String,
+    dir: PathBuf,
+    binary: PathBuf,
+    network: Namespace,
+    /// The `unshare` process of this boot.
+    boot: Option<Child>,
+}
+
+/// Mounts an empty disk on the new directory `path`.
+pub(super) fn format_disk(path: &Path) {
+    fs::create_dir_all(path).unwrap();
+    set_size(path, MsFlags::empty(), DISK_BYTES);
+}
+
+fn set_size(path: &Path, flags: MsFlags, bytes: u64) {
+    let options = format!("size={bytes},mode=755");
+    mount(Some("disk"), path, Some("tmpfs"), flags, Some(options.as_str())).unwrap();
+}
+
+impl Host {
+    /// Boots an empty host, whose files are in `parent`.
+    pub(super) fn new(
+        name: &'static str,
+        parent: &Path,
+        binary: &Path,
+        network: Namespace,
+    ) -> Self {
+        let cgroup = format!("{}-{name}.slice", parent.file_name().unwrap().display());
+        let (dir, binary, faults) = (parent.join(name), binary.to_owned(), BTreeMap::new());
+        let mut host = Self { name, faults, cgroup, dir, binary, network, boot: None };
+        host.replace();
+        host
+    }
+
+    /// Replaces the host with an empty one that has the same name, address and mount points.
+    pub(super) fn replace(&mut self) {
+        self.power_off();
+        self.faults.clear();
+        format_disk(&self.dir);
+        for dir in ["/etc", "/var/lib"].into_iter().chain(Disk::ALL.map(Disk::mount_point)) {
+            fs::create_dir_all(self.dir.join(&dir[1..])).unwrap();
+        }
+        for disk in Disk::ALL {
+            format_disk(&self.device(disk));
+        }
+        self.power_on();
+    }
+
+    pub(super) fn reboot(&mut self) {
+        self.power_off();
+        self.power_on();
+        self.start_agent();
+    }
+
+    fn power_on(&mut self) {
+        let mut unshare = Command::new("unshare");
+        unshare.args(["--mount", "--uts", "--pid", "--kill-child", "--mount-proc", "bash", "-c"]);
+        unshare.args([include_str!("host.sh"), "host.sh", self.name]);
+        unshare.args([&self.dir, &self.binary]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let boot = self.boot.insert(self.network.run(|| unshare.spawn().unwrap()));
+        let mut line = String::new();
+        BufReader::new(boot.stdout.take().unwrap()).read_line(&mut line).unwrap();
+        assert_eq!(line, "ready\n");
+        for disk in Disk::ALL {
+            if self.faults.get(&disk) != Some(&DiskFault::Missing) {
+                self.mount(disk);
+            }
+        }
+    }
+
+    /// Kills every process, and removes the cgroups, as a power cut does.
+    fn power_off(&mut self) {
+        let Some(mut boot) = self.boot.take() else { return };
+        drop(boot.stdin.take());
+        let root = Path::new("/sys/fs/cgroup");
+        eventually("the host is off", || {
+            // With cgroup v1, a frozen process cannot be killed.
+            for cgroup in entries(&root.join("freezer").join(&self.cgroup)) {
+                drop(fs::write(cgroup.join("freezer.state"), "THAWED"));
+            }
+            boot.try_wait().unwrap()
+        });
+        for hierarchy in entries(root).chain([root.to_owned()]) {
+            remove_cgroup(&hierarchy.join(&self.cgroup));
+        }
+    }
+
+    pub(super) fn start_agent(&self) {
+        let log = self.log_path();
+        succeed(&mut self.shell(&format!(
+            "{STEAD} agent -config /etc/stead >>{} 2>&1 & echo $! >/run/agent.pid",
+            log.display()
+        )));
+    }
+
+    /// Kills the agent, and starts it again as a service manager does.
+    pub(super) fn kill_agent(&self) {
+        let pid = succeed(&mut self.shell("read pid </run/agent.pid; kill -9 $pid; echo $pid"));
+        let process = self.inside(&format!("/proc/{}", pid.trim()));
+        eventually("the agent has exited", || (!process.exists()).then_some(()));
+        self.start_agent();
+    }
+
+    pub(super) fn log_path(&self) -> PathBuf {
+        self.dir.with_extension("log")
+    }
+
+    /// Returns a command that runs `script` on the host.
+    pub(super) fn shell(&self, script: &str) -> Command {
+        let (mut command, pid) = (Command::new("nsenter"), self.boot.as_ref().unwrap().id());
+        command
+            .arg(format!("--target={pid}"))
+            .arg(format!("--pid=/proc/{pid}/ns/pid_for_children"));
+        command.args(["--mount", "--uts", "--net", "sh", "-ec", script]).stdin(Stdio::null());
+        command.env("STEAD_ADDR", "unix:///var/lib/stead/api.sock").env("NO_PROXY", "*");
+        command
+    }
+
+    /// Returns the path at which the test sees what the running host sees at `path`.
+    pub(super) fn inside(&self, path: &str) -> PathBuf {
+        format!("/proc/{}/root{path}", self.boot.as_ref().unwrap().id()).into()
+    }
+
+    /// Returns the place of `path` on its disk, whether or not the host has mounted that.
+    pub(super) fn on_disk(&self, path: &str) -> PathBuf {
+        let on = |disk: Disk| {
+            Some(self.device(disk).join(Path::new(path).strip_prefix(disk.mount_point()).ok()?))
+        };
+        Disk::ALL.into_iter().find_map(on).unwrap_or_else(|| self.dir.join(&path[1..]))
+    }
+
+    fn device(&self, disk: Disk) -> PathBuf {
+        self.dir.join(format!("{disk:?}"))
+    }
+
+    fn mount(&self, disk: Disk) {
+        let (device, point) = (self.device(disk), disk.mount_point());
+        succeed(&mut self.shell(&format!("mount --bind {} {point}", device.display())));
+    }
+
+    /// Breaks a working disk. Running containers keep their mounts of a missing one.
+    pub(super) fn break_disk(&mut self, disk: Disk, fault: DiskFault) {
+        if self.faults.contains_key(&disk) {
+            return;
+        }
+        self.faults.insert(disk, fault);
+        if fault == DiskFault::Missing {
+            succeed(&mut self.shell(&format!("umount -l {}", disk.mount_point())));
+            return;
+        }
+        // The remount fails if more was written meanwhile.
+        eventually("the disk is full", || {
+            let (device, none) = (self.device(disk), None::<&str>);
+            let space = statvfs(&device).unwrap();
+            let size = format!("nr_blocks={}", (space.blocks() - space.blocks_free()).max(1));
+            mount(none, &device, none, MsFlags::MS_REMOUNT, Some(size.as_str())).ok()
+        });
+    }
+
+    pub(super) fn repair(&mut self) {
+        for (disk, fault) in std::mem::take(&mut self.faults) {
+            match fault {
+                DiskFault::Missing => self.mount(disk),
+                DiskFault::Full => set_size(&self.device(disk), MsFlags::MS_REMOUNT, DISK_BYTES),
+            }
+        }
+    }
+}
+
+impl Drop for Host {
+    fn drop(&mut self) {
+        self.power_off();
+    }
+}
+
+fn remove_cgroup(dir: &Path) {
+    for child in entries(dir).filter(|it| it.is_dir()) {
+        remove_cgroup(&child);
+    }
+    drop(fs::remove_dir(dir));
+}

@@ -1,0 +1,23 @@
+#!/usr/bin/env bash
+# PID 1 of one boot of a host of the lifecycle test: host.sh NAME ROOT_DIR BINARY
+#
+# It mounts the directories that survive a reboot, prints "ready", and exits when its standard input closes. The kernel
+# then kills every process of the host.
+set -euo pipefail
+name=$1 root=$2
+[ $$ = 1 ] || { echo "host.sh must be PID 1 of its own namespaces" >&2; exit 1; }
+
+echo "$name" >/proc/sys/kernel/hostname
+cp -a /etc/{passwd,group,nsswitch.conf,ld.so.cache} "$root/etc"
+echo "127.0.0.1 localhost $name" >"$root/etc/hosts"
+: >"$root/etc/resolv.conf"
+mount -t tmpfs run /run
+cat /proc/sys/kernel/random/uuid >/run/boot_id
+mount --bind /run/boot_id /proc/sys/kernel/random/boot_id
+: >/run/stead-binary
+mount --bind "$3" /run/stead-binary
+for dir in /etc /srv /var/lib; do
+  mount --bind "$root$dir" $dir
+done
+echo ready
+read -r _ || true

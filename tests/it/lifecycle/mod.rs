@@ -1,0 +1,105 @@
+//! The lifecycle test: random sequences of operations and faults on a real cluster, whose apps write
+//! numbered records. docs/internals/testing.md describes its variables.
+//!
+//! | To add | Change |
+//! |---|---|
+//! | A kind of storage | `STORES` in `apps` |
+//! | An action | `Action` and its weights in `sequence`, `perform`, and its rights and effect in `model` |
+//! | An invariant | `Model::check` |
+
+mod apps;
+mod host;
+mod http;
+mod images;
+mod model;
+mod observe;
+mod perform;
+mod records;
+mod run;
+mod sequence;
+mod world;
+mod writers;
+
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use stead_testkit::{require_program, require_root};
+
+use crate::STEAD;
+
+/// Length of the sequences in the default tier.
+const SHORT: usize = 14;
+
+fn setting<T: FromStr>(name: &str) -> Option<T> {
+    let name = format!("STEAD_TEST_LIFECYCLE_{name}");
+    let value = std::env::var(&name).ok()?;
+    Some(value.parse().unwrap_or_else(|_| panic!("invalid {name} `{value}`")))
+}
+
+/// Reads a list such as `1-20,33`.
+fn numbers(name: &str) -> Option<Vec<usize>> {
+    let range = |item: &str| {
+        let (first, last) = item.split_once('-').unwrap_or((item, item));
+        first.parse::<usize>().unwrap()..=last.parse().unwrap()
+    };
+    Some(setting::<String>(name)?.split(',').flat_map(range).collect())
+}
+
+/// Runs the steps of a seed that have the indexes `selected`. Returns the report of a failure.
+fn failure_of(seed: usize, selected: &[usize]) -> Option<String> {
+    let binary: PathBuf = setting("BINARY").unwrap_or_else(|| STEAD.into());
+    let all = sequence::generate(seed as u64, selected.iter().max().map_or(0, |last| last + 1));
+    let attempt = |label: &str, indexes: &[usize]| {
+        let steps: Vec<_> = indexes.iter().map(|index| all[*index].clone()).collect();
+        run::run(&binary, &format!("{label} {seed}"), &steps)
+    };
+    let first = attempt("seed", selected)?;
+    eprintln!("seed {seed} failed: {}\n{}", first.message, first.diagnosis);
+    let deadline = Instant::now() + Duration::from_secs(setting("SHRINK_SECONDS").unwrap_or(180));
+    let is_same =
+        |it: run::Violation| it.message.split(':').next() == first.message.split(':').next();
+    let short = sequence::shrink(selected[..first.steps].to_vec(), |rest| {
+        Instant::now() < deadline && attempt("shortened seed", rest).is_some_and(is_same)
+    });
+    let steps: Vec<_> = short.iter().map(|index| format!("{index:5}  {}", all[*index])).collect();
+    let indexes: Vec<_> = short.iter().map(ToString::to_string).collect();
+    Some(format!(
+        "seed {seed}: {}\n{}\nhint: repeat it in lifecycle::campaign with \
+         STEAD_TEST_LIFECYCLE_SEEDS={seed} STEAD_TEST_LIFECYCLE_ONLY={}",
+        first.message,
+        steps.join("\n"),
+        indexes.join(",")
+    ))
+}
+
+fn assert_seeds(seeds: &[usize], length: usize) {
+    if !(require_root() && require_program("docker-registry") && require_program("sqlite3")) {
+        return;
+    }
+    let selected = numbers("ONLY").unwrap_or_else(|| (0..length).collect());
+    let queue = Mutex::new(seeds.iter());
+    let work = || {
+        let seeds = std::iter::from_fn(|| queue.lock().unwrap().next());
+        seeds.filter_map(|seed| failure_of(*seed, &selected)).collect::<Vec<_>>()
+    };
+    let failures: Vec<String> = std::thread::scope(|scope| {
+        let parallel = setting::<usize>("PARALLEL").unwrap_or(4).max(1);
+        let threads: Vec<_> = (0..parallel).map(|_| scope.spawn(work)).collect();
+        threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
+    });
+    assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+    eprintln!("{} seeds passed {} steps each", seeds.len(), selected.len());
+}
+
+#[test]
+fn fixed_seeds_keep_every_record() {
+    assert_seeds(&[1, 2, 3], SHORT);
+}
+
+#[test]
+fn campaign() {
+    let seeds = numbers("SEEDS").unwrap_or_else(|| (1..=4).collect());
+    assert_seeds(&seeds, setting("STEPS").unwrap_or(50));
+}

@@ -1,0 +1,249 @@
+//! What stead has promised so far, and the invariants that hold after each step.
+
+use std::collections::BTreeMap;
+
+use super::apps::{APPS, App, Kind, Store};
+use super::observe::{self, JobState, Observation};
+use super::perform::{Failure, Outcome};
+use super::records::{Records, assert_within, select};
+use super::sequence::Action;
+use super::world::{World, text};
+
+/// A backup that stead reported as a success.
+pub(super) struct Backup {
+    pub(super) id: String,
+    /// The apps that were defined throughout it.
+    apps: Vec<App>,
+    records: Records,
+}
+
+pub(super) struct Model {
+    /// The state after the previous step.
+    pub(super) seen: Observation,
+    /// The build of the image that each service ran last.
+    pub(super) builds: BTreeMap<&'static str, u32>,
+    /// The acknowledged records, except those that were lost with a host or evicted from the trash.
+    promised: Records,
+    /// Oldest first.
+    backups: Vec<Backup>,
+}
+
+/// The events of one step.
+pub(super) struct Trace {
+    pub(super) outcomes: Vec<(Action, Outcome)>,
+    /// The records that were acknowledged until the system had settled.
+    pub(super) during: Records,
+    /// Those that were acknowledged after that.
+    pub(super) after: Records,
+    /// Whether a disk or the target was broken at the start.
+    pub(super) had_fault: bool,
+    /// Whether each host had a full disk.
+    pub(super) was_full: [bool; 2],
+}
+
+/// The records that an action may take out of a volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Reach {
+    Nothing,
+    /// Those that were written during the action, which is undone.
+    Recent,
+    Everything,
+}
+
+fn reach(action: Action, outcome: &Outcome, store: &Store) -> Reach {
+    let replaced = match outcome {
+        Ok(_) | Err(Failure::Unknown(_)) => Reach::Everything,
+        Err(Failure::Reported(_)) => Reach::Recent,
+        Err(Failure::Skipped) => Reach::Nothing,
+    };
+    match action {
+        Action::Rebuild => replaced,
+        _ if action.app() != Some(store.app()) => Reach::Nothing,
+        Action::DownWithVolumes(_) if store.volume().is_some() => replaced,
+        Action::Restore(..) if store.kind != Kind::Excluded => replaced,
+        Action::RestoreVolume(name) if name == store.name() => replaced,
+        Action::Rollback(_) | Action::PutBack(_) => replaced,
+        Action::BadUpdate(service) if service == store.service => Reach::Recent,
+        Action::GoodUpdate(service) if service == store.service && outcome.is_err() => {
+            Reach::Recent
+        }
+        _ => Reach::Nothing,
+    }
+}
+
+impl Trace {
+    fn reach(&self, store: &Store) -> Reach {
+        self.outcomes.iter().map(|(action, outcome)| reach(*action, outcome, store)).max().unwrap()
+    }
+
+    /// Returns the number of actions that may have changed `app`.
+    fn changes(&self, app: App) -> usize {
+        let is_refusal =
+            |it: &Outcome| matches!(it, Err(Failure::Reported(it)) if it.starts_with("409"));
+        self.outcomes.iter().filter(|it| it.0.app() == Some(app) && !is_refusal(&it.1)).count()
+    }
+}
+
+impl Model {
+    pub(super) fn new(world: &World) -> Self {
+        let homes = BTreeMap::from(APPS.map(|app| (app, usize::from(app == "shop"))));
+        Self {
+            seen: Observation::take(world, homes),
+            builds: BTreeMap::new(),
+            promised: Records::new(),
+            backups: Vec::new(),
+        }
+    }
+
+    /// Returns the backup that an action restores.
+    pub(super) fn source(&self, action: Action) -> Option<&Backup> {
+        let age = if let Action::Restore(_, age) = action { age } else { 0 };
+        let has_app = |it: &&Backup| action.app().is_none_or(|app| it.apps.contains(&app));
+        self.backups.iter().rev().filter(has_app).take(age + 1).last()
+    }
+
+    /// Asserts the invariants, and advances the model.
+    pub(super) fn check(&mut self, world: &World, trace: &Trace) {
+        let now = Observation::take(world, self.seen.homes.clone());
+        if let ([(action, Err(failure))], false) = (&trace.outcomes[..], trace.had_fault) {
+            assert!(!self.must_succeed(*action), "an action fails without a cause: {failure:?}");
+        }
+        self.check_volumes(trace, &now);
+        self.check_jobs(trace, &now);
+        for (action, _) in trace.outcomes.iter().filter(|it| it.1.is_ok()) {
+            if action.app().is_none_or(|app| trace.changes(app) == 1) {
+                self.check_success(*action, &now);
+            }
+        }
+        self.check_promises(world, trace, &now);
+        self.check_backups(world, trace);
+        self.seen = now;
+    }
+
+    /// Returns whether the action has to succeed when it runs alone on healthy hosts.
+    fn must_succeed(&self, action: Action) -> bool {
+        let runs = |app: App| self.seen.jobs[app] == JobState::Running;
+        match action {
+            Action::Up(_) | Action::Down(_) | Action::DownWithVolumes(_) | Action::Prune => true,
+            // A directory that contains a mount point cannot move.
+            Action::Move(app) => runs(app) && app != "photos",
+            Action::Stop(_) | Action::GoodUpdate(_) | Action::BadUpdate(_) => {
+                action.app().is_some_and(runs)
+            }
+            Action::Backup => APPS.into_iter().all(runs),
+            Action::Restore(..) | Action::RestoreVolume(_) => self.source(action).is_some(),
+            Action::PutBack(app) => self.seen.newest_in_trash(app).is_some(),
+            _ => false,
+        }
+    }
+
+    /// Records leave a volume only through an action on that volume.
+    fn check_volumes(&self, trace: &Trace, now: &Observation) {
+        let mut expected = select(&self.seen.live, |it| trace.reach(it) < Reach::Everything);
+        expected.extend(select(&trace.during, |it| trace.reach(it) == Reach::Nothing));
+        expected.extend(&trace.after);
+        assert_within(&expected, &now.live, "records have left their volume");
+    }
+
+    /// A job starts, stops or disappears only on request.
+    fn check_jobs(&self, trace: &Trace, now: &Observation) {
+        for (app, state) in now.jobs.iter().filter(|(app, state)| self.seen.jobs[*app] != **state) {
+            let explains = |(action, outcome): &(Action, Outcome)| match action {
+                _ if matches!(outcome, Err(Failure::Reported(_) | Failure::Skipped)) => false,
+                Action::Rebuild => true,
+                _ if action.app() != Some(*app) => false,
+                Action::Up(_) | Action::Rollback(_) => *state == JobState::Running,
+                Action::Stop(_) => *state == JobState::Stopped,
+                Action::Down(_) | Action::DownWithVolumes(_) => *state != JobState::Running,
+                Action::Restore(..) => *state != JobState::Absent,
+                _ => false,
+            };
+            let is_collected = *state == JobState::Absent
+                && trace.outcomes.iter().any(|it| it.0 == Action::CollectGarbage)
+                && (self.seen.jobs[app] == JobState::Stopped
+                    || trace.outcomes[0].0 == Action::Stop(app));
+            let is_explained = is_collected || trace.outcomes.iter().any(explains);
+            assert!(is_explained, "a job has changed by itself: {app} is {state:?}");
+        }
+    }
+
+    /// A reported success has its effect.
+    fn check_success(&self, action: Action, now: &Observation) {
+        let restores = |is_selected: &dyn Fn(&Store) -> bool| {
+            let is_restored = |it: &Store| it.is_restored() && is_selected(it);
+            let saved = select(&self.source(action).unwrap().records, is_restored);
+            assert_within(&saved, &now.live, "a successful restore lacks records");
+            let remaining = select(&(&self.seen.live & &now.live), is_restored);
+            assert_within(&remaining, &saved, "a successful restore has left newer records");
+        };
+        match action {
+            Action::Restore(app, _) => restores(&|it| it.app() == app),
+            Action::RestoreVolume(name) => restores(&|it| it.name() == name),
+            Action::Rebuild => {
+                restores(&|it| self.source(action).unwrap().apps.contains(&it.app()));
+            }
+            Action::PutBack(app) => {
+                let entry = &self.seen.newest_in_trash(app).unwrap().records;
+                assert_within(entry, &(&now.live | &now.left_behind), "records were not put back");
+            }
+            Action::Move(app) => assert_ne!(now.homes[app], self.seen.homes[app], "nothing moved"),
+            Action::Up(app) => assert_eq!(now.jobs[app], JobState::Running),
+            Action::Stop(app) | Action::Down(app) => assert_ne!(now.jobs[app], JobState::Running),
+            _ => {}
+        }
+    }
+
+    /// Every acknowledged record is in a volume or a listed trash entry. A backup does not count,
+    /// because a prune may remove it.
+    fn check_promises(&mut self, world: &World, trace: &Trace, now: &Observation) {
+        self.promised.extend(trace.during.iter().chain(&trace.after));
+        if matches!(trace.outcomes[..], [(Action::Rebuild, Ok(_))]) {
+            self.promised.clone_from(&now.live);
+        }
+        let mut kept = &now.live | &now.left_behind;
+        kept.extend(now.trash.iter().flat_map(|it| &it.records));
+        // A full disk evicts trash entries, including those of this step.
+        let mut evicted = select(&(&self.seen.live | &trace.during), |it| {
+            trace.was_full[self.seen.homes[it.app()]]
+        });
+        let entries = self.seen.trash.iter().filter(|it| trace.was_full[it.host]);
+        evicted.extend(entries.flat_map(|it| &it.records));
+        self.promised = &self.promised - &(&evicted - &kept);
+        // The entries on a missing disk need not be listed.
+        if !world.has_fault() {
+            assert_within(&self.promised, &kept, "acknowledged records are lost");
+        }
+    }
+
+    /// A successful backup has all earlier records, and a prune keeps the last one.
+    fn check_backups(&mut self, world: &World, trace: &Trace) {
+        for (action, outcome) in &trace.outcomes {
+            let (Action::Backup, Ok(report)) = (action, outcome) else { continue };
+            let id = text(&report["ID"]).to_owned();
+            let is_removed = |app| {
+                let removals = [Action::Down(app), Action::DownWithVolumes(app)];
+                let is_collected = self.seen.jobs[app] == JobState::Stopped;
+                let removes =
+                    |it| removals.contains(&it) || (is_collected && it == Action::CollectGarbage);
+                self.seen.jobs[app] == JobState::Absent
+                    || trace.outcomes.iter().any(|it| removes(it.0))
+            };
+            let apps: Vec<App> = APPS.into_iter().filter(|app| !is_removed(*app)).collect();
+            let expected = select(&self.seen.live, |it| {
+                apps.contains(&it.app())
+                    && it.kind != Kind::Excluded
+                    && trace.reach(it) < Reach::Everything
+            });
+            let records = observe::backup(world, &id);
+            assert_within(&expected, &records, "a successful backup lacks records");
+            self.backups.push(Backup { id, apps, records });
+        }
+        if trace.outcomes.iter().any(|it| it.0 == Action::Prune)
+            && let Some(last) = self.backups.pop()
+        {
+            let records = observe::backup(world, &last.id);
+            assert_within(&last.records, &records, "a prune has damaged the last good backup");
+            self.backups = vec![last];
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Performs an action as an operator would, and returns what stead reported.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use super::apps::{App, SERVICES, app_of, compose_file, store};
+use super::model::Model;
+use super::sequence::Action;
+use super::world::{HOSTS, World, items, text, until};
+
+/// The report of a success.
+pub(super) type Outcome = Result<Value, Failure>;
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Failure {
+    /// The action has nothing to work on, and sent no request.
+    Skipped,
+    /// stead refused the action, or reported that it failed.
+    Reported(String),
+    /// The action may have taken effect, in part or in full.
+    Unknown(String),
+}
+
+pub(super) fn perform(world: &World, model: &Model, action: Action) -> Outcome {
+    let none = &Value::Null;
+    match action {
+        Action::Up(app) => compose(world, model, app, "up"),
+        Action::Stop(app) => request(world, "DELETE", &format!("job/{app}"), none),
+        Action::Down(app) => compose(world, model, app, "down"),
+        Action::DownWithVolumes(app) => compose(world, model, app, "down -volumes"),
+        Action::GoodUpdate(service) => {
+            publish(world, model, service, "good");
+            update(world, app_of(service), "", "applied")
+        }
+        Action::BadUpdate(service) => {
+            publish(world, model, service, "bad");
+            update(world, app_of(service), "", "rolled-back")
+        }
+        Action::Rollback(app) => update(world, app, "?rollback=true", "rolled-back"),
+        Action::Backup => follow(world, &request(world, "PUT", "backup/run", none)?),
+        Action::Prune => follow(world, &request(world, "PUT", "backup/prune", none)?["Operation"]),
+        Action::Restore(app, _) => restore(world, model, action, json!({"Job": app})),
+        Action::RestoreVolume(name) => {
+            restore(world, model, action, json!({"Volume": store(name).volume()}))
+        }
+        Action::PutBack(app) => {
+            let id = &model.seen.newest_in_trash(app).ok_or(Failure::Skipped)?.id;
+            follow(world, &request(world, "PUT", &format!("trash/restore?id={id}"), none)?)
+        }
+        Action::Move(app) => {
+            let to = HOSTS[1 - model.seen.homes[app]];
+            let body = json!({"Job": app, "To": to, "Overwrite": true});
+            let path = format!("moves?id={}", text(&request(world, "PUT", "moves", &body)?["ID"]));
+            result("succeeded", || world.get(&path)[0].clone())
+        }
+        Action::Rebuild => rebuild(world, &model.source(action).ok_or(Failure::Skipped)?.id),
+        Action::Cancel => {
+            let operations = world.get("operations");
+            let id = operations[0]["ID"].as_str().ok_or(Failure::Skipped)?;
+            request(world, "PUT", &format!("operations/cancel?id={id}"), none)
+        }
+        Action::CollectGarbage => request(world, "PUT", "system/gc", none),
+        Action::Kill(host) => inject(|| world.host(host).kill_agent()),
+        Action::Reboot(host) => inject(|| world.host(host).reboot()),
+        Action::Break(app, disk, fault) => {
+            inject(|| world.host(model.seen.homes[app]).break_disk(disk, fault))
+        }
+        Action::TargetDown => inject(|| world.take_target_down()),
+        Action::Repair => inject(|| world.repair()),
+    }
+}
+
+#[expect(clippy::unnecessary_wraps, reason = "a fault is an action that always succeeds")]
+fn inject(fault: impl FnOnce()) -> Outcome {
+    fault();
+    Ok(Value::Null)
+}
+
+fn request(world: &World, method: &str, path: &str, body: &Value) -> Outcome {
+    match world.send(method, path, body) {
+        Ok(it) if it.status == 200 => Ok(serde_json::from_str(&it.body).unwrap_or_default()),
+        Ok(it) => Err(Failure::Reported(format!("{} {}", it.status, it.body))),
+        Err(error) => Err(Failure::Unknown(error.to_string())),
+    }
+}
+
+fn compose(world: &World, model: &Model, app: App, command: &str) -> Outcome {
+    let home = model.seen.homes[app];
+    let file = world.host(home).on_disk(&format!("/srv/{app}/compose.yaml"));
+    if !file.exists() {
+        fs::create_dir_all(file.parent().unwrap()).unwrap();
+        fs::write(file, compose_file(app, &world.images.registry.host).to_string()).unwrap();
+    }
+    let printed = world.cli(home, &format!("compose -f /srv/{app}/compose.yaml {command}"));
+    printed.map(Value::from).map_err(Failure::Unknown)
+}
+
+/// Polls `report` until its operation has ended. `success` is the expected status.
+fn result(success: &str, report: impl Fn() -> Value) -> Outcome {
+    let report = until(|| {
+        let report = report();
+        if report["Status"] == "running" { Err(report.to_string()) } else { Ok(report) }
+    });
+    if report.is_null() {
+        Err(Failure::Unknown("the operation is not listed".to_owned()))
+    } else if report["Status"] == success {
+        Ok(report)
+    } else {
+        let fields = ["Status", "Error", "Explanation", "Hint"].map(|it| text(&report[it]));
+        Err(Failure::Reported(fields.join(" ")))
+    }
+}
+
+fn follow(world: &World, operation: &Value) -> Outcome {
+    result("succeeded", || world.get(&format!("backup/operation?id={}", text(&operation["ID"]))))
+}
+
+/// Pushes an image of `service`. An update applies to the whole job, so the tags of its other services
+/// return to the builds that they run.
+fn publish(world: &World, model: &Model, service: &str, version: &str) {
+    for (other, _) in SERVICES.into_iter().filter(|it| it.0 != service && it.1 == app_of(service)) {
+        world.images.push_build(other, "good", model.builds[other]);
+    }
+    world.images.push(service, version);
+}
+
+fn update(world: &World, app: App, query: &str, success: &str) -> Outcome {
+    let run = request(world, "PUT", &format!("updates/apply{query}"), &json!({"JobID": app}))?;
+    result(success, || {
+        let updates = world.get(&format!("updates?job={app}"));
+        items(&updates["History"]).find(|it| it["ID"] == run["ID"]).cloned().unwrap_or_default()
+    })
+}
+
+fn restore(world: &World, model: &Model, action: Action, mut body: Value) -> Outcome {
+    body["BackupID"] = model.source(action).ok_or(Failure::Skipped)?.id.as_str().into();
+    follow(world, &request(world, "PUT", "backup/restore", &body)?["Operation"])
+}
+
+fn rebuild(world: &World, backup: &str) -> Outcome {
+    world.repair();
+    for index in 0..2 {
+        world.host(index).replace();
+    }
+    for (index, flag) in ["-new-cluster", "-join 10.0.0.2"].into_iter().enumerate() {
+        let command = format!(
+            "backup restore -all -yes -backup {backup} -key-file {}/key -node {} {flag} {}",
+            world.dir.display(),
+            HOSTS[index],
+            world.target().display()
+        );
+        if let Err(output) = world.cli(index, &command) {
+            panic!("a good backup does not rebuild a host: {output}");
+        }
+        world.host(index).start_agent();
+        world.get("jobs");
+    }
+    request(world, "GET", "status/leader", &Value::Null)
+}

@@ -1,0 +1,182 @@
+//! The actions, the random sequences of them, and the shortening of a sequence that fails.
+
+use std::fmt;
+
+use super::apps::{APPS, App, Kind, SERVICES, STORES, app_of, store};
+use super::host::{Disk, DiskFault};
+use crate::agent::cluster::rng::Rng;
+
+/// Every action is valid in every state, so that any step can be removed from a sequence.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Action {
+    Up(App),
+    Stop(App),
+    Down(App),
+    DownWithVolumes(App),
+    /// Updates a service.
+    GoodUpdate(&'static str),
+    BadUpdate(&'static str),
+    /// Undoes the last update.
+    Rollback(App),
+    Backup,
+    /// Restores the job from the newest good backup, or from the one this many before it.
+    Restore(App, usize),
+    /// Restores the volume of a store.
+    RestoreVolume(&'static str),
+    /// Puts back the newest trash entry.
+    PutBack(App),
+    Prune,
+    /// Moves the job to the other host.
+    Move(App),
+    /// Replaces both hosts with empty ones, and restores the newest good backup.
+    Rebuild,
+    Cancel,
+    CollectGarbage,
+    /// Kills the agent of a host.
+    Kill(usize),
+    Reboot(usize),
+    /// Breaks a disk on the host of an app.
+    Break(App, Disk, DiskFault),
+    TargetDown,
+    Repair,
+}
+
+impl Action {
+    /// Returns the app that the action changes.
+    pub(super) fn app(self) -> Option<App> {
+        match self {
+            Self::Up(app)
+            | Self::Stop(app)
+            | Self::Down(app)
+            | Self::DownWithVolumes(app)
+            | Self::Rollback(app)
+            | Self::Restore(app, _)
+            | Self::PutBack(app)
+            | Self::Move(app) => Some(app),
+            Self::GoodUpdate(service) | Self::BadUpdate(service) => Some(app_of(service)),
+            Self::RestoreVolume(name) => Some(store(name).app()),
+            _ => None,
+        }
+    }
+
+    /// Returns the action that ends the outage that this one begins.
+    fn remedy(self) -> Option<Self> {
+        match self {
+            Self::Stop(app) | Self::Down(app) | Self::DownWithVolumes(app) => Some(Self::Up(app)),
+            Self::Break(..) | Self::TargetDown => Some(Self::Repair),
+            _ => None,
+        }
+    }
+}
+
+/// Actions that run at once, each after its delay in milliseconds.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Step(pub(super) Vec<(Action, u64)>);
+
+impl Step {
+    pub(super) fn of(action: Action) -> Self {
+        Self(vec![(action, 0)])
+    }
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{:?}", self.0[0].0)?;
+        self.0[1..].iter().try_for_each(|(it, ms)| write!(formatter, ", after {ms} ms {it:?}"))
+    }
+}
+
+fn pick<T: Copy>(rng: &mut Rng, all: &[T]) -> T {
+    all[usize::try_from(rng.below(all.len() as u64)).unwrap()]
+}
+
+/// Draws an action, which is about `app` if it is about any.
+fn draw(rng: &mut Rng, app: App, is_second: bool) -> Action {
+    let services: Vec<_> = SERVICES.iter().filter(|it| it.1 == app).map(|it| it.0).collect();
+    let named: Vec<_> = STORES.iter().filter(|it| it.kind == Kind::Named).collect();
+    let (service, host) = (pick(rng, &services), pick(rng, &[0, 0, 1]));
+    let disk = if app == "photos" { Disk::Archive } else { Disk::Volumes };
+    // Each action has a weight as the first of a step, and one as the second.
+    let weighted = [
+        (Action::Up(app), 1, 2),
+        (Action::Stop(app), 2, 3),
+        (Action::Down(app), 1, 2),
+        (Action::DownWithVolumes(app), 2, 2),
+        (Action::GoodUpdate(service), 4, 1),
+        (Action::BadUpdate(service), 5, 1),
+        (Action::Rollback(app), 2, 0),
+        (Action::Backup, 6, 2),
+        (Action::Restore(app, pick(rng, &[0, 0, 1])), 5, 1),
+        (Action::RestoreVolume(pick(rng, &named).name()), 2, 0),
+        (Action::PutBack(app), 2, 0),
+        (Action::Prune, 2, 1),
+        (Action::Move(app), 5, 1),
+        (Action::Rebuild, 1, 0),
+        (Action::Cancel, 0, 2),
+        (Action::CollectGarbage, 1, 2),
+        (Action::Kill(host), 1, 4),
+        (Action::Reboot(host), 2, 3),
+        (Action::Break(app, disk, DiskFault::Missing), 3, 0),
+        (Action::Break(app, disk, DiskFault::Full), 2, 1),
+        (Action::TargetDown, 1, 1),
+    ];
+    let copies =
+        |(it, first, second)| std::iter::repeat_n(it, if is_second { second } else { first });
+    pick(rng, &weighted.into_iter().flat_map(copies).collect::<Vec<Action>>())
+}
+
+/// Returns the sequence of a seed. A longer one begins with the same steps.
+pub(super) fn generate(seed: u64, length: usize) -> Vec<Step> {
+    let rng = &mut Rng::new(seed);
+    let (mut steps, mut remedies, mut app) = (Vec::new(), Vec::new(), pick(rng, &APPS));
+    while steps.len() < length {
+        if rng.below(4) < remedies.len() as u64 {
+            steps.push(Step::of(remedies.remove(0)));
+            continue;
+        }
+        // Most faults need several actions on the same app.
+        if rng.below(2) == 0 {
+            app = pick(rng, &APPS);
+        }
+        let first = draw(rng, app, false);
+        let mut step = Step::of(first);
+        let takes_time = first.app().is_some() || matches!(first, Action::Backup | Action::Prune);
+        if takes_time && rng.below(3) == 0 {
+            step.0.push((draw(rng, app, true), pick(rng, &[0, 100, 300, 600, 1200, 2400])));
+        }
+        for remedy in step.0.iter().filter_map(|it| it.0.remedy()) {
+            if !remedies.contains(&remedy) {
+                remedies.push(remedy);
+            }
+        }
+        steps.push(step);
+    }
+    steps
+}
+
+/// Removes ever smaller runs of steps before the last one, as long as the rest `fails`.
+pub(super) fn shrink(mut steps: Vec<usize>, mut fails: impl FnMut(&[usize]) -> bool) -> Vec<usize> {
+    let mut size = steps.len().saturating_sub(1);
+    while size > 0 {
+        let mut start = 0;
+        while start + 1 < steps.len() {
+            let end = (start + size).min(steps.len() - 1);
+            let rest = [&steps[..start], &steps[end..]].concat();
+            if fails(&rest) {
+                steps = rest;
+            } else {
+                start = end;
+            }
+        }
+        size /= 2;
+    }
+    steps
+}
+
+#[test]
+fn shrinking_leaves_the_steps_that_a_failure_needs() {
+    for needed in [&[39][..], &[0, 39], &[7, 8, 31, 39]] {
+        let fails = |steps: &[usize]| needed.iter().all(|it| steps.contains(it));
+        assert_eq!(shrink((0..40).collect(), fails), needed);
+    }
+}
