@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
-use futures::TryStreamExt as _;
+use futures::{FutureExt as _, TryStreamExt as _};
 use serde::{Deserialize, Serialize};
 use stead_feature::{Store, fail, now};
 use stead_http::node_api::NodeApiResult;
@@ -12,6 +13,7 @@ use stead_model::job::JobSubmission;
 use stead_model::{Job, Node};
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks;
+use tokio::sync::Notify;
 use tokio_util::io::StreamReader;
 
 use super::queue::Operation;
@@ -24,6 +26,8 @@ use crate::feature::{Backups, node};
 use crate::manifest::{self, Item, JobRef, Kind, Manifest, Status};
 use crate::{Label, Saved, Session, Source};
 
+/// Time for which the leader's worker holds its memory and connection while the nodes upload.
+const MAX_IDLE: Duration = Duration::from_secs(10);
 /// Path of the files of an agent without a client.
 const SERVER_PATH: &str = "/stead/node";
 
@@ -55,15 +59,55 @@ pub(super) async fn back_up(
         index,
         ..Manifest::default()
     };
-    let mut session = repository::open(cx, settings).await?;
     operation.phase("saving the cluster state");
-    manifest.items.push(save_state(cx, settings, &mut session, operation).await?);
+    let (mut session, state) = save_state(cx, settings, operation).await?;
+    manifest.items.push(state);
     manifest.items.push(save_jobs(store, &mut session, &operation.id).await?);
     if cx.node.is_none() {
         manifest.items.push(save_server(cx, store, &mut session, &operation.id).await?);
     }
-    // The worker would hold memory and an idle connection for as long as the nodes upload.
+    let uploaded = Notify::new();
+    let nodes = save_nodes(cx, store, settings, operation, &mut manifest);
+    let nodes = Box::pin(nodes.inspect(|_| uploaded.notify_one()));
+    let (details, (earlier, session)) = tokio::join!(nodes, read_earlier(session, &uploaded));
+
+    operation.phase("saving the manifest");
+    manifest.finished = now();
+    let mut session = match session {
+        Some(session) => session,
+        None => repository::open(cx, settings).await?,
+    };
+    let earlier = match earlier {
+        Some(catalog) => catalog,
+        None => Catalog::read(&mut session).await.map_err(engine_error)?,
+    };
+    let mut backup = Document { manifest, details };
+    review(store, &earlier, &mut backup)?;
+    catalog::write(&mut session, &backup).await.map_err(engine_error)?;
+    Ok(report(store, &backup.manifest, operation).await)
+}
+
+/// Reads the earlier backups while the nodes upload. Returns the session too if they finish soon.
+async fn read_earlier(
+    mut session: Session,
+    uploaded: &Notify,
+) -> (Option<Catalog>, Option<Session>) {
+    let catalog = Catalog::read(&mut session).await.ok();
+    if catalog.is_some() && tokio::time::timeout(MAX_IDLE, uploaded.notified()).await.is_ok() {
+        return (catalog, Some(session));
+    }
     session.close().await;
+    (catalog, None)
+}
+
+/// Adds the items of all nodes to the manifest.
+async fn save_nodes(
+    cx: &Backups,
+    store: &Store,
+    settings: &Settings,
+    operation: &Operation,
+    manifest: &mut Manifest,
+) -> Details {
     let mut details = Details::default();
     for node in repository::nodes(store) {
         let mut items = save_node(cx, store, settings, &node, operation).await;
@@ -76,14 +120,7 @@ pub(super) async fn back_up(
         }
         manifest.items.extend(items);
     }
-
-    operation.phase("saving the manifest");
-    manifest.finished = now();
-    let mut session = repository::open(cx, settings).await?;
-    let mut backup = Document { manifest, details };
-    review(store, &Catalog::read(&mut session).await.map_err(engine_error)?, &mut backup)?;
-    catalog::write(&mut session, &backup).await.map_err(engine_error)?;
-    Ok(report(store, &backup.manifest, operation).await)
+    details
 }
 
 /// Returns the item that makes the backup partial if a node has saved data without describing it.
@@ -153,18 +190,21 @@ pub(crate) fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
+/// Opens the repository, and saves the cluster state.
 async fn save_state(
     cx: &Backups,
     settings: &Settings,
-    session: &mut Session,
     operation: &Operation,
-) -> NodeApiResult<Item> {
-    let body = cx.save_snapshot(settings.key.expose()).await?;
+) -> NodeApiResult<(Session, Item)> {
+    // Each of the two derives a key.
+    let open = Box::pin(repository::open(cx, settings));
+    let (session, body) = tokio::join!(open, cx.save_snapshot(settings.key.expose()));
+    let (mut session, body) = (session?, body?);
     let reader = StreamReader::new(body.into_data_stream().map_err(io::Error::other));
     let label = label(&operation.id, Kind::State.as_str(), manifest::STATE_PATH);
     let saved = session.save_stream(&label, reader, |it| operation.progress(it.done, it.total));
     let saved = saved.await.map_err(engine_error)?;
-    Ok(Item { is_file: true, ..item(Kind::State, label, saved) })
+    Ok((session, Item { is_file: true, ..item(Kind::State, label, saved) }))
 }
 
 async fn save_jobs(store: &Store, session: &mut Session, id: &str) -> NodeApiResult<Item> {
