@@ -106,3 +106,9 @@ fn target_directory(cx: &Backups) -> NodeApiResult<Option<PathBuf>> {
     let settings: Option<Settings> = cx.store()?.get(SETTINGS)?;
     Ok(settings.and_then(|settings| settings.target.directory().map(Path::to_owned)))
 }
+
+/// Returns the paths of all targets that are directories. They have no control characters.
+fn target_directories(cx: &Backups) -> NodeApiResult<Vec<String>> {
+    let targets = Settings::all(&cx.store()?)?.into_iter().map(|settings| settings.target);
+    Ok(targets.filter(|it| it.directory().is_some()).map(|it| it.to_string()).collect())
+}

@@ -77,6 +77,7 @@ test("a job is backed up, restored and updated, and a failure is reported", asyn
   await button("Back up now").click();
   await expect(table("Covered")).toContainText(/notes-data.*atlas.*notes/);
   await expect(page.locator("#page-header")).toContainText("Healthy");
+  await expect(table("Targets")).toContainText(/main.*srv.backups.*Healthy.*Last 3/);
   await button("Check now").click();
   await expect(table("History")).toContainText(/Check.*Succeeded.*Backup.*Succeeded/);
   expect(await page.content()).not.toContain(key);

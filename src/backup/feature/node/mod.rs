@@ -91,6 +91,8 @@ struct Local<'a> {
     /// Holds the journals and, by default, the copies. It exists and has no symlinks.
     dir: PathBuf,
     progress: watch::Sender<Progress>,
+    /// The directories of all backup targets.
+    targets: Vec<PathBuf>,
 }
 
 impl<'a> Local<'a> {
@@ -100,7 +102,7 @@ impl<'a> Local<'a> {
         let created =
             blocking(move || paths::create_private(&dir).and_then(|()| dir.canonicalize()));
         let dir = created.await.map_err(failed("create the directory for local copies"))?;
-        Ok(Self { cx, client, dir, progress })
+        Ok(Self { cx, client, dir, progress, targets: Vec::new() })
     }
 
     /// Starts a phase, and returns the function that reports its progress.
@@ -121,12 +123,13 @@ pub(crate) fn serve(
         return Err(fail(ErrorKind::NotFound, format!("unknown route `{}`", request.path)));
     }
     call.validate()?;
+    let targets = request.param("targets").lines().map(PathBuf::from).collect();
     let (progress, updates) = watch::channel(Progress::default());
     let (events, mut received) = mpsc::channel::<Event>(1);
     let (owned, stop) = (Arc::clone(cx), cx.tasks.stop_token());
     cx.tasks.spawn("volume request", async move {
         let work = async {
-            let local = Local::new(&owned, progress).await?;
+            let local = Local { targets, ..Local::new(&owned, progress).await? };
             Box::pin(run(&local, call, &events)).await
         };
         let reported = async {

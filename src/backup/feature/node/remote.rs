@@ -199,7 +199,10 @@ async fn call<T: DeserializeOwned>(
     };
     let invalid =
         |error: serde_json::Error| fail(ErrorKind::Internal, format!("invalid response: {error}"));
-    let path = format!("client/backup/{}?node_id={}", request.name(), node.id);
+    // In the query, because a node of version 0.2.0 rejects other keys beside the request.
+    let targets = crate::feature::target_directories(cx)?.join("\n");
+    let targets: String = url::form_urlencoded::byte_serialize(targets.as_bytes()).collect();
+    let path = format!("client/backup/{}?node_id={}&targets={targets}", request.name(), node.id);
     let sent = cx.call_node(node, Method::PUT, &path, json_body(&request));
     let body =
         tokio::time::timeout(SILENCE_TIMEOUT, sent).await.map_err(|_| lost("timed out"))??;

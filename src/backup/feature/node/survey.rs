@@ -42,6 +42,7 @@ pub(super) struct Survey {
     pub writable: Arc<Vec<PathBuf>>,
     /// The parent of new volumes.
     pub volumes_dir: PathBuf,
+    targets: Vec<PathBuf>,
 }
 
 impl Survey {
@@ -52,11 +53,13 @@ impl Survey {
         all.map(|item| on_node(local, item.clone())).collect()
     }
 
-    /// Leaves the repository's directory out of all volumes.
+    /// Leaves the directories of `target` and of the other repositories out of all volumes.
     pub(super) fn exclude_target(&mut self, target: Option<&Path>) {
-        let Some(target) = target else { return };
-        for volume in &mut self.volumes {
-            exclude(volume, target, TARGET);
+        let others = self.targets.iter().map(PathBuf::as_path).filter(|it| Some(*it) != target);
+        for target in others.chain(target) {
+            for volume in &mut self.volumes {
+                exclude(volume, target, TARGET);
+            }
         }
     }
 
@@ -138,7 +141,8 @@ async fn take(local: &Local<'_>, mut uses: Vec<Use>, purpose: Purpose) -> NodeAp
     let mut dumps: Vec<_> = running.iter().filter_map(|mounted| dump_of(&mounted.task)).collect();
     dumps.sort_by(|(one, ..), (other, ..)| one.name.cmp(&other.name));
     dumps.retain(|_| purpose == Purpose::Backup);
-    let mut survey = Survey { volumes, dumps, running, writable, volumes_dir };
+    let mut survey =
+        Survey { volumes, dumps, running, writable, volumes_dir, targets: local.targets.clone() };
     // Outer volumes come first, because they pass their users on to the mounts within them.
     let mut pending: Vec<usize> = (0..survey.volumes.len()).collect();
     while let Some(index) =
