@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use stead_model::acl::{AclPolicy, AclRole, AclToken};
+use stead_model::acl::{AclPolicy, AclRole, AclToken, MAINTENANCE_NAMESPACE};
 use stead_model::allocation::DesiredTransition;
 use stead_model::job::JobSubmission;
 use stead_model::node::{DrainMetadata, DrainStrategy, Eligibility, NodeEvent};
@@ -358,12 +358,11 @@ impl Operation {
             // A new salt revokes a token, which must remain possible.
             return *table != RowTable::Salts;
         }
-        matches!(
-            self,
-            Self::RegisterJob { .. }
-                | Self::Restore(RestoreStep::Begin { .. })
-                | Self::PutVariable { .. }
-        )
+        if let Self::PutVariable { key, .. } = self {
+            // An operation that has filled the disk must be able to journal its undo.
+            return &*key.namespace != MAINTENANCE_NAMESPACE;
+        }
+        matches!(self, Self::RegisterJob { .. } | Self::Restore(RestoreStep::Begin { .. }))
     }
 }
 
