@@ -88,6 +88,9 @@ impl HttpError {
     /// Maps a failed write. As in Nomad, "not found" is a 500 too.
     #[expect(clippy::needless_pass_by_value, reason = "passed to `map_err`")]
     pub(crate) fn from_server(error: ServerError) -> Self {
+        if let ServerError::Locked(text) = &error {
+            return Self::standard(ErrorKind::Conflict, text.clone());
+        }
         match error.kind() {
             ErrorKind::NotFound => Self::from_error(ErrorKind::Internal, &error),
             kind => Self::from_error(kind, &error),

@@ -16,6 +16,7 @@
 //!   `runner.rs` that acts.
 //! - `secrets/`: the keyring for variables and workload identities.
 //! - `consul/`: the built-in catalog and keys that stand in for Consul.
+//! - `lease/`: refuses changes to the jobs and volumes that an operation on data holds.
 //! - `management_token.rs`: the derived management token and its file.
 //! - `node_calls.rs`: calls about storage between the leader and the nodes.
 //! - `restore.rs`: replaces the state with a snapshot while the loops are paused.
@@ -40,6 +41,7 @@ pub mod dispatch;
 mod endpoint;
 mod error;
 pub mod leader;
+pub mod lease;
 mod management_token;
 mod metrics;
 mod node_calls;
@@ -101,6 +103,8 @@ use crate::secrets::Keyring;
 #[derive(Debug, Clone)]
 pub struct Server {
     inner: Arc<Inner>,
+    /// ID of the lease that the commands of this handle pass.
+    holder: Option<Arc<str>>,
 }
 
 #[derive(Debug)]
@@ -113,6 +117,7 @@ struct Inner {
     /// Mailboxes of the leader's loops. Set only on the leader.
     loops: Mutex<Option<Arc<Loops>>>,
     node_sets: NodeSets,
+    in_flight: tokio::sync::watch::Sender<lease::InFlight>,
     calls: node_calls::PendingCalls,
     csi_locks: endpoint::csi::VolumeLocks,
     /// Serializes changes to auth methods and binding rules, which span several commands.
@@ -139,6 +144,7 @@ impl Server {
             tasks: TaskSet::new("server", stop),
             loops: Mutex::new(None),
             node_sets: NodeSets::default(),
+            in_flight: tokio::sync::watch::Sender::default(),
             calls: node_calls::PendingCalls::default(),
             csi_locks: endpoint::csi::VolumeLocks::default(),
             auth_method_lock: tokio::sync::Mutex::default(),
@@ -148,7 +154,7 @@ impl Server {
             pauses,
             rsa_generation: Arc::new(Semaphore::new(1)),
         };
-        let server = Self { inner: Arc::new(inner) };
+        let server = Self { inner: Arc::new(inner), holder: None };
         let tasks = &server.inner.tasks;
         tasks.spawn(
             "leader",

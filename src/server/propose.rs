@@ -34,13 +34,14 @@ impl Proposed {
 impl Server {
     /// Proposes an operation, waits until it is applied and notifies the affected loops. A
     /// rejection by the state machine is returned as an error.
-    pub async fn propose(&self, intent: Operation) -> Result<Proposed, ServerError> {
+    pub async fn propose(&self, mut intent: Operation) -> Result<Proposed, ServerError> {
+        let ticket = self.check_command(&mut intent)?;
         let server = self.clone();
         let proposal = async move {
             let expected = pending_triggers(&intent);
             let timer = metrics::proposal_timer(&intent);
             let proposed = server.inner.raft.submit(intent).await;
-            drop(timer);
+            drop((timer, ticket));
             let (index, reply) = proposed.map_err(ServerError::Propose)?;
             metrics::count_rejections(&reply);
             if let Reply::Refused(error) = reply {

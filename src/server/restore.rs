@@ -108,6 +108,7 @@ impl Server {
         }
         drop(pause_guard);
         let index = restored?;
+        self.drop_leases().await?;
         self.wait_until_leading(RESUME_TIMEOUT).await;
         Ok(index)
     }

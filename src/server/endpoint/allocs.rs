@@ -69,6 +69,7 @@ impl Server {
             .alloc(id)
             .cloned()
             .ok_or_else(|| ServerError::NotFound("allocation not found".to_owned()))?;
+        let _ticket = self.check_job_lease(&alloc.job_key())?;
         let eval =
             state.job(&alloc.job_key()).map(|job| new_eval(job, EvalTrigger::AllocStop, now()));
         let eval_id = eval.as_ref().map(|eval| eval.id.clone()).unwrap_or_default();

@@ -135,6 +135,7 @@ impl Server {
         if !deployment.is_active() {
             return Err(ServerError::Conflict(format!("can't {verb} terminal deployment")));
         }
+        self.check_job_lease(&deployment.job_key())?;
         Ok(deployment)
     }
 

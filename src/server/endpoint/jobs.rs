@@ -107,6 +107,7 @@ impl Server {
     /// whose deployment or allocations have failed is tried again.
     pub async fn register_job(&self, request: RegisterJob) -> Result<JobChanged, ServerError> {
         let RegisterJob { mut job, submission, enforce_index, eval_priority, .. } = request;
+        self.check_job_lease(&job.key())?;
         let state = self.state();
         if let Some(existing) = state.job(&job.key()) {
             preserve(&mut job, existing, request.kept);
@@ -189,6 +190,7 @@ impl Server {
         if !(request.purge && job.is_parent()) {
             return self.deregister_one(&job, request).await;
         }
+        self.check_job_lease(key)?;
         // The launches go first, so that an interrupted purge can be repeated.
         self.purge_launches(key, request).await?;
         let changed = self.deregister_one(&job, request).await?;

@@ -74,6 +74,7 @@ impl Server {
         put: PutVariable,
     ) -> Result<Result<Variable, VariableConflict>, ServerError> {
         let PutVariable { key, items, check_index, lock_id } = put;
+        let _ticket = self.check_variable_lease(&key)?;
         self.check(&key, &items)?;
         let intent = |sealed| Operation::PutVariable {
             key: key.clone(),
@@ -91,6 +92,7 @@ impl Server {
         key: &VariableKey,
         check_index: Option<Index>,
     ) -> Result<Result<Index, VariableConflict>, ServerError> {
+        let _ticket = self.check_variable_lease(key)?;
         let intent = Operation::DeleteVariable { key: key.clone(), check_index };
         let proposed = self.propose(intent).await;
         let index = proposed.as_ref().map_or(0, |proposed| proposed.index);

@@ -45,6 +45,7 @@ impl Server {
     ) -> Result<(Vec<VolumeClaim>, Index), ServerError> {
         let state = self.state();
         let (owner, mut claims, row_index) = current(&state, key);
+        let _ticket = self.check_job_lease(&owner)?;
         let mut released = Vec::new();
         for claim in &mut claims.claims {
             if is_binding(&state, key, claim) && is_selected(claim) {

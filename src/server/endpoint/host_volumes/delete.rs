@@ -38,6 +38,7 @@ impl Server {
         let Some(volume) = state.host_volume(namespace, id) else {
             return Err(ServerError::NotFound(format!("no such volume: {id}")));
         };
+        self.check_volume_lease(&volume)?;
         let users = state.host_volume_users(&volume);
         let ids = users.iter().map(|alloc| alloc.id.as_str()).collect::<Vec<_>>().join(" ");
         if !ids.is_empty() {
@@ -79,6 +80,7 @@ impl Server {
         options: DeleteHostVolume,
         no_trash: bool,
     ) -> Result<(HostVolumeDeleted, Vec<TrashEntry>), ServerError> {
+        let _ticket = self.check_volume_lease(&volume)?;
         let (node, key) = (volume.node_id.clone(), record_key(&volume.namespace, &volume.id));
         let entries = match self.delete_on_node(volume, options, no_trash).await {
             Ok(Trashed { deletion: Deletion::Deleted, entries }) => entries,

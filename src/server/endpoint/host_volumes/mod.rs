@@ -74,6 +74,7 @@ impl Server {
         action: HostVolumeAction,
         mut volume: HostVolume,
     ) -> Result<HostVolumeWritten, ServerError> {
+        let _ticket = self.check_volume_lease(&volume)?;
         let call = match action {
             HostVolumeAction::Create => NodeCall::Create(Box::new(volume.clone())),
             HostVolumeAction::Register => NodeCall::Register(Box::new(volume.clone())),

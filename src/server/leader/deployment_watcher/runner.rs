@@ -13,6 +13,7 @@ use super::{Action, View, WatcherState, reconcile};
 use crate::Server;
 use crate::error::ServerError;
 use crate::leader::event_loop;
+use crate::lease::Lease;
 
 /// An input of the loop.
 #[derive(Debug)]
@@ -103,8 +104,13 @@ impl DeploymentWatcher {
         if self.busy.contains(id) {
             return;
         }
+        let mut deployment = Deployment::clone(deployment);
+        // The holder of a lease reverts the job itself, together with its data.
+        if Lease::of_job(state, &deployment.job_key()).is_some() {
+            deployment.task_groups.values_mut().for_each(|group| group.auto_revert = false);
+        }
         let view = View {
-            deployment,
+            deployment: &deployment,
             allocs: state.allocs_by_deployment(id).cloned().collect(),
             versions: state.job_versions(&deployment.job_key()).into_iter().cloned().collect(),
         };
@@ -118,7 +124,6 @@ impl DeploymentWatcher {
         }
         self.busy.insert(id.clone());
         let (server, mailbox) = (self.server.clone(), self.mailbox.clone());
-        let deployment = Deployment::clone(deployment);
         let stop = self.tasks.stop_token();
         self.tasks.spawn("deployment", async move {
             let mut is_done = true;
