@@ -15,6 +15,7 @@ use stead_http::Forwarder;
 use stead_ingress::feature::{Ingress, Logins};
 use stead_mesh::feature::Mesh;
 use stead_moves::feature::Moves;
+use stead_operation::feature::Engine;
 use stead_server::Server;
 use stead_sys::tasks::TaskSet;
 use stead_update::feature::Updates;
@@ -38,9 +39,11 @@ pub(super) fn assemble(
     all.add(Connect::new(cx));
     all.add(Mesh::new(cx, mesh_config(config)));
     let alerts = all.add(Alerts::new(cx));
-    let backups = all.add(Backups::new(cx, &alerts, Arc::new(AgentRecovery(config.clone()))));
+    let engine = all.add(Engine::new(cx, &alerts));
+    let recovery = Arc::new(AgentRecovery(config.clone()));
+    let backups = all.add(Backups::new(cx, &alerts, &engine, recovery));
     let updates = all.add(Updates::new(cx, &alerts, &backups));
-    all.add(Moves::new(cx, &alerts, &backups, &updates));
+    all.add(Moves::new(cx, &backups, &updates));
     all.add(NodeRemoval(Arc::clone(cx)));
     if config.safe_defaults && safe_defaults::includes_strict_canaries(&config.data_dir) {
         all.add(StrictCanaries(Arc::clone(cx)));

@@ -49,6 +49,7 @@ mod moves;
 mod namespace;
 mod node;
 mod not_applicable;
+mod operation;
 mod operator;
 pub mod output;
 pub mod output_format;
@@ -163,6 +164,9 @@ enum Command {
     /// Inspect and manage client nodes
     #[command(subcommand)]
     Node(node::Command),
+    /// List and cancel restores, image updates and moves
+    #[command(subcommand)]
+    Operation(operation::Command),
     /// Administer the cluster: Raft, snapshots, keys and scheduler
     #[command(subcommand)]
     Operator(operator::Command),
@@ -415,6 +419,7 @@ async fn run_async(command: Command, connection: &Connection, host: &Host) -> Ou
         Command::Mesh(command) => mesh::run(command, connection).await,
         Command::Namespace(command) => namespace::run(command, connection).await,
         Command::Node(command) => node::run(command, connection).await,
+        Command::Operation(command) => operation::run(command, connection).await,
         Command::Operator(command) => operator::run(command, connection).await,
         Command::Plugin(plugin::Command::Status(args)) => {
             plugin::status(args, &connection.client()).await

@@ -7,10 +7,11 @@
 //! - [`health`] decides whether a deployed update works.
 //! - [`record`] has the journal of the update in progress, and the history of a job.
 
+pub use stead_operation::health;
+
 mod candidates;
 mod companions;
 pub mod feature;
-pub mod health;
 pub mod policy;
 pub mod record;
 pub mod spec;

@@ -1,20 +1,12 @@
 //! The stored state of updates: the journal of the one in progress, and a record per job.
 //!
-//! ```text
-//! Pull ─▶ Stop ─▶ Snapshot ─▶ Deploy ─▶ Watch ──healthy──────────────────────────▶ Finish
-//!   └───── without volumes ─────▲         └─▶ Halt ─▶ Restore ─▶ Revert ─▶ Verify ───▲
-//! ```
-//!
-//! Each phase is journaled before it is performed, and can be repeated. An error before `Deploy`,
-//! or an operator's change of the job before `Restore`, leads to `Finish`, which starts the groups
-//! that are still stopped.
-//!
 //! Pure: no I/O, clock or randomness.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use stead_model::{Index, Job, JobKey, Nanos, NodeId, Timestamp};
+pub use stead_operation::phases::UpdatePhase as Phase;
 use stead_view::{ImageChange, UpdateRun};
 
 use crate::spec::{self, MAX_TASKS, Pin};
@@ -28,40 +20,6 @@ const MAX_ORIGINALS: usize = 32;
 /// Number of shared volumes that an explanation names.
 const MAX_NAMED: usize = 4;
 
-/// A step of an update.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Phase {
-    #[default]
-    Pull,
-    Stop,
-    Snapshot,
-    Deploy,
-    Watch,
-    Halt,
-    Restore,
-    Revert,
-    Verify,
-    Finish,
-}
-
-impl Phase {
-    /// Returns the text for the status.
-    pub fn description(self) -> &'static str {
-        match self {
-            Self::Pull => "pulling the images",
-            Self::Stop => "stopping the job for the snapshot",
-            Self::Snapshot => "taking a snapshot of the volumes",
-            Self::Deploy => "deploying the new images",
-            Self::Watch => "waiting for the job to be healthy",
-            Self::Halt => "stopping the new version",
-            Self::Restore => "restoring the volumes",
-            Self::Revert => "deploying the previous images",
-            Self::Verify => "waiting for the previous version to be healthy",
-            Self::Finish => "cleaning up",
-        }
-    }
-}
-
 /// The journal of one update.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -69,12 +27,11 @@ pub struct Journal {
     /// The update as the API reports it. In [`Phase::Finish`], it has the result.
     pub run: UpdateRun,
     pub phase: Phase,
-    /// Start of the phase. A job version that the phase registers has this submit time, by which
-    /// the next leader recognizes it.
+    /// Start of the phase.
     pub since: Timestamp,
     /// The job's create index.
     pub create_index: Index,
-    /// The job's version at the start of the phase.
+    /// The job's version when the update was requested.
     pub version: u64,
     /// Time for which the healthy job is observed.
     pub observe: Nanos,
@@ -84,7 +41,7 @@ pub struct Journal {
     pub volumes: BTreeMap<NodeId, Vec<String>>,
     /// The names of the volumes that the snapshot omits, because other jobs use them.
     pub shared: BTreeSet<String>,
-    /// Whether the snapshot is kept at the end, because the data may still need a rollback.
+    /// Whether the snapshot stays beside the volumes at the end, instead of going to the trash.
     pub keeps_snapshot: bool,
     /// The reason for the rollback.
     pub failure: String,
@@ -96,7 +53,7 @@ impl Journal {
         JobKey::new(&self.run.namespace, self.run.job_id.as_str())
     }
 
-    /// Returns whether `job` is the version at the start of the phase.
+    /// Returns whether `job` is the version for which the update was requested.
     pub fn is_unchanged(&self, job: &Job) -> bool {
         (job.create_index, job.version) == (self.create_index, self.version)
     }
@@ -165,7 +122,8 @@ pub struct Record {
     pub purged_at: Timestamp,
     /// No update starts automatically before this time, because the last one could not start.
     pub retry_at: Timestamp,
-    /// An interrupted update whose snapshot still exists.
+    /// The update that can be rolled back. If its snapshot is in the trash, its `volumes` are the
+    /// names of the entries.
     pub kept: Option<Journal>,
     /// Newest first.
     pub history: Vec<UpdateRun>,

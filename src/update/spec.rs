@@ -145,7 +145,12 @@ pub fn apply_pins(job: &mut Job, pins: &[Pin]) -> Vec<String> {
 
 /// Stops all groups.
 pub fn pause(job: &mut Job) {
-    for group in job.task_groups.iter_mut().filter(|group| group.count > 0) {
+    pause_groups(job, |_| true);
+}
+
+/// Stops the groups whose name is selected.
+pub(crate) fn pause_groups(job: &mut Job, is_selected: impl Fn(&str) -> bool) {
+    for group in job.task_groups.iter_mut().filter(|it| it.count > 0 && is_selected(&it.name)) {
         group.meta.insert(PAUSED_META.to_owned(), std::mem::take(&mut group.count).to_string());
     }
 }

@@ -29,6 +29,7 @@ mod mesh;
 mod migrate;
 mod moves;
 mod network;
+mod operations;
 mod regions;
 mod scripts;
 mod updates;

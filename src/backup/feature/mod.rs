@@ -22,7 +22,8 @@ use futures::FutureExt as _;
 use stead_alert::feature::Alerts;
 use stead_feature::{Context, Feature, Route};
 use stead_http::node_api::NodeApiResult;
-use tokio::sync::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use stead_operation::feature::Engine;
+use tokio::sync::{Mutex, RwLock};
 
 use self::leader::queue::Queue;
 use self::leader::records::{SETTINGS, Settings};
@@ -33,6 +34,7 @@ pub use self::recovery::{Recovery, RestoredState};
 pub struct Backups {
     cx: Arc<Context>,
     alerts: Arc<Alerts>,
+    pub engine: Arc<Engine>,
     recovery: Arc<dyn Recovery>,
     queue: Queue,
     /// Start of the current term, in Unix seconds.
@@ -45,8 +47,6 @@ pub struct Backups {
     configuring: Mutex<()>,
     /// Held while a request reads the repository, so that requests start one worker at a time.
     reading: Mutex<()>,
-    /// Exclusive for a backup, a restore or a move, and shared by image updates.
-    data: RwLock<()>,
     volumes: node::Volumes,
 }
 
@@ -73,10 +73,16 @@ impl Feature for Backups {
 }
 
 impl Backups {
-    pub fn new(cx: &Arc<Context>, alerts: &Arc<Alerts>, recovery: Arc<dyn Recovery>) -> Self {
+    pub fn new(
+        cx: &Arc<Context>,
+        alerts: &Arc<Alerts>,
+        engine: &Arc<Engine>,
+        recovery: Arc<dyn Recovery>,
+    ) -> Self {
         Self {
             cx: Arc::clone(cx),
             alerts: Arc::clone(alerts),
+            engine: Arc::clone(engine),
             recovery,
             queue: Queue::default(),
             elected: AtomicI64::default(),
@@ -84,20 +90,8 @@ impl Backups {
             planning: ().into(),
             configuring: Mutex::default(),
             reading: Mutex::default(),
-            data: RwLock::default(),
             volumes: node::Volumes::default(),
         }
-    }
-
-    /// Waits until no backup or restore runs, and delays the next until the guard is dropped. A task
-    /// that holds a guard must not wait for a second.
-    pub async fn hold_off(&self) -> RwLockReadGuard<'_, ()> {
-        self.data.read().await
-    }
-
-    /// Like [`Self::hold_off`], and also excludes image updates and other callers.
-    pub async fn exclude_all(&self) -> RwLockWriteGuard<'_, ()> {
-        self.data.write().await
     }
 }
 

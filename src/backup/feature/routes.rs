@@ -50,12 +50,18 @@ pub(super) const ALL: &[Route<Backups>] = routes! { |cx: Backups, r|
         respond(&start(cx, Task::Repair, r.param("target"), target)?)
     };
     Put "backup/cancel", Operator(Write), Leader => respond(&cx.queue.cancel(r.param("id"))?);
-    Put "backup/restore", Management, Leader => start_restore(cx, &decode(r.body)?).await;
+    Put "backup/restore", Management, Leader
+        => start_restore(cx, &decode(r.body)?, r.param("no_trash") == "true").await;
     Put "client/backup/*", Management, Node => node::serve(cx, r);
     Get "trash", Operator(Read), Leader => respond(&trash::list(cx, &cx.store()?).await);
     Delete "trash", Management, Leader => {
         let ids = (r.param("all") != "true").then(|| r.param("id"));
         respond(&trash::empty(cx, &cx.store()?, ids).await?)
+    };
+    Put "trash/restore", Management, Leader => {
+        let store = &cx.store()?;
+        let (node, entries) = trash::find(cx, store, r.param("id")).await?;
+        respond(&cx.queue.push(store, Work::Restore(restore::Source::Trash(node, entries)), false)?)
     };
     Put "node-call/trash/evicted", Management, Leader => {
         trash::evicted(cx, &cx.store()?, &stead_feature::catalog::caller(&r), decode(r.body)?).await;
@@ -114,12 +120,17 @@ async fn prune(cx: &Backups, name: &str, request: PruneRequest) -> NodeApiResult
     respond(&BackupPrune { operation, ..BackupPrune::default() })
 }
 
-async fn start_restore(cx: &Backups, wanted: &RestoreRequest) -> NodeApiResult<FeatureResponse> {
+async fn start_restore(
+    cx: &Backups,
+    wanted: &RestoreRequest,
+    no_trash: bool,
+) -> NodeApiResult<FeatureResponse> {
     let store = &cx.store()?;
     let _planning = cx.planning.read().await;
     let (mut view, plan) = restore::plan(cx, store, wanted).await?;
     if !wanted.dry_run {
-        let operation = cx.queue.push(store, Work::Restore(Arc::new(plan)), false)?;
+        let source = restore::Source::Backup { plan: Arc::new(plan), no_trash };
+        let operation = cx.queue.push(store, Work::Restore(source), false)?;
         for volume in &mut view.volumes {
             volume.new_name = volume.new_name.replace(restore::UNKNOWN_ID, &operation.id);
         }

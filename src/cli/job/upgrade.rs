@@ -20,15 +20,15 @@ const RETRY_TIME: Duration = Duration::from_mins(1);
 /// Update a job to its newer images now, with a rollback on failure
 ///
 /// Ignores the minimum age and the maintenance window, and retries an image that was rolled back.
-/// A job with volumes is stopped for a snapshot. The update continues if this command is
+/// A task with volumes is stopped for a snapshot. The update continues if this command is
 /// interrupted. Exits with 0 if the update was applied or there is none, and with 1 otherwise.
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(crate) struct Args {
     /// Job ID or ID prefix
     job: String,
-    /// Restore the images and data from before an update that a job change interrupted, and
-    /// discard all data written since
+    /// Restore the images and data from before the last update, and move the current data to the
+    /// trash
     #[arg(long)]
     rollback: bool,
     /// Delete the snapshot or the replaced data at once instead of moving it to the trash

@@ -1,14 +1,4 @@
 //! The stored form of a move.
-//!
-//! ```text
-//! Queued ──▶ Copy ──commit──▶ Switch ──▶ Observe ──▶ Release ──healthy──▶ Discard ──▶ Done
-//!              │                                        └──else──▶ Kept ──────┘
-//!              └──error, cancellation, new leader──▶ Undo ──▶ Done
-//! ```
-//!
-//! The write that enters `Switch` decides that the destination owns the data. Before it, no task has
-//! run on the destination's copy. After it, no task runs on the source's. Every step but `Copy` can be
-//! repeated.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -18,38 +8,12 @@ use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
 use stead_model::host_volume::HostVolume;
 use stead_model::{Index, JobKey, NodeId};
+pub(super) use stead_operation::phases::MovePhase as Step;
 use stead_view::{Move, MoveRequest};
 
 use super::leader::constraints::Substitution;
 
 const PREFIX: &str = "moves/";
-
-/// The last step that was begun.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Step {
-    Queued,
-    /// Copies the data, stops the jobs, and verifies the copy.
-    Copy,
-    /// Points the volumes and the jobs at the destination.
-    Switch,
-    /// Waits until the jobs are healthy.
-    Observe,
-    /// Lets tasks start on the source again.
-    Release,
-    /// The source's copy stays until an operator discards it.
-    Kept,
-    Discard,
-    /// Returns the jobs to the source, and deletes the destination's copy.
-    Undo,
-    Done,
-}
-
-impl Step {
-    /// Returns whether the leader has work to do.
-    pub(super) fn is_active(self) -> bool {
-        !matches!(self, Self::Kept | Self::Done)
-    }
-}
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Kind {
@@ -145,6 +109,12 @@ pub(super) struct Journal {
     pub substitutions: Vec<Substitution>,
     /// The state's index when the move was planned.
     pub planned_index: Index,
+    /// Whether the old copy and overwritten data are deleted at once.
+    #[serde(default)]
+    pub no_trash: bool,
+    /// After `Undo`, the IDs of the source's volumes. `None` if the source was lost.
+    #[serde(default)]
+    pub resumed: Option<Vec<String>>,
 }
 
 impl Journal {
@@ -156,15 +126,19 @@ impl Journal {
     }
 
     pub(super) fn load(store: &Store, id: &str) -> NodeApiResult<Option<Self>> {
-        store.get(&format!("{PREFIX}{id}"))
+        store.get(&Self::path(id))
+    }
+
+    pub(super) fn path(id: &str) -> String {
+        format!("{PREFIX}{id}")
     }
 
     pub(super) async fn save(&self, store: &Store) -> NodeApiResult<()> {
-        store.put(&format!("{PREFIX}{}", self.view.id), self).await
+        store.put(&Self::path(&self.view.id), self).await
     }
 
     pub(super) async fn delete(&self, store: &Store) -> NodeApiResult<()> {
-        store.delete(&format!("{PREFIX}{}", self.view.id)).await
+        store.delete(&Self::path(&self.view.id)).await
     }
 
     /// Returns each job once.

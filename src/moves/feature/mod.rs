@@ -6,8 +6,8 @@
 //!                             source: node ──records──▶ leader ──records──▶ destination: node
 //! ```
 //!
-//! The leader drives each move and journals its steps, so any leader can end it. `journal` has the
-//! steps. The data travels over the connections that nodes have opened to the servers.
+//! The engine of `stead_operation` runs and journals the phases, so any leader can end a move.
+//! The data travels over the connections that nodes have opened to the servers.
 
 mod journal;
 mod leader;
@@ -21,11 +21,11 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::FutureExt as _;
-use stead_alert::feature::Alerts;
 use stead_backup::feature::Backups;
 use stead_feature::{Context, Feature, Route, Store};
 use stead_http::node_api::NodeApiResult;
-use stead_model::{JobKey, NodeId};
+use stead_model::NodeId;
+use stead_operation::phases::Phase as _;
 use stead_sys::tasks::CancellationToken;
 use stead_update::feature::Updates;
 
@@ -35,7 +35,6 @@ use self::journal::{Journal, Step};
 #[derive(Debug)]
 pub struct Moves {
     cx: Arc<Context>,
-    alerts: Arc<Alerts>,
     backups: Arc<Backups>,
     updates: Arc<Updates>,
     /// Held while a request checks and writes journals.
@@ -62,12 +61,6 @@ impl Feature for Moves {
         self.while_leading("moves", &self, |it, store| leader::lead(it, store).boxed());
     }
 
-    fn activity(&self, store: &Store, job: &JobKey) -> NodeApiResult<Option<&'static str>> {
-        let mut active = Journal::list(store)?.into_iter().filter(|it| it.step.is_active());
-        let is_moving = active.any(|it| it.instances.iter().any(|instance| instance.job == *job));
-        Ok(is_moving.then_some("the job is moving to another node"))
-    }
-
     /// Names host paths, copies in progress, and kept copies.
     fn data_on(&self, store: &Store, node: &NodeId) -> NodeApiResult<Vec<String>> {
         let jobs = leader::claims::tied_to(&store.0.state(), node);
@@ -82,15 +75,9 @@ impl Feature for Moves {
 }
 
 impl Moves {
-    pub fn new(
-        cx: &Arc<Context>,
-        alerts: &Arc<Alerts>,
-        backups: &Arc<Backups>,
-        updates: &Arc<Updates>,
-    ) -> Self {
+    pub fn new(cx: &Arc<Context>, backups: &Arc<Backups>, updates: &Arc<Updates>) -> Self {
         Self {
             cx: Arc::clone(cx),
-            alerts: Arc::clone(alerts),
             backups: Arc::clone(backups),
             updates: Arc::clone(updates),
             requests: tokio::sync::Mutex::default(),
@@ -126,8 +113,6 @@ struct Progress {
     phase: String,
     done_bytes: u64,
     total_bytes: u64,
-    /// Whether the step has failed and is being retried.
-    is_waiting: bool,
 }
 
 impl Live {

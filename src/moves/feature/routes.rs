@@ -3,9 +3,11 @@
 use std::sync::atomic::Ordering;
 
 use stead_feature::{Route, Store, decode, fail, respond, routes};
-use stead_http::feature_api::FeatureResponse;
+use stead_http::feature_api::{FeatureRequest, FeatureResponse};
 use stead_http::node_api::NodeApiResult;
 use stead_model::acl::Level::Read;
+use stead_operation::Lease;
+use stead_operation::phases::Phase as _;
 use stead_sys::error::ErrorKind;
 use stead_sys::text::excerpt;
 use stead_view::{Move, MoveRequest};
@@ -22,10 +24,10 @@ const ID_LENGTH: usize = 8;
 
 pub(super) const ALL: &[Route<Moves>] = routes! { |cx: Moves, r|
     Get "moves", Operator(Read), Leader => respond(&list(cx, &cx.store()?, r.param("id"))?);
-    Put "moves", Management, Leader => respond(&start(cx, &cx.store()?, &decode(r.body)?).await?);
+    Put "moves", Management, Leader => respond(&start(cx, &cx.store()?, r).await?);
     Put "moves/cancel", Management, Leader => respond(&cancel(cx, &cx.store()?, r.param("id"))?);
     Put "moves/discard", Management, Leader
-        => respond(&discard(cx, &cx.store()?, r.param("id")).await?);
+        => respond(&discard(cx, &cx.store()?, r).await?);
     Put "client/moves/call", Management, Node
         => node::call(cx, decode(r.body)?).await.map(FeatureResponse::Json);
     Put "client/moves/pass", Management, Node => {
@@ -42,14 +44,15 @@ fn list(cx: &Moves, store: &Store, id: &str) -> NodeApiResult<Vec<Move>> {
     Ok(journals.iter().map(|journal| view(cx, journal)).collect())
 }
 
-/// Deletes the old copy that a move has kept.
-async fn discard(cx: &Moves, store: &Store, id: &str) -> NodeApiResult<Move> {
+/// Discards the old copy that a move has kept.
+async fn discard(cx: &Moves, store: &Store, http: FeatureRequest<'_>) -> NodeApiResult<Move> {
+    let id = http.param("id");
     let _lock = cx.requests.lock().await;
     let mut journal = find(store, id)?;
     if journal.step != Step::Kept {
         return Err(fail(ErrorKind::Conflict, format!("move {id} keeps no old copy")));
     }
-    journal.step = Step::Discard;
+    (journal.step, journal.no_trash) = (Step::Discard, http.param("no_trash") == "true");
     journal.save(store).await?;
     Ok(view(cx, &journal))
 }
@@ -61,9 +64,7 @@ fn cancel(cx: &Moves, store: &Store, id: &str) -> NodeApiResult<Move> {
     if matches!(journal.step, Step::Queued | Step::Copy) {
         cx.live(id).cancel.cancel();
     } else if journal.step.is_active() && lacks_node {
-        let live = cx.live(id);
-        live.is_abandoned.store(true, Ordering::Relaxed);
-        live.update(|progress| progress.is_waiting = false);
+        cx.live(id).is_abandoned.store(true, Ordering::Relaxed);
     } else {
         let text = format!("move {id} has ended, or its data is already on the destination");
         return Err(fail(ErrorKind::Conflict, text));
@@ -82,18 +83,26 @@ fn find(store: &Store, id: &str) -> NodeApiResult<Journal> {
 /// Adds the progress. A move shows its result early if the cleanup has to wait for a node.
 fn view(cx: &Moves, journal: &Journal) -> Move {
     let mut view = journal.view.clone();
-    if journal.step.is_active() {
-        let progress = cx.live(&view.id).update(|progress| progress.clone());
-        if !progress.is_waiting {
-            Move::RUNNING.clone_into(&mut view.status);
-        }
-        view.phase = progress.phase;
-        (view.done_bytes, view.total_bytes) = (progress.done_bytes, progress.total_bytes);
+    let is_locked = cx.server().is_ok_and(|it| Lease::find(&it.state(), &view.id).is_some());
+    if !journal.step.is_active() && !is_locked {
+        return view;
+    }
+    let (live, status) =
+        (cx.live(&view.id), cx.backups.engine.status(&view.id).unwrap_or_default());
+    let progress = live.update(|progress| progress.clone());
+    (view.done_bytes, view.total_bytes) = (progress.done_bytes, progress.total_bytes);
+    view.phase = if progress.phase.is_empty() { status.phase } else { progress.phase };
+    if !status.error.is_empty() {
+        view.phase = format!("{}; retrying after: {}", view.phase, status.error);
+    }
+    if status.error.is_empty() || live.is_abandoned.load(Ordering::Relaxed) {
+        Move::RUNNING.clone_into(&mut view.status);
     }
     view
 }
 
-async fn start(cx: &Moves, store: &Store, request: &MoveRequest) -> NodeApiResult<Option<Move>> {
+async fn start(cx: &Moves, store: &Store, http: FeatureRequest<'_>) -> NodeApiResult<Option<Move>> {
+    let request: &MoveRequest = &decode(http.body)?;
     let _lock = cx.requests.lock().await;
     let (ended, open): (Vec<_>, Vec<_>) =
         Journal::list(store)?.into_iter().partition(|journal| journal.step == Step::Done);
@@ -131,6 +140,7 @@ async fn start(cx: &Moves, store: &Store, request: &MoveRequest) -> NodeApiResul
     for old in &ended[..ended.len().saturating_sub(MAX_ENDED_MOVES - 1)] {
         old.delete(store).await?;
     }
+    journal.no_trash = http.param("no_trash") == "true";
     journal.view.id = stead_sys::ids::uuid().chars().take(ID_LENGTH).collect();
     Move::RUNNING.clone_into(&mut journal.view.status);
     cx.live(&journal.view.id).is_requested.store(true, Ordering::Relaxed);

@@ -3,8 +3,7 @@
 use stead_http::feature_api::JobOrigin;
 use stead_model::Job;
 
-use super::{JOURNAL, Updates, read_record};
-use crate::record::{Journal, Phase};
+use super::{Updates, read_record};
 use crate::{policy, spec};
 
 /// Gives `job` the recorded digests. Returns warnings, or the reasons to refuse the job.
@@ -14,14 +13,6 @@ pub(crate) fn pin_images(
     origin: JobOrigin,
 ) -> Result<Vec<String>, Vec<String>> {
     let (Ok(store), key) = (cx.store(), job.key()) else { return Ok(Vec::new()) };
-    let journal: Option<Journal> = store.get(JOURNAL).unwrap_or_default();
-    if journal.is_some_and(|it| it.phase == Phase::Restore && it.key() == key) {
-        return Err(vec![
-            "a failed update is restoring the job's volumes; hint: retry when `stead job outdated \
-             -cached -all` shows its result"
-                .to_owned(),
-        ]);
-    }
     let record = || read_record(&store, &key).map_err(|error| vec![error.text]);
     if origin == JobOrigin::Reverted {
         let originals = record()?.originals_of(job);

@@ -27,7 +27,7 @@ use tokio::sync::Notify;
 
 use self::leader::check::Checks;
 pub use self::node::{pull_image, release_images};
-use crate::record::{Journal, Record};
+use crate::record::Record;
 
 /// The variable with the journal. It exists while an update is in progress.
 const JOURNAL: &str = "updates/journal";
@@ -70,11 +70,6 @@ impl Feature for Updates {
 
     fn admit(&self, job: &mut Job, origin: JobOrigin) -> Result<Vec<String>, Vec<String>> {
         admission::pin_images(self, job, origin)
-    }
-
-    fn activity(&self, store: &Store, job: &JobKey) -> NodeApiResult<Option<&'static str>> {
-        let journal = store.get::<Journal>(JOURNAL)?.filter(|journal| journal.key() == *job);
-        Ok(journal.map(|_| "an image update of the job is in progress"))
     }
 }
 

@@ -14,7 +14,7 @@ use stead_view::{ImageStatus, ImageUpdates, UpdateRequest, UpdateRun};
 use super::leader::{check, run};
 use super::{JOURNAL, RECORDS, Updates, node, now, read_record, record_path};
 use crate::policy::Mode;
-use crate::record::{Journal, Phase, Record};
+use crate::record::{Journal, Record};
 use crate::spec;
 use crate::status::Subject;
 
@@ -58,10 +58,11 @@ async fn serve_apply(cx: &Updates, request: FeatureRequest<'_>) -> NodeApiResult
     if let Some(reason) = request.refusal(&job) {
         return Err(fail(ErrorKind::Denied, reason));
     }
+    let no_trash = request.param("no_trash") == "true";
     if request.param("rollback") == "true" {
-        return respond(&roll_back(cx, &store, &job).await?);
+        return respond(&roll_back(cx, &store, &job, no_trash).await?);
     }
-    respond(&apply(cx, &store, &job).await?)
+    respond(&apply(cx, &store, &job, no_trash).await?)
 }
 
 /// Returns the jobs whose images the caller may see. An empty `id` selects all.
@@ -122,7 +123,7 @@ fn reported(journal: &Journal) -> UpdateRun {
 
 /// Starts an update of the tasks that have opted in, or of all tasks if none has. Without a newer
 /// image, returns an applied update without changes.
-async fn apply(cx: &Updates, store: &Store, job: &Job) -> NodeApiResult<UpdateRun> {
+async fn apply(cx: &Updates, store: &Store, job: &Job, no_trash: bool) -> NodeApiResult<UpdateRun> {
     if !spec::is_updatable(job) {
         let text = "only a service, system, periodic or parameterized job that is not stopped can \
                     be updated";
@@ -139,36 +140,54 @@ async fn apply(cx: &Updates, store: &Store, job: &Job) -> NodeApiResult<UpdateRu
     }
     let failed = statuses.iter().find(|it| it.status == ImageStatus::ERROR).cloned();
     statuses.retain(ImageStatus::has_update);
-    let journal = run::journal(job, &statuses);
+    let update = run::Update { no_trash, ..run::journal(job, &statuses) };
     match failed {
-        _ if !statuses.is_empty() => run::start(cx, store, &journal).await?,
+        _ if !statuses.is_empty() => run::start(cx, store, &update).await?,
         Some(ImageStatus { task, explanation, .. }) => {
             return Err(fail(ErrorKind::Conflict, format!("task {task:?}: {explanation}")));
         }
-        None => return Ok(UpdateRun { status: UpdateRun::APPLIED.to_owned(), ..journal.run }),
+        None => {
+            return Ok(UpdateRun { status: UpdateRun::APPLIED.to_owned(), ..update.journal.run });
+        }
     }
-    Ok(reported(&journal))
+    Ok(reported(&update.journal))
 }
 
-/// Starts the rollback of an interrupted update whose snapshot was kept.
-async fn roll_back(cx: &Updates, store: &Store, job: &Job) -> NodeApiResult<UpdateRun> {
+/// Starts the rollback of the update in progress, or else of the last one.
+async fn roll_back(
+    cx: &Updates,
+    store: &Store,
+    job: &Job,
+    no_trash: bool,
+) -> NodeApiResult<UpdateRun> {
+    if let Some(running) = store.get::<Journal>(JOURNAL)?.filter(|it| it.key() == job.key()) {
+        if running.failure.is_empty() {
+            cx.backups.engine.cancel(&running.run.id).await?;
+        }
+        return Ok(reported(&running));
+    }
     let Some(kept) = read_record(store, &job.key())?.kept else {
-        let text = "the job has no snapshot of an interrupted update; hint: `stead job revert` \
-                    restores an image, and `stead backup restore` restores data";
+        let text = "the job has no update of the last 7 days with a snapshot; hint: `stead job \
+                    revert` restores an image, and `stead backup restore` restores data";
         return Err(fail(ErrorKind::Conflict, text));
     };
-    if !kept.can_roll_back(job) {
-        let text = "the job was purged, or its tasks or image repositories have changed, since the \
-                    snapshot was taken; hint: `stead backup restore` restores data";
+    // A snapshot that is not in the trash is still staged under the ID of its update.
+    let id = if kept.keeps_snapshot { kept.run.id.clone() } else { stead_sys::ids::uuid() };
+    let journal = Journal {
+        run: UpdateRun { id, started_at: now(), ..kept.run },
+        since: now(),
+        create_index: job.create_index,
+        version: job.version,
+        observe: kept.observe,
+        failure: "an operator requested the rollback".to_owned(),
+        ..Journal::default()
+    };
+    if !journal.can_roll_back(job) {
+        let text = "the job's tasks or image repositories have changed since the snapshot was \
+                    taken; hint: `stead trash restore` and `stead backup restore` restore data";
         return Err(fail(ErrorKind::Conflict, text));
     }
-    let journal = Journal {
-        phase: Phase::Halt,
-        since: now(),
-        version: job.version,
-        failure: "an operator requested the rollback".to_owned(),
-        ..kept
-    };
-    run::start(cx, store, &journal).await?;
-    Ok(reported(&journal))
+    let update = run::Update { journal, is_undo: true, no_trash, ..run::Update::default() };
+    run::start(cx, store, &update).await?;
+    Ok(reported(&update.journal))
 }

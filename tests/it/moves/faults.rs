@@ -27,7 +27,7 @@ const PHASES: [&str; 13] = [
     "handing the volumes over",
     "starting the jobs",
     "releasing the data",
-    "deleting the old copy",
+    "discarding the old copy",
 ];
 const BLOB_BYTES: usize = 3 << 20;
 

@@ -1,6 +1,7 @@
 //! Moves of volumes and jobs between nodes in network namespaces.
 
 mod faults;
+mod leases;
 mod postgres;
 mod project;
 mod volumes;

@@ -4,6 +4,7 @@ use serde_json::Value;
 use stead_testkit::lab::eventually;
 
 use super::{SERVE, Site};
+use crate::operations::{assert_locked, await_phase};
 
 const VOLUME: &str = "mount {\n type = \"volume\"\n source = \"db\"\n target = \"/data\"\n}";
 const SETTINGS: &str = r#"
@@ -90,7 +91,7 @@ fn a_broken_image_is_rolled_back_with_its_data() {
 }
 
 #[test]
-fn an_update_survives_crashes_and_yields_to_the_operator() {
+fn an_update_survives_crashes_and_locks_its_job() {
     let Some(mut site) = Site::start() else { return };
     let first = site.push("db:1", &working("v1"));
     // Only the commands below start updates, and an observation never ends.
@@ -132,15 +133,13 @@ fn an_update_survives_crashes_and_yields_to_the_operator() {
         (first.clone(), "log old rows row1 v1 v1".into())
     );
 
-    // A retry is stopped by the operator, after it has damaged the data.
+    // A retry is cancelled by the operator, after it has damaged the data.
     site.agent.ok(&["job", "upgrade", "-detach", "db"]);
     site.await_step("db", "waiting for the job");
     assert_eq!(exec(&site, "cat /data/rows"), "garbage\n");
-    site.agent.ok(&["job", "stop", "db"]);
-    assert_eq!(site.await_update("db", 2)["Status"], "superseded");
-    assert_eq!(site.job("db")["Stop"], true);
-    assert!(site.agent.ok(&["job", "upgrade", "-rollback", "db"]).contains("images and data"));
-    assert_eq!(site.job("db")["Stop"], true);
-    site.agent.ok(&["job", "start", "db"]);
+    let id = await_phase(&site.agent, "image update", "waiting for the job to be healthy");
+    assert_locked(&site.agent, &format!("image update {id}"), "db", "g", "db");
+    site.agent.ok(&["operation", "cancel", &id]);
+    assert_eq!(site.await_update("db", 2)["Status"], "rolled-back");
     assert_eq!((site.image("db"), contents(&site)), (first, "log old rows row1 v1 v1 v1".into()));
 }

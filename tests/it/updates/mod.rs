@@ -2,6 +2,7 @@
 
 mod compose;
 mod data;
+mod leases;
 mod stateless;
 
 use serde_json::Value;

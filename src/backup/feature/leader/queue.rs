@@ -23,7 +23,7 @@ const ID_LENGTH: usize = 8;
 pub(crate) enum Work {
     Backup,
     Upkeep(Box<Upkeep>),
-    Restore(Arc<restore::Plan>),
+    Restore(restore::Source),
 }
 
 impl Work {
@@ -106,7 +106,9 @@ impl Queue {
         work: Work,
         scheduled: bool,
     ) -> NodeApiResult<BackupOperation> {
-        Settings::require(store)?;
+        if !matches!(work, Work::Restore(_)) {
+            Settings::require(store)?;
+        }
         let (term, mut entries) = (term(store), lock(&self.entries));
         let is_same = |entry: &&Entry| {
             let is_wanted = entry.term == term && !entry.operation.cancel.is_cancelled();
@@ -172,7 +174,9 @@ impl Queue {
     /// Returns the IDs of the backups from which the waiting operations restore.
     pub(super) fn needed_backups(&self) -> Vec<String> {
         let needed = |entry: &Entry| match &entry.work {
-            Some(Work::Restore(plan)) => Some(plan.backup_id.clone()),
+            Some(Work::Restore(restore::Source::Backup { plan, .. })) => {
+                Some(plan.backup_id.clone())
+            }
             _ => None,
         };
         lock(&self.entries).iter().filter_map(needed).collect()

@@ -24,8 +24,6 @@ use crate::{history, settings};
 const RETRY_DELAY: Duration = Duration::from_secs(15);
 /// The longest sleep while backups are set up, in seconds. The wall clock may be set meanwhile.
 const MAX_SLEEP: i64 = 3600;
-/// Interval of the attempts to end a restore that waits for a node, in seconds.
-const RESTORE_RETRY: i64 = 15;
 const BACKUP_SUBJECT: &str = "backup";
 const CHECK_SUBJECT: &str = "backup check";
 const PRUNE_SUBJECT: &str = "backup prune";
@@ -72,7 +70,7 @@ pub(crate) async fn lead(cx: &Arc<Backups>, store: &Store) {
             }
         }
     };
-    tokio::join!(operate, watch);
+    tokio::join!(operate, watch, restore::sweep(cx, store));
 }
 
 async fn sleep_until(time: Option<i64>) {
@@ -101,7 +99,6 @@ async fn step(cx: &Backups, store: &Store) -> NodeApiResult<Option<i64>> {
         queue.remove(view);
         recorded?;
     }
-    let retry = restore::sweep(cx, store).boxed().await?.then(|| now() + RESTORE_RETRY);
     if let Some((operation, work)) = queue.next(store) {
         let operating = cx.operating.lock().await;
         let result = execute(cx, store, &operation, work).boxed().await;
@@ -111,7 +108,7 @@ async fn step(cx: &Backups, store: &Store) -> NodeApiResult<Option<i64>> {
         queue.remove(view);
         return recorded.map(|()| Some(0));
     }
-    let Some(settings) = store.get::<Settings>(SETTINGS)? else { return Ok(retry) };
+    let Some(settings) = store.get::<Settings>(SETTINGS)? else { return Ok(None) };
     let due = due(cx, store, &settings)?;
     let percent = settings::check_percent(settings.config.check_percent).unwrap_or(100);
     let works = [
@@ -120,11 +117,11 @@ async fn step(cx: &Backups, store: &Store) -> NodeApiResult<Option<i64>> {
         (due.check, Task::Check(percent).into()),
     ];
     let next = works.into_iter().filter_map(|(time, work)| Some((time?, work)));
-    let Some((time, work)) = next.min_by_key(|(time, _)| *time) else { return Ok(retry) };
+    let Some((time, work)) = next.min_by_key(|(time, _)| *time) else { return Ok(None) };
     if time <= now() {
         queue.push(store, work, true)?;
     }
-    Ok(Some(retry.map_or(time, |retry| retry.min(time))))
+    Ok(Some(time))
 }
 
 /// Executes an operation, and returns its summary.
@@ -134,13 +131,12 @@ async fn execute(
     operation: &Operation,
     work: Work,
 ) -> NodeApiResult<String> {
-    let settings = Settings::require(store)?;
     let _exclusive = match work {
-        Work::Backup | Work::Restore(_) => {
+        Work::Backup => {
             operation.phase("waiting for an image update or a move");
-            Some(operation.cancellable(async { Ok(cx.data.write().await) }).await?)
+            Some(operation.cancellable(async { Ok(cx.engine.exclude(store).await) }).await?)
         }
-        Work::Upkeep(_) => None,
+        Work::Upkeep(_) | Work::Restore(_) => None,
     };
     operation.phase("opening the repository");
     operation.update(|view| view.started = now());
@@ -151,8 +147,8 @@ async fn execute(
         Work::Backup => targets::back_up(cx, store, operation).boxed(),
         Work::Upkeep(work) => upkeep::execute(cx, store, work, operation).boxed(),
         // A cancelled restore must still undo its steps.
-        Work::Restore(plan) => {
-            return restore::execute(cx, store, &plan, operation).await;
+        Work::Restore(source) => {
+            return restore::execute(cx, store, &source, operation).await;
         }
     };
     operation.cancellable(work).await

@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_model::Task;
+use stead_operation::feature::Operation as _;
+use stead_operation::feature::jobs::stop_allocs;
 use stead_sys::clock;
 use stead_sys::error::ErrorKind;
 use stead_transfer::passes;
@@ -24,25 +26,23 @@ pub(crate) async fn run(run: &mut Run<'_>) -> NodeApiResult<()> {
     if has_data {
         converge(run, total_bytes).await?;
     }
-    run.phase("checking the jobs", 0);
+    run.report("checking the jobs", 0);
     release_images(&cx.updates, &run.remote(&run.journal.target).lookup()?).await;
     plan::check_unchanged(cx, store, &run.journal).await?;
-    for key in run.journal.jobs() {
-        cx.alerts.mute_job(&key.namespace, &key.id).await;
-    }
+    cx.backups.engine.mute(&run.lease()).await;
     jobs::place(store, &run.journal, Placement::Nowhere).await?;
     if jobs::has_batch_runs(&store.0.state(), &run.journal) {
-        run.phase("waiting for batch jobs to complete", 0);
+        run.report("waiting for batch jobs to complete", 0);
         jobs::await_batch_runs(store, &run.journal).await?;
         if has_data {
             converge(run, total_bytes).await?;
         }
         plan::check_placement(store, &run.journal)?;
     }
-    run.phase("stopping the jobs", 0);
+    run.report("stopping the jobs", 0);
     run.stopped = Some(clock::monotonic());
     let journal = &run.journal;
-    jobs::stop(store, |state| jobs::on_source(state, journal)).await?;
+    stop_allocs(store, |state| jobs::on_source(state, journal)).await?;
     if has_data { finish(run, total_bytes).await } else { Ok(()) }
 }
 
@@ -59,7 +59,7 @@ async fn pull_images(run: &Run<'_>) -> NodeApiResult<()> {
         }
     }
     drop(state);
-    run.phase(&format!("pulling images on {}", run.journal.view.to), 0);
+    run.report(&format!("pulling images on {}", run.journal.view.to), 0);
     let node = target.lookup()?;
     for task in &tasks {
         target.watched(pull_image(&run.cx.updates, &node, task)).await?;
@@ -70,12 +70,16 @@ async fn pull_images(run: &Run<'_>) -> NodeApiResult<()> {
 /// Starts the workers, and returns the size of the data.
 async fn begin(run: &mut Run<'_>) -> NodeApiResult<u64> {
     let (journal, items) = (&run.journal, run.journal.items.clone());
-    run.phase("measuring the data", 0);
+    run.report("measuring the data", 0);
     let sizes: Vec<u64> = run.remote(&journal.source).call(Action::Send(items.clone())).await?;
     let total_bytes = sizes.iter().fold(0_u64, |sum, size| sum.saturating_add(*size));
-    run.phase(&format!("creating the volumes on {}", journal.view.to), 0);
-    let receive =
-        Action::Receive { items, sizes, overwrite: journal.request.overwrite, no_trash: false };
+    run.report(&format!("creating the volumes on {}", journal.view.to), 0);
+    let receive = Action::Receive {
+        items,
+        sizes,
+        overwrite: journal.request.overwrite,
+        no_trash: journal.no_trash,
+    };
     let paths: Vec<PathBuf> = run.remote(&journal.target).call(receive).await?;
     for (item, path) in run.journal.items.iter_mut().zip(paths) {
         item.target_path = path;
@@ -104,10 +108,10 @@ async fn converge(run: &mut Run<'_>, total_bytes: u64) -> NodeApiResult<()> {
             0 => "copying while the jobs run".to_owned(),
             done => format!("copying the changes, pass {}", done + 1),
         };
-        run.phase(&phase, total_bytes);
+        run.report(&phase, total_bytes);
         sent.push(pass(run, false).await?);
         // The digest is of no use yet, but the final one needs only the later changes.
-        run.phase("reading the copy back", 0);
+        run.report("reading the copy back", 0);
         run.remote(&run.journal.target).call::<String>(Action::Verify).await?;
     }
     Ok(())
@@ -115,10 +119,10 @@ async fn converge(run: &mut Run<'_>, total_bytes: u64) -> NodeApiResult<()> {
 
 async fn finish(run: &mut Run<'_>, total_bytes: u64) -> NodeApiResult<()> {
     let items = run.journal.items.clone();
-    run.phase("copying the final changes", total_bytes);
+    run.report("copying the final changes", total_bytes);
     run.remote(&run.journal.source).call::<()>(Action::Hold(items.clone())).await?;
     run.journal.view.final_bytes = pass(run, true).await?;
-    run.phase("verifying the copy", 0);
+    run.report("verifying the copy", 0);
     let (source, target) = (run.remote(&run.journal.source), run.remote(&run.journal.target));
     let (here, there) = tokio::try_join!(
         source.call::<String>(Action::Verify),
@@ -129,7 +133,7 @@ async fn finish(run: &mut Run<'_>, total_bytes: u64) -> NodeApiResult<()> {
                     either, and that the destination's file system stores owners and modes";
         return Err(fail(ErrorKind::Internal, text));
     }
-    run.phase("handing the volumes over", 0);
+    run.report("handing the volumes over", 0);
     tokio::try_join!(source.call::<()>(Action::Park(items)), target.call::<()>(Action::Activate))?;
     Ok(())
 }

@@ -1,16 +1,14 @@
-//! Stops the instances of a move, starts them again, and observes their health.
+//! Finds the allocations of a move, and directs their placement.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use stead_feature::{Store, api_error, fail};
 use stead_http::node_api::NodeApiResult;
-use stead_model::job::JobSubmission;
 use stead_model::volume_use::VolumeUse;
-use stead_model::{
-    AllocId, Allocation, ClientStatus, Index, Job, JobStatus, JobType, Timestamp, project,
-};
-use stead_server::{ForceReschedule, RegisterJob, ServerError};
+use stead_model::{Allocation, ClientStatus, Index, Job, JobKey, JobStatus, JobType, project};
+use stead_operation::feature::jobs::{Groups, edit};
+use stead_server::{ForceReschedule, ServerError};
 use stead_state::{State, Table, Topic};
 use stead_sys::error::ErrorKind;
 
@@ -19,9 +17,8 @@ use super::constraints;
 use super::users::allocs_of;
 use crate::feature::journal::{Instance, Item, Journal};
 
-const STOP_TIMEOUT: Duration = Duration::from_mins(15);
 const BATCH_TIMEOUT: Duration = Duration::from_hours(1);
-const HEALTH_TIMEOUT: Duration = Duration::from_mins(15);
+const START_TIMEOUT: Duration = Duration::from_mins(15);
 /// Attempts to write claims that allocations change at the same time.
 const CLAIM_ATTEMPTS: usize = 5;
 
@@ -83,7 +80,7 @@ pub(crate) async fn place(
             Err(error) => return Err(api_error(&error)),
         }
     }
-    if placement == Placement::Nowhere {
+    if matches!(placement, Placement::Nowhere | Placement::Moved) {
         return Ok(());
     }
     let (state, mut keys) = (store.0.state(), Vec::new());
@@ -118,114 +115,53 @@ pub(super) async fn await_batch_runs(store: &Store, journal: &Journal) -> NodeAp
     ended.await.ok_or_else(|| fail(ErrorKind::Conflict, text))
 }
 
-/// Stops the allocations that `select` returns, and waits until their tasks have exited.
-pub(crate) async fn stop(
-    store: &Store,
-    select: impl Fn(&State) -> Vec<&Arc<Allocation>> + Send + Sync,
-) -> NodeApiResult<()> {
-    // Returns the allocations that still need a request, or none once all have ended.
-    let next = |state: &State| {
-        let live = select(state);
-        let unasked = live
-            .iter()
-            .filter(|it| !it.is_server_terminal() && !it.desired_transition.should_migrate());
-        let ids: Vec<AllocId> = unasked.map(|alloc| alloc.id.clone()).collect();
-        (live.is_empty() || !ids.is_empty()).then_some(ids)
-    };
-    loop {
-        let ids = wait(store, STOP_TIMEOUT, next).await;
-        let late = || fail(ErrorKind::Unavailable, "the jobs did not stop within 15 minutes");
-        let ids = ids.ok_or_else(late)?;
-        if ids.is_empty() {
-            return Ok(());
-        }
-        let requests: Vec<_> = ids.iter().map(|id| store.0.stop_alloc(id, false)).collect();
-        futures::future::try_join_all(requests).await.map_err(|error| api_error(&error))?;
-    }
-}
-
 /// Registers the jobs whose constraints name the source again, with the destination.
 pub(super) async fn rewrite_constraints(store: &Store, journal: &Journal) -> NodeApiResult<()> {
     for key in journal.jobs() {
-        let state = store.0.state();
-        let Some(job) = state.job(&key) else { continue };
-        let Some(new) = constraints::rewrite(job, &journal.substitutions) else { continue };
-        // The text of a project was generated, and has the node's ID only in the constraint.
-        let submission =
-            state.job_submission(&key, job.version).filter(|_| project::is_project(job));
-        let submission = submission.map(|old| JobSubmission {
-            source: old.source.replace(journal.source.as_str(), journal.target.as_str()),
-            ..JobSubmission::clone(old)
+        let job = store.0.state().job(&key).cloned();
+        let new = job.and_then(|job| constraints::rewrite(&job, &journal.substitutions));
+        let Some(new) = new else { continue };
+        let rewritten = edit(store, &key, None, |job, submission| {
+            *job = new;
+            // The text of a project was generated, and has the node's ID only in the constraint.
+            submission.take_if(|_| !project::is_project(job));
+            if let Some(file) = submission {
+                file.source = file.source.replace(journal.source.as_str(), journal.target.as_str());
+            }
         });
-        let request = RegisterJob {
-            job: Job { submit_time: Timestamp::NEVER, ..new },
-            submission,
-            enforce_index: Some(job.job_modify_index),
-            ..RegisterJob::default()
-        };
-        store.0.register_job(request).await.map_err(|error| api_error(&error))?;
+        rewritten.await?;
     }
     Ok(())
 }
 
-/// The progress of an instance on the destination, from the worst to the best.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Health {
-    Failed,
-    Pending,
-    Running,
-    Healthy,
-}
-
-fn health(state: &State, journal: &Journal, instance: &Instance) -> Health {
-    let group =
-        state.job(&instance.job).filter(|job| !job.stop).and_then(|it| it.group(&instance.group));
-    let is_wanted = |count: i64| instance.should_run && count > instance.index.cast_signed();
-    let Some(group) = group.filter(|group| is_wanted(group.count)) else { return Health::Healthy };
-    let new = allocs(state, instance).into_iter().filter(|alloc| {
-        alloc.node_id == journal.target && alloc.create_index > journal.planned_index
+/// Waits until the instances have started on the destination. Returns `false` after a timeout.
+pub(super) async fn await_started(store: &Store, journal: &Journal) -> bool {
+    let is_started = |alloc: &&Arc<Allocation>| {
+        alloc.node_id == journal.target
+            && alloc.create_index > journal.planned_index
+            && alloc.client_status != ClientStatus::Pending
+    };
+    let started = wait(store, START_TIMEOUT, |state| {
+        let mut wanted = journal.instances.iter().filter(|instance| instance.should_run);
+        wanted.all(|instance| allocs(state, instance).iter().any(is_started)).then_some(())
     });
-    let Some(alloc) = new.max_by_key(|alloc| alloc.create_index) else { return Health::Pending };
-    let verdict = alloc.deployment_status.as_ref().and_then(|status| status.healthy);
-    let is_assessed = if alloc.deployment_id.is_empty() {
-        group.migrate.is_some()
-    } else {
-        group.update.as_ref().is_some_and(|update| update.health_check != "manual")
-    };
-    let is_deploying = state.deployment(&alloc.deployment_id).is_some_and(|it| it.is_active());
-    match (alloc.client_status, verdict) {
-        (ClientStatus::Failed | ClientStatus::Lost, _) | (_, Some(false)) => Health::Failed,
-        (ClientStatus::Complete, _) if project::has_completed(alloc) => Health::Healthy,
-        (ClientStatus::Running, _) if !is_assessed => Health::Healthy,
-        (ClientStatus::Running, Some(true)) if !is_deploying => Health::Healthy,
-        (ClientStatus::Running, _) => Health::Running,
-        _ => Health::Pending,
-    }
+    started.await.is_some()
 }
 
-async fn reach(store: &Store, journal: &Journal, wanted: Health) -> Result<(), String> {
-    let worst = |state: &State| {
-        let all =
-            journal.instances.iter().map(|it| (health(state, journal, it), Arc::clone(&it.job.id)));
-        all.min().unwrap_or_else(|| (Health::Healthy, "".into()))
+/// Waits until the groups of the running instances are healthy.
+pub(super) async fn await_healthy(store: &Store, journal: &Journal) -> NodeApiResult<()> {
+    let observe = |job: JobKey| async move {
+        let own = journal.instances.iter().filter(|it| it.should_run && it.job == job);
+        let groups = Groups { names: own.map(|it| it.group.clone()).collect(), job };
+        if groups.names.is_empty() {
+            return Ok(());
+        }
+        groups.await_healthy(store, journal.planned_index, None).await.map_err(|error| {
+            let (job, node, cause) = (&groups.job.id, &journal.view.to, error.text);
+            let text =
+                format!("job {job} has failed on {node}: {cause}; hint: see `stead job status`");
+            fail(error.kind, text)
+        })
     };
-    let is_decided =
-        |(health, _): &(Health, Arc<str>)| *health == Health::Failed || *health >= wanted;
-    wait(store, HEALTH_TIMEOUT, |state| Some(worst(state)).filter(is_decided)).await;
-    let problem = match worst(&store.0.state()) {
-        (health, _) if health >= wanted => return Ok(()),
-        (Health::Failed, job) => format!("job {job} has failed"),
-        (_, job) => format!("job {job} was not healthy within 15 minutes"),
-    };
-    Err(format!("{problem} on {}; hint: see `stead job status`", journal.view.to))
-}
-
-/// Waits until the instances run on the destination.
-pub(super) async fn await_running(store: &Store, journal: &Journal) -> Result<(), String> {
-    reach(store, journal, Health::Running).await
-}
-
-/// Waits until the instances are healthy, by their `migrate` blocks or in their deployment.
-pub(super) async fn await_healthy(store: &Store, journal: &Journal) -> Result<(), String> {
-    reach(store, journal, Health::Healthy).await
+    futures::future::try_join_all(journal.jobs().into_iter().map(observe)).await.map(drop)
 }

@@ -2,10 +2,10 @@
 //!
 //! - `schedule` is the leader's loop. It alone writes the records.
 //! - `check` queries the registries, through a node of the job.
-//! - `run` performs the journaled steps of one update, with `jobs` and `snapshot`.
+//! - `run` performs the phases of one update, with `snapshot` and `finish`.
 
 pub(super) mod check;
-mod jobs;
+mod finish;
 pub(super) mod run;
 mod schedule;
 mod snapshot;

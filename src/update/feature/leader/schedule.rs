@@ -8,15 +8,16 @@ use stead_alert::{Alert, Event, job_subject};
 use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Job, JobKey, Nanos, Timestamp};
+use stead_operation::feature::jobs;
 use stead_state::{Table, Topic};
 use stead_view::{ImageStatus, short_image};
 
-use super::{check, jobs, run, snapshot, tracking};
+use super::{check, run, snapshot, tracking};
 use crate::companions::are_companions;
 use crate::feature::node::Urgency;
 use crate::feature::{JOURNAL, RECORDS, Updates, edit_record, now};
 use crate::policy::{self, Mode};
-use crate::record::{Journal, Record};
+use crate::record::Record;
 use crate::spec;
 use crate::status::Subject;
 
@@ -29,7 +30,7 @@ const ERROR_INTERVAL: Nanos = Nanos::from_secs(15 * 60);
 const RECENT: Nanos = Nanos::from_secs(30);
 /// Longest sleep before a deadline, because the wall clock can be set.
 const MAX_SLEEP: Duration = Duration::from_mins(15);
-/// Time for which the snapshot of an interrupted update is kept.
+/// Time for which a finished update can be rolled back.
 const SNAPSHOT_LIFETIME: Nanos = Nanos::from_secs(7 * 86_400);
 /// Time for which the record of a purged job is kept.
 const RECORD_LIFETIME: Nanos = Nanos::from_secs(365 * 86_400);
@@ -91,9 +92,7 @@ pub(crate) async fn lead(cx: &Arc<Updates>, store: &Store) {
 }
 
 async fn pass(cx: &Updates, store: &Store) -> NodeApiResult<Wake> {
-    if let Some(journal) = store.get::<Journal>(JOURNAL)? {
-        run::perform(cx, store, journal).await?;
-    }
+    run::perform(cx, store).await?;
     let mut wake = Wake::default();
     maintain_records(cx, store, &mut wake).await?;
     let jobs: Vec<Arc<Job>> = {
@@ -128,7 +127,8 @@ async fn maintain_records(cx: &Updates, store: &Store, wake: &mut Wake) -> NodeA
         let mut has_expired = false;
         if let Some(kept) = &record.kept {
             let expiry = kept.since.plus(SNAPSHOT_LIFETIME);
-            has_expired = expiry <= now && snapshot::discard(cx, store, kept).await.is_ok();
+            has_expired = expiry <= now
+                && (!kept.keeps_snapshot || snapshot::retire(cx, store, kept, true).await.is_ok());
             wake.by(expiry.max(now.plus(Nanos::from_secs(3600))));
         }
         let is_old = !record.purged_at.is_never() && now.since(record.purged_at) > RECORD_LIFETIME;

@@ -1,18 +1,16 @@
-//! The snapshot of a job's volumes, which stays on their nodes.
+//! The snapshot of the volumes that the updated tasks can write. It is staged beside the volumes
+//! during the update, and in the trash afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::sync::Arc;
 
 use stead_backup::feature::node as volumes;
-use stead_backup::local::inventory;
-use stead_backup::manifest::{Item, JobRef, Kind};
+use stead_backup::manifest::{Item, JobRef};
 use stead_feature::{Store, fail};
-use stead_http::node_api::NodeApiResult;
-use stead_model::named_volume::Backing;
-use stead_model::volume_use::VolumeUse;
-use stead_model::{Job, Node, NodeId, host_data};
+use stead_http::node_api::{NodeApiError, NodeApiResult};
+use stead_model::{Node, NodeId};
 use stead_sys::error::ErrorKind;
+use stead_view::TrashEntry;
 
 use crate::feature::{RECORDS, Updates};
 use crate::record::{Journal, Record};
@@ -29,63 +27,76 @@ fn node(store: &Store, id: &NodeId) -> NodeApiResult<Arc<Node>> {
     node.ok_or_else(|| fail(ErrorKind::NotFound, format!("node {} no longer exists", id.short())))
 }
 
-/// The volumes of a job.
+/// The volumes that the updated tasks can write.
 #[derive(Debug, Default)]
-pub(crate) struct Selection {
-    /// The host paths of those that only this job uses, by node.
-    pub volumes: BTreeMap<NodeId, Vec<String>>,
+pub(super) struct Selection {
+    /// Those that only this job uses, by node.
+    pub volumes: BTreeMap<NodeId, Vec<Item>>,
+    /// The groups that stop while `volumes` are copied or replaced.
+    pub groups: BTreeSet<String>,
     /// The names of those that another job uses, or uses a part of.
     pub shared: BTreeSet<String>,
 }
 
+/// Returns the nodes with the data of the updated tasks.
+fn data_nodes(store: &Store, journal: &Journal) -> BTreeSet<NodeId> {
+    let (state, key) = (store.0.state(), journal.key());
+    let is_updated = |group: &str| journal.run.changes.iter().any(|change| change.group == group);
+    let allocs = state.allocs_by_job(&key).filter(|alloc| {
+        is_updated(&alloc.task_group)
+            && !alloc.is_server_terminal()
+            && alloc.next_allocation.is_empty()
+    });
+    let claims = store.0.volume_claims(&key).into_iter().filter(|it| is_updated(&it.group));
+    let is_parent = state.job(&key).is_some_and(|job| job.is_parent());
+    let candidates: [BTreeSet<NodeId>; 3] = [
+        allocs.map(|alloc| alloc.node_id.clone()).collect(),
+        claims.filter(|_| !is_parent).map(|claim| claim.node_id).collect(),
+        journal.volumes.keys().cloned().collect(),
+    ];
+    candidates.into_iter().find(|nodes| !nodes.is_empty()).unwrap_or_default()
+}
+
 /// Selects the volumes for the snapshot. A rollback of a shared volume would discard the writes of
 /// another job.
-pub(super) async fn select(cx: &Updates, store: &Store, job: &Job) -> NodeApiResult<Selection> {
-    let nodes: BTreeSet<NodeId> = {
-        let (state, key) = (store.0.state(), job.key());
-        let allocs = state.allocs_by_job(&key).filter(|alloc| {
-            let is_written = |used: &VolumeUse| used.writes && used.backing == Backing::Local;
-            let has_data = VolumeUse::of_alloc(alloc).iter().any(is_written)
-                || alloc.group().is_some_and(|it| host_data::writable_paths(it).next().is_some());
-            has_data && !alloc.is_server_terminal() && alloc.next_allocation.is_empty()
-        });
-        allocs.map(|alloc| alloc.node_id.clone()).collect()
-    };
-    let is_own = |user: &JobRef| user.namespace == job.namespace && user.id == job.id;
-    let mut selected = Selection::default();
-    for id in nodes {
+pub(super) async fn select(
+    cx: &Updates,
+    store: &Store,
+    journal: &Journal,
+    tasks: &[(String, String)],
+) -> NodeApiResult<Selection> {
+    let (key, mut selected) = (journal.key(), Selection::default());
+    let is_own = |user: &JobRef| *user.namespace == *key.namespace && *user.id == *key.id;
+    for id in data_nodes(store, journal).into_iter().filter(|_| !tasks.is_empty()) {
         let node = node(store, &id)?;
-        discard_leftovers(cx, store, &node).await?;
-        let mut items = volumes::inventory(&cx.backups, &node).await?;
-        items.retain(|item| item.kind == Kind::Volume && !item.host_path.is_empty());
-        for item in items.iter().filter(|item| item.jobs.iter().any(is_own)) {
-            let path = Path::new(&item.host_path);
-            let is_foreign_part = |other: &Item| {
-                Path::new(&other.host_path).starts_with(path) && !other.jobs.iter().all(is_own)
-            };
-            if !items.iter().any(is_foreign_part) {
-                selected.volumes.entry(id.clone()).or_default().push(item.host_path.clone());
-            } else if !inventory::is_system(path) {
-                selected.shared.insert(item.name.clone());
+        retire_leftovers(cx, store, &node).await?;
+        for written in volumes::written_by(&cx.backups, &node, &key, tasks).await? {
+            if written.other_users.iter().all(|(job, ..)| is_own(job)) {
+                selected.groups.extend(written.other_users.into_iter().map(|(_, group, _)| group));
+                selected.groups.extend(tasks.iter().map(|(group, _)| group.clone()));
+                selected.volumes.entry(id.clone()).or_default().push(written.item);
+            } else {
+                selected.shared.insert(written.item.name);
             }
         }
     }
     Ok(selected)
 }
 
-/// Deletes the snapshots of earlier updates that ended while the node was unreachable.
-async fn discard_leftovers(cx: &Updates, store: &Store, node: &Arc<Node>) -> NodeApiResult<()> {
+/// Moves the copies of the updates that finished while the node was unreachable to the trash.
+async fn retire_leftovers(cx: &Updates, store: &Store, node: &Arc<Node>) -> NodeApiResult<()> {
     let records = store.list::<Record>(RECORDS)?;
-    let kept: Vec<String> = records.values().filter_map(|it| it.kept.as_ref()).map(id).collect();
+    let kept = records.values().filter_map(|it| it.kept.as_ref()).filter(|it| it.keeps_snapshot);
+    let kept: Vec<String> = kept.map(id).collect();
     for pending in volumes::pending(&cx.backups, node).await? {
         if pending.starts_with(ID_PREFIX) && !kept.contains(&pending) {
-            volumes::commit(&cx.backups, node, &pending, "update", true).await?;
+            volumes::commit(&cx.backups, node, &pending, "an earlier image update", true).await?;
         }
     }
     Ok(())
 }
 
-/// Takes the snapshot. No task of the job may run.
+/// Takes the snapshot. No task may use the volumes.
 pub(super) async fn take(cx: &Updates, store: &Store, journal: &Journal) -> NodeApiResult<()> {
     for (node_id, paths) in &journal.volumes {
         volumes::snapshot(&cx.backups, &node(store, node_id)?, &id(journal), paths).await?;
@@ -93,21 +104,76 @@ pub(super) async fn take(cx: &Updates, store: &Store, journal: &Journal) -> Node
     Ok(())
 }
 
-/// Replaces the volumes with the snapshot. No task of the job may run.
-pub(crate) async fn restore(cx: &Updates, store: &Store, journal: &Journal) -> NodeApiResult<()> {
-    for node_id in journal.volumes.keys() {
-        volumes::rollback(&cx.backups, &node(store, node_id)?, &id(journal)).await?;
+fn unavailable(name: &str) -> NodeApiError {
+    let text = format!(
+        "the snapshot of {name} is no longer on the volume's node, or the job is not the volume's \
+         only user; hint: see `stead trash list`, or use `stead backup restore`"
+    );
+    fail(ErrorKind::Conflict, text)
+}
+
+/// Stages the snapshot of the `earlier` update for the rollback of `journal`, and reduces `selected`
+/// to the nodes that have a part of it. Fails unless the snapshot is complete.
+pub(super) async fn stage(
+    cx: &Updates,
+    store: &Store,
+    journal: &Journal,
+    earlier: &Journal,
+    selected: &mut Selection,
+) -> NodeApiResult<()> {
+    let mut missing: Vec<&String> = earlier.volumes.values().flatten().collect();
+    let mut parts: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
+    for (node_id, items) in &selected.volumes {
+        let node = node(store, node_id)?;
+        let mut found: Vec<(String, String)> = Vec::new();
+        if !earlier.keeps_snapshot {
+            let entries = volumes::trash(&cx.backups, &node).await?.into_iter().filter(|entry| {
+                entry.is_snapshot
+                    && entry.operation == id(earlier)
+                    && items.iter().any(|item| item.host_path == entry.host_path)
+            });
+            found.extend(entries.map(|entry| (entry.name, entry.id)));
+        } else if volumes::pending(&cx.backups, &node).await?.contains(&id(earlier)) {
+            found.extend(items.iter().map(|item| (item.host_path.clone(), String::new())));
+        }
+        for (name, entry) in found {
+            if let Some(at) = missing.iter().position(|wanted| **wanted == name) {
+                missing.swap_remove(at);
+                parts.entry(node_id.clone()).or_default().push(entry);
+            }
+        }
+    }
+    if let Some(name) = missing.first() {
+        return Err(unavailable(name));
+    }
+    selected.volumes.retain(|node, _| parts.contains_key(node));
+    for (node_id, entries) in parts.iter().filter(|_| !earlier.keeps_snapshot) {
+        volumes::stage_trash(&cx.backups, &node(store, node_id)?, &id(journal), entries).await?;
     }
     Ok(())
 }
 
-/// Deletes the snapshot, or the data that it has replaced. Continues after a failure.
-pub(super) async fn discard(cx: &Updates, store: &Store, journal: &Journal) -> NodeApiResult<()> {
-    let mut result = Ok(());
+/// Replaces the volumes with the snapshot. No task may use them.
+pub(super) async fn restore(cx: &Updates, store: &Store, journal: &Journal) -> NodeApiResult<()> {
+    for node_id in journal.volumes.keys() {
+        volumes::swap(&cx.backups, &node(store, node_id)?, &id(journal)).await?;
+    }
+    Ok(())
+}
+
+/// Moves the snapshot, or the data that it has replaced, to the trash. Deletes it unless `keep`.
+pub(super) async fn retire(
+    cx: &Updates,
+    store: &Store,
+    journal: &Journal,
+    keep: bool,
+) -> NodeApiResult<Vec<TrashEntry>> {
+    let update = format!("image update {:.8} of job {}", journal.run.id, journal.run.job_id);
+    let cause = if journal.failure.is_empty() { update } else { format!("rollback of {update}") };
+    let mut entries = Vec::new();
     for node_id in journal.volumes.keys() {
         let Ok(node) = node(store, node_id) else { continue };
-        result = result
-            .and(volumes::commit(&cx.backups, &node, &id(journal), "update", true).await.map(drop));
+        entries.extend(volumes::commit(&cx.backups, &node, &id(journal), &cause, keep).await?);
     }
-    result
+    Ok(entries)
 }

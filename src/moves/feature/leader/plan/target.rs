@@ -197,6 +197,8 @@ fn journal(
             ..Move::default()
         },
         step: Step::Queued,
+        no_trash: false,
+        resumed: None,
         request: MoveRequest { to: node.id.to_string(), ..selected.request.clone() },
         source: source.id.clone(),
         target: node.id.clone(),

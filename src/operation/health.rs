@@ -34,11 +34,16 @@ impl View<'_> {
         allocs.filter(|alloc| !alloc.is_server_terminal() && alloc.next_allocation.is_empty())
     }
 
+    fn has_completed(&self, alloc: &Allocation) -> bool {
+        let is_batch = matches!(self.job.kind, JobType::Batch | JobType::Sysbatch);
+        project::has_completed(alloc) || (is_batch && alloc.client_status == ClientStatus::Complete)
+    }
+
     fn is_group_up(&self, group: &TaskGroup) -> bool {
         let is_up = |alloc: &&Allocation| {
             alloc.task_group == group.name
                 && (alloc.version() == self.job.version || alloc.group() == Some(group))
-                && (is_running(alloc) || project::has_completed(alloc))
+                && (is_running(alloc) || self.has_completed(alloc))
         };
         let up = i64::try_from(self.wanted().filter(is_up).count()).unwrap_or(i64::MAX);
         if self.job.kind != JobType::System {
@@ -50,7 +55,7 @@ impl View<'_> {
 
     /// Returns whether the job runs completely, and no deployment is in progress.
     pub fn is_up(&self) -> bool {
-        let has_allocs = self.wanted().any(|it| !it.is_terminal() || project::has_completed(it));
+        let has_allocs = self.wanted().any(|it| !it.is_terminal() || self.has_completed(it));
         has_allocs
             && !self.deployment.is_some_and(Deployment::is_active)
             && self.job.task_groups.iter().all(|group| self.is_group_up(group))
@@ -68,6 +73,9 @@ impl View<'_> {
 
     /// Returns the reason why the version has failed. It contains no output of a task.
     fn failure(&self) -> Option<String> {
+        if self.job.stop {
+            return Some("the job is stopped".to_owned());
+        }
         for alloc in self.allocs.iter().filter(|alloc| alloc.version() == self.job.version) {
             let id = alloc.id.short();
             if alloc.client_status == ClientStatus::Failed {
@@ -112,7 +120,7 @@ type Restarts = Vec<(AllocId, u64)>;
 /// The observation of one job version. A new leader starts it again.
 #[derive(Debug)]
 pub struct Observer {
-    observe: Nanos,
+    pub(crate) observe: Nanos,
     started: MonotonicTime,
     /// The time from which the deadline counts: the start, or the end of the deployment.
     deployed: Option<MonotonicTime>,

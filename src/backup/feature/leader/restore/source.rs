@@ -1,0 +1,94 @@
+//! The data that a restore puts in place.
+
+use std::sync::Arc;
+
+use stead_feature::Store;
+use stead_http::node_api::NodeApiResult;
+use stead_model::Node;
+use stead_operation::LeasedVolume;
+use stead_view::TrashEntry;
+
+use super::jobs::{self, AffectedJob};
+use super::plan::{Downloaded, Plan, is_copied};
+use crate::feature::leader::queue::Operation;
+use crate::feature::leader::repository::on_node;
+use crate::feature::{Backups, node};
+use crate::manifest::Item;
+
+#[derive(Debug, Clone)]
+pub(crate) enum Source {
+    /// With `no_trash`, the replaced data is deleted at once.
+    Backup {
+        plan: Arc<Plan>,
+        no_trash: bool,
+    },
+    Trash(Arc<Node>, Vec<TrashEntry>),
+}
+
+impl Source {
+    pub(super) fn nodes(&self) -> Vec<Arc<Node>> {
+        match self {
+            Self::Backup { plan, .. } => plan.parts.iter().map(|it| Arc::clone(&it.node)).collect(),
+            Self::Trash(node, _) => vec![Arc::clone(node)],
+        }
+    }
+
+    fn replaced(&self) -> Vec<Item> {
+        let of_entry = |TrashEntry { name, namespace, host_path, node_name, .. }| Item {
+            name,
+            namespace,
+            node_name,
+            host_path,
+            ..Item::default()
+        };
+        match self {
+            Self::Backup { plan, .. } => {
+                let items = plan.parts.iter().flat_map(|part| &part.items);
+                items.filter(|item| !is_copied(item, plan.beside)).cloned().collect()
+            }
+            Self::Trash(_, entries) => entries.iter().cloned().map(of_entry).collect(),
+        }
+    }
+
+    pub(super) fn volumes(&self) -> Vec<LeasedVolume> {
+        let volume = |Item { namespace, name, .. }| LeasedVolume { namespace, name };
+        self.replaced().into_iter().map(volume).collect()
+    }
+
+    /// Returns the running jobs that use the data to replace, and the job to redefine.
+    pub(super) async fn affected_jobs(
+        &self,
+        cx: &Backups,
+        store: &Store,
+    ) -> NodeApiResult<Vec<AffectedJob>> {
+        match self {
+            Self::Backup { plan, .. } => plan.affected_jobs(cx, store).await,
+            Self::Trash(node, _) => jobs::users(cx, store, &[(node, self.replaced())]).await,
+        }
+    }
+
+    /// Stages the data on its nodes, under the ID of the operation.
+    pub(super) async fn download(
+        &self,
+        cx: &Backups,
+        store: &Store,
+        operation: &Operation,
+    ) -> NodeApiResult<Downloaded> {
+        let (node, entries) = match self {
+            Self::Backup { plan, .. } => return plan.download(cx, store, operation).await,
+            Self::Trash(node, entries) => (node, entries),
+        };
+        let ids: Vec<String> = entries.iter().map(|entry| entry.id.clone()).collect();
+        let places = on_node(store, node, node::stage_trash(cx, node, &operation.id, &ids)).await?;
+        let describe = |(entry, place): (&TrashEntry, String)| {
+            if place.starts_with('/') {
+                entry.name.clone()
+            } else {
+                format!("{} as the new volume {place}", entry.name)
+            }
+        };
+        let names: Vec<String> = entries.iter().zip(places).map(describe).collect();
+        let summary = format!("Restored from the trash on {}: {}", node.name, names.join(", "));
+        Ok(Downloaded { summary, damage: None })
+    }
+}

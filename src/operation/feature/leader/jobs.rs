@@ -1,0 +1,224 @@
+//! Changes, stops and observes the jobs of an operation. Every function can be repeated.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use stead_feature::{Store, api_error, fail};
+use stead_http::node_api::NodeApiResult;
+use stead_model::job::JobSubmission;
+use stead_model::{
+    AllocId, Allocation, EvalStatus, Index, Job, JobKey, MonotonicTime, Nanos, TaskGroup,
+    Timestamp, project,
+};
+use stead_server::RegisterJob;
+use stead_state::{State, Table, Topic};
+use stead_sys::clock;
+use stead_sys::error::ErrorKind;
+
+use crate::health::{Observer, Verdict, View};
+
+/// Time for all tasks to exit, including their shutdown delays and kill timeouts.
+const STOP_TIMEOUT: Duration = Duration::from_mins(15);
+/// Observation time of a group without a `min_healthy_time`.
+const DEFAULT_OBSERVATION: Nanos = Nanos::from_secs(10);
+
+/// A job, or some of its groups.
+#[derive(Debug, Clone)]
+pub struct Groups {
+    pub job: JobKey,
+    /// Empty for all groups.
+    pub names: BTreeSet<String>,
+}
+
+impl Groups {
+    pub fn all(job: &JobKey) -> Self {
+        Self { job: job.clone(), names: BTreeSet::new() }
+    }
+
+    pub fn contains(&self, group: &str) -> bool {
+        self.names.is_empty() || self.names.contains(group)
+    }
+
+    /// Fails if stopping the groups would lose data that is not in a volume.
+    pub fn check_stop(&self, state: &State, hint: &str) -> NodeApiResult<()> {
+        let running = state.allocs_by_job_non_terminal(&self.job).filter_map(|it| it.group());
+        let mut own = running.filter(|group| self.contains(&group.name));
+        let Some(group) = own.find(|it| it.ephemeral_disk.sticky || it.ephemeral_disk.migrate)
+        else {
+            return Ok(());
+        };
+        let text = format!(
+            "stopping job {:?} would discard the ephemeral disk of group {:?}; hint: move its data \
+             to a volume, or {hint}",
+            self.job.id, group.name
+        );
+        Err(fail(ErrorKind::Conflict, text))
+    }
+
+    /// Waits until the tasks have exited, after the job was stopped or the groups were scaled to 0.
+    pub async fn await_exit(&self, store: &Store) -> NodeApiResult<()> {
+        let has_exited = |state: &State| {
+            let index = state.job(&self.job).map(|job| job.job_modify_index);
+            let (mut evals, mut allocs) =
+                (state.evals_by_job(&self.job), state.allocs_by_job(&self.job));
+            let is_scheduled =
+                !evals.any(|it| it.status == EvalStatus::Pending && Some(it.create_index) == index);
+            let is_idle =
+                allocs.all(|it| it.is_client_terminal() || !self.contains(&it.task_group));
+            (is_scheduled && is_idle).then_some(())
+        };
+        await_stop(store, has_exited).await
+    }
+
+    /// Waits until the groups are healthy, and promotes healthy canaries. Failures before the index
+    /// `since` do not count. The observation time defaults to the groups' `min_healthy_time`.
+    pub async fn await_healthy(
+        &self,
+        store: &Store,
+        since: Index,
+        observe: Option<Nanos>,
+    ) -> NodeApiResult<()> {
+        let changes = store.0.watch().wait_for(&topics(&self.job));
+        let mut observer = Observer::new(Nanos::ZERO, steady());
+        loop {
+            let (verdict, canaries) = {
+                let state = store.0.state();
+                let mut job = Job::clone(require(&state, &self.job)?);
+                job.task_groups.retain(|group| self.contains(&group.name));
+                if !job.stop && (job.is_parent() || job.task_groups.iter().all(|it| it.count == 0))
+                {
+                    return Ok(());
+                }
+                let view = view(&state, &job, since);
+                observer.observe = observe.unwrap_or_else(|| observation(&view));
+                let canaries = view.deployment.filter(|_| view.awaits_promotion());
+                (observer.step(&view, steady()), canaries.map(|deployment| deployment.id.clone()))
+            };
+            let deadline = match verdict {
+                Verdict::Healthy => return Ok(()),
+                Verdict::Failed(reason) => return Err(fail(ErrorKind::Internal, reason)),
+                Verdict::Undecided(deadline) => deadline,
+            };
+            if let Some(id) = canaries
+                && let Err(error) = store.0.promote_deployment(&id, None).await
+            {
+                // `auto_promote` may have been faster.
+                return Err(fail(ErrorKind::Unavailable, api_error(&error).text));
+            }
+            let remaining = deadline.since(steady()).to_std();
+            tokio::time::timeout(remaining, changes.changed()).await.unwrap_or_default();
+        }
+    }
+}
+
+pub(super) fn steady() -> MonotonicTime {
+    MonotonicTime(clock::steady_nanos())
+}
+
+/// Returns the topics of all changes to a job.
+pub fn topics(key: &JobKey) -> Vec<Topic> {
+    let tables = [Table::Allocs, Table::Deployments, Table::Evals];
+    let own = tables.into_iter().map(|table| Topic::OfJob(table, key.clone()));
+    own.chain([Topic::Table(Table::Jobs)]).collect()
+}
+
+/// Returns whether a job is healthy enough for a later failure to be attributed to an operation.
+pub fn is_up(state: &State, key: &JobKey) -> bool {
+    state.job(key).is_some_and(|job| job.is_parent() || view(state, job, 0).is_up())
+}
+
+fn require<'a>(state: &'a State, key: &JobKey) -> NodeApiResult<&'a Arc<Job>> {
+    state.job(key).ok_or_else(|| fail(ErrorKind::NotFound, format!("job {:?} not found", key.id)))
+}
+
+fn view<'a>(state: &'a State, job: &'a Job, since: Index) -> View<'a> {
+    let (key, own) = (job.key(), (job.create_index, job.version));
+    let deployment = state.latest_deployment(&key).map(|deployment| &**deployment);
+    let deployment = deployment.filter(|it| {
+        (it.job_create_index, it.job_version) == own && (it.is_active() || it.create_index > since)
+    });
+    let allocs = state.allocs_by_job(&key).map(|alloc| &**alloc).filter(|it| {
+        it.create_index >= job.create_index
+            && job.group(&it.task_group).is_some()
+            && (it.create_index > since || !it.is_terminal() || project::has_completed(it))
+    });
+    View { job, deployment, allocs: allocs.collect() }
+}
+
+/// A deployment has observed its own groups already.
+fn observation(view: &View<'_>) -> Nanos {
+    let is_deployed = |group: &TaskGroup| {
+        view.deployment.is_some_and(|deployment| deployment.task_groups.contains_key(&group.name))
+    };
+    let time = |group: &TaskGroup| {
+        let update = group.update.as_ref().map(|it| it.min_healthy_time);
+        let migrate = group.migrate.as_ref().map(|it| it.min_healthy_time);
+        update.into_iter().chain(migrate).min().unwrap_or(DEFAULT_OBSERVATION)
+    };
+    let groups = view.job.task_groups.iter().filter(|it| it.count > 0 && !is_deployed(it));
+    groups.map(time).max().unwrap_or_default()
+}
+
+/// Registers a job again, if `change` has an effect on it. `change` gets the definition and the job
+/// file of `version`, or else the current ones.
+pub async fn edit(
+    store: &Store,
+    key: &JobKey,
+    version: Option<u64>,
+    change: impl FnOnce(&mut Job, &mut Option<JobSubmission>) + Send,
+) -> NodeApiResult<()> {
+    let request = {
+        let state = store.0.state();
+        let current = require(&state, key)?;
+        let base = version.and_then(|version| state.job_version(key, version)).unwrap_or(current);
+        // A stop adds a version without a job file.
+        let versions = [base.version, base.version.saturating_sub(u64::from(base.stop))];
+        let submission = versions.into_iter().find_map(|it| state.job_submission(key, it));
+        let (mut job, mut submission) = (Job::clone(base), submission.map(|it| (**it).clone()));
+        change(&mut job, &mut submission);
+        if job == **current {
+            return Ok(());
+        }
+        RegisterJob {
+            job: Job { submit_time: Timestamp::NEVER, stable: false, version_tag: None, ..job },
+            submission,
+            enforce_index: Some(current.job_modify_index),
+            ..RegisterJob::default()
+        }
+    };
+    store.0.register_job(request).await.map(drop).map_err(|it| api_error(&it))
+}
+
+/// Stops the allocations that `select` returns, and waits until it returns none.
+pub async fn stop_allocs(
+    store: &Store,
+    select: impl Fn(&State) -> Vec<&Arc<Allocation>> + Send + Sync,
+) -> NodeApiResult<()> {
+    // Returns the allocations that still need a request, or none once all have exited.
+    let next = |state: &State| {
+        let live = select(state);
+        let wanted = live
+            .iter()
+            .filter(|it| !it.is_server_terminal() && !it.desired_transition.should_migrate());
+        let ids: Vec<AllocId> = wanted.map(|alloc| alloc.id.clone()).collect();
+        (live.is_empty() || !ids.is_empty()).then_some(ids)
+    };
+    loop {
+        let ids = await_stop(store, next).await?;
+        if ids.is_empty() {
+            return Ok(());
+        }
+        let requests: Vec<_> = ids.iter().map(|id| store.0.stop_alloc(id, false)).collect();
+        futures::future::try_join_all(requests).await.map_err(|error| api_error(&error))?;
+    }
+}
+
+async fn await_stop<T>(
+    store: &Store,
+    find: impl Fn(&State) -> Option<T> + Send + Sync,
+) -> NodeApiResult<T> {
+    let topics = [Table::Allocs, Table::Evals].map(Topic::Table);
+    let found = store.wait_for(&topics, STOP_TIMEOUT, find).await;
+    found.ok_or_else(|| fail(ErrorKind::Conflict, "the tasks did not stop within 15 minutes"))
+}

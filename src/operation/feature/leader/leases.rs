@@ -1,0 +1,80 @@
+//! Acquires, extends and releases leases. `stead_server::lease` enforces them.
+
+use stead_feature::{Store, api_error, fail};
+use stead_http::node_api::NodeApiResult;
+use stead_state::records::RECORD_TOPIC;
+use stead_sys::error::ErrorKind;
+use tokio::sync::MutexGuard;
+
+use crate::Lease;
+use crate::feature::Engine;
+use crate::machine::{Admission, admission};
+
+impl Engine {
+    /// Waits until every running operation has finished or is stuck, and delays new ones until the
+    /// guard is dropped. A backup reads the volumes meanwhile.
+    pub async fn exclude(&self, store: &Store) -> MutexGuard<'_, ()> {
+        let turn = self.turn.lock().await;
+        // A cancelled acquisition may still be committed.
+        store.0.await_commands().await;
+        let changes = store.0.watch().wait_for(&[RECORD_TOPIC]);
+        while admission(&Lease::all(&store.0.state()), &Lease::default()) == Admission::Wait {
+            changes.changed().await;
+        }
+        turn
+    }
+
+    pub(super) async fn acquire(&self, store: &Store, wanted: Lease) -> NodeApiResult<()> {
+        let is_new = Lease::find(&store.0.state(), &wanted.id).is_none();
+        let _turn = if is_new { Some(self.exclude(store).await) } else { None };
+        self.extend(store, wanted).await
+    }
+
+    /// Adds to an operation's lease. Afterwards, no command that it forbids is in flight.
+    pub async fn extend(&self, store: &Store, mut wanted: Lease) -> NodeApiResult<()> {
+        let leases = Lease::all(&store.0.state());
+        match admission(&leases, &wanted) {
+            Admission::Granted => {}
+            Admission::Wait => return Err(fail(ErrorKind::Unavailable, "an operation is running")),
+            Admission::Refused(text) => return Err(fail(ErrorKind::Conflict, text)),
+        }
+        let stored = leases.into_iter().find(|lease| lease.id == wanted.id);
+        if let Some(stored) = stored.clone() {
+            wanted.jobs.extend(stored.jobs);
+            wanted.volumes.extend(stored.volumes);
+            wanted.nodes.extend(stored.nodes);
+            wanted.is_stuck = stored.is_stuck;
+        }
+        if stored.as_ref() != Some(&wanted) {
+            put(store, &wanted).await?;
+        }
+        store.0.await_commands().await;
+        Ok(())
+    }
+
+    /// Suppresses the alerts about the jobs of an operation until its lease is released.
+    pub async fn mute(&self, lease: &Lease) {
+        for key in &lease.jobs {
+            self.alerts.mute_job(&key.namespace, &key.id).await;
+        }
+    }
+
+    pub(super) async fn release(&self, store: &Store, id: &str) -> NodeApiResult<()> {
+        let Some(lease) = Lease::find(&store.0.state(), id) else { return Ok(()) };
+        for key in &lease.jobs {
+            self.alerts.unmute_job(&key.namespace, &key.id).await;
+        }
+        store.0.release_lease(id).await.map_err(|it| api_error(&it))
+    }
+}
+
+pub(super) async fn mark(store: &Store, id: &str, is_stuck: bool) -> NodeApiResult<()> {
+    let outdated = Lease::find(&store.0.state(), id).filter(|it| it.is_stuck != is_stuck);
+    let Some(mut lease) = outdated else { return Ok(()) };
+    lease.is_stuck = is_stuck;
+    put(store, &lease).await
+}
+
+async fn put(store: &Store, lease: &Lease) -> NodeApiResult<()> {
+    store.0.put_record(&lease.id, lease, None).await.map(drop).map_err(|it| api_error(&it))
+}

@@ -1,0 +1,101 @@
+//! The engine as a feature of the agent. Other features pass it their operations.
+
+mod leader;
+mod routes;
+
+use std::collections::BTreeMap;
+use std::ops::Deref;
+use std::sync::Arc;
+
+use stead_alert::feature::Alerts;
+use stead_feature::{Context, Feature, Route, Store};
+use stead_http::node_api::NodeApiResult;
+use stead_model::JobKey;
+use stead_view::DataOperation;
+use tokio::sync::{Mutex, mpsc, oneshot, watch};
+
+pub use self::leader::{Request, drive_all, jobs, load};
+use crate::phases::Phase;
+use crate::{Cause, Lease};
+
+/// The journal and the effects of one operation. Each `store` passes the operation's lease.
+pub trait Operation: Send + Sync {
+    type Phase: Phase;
+
+    /// Returns the jobs and volumes to lock. [`Engine::extend`] adds those that a phase finds.
+    fn lease(&self) -> Lease;
+
+    fn phase(&self) -> Self::Phase;
+
+    /// Performs the current phase, and returns the next one, or `None` in the last. The future may
+    /// be dropped at any point. An error of the kind `Unavailable` counts as transient.
+    fn perform(
+        &mut self,
+        store: &Store,
+    ) -> impl Future<Output = NodeApiResult<Option<Self::Phase>>> + Send;
+
+    /// Changes the phase in memory. `cause` is set if the current phase did not succeed.
+    fn enter(&mut self, phase: Self::Phase, cause: Option<Cause>);
+
+    /// Writes the journal.
+    fn save(&self, store: &Store) -> impl Future<Output = NodeApiResult<()>> + Send;
+}
+
+/// Receives the operation's status once a cancellation is journaled. Dropping it is a refusal.
+type CancelRequest = oneshot::Sender<DataOperation>;
+
+/// An operation that this leader runs.
+#[derive(Debug, Clone)]
+struct Running {
+    status: DataOperation,
+    cancel: mpsc::Sender<CancelRequest>,
+}
+
+/// The operations of one agent.
+#[derive(Debug)]
+pub struct Engine {
+    cx: Arc<Context>,
+    alerts: Arc<Alerts>,
+    /// Held while a lease is acquired, and during a backup. Its queue orders those that wait.
+    turn: Mutex<()>,
+    /// By ID.
+    running: watch::Sender<BTreeMap<String, Running>>,
+}
+
+impl Deref for Engine {
+    type Target = Context;
+
+    fn deref(&self) -> &Context {
+        &self.cx
+    }
+}
+
+impl Feature for Engine {
+    fn routes() -> &'static [Route<Self>] {
+        routes::ALL
+    }
+
+    fn activity(&self, store: &Store, job: &JobKey) -> NodeApiResult<Option<&'static str>> {
+        let lease = Lease::of_job(&store.0.state(), job);
+        Ok(lease.map(|_| "a restore, an image update or a move of the job is in progress"))
+    }
+}
+
+impl Engine {
+    pub fn new(cx: &Arc<Context>, alerts: &Arc<Alerts>) -> Self {
+        let (cx, alerts) = (Arc::clone(cx), Arc::clone(alerts));
+        Self { cx, alerts, turn: Mutex::default(), running: watch::Sender::default() }
+    }
+
+    /// Returns the status of an operation that this leader runs.
+    pub fn status(&self, id: &str) -> Option<DataOperation> {
+        self.running.borrow().get(id).map(|it| it.status.clone())
+    }
+
+    /// Waits until an operation is stuck, and returns its last error.
+    pub async fn stuck(&self, id: &str) -> String {
+        let mut running = self.running.subscribe();
+        let all = running.wait_for(|all| all.get(id).is_some_and(|it| it.status.stuck)).await;
+        all.ok().and_then(|all| Some(all.get(id)?.status.error.clone())).unwrap_or_default()
+    }
+}

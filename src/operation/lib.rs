@@ -1,0 +1,18 @@
+//! The engine of every operation that replaces or moves a job's data.
+//!
+//! - [`phases`] has the phases of restores, image updates and moves, each with its undo.
+//! - `machine` decides on leases, retries, deadlines and cancellation. `simulation` tests both.
+//! - [`health`] decides whether a job works.
+//! - [`feature`] runs the machine on the leader, and stops, starts and observes jobs.
+//!
+//! The crates `backup`, `update` and `moves` perform the phases and store the journals.
+
+pub mod feature;
+pub mod health;
+mod machine;
+pub mod phases;
+#[cfg(test)]
+mod simulation;
+
+pub use machine::Cause;
+pub use stead_server::lease::{Lease, LeasedVolume};

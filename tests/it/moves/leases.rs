@@ -1,0 +1,95 @@
+//! Moves and restores together with commands and with each other.
+
+use std::fs;
+
+use stead_testkit::lab::{Nodes, eventually};
+
+use super::{NO_MESH, job, node_of, only_copy, run_on, settled};
+use crate::STEAD;
+use crate::operations::{
+    WAITING, assert_locked, await_idle, await_phase, await_restore, start_restore,
+};
+
+/// Does not exit while the volume has the file `hold`.
+const SCRIPT: &str = "trap 'while [ -e /data/hold ]; do /bin/busybox sleep 0.1; done; exit' TERM; \
+    /bin/busybox sleep 999 & wait";
+
+/// Runs the job on the second node. Its `file` has changed since the backup.
+fn start() -> Option<Nodes> {
+    let lab =
+        Nodes::start(STEAD, 2, &format!("{NO_MESH}client {{\nmax_kill_timeout = \"5m\"\n}}\n"))?;
+    let task = "kill_signal = \"SIGTERM\"\nkill_timeout = \"5m\"";
+    run_on(&lab, 1, &job("app", "", "volumes = [\"rows:/data\"]", task, SCRIPT));
+    let file = only_copy(&lab, "rows", 1).join("file");
+    fs::write(&file, "saved").unwrap();
+    lab.server().ok(&["backup", "init", lab.server().dir().join("repository").to_str().unwrap()]);
+    fs::write(&file, "current").unwrap();
+    Some(lab)
+}
+
+fn content(lab: &Nodes) -> String {
+    fs::read_to_string(only_copy(lab, "rows", node_of(lab, "app")).join("file")).unwrap()
+}
+
+#[test]
+fn restores_and_moves_lock_their_job_and_wait_for_each_other() {
+    let Some(lab) = start() else { return };
+    let (server, hold) = (lab.server(), only_copy(&lab, "rows", 1).join("hold"));
+
+    fs::write(&hold, "").unwrap();
+    let restore = start_restore(server, "rows");
+    await_phase(server, "restore", "replacing the data");
+    assert_locked(server, &format!("restore {restore}"), "app", "g", "rows");
+    server.ok(&["job", "move", "-detach", "app", &lab.name(0)]);
+    server.ok(&["operation", "cancel", &await_phase(server, "move", WAITING)]);
+    assert_eq!(settled(&lab)["Status"], "cancelled");
+    server.ok(&["operation", "cancel", &restore]);
+    server.fails(&["operation", "cancel", &restore], "must first finish undoing");
+    fs::remove_file(&hold).unwrap();
+    assert_eq!(await_restore(server, &restore)["Status"], "cancelled");
+    assert_eq!(content(&lab), "current");
+
+    server.watch("/v1/job/app/deployment", "it is deployed", |it| {
+        (it["Status"] == "successful").then_some(())
+    });
+    fs::write(&hold, "").unwrap();
+    server.ok(&["job", "move", "-detach", "app", &lab.name(0)]);
+    let id = await_phase(server, "move", "copying the data");
+    server.wait_for_log(&["stopping the jobs", &id]);
+    assert_locked(server, &format!("move {id}"), "app", "g", "rows");
+    let restore = start_restore(server, "rows");
+    await_phase(server, "restore", WAITING);
+    fs::remove_file(&hold).unwrap();
+    assert_eq!(settled(&lab)["Status"], "succeeded");
+    // Its plan names the old node.
+    assert_eq!(await_restore(server, &restore)["Status"], "failed");
+    assert_eq!((node_of(&lab, "app"), content(&lab)), (0, "current".to_owned()));
+    await_idle(server);
+}
+
+#[test]
+fn a_stuck_undo_keeps_its_lease_until_it_is_abandoned_and_loses_nothing() {
+    let Some(mut lab) = start() else { return };
+    lab.nodes[1].ok(&["node", "eligibility", "-disable", "-self"]);
+    let restore = start_restore(lab.server(), "rows");
+    await_phase(lab.server(), "restore", "starting jobs");
+    lab.nodes[1].kill();
+    let server = lab.server();
+    server.ok(&["operation", "cancel", &restore]);
+    let result = await_restore(server, &restore);
+    assert!(result["Warnings"].to_string().contains("not undone yet"), "{result}");
+    server.ok(&["system", "gc"]);
+    server.fails(&["job", "start", "app"], &format!("is locked by restore {restore}"));
+    eventually("the undo is abandoned", || {
+        let is_stuck = server.api("/v1/operations")[0]["Stuck"] == true;
+        is_stuck.then(|| server.ok(&["operation", "cancel", &restore]))
+    });
+
+    lab.nodes[1].spawn();
+    let server = lab.server();
+    await_idle(server);
+    assert_eq!(server.api("/v1/job/app")["Stop"], true);
+    let entry = server.api("/v1/trash")["Entries"][0]["ID"].take();
+    server.ok(&["trash", "restore", "-yes", entry.as_str().unwrap()]);
+    assert_eq!(fs::read_to_string(only_copy(&lab, "rows", 1).join("file")).unwrap(), "current");
+}
