@@ -26,7 +26,7 @@ pub struct Document {
 #[serde(rename_all = "PascalCase", default)]
 #[non_exhaustive]
 pub struct Details {
-    /// One for each volume with a host path, saved or not.
+    /// One for each volume with a host path, saved or not, and for each of its excluded paths.
     pub places: Vec<Place>,
     /// One for each container task and node. A stopped task has the image that it last ran.
     pub images: Vec<TaskImage>,
@@ -35,6 +35,15 @@ pub struct Details {
 impl Details {
     /// The details of a backup that has none.
     pub const NONE: &Self = &Self { places: Vec::new(), images: Vec::new() };
+
+    /// Returns the directories among the excluded paths of an item.
+    pub fn excluded(&self, item: &Item) -> Vec<Directory> {
+        let find = |path: &String| {
+            let host_path = format!("{}/{path}", item.host_path);
+            self.place(&Item { host_path, ..item.clone() })?.own.clone()
+        };
+        item.excluded.iter().filter_map(find).collect()
+    }
 
     /// Returns the place of an item of the same backup.
     pub fn place(&self, item: &Item) -> Option<&Place> {

@@ -1,6 +1,7 @@
 //! Backups in restic's repository format. [`feature`] runs them in the agent.
 
 pub mod catalog;
+pub mod damage;
 pub mod details;
 mod error;
 mod excludes;
@@ -10,7 +11,10 @@ mod key;
 pub mod local;
 pub mod manifest;
 pub mod options;
+pub mod pins;
+mod placement;
 mod repository;
+pub mod request;
 pub mod retention;
 pub mod schedule;
 pub mod selection;

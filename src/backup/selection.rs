@@ -3,6 +3,7 @@
 //! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use stead_sys::text::excerpt;
 use stead_view::RestoreRequest;
@@ -45,44 +46,35 @@ pub fn select<'a>(
     if request.volume.is_empty() == request.job.is_empty() {
         return Err(SelectionError::Invalid("expected either a volume or a job".to_owned()));
     }
-    let namespace = if request.namespace.is_empty() { "default" } else { &request.namespace };
-    let job = (!request.job.is_empty())
-        .then(|| JobRef { namespace: namespace.to_owned(), id: request.job.clone() });
-    let is_named = |item: &&Item| {
-        let is_data = matches!(item.kind, Kind::Volume | Kind::Dump);
-        let matches = if let Some(job) = &job {
-            (is_data || item.status == Status::Failed) && item.jobs.contains(job)
-        } else {
-            let is_visible = item.namespace.is_empty() || item.namespace == namespace;
-            is_data && is_visible && item.name == request.volume
-        };
-        matches && (request.node.is_empty() || item.node_name == request.node)
-    };
+    let (job, is_chosen) = (job_of(request), !request.backup_id.is_empty());
+    let mut doubtful = None;
     for (newer, backup) in candidates(backups, request)?.into_iter().enumerate() {
-        // Data that a job only reads belongs to the host or to another job.
-        let is_read = |item: &&Item| job.as_ref().is_some_and(|job| item.readers.contains(job));
-        let (read, own): (Vec<&Item>, Vec<&Item>) =
-            backup.items.iter().filter(is_named).partition(is_read);
-        let (items, omitted): (Vec<&Item>, Vec<&Item>) =
-            own.into_iter().partition(|item| item.status == Status::Saved);
-        let is_usable = if let Some(job) = &job {
-            let is_whole = omitted.iter().all(|item| item.status != Status::Failed);
-            let is_defined = backup.find(Kind::Jobs).is_some_and(|all| all.jobs.contains(job));
-            is_defined && (is_whole || !request.backup_id.is_empty())
-        } else {
-            !items.is_empty()
+        let (own, read) = named(backup, request);
+        let is_held =
+            |item: &&Item| item.status == Status::Saved || (is_chosen && item.is_suspect());
+        let (items, omitted): (Vec<&Item>, Vec<&Item>) = own.into_iter().partition(is_held);
+        let has_failed = |item: &&Item| {
+            let is_needed = job.is_some() || items.iter().any(|it| it.node_name == item.node_name);
+            item.status == Status::Failed && is_needed
         };
-        if !is_usable {
+        let is_there = match &job {
+            Some(job) => backup.find(Kind::Jobs).is_some_and(|all| all.jobs.contains(job)),
+            None => !items.is_empty(),
+        };
+        if !is_there || (!is_chosen && omitted.iter().any(has_failed)) {
+            let is_partly_there = is_there || omitted.iter().any(|item| item.is_suspect());
+            doubtful = doubtful.or_else(|| is_partly_there.then_some(&backup.id));
             continue;
         }
         if job.is_none() {
-            check_one_node(items.iter().chain(&omitted).copied())?;
+            check_one_node(items.iter().chain(&omitted).copied().filter(|it| !it.is_absent()))?;
         }
         let omit = |item: &&Item| format!("the backup lacks {}: {}", item.label(), item.reason);
         let mut warnings: Vec<String> = omitted.iter().map(omit).collect();
-        for item in read.iter().filter(|item| item.status == Status::Saved) {
-            warnings.push(format!("the job only reads {}; restore it with -volume", item.label()));
+        for item in items.iter().filter(|item| item.is_suspect()) {
+            warnings.push(format!("{} is not a good copy: {}", item.label(), item.reason));
         }
+        warnings.extend(read.into_iter().filter(|it| it.status == Status::Saved).map(only_read));
         if newer > 0 {
             warnings
                 .push(format!("this is not the newest backup: {newer} newer ones lack the data"));
@@ -91,11 +83,50 @@ pub fn select<'a>(
     }
     let (kind, name) =
         if job.is_some() { ("job", &request.job) } else { ("volume", &request.volume) };
+    let part = doubtful.map(|id| format!(" completely; `-backup {id}` restores a part"));
     Err(SelectionError::NotFound(format!(
-        "no matching backup holds {kind} `{}` of namespace `{}`",
+        "no matching backup holds {kind} `{}` of namespace `{}`{}",
         excerpt(name),
-        excerpt(namespace)
+        excerpt(namespace_of(request)),
+        part.unwrap_or_default()
     )))
+}
+
+fn namespace_of(request: &RestoreRequest) -> &str {
+    if request.namespace.is_empty() { "default" } else { &request.namespace }
+}
+
+fn job_of(request: &RestoreRequest) -> Option<JobRef> {
+    let (namespace, id) = (namespace_of(request).to_owned(), request.job.clone());
+    (!id.is_empty()).then_some(JobRef { namespace, id })
+}
+
+/// Returns the items that a request names, with the mounts within them, whether they were saved or
+/// not. The second list has those that the job only reads, which belong to the host or another job.
+pub(crate) fn named<'a>(
+    backup: &'a Manifest,
+    request: &RestoreRequest,
+) -> (Vec<&'a Item>, Vec<&'a Item>) {
+    let (namespace, job) = (namespace_of(request), job_of(request));
+    let is_named = |item: &&Item| {
+        let is_data = matches!(item.kind, Kind::Volume | Kind::Dump);
+        let matches = if let Some(job) = &job {
+            (is_data || item.status == Status::Failed) && item.jobs.contains(job)
+        } else {
+            let is_visible = item.namespace.is_empty() || item.namespace == namespace;
+            is_data && is_visible && Path::new(&item.name) == Path::new(&request.volume)
+        };
+        matches && (request.node.is_empty() || item.node_name == request.node)
+    };
+    let outer: Vec<&Item> = backup.items.iter().filter(is_named).collect();
+    let is_within = |item: &Item| outer.iter().any(|outer| item.offset_in(outer).is_some());
+    let all = backup.items.iter().filter(|item| is_named(item) || is_within(item));
+    all.partition(|item| job.as_ref().is_none_or(|job| !item.readers.contains(job)))
+}
+
+/// Returns the warning about an item that is not restored with its job.
+pub(crate) fn only_read(item: &Item) -> String {
+    format!("the job only reads {}; restore it with -volume", item.label())
 }
 
 fn candidates<'a>(

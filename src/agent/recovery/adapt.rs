@@ -27,6 +27,8 @@ pub(crate) struct Placement<'a> {
     pub join: Option<&'a str>,
     /// Whether the cluster has other agents.
     pub has_peers: bool,
+    /// Whether the original cluster still runs.
+    pub is_drill: bool,
 }
 
 /// A configuration that works on this host.
@@ -65,6 +67,11 @@ pub(crate) fn adapt(dir: &Path, host: &Host, placement: Placement<'_>) -> anyhow
     };
     text += &overrides;
     let mut config = resolve(&text)?;
+    // The autoscaler would create and delete the cloud servers of the original cluster.
+    if placement.is_drill && config.autoscaler.enabled {
+        text += "autoscaler {\n  enabled = false\n}\n";
+        config = resolve(&text)?;
+    }
     if config.name != host.name {
         text = format!("name = {}\n{text}", quoted(&host.name));
         config = resolve(&text)?;

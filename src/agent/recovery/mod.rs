@@ -3,9 +3,11 @@
 //!
 //! - `host` copies an agent's configuration and identity into a directory, and back.
 //! - `adapt` fits a restored configuration to the name and addresses of another host.
+//! - `changes` edits the state for the rebuilt server.
 //! - `scratch` turns a state snapshot into a server's data directory, and verifies it.
 
 pub(crate) mod adapt;
+pub(crate) mod changes;
 pub(crate) mod host;
 pub mod scratch;
 

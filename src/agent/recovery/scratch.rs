@@ -8,7 +8,6 @@
 //! It reads one line with a `Request` from stdin, prints its result as JSON, and exits early if
 //! stdin closes.
 
-use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
@@ -34,6 +33,7 @@ use stead_sys::tasks::{self, CancellationToken};
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{mpsc, oneshot};
 
+use super::changes::Changes;
 use crate::agent::cluster;
 
 /// First argument of the child process.
@@ -51,8 +51,7 @@ struct Request {
     directory: PathBuf,
     member: Member,
     tracked_versions: usize,
-    /// Namespace and ID of each job to stop in the restored state.
-    stop: Vec<(String, String)>,
+    changes: Changes,
 }
 
 /// Deletes a directory when dropped.
@@ -80,19 +79,19 @@ pub(crate) async fn check_snapshot(
         directory: directory.0.clone(),
         member: RaftConfig::in_memory().member,
         tracked_versions: ServerConfig::default().tracked_versions,
-        stop: Vec::new(),
+        changes: Changes::default(),
     })
     .await
 }
 
 /// Like [`check_snapshot`], but keeps the result in `directory`, as the `server` directory of a
-/// single server with `config`, and stops the jobs `stop`. Empties `directory` first.
+/// single server with `config`, and applies `changes`. Empties `directory` first.
 pub(crate) async fn restore_snapshot(
     snapshot: &Path,
     passphrase: &str,
     directory: &Path,
     config: &Config,
-    stop: &BTreeSet<JobKey>,
+    changes: Changes,
 ) -> anyhow::Result<RestoredState> {
     run_child(&Request {
         snapshot: snapshot.to_owned(),
@@ -100,7 +99,7 @@ pub(crate) async fn restore_snapshot(
         directory: directory.to_owned(),
         member: cluster::member(config),
         tracked_versions: config.tracked_versions,
-        stop: stop.iter().map(|job| (job.namespace.to_string(), job.id.to_string())).collect(),
+        changes,
     })
     .await
 }
@@ -160,7 +159,8 @@ async fn restore(request: &Request) -> anyhow::Result<RestoredState> {
         let manifest = snapshot.manifest.clone();
         anyhow::Ok((manifest, snapshot.collect::<Result<Vec<StoredRow>, _>>()?))
     };
-    let (manifest, rows) = read().context("failed to read the state snapshot")?;
+    let (manifest, mut rows) = read().context("failed to read the state snapshot")?;
+    request.changes.edit(&mut rows).context("invalid job in the state snapshot")?;
     let mut expected = State::new();
     for StoredRow(table, key, value) in rows.iter().filter(|row| row.0 == Table::Jobs.name()) {
         let row = expected.restore_row(Table::Jobs, key, value.get());
@@ -176,8 +176,8 @@ async fn restore(request: &Request) -> anyhow::Result<RestoredState> {
     let (batches, receiver) = mpsc::channel(1);
     let (restored, ()) = tokio::join!(server.restore(restorable, receiver), send(rows, batches));
     restored.context("failed to restore the state snapshot")?;
-    for (namespace, id) in &request.stop {
-        let job = JobKey::new(namespace.as_str(), id.as_str());
+    for job in &request.changes.stop {
+        let job = JobKey::new(job.namespace.as_str(), job.id.as_str());
         server.deregister_job(&job, DeregisterJob::default()).await?;
     }
     let verified = verify(&server, &expected);

@@ -8,13 +8,14 @@ use stead_http::feature_api::FeatureResponse;
 use stead_http::node_api::NodeApiResult;
 use stead_model::acl::Level::{Read, Write};
 use stead_sys::error::ErrorKind;
-use stead_view::{BackupCheckRequest, BackupKey, BackupOperation, BackupPrune, RestoreRequest};
+use stead_view::{BackupCheckRequest, BackupKey, BackupOperation, BackupPrune};
 
 use super::leader::queue::Work;
 use super::leader::records::Settings;
 use super::leader::upkeep::{Task, Upkeep};
 use super::leader::{configure, project_files, restore, review, status, trash, upkeep};
 use super::{Backups, node};
+use crate::request::Request;
 use crate::settings;
 
 pub(super) const ALL: &[Route<Backups>] = routes! { |cx: Backups, r|
@@ -49,6 +50,8 @@ pub(super) const ALL: &[Route<Backups>] = routes! { |cx: Backups, r|
         let RepairRequest { target } = decode_or_default(r.body)?;
         respond(&start(cx, Task::Repair, r.param("target"), target)?)
     };
+    Put "backup/files", Management, Leader
+        => respond(&restore::files::list(cx, &cx.store()?, &decode(r.body)?).await?);
     Put "backup/cancel", Operator(Write), Leader => respond(&cx.queue.cancel(r.param("id"))?);
     Put "backup/restore", Management, Leader
         => start_restore(cx, &decode(r.body)?, r.param("no_trash") == "true").await;
@@ -122,13 +125,13 @@ async fn prune(cx: &Backups, name: &str, request: PruneRequest) -> NodeApiResult
 
 async fn start_restore(
     cx: &Backups,
-    wanted: &RestoreRequest,
+    wanted: &Request,
     no_trash: bool,
 ) -> NodeApiResult<FeatureResponse> {
     let store = &cx.store()?;
     let _planning = cx.planning.read().await;
     let (mut view, plan) = restore::plan(cx, store, wanted).await?;
-    if !wanted.dry_run {
+    if !wanted.subject.dry_run {
         let source = restore::Source::Backup { plan: Arc::new(plan), no_trash };
         let operation = cx.queue.push(store, Work::Restore(source), false)?;
         for volume in &mut view.volumes {
@@ -136,5 +139,8 @@ async fn start_restore(
         }
         view.operation = Some(operation);
     }
-    respond(&view)
+    // Shows the CLI that the leader has not ignored them.
+    let mut response = serde_json::json!(view);
+    response["Options"] = serde_json::json!(wanted.options);
+    respond(&response)
 }

@@ -7,6 +7,7 @@
 //! - [`vacate`] moves the content of a path to the trash.
 
 pub mod copier;
+pub mod directories;
 pub(crate) mod entries;
 pub mod freezer;
 pub mod fs_snapshot;

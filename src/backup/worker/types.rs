@@ -118,6 +118,7 @@ pub struct Salvaged {
 
 /// An entry of a directory in a snapshot.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct FileEntry {
     /// Last component of the path.
     pub name: String,
@@ -128,8 +129,10 @@ pub struct FileEntry {
     /// Modification time, in Unix seconds.
     pub mtime: i64,
     /// Numeric owner.
+    #[serde(rename = "UID")]
     pub uid: u32,
     /// Numeric group.
+    #[serde(rename = "GID")]
     pub gid: u32,
     /// Permission bits.
     pub mode: u32,

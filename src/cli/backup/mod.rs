@@ -5,6 +5,7 @@
 
 mod accept;
 pub mod list;
+mod ls;
 pub(super) mod operation;
 mod point_in_time;
 pub mod progress;
@@ -39,6 +40,7 @@ pub(super) enum Command {
     /// Needs a management token. Only the key is written to stdout.
     Key(target::TargetFlag),
     List(list::Args),
+    Ls(ls::Args),
     Prune(Box<prune::Args>),
     Repair(Box<repair::Args>),
     Restore(Box<restore::Args>),
@@ -57,6 +59,7 @@ pub(super) async fn run(command: Command, connection: &Connection, host: &Host) 
         Command::Init(args) => settings::init(*args, connection).await,
         Command::Key(target) => settings::key(&target, connection).await,
         Command::List(args) => list::run(&args, &client).await,
+        Command::Ls(args) => ls::run(args, connection).await,
         Command::Prune(args) => prune::run(&args, &client).await,
         Command::Repair(args) => repair::run(&args, &client).await,
         Command::Restore(args) if args.all => (host.restore_all)(&args).await,

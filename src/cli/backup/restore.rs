@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use jiff::tz::TimeZone;
 use serde_json::json;
+use stead_backup::request::{Options, Request};
 use stead_model::Timestamp;
 use stead_sys::clock;
 use stead_view::{RestorePlan, RestoreRequest, RestoredVolume};
@@ -19,11 +20,12 @@ use crate::output::{self, row};
 use crate::output_format::OutputFormat;
 use crate::request::{decode, put};
 
-/// Restore a volume or a job, or rebuild a lost server
+/// Restore a file, a volume or a job, or rebuild a lost server
 ///
 /// By default, the newest backup that has the data replaces it in place. The command shows its
 /// plan and asks for confirmation. The jobs that use the data are stopped and started again, and
-/// the replaced data is kept until the restore has succeeded.
+/// the replaced data goes to the trash. If files are damaged, the command restores the others,
+/// names the damaged ones, and exits with 2.
 ///
 /// With -all, run it as root on a new host. It needs only the target and the recovery key.
 ///
@@ -32,6 +34,8 @@ use crate::request::{decode, put};
 ///   stead backup restore -job wiki -time 2026-03-01
 ///
 ///   stead backup restore -volume wiki-data -beside
+///
+///   stead backup restore -volume wiki-data -path pages/home.md
 ///
 ///   stead backup restore -all /mnt/usb/stead
 #[derive(Debug, clap::Args)]
@@ -51,19 +55,25 @@ pub struct Args {
     /// Rebuild a lost server on this host: jobs, secrets, certificates and data
     #[arg(long, requires = "target")]
     pub all: bool,
-    /// ID of the backup, or a prefix [default: the newest]
-    #[arg(long, value_name = "ID")]
-    pub backup: Option<String>,
-    /// Use the newest backup up to this time: a date, a local or RFC 3339 time, or an age such as
-    /// 36h or 7d
-    #[arg(long, value_name = "TIME", conflicts_with = "backup", value_parser = parse_time)]
-    pub time: Option<Timestamp>,
-    /// Name of the node whose data is restored, if the backup has several
-    #[arg(long, value_name = "NAME")]
-    pub node: Option<String>,
+    #[command(flatten)]
+    pub selection: Selection,
+    /// With -volume: the only file or directory to restore, relative to the volume
+    #[arg(long, value_name = "PATH", conflicts_with_all = ["job", "all"],
+        value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    path: Option<String>,
+    /// Name of the node that receives a copy, or the data of a purged node [default: the node that
+    /// has the data now]
+    #[arg(long, value_name = "NAME", conflicts_with = "all")]
+    to: Option<String>,
+    /// Restore although the disk that held the data is not mounted
+    #[arg(long)]
+    pub without_disk: bool,
     /// Restore into new volumes next to the originals, and change no job
     #[arg(long, conflicts_with = "all")]
     beside: bool,
+    /// Delete the replaced data at once, instead of keeping it in the trash
+    #[arg(long, conflicts_with = "all")]
+    no_trash: bool,
     /// Print the plan, and change nothing
     #[arg(long)]
     pub dry_run: bool,
@@ -111,6 +121,43 @@ pub struct ServerFlags {
     /// With -all: leave volumes and directories that already have data as they are
     #[arg(long, conflicts_with_all = ["volume", "job"])]
     pub keep_data: bool,
+    /// With -all: test the rebuild while the original runs. Turns off backups, alerts, the heartbeat
+    /// and the autoscaler on this host
+    #[arg(long, conflicts_with_all = ["volume", "job", "join"])]
+    pub drill: bool,
+}
+
+// The flags that select a backup.
+#[derive(Debug, clap::Args)]
+pub struct Selection {
+    /// ID of the backup, or a prefix [default: the newest]
+    #[arg(long, value_name = "ID")]
+    pub backup: Option<String>,
+    /// Use the newest backup up to this time: a date, a local or RFC 3339 time, or an age such as
+    /// 36h or 7d
+    #[arg(long, value_name = "TIME", conflicts_with = "backup", value_parser = parse_time)]
+    pub time: Option<Timestamp>,
+    /// Name of the node that had the data, if the backup has several
+    #[arg(long, value_name = "NAME")]
+    pub node: Option<String>,
+    /// Name of the backup target to read [default: the first]
+    #[arg(long = "target", value_name = "NAME")]
+    pub target_name: Option<String>,
+}
+
+impl Selection {
+    pub(super) fn request(&self, connection: &Connection) -> Request {
+        let subject = RestoreRequest {
+            namespace: connection.namespace().unwrap_or_default(),
+            node: self.node.clone().unwrap_or_default(),
+            backup_id: self.backup.clone().unwrap_or_default(),
+            time: self.time.map_or(0, |time| (time.0 / NANOS_PER_SEC).max(1)),
+            ..RestoreRequest::default()
+        };
+        let mut options = Options::default();
+        options.target = self.target_name.clone().unwrap_or_default();
+        Request { subject, options }
+    }
 }
 
 fn parse_time(text: &str) -> Result<Timestamp, String> {
@@ -123,27 +170,28 @@ pub(super) async fn run(args: &Args, connection: &Connection) -> Outcome {
             .hint("omit them; the cluster has those of `stead backup init`"));
     }
     let client = connection.client();
-    let mut request = RestoreRequest {
-        volume: args.volume.clone().unwrap_or_default(),
-        job: args.job.clone().unwrap_or_default(),
-        namespace: connection.namespace().unwrap_or_default(),
-        node: args.node.clone().unwrap_or_default(),
-        backup_id: args.backup.clone().unwrap_or_default(),
-        time: args.time.map_or(0, |time| (time.0 / NANOS_PER_SEC).max(1)),
-        beside: args.beside,
-        dry_run: args.dry_run,
-    };
+    let mut request = args.selection.request(connection);
+    let Request { subject, options } = &mut request;
+    let text = |flag: &Option<String>| flag.clone().unwrap_or_default();
+    (subject.volume, subject.job) = (text(&args.volume), text(&args.job));
+    (subject.beside, subject.dry_run) = (args.beside, true);
+    (options.path, options.to) = (text(&args.path), text(&args.to));
+    options.without_disk = args.without_disk;
     let must_confirm = !(args.yes || args.beside || args.dry_run);
     if must_confirm {
-        let plan = send(&client, &RestoreRequest { dry_run: true, ..request.clone() }).await?;
+        let plan = send(&client, &request, args.no_trash).await?;
         output::note(format!("{}\n", describe(&plan)));
         if !output::confirm("Replace the current data with that of this backup? (y/N)")? {
             return Err(Failure::new("Nothing was restored"));
         }
         // A backup that completes in the meantime must not change the confirmed plan.
-        (request.backup_id, request.time) = (plan.backup_id, 0);
+        (request.subject.backup_id, request.subject.time) = (plan.backup_id, 0);
+    } else if request.options != Options::default() && !args.dry_run {
+        // Fails if the leader would ignore an option.
+        send(&client, &request, args.no_trash).await?;
     }
-    let mut plan = send(&client, &request).await?;
+    request.subject.dry_run = args.dry_run;
+    let mut plan = send(&client, &request, args.no_trash).await?;
     if !args.format.is_given() && !must_confirm {
         output::line(describe(&plan));
     }
@@ -158,8 +206,17 @@ pub(super) async fn run(args: &Args, connection: &Connection) -> Outcome {
     plan.operation.as_ref().map_or(Ok(0), operation::result)
 }
 
-async fn send(client: &Client, request: &RestoreRequest) -> Result<RestorePlan, Failure> {
-    decode(put(client, "/v1/backup/restore", &[], &json!(request), "Error restoring").await?)
+async fn send(client: &Client, request: &Request, no_trash: bool) -> Result<RestorePlan, Failure> {
+    let query = Vec::from_iter(no_trash.then_some(("no_trash", "true")));
+    let plan =
+        put(client, "/v1/backup/restore", &query, &json!(request), "Error restoring").await?;
+    if request.options != Options::default() && plan["Options"].is_null() {
+        return Err(Failure::new(
+            "The leader does not support -path, -to, -target and -without-disk",
+        )
+        .hint("upgrade the servers"));
+    }
+    decode(plan)
 }
 
 fn describe(plan: &RestorePlan) -> String {

@@ -4,14 +4,15 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use stead_backup::manifest::Item;
-use stead_backup::{RecoveryKey, Session};
+use stead_backup::{RecoveryKey, Session, damage, pins};
 use stead_cli::backup::progress::Progress;
 use stead_cli::exit::Failure;
 
 use super::plan::{Plan, Start};
-use super::{ServerFlags, engine_failure};
+use super::{ServerFlags, engine_failure, surroundings};
+use crate::agent::recovery::changes::Changes;
 use crate::setup::plan::CONFIG_DIR;
-use crate::setup::restore::{Download, Journal, Restore, create_dir, service};
+use crate::setup::restore::{Download, Journal, Restore, service};
 
 /// The result of a restore.
 #[derive(Debug)]
@@ -40,11 +41,24 @@ pub(super) async fn run(
         let mut restore = Restore::begin(&plan.adapted.config, plan.journal.clone())?;
         let written = async {
             write_agent(&mut restore, plan, flags)?;
+            let warnings = write_data(&mut restore, plan, session, &mut progress).await?;
+            surroundings::create_excluded(plan)?;
+            surroundings::restore_tags(plan).await.context("failed to record the images")?;
             if let Some(snapshot) = &plan.snapshot {
                 progress.show("Restoring the cluster state", 0, 0);
-                restore.install_state(snapshot, key.expose(), &plan.stopped_jobs).await?;
+                let changes = Changes {
+                    stop: plan
+                        .stopped_jobs
+                        .iter()
+                        .chain(plan.jobs_of(&restore.journal.lost))
+                        .cloned()
+                        .collect(),
+                    images: pins::of_writers(plan.backup, plan.details),
+                    is_drill: flags.drill,
+                };
+                restore.install_state(snapshot, key.expose(), changes).await?;
             }
-            write_data(&mut restore, plan, session, &mut progress).await
+            Ok::<_, Failure>(warnings)
         };
         let warnings = written.await.map_err(repeatable)?;
         (restore.commit()?, warnings)
@@ -61,10 +75,9 @@ fn repeatable(failure: Failure) -> Failure {
     failure.hint(format!("{remedy}; repeat the command to continue the restore"))
 }
 
-/// Moves the host's own data aside, and writes the configuration and the identity.
+/// Moves the host's own agent aside, and writes the configuration and the identity.
 fn write_agent(restore: &mut Restore, plan: &Plan<'_>, flags: &ServerFlags) -> anyhow::Result<()> {
-    let mut paths: Vec<PathBuf> = plan.downloads().map(|(path, _)| path.clone()).collect();
-    paths.extend(plan.staged.files()?);
+    let mut paths = plan.staged.files()?;
     paths.extend((!flags.keep_config).then(|| CONFIG_DIR.into()));
     restore.set_aside(&paths)?;
     if flags.keep_config {
@@ -84,22 +97,29 @@ async fn write_data(
     progress: &mut Progress,
 ) -> Result<Vec<String>, Failure> {
     let mut warnings = Vec::new();
+    let paths: Vec<&Path> = plan.data.iter().map(|(path, _)| path.as_path()).collect();
     for (path, item) in plan.downloads() {
         if restore.journal.completed.contains(path) {
             continue;
         }
+        surroundings::create_parents(plan, item)?;
         let download = restore.begin_download(path)?;
         let phase = format!("Restoring {} {}", item.kind.as_str(), item.name);
         progress.show(&phase, 0, item.size_bytes);
         let show = |now: stead_backup::Progress| progress.show(&phase, now.done, now.total);
-        let restored = session.restore(&item.snapshot, &item.path, &download.dir, show).await;
-        warnings.extend(restored.map_err(engine_failure)?.warnings);
-        restore.complete_download(&download, downloaded_file(&download, item).as_deref())?;
-    }
-    // The jobs of these volumes are stopped. They need an empty volume into which to import a dump.
-    for item in plan.lacking().filter(|item| item.is_dumped && plan.snapshot.is_some()) {
-        if !item.is_file && !item.volume_key.is_empty() {
-            create_dir(Path::new(&item.host_path), 0o755)?;
+        let salvaged = session.salvage(&item.snapshot, &item.path, &download.dir, show).await;
+        let outcome = damage::assess(item, salvaged).map_err(engine_failure)?;
+        if !outcome.is_readable && plan.snapshot.is_none() && !plan.is_forced {
+            let text = format!("failed to restore {}", outcome.missing.unwrap_or_default());
+            return Err(Failure::new(text).hint("stop its jobs in the cluster, then pass -force"));
+        }
+        warnings.extend(outcome.warnings);
+        restore.journal.damage.extend(outcome.missing.map(|text| (path.clone(), text)));
+        if outcome.is_readable {
+            let file = downloaded_file(&download, item);
+            restore.complete_download(&download, file.as_deref(), &paths)?;
+        } else {
+            restore.abandon_download(&download)?;
         }
     }
     Ok(warnings)

@@ -6,6 +6,7 @@ mod execute;
 mod plan;
 mod report;
 mod select;
+mod surroundings;
 
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
@@ -52,6 +53,9 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     if !nix::unistd::geteuid().is_root() {
         return Err(Failure::new("restore -all must be run as root").hint("use `sudo -E`"));
     }
+    if args.selection.target_name.is_some() {
+        return Err(Failure::new("-target does not apply to -all").hint("pass that target's URL"));
+    }
     if args.server.join_token.as_ref().is_some_and(|token| !agent::is_join_token(token)) {
         let text = "invalid -join-token: expected a token from `stead operator join-token`";
         return Err(Failure::new(text));
@@ -84,5 +88,5 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     }
     session.close().await;
     output::line(args.format.render(&json!(report))?.unwrap_or_else(|| report.describe()));
-    Ok(0)
+    report.outcome()
 }

@@ -5,15 +5,16 @@ use std::path::{Path, PathBuf};
 
 use stead_backup::Session;
 use stead_backup::catalog::Catalog;
-use stead_backup::manifest::{Item, Kind, Manifest, Status};
+use stead_backup::details::Details;
+use stead_backup::local::directories::DISK_HINT;
+use stead_backup::manifest::{Item, JobRef, Kind, Manifest, Status};
 use stead_cli::backup::NANOS_PER_SEC;
 use stead_cli::backup::restore::Args;
 use stead_cli::exit::Failure;
-use stead_model::JobKey;
 use stead_sys::clock;
 
 use super::select::{Wanted, node_names, select};
-use super::{ServerFlags, engine_failure};
+use super::{ServerFlags, engine_failure, surroundings};
 use crate::agent::recovery::adapt::{Adapted, Placement, adapt};
 use crate::agent::recovery::host::{Staged, is_normal};
 use crate::setup::install::local_address_for;
@@ -36,6 +37,7 @@ pub(super) enum Start {
 #[derive(Debug)]
 pub(super) struct Plan<'a> {
     pub backup: &'a Manifest,
+    pub details: &'a Details,
     /// Number of backups that are newer than the selected one.
     pub newer: usize,
     pub staged: Staged,
@@ -45,11 +47,14 @@ pub(super) struct Plan<'a> {
     /// The node's saved volumes and dumps with their destinations, parents first.
     pub data: Vec<(PathBuf, &'a Item)>,
     /// The jobs that would otherwise start without their data.
-    pub stopped_jobs: BTreeSet<JobKey>,
-    /// The host's own data, which is moved aside.
+    pub stopped_jobs: BTreeSet<JobRef>,
+    /// The host's own data, which goes to the trash.
     pub conflicts: Vec<String>,
     pub journal: Journal,
     pub start: Start,
+    pub is_forced: bool,
+    /// Describes the volumes whose disk is not mounted.
+    pub missing_disks: Vec<String>,
 }
 
 impl Plan<'_> {
@@ -65,7 +70,17 @@ impl Plan<'_> {
     /// Returns the node's items that the backup does not hold.
     pub(super) fn lacking(&self) -> impl Iterator<Item = &Item> {
         let is_own = |item: &&Item| item.node_name == self.staged.host.name;
-        self.backup.items.iter().filter(is_own).filter(|item| item.status != Status::Saved)
+        let is_lacking = |item: &&Item| {
+            item.status != Status::Saved && self.data.iter().all(|(_, own)| own != item)
+        };
+        self.backup.items.iter().filter(is_own).filter(is_lacking)
+    }
+
+    /// Returns the jobs that use the volumes at `paths`.
+    pub(super) fn jobs_of(&self, paths: &BTreeSet<PathBuf>) -> BTreeSet<&JobRef> {
+        let items =
+            self.data.iter().filter(|it| it.1.kind == Kind::Volume && paths.contains(&it.0));
+        items.flat_map(|(_, item)| &item.jobs).collect()
     }
 }
 
@@ -76,14 +91,16 @@ pub(super) async fn prepare<'a>(
     session: &mut Session,
     work: &Path,
 ) -> Result<Plan<'a>, Failure> {
-    let time = args.time.map(|time| time.0 / NANOS_PER_SEC);
-    let wanted = Wanted { id: args.backup.as_deref(), time, node: args.node.as_deref() };
+    let time = args.selection.time.map(|time| time.0 / NANOS_PER_SEC);
+    let wanted =
+        Wanted { id: args.selection.backup.as_deref(), time, node: args.selection.node.as_deref() };
     let (backup, node) = select(&catalog.backups, wanted)?;
-    if let Some(fault) = catalog.fault_of(backup) {
-        return Err(Failure::new(fault).hint("select another backup with -backup or -time"));
+    if let Some(fault) = catalog.fault_of(backup).filter(|_| wanted.id.is_none()) {
+        return Err(Failure::new(fault)
+            .hint("select another backup, or the rest of this one, with -backup"));
     }
     let dir = work.join("node");
-    session.restore(&node.snapshot, &node.path, &dir, |_| ()).await.map_err(engine_failure)?;
+    session.restore(&node.snapshot, &node.path, &dir, |_| ()).await.map_err(essential)?;
     let staged = Staged::open(&dir)?;
     let restores_state = restores_state(&args.server, backup, &staged)?;
     let adapted = adapt_config(&args.server, backup, &staged)?;
@@ -91,14 +108,18 @@ pub(super) async fn prepare<'a>(
         if restores_state { Some(download_state(backup, session, work).await?) } else { None };
     let mut plan = Plan {
         backup,
+        details: catalog.details(&backup.id),
+        is_forced: args.force,
+        missing_disks: Vec::new(),
         newer: catalog.backups.iter().take_while(|other| other.id != backup.id).count(),
-        data: destinations(backup, &staged)?,
+        data: destinations(backup, &staged, wanted.id.is_some())?,
         stopped_jobs: BTreeSet::new(),
         conflicts: Vec::new(),
         journal: Journal {
             backup: backup.id.clone(),
             node: staged.host.name.clone(),
             is_joining: !restores_state,
+            is_drill: args.server.drill,
             suffix: (clock::unix_nanos() / NANOS_PER_SEC).to_string(),
             ..Journal::default()
         },
@@ -108,6 +129,10 @@ pub(super) async fn prepare<'a>(
         snapshot,
     };
     inspect_host(&mut plan, args)?;
+    plan.missing_disks = surroundings::missing_disks(&plan)?;
+    if !(plan.missing_disks.is_empty() || args.without_disk || args.dry_run) {
+        return Err(Failure::new(plan.missing_disks.join("\n")).hint(DISK_HINT));
+    }
     if restores_state {
         plan.stopped_jobs = jobs_without_data(&plan, &args.server);
     } else if plan.start == Start::Fresh && !args.force && !args.dry_run {
@@ -156,7 +181,7 @@ fn restores_state(
     staged: &Staged,
 ) -> Result<bool, Failure> {
     let host = &staged.host;
-    if !host.is_server && flags.new_cluster {
+    if !host.is_server && (flags.new_cluster || flags.drill) {
         return Err(Failure::new(format!("node {} is not a server", host.name))
             .hint(format!("restore a server first, such as `-node {}`", backup.leader)));
     }
@@ -181,6 +206,7 @@ fn adapt_config(
         bind: flags.bind,
         fallback: join.map(local_address_for).transpose()?,
         join,
+        is_drill: flags.drill,
         has_peers: backup.servers > 1 || node_names(backup).len() > 1,
     };
     let dir = if flags.keep_config { CONFIG_DIR.into() } else { staged.config_dir() };
@@ -196,6 +222,16 @@ fn adapt_config(
     Ok(adapted)
 }
 
+/// Converts the failure to read a part without which no agent can run.
+fn essential(error: stead_backup::EngineError) -> Failure {
+    if error.failure != stead_backup::Failure::Damaged {
+        return engine_failure(error);
+    }
+    Failure::new(error.message).hint(
+        "rebuild from another backup with -backup or -time, then restore the newer data with -volume",
+    )
+}
+
 async fn download_state(
     backup: &Manifest,
     session: &mut Session,
@@ -206,16 +242,21 @@ async fn download_state(
             .hint("select another backup with -backup or -time")
     })?;
     let dir = work.join("state");
-    session.restore(&state.snapshot, &state.path, &dir, |_| ()).await.map_err(engine_failure)?;
+    session.restore(&state.snapshot, &state.path, &dir, |_| ()).await.map_err(essential)?;
     Ok(dir.join(Path::new(&state.path).file_name().unwrap_or_default()))
 }
 
+/// A backup that `is_chosen` by its ID also provides the copies that are not good.
 fn destinations<'a>(
     backup: &'a Manifest,
     staged: &Staged,
+    is_chosen: bool,
 ) -> Result<Vec<(PathBuf, &'a Item)>, Failure> {
     let mut data = Vec::new();
-    for item in backup.saved().filter(|item| item.node_name == staged.host.name) {
+    let is_held = |item: &&Item| item.status == Status::Saved || (is_chosen && item.is_suspect());
+    for item in
+        backup.items.iter().filter(is_held).filter(|item| item.node_name == staged.host.name)
+    {
         let path = match item.kind {
             Kind::Volume => PathBuf::from(&item.host_path),
             Kind::Dump => {
@@ -237,7 +278,7 @@ fn destinations<'a>(
 /// Continues an earlier command, or else finds the host's own data.
 fn inspect_host(plan: &mut Plan<'_>, args: &Args) -> Result<(), Failure> {
     let data_dir = plan.data_dir().to_owned();
-    let identity = |it: &Journal| (it.backup.clone(), it.node.clone(), it.is_joining);
+    let identity = |it: &Journal| (it.backup.clone(), it.node.clone(), it.is_joining, it.is_drill);
     let is_same = |earlier: &Journal| identity(earlier) == identity(&plan.journal);
     let interrupted = Journal::interrupted(&data_dir)?;
     let committed = Journal::committed(&data_dir)?.filter(|it| is_same(it) && !args.force);
@@ -267,18 +308,17 @@ fn inspect_host(plan: &mut Plan<'_>, args: &Args) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::new(format!("this host has data of its own: {}", plan.conflicts.join(", ")))
-        .hint("pass -force to stop its tasks and move that data aside; nothing is deleted"))
+        .hint("pass -force to stop its tasks and move that data to the trash"))
 }
 
 /// Returns the jobs whose data is neither restored nor excluded. A job waits for a volume of
 /// another node, but could start here with an empty directory for a bind mount.
-fn jobs_without_data(plan: &Plan<'_>, flags: &ServerFlags) -> BTreeSet<JobKey> {
+fn jobs_without_data(plan: &Plan<'_>, flags: &ServerFlags) -> BTreeSet<JobRef> {
     let own = plan.lacking().filter(|item| is_missing(item));
     let others = plan.backup.saved().filter(|item| {
         let is_bind = item.kind == Kind::Volume && item.volume_key.is_empty();
         let is_here = plan.data.iter().any(|(_, own)| own.jobs == item.jobs);
         flags.new_cluster && is_bind && !is_here
     });
-    let jobs = own.chain(others).flat_map(|item| &item.jobs);
-    jobs.map(|job| JobKey::new(job.namespace.as_str(), job.id.as_str())).collect()
+    own.chain(others).flat_map(|item| item.jobs.clone()).collect()
 }

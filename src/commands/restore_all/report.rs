@@ -4,15 +4,21 @@ use std::path::PathBuf;
 
 use serde::Serialize;
 use stead_backup::feature::RestoredState;
-use stead_backup::manifest::{Item, Kind};
+use stead_backup::manifest::{Item, JobRef, Kind, Status};
+use stead_backup::{damage, pins};
 use stead_cli::backup::{list, time_and_age};
+use stead_cli::exit::{Failure, Outcome};
 use stead_cli::format;
 use stead_cli::output::{self, row};
+use stead_view::trash_notice;
 
 use super::execute::Completed;
 use super::plan::Plan;
 use super::select::node_names;
 use crate::setup::plan::CONFIG_DIR;
+
+/// Exit code of a restore that lacks data.
+const PARTIAL_EXIT_CODE: u8 = 2;
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -29,6 +35,8 @@ pub(super) struct Report {
     state: Option<RestoredState>,
     data: Vec<Data>,
     not_restored: Vec<String>,
+    /// The data that is damaged, or that the backup failed to save.
+    missing: Vec<String>,
     /// The host's own data: in a plan its current paths, in a result its new ones.
     replaced: Vec<String>,
     notes: Vec<String>,
@@ -60,6 +68,7 @@ impl Report {
             state: None,
             data: plan.downloads().map(data).collect(),
             not_restored: not_restored(plan),
+            missing: missing(plan),
             replaced: plan.conflicts.clone(),
             notes: notes(plan),
         }
@@ -69,6 +78,12 @@ impl Report {
         let Completed { journal, is_started, warnings } = completed;
         (self.restored, self.state) = (true, journal.state);
         self.replaced = journal.replaced.iter().map(|path| path.display().to_string()).collect();
+        self.replaced.extend(journal.trashed.iter().map(|entry| entry.location.clone()));
+        self.missing.extend(journal.damage.into_values());
+        if !self.joins {
+            self.notes.extend(plan.jobs_of(&journal.lost).into_iter().map(stopped));
+        }
+        self.notes.extend(Some(trash_notice(&journal.trashed)).filter(|it| !it.is_empty()));
         self.notes.extend(warnings);
         self.notes.extend(
             plan.adapted
@@ -85,6 +100,14 @@ impl Report {
         }
     }
 
+    pub(super) fn outcome(&self) -> Outcome {
+        if !self.restored || self.missing.is_empty() {
+            return Ok(0);
+        }
+        let text = format!("The restore is partial. It lacks:\n- {}", self.missing.join("\n- "));
+        Err(Failure::new(text).hint(damage::HINT).code(PARTIAL_EXIT_CODE))
+    }
+
     pub(super) fn describe(&self) -> String {
         let state = match &self.state {
             Some(it) => {
@@ -93,12 +116,13 @@ impl Report {
             None if self.joins => "that of the running cluster".to_owned(),
             None => "that of the backup".to_owned(),
         };
+        let result = if self.missing.is_empty() { "restored" } else { "partial" };
         let rows = [
             ("Backup", self.backup_id.clone()),
             ("Time", time_and_age(self.backup_time)),
             ("Node", self.node.clone()),
             ("Cluster State", state),
-            ("Status", if self.restored { "restored" } else { "planned" }.to_owned()),
+            ("Status", if self.restored { result } else { "planned" }.to_owned()),
         ];
         let line =
             |it: &Data| row([it.kind.as_str(), &it.name, &format::bytes(it.size_bytes), &it.path]);
@@ -106,7 +130,7 @@ impl Report {
         let bullets = |lines: &[String]| {
             lines.iter().map(|line| format!("- {line}")).collect::<Vec<_>>().join("\n")
         };
-        let replaced = if self.restored { "Former Data of This Host" } else { "Moved Aside" };
+        let replaced = if self.restored { "Former Data of This Host" } else { "Goes to the Trash" };
         list::with_sections(
             output::pairs(&rows),
             [
@@ -119,12 +143,43 @@ impl Report {
     }
 }
 
+fn missing(plan: &Plan<'_>) -> Vec<String> {
+    let describe = |item: &Item| {
+        let copy = format!("; `-backup {}` restores its doubtful copy", plan.backup.id);
+        format!("{}: {}{}", item.label(), item.reason, if item.is_suspect() { &copy } else { "" })
+    };
+    plan.lacking().filter(|item| item.status == Status::Failed).map(describe).collect()
+}
+
+fn stopped(JobRef { namespace, id }: &JobRef) -> String {
+    let job = stead_model::JobKey::new(namespace.as_str(), id.as_str());
+    format!("Job {job} is stopped, because it lacks data. Start it with `stead job start`.")
+}
+
+/// Describes the images that the jobs run, and the effects on the original cluster.
+fn effects(plan: &Plan<'_>) -> Vec<String> {
+    let has_images = !pins::of_writers(plan.backup, plan.details).is_empty();
+    if plan.snapshot.is_none() {
+        let text = "Compose services and tasks with automatic updates run the images that wrote \
+                    their data. Other tasks pull their tags, unless you restore them with -job.";
+        return Vec::from_iter(has_images.then(|| text.to_owned()));
+    }
+    let role = if plan.journal.is_drill {
+        "This is a drill: backups, alerts, the heartbeat and the autoscaler are off."
+    } else {
+        "This host continues the backups, alerts and heartbeat. If the original runs, use -drill."
+    };
+    let images = format!("Each job keeps the images that wrote its data; {}.", pins::UPGRADE_HINT);
+    [role.to_owned()].into_iter().chain(has_images.then_some(images)).collect()
+}
+
 fn not_restored(plan: &Plan<'_>) -> Vec<String> {
     let host = &plan.staged.host;
     let lacking = |item: &Item| format!("{} ({}): {}", item.label(), item.host_path, item.reason);
     let mut lines: Vec<String> = plan.lacking().map(lacking).collect();
     for (path, item) in plan.downloads() {
         let excluded = item.excluded.iter().map(|relative| path.join(relative));
+        let excluded = excluded.filter(|path| plan.data.iter().all(|(own, _)| own != path));
         lines.extend(excluded.map(|path| format!("{}: excluded from the backup", path.display())));
     }
     let untouched = plan.journal.untouched.iter();
@@ -147,7 +202,11 @@ fn not_restored(plan: &Plan<'_>) -> Vec<String> {
 }
 
 fn notes(plan: &Plan<'_>) -> Vec<String> {
-    let (host, mut notes) = (&plan.staged.host, Vec::new());
+    let (host, mut notes) = (&plan.staged.host, effects(plan));
+    notes.extend(plan.missing_disks.iter().map(|text| format!("{text}.")));
+    for (_, item) in plan.downloads().filter(|(_, item)| item.is_suspect()) {
+        notes.push(format!("{} is not a good copy: {}.", item.name, item.reason));
+    }
     if plan.newer > 0 {
         notes.push(format!("This is not the newest backup. Newer ones: {}.", plan.newer));
     }
@@ -165,9 +224,7 @@ fn notes(plan: &Plan<'_>) -> Vec<String> {
     for (path, item) in plan.downloads().filter(|(_, item)| item.kind == Kind::Dump) {
         notes.push(format!("Import the dump {} from {}.", item.name, path.display()));
     }
-    notes.extend(plan.stopped_jobs.iter().map(|job| {
-        format!("Job {job} is stopped, because it lacks data. Start it with `stead job start`.")
-    }));
+    notes.extend(plan.stopped_jobs.iter().map(stopped));
     if host.is_server && plan.backup.servers > 1 {
         let text = "When three servers are running, run `stead operator grow -to 3`.";
         notes.push(text.to_owned());

@@ -6,6 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use stead_sys::{file_system, mount_table};
 
 use super::create_dir;
 
@@ -14,9 +15,35 @@ const PREFIX: &str = "stead-replaced-";
 /// Name of the directory with an incomplete download.
 pub(super) const DOWNLOAD: &str = ".stead-download";
 
-/// Returns whether `path` is a file, or a directory with entries other than stead's leftovers.
+/// Returns whether `path` is a file, or a directory with entries other than mounts and stead's
+/// leftovers.
 pub(crate) fn has_data(path: &Path) -> bool {
-    if path.is_dir() { !entries(path).is_ok_and(|all| all.is_empty()) } else { path.exists() }
+    if !path.is_dir() {
+        return path.exists();
+    }
+    !unmounted_entries(path, &mounts_below(path)).is_ok_and(|all| all.is_empty())
+}
+
+/// Returns the mount points within a directory, spelled with its path.
+pub(super) fn mounts_below(dir: &Path) -> Vec<PathBuf> {
+    let real = file_system::resolve(dir);
+    let points = mount_table::points_under(&real).unwrap_or_default();
+    let offsets =
+        points.iter().filter(|it| **it != real).filter_map(|it| it.strip_prefix(&real).ok());
+    offsets.map(|offset| dir.join(offset)).collect()
+}
+
+/// Returns the outermost paths in `dir` that neither are nor contain one of `mounts`.
+pub(super) fn unmounted_entries(dir: &Path, mounts: &[PathBuf]) -> io::Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
+    for entry in entries(dir)?.into_iter().filter(|entry| !mounts.contains(entry)) {
+        if mounts.iter().any(|point| point.starts_with(&entry)) {
+            found.extend(unmounted_entries(&entry, mounts)?);
+        } else {
+            found.push(entry);
+        }
+    }
+    Ok(found)
 }
 
 /// Returns whether `path` belongs to the operating system, so that replacing it could break the
@@ -43,14 +70,15 @@ pub(crate) fn is_system_path(path: &Path) -> bool {
 
 fn entries(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let is_data = |name: &OsStr| {
-        name != "lost+found" && name != DOWNLOAD && !name.to_string_lossy().starts_with(PREFIX)
+        ["lost+found", ".stead-backup", DOWNLOAD].iter().all(|own| name != *own)
+            && !name.to_string_lossy().starts_with(PREFIX)
     };
     let all = fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
     Ok(all.into_iter().filter(|path| path.file_name().is_some_and(is_data)).collect())
 }
 
-/// Moves `path` beside itself, and returns the new path. A mount point or a symlink to a directory
-/// stays, and its entries move into a subdirectory.
+/// Moves `path` beside itself, and returns the new path. A mount point, a directory with one, or a
+/// symlink to a directory stays, and its entries move into a subdirectory.
 pub(super) fn move_path(path: &Path, suffix: &str) -> anyhow::Result<Option<PathBuf>> {
     if !has_data(path) {
         return Ok(None);
@@ -58,10 +86,18 @@ pub(super) fn move_path(path: &Path, suffix: &str) -> anyhow::Result<Option<Path
     let mut name = path.as_os_str().to_owned();
     name.push(format!(".{PREFIX}{suffix}"));
     let beside = PathBuf::from(name);
-    if rename(path, &beside)? {
+    let mounts = mounts_below(path);
+    if mounts.is_empty() && rename(path, &beside)? {
         return Ok(Some(beside));
     }
-    Ok(move_entries(path, &[], suffix)?.pop())
+    let into = path.join(format!("{PREFIX}{suffix}"));
+    for entry in unmounted_entries(path, &mounts)? {
+        let to = into.join(entry.strip_prefix(path)?);
+        create_dir(to.parent().unwrap_or(&into), 0o700)?;
+        anyhow::ensure!(to.symlink_metadata().is_err(), "{} already exists", to.display());
+        fs::rename(&entry, &to).with_context(|| format!("failed to move {}", entry.display()))?;
+    }
+    Ok(Some(into))
 }
 
 /// Moves the entries of `dir` into a subdirectory, except those that are or contain one of `stay`.

@@ -3,11 +3,10 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
-use stead_sys::{clock, remove_tree};
+use stead_sys::{clock, remove_tree, tree};
 
 use super::aside::{self, DOWNLOAD};
 use super::{Restore, create_dir, sync};
@@ -31,34 +30,54 @@ impl Restore {
             "failed to restore {}: the path has a symlink from another volume",
             path.display()
         );
-        // The data is from an enclosing volume, or from a disk that was mounted in the meantime.
-        let suffix = format!("{}-{}", self.journal.suffix, clock::unix_nanos());
-        self.journal.replaced.extend(aside::move_path(path, &suffix)?);
-        self.save()?;
+        if !self.is_part_of_completed(path) {
+            self.vacate(path, &format!("{}-{}", self.journal.suffix, clock::unix_nanos()))?;
+        }
         // Only a mount point, a symlink or a directory with leftovers remains.
         fs::remove_dir(path).unwrap_or_default();
         let parent = path.parent().unwrap_or(path);
         let is_private = path.starts_with(&self.config.data_dir);
         create_dir(parent, if is_private { 0o700 } else { 0o755 })?;
         let dir = if path.is_dir() { path } else { parent }.join(DOWNLOAD);
-        if dir.symlink_metadata().is_ok() {
-            let removed =
-                if dir.is_symlink() { fs::remove_file(&dir) } else { remove_tree::remove(&dir) };
-            removed.with_context(|| format!("failed to delete {}", dir.display()))?;
-        }
+        remove(&dir).with_context(|| format!("failed to delete {}", dir.display()))?;
         Ok(Download { dir, path: path.to_owned() })
     }
 
-    /// Moves the download, or only `file` in it, to its path, and records that.
+    /// Returns whether the data at `path` came from the backup of an enclosing volume.
+    fn is_part_of_completed(&self, path: &Path) -> bool {
+        self.journal.completed.difference(&self.journal.lost).any(|outer| {
+            path.starts_with(outer)
+                && !aside::mounts_below(outer).iter().any(|it| path.starts_with(it))
+        })
+    }
+
+    /// Records that nothing of a download is readable.
+    pub(crate) fn abandon_download(
+        &mut self,
+        Download { dir, path }: &Download,
+    ) -> anyhow::Result<()> {
+        remove(dir).with_context(|| format!("failed to delete {}", dir.display()))?;
+        self.journal.lost.insert(path.clone());
+        self.journal.completed.insert(path.clone());
+        self.save()
+    }
+
+    /// Moves the download, or only `file` in it, to its path, and records that. `items` are the paths
+    /// that have snapshots of their own.
     pub(crate) fn complete_download(
         &mut self,
         download: &Download,
         file: Option<&Path>,
+        items: &[&Path],
     ) -> anyhow::Result<()> {
         let Download { dir, path } = download;
+        let mounts = aside::mounts_below(path);
+        if path.is_dir() && self.is_part_of_completed(path) {
+            aside::unmounted_entries(path, &mounts)?.iter().try_for_each(|entry| remove(entry))?;
+        }
         let moved = match file {
             Some(file) => fs::rename(file, path).and_then(|()| fs::remove_dir(dir)),
-            None if dir.starts_with(path) => move_up(dir, path),
+            None if dir.starts_with(path) => merge(dir, path, &mounts, items),
             None => fs::rename(dir, path),
         };
         moved.with_context(|| format!("failed to move the data to {}", path.display()))?;
@@ -68,17 +87,30 @@ impl Restore {
     }
 }
 
-/// Moves the entries of `dir` into its parent, which gets its owner and mode.
-fn move_up(dir: &Path, parent: &Path) -> io::Result<()> {
-    let metadata = fs::metadata(dir)?;
+fn remove(path: &Path) -> io::Result<()> {
+    match path.symlink_metadata() {
+        Ok(meta) if meta.is_dir() => remove_tree::remove(path),
+        Ok(_) => fs::remove_file(path),
+        Err(_) => Ok(()),
+    }
+}
+
+/// Moves the entries of `dir` into `into`, which gets its attributes and keeps its `mounts`.
+fn merge(dir: &Path, into: &Path, mounts: &[PathBuf], items: &[&Path]) -> io::Result<()> {
     for entry in fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>()? {
-        let to = parent.join(entry.file_name());
-        // Only `lost+found` and the directories of replaced data can exist.
+        let (from, to) = (entry.path(), into.join(entry.file_name()));
+        let leads_to_mount = mounts.iter().any(|point| point.starts_with(&to));
+        // Apart from mounts, only `lost+found` and stead's own directories can exist.
         if to.symlink_metadata().is_err() {
-            fs::rename(entry.path(), to)?;
+            fs::rename(from, to)?;
+        } else if leads_to_mount && !mounts.contains(&to) && entry.file_type()?.is_dir() {
+            merge(&from, &to, mounts, items)?;
+        } else if leads_to_mount && !items.contains(&to.as_path()) && aside::has_data(&from) {
+            let text =
+                format!("a mount would hide the files of {}; hint: unmount it", to.display());
+            return Err(io::Error::other(text));
         }
     }
-    remove_tree::remove(dir)?;
-    chown(parent, Some(metadata.uid()), Some(metadata.gid()))?;
-    fs::set_permissions(parent, metadata.permissions())
+    tree::copy_attributes(&dir.canonicalize()?, &into.canonicalize()?)?;
+    remove_tree::remove(dir)
 }

@@ -1,6 +1,6 @@
 //! The progress of a restore, in the data directory, from which a repeated command continues.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -9,6 +9,7 @@ use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 use stead_backup::feature::RestoredState;
 use stead_sys::fs::write_atomic;
+use stead_view::TrashEntry;
 
 use crate::agent::recovery::JOURNAL;
 
@@ -17,6 +18,7 @@ const COMMITTED: &str = "restore-committed.json";
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
+#[expect(clippy::struct_excessive_bools, reason = "independent properties")]
 pub(crate) struct Journal {
     /// ID of the backup.
     pub backup: String,
@@ -24,16 +26,24 @@ pub(crate) struct Journal {
     pub node: String,
     /// Whether the host joins a running cluster.
     pub is_joining: bool,
+    /// Whether the original cluster still runs.
+    pub is_drill: bool,
     /// End of the names of the directories that hold replaced data.
     pub suffix: String,
     /// Paths whose existing data stays in use.
     pub untouched: BTreeSet<PathBuf>,
     /// Whether the host's own data has been moved aside.
     pub is_cleared: bool,
-    /// New paths of the host's own data.
+    /// New paths of the host's own data that is not in the trash.
     pub replaced: BTreeSet<PathBuf>,
     /// Paths that have been restored.
     pub completed: BTreeSet<PathBuf>,
+    /// The host's own data in the trash.
+    pub trashed: Vec<TrashEntry>,
+    /// Describes the damaged files of each completed path.
+    pub damage: BTreeMap<PathBuf, String>,
+    /// The completed paths of which nothing was readable.
+    pub lost: BTreeSet<PathBuf>,
     pub state: Option<RestoredState>,
 }
 

@@ -1,7 +1,7 @@
 //! The steps of `stead backup restore -all` that change the host. The command downloads the data.
 //!
 //! ```text
-//! stop the service ─▶ journal ─▶ set data aside ─▶ configuration, identity ─▶ state ─▶ volumes
+//! stop the service ─▶ journal ─▶ set data aside ─▶ configuration, identity ─▶ volumes ─▶ state
 //!                                                               start the service ◀─ commit ◀┘
 //! ```
 //!
@@ -12,6 +12,7 @@ mod aside;
 mod download;
 mod journal;
 pub(crate) mod service;
+mod trash;
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -19,7 +20,6 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use stead_model::JobKey;
 use stead_model::acl::is_reserved_namespace;
 use stead_sys::fs::{try_lock_file, write_atomic};
 
@@ -28,6 +28,7 @@ pub(crate) use self::download::Download;
 pub(crate) use self::journal::Journal;
 use super::plan::CONFIG_DIR;
 use crate::agent::recovery::adapt::Adapted;
+use crate::agent::recovery::changes::Changes;
 use crate::agent::recovery::host::Staged;
 use crate::agent::recovery::{JOURNAL, LOCK, scratch};
 use stead_config::Config;
@@ -87,10 +88,13 @@ impl Restore {
         let (data_dir, suffix) = (self.config.data_dir.clone(), self.journal.suffix.clone());
         let mut stay = ["images", LOCK, JOURNAL].map(|name| data_dir.join(name)).to_vec();
         stay.extend(self.journal.untouched.iter().cloned());
-        self.journal.replaced.extend(aside::move_entries(&data_dir, &stay, &suffix)?);
-        self.save()?;
-        let state_dir = self.config.client.as_ref().map(|client| client.node.state_dir.clone());
-        for path in paths.iter().chain(&state_dir) {
+        let state_dir = self.state_dir().filter(|dir| dir.is_dir());
+        stay.extend(state_dir.as_ref().map(|dir| dir.join("trash")).filter(|dir| dir.exists()));
+        for dir in [data_dir].into_iter().chain(state_dir).filter(|dir| dir.exists()) {
+            self.journal.replaced.extend(aside::move_entries(&dir, &stay, &suffix)?);
+            self.save()?;
+        }
+        for path in paths {
             if let Some(moved) = aside::move_path(path, &suffix)? {
                 self.journal.replaced.insert(moved);
                 self.save()?;
@@ -127,27 +131,28 @@ impl Restore {
             .context("failed to write the join token")
     }
 
-    /// Makes this host the only server of a cluster with the state in `snapshot`, in which
-    /// the jobs `stop` are stopped.
+    /// Makes this host the only server of a cluster with the state in `snapshot`.
     pub(crate) async fn install_state(
         &mut self,
         snapshot: &Path,
         key: &str,
-        stop: &BTreeSet<JobKey>,
+        changes: Changes,
     ) -> anyhow::Result<()> {
         if self.journal.state.is_some() {
             return Ok(());
         }
         // The agent does not read the directory before the commit.
         let dir = self.config.data_dir.join("server");
-        let restored = scratch::restore_snapshot(snapshot, key, &dir, &self.config, stop).await?;
+        let restored =
+            scratch::restore_snapshot(snapshot, key, &dir, &self.config, changes).await?;
         sync(&dir)?;
         self.journal.state = Some(restored);
         self.save()
     }
 
     /// Lets the agent start.
-    pub(crate) fn commit(self) -> anyhow::Result<Journal> {
+    pub(crate) fn commit(mut self) -> anyhow::Result<Journal> {
+        self.trash_replaced()?;
         Journal::commit(&self.config.data_dir)?;
         Ok(self.journal)
     }

@@ -277,9 +277,9 @@ fn a_single_server_is_restored_as_documented() {
     let earlier = format!("{RESTORE} -backup {}", first.trim());
     assert!(failure(&lab, "server9", &earlier).contains("jobs: 1"));
     lab.sh("server9", &format!("{earlier} -force"));
-    let notes = lab.sh("server9", "cat /srv/photos/note /srv/photos/stead-replaced-*/note");
+    let notes = lab.sh("server9", "cat /srv/photos/note /var/lib/stead/client/trash/*/note");
     assert_eq!(notes, "first\nsecond\n");
-    lab.sh("server9", "ls /var/lib/stead/stead-replaced-*/server/state.db; stead backup check");
+    lab.sh("server9", "ls /var/lib/stead/client/trash/*/server/state.db; stead backup check");
 }
 
 #[test]

@@ -10,7 +10,6 @@ use std::time::Duration;
 use stead_feature::{Store, fail};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::Node;
-use stead_model::node::NodeStatus;
 use stead_state::{Table, Topic};
 use stead_sys::error::ErrorKind;
 use stead_sys::{remove_tree, tasks};
@@ -18,6 +17,7 @@ use stead_sys::{remove_tree, tasks};
 use super::records::Settings;
 use crate::catalog::Catalog;
 use crate::feature::Backups;
+pub(crate) use crate::placement::is_alive;
 use crate::{EngineError, Session};
 
 /// Time in which a request must have read the manifests.
@@ -69,10 +69,6 @@ pub(crate) async fn on_node<T>(
         () = lost => Err(fail(ErrorKind::Unavailable, format!("node {} is down", node.name))),
         result = request => result,
     }
-}
-
-pub(crate) fn is_alive(node: &Node) -> bool {
-    matches!(node.status, NodeStatus::Ready | NodeStatus::Initializing)
 }
 
 /// The temporary directory of the running operation. It is deleted when dropped.

@@ -94,6 +94,8 @@ pub(super) struct Operation {
     pub entries: Vec<Entry>,
     /// The response of the download. Empty for a snapshot.
     pub locations: Vec<String>,
+    /// Describes the data that the download lacks.
+    pub missing: Vec<String>,
     /// Whether tasks could start on the staged data.
     pub was_swapped: bool,
     /// The cause of its trash entries.

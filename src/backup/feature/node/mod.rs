@@ -3,7 +3,8 @@
 //! ```text
 //! remote.rs (leader) ──▶ serve ──▶ survey.rs    the node's volumes and their users
 //!                                  upload.rs    backup: capture.rs or dump.rs, then the worker
-//!                                  stage.rs     download or snapshot, beside the volume
+//!                                  stage.rs     snapshot, beside the volume
+//!                                  download.rs  the same from a backup, with destination.rs
 //!                                  swap.rs      swap, undo, commit, and recovery after a crash
 //!                                  trash.rs     list, stage and delete the entries of the trash
 //! ```
@@ -14,6 +15,8 @@
 mod capture;
 mod declared;
 mod describe;
+mod destination;
+mod download;
 mod dump;
 mod journal;
 mod protocol;
@@ -40,6 +43,8 @@ use stead_sys::error::ErrorKind;
 use stead_sys::tasks::blocking;
 use tokio::sync::{OwnedMutexGuard, mpsc, watch};
 
+pub(crate) use self::destination::{Piece, Wanted};
+pub(crate) use self::download::Order;
 use self::protocol::{Event, Request};
 pub(crate) use self::protocol::{Progress, Repository};
 pub(super) use self::remote::{backup, describe, download, probe};
@@ -196,7 +201,12 @@ async fn dispatch(local: &Local<'_>, call: Request) -> NodeApiResult<Value> {
         Request::Download { repository, id, items, beside, uses } => {
             let mut survey = survey::survey(local, uses).await?;
             survey.exclude_target(repository.target.directory());
-            json!(stage::download(local, &survey, &repository, &id, items, beside).await?)
+            json!(download::run_whole(local, &survey, &repository, &id, items, beside).await?)
+        }
+        Request::Restore { repository, id, order, uses } => {
+            let mut survey = survey::survey(local, uses).await?;
+            survey.exclude_target(repository.target.directory());
+            json!(download::run(local, &survey, &repository, &id, &order).await?)
         }
         Request::Snapshot { id, paths, uses, target } => {
             let mut survey = survey::for_snapshot(local, uses).await?;

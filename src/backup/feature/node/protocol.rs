@@ -77,6 +77,13 @@ pub(super) enum Request {
         backup_id: String,
         uses: Vec<Use>,
     },
+    Restore {
+        repository: Repository,
+        id: String,
+        order: super::Order,
+        uses: Vec<Use>,
+    },
+    /// The form of `Restore` that a leader of version 0.2.0 sends.
     Download {
         repository: Repository,
         id: String,
@@ -132,6 +139,7 @@ impl Request {
             Self::Probe { .. } => "probe",
             Self::Backup { .. } => "backup",
             Self::Download { .. } => "download",
+            Self::Restore { .. } => "restore",
             Self::Snapshot { .. } => "snapshot",
             Self::Swap { .. } => "swap",
             Self::Undo { .. } => "undo",
@@ -150,6 +158,7 @@ impl Request {
             Self::Backup { .. } => Some(BACKUP_ID),
             Self::Written { .. } | Self::Describe { .. } => None,
             Self::Download { id, .. }
+            | Self::Restore { id, .. }
             | Self::Snapshot { id, .. }
             | Self::Swap { id }
             | Self::StageTrash { id, .. }

@@ -24,6 +24,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _};
 use tokio_util::io::StreamReader;
 
 use super::declared::{declared, declared_for};
+use super::download::{Order, Staged};
 use super::protocol::{Event, KINDS, Progress, Repository, Request};
 use super::written::WrittenItem;
 use crate::details::Details;
@@ -59,7 +60,10 @@ pub(crate) async fn describe(
     node: &Arc<Node>,
     items: &[Item],
 ) -> NodeApiResult<Details> {
-    let paths = items.iter().map(|item| item.host_path.clone()).filter(|path| !path.is_empty());
+    let paths = items.iter().filter(|item| !item.host_path.is_empty()).flat_map(|item| {
+        let excluded = item.excluded.iter().map(|path| format!("{}/{path}", item.host_path));
+        excluded.chain([item.host_path.clone()])
+    });
     call(cx, node, Request::Describe { paths: paths.collect() }, drop).await
 }
 
@@ -85,21 +89,23 @@ pub(crate) async fn backup(
     call(cx, node, request, on_progress).await
 }
 
-/// Stages `items`, and returns where each will be: a host path or, with `beside`, the name of a new
-/// volume. The file of a dump is in place at once.
-#[expect(clippy::too_many_arguments, reason = "they are the fields of the request")]
+/// Stages the items of an order. The file of a dump is in place at once.
 pub(crate) async fn download(
     cx: &Backups,
     node: &Arc<Node>,
     repository: &Repository,
     id: &str,
-    items: &[Item],
-    beside: bool,
+    order: Order,
     on_progress: impl FnMut(Progress) + Send,
-) -> NodeApiResult<Vec<String>> {
-    let (repository, id, items) = (repository.clone(), id.to_owned(), items.to_vec());
-    let request = Request::Download { repository, id, items, beside, uses: declared(cx, node) };
-    call(cx, node, request, on_progress).await
+) -> NodeApiResult<Staged> {
+    let (repository, id) = (repository.clone(), id.to_owned());
+    let request = Request::Restore { repository, id, order, uses: declared(cx, node) };
+    let result = call(cx, node, request, on_progress).await;
+    if result.as_ref().is_err_and(|error| error.kind == ErrorKind::Invalid) {
+        // A node of version 0.2.0 rejects both requests, and this error names the remedy.
+        trash(cx, node).await?;
+    }
+    result
 }
 
 /// Stages a local copy of the volumes with these host paths. Ignores those that are not local data,

@@ -1,9 +1,6 @@
-//! Puts data beside the volumes that it will replace: from a backup, or from the volumes themselves.
+//! Stages a snapshot beside its volumes, and finds the volume that other staged data replaces.
 
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::Duration;
-use std::{fs, io};
+use std::path::PathBuf;
 
 use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
@@ -17,16 +14,12 @@ use stead_sys::{clock, ids, mount_table};
 
 use super::journal::{Entry, Operation, Phase};
 use super::survey::Survey;
-use super::{Local, Repository, capture, engine_error, failed, swap};
-use crate::Session;
-use crate::local::copier::check_space;
-use crate::local::{inventory, paths};
-use crate::manifest::{Item, Kind, Status};
+use super::{Local, capture, failed, swap};
+use crate::local::paths;
+use crate::manifest::{Item, Status};
 
 /// Characters of a volume's name that the name of its restored copy repeats.
 const MAX_STEM_CHARS: usize = 200;
-/// Interval of the checks of the free space during a download.
-const SPACE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Returns the operation if it was staged before, and otherwise removes its remains.
 pub(super) async fn finished(local: &Local<'_>, id: &str) -> NodeApiResult<Option<Operation>> {
@@ -44,40 +37,12 @@ pub(super) async fn complete(local: &Local<'_>, mut operation: Operation) -> Nod
 }
 
 /// Returns whether the data of `inner` is part of that of `outer`.
-fn is_nested(inner: &Entry, outer: &Entry) -> bool {
+pub(super) fn is_nested(inner: &Entry, outer: &Entry) -> bool {
     let is_between = |point: &PathBuf| *point != outer.path && inner.path.starts_with(point);
     inner.path.strip_prefix(&outer.path).is_ok_and(|relative| {
         mount_table::points_under(&outer.path).is_ok_and(|points| !points.iter().any(is_between))
             && !outer.keep.iter().any(|kept| relative.starts_with(kept))
     })
-}
-
-/// Downloads an item into the staged data of `outer`, which may lack it or hold another version.
-async fn fetch_nested(
-    local: &Local<'_>,
-    session: &mut Session,
-    item: &Item,
-    inner: Entry,
-    outer: &mut Entry,
-) -> NodeApiResult<()> {
-    let relative = inner.path.strip_prefix(&outer.path).map(Path::to_owned).unwrap_or_default();
-    if relative.as_os_str().is_empty() {
-        return Ok(());
-    }
-    outer.keep.extend(inner.keep.iter().map(|kept| relative.join(kept).display().to_string()));
-    outer.aliases.extend(inner.aliases.iter().cloned());
-    let inner = Entry { work_dir: outer.work_dir.join("nested"), ..inner };
-    let action = format!("restore {}", item.name);
-    paths::create_private(&inner.work_dir).map_err(failed(&action))?;
-    fetch(local, session, item, &inner).await?;
-    let to = outer.staged().join(relative);
-    let moved = blocking(move || {
-        paths::remove(&to)?;
-        paths::create_empty(to.parent().unwrap_or(&to), false)?;
-        fs::rename(inner.staged(), to)?;
-        paths::remove(&inner.work_dir)
-    });
-    moved.await.map_err(failed(action))
 }
 
 /// Copies the volumes at `host_paths`.
@@ -117,111 +82,6 @@ pub(super) async fn snapshot(
         }
     }
     complete(local, operation).await
-}
-
-/// Downloads `items`, and returns where each will be.
-pub(super) async fn download(
-    local: &Local<'_>,
-    survey: &Survey,
-    repository: &Repository,
-    id: &str,
-    items: Vec<Item>,
-    beside: bool,
-) -> NodeApiResult<Vec<String>> {
-    if let Some(operation) = finished(local, id).await? {
-        return Ok(operation.locations);
-    }
-    let (mut operation, mut planned) = (Operation::new(id), Vec::new());
-    for item in items {
-        let (location, entry) = match item.kind {
-            Kind::Dump => dump_file(local, id, &item),
-            _ if beside => new_volume(survey, id, &item)?,
-            _ => in_place(survey, &item)?,
-        };
-        let (path, writable) = (entry.path.clone(), Arc::clone(&survey.writable));
-        let real = blocking(move || paths::resolve(&path, &writable)).await;
-        let real = real.map_err(failed(format!("restore {}", item.name)))?;
-        if inventory::is_system(&real) || !entry.path.is_absolute() {
-            let text =
-                format!("failed to restore {}: {} is a system path", item.name, real.display());
-            return Err(fail(ErrorKind::Invalid, text));
-        }
-        operation.locations.push(location);
-        planned.push((item, Entry { aliases: vec![entry.path.clone()], path: real, ..entry }));
-    }
-    planned.sort_by(|(_, one), (_, other)| one.path.cmp(&other.path));
-    let mut session = Session::open(&repository.options(local.cx)).await.map_err(engine_error)?;
-    for (item, entry) in planned {
-        let outer = operation.entries.iter_mut().find(|outer| is_nested(&entry, outer));
-        if let Some(outer) = outer.filter(|_| item.kind != Kind::Dump) {
-            fetch_nested(local, &mut session, &item, entry, outer).await?;
-            continue;
-        }
-        let entry = operation.add(local, survey, entry).await?;
-        fetch(local, &mut session, &item, &entry).await?;
-        if item.kind == Kind::Dump {
-            let (from, to) = (entry.staged(), entry.path.clone());
-            let placed = blocking(move || place_dump(&from, &to)).await;
-            placed.map_err(failed(format!("write {}", entry.path.display())))?;
-            super::journal::remove_dir(&entry.work_dir).await?;
-            operation.entries.pop();
-        }
-    }
-    let locations = operation.locations.clone();
-    complete(local, operation).await.map(|()| locations)
-}
-
-/// Downloads an item to the entry's staging path.
-async fn fetch(
-    local: &Local<'_>,
-    session: &mut Session,
-    item: &Item,
-    entry: &Entry,
-) -> NodeApiResult<()> {
-    let action = format!("restore {}", item.name);
-    let report = local.phase(format!("downloading {} {}", item.kind.as_str(), item.name));
-    let dir = if item.is_file { entry.work_dir.join("download") } else { entry.staged() };
-    let restored =
-        session.restore(&item.snapshot, &item.path, &dir, |it| report(it.done, it.total));
-    // The item's size includes the holes of sparse files, so it does not show the space needed.
-    let filled = async {
-        loop {
-            if let Err(error) = check_space(&entry.work_dir, 0) {
-                return error;
-            }
-            tokio::time::sleep(SPACE_INTERVAL).await;
-        }
-    };
-    tokio::select! {
-        restored = restored => drop(restored.map_err(engine_error)?),
-        error = filled => return Err(failed(action)(error)),
-    }
-    if !item.is_file {
-        return Ok(());
-    }
-    let name = Path::new(&item.path).file_name().unwrap_or_default();
-    let file = dir.join(name);
-    if entry.is_file {
-        fs::rename(file, entry.staged()).map_err(failed(action))
-    } else {
-        // The file becomes the only one of a new volume.
-        let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
-        let renamed =
-            fs::set_permissions(&dir, mode).and_then(|()| fs::rename(&dir, entry.staged()));
-        renamed.map_err(failed(action))
-    }
-}
-
-fn place_dump(from: &Path, to: &Path) -> io::Result<()> {
-    paths::create_private(to.parent().unwrap_or(to))?;
-    fs::rename(from, to).or_else(|_| fs::copy(from, to).map(drop))?;
-    paths::sync(to)
-}
-
-fn dump_file(local: &Local<'_>, id: &str, item: &Item) -> (String, Entry) {
-    let dir = local.cx.config.data_dir.join("restored-dumps").join(id);
-    let path = dir.join(format!("{}.dump", item.name.replace('/', "_")));
-    (path.display().to_string(), Entry { path, is_file: true, ..Entry::default() })
 }
 
 /// Gives a volume a new identity, and the path at which the node will create it.

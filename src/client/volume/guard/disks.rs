@@ -81,10 +81,14 @@ pub(super) async fn check(journal: &Journal, paths: &[PathBuf], nested: bool) ->
         if !inspect(move || Ok(fs::remove_file(marker).is_ok())).await {
             return Some(problem);
         }
-        // The journal retries a failed write by itself.
-        drop(journal.remove_record(KIND, &disk.mount_point.to_string_lossy()).await);
+        forget(journal, &disk).await;
     }
     None
+}
+
+pub(super) async fn forget(journal: &Journal, disk: &FileSystem) {
+    // The journal retries a failed write by itself.
+    drop(journal.remove_record(KIND, &disk.mount_point.to_string_lossy()).await);
 }
 
 /// Records the disks that `paths` need.

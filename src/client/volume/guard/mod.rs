@@ -136,4 +136,12 @@ impl ClientEndpoint {
     pub async fn check_disks(&self, paths: &[PathBuf]) -> Result<(), String> {
         disks::check(&self.client.journal, paths, true).await.map_or(Ok(()), Err)
     }
+
+    /// Lets tasks start without the disks for which [`Self::check_disks`] fails.
+    pub async fn forget_disks(&self, paths: Vec<PathBuf>) {
+        let known = KnownDisks::of(&self.client.journal);
+        for disk in inspect(move || known.missing(&paths, true)).await {
+            disks::forget(&self.client.journal, &disk).await;
+        }
+    }
 }

@@ -1,7 +1,10 @@
 //! Restores volumes and jobs in a running cluster. The engine of `stead_operation` runs the phases.
 
+mod contents;
+pub(crate) mod files;
 mod jobs;
 mod plan;
+mod planner;
 mod prepare;
 mod run;
 mod saved;
@@ -17,7 +20,7 @@ use stead_operation::phases::{Phase as _, RestorePhase};
 use stead_sys::error::ErrorKind;
 use stead_view::BackupOperation;
 
-pub(crate) use self::plan::{UNKNOWN_ID, plan};
+pub(crate) use self::planner::{UNKNOWN_ID, plan};
 use self::run::{JOURNALS, Journal, Run};
 pub(crate) use self::source::Source;
 use super::queue::Operation;

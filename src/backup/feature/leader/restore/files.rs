@@ -1,0 +1,113 @@
+//! Lists the files of a volume in a backup, and reduces a restore to one of them.
+
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+use stead_feature::{Store, fail};
+use stead_http::node_api::NodeApiResult;
+use stead_sys::error::ErrorKind;
+use stead_sys::text::excerpt;
+
+use super::contents;
+use crate::details::Directory;
+use crate::feature::Backups;
+use crate::feature::leader::records::Settings;
+use crate::feature::leader::repository::{self, engine_error};
+use crate::feature::node::{Piece, Wanted};
+use crate::manifest::Item;
+use crate::request::Request;
+use crate::{Failure, FileEntry, Session};
+
+/// Returns the selected backup, and the entries of a directory in it.
+pub(crate) async fn list(cx: &Backups, store: &Store, request: &Request) -> NodeApiResult<Value> {
+    let path = request.path().map_err(|text| fail(ErrorKind::Invalid, text))?;
+    let settings = Settings::of_target(store, &request.options.target)?;
+    let catalog = repository::read_catalog(cx, &settings).await?;
+    let selected = contents::select(&catalog, request)?;
+    let wanted = Path::new(&request.subject.volume).join(&path);
+    let (item, offset) = holder(selected.items.iter().copied(), &wanted)?;
+    let _reading = cx.reading.lock().await;
+    let mut files = entries(&mut repository::open(cx, &settings).await?, item, &offset).await?;
+    // A mount within the volume has a snapshot of its own.
+    for inner in selected.items.iter().filter(|it| Path::new(&it.name).parent() == Some(&*wanted)) {
+        let name = inner.name.rsplit('/').next().unwrap_or_default().to_owned();
+        let (kind, size) = ("mount".to_owned(), inner.size_bytes);
+        let mut entry = FileEntry { name, kind, size, ..FileEntry::default() };
+        let place = catalog.details(&selected.backup.id).place(inner);
+        if let Some(own) = place.and_then(|place| place.own.as_ref()) {
+            (entry.uid, entry.gid, entry.mode) = (own.uid, own.gid, own.mode);
+        }
+        files.retain(|other| other.name != entry.name);
+        files.push(entry);
+    }
+    files.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(
+        json!({"BackupID": selected.backup.id, "BackupTime": selected.backup.started, "Files": files}),
+    )
+}
+
+/// Returns the innermost item with `path`, which starts with a volume's name, and the offset in it.
+fn holder<'a>(
+    items: impl Iterator<Item = &'a Item>,
+    path: &Path,
+) -> NodeApiResult<(&'a Item, PathBuf)> {
+    let holders = items.filter_map(|item| Some((item, path.strip_prefix(&item.name).ok()?.into())));
+    let innermost = holders.max_by_key(|(item, _)| item.name.len());
+    innermost.ok_or_else(|| fail(ErrorKind::Invalid, "expected the name of a volume"))
+}
+
+async fn entries(
+    session: &mut Session,
+    item: &Item,
+    offset: &Path,
+) -> NodeApiResult<Vec<FileEntry>> {
+    let path: PathBuf = Path::new(&item.path).iter().chain(offset).collect();
+    match session.list_files(&item.snapshot, &path.to_string_lossy()).await {
+        Err(error) if error.failure == Failure::NotFound => not_found(item, offset),
+        listed => listed.map_err(engine_error),
+    }
+}
+
+fn not_found<T>(item: &Item, offset: &Path) -> NodeApiResult<T> {
+    let text = format!(
+        "the backup of {} has no `{}`; hint: `stead backup ls` lists its files, and -time selects \
+         an earlier backup",
+        item.name,
+        excerpt(&offset.to_string_lossy())
+    );
+    Err(fail(ErrorKind::NotFound, text))
+}
+
+/// Reduces a volume and its mounts to `path`, which starts with the volume's name.
+pub(super) async fn narrow(
+    session: &mut Session,
+    all: &mut Vec<Wanted>,
+    path: &Path,
+) -> NodeApiResult<()> {
+    let items: Vec<Item> = all.iter().map(|wanted| wanted.item.clone()).collect();
+    let (item, offset) = holder(items.iter(), path)?;
+    all.retain(|it| it.item == *item || Path::new(&it.item.name).starts_with(path));
+    let (mut piece, mut size) = (Piece { is_file: item.is_file, ..Piece::default() }, 0);
+    for name in &offset {
+        let listed = entries(session, item, &piece.path).await?;
+        let entry = listed.into_iter().find(|it| name == it.name.as_str() && !piece.is_file);
+        let Some(entry) = entry else { return not_found(item, &offset) };
+        piece.path.push(name);
+        if matches!(entry.kind.as_str(), "symlink" | "special") {
+            let text = format!(
+                "invalid path `{}`: expected a regular file or a directory; hint: restore its parent",
+                piece.path.display()
+            );
+            return Err(fail(ErrorKind::Invalid, text));
+        }
+        (piece.is_file, size) = (entry.kind != "dir", entry.size);
+        let FileEntry { uid, gid, mode, .. } = entry;
+        piece.parents.push(Directory { path: piece.path.clone(), uid, gid, mode });
+    }
+    if piece.parents.pop().is_some()
+        && let Some(wanted) = all.iter_mut().find(|it| it.item == *item)
+    {
+        (wanted.piece, wanted.item.size_bytes) = (Some(piece), size);
+    }
+    Ok(())
+}

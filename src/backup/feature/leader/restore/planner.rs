@@ -1,0 +1,259 @@
+//! Turns a restore request into a plan, and checks that its jobs can start afterwards. Changes nothing.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use stead_feature::{Store, api_error, fail};
+use stead_http::node_api::NodeApiResult;
+use stead_model::{Job, JobKey, Node};
+use stead_state::State;
+use stead_sys::error::ErrorKind;
+use stead_view::{RestorePlan, RestoredVolume};
+
+use super::contents::{self, Located, is_copied};
+use super::plan::{Part, Plan};
+use super::saved::{self, SavedState};
+use super::{files, prepare};
+use crate::catalog::Catalog;
+use crate::feature::Backups;
+use crate::feature::leader::records::Settings;
+use crate::feature::leader::repository::{self, on_node};
+use crate::feature::leader::run::Definition;
+use crate::feature::node::{self, Order, Wanted};
+use crate::manifest::{Item, Kind, Manifest, Status};
+use crate::request::Request;
+use crate::selection::{self, Selection};
+use crate::{pins, placement};
+
+/// Stands for the ID of the operation in the name of a new volume.
+pub(crate) const UNKNOWN_ID: &str = "<ID>";
+
+/// The facts that a plan needs from the repository.
+struct Source {
+    wanted: Vec<Wanted>,
+    definition: Option<Definition>,
+    state: Option<SavedState>,
+}
+
+/// Returns the description of a restore, and its plan.
+pub(crate) async fn plan(
+    cx: &Backups,
+    store: &Store,
+    request: &Request,
+) -> NodeApiResult<(RestorePlan, Plan)> {
+    let settings = Settings::of_target(store, &request.options.target)?;
+    let catalog = repository::read_catalog(cx, &settings).await?;
+    let selected = contents::select(&catalog, request)?;
+    let (backup, beside) = (selected.backup, request.subject.beside);
+    if beside && selected.items.is_empty() {
+        let text = format!("backup {} holds no volume of the job", backup.id);
+        return Err(fail(ErrorKind::NotFound, text));
+    }
+    let Source { wanted, mut definition, state } =
+        Box::pin(read(cx, store, &settings, &catalog, &selected, request)).await?;
+    let then = state.as_ref().map(|saved| &saved.state);
+    let located = contents::locate(&store.0.state(), then, wanted, request)?;
+    let (mut warnings, mut variables) = (selected.warnings.clone(), Vec::new());
+    if let Some(Definition { job, .. }) = &mut definition {
+        follow_data(&store.0.state(), then, job, &located);
+        if pins::apply(job, &pins::of_writers(backup, catalog.details(&backup.id))) {
+            let hint = pins::UPGRADE_HINT;
+            warnings.push(format!("job {} gets the images that wrote the data; {hint}", job.id));
+        }
+        store.0.plan_job(Job { stop: true, ..job.clone() }).map_err(|it| api_error(&it))?;
+        variables =
+            prepare::find_variables(store, job, state.as_ref(), &settings.key, &mut warnings)?;
+    }
+    let (mut parts, repository) = (group(&catalog, located, request), settings.repository());
+    for part in &mut parts {
+        check_part(cx, store, &repository, part, beside).await?;
+    }
+    parts.retain(|part| !part.items.is_empty());
+    let (backup_id, missing) = (backup.id.clone(), missing(backup, request));
+    let plan = Plan { backup_id, parts, beside, definition, variables, missing, repository };
+    check_users(&store.0.state(), &plan)?;
+    Ok((describe(cx, store, &plan, backup, warnings).await?, plan))
+}
+
+async fn read(
+    cx: &Backups,
+    store: &Store,
+    settings: &Settings,
+    catalog: &Catalog,
+    selected: &Selection<'_>,
+    request: &Request,
+) -> NodeApiResult<Source> {
+    let path = request.path().map_err(|text| fail(ErrorKind::Invalid, text))?;
+    let job = selected.job.as_ref().filter(|_| !request.subject.beside);
+    let wanted = contents::wanted(catalog, selected, request, None);
+    let mut source = Source { wanted, definition: None, state: None };
+    // On a single node, no data can have moved.
+    let needs_state = job.is_some() || store.0.state().nodes().count() > 1;
+    if !needs_state && path.as_os_str().is_empty() {
+        return Ok(source);
+    }
+    let _reading = cx.reading.lock().await;
+    let mut session = repository::open(cx, settings).await?;
+    if let Some(job) = job {
+        let definition = saved::definition(&mut session, selected.backup, job).await?;
+        source.wanted = contents::wanted(catalog, selected, request, Some(&definition.job));
+        source.definition = Some(definition);
+    } else if !path.as_os_str().is_empty() {
+        let path = Path::new(&request.subject.volume).join(path);
+        files::narrow(&mut session, &mut source.wanted, &path).await?;
+    }
+    if needs_state {
+        source.state = SavedState::read(&mut session, selected.backup).await?;
+    }
+    Ok(source)
+}
+
+/// Describes the requested items that the backup failed to save.
+fn missing(backup: &Manifest, request: &Request) -> Vec<String> {
+    let path = Path::new(&request.subject.volume).join(request.path().unwrap_or_default());
+    let mut items = selection::named(backup, &request.subject).0;
+    items.retain(|it| it.status == Status::Failed && !it.is_suspect());
+    items.retain(|item| Path::new(&item.name).starts_with(&path));
+    items.iter().map(|item| format!("{}, which the backup lacks", item.label())).collect()
+}
+
+/// Returns the node of an item as it was at the time of the backup.
+fn origin(then: Option<&State>, item: &Item) -> Arc<Node> {
+    let (id, name) = (item.node_id.clone().into(), item.node_name.clone());
+    let known = then.and_then(|then| then.node(&id)).cloned();
+    known.unwrap_or_else(|| Arc::new(Node { id, name, ..Node::default() }))
+}
+
+/// Changes the constraints that would take a job back to a node that it has left.
+fn follow_data(state: &State, then: Option<&State>, job: &mut Job, located: &[Located]) {
+    for Located { wanted, node, .. } in located {
+        placement::retarget(job, &origin(then, &wanted.item), node);
+    }
+    let current = state.job(&job.key()).and_then(|current| placement::tied_node(current));
+    if let Some((from, to)) = placement::tied_node(job).zip(current).filter(|_| located.is_empty())
+    {
+        let [from, to] = [from, to].map(|id| Node { id: id.to_owned().into(), ..Node::default() });
+        placement::retarget(job, &from, &to);
+    }
+}
+
+fn group(catalog: &Catalog, located: Vec<Located>, request: &Request) -> Vec<Part> {
+    let mut parts: Vec<Part> = Vec::new();
+    for Located { mut wanted, users, node } in located {
+        wanted.disk = contents::last_disk(catalog, &wanted, &node);
+        wanted.without_disk = request.options.without_disk;
+        match parts.iter_mut().find(|part| part.node.id == node.id) {
+            Some(part) => part.sources.push((wanted, users)),
+            None => parts.push(Part { node, items: Vec::new(), sources: vec![(wanted, users)] }),
+        }
+    }
+    parts
+}
+
+/// Has the node check the destinations, and keeps the items that it would write.
+async fn check_part(
+    cx: &Backups,
+    store: &Store,
+    repository: &node::Repository,
+    part: &mut Part,
+    beside: bool,
+) -> NodeApiResult<()> {
+    let (order, node) = (Order { dry_run: true, ..part.order(beside) }, &part.node);
+    let checked = node::download(cx, node, repository, "plan", order, drop);
+    let locations = on_node(store, node, checked).await?.locations;
+    for ((wanted, users), path) in std::mem::take(&mut part.sources).into_iter().zip(locations) {
+        if path.is_empty() {
+            continue;
+        }
+        let mut item = wanted.item.clone();
+        if !is_copied(&item, beside) {
+            let is_static = !item.volume_key.is_empty() && item.namespace.is_empty();
+            let has_moved = item.node_name != node.name;
+            if is_static && has_moved && !node.host_volumes.contains_key(&item.volume_key) {
+                let text = format!(
+                    "node {} has no host volume {}; hint: declare it there, or use -beside",
+                    node.name, item.name
+                );
+                return Err(fail(ErrorKind::Conflict, text));
+            }
+            item.host_path = path;
+        }
+        part.items.push(Item {
+            node_id: node.id.to_string(),
+            node_name: node.name.clone(),
+            ..item
+        });
+        part.sources.push((wanted, users));
+    }
+    Ok(())
+}
+
+/// Fails if a job that is not redefined would keep waiting for the former node of its data.
+fn check_users(state: &State, plan: &Plan) -> NodeApiResult<()> {
+    let redefined = plan.definition.as_ref().map(|it| it.job.key());
+    for Part { node, sources, .. } in &plan.parts {
+        for item in sources.iter().map(|it| &it.0.item).filter(|it| !is_copied(it, plan.beside)) {
+            let keys = item.jobs.iter().map(|job| JobKey::new(&job.namespace, job.id.as_str()));
+            for key in keys.filter(|key| Some(key) != redefined.as_ref()) {
+                let Some(job) = state.job(&key).filter(|job| !job.stop) else { continue };
+                if placement::retarget(&mut Job::clone(job), &origin(None, item), node)
+                    || !placement::lost_claims(state, &key, item, node).is_empty()
+                {
+                    let text = format!(
+                        "job {} is tied to the former node of {}; hint: restore it with -job, or \
+                         stop it first",
+                        job.id, item.name
+                    );
+                    return Err(fail(ErrorKind::Conflict, text));
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn describe(
+    cx: &Backups,
+    store: &Store,
+    plan: &Plan,
+    backup: &Manifest,
+    mut warnings: Vec<String>,
+) -> NodeApiResult<RestorePlan> {
+    let (affected, mut volumes) = (plan.affected_jobs(cx, store).await?, Vec::new());
+    if store.0.state().cluster_id().unwrap_or_default() != backup.cluster_id {
+        warnings.push(format!("backup {} is from another cluster", backup.id));
+    }
+    for Part { node, sources, .. } in &plan.parts {
+        for (wanted @ Wanted { item, .. }, _) in sources {
+            warnings.retain(|warning| *warning != selection::only_read(item));
+            if item.kind == Kind::Dump {
+                warnings
+                    .push(format!("{} is restored as a file, which you must load", item.label()));
+            }
+            volumes.push(RestoredVolume {
+                name: wanted.data().name,
+                node_name: node.name.clone(),
+                size_bytes: item.size_bytes,
+                new_name: match item.kind {
+                    Kind::Dump => "a new file".to_owned(),
+                    _ if plan.beside => format!("{}-restored-{UNKNOWN_ID}", item.name),
+                    _ if item.snapshot.is_empty() => "an empty directory".to_owned(),
+                    _ => String::new(),
+                },
+            });
+        }
+    }
+    for job in affected.iter().filter(|job| !job.will_run) {
+        warnings.push(format!("job {} stays stopped", job.key.id));
+    }
+    let name = |key: &JobKey| format!("{}/{}", key.namespace, key.id);
+    Ok(RestorePlan {
+        backup_id: backup.id.clone(),
+        backup_time: backup.started,
+        volumes,
+        stop_jobs: affected.iter().filter(|it| it.was_running).map(|it| name(&it.key)).collect(),
+        job: plan.definition.as_ref().map(|it| name(&it.job.key())).unwrap_or_default(),
+        warnings,
+        operation: None,
+    })
+}

@@ -1,0 +1,297 @@
+//! Downloads the items of a restore, beside the data that they will replace. Damage in the repository
+//! costs only the files that it touches.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fs, io};
+
+use serde::{Deserialize, Serialize};
+use stead_feature::fail;
+use stead_http::node_api::NodeApiResult;
+use stead_sys::error::ErrorKind;
+use stead_sys::mount_table;
+use stead_sys::tasks::{blocking, cpu_bound};
+
+use super::destination::{self, Destination, Wanted};
+use super::journal::{self, Entry, Operation};
+use super::survey::Survey;
+use super::{Local, Repository, engine_error, failed, stage};
+use crate::local::copier::check_space;
+use crate::local::{directories, paths};
+use crate::manifest::{Item, Kind};
+use crate::{Session, damage};
+
+/// Interval of the checks of the free space during a download.
+const SPACE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// One node's part of a restore.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Order {
+    /// A volume precedes the mounts within it.
+    pub wanted: Vec<Wanted>,
+    pub beside: bool,
+    /// Whether only the destinations are checked.
+    pub dry_run: bool,
+}
+
+/// The result of an [`Order`].
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Staged {
+    /// For each item, its host path or the name of its new volume. Empty if it is not restored.
+    pub locations: Vec<String>,
+    /// Describes the data that could not be restored.
+    pub missing: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+struct Download<'a> {
+    local: &'a Local<'a>,
+    survey: &'a Survey,
+    session: Session,
+    operation: Operation,
+    result: Staged,
+}
+
+/// Stages the items of an order. The file of a dump is in place at once.
+pub(super) async fn run(
+    local: &Local<'_>,
+    survey: &Survey,
+    repository: &Repository,
+    id: &str,
+    order: &Order,
+) -> NodeApiResult<Staged> {
+    if let Some(Operation { locations, missing, .. }) = stage::finished(local, id).await? {
+        return Ok(Staged { locations, missing, warnings: Vec::new() });
+    }
+    let all = cpu_bound(|| destination::find(local, survey, id, &order.wanted, order.beside))?;
+    let paths = |without_disk: bool| -> Vec<PathBuf> {
+        let selected = all.iter().filter(|it| it.wanted.without_disk == without_disk);
+        selected.map(|it| it.entry.path.clone()).collect()
+    };
+    // The node also knows the disks that no backup has recorded.
+    let checked = local.client.check_disks(&paths(false)).await;
+    checked.map_err(|cause| fail(ErrorKind::Conflict, cause))?;
+    let mut locations = vec![String::new(); order.wanted.len()];
+    for destination in &all {
+        locations[destination.index].clone_from(&destination.location);
+    }
+    let result = Staged { locations, ..Staged::default() };
+    if order.dry_run {
+        return Ok(result);
+    }
+    let session = Session::open(&repository.options(local.cx)).await.map_err(engine_error)?;
+    let mut download = Download { local, survey, session, operation: Operation::new(id), result };
+    for destination in &all {
+        if !order.beside {
+            let created = cpu_bound(|| create_parents(survey, destination, &all));
+            created.map_err(failed(format!("restore {}", destination.wanted.item.name)))?;
+        }
+        if !download.stage(destination, &all).await? {
+            download.result.locations[destination.index].clear();
+        }
+    }
+    let Download { mut operation, result, .. } = download;
+    (operation.locations, operation.missing) = (result.locations.clone(), result.missing.clone());
+    if !operation.entries.is_empty() {
+        local.client.forget_disks(paths(true)).await;
+    }
+    stage::complete(local, operation).await.map(|()| result)
+}
+
+/// Like [`run`], for a leader of version 0.2.0, which cannot report missing data.
+pub(super) async fn run_whole(
+    local: &Local<'_>,
+    survey: &Survey,
+    repository: &Repository,
+    id: &str,
+    items: Vec<Item>,
+    beside: bool,
+) -> NodeApiResult<Vec<String>> {
+    let wanted = items.into_iter().map(|item| Wanted { item, ..Wanted::default() }).collect();
+    let order = Order { wanted, beside, dry_run: false };
+    let Staged { locations, missing, .. } = run(local, survey, repository, id, &order).await?;
+    let failure = || fail(ErrorKind::Internal, missing.join("; "));
+    missing.is_empty().then_some(locations).ok_or_else(failure)
+}
+
+/// Creates the missing parents of a destination with their former owners, except those that the
+/// restore of another item creates.
+fn create_parents(
+    survey: &Survey,
+    Destination { wanted, entry, .. }: &Destination<'_>,
+    all: &[Destination<'_>],
+) -> io::Result<()> {
+    if let Some(piece) = &wanted.piece {
+        let volume = entry.path.ancestors().nth(piece.parents.len() + 1);
+        let volume = volume.ok_or(io::ErrorKind::InvalidInput)?;
+        return directories::create_within(volume, Path::new(""), &piece.parents);
+    }
+    for parent in wanted.place.iter().flat_map(|place| &place.parents) {
+        let real = paths::resolve(&parent.path, &survey.writable)?;
+        if entry.path.starts_with(&real) && !all.iter().any(|it| real.starts_with(&it.entry.path)) {
+            directories::create_like(&real, parent)?;
+        }
+    }
+    Ok(())
+}
+
+impl Download<'_> {
+    /// Returns false if nothing of the item is readable.
+    async fn stage(
+        &mut self,
+        Destination { wanted, entry, .. }: &Destination<'_>,
+        all: &[Destination<'_>],
+    ) -> NodeApiResult<bool> {
+        let data = wanted.data();
+        let outer = self.operation.entries.iter().position(|outer| stage::is_nested(entry, outer));
+        if let Some(outer) = outer.filter(|_| data.kind != Kind::Dump) {
+            return self.stage_nested(wanted, entry.clone(), outer).await;
+        }
+        let Some(entry) = self.stage_alone(wanted, entry.clone()).await? else { return Ok(false) };
+        if data.kind == Kind::Dump {
+            let (from, to) = (entry.staged(), entry.path.clone());
+            let placed = blocking(move || place_dump(&from, &to)).await;
+            placed.map_err(failed(format!("write {}", entry.path.display())))?;
+            return self.drop_last().await.map(|()| true);
+        }
+        for kept in &entry.keep {
+            let path = entry.path.join(kept);
+            if all.iter().all(|other| other.entry.path != path) {
+                self.stage_kept(&data, &entry, kept).await?;
+            }
+        }
+        Ok(true)
+    }
+
+    async fn stage_alone(&mut self, wanted: &Wanted, entry: Entry) -> NodeApiResult<Option<Entry>> {
+        let entry = self.operation.add(self.local, self.survey, entry).await?;
+        if self.fill(wanted, &entry).await? {
+            return Ok(Some(entry));
+        }
+        self.drop_last().await.map(|()| None)
+    }
+
+    async fn drop_last(&mut self) -> NodeApiResult<()> {
+        let Some(entry) = self.operation.entries.pop() else { return Ok(()) };
+        journal::remove_dir(&entry.work_dir).await
+    }
+
+    /// Handles the backup's data for a path that the swap of `outer` leaves as it is.
+    async fn stage_kept(&mut self, data: &Item, outer: &Entry, kept: &str) -> NodeApiResult<()> {
+        let (staged, path) = (outer.staged().join(kept), outer.path.join(kept));
+        let Ok(Some(meta)) = paths::inspect(&staged) else { return Ok(()) };
+        if !path.exists() || staged.read_dir().is_ok_and(|mut entries| entries.next().is_none()) {
+            return Ok(());
+        }
+        let points = mount_table::points_under(&path).map_err(failed("read the mount table"))?;
+        if !points.contains(&path) {
+            let text = format!("{} was not restored, because it is excluded now", path.display());
+            self.result.warnings.push(text);
+            return Ok(());
+        }
+        // A disk was mounted there since the backup.
+        let (name, is_file) = (format!("{}/{kept}", data.name), meta.is_file());
+        let item = Item { name, path: format!("{}/{kept}", data.path), is_file, ..data.clone() };
+        let below = outer.keep.iter().filter_map(|it| it.strip_prefix(kept)?.strip_prefix('/'));
+        let keep = below.map(str::to_owned).collect();
+        let entry = Entry { path, keep, is_file, ..Entry::default() };
+        self.stage_alone(&Wanted { item, ..Wanted::default() }, entry).await.map(drop)
+    }
+
+    /// Downloads an item into the staged data of the entry at `index`, which may lack it or hold
+    /// another version.
+    async fn stage_nested(
+        &mut self,
+        wanted: &Wanted,
+        inner: Entry,
+        index: usize,
+    ) -> NodeApiResult<bool> {
+        let outer = &mut self.operation.entries[index];
+        let offset: PathBuf = inner.path.strip_prefix(&outer.path).iter().collect();
+        let to = outer.staged().join(&offset);
+        if offset.as_os_str().is_empty() || (wanted.item.snapshot.is_empty() && to.exists()) {
+            return Ok(true);
+        }
+        outer.keep.extend(inner.keep.iter().map(|kept| offset.join(kept).display().to_string()));
+        outer.aliases.extend(inner.aliases.iter().cloned());
+        let inner = Entry { work_dir: outer.work_dir.join("nested"), ..inner };
+        let action = format!("restore {}", wanted.item.name);
+        paths::create_private(&inner.work_dir).map_err(failed(&action))?;
+        let is_readable = self.fill(wanted, &inner).await?;
+        let moved = blocking(move || {
+            if is_readable {
+                paths::remove(&to)?;
+                paths::create_empty(to.parent().unwrap_or(&to), false)?;
+                fs::rename(inner.staged(), to)?;
+            }
+            paths::remove(&inner.work_dir)
+        });
+        moved.await.map(|()| is_readable).map_err(failed(action))
+    }
+
+    /// Creates the staged data of an entry. Returns false if nothing of it is readable.
+    async fn fill(&mut self, wanted: &Wanted, entry: &Entry) -> NodeApiResult<bool> {
+        let (data, place, staged) = (wanted.data(), wanted.place.as_ref(), entry.staged());
+        let filled = if data.snapshot.is_empty() {
+            match place.and_then(|place| place.own.as_ref()) {
+                Some(own) => directories::create_like(&staged, own),
+                None => paths::create_empty(&staged, false),
+            }
+        } else {
+            let dir = if data.is_file { entry.work_dir.join("download") } else { staged.clone() };
+            if !self.fetch(&data, &dir, &entry.work_dir).await? {
+                return Ok(false);
+            }
+            if data.is_file {
+                place_file(&data, &dir, entry)
+            } else {
+                directories::create_within(&staged, Path::new(&data.host_path), &wanted.excluded)
+            }
+        };
+        filled.map(|()| true).map_err(failed(format!("restore {}", data.name)))
+    }
+
+    async fn fetch(&mut self, item: &Item, dir: &Path, work_dir: &Path) -> NodeApiResult<bool> {
+        let report = self.local.phase(format!("downloading {} {}", item.kind.as_str(), item.name));
+        let (near, bytes) = (work_dir.to_owned(), item.size_bytes);
+        let freed = self.local.client.trash().run(move |trash| trash.make_room(&near, bytes)).await;
+        freed.map_err(failed("check the free disk space"))?;
+        let salvaged =
+            self.session.salvage(&item.snapshot, &item.path, dir, |it| report(it.done, it.total));
+        // The item's size includes the holes of sparse files, so it does not show the space needed.
+        let filled = async {
+            loop {
+                if let Err(error) = check_space(work_dir, 0) {
+                    return error;
+                }
+                tokio::time::sleep(SPACE_INTERVAL).await;
+            }
+        };
+        let salvaged = tokio::select! {
+            salvaged = salvaged => salvaged,
+            error = filled => return Err(failed(format!("restore {}", item.name))(error)),
+        };
+        let outcome = damage::assess(item, salvaged).map_err(engine_error)?;
+        self.result.missing.extend(outcome.missing);
+        self.result.warnings.extend(outcome.warnings);
+        Ok(outcome.is_readable)
+    }
+}
+
+/// Makes the file in `dir` the staged data, or the only file of a new volume.
+fn place_file(item: &Item, dir: &Path, entry: &Entry) -> io::Result<()> {
+    if entry.is_file {
+        let name = Path::new(&item.path).file_name().unwrap_or_default();
+        return fs::rename(dir.join(name), entry.staged());
+    }
+    fs::set_permissions(dir, std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
+    fs::rename(dir, entry.staged())
+}
+
+fn place_dump(from: &Path, to: &Path) -> io::Result<()> {
+    paths::create_private(to.parent().unwrap_or(to))?;
+    fs::rename(from, to).or_else(|_| fs::copy(from, to).map(drop))?;
+    paths::sync(to)
+}

@@ -1,0 +1,54 @@
+//! Gives a restored job the images that wrote its data, in the form in which an update sets them.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use serde_json::Value;
+use stead_model::Job;
+
+use crate::details::{Details, TaskImage};
+use crate::local::uses::owner;
+use crate::manifest::{Kind, Manifest};
+
+/// Task key: the image in the job file, which an update or a restore has replaced.
+pub const FROM_META: &str = "stead_auto_update_from";
+/// Tells the operator how to leave a restored image.
+pub const UPGRADE_HINT: &str = "`stead job upgrade` or `stead compose up -pull always` updates it";
+
+/// Returns the registry images of the jobs that have written data of the backup.
+pub fn of_writers(backup: &Manifest, details: &Details) -> Vec<TaskImage> {
+    let has_written = |image: &&TaskImage| {
+        let mut data =
+            backup.items.iter().filter(|it| matches!(it.kind, Kind::Volume | Kind::Dump));
+        data.any(|it| {
+            !it.snapshot.is_empty()
+                && it.jobs.contains(&image.job)
+                && !it.readers.contains(&image.job)
+        })
+    };
+    let is_tag = |image: &&TaskImage| !image.digest.is_empty() && !image.reference.contains('@');
+    details.images.iter().filter(is_tag).filter(has_written).cloned().collect()
+}
+
+/// Adds the digests of `images` to the tasks of a job. Returns whether a task has changed.
+pub fn apply(job: &mut Job, images: &[TaskImage]) -> bool {
+    let (owner, mut has_changed) = (owner(job), false);
+    for group in &mut job.task_groups {
+        for task in &mut group.tasks {
+            let written = task.config.as_mut().and_then(|config| config.get_mut("image"));
+            let Some(Value::String(written)) = written else { continue };
+            let mut ran = images.iter().filter(|it| {
+                (&it.job, &it.group, &it.task, &it.image)
+                    == (&owner, &group.name, &task.name, &*written)
+            });
+            // A name with a variable can stand for another image on each node.
+            let first = ran.next().filter(|first| ran.all(|it| it.reference == first.reference));
+            let Some(TaskImage { reference, digest, .. }) = first else { continue };
+            let name = if written.contains("${") { reference } else { &*written };
+            let has_tag = name.rsplit('/').next().is_some_and(|last| last.contains(':'));
+            let pinned = format!("{name}{}@{digest}", if has_tag { "" } else { ":latest" });
+            task.meta.insert(FROM_META.to_owned(), std::mem::replace(written, pinned));
+            has_changed = true;
+        }
+    }
+    has_changed
+}

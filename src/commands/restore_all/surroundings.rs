@@ -1,0 +1,115 @@
+//! The disks, directories and images that the jobs of a rebuilt node need, and that no snapshot holds.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use stead_backup::details::Directory;
+use stead_backup::local::directories::{create_like, create_within, missing_disk, set_like};
+use stead_backup::local::{inventory, paths};
+use stead_backup::manifest::{EXCLUDED_BY, Item, Status};
+use stead_image::{Request, Store, StoreConfig};
+use stead_model::host_volume::NAMED_PLUGIN;
+use stead_sys::file_system::{FileSystems, resolve};
+
+use super::plan::Plan;
+use crate::agent::recovery::host::is_normal;
+use crate::setup::restore::is_system_path;
+
+/// Describes each volume whose disk this host has not mounted.
+pub(super) fn missing_disks(plan: &Plan<'_>) -> anyhow::Result<Vec<String>> {
+    let mounts = FileSystems::read().context("failed to read the mount table")?;
+    let lacking = plan.lacking().filter(|it| starts_empty(plan, it) || it.is_uncovered());
+    let items = plan.downloads().map(|(_, item)| *item).chain(lacking);
+    let missing = items.filter_map(|item| plan.details.place(item)).filter_map(|place| {
+        missing_disk(&mounts, &place.file_system, &resolve(Path::new(&place.host_path)))
+    });
+    Ok(missing.collect())
+}
+
+/// Returns whether an item that the backup lacks gets an empty directory. The jobs of a dumped volume
+/// are stopped, unless the node joins a running cluster.
+fn starts_empty(plan: &Plan<'_>, item: &Item) -> bool {
+    let path = Path::new(&item.host_path);
+    let was_directory = plan.details.place(item).is_some_and(|place| place.own.is_some());
+    let is_wanted = if item.is_dumped {
+        plan.snapshot.is_some()
+    } else {
+        // The directory of a named volume may be only the mount point for a share.
+        item.reason.starts_with(EXCLUDED_BY) || item.definition["PluginID"] == NAMED_PLUGIN
+    };
+    item.status == Status::Skipped
+        && is_wanted
+        && (was_directory || (!item.is_file && !item.volume_key.is_empty()))
+        && is_normal(path)
+        && !inventory::is_system(path)
+}
+
+/// Resolves a path, unless a restored volume has put a symlink into it.
+fn real(plan: &Plan<'_>, path: &Path) -> anyhow::Result<PathBuf> {
+    let restored: Vec<PathBuf> = plan.downloads().map(|(path, _)| resolve(path)).collect();
+    paths::resolve(path, &restored).with_context(|| format!("failed to create {}", path.display()))
+}
+
+/// Gives the parents of an item their former owners and modes, unless this host uses them otherwise.
+pub(super) fn create_parents(plan: &Plan<'_>, item: &Item) -> anyhow::Result<()> {
+    for parent in plan.details.place(item).iter().flat_map(|place| &place.parents) {
+        let path = real(plan, &parent.path)?;
+        let apply = if is_scaffold(plan, parent) { set_like } else { create_like };
+        apply(&path, parent).with_context(|| format!("failed to create {}", path.display()))?;
+    }
+    Ok(())
+}
+
+/// Returns whether a directory is as `mkdir -p` or `mkfs` leaves it, and holds only the backup's paths.
+fn is_scaffold(plan: &Plan<'_>, Directory { path, .. }: &Directory) -> bool {
+    let is_expected = |entry: fs::DirEntry| {
+        entry.file_name() == "lost+found"
+            || plan.backup.items.iter().any(|it| Path::new(&it.host_path).starts_with(entry.path()))
+    };
+    !is_system_path(path)
+        && path.metadata().is_ok_and(|meta| (meta.uid(), meta.gid()) == (0, 0))
+        && path.read_dir().is_ok_and(|entries| entries.flatten().all(is_expected))
+}
+
+/// Creates the excluded volumes and directories, without data.
+pub(super) fn create_excluded(plan: &Plan<'_>) -> anyhow::Result<()> {
+    for (path, item) in plan.downloads().filter(|(path, _)| path.is_dir()) {
+        create_within(&real(plan, path)?, path, &plan.details.excluded(item))
+            .with_context(|| format!("failed to create a directory in {}", path.display()))?;
+    }
+    for item in plan.lacking().filter(|item| starts_empty(plan, item)) {
+        let path = Path::new(&item.host_path);
+        if path.symlink_metadata().is_ok() {
+            continue;
+        }
+        create_parents(plan, item)?;
+        let own = plan.details.place(item).and_then(|place| place.own.clone());
+        let own = own.unwrap_or_else(|| Directory { mode: 0o755, ..Directory::default() });
+        create_like(&real(plan, path)?, &own)
+            .with_context(|| format!("failed to create {}", path.display()))?;
+    }
+    Ok(())
+}
+
+/// Gives the tags in the node's image store the digests that they had.
+pub(super) async fn restore_tags(plan: &Plan<'_>) -> anyhow::Result<()> {
+    let own = plan.details.images.iter().filter(|it| it.node_name == plan.staged.host.name);
+    let parsed = own.filter_map(|it| {
+        Some((
+            Request::new(it.reference.parse().ok()?),
+            it.id.parse().ok()?,
+            it.digest.parse().ok()?,
+        ))
+    });
+    let tags: Vec<_> = parsed.collect();
+    if tags.is_empty() {
+        return Ok(());
+    }
+    let store = Store::open(&plan.data_dir().join("images"), StoreConfig::default())?;
+    for (request, id, digest) in tags {
+        store.set_last_digest(&request, id, digest).await?;
+    }
+    Ok(())
+}
