@@ -12,8 +12,11 @@ use stead_view::short_image;
 
 use crate::version;
 
-/// Task key: the image in the job file, which an update has replaced.
-pub const FROM_META: &str = "stead_auto_update_from";
+/// Task key: the image in the job file, which an update or a restore has replaced.
+pub const FROM_META: &str = stead_backup::pins::FROM_META;
+/// Job key of one submission, which is not stored: the tasks that leave the images that a restore
+/// has set, separated by commas.
+pub const PULLED_META: &str = "stead_pulled_images";
 /// Group key: the count to restore.
 pub const PAUSED_META: &str = "stead_auto_update_paused";
 /// Maximum number of tasks per job whose images are checked.
@@ -130,8 +133,9 @@ pub fn apply_pins(job: &mut Job, pins: &[Pin]) -> Vec<String> {
         if submitted == *written {
             set_image(job, group, name, image);
             warnings.push(format!(
-                "task {name:?} keeps the image {shown}, which an update set in place of \
-                 {written}; hint: to run another image, change `image` or use `stead job revert`"
+                "task {name:?} keeps the image {shown}, which an update or a restore set in place \
+                 of {written}; hint: to run another image, change `image`, or use `stead job \
+                 upgrade` or `stead job revert`"
             ));
         } else if names.is_some_and(|(old, new)| version::is_newer(old.tag, new.tag)) {
             warnings.push(format!(

@@ -99,7 +99,9 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
     let last = deploy::remembered(&client, &job.namespace, &job.id).await.map_err(failure)?;
     files.confirm_directory(&job, &loaded.project.directory, last.as_ref())?;
     let mut request = request(&args, &loaded.project, &job.namespace, &client).await?;
-    let mut plan = deploy::plan(&client, &loaded, &request).await.map_err(failure)?;
+    let meta = pulled_meta(&args, &loaded.project);
+    let mut plan =
+        deploy::plan_with_meta(&client, &loaded, &request, &meta).await.map_err(failure)?;
     project::report(&plan.conversion.diagnostics);
     warn_about_remote_binds(&loaded.project, &plan, &request, &client);
     if !args.dry_run {
@@ -110,7 +112,7 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
     if !renewed.is_empty() {
         let index = plan.dry_run.job_modify_index;
         request.recreate.extend(renewed);
-        plan = deploy::plan(&client, &loaded, &request).await.map_err(failure)?;
+        plan = deploy::plan_with_meta(&client, &loaded, &request, &meta).await.map_err(failure)?;
         if !args.dry_run && plan.dry_run.job_modify_index != index {
             confirm_removal(&args, &plan)?;
         }
@@ -154,6 +156,14 @@ async fn record_files(client: &Client, job: &JobRef, project: &Project, paths: &
     if let Some(error) = error.filter(|error| !matches!(error.status, Some(403..=405))) {
         output::note(format!("warning: backups may lack the project's files: {}", error.message));
     }
+}
+
+/// Returns the `meta` with which `-pull always` releases the images that a restore has set.
+fn pulled_meta(args: &Args, project: &Project) -> Vec<(&'static str, String)> {
+    let mut names: Vec<String> = project.services.iter().map(|it| it.name.clone()).collect();
+    names.retain(|name| args.services.is_empty() || args.services.contains(name));
+    let is_pulled = args.pull == pull::Policy::Always;
+    Vec::from_iter(is_pulled.then(|| (stead_update::spec::PULLED_META, names.join(","))))
 }
 
 /// Pulls the images, except in a dry run. Returns the services to replace because of a new image.

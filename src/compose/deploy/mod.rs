@@ -23,7 +23,7 @@ use std::path::PathBuf;
 pub use api::{Api, ApiError, Error, Method};
 pub use exposure::Exposure;
 pub use groups::{Change, EXTERNAL_VOLUMES_META};
-pub use plan::{Plan, plan};
+pub use plan::{Plan, plan, plan_with_meta};
 pub use remembered::remembered;
 pub use variables::remove_variables;
 

@@ -36,6 +36,16 @@ pub struct Plan {
 
 /// Plans an `up`. Fails if the job's name is taken by a job that is not a project.
 pub async fn plan<A: Api>(api: &A, loaded: &Loaded, request: &Request) -> Result<Plan, Error> {
+    plan_with_meta(api, loaded, request, &[]).await
+}
+
+/// Like [`plan`], and submits the job with these additional `meta` keys.
+pub async fn plan_with_meta<A: Api>(
+    api: &A,
+    loaded: &Loaded,
+    request: &Request,
+    meta: &[(&str, String)],
+) -> Result<Plan, Error> {
     if loaded.has_errors() {
         return Err(Error::Invalid(loaded.diagnostics.clone()));
     }
@@ -63,6 +73,9 @@ pub async fn plan<A: Api>(api: &A, loaded: &Loaded, request: &Request) -> Result
     let mut job = parsed.map_err(failed_to("parse the converted job"))?;
     let untouched = groups::merge(&mut job, &stored, project, request);
     record_directory(&mut job, &stored, request.directory.as_deref());
+    for (key, value) in meta {
+        job["Meta"][*key] = json!(value);
+    }
     let writes = writes(&conversion, variables, &untouched)?;
     let body = json!({ "Job": job, "Diff": true });
     let dry_run = api.call(Method::Put, &format!("{path}/plan"), &[], &body).await;

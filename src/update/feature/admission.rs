@@ -1,4 +1,4 @@
-//! Keeps the results of updates when a job is submitted or reverted.
+//! Keeps the images of updates and restores when a job is submitted or reverted.
 
 use stead_http::feature_api::JobOrigin;
 use stead_model::Job;
@@ -25,11 +25,16 @@ pub(crate) fn pin_images(
     }
     let current = store.0.state().job(&key).cloned();
     spec::resume(job, current.as_deref().map_or(0, spec::max_count));
-    let pins = match &current {
+    let mut pins = match &current {
         Some(current) => spec::pins(current),
         // The volumes of a purged job still have the data of its last images.
         None => record()?.pins,
     };
+    if let Some(pulled) = job.meta.remove(spec::PULLED_META) {
+        let tried = record()?.tried;
+        let is_from_update = |pin: &spec::Pin| tried.iter().any(|it| pin.image.ends_with(it));
+        pins.retain(|pin| is_from_update(pin) || pulled.split(',').all(|task| task != pin.task));
+    }
     let mut warnings = policy::warnings(job);
     warnings.extend(spec::apply_pins(job, &pins));
     Ok(warnings)

@@ -121,6 +121,15 @@ async fn pass(cx: &Updates, store: &Store) -> NodeApiResult<Wake> {
 
 /// Keeps the records in step with their jobs, and deletes expired snapshots and records.
 async fn maintain_records(cx: &Updates, store: &Store, wake: &mut Wake) -> NodeApiResult<()> {
+    // A restore pins the images of jobs that no update has given a record.
+    let state = store.0.state();
+    let pins =
+        state.jobs().filter(|job| job.parent_id.is_empty()).map(|job| (job.key(), spec::pins(job)));
+    let pinned: Vec<_> = pins.filter(|(_, pins)| !pins.is_empty()).collect();
+    drop(state);
+    for (key, pins) in pinned {
+        edit_record(store, &key, |record| record.pins = pins).await?;
+    }
     for (path, record) in store.list::<Record>(RECORDS)? {
         let (key, now) = (record.key(), now());
         let job = store.0.state().job(&key).cloned();
