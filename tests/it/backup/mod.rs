@@ -8,6 +8,7 @@ mod engine;
 mod freezer;
 mod further_targets;
 mod lost_server;
+mod restores;
 mod runs;
 pub(crate) mod servers;
 mod targets;

@@ -1,0 +1,301 @@
+//! Restores of a Compose project: after `down`, of single files, with damage, after a move, and on a
+//! rebuilt host. Each simulated host has its own `/srv`.
+
+use std::fs;
+use std::os::unix::fs::FileExt as _;
+
+use serde_json::json;
+use stead_testkit::lab::{Machines, busybox_archive};
+use stead_testkit::require_root;
+
+use crate::STEAD;
+use crate::alerts::receiver::Receiver;
+use crate::image::fixture::push_script;
+use crate::image::registry::Registry;
+
+/// `lib/disk` is a mount point, and `lib/in` a bind mount within another.
+const PROJECT: &str = r#"
+name: site
+services:
+  app:
+    image: web:1
+    command: [/bin/busybox, sleep, "999"]
+    network_mode: none
+    stop_signal: SIGKILL
+    env_file: .env
+    volumes: ["./lib:/l", "./lib/in:/in", "./tmp:/t", "data:/data", "thumbs:/thumbs"]
+    x-stead-backup-exclude: [/thumbs, /t, /l/cache]
+    deploy: {update_config: {monitor: 200ms}}
+volumes: {data: {}, thumbs: {}}
+"#;
+const CREATE: &str = "mkdir -p /srv/own/site; cp compose.yaml /srv/own/site; cd /srv/own/site
+    echo WORD=first >.env; mkdir -p tmp lib/{in,cache,album/2020}
+    echo first | tee lib/{note,in/note,album/2020/note}
+    chown 1234:55 .. . tmp lib/{cache,album}; chmod 750 .. . tmp lib/{cache,album}";
+const MOUNT: &str = "mkdir -p /srv/own/site/lib/disk; mount -t tmpfs disk /srv/own/site/lib/disk";
+const OWNERS: &str = "stat -c '%u:%g %a' .. . tmp lib/{cache,album} | uniq";
+const INIT: &str = "stead backup init -schedule off /root/repository; stead backup key >/root/key";
+const REBUILD: &str = "stead backup restore -all -key-file /root/key /root/repository";
+const RESTORE_LIB: &str = "stead backup restore -yes -volume /srv/own/site/lib";
+const EXEC: &str = "stead alloc exec -i=false -job site /bin/busybox sh -c";
+
+/// A simulated host. Its scripts start in the project's directory, if that exists.
+#[derive(Clone, Copy)]
+struct Host<'a>(&'a Machines, &'a str);
+
+impl Host<'_> {
+    #[track_caller]
+    fn sh(self, script: &str) -> String {
+        self.0.sh(self.1, &format!("cd /srv/own/site 2>/dev/null || true\n{script}"))
+    }
+
+    /// Asserts the exit code of a command, and a part of its output.
+    #[track_caller]
+    fn exits(self, command: &str, code: u8, expected: &str) {
+        let output = self.sh(&format!("code=0; {command} 2>&1 || code=$?; echo \"exit $code\""));
+        assert!(
+            output.contains(expected) && output.ends_with(&format!("exit {code}\n")),
+            "{output}"
+        );
+    }
+
+    /// Runs a script in the project's service, once that runs.
+    #[track_caller]
+    fn inside(self, script: &str) -> String {
+        self.0.wait_for(self.1, &format!("{EXEC} true"));
+        self.sh(&format!("{EXEC} '{script}'"))
+    }
+}
+
+/// Installs server1, and creates the project's directory there.
+fn lab() -> Option<Machines> {
+    let lab = require_root().then(|| Machines::new(STEAD, &[("server1", 1), ("server9", 9)]))?;
+    fs::write(lab.home().join("web.tar"), busybox_archive(&json!({}))).unwrap();
+    fs::write(lab.home().join("compose.yaml"), PROJECT).unwrap();
+    lab.sh("server1", &format!("stead setup -yes; stead image load web.tar; {CREATE}"));
+    Some(lab)
+}
+
+/// Backs up the project with a mount and one large file, whose content is then damaged by `damage`.
+fn back_up(host: Host<'_>) {
+    host.sh(&format!("{MOUNT}; echo first >lib/disk/note; head -c 2M /dev/urandom >lib/film"));
+    host.sh("stead compose up");
+    host.inside("echo first >/data/note");
+    host.sh(INIT);
+}
+
+fn damage(lab: &Machines) {
+    let largest = lab.sh("server1", "ls -S repository/data/*/* | sed -n 1p");
+    let pack = fs::OpenOptions::new().write(true).open(lab.home().join(largest.trim())).unwrap();
+    pack.write_all_at(b"damaged", pack.metadata().unwrap().len() / 2).unwrap();
+}
+
+#[test]
+fn files_are_listed_and_restored_alone_and_despite_damage() {
+    let Some(lab) = lab() else { return };
+    let host = Host(&lab, "server1");
+    back_up(host);
+    host.sh("stead compose down; rm -r lib/album; echo second | tee lib/{note,disk/note}");
+    let list = "stead backup ls /srv/own/site/lib";
+    host.exits(list, 0, "1234:55  0750");
+    host.exits(&format!("{list} disk"), 0, "note");
+    host.exits(&format!("{list} none"), 1, "has no `none`");
+    host.exits(&format!("{RESTORE_LIB} -path ../.env"), 1, "invalid path");
+    host.sh("ln -s /srv lib/album");
+    host.exits(&format!("{RESTORE_LIB} -path album/2020"), 1, "is a symlink");
+
+    host.sh(&format!(
+        "rm lib/album; {RESTORE_LIB} -path album/2020; {RESTORE_LIB} -path disk/note"
+    ));
+    assert_eq!(host.sh("cat lib/{album/2020/note,disk/note,note}"), "first\nfirst\nsecond\n");
+    assert_eq!(host.sh(OWNERS), "1234:55 750\n");
+    host.sh(&format!("{RESTORE_LIB} -beside"));
+    assert_eq!(host.sh("cat /var/lib/stead/host_volumes/*/disk/note"), "first\n");
+
+    // A disk that was added since the backup receives its files.
+    host.sh("mount -t tmpfs disk lib/album; rm lib/disk/note");
+    damage(&lab);
+    host.exits(&format!("{RESTORE_LIB} -path film"), 1, "film");
+    host.sh("test -s lib/film");
+    host.exits(RESTORE_LIB, 2, "(1): film");
+    assert_eq!(host.sh("cat lib/{album/2020/note,disk/note,note}"), "first\n".repeat(3));
+}
+
+#[test]
+fn a_deleted_project_is_restored_with_its_values_files_and_directories() {
+    let Some(lab) = lab() else { return };
+    let host = Host(&lab, "server1");
+    back_up(host);
+    let restore = "stead backup restore -yes -job site";
+    host.sh(&format!("echo WORD=second >.env; stead compose up; {restore}"));
+    assert_eq!(host.inside("echo $WORD") + &host.sh("cat .env"), "first\nWORD=first\n");
+
+    host.sh("stead compose down -volumes; umount lib/disk; rm -r /srv/own");
+    host.exits(restore, 1, "at /srv/own/site/lib/disk, which is not mounted");
+    host.sh(&format!("test ! -e /srv/own; {restore} -without-disk"));
+    assert_eq!(
+        host.inside("echo $WORD; cat /data/note /l/disk/note /in/note"),
+        "first\n".repeat(4)
+    );
+    assert_eq!(host.sh(OWNERS), "1234:55 750\n");
+    host.exits("stead compose up", 0, "unchanged");
+}
+
+#[test]
+fn a_drill_rebuilds_everything_readable_and_leaves_the_original_alone() {
+    let Some(lab) = lab() else { return };
+    let (old, new) = (Host(&lab, "server1"), Host(&lab, "server9"));
+    let receiver = lab.network("server1").run(Receiver::start);
+    old.sh(&format!("stead alert add webhook {0}; stead alert heartbeat {0}", receiver.url()));
+    back_up(old);
+    damage(&lab);
+    let files = "find /root/repository -type f | sort";
+    let before = old.sh(files);
+
+    new.exits(&format!("{REBUILD} -drill"), 1, "which is not mounted");
+    new.sh(MOUNT);
+    new.sh("echo own >lib/mine");
+    new.exits(&format!("{REBUILD} -drill -force"), 2, "(1): film");
+    new.sh("stead image load /root/web.tar");
+    let read = "test -d /thumbs && echo $WORD; cat /data/note /l/disk/note /in/note";
+    assert_eq!(new.inside(read), "first\n".repeat(4));
+    assert_eq!(new.sh(OWNERS), "1234:55 750\n");
+    new.sh("mountpoint lib/disk; cmp compose.yaml /root/compose.yaml; grep first .env");
+    assert_eq!(new.sh("find /srv /var/lib/stead -name '*stead-replaced*'"), "");
+    new.exits("stead trash list", 0, "/srv/own/site/lib");
+
+    new.exits("stead backup run", 1, "not set up");
+    let sends = |host: Host<'_>| host.sh("stead alert status -json").contains("127.0.0.1");
+    assert!(sends(old) && !sends(new));
+    assert_eq!(old.sh(files), before);
+}
+
+/// Mounts the static volume `photos`, which has another path on each node.
+const STATIC_JOB: &str = r#"job "album" {
+  constraint {
+    attribute = "${node.unique.name}"
+    value     = "server9"
+  }
+  update { min_healthy_time = "10ms" }
+  group "g" {
+    migrate { min_healthy_time = "10ms" }
+    volume "v" {
+      type   = "host"
+      source = "photos"
+    }
+    task "t" {
+      driver      = "docker"
+      kill_signal = "SIGKILL"
+      volume_mount {
+        volume      = "v"
+        destination = "/v"
+      }
+      config {
+        image        = "web:1"
+        network_mode = "none"
+        command      = "/bin/busybox"
+        args         = ["sleep", "999"]
+      }
+    }
+  }
+}"#;
+
+/// Runs the project and [`STATIC_JOB`] on the client server9, and backs them up.
+fn two_nodes() -> Option<Machines> {
+    let lab = lab()?;
+    fs::write(lab.home().join("album.hcl"), STATIC_JOB).unwrap();
+    let declare = r#"mkdir -p /etc/stead /srv/$HOSTNAME
+        printf 'client {\nhost_volume "photos" {\npath = "%s"\n}\n}\n' /srv/$HOSTNAME >/etc/stead/v.hcl"#;
+    lab.sh("server1", &format!("rm -r /srv/own; {declare}"));
+    lab.follow("guides/nodes", "Accept other agents");
+    let token = lab.sh("server1", "stead operator join-token -client");
+    let admin = lab.sh("server1", "cat /var/lib/stead/server/management.token");
+    lab.sh("server9", &format!("{declare}; stead setup -yes -join 10.0.0.1 -token {token}"));
+    lab.wait_for("server1", "stead node status | grep server9 | grep ready");
+    let up = "stead compose up -node server9; echo first >/srv/server9/note";
+    lab.sh(
+        "server9",
+        &format!("export NOMAD_TOKEN={admin}\nstead image load web.tar; {CREATE}; {up}"),
+    );
+    Host(&lab, "server1").inside("echo first >/data/note");
+    lab.sh("server1", &format!("stead job run album.hcl; {INIT}"));
+    Some(lab)
+}
+
+const REMOVE_CLIENT: &str = "stead node remove -yes server9";
+const RESTORE_JOBS: &str = "for job in site album; do stead backup restore -yes -job $job; done";
+
+#[track_caller]
+fn assert_first(host: Host<'_>) {
+    let album = host.sh("stead alloc exec -i=false -job album /bin/busybox cat /v/note");
+    assert_eq!(host.inside("cat /data/note /l/note") + &album, "first\n".repeat(3));
+}
+
+#[test]
+fn named_static_and_bind_volumes_are_restored_where_they_have_moved() {
+    let Some(lab) = two_nodes() else { return };
+    let host = Host(&lab, "server1");
+    host.sh("stead job move site server1; stead job move album server1");
+    let spoil = || {
+        host.inside("echo second >/data/note; echo second >/l/note");
+        host.sh("echo second >/srv/server1/note");
+    };
+    spoil();
+    let restore = "stead backup restore -yes -volume";
+    host.exits(&format!("{restore} photos -node server1"), 1, "was not in use");
+    host.exits(&format!("{restore} site_data -to server9"), 1, "is on node server1");
+    host.sh(&format!("{RESTORE_LIB}; {restore} site_data; {restore} photos -node server9"));
+    assert_first(host);
+
+    spoil();
+    host.sh(&format!("{REMOVE_CLIENT}; {RESTORE_JOBS}"));
+    assert_first(host);
+    host.exits(&format!("{restore} site_data -beside"), 0, "on server1 as site_data-restored-");
+}
+
+#[test]
+fn the_jobs_of_a_lost_node_are_restored_on_another() {
+    let Some(lab) = two_nodes() else { return };
+    let host = Host(&lab, "server1");
+    lab.sh("server9", "stead setup -remove -purge -yes");
+    host.sh(REMOVE_CLIENT);
+    host.exits(RESTORE_LIB, 1, "restore it with -job");
+    host.sh(RESTORE_JOBS);
+    assert_first(host);
+}
+
+#[test]
+fn data_keeps_its_image_after_garbage_collection_a_restore_and_a_rebuild() {
+    let Some(lab) = lab() else { return };
+    let (host, network) = (Host(&lab, "server1"), lab.network("server1"));
+    let Some(registry) = network.run(|| Registry::start(None)) else { return };
+    let image = format!("{}/app", registry.host);
+    let push = |version| network.run(|| push_script(&image, &format!("echo {version}")));
+    push(1);
+    host.sh(&format!(
+        r#"echo 'client {{ insecure_registries = ["http://{}"] }}' >/etc/stead/registry.hcl
+        systemctl restart stead; sed -i 's|web:1|{image}|' compose.yaml; stead compose up; {INIT}"#,
+        registry.host
+    ));
+    push(2);
+    let collect = || {
+        host.sh("stead compose down; stead system gc");
+        lab.wait_for("server1", "stead image gc; ! stead image list | grep /app");
+    };
+    let version_after = |script: &str| {
+        host.sh(script);
+        host.inside("/app")
+    };
+    collect();
+    assert_eq!(version_after("systemctl restart stead; stead compose up"), "1\n");
+    assert_eq!(version_after("stead compose up -pull always"), "2\n");
+    collect();
+    assert_eq!(version_after("stead backup restore -yes -job site"), "1\n");
+    assert_eq!(version_after("stead compose up"), "1\n");
+    assert_eq!(version_after("stead compose down; stead compose up"), "1\n");
+
+    lab.sh("server1", "stead setup -remove -purge -yes; rm -r /srv/own");
+    assert_eq!(version_after(REBUILD), "1\n");
+    host.exits("stead job inspect site", 0, "/app:latest@sha256:");
+    assert_eq!(version_after("stead compose up -pull always"), "2\n");
+}
