@@ -203,9 +203,12 @@ impl Work {
         }
     }
 
+    fn needed_bytes(&self) -> u64 {
+        if self.mirror.may_reflink { 0 } else { self.total }
+    }
+
     fn check_space(&self) -> io::Result<()> {
-        let needed = if self.mirror.may_reflink { 0 } else { self.total };
-        check_space(self.pair.to.parent().unwrap_or(&self.pair.to), needed)
+        check_space(self.pair.to.parent().unwrap_or(&self.pair.to), self.needed_bytes())
     }
 
     fn pass(&mut self, is_last: bool) -> io::Result<()> {
@@ -227,6 +230,11 @@ impl Work {
         self.mirror.pass(true, &mut |_| Ok(()))?;
         super::paths::sync(&self.pair.to)
     }
+}
+
+/// Returns the disk space that a copy needs, or 0 if it would fail. Blocks.
+pub(crate) fn needed_bytes(pair: Pair) -> u64 {
+    Work::open(pair).map_or(0, |work| work.needed_bytes())
 }
 
 /// Returns whether the failure of a copy comes from [`check_space`].

@@ -14,7 +14,8 @@ use stead_sys::{clock, ids, mount_table};
 
 use super::journal::{Entry, Operation, Phase};
 use super::survey::Survey;
-use super::{Local, capture, failed, swap};
+use super::{Local, capture, failed, swap, trash};
+use crate::local::copier::Pair;
 use crate::local::paths;
 use crate::manifest::{Item, Status};
 
@@ -76,6 +77,9 @@ pub(super) async fn snapshot(
         }
     }
     if !operation.entries.is_empty() {
+        let pair =
+            |it: &Entry| Pair { from: it.path.clone(), to: it.staged(), keep: it.keep.clone() };
+        trash::make_room(local, operation.entries.iter().map(pair).collect()).await;
         let captured = capture::capture(local, survey, &operation.entries, "the volumes").await?;
         if let Some(reason) = captured.results.into_iter().find_map(Result::err) {
             return Err(fail(ErrorKind::Internal, reason));

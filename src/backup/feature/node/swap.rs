@@ -257,7 +257,7 @@ async fn swap_entry(
     }
     if entry.step != Step::Overwrite {
         let (from, keep) = (entry.path.clone(), entry.keep.clone());
-        save(Pair { from, to: entry.replaced(), keep }).await?;
+        save(local, Pair { from, to: entry.replaced(), keep }).await?;
         entry.step = Step::Overwrite;
         record(&entry)?;
     }
@@ -293,7 +293,7 @@ async fn undo_entry(
     let pair = |from, to| Pair { from, to, keep: entry.keep.clone() };
     if entry.step == Step::Overwrite && operation.was_swapped {
         journal::remove_dir(&entry.own_copy()).await?;
-        save(pair(entry.path.clone(), entry.own_copy())).await?;
+        save(local, pair(entry.path.clone(), entry.own_copy())).await?;
         operation.entries[index].step = Step::Revert;
         operation.save(local)?;
     }
@@ -311,7 +311,8 @@ async fn undo_entry(
 }
 
 /// Durably copies data that is not changing. Unlike `Replace`, this checks the free space.
-pub(super) async fn save(pair: Pair) -> NodeApiResult<()> {
+pub(super) async fn save(local: &Local<'_>, pair: Pair) -> NodeApiResult<()> {
+    super::trash::make_room(local, vec![pair.clone()]).await;
     let to = pair.to.clone();
     copy(&[Request::Begin(vec![pair]), Request::Finish]).await?;
     blocking(move || paths::sync(&to)).await.map_err(failed("sync the local copy"))

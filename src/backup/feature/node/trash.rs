@@ -1,5 +1,6 @@
 //! Lists, stages and deletes the entries of the node's trash.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use super::journal::{Entry, Operation};
 use super::survey::Survey;
 use super::{Local, failed, stage, swap};
 use crate::feature::Backups;
-use crate::local::copier::Pair;
+use crate::local::copier::{self, Pair};
 use crate::local::{inventory, paths};
 use crate::manifest::Item;
 
@@ -151,11 +152,10 @@ pub(super) async fn stage(
         // With a copy, the entry stays unchanged even if a job damages the data and is undone.
         if shortage.is_ok_and(|bytes| bytes == 0) {
             drop(local.phase(format!("copying {}", record.entry.name)));
-            swap::save(Pair {
-                from: record.data().to_owned(),
-                to: entry.staged(),
-                keep: Vec::new(),
-            })
+            swap::save(
+                local,
+                Pair { from: record.data().to_owned(), to: entry.staged(), keep: Vec::new() },
+            )
             .await?;
         } else if let Some(added) = operation.entries.last_mut() {
             added.lent = Some(record.data().to_owned());
@@ -231,6 +231,24 @@ fn check(mut entry: Entry, record: &Record, writable: &[PathBuf]) -> io::Result<
     entry.keep.extend(record.entry.excluded.iter().cloned());
     entry.keep.retain(|kept| !has(Path::new(kept)));
     Ok(Entry { aliases: vec![entry.path.clone()], path: real, ..entry })
+}
+
+/// Deletes the oldest entries, if only they keep these copies from fitting in their work directories.
+pub(super) async fn make_room(local: &Local<'_>, pairs: Vec<Pair>) {
+    let made = local.client.trash().run(move |trash| {
+        if trash.list().is_empty() {
+            return Ok(());
+        }
+        let mut needed: BTreeMap<PathBuf, u64> = BTreeMap::new();
+        for pair in pairs {
+            let work_parent = pair.to.ancestors().nth(2).unwrap_or(&pair.to).to_owned();
+            let sum = needed.entry(work_parent).or_default();
+            *sum = sum.saturating_add(copier::needed_bytes(pair));
+        }
+        needed.iter().try_for_each(|(dir, bytes)| trash.make_room(dir, *bytes).map(drop))
+    });
+    // The copy itself reports a lack of space.
+    drop(made.await);
 }
 
 /// Sweeps the trash while it has entries, and reports those that were deleted early.

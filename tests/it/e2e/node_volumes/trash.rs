@@ -163,6 +163,14 @@ fn a_short_disk_loses_its_oldest_entry_with_an_alert() {
     agent.ok(&["trash", "restore", "-yes", &newest(&agent)]);
     assert_eq!(read(&volume(&agent, "new", "ready").path), "new");
     assert_eq!(contents(&agent), ["other disk"]);
+
+    let path = create(&agent, "db", "mkdir", "snapshot");
+    fs::rename(disk.0.join("filler"), path.join("bulk")).unwrap();
+    agent.ok(&["volume", "delete", "-yes", "new"]);
+    for name in ["snapshot", "commit"] {
+        call(&agent, name, &json!({"id": "update-1", "paths": [path], "uses": []}));
+    }
+    assert_eq!(contents(&agent), ["other disk", "snapshot"]);
 }
 
 /// Runs a project whose service has the volume `shared`, and returns the output.
