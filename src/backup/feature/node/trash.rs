@@ -141,6 +141,8 @@ pub(super) async fn stage(
         let action = format!("put back {}", record.entry.name);
         let entry = blocking(move || check(entry, &owned, &writable)).await;
         let entry = entry.map_err(failed(&action))?;
+        let checked = local.client.check_disks(std::slice::from_ref(&entry.path)).await;
+        checked.map_err(|cause| fail(ErrorKind::Conflict, cause))?;
         if operation.entries.iter().any(|it| covers(it, &entry) || covers(&entry, it)) {
             let text =
                 format!("failed to {action}: another entry has the same data; hint: select one");

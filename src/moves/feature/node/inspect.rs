@@ -48,7 +48,7 @@ pub(super) struct Inspector {
     writable: Arc<Vec<PathBuf>>,
     /// The agent's own directories.
     own: Arc<Vec<PathBuf>>,
-    state_dir: PathBuf,
+    client: ClientEndpoint,
 }
 
 impl Inspector {
@@ -63,11 +63,7 @@ impl Inspector {
         let settings = client.settings();
         let own = [&cx.config.data_dir, &settings.state_dir, &settings.alloc_dir];
         let own = own.map(|dir| dir.canonicalize().unwrap_or_else(|_| dir.clone())).to_vec();
-        Ok(Self {
-            writable: Arc::new(writable),
-            own: Arc::new(own),
-            state_dir: settings.state_dir.clone(),
-        })
+        Ok(Self { writable: Arc::new(writable), own: Arc::new(own), client: client.clone() })
     }
 
     /// Returns `path` without symlinks. It may be missing.
@@ -79,7 +75,7 @@ impl Inspector {
 
     /// Returns the private directory for copies of the `real` path. Blocks.
     pub(super) fn work_parent(&self, real: &Path) -> io::Result<PathBuf> {
-        paths::work_parent(real, &self.state_dir.canonicalize()?, &self.writable)
+        paths::work_parent(real, &self.client.settings().state_dir.canonicalize()?, &self.writable)
     }
 
     /// Inspects an item on the source. `volumes` are the node's.
@@ -103,9 +99,9 @@ impl Inspector {
     }
 
     /// Inspects the place of an item on the destination.
-    pub(super) async fn target(&self, client: &ClientEndpoint, item: &Item) -> Found {
+    pub(super) async fn target(&self, item: &Item) -> Found {
         if let Some(volume) = item.volume()
-            && let Err(reason) = client.check_vacancy(volume).await
+            && let Err(reason) = self.client.check_vacancy(volume).await
         {
             return Found::Refused(reason);
         }
@@ -121,9 +117,13 @@ impl Inspector {
     }
 
     async fn path(&self, item: &Item, path: &Path) -> Found {
+        let disks = self.client.check_disks(&[path.to_owned()]).await;
         let (this, path, item) = (self.clone(), path.to_owned(), item.clone());
         let found = with_timeout(move || this.examine(&path, &item)).await;
-        found.unwrap_or_else(|error| Found::Refused(error.to_string()))
+        match (found, disks) {
+            (Ok(Found::Missing | Found::Data(_)), Err(cause)) => Found::Refused(cause),
+            (found, _) => found.unwrap_or_else(|error| Found::Refused(error.to_string())),
+        }
     }
 
     fn examine(&self, path: &Path, item: &Item) -> io::Result<Found> {

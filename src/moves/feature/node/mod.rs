@@ -95,7 +95,7 @@ impl Local<'_> {
             }
             Action::InspectTarget(items) => {
                 let inspector = Inspector::new(self.cx, &[]).await?;
-                let found: Vec<_> = items.iter().map(|it| inspector.target(client, it)).collect();
+                let found: Vec<_> = items.iter().map(|it| inspector.target(it)).collect();
                 json!(join_all(found).await)
             }
             Action::Send(items) => json!(self.send(&items).await?),
@@ -246,7 +246,7 @@ impl Local<'_> {
         let check = || async {
             inspect::check_unused(self.client, &held).await?;
             for item in items {
-                match inspector.target(self.client, item).await {
+                match inspector.target(item).await {
                     Found::Missing => {}
                     Found::Data(data) if !item.is_new && (data.is_empty || overwrite) => {}
                     Found::Refused(reason) => return Err(internal(reason)),
