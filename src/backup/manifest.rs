@@ -34,6 +34,8 @@ pub const DUMPED: &str = "the task's dump is saved instead";
 pub const EXCLUDED_BY: &str = "excluded by";
 /// Start of the reason of a job's data that backups cannot save, and that the job does not exclude.
 pub const NOT_COVERED: &str = "not covered";
+/// The reason of a skipped volume that belongs to one allocation.
+pub const ANONYMOUS: &str = "it ends with its allocation; hint: mount a named volume there";
 pub(crate) const TARGET: &str = "it is the backup's target";
 pub(crate) const AGENT_DIR: &str = "it is the agent's own directory";
 pub(crate) const SPECIAL_FILE: &str = "it is a socket or a device";

@@ -106,6 +106,11 @@ fn assert_refusals(lab: &Nodes, old: &str, new: &str) {
     );
     lab.server().ok(&["job", "stop", "-purge", "fixed"]);
 
+    let anonymous = "mount {\ntype = \"volume\"\ntarget = \"/data\"\n}";
+    run_on(lab, 0, &job("anonymous", "", anonymous, "", IDLE));
+    assert!(fails(lab, 1, &["job", "move", "anonymous", new]).contains("ends with its allocation"));
+    lab.server().ok(&["job", "stop", "-purge", "anonymous"]);
+
     let plan = lab.server().cli(&["volume", "move", "-dry-run", "cache", new]);
     let plan = String::from_utf8_lossy(&plan.stderr);
     assert!(plan.contains("jobs: app, reader") && plan.contains("photos"), "{plan}");

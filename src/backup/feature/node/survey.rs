@@ -254,7 +254,7 @@ fn live_uses(
                     uses::owner(job).id,
                     task.name
                 ),
-                reason: "it ends with its allocation; hint: mount a named volume there".to_owned(),
+                reason: crate::manifest::ANONYMOUS.to_owned(),
             }
         } else if is_in(path, "private")
             || is_in(path, "csi")

@@ -196,7 +196,7 @@ pub(super) fn add_inventory(
                         intern(items, Item::new(&data.host_path, Kind::HostPath, &data.host_path));
                     items[item].is_project_file |= data.is_file && !writes;
                     user.uses.push(Use { item, writes });
-                } else if data.status == Status::Failed {
+                } else if data.status == Status::Failed || data.reason == manifest::ANONYMOUS {
                     let reason = format!("{} cannot be copied: {}", data.name, data.reason);
                     user.obstacle.get_or_insert(reason);
                 }
