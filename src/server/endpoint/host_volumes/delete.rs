@@ -5,7 +5,7 @@ use stead_model::reason::Refusal;
 use stead_model::trash::{self, TrashEntry, Trashed};
 use stead_model::volume_call::{CallError, encode};
 use stead_model::volume_use::VolumeUse;
-use stead_model::{Job, TaskGroup};
+use stead_model::{Job, TaskGroup, image_volume};
 use stead_state::host_volumes::record_key;
 
 use super::{CALL_TIMEOUT, DeleteHostVolume, HostVolumeDeleted};
@@ -138,5 +138,6 @@ fn mounts(job: &Job, group: &TaskGroup, volume: &HostVolume) -> bool {
     let count = u64::try_from(group.count).unwrap_or_default().clamp(1, MAX_INSTANCES);
     (0..count).any(|index| {
         VolumeUse::of_instance(job, group, index).iter().any(|used| used.selects(volume))
+            || image_volume::of_instance(job, group, index).any(|name| name == volume.name)
     })
 }
