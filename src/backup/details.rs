@@ -65,6 +65,9 @@ pub struct Place {
     pub parents: Vec<Directory>,
     /// The item itself, if it is a directory.
     pub own: Option<Directory>,
+    /// Describes a disk on which tasks have had data at this path, if it is not mounted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing_disk: Option<String>,
 }
 
 /// The owner and mode of a directory.

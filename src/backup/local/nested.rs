@@ -16,6 +16,8 @@ use super::uses::{Source, Use};
 use crate::manifest::{Item, SYSTEM_PATH, Status};
 
 const MAX_NESTED: usize = 256;
+/// ZFS mounts a snapshot below this directory while it is read.
+const ZFS_SNAPSHOTS: &str = ".zfs";
 /// File systems that hold no data of their own.
 const VIRTUAL_KINDS: &[&str] =
     &["bpf", "cgroup", "cgroup2", "devpts", "devtmpfs", "mqueue", "nsfs", "proc", "sysfs"];
@@ -32,7 +34,7 @@ pub(crate) struct Nested {
 pub(crate) fn find(root: &Path, excluded: &[String]) -> io::Result<Vec<Nested>> {
     let is_wanted = |path: &Path| {
         !path.as_os_str().is_empty()
-            && path.iter().all(|name| name != WORK_DIR)
+            && path.iter().all(|name| name != WORK_DIR && name != ZFS_SNAPSHOTS)
             && !excluded.iter().any(|it| path.starts_with(it))
     };
     let points = mount_table::points_under(root)?;

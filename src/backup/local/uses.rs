@@ -106,6 +106,17 @@ pub(crate) fn group_of(used: &Use) -> &str {
     used.task.rsplit_once('/').map_or("", |(group, _)| group)
 }
 
+/// Returns the [`image`] of each container of each job.
+pub(crate) fn images(state: &stead_state::State) -> Vec<TaskImage> {
+    let mut images = Vec::new();
+    for job in state.jobs().filter(|job| job.parent_id.is_empty()) {
+        for group in &job.task_groups {
+            images.extend(group.tasks.iter().filter_map(|task| image(job, group, task)));
+        }
+    }
+    images
+}
+
 /// Returns the image of a container as far as its job defines it.
 pub(crate) fn image(job: &Job, group: &TaskGroup, task: &Task) -> Option<TaskImage> {
     let image = task.config.as_ref().filter(|_| task.is_container())?.get("image")?.as_str()?;

@@ -112,7 +112,8 @@ fn judge_absent(item: &Item, now: Past<'_>, history: &[Past<'_>]) -> Option<Item
 
 /// Describes the sign that a saved item has lost data, if there is one.
 fn loss(item: &Item, now: Past<'_>, history: &[Past<'_>]) -> Option<String> {
-    let (past, old) = basis(item, now, history).filter(|(_, old)| old.status == Status::Saved)?;
+    let good = basis(item, now, history).filter(|(_, old)| old.status == Status::Saved);
+    let Some((past, old)) = good else { return now.details.place(item)?.missing_disk.clone() };
     if let Some((before, after)) = past.details.place(old).zip(now.details.place(item))
         && (&before.installation, &before.host_path) == (&after.installation, &after.host_path)
         && !after.file_system.mount_point.starts_with(&before.file_system.mount_point)
@@ -122,8 +123,12 @@ fn loss(item: &Item, now: Past<'_>, history: &[Past<'_>]) -> Option<String> {
     let (before, mut after) = (old.size_bytes, item.size_bytes);
     for path in item.excluded.iter().filter(|path| !old.excluded.contains(path)) {
         let is_there = |inner: &&Item| inner.offset_in(item) == Some(Path::new(path));
-        // The path is a new mount, or else a new exclusion that explains any size.
-        after = after.saturating_add(now.manifest.items.iter().find(is_there)?.size_bytes);
+        match now.manifest.items.iter().find(is_there) {
+            Some(mount) => after = after.saturating_add(mount.size_bytes),
+            // A new exclusion explains any size but zero.
+            None if item.size_bytes > 0 => return None,
+            None => {}
+        }
     }
     let id = &past.manifest.id;
     is_much_smaller(before, after).then(|| match after {

@@ -48,6 +48,7 @@ impl Runs {
                 installation: format!("{}{}", item.node_id, self.installation),
                 parents: Vec::new(),
                 own: None,
+                missing_disk: None,
             });
         }
         judge(&mut backup, &self.backups.iter().map(Past::from).collect::<Vec<_>>());

@@ -269,7 +269,7 @@ pub(super) async fn tear_down(
     let (network, unmounted) = tokio::join!(network, unmounted);
     let mut failures = unmounted.unwrap_or_else(|failure| vec![failure]);
     failures.extend(unshared);
-    failures.extend(crate::volume::host::image::set_aside(&client, &row.alloc).await);
+    failures.extend(volume::host::image::set_aside(&client, &row.alloc).await);
     failures.extend(network.err().map(|error| error::chain(&error)));
     failures
 }

@@ -62,14 +62,17 @@ fn complete_images(store: &Store, images: &mut Vec<TaskImage>, history: &[Past<'
             image.digest.clone_from(&old.digest);
         }
     }
-    let state = store.0.state();
-    for job in state.jobs().filter(|job| job.parent_id.is_empty()) {
-        for group in &job.task_groups {
-            for wanted in group.tasks.iter().filter_map(|task| uses::image(job, group, task)) {
-                if !images.iter().any(|image| image.is_same(&wanted)) {
-                    images.extend(earlier().find(|old| old.is_same(&wanted)).cloned());
-                }
-            }
+    // A node also reports a task that runs on another one as stopped.
+    let running: Vec<TaskImage> = images.iter().filter(|it| !it.id.is_empty()).cloned().collect();
+    images.retain(|it| !it.id.is_empty() || !running.iter().any(|other| other.is_same(it)));
+    for image in images.iter_mut().filter(|image| image.id.is_empty()) {
+        image
+            .id
+            .extend(earlier().find(|old| old.digest == image.digest).map(|old| old.id.as_str()));
+    }
+    for wanted in uses::images(&store.0.state()) {
+        if !images.iter().any(|image| image.is_same(&wanted)) {
+            images.extend(earlier().find(|old| old.is_same(&wanted)).cloned());
         }
     }
 }

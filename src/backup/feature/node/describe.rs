@@ -17,18 +17,27 @@ use crate::local::uses;
 /// Time for a task's secrets and templates, on which the name of its image may depend.
 const IMAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Describes `host_paths` and the running tasks. Omits a path whose file system does not respond.
-pub(super) async fn describe(local: &Local<'_>, host_paths: Vec<String>) -> NodeApiResult<Details> {
+/// Describes `host_paths`, the running tasks, and those of `defined` that do not run. Omits a path
+/// whose file system does not respond.
+pub(super) async fn describe(
+    local: &Local<'_>,
+    host_paths: Vec<String>,
+    defined: Vec<TaskImage>,
+) -> NodeApiResult<Details> {
     let installation = installation(&local.dir).map_err(failed("read the state directory"))?;
     let mut details = Details::default();
     for host_path in host_paths {
         let (node_id, installation) = (local.client.node().id.to_string(), installation.clone());
+        let checked = local.client.check_disks(&[host_path.as_str().into()]).await;
+        // The hint is about starting tasks.
+        let missing_disk =
+            checked.err().and_then(|it| it.split("; hint").next().map(str::to_owned));
         let read = move || {
             let path = Path::new(&host_path);
             let mut parents: Vec<_> = path.ancestors().skip(1).filter_map(directory).collect();
             parents.reverse();
             let (file_system, own) = (FileSystem::of(path)?, directory(path));
-            Ok(Place { node_id, host_path, file_system, installation, parents, own })
+            Ok(Place { node_id, host_path, file_system, installation, parents, own, missing_disk })
         };
         details.places.extend(with_timeout(read).await);
     }
@@ -36,7 +45,21 @@ pub(super) async fn describe(local: &Local<'_>, host_paths: Vec<String>) -> Node
         let image = image(local, &task).await.filter(|image| !details.images.contains(image));
         details.images.extend(image);
     }
+    for task in defined {
+        if !details.images.iter().any(|running| running.is_same(&task)) {
+            details.images.extend(last_pulled(local, task));
+        }
+    }
     Ok(details)
+}
+
+/// Returns the image with which a stopped task would start on this node.
+fn last_pulled(local: &Local<'_>, task: TaskImage) -> Option<TaskImage> {
+    let request = stead_image::Request::new(task.image.parse().ok()?);
+    let digest = local.client.images()?.last_digest(&request)?.to_string();
+    let node = local.client.node();
+    let (node_id, node_name) = (node.id.to_string(), node.name.clone());
+    Some(TaskImage { node_id, node_name, reference: task.image.clone(), digest, ..task })
 }
 
 /// Identifies a directory that no backup holds, and that a rebuilt node therefore creates again.

@@ -193,7 +193,9 @@ async fn dispatch(local: &Local<'_>, call: Request) -> NodeApiResult<Value> {
         Request::Written { job, tasks, uses } => {
             json!(written::select(&survey::for_snapshot(local, uses).await?.volumes, &job, &tasks))
         }
-        Request::Describe { paths } => json!(describe::describe(local, paths).await?),
+        Request::Describe { paths, images } => {
+            json!(describe::describe(local, paths, images).await?)
+        }
         Request::Probe { repository } => json!(upload::probe(local, &repository).await?),
         Request::Backup { repository, backup_id, uses } => {
             json!(upload::backup(local, &repository, &backup_id, uses).await?)

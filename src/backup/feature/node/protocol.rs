@@ -9,6 +9,7 @@ use stead_http::node_api::NodeApiResult;
 use stead_sys::error::ErrorKind;
 
 use super::BACKUP_ID;
+use crate::details::TaskImage;
 use crate::feature::Backups;
 use crate::local::uses::Use;
 use crate::manifest::{Item, JobRef};
@@ -68,6 +69,8 @@ pub(super) enum Request {
     },
     Describe {
         paths: Vec<String>,
+        #[serde(default)]
+        images: Vec<TaskImage>,
     },
     Probe {
         repository: Repository,

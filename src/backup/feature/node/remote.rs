@@ -54,7 +54,7 @@ pub async fn written_by(
     call(cx, node, Request::Written { job, tasks: tasks.to_vec(), uses }, drop).await
 }
 
-/// Returns the places of the node's `items`, and the images of its running tasks.
+/// Returns the places of the node's `items`, and the images of its tasks.
 pub(crate) async fn describe(
     cx: &Backups,
     node: &Arc<Node>,
@@ -64,7 +64,12 @@ pub(crate) async fn describe(
         let excluded = item.excluded.iter().map(|path| format!("{}/{path}", item.host_path));
         excluded.chain([item.host_path.clone()])
     });
-    call(cx, node, Request::Describe { paths: paths.collect() }, drop).await
+    let mut images = crate::local::uses::images(&cx.store()?.0.state());
+    let saved = || items.iter().filter(|item| !item.snapshot.is_empty());
+    images.retain(|it| {
+        saved().any(|item| item.jobs.contains(&it.job) && !item.readers.contains(&it.job))
+    });
+    call(cx, node, Request::Describe { paths: paths.collect(), images }, drop).await
 }
 
 /// Checks that the node can write to the repository, and returns warnings.
