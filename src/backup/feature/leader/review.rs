@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use serde::Deserialize;
 use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
+use stead_operation::Lease;
 use stead_sys::error::ErrorKind;
 use stead_sys::text::excerpt;
 use stead_view::BackupItem;
@@ -16,7 +17,7 @@ use crate::details::{Document, TaskImage};
 use crate::feature::Backups;
 use crate::history;
 use crate::local::uses;
-use crate::manifest::Item;
+use crate::manifest::{Item, Status};
 use crate::verdict::{self, Past};
 
 /// The acceptances, newest first.
@@ -50,8 +51,23 @@ pub(super) fn review(store: &Store, catalog: &Catalog, backup: &mut Document) ->
     // The sort is stable, so an acceptance stays ahead of its backup.
     history.sort_by_key(|past| Reverse((past.manifest.started, past.manifest.index)));
     verdict::judge(backup, &history);
+    reject_leased(store, &mut backup.manifest.items);
     complete_images(store, &mut backup.details.images, &history);
     Ok(())
+}
+
+/// Fails the volumes of stuck operations, whose data may be partly replaced or await a rollback.
+fn reject_leased(store: &Store, items: &mut [Item]) {
+    for lease in Lease::all(&store.0.state()) {
+        for item in items.iter_mut().filter(|item| item.status == Status::Saved) {
+            if lease.volumes.iter().any(|it| it.name == item.name && it.namespace == item.namespace)
+            {
+                item.status = Status::Failed;
+                item.reason =
+                    format!("{} is stuck; hint: see `stead operation list`", lease.holder());
+            }
+        }
+    }
 }
 
 /// Adds the images of stopped tasks, and the digests of images whose tag has moved since.
