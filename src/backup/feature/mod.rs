@@ -42,7 +42,7 @@ pub struct Backups {
     /// Held by the running operation, and while the repository is replaced or turned off.
     operating: Mutex<()>,
     /// Shared by restores until they are queued, and exclusive while a prune removes backups.
-    planning: tokio::sync::RwLock<()>,
+    planning: RwLock<()>,
     /// Held while the settings change.
     configuring: Mutex<()>,
     /// Held while a request reads the repository, so that requests start one worker at a time.
@@ -87,7 +87,7 @@ impl Backups {
             queue: Queue::default(),
             elected: AtomicI64::default(),
             operating: Mutex::default(),
-            planning: ().into(),
+            planning: RwLock::default(),
             configuring: Mutex::default(),
             reading: Mutex::default(),
             volumes: node::Volumes::default(),

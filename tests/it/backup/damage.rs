@@ -207,6 +207,7 @@ fn a_backup_that_has_lost_a_file_never_passes_for_complete() {
     let (pack, offset) = layout.blob(found[0]["id"].as_str().unwrap(), &path);
     flip(&pack, offset);
     expect(&agent, "backup restore -volume data -beside -yes", 2, &["one"]);
+    expect(&agent, "backup status -exit-code", 2, &["stead backup repair"]);
     expect(&agent, "backup run", 2, &["stead backup repair"]);
     expect(&agent, "backup prune", 1, &["stead backup repair"]);
     expect(&agent, "backup repair", 0, &["lost from 2 backups", "lost to damage: `one`"]);

@@ -31,7 +31,6 @@ pub(crate) fn overview(cx: &Backups, store: &Store, name: &str) -> NodeApiResult
             (status.last_check, status.config) = (own.last_check, settings.config.clone());
         }
         status.warnings.extend(settings.warnings.iter().cloned());
-        status.warnings.extend(results.is_damaged.then(|| targets::damage_notice(&settings.name)));
         targets.push(results.view(&settings));
     }
     Ok(BackupOverview { status, targets })

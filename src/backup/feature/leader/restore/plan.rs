@@ -16,10 +16,11 @@ use super::prepare;
 use crate::feature::leader::queue::Operation;
 use crate::feature::leader::repository::on_node;
 use crate::feature::leader::run::Definition;
+use crate::feature::leader::targets;
 use crate::feature::{Backups, node};
 use crate::manifest::{Item, JobRef};
 use crate::placement::{self, Users};
-use crate::{damage, history};
+use crate::{catalog, damage, history};
 
 /// Length of the list of missing files in an operation's result. The log has all of it.
 const MAX_DAMAGE_BYTES: usize = 450;
@@ -87,6 +88,10 @@ impl Plan {
                     let suffix = is_copied(&item, self.beside).then(|| format!(" as {place}"));
                     results.push(item.label() + &suffix.unwrap_or_default());
                 }
+            }
+            let is_known = sources.iter().any(|it| catalog::has_lost_files(&it.0.item));
+            if !staged.missing.is_empty() && !is_known {
+                targets::record_damage(store, self.repository.id.as_deref(), operation).await?;
             }
             missing.extend(staged.missing);
             operation.update(|view| view.warnings.extend(staged.warnings));
