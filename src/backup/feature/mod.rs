@@ -23,7 +23,7 @@ use stead_alert::feature::Alerts;
 use stead_feature::{Context, Feature, Route};
 use stead_http::node_api::NodeApiResult;
 use stead_operation::feature::Engine;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, RwLock};
 
 use self::leader::queue::Queue;
 use self::leader::records::{SETTINGS, Settings};
