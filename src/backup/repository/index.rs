@@ -77,8 +77,9 @@ impl Index {
             .find(|blob| self.broken_packs.iter().all(|it| !it.contains(&blob.pack)))
     }
 
-    pub(super) fn is_listed(&self, kind: BlobType, id: Id) -> bool {
-        self.listed.copies(kind, id).next().is_some()
+    /// Returns the packs in which the index files list a blob.
+    pub(super) fn listed_in(&self, kind: BlobType, id: Id) -> impl Iterator<Item = Id> {
+        self.listed.copies(kind, id).map(|blob| blob.pack)
     }
 
     /// Returns the copy of a blob to read first.
@@ -109,22 +110,21 @@ impl Index {
         Ok(nodes)
     }
 
-    /// Returns the packs that hold no blob that the trees `pending` use.
-    pub(super) fn unused_packs(&self, mut pending: Vec<TreeId>) -> Result<HashSet<Id>> {
-        let mut unused: HashSet<Id> = self.store.pack_sizes()?.into_keys().collect();
+    /// Reads the trees `pending` and all below them, and passes each used blob to `visit`.
+    pub(super) fn walk(
+        &self,
+        mut pending: Vec<TreeId>,
+        mut visit: impl FnMut(BlobType, Id) -> Result<()>,
+    ) -> Result<()> {
         let mut seen = HashSet::new();
         while let Some(tree) = pending.pop() {
-            let nodes = self.tree(tree)?;
-            pending.extend(nodes.iter().filter_map(|it| it.subtree).filter(|id| seen.insert(*id)));
-            let content = nodes.iter().flat_map(|node| node.content.iter().flatten());
-            let content = content.map(|id| (BlobType::Data, **id));
-            for (kind, id) in content.chain([(BlobType::Tree, *tree)]) {
-                for blob in self.listed.copies(kind, id).chain([self.locate(kind, id)?]) {
-                    unused.remove(&blob.pack);
-                }
+            visit(BlobType::Tree, *tree)?;
+            for node in self.tree(tree)? {
+                pending.extend(node.subtree.filter(|id| seen.insert(*id)));
+                node.content.iter().flatten().try_for_each(|id| visit(BlobType::Data, **id))?;
             }
         }
-        Ok(unused)
+        Ok(())
     }
 
     fn fallback(&self) -> Result<&Fallback> {

@@ -5,10 +5,13 @@ use std::sync::atomic::Ordering;
 
 use rustic_core::jiff::Span;
 use rustic_core::repofile::{BlobType, IndexFile, IndexId};
-use rustic_core::{BlobId, CheckOptions, FileType, LimitOption, PruneOptions, ReadSubsetOption};
+use rustic_core::{
+    BlobId, CheckOptions, FileType, Id, LimitOption, PruneOptions, ReadSubsetOption,
+};
 
 use super::attributes::timestamp;
 use super::cipher::Cipher;
+use super::index::Index;
 use super::store::condense;
 use super::{Repository, parse_id};
 use crate::error::{EngineError, Failure, Result};
@@ -32,12 +35,12 @@ impl Repository {
     }
 
     pub(crate) fn prune(&mut self, options: Prune) -> Result<Pruned> {
-        self.index = None;
+        let unused = self.unused_packs()?;
         if !options.dry_run {
             self.store.remove_stale_temporaries();
         }
         if options.grace_seconds == 0 && !options.dry_run {
-            return self.prune_now(options);
+            return self.prune_now(options, &unused);
         }
         let pruned = self.prune_once(options, true)?;
         if options.grace_seconds > 0 {
@@ -48,12 +51,14 @@ impl Repository {
     }
 
     /// Deletes before it repacks, so that it works on a full target.
-    fn prune_now(&mut self, options: Prune) -> Result<Pruned> {
+    fn prune_now(&self, options: Prune, unused: &HashSet<Id>) -> Result<Pruned> {
         let before = self.pack_bytes()?;
         let pruned = match self.prune_once(options, false) {
             Err(error) if error.failure == Failure::Full => {
                 self.store.reset();
-                self.delete_unused_packs()?;
+                // The index lists these packs until a prune succeeds, but no backup reuses a
+                // missing pack.
+                unused.iter().try_for_each(|id| self.store.delete(FileType::Pack, id))?;
                 self.prune_once(options, false).map_err(|error| match error.failure {
                     Failure::Full => error.with_hint("lower the retention, or add space"),
                     _ => error,
@@ -78,16 +83,40 @@ impl Repository {
         Ok(Pruned { freed_bytes, pending_bytes: 0, ..pruned })
     }
 
-    /// Frees space without a write. The index lists the deleted packs until a prune succeeds, but
-    /// no backup reuses a missing pack.
-    fn delete_unused_packs(&mut self) -> Result<()> {
+    /// Passes each blob that a snapshot uses to `visit`, and fails at a damaged tree. This precedes
+    /// each check and prune, because `rustic_core` can panic at such a tree.
+    fn walk(&mut self, mut visit: impl FnMut(&Index, BlobType, Id) -> Result<()>) -> Result<()> {
         if let Some(id) = self.load_snapshots()?.first() {
             return Err(EngineError::damaged(format!("snapshot {id} is unreadable")));
         }
-        let trees = self.known.values().map(|file| file.tree).collect();
-        let unused = self.index_for_reading()?.unused_packs(trees)?;
+        let index = self.index_for_reading()?;
+        // `rustic_core` loads an index of its own.
         self.index = None;
-        unused.iter().try_for_each(|id| self.store.delete(FileType::Pack, id))
+        let trees = self.known.values().map(|file| file.tree).collect();
+        index.walk(trees, |kind, id| visit(&index, kind, id))
+    }
+
+    fn unused_packs(&mut self) -> Result<HashSet<Id>> {
+        let mut unused: HashSet<Id> = self.store.pack_sizes()?.into_keys().collect();
+        self.walk(|index, kind, id| {
+            for pack in index.listed_in(kind, id).chain([index.locate(kind, id)?.pack]) {
+                unused.remove(&pack);
+            }
+            Ok(())
+        })?;
+        Ok(unused)
+    }
+
+    /// Verifies that the index lists all used blobs, and that the target's trees are intact.
+    fn check_trees(&mut self) -> Result<()> {
+        let mut packs = HashSet::new();
+        self.walk(|index, kind, id| {
+            packs.extend(index.listed_in(kind, id).filter(|_| kind == BlobType::Tree));
+            let missing = || EngineError::damaged(format!("blob {id} is not in the index"));
+            index.listed_in(kind, id).next().map(drop).ok_or_else(missing)
+        })?;
+        // The walk reads through the cache.
+        packs.iter().try_for_each(|id| self.store.get(FileType::Pack, id).map(drop))
     }
 
     fn pack_bytes(&self) -> Result<u64> {
@@ -164,7 +193,7 @@ impl Repository {
     }
 
     pub(crate) fn check(&mut self, percent: u8) -> Result<Checked> {
-        self.index = None;
+        self.check_trees()?;
         self.store.uncached.store(true, Ordering::Relaxed);
         let snapshots = self.store.ids(FileType::Snapshot)?.len() as u64;
         let total_bytes = self.pack_bytes()?;

@@ -66,7 +66,7 @@ fn each_target_has_its_own_retention_and_works_while_the_other_is_down() {
     expect(&agent, "backup status -exit-code", 2, &["backup failed", "backup check failed"]);
     expect(&agent, "backup status -exit-code -target usb", 0, &[&second]);
     fs::write(&file, "third").unwrap();
-    expect(&agent, "backup restore -from usb -volume data -yes", 0, &[]);
+    expect(&agent, "backup restore -target usb -volume data -yes", 0, &[]);
     assert_eq!(fs::read_to_string(&file).unwrap(), "second");
     expect(&agent, "backup disable -yes -target main", 1, &["cannot be removed alone"]);
     expect(&agent, "backup disable -yes -target usb", 0, &[&second]);

@@ -72,6 +72,8 @@ fn summary(repaired: Repaired, incomplete: usize) -> String {
     let Repaired { packs, index_files, unlisted_packs, snapshots } = repaired;
     let changes = if repaired == Repaired::default() {
         "Found no damage".to_owned()
+    } else if packs + index_files + snapshots == 0 {
+        format!("Added {} to the index", counted(unlisted_packs, "intact pack"))
     } else {
         format!(
             "Repaired {}, {} and {}, and added {} to the index",

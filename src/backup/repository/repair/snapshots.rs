@@ -159,7 +159,7 @@ impl<'a> Rewriter<'a> {
     }
 
     fn has(&self, kind: BlobType, id: Id) -> bool {
-        self.index.is_listed(kind, id)
+        self.index.listed_in(kind, id).next().is_some()
     }
 
     fn write(&mut self, nodes: Vec<Node>) -> Result<TreeId> {
