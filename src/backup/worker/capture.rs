@@ -8,6 +8,7 @@
 //! No snapshot exists before the last step.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +30,8 @@ pub struct Volume {
     /// An empty directory for the changes, preferably on the same file system. The caller removes
     /// it, after [`fs_snapshot::remove`](crate::local::fs_snapshot::remove).
     pub work_dir: PathBuf,
+    /// The volume fails before the pause if all its files must be read, and that takes longer.
+    pub max_pause: Duration,
 }
 
 /// The way in which the changes were kept during the pause.

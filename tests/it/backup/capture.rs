@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use nix::mount::{MntFlags, umount2};
 use rustic_core::repofile::SnapshotFile;
@@ -66,7 +67,15 @@ impl Drop for Disk {
 fn volume(path: PathBuf, work_dir: PathBuf) -> Volume {
     let mut label = label(PATH);
     label.host = path.display().to_string();
-    Volume { label, path, is_file: false, is_read_only: false, excluded: Vec::new(), work_dir }
+    Volume {
+        label,
+        path,
+        is_file: false,
+        is_read_only: false,
+        excluded: Vec::new(),
+        work_dir,
+        max_pause: Duration::MAX,
+    }
 }
 
 fn open(path: &Path) -> File {
@@ -197,6 +206,18 @@ async fn btrfs_uses_a_snapshot() {
 async fn tmpfs_compares_every_file() {
     let Some(first) = every_kind_of_change("tmpfs").await else { return };
     assert!(first.saved.read_files >= 58 + 57, "{first:?}");
+}
+
+#[tokio::test]
+async fn a_volume_that_cannot_be_compared_in_time_fails_before_the_pause() {
+    let (it, mut session) = Fixture::new().await;
+    let Some(disk) = Disk::new(&it, "tmpfs", 0) else { return };
+    let written = Volume { max_pause: Duration::ZERO, ..disk.volume() };
+    let read_only = Volume { is_read_only: true, ..written.clone() };
+    assert_eq!(session.begin_capture(vec![written, read_only], |_| {}).await.unwrap(), 1);
+    session.stage_capture().await.unwrap();
+    let error = session.finish_capture(|_| {}).await.unwrap().remove(0).unwrap_err();
+    assert!(error.message.contains("tmpfs") && error.hint.unwrap().contains("live"));
 }
 
 #[tokio::test]

@@ -19,7 +19,7 @@ use crate::local::copier::{Copier, Pair, Request, Results};
 use crate::local::{freezer, fs_snapshot, inventory};
 
 /// Longest time for which tasks are frozen.
-const MAX_PAUSE: Duration = Duration::from_secs(30);
+pub(super) const MAX_PAUSE: Duration = Duration::from_secs(30);
 /// Time for which a capture waits for a task that is being started.
 const START_TIMEOUT: Duration = Duration::from_mins(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -158,7 +158,8 @@ async fn freeze_for<T>(
     let results = results.map_err(|_| {
         let text = format!(
             "the changes could not be copied within a pause of {} s; hint: free some disk space, \
-             exclude the files that change, or replace them with the task's meta `stead_backup_dump`",
+             exclude the files that change, replace them with a dump, or set the job's meta \
+             `stead_backup = \"live\"` to read them without a pause",
             MAX_PAUSE.as_secs()
         );
         fail(ErrorKind::Internal, text)

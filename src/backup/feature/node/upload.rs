@@ -153,6 +153,7 @@ impl Run<'_> {
                 is_read_only: volume.is_read_only_bind(),
                 excluded: volume.item.excluded.clone(),
                 work_dir: entry.work_dir,
+                max_pause: capture::MAX_PAUSE,
             });
         }
         let names: Vec<&str> = volumes.iter().map(|volume| volume.item.name.as_str()).collect();

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use stead_sys::clock;
+use stead_sys::file_system::FileSystem;
 
 use super::draft::Draft;
 use super::model::SECOND;
@@ -36,6 +37,7 @@ pub(in crate::repository) struct Capture {
 struct Part {
     draft: Draft,
     work_dir: PathBuf,
+    max_pause: Duration,
     spool: Spool,
     /// The volume in a snapshot of its file system.
     snapshot: Option<File>,
@@ -96,6 +98,7 @@ impl Repository {
         Ok(Part {
             draft: Draft::new(&volume.label, root, self.parent(&volume.label), packer)?,
             work_dir: volume.work_dir.clone(),
+            max_pause: volume.max_pause,
             spool: Spool::new(&volume.work_dir),
             snapshot: None,
         })
@@ -121,7 +124,22 @@ impl Part {
     fn live_pass(&mut self, packer: &Packer, lanes: &mut [Lane]) -> Result<()> {
         let dir = self.draft.open()?;
         let pass = Pass { settle_nanos: Some(SETTLE_NANOS), ..Pass::default() };
-        self.draft.pass(packer, lanes, &dir, pass).map(drop)
+        // The first attempt may spend its time on uploads. The second does the work of the pause.
+        for _ in 0..2 {
+            let started = clock::monotonic();
+            self.draft.pass(packer, lanes, &dir, pass)?;
+            if self.draft.root.times != Times::Ignored || started.elapsed() < self.max_pause {
+                return Ok(());
+            }
+        }
+        let path = &self.draft.root.path;
+        let cause = format!(
+            "the file times of {} may miss a write, and reading all files exceeds a pause of {} s",
+            FileSystem::of(path).map_err(|error| unreadable(path, &error))?,
+            self.max_pause.as_secs()
+        );
+        Err(EngineError::local(format!("save `{}`", path.display()), cause)
+            .with_hint("set the job's meta `stead_backup = \"live\"` to read it without a pause"))
     }
 
     fn stage(&mut self, packer: &Packer, lanes: &mut [Lane]) -> Result<()> {

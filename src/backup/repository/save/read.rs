@@ -77,7 +77,8 @@ impl<'a> Reader<'a> {
         let size = outcome.inode.stat.size;
         outcome.reflink = self.pass.spool.and_then(|spool| spool.reflink(&file, size));
         if outcome.reflink.is_none() {
-            let earlier = if self.pass.spool.is_some() { &*known.chunks } else { &[] };
+            let compares = self.pass.spool.is_some() || self.root.times == Times::Ignored;
+            let earlier = if compares { &*known.chunks } else { &[] };
             outcome.inode.set_chunks(self.content(lanes, &file, &pending.path, size, earlier)?);
         }
         if outcome.inode.stat.size < size {
