@@ -160,6 +160,7 @@ impl Host {
             .arg(format!("--pid=/proc/{pid}/ns/pid_for_children"));
         command.args(["--mount", "--uts", "--net", "sh", "-ec", script]).stdin(Stdio::null());
         command.env("STEAD_ADDR", "unix:///var/lib/stead/api.sock").env("NO_PROXY", "*");
+        command.env("SSL_CERT_FILE", "/etc/stead/ca.pem");
         command
     }
 

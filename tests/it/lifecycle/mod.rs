@@ -44,7 +44,7 @@ fn numbers(name: &str) -> Option<Vec<usize>> {
         let (first, last) = item.split_once('-').unwrap_or((item, item));
         first.parse::<usize>().unwrap()..=last.parse().unwrap()
     };
-    Some(setting::<String>(name)?.split(',').flat_map(range).collect())
+    Some(setting::<String>(name)?.split_terminator(',').flat_map(range).collect())
 }
 
 /// Runs the steps of a seed that have the indexes `selected`. Returns the report of a failure.
