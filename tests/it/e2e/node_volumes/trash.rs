@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use nix::mount::{MsFlags, mount};
 use serde_json::{Value, json};
-use stead_testkit::lab::{Agent, eventually};
+use stead_testkit::lab::Agent;
 use stead_testkit::require_root;
 
 use super::{
@@ -153,9 +153,7 @@ fn a_short_disk_loses_its_oldest_entry_with_an_alert() {
     }
     assert!(location(&list(&agent)[1]).starts_with(&disk.0));
     fs::write(disk.0.join("filler"), vec![1; 11 << 19]).unwrap();
-    let alert = eventually("the alert arrives", || {
-        receiver.alerts().iter().map(Value::to_string).find(|it| it.contains("deleted early"))
-    });
+    let alert = receiver.wait_for("disk-filling", "notice").to_string();
     assert_has(&alert, "deleted: old (");
     assert_eq!(contents(&agent), ["other disk", "new"]);
 
@@ -201,7 +199,10 @@ fn a_volume_that_a_stopped_job_mounts_is_in_use() {
     {
         agent.ok(stop);
         agent.await_alloc("wiki", "complete");
-        agent.fails(&["compose", "-p", "trial", "down", "-v"], "in use by the stopped job wiki");
+        agent.fails(
+            &["compose", "-f", "compose.yaml", "-p", "trial", "down", "-v"],
+            "in use by the stopped job wiki",
+        );
         agent.fails(&["volume", "delete", "shared"], "in use by the stopped job wiki");
     }
     let said = output_text(&agent.cli(&["volume", "delete", "-yes", "shared"]));
