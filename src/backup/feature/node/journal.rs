@@ -43,8 +43,6 @@ pub(super) enum Step {
     Exchange(u64),
     /// The volume's data is saved in [`Entry::replaced`], and may be overwritten.
     Overwrite,
-    /// Like `Overwrite`, and an undo has saved the volume's new data in [`Entry::own_copy`].
-    Revert,
 }
 
 /// One volume of an operation.

@@ -50,11 +50,14 @@ pub(super) async fn undo(local: &Local<'_>, id: &str, cause: &str) -> NodeApiRes
     let Some(mut operation) = Operation::load(local, id).await? else { return Ok(()) };
     if !has_ended(operation.phase) {
         cause.clone_into(&mut operation.cause);
-        operation.was_swapped |= operation.phase == Phase::Swapped;
+        if operation.phase == Phase::Swapped {
+            operation.was_swapped = true;
+            save_overwritten(local, &mut operation).await?;
+        }
         if operation.phase != Phase::Staged {
             begin(local, &mut operation, Phase::Undoing).await?;
-            for index in (0..operation.entries.len()).rev() {
-                undo_entry(local, &mut operation, index).await?;
+            for entry in operation.entries.iter().rev() {
+                undo_entry(entry).await?;
             }
         }
         // A download that no task has used can be repeated.
@@ -283,27 +286,36 @@ async fn create(local: &Local<'_>, entry: &Entry) -> NodeApiResult<()> {
     }
 }
 
-async fn undo_entry(
-    local: &Local<'_>,
-    operation: &mut Operation,
-    index: usize,
-) -> NodeApiResult<()> {
-    let entry = operation.entries[index].clone();
-    let action = format!("put back {}", entry.path.display());
-    let pair = |from, to| Pair { from, to, keep: entry.keep.clone() };
-    if entry.step == Step::Overwrite && operation.was_swapped {
-        journal::remove_dir(&entry.own_copy()).await?;
-        save(local, pair(entry.path.clone(), entry.own_copy())).await?;
-        operation.entries[index].step = Step::Revert;
-        operation.save(local)?;
+/// Copies the data that an undo would overwrite. After a failure, the swap can still be committed.
+async fn save_overwritten(local: &Local<'_>, operation: &mut Operation) -> NodeApiResult<()> {
+    begin(local, operation, Phase::Swapped).await?;
+    let saved = async {
+        for entry in &operation.entries {
+            if !matches!(entry.step, Step::Exchange(_)) {
+                let (from, to) = (entry.path.clone(), entry.own_copy());
+                journal::remove_dir(&to).await?;
+                save(local, Pair { from, to, keep: entry.keep.clone() }).await?;
+            }
+        }
+        NodeApiResult::Ok(())
+    };
+    let saved = saved.await;
+    if saved.is_err() {
+        local.client.release_paths(&operation.id).await;
     }
+    saved
+}
+
+async fn undo_entry(entry: &Entry) -> NodeApiResult<()> {
+    let action = format!("put back {}", entry.path.display());
     match entry.step {
         Step::Exchange(staged) if inode(&entry.path).map_err(failed(&action))? == Some(staged) => {
-            exchange(&entry).await.map_err(failed(action))?;
+            exchange(entry).await.map_err(failed(action))?;
         }
         Step::Untouched | Step::Exchange(_) => {}
-        Step::Overwrite | Step::Revert => {
-            copy(&[Request::Replace(pair(entry.replaced(), entry.path.clone()))]).await?;
+        Step::Overwrite => {
+            let (to, keep) = (entry.path.clone(), entry.keep.clone());
+            copy(&[Request::Replace(Pair { from: entry.replaced(), to, keep })]).await?;
         }
     }
     // An empty volume must not remain, because a job would start on it.
