@@ -42,7 +42,7 @@ pub(super) fn remove(dir: &Entry, name: &OsStr, path: &Path, kept: Kept<'_>) -> 
 }
 
 /// Applies [`remove`] to all entries of `dir`.
-pub(super) fn clear(dir: &Entry, path: &Path, kept: Kept<'_>) -> io::Result<()> {
+pub(crate) fn clear(dir: &Entry, path: &Path, kept: Kept<'_>) -> io::Result<()> {
     check_depth(path)?;
     dir.names()?.iter().try_for_each(|name| remove(dir, name, &path.join(name), kept))
 }

@@ -13,9 +13,9 @@ use stead_sys::mount_table;
 use stead_sys::tasks::{blocking, cpu_bound};
 
 use super::destination::{self, Destination, Wanted};
-use super::journal::{self, Entry, Operation};
+use super::journal::{Entry, Operation};
 use super::survey::Survey;
-use super::{Local, Repository, engine_error, failed, stage};
+use super::{Local, Repository, engine_error, failed, in_volume, stage};
 use crate::local::copier::check_space;
 use crate::local::{directories, paths};
 use crate::manifest::{Item, Kind};
@@ -167,6 +167,9 @@ impl Download<'_> {
 
     async fn stage_alone(&mut self, wanted: &Wanted, entry: Entry) -> NodeApiResult<Option<Entry>> {
         let entry = self.operation.add(self.local, self.survey, entry).await?;
+        in_volume::prepare(self.local, self.survey, &mut self.operation, wanted.item.size_bytes)
+            .await?;
+        let entry = self.operation.entries.last().cloned().unwrap_or(entry);
         if self.fill(wanted, &entry).await? {
             return Ok(Some(entry));
         }
@@ -175,7 +178,7 @@ impl Download<'_> {
 
     async fn drop_last(&mut self) -> NodeApiResult<()> {
         let Some(entry) = self.operation.entries.pop() else { return Ok(()) };
-        journal::remove_dir(&entry.work_dir).await
+        entry.remove().await
     }
 
     /// Handles the backup's data for a path that the swap of `outer` leaves as it is.
@@ -216,7 +219,7 @@ impl Download<'_> {
         }
         outer.keep.extend(inner.keep.iter().map(|kept| offset.join(kept).display().to_string()));
         outer.aliases.extend(inner.aliases.iter().cloned());
-        let inner = Entry { work_dir: outer.work_dir.join("nested"), ..inner };
+        let inner = Entry { work_dir: outer.staging_dir().join("nested"), ..inner };
         let action = format!("restore {}", wanted.item.name);
         paths::create_private(&inner.work_dir).map_err(failed(&action))?;
         let is_readable = self.fill(wanted, &inner).await?;
@@ -241,7 +244,7 @@ impl Download<'_> {
             }
         } else {
             let dir = if data.is_file { entry.work_dir.join("download") } else { staged.clone() };
-            if !self.fetch(&data, &dir, &entry.work_dir).await? {
+            if !self.fetch(&data, &dir, entry.staging_dir()).await? {
                 return Ok(false);
             }
             if data.is_file {
@@ -264,7 +267,7 @@ impl Download<'_> {
         let filled = async {
             loop {
                 if let Err(error) = check_space(work_dir, 0) {
-                    return error;
+                    return io::Error::other(format!("{error}; {}", in_volume::HINT));
                 }
                 tokio::time::sleep(SPACE_INTERVAL).await;
             }

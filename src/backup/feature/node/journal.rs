@@ -43,6 +43,8 @@ pub(super) enum Step {
     Exchange(u64),
     /// The volume's data is saved in [`Entry::replaced`], and may be overwritten.
     Overwrite,
+    /// Like `Overwrite`, and the volume is cleared for the data in [`Entry::inner_dir`].
+    Fill,
 }
 
 /// One volume of an operation.
@@ -64,6 +66,8 @@ pub(super) struct Entry {
     pub step: Step,
     /// The data of a trash entry, which is staged in its place for lack of disk space.
     pub lent: Option<PathBuf>,
+    /// The directory of the staged data, if it is inside the volume.
+    pub inner_dir: Option<PathBuf>,
     /// Describes the volume in the trash.
     pub subject: stead_trash::Record,
     /// The data that goes to the trash when the operation ends.
@@ -72,7 +76,19 @@ pub(super) struct Entry {
 
 impl Entry {
     pub(super) fn staged(&self) -> PathBuf {
-        self.lent.clone().unwrap_or_else(|| self.own_copy())
+        self.lent.clone().unwrap_or_else(|| self.staging_dir().join("staged"))
+    }
+
+    pub(super) fn staging_dir(&self) -> &Path {
+        self.inner_dir.as_deref().unwrap_or(&self.work_dir)
+    }
+
+    /// Removes the work directory and the staging directory.
+    pub(super) async fn remove(&self) -> NodeApiResult<()> {
+        let entry = self.clone();
+        let removed = blocking(move || super::in_volume::remove(&entry)).await;
+        removed.map_err(failed(format!("remove {}", self.staging_dir().display())))?;
+        remove_dir(&self.work_dir).await
     }
 
     pub(super) fn own_copy(&self) -> PathBuf {
@@ -161,7 +177,7 @@ impl Operation {
         Ok(entry)
     }
 
-    /// Removes the work directories and the holds on trash entries, and then the record.
+    /// Removes the work directories and the holds, and then the record.
     pub(super) async fn remove(mut self, local: &Local<'_>) -> NodeApiResult<()> {
         if self.phase != Phase::Disposable {
             self.phase = Phase::Disposable;
@@ -173,8 +189,9 @@ impl Operation {
         }
         for entry in &self.entries {
             super::capture::remove_snapshot(&entry.work_dir).await;
-            remove_dir(&entry.work_dir).await?;
+            entry.remove().await?;
         }
+        local.client.release_paths(&self.id).await;
         let id = self.id.clone();
         let released = local.client.trash().run(move |trash| trash.release(&id)).await;
         released.map_err(failed("release the entries of the trash"))?;

@@ -18,6 +18,7 @@ mod describe;
 mod destination;
 mod download;
 mod dump;
+mod in_volume;
 mod journal;
 mod protocol;
 mod remote;

@@ -30,7 +30,8 @@ pub(super) async fn finished(local: &Local<'_>, id: &str) -> NodeApiResult<Optio
 
 /// Makes the staged data durable, and records that it is complete.
 pub(super) async fn complete(local: &Local<'_>, mut operation: Operation) -> NodeApiResult<()> {
-    let dirs: Vec<PathBuf> = operation.entries.iter().map(|it| it.work_dir.clone()).collect();
+    let dirs: Vec<PathBuf> =
+        operation.entries.iter().map(|it| it.staging_dir().to_owned()).collect();
     let synced = blocking(move || dirs.iter().try_for_each(|dir| paths::sync(dir))).await;
     synced.map_err(failed("sync the local copy"))?;
     operation.phase = Phase::Staged;

@@ -14,10 +14,10 @@ use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_sys::clock;
 use stead_sys::error::ErrorKind;
-use stead_sys::tasks::blocking;
+use stead_sys::tasks::{blocking, cpu_bound};
 
 use super::journal::{self, Entry, Operation, Phase, Step};
-use super::{Local, capture, failed, survey};
+use super::{Local, capture, failed, in_volume, survey};
 use crate::local::copier::{Copier, Pair, Request};
 use crate::local::{paths, vacate};
 
@@ -63,7 +63,6 @@ pub(super) async fn undo(local: &Local<'_>, id: &str, cause: &str) -> NodeApiRes
         // A download that no task has used can be repeated.
         let is_unique = operation.was_swapped || operation.locations.is_empty();
         if !is_unique && operation.phase == Phase::Staged {
-            local.client.release_paths(id).await;
             return operation.remove(local).await;
         }
         for entry in &mut operation.entries {
@@ -158,6 +157,7 @@ pub(super) async fn recover(local: &Local<'_>) -> NodeApiResult<()> {
             Ok(Some(it)) if matches!(it.phase, Phase::Committed | Phase::Undone) => {
                 end(local, it).await
             }
+            Ok(Some(it)) if needs_hold(it.phase, &it.entries) => Ok(()),
             Ok(_) => {
                 local.client.release_paths(&id).await;
                 discard_unfinished(local, &id).await;
@@ -176,8 +176,10 @@ fn has_ended(phase: Phase) -> bool {
     matches!(phase, Phase::Disposable | Phase::Committed | Phase::Undone)
 }
 
-fn is_partial(phase: Phase) -> bool {
+/// Returns whether a volume is partly replaced, or contains staged data.
+fn needs_hold(phase: Phase, entries: &[Entry]) -> bool {
     matches!(phase, Phase::Swapping | Phase::Undoing)
+        || (phase == Phase::Staged && entries.iter().any(|it| it.inner_dir.is_some()))
 }
 
 /// Holds the volumes, waits until their tasks have exited, and records `phase`.
@@ -192,7 +194,7 @@ async fn begin(local: &Local<'_>, operation: &mut Operation, phase: Phase) -> No
         operation.save(local)
     };
     let begun = begun.await;
-    if begun.is_err() && !is_partial(before) {
+    if begun.is_err() && !needs_hold(before, &operation.entries) {
         local.client.release_paths(&id).await;
     }
     begun
@@ -258,11 +260,19 @@ async fn swap_entry(
             return exchanged.map_err(failed(action));
         }
     }
-    if entry.step != Step::Overwrite {
+    if !matches!(entry.step, Step::Overwrite | Step::Fill) {
         let (from, keep) = (entry.path.clone(), entry.keep.clone());
         save(local, Pair { from, to: entry.replaced(), keep }).await?;
         entry.step = Step::Overwrite;
         record(&entry)?;
+    }
+    if entry.inner_dir.is_some() {
+        if entry.step == Step::Overwrite {
+            cpu_bound(|| in_volume::clear(&entry)).map_err(failed(&action))?;
+            entry.step = Step::Fill;
+            record(&entry)?;
+        }
+        return blocking(move || in_volume::fill(&entry)).await.map_err(failed(action));
     }
     copy(&[Request::Replace(Pair { from: entry.staged(), to: entry.path, keep: entry.keep })]).await
 }
@@ -313,7 +323,7 @@ async fn undo_entry(entry: &Entry) -> NodeApiResult<()> {
             exchange(entry).await.map_err(failed(action))?;
         }
         Step::Untouched | Step::Exchange(_) => {}
-        Step::Overwrite => {
+        Step::Overwrite | Step::Fill => {
             let (to, keep) = (entry.path.clone(), entry.keep.clone());
             copy(&[Request::Replace(Pair { from: entry.replaced(), to, keep })]).await?;
         }

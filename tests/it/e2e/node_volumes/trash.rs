@@ -19,7 +19,7 @@ const PLUGIN: &str = r#"#!/bin/sh -e
 dir=$DHV_VOLUMES_DIR/$DHV_VOLUME_ID
 case $1 in
 fingerprint) echo '{"version": "1.0.0"}' ;;
-create) mkdir -p $dir; mountpoint -q $dir || mount -t tmpfs tmpfs $dir; echo "{\"path\": \"$dir\", \"bytes\": 0}" ;;
+create) mkdir -p $dir; mountpoint -q $dir || mount -t tmpfs -o mode=755 tmpfs $dir; echo "{\"path\": \"$dir\", \"bytes\": 0}" ;;
 delete) umount $dir; rmdir $dir ;;
 esac
 "#;
@@ -234,4 +234,25 @@ fn changed_volume_options_are_applied_or_reported() {
     up(&agent, "p", &bind("one"));
     assert_has(&up(&agent, "p", &bind("two")), "its previous data stays on bind");
     assert_has(&up(&agent, "p", ""), "two, although it has no `driver_opts`");
+}
+
+#[test]
+fn a_whole_disk_takes_a_download_that_fits_nowhere_else() {
+    if !require_root() {
+        return;
+    }
+    let agent = agent_with("");
+    let _mounts = Unmount(volumes_dir(&agent));
+    install_plugins(&agent, &[("memory", PLUGIN)]);
+    let path = create(&agent, "photos", "memory", "saved");
+    fs::create_dir(path.join("album")).unwrap();
+    fs::write(path.join("album/bulk"), vec![1; 21 << 20]).unwrap();
+    let repository = agent.dir().join("repository").display().to_string();
+    agent.ok(&["backup", "init", "-schedule", "off", &repository]);
+    fs::remove_dir_all(path.join("album")).unwrap();
+    let _small = mount_disk(&agent.dir().join("data/client/volume-copies"));
+    fs::remove_file(path.join("file")).unwrap();
+    agent.ok(&["backup", "restore", "-yes", "-volume", "photos"]);
+    assert_eq!(entries(&path), ["album", "file"]);
+    assert_eq!(fs::read(path.join("album/bulk")).unwrap(), vec![1; 21 << 20]);
 }
