@@ -1,5 +1,6 @@
 //! The trash of all nodes. The leader stores nothing about it.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,12 +8,16 @@ use futures::future::join_all;
 use stead_alert::{Alert, Event};
 use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
-use stead_model::{Node, NodeId, NodeStatus};
+use stead_model::{Job, Node, NodeId, NodeStatus};
+use stead_state::State;
 use stead_sys::error::ErrorKind;
 use stead_sys::text::excerpt;
 use stead_view::{TrashEntry, TrashList};
 
 use crate::feature::{Backups, node};
+use crate::local::uses::{self, Source, Use};
+use crate::manifest::Item;
+use crate::placement::Users;
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -64,6 +69,22 @@ pub(crate) async fn find(
     let node = store.0.state().nodes().find(has_all).cloned();
     let text = "the entries are on several nodes; hint: put them back one by one";
     Ok((node.ok_or_else(|| fail(ErrorKind::Invalid, text))?, entries))
+}
+
+/// Returns whether the jobs that mount the host volume or path of an entry are all on other nodes.
+pub(super) fn is_used_elsewhere(state: &State, entry: &TrashEntry) -> bool {
+    let is_it = |used: &Use| match &used.source {
+        Source::Block(name) => *name == entry.volume_key,
+        Source::Path(path) => used.writes && Path::new(&entry.host_path).starts_with(path),
+        Source::Named(_) | Source::Unsupported { .. } => false,
+    };
+    let mounts = |job: &Job| {
+        job.task_groups.iter().any(|group| uses::declared(job, group, 0).iter().any(is_it))
+    };
+    let jobs = state.jobs().filter(|job| mounts(job)).map(|job| uses::owner(job)).collect();
+    let TrashEntry { name, volume_key, host_path, node_id, .. } = entry.clone();
+    let item = Item { name, node_id, volume_key, host_path, jobs, ..Item::default() };
+    Users::of(state, &item).are_elsewhere(&item)
 }
 
 /// Deletes the entries with the comma-separated `ids`, or all, and returns those that are gone.

@@ -12,6 +12,7 @@ use super::jobs::{self, AffectedJob};
 use super::plan::{Downloaded, Plan, is_copied};
 use crate::feature::leader::queue::Operation;
 use crate::feature::leader::repository::on_node;
+use crate::feature::leader::trash::is_used_elsewhere;
 use crate::feature::{Backups, node};
 use crate::manifest::Item;
 
@@ -81,10 +82,15 @@ impl Source {
         let ids: Vec<String> = entries.iter().map(|entry| entry.id.clone()).collect();
         let places = on_node(store, node, node::stage_trash(cx, node, &operation.id, &ids)).await?;
         let describe = |(entry, place): (&TrashEntry, String)| {
-            if place.starts_with('/') {
-                entry.name.clone()
-            } else {
+            if !place.starts_with('/') {
                 format!("{} as the new volume {place}", entry.name)
+            } else if is_used_elsewhere(&store.0.state(), entry) {
+                format!(
+                    "{} (to {place}; its jobs are on another node, and do not see it)",
+                    entry.name
+                )
+            } else {
+                entry.name.clone()
             }
         };
         let names: Vec<String> = entries.iter().zip(places).map(describe).collect();
