@@ -289,8 +289,10 @@ fn inspect_host(plan: &mut Plan<'_>, args: &Args) -> Result<(), Failure> {
         (plan.journal, plan.start) = (journal, Start::Committed);
         return Ok(());
     }
-    let keeps_data = args.server.keep_data;
     for (path, item) in plan.data.iter().filter(|(_, item)| item.kind == Kind::Volume) {
+        // The operator may have provided data that no job writes, such as a project's files.
+        let is_only_read = !item.jobs.is_empty() && item.readers == item.jobs;
+        let keeps_data = args.server.keep_data || (is_only_read && !args.force);
         if is_system_path(path) || data_dir.starts_with(path) || (keeps_data && has_data(path)) {
             plan.journal.untouched.insert(path.clone());
         } else if has_data(path) && !path.starts_with(&data_dir) {
