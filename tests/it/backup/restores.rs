@@ -72,6 +72,9 @@ fn lab() -> Option<Machines> {
     let lab = require_root().then(|| Machines::new(STEAD, &[("server1", 1), ("server9", 9)]))?;
     fs::write(lab.home().join("web.tar"), busybox_archive(&json!({}))).unwrap();
     fs::write(lab.home().join("compose.yaml"), PROJECT).unwrap();
+    // Alerts and image pulls need the system's CA certificates.
+    fs::copy("/etc/ssl/certs/ca-certificates.crt", lab.home().join("ca.crt")).unwrap();
+    lab.sh("server1", "install -D ca.crt /etc/ssl/certs/ca-certificates.crt");
     lab.sh("server1", &format!("stead setup -yes; stead image load web.tar; {CREATE}"));
     Some(lab)
 }
@@ -129,6 +132,7 @@ fn a_deleted_project_is_restored_with_its_values_files_and_directories() {
     let restore = "stead backup restore -yes -job site";
     host.sh(&format!("echo WORD=second >.env; stead compose up; {restore}"));
     assert_eq!(host.inside("echo $WORD") + &host.sh("cat .env"), "first\nWORD=first\n");
+    host.exits("stead var get $(stead var list -out terse nomad/jobs/site/replaced)", 0, "second");
 
     host.sh("stead compose down -volumes; umount lib/disk; rm -r /srv/own");
     host.exits(restore, 1, "at /srv/own/site/lib/disk, which is not mounted");
@@ -139,6 +143,14 @@ fn a_deleted_project_is_restored_with_its_values_files_and_directories() {
     );
     assert_eq!(host.sh(OWNERS), "1234:55 750\n");
     host.exits("stead compose up", 0, "unchanged");
+
+    // The job does not start on an empty volume, of which the backup has only a dump.
+    let dump = "x-stead-backup-dump: /bin/busybox seq 999\\n    x-stead-backup-dump-covers: /data";
+    host.sh(&format!("sed -i 's|env_file: .env|{dump}|' compose.yaml; stead compose up"));
+    host.sh("stead backup run || test $? = 2; stead compose down -volumes");
+    let newest = "-backup $(stead backup list -t '{{ (index . 0).ID }}')";
+    host.exits(&format!("{restore} -without-disk {newest}"), 0, "job site stays stopped");
+    host.exits("stead job inspect site", 0, r#""Stop": true"#);
 }
 
 #[test]
@@ -170,7 +182,8 @@ fn a_drill_rebuilds_everything_readable_and_leaves_the_original_alone() {
     assert_eq!(old.sh(files), before);
 }
 
-/// Mounts the static volume `photos`, which has another path on each node.
+/// Mounts the static volume `photos`, which has another path on each node. It does not stop while
+/// that has the file `hold`.
 const STATIC_JOB: &str = r#"job "album" {
   constraint {
     attribute = "${node.unique.name}"
@@ -184,8 +197,8 @@ const STATIC_JOB: &str = r#"job "album" {
       source = "photos"
     }
     task "t" {
-      driver      = "docker"
-      kill_signal = "SIGKILL"
+      driver       = "docker"
+      kill_timeout = "30s"
       volume_mount {
         volume      = "v"
         destination = "/v"
@@ -194,7 +207,7 @@ const STATIC_JOB: &str = r#"job "album" {
         image        = "web:1"
         network_mode = "none"
         command      = "/bin/busybox"
-        args         = ["sleep", "999"]
+        args         = ["sh", "-c", "trap 'while test -e /v/hold; do usleep 50000; done; exit' TERM; sleep 999 & wait"]
       }
     }
   }
@@ -235,7 +248,15 @@ fn assert_first(host: Host<'_>) {
 fn named_static_and_bind_volumes_are_restored_where_they_have_moved() {
     let Some(lab) = two_nodes() else { return };
     let host = Host(&lab, "server1");
-    host.sh("stead job move site server1; stead job move album server1");
+    lab.sh("server9", "touch /srv/server9/hold");
+    host.sh("stead job move site server1; stead job move -detach album server1");
+    lab.wait_for("server1", "test -e /srv/server1/hold");
+    let waiting = "stead backup restore -yes -detach -volume photos -node server9";
+    let id = host.sh(&format!("{waiting} -t '{{{{ .Operation.ID }}}}'"));
+    lab.sh("server9", "rm /srv/server9/hold");
+    let result = format!("stead operator api '/v1/backup/operation?id={}'", id.trim());
+    lab.wait_for("server1", &format!("{result} | grep 'has moved to node server1'"));
+
     let spoil = || {
         host.inside("echo second >/data/note; echo second >/l/note");
         host.sh("echo second >/srv/server1/note");
@@ -294,7 +315,8 @@ fn data_keeps_its_image_after_garbage_collection_a_restore_and_a_rebuild() {
     assert_eq!(version_after("stead compose up"), "1\n");
     assert_eq!(version_after("stead compose down; stead compose up"), "1\n");
 
-    lab.sh("server1", "stead setup -remove -purge -yes; rm -r /srv/own");
+    // The project's files are no reason to refuse the rebuild.
+    host.sh("stead setup -remove -purge -yes; rm -r lib tmp");
     assert_eq!(version_after(REBUILD), "1\n");
     host.exits("stead job inspect site", 0, "/app:latest@sha256:");
     assert_eq!(version_after("stead compose up -pull always"), "2\n");

@@ -1,8 +1,7 @@
 //! The plan of a restore, and its steps that need the backup. `planner` creates it.
 
-use std::collections::BTreeSet;
-use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
@@ -11,14 +10,14 @@ use stead_model::{Items, Job, JobKey, Node, VariableKey};
 use stead_sys::error::ErrorKind;
 
 pub(super) use super::contents::is_copied;
-use super::jobs::AffectedJob;
+use super::jobs::{self, AffectedJob};
 use super::prepare;
 use crate::feature::leader::queue::Operation;
 use crate::feature::leader::repository::on_node;
 use crate::feature::leader::run::Definition;
 use crate::feature::leader::targets;
 use crate::feature::{Backups, node};
-use crate::manifest::{Item, JobRef};
+use crate::manifest::{Item, Kind};
 use crate::placement::{self, Users};
 use crate::{catalog, damage, history};
 
@@ -36,6 +35,8 @@ pub(crate) struct Plan {
     pub(super) variables: Vec<(VariableKey, Items)>,
     /// Describes the requested data that the backup failed to save.
     pub(super) missing: Vec<String>,
+    /// Whether a whole volume is missing or unreadable. A stopped job could start on an empty one.
+    pub(super) lacks_volume: AtomicBool,
     pub(super) repository: node::Repository,
 }
 
@@ -83,6 +84,9 @@ impl Plan {
             let staged = on_node(store, node, download).await?;
             for ((wanted, _), place) in sources.iter().zip(staged.locations) {
                 let item = Item { node_name: node.name.clone(), ..wanted.data() };
+                if place.is_empty() && item.kind == Kind::Volume && !staged.missing.is_empty() {
+                    self.lacks_volume.store(true, Ordering::Relaxed);
+                }
                 if !place.is_empty() && !item.snapshot.is_empty() {
                     operation.update(|view| view.size_bytes += item.size_bytes);
                     let suffix = is_copied(&item, self.beside).then(|| format!(" as {place}"));
@@ -146,26 +150,17 @@ impl Plan {
         cx: &Backups,
         store: &Store,
     ) -> NodeApiResult<Vec<AffectedJob>> {
-        let mut users: BTreeSet<JobRef> = BTreeSet::new();
+        let mut replaced = Vec::new();
         for Part { node, items, .. } in &self.parts {
-            for present in on_node(store, node, node::inventory(cx, node)).await? {
-                let mut replaced = items.iter().filter(|item| !is_copied(item, self.beside));
-                let is_inside = |item: &Item| {
-                    !item.host_path.is_empty()
-                        && Path::new(&present.host_path).starts_with(&item.host_path)
-                };
-                if replaced.any(|item| item.is_same(&present) || is_inside(item)) {
-                    users.extend(present.jobs);
-                }
-            }
+            let items = items.iter().filter(|item| !is_copied(item, self.beside));
+            replaced.push((node, items.cloned().collect()));
         }
-        let state = store.0.state();
-        let users = users.iter().map(|job| JobKey::new(&job.namespace, job.id.as_str()));
-        let mut jobs: Vec<AffectedJob> =
-            users.map(|key| AffectedJob::new(&state, key)).filter(|job| job.was_running).collect();
+        let mut jobs = jobs::users(cx, store, &replaced).await?;
         if let Some(Definition { job, .. }) = &self.definition {
-            let mut own = AffectedJob::new(&state, job.key());
-            own.will_run |= is_started(job);
+            let mut own = AffectedJob::new(&store.0.state(), job.key());
+            own.will_run |= is_started(job) && !self.lacks_volume.load(Ordering::Relaxed);
+            // Such a volume is empty until the operator has loaded its dump.
+            own.will_run &= !self.parts.iter().flat_map(|it| &it.items).any(|it| it.is_dumped);
             jobs.retain(|other| other.key != own.key);
             jobs.push(own);
         }

@@ -70,7 +70,9 @@ pub(crate) async fn plan(
     }
     parts.retain(|part| !part.items.is_empty());
     let (backup_id, missing) = (backup.id.clone(), missing(backup, request));
-    let plan = Plan { backup_id, parts, beside, definition, variables, missing, repository };
+    let lacks_volume = (!missing.is_empty()).into();
+    let plan =
+        Plan { backup_id, parts, beside, definition, variables, missing, lacks_volume, repository };
     check_users(&store.0.state(), &plan)?;
     Ok((describe(cx, store, &plan, backup, warnings).await?, plan))
 }

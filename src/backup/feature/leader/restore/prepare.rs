@@ -62,6 +62,9 @@ pub(super) fn find_variables(
         if now.as_ref() != Some(&merged) {
             warnings.push(format!("the variable {} is restored too", key.path));
         }
+        if let Some((copy, _)) = variables::superseded(&job.key(), now.as_ref(), &merged) {
+            warnings.push(format!("the current values of {} are kept in {}", key.path, copy.path));
+        }
         if merged != *items {
             warnings.push(format!("the variable {} keeps its newer values", key.path));
         }
@@ -78,6 +81,9 @@ pub(super) async fn write_variables(
         let now = current(store, key)?;
         let merged = variables::merge(items, now.as_ref());
         if now.as_ref() != Some(&merged) {
+            if let Some((copy, items)) = variables::superseded(job, now.as_ref(), &merged) {
+                put_variable(store, copy, items).await?;
+            }
             // A record without items stands for a variable that did not exist.
             let path = former(job, &format!("variables/{}", key.path));
             let stored = records(store).create(&path, now.unwrap_or_default().0).await;

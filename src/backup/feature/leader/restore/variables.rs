@@ -7,7 +7,8 @@
 
 use std::collections::BTreeMap;
 
-use stead_model::{Items, Job, VariableKey};
+use sha2::{Digest as _, Sha256};
+use stead_model::{Items, Job, JobKey, VariableKey};
 
 /// The item that marks the values of a project.
 const SALT_ITEM: &str = "stead_salt";
@@ -55,6 +56,23 @@ pub(super) fn merge(saved: &Items, current: Option<&Items>) -> Items {
         merged.0.extend(current.0.clone());
     }
     merged
+}
+
+/// Returns the variable that keeps the `current` values if `merged` lacks one. The replaced data may
+/// need them. It has no salt, so that `compose up` and `down` leave it alone.
+pub(super) fn superseded(
+    job: &JobKey,
+    current: Option<&Items>,
+    merged: &Items,
+) -> Option<(VariableKey, Items)> {
+    let mut items = current?.clone();
+    // With the salt, the path reveals nothing about the values.
+    let hash = Sha256::digest(serde_json::to_vec(&items).ok()?);
+    let id = data_encoding::HEXLOWER.encode(&hash[..4]);
+    let key = VariableKey::new(&*job.namespace, format!("nomad/jobs/{}/replaced-{id}", job.id));
+    items.0.remove(SALT_ITEM);
+    let loses_value = items.0.iter().any(|(name, value)| merged.0.get(name) != Some(value));
+    loses_value.then_some((key, items))
 }
 
 #[cfg(test)]
