@@ -90,9 +90,9 @@ impl Repository {
             return Err(EngineError::damaged(format!("snapshot {id} is unreadable")));
         }
         let index = self.index_for_reading()?;
-        // `rustic_core` loads an index of its own.
+        // `rustic_core` loads the index and the snapshots itself.
         self.index = None;
-        let trees = self.known.values().map(|file| file.tree).collect();
+        let trees = std::mem::take(&mut self.known).into_values().map(|file| file.tree).collect();
         index.walk(trees, |kind, id| visit(&index, kind, id))
     }
 
