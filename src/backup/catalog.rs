@@ -218,13 +218,23 @@ pub(crate) fn has_lost_files(item: &Item) -> bool {
     item.status == Status::Failed && item.reason.starts_with(LOST)
 }
 
+/// Returns whether the item was saved as a good copy, of which damage has left at least a part.
+pub(crate) fn was_good(item: &Item) -> bool {
+    item.status == Status::Saved
+        || (has_lost_files(item) && !item.snapshot.is_empty() && !item.reason.ends_with(NEVER_GOOD))
+}
+
+/// End of the reason of a damaged item that was no good copy before.
+const NEVER_GOOD: &str = "; the item had failed before";
+
 /// Without `names`, nothing of the item is left.
-fn mark_lost(item: &mut Item, names: &str) {
+pub(crate) fn mark_lost(item: &mut Item, names: &str) {
+    let note = if was_good(item) { "" } else { NEVER_GOOD };
     if names.is_empty() {
         item.snapshot.clear();
     }
     let names = if names.is_empty() { "all of its data" } else { names };
-    (item.status, item.reason) = (Status::Failed, format!("{LOST}: {names}"));
+    (item.status, item.reason) = (Status::Failed, format!("{LOST}: {names}{note}"));
 }
 
 fn encode(value: &impl Serialize) -> Result<String, EngineError> {

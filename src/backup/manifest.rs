@@ -10,6 +10,8 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use crate::catalog::was_good;
+
 /// Version of the manifest's format.
 pub const FORMAT: u32 = 1;
 /// The tag of every snapshot that stead writes.
@@ -101,11 +103,16 @@ impl Manifest {
         !self.is_complete() || self.items.iter().any(Item::is_uncovered)
     }
 
+    /// Like [`Self::saved`], with the items that have lost some files since.
+    pub(crate) fn copies(&self) -> impl Iterator<Item = &Item> {
+        self.items.iter().filter(|item| was_good(item))
+    }
+
     /// Returns this backup's good copy of an item of the backup `later`. The copy may be from a node
     /// that the item has left since.
     pub(crate) fn copy_of(&self, item: &Item, later: &Self) -> Option<&Item> {
         if let Some(own) = self.items.iter().find(|it| it.is_same(item) && !it.is_absent()) {
-            return Some(own).filter(|own| own.status == Status::Saved);
+            return Some(own).filter(|own| was_good(own));
         }
         let may_remain = |old: &Item| {
             later.items.iter().filter(|it| it.node_name == old.node_name).any(|it| {
@@ -113,7 +120,7 @@ impl Manifest {
                     || (it.kind == Kind::Node && it.status == Status::Failed)
             })
         };
-        self.saved().find(|old| !item.is_absent() && old.is_namesake(item) && !may_remain(old))
+        self.copies().find(|old| !item.is_absent() && old.is_namesake(item) && !may_remain(old))
     }
 
     /// Returns the items that the backup holds.

@@ -63,19 +63,24 @@ fn last_copies<'a>(backups: &[&'a Manifest]) -> Vec<&'a Manifest> {
         (is_node_gone && item.kind != Kind::Node)
             || lacking.iter().any(|it| it.kind == Kind::Node && it.node_name == item.node_name)
     };
+    // If the last copy has lost files, the last whole one is kept too.
     let last_copy = |item: &Item, later: &Manifest| {
-        backups.iter().find(|backup| backup.copy_of(item, later).is_some()).copied()
+        [false, true].map(|may_be_damaged| {
+            let fits = |copy: &Item| may_be_damaged || copy.status == Status::Saved;
+            backups.iter().find(|backup| backup.copy_of(item, later).is_some_and(fits)).copied()
+        })
     };
-    let mut kept: Vec<_> = lacking.iter().filter_map(|item| last_copy(item, newest)).collect();
+    let mut kept: Vec<_> =
+        lacking.iter().flat_map(|item| last_copy(item, newest)).flatten().collect();
     let mut seen = Vec::<&Item>::new();
     for backup in backups {
         for item in backup.items.iter().filter(|item| is_unreachable(item)) {
             if !seen.iter().any(|newer| newer.is_same(item)) {
                 seen.push(item);
-                let copy = last_copy(item, backup);
+                let [whole, copy] = last_copy(item, backup);
                 // Only `backup` links the item to a copy from the node that it was moved from.
-                let is_link = copy.is_some_and(|it| it.saved().all(|old| !old.is_same(item)));
-                kept.extend(copy.into_iter().chain(is_link.then_some(*backup)));
+                let is_link = copy.is_some_and(|it| it.copies().all(|old| !old.is_same(item)));
+                kept.extend(copy.into_iter().chain(whole).chain(is_link.then_some(*backup)));
             }
         }
     }

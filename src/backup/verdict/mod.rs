@@ -99,11 +99,11 @@ fn basis<'a>(item: &Item, now: Past<'_>, history: &[Past<'a>]) -> Option<(Past<'
 fn judge_absent(item: &Item, now: Past<'_>, history: &[Past<'_>]) -> Option<Item> {
     let mut others = now.manifest.items.iter().filter(|it| it.is_namesake(item) && !it.is_absent());
     match basis(item, now, history) {
-        Some((_, old)) if old.status != Status::Saved => {
+        Some((_, old)) if old.reason == ACCEPTED => {
             Some(Item { reason: ACCEPTED.to_owned(), ..item.clone() })
         }
         Some((past, _)) => {
-            let has_moved = others.any(|it| past.manifest.saved().all(|old| !old.is_same(it)));
+            let has_moved = others.any(|it| past.manifest.copies().all(|old| !old.is_same(it)));
             (!has_moved).then(|| fail(item, &format!("{MISSING}: {ABSENT}")))
         }
         None => others.next().is_none().then(|| uncovered(item)),
@@ -112,7 +112,7 @@ fn judge_absent(item: &Item, now: Past<'_>, history: &[Past<'_>]) -> Option<Item
 
 /// Describes the sign that a saved item has lost data, if there is one.
 fn loss(item: &Item, now: Past<'_>, history: &[Past<'_>]) -> Option<String> {
-    let good = basis(item, now, history).filter(|(_, old)| old.status == Status::Saved);
+    let good = basis(item, now, history).filter(|(_, old)| old.reason != ACCEPTED);
     let Some((past, old)) = good else { return now.details.place(item)?.missing_disk.clone() };
     if let Some((before, after)) = past.details.place(old).zip(now.details.place(item))
         && (&before.installation, &before.host_path) == (&after.installation, &after.host_path)
@@ -158,7 +158,7 @@ fn vanished(outer: &Item, now: Past<'_>, history: &[Past<'_>]) -> Vec<Item> {
         if now.details.place(outer).is_some_and(|it| it.installation != place.installation) {
             continue;
         }
-        for inner in past.manifest.saved() {
+        for inner in past.manifest.copies() {
             let Some(offset) = inner.offset_in(old) else { continue };
             // A directory that was mounted on itself is now a part of `outer`.
             let was_separate = past.details.place(inner).is_some_and(|it| {
@@ -166,7 +166,7 @@ fn vanished(outer: &Item, now: Past<'_>, history: &[Past<'_>]) -> Vec<Item> {
             });
             if was_separate
                 && !outer.excluded.iter().any(|path| offset.starts_with(path))
-                && basis(inner, now, history).is_some_and(|(_, it)| it.status == Status::Saved)
+                && basis(inner, now, history).is_some_and(|(_, it)| it.reason != ACCEPTED)
             {
                 let (jobs, readers) = (outer.jobs.clone(), outer.readers.clone());
                 let mut item =

@@ -124,6 +124,17 @@ fn a_namesake_on_another_node_is_other_data() {
     }
 }
 
+#[test]
+fn a_copy_that_has_lost_some_files_is_still_the_basis() {
+    let mut runs = Runs::default();
+    assert!(runs.run(&[(saved("a", "/d", 9000), "/")]));
+    for _ in 0..3 {
+        crate::catalog::mark_lost(&mut runs.backups[0].manifest.items[0], "file");
+        assert!(!runs.run(&[(saved("a", "/d", 1), "/")]));
+        runs.prune();
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(41), ..Default::default() })]
 
