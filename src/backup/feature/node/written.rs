@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::local::inventory::{Volume, is_excluded};
+use crate::local::inventory::{Volume, is_excluded, is_system};
 use crate::local::uses::{Use, group_of, task_key};
 use crate::manifest::{Item, JobRef, Status};
 
@@ -15,8 +15,8 @@ use crate::manifest::{Item, JobRef, Status};
 pub struct WrittenItem {
     /// The status `Failed` means that it cannot be copied.
     pub item: Item,
-    /// The job and group of each other task that mounts the item or a part of it, and whether that
-    /// task writes.
+    /// The job and group of each other task that mounts the item or a part of it, or writes a
+    /// parent, and whether that task writes.
     pub other_users: Vec<(JobRef, String, bool)>,
 }
 
@@ -38,7 +38,13 @@ pub(super) fn select(
             offset.or_else(|_| other.path().strip_prefix(volume.path())).is_ok()
         };
         let others = volumes.iter().filter(is_part).flat_map(|part| &part.uses);
+        let is_parent = |other: &&Volume| {
+            let path = other.location();
+            path.is_absolute() && !is_system(path) && volume.location().starts_with(path)
+        };
+        let above = volumes.iter().filter(is_parent).flat_map(|parent| &parent.uses);
         let others: BTreeSet<_> = others
+            .chain(above.filter(|used| used.writes))
             .filter(|used| !is_own(used))
             .map(|used| (used.job.clone(), group_of(used).to_owned(), used.writes))
             .collect();
