@@ -245,6 +245,8 @@ pub(super) async fn tear_down(
     row: AllocRow,
     dir: AllocDir,
 ) -> Vec<String> {
+    // This comes first, because a snapshot or a move follows the exit of the tasks.
+    let not_kept = Box::pin(volume::host::image::set_aside(&client, &row.alloc)).await;
     client.sidecars.remove(&row.alloc.id);
     if let Some(resolver) = &client.resolver {
         resolver.release_host(&row.alloc.id);
@@ -269,7 +271,7 @@ pub(super) async fn tear_down(
     let (network, unmounted) = tokio::join!(network, unmounted);
     let mut failures = unmounted.unwrap_or_else(|failure| vec![failure]);
     failures.extend(unshared);
-    failures.extend(volume::host::image::set_aside(&client, &row.alloc).await);
+    failures.extend(not_kept);
     failures.extend(network.err().map(|error| error::chain(&error)));
     failures
 }

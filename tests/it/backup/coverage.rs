@@ -227,6 +227,35 @@ fn data_of_an_allocation_is_reported_until_it_is_excluded_or_in_a_volume() {
     });
 }
 
+#[test]
+fn the_newest_data_of_running_allocations_enters_the_volume_after_an_upgrade() {
+    with_agent(STEAD, "safe_defaults = false", |node| {
+        load(&node.agent, "app:1", &json!({"/db": {}}), &[]);
+        let file = |agent: &Agent, round: u8, canary: u8| {
+            let group = format!(
+                "meta {{ round = {round} }}\nupdate {{\ncanary = {canary}\nmin_healthy_time = \"10ms\"\n}}"
+            );
+            agent.job("plain.hcl", &plain_job(&group, ""))
+        };
+        let deploy = |agent: &Agent, round: u8| {
+            agent.ok(&["job", "run", &file(agent, round, 0)]);
+            let script = format!("echo {round} >>/db/file; echo $(cat /db/file)");
+            agent.exec(&id(&agent.await_alloc("plain", "running")), "t", &script)
+        };
+        assert_eq!([deploy(&node.agent, 1), deploy(&node.agent, 2)], ["1", "2"]);
+        node.reconfigure("safe_defaults = false", "safe_defaults = true");
+        let agent = &node.agent;
+        agent.watch("/v1/volumes?type=host", "the running task has a volume", |volumes| {
+            (volumes[0]["State"] == "ready").then_some(())
+        });
+        assert_eq!(deploy(agent, 3), "2 3");
+        agent.ok(&["job", "run", "-detach", &file(agent, 4, 1)]);
+        agent.watch("/v1/job/plain/allocations", "the canary is refused", |allocs| {
+            allocs.to_string().contains("would start without").then_some(())
+        });
+    });
+}
+
 const DUMPS: &str = "
   pipe: {<<: *base, x-stead-backup-dump: '(echo rows; exit 3) | gzip'}
   list: {<<: *base, x-stead-backup-dump: 'false; echo rows'}
@@ -275,6 +304,8 @@ const SNAPSHOTS: &str = "
     x-stead-backup-exclude: /a
     x-stead-snapshot-exclude: /b
   live: {<<: *base, volumes: ['c:/c', 'a:/a:ro'], x-stead-backup: live}
+  inner: {<<: *base, volumes: ['./media/photos:/photos']}
+  outer: {<<: *base, volumes: ['./media:/media']}
   old: {<<: *base, volumes: ['d:/d'], x-stead-backup-exclude: /d}
 volumes: {a: {}, b: {}, c: {}, d: {}}";
 
@@ -290,6 +321,7 @@ fn snapshots_and_backups_have_separate_exclusions() {
         let of_app = written("app");
         assert_eq!((&of_app[0]["item"]["Name"], &of_app[1]), (&json!("p_a"), &Value::Null));
         assert_eq!(of_app[0]["other_users"], json!([[job, "live", false]]));
+        assert_eq!(written("inner")[0]["other_users"], json!([[job, "outer", true]]));
         assert_eq!([written("live"), written("old")], [json!([]), json!([])]);
     });
 }

@@ -160,6 +160,9 @@ async fn take(local: &Local<'_>, mut uses: Vec<Use>, purpose: Purpose) -> NodeAp
             }
         }
     }
+    if purpose == Purpose::Backup {
+        inventory::skip_unfilled(&mut survey.volumes);
+    }
     Ok(survey)
 }
 

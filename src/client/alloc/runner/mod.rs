@@ -122,6 +122,7 @@ impl Runner {
         let AllocRunnerConfig { client, updates, row, tasks: mut rows, changed } = config;
         let is_new = rows.is_none();
         if !row.ended {
+            crate::volume::host::image::track(&client, &row.alloc);
             client.sidecars.expect(&row.alloc);
         }
         let tasks_changed = Arc::new(Notify::new());

@@ -1,19 +1,22 @@
 //! Puts the `VOLUME` paths of a task's image into the volume of [`stead_model::image_volume`].
 //!
-//! A task that already has data in its allocation's directory keeps using it. That data is set aside
-//! when the allocation ends, and the next allocation moves it into the volume.
+//! A task that already has data in its allocation's directory keeps using it. It gets an empty volume,
+//! so that updates and moves treat it as stateful, and the data enters that when the allocation ends.
+//! Without a volume, the data of the newest allocation is set aside for the next one.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::{fs, io};
 
 use stead_driver::{NamedVolume, Plan, TaskContext};
 use stead_model::host_volume::named_key;
-use stead_model::{Allocation, image_volume, project};
+use stead_model::{Allocation, JobType, image_volume};
 use stead_sys::remove_tree;
 use stead_sys::tasks::blocking;
 use stead_sys::text::excerpt;
 
+use super::Stage;
 use super::mounts::{failed, provide};
 use super::record::create_volumes_dir;
 use crate::context::ClientContext;
@@ -51,24 +54,38 @@ pub(crate) async fn prepare(
         let message = format!("The image keeps data in {}, which {fate}", excerpt(&path));
         emit(TaskEventKind::Source { source: "Volume", message });
     };
-    if !image_volume::is_kept(job, group, task, client.safe_defaults) {
-        if project::is_project(job) && image_volume::choice(job, group, task) != Some(false) {
-            report(
-                "an update discards; hint: to keep it, add that path to the service's `volumes`",
-            );
-        }
-        return Ok(());
-    }
-    if !subdirectories(&own).is_ok_and(|names| names.is_empty()) {
+    let is_discarded = image_volume::choice(job, group, task) == Some(false)
+        || matches!(job.kind, JobType::Batch | JobType::Sysbatch);
+    if is_discarded || has_data(&own) {
         return Ok(());
     }
     let mut wanted = NamedVolume::default();
     wanted.name =
         image_volume::name(job, &group.name, &task.name, alloc.index().unwrap_or_default());
     let key = named_key(&alloc.namespace, &wanted.name);
+    if !image_volume::is_kept(job, group, task, client.safe_defaults) {
+        if client.host_volumes.entry(&key).is_none() {
+            return Ok(());
+        }
+        let reason = format!(
+            "the task would start without its data in volume `{}`; hint: set the meta `{}` to \
+             `keep` and use no canaries, or set it to `discard`",
+            wanted.name,
+            image_volume::META
+        );
+        return Err(failed(&task.name, reason));
+    }
+    let holder = client.host_volumes.state().holders.get(&key).map(|it| it.id.clone());
+    if let Some(holder) = holder {
+        let reason = format!(
+            "allocation {} still writes the data of the image's `VOLUME`; hint: stop it first",
+            holder.short()
+        );
+        return Err(failed(&task.name, reason));
+    }
     let aside = aside_dir(client, &key);
     if let Err(reason) = provide(client, alloc, &mut wanted, emit).await {
-        if client.host_volumes.entry(&key).is_some() || aside.exists() {
+        if client.host_volumes.entry(&key).is_some() || has_data(&aside) {
             return Err(failed(&task.name, reason));
         }
         // A leader of an older release refuses the volume.
@@ -85,24 +102,87 @@ pub(crate) async fn prepare(
     Ok(())
 }
 
-/// Sets aside the data of an ended allocation whose tasks have no volume yet. Returns the failures.
-pub(crate) async fn set_aside(client: &ClientContext, alloc: &Allocation) -> Vec<String> {
-    let (parent, mut failures) = (client.image_volumes_dir(&alloc.id), Vec::new());
+/// Returns the directory of each task that has data for a volume, with the key of that volume.
+fn unmoved(client: &ClientContext, alloc: &Allocation) -> Vec<(PathBuf, String)> {
+    let parent = client.image_volumes_dir(&alloc.id);
     let found = alloc.job.as_deref().zip(alloc.group()).filter(|_| parent.exists());
-    let Some((job, group)) = found else { return failures };
-    for task in &group.tasks {
-        let index = alloc.index().unwrap_or_default();
+    let Some((job, group)) = found else { return Vec::new() };
+    let (tasks, index) = (group.tasks.iter(), alloc.index().unwrap_or_default());
+    let kept = tasks.filter(|task| image_volume::is_kept(job, group, task, client.safe_defaults));
+    let all = kept.map(|task| {
         let name = image_volume::name(job, &group.name, &task.name, index);
-        let key = named_key(&alloc.namespace, &name);
-        if image_volume::is_kept(job, group, task, client.safe_defaults)
-            && client.host_volumes.entry(&key).is_none()
-        {
-            let (from, to) = (parent.join(&task.name), aside_dir(client, &key));
-            let error = blocking(move || transfer(&from, &to)).await.err();
-            failures.extend(error.map(|it| format!("failed to keep the data of `{name}`: {it}")));
+        (parent.join(&task.name), named_key(&alloc.namespace, &name))
+    });
+    all.filter(|(dir, _)| has_data(dir)).collect()
+}
+
+/// Records an allocation that has not ended, if it has data for a volume.
+pub(crate) fn track(client: &ClientContext, alloc: &Arc<Allocation>) {
+    for (_, key) in unmoved(client, alloc) {
+        client.host_volumes.state().holders.insert(key, Arc::clone(alloc));
+        client.host_volumes.needs_reserve.notify_one();
+    }
+}
+
+/// Creates the volumes for the allocations of [`track`].
+#[expect(clippy::infinite_loop, reason = "the caller cancels it")]
+pub(super) async fn reserve_loop(client: &ClientContext) {
+    let volumes = &client.host_volumes;
+    loop {
+        volumes.needs_reserve.notified().await;
+        volumes.reached(Stage::Synced).await;
+        let holders = volumes.state().holders.clone();
+        for (key, alloc) in holders {
+            let mut wanted = NamedVolume::default();
+            key.rsplit('/').next().unwrap_or_default().clone_into(&mut wanted.name);
+            if let Err(error) = Box::pin(provide(client, &alloc, &mut wanted, &drop)).await {
+                tracing::warn!(%error, "failed to create the volume for the data of an image");
+            }
         }
     }
+}
+
+/// Keeps the data of an ended allocation, unless a newer one has data. Returns the failures.
+pub(crate) async fn set_aside(client: &ClientContext, alloc: &Allocation) -> Vec<String> {
+    let (volumes, mut failures) = (&client.host_volumes, Vec::new());
+    for (own, key) in unmoved(client, alloc) {
+        let _lock = volumes.lock(&format!("\0{key}")).await;
+        let is_holder = volumes.state().holders.get(&key).is_some_and(|it| it.id == alloc.id);
+        let volume = volumes.entry(&key).map(|entry| entry.record.path().to_owned());
+        let (aside, created) = (aside_dir(client, &key), alloc.create_time.0);
+        let moved = blocking(move || {
+            if volume.as_deref().is_some_and(has_data) || !claim(&aside, &own, created)? {
+                return Ok(());
+            }
+            transfer(&own, &aside)?;
+            volume.filter(|it| is_holder && it.is_dir()).map_or(Ok(()), |it| transfer(&aside, &it))
+        });
+        failures.extend(
+            moved.await.err().map(|it| format!("failed to keep the data of `{key}`: {it}")),
+        );
+    }
+    volumes.state().holders.retain(|_, holder| holder.id != alloc.id);
     failures
+}
+
+/// Returns whether `aside` is for the allocation that was created at this time. The data of an older
+/// one is moved beside `own`, from where it goes to the trash.
+fn claim(aside: &Path, own: &Path, created: i64) -> io::Result<bool> {
+    let record = aside.join("created");
+    let known = fs::read_to_string(&record).ok().and_then(|text| text.parse().ok());
+    if known >= Some(created) {
+        return Ok(known == Some(created));
+    }
+    let mut earlier = own.as_os_str().to_owned();
+    earlier.push(".earlier");
+    transfer(aside, Path::new(&earlier))?;
+    create_volumes_dir(aside)?;
+    fs::write(&record, created.to_string())?;
+    fs::File::open(record)?.sync_all().map(|()| true)
+}
+
+fn has_data(dir: &Path) -> bool {
+    !subdirectories(dir).is_ok_and(|names| names.is_empty())
 }
 
 fn aside_dir(client: &ClientContext, key: &str) -> PathBuf {

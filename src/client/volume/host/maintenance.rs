@@ -46,7 +46,9 @@ pub(crate) async fn start(
     tasks.spawn("host volumes", async move {
         let volumes = async {
             load_manifests(&client).await;
-            tokio::join!(check_loop(&client), save_loop(&client), sync_loop(&client, registered));
+            let (sync, reserve) =
+                (sync_loop(&client, registered), super::image::reserve_loop(&client));
+            tokio::join!(check_loop(&client), save_loop(&client), sync, reserve);
         };
         let all = async { tokio::join!(fingerprint_loop(&client, done), volumes) };
         stop.run_until_cancelled(Box::pin(all)).await;

@@ -118,6 +118,8 @@ struct State {
     deleted: BTreeSet<String>,
     /// Number of mounts of each path by running tasks.
     mounted: BTreeMap<PathBuf, usize>,
+    /// The running allocations whose data has yet to enter the volume of an image, by its key.
+    holders: BTreeMap<String, Arc<stead_model::Allocation>>,
     locks: BTreeMap<String, Weak<tokio::sync::Mutex<()>>>,
 }
 
@@ -133,6 +135,7 @@ pub(crate) struct HostVolumes {
     /// Held while the volumes are reported to the leader.
     syncing: tokio::sync::Mutex<()>,
     needs_check: Notify,
+    needs_reserve: Notify,
     needs_save: Notify,
     needs_sync: Notify,
     pub(crate) needs_fingerprint: Arc<Notify>,
@@ -147,6 +150,7 @@ impl HostVolumes {
             stage: watch::channel(Stage::Loading).0,
             syncing: tokio::sync::Mutex::default(),
             needs_check: Notify::new(),
+            needs_reserve: Notify::new(),
             needs_save: Notify::new(),
             needs_sync: Notify::new(),
             needs_fingerprint: Arc::default(),
