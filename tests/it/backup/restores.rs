@@ -79,7 +79,7 @@ fn lab() -> Option<Machines> {
     Some(lab)
 }
 
-/// Backs up the project with a mount and one large file, whose content is then damaged by `damage`.
+/// Backs up the project with a mount and one large file, which is the one that [`damage`] hits.
 fn back_up(host: Host<'_>) {
     host.sh(&format!("{MOUNT}; echo first >lib/disk/note; head -c 2M /dev/urandom >lib/film"));
     host.sh("stead compose up");
@@ -145,11 +145,12 @@ fn a_deleted_project_is_restored_with_its_values_files_and_directories() {
     host.exits("stead compose up", 0, "unchanged");
 
     // The job does not start on an empty volume, of which the backup has only a dump.
+    host.sh(r#"sed -i 's|"./tmp:/t"|"/bin/busybox:/bin/sh:ro"|' compose.yaml"#);
     let dump = "x-stead-backup-dump: /bin/busybox seq 999\\n    x-stead-backup-dump-covers: /data";
     host.sh(&format!("sed -i 's|env_file: .env|{dump}|' compose.yaml; stead compose up"));
-    host.sh("stead backup run || test $? = 2; stead compose down -volumes");
-    let newest = "-backup $(stead backup list -t '{{ (index . 0).ID }}')";
-    host.exits(&format!("{restore} -without-disk {newest}"), 0, "job site stays stopped");
+    host.exits("stead backup run", 2, "stead backup accept");
+    host.sh("stead backup accept $PWD/lib/disk; stead backup run; stead compose down -volumes");
+    host.exits(restore, 0, "job site stays stopped");
     host.exits("stead job inspect site", 0, r#""Stop": true"#);
 }
 
@@ -165,10 +166,9 @@ fn a_drill_rebuilds_everything_readable_and_leaves_the_original_alone() {
     let before = old.sh(files);
 
     new.exits(&format!("{REBUILD} -drill"), 1, "which is not mounted");
-    new.sh(MOUNT);
+    new.sh(&format!("stead setup -yes; stead image load web.tar; {MOUNT}"));
     new.sh("echo own >lib/mine");
     new.exits(&format!("{REBUILD} -drill -force"), 2, "(1): film");
-    new.sh("stead image load /root/web.tar");
     let read = "test -d /thumbs && echo $WORD; cat /data/note /l/disk/note /in/note";
     assert_eq!(new.inside(read), "first\n".repeat(4));
     assert_eq!(new.sh(OWNERS), "1234:55 750\n");
