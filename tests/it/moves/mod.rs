@@ -4,6 +4,7 @@ mod faults;
 mod leases;
 mod postgres;
 mod project;
+mod rollback;
 mod volumes;
 
 use std::fs;

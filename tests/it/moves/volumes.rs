@@ -229,7 +229,7 @@ fn old_copies_go_to_the_trash_and_a_snapshot_follows_its_volume() {
     put_back(&new, "overwritten");
     assert_eq!(read(&photos[1]), "overwritten");
 
-    run_on(&lab, 1, &job("app", BLOCKS, "", MOUNTS, IDLE));
+    run_on(&lab, 1, &job("app", &BLOCKS.replace("migrate = true", ""), "", MOUNTS, IDLE));
     server.ok(&["job", "move", "-overwrite", "app", &old]);
     let left = trash(&new, "moved").unwrap();
     let said = server.ok(&["trash", "restore", "-yes", left["ID"].as_str().unwrap()]);

@@ -65,8 +65,17 @@ fn btrfs_limits_a_volume_and_a_full_one_gives_an_event() {
     agent.alloc_with("full", "complete");
     let named = volume(&agent, "n", "ready");
     assert_eq!(named.capacity, 16 * MIB);
-    let responses = [named.delete(&agent, ""), limited.delete(&agent, "")];
-    assert_eq!(entries(&disk), [""; 0], "{responses:?}");
+    let size = |volume: &super::Volume| volume.path.join("big").metadata().unwrap().len();
+    for (name, before) in [("v", volume(&agent, "v", "ready")), ("n", named)] {
+        let expected = (before.capacity, size(&before));
+        let deleted: serde_json::Value = serde_json::from_str(&before.delete(&agent, "")).unwrap();
+        agent.ok(&["trash", "restore", "-yes", deleted["Trash"][0]["ID"].as_str().unwrap()]);
+        let after = volume(&agent, name, "ready");
+        assert_eq!((after.capacity, size(&after)), expected);
+        after.delete(&agent, "");
+    }
+    agent.ok(&["trash", "empty", "-yes"]);
+    assert_eq!([entries(&disk), entries(&disk.join(".stead-backup"))].concat(), [".stead-backup"]);
 }
 
 #[test]
