@@ -10,6 +10,7 @@ use crate::error::ClientError;
 use crate::task::handle::{TaskCommand, TaskRunnerHandle, TaskSnapshot};
 use crate::task::restart::ExitReason;
 use crate::task::{built_in, signal};
+use crate::volume::guard::WAIT_EVENT;
 
 impl ClientEndpoint {
     /// Returns the age and the TTL of the last heartbeat. The TTL is zero before the first one.
@@ -60,7 +61,9 @@ impl ClientEndpoint {
             request(alloc, runner, |reply| TaskCommand::Restart { reason, counted_as, reply })
                 .await?;
             let has_ended = |snapshot: &TaskSnapshot| {
-                snapshot.handle.is_none() || snapshot.state.started_at != started_at
+                let lacks_data =
+                    snapshot.state.events.last().is_some_and(|it| it.kind == WAIT_EVENT);
+                snapshot.handle.is_none() || snapshot.state.started_at != started_at || lacks_data
             };
             // An error means that the agent is stopping. The next agent finishes the restart.
             drop(snapshot.wait_for(has_ended).await);

@@ -24,6 +24,8 @@ use crate::context::ClientContext;
 use crate::task::event::TaskEventKind;
 use crate::task::prepare::TaskRef;
 
+/// Type of the task event that reports a wait.
+pub(crate) const WAIT_EVENT: &str = "Missing Data";
 /// Interval of the checks while a task waits.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Directories whose contents and mounts the operating system manages.
@@ -67,7 +69,7 @@ async fn report_and_pause(problem: String, reported: &mut String, emit: &impl Fn
     if problem != *reported {
         tracing::warn!(cause = problem, "task waits for its data");
         let message = format!("Waiting for the task's data: {problem}");
-        emit(TaskEventKind::Source { source: "Volume", message });
+        emit(TaskEventKind::Source { source: WAIT_EVENT, message });
         *reported = problem;
     }
     tokio::time::sleep(CHECK_INTERVAL).await;
