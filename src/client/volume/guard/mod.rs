@@ -132,11 +132,16 @@ async fn inspect<T: Default + Send + 'static>(
     })
 }
 
+/// See [`ClientEndpoint::check_disks`].
+pub(crate) async fn check_disks(client: &ClientContext, paths: &[PathBuf]) -> Result<(), String> {
+    disks::check(&client.journal, paths, true).await.map_or(Ok(()), Err)
+}
+
 impl ClientEndpoint {
     /// Fails with the cause and its fix if a disk that tasks have used at, above or below one of
     /// `paths` is not mounted.
     pub async fn check_disks(&self, paths: &[PathBuf]) -> Result<(), String> {
-        disks::check(&self.client.journal, paths, true).await.map_or(Ok(()), Err)
+        check_disks(&self.client, paths).await
     }
 
     /// Lets tasks start without the disks for which [`Self::check_disks`] fails.

@@ -13,6 +13,7 @@ use super::mkdir::Parameters;
 use super::record::{Origin, Phase, Record};
 use super::{Entry, HostVolumes, Stage, Status, parking, provision, trash, usage};
 use crate::context::ClientContext;
+use crate::volume::guard;
 
 /// Runs one call of the leader.
 pub(crate) async fn serve(client: &Arc<ClientContext>, call: NodeCall) -> Result<Value, CallError> {
@@ -196,6 +197,9 @@ async fn delete(
     }
     let refused =
         |cause| CallError::Conflict(format!("failed to delete {}: {cause}", record.subject()));
+    if record.is_built_in() && provision::owns_data(&record) {
+        guard::check_disks(client, &[record.path().to_owned()]).await.map_err(refused)?;
+    }
     trash::check_no_mounts(client, &record).await.map_err(refused)?;
     // The plugin may have data that is not at the volume's path now.
     let is_hidden = matches!(&status, Status::Unavailable(reason) if !reason.is_empty());
