@@ -8,7 +8,7 @@
 
 pub mod access;
 pub(crate) mod csi;
-pub(crate) mod guard;
+pub mod guard;
 pub mod host;
 pub(crate) mod propagation;
 pub(crate) mod trash;

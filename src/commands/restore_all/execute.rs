@@ -43,6 +43,7 @@ pub(super) async fn run(
             write_agent(&mut restore, plan, flags)?;
             let warnings = write_data(&mut restore, plan, session, &mut progress).await?;
             surroundings::create_excluded(plan)?;
+            surroundings::record_disks(plan)?;
             surroundings::restore_tags(plan).await.context("failed to record the images")?;
             if let Some(snapshot) = &plan.snapshot {
                 progress.show("Restoring the cluster state", 0, 0);

@@ -9,6 +9,7 @@ use stead_backup::details::Directory;
 use stead_backup::local::directories::{create_like, create_within, missing_disk, set_like};
 use stead_backup::local::{inventory, paths};
 use stead_backup::manifest::{EXCLUDED_BY, Item, Status};
+use stead_client::volume::guard;
 use stead_image::{Request, Store, StoreConfig};
 use stead_model::host_volume::NAMED_PLUGIN;
 use stead_sys::file_system::{FileSystems, resolve};
@@ -89,6 +90,16 @@ pub(super) fn create_excluded(plan: &Plan<'_>) -> anyhow::Result<()> {
         let own = own.unwrap_or_else(|| Directory { mode: 0o755, ..Directory::default() });
         create_like(&real(plan, path)?, &own)
             .with_context(|| format!("failed to create {}", path.display()))?;
+    }
+    Ok(())
+}
+
+/// Makes the node's tasks wait if a disk with restored data is missing later.
+pub(super) fn record_disks(plan: &Plan<'_>) -> anyhow::Result<()> {
+    let paths: Vec<PathBuf> = plan.downloads().map(|(path, _)| path.clone()).collect();
+    let state_dir = plan.data_dir().join("client");
+    if state_dir.is_dir() {
+        guard::note_restored(&state_dir, &paths).context("failed to record the disks")?;
     }
     Ok(())
 }

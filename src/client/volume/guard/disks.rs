@@ -91,17 +91,24 @@ pub(super) async fn forget(journal: &Journal, disk: &FileSystem) {
     drop(journal.remove_record(KIND, &disk.mount_point.to_string_lossy()).await);
 }
 
+/// Returns the mounted disks that `paths` need. Blocks.
+pub(super) fn needed(paths: &[PathBuf], nested: bool) -> std::io::Result<Vec<FileSystem>> {
+    let (table, mut disks) = (FileSystems::read()?, Vec::new());
+    for path in paths.iter().map(|path| resolve(path)) {
+        let all = table.below(&path).into_iter().chain([table.holding(&path)]);
+        disks.extend(all.filter(|disk| is_permanent(disk) && needs(&path, disk, nested)));
+    }
+    Ok(disks)
+}
+
 /// Records the disks that `paths` need.
 pub(super) async fn record(journal: &Journal, paths: Vec<PathBuf>, nested: bool) {
-    let find = move || {
-        let (table, mut disks) = (FileSystems::read()?, Vec::new());
-        for path in paths.iter().map(|path| resolve(path)) {
-            let all = table.below(&path).into_iter().chain([table.holding(&path)]);
-            disks.extend(all.filter(|disk| is_permanent(disk) && needs(&path, disk, nested)));
-        }
-        Ok(disks)
-    };
-    let (found, known) = (inspect(find).await, KnownDisks::of(journal).0);
+    add(journal, inspect(move || needed(&paths, nested)).await).await;
+}
+
+pub(super) async fn add(journal: &Journal, mut found: Vec<FileSystem>) {
+    let known = KnownDisks::of(journal).0;
+    found.dedup();
     let new = found.iter().filter(|disk| !known.contains(disk));
     for disk in new.take(MAX_DISKS.saturating_sub(known.len())) {
         drop(journal.put_record(KIND, &disk.mount_point.to_string_lossy(), disk).await);

@@ -26,6 +26,8 @@ use crate::task::prepare::TaskRef;
 
 /// Type of the task event that reports a wait.
 pub(crate) const WAIT_EVENT: &str = "Missing Data";
+/// The file of [`note_restored`], in the state directory.
+const RESTORED_FILE: &str = "restored-disks.json";
 /// Interval of the checks while a task waits.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Directories whose contents and mounts the operating system manages.
@@ -90,6 +92,23 @@ pub(crate) fn record(
         disks::record(&client.journal, data.clone(), needs_nested_mounts(task_ref.task)).await;
         paths::record(&client.journal, task_ref, data).await;
     }
+}
+
+/// Leaves the disks of `paths` for the first agent of a rebuilt node, which has no journal. Blocks.
+pub fn note_restored(state_dir: &Path, paths: &[PathBuf]) -> std::io::Result<()> {
+    let disks = serde_json::to_vec(&disks::needed(paths, true)?)?;
+    stead_sys::fs::write_atomic(&state_dir.join(RESTORED_FILE), &disks, 0o600)
+}
+
+/// Records the disks that can have data before a task starts: those of [`note_restored`], and that of
+/// the directory for volumes.
+pub(crate) async fn record_initial(client: &ClientContext, volumes_dir: &Path) {
+    let file = client.settings.state_dir.join(RESTORED_FILE);
+    if let Ok(json) = std::fs::read(&file) {
+        disks::add(&client.journal, serde_json::from_slice(&json).unwrap_or_default()).await;
+        inspect(move || std::fs::remove_file(file)).await;
+    }
+    disks::record(&client.journal, vec![volumes_dir.to_owned()], false).await;
 }
 
 /// Returns the mounts of a task that still runs. The release that started it may have recorded none.

@@ -17,6 +17,7 @@ use super::record::{self, KIND, Phase, Record};
 use super::{Entry, IO_TIMEOUT, Stage, Status, calls, plugin, provision, publish, set_entry};
 use crate::context::ClientContext;
 use crate::upstream::retry_after;
+use crate::volume::guard;
 
 /// Time that the node's first registration waits for the plugins' versions.
 const FINGERPRINT_WAIT: Duration = Duration::from_millis(250);
@@ -50,7 +51,8 @@ pub(crate) async fn start(
                 (sync_loop(&client, registered), super::image::reserve_loop(&client));
             tokio::join!(check_loop(&client), save_loop(&client), sync, reserve);
         };
-        let all = async { tokio::join!(fingerprint_loop(&client, done), volumes) };
+        let disks = guard::record_initial(&client, &client.host_volumes.settings.dir);
+        let all = async { tokio::join!(fingerprint_loop(&client, done), volumes, disks) };
         stop.run_until_cancelled(Box::pin(all)).await;
     });
     drop(tokio::time::timeout(FINGERPRINT_WAIT, fingerprinted).await);
