@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::apps::{APPS, App, Kind, Store};
+use super::apps::{APPS, App, Kind, Store, app_of};
 use super::observe::{self, JobState, Observation};
 use super::perform::{Failure, Outcome};
 use super::records::{Records, assert_within, select};
@@ -22,6 +22,8 @@ pub(super) struct Model {
     pub(super) seen: Observation,
     /// The build of the image that each service ran last.
     pub(super) builds: BTreeMap<&'static str, u32>,
+    /// The records that the previous step ended with, one in each store of a running service.
+    newest: Records,
     /// The acknowledged records, except those that were lost with a host or evicted from the trash.
     promised: Records,
     /// Oldest first.
@@ -35,6 +37,8 @@ pub(super) struct Trace {
     pub(super) during: Records,
     /// Those that were acknowledged after that.
     pub(super) after: Records,
+    /// The build of the image of each service that ran at the end.
+    pub(super) builds: BTreeMap<&'static str, u32>,
     /// Whether a disk or the target was broken at the start.
     pub(super) had_fault: bool,
     /// Whether each host had a full disk.
@@ -90,6 +94,7 @@ impl Model {
         Self {
             seen: Observation::take(world, homes),
             builds: BTreeMap::new(),
+            newest: Records::new(),
             promised: Records::new(),
             backups: Vec::new(),
         }
@@ -115,6 +120,7 @@ impl Model {
                 self.check_success(*action, &now);
             }
         }
+        self.check_images(trace, &now);
         self.check_promises(world, trace, &now);
         self.check_backups(world, trace);
         self.seen = now;
@@ -191,6 +197,31 @@ impl Model {
             Action::Stop(app) | Action::Down(app) => assert_ne!(now.jobs[app], JobState::Running),
             _ => {}
         }
+    }
+
+    /// A running service changes its image only on request, and a rollback takes its data along.
+    fn check_images(&mut self, trace: &Trace, now: &Observation) {
+        for (service, build) in &trace.builds {
+            let (app, newest) =
+                (app_of(service), select(&self.newest, |it| it.service == *service));
+            if self.builds.insert(service, *build) == Some(*build) || newest.is_empty() {
+                continue;
+            }
+            let explains = |(action, outcome): &(Action, Outcome)| match *action {
+                Action::Rollback(it) if it == app => {
+                    select(&newest, Store::is_restored).is_disjoint(&now.live)
+                }
+                _ if matches!(outcome, Err(Failure::Reported(_) | Failure::Skipped)) => false,
+                Action::GoodUpdate(it) => it == *service,
+                Action::Restore(it, _) => it == app,
+                other => other == Action::Rebuild,
+            };
+            assert!(
+                trace.outcomes.iter().any(explains),
+                "another image runs on the data: {service}"
+            );
+        }
+        self.newest.clone_from(&trace.after);
     }
 
     /// Every acknowledged record is in a volume or a listed trash entry. A backup does not count,

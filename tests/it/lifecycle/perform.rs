@@ -4,7 +4,8 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use super::apps::{App, SERVICES, app_of, compose_file, store};
+use super::apps::{App, Kind, SERVICES, STORES, app_of, compose_file, store};
+use super::host::Disk;
 use super::model::Model;
 use super::sequence::Action;
 use super::world::{HOSTS, World, items, text, until};
@@ -155,6 +156,17 @@ fn rebuild(world: &World, backup: &str) -> Outcome {
         }
         world.host(index).start_agent();
         world.get("jobs");
+    }
+    // A node that joins gets no empty directory for a dumped volume. The hint says to delete it.
+    for store in STORES.iter().filter(|it| it.kind == Kind::Dumped) {
+        let volumes = world.get("volumes?type=host");
+        for volume in items(&volumes).filter(|it| it["Name"] == store.volume().unwrap()) {
+            let id = text(&volume["ID"]);
+            let path = format!("{}/{id}", Disk::Volumes.mount_point());
+            if !(0..2).any(|host| world.host(host).on_disk(&path).exists()) {
+                until(|| world.cli(0, &format!("volume delete -yes {id}")));
+            }
+        }
     }
     request(world, "GET", "status/leader", &Value::Null)
 }

@@ -82,8 +82,8 @@ impl Run<'_> {
             let has_written = !select(&after, |it| it.target == store.target).is_empty();
             assert!(has_written || world.has_fault(), "an app cannot write: {}", store.target);
         }
-        self.model.builds.extend(self.writers.builds());
-        self.model.check(world, &Trace { outcomes, during, after, had_fault, was_full });
+        let builds = self.writers.builds();
+        self.model.check(world, &Trace { outcomes, during, after, builds, had_fault, was_full });
     }
 
     fn perform(&mut self, step: &Step) -> Vec<(Action, Outcome)> {

@@ -63,6 +63,8 @@ impl Action {
     fn remedy(self) -> Option<Self> {
         match self {
             Self::Stop(app) | Self::Down(app) | Self::DownWithVolumes(app) => Some(Self::Up(app)),
+            // A job with a dump is restored as stopped.
+            Self::Rebuild => Some(Self::Up("shop")),
             Self::Break(..) | Self::TargetDown => Some(Self::Repair),
             _ => None,
         }
@@ -143,6 +145,10 @@ pub(super) fn generate(seed: u64, length: usize) -> Vec<Step> {
         let takes_time = first.app().is_some() || matches!(first, Action::Backup | Action::Prune);
         if takes_time && rng.below(3) == 0 {
             step.0.push((draw(rng, app, true), pick(rng, &[0, 100, 300, 600, 1200, 2400])));
+        }
+        // Two updates would race for the tags in the registry.
+        if step.0.iter().all(|it| matches!(it.0, Action::GoodUpdate(_) | Action::BadUpdate(_))) {
+            step.0.truncate(1);
         }
         for remedy in step.0.iter().filter_map(|it| it.0.remedy()) {
             if !remedies.contains(&remedy) {

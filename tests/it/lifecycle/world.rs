@@ -18,7 +18,7 @@ use super::images::Images;
 /// The names of the hosts. The first is the server, at 10.0.0.2.
 pub(super) const HOSTS: [&str; 2] = ["one", "two"];
 /// Deadline of every wait. A campaign overloads the machine on purpose.
-const TIMEOUT: Duration = Duration::from_mins(3);
+const TIMEOUT: Duration = Duration::from_mins(2);
 /// Lines of each agent's log that a failure prints.
 const LOG_LINES: usize = 40;
 

@@ -73,8 +73,11 @@ fn every_kind_of_mount_waits_for_its_disk() {
 
     let mounted = attach(&disk, &volumes_dir(&agent));
     run(&agent, &mounting("named", "/data", "", "echo kept >/data/file")).unwrap();
-    super::volume(&agent, "named", "ready");
+    let named = super::volume(&agent, "named", "ready");
     drop(mounted);
+    eventually("the deletion is refused for the disk", || {
+        named.delete(&agent, "").contains("is not mounted").then_some(())
+    });
     submit(&agent, "named", &mounting("named", "/data", "", "cat /data/file"));
     waiting(&agent, "named");
     let _mounted = attach(&disk, &volumes_dir(&agent));
