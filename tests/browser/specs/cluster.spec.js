@@ -59,7 +59,7 @@ test("a volume is created, deleted only with its name, and put back", async ({ p
   await page.getByLabel("Owner").fill("1000:1000");
   await button(page, "Create volume").click();
   await expect(page.getByText("No size limit")).toBeVisible();
-  const file = async () => `${(await api(`/v1/volume/host/${(await volumes())[0].ID}`)).HostPath}/file`;
+  const file = async () => `${(await api(`/v1/volume/host/${(await volumes())[0].ID}`)).HostPath}/file`.replace("/var", process.env.STEAD_CLUSTER_DIR);
   writeFileSync(await file(), "rows");
 
   await button(page, "Delete").click();
