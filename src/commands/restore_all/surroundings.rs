@@ -97,9 +97,9 @@ pub(super) fn create_excluded(plan: &Plan<'_>) -> anyhow::Result<()> {
 /// Makes the node's tasks wait if a disk with restored data is missing later.
 pub(super) fn record_disks(plan: &Plan<'_>) -> anyhow::Result<()> {
     let paths: Vec<PathBuf> = plan.downloads().map(|(path, _)| path.clone()).collect();
-    let state_dir = plan.data_dir().join("client");
-    if state_dir.is_dir() {
-        guard::note_restored(&state_dir, &paths).context("failed to record the disks")?;
+    if let Some(client) = &plan.adapted.config.client {
+        guard::note_restored(&client.node.state_dir, &paths)
+            .context("failed to record the disks")?;
     }
     Ok(())
 }

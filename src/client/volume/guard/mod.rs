@@ -97,6 +97,7 @@ pub(crate) fn record(
 /// Leaves the disks of `paths` for the first agent of a rebuilt node, which has no journal. Blocks.
 pub fn note_restored(state_dir: &Path, paths: &[PathBuf]) -> std::io::Result<()> {
     let disks = serde_json::to_vec(&disks::needed(paths, true)?)?;
+    std::fs::create_dir_all(state_dir)?;
     stead_sys::fs::write_atomic(&state_dir.join(RESTORED_FILE), &disks, 0o600)
 }
 
