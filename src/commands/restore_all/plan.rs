@@ -322,5 +322,8 @@ fn jobs_without_data(plan: &Plan<'_>, flags: &ServerFlags) -> BTreeSet<JobRef> {
         let is_here = plan.data.iter().any(|(_, own)| own.jobs == item.jobs);
         flags.new_cluster && is_bind && !is_here
     });
-    own.chain(others).flat_map(|item| item.jobs.clone()).collect()
+    let dumped = plan.backup.items.iter().filter(|item| {
+        flags.new_cluster && item.is_dumped && item.node_name != plan.staged.host.name
+    });
+    own.chain(others).chain(dumped).flat_map(|item| item.jobs.clone()).collect()
 }
