@@ -23,6 +23,7 @@ use super::review::review;
 use crate::catalog::{self, Catalog};
 use crate::details::{Details, Document};
 use crate::feature::{Backups, node};
+use crate::local::uses;
 use crate::manifest::{self, Item, JobRef, Kind, Manifest, Status};
 use crate::{Label, Saved, Session, Source};
 
@@ -60,6 +61,7 @@ pub(super) async fn back_up(
         ..Manifest::default()
     };
     operation.phase("saving the cluster state");
+    let jobs: Vec<Arc<Job>> = store.0.state().jobs().cloned().collect();
     let (mut session, state) = save_state(cx, settings, operation).await?;
     manifest.items.push(state);
     manifest.items.push(save_jobs(store, &mut session, &operation.id).await?);
@@ -70,6 +72,7 @@ pub(super) async fn back_up(
     let nodes = save_nodes(cx, store, settings, operation, &mut manifest);
     let nodes = Box::pin(nodes.inspect(|_| uploaded.notify_one()));
     let (details, (earlier, session)) = tokio::join!(nodes, read_earlier(session, &uploaded));
+    manifest.items.extend(jobs.iter().filter_map(|job| purged(store, job)));
 
     operation.phase("saving the manifest");
     manifest.finished = now();
@@ -85,6 +88,26 @@ pub(super) async fn back_up(
     review(store, &earlier, &mut backup)?;
     catalog::write(&mut session, &backup).await.map_err(engine_error)?;
     Ok(report(store, &backup.manifest, operation).await)
+}
+
+/// Returns the item that makes the backup partial if a job with host paths was purged during it. The
+/// saved state has the job, but the nodes may not have received its paths.
+fn purged(store: &Store, job: &Job) -> Option<Item> {
+    let created = store.0.state().job(&job.key()).map(|now| now.create_index);
+    if created == Some(job.create_index) || !job.parent_id.is_empty() {
+        return None;
+    }
+    let mut mounts = job.task_groups.iter().flat_map(|group| uses::declared(job, group, 0));
+    let has_paths = stead_model::project::directory(job).is_some()
+        || mounts.any(|used| matches!(used.source, uses::Source::Path(_)));
+    has_paths.then(|| Item {
+        kind: Kind::Volume,
+        name: format!("paths of job {}", job.id),
+        jobs: vec![uses::owner(job)],
+        status: Status::Failed,
+        reason: "the job was removed during the backup; hint: run `stead backup run`".to_owned(),
+        ..Item::default()
+    })
 }
 
 /// Reads the earlier backups while the nodes upload. Returns the session too if they finish soon.
