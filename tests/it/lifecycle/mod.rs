@@ -25,6 +25,8 @@ use std::str::FromStr;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use host::{Disk, DiskFault};
+use sequence::Step;
 use stead_testkit::{require_program, require_root};
 
 use crate::STEAD;
@@ -38,6 +40,14 @@ fn setting<T: FromStr>(name: &str) -> Option<T> {
     Some(value.parse().unwrap_or_else(|_| panic!("invalid {name} `{value}`")))
 }
 
+fn binary() -> PathBuf {
+    setting("BINARY").unwrap_or_else(|| STEAD.into())
+}
+
+fn is_supported() -> bool {
+    require_root() && require_program("docker-registry") && require_program("sqlite3")
+}
+
 /// Reads a list such as `1-20,33`.
 fn numbers(name: &str) -> Option<Vec<usize>> {
     let range = |item: &str| {
@@ -49,11 +59,10 @@ fn numbers(name: &str) -> Option<Vec<usize>> {
 
 /// Runs the steps of a seed that have the indexes `selected`. Returns the report of a failure.
 fn failure_of(seed: usize, selected: &[usize]) -> Option<String> {
-    let binary: PathBuf = setting("BINARY").unwrap_or_else(|| STEAD.into());
     let all = sequence::generate(seed as u64, selected.iter().max().map_or(0, |last| last + 1));
     let attempt = |label: &str, indexes: &[usize]| {
         let steps: Vec<_> = indexes.iter().map(|index| all[*index].clone()).collect();
-        run::run(&binary, &format!("{label} {seed}"), &steps)
+        run::run(&binary(), &format!("{label} {seed}"), &steps)
     };
     let first = attempt("seed", selected)?;
     eprintln!("seed {seed} failed: {}\n{}", first.message, first.diagnosis);
@@ -75,7 +84,7 @@ fn failure_of(seed: usize, selected: &[usize]) -> Option<String> {
 }
 
 fn assert_seeds(seeds: &[usize], length: usize) {
-    if !(require_root() && require_program("docker-registry") && require_program("sqlite3")) {
+    if !is_supported() {
         return;
     }
     let selected = numbers("ONLY").unwrap_or_else(|| (0..length).collect());
@@ -93,9 +102,37 @@ fn assert_seeds(seeds: &[usize], length: usize) {
     eprintln!("{} seeds passed {} steps each", seeds.len(), selected.len());
 }
 
+/// Together these seeds have every kind of fault and operation.
 #[test]
 fn fixed_seeds_keep_every_record() {
-    assert_seeds(&[1, 2, 3], SHORT);
+    assert_seeds(&[37, 141, 219], SHORT);
+}
+
+/// Sequences that have found faults. Unlike a seed's, they do not change with the generator.
+#[test]
+fn known_sequences_keep_every_record() {
+    use sequence::Action::{
+        Backup, Break, Down, DownWithVolumes, Move, PutBack, Rebuild, Repair, Stop, Up,
+    };
+    let missing = |app, disk| Break(app, disk, DiskFault::Missing);
+    let actions = [
+        // A volume is deleted while its disk is missing.
+        &[missing("shop", Disk::Volumes), DownWithVolumes("shop"), Repair][..],
+        &[DownWithVolumes("notes"), PutBack("notes"), Up("notes"), Up("shop")],
+        // A dump is on the client, and both hosts have the project's files.
+        &[Move("shop"), Move("shop"), Stop("photos"), Backup, Rebuild],
+        // No task has used the disk since the rebuild.
+        &[missing("photos", Disk::Archive), Up("photos"), Repair],
+    ];
+    let mut steps: Vec<Step> = actions.concat().into_iter().map(Step::of).collect();
+    // A job is purged after the state is saved, and before its bind mount is.
+    steps.extend([Step::of(Move("notes")), Step(vec![(Backup, 0), (Down("notes"), 300)])]);
+    steps.push(Step::of(Rebuild));
+    if is_supported()
+        && let Some(violation) = run::run(&binary(), "known", &steps)
+    {
+        panic!("{}\n{}", violation.message, violation.diagnosis);
+    }
 }
 
 #[test]

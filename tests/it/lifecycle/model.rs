@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::apps::{APPS, App, Kind, Store, app_of};
+use super::apps::{APPS, App, Kind, STORES, Store, app_of};
 use super::observe::{self, JobState, Observation};
 use super::perform::{Failure, Outcome};
 use super::records::{Records, assert_within, select};
@@ -187,6 +187,12 @@ impl Model {
             Action::RestoreVolume(name) => restores(&|it| it.name() == name),
             Action::Rebuild => {
                 restores(&|it| self.source(action).unwrap().apps.contains(&it.app()));
+                let saved = &self.source(action).unwrap().records;
+                for store in STORES.iter().filter(|it| it.kind == Kind::Bind) {
+                    let is_saved = saved.iter().any(|it| it.0 == store.name());
+                    let runs = now.jobs[store.app()] == JobState::Running;
+                    assert!(is_saved || !runs, "a job is rebuilt without data: {}", store.target);
+                }
             }
             Action::PutBack(app) => {
                 let entry = &self.seen.newest_in_trash(app).unwrap().records;
