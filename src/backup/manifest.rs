@@ -300,6 +300,7 @@ impl Item {
             Kind::State => "the cluster state".to_owned(),
             Kind::Jobs => "the job definitions".to_owned(),
             Kind::Node => format!("node {}", self.node_name),
+            Kind::Volume if self.node_name.is_empty() => format!("volume {}", self.name),
             Kind::Volume | Kind::Dump => {
                 format!("{} {} on {}", self.kind.as_str(), self.name, self.node_name)
             }
