@@ -122,7 +122,7 @@ impl Model {
         }
         self.check_images(trace, &now);
         self.check_promises(world, trace, &now);
-        self.check_backups(world, trace);
+        self.check_backups(world, trace, &now);
         self.seen = now;
     }
 
@@ -253,7 +253,7 @@ impl Model {
     }
 
     /// A successful backup has all earlier records, and a prune keeps the last one.
-    fn check_backups(&mut self, world: &World, trace: &Trace) {
+    fn check_backups(&mut self, world: &World, trace: &Trace, now: &Observation) {
         for (action, outcome) in &trace.outcomes {
             let (Action::Backup, Ok(report)) = (action, outcome) else { continue };
             let id = text(&report["ID"]).to_owned();
@@ -271,7 +271,9 @@ impl Model {
                     && it.kind != Kind::Excluded
                     && trace.reach(it) < Reach::Everything
             });
-            let records = observe::backup(world, &id);
+            // A backup also has the outdated copies that moves have left behind.
+            let outdated = &(&self.seen.left_behind - &self.seen.live) - &now.live;
+            let records = &observe::backup(world, &id) - &outdated;
             assert_within(&expected, &records, "a successful backup lacks records");
             self.backups.push(Backup { id, apps, records });
         }

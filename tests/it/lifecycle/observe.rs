@@ -102,7 +102,7 @@ impl Observation {
 pub(super) fn backup(world: &World, id: &str) -> Records {
     let key = std::fs::read_to_string(world.dir.join("key")).unwrap().parse().unwrap();
     let mut options = Options::new(world.repository().to_str().unwrap().parse().unwrap(), key);
-    options.program.clone_from(&world.binary);
+    options.program = crate::STEAD.into();
     let (dir, tag) = (tempfile::tempdir_in(&world.dir).unwrap(), format!("backup:{id}"));
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
         let mut session = Session::open(&options).await.unwrap();

@@ -25,7 +25,6 @@ const LOG_LINES: usize = 40;
 pub(super) struct World {
     hosts: [Mutex<Host>; 2],
     pub(super) images: Images,
-    pub(super) binary: PathBuf,
     /// All hosts see this directory at the same path.
     pub(super) dir: PathBuf,
 }
@@ -70,7 +69,7 @@ impl World {
                 Mutex::new(Host::new(HOSTS[usize::from(index)], dir, binary, network))
             });
             let images = Images::start("10.0.0.1");
-            let world = Self { hosts, images, binary: binary.into(), dir: dir.into() };
+            let world = Self { hosts, images, dir: dir.into() };
             world.install();
             test(&world);
         });
