@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stead_alert::{Alert, Event, job_subject};
-use stead_feature::Store;
+use stead_feature::{Store, api_error};
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Nanos, Node, Timestamp};
 use stead_operation::feature::jobs;
+use stead_server::DeregisterJob;
 use stead_sys::error::ErrorKind;
 use stead_view::{TrashEntry, UpdateRun, short_image, trash_notice};
 
@@ -32,14 +33,16 @@ pub(super) async fn resume(store: &Store, update: &Update) -> NodeApiResult<()> 
     let (journal, groups) = (&update.journal, update.stopped_groups());
     let Some(job) = store.0.state().job(&groups.job).cloned() else { return Ok(()) };
     let is_abandoned = journal.keeps_snapshot && journal.run.status == UpdateRun::FAILED;
-    if spec::is_paused(&job) && !is_abandoned {
-        groups.await_exit(store).await?;
+    if is_abandoned {
+        // Unlike a registration, a stop is accepted on a full disk.
+        let stopped = store.0.deregister_job(&groups.job, DeregisterJob::default()).await;
+        stopped.map_err(|it| api_error(&it))?;
+    } else if spec::is_paused(&job) && groups.await_exit(store).await.is_err() {
+        tracing::warn!(job = %job.id, "tasks did not exit before the end of an image update");
     }
-    let resumed = jobs::edit(store, &groups.job, None, |job, _| {
-        job.stop |= is_abandoned;
-        spec::resume(job, i64::MAX);
-    });
-    resumed.await
+    let resumed = jobs::edit(store, &groups.job, None, |job, _| spec::resume(job, i64::MAX)).await;
+    // The next submission of a stopped job restores its counts too.
+    resumed.or_else(|error| if is_abandoned { Ok(()) } else { Err(error) })
 }
 
 /// Reports and stores the result of an update whose lease is released.
