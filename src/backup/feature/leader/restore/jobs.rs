@@ -16,6 +16,7 @@ use stead_state::State;
 use crate::feature::leader::repository::on_node;
 use crate::feature::leader::run::Definition;
 use crate::feature::{Backups, node};
+use crate::local::inventory;
 use crate::manifest::Item;
 
 const START_HINT: &str =
@@ -42,7 +43,8 @@ impl AffectedJob {
     }
 }
 
-/// Returns the running jobs that use one of the `replaced` items on its node, or a path in it.
+/// Returns the running jobs that use one of the `replaced` items on its node, or a path in it,
+/// or that can write it through a parent directory.
 pub(super) async fn users(
     cx: &Backups,
     store: &Store,
@@ -57,12 +59,21 @@ pub(super) async fn users(
             };
             if items.iter().any(|item| item.is_same(&present) || is_inside(item)) {
                 users.extend(present.jobs);
+            } else if items.iter().any(|item| is_parent(&present, item)) {
+                users.extend(present.jobs.into_iter().filter(|job| !present.readers.contains(job)));
             }
         }
     }
     let state = store.0.state();
     let users = users.iter().map(|job| JobKey::new(&job.namespace, job.id.as_str()));
     Ok(users.map(|key| AffectedJob::new(&state, key)).filter(|job| job.was_running).collect())
+}
+
+fn is_parent(outer: &Item, inner: &Item) -> bool {
+    let path = Path::new(&outer.host_path);
+    path.is_absolute()
+        && !inventory::is_system(path)
+        && Path::new(&inner.host_path).starts_with(path)
 }
 
 /// Fails if stopping the jobs would lose data.

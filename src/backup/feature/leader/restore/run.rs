@@ -131,6 +131,8 @@ impl<'a> Run<'a> {
         let downloaded = self.source()?.download(self.cx, store, self.progress).await?;
         self.journal.summary = history::clip(&downloaded.summary, MAX_TEXT_BYTES);
         self.journal.damage = history::clip(&downloaded.damage.unwrap_or_default(), MAX_TEXT_BYTES);
+        // The replaced data may have the only intact copies of the damaged files.
+        self.journal.no_trash &= self.journal.damage.is_empty();
         // A job may have changed before it was locked, or completed since.
         self.lock_jobs(store).await
     }
