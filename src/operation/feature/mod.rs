@@ -75,6 +75,10 @@ impl Feature for Engine {
         routes::ALL
     }
 
+    fn start(self: Arc<Self>) {
+        self.while_leading("leases", &self, |it, store| Box::pin(it.release_orphans(store)));
+    }
+
     fn activity(&self, store: &Store, job: &JobKey) -> NodeApiResult<Option<&'static str>> {
         let lease = Lease::of_job(&store.0.state(), job);
         Ok(lease.map(|_| "a restore, an image update or a move of the job is in progress"))

@@ -1,5 +1,7 @@
 //! Acquires, extends and releases leases. `stead_server::lease` enforces them.
 
+use std::time::Duration;
+
 use stead_feature::{Store, api_error, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_state::records::RECORD_TOPIC;
@@ -10,7 +12,25 @@ use crate::Lease;
 use crate::feature::Engine;
 use crate::machine::{Admission, admission};
 
+/// Time for the features of a new leader to resume their operations.
+const RESUME_TIME: Duration = Duration::from_mins(2);
+
 impl Engine {
+    /// Releases the leases from before this term that no operation resumes. A leader of an earlier
+    /// release ends an operation, but leaves its lease. Never returns.
+    pub(in crate::feature) async fn release_orphans(&self, store: &Store) {
+        let (leases, mut running) = (Lease::all(&store.0.state()), self.running.subscribe());
+        for Lease { id, .. } in leases {
+            let resumed = async { drop(running.wait_for(|all| all.contains_key(&id)).await) };
+            if tokio::time::timeout(RESUME_TIME, resumed).await.is_err()
+                && let Err(error) = self.release(store, &id).await
+            {
+                tracing::warn!(%id, %error, "failed to release a lease without an operation");
+            }
+        }
+        std::future::pending::<()>().await;
+    }
+
     /// Waits until every running operation has finished or is stuck, and delays new ones until the
     /// guard is dropped. A backup reads the volumes meanwhile.
     pub async fn exclude(&self, store: &Store) -> MutexGuard<'_, ()> {
