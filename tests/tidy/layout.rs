@@ -38,8 +38,9 @@ fn every_feature_has_the_same_layout() {
     let exists = |path: String| sources.iter().any(|source| source.path == path);
     let mut features: Vec<_> =
         sources.iter().filter(|it| it.text.contains("impl Feature for ")).collect();
-    // The removal of nodes is one route of the agent itself.
-    features.retain(|source| source.path != "src/agent/node_removal.rs");
+    // These are one route and one admission rule of the agent itself.
+    let own = ["src/agent/node_removal.rs", "src/agent/canaries.rs"];
+    features.retain(|source| !own.contains(&source.path.as_str()));
     assert!(features.len() >= 8, "failed to find the features");
     let mut problems = Vec::new();
     for Source { path, .. } in features {
