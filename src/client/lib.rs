@@ -270,9 +270,8 @@ impl ClientEndpoint {
         let InitializedClient { config, deps, identity, meta, journal, node, ingress } = prepared;
         let ((journal, writer, recovered), meta) = (journal, Arc::new(Mutex::new(meta)));
         let consul = consul::Consul::new(&config, &upstream, &identity.id);
-        let resolver = Resolver::start(&config, &upstream, &identity, &consul).await;
-        let (networks, plans) =
-            networks(&config, &identity, &node, &recovered, resolver.as_ref(), stop);
+        let dns = Resolver::start(&config, &upstream, &identity, &consul).await;
+        let (networks, plans) = networks(&config, &identity, &node, &recovered, dns.as_ref(), stop);
         let ((node_out, node), tasks) = (watch::channel(node.into()), TaskSet::new("client", stop));
         let (sockets, task_sockets) = mpsc::channel(TASK_SOCKET_QUEUE_LEN);
         let client = Arc::new(ClientContext {
@@ -290,7 +289,7 @@ impl ClientEndpoint {
             host_volumes: volume::host::HostVolumes::new(&config),
             volume_access: volume::access::VolumeAccess::new(&journal),
             trash: stead_trash::Trash::new(&config.state_dir),
-            resolver: resolver.clone(),
+            resolver: dns.clone(),
             consul,
             vault: vault::Vault::new(&config, &upstream, &identity.id),
             ingress,
@@ -333,7 +332,7 @@ impl ClientEndpoint {
             writer,
             grace: config.grace,
             sockets: Some(task_sockets),
-            resolver,
+            resolver: dns,
         };
         Ok((Self { client, handles: allocs, registered, node: node_out, meta, history }, running))
     }

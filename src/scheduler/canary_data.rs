@@ -59,6 +59,7 @@ impl Written {
         covers(self, other) || covers(other, self)
     }
 
+    #[expect(clippy::fn_params_excessive_bools, reason = "two independent prohibitions")]
     fn shared(&self, allows_overlap: bool, has_one_writer: bool) -> SharedData {
         let prohibition = match (has_one_writer, allows_overlap) {
             (true, _) => Some("its access mode allows one writer".to_owned()),

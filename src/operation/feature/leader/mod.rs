@@ -29,7 +29,6 @@ pub async fn load<T: DeserializeOwned>(store: &Store, path: &str) -> NodeApiResu
 }
 
 /// Runs `drive` for each ID that `unfinished` returns after a change of the journals. Never returns.
-#[expect(clippy::infinite_loop, reason = "it is dropped when the term ends")]
 pub async fn drive_all<'a>(
     store: &Store,
     unfinished: impl Fn() -> NodeApiResult<Vec<String>> + Send,

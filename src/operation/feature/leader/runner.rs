@@ -14,7 +14,7 @@ use super::jobs::steady;
 use super::leases;
 use crate::feature::{CancelRequest, Engine, Operation, Running};
 use crate::machine::{Action, Event, Machine, Task};
-use crate::phases::Phase;
+use crate::phases::Phase as _;
 
 /// The options of [`Engine::run`].
 #[derive(Debug)]

@@ -30,7 +30,7 @@ fn hash(parts: &[String]) -> String {
 }
 
 fn path(job: &Job) -> String {
-    format!("{CANDIDATES}{}", hash(&[job.namespace.clone(), job.id.to_string()]))
+    format!("{CANDIDATES}{}", hash(&[job.namespace.clone(), job.id.clone()]))
 }
 
 fn alert_subject(job: &Job) -> String {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::job::JobType;
-use stead_model::{Items, Job, JobKey, Node, VariableKey};
+use stead_model::{Items, Job, Node, VariableKey};
 use stead_sys::error::ErrorKind;
 
 pub(super) use super::contents::is_copied;

@@ -105,7 +105,8 @@ mod tests {
             }],
         }]}))
         .unwrap();
-        let found = Vec::from_iter(references(&job).iter().map(|(key, it)| format!("{key} {it}")));
+        let found: Vec<_> =
+            references(&job).iter().map(|(key, it)| format!("{key} {it}")).collect();
         assert_eq!(found, ["n/a true", "n/c false", "other/b true"]);
         assert!(is_own(&job, &VariableKey::new("n", "nomad/jobs/j/g")));
         assert!(!is_own(&job, &VariableKey::new("n", "nomad/jobs/j2")));
