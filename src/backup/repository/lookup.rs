@@ -1,5 +1,5 @@
 //! Finds entries in snapshots. If a snapshot file or a directory above the saved path is damaged,
-//! the search starts from the backup's [spare](crate::spare).
+//! the search starts from the backup's [`crate::spare`].
 
 use std::collections::BTreeMap;
 use std::path::Path;
