@@ -154,7 +154,7 @@ fn observation(view: &View<'_>) -> Nanos {
     let time = |group: &TaskGroup| {
         let update = group.update.as_ref().map(|it| it.min_healthy_time);
         let migrate = group.migrate.as_ref().map(|it| it.min_healthy_time);
-        update.into_iter().chain(migrate).min().unwrap_or(DEFAULT_OBSERVATION)
+        update.into_iter().chain(migrate).max().unwrap_or(DEFAULT_OBSERVATION)
     };
     let groups = view.job.task_groups.iter().filter(|it| it.count > 0 && !is_deployed(it));
     groups.map(time).max().unwrap_or_default()
