@@ -55,7 +55,7 @@ mod set_aside;
 mod worker;
 mod worker_status;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -130,6 +130,8 @@ struct Inner {
     pauses: mpsc::Sender<Pause>,
     /// Allows one RSA key generation at a time.
     rsa_generation: Arc<Semaphore>,
+    /// The files that hold the management token.
+    token_files: Mutex<Vec<PathBuf>>,
 }
 
 impl Server {
@@ -153,6 +155,7 @@ impl Server {
             consul_external_lock: tokio::sync::Mutex::default(),
             pauses,
             rsa_generation: Arc::new(Semaphore::new(1)),
+            token_files: Mutex::default(),
         };
         let server = Self { inner: Arc::new(inner), holder: None };
         let tasks = &server.inner.tasks;

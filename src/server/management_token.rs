@@ -6,6 +6,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::{MutexGuard, PoisonError};
 
 use serde_json::json;
 use stead_model::Index;
@@ -29,27 +30,46 @@ impl Server {
     }
 
     /// Replaces the management token on all servers and invalidates the previous one.
+    ///
+    /// This server's file is written before the call returns, so that a script can read it next.
     pub async fn rotate_management_token(&self) -> Result<Index, ServerError> {
-        self.put_row(RowTable::Salts, SALT_ROW, json!({ "Salt": ids::uuid() }), None).await
+        let salt = json!({ "Salt": ids::uuid() });
+        let index = self.put_row(RowTable::Salts, SALT_ROW, salt, None).await?;
+        self.update_token_file().await;
+        Ok(index)
     }
 
     /// Writes the management token to `file` with mode 0600, now and whenever it changes.
     pub fn keep_management_token(&self, file: PathBuf) -> io::Result<()> {
         write(&file, &self.management_token())?;
+        self.token_files().push(file);
         let tasks = &self.inner.tasks;
-        tasks.spawn("management token", sync_token_file(self.clone(), file, tasks.stop_token()));
+        tasks.spawn("management token", sync_token_file(self.clone(), tasks.stop_token()));
         Ok(())
+    }
+
+    async fn update_token_file(&self) {
+        let server = self.clone();
+        let written = blocking(move || {
+            // The token is read under the lock, so an older one never replaces a newer one.
+            let files = server.token_files();
+            files.iter().try_for_each(|file| write(file, &server.management_token()))
+        });
+        if let Err(error) = written.await {
+            tracing::warn!(%error, "failed to write the new management token; it will be written at the next start");
+        }
+    }
+
+    fn token_files(&self) -> MutexGuard<'_, Vec<PathBuf>> {
+        self.inner.token_files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-async fn sync_token_file(server: Server, file: PathBuf, stop: CancellationToken) {
+async fn sync_token_file(server: Server, stop: CancellationToken) {
     let salts = server.watch().wait_for(&[Topic::Table(Table::Salts)]);
     let mut key = server.keyring().follow();
     loop {
-        let (path, token) = (file.clone(), server.management_token());
-        if let Err(error) = blocking(move || write(&path, &token)).await {
-            tracing::warn!(file = %file.display(), %error, "failed to write the new management token; it will be written at the next start");
-        }
+        server.update_token_file().await;
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
