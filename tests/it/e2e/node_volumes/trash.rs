@@ -255,4 +255,6 @@ fn a_whole_disk_takes_a_download_that_fits_nowhere_else() {
     agent.ok(&["backup", "restore", "-yes", "-volume", "photos"]);
     assert_eq!(entries(&path), ["album", "file"]);
     assert_eq!(fs::read(path.join("album/bulk")).unwrap(), vec![1; 21 << 20]);
+    // Otherwise the plugin would mount it again when the lab restarts the agent to stop its tasks.
+    agent.ok(&["volume", "delete", "-yes", "-no-trash", "photos"]);
 }
