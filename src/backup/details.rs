@@ -68,6 +68,9 @@ pub struct Place {
     /// Describes a disk on which tasks have had data at this path, if it is not mounted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing_disk: Option<String>,
+    /// Describes the item's disk with its ID, if tasks have had their data on another one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub other_disk: Option<String>,
 }
 
 /// The owner and mode of a directory.

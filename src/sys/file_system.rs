@@ -2,12 +2,22 @@
 //!
 //! Device numbers and mount IDs change at a reboot, so an identity has neither.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::{fmt, fs, io};
 
+use nix::sys::stat::{major, minor};
+use nix::sys::statvfs::fstatvfs;
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use crate::mount_table::unescape;
+use crate::quota::{BTRFS_FS_INFO, Request, ioctl};
+
+/// `XFS_IOC_FSGEOMETRY_V4`, from `xfs_fs.h`.
+const XFS_GEOMETRY: Request = (2, b'X', 124);
+/// Mount points whose file systems some hosts create at each boot.
+const SCRATCH_POINTS: [&str; 2] = ["/tmp", "/var/tmp"];
 
 /// Identity of a mounted file system. It is stable across reboots and remounts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,6 +34,48 @@ impl FileSystem {
     pub fn of(path: &Path) -> io::Result<Self> {
         Ok(FileSystems::read()?.holding(&resolve(path)))
     }
+
+    /// Returns the UUID of the mounted file system, or a value derived from it. Blocks.
+    ///
+    /// It is `None` unless a reboot, a new device name and a new kernel are known to preserve it.
+    /// That rules out the `f_fsid` of XFS, btrfs, ZFS, NFS, FUSE and tmpfs.
+    pub fn disk_id(&self) -> io::Result<Option<String>> {
+        if !matches!(self.kind.as_str(), "ext2" | "ext3" | "ext4" | "xfs" | "btrfs")
+            || SCRATCH_POINTS.iter().any(|point| self.mount_point == Path::new(point))
+        {
+            return Ok(None);
+        }
+        // The dot admits only a directory. Opening a FIFO would block.
+        let dir = fs::File::open(self.mount_point.join("."))?;
+        if is_in_memory(dir.metadata()?.dev()) {
+            return Ok(None);
+        }
+        let uuid = |bytes: &[u8]| Uuid::from_slice(bytes).ok().map(|it| it.to_string());
+        Ok(match self.kind.as_str() {
+            "xfs" => {
+                let mut geometry = [0_u8; 112];
+                ioctl(&dir, XFS_GEOMETRY, &mut geometry)?;
+                uuid(&geometry[64..80])
+            }
+            "btrfs" => {
+                let mut info = [0_u8; 1024];
+                ioctl(&dir, BTRFS_FS_INFO, &mut info)?;
+                // A clone of a mounted file system gets a random UUID at each mount.
+                uuid(&info[16..32]).filter(|id| {
+                    !fs::read(format!("/sys/fs/btrfs/{id}/temp_fsid")).is_ok_and(|it| it == b"1\n")
+                })
+            }
+            _ => Some(format!("{:016x}", fstatvfs(&dir)?.filesystem_id())),
+        })
+    }
+}
+
+/// Returns whether a block device is a RAM disk, which each boot formats.
+fn is_in_memory(device: u64) -> bool {
+    let link = fs::read_link(format!("/sys/dev/block/{}:{}", major(device), minor(device)));
+    let link = link.unwrap_or_default();
+    let name = link.file_name().unwrap_or_default().to_string_lossy();
+    name.starts_with("zram") || name.starts_with("ram")
 }
 
 impl fmt::Display for FileSystem {

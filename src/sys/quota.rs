@@ -15,10 +15,10 @@ use nix::sys::statfs::{BTRFS_SUPER_MAGIC, fstatfs};
 use nix::sys::statvfs::fstatvfs;
 
 /// Direction bits, type and number of an ioctl request, from `linux/btrfs.h` and `linux/fs.h`.
-type Request = (u32, u8, u8);
+pub(crate) type Request = (u32, u8, u8);
 const BTRFS_SUBVOL_CREATE: Request = (1, 0x94, 14);
 const BTRFS_INO_LOOKUP: Request = (3, 0x94, 18);
-const BTRFS_FS_INFO: Request = (2, 0x94, 31);
+pub(crate) const BTRFS_FS_INFO: Request = (2, 0x94, 31);
 const BTRFS_QGROUP_LIMIT: Request = (2, 0x94, 43);
 const FS_GET_XATTR: Request = (2, b'X', 31);
 const FS_SET_XATTR: Request = (1, b'X', 32);
@@ -182,7 +182,7 @@ fn unused_project(path: &Path, dir: &File) -> nix::Result<u32> {
 
 /// `arguments` is an array of integers with the layout of the request's structure.
 #[expect(unsafe_code, reason = "these ioctls have no safe wrappers")]
-fn ioctl<T: Into<u64>, const N: usize>(
+pub(crate) fn ioctl<T: Into<u64>, const N: usize>(
     file: &File,
     (direction, kind, number): Request,
     arguments: &mut [T; N],

@@ -114,6 +114,11 @@ fn judge_absent(item: &Item, now: Past<'_>, history: &[Past<'_>]) -> Option<Item
 fn loss(item: &Item, now: Past<'_>, history: &[Past<'_>]) -> Option<String> {
     let good = basis(item, now, history).filter(|(_, old)| old.reason != ACCEPTED);
     let Some((past, old)) = good else { return now.details.place(item)?.missing_disk.clone() };
+    let accepted = past.details.place(old).and_then(|it| it.other_disk.as_ref());
+    let other_disk = now.details.place(item).and_then(|it| it.other_disk.as_ref());
+    if other_disk.is_some() && other_disk != accepted {
+        return other_disk.cloned();
+    }
     if let Some((before, after)) = past.details.place(old).zip(now.details.place(item))
         && (&before.installation, &before.host_path) == (&after.installation, &after.host_path)
         && !after.file_system.mount_point.starts_with(&before.file_system.mount_point)

@@ -49,6 +49,7 @@ impl Runs {
                 parents: Vec::new(),
                 own: None,
                 missing_disk: None,
+                other_disk: None,
             });
         }
         judge(&mut backup, &self.backups.iter().map(Past::from).collect::<Vec<_>>());

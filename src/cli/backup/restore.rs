@@ -65,7 +65,7 @@ pub struct Args {
     /// has the data now]
     #[arg(long, value_name = "NAME", conflicts_with = "all")]
     to: Option<String>,
-    /// Restore although the disk that held the data is not mounted
+    /// Restore although the disk that held the data is not mounted, or was replaced
     #[arg(long)]
     pub without_disk: bool,
     /// Restore into new volumes next to the originals, and change no job

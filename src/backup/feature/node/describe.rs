@@ -32,12 +32,22 @@ pub(super) async fn describe(
         // The hint is about starting tasks.
         let missing_disk =
             checked.err().and_then(|it| it.split("; hint").next().map(str::to_owned));
+        let other_disk = local.client.other_disk(Path::new(&host_path)).await;
         let read = move || {
             let path = Path::new(&host_path);
             let mut parents: Vec<_> = path.ancestors().skip(1).filter_map(directory).collect();
             parents.reverse();
             let (file_system, own) = (FileSystem::of(path)?, directory(path));
-            Ok(Place { node_id, host_path, file_system, installation, parents, own, missing_disk })
+            Ok(Place {
+                node_id,
+                host_path,
+                file_system,
+                installation,
+                parents,
+                own,
+                missing_disk,
+                other_disk,
+            })
         };
         details.places.extend(with_timeout(read).await);
     }

@@ -95,7 +95,7 @@ pub(super) async fn run(
     let Download { mut operation, result, .. } = download;
     (operation.locations, operation.missing) = (result.locations.clone(), result.missing.clone());
     if !operation.entries.is_empty() {
-        local.client.forget_disks(paths(true)).await;
+        operation.without_disk = paths(true);
     }
     stage::complete(local, operation).await.map(|()| result)
 }

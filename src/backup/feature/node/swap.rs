@@ -38,6 +38,7 @@ pub(super) async fn swap(local: &Local<'_>, id: &str) -> NodeApiResult<()> {
             for index in 0..operation.entries.len() {
                 swap_entry(local, &mut operation, index).await?;
             }
+            local.client.waive_disks(id, &operation.without_disk).await;
             operation.phase = Phase::Swapped;
             operation.save(local)?;
         }
@@ -104,6 +105,7 @@ pub(super) async fn commit(
 
 /// Moves the leftovers to the trash, and removes the operation.
 async fn end(local: &Local<'_>, operation: Operation) -> NodeApiResult<()> {
+    local.client.end_disk_waiver(&operation.id, operation.phase == Phase::Committed).await;
     local.client.release_paths(&operation.id).await;
     let ended = operation.clone();
     let moved = local.client.trash().run(move |trash| {

@@ -5,6 +5,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use serde::{Deserialize, Serialize};
 use stead_sys::file_system::{FileSystem, FileSystems, resolve};
 
 use super::inspect;
@@ -15,12 +16,98 @@ const KIND: &str = "disk";
 const MAX_DISKS: usize = 1024;
 /// A file in the bare mount point, with which the operator confirms that the disk is gone for good.
 const ACCEPT_FILE: &str = ".stead-no-disk";
+/// A file on another disk, with which the operator confirms that it replaces the recorded one.
+const REPLACE_FILE: &str = ".stead-new-disk";
 /// Types of the mounts that container runtimes and package managers create and remove.
 const TRANSIENT_KINDS: [&str; 6] = ["devtmpfs", "nsfs", "overlay", "proc", "squashfs", "sysfs"];
 
+/// The record of a file system.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Disk {
+    #[serde(flatten)]
+    file_system: FileSystem,
+    /// See [`FileSystem::disk_id`].
+    id: Option<String>,
+    /// The restore during which tasks may start without it.
+    waived_by: Option<String>,
+}
+
+impl Disk {
+    /// Blocks.
+    fn identify(file_system: FileSystem) -> Self {
+        Self { id: file_system.disk_id().unwrap_or_default(), file_system, waived_by: None }
+    }
+
+    fn point(&self) -> &Path {
+        &self.file_system.mount_point
+    }
+
+    /// Returns `None` if the disk is mounted, or if the ID of the mounted one is unreadable. Blocks.
+    fn absence(self, table: &FileSystems) -> Option<Absence> {
+        let now = table.holding(self.point());
+        if now.mount_point != self.point() {
+            return Some(Absence { disk: self, other: None });
+        }
+        let (recorded, id) = (self.id.as_ref()?, now.disk_id().ok()?);
+        let differs =
+            id.as_ref().map_or_else(|| now.kind != self.file_system.kind, |id| id != recorded);
+        let other = Some(Self { file_system: now, id, waived_by: None });
+        differs.then_some(Absence { disk: self, other })
+    }
+
+    async fn save(&self, journal: &Journal) {
+        // The journal retries a failed write by itself.
+        drop(journal.put_record(KIND, &self.point().to_string_lossy(), self).await);
+    }
+}
+
+/// A recorded disk that is not at its mount point.
+#[derive(Debug)]
+pub(crate) struct Absence {
+    disk: Disk,
+    /// The disk that is mounted there instead.
+    other: Option<Disk>,
+}
+
+impl Absence {
+    /// Describes the disk that is mounted instead, if there is one.
+    pub(super) fn replacement(&self) -> Option<String> {
+        let Disk { file_system, id, .. } = self.other.as_ref()?;
+        let [now, before] = [id, &self.disk.id].map(|id| id.as_deref().unwrap_or("none"));
+        Some(format!("{file_system} is not the disk that had the data (ID {now}, not {before})"))
+    }
+
+    fn marker(&self) -> PathBuf {
+        self.disk.point().join(if self.other.is_some() { REPLACE_FILE } else { ACCEPT_FILE })
+    }
+
+    fn problem(&self) -> String {
+        let (disk, marker) = (&self.disk.file_system, self.marker().display().to_string());
+        let Some(cause) = self.replacement() else {
+            return format!(
+                "{disk} is not mounted; hint: mount it, or create the file {marker} to continue \
+                 without it"
+            );
+        };
+        format!(
+            "{cause}; hint: mount the former disk; or copy the data to this one and create the file \
+             {marker}; or run `stead backup restore` with -without-disk"
+        )
+    }
+
+    /// Records the mount point as it is now.
+    async fn accept(&self, journal: &Journal) {
+        match &self.other {
+            Some(other) => other.save(journal).await,
+            None => drop(journal.remove_record(KIND, &self.disk.point().to_string_lossy()).await),
+        }
+    }
+}
+
 /// The recorded file systems.
 #[derive(Debug)]
-pub(crate) struct KnownDisks(Vec<FileSystem>);
+pub(crate) struct KnownDisks(Vec<Disk>);
 
 impl KnownDisks {
     pub(crate) fn of(journal: &Journal) -> Self {
@@ -28,27 +115,22 @@ impl KnownDisks {
     }
 
     /// Returns the disks that `paths` need and that are not mounted. Blocks.
-    pub(crate) fn missing(
-        &self,
-        paths: &[PathBuf],
-        nested: bool,
-    ) -> std::io::Result<Vec<FileSystem>> {
+    pub(crate) fn missing(&self, paths: &[PathBuf], nested: bool) -> std::io::Result<Vec<Absence>> {
         let paths: Vec<PathBuf> = paths.iter().map(|path| resolve(path)).collect();
         let mut disks = self.0.clone();
-        disks.retain(|disk| paths.iter().any(|path| needs(path, disk, nested)));
-        if !disks.is_empty() {
-            let table = FileSystems::read()?;
-            disks.retain(|disk| !table.is_mounted(&disk.mount_point));
+        disks.retain(|disk| paths.iter().any(|path| needs(path, &disk.file_system, nested)));
+        if disks.is_empty() {
+            return Ok(Vec::new());
         }
-        if !disks.is_empty() {
-            for disk in &disks {
+        let mut table = FileSystems::read()?;
+        for disk in &disks {
+            if !table.is_mounted(disk.point()) {
                 // This triggers an automount.
-                drop(fs::read_dir(&disk.mount_point));
+                drop(fs::read_dir(disk.point()));
+                table = FileSystems::read()?;
             }
-            let table = FileSystems::read()?;
-            disks.retain(|disk| !table.is_mounted(&disk.mount_point));
         }
-        Ok(disks)
+        Ok(disks.into_iter().filter_map(|disk| disk.absence(&table)).collect())
     }
 }
 
@@ -63,42 +145,63 @@ fn needs(path: &Path, disk: &FileSystem, nested: bool) -> bool {
     }
 }
 
-/// Returns the cause and its fix if `paths` lack a disk. Removes the disks that are gone for good.
-pub(super) async fn check(journal: &Journal, paths: &[PathBuf], nested: bool) -> Option<String> {
+/// Returns the disks that `paths` lack, apart from those that the operator has confirmed as gone.
+pub(super) async fn absent(journal: &Journal, paths: &[PathBuf], nested: bool) -> Vec<Absence> {
+    let mut found = Vec::new();
     if paths.is_empty() {
-        return None;
+        return found;
     }
-    let (known, paths) = (KnownDisks::of(journal), paths.to_vec());
+    let (mut known, paths) = (KnownDisks::of(journal), paths.to_vec());
+    known.0.retain(|disk| disk.waived_by.is_none());
     if known.0.is_empty() {
-        return None;
+        return found;
     }
-    for disk in inspect(move || known.missing(&paths, nested)).await {
-        let marker = disk.mount_point.join(ACCEPT_FILE);
-        let problem = format!(
-            "{disk} is not mounted; hint: mount it, or create the file {} to continue without it",
-            marker.display()
-        );
-        if !inspect(move || Ok(fs::remove_file(marker).is_ok())).await {
-            return Some(problem);
+    for absence in inspect(move || known.missing(&paths, nested)).await {
+        let marker = absence.marker();
+        // A read-only disk keeps the file.
+        if inspect(move || Ok(fs::remove_file(&marker).is_ok() || marker.is_file())).await {
+            absence.accept(journal).await;
+        } else {
+            found.push(absence);
         }
-        forget(journal, &disk).await;
     }
-    None
+    found
 }
 
-pub(super) async fn forget(journal: &Journal, disk: &FileSystem) {
-    // The journal retries a failed write by itself.
-    drop(journal.remove_record(KIND, &disk.mount_point.to_string_lossy()).await);
+/// Returns the cause and its fix if `paths` lack a disk.
+pub(super) async fn check(journal: &Journal, paths: &[PathBuf], nested: bool) -> Option<String> {
+    absent(journal, paths, nested).await.first().map(Absence::problem)
+}
+
+pub(super) async fn waive(journal: &Journal, operation: &str, paths: &[PathBuf]) {
+    for Absence { disk, .. } in absent(journal, paths, true).await {
+        Disk { waived_by: Some(operation.to_owned()), ..disk }.save(journal).await;
+    }
+}
+
+pub(super) async fn end_waiver(journal: &Journal, operation: &str, is_committed: bool) {
+    for mut disk in KnownDisks::of(journal).0 {
+        if disk.waived_by.take().as_deref() != Some(operation) {
+            continue;
+        }
+        let recorded = disk.clone();
+        let absence = inspect(move || Ok(recorded.absence(&FileSystems::read()?))).await;
+        match absence.filter(|_| is_committed) {
+            Some(absence) => absence.accept(journal).await,
+            None => disk.save(journal).await,
+        }
+    }
 }
 
 /// Returns the mounted disks that `paths` need. Blocks.
-pub(super) fn needed(paths: &[PathBuf], nested: bool) -> std::io::Result<Vec<FileSystem>> {
+pub(super) fn needed(paths: &[PathBuf], nested: bool) -> std::io::Result<Vec<Disk>> {
     let (table, mut disks) = (FileSystems::read()?, Vec::new());
     for path in paths.iter().map(|path| resolve(path)) {
         let all = table.below(&path).into_iter().chain([table.holding(&path)]);
         disks.extend(all.filter(|disk| is_permanent(disk) && needs(&path, disk, nested)));
     }
-    Ok(disks)
+    disks.dedup();
+    Ok(disks.into_iter().map(Disk::identify).collect())
 }
 
 /// Records the disks that `paths` need.
@@ -106,12 +209,16 @@ pub(super) async fn record(journal: &Journal, paths: Vec<PathBuf>, nested: bool)
     add(journal, inspect(move || needed(&paths, nested)).await).await;
 }
 
-pub(super) async fn add(journal: &Journal, mut found: Vec<FileSystem>) {
+/// Only the operator replaces a recorded ID.
+pub(super) async fn add(journal: &Journal, found: Vec<Disk>) {
     let known = KnownDisks::of(journal).0;
-    found.dedup();
-    let new = found.iter().filter(|disk| !known.contains(disk));
+    let is_settled = |new: &Disk| {
+        let old = known.iter().find(|old| old.point() == new.point());
+        old.is_some_and(|old| old == new || old.id.is_some() || old.waived_by.is_some())
+    };
+    let new = found.iter().filter(|disk| !is_settled(disk));
     for disk in new.take(MAX_DISKS.saturating_sub(known.len())) {
-        drop(journal.put_record(KIND, &disk.mount_point.to_string_lossy(), disk).await);
+        disk.save(journal).await;
     }
 }
 

@@ -159,16 +159,25 @@ pub(crate) async fn check_disks(client: &ClientContext, paths: &[PathBuf]) -> Re
 
 impl ClientEndpoint {
     /// Fails with the cause and its fix if a disk that tasks have used at, above or below one of
-    /// `paths` is not mounted.
+    /// `paths` is not mounted, or another one is in its place.
     pub async fn check_disks(&self, paths: &[PathBuf]) -> Result<(), String> {
         check_disks(&self.client, paths).await
     }
 
-    /// Lets tasks start without the disks for which [`Self::check_disks`] fails.
-    pub async fn forget_disks(&self, paths: Vec<PathBuf>) {
-        let known = KnownDisks::of(&self.client.journal);
-        for disk in inspect(move || known.missing(&paths, true)).await {
-            disks::forget(&self.client.journal, &disk).await;
-        }
+    /// Describes the disk of `path`, if tasks have had their data on another one at its mount point.
+    pub async fn other_disk(&self, path: &Path) -> Option<String> {
+        let absent = disks::absent(&self.client.journal, &[path.to_owned()], false).await;
+        absent.iter().find_map(disks::Absence::replacement)
+    }
+
+    /// Lets tasks start without the disks for which [`Self::check_disks`] fails, until
+    /// [`Self::end_disk_waiver`].
+    pub async fn waive_disks(&self, operation: &str, paths: &[PathBuf]) {
+        disks::waive(&self.client.journal, operation, paths).await;
+    }
+
+    /// Requires the waived disks again. After a commit, records their replacements instead.
+    pub async fn end_disk_waiver(&self, operation: &str, is_committed: bool) {
+        disks::end_waiver(&self.client.journal, operation, is_committed).await;
     }
 }
