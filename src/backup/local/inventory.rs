@@ -220,23 +220,6 @@ pub fn assign(volumes: &mut Vec<Volume>, uses: Vec<Use>) {
     }
 }
 
-/// Leaves out the volume of an image while its task still has that data in its allocation.
-pub(crate) fn skip_unfilled(volumes: &mut [Volume]) {
-    let anonymous = volumes.iter().filter(|it| it.item.reason == crate::manifest::ANONYMOUS);
-    let tasks: Vec<Use> = anonymous.flat_map(|volume| volume.uses.clone()).collect();
-    let is_pending = |used: &Use| {
-        matches!(used.source, Source::Named(_))
-            && tasks.iter().any(|it| (&it.job, &it.task) == (&used.job, &used.task))
-    };
-    for volume in volumes.iter_mut().filter(|it| image_volume::is_name(&it.item.name)) {
-        if !volume.uses.is_empty() && volume.uses.iter().all(is_pending) {
-            let reason = "its data is still in the running allocation; hint: replace that with \
-                          `stead job restart -reschedule`";
-            volume.leave_out(Status::Skipped, reason);
-        }
-    }
-}
-
 fn add_job(jobs: &mut Vec<JobRef>, job: &JobRef) {
     if let Err(index) = jobs.binary_search(job) {
         jobs.insert(index, job.clone());

@@ -161,6 +161,7 @@ impl ClientEndpoint {
 
     /// Keeps tasks that mount `paths`, or paths below them, from starting until the hold is released.
     pub async fn hold_paths(&self, id: &str, paths: Vec<PathBuf>) -> Result<(), String> {
+        self.settle_volumes(&paths).await?;
         let written = self.client.journal.put_record(KIND, id, &paths).await;
         written.map_err(|cause| error::chain(&cause))?;
         let state = &self.client.volume_access.state;

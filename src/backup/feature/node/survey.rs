@@ -109,6 +109,7 @@ async fn take(local: &Local<'_>, mut uses: Vec<Use>, purpose: Purpose) -> NodeAp
     let mut read_only = Vec::new();
     let (dynamic, volumes_dir) = local.client.dynamic_volumes().await;
     let mut volumes: Vec<Volume> = dynamic.into_iter().map(of_dynamic).collect();
+    settle(local.client, &mut volumes).await;
     for (name, info) in local.cx.config.client.iter().flat_map(|client| &client.host_volumes) {
         let (volume_key, name, host_path) =
             (name.clone(), name.clone(), info.path.display().to_string());
@@ -161,9 +162,29 @@ async fn take(local: &Local<'_>, mut uses: Vec<Use>, purpose: Purpose) -> NodeAp
         }
     }
     if purpose == Purpose::Backup {
-        inventory::skip_unfilled(&mut survey.volumes);
+        skip_unfilled(local.client, &mut survey.volumes);
     }
     Ok(survey)
+}
+
+/// Lets the volumes of images receive the data of stopped allocations before they are read.
+async fn settle(client: &ClientEndpoint, volumes: &mut [Volume]) {
+    for volume in volumes {
+        if image_volume::is_name(&volume.item.name)
+            && let Err(reason) = client.settle_volumes(&[volume.path().to_owned()]).await
+        {
+            volume.leave_out(Status::Failed, reason);
+        }
+    }
+}
+
+/// Leaves out the volume of an image while its task still has that data in its allocation.
+fn skip_unfilled(client: &ClientEndpoint, volumes: &mut [Volume]) {
+    for volume in volumes.iter_mut().filter(|it| client.is_unfilled(&it.item.volume_key)) {
+        let reason = "its data is still in the running allocation; hint: replace that with \
+                      `stead job restart -reschedule`";
+        volume.leave_out(Status::Skipped, reason);
+    }
 }
 
 /// Decides whether a volume is saved, and returns the mounts and subvolumes within it.

@@ -7,6 +7,7 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 use std::{fs, io};
 
 use stead_driver::{NamedVolume, Plan, TaskContext};
@@ -18,10 +19,15 @@ use stead_sys::text::excerpt;
 
 use super::Stage;
 use super::mounts::{failed, provide};
-use super::record::create_volumes_dir;
+use super::record::{Phase, create_volumes_dir};
+use crate::ClientEndpoint;
 use crate::context::ClientContext;
 use crate::task::event::TaskEventKind;
 use crate::task::prepare::{PrepareError, TaskRef};
+
+/// Time for which an operation waits until the data of a stopped allocation is in its volume.
+const SETTLE_TIMEOUT: Duration = Duration::from_mins(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Fails for the name of an image's volume. The driver trusts the entries at the top of that volume,
 /// so no task may write there.
@@ -92,14 +98,71 @@ pub(crate) async fn prepare(
         report(&format!("has no volume yet: {reason}"));
         return Ok(());
     }
-    let dir = wanted.dir.clone();
-    let filled = blocking(move || transfer(&aside, &dir).and_then(|()| subdirectories(&dir))).await;
-    filled.map_err(|error| {
+    fill(client, &key, wanted.dir.clone()).await.map_err(|error| {
         failed(&task.name, format!("failed to prepare volume `{}`: {error}", wanted.name))
     })?;
     report(&format!("is stored in volume {}", wanted.name));
     plan.set_image_volumes(wanted.dir, paths);
     Ok(())
+}
+
+/// Moves the data that is set aside into the volume at `dir`, and checks its entries.
+async fn fill(client: &ClientContext, key: &str, dir: PathBuf) -> io::Result<()> {
+    let (lock, aside) =
+        (client.host_volumes.lock(&format!("\0{key}")).await, aside_dir(client, key));
+    blocking(move || {
+        // The transfer outlives a cancelled caller.
+        let _lock = lock;
+        transfer(&aside, &dir).and_then(|()| subdirectories(&dir)).map(drop)
+    })
+    .await
+}
+
+impl ClientEndpoint {
+    /// Returns whether the data for the volume with this key is still in an allocation.
+    pub fn is_unfilled(&self, key: &str) -> bool {
+        self.client.host_volumes.state().holders.contains_key(key)
+    }
+
+    /// Waits until the image volumes at `paths` have the data of the stopped allocations.
+    pub async fn settle_volumes(&self, paths: &[PathBuf]) -> Result<(), String> {
+        for (key, dir) in image_volumes_at(&self.client, paths) {
+            let settled = async {
+                while self.has_stopping_holder(&key) {
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                }
+                if self.is_unfilled(&key)
+                    || !has_data(&aside_dir(&self.client, &key))
+                    || !dir.is_dir()
+                {
+                    return Ok(());
+                }
+                fill(&self.client, &key, dir).await
+            };
+            let result = tokio::time::timeout(SETTLE_TIMEOUT, settled).await;
+            result.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| {
+                format!("failed to move the data of an allocation into volume `{key}`: {error}")
+            })?;
+        }
+        Ok(())
+    }
+
+    fn has_stopping_holder(&self, key: &str) -> bool {
+        let holder = self.client.host_volumes.state().holders.get(key).map(|it| it.id.clone());
+        let handles = self.handles.borrow();
+        let runner = holder.and_then(|id| handles.get(&id));
+        runner.is_some_and(|runner| runner.snapshot.borrow().alloc.is_terminal())
+    }
+}
+
+/// Returns the key and the path of each image volume among `paths`.
+fn image_volumes_at(client: &ClientContext, paths: &[PathBuf]) -> Vec<(String, PathBuf)> {
+    let state = client.host_volumes.state();
+    let all = state.entries.iter();
+    all.filter(|(key, entry)| image_volume::is_name(key) && entry.record.phase == Phase::Created)
+        .map(|(key, entry)| (key.clone(), entry.record.path().to_owned()))
+        .filter(|(_, path)| paths.contains(path))
+        .collect()
 }
 
 /// Returns the directory of each task that has data for a volume, with the key of that volume.
