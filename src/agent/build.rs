@@ -429,6 +429,9 @@ async fn start_server(
 ) -> anyhow::Result<Server> {
     let raft = open_raft(config, role, cluster).await?;
     let server = Server::start(raft, server_config(config, role, cluster)?, stop);
+    if !safe_defaults::includes_data_rules(config) {
+        server.relax_volume_rules();
+    }
     if !config.ephemeral {
         data_check::log_lost_key(server.directory(), &server.state());
         let file = server.directory().join("management.token");

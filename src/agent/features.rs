@@ -45,7 +45,7 @@ pub(super) fn assemble(
     let updates = all.add(Updates::new(cx, &alerts, &backups));
     all.add(Moves::new(cx, &backups, &updates));
     all.add(NodeRemoval(Arc::clone(cx)));
-    if config.safe_defaults && safe_defaults::includes_strict_canaries(&config.data_dir) {
+    if safe_defaults::includes_data_rules(config) {
         all.add(StrictCanaries(Arc::clone(cx)));
     }
     (Arc::new(all), ingress)

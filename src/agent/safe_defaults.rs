@@ -41,9 +41,9 @@ pub(super) fn includes_mesh(data_dir: &Path) -> bool {
     has_line(data_dir, MESH_LINE)
 }
 
-/// Returns whether a release that refuses canaries on writable volumes created `data_dir`.
-pub(super) fn includes_strict_canaries(data_dir: &Path) -> bool {
-    has_line(data_dir, CANARY_LINE)
+/// Returns whether the rules for canaries and volumes apply that releases after 0.2.0 have added.
+pub(super) fn includes_data_rules(config: &stead_config::Config) -> bool {
+    config.safe_defaults && has_line(&config.data_dir, CANARY_LINE)
 }
 
 fn has_line(data_dir: &Path, line: &str) -> bool {

@@ -117,6 +117,8 @@ struct Inner {
     /// Mailboxes of the leader's loops. Set only on the leader.
     loops: Mutex<Option<Arc<Loops>>>,
     node_sets: NodeSets,
+    /// See [`Server::relax_volume_rules`].
+    relaxed_volumes: AtomicBool,
     in_flight: tokio::sync::watch::Sender<lease::InFlight>,
     calls: node_calls::PendingCalls,
     csi_locks: endpoint::csi::VolumeLocks,
@@ -146,6 +148,7 @@ impl Server {
             tasks: TaskSet::new("server", stop),
             loops: Mutex::new(None),
             node_sets: NodeSets::default(),
+            relaxed_volumes: false.into(),
             in_flight: tokio::sync::watch::Sender::default(),
             calls: node_calls::PendingCalls::default(),
             csi_locks: endpoint::csi::VolumeLocks::default(),

@@ -50,10 +50,17 @@ impl State {
 
     /// Returns the allocations that use a volume and are not client-terminal.
     pub fn host_volume_users(&self, volume: &HostVolume) -> Vec<&Arc<Allocation>> {
+        let is_of_image = |alloc: &Allocation| {
+            let node = self.node(&volume.node_id);
+            node.is_some_and(|it| {
+                stead_model::image_volume::of_alloc(alloc, it).contains(&volume.name)
+            })
+        };
         let uses = |alloc: &&Arc<Allocation>| {
             alloc.namespace == volume.namespace
                 && !alloc.is_client_terminal()
-                && VolumeUse::of_alloc(alloc).iter().any(|used| used.selects(volume))
+                && (VolumeUse::of_alloc(alloc).iter().any(|used| used.selects(volume))
+                    || is_of_image(alloc))
         };
         self.allocs_by_node(&volume.node_id).filter(uses).collect()
     }

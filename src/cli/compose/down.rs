@@ -190,7 +190,7 @@ async fn delete(client: &Client, job: &JobRef, stub: &HostVolumeStub, no_trash: 
         }
         Err(ClientError::Status { body, .. }) if body.starts_with(MOUNTED_BY) => {
             output::note(format!(
-                "Kept volume {name}: {body}\nhint: `stead volume delete {name}` deletes it anyway"
+                "Kept volume {name}: {body}\nhint: `stead volume delete -force {name}` deletes it anyway"
             ));
         }
         Err(error) => output::note(failed(&format!("Error deleting volume {name}"))(error).text),

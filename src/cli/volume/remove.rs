@@ -21,10 +21,12 @@ const DELETE_CONTEXT: &str = "Error deleting volume";
 
 /// Delete a volume and its data
 ///
-/// The data of a host volume goes to the trash for 7 days. A host volume that holds data, or that a
-/// stopped job mounts, needs a confirmation. A CSI volume has no trash, and its content is unknown,
-/// so the command always asks on a terminal, and never in a script. The directory of a host volume
-/// that was registered without a plugin is kept.
+/// The data of a host volume goes to the trash for 7 days, after a confirmation. A CSI volume has no
+/// trash, and its content is unknown, so the command always asks on a terminal, and never in a
+/// script. The directory of a host volume that was registered without a plugin is kept.
+///
+/// A volume that a stopped job mounts needs -force, unless version 0.2.0 or earlier created the
+/// installation.
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(crate) struct DeleteArgs {
@@ -33,7 +35,7 @@ pub(crate) struct DeleteArgs {
     /// Type of the volume [default: either]
     #[arg(long = "type", value_name = "TYPE")]
     kind: Option<Kind>,
-    /// Remove a host volume from the cluster even if its node is gone
+    /// Delete the volume even if a stopped job mounts it, or if the node of a host volume is gone
     #[arg(long)]
     force: bool,
     /// Delete the data at once instead of moving it to the trash
@@ -106,6 +108,9 @@ pub(super) async fn delete(args: DeleteArgs, connection: &Connection) -> Outcome
     let response = deleted.ok_or_else(|| Failure::new("The volume was not deleted"))?;
     output::line(format!("Successfully deleted volume \"{}\"!", volume.id));
     crate::trash::print_notice(&response);
+    if volume.kind == Kind::Csi {
+        output::note("The provider has deleted its data permanently. A CSI volume has no trash.");
+    }
     Ok(0)
 }
 
@@ -152,15 +157,17 @@ async fn delete_csi(
     args: &DeleteArgs,
 ) -> Result<bool, Failure> {
     let id = &volume.id;
-    if args.force {
-        return Err(Failure::new("-force can only be used with a host volume")
-            .hint(format!("`stead volume deregister -force {id}` drops a CSI volume's claims")));
-    }
     let prompt = format!("Delete volume \"{id}\" and its data at the provider permanently? [y/N]");
     if !args.yes && std::io::stdin().is_terminal() && !output::confirm(&prompt)? {
         return Ok(false);
     }
-    send_delete(client, volume, "/delete", &[]).await.map(|()| true).map_err(failed(DELETE_CONTEXT))
+    let mut result = send_delete(client, volume, "/delete", &[("if_unused", "true")]).await;
+    if let Some(problem) = result.as_ref().err().and_then(objection) {
+        output::note(format!("warning: volume \"{id}\" {problem}"));
+        let query = args.force.then_some(("if_unused", "false"));
+        result = send_delete(client, volume, "/delete", query.as_slice()).await;
+    }
+    result.map(|()| true).map_err(failed(DELETE_CONTEXT))
 }
 
 pub(super) async fn deregister(args: DeregisterArgs, client: &Client) -> Outcome {

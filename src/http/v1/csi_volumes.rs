@@ -15,6 +15,7 @@ use stead_server::PutCsiVolume;
 use stead_state::records::RECORD_TOPIC;
 use stead_state::{State, Table, Topic};
 
+use super::host_volumes;
 use super::view::{self, AllocStubOptions};
 use crate::context::Context;
 use crate::error::HttpError;
@@ -217,6 +218,9 @@ pub(crate) async fn delete(
 ) -> HandlerResult {
     query.require(Permission::Plugin(Level::Read))?;
     let (id, secrets) = (path_id(id), header_secrets(headers)?);
+    let if_unused = host_volumes::if_unused(query)?;
+    let users = cx.server()?.idle_csi_users(query.namespace(), &id, if_unused);
+    host_volumes::refuse_users(&users.map_err(HttpError::from_server)?, if_unused)?;
     let done = cx.server()?.delete_csi_volume(query.namespace(), &id, secrets).await;
     Ok(response::empty(done.map_err(HttpError::from_server)?))
 }

@@ -151,20 +151,33 @@ async fn write(
     response::indexed(query, done.index, &result)
 }
 
+/// Returns the parameter that overrides whether a stopped job prevents the deletion of its volume.
+pub(super) fn if_unused(query: &Query) -> Result<Option<bool>, HttpError> {
+    query.non_empty("if_unused").map(|_| query.flag("if_unused", false)).transpose()
+}
+
+/// Fails if there are stopped `jobs` that mount a volume.
+pub(super) fn refuse_users(jobs: &[String], if_unused: Option<bool>) -> Result<(), HttpError> {
+    if jobs.is_empty() {
+        return Ok(());
+    }
+    let noun = if jobs.len() == 1 { "job" } else { "jobs" };
+    let mut text = format!("{MOUNTED_BY} the stopped {noun} {}", jobs.join(", "));
+    if if_unused.is_none() {
+        text.push_str("; hint: run `stead job stop -purge` first, or `stead volume delete -force`");
+    }
+    Err(HttpError::standard(ErrorKind::Conflict, text))
+}
+
 /// `DELETE /v1/volume/host/<id>`. Nomad lacks three parameters: `if_empty` keeps a volume with data,
 /// `if_unused` keeps one that a stopped job mounts, and `no_trash` deletes the data at once.
 pub(crate) async fn delete(cx: &Context, query: &Query, id: &str) -> HandlerResult {
     let (force, if_empty) = (query.flag("force", false)?, query.flag("if_empty", false)?);
     let options = DeleteHostVolume { force, if_empty };
     let (server, no_trash) = (cx.server()?, query.flag("no_trash", false)?);
-    if query.flag("if_unused", false)? {
-        let jobs = server.idle_volume_users(query.namespace(), id);
-        if !jobs.is_empty() {
-            let noun = if jobs.len() == 1 { "job" } else { "jobs" };
-            let text = format!("{MOUNTED_BY} the stopped {noun} {}", jobs.join(", "));
-            return Err(HttpError::standard(ErrorKind::Conflict, text));
-        }
-    }
+    let if_unused = if_unused(query)?.or_else(|| force.then_some(false));
+    let users = server.idle_volume_users(query.namespace(), id, if_unused);
+    refuse_users(&users.map_err(HttpError::from_server)?, if_unused)?;
     let result = server.trash_host_volume(query.namespace(), id, options, no_trash).await;
     let (deleted, entries) = result.map_err(HttpError::from_server)?;
     match deleted {

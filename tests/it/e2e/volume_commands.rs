@@ -199,7 +199,8 @@ fn csi_volumes_plugins_and_snapshots_are_shown() {
     assert_has(&refused(agent, &["volume", "delete", "dat"]), &["full name or ID"]);
     assert_has(&refused(agent, &["volume", "deregister", "-force", "data"]), &["-yes"]);
     assert_has(&on_terminal(agent, "volume delete data", "n"), &["[y/N]", "not deleted"]);
-    agent.ok(&["volume", "delete", "data"]);
+    agent.fails(&["volume", "delete", "-yes", "data"], "in use by the stopped job web");
+    assert_has(&on_terminal(agent, "volume delete -force data", "y"), &["has no trash"]);
     assert_eq!(lab.backend.state()["volumes"], serde_json::json!({}));
 }
 

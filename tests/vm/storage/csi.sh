@@ -91,7 +91,7 @@ second_boot() {
   until_ok "the file is still there" has_file
   ok "the job stops" stead job stop -purge app
   until_ok "the volume is unmounted" not has_volume_mount
-  until_ok "it can be deleted" stead volume delete -yes data
+  until_ok "it can be deleted" stead volume delete -yes -force data
   ok "its loop device is detached" not has_loop_device
   ok "the plugin stops" stead job stop -purge plugin
   until_ok "it leaves no mount" not has_plugin_mount

@@ -310,7 +310,9 @@ impl Server {
     ) -> Result<Index, ServerError> {
         let (server, key, id) = (self.clone(), volume_key(namespace, id), id.to_owned());
         self.wait_until_released(&key).await;
+        let tickets = self.check_csi_leases(namespace, &id)?;
         let work = async move {
+            let _tickets = tickets;
             let _lock = server.lock_csi_volume(&key).await;
             let volume = server.close_volume(&key, &id, false).await?;
             // After a failure, the volume watcher accepts claims again.
@@ -360,6 +362,7 @@ impl Server {
             self.wait_until_released(&key).await;
         }
         let _lock = self.lock_csi_volume(&key).await;
+        let _tickets = self.check_csi_leases(namespace, id)?;
         self.close_volume(&key, id, force).await?;
         self.remove_volume(&key).await
     }

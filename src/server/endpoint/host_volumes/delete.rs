@@ -4,15 +4,10 @@ use stead_model::host_volume::{Deletion, HostVolume, NodeCall};
 use stead_model::reason::Refusal;
 use stead_model::trash::{self, TrashEntry, Trashed};
 use stead_model::volume_call::{CallError, encode};
-use stead_model::volume_use::VolumeUse;
-use stead_model::{Job, TaskGroup, image_volume};
 use stead_state::host_volumes::record_key;
 
 use super::{CALL_TIMEOUT, DeleteHostVolume, HostVolumeDeleted};
 use crate::{Server, ServerError};
-
-/// Instances of a group whose mounts are examined.
-const MAX_INSTANCES: u64 = 1024;
 
 impl Server {
     /// Deletes a volume that no allocation uses, with its claims. Its data goes to the trash.
@@ -51,27 +46,6 @@ impl Server {
         let server = self.clone();
         let work = async move { server.remove_host_volume(volume, options, no_trash).await };
         self.inner.tasks.persist("host-volume", work).await
-    }
-
-    /// Returns the IDs of the jobs that mount a volume when they start: stopped, scaled to zero,
-    /// or between two runs. It is empty while an allocation uses the volume.
-    pub fn idle_volume_users(&self, namespace: &str, id: &str) -> Vec<String> {
-        let state = self.state();
-        let volume = state.host_volume(namespace, id);
-        let Some(volume) = volume.filter(|it| state.host_volume_users(it).is_empty()) else {
-            return Vec::new();
-        };
-        let has_namesake =
-            state.host_volumes(namespace).any(|it| it.name == volume.name && it.id != volume.id);
-        let uses = |job: &Job| {
-            let claims = self.volume_claims(&job.key());
-            let is_elsewhere = has_namesake
-                && !claims.is_empty()
-                && claims.iter().all(|claim| claim.node_id != volume.node_id);
-            !is_elsewhere && job.task_groups.iter().any(|group| mounts(job, group, &volume))
-        };
-        let own = state.jobs().filter(|job| job.namespace == namespace && job.parent_id.is_empty());
-        own.filter(|job| uses(job)).map(|job| job.id.clone()).collect()
     }
 
     async fn remove_host_volume(
@@ -132,12 +106,4 @@ impl Server {
             deletion => Ok(Trashed { deletion, entries: Vec::new() }),
         }
     }
-}
-
-fn mounts(job: &Job, group: &TaskGroup, volume: &HostVolume) -> bool {
-    let count = u64::try_from(group.count).unwrap_or_default().clamp(1, MAX_INSTANCES);
-    (0..count).any(|index| {
-        VolumeUse::of_instance(job, group, index).iter().any(|used| used.selects(volume))
-            || image_volume::of_instance(job, group, index).any(|name| name == volume.name)
-    })
 }

@@ -7,6 +7,7 @@
 //! - `node_calls`: the requests of nodes.
 
 mod delete;
+mod idle_users;
 mod node_calls;
 mod spec;
 

@@ -156,7 +156,7 @@ pub(super) async fn usage(cx: Context, _: Parts) -> Result<Response> {
 pub(super) async fn delete(cx: &Context) -> Result<Outcome> {
     let (volume, _) = read(cx).await?;
     check_typed_name(cx, &volume.name)?;
-    let flag = |is_set| if is_set { "true" } else { "" };
+    let flag = |is_set| if is_set { "true" } else { "false" };
     let query = [
         ("force", flag(cx.form.flag("force"))),
         ("no_trash", flag(cx.form.flag("no_trash"))),

@@ -54,7 +54,7 @@ fn a_volume_keeps_its_data_from_creation_to_deletion() {
     let found = grep.current_dir(lab.agent.dir()).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&found.stdout), "");
 
-    lab.agent.ok(&["volume", "delete", "-secret", &format!("token={SECRET}"), "data"]);
+    lab.agent.ok(&["volume", "delete", "-force", "-secret", &format!("token={SECRET}"), "data"]);
     assert_eq!(lab.backend.state()["volumes"], serde_json::json!({}));
 }
 

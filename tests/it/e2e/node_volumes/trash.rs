@@ -191,7 +191,7 @@ fn a_volume_that_a_stopped_job_mounts_is_in_use() {
     if !require_root() {
         return;
     }
-    let agent = agent_with("");
+    let mut agent = agent_with("");
     up(&agent, "wiki", "");
     write_inside(&agent, "wiki");
     for stop in
@@ -204,7 +204,17 @@ fn a_volume_that_a_stopped_job_mounts_is_in_use() {
             "in use by the stopped job wiki",
         );
         agent.fails(&["volume", "delete", "shared"], "in use by the stopped job wiki");
+        agent.fails(&["volume", "delete", "-yes", "shared"], "-force");
+        assert_has(&volume(&agent, "shared", "ready").delete(&agent, ""), "stopped job wiki");
     }
+    agent.ok(&["volume", "delete", "-yes", "-force", "shared"]);
+    agent.ok(&["trash", "restore", "-yes", &newest(&agent)]);
+
+    // An installation of version 0.2.0 only warns.
+    agent.terminate();
+    fs::write(agent.dir().join("data/safe-defaults"), "").unwrap();
+    agent.launch();
+    volume(&agent, "shared", "ready");
     let said = output_text(&agent.cli(&["volume", "delete", "-yes", "shared"]));
     assert_has(&said, "stopped job wiki");
     agent.ok(&["trash", "restore", "-yes", &newest(&agent)]);
