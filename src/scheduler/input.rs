@@ -103,6 +103,11 @@ pub trait Lookup: fmt::Debug {
     fn host_volumes(&self, _namespace: &str) -> Vec<HostVolume> {
         Vec::new()
     }
+    /// Whether the volume of an image ties its instance to a node, even if the job does not ask to
+    /// keep it.
+    fn pins_image_volumes(&self) -> bool {
+        false
+    }
     /// Whether a dynamic host volume exists.
     fn has_host_volume(&self, namespace: &str, id: &str) -> bool {
         self.host_volumes(namespace).iter().any(|volume| volume.id == id)

@@ -13,9 +13,10 @@ use stead_model::{AllocId, Allocation, Evaluation, Index, Job, JobKey, Node, Nod
 use stead_scheduler::{Config, Input, Lookup, NodeSet};
 use stead_state::{State, Table};
 
-/// A state snapshot that implements the scheduler's lookups.
+/// A state snapshot that implements the scheduler's lookups, and whether the volumes of images tie
+/// jobs to nodes by default.
 #[derive(Debug, Clone)]
-pub(crate) struct SchedulerView(pub(crate) Arc<State>);
+pub(crate) struct SchedulerView(pub(crate) Arc<State>, pub(crate) bool);
 
 impl Lookup for SchedulerView {
     fn node(&self, id: &NodeId) -> Option<Arc<Node>> {
@@ -40,6 +41,10 @@ impl Lookup for SchedulerView {
 
     fn volume_claims(&self, owner: &JobKey) -> VolumeClaims {
         self.0.volume_claims(owner).0
+    }
+
+    fn pins_image_volumes(&self) -> bool {
+        self.1
     }
 
     fn host_volumes(&self, namespace: &str) -> Vec<HostVolume> {

@@ -5,19 +5,21 @@
 //! - With `sticky`, a group returns to the volumes that it has claimed before it takes another.
 //! - A Docker named volume ties its users to the node that has it, or is about to create it. Only a
 //!   group whose instances cannot share a node creates further copies.
+//! - The volume of an image ties its one instance to a node, once it exists.
 //!
 //! Pure: no I/O, clock or randomness.
 
 use stead_model::host_volume::{HostVolume, VolumeState};
+use stead_model::named_volume::Backing;
 use stead_model::volume_claim::VolumeClaims;
 use stead_model::volume_use::{NamedVolumeUser, VolumeUse, needs_own_copies};
-use stead_model::{Allocation, Job, JobType, Node, NodeId, TaskGroup};
+use stead_model::{Allocation, Job, JobType, Node, NodeId, TaskGroup, image_volume};
 
 use super::Placer;
 use super::group::count_of;
 use crate::volume_claims::{MISSING_VOLUME, NAMED_VOLUME, STICKY_VOLUME, instance};
 
-/// The host volumes of one evaluation. Nothing is read for a job without them.
+/// The host volumes of one evaluation. Nothing is read for a job that cannot have any.
 #[derive(Debug, Default)]
 pub(super) struct HostVolumes {
     /// The dynamic volumes of the job's namespace.
@@ -54,7 +56,8 @@ impl Placer<'_> {
         previous: Option<&Allocation>,
     ) {
         self.host_volumes.selected = None;
-        let uses = VolumeUse::of_instance(job, group, instance(name));
+        let mut uses = VolumeUse::of_instance(job, group, instance(name));
+        uses.extend(self.image_volumes(job, group, instance(name)));
         if uses.is_empty() {
             return;
         }
@@ -75,6 +78,25 @@ impl Placer<'_> {
             needs_own_copies: needs_own_copies(job, group),
             uses: uses.into_iter().map(with_claims).collect(),
         });
+    }
+
+    /// Returns the existing volumes of images that tie an instance to their node.
+    fn image_volumes(&mut self, job: &Job, group: &TaskGroup, index: u64) -> Vec<VolumeUse> {
+        let (lookup, mut uses) = (self.lookup, Vec::new());
+        for task in group.tasks.iter().filter(|it| image_volume::is_kept(job, group, it, true)) {
+            if !image_volume::choice(job, group, task)
+                .unwrap_or_else(|| lookup.pins_image_volumes())
+            {
+                continue;
+            }
+            let records = &mut self.host_volumes.records;
+            let records = records.get_or_insert_with(|| lookup.host_volumes(&job.namespace));
+            let name = image_volume::name(job, &group.name, &task.name, index);
+            if records.iter().any(|volume| volume.name == name) {
+                uses.push(VolumeUse { name, writes: true, request: None, backing: Backing::Local });
+            }
+        }
+        uses
     }
 
     /// Records that the selected allocation is placed on `node`.
@@ -208,8 +230,8 @@ impl Placer<'_> {
             return Ok(());
         }
         let holders = self.holders(used);
-        let is_free =
-            |id: &NodeId| !selected.needs_own_copies || !self.runs_group(id, &selected.group);
+        let may_copy = selected.needs_own_copies && !image_volume::is_name(&used.name);
+        let is_free = |id: &NodeId| !may_copy || !self.runs_group(id, &selected.group);
         match holders.iter().find(|id| is_free(id)) {
             Some(holder) if !holders.contains(&&node.id) => {
                 Err(self.elsewhere(NAMED_VOLUME, used, holder))

@@ -184,6 +184,14 @@ fn the_volume_of_an_image_moves_with_its_job() {
     assert_eq!(node_of(&lab, "db"), 1);
     let name = lab.server().api("/v1/volumes?type=host")[0]["Name"].take();
     assert_no_lost_row(&lab, &only_copy(&lab, name.as_str().unwrap(), 1).join("+data"));
+
+    // Without the claim of the move, only the volume keeps the job from the other node.
+    let server = lab.server();
+    server.cli(&["job", "release-volumes", "db"]);
+    lab.nodes[1].ok(&["node", "drain", "-self", "-enable", "-force", "-yes", "-detach"]);
+    server.watch("/v1/job/db/evaluations", "the job waits for its volume", |evals| {
+        evals.to_string().contains("named volume is on another node").then_some(())
+    });
 }
 
 #[test]

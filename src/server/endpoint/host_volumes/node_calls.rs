@@ -65,7 +65,7 @@ impl Server {
             return Ok(FirstUse::Refused(reason));
         }
         let owner = alloc.job.as_deref().zip(alloc.group());
-        // The volume of an image does not tie its job to a node.
+        // Only the scheduler decides whether the volume of an image ties its job to a node.
         let may_copy = !is_local
             || image_volume::is_name(&volume.name)
             || owner.is_some_and(|(job, group)| needs_own_copies(job, group));
