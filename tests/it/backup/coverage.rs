@@ -22,10 +22,10 @@ x-base: &base
 services:";
 
 /// A mount that ends when it is dropped.
-struct Disk(PathBuf);
+pub(super) struct Disk(pub(super) PathBuf);
 
 impl Disk {
-    fn tmpfs(path: PathBuf) -> Self {
+    pub(super) fn tmpfs(path: PathBuf) -> Self {
         fs::create_dir_all(&path).unwrap();
         mount(Some("tmpfs"), &path, Some("tmpfs"), MsFlags::empty(), Some("size=64m")).unwrap();
         Self(path)
@@ -39,7 +39,7 @@ impl Drop for Disk {
 }
 
 /// Loads an image with busybox and other programs of this host, each with its path in the image.
-fn load(agent: &Agent, tag: &str, volumes: &Value, programs: &[(&str, &str)]) {
+pub(super) fn load(agent: &Agent, tag: &str, volumes: &Value, programs: &[(&str, &str)]) {
     let mut files = std::collections::BTreeMap::new();
     for (from, to) in programs {
         files.insert((*to).to_owned(), fs::read(from).unwrap());
@@ -54,7 +54,7 @@ fn load(agent: &Agent, tag: &str, volumes: &Value, programs: &[(&str, &str)]) {
 }
 
 /// Runs `test` with backups set up, and the directory of the project `p`.
-fn with_project(volumes: &Value, test: impl FnOnce(&Agent, &Path) + Send) {
+pub(super) fn with_project(volumes: &Value, test: impl FnOnce(&Agent, &Path) + Send) {
     let config = "plugin \"docker\" {\nconfig {\nvolumes { enabled = true }\n}\n}";
     with_agent(STEAD, config, |node| {
         let agent = &node.agent;
@@ -65,12 +65,12 @@ fn with_project(volumes: &Value, test: impl FnOnce(&Agent, &Path) + Send) {
     });
 }
 
-fn write(path: impl AsRef<Path>, content: impl AsRef<[u8]>) {
+pub(super) fn write(path: impl AsRef<Path>, content: impl AsRef<[u8]>) {
     fs::create_dir_all(path.as_ref().parent().unwrap()).unwrap();
     fs::write(path, content).unwrap();
 }
 
-fn up(agent: &Agent, services: &str) {
+pub(super) fn up(agent: &Agent, services: &str) {
     write(agent.dir().join("p/compose.yaml"), format!("{HEADER}{services}"));
     agent.ok(&["compose", "up", "-file", "p/compose.yaml"]);
 }
@@ -78,7 +78,7 @@ fn up(agent: &Agent, services: &str) {
 /// Takes a backup. Asserts its exit code, and the start of `status: reason` of the items whose names
 /// contain a text. `$` marks the end of a name.
 #[track_caller]
-fn back_up(agent: &Agent, code: i32, expected: &[(&str, &str)]) {
+pub(super) fn back_up(agent: &Agent, code: i32, expected: &[(&str, &str)]) {
     let output = agent.cli(&["backup", "run"]);
     assert_eq!(output.status.code(), Some(code), "{output:?}");
     let items = agent.api("/v1/backup/status")["Items"].take();
@@ -92,7 +92,7 @@ fn back_up(agent: &Agent, code: i32, expected: &[(&str, &str)]) {
 }
 
 /// Sends a request to the node, and returns its result.
-fn call(agent: &Agent, name: &str, arguments: &Value) -> Value {
+pub(super) fn call(agent: &Agent, name: &str, arguments: &Value) -> Value {
     let (path, body) = (format!("/v1/client/backup/{name}"), json!({name: arguments}).to_string());
     let events = agent.ok(&["operator", "api", "-X", "PUT", &path, &body]);
     serde_json::from_str::<Value>(events.trim().lines().last().unwrap()).unwrap()["done"].take()
@@ -196,7 +196,7 @@ fn the_volumes_of_an_image_survive_an_update_and_are_restored() {
     });
 }
 
-fn plain_job(group: &str, config: &str) -> String {
+pub(super) fn plain_job(group: &str, config: &str) -> String {
     format!(
         "job \"plain\" {{\ngroup \"g\" {{\n{group}\ntask \"t\" {{\ndriver = \"docker\"\n\
          kill_signal = \"SIGKILL\"\nconfig {{\nimage = \"app:1\"\nnetwork_mode = \"none\"\n\

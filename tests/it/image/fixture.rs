@@ -118,21 +118,27 @@ pub(super) struct TestImage {
     pub(super) manifest: Vec<u8>,
 }
 
+const ARCHITECTURE: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
+
 impl TestImage {
     pub(super) fn new(layers: Vec<Blob>) -> Self {
-        Self::for_architecture(
-            layers,
-            if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" },
-        )
+        Self::for_architecture(layers, ARCHITECTURE)
     }
 
     pub(super) fn for_architecture(layers: Vec<Blob>, architecture: &str) -> Self {
-        let config = serde_json::to_vec(&serde_json::json!({
+        Self::with_volume(layers, architecture, None)
+    }
+
+    fn with_volume(layers: Vec<Blob>, architecture: &str, volume: Option<&str>) -> Self {
+        let mut config = serde_json::json!({
             "architecture": architecture, "os": "linux",
             "config": {"Env": ["PATH=/bin"], "Cmd": ["/bin/sh"], "WorkingDir": "/", "ExposedPorts": {"80/tcp": {}}},
             "rootfs": {"type": "layers", "diff_ids": layers.iter().map(|l| l.diff_id.clone()).collect::<Vec<_>>()},
-        }))
-        .unwrap();
+        });
+        if let Some(path) = volume {
+            config["config"]["Volumes"] = serde_json::json!({path: {}});
+        }
+        let config = serde_json::to_vec(&config).unwrap();
         let manifest = serde_json::to_vec(&serde_json::json!({
             "schemaVersion": 2, "mediaType": "application/vnd.oci.image.manifest.v1+json",
             "config": {"mediaType": "application/vnd.oci.image.config.v1+json", "digest": digest(&config), "size": config.len()},
@@ -283,10 +289,19 @@ pub(super) fn skopeo(arguments: &[&str]) {
 /// Pushes a busybox image with the script `/app` to a test registry, as `user` with the password
 /// `pass`. Returns the digest of its manifest.
 pub(crate) fn push_script(name: &str, script: &str) -> String {
+    push_with_volume(name, script, None)
+}
+
+/// Like [`push_script`], for an image that may declare a `VOLUME`.
+pub(crate) fn push_with_volume(name: &str, script: &str, volume: Option<&str>) -> String {
     static BASE: std::sync::LazyLock<Blob> =
         std::sync::LazyLock::new(|| busybox().layers.remove(0));
     let app = Layer::new().file("app", format!("#!/bin/sh\n{script}\n"), 0o755);
-    let image = TestImage::new(vec![BASE.clone(), app.end(Compression::Gzip)]);
+    let image = TestImage::with_volume(
+        vec![BASE.clone(), app.end(Compression::Gzip)],
+        ARCHITECTURE,
+        volume,
+    );
     let dir = TestDir::new();
     image.write_layout(&dir.path("layout"), "v1");
     let (from, to) =

@@ -4,6 +4,7 @@ use serde_json::Value;
 use stead_testkit::lab::eventually;
 
 use super::{SERVE, Site};
+use crate::image::fixture::push_with_volume;
 use crate::operations::{assert_locked, await_phase};
 
 const VOLUME: &str = "mount {\n type = \"volume\"\n source = \"db\"\n target = \"/data\"\n}";
@@ -88,6 +89,19 @@ fn a_broken_image_is_rolled_back_with_its_data() {
     assert_eq!(site.image("db"), first);
     assert_eq!(agent.api("/v1/updates")["History"].as_array().unwrap().len(), 2);
     assert_eq!(site.events(2).len(), 2);
+}
+
+#[test]
+fn the_volume_of_an_image_is_rolled_back() {
+    let Some(site) = Site::start() else { return };
+    let image = format!("{}/db:latest", site.registry.host);
+    push_with_volume(&image, &working("v1"), Some("/data"));
+    site.agent.ok(&["job", "run", &site.job_file("db", "db:latest", SETTINGS, "")]);
+    exec(&site, "echo row1 >/data/rows");
+    push_with_volume(&image, &format!("{CORRUPT}; exit 1"), Some("/data"));
+    site.check("db");
+    assert_eq!(site.await_update("db", 1)["Status"], "rolled-back");
+    assert_eq!(contents(&site), "log old rows row1 v1 v1");
 }
 
 #[test]
