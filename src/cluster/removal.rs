@@ -100,6 +100,7 @@ pub fn is_server(server: &Server, node: &Node) -> bool {
 
 /// Refuses the node from now on, and purges it. Safe to repeat after a failure. Leader only.
 pub async fn remove(server: &Server, node: &Node) -> Result<RemovedNode, ServerError> {
+    server.check_node_lease(&node.id)?;
     let state = server.state();
     // Hosts that were cloned from one image have the same key.
     let is_shared = |key: &String| {

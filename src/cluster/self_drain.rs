@@ -24,7 +24,7 @@ pub async fn apply(server: &Server, id: &NodeId, step: SelfDrain) -> Result<bool
             }
             let strategy =
                 DrainStrategy { deadline, ignore_system_jobs, ..DrainStrategy::default() };
-            server.update_node_drain(id, Some(strategy), false, meta).await.map(|_| true)
+            server.drain_for_shutdown(id, strategy, meta).await.map(|_| true)
         }
         SelfDrain::Undo if is_own => {
             let meta = message("the agent started again");

@@ -64,6 +64,10 @@ impl HttpError {
         matches!(self.status, StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED)
     }
 
+    pub(crate) fn is_conflict(&self) -> bool {
+        self.status == StatusCode::CONFLICT
+    }
+
     pub(crate) fn text(&self) -> &str {
         &self.text
     }

@@ -26,7 +26,7 @@ use crate::middleware::body_budget::{BodyBudget, BodyClass, BodyPermit};
 use crate::middleware::conn_limit::Conn;
 use crate::middleware::forward_target::RequestTarget;
 use crate::middleware::permissions::RouteAuth;
-use crate::middleware::{auth, forward, preflight, reauth, region, replicated_write};
+use crate::middleware::{auth, forward, lease, preflight, reauth, region, replicated_write};
 use crate::query::Query;
 use crate::request_metrics;
 use crate::response::{self, HandlerResult};
@@ -186,7 +186,8 @@ impl Pipeline {
         let request = &request;
         if let Some(method) = auth::authz_query_method(request.headers()) {
             let queried = self.table.resolve(&method, path);
-            return auth::handle_authz_query(cx, request, &method, &queried.auth).await;
+            let acl = auth::handle_authz_query(cx, request, &method, &queried.auth).await?;
+            return lease::check(cx, request, &queried.auth).await.map(|()| acl);
         }
         if let Some(name) = region::of_job(cx, request, query, route.pattern) {
             return Box::pin(region::forward(cx, &name, request)).await;
@@ -205,6 +206,7 @@ impl Pipeline {
             return Box::pin(write.redirect(cx, request, &route.auth)).await;
         }
         let query = &auth::authorize(cx, request, request.body(), &route.auth).await?;
+        lease::check(cx, request, &route.auth).await?;
         let _timer = request_metrics::start(request.method(), route.pattern, &target);
         let mut response = match path.strip_prefix("acl/") {
             Some(rest) if !rest.is_empty() && cx.acl().is_none() => {

@@ -250,7 +250,7 @@ fn deny(method: &Method, path: &str, denied: &Denied) -> HttpError {
 }
 
 /// Sends an authorization query to the servers.
-async fn query_servers<T: Sync>(
+pub(super) async fn query_servers<T: Sync>(
     cx: &Context,
     request: &Request<T>,
     method: &Method,

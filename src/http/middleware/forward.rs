@@ -14,10 +14,10 @@ use axum::http::{Request, Response};
 use stead_state::Watch;
 use stead_sys::clock;
 
-use super::auth;
 use super::forward_target::RequestTarget;
 use super::permissions::RouteAuth;
 use super::reauth::StreamAuth;
+use super::{auth, lease};
 use crate::context::Context;
 use crate::error::HttpError;
 pub use crate::forwarder::{
@@ -88,6 +88,7 @@ pub(crate) async fn forward_if_remote(
             // A node trusts forwarded requests, so authorize first. Servers authorize for
             // themselves.
             let query = auth::authorize(cx, request, request.body(), route).await?;
+            lease::check(cx, request, route).await?;
             if !auth::is_auth_deferred(route, &query) {
                 forwarded.extensions_mut().insert(StreamAuth::new(cx, &query).into_expiry());
             }

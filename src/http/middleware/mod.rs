@@ -8,6 +8,7 @@ pub(crate) mod body_budget;
 pub(crate) mod conn_limit;
 pub mod forward;
 pub(crate) mod forward_target;
+pub(crate) mod lease;
 pub(crate) mod min_rate;
 pub(crate) mod peer_cred;
 pub(crate) mod permissions;

@@ -33,6 +33,7 @@ impl Server {
 
     /// Launches a periodic job now, ignoring its schedule and `prohibit_overlap`.
     pub async fn force_periodic_job(&self, key: &JobKey) -> Result<JobChanged, ServerError> {
+        let _ticket = self.check_job_lease(key)?;
         let state = self.state();
         let job = state.job(key).cloned().ok_or_else(ServerError::job_not_found)?;
         if job.periodic.is_none() || job.is_parameterized() {
@@ -55,6 +56,7 @@ impl Server {
         key: &JobKey,
         request: &Dispatch,
     ) -> Result<Dispatched, ServerError> {
+        let _ticket = self.check_job_lease(key)?;
         let missing = || ServerError::NotFound("parameterized job not found".to_owned());
         let parent = self.state().job(key).cloned().ok_or_else(missing)?;
         let unique = stead_sys::ids::uuid();

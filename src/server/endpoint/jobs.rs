@@ -223,6 +223,9 @@ impl Server {
         key: &JobKey,
         failed: ForceReschedule,
     ) -> Result<JobChanged, ServerError> {
+        if matches!(failed, ForceReschedule::Replace) {
+            self.check_job_lease(key)?;
+        }
         let state = self.state();
         let job = state.job(key).cloned().ok_or_else(ServerError::job_not_found)?;
         if job.periodic.is_some() {

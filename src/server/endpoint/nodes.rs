@@ -176,6 +176,29 @@ impl Server {
         mark_eligible: bool,
         meta: BTreeMap<String, String>,
     ) -> Result<NodeChanged, ServerError> {
+        if strategy.is_some() {
+            self.check_node_lease(id)?;
+        }
+        self.set_drain(id, strategy, mark_eligible, meta).await
+    }
+
+    /// Starts a drain regardless of leases, because an operation cannot delay a shutdown.
+    pub async fn drain_for_shutdown(
+        &self,
+        id: &NodeId,
+        strategy: DrainStrategy,
+        meta: BTreeMap<String, String>,
+    ) -> Result<NodeChanged, ServerError> {
+        self.set_drain(id, Some(strategy), false, meta).await
+    }
+
+    async fn set_drain(
+        &self,
+        id: &NodeId,
+        strategy: Option<DrainStrategy>,
+        mark_eligible: bool,
+        meta: BTreeMap<String, String>,
+    ) -> Result<NodeChanged, ServerError> {
         let state = self.state();
         if state.node(id).is_none() {
             return Err(ServerError::node_not_found());

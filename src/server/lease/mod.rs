@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use stead_model::host_volume::HostVolume;
-use stead_model::{JobKey, VariableKey};
-use stead_state::{Operation, RestoreStep};
+use stead_model::{AllocId, JobKey, NodeId, VariableKey};
+use stead_state::{Operation, RestoreStep, RowTable};
 use tokio::sync::watch;
 
 pub use self::record::{Lease, LeasedVolume};
@@ -87,6 +87,16 @@ impl Server {
         self.check_leases(|lease| lease.held_variable(&self.state(), key))
     }
 
+    /// Fails if an operation holds data or a running job on the node.
+    pub fn check_node_lease(&self, id: &NodeId) -> Result<(), ServerError> {
+        self.check_leases(|lease| lease.held_node(&self.state(), id)).map(drop)
+    }
+
+    /// Fails if an operation holds the allocation's job.
+    pub fn check_alloc_lease(&self, id: &AllocId) -> Result<(), ServerError> {
+        self.check_leases(|lease| lease.held_job(&self.state().alloc(id)?.job_key())).map(drop)
+    }
+
     /// Refuses a command that changes a leased job. Removes the leased objects from a collection.
     pub(crate) fn check_command(
         &self,
@@ -98,6 +108,12 @@ impl Server {
             })?,
             Operation::DeregisterJob { key, .. }
             | Operation::ScaleJob { key, count: Some(_), .. } => self.check_job_lease(key)?,
+            Operation::DeregisterNodes(ids) => self.check_leases(|lease| {
+                ids.iter().find_map(|id| lease.held_node(&self.state(), id))
+            })?,
+            Operation::DeleteRow { table: RowTable::Namespaces, key } => {
+                self.check_leases(|lease| lease.held_namespace(key))?
+            }
             Operation::Restore(RestoreStep::Begin { .. }) => {
                 self.check_leases(|_| Some("the cluster state".to_owned()))?
             }

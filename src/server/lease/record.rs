@@ -37,7 +37,7 @@ pub struct Lease {
     pub kind: String,
     pub jobs: BTreeSet<JobKey>,
     pub volumes: BTreeSet<LeasedVolume>,
-    /// The nodes with the data. They are not garbage-collected.
+    /// The nodes with the data. They are not drained, purged or garbage-collected.
     pub nodes: BTreeSet<NodeId>,
     /// Whether a phase keeps failing. Backups and unrelated operations then do not wait.
     pub is_stuck: bool,
@@ -91,6 +91,21 @@ impl Lease {
 
     pub(super) fn held_job(&self, key: &JobKey) -> Option<String> {
         self.jobs.contains(key).then(|| format!("job {:?}", key.id))
+    }
+
+    /// Covers the nodes with the data, and those that run one of the jobs.
+    pub(super) fn held_node(&self, state: &State, id: &NodeId) -> Option<String> {
+        let node = state.node(id)?;
+        let mut allocs = self.jobs.iter().flat_map(|key| state.allocs_by_job_non_terminal(key));
+        let is_held = self.nodes.contains(id) || allocs.any(|alloc| alloc.node_id == *id);
+        is_held.then(|| format!("node {:?}", node.name))
+    }
+
+    /// A namespace looks unused while an operation has stopped its jobs.
+    pub(super) fn held_namespace(&self, name: &str) -> Option<String> {
+        let is_held = self.jobs.iter().any(|key| *key.namespace == *name)
+            || self.volumes.iter().any(|volume| volume.namespace == name);
+        is_held.then(|| format!("namespace {name:?}"))
     }
 
     /// A host path also covers the paths below it.

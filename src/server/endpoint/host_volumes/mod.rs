@@ -113,7 +113,11 @@ impl Server {
         namespace: &str,
         id: &str,
     ) -> Result<Index, ServerError> {
-        match self.delete_record::<TaskGroupClaim>(&record_key(namespace, id)).await {
+        let key = record_key(namespace, id);
+        let claim = self.state().record::<TaskGroupClaim>(&key);
+        let job = claim.map(|it| stead_model::JobKey::new(namespace, it.value.job_id.as_str()));
+        let _ticket = job.map(|job| self.check_job_lease(&job)).transpose()?;
+        match self.delete_record::<TaskGroupClaim>(&key).await {
             Err(ServerError::NotFound(_)) => {
                 Err(ServerError::NotFound("task group volume claim does not exist".to_owned()))
             }
