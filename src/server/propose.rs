@@ -40,7 +40,8 @@ impl Server {
         let proposal = async move {
             let expected = pending_triggers(&intent);
             let timer = metrics::proposal_timer(&intent);
-            let proposed = server.inner.raft.submit(intent).await;
+            // An operation that has filled the disk must be able to undo its changes.
+            let proposed = server.inner.raft.submit_with(intent, server.holds_lease()).await;
             drop((timer, ticket));
             let (index, reply) = proposed.map_err(ServerError::Propose)?;
             metrics::count_rejections(&reply);

@@ -192,7 +192,18 @@ impl RaftHandle {
 
     /// Like [`RaftHandle::propose`], but without a timeout.
     pub async fn submit(&self, intent: Operation) -> Result<(Index, Reply), ProposeError> {
-        let disk_error = if intent.adds() { self.disk_trouble() } else { self.log_error() };
+        self.submit_with(intent, false).await
+    }
+
+    /// Like [`RaftHandle::submit`]. With `may_use_reserve`, a command that adds data is accepted
+    /// for as long as the log is writable.
+    pub async fn submit_with(
+        &self,
+        intent: Operation,
+        may_use_reserve: bool,
+    ) -> Result<(Index, Reply), ProposeError> {
+        let needs_space = intent.adds() && !may_use_reserve;
+        let disk_error = if needs_space { self.disk_trouble() } else { self.log_error() };
         if let Some(disk_error) = self.fenced_error().or(disk_error) {
             return Err(disk_error);
         }

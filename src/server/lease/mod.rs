@@ -53,6 +53,10 @@ impl Server {
         drop(commands.wait_for(|now| now.open.first().is_none_or(|first| *first >= next)).await);
     }
 
+    pub(crate) fn holds_lease(&self) -> bool {
+        self.holder.as_deref().is_some_and(|id| Lease::find(&self.state(), id).is_some())
+    }
+
     fn ticket(&self) -> Ticket {
         let (commands, mut number) = (self.inner.in_flight.clone(), 0);
         commands.send_modify(|commands| {

@@ -34,7 +34,6 @@ pub(super) async fn resume(store: &Store, update: &Update) -> NodeApiResult<()> 
     let Some(job) = store.0.state().job(&groups.job).cloned() else { return Ok(()) };
     let is_abandoned = journal.keeps_snapshot && journal.run.status == UpdateRun::FAILED;
     if is_abandoned {
-        // Unlike a registration, a stop is accepted on a full disk.
         let stopped = store.0.deregister_job(&groups.job, DeregisterJob::default()).await;
         stopped.map_err(|it| api_error(&it))?;
     } else if spec::is_paused(&job) && groups.await_exit(store).await.is_err() {
