@@ -87,7 +87,7 @@ struct Options {
 pub(super) enum Command {
     /// Cancel a move whose data is not on the destination yet
     ///
-    /// Also ends the wait of any move for a node that was purged.
+    /// Also unlocks the jobs of a stuck move, and ends the wait of any move for a node that was purged.
     Cancel {
         /// ID of the move
         id: String,

@@ -92,6 +92,7 @@ pub(super) struct Instance {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "independent flags of a stored record")]
 pub(super) struct Journal {
     pub view: Move,
     pub step: Step,
@@ -112,6 +113,12 @@ pub(super) struct Journal {
     /// Whether the old copy and overwritten data are deleted at once.
     #[serde(default)]
     pub no_trash: bool,
+    /// Whether the records were pointed at the destination. A retry must not overwrite later changes.
+    #[serde(default)]
+    pub is_directed: bool,
+    /// Whether the undo has lost its lease, so that a restore may have changed either copy.
+    #[serde(default)]
+    pub is_late: bool,
     /// After `Undo`, the IDs of the source's volumes. `None` if the source was lost.
     #[serde(default)]
     pub resumed: Option<Vec<String>>,

@@ -25,7 +25,8 @@ const ID_LENGTH: usize = 8;
 pub(super) const ALL: &[Route<Moves>] = routes! { |cx: Moves, r|
     Get "moves", Operator(Read), Leader => respond(&list(cx, &cx.store()?, r.param("id"))?);
     Put "moves", Management, Leader => respond(&start(cx, &cx.store()?, r).await?);
-    Put "moves/cancel", Management, Leader => respond(&cancel(cx, &cx.store()?, r.param("id"))?);
+    Put "moves/cancel", Management, Leader
+        => respond(&cancel(cx, &cx.store()?, r.param("id")).await?);
     Put "moves/discard", Management, Leader
         => respond(&discard(cx, &cx.store()?, r).await?);
     Put "client/moves/call", Management, Node
@@ -57,14 +58,17 @@ async fn discard(cx: &Moves, store: &Store, http: FeatureRequest<'_>) -> NodeApi
     Ok(view(cx, &journal))
 }
 
-/// Undoes a move before its commit, or else stops its wait for a node that was removed.
-fn cancel(cx: &Moves, store: &Store, id: &str) -> NodeApiResult<Move> {
+/// Undoes a move before its commit, stops its wait for a node that was removed, or unlocks its jobs
+/// while it is stuck.
+async fn cancel(cx: &Moves, store: &Store, id: &str) -> NodeApiResult<Move> {
     let (journal, state) = (find(store, id)?, store.0.state());
     let lacks_node = state.node(&journal.source).is_none() || state.node(&journal.target).is_none();
     if matches!(journal.step, Step::Queued | Step::Copy) {
         cx.live(id).cancel.cancel();
     } else if journal.step.is_active() && lacks_node {
         cx.live(id).is_abandoned.store(true, Ordering::Relaxed);
+    } else if matches!(journal.step, Step::Switch | Step::Undo) {
+        cx.backups.engine.cancel(id).await?;
     } else {
         let text = format!("move {id} has ended, or its data is already on the destination");
         return Err(fail(ErrorKind::Conflict, text));

@@ -13,7 +13,7 @@ use stead_model::{JobKey, MonotonicTime, Nanos};
 use self::model::{App, Model, Work};
 use crate::Lease;
 use crate::machine::{Action, Admission, Event, Machine, Task, admission};
-use crate::phases::{Mode, MovePhase, RestorePhase, UpdatePhase};
+use crate::phases::{Leasing, Mode, MovePhase, RestorePhase, UpdatePhase};
 
 /// Steps after which the faults end.
 const FAULTY_STEPS: usize = 200;
@@ -138,6 +138,9 @@ impl<P: Model> Simulated for Run<P> {
                 // A task that is dropped may have had any part of its effect.
                 match self.execute(task, world) {
                     _ if world.now >= self.machine.deadline() => {
+                        let rule = self.journal.phase.rule();
+                        let is_bounded = rule.leasing != Leasing::Held || rule.fallback.is_some();
+                        assert!(is_bounded, "{:?} keeps its lease forever", self.journal.phase);
                         self.feed(Event::TimedOut, world.now);
                     }
                     _ if self.machine.can_cancel() && world.fault() => {

@@ -180,6 +180,7 @@ impl Model for MovePhase {
             Self::Observe => &[E::Judge],
             Self::Discard => &[E::Trash],
             Self::Undo => &[E::Start],
+            Self::LateSwitch | Self::LateUndo => &[E::Resume],
             Self::Abort => &[E::Delete],
         }
     }

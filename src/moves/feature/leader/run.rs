@@ -40,7 +40,7 @@ async fn drive(cx: &Moves, store: &Store, id: String) -> NodeApiResult<()> {
     let (live, store) = (cx.live(&id), &Store(store.0.for_holder(&id)));
     let is_new = live.is_requested.swap(false, Ordering::Relaxed);
     let request = Request { is_new, cancel: live.cancel.clone(), alert: Event::PlacementFailed };
-    let mut run = Run { cx, store, live, journal, stopped: None, is_directed: false };
+    let mut run = Run { cx, store, live, journal, stopped: None };
     cx.backups.engine.run(store, &mut run, request).await;
     cx.forget(&id);
     Ok(())
@@ -54,8 +54,6 @@ pub(crate) struct Run<'a> {
     pub journal: Journal,
     /// The time at which this leader began to stop the jobs.
     pub stopped: Option<Instant>,
-    /// Whether the records point at the destination, so that a retry creates no evaluations.
-    is_directed: bool,
 }
 
 pub(super) fn millis_since(start: Instant) -> u64 {
@@ -85,20 +83,28 @@ impl Operation for Run<'_> {
         Ok(Some(match self.journal.step {
             Step::Queued => Step::Copy,
             Step::Copy => copy::run(self).boxed().await.map(|()| Step::Switch)?,
-            Step::Switch => self.switch().await?,
+            Step::Switch => self.switch().await.map(|()| Step::Observe)?,
+            Step::LateSwitch => self.switch().await.map(|()| Step::Release)?,
             Step::Observe => self.observe().await?,
             Step::Release => self.release().await?,
             Step::Discard => self.discard().await?,
-            Step::Undo => self.undo().await?,
+            Step::Undo | Step::LateUndo => self.undo().await?,
             Step::Abort => self.abort().await?,
             Step::Kept | Step::Done => return Ok(None),
         }))
     }
 
     fn enter(&mut self, next: Step, cause: Option<Cause>) {
+        self.journal.is_late |= next == Step::LateUndo;
         let Journal { view, items, step, .. } = &mut self.journal;
-        *step = next;
+        if std::mem::replace(step, next) == Step::LateSwitch || next == Step::LateUndo {
+            // The result is already decided.
+            return;
+        }
         let (status, error) = match (next, cause) {
+            (Step::LateSwitch, Some(cause)) => {
+                (Move::UNHEALTHY, format!("the move ended before the jobs started: {cause}"))
+            }
             (Step::Release, None) => (Move::SUCCEEDED, String::new()),
             (Step::Release, Some(cause)) => (Move::UNHEALTHY, cause.to_string()),
             (_, Some(Cause::Cancelled)) => (Move::CANCELLED, String::new()),
@@ -106,7 +112,8 @@ impl Operation for Run<'_> {
             (_, None) => return,
         };
         (view.status, view.error) = (status.to_owned(), error);
-        for item in items.iter().filter(|item| item.is_written && next == Step::Release) {
+        let has_moved = matches!(next, Step::Release | Step::LateSwitch);
+        for item in items.iter().filter(|item| item.is_written && has_moved) {
             let path = item.path.display().to_string();
             if item.volume().is_some() {
                 view.kept.push(path.clone());
@@ -149,8 +156,10 @@ impl Run<'_> {
             _ if self.journal.items.is_empty() => Ok(None),
             Err(_) if self.live.is_abandoned.load(Ordering::Relaxed) => Ok(None),
             _ => remote.call(action).await.map(Some).map_err(|error| {
+                let is_locked = matches!(self.journal.step, Step::Switch | Step::Undo);
+                let first = if is_locked { "" } else { "purge it and " };
                 let hint = format!(
-                    "if the node will not return, purge it and run `stead volume moves cancel {id}`"
+                    "if the node will not return, {first}run `stead volume moves cancel {id}`"
                 );
                 fail(error.kind, format!("{}; hint: {hint}", error.text))
             }),
@@ -182,11 +191,11 @@ impl Run<'_> {
         }
     }
 
-    async fn switch(&mut self) -> NodeApiResult<Step> {
+    async fn switch(&mut self) -> NodeApiResult<()> {
         let journal = &self.journal;
         self.report(&format!("starting the jobs on {}", journal.view.to), 0);
         let direct = async {
-            if self.is_directed {
+            if journal.is_directed {
                 return Ok(());
             }
             self.relocate(&journal.target, |_| true).await?;
@@ -195,8 +204,8 @@ impl Run<'_> {
         };
         let (directed, released) =
             tokio::join!(direct, self.call::<()>(&journal.target, Action::Release));
-        self.is_directed = directed.is_ok();
-        directed.and(released).map(|_| Step::Observe)
+        self.journal.is_directed = directed.is_ok();
+        directed.and(released).map(drop)
     }
 
     async fn observe(&mut self) -> NodeApiResult<Step> {
@@ -252,7 +261,8 @@ impl Run<'_> {
         let Journal { view, items, source, target, resumed, .. } = &self.journal;
         self.report(&format!("discarding the copy on {}", view.to), 0);
         // Without the source, the destination has the only copy.
-        let action = if resumed.is_some() { Action::Abort } else { Action::Abandon };
+        let is_redundant = resumed.is_some() && !self.journal.is_late;
+        let action = if is_redundant { Action::Abort } else { Action::Abandon };
         self.call::<()>(target, action(items.clone())).await?;
         // A node that offers a volume takes over its record while the recorded node is down.
         self.relocate(source, |id| resumed.as_ref().is_some_and(|ids| ids.contains(id))).await?;

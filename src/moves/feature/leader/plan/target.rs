@@ -198,6 +198,8 @@ fn journal(
         },
         step: Step::Queued,
         no_trash: false,
+        is_directed: false,
+        is_late: false,
         resumed: None,
         request: MoveRequest { to: node.id.to_string(), ..selected.request.clone() },
         source: source.id.clone(),
