@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use stead_feature::{Store, api_error, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::job::JobStatus;
-use stead_model::{Index, Job, JobKey, Node, Timestamp};
+use stead_model::{Index, Job, JobKey, Node, NodeStatus, Timestamp};
 use stead_operation::feature::jobs::{Groups, edit};
 use stead_server::{DeregisterJob, RegisterJob};
 use stead_state::State;
@@ -52,7 +52,13 @@ pub(super) async fn users(
 ) -> NodeApiResult<Vec<AffectedJob>> {
     let mut users = BTreeSet::new();
     for (node, items) in replaced {
-        for present in on_node(store, node, node::inventory(cx, node)).await? {
+        for mut present in on_node(store, node, node::inventory(cx, node)).await? {
+            if !present.volume_key.is_empty() {
+                // The inventory matches a volume by its name, which other nodes may have too.
+                present.jobs.retain(|job| {
+                    !is_elsewhere(store, &JobKey::new(&job.namespace, job.id.as_str()), node)
+                });
+            }
             let is_inside = |item: &Item| {
                 !item.host_path.is_empty()
                     && Path::new(&present.host_path).starts_with(&item.host_path)
@@ -67,6 +73,20 @@ pub(super) async fn users(
     let state = store.0.state();
     let users = users.iter().map(|job| JobKey::new(&job.namespace, job.id.as_str()));
     Ok(users.map(|key| AffectedJob::new(&state, key)).filter(|job| job.was_running).collect())
+}
+
+/// Returns whether a job has allocations or claims, and all are on other nodes that are up.
+fn is_elsewhere(store: &Store, key: &JobKey, node: &Node) -> bool {
+    let state = store.0.state();
+    let mut places: Vec<_> = store.0.volume_claims(key).into_iter().map(|it| it.node_id).collect();
+    for key in state.children(key).map(|child| child.key()).chain([key.clone()]) {
+        let live = state.allocs_by_job(&key).filter(|alloc| !alloc.is_client_terminal());
+        places.extend(live.map(|alloc| alloc.node_id.clone()));
+    }
+    !places.is_empty()
+        && places.iter().all(|id| {
+            *id != node.id && state.node(id).is_some_and(|it| it.status == NodeStatus::Ready)
+        })
 }
 
 fn is_parent(outer: &Item, inner: &Item) -> bool {
