@@ -36,7 +36,7 @@ impl Disk {
         std::fs::write(self.filler(), bytes).unwrap();
     }
 
-    fn filler(&self) -> PathBuf {
+    pub(crate) fn filler(&self) -> PathBuf {
         self.0.path().join("filler")
     }
 }

@@ -12,6 +12,7 @@ use super::{
     NO_MESH, WRITER, assert_no_lost_row, copies, fails, job, node_of, only_copy, run_on, settled,
 };
 use crate::STEAD;
+use crate::operations::{WAITING, await_stuck};
 
 /// The start of each phase's name, in their order.
 const PHASES: [&str; 13] = [
@@ -206,6 +207,40 @@ fn kills_before_and_after_the_commit_lose_nothing() {
     assert!(String::from_utf8_lossy(&waiting.stderr).contains("was removed"), "{waiting:?}");
     server.ok(&["volume", "moves", "cancel", &id]);
     assert_eq!(settled(&cluster.lab)["Kept"], serde_json::json!([]));
+}
+
+#[test]
+fn a_cancelled_switch_unlocks_its_job_and_completes_when_the_node_returns() {
+    let Some(mut cluster) = Cluster::start() else { return };
+    // The switch is so short that a kill can miss it.
+    let id = eventually("the destination fails during the switch", || {
+        let (id, target) = (cluster.move_until("starting the jobs"), cluster.other());
+        cluster.owner = target;
+        let lab = &mut cluster.lab;
+        lab.nodes[target].kill();
+        lab.nodes[0].kill();
+        lab.nodes[0].spawn();
+        let phase = eventually("the move resumes", || {
+            let phase = lab.server().try_api("/v1/operations")?[0]["Phase"].take();
+            (phase != "resuming" && phase != WAITING).then_some(phase)
+        });
+        if phase == "starting the jobs on the destination" {
+            return Some(id);
+        }
+        lab.nodes[target].spawn();
+        settled(lab);
+        cluster.check();
+        None
+    });
+    let Cluster { lab, owner, .. } = &mut cluster;
+    await_stuck(lab.server());
+    lab.server().ok(&["volume", "moves", "cancel", &id]);
+    lab.server().ok(&["job", "eval", "-detach", "-force-reschedule", "app"]);
+    lab.nodes[*owner].spawn();
+    assert_eq!(settled(lab)["Status"], "unhealthy");
+    assert_eq!(copies(lab, "rows").len(), 2);
+    lab.server().ok(&["volume", "moves", "discard", &id]);
+    cluster.check();
 }
 
 #[test]

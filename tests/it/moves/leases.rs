@@ -2,12 +2,12 @@
 
 use std::fs;
 
-use stead_testkit::lab::{Nodes, eventually};
+use stead_testkit::lab::Nodes;
 
 use super::{NO_MESH, job, node_of, only_copy, run_on, settled};
 use crate::STEAD;
 use crate::operations::{
-    WAITING, assert_locked, await_idle, await_phase, await_restore, start_restore,
+    WAITING, assert_locked, await_idle, await_phase, await_restore, await_stuck, start_restore,
 };
 
 /// Does not exit while the volume has the file `hold`.
@@ -40,6 +40,8 @@ fn restores_and_moves_lock_their_job_and_wait_for_each_other() {
     let restore = start_restore(server, "rows");
     await_phase(server, "restore", "replacing the data");
     assert_locked(server, &format!("restore {restore}"), "app", "g", "rows");
+    let alloc = server.alloc_with("app", "running");
+    lab.nodes[1].fails(&["alloc", "restart", &alloc], "is locked by restore");
     server.ok(&["job", "move", "-detach", "app", &lab.name(0)]);
     server.ok(&["operation", "cancel", &await_phase(server, "move", WAITING)]);
     assert_eq!(settled(&lab)["Status"], "cancelled");
@@ -80,10 +82,8 @@ fn a_stuck_undo_keeps_its_lease_until_it_is_abandoned_and_loses_nothing() {
     assert!(result["Warnings"].to_string().contains("not undone yet"), "{result}");
     server.ok(&["system", "gc"]);
     server.fails(&["job", "start", "app"], &format!("is locked by restore {restore}"));
-    eventually("the undo is abandoned", || {
-        let is_stuck = server.api("/v1/operations")[0]["Stuck"] == true;
-        is_stuck.then(|| server.ok(&["operation", "cancel", &restore]))
-    });
+    await_stuck(server);
+    server.ok(&["operation", "cancel", &restore]);
 
     lab.nodes[1].spawn();
     let server = lab.server();
@@ -92,4 +92,29 @@ fn a_stuck_undo_keeps_its_lease_until_it_is_abandoned_and_loses_nothing() {
     let entry = server.api("/v1/trash")["Entries"][0]["ID"].take();
     server.ok(&["trash", "restore", "-yes", entry.as_str().unwrap()]);
     assert_eq!(fs::read_to_string(only_copy(&lab, "rows", 1).join("file")).unwrap(), "current");
+}
+
+#[test]
+fn a_stuck_undo_of_a_move_is_cancelled_and_the_copy_of_a_lost_source_is_kept() {
+    let Some(mut lab) = start() else { return };
+    fs::write(only_copy(&lab, "rows", 1).join("hold"), "").unwrap();
+    let node = lab.nodes[1].ok(&["node", "status", "-self", "-t", "{{.ID}}"]);
+    lab.server().ok(&["job", "move", "-detach", "app", &lab.name(0)]);
+    let id = await_phase(lab.server(), "move", "copying the data");
+    lab.server().wait_for_log(&["stopping the jobs", &id]);
+    lab.nodes[1].kill();
+    let (server, remove) = (lab.server(), ["node", "remove", "-yes", node.trim()]);
+    server.ok(&["operation", "cancel", &id]);
+    await_stuck(server);
+    server.fails(&remove, &format!("is locked by move {id}"));
+    server.fails(&["node", "remove", "-undo", node.trim()], "removed nodes: none");
+
+    server.ok(&["volume", "moves", "cancel", &id]);
+    server.ok(&remove);
+    server.ok(&["volume", "moves", "cancel", &id]);
+    assert_eq!(settled(&lab)["Status"], "cancelled");
+    let trashed = server.api("/v1/trash")["Entries"][0]["Location"].take();
+    let file = format!("{}/file", trashed.as_str().unwrap());
+    assert_eq!(fs::read_to_string(file).unwrap(), "current");
+    await_idle(server);
 }

@@ -243,3 +243,17 @@ fn old_copies_go_to_the_trash_and_a_snapshot_follows_its_volume() {
     let said = server.ok(&["trash", "restore", "-yes", left["ID"].as_str().unwrap()]);
     assert!(said.contains("its jobs are on another node"), "{said}");
 }
+
+#[test]
+fn a_restore_leaves_the_user_of_a_namesake_on_another_node_running() {
+    let Some(lab) = start() else { return };
+    let group = "volume \"photos\" {\ntype = \"host\"\nsource = \"photos\"\n}";
+    let mount = "volume_mount {\nvolume = \"photos\"\ndestination = \"/data\"\n}";
+    for (node, name) in ["here", "there"].into_iter().enumerate() {
+        run_on(&lab, node, &job(name, group, "", mount, WRITER));
+    }
+    let server = lab.server();
+    server.ok(&["backup", "init", server.dir().join("repository").to_str().unwrap()]);
+    server.ok(&["backup", "restore", "-yes", "-volume", "photos", "-node", &lab.name(0)]);
+    assert_eq!(["here", "there"].map(|name| server.allocs(name).len()), [2, 1]);
+}

@@ -4,6 +4,7 @@ mod compose;
 mod data;
 mod leases;
 mod stateless;
+mod undo;
 
 use serde_json::Value;
 use stead_sys::command::command;
