@@ -96,11 +96,26 @@ impl Repository {
         index.walk(trees, |kind, id| visit(&index, kind, id))
     }
 
+    /// Fails if no index file lists a used blob, because `rustic_core` can panic then.
     fn unused_packs(&mut self) -> Result<HashSet<Id>> {
+        // A prune recovers the packs that an earlier one has marked, if they are used again.
+        let mut marked = HashSet::<Id>::new();
+        self.for_each_index(|_, file| {
+            marked.extend(file.packs_to_delete.iter().map(|pack| *pack.id));
+            Ok(())
+        })?;
         let mut unused: HashSet<Id> = self.store.pack_sizes()?.into_keys().collect();
         self.walk(|index, kind, id| {
-            for pack in index.listed_in(kind, id).chain([index.locate(kind, id)?.pack]) {
-                unused.remove(&pack);
+            let mut packs: Vec<Id> = index.listed_in(kind, id).collect();
+            if packs.is_empty() {
+                let copies = index.copies(kind, id)?.into_iter().map(|blob| blob.pack);
+                packs.extend(copies.filter(|pack| marked.contains(pack)));
+            }
+            if packs.is_empty() {
+                return Err(unlisted(id));
+            }
+            for pack in &packs {
+                unused.remove(pack);
             }
             Ok(())
         })?;
@@ -112,8 +127,7 @@ impl Repository {
         let mut packs = HashSet::new();
         self.walk(|index, kind, id| {
             packs.extend(index.listed_in(kind, id).filter(|_| kind == BlobType::Tree));
-            let missing = || EngineError::damaged(format!("blob {id} is not in the index"));
-            index.listed_in(kind, id).next().map(drop).ok_or_else(missing)
+            index.listed_in(kind, id).next().map(drop).ok_or_else(|| unlisted(id))
         })?;
         // The walk reads through the cache.
         packs.iter().try_for_each(|id| self.store.get(FileType::Pack, id).map(drop))
@@ -217,6 +231,10 @@ impl Repository {
         }
         Err(EngineError::damaged(problems.join("; ")))
     }
+}
+
+fn unlisted(blob: Id) -> EngineError {
+    EngineError::damaged(format!("blob {blob} is not in the index"))
 }
 
 fn blobs(file: &IndexFile, kind: BlobType) -> impl Iterator<Item = BlobId> {

@@ -5,13 +5,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use stead_backup::Session;
+use stead_backup::{Failure, Prune, Session};
 use stead_testkit::lab::Agent;
 use stead_testkit::require_root;
 
 use super::commands::expect;
 use super::engine::{Fixture, PATH, describe, noise};
-use super::further_targets::{agent_with_volume, backups};
+use super::further_targets::{KEEP_ONE, agent_with_volume, backups};
 use super::servers::Restic;
 
 fn files(dir: &Path) -> Vec<PathBuf> {
@@ -156,6 +156,44 @@ async fn a_backup_does_not_refer_to_a_missing_pack_and_a_missing_disk_is_not_dam
     assert!(error.message.contains("has disappeared"), "{error}");
 }
 
+#[tokio::test]
+async fn a_prune_changes_nothing_while_any_index_file_is_missing() {
+    let (it, mut session) = Fixture::new().await;
+    for round in 0..3 {
+        for seed in 20 * round..20 * (round + 1) {
+            it.write(&format!("{seed}/file"), noise(seed, 100));
+        }
+        it.save(&mut session).await;
+    }
+    let indexes = files(&it.path("repository/index"));
+    assert!(indexes.len() >= 3);
+    for index in indexes {
+        fs::rename(&index, it.path("aside")).unwrap();
+        let before = contents(&it.path("repository"));
+        for options in [Prune::default(), Prune { dry_run: false, grace_seconds: 0 }] {
+            let error = session.prune(options, |_| {}).await.unwrap_err();
+            assert_eq!(error.failure, Failure::Damaged, "{error}");
+            assert!(error.message.contains("is not in the index"), "{error}");
+            assert!(contents(&it.path("repository")) == before);
+        }
+        fs::rename(it.path("aside"), index).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_prune_recovers_the_marked_packs_of_a_snapshot_that_was_written_late() {
+    let (it, mut session) = Fixture::new().await;
+    it.write("file", noise(1, 5000));
+    let snapshot = it.save(&mut session).await.snapshot;
+    let file = it.path("repository/snapshots").join(&snapshot);
+    fs::rename(&file, it.path("aside")).unwrap();
+    assert!(session.prune(Prune::default(), |_| {}).await.unwrap().pending_bytes > 5000);
+    fs::rename(it.path("aside"), file).unwrap();
+    session.prune(Prune { dry_run: false, grace_seconds: 0 }, |_| {}).await.unwrap();
+    session.check(100, |_| {}).await.unwrap();
+    assert_loses(&it, &mut session, &snapshot, &[]).await;
+}
+
 /// Backs up a volume with the files `one` and `two`.
 fn backed_up() -> Option<(Agent, PathBuf, Layout)> {
     let (agent, data) = require_root().then(agent_with_volume)?;
@@ -225,4 +263,17 @@ fn a_backup_that_has_lost_a_file_never_passes_for_complete() {
     fs::remove_file(data.join("one")).unwrap();
     expect(&agent, restore, 0, &[]);
     assert!(contents(&data) == saved);
+}
+
+#[test]
+fn a_backup_that_lacks_a_pack_does_not_displace_an_intact_one() {
+    let Some((agent, data, layout)) = backed_up() else { return };
+    fs::write(data.join("one"), noise(3, 900_000)).unwrap();
+    expect(&agent, &format!("backup configure {KEEP_ONE}"), 0, &[]);
+    expect(&agent, "backup run", 0, &[]);
+    let largest = files(&layout.dir).into_iter().max_by_key(|it| it.metadata().unwrap().len());
+    fs::remove_file(largest.unwrap()).unwrap();
+    expect(&agent, "backup prune", 1, &["stead backup repair"]);
+    expect(&agent, "backup status -exit-code", 2, &["damage"]);
+    assert_eq!(backups(&agent, "main").len(), 2);
 }

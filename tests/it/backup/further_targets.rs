@@ -18,7 +18,7 @@ use super::engine::{Fixture, describe, noise};
 use super::servers::{Listener, Restic, S3_KEY_ID, S3_SECRET, S3Server};
 use crate::STEAD;
 
-const KEEP_ONE: &str = "-keep-last 1 -keep-daily 0 -keep-weekly 0 -keep-monthly 0";
+pub(super) const KEEP_ONE: &str = "-keep-last 1 -keep-daily 0 -keep-weekly 0 -keep-monthly 0";
 
 /// Starts an agent with the volume `data`, and returns it with the volume's directory.
 pub(super) fn agent_with_volume() -> (Agent, PathBuf) {

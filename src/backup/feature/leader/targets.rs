@@ -108,17 +108,17 @@ pub(super) fn damage_notice(name: &str) -> String {
     format!("the repository has damage that is not repaired; hint: run `stead backup repair{flag}`")
 }
 
-/// Records that a restore has found damage, as a failed check does.
+/// Records that a restore or a prune has found damage, as a failed check does.
 pub(super) async fn record_damage(
     store: &Store,
     repository_id: Option<&str>,
-    restore: &Operation,
+    operation: &Operation,
 ) -> NodeApiResult<()> {
     let is_it = |it: &Settings| Some(it.repository_id.as_str()) == repository_id;
     let Some(Settings { name, .. }) = Settings::all(store)?.into_iter().find(is_it) else {
         return Ok(());
     };
-    let check = runner::finish(restore, Err(fail(ErrorKind::Internal, damage_notice(&name))));
+    let check = runner::finish(operation, Err(fail(ErrorKind::Internal, damage_notice(&name))));
     Results::update(store, &name, |results| {
         results.is_damaged = true;
         results.history.end(BackupOperation { kind: history::CHECK.to_owned(), ..check });

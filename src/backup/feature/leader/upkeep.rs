@@ -163,6 +163,21 @@ fn refuse_damage(store: &Store, settings: &Settings) -> NodeApiResult<()> {
     Ok(())
 }
 
+/// Fails, and records the damage, if a backup lacks an index entry, a tree or a pack.
+async fn check_structure(
+    store: &Store,
+    settings: &Settings,
+    session: &mut crate::Session,
+    operation: &Operation,
+) -> NodeApiResult<()> {
+    operation.phase("checking the repository");
+    let planned = session.prune(Prune { dry_run: true, ..Prune::default() }, |_| {}).await;
+    if matches!(planned, Err(EngineError { failure: Failure::Damaged, .. })) {
+        targets::record_damage(store, Some(&settings.repository_id), operation).await?;
+    }
+    planned.map(drop).map_err(engine_error)
+}
+
 /// Returns the backups that a prune would keep and remove.
 pub(crate) async fn plan_prune(
     cx: &Backups,
@@ -189,6 +204,9 @@ async fn prune(
         refuse_damage(store, settings)?;
     }
     let mut session = repository::open(cx, settings).await?;
+    if !is_forced {
+        check_structure(store, settings, &mut session, operation).await?;
+    }
     let catalog = Catalog::read(&mut session).await.map_err(engine_error)?;
     // The queue excludes the backups of this cluster, so only others need the grace period.
     let own = store.0.state().cluster_id().unwrap_or_default().to_owned();
