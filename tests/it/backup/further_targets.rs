@@ -73,6 +73,36 @@ fn each_target_has_its_own_retention_and_works_while_the_other_is_down() {
     expect(&agent, "backup run", 1, &["no backup repository"]);
 }
 
+#[test]
+fn a_change_is_accepted_whichever_targets_report_it() {
+    let Some((agent, data)) = require_root().then(agent_with_volume) else { return };
+    let [first, second, aside] = ["first", "second", "aside"].map(|it| agent.dir().join(it));
+    let run = |bytes, code, part| {
+        fs::write(data.join("file"), noise(1, bytes)).unwrap();
+        expect(&agent, "backup run", code, &[part]);
+    };
+    let accept = || expect(&agent, "backup accept data", 0, &["Accepted"]);
+    agent.ok(&["backup", "init", "-no-backup", "-schedule", "off", first.to_str().unwrap()]);
+    agent.ok(&["backup", "init", "-no-backup", "-name", "usb", second.to_str().unwrap()]);
+    fs::rename(&first, &aside).unwrap();
+    run(2_000_000, 2, "target main");
+    fs::rename(&aside, &first).unwrap();
+    run(100_000, 2, "target usb: failed to save");
+    accept();
+    run(5000, 2, "but had 100000");
+    accept();
+
+    fs::rename(&first, &aside).unwrap();
+    run(0, 2, "it is empty, but had 5000");
+    accept();
+    fs::rename(&aside, &first).unwrap();
+    // The first target alone would show an outdated state.
+    fs::rename(&second, &aside).unwrap();
+    expect(&agent, "backup accept data", 1, &["no backup repository"]);
+    fs::rename(&aside, &second).unwrap();
+    run(0, 0, "succeeded");
+}
+
 /// Starts a proxy that, like a bucket policy, refuses deletes and overwrites to all keys but `admin`.
 /// It drops the response to its first upload of an index. Locking `requests` blocks it.
 fn append_only(server: &S3Server, requests: Arc<Mutex<Vec<String>>>) -> Listener {

@@ -10,7 +10,7 @@ use stead_sys::error::ErrorKind;
 use stead_sys::text::excerpt;
 use stead_view::BackupItem;
 
-use super::records::{Settings, item_view};
+use super::records::{self, Settings, item_view};
 use super::repository;
 use crate::catalog::Catalog;
 use crate::details::{Document, TaskImage};
@@ -102,9 +102,8 @@ pub(crate) async fn accept(
     if !(1..=MAX_NAMES).contains(&request.names.len()) {
         return Err(fail(ErrorKind::Invalid, format!("expected 1 to {MAX_NAMES} names")));
     }
-    let catalog = repository::read_catalog(cx, &Settings::require(store)?).await?;
-    let newest = own_backups(store, &catalog).first().copied();
-    let found = request.names.iter().map(|name| find(newest, name, &request));
+    let newest = newest_backup(cx, store).await?;
+    let found = request.names.iter().map(|name| find(&newest, name, &request));
     let mut accepted = found.collect::<NodeApiResult<Vec<Document>>>()?;
     let items: Vec<_> = accepted.iter().flat_map(|it| &it.manifest.items).map(item_view).collect();
     let _configuring = cx.configuring.lock().await;
@@ -116,7 +115,26 @@ pub(crate) async fn accept(
     store.put(ACCEPTED, &accepted).await.map(|()| items)
 }
 
-fn find(newest: Option<Past<'_>>, name: &str, request: &AcceptRequest) -> NodeApiResult<Document> {
+/// Returns the newest backup from each target that has it. Each was compared with the history of
+/// its own target. A target may be unreadable if another one has the last run.
+async fn newest_backup(cx: &Backups, store: &Store) -> NodeApiResult<Vec<Document>> {
+    let (mut copies, mut failure) = (Vec::new(), None);
+    for settings in Settings::select(store, "")? {
+        match repository::read_catalog(cx, &settings).await {
+            Ok(catalog) => copies.extend(own_backups(store, &catalog).first().map(|past| {
+                Document { manifest: past.manifest.clone(), details: past.details.clone() }
+            })),
+            Err(error) => failure = failure.or(Some(error)),
+        }
+    }
+    let newest = copies.iter().map(|it| &it.manifest).max_by_key(|it| (it.started, it.index));
+    let id = newest.map(|manifest| manifest.id.clone()).unwrap_or_default();
+    copies.retain(|it| it.manifest.id == id);
+    let is_last_run = records::history(store)?.last_run.is_some_and(|run| run.id == id);
+    failure.filter(|_| !is_last_run).map_or(Ok(copies), Err)
+}
+
+fn find(newest: &[Document], name: &str, request: &AcceptRequest) -> NodeApiResult<Document> {
     let is_named = |item: &&Item| {
         item.name == name
             && (request.node.is_empty() || item.node_name == request.node)
@@ -124,8 +142,15 @@ fn find(newest: Option<Past<'_>>, name: &str, request: &AcceptRequest) -> NodeAp
                 || item.namespace.is_empty()
                 || item.namespace == request.namespace)
     };
-    let items = newest.iter().flat_map(|backup| &backup.manifest.items).filter(is_named);
-    let mut found = items.filter_map(|item| verdict::acceptance(newest?, item));
+    let mut found: Vec<(&Item, Document)> = Vec::new();
+    for backup in newest {
+        for item in backup.manifest.items.iter().filter(is_named) {
+            if !found.iter().any(|(known, _)| known.is_same(item)) {
+                found.extend(verdict::acceptance(backup.into(), item).map(|it| (item, it)));
+            }
+        }
+    }
+    let mut found = found.into_iter().map(|(_, acceptance)| acceptance);
     let name = excerpt(name);
     match (found.next(), found.next()) {
         (Some(only), None) => Ok(only),
