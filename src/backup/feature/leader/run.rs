@@ -13,6 +13,7 @@ use stead_model::job::JobSubmission;
 use stead_model::{Job, Node};
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks;
+use tokio::io::AsyncRead;
 use tokio::sync::Notify;
 use tokio_util::io::StreamReader;
 
@@ -62,16 +63,24 @@ pub(super) async fn back_up(
     };
     operation.phase("saving the cluster state");
     let jobs: Vec<Arc<Job>> = store.0.state().jobs().cloned().collect();
-    let (mut session, state) = save_state(cx, settings, operation).await?;
-    manifest.items.push(state);
-    manifest.items.push(save_jobs(store, &mut session, &operation.id).await?);
-    if cx.node.is_none() {
-        manifest.items.push(save_server(cx, store, &mut session, &operation.id).await?);
-    }
-    let uploaded = Notify::new();
+    // Each of the two derives a key.
+    let open = Box::pin(repository::open(cx, settings));
+    let (session, state) = tokio::join!(open, cx.save_snapshot(settings.key.expose()));
+    let (mut session, state, definitions) = (session?, state?, definitions(store));
+    let state = StreamReader::new(state.into_data_stream().map_err(io::Error::other));
+    let (uploaded, id) = (Notify::new(), &operation.id);
+    let own = Box::pin(async {
+        let mut items = vec![save_state(&mut session, state, id).await?];
+        items.push(save_jobs(&mut session, definitions, id).await?);
+        if cx.node.is_none() {
+            items.push(save_server(cx, store, &mut session, id).await?);
+        }
+        NodeApiResult::Ok((items, read_earlier(session, &uploaded).await))
+    });
     let nodes = save_nodes(cx, store, settings, operation, &mut manifest);
-    let nodes = Box::pin(nodes.inspect(|_| uploaded.notify_one()));
-    let (details, (earlier, session)) = tokio::join!(nodes, read_earlier(session, &uploaded));
+    let (own, details) = tokio::join!(own, Box::pin(nodes.inspect(|_| uploaded.notify_one())));
+    let (items, (earlier, session)) = own?;
+    manifest.items.splice(..0, items);
     manifest.items.extend(jobs.iter().filter_map(|job| purged(store, job)));
 
     operation.phase("saving the manifest");
@@ -213,32 +222,30 @@ pub(crate) fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-/// Opens the repository, and saves the cluster state.
 async fn save_state(
-    cx: &Backups,
-    settings: &Settings,
-    operation: &Operation,
-) -> NodeApiResult<(Session, Item)> {
-    // Each of the two derives a key.
-    let open = Box::pin(repository::open(cx, settings));
-    let (session, body) = tokio::join!(open, cx.save_snapshot(settings.key.expose()));
-    let (mut session, body) = (session?, body?);
-    let reader = StreamReader::new(body.into_data_stream().map_err(io::Error::other));
-    let label = label(&operation.id, Kind::State.as_str(), manifest::STATE_PATH);
-    let saved = session.save_stream(&label, reader, |it| operation.progress(it.done, it.total));
-    let saved = saved.await.map_err(engine_error)?;
-    Ok((session, Item { is_file: true, ..item(Kind::State, label, saved) }))
+    session: &mut Session,
+    state: impl AsyncRead + Send + Unpin,
+    id: &str,
+) -> NodeApiResult<Item> {
+    let label = label(id, Kind::State.as_str(), manifest::STATE_PATH);
+    let saved = session.save_stream(&label, state, |_| {}).await.map_err(engine_error)?;
+    Ok(Item { is_file: true, ..item(Kind::State, label, saved) })
 }
 
-async fn save_jobs(store: &Store, session: &mut Session, id: &str) -> NodeApiResult<Item> {
-    let definitions: Vec<Definition> = {
-        let state = store.0.state();
-        let define = |job: &Arc<Job>| Definition {
-            job: Job::clone(job),
-            submission: state.job_submission(&job.key(), job.version).map(|it| (**it).clone()),
-        };
-        state.jobs().filter(|job| job.parent_id.is_empty()).map(define).collect()
+fn definitions(store: &Store) -> Vec<Definition> {
+    let state = store.0.state();
+    let define = |job: &Arc<Job>| Definition {
+        job: Job::clone(job),
+        submission: state.job_submission(&job.key(), job.version).map(|it| (**it).clone()),
     };
+    state.jobs().filter(|job| job.parent_id.is_empty()).map(define).collect()
+}
+
+async fn save_jobs(
+    session: &mut Session,
+    definitions: Vec<Definition>,
+    id: &str,
+) -> NodeApiResult<Item> {
     let label = label(id, Kind::Jobs.as_str(), manifest::JOBS_PATH);
     let saved = session.save_bytes(&label, &encode(&definitions)?).await.map_err(engine_error)?;
     let name = |it: Definition| JobRef { namespace: it.job.namespace, id: it.job.id };
