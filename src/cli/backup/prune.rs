@@ -3,13 +3,12 @@
 use serde_json::json;
 use stead_view::BackupPrune;
 
-use super::secrets::AccessFlags;
-use super::target::{self, TargetFlag};
+use super::target::{self, DeleteFlags};
 use super::{list, operation};
 use crate::client::Client;
 use crate::exit::Outcome;
 use crate::output_format::OutputFormat;
-use crate::request::{decode, put};
+use crate::request::decode;
 
 /// Remove the backups that the retention does not keep, and free their space
 ///
@@ -28,9 +27,7 @@ pub(crate) struct Args {
     #[arg(long)]
     now: bool,
     #[command(flatten)]
-    target: TargetFlag,
-    #[command(flatten)]
-    access: AccessFlags,
+    target: DeleteFlags,
     #[command(flatten)]
     format: OutputFormat,
 }
@@ -39,11 +36,9 @@ pub(super) async fn run(args: &Args, client: &Client) -> Outcome {
     if args.now {
         target::list(client, "").await?;
     }
-    let access = args.target.with_access(client, &args.access).await?;
-    let body = json!({"DryRun": args.dry_run, "Now": args.now, "Target": access});
-    let query = args.target.query(client).await?;
+    let body = json!({"DryRun": args.dry_run, "Now": args.now});
     let response =
-        put(client, "/v1/backup/prune", &query, &body, "Error pruning the backups").await?;
+        args.target.put(client, "/v1/backup/prune", body, "Error pruning the backups").await?;
     match decode::<BackupPrune>(response.clone())?.operation {
         Some(started) => operation::finish(client, started, args.detach, &args.format).await,
         None => args.format.print(response, |plan: BackupPrune| describe(&plan)),

@@ -3,12 +3,11 @@
 use serde_json::json;
 
 use super::operation;
-use super::secrets::AccessFlags;
-use super::target::TargetFlag;
+use super::target::DeleteFlags;
 use crate::client::Client;
 use crate::exit::Outcome;
 use crate::output_format::OutputFormat;
-use crate::request::{decode, put};
+use crate::request::decode;
 
 /// Repair damaged repositories, and name the files that are lost
 ///
@@ -21,16 +20,13 @@ pub(crate) struct Args {
     #[arg(long)]
     detach: bool,
     #[command(flatten)]
-    target: TargetFlag,
-    #[command(flatten)]
-    access: AccessFlags,
+    target: DeleteFlags,
     #[command(flatten)]
     format: OutputFormat,
 }
 
 pub(super) async fn run(args: &Args, client: &Client) -> Outcome {
-    let body = json!({"Target": args.target.with_access(client, &args.access).await?});
-    let (query, context) = (args.target.query(client).await?, "Error starting the repair");
-    let started = put(client, "/v1/backup/repair", &query, &body, context).await?;
+    let context = "Error starting the repair";
+    let started = args.target.put(client, "/v1/backup/repair", json!({}), context).await?;
     operation::finish(client, decode(started)?, args.detach, &args.format).await
 }

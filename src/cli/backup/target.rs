@@ -1,6 +1,6 @@
 //! The flag that selects one of several targets.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use stead_backup::target::Target;
 use stead_view::{BackupOverview, BackupTarget};
 
@@ -8,7 +8,7 @@ use super::secrets::{self, AccessFlags};
 use super::status;
 use crate::client::Client;
 use crate::exit::Failure;
-use crate::request::{decode, get};
+use crate::request::{decode, get, put};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct TargetFlag {
@@ -24,19 +24,38 @@ impl TargetFlag {
         list(client, "").await?;
         Ok(vec![("target", name.as_str())])
     }
+}
 
-    /// Returns the target with the credentials in `flags`, if there are any.
-    pub(super) async fn with_access(
+// The target of a command that deletes files, and credentials that permit it.
+#[derive(Debug, clap::Args)]
+pub(super) struct DeleteFlags {
+    #[command(flatten)]
+    target: TargetFlag,
+    #[command(flatten)]
+    access: AccessFlags,
+}
+
+impl DeleteFlags {
+    /// Sends a request for the target, with the credentials added to `body`.
+    pub(super) async fn put(
         &self,
         client: &Client,
-        flags: &AccessFlags,
-    ) -> Result<Option<Target>, Failure> {
-        if *flags == AccessFlags::default() {
+        path: &str,
+        mut body: Value,
+        context: &str,
+    ) -> Result<Value, Failure> {
+        body["Target"] = json!(self.with_access(client).await?);
+        put(client, path, &self.target.query(client).await?, &body, context).await
+    }
+
+    /// Returns the target with the credentials, if there are any.
+    async fn with_access(&self, client: &Client) -> Result<Option<Target>, Failure> {
+        if self.access == AccessFlags::default() {
             return Ok(None);
         }
-        match list(client, self.name.as_deref().unwrap_or_default()).await?.as_slice() {
+        match list(client, self.target.name.as_deref().unwrap_or_default()).await?.as_slice() {
             [] => Ok(None),
-            [only] => secrets::target(&only.config.target, flags).await.map(Some),
+            [only] => secrets::target(&only.config.target, &self.access).await.map(Some),
             _ => Err(Failure::new("credentials apply to one target").hint("pass -target")),
         }
     }
