@@ -68,8 +68,10 @@ fn documented_bodies(agent: &Agent) {
     for body in bodies {
         agent.ok(&["alert", "add", "webhook", "-replace", "-body", body, &receiver.url()]);
         let sent = receiver.requests().pop().unwrap().body;
-        let is_json = serde_json::from_str::<Value>(&sent).is_ok();
-        assert!(is_json && sent.contains("Test alert from stead"), "{sent}");
+        // A notification shows only the top-level fields, not Slack's blocks.
+        let json: Value = serde_json::from_str(&sent).unwrap();
+        let mut texts = json.as_object().unwrap().values().filter_map(Value::as_str);
+        assert!(texts.any(|text| text.contains("Test alert from stead")), "{sent}");
     }
     agent.ok(&["alert", "remove", "webhook"]);
 }

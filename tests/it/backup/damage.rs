@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, Ordering};
 
 use serde_json::Value;
 use stead_backup::{Failure, Prune, Session};
@@ -11,8 +13,8 @@ use stead_testkit::require_root;
 
 use super::commands::expect;
 use super::engine::{Fixture, PATH, describe, noise};
-use super::further_targets::{KEEP_ONE, agent_with_volume, backups};
-use super::servers::Restic;
+use super::further_targets::{Handling, KEEP_ONE, agent_with_volume, backups, proxy};
+use super::servers::{Restic, S3_KEY_ID, S3_SECRET, S3Server};
 
 fn files(dir: &Path) -> Vec<PathBuf> {
     describe(dir).into_keys().map(|name| dir.join(name)).filter(|path| path.is_file()).collect()
@@ -54,6 +56,24 @@ impl Layout {
     fn snapshot(&self, kind: &str) -> String {
         let found = self.json(&["snapshots", "--tag", &format!("kind:{kind}")]);
         found[0]["id"].as_str().unwrap().to_owned()
+    }
+
+    /// Replaces all files of the repository.
+    fn reset(&self, contents: &BTreeMap<PathBuf, Vec<u8>>) {
+        files(&self.dir).iter().try_for_each(fs::remove_file).unwrap();
+        for (name, content) in contents {
+            let path = self.dir.join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, content).unwrap();
+        }
+    }
+
+    /// Damages a file in the first backup of the volume.
+    fn damage_file(&self, name: &str) {
+        let found = self.json(&["snapshots", "--tag", "kind:volume"]);
+        let path = format!("{}/{name}", found[0]["paths"][0].as_str().unwrap());
+        let (pack, offset) = self.blob(found[0]["id"].as_str().unwrap(), &path);
+        flip(&pack, offset);
     }
 
     /// Returns the pack, and an offset in it, of a directory's tree or a file's first blob.
@@ -216,8 +236,7 @@ fn a_damaged_manifest_snapshot_file_or_top_directory_costs_no_file() {
         vec![file(&manifest), layout.blob(&volume, "/stead")],
         vec![layout.blob(&spare, "/stead")],
     ] {
-        files(&layout.dir).iter().try_for_each(fs::remove_file).unwrap();
-        intact.iter().try_for_each(|(name, it)| fs::write(layout.dir.join(name), it)).unwrap();
+        layout.reset(&intact);
         for (path, offset) in places {
             flip(&path, offset);
         }
@@ -240,10 +259,7 @@ fn a_damaged_manifest_snapshot_file_or_top_directory_costs_no_file() {
 fn a_backup_that_has_lost_a_file_never_passes_for_complete() {
     let Some((agent, data, layout)) = backed_up() else { return };
     let saved = contents(&data);
-    let found = layout.json(&["snapshots", "--tag", "kind:volume"]);
-    let path = format!("{}/one", found[0]["paths"][0].as_str().unwrap());
-    let (pack, offset) = layout.blob(found[0]["id"].as_str().unwrap(), &path);
-    flip(&pack, offset);
+    layout.damage_file("one");
     expect(&agent, "backup restore -volume data -beside -yes", 2, &["one"]);
     expect(&agent, "backup status -exit-code", 2, &["stead backup repair"]);
     expect(&agent, "backup run", 2, &["stead backup repair"]);
@@ -276,4 +292,62 @@ fn a_backup_that_lacks_a_pack_does_not_displace_an_intact_one() {
     expect(&agent, "backup prune", 1, &["stead backup repair"]);
     expect(&agent, "backup status -exit-code", 2, &["damage"]);
     assert_eq!(backups(&agent, "main").len(), 2);
+}
+
+#[test]
+fn no_trash_deletes_the_replaced_data_unless_the_backup_is_damaged() {
+    let Some((agent, data, layout)) = backed_up() else { return };
+    let (saved, restore) = (contents(&data), "backup restore -volume data -yes -no-trash");
+    fs::write(data.join("one"), "newer").unwrap();
+    expect(&agent, restore, 0, &[]);
+    assert!(contents(&data) == saved);
+    assert_eq!(agent.api("/v1/trash")["Entries"][0], Value::Null);
+
+    layout.damage_file("one");
+    expect(&agent, restore, 2, &["(1): one", "trash"]);
+    let kept = agent.api("/v1/trash")["Entries"][0]["Location"].take();
+    assert!(contents(Path::new(kept.as_str().unwrap())) == saved);
+}
+
+#[test]
+fn a_repair_that_is_interrupted_after_any_write_loses_nothing_and_can_be_repeated() {
+    let Some((agent, data)) = require_root().then(agent_with_volume) else { return };
+    let Some(server) = S3Server::start(agent.dir()) else { return };
+    let writes_left = Arc::new(AtomicI32::new(i32::MAX));
+    let left = Arc::clone(&writes_left);
+    let proxy = proxy(&server, move |line| {
+        let is_write = line.starts_with("PUT") || line.starts_with("DELETE");
+        let is_denied = is_write && left.fetch_sub(1, Ordering::SeqCst) <= 0;
+        if is_denied { Handling::Deny } else { Handling::Forward }
+    });
+    fs::write(data.join("two"), noise(2, 5000)).unwrap();
+    let intact = contents(&data);
+    fs::write(data.join("one"), noise(1, 5000)).unwrap();
+    let keys = format!("AWS_ACCESS_KEY_ID={S3_KEY_ID}\nAWS_SECRET_ACCESS_KEY={S3_SECRET}\n");
+    let (keys, url) =
+        (agent.job("keys", &keys), format!("s3:http://{}/bucket/repository", proxy.address));
+    agent.ok(&["backup", "init", "-schedule", "off", "-credentials-file", &keys, &url]);
+    let key = agent.ok(&["backup", "key"]);
+    let Some(layout) = Layout::read(server.repository(), key.trim()) else { return };
+    layout.damage_file("one");
+    let (damaged, id) = (contents(&layout.dir), backups(&agent, "main")[0]["ID"].take());
+    let restore = || {
+        fs::remove_file(data.join("two")).unwrap();
+        let line = format!("backup restore -volume data -yes -backup {}", id.as_str().unwrap());
+        expect(&agent, &line, 2, &["(1): one"]);
+        assert!(contents(&data) == intact);
+    };
+    let needed = (1..100).find(|&writes| {
+        println!("{writes} writes");
+        layout.reset(&damaged);
+        writes_left.store(writes, Ordering::SeqCst);
+        let has_succeeded = agent.cli(&["backup", "repair"]).status.success();
+        assert_eq!(has_succeeded, writes_left.swap(i32::MAX, Ordering::SeqCst) >= 0);
+        restore();
+        expect(&agent, "backup repair", 0, &["lost from 1 backup,", "lost to damage: `one`"]);
+        layout.restic.run(&["--no-lock", "check", "--read-data"]);
+        restore();
+        has_succeeded
+    });
+    assert!(needed > Some(10), "{needed:?}");
 }

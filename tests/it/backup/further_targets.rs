@@ -68,6 +68,8 @@ fn each_target_has_its_own_retention_and_works_while_the_other_is_down() {
     fs::write(&file, "third").unwrap();
     expect(&agent, "backup restore -target usb -volume data -yes", 0, &[]);
     assert_eq!(fs::read_to_string(&file).unwrap(), "second");
+    expect(&agent, "backup restore -volume data -yes", 1, &["no backup repository"]);
+    expect(&agent, "backup restore -target nas -volume data -yes", 1, &["main, usb"]);
     expect(&agent, "backup disable -yes -target main", 1, &["cannot be removed alone"]);
     expect(&agent, "backup disable -yes -target usb", 0, &[&second]);
     expect(&agent, "backup run", 1, &["no backup repository"]);
@@ -103,10 +105,19 @@ fn a_change_is_accepted_whichever_targets_report_it() {
     run(0, 0, "succeeded");
 }
 
-/// Starts a proxy that, like a bucket policy, refuses deletes and overwrites to all keys but `admin`.
-/// It drops the response to its first upload of an index. Locking `requests` blocks it.
-fn append_only(server: &S3Server, requests: Arc<Mutex<Vec<String>>>) -> Listener {
-    let (address, root) = (server.address, server.repository());
+/// A proxy's handling of a request.
+pub(super) enum Handling {
+    Forward,
+    Deny,
+    DropResponse,
+}
+
+/// Starts a proxy that passes each request line to `decide`.
+pub(super) fn proxy(
+    server: &S3Server,
+    decide: impl Fn(&str) -> Handling + Send + Sync + 'static,
+) -> Listener {
+    let address = server.address;
     Listener::start(move |mut client| {
         let mut reader = BufReader::new(client.try_clone().unwrap());
         let lines = reader.by_ref().lines().map_while(Result::ok);
@@ -115,15 +126,8 @@ fn append_only(server: &S3Server, requests: Arc<Mutex<Vec<String>>>) -> Listener
         let length = head.iter().find_map(|it| it.strip_prefix("content-length: ")?.parse().ok());
         let mut body = vec![0; length.unwrap_or(0)];
         reader.read_exact(&mut body).unwrap();
-        let is_index = |line: &String| line.starts_with("PUT /bucket/repository/index/");
-        let mut seen = requests.lock().unwrap();
-        let is_dropped = is_index(line) && !seen.iter().any(is_index);
-        seen.push(line.clone());
-        drop(seen);
-        let upload = line.strip_prefix("PUT /bucket/repository/").and_then(|it| it.split_once('?'));
-        let destroys =
-            line.starts_with("DELETE") || upload.is_some_and(|it| root.join(it.0).exists());
-        if destroys && !line.contains("Credential=admin") {
+        let handling = decide(line);
+        if matches!(handling, Handling::Deny) {
             let error = "<Error><Code>AccessDenied</Code></Error>";
             write!(client, "HTTP/1.1 403 Forbidden\r\nConnection: close\r\n\r\n{error}").unwrap();
             return;
@@ -132,9 +136,28 @@ fn append_only(server: &S3Server, requests: Arc<Mutex<Vec<String>>>) -> Listener
         write!(upstream, "{}\r\nConnection: close\r\n\r\n", head.join("\r\n")).unwrap();
         upstream.write_all(&body).unwrap();
         upstream.read_to_end(&mut response).unwrap();
-        if !is_dropped {
+        if matches!(handling, Handling::Forward) {
             drop(client.write_all(&response));
         }
+    })
+}
+
+/// Starts a proxy that, like a bucket policy, refuses deletes and overwrites to all keys but `admin`.
+/// It drops the response to its first upload of an index. Locking `requests` blocks it.
+fn append_only(server: &S3Server, requests: Arc<Mutex<Vec<String>>>) -> Listener {
+    let root = server.repository();
+    proxy(server, move |line| {
+        let is_index = |line: &str| line.starts_with("PUT /bucket/repository/index/");
+        let mut seen = requests.lock().unwrap();
+        let is_dropped = is_index(line) && !seen.iter().any(|it| is_index(it));
+        seen.push(line.to_owned());
+        let upload = line.strip_prefix("PUT /bucket/repository/").and_then(|it| it.split_once('?'));
+        let destroys =
+            line.starts_with("DELETE") || upload.is_some_and(|it| root.join(it.0).exists());
+        if destroys && !line.contains("Credential=admin") {
+            return Handling::Deny;
+        }
+        if is_dropped { Handling::DropResponse } else { Handling::Forward }
     })
 }
 

@@ -278,10 +278,15 @@ fn named_static_and_bind_volumes_are_restored_where_they_have_moved() {
 fn the_jobs_of_a_lost_node_are_restored_on_another() {
     let Some(lab) = two_nodes() else { return };
     let host = Host(&lab, "server1");
+    host.exits(&format!("{RESTORE_LIB} -beside -to other"), 1, "node `other` not found");
+    host.exits(&format!("{RESTORE_LIB} -beside -to server1"), 0, "on server1 as");
+    assert_eq!(host.sh("cat /var/lib/stead/host_volumes/*/album/2020/note"), "first\n");
     lab.sh("server9", "stead setup -remove -purge -yes");
     host.sh(REMOVE_CLIENT);
     host.exits(RESTORE_LIB, 1, "restore it with -job");
-    host.sh(RESTORE_JOBS);
+    host.sh(
+        "stead backup restore -yes -job site -to server1; stead backup restore -yes -job album",
+    );
     assert_first(host);
 }
 

@@ -9,7 +9,7 @@ use stead_testkit::lab::{eventually, succeed};
 
 use super::{SERVE, Site};
 use crate::e2e::resource_exhaustion::Disk;
-use crate::operations::{await_idle, await_phase, await_stuck};
+use crate::operations::{await_idle, await_phase, await_restore, await_stuck, start_restore};
 
 const FILE: &str = r"
 services:
@@ -147,4 +147,32 @@ fn a_restore_stops_writers_of_a_parent_directory_and_its_undo_reverts_variables(
     assert_eq!(fs::read_to_string(shop.rows()).unwrap(), "newer");
     agent.ok(&["node", "eligibility", "-enable", "-self"]);
     shop.site.await_running("writer");
+}
+
+#[test]
+fn a_restore_refuses_an_unchanged_project_and_names_its_cause_on_a_full_disk() {
+    let Some(shop) = Shop::start() else { return };
+    let (agent, volume) = (&shop.site.agent, shop.data.path().join("apps/db"));
+    let volume = volume.to_str().unwrap();
+    fs::write(shop.rows(), vec![1; 4 << 20]).unwrap();
+    agent.ok(&["backup", "init", agent.dir().join("repository").to_str().unwrap()]);
+    fs::write(shop.rows(), "newer").unwrap();
+    // The restore waits until the job has been healthy for an hour.
+    let file = fs::read_to_string(agent.dir().join("compose.yaml")).unwrap();
+    agent.job("compose.yaml", &file.replace("100ms", "1h"));
+    agent.ok(&["compose", "-p", "shop", "up", "-no-wait"]);
+    let id = start_restore(agent, volume);
+    await_phase(agent, "restore", "starting jobs");
+    agent.fails(&["compose", "-p", "shop", "up"], &format!("is locked by restore {id}"));
+    shop.state.fill();
+    agent.ok(&["operation", "cancel", &id]);
+    assert_eq!(await_restore(agent, &id)["Status"], "cancelled");
+
+    fs::remove_file(shop.state.filler()).unwrap();
+    agent.ok(&["trash", "empty", "-yes"]);
+    let none = None::<&str>;
+    mount(none, shop.data.path(), none, MsFlags::MS_REMOUNT, Some("size=1m")).unwrap();
+    let result = await_restore(agent, &start_restore(agent, volume));
+    assert!(result["Error"].as_str().unwrap().contains(" space"), "{result}");
+    assert_eq!(fs::read_to_string(shop.rows()).unwrap(), "newer");
 }
