@@ -11,7 +11,7 @@ use crate::manifest::{Kind, Manifest};
 
 /// Task key: the image in the job file, which an update or a restore has replaced.
 pub const FROM_META: &str = "stead_auto_update_from";
-/// Tells the operator how to leave a restored image.
+/// Hint with the commands that update an image that a restore has pinned.
 pub const UPGRADE_HINT: &str = "`stead job upgrade` or `stead compose up -pull always` updates it";
 
 /// Returns the registry images of the jobs that have written data of the backup.

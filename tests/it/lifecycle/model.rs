@@ -1,4 +1,4 @@
-//! What stead has promised so far, and the invariants that hold after each step.
+//! The expected records and backups, and the invariants that are checked after each step.
 
 use std::collections::BTreeMap;
 
