@@ -41,7 +41,7 @@ pub const ANONYMOUS: &str = "it ends with its allocation; hint: mount a named vo
 pub(crate) const TARGET: &str = "it is the backup's target";
 pub(crate) const AGENT_DIR: &str = "it is the agent's own directory";
 pub(crate) const SPECIAL_FILE: &str = "it is a socket or a device";
-const IN_MEMORY: &str = "it is on tmpfs";
+pub(crate) const IN_MEMORY: &str = "it is on tmpfs";
 
 /// Returns whether the reason of a skipped item needs no action from the operator. Manifests and the
 /// API have only its text.
@@ -300,7 +300,9 @@ impl Item {
             Kind::State => "the cluster state".to_owned(),
             Kind::Jobs => "the job definitions".to_owned(),
             Kind::Node => format!("node {}", self.node_name),
-            Kind::Volume if self.node_name.is_empty() => format!("volume {}", self.name),
+            Kind::Volume | Kind::Dump if self.node_name.is_empty() => {
+                format!("{} {}", self.kind.as_str(), self.name)
+            }
             Kind::Volume | Kind::Dump => {
                 format!("{} {} on {}", self.kind.as_str(), self.name, self.node_name)
             }

@@ -16,6 +16,9 @@ use crate::options::{Purpose, TaskOptions};
 /// [`Use::task`] of a project's files, and the name by which a job excludes them.
 pub(crate) const PROJECT_FILES: &str = "project-files";
 
+/// Instances of a group whose volumes are attributed to it while it is stopped.
+pub(crate) const MAX_INSTANCES: u64 = 64;
+
 /// The source of a mount.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Source {

@@ -5,6 +5,8 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+pub(crate) mod dumps;
+
 use std::path::Path;
 
 use crate::details::{Details, Document};

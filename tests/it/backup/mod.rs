@@ -14,4 +14,5 @@ mod restores;
 mod runs;
 pub(crate) mod servers;
 mod targets;
+mod verdicts;
 mod volumes;

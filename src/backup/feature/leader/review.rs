@@ -1,10 +1,12 @@
 //! Compares a new backup with the earlier ones, and stores the changes that the operator accepts.
 
 use std::cmp::Reverse;
+use std::sync::Arc;
 
 use serde::Deserialize;
 use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
+use stead_model::Job;
 use stead_operation::Lease;
 use stead_sys::error::ErrorKind;
 use stead_sys::text::excerpt;
@@ -43,8 +45,25 @@ fn own_backups<'a>(store: &Store, catalog: &'a Catalog) -> Vec<Past<'a>> {
     own.map(|manifest| Past { manifest, details: catalog.details(&manifest.id) }).collect()
 }
 
+/// The cluster before the first upload of a backup.
+pub(super) struct Start {
+    pub jobs: Vec<Arc<Job>>,
+}
+
+impl Start {
+    pub(super) fn read(store: &Store) -> Self {
+        let state = store.0.state();
+        Self { jobs: state.jobs().cloned().collect() }
+    }
+}
+
 /// Judges the items of `backup`, and completes its images.
-pub(super) fn review(store: &Store, catalog: &Catalog, backup: &mut Document) -> NodeApiResult<()> {
+pub(super) fn review(
+    store: &Store,
+    catalog: &Catalog,
+    start: &Start,
+    backup: &mut Document,
+) -> NodeApiResult<()> {
     let accepted: Vec<Document> = store.get(ACCEPTED)?.unwrap_or_default();
     let mut history: Vec<Past<'_>> = accepted.iter().map(Past::from).collect();
     history.extend(own_backups(store, catalog));
@@ -52,6 +71,10 @@ pub(super) fn review(store: &Store, catalog: &Catalog, backup: &mut Document) ->
     history.sort_by_key(|past| Reverse((past.manifest.started, past.manifest.index)));
     verdict::judge(backup, &history);
     reject_leased(store, &mut backup.manifest.items);
+    for job in start.jobs.iter().filter(|job| job.parent_id.is_empty()) {
+        let missed = verdict::dumps::missed(job, Past::from(&*backup), &history);
+        backup.manifest.items.extend(missed);
+    }
     complete_images(store, &mut backup.details.images, &history);
     Ok(())
 }

@@ -20,7 +20,7 @@ use tokio_util::io::StreamReader;
 use super::queue::Operation;
 use super::records::{self, Settings};
 use super::repository::{self, Scratch, engine_error};
-use super::review::review;
+use super::review::{Start, review};
 use crate::catalog::{self, Catalog};
 use crate::details::{Details, Document};
 use crate::feature::{Backups, node};
@@ -62,7 +62,7 @@ pub(super) async fn back_up(
         ..Manifest::default()
     };
     operation.phase("saving the cluster state");
-    let jobs: Vec<Arc<Job>> = store.0.state().jobs().cloned().collect();
+    let start = Start::read(store);
     // Each of the two derives a key.
     let open = Box::pin(repository::open(cx, settings));
     let (session, state) = tokio::join!(open, cx.save_snapshot(settings.key.expose()));
@@ -81,7 +81,7 @@ pub(super) async fn back_up(
     let (own, details) = tokio::join!(own, Box::pin(nodes.inspect(|_| uploaded.notify_one())));
     let (items, (earlier, session)) = own?;
     manifest.items.splice(..0, items);
-    manifest.items.extend(jobs.iter().filter_map(|job| purged(store, job)));
+    manifest.items.extend(start.jobs.iter().filter_map(|job| purged(store, job)));
 
     operation.phase("saving the manifest");
     manifest.finished = now();
@@ -94,7 +94,7 @@ pub(super) async fn back_up(
         None => Catalog::read(&mut session).await.map_err(engine_error)?,
     };
     let mut backup = Document { manifest, details };
-    review(store, &earlier, &mut backup)?;
+    review(store, &earlier, &start, &mut backup)?;
     catalog::write(&mut session, &backup).await.map_err(engine_error)?;
     Ok(report(store, &backup.manifest, operation).await)
 }

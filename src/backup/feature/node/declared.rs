@@ -5,11 +5,8 @@ use stead_model::{Node, project};
 
 use crate::feature::Backups;
 use crate::feature::leader::project_files;
-use crate::local::uses::{self, Source, Use};
+use crate::local::uses::{self, MAX_INSTANCES, Source, Use};
 use crate::options::Purpose;
-
-/// Instances of a group whose volumes are attributed to it while it is stopped.
-const MAX_INSTANCES: u64 = 64;
 
 /// Returns the mounts of all jobs that may have data on `node`, and the files of projects.
 pub(super) fn declared(cx: &Backups, node: &Node) -> Vec<Use> {

@@ -17,8 +17,9 @@ use super::{Local, dump, failed};
 use crate::local::inventory::{self, Volume};
 use crate::local::uses::{self, Source, Use};
 use crate::local::{nested, paths};
-use crate::manifest::{ABSENT, AGENT_DIR, Item, Kind, SPECIAL_FILE, SYSTEM_PATH, Status, TARGET};
-use crate::options::{Dump, Mode, Purpose, TaskOptions};
+use crate::manifest::{ABSENT, AGENT_DIR, Item, SPECIAL_FILE, SYSTEM_PATH, Status, TARGET};
+use crate::options::{Dump, Purpose};
+use crate::verdict::dumps;
 
 /// Timeout of file system calls that normally return at once.
 const IO_TIMEOUT: Duration = Duration::from_secs(10);
@@ -298,20 +299,8 @@ fn live_uses(
 fn dump_of(running: &RunningTask) -> Option<(Item, RunningTask, Dump)> {
     let (job, group) = running.alloc.job.as_deref().zip(running.alloc.group())?;
     let task = group.task(&running.name)?;
-    let dump = Dump::of(task).filter(|_| TaskOptions::of(job, group, task).mode != Mode::Off)?;
-    let owner = uses::owner(job);
-    let index = running.alloc.index().filter(|index| *index > 0);
-    let suffix = index.map(|index| format!(".{index}")).unwrap_or_default();
-    let item = Item {
-        kind: Kind::Dump,
-        name: format!("{}.{}.{}{suffix}", owner.id, group.name, task.name).replace('/', "_"),
-        namespace: owner.namespace.clone(),
-        is_file: true,
-        jobs: vec![owner],
-        status: Status::Saved,
-        ..Item::default()
-    };
-    Some((item, running.clone(), dump))
+    let item = dumps::declared(job, group, task, running.alloc.index().unwrap_or_default())?;
+    Some((item, running.clone(), Dump::of(task)?))
 }
 
 /// Sets the real path of a volume that is local data, and leaves out any other.

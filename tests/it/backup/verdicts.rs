@@ -1,0 +1,39 @@
+//! Backups that must not pass for complete, beside similar ones that are.
+
+use serde_json::json;
+
+use super::coverage::{back_up, up, with_project, write};
+
+const DUMPS: &str = "
+  excluded:
+    <<: *base
+    volumes: ['./a:/db']
+    x-stead-backup-dump: echo rows
+    x-stead-backup-exclude: /db
+  covered:
+    <<: *base
+    volumes: ['./b:/db', './cache:/cache']
+    x-stead-backup-dump: echo rows
+    x-stead-backup-dump-covers: /db
+    x-stead-backup-exclude: /cache";
+
+#[test]
+fn the_dump_of_a_stopped_task_fails_and_is_kept_unless_its_volumes_are_saved() {
+    with_project(&json!({}), |agent, dir| {
+        write(dir.join("a/file"), "rows");
+        write(dir.join("b/file"), "rows");
+        up(agent, DUMPS);
+        back_up(agent, 0, &[("p.excluded", "saved")]);
+        let good = agent.api("/v1/backup/list")[0]["ID"].take();
+        agent.ok(&["job", "stop", "p"]);
+        agent.watch("/v1/job/p/allocations", "the tasks have exited", |allocs| {
+            allocs.as_array()?.iter().all(|it| it["ClientStatus"] == "complete").then_some(())
+        });
+        back_up(agent, 2, &[("p.excluded", "failed: it is missing"), ("/b$", "saved")]);
+        agent.ok(&["backup", "configure", "-keep-last", "1"]);
+        agent.ok(&["backup", "prune"]);
+        assert_eq!(agent.api("/v1/backup/list")[1]["ID"], good);
+        agent.ok(&["backup", "accept", "p.excluded.excluded"]);
+        back_up(agent, 0, &[("p.excluded", "skipped: excluded")]);
+    });
+}
