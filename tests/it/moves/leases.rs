@@ -1,8 +1,11 @@
 //! Moves and restores together with commands and with each other.
 
 use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
 
-use stead_testkit::lab::Nodes;
+use stead_testkit::lab::{Nodes, eventually, succeed};
+use stead_testkit::require_program;
 
 use super::{NO_MESH, job, node_of, only_copy, run_on, settled};
 use crate::STEAD;
@@ -117,4 +120,42 @@ fn a_stuck_undo_of_a_move_is_cancelled_and_the_copy_of_a_lost_source_is_kept() {
     let file = format!("{}/file", trashed.as_str().unwrap());
     assert_eq!(fs::read_to_string(file).unwrap(), "current");
     await_idle(server);
+}
+
+/// A directory that cannot be renamed or changed until this is dropped.
+struct Immutable(PathBuf);
+
+impl Drop for Immutable {
+    fn drop(&mut self) {
+        drop(Command::new("chattr").arg("-i").arg(&self.0).status());
+    }
+}
+
+#[test]
+fn data_that_awaited_an_undo_at_the_start_of_a_backup_is_no_good_copy() {
+    let Some(lab) = require_program("chattr").then(start).flatten() else { return };
+    // This dump delays the backup until the lease has ended.
+    let dump = "meta { stead_backup_dump = \": >/d/hold; \
+        while [ -e /d/hold ]; do /bin/busybox sleep 0.1; done; echo rows\" }";
+    let script = format!("/bin/busybox ln -s busybox /bin/sh; {SCRIPT}");
+    let (server, slow) = (lab.server(), job("slow", "", "volumes = [\"gate:/d\"]", dump, &script));
+    lab.nodes[1].ok(&["node", "eligibility", "-disable", "-self"]);
+    server.ok(&["job", "run", &server.job("slow.hcl", &slow)]);
+    let hold = only_copy(&lab, "gate", 0).join("hold");
+    let rows = Immutable(only_copy(&lab, "rows", 1));
+    let restore = start_restore(server, "rows");
+    await_phase(server, "restore", "starting jobs");
+    succeed(Command::new("chattr").arg("+i").arg(&rows.0));
+    server.ok(&["operation", "cancel", &restore]);
+    await_restore(server, &restore);
+    server.ok(&["backup", "run", "-detach"]);
+    eventually("the dump runs", || hold.exists().then_some(()));
+    drop(rows);
+    server.watch("/v1/operations", "the lease has ended", |all| {
+        (!all.to_string().contains(&restore)).then_some(())
+    });
+    fs::remove_file(hold).unwrap();
+    server.watch("/v1/backup/status", "the volume has failed", |status| {
+        status["Items"].to_string().contains("was stuck during the backup").then_some(())
+    });
 }

@@ -48,12 +48,14 @@ fn own_backups<'a>(store: &Store, catalog: &'a Catalog) -> Vec<Past<'a>> {
 /// The cluster before the first upload of a backup.
 pub(super) struct Start {
     pub jobs: Vec<Arc<Job>>,
+    /// An undo may finish after the data that it replaces was uploaded.
+    leases: Vec<Lease>,
 }
 
 impl Start {
     pub(super) fn read(store: &Store) -> Self {
         let state = store.0.state();
-        Self { jobs: state.jobs().cloned().collect() }
+        Self { jobs: state.jobs().cloned().collect(), leases: Lease::all(&state) }
     }
 }
 
@@ -70,7 +72,8 @@ pub(super) fn review(
     // The sort is stable, so an acceptance stays ahead of its backup.
     history.sort_by_key(|past| Reverse((past.manifest.started, past.manifest.index)));
     verdict::judge(backup, &history);
-    reject_leased(store, &mut backup.manifest.items);
+    reject_leased(&start.leases, &mut backup.manifest.items);
+    reject_leased(&Lease::all(&store.0.state()), &mut backup.manifest.items);
     for job in start.jobs.iter().filter(|job| job.parent_id.is_empty()) {
         let missed = verdict::dumps::missed(job, Past::from(&*backup), &history);
         backup.manifest.items.extend(missed);
@@ -80,14 +83,16 @@ pub(super) fn review(
 }
 
 /// Fails the volumes of stuck operations, whose data may be partly replaced or await a rollback.
-fn reject_leased(store: &Store, items: &mut [Item]) {
-    for lease in Lease::all(&store.0.state()) {
+fn reject_leased(leases: &[Lease], items: &mut [Item]) {
+    for lease in leases {
         for item in items.iter_mut().filter(|item| item.status == Status::Saved) {
             if lease.volumes.iter().any(|it| it.name == item.name && it.namespace == item.namespace)
             {
                 item.status = Status::Failed;
-                item.reason =
-                    format!("{} is stuck; hint: see `stead operation list`", lease.holder());
+                item.reason = format!(
+                    "{} was stuck during the backup; hint: see `stead operation list`",
+                    lease.holder()
+                );
             }
         }
     }
