@@ -71,6 +71,9 @@ pub struct Place {
     /// Describes the item's disk with its ID, if tasks have had their data on another one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub other_disk: Option<String>,
+    /// Size of the files that were excluded since the last good copy, if the item has shrunk.
+    #[serde(skip)]
+    pub newly_excluded_bytes: u64,
 }
 
 /// The owner and mode of a directory.

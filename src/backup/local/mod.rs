@@ -16,5 +16,6 @@ pub(crate) mod kernel;
 mod mirror;
 pub(crate) mod nested;
 pub mod paths;
+pub mod subset;
 pub mod uses;
 pub mod vacate;

@@ -10,6 +10,7 @@ pub(crate) mod dumps;
 use std::path::Path;
 
 use crate::details::{Details, Document};
+use crate::local::subset::Subset;
 use crate::manifest::{self, ABSENT, Item, Kind, Manifest, NOT_COVERED, Status};
 use crate::options::EXCLUDE_META;
 
@@ -130,18 +131,32 @@ fn loss(item: &Item, now: Past<'_>, history: &[Past<'_>]) -> Option<String> {
     let (before, mut after) = (old.size_bytes, item.size_bytes);
     for path in item.excluded.iter().filter(|path| !old.excluded.contains(path)) {
         let is_there = |inner: &&Item| inner.offset_in(item) == Some(Path::new(path));
-        match now.manifest.items.iter().find(is_there) {
-            Some(mount) => after = after.saturating_add(mount.size_bytes),
-            // A new exclusion explains any size but zero.
-            None if item.size_bytes > 0 => return None,
-            None => {}
-        }
+        let mount = now.manifest.items.iter().find(is_there);
+        after = after.saturating_add(mount.map_or(0, |mount| mount.size_bytes));
     }
+    after = after.saturating_add(now.details.place(item).map_or(0, |it| it.newly_excluded_bytes));
     let id = &past.manifest.id;
     is_much_smaller(before, after).then(|| match after {
         0 => format!("it is empty, but had {before} bytes in backup {id}"),
         _ => format!("it has {after} bytes, but had {before} in backup {id}"),
     })
+}
+
+/// Returns the new exclusions of an item, if their size decides whether it has lost data. They do
+/// not explain an empty item.
+pub(crate) fn new_exclusions(item: &Item, now: Past<'_>, history: &[Past<'_>]) -> Option<Subset> {
+    let (_, old) = basis(item, now, history)?;
+    let is_new = |path: &&String| {
+        !old.excluded.contains(path)
+            && now.manifest.items.iter().all(|it| it.offset_in(item) != Some(Path::new(path)))
+    };
+    let paths: Vec<String> = item.excluded.iter().filter(is_new).cloned().collect();
+    (!paths.is_empty() && item.size_bytes > 0 && is_much_smaller(old.size_bytes, item.size_bytes))
+        .then(|| Subset {
+            root: item.host_path.as_str().into(),
+            paths,
+            without: old.excluded.clone(),
+        })
 }
 
 fn is_much_smaller(before: u64, after: u64) -> bool {

@@ -13,6 +13,7 @@ use crate::{retention, settings};
 struct Runs {
     backups: Vec<Document>,
     installation: u8,
+    newly_excluded_bytes: u64,
 }
 
 fn saved(node: &str, path: &str, size_bytes: u64) -> Item {
@@ -50,6 +51,7 @@ impl Runs {
                 own: None,
                 missing_disk: None,
                 other_disk: None,
+                newly_excluded_bytes: self.newly_excluded_bytes,
             });
         }
         judge(&mut backup, &self.backups.iter().map(Past::from).collect::<Vec<_>>());
@@ -108,7 +110,11 @@ fn a_rebuild_an_exclusion_and_a_move_are_no_loss() {
     assert!(runs.run(&[(saved("a", "/d", 9000), "/d"), (absent("b", "/d"), "/")]));
     runs.installation += 1;
     assert!(runs.run(&[(saved("a", "/d", 9000), "/")]));
-    assert!(runs.run(&[(Item { excluded: vec!["cache".into()], ..saved("a", "/d", 1) }, "/")]));
+    let smaller = [(Item { excluded: vec!["cache".into()], ..saved("a", "/d", 1) }, "/")];
+    for (bytes, is_good) in [(10, false), (8000, true)] {
+        runs.newly_excluded_bytes = bytes;
+        assert_eq!(runs.run(&smaller), is_good);
+    }
     for _ in 0..2 {
         assert!(runs.run(&[(absent("a", "/d"), "/"), (saved("b", "/d", 1), "/")]));
     }

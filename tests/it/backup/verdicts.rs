@@ -37,3 +37,27 @@ fn the_dump_of_a_stopped_task_fails_and_is_kept_unless_its_volumes_are_saved() {
         back_up(agent, 0, &[("p.excluded", "skipped: excluded")]);
     });
 }
+
+#[test]
+fn a_new_exclusion_explains_only_the_loss_of_its_own_files() {
+    with_project(&json!({}), |agent, dir| {
+        for name in ["a/cache/large", "b/large", "b/cache/old/large", "c/large"] {
+            write(dir.join(name), vec![1; 100_000]);
+        }
+        for name in ["a/small", "b/small", "b/cache/small", "c/small"] {
+            write(dir.join(name), "rows");
+        }
+        let exclude = |paths: &str| {
+            let mounts = "volumes: ['./a:/a', './b:/b', './c:/c']";
+            up(
+                agent,
+                &format!("\n  app: {{<<: *base, {mounts}, x-stead-backup-exclude: [{paths}]}}"),
+            );
+        };
+        exclude("/b/cache/old");
+        back_up(agent, 0, &[]);
+        exclude("/a/cache, /a/absent, /b/cache, /c/large");
+        std::fs::remove_file(dir.join("b/large")).unwrap();
+        back_up(agent, 2, &[("/a$", "saved"), ("/b$", "failed: it has 8 bytes"), ("/c$", "saved")]);
+    });
+}

@@ -16,7 +16,7 @@ use super::records::{self, Settings, item_view};
 use super::repository;
 use crate::catalog::Catalog;
 use crate::details::{Document, TaskImage};
-use crate::feature::Backups;
+use crate::feature::{Backups, node};
 use crate::history;
 use crate::local::uses;
 use crate::manifest::{Item, Status};
@@ -60,7 +60,8 @@ impl Start {
 }
 
 /// Judges the items of `backup`, and completes its images.
-pub(super) fn review(
+pub(super) async fn review(
+    cx: &Backups,
     store: &Store,
     catalog: &Catalog,
     start: &Start,
@@ -71,6 +72,7 @@ pub(super) fn review(
     history.extend(own_backups(store, catalog));
     // The sort is stable, so an acceptance stays ahead of its backup.
     history.sort_by_key(|past| Reverse((past.manifest.started, past.manifest.index)));
+    measure_exclusions(cx, store, backup, &history).await;
     verdict::judge(backup, &history);
     reject_leased(&start.leases, &mut backup.manifest.items);
     reject_leased(&Lease::all(&store.0.state()), &mut backup.manifest.items);
@@ -80,6 +82,29 @@ pub(super) fn review(
     }
     complete_images(store, &mut backup.details.images, &history);
     Ok(())
+}
+
+/// Records the size of the new exclusions of items that have shrunk. An unknown size explains nothing.
+async fn measure_exclusions(
+    cx: &Backups,
+    store: &Store,
+    backup: &mut Document,
+    history: &[Past<'_>],
+) {
+    for item in &backup.manifest.items {
+        let Some(subset) = verdict::new_exclusions(item, Past::from(&*backup), history) else {
+            continue;
+        };
+        let found = repository::nodes(store).into_iter().find(|it| it.id.as_str() == item.node_id);
+        let Some(node) = found else { continue };
+        let request = Box::pin(node::measure(cx, &node, subset));
+        let bytes = repository::on_node(store, &node, request).await.unwrap_or_default();
+        for place in &mut backup.details.places {
+            if (&place.node_id, &place.host_path) == (&item.node_id, &item.host_path) {
+                place.newly_excluded_bytes = bytes;
+            }
+        }
+    }
 }
 
 /// Fails the volumes of stuck operations, whose data may be partly replaced or await a rollback.

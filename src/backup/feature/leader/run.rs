@@ -94,7 +94,7 @@ pub(super) async fn back_up(
         None => Catalog::read(&mut session).await.map_err(engine_error)?,
     };
     let mut backup = Document { manifest, details };
-    review(store, &earlier, &start, &mut backup)?;
+    review(cx, store, &earlier, &start, &mut backup).await?;
     catalog::write(&mut session, &backup).await.map_err(engine_error)?;
     Ok(report(store, &backup.manifest, operation).await)
 }

@@ -47,6 +47,7 @@ pub(super) async fn describe(
                 own,
                 missing_disk,
                 other_disk,
+                newly_excluded_bytes: 0,
             })
         };
         details.places.extend(with_timeout(read).await);

@@ -48,7 +48,7 @@ pub(crate) use self::destination::{Piece, Wanted};
 pub(crate) use self::download::Order;
 use self::protocol::{Event, Request};
 pub(crate) use self::protocol::{Progress, Repository};
-pub(super) use self::remote::{backup, describe, download, probe};
+pub(super) use self::remote::{backup, describe, download, measure, probe};
 pub use self::remote::{
     commit, empty_trash, inventory, pending, snapshot, stage_trash, swap, swap as rollback, trash,
     undo, written_by,
@@ -197,6 +197,7 @@ async fn dispatch(local: &Local<'_>, call: Request) -> NodeApiResult<Value> {
         Request::Describe { paths, images } => {
             json!(describe::describe(local, paths, images).await?)
         }
+        Request::Measure { subset } => json!(survey::measure(subset).await?),
         Request::Probe { repository } => json!(upload::probe(local, &repository).await?),
         Request::Backup { repository, backup_id, uses } => {
             json!(upload::backup(local, &repository, &backup_id, uses).await?)

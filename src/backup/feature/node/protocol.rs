@@ -11,6 +11,7 @@ use stead_sys::error::ErrorKind;
 use super::BACKUP_ID;
 use crate::details::TaskImage;
 use crate::feature::Backups;
+use crate::local::subset::Subset;
 use crate::local::uses::Use;
 use crate::manifest::{Item, JobRef};
 use crate::target::Target;
@@ -71,6 +72,9 @@ pub(super) enum Request {
         paths: Vec<String>,
         #[serde(default)]
         images: Vec<TaskImage>,
+    },
+    Measure {
+        subset: Subset,
     },
     Probe {
         repository: Repository,
@@ -139,6 +143,7 @@ impl Request {
             Self::Inventory { .. } => "inventory",
             Self::Written { .. } => "written",
             Self::Describe { .. } => "describe",
+            Self::Measure { .. } => "measure",
             Self::Probe { .. } => "probe",
             Self::Backup { .. } => "backup",
             Self::Download { .. } => "download",
@@ -159,7 +164,7 @@ impl Request {
         match self {
             Self::Inventory { .. } | Self::Probe { .. } | Self::Pending => None,
             Self::Backup { .. } => Some(BACKUP_ID),
-            Self::Written { .. } | Self::Describe { .. } => None,
+            Self::Written { .. } | Self::Describe { .. } | Self::Measure { .. } => None,
             Self::Download { id, .. }
             | Self::Restore { id, .. }
             | Self::Snapshot { id, .. }

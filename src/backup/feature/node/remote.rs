@@ -29,6 +29,7 @@ use super::protocol::{Event, KINDS, Progress, Repository, Request};
 use super::written::WrittenItem;
 use crate::details::Details;
 use crate::feature::Backups;
+use crate::local::subset::Subset;
 use crate::manifest::{Item, JobRef};
 use crate::options::Purpose;
 
@@ -70,6 +71,11 @@ pub(crate) async fn describe(
         saved().any(|item| item.jobs.contains(&it.job) && !item.readers.contains(&it.job))
     });
     call(cx, node, Request::Describe { paths: paths.collect(), images }, drop).await
+}
+
+/// Returns the size of a part of a volume.
+pub(crate) async fn measure(cx: &Backups, node: &Arc<Node>, subset: Subset) -> NodeApiResult<u64> {
+    call(cx, node, Request::Measure { subset }, drop).await
 }
 
 /// Checks that the node can write to the repository, and returns warnings.

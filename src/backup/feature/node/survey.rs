@@ -15,6 +15,7 @@ use stead_sys::tasks::blocking;
 
 use super::{Local, dump, failed};
 use crate::local::inventory::{self, Volume};
+use crate::local::subset::Subset;
 use crate::local::uses::{self, Source, Use};
 use crate::local::{nested, paths};
 use crate::manifest::{ABSENT, AGENT_DIR, Item, SPECIAL_FILE, SYSTEM_PATH, Status, TARGET};
@@ -349,6 +350,11 @@ fn exclude(volume: &mut Volume, dir: &Path, reason: &str) {
     } else {
         volume.item.excluded.push(relative.display().to_string());
     }
+}
+
+/// Returns the size of a part of a volume.
+pub(super) async fn measure(subset: Subset) -> NodeApiResult<u64> {
+    within(SEARCH_TIMEOUT, move || subset.size_bytes()).await.map_err(failed("measure the files"))
 }
 
 /// Runs file system calls that block if a disk or a server hangs.
