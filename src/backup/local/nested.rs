@@ -17,7 +17,7 @@ use crate::manifest::{Item, SYSTEM_PATH, Status};
 
 const MAX_NESTED: usize = 256;
 /// ZFS mounts a snapshot below this directory while it is read.
-const ZFS_SNAPSHOTS: &str = ".zfs";
+pub(crate) const ZFS_SNAPSHOTS: &str = ".zfs";
 /// File systems that hold no data of their own.
 const VIRTUAL_KINDS: &[&str] =
     &["bpf", "cgroup", "cgroup2", "devpts", "devtmpfs", "mqueue", "nsfs", "proc", "sysfs"];

@@ -13,6 +13,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{Label, Saved};
+use crate::local::nested::ZFS_SNAPSHOTS;
 
 /// A directory or regular file to capture.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,4 +57,23 @@ pub struct Captured {
     pub staged_bytes: u64,
     /// The first mount points within the volume, which were left out.
     pub mounts: Vec<String>,
+    /// Describes a file that kept changing during the pause.
+    pub unstable: Option<String>,
+}
+
+impl Captured {
+    /// Returns the reason why the snapshot is not the whole volume at one instant, if it is not.
+    pub fn defect(&self) -> Option<String> {
+        let is_data = |path: &&String| path.split('/').all(|name| name != ZFS_SNAPSHOTS);
+        if let Some(path) = self.mounts.iter().find(is_data) {
+            return Some(format!(
+                "`{path}` was mounted during the backup; hint: run `stead backup run`"
+            ));
+        }
+        let cause = self.unstable.as_ref()?;
+        Some(format!(
+            "{cause}, by a process that a backup cannot pause; hint: exclude the file, or allow \
+             that with the job's meta `stead_backup = \"live\"`"
+        ))
+    }
 }

@@ -90,7 +90,7 @@ pub struct Saved {
     pub added_bytes: u64,
     /// Number of files that were read because they are new or changed.
     pub read_files: u64,
-    /// Files that shrank while they were read, and attributes that cannot be stored.
+    /// A file that changed while it was read, and attributes that cannot be stored.
     pub warnings: Vec<String>,
 }
 

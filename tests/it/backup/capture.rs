@@ -340,3 +340,16 @@ async fn a_new_snapshot_does_not_depend_on_damaged_trees() {
     let path = format!("{PATH}/{}file", "directory/".repeat(499));
     assert_eq!(session.read(&saved.snapshot, &path, 9).await.unwrap(), b"deep");
 }
+
+#[tokio::test]
+async fn a_disk_that_is_mounted_during_a_capture_is_a_defect() {
+    let (it, mut session) = Fixture::new().await;
+    let Some(disk) = Disk::new(&it, "tmpfs", 0) else { return };
+    for (path, is_data) in [(".zfs/snapshot/daily", false), ("photos", true)] {
+        session.begin_capture(vec![disk.volume()], |_| {}).await.unwrap();
+        let _inner = super::coverage::Disk::tmpfs(disk.volume().path.join(path));
+        session.stage_capture().await.unwrap();
+        let captured = session.finish_capture(|_| {}).await.unwrap().remove(0).unwrap();
+        assert_eq!(captured.defect().is_some(), is_data, "{captured:?}");
+    }
+}

@@ -1,8 +1,11 @@
 //! Backups that must not pass for complete, beside similar ones that are.
 
+use std::os::unix::fs::FileExt as _;
+use std::sync::mpsc::{self, TryRecvError};
+
 use serde_json::json;
 
-use super::coverage::{back_up, up, with_project, write};
+use super::coverage::{Disk, back_up, up, with_project, write};
 
 const DUMPS: &str = "
   excluded:
@@ -59,5 +62,41 @@ fn a_new_exclusion_explains_only_the_loss_of_its_own_files() {
         exclude("/a/cache, /a/absent, /b/cache, /c/large");
         std::fs::remove_file(dir.join("b/large")).unwrap();
         back_up(agent, 2, &[("/a$", "saved"), ("/b$", "failed: it has 8 bytes"), ("/c$", "saved")]);
+    });
+}
+
+/// Runs `test` while this process, which no backup pauses, repeats `change`.
+fn while_changing(change: impl Fn(u64) + Send, test: impl FnOnce()) {
+    let (running, ended) = mpsc::sync_channel::<()>(0);
+    std::thread::scope(|scope| {
+        let is_running = move |_: &u64| ended.try_recv() == Err(TryRecvError::Empty);
+        scope.spawn(|| (0..u64::MAX).take_while(is_running).for_each(change));
+        test();
+        drop(running);
+    });
+}
+
+#[test]
+fn a_file_that_the_host_keeps_rewriting_fails_and_a_growing_log_does_not() {
+    with_project(&json!({}), |agent, dir| {
+        // A file system with reflinks would copy the files atomically.
+        let _disk = Disk::tmpfs(dir.join("d"));
+        let [database, live, log] = ["db", "live", "log"].map(|name| {
+            let path = dir.join("d").join(name).join("file");
+            write(&path, vec![1; 16 << 20]);
+            std::fs::File::options().write(true).open(path).unwrap()
+        });
+        let services = "
+  app: {<<: *base, volumes: ['./d/db:/db', './d/log:/log']}
+  live: {<<: *base, volumes: ['./d/live:/live'], x-stead-backup: live}";
+        up(agent, services);
+        let change = |round: u64| {
+            database.write_all_at(&round.to_le_bytes(), 0).unwrap();
+            live.write_all_at(&round.to_le_bytes(), 0).unwrap();
+            log.write_all_at(b"x", (16 << 20) + round / 100).unwrap();
+        };
+        let expected = [("/db$", "failed: `"), ("/live$", "saved: `"), ("/log$", "saved")];
+        while_changing(change, || back_up(agent, 2, &expected));
+        back_up(agent, 0, &[("/db$", "saved")]);
     });
 }

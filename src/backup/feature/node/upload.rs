@@ -134,8 +134,8 @@ fn describe(item: &mut Item, captured: &Captured, pause: Option<Duration>) {
     };
     let pause = pause.map(|pause| format!(", paused for {} ms", pause.as_millis()));
     item.method = kind + &pause.unwrap_or_default();
-    if !captured.mounts.is_empty() {
-        item.reason = format!("mounts within it are left out: {}", captured.mounts.join(", "));
+    if let Some(defect) = captured.defect() {
+        (item.status, item.reason) = (Status::Failed, defect);
     }
 }
 
@@ -207,7 +207,7 @@ impl Run<'_> {
         });
         let staged = staged.await.map_err(failed("copy the node's configuration"));
         let source = staged.map_err(|error| error.text).map(|()| source(&Volume::default(), path));
-        self.save(Item { kind: Kind::Node, ..Item::default() }, source).await
+        self.save(Item { kind: Kind::Node, status: Status::Saved, ..Item::default() }, source).await
     }
 
     /// Uploads an item, or records why it has no source.
@@ -248,7 +248,7 @@ impl Run<'_> {
         let path = snapshot_path(&item);
         match saved {
             Ok(saved) => {
-                (item.status, item.snapshot, item.path) = (Status::Saved, saved.snapshot, path);
+                (item.snapshot, item.path) = (saved.snapshot, path);
                 (item.size_bytes, item.added_bytes) = (saved.bytes, saved.added_bytes);
                 if let Some(warning) = saved.warnings.first().filter(|_| item.reason.is_empty()) {
                     item.reason.clone_from(warning);

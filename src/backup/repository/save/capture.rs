@@ -166,7 +166,7 @@ impl Part {
             }
         }
         let staged_bytes = draft.upload_staged(packer, lanes, &spool)?;
-        let mounts = std::mem::take(&mut draft.model.mounts);
-        Ok(Captured { saved: draft.write(packer, lanes)?, method, staged_bytes, mounts })
+        let (mounts, unstable) = (std::mem::take(&mut draft.model.mounts), draft.unstable.take());
+        Ok(Captured { saved: draft.write(packer, lanes)?, method, staged_bytes, mounts, unstable })
     }
 }

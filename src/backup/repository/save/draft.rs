@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use rustic_core::repofile::{SnapshotFile, SnapshotSummary};
 use rustic_core::{FileType, Id, TreeId};
 
-use super::model::{Key, Model};
+use super::model::{Key, Model, sentence};
 use super::packer::{Lane, Packer};
 use super::read::{Outcome, Pass, Reader};
 use super::scan::{self, Pending, Root, Times};
@@ -30,6 +30,8 @@ pub(super) struct Draft {
     pub model: Model,
     /// The files whose content must still be read from a reflink, with their paths.
     pub reflinks: BTreeMap<Key, (Box<Path>, File)>,
+    /// Describes a file that the last pass failed to read in one state.
+    pub unstable: Option<String>,
     added_bytes: u64,
     read_files: u64,
     /// The root's device in the first pass.
@@ -67,6 +69,7 @@ impl Draft {
             root,
             model,
             reflinks,
+            unstable: None,
             added_bytes: 0,
             read_files: 0,
             device: None,
@@ -94,6 +97,7 @@ impl Draft {
         dir: &File,
         pass: Pass<'_>,
     ) -> Result<Option<PathBuf>> {
+        self.unstable = None;
         let name = self.path.file_name().unwrap_or_default();
         let mut small = scan::scan(&self.root, dir, name, &mut self.model)?;
         packer.meter.start(small.iter().fold(0, |sum, it| sum.saturating_add(it.size)));
@@ -121,7 +125,12 @@ impl Draft {
         Ok(removed)
     }
 
-    fn record(&mut self, pending: &Pending, Outcome { inode, reflink, warning }: Outcome) {
+    fn record(&mut self, pending: &Pending, outcome: Outcome) {
+        let Outcome { inode, reflink, warning, is_torn } = outcome;
+        if is_torn {
+            let path = self.root.path.join(&pending.path);
+            self.unstable = Some(sentence(&path, "changed while it was read"));
+        }
         self.read_files += 1;
         **self.model.inodes.entry(pending.key).or_default() = inode;
         self.reflinks.extend(reflink.map(|file| (pending.key, (pending.path.clone(), file))));
@@ -143,7 +152,7 @@ impl Draft {
             let dir = self.open()?;
             let Some(path) = self.pass(packer, lanes, &dir, pass)? else { break };
             if attempt == MAX_LAST_PASSES {
-                self.model.warn(&path, "was moved or deleted before it was read");
+                self.unstable = Some(sentence(&path, "was moved or deleted before it was read"));
             }
         }
         Ok(())
@@ -182,7 +191,7 @@ impl Draft {
         summary.data_added_packed = added_bytes;
         self.snapshot.summary = Some(summary);
         let snapshot = packer.put(FileType::Snapshot, &self.snapshot)?.to_hex().to_string();
-        let warnings = self.model.warnings.into_iter().collect();
+        let warnings = self.unstable.into_iter().chain(self.model.warnings).collect();
         Ok(Saved { snapshot, files, bytes, added_bytes, read_files: self.read_files, warnings })
     }
 }

@@ -109,10 +109,13 @@ pub(super) struct Model {
 impl Model {
     pub(super) fn warn(&mut self, path: &std::path::Path, predicate: &str) {
         if self.warnings.len() < MAX_WARNINGS {
-            let text = format!("`{}` {predicate}", path.components().as_path().display());
-            self.warnings.insert(crate::error::one_line(&text));
+            self.warnings.insert(sentence(path, predicate));
         }
     }
+}
+
+pub(super) fn sentence(path: &std::path::Path, predicate: &str) -> String {
+    crate::error::one_line(&format!("`{}` {predicate}", path.components().as_path().display()))
 }
 
 pub(super) fn change_time(meta: &fs::Metadata) -> Timestamp {

@@ -7,7 +7,7 @@
 //! - Its dirty pages were written back before the read. Only the first write to a clean page of a
 //!   shared mapping updates the time.
 
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -32,6 +32,9 @@ use crate::repository::attributes;
 use crate::repository::cipher::sha256;
 use crate::repository::walk::{open_path, unless_removed, unreadable};
 
+/// Attempts of the last pass to read a file that a process keeps rewriting.
+const MAX_READS: usize = 3;
+
 /// The settings of one pass.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Pass<'a> {
@@ -48,6 +51,8 @@ pub(super) struct Outcome {
     /// A reflink from which the chunks must still be read.
     pub reflink: Option<File>,
     pub warning: Option<&'static str>,
+    /// Whether the last pass may have mixed the content from before and after a write.
+    pub is_torn: bool,
 }
 
 pub(super) struct Reader<'a> {
@@ -71,19 +76,39 @@ impl<'a> Reader<'a> {
         pending: &Pending,
         known: &Inode,
     ) -> Result<Option<Outcome>> {
-        let opened = self.open(dir, pending, known);
-        let opened = opened.map_err(|it| unreadable(&self.root.path.join(&pending.path), &it))?;
-        let Some((file, mut outcome)) = opened else { return Ok(None) };
-        let size = outcome.inode.stat.size;
-        outcome.reflink = self.pass.spool.and_then(|spool| spool.reflink(&file, size));
-        if outcome.reflink.is_none() {
-            let compares = self.pass.spool.is_some() || self.root.times == Times::Ignored;
-            let earlier = if compares { &*known.chunks } else { &[] };
-            outcome.inode.set_chunks(self.content(lanes, &file, &pending.path, size, earlier)?);
+        let mut outcome = None;
+        for _ in 0..MAX_READS {
+            outcome = self.attempt(lanes, dir, pending, known)?;
+            if !outcome.as_ref().is_some_and(|it| it.is_torn) {
+                break;
+            }
         }
-        if outcome.inode.stat.size < size {
-            outcome.inode.version = None;
-            outcome.warning = self.pass.is_last.then_some("shrank while it was read");
+        Ok(outcome)
+    }
+
+    fn attempt(
+        &self,
+        lanes: &mut [Lane],
+        dir: &File,
+        pending: &Pending,
+        known: &Inode,
+    ) -> Result<Option<Outcome>> {
+        let failed = |error: io::Error| unreadable(&self.root.path.join(&pending.path), &error);
+        let opened = self.open(dir, pending, known).map_err(failed)?;
+        let Some((file, before, mut outcome)) = opened else { return Ok(None) };
+        let (inode, size) = (&mut outcome.inode, before.len());
+        outcome.reflink = self.pass.spool.and_then(|spool| spool.reflink(&file, size));
+        if let Some(reflink) = &outcome.reflink {
+            inode.stat.size = reflink.metadata().map_err(failed)?.len();
+            return Ok(Some(outcome));
+        }
+        let compares = self.pass.spool.is_some() || self.root.times == Times::Ignored;
+        let earlier = if compares { &*known.chunks } else { &[] };
+        inode.set_chunks(self.content(lanes, &file, &pending.path, size, earlier)?);
+        if inode.stat.size < size
+            || (self.pass.is_last && is_rewritten(&file, &before, &inode.chunks).map_err(failed)?)
+        {
+            (inode.version, outcome.is_torn) = (None, self.pass.is_last);
         }
         Ok(Some(outcome))
     }
@@ -93,7 +118,7 @@ impl<'a> Reader<'a> {
         dir: &File,
         pending: &Pending,
         known: &Inode,
-    ) -> io::Result<Option<(File, Outcome)>> {
+    ) -> io::Result<Option<(File, Metadata, Outcome)>> {
         let started = clock::unix_nanos();
         let Some(entry) = unless_removed(open_path(dir, &pending.path))? else { return Ok(None) };
         let meta = entry.metadata()?;
@@ -115,7 +140,7 @@ impl<'a> Reader<'a> {
         let mut node = Node::default();
         let warning = (!attributes::read_xattrs(&file, &mut node)?).then_some(ODD_ATTRIBUTE);
         inode.set_extended(node.meta);
-        Ok(Some((file, Outcome { inode, reflink: None, warning })))
+        Ok(Some((file, meta, Outcome { inode, reflink: None, warning, is_torn: false })))
     }
 
     /// Reads the first `size` bytes. Keeps the boundaries of the `earlier` chunks, because a search
@@ -168,4 +193,21 @@ impl<'a> Reader<'a> {
         self.packer.meter.add(length);
         Ok(Chunk { id, length })
     }
+}
+
+/// Returns whether a write since `before` has changed the bytes that were read. An append has not.
+fn is_rewritten(file: &File, before: &Metadata, chunks: &[Chunk]) -> io::Result<bool> {
+    let signature = |it: &Metadata| (it.len(), change_time(it), it.mtime(), it.mtime_nsec());
+    if signature(&file.metadata()?) == signature(before) {
+        return Ok(false);
+    }
+    let (mut buffer, mut offset) = (Vec::new(), 0);
+    for chunk in chunks {
+        buffer.resize(usize::try_from(chunk.length).unwrap_or_default(), 0);
+        if sha256(read_block(file, &mut buffer, offset)?) != chunk.id {
+            return Ok(true);
+        }
+        offset += chunk.length;
+    }
+    Ok(false)
 }
