@@ -8,7 +8,10 @@ use std::os::fd::AsRawFd as _;
 
 use nix::errno::Errno;
 use nix::libc;
-use nix::sys::statfs::{BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, FsType, XFS_SUPER_MAGIC, fstatfs};
+use nix::sys::statfs::{
+    BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, FsType, OVERLAYFS_SUPER_MAGIC, TMPFS_MAGIC,
+    XFS_SUPER_MAGIC, fstatfs,
+};
 use nix::unistd::{Whence, lseek};
 
 pub(super) const ZFS_SUPER_MAGIC: FsType = FsType(0x2fc1_2fc1);
@@ -25,6 +28,14 @@ const BTRFS_SNAP_DESTROY: u8 = 15;
 pub(crate) fn has_reliable_times(file: &File) -> bool {
     let known = [EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, BTRFS_SUPER_MAGIC, ZFS_SUPER_MAGIC];
     fstatfs(file).is_ok_and(|it| known.contains(&it.filesystem_type()))
+}
+
+/// Returns whether [`write_back`] has no effect, so that a mapped file can keep its times for ever.
+pub(crate) fn hides_mapped_writes(file: &File) -> bool {
+    // ramfs and hugetlbfs, like a tmpfs without a limit, have no blocks.
+    fstatfs(file).is_ok_and(|it| {
+        [TMPFS_MAGIC, OVERLAYFS_SUPER_MAGIC].contains(&it.filesystem_type()) || it.blocks() == 0
+    })
 }
 
 /// Returns whether a directory stands for a nested subvolume in a btrfs snapshot.

@@ -24,7 +24,7 @@ pub struct Volume {
     pub path: PathBuf,
     /// Whether it is a regular file.
     pub is_file: bool,
-    /// Whether no task writes it. Its change times are then trusted on every file system.
+    /// Whether no task writes it. Its change times are then trusted on every disk.
     pub is_read_only: bool,
     /// Relative paths to leave out.
     pub excluded: Vec<String>,

@@ -16,7 +16,7 @@ use rustic_core::{
 };
 use stead_backup::local::fs_snapshot;
 use stead_backup::worker::capture::{Captured, Method, Volume};
-use stead_backup::{Failure, Session};
+use stead_backup::{Failure, Session, Source};
 use stead_sys::clock;
 use stead_testkit::lab::eventually;
 use stead_testkit::{require, require_program, require_root};
@@ -351,5 +351,23 @@ async fn a_disk_that_is_mounted_during_a_capture_is_a_defect() {
         session.stage_capture().await.unwrap();
         let captured = session.finish_capture(|_| {}).await.unwrap().remove(0).unwrap();
         assert_eq!(captured.defect().is_some(), is_data, "{captured:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_mapped_file_on_tmpfs_is_read_again_in_a_live_or_read_only_volume() {
+    let (it, mut session) = Fixture::new().await;
+    let Some(disk) = Disk::new(&it, "tmpfs", 0) else { return };
+    let volume = Volume { is_read_only: true, ..disk.volume() };
+    let live = Source::Directory { dir: volume.path.clone(), excludes: Vec::new(), origin: None };
+    fs::write(volume.path.join("mapped"), "rows").unwrap();
+    let mapping = Mapping::new(&open(&volume.path.join("mapped")));
+    mapping.write(0);
+    settle();
+    for byte in [1, 2] {
+        mapping.write(byte);
+        let saved = session.save(&label(PATH), &live, |_| {}).await.unwrap();
+        assert_eq!(it.restore(&mut session, &saved).await, describe(&volume.path));
+        capture(&it, &mut session, &volume, || {}, || {}).await;
     }
 }

@@ -98,7 +98,7 @@ impl Repository {
         Ok(Part {
             draft: Draft::new(&volume.label, root, self.parent(&volume.label), packer)?,
             work_dir: volume.work_dir.clone(),
-            max_pause: volume.max_pause,
+            max_pause: if volume.is_read_only { Duration::MAX } else { volume.max_pause },
             spool: Spool::new(&volume.work_dir),
             snapshot: None,
         })

@@ -16,6 +16,7 @@ use super::scan::{self, Pending, Root, Times};
 use super::spool::Spool;
 use super::{parallel, trees};
 use crate::error::{EngineError, Failure, Result};
+use crate::local::kernel;
 use crate::repository::walk::unreadable;
 use crate::{Label, Saved};
 
@@ -45,11 +46,14 @@ pub(super) struct Draft {
 impl Draft {
     pub(super) fn new(
         label: &Label,
-        root: Root,
+        mut root: Root,
         parent: Option<(&Id, &SnapshotFile)>,
         packer: &Packer,
     ) -> Result<Self> {
         check_path(&label.path)?;
+        if root.times == Times::Own && kernel::hides_mapped_writes(&root.open()?) {
+            root.times = Times::Ignored;
+        }
         let mut snapshot = SnapshotFile {
             hostname: label.host.clone(),
             program_version: concat!("stead ", env!("CARGO_PKG_VERSION")).to_owned(),
