@@ -7,8 +7,9 @@ use std::path::{Component, Path, PathBuf};
 
 use stead_model::image_volume;
 
+use super::host_files;
 use super::uses::{PROJECT_FILES, Source, Use};
-use crate::manifest::{DUMPED, EXCLUDED_BY, Item, JobRef, SYSTEM_PATH, Status};
+use crate::manifest::{DUMPED, EXCLUDED_BY, Item, JobRef, Status};
 use crate::options::{BACKUP_META, EVERYTHING, EXCLUDE_META, Mode};
 
 /// Directories that belong to the operating system, with everything below them.
@@ -32,23 +33,6 @@ const SYSTEM_TREES: &[&str] = &[
 ];
 /// Directories that belong to the operating system, but whose subdirectories may hold a job's data.
 const SYSTEM_DIRS: &[&str] = &["/", "/etc", "/tmp", "/usr", "/var", "/var/lib", "/var/log"];
-
-/// Directories from which tasks mount files of the operating system read-only, such as `/etc/passwd`.
-/// A restore must not replace those.
-pub(crate) const HOST_FILE_TREES: &[&str] = &["/etc", "/usr", "/var/log", "/var/lib/dbus"];
-
-/// Directories within [`SYSTEM_TREES`] in which other programs keep their users' data.
-const FOREIGN_DATA_TREES: &[&str] = &["/run/media", "/run/mount", "/var/lib/docker/volumes"];
-
-/// Returns the reason for leaving out a path for which [`is_system`] holds.
-pub(crate) fn system_reason(path: &Path) -> &'static str {
-    let is_data = |tree: &&str| path.parent().is_some_and(|parent| parent.starts_with(tree));
-    if FOREIGN_DATA_TREES.iter().any(is_data) {
-        "it is in a directory of the operating system; hint: move it to a directory such as /srv"
-    } else {
-        SYSTEM_PATH
-    }
-}
 
 /// Returns whether `path` belongs to the operating system.
 pub fn is_system(path: &Path) -> bool {
@@ -78,6 +62,11 @@ impl Volume {
     /// Returns whether it is the source of bind mounts that no task can write.
     pub fn is_read_only_bind(&self) -> bool {
         self.item.volume_key.is_empty() && self.uses.iter().all(|used| !used.writes)
+    }
+
+    /// Returns whether a task can write it.
+    pub(crate) fn is_written(&self) -> bool {
+        self.uses.iter().any(|used| used.writes)
     }
 
     /// Returns the path without symlinks, if that is known.
@@ -124,7 +113,7 @@ impl Volume {
     /// Applies the options of the tasks. Data is left out only if all its writers agree.
     /// `has_dump` returns whether the backup holds a dump of the task that covers the mount.
     pub fn apply_options(&mut self, has_dump: impl Fn(&Use) -> bool) {
-        let has_writer = self.uses.iter().any(|used| used.writes);
+        let has_writer = self.is_written();
         let deciding: Vec<&Use> = self.uses.iter().filter(|it| it.writes || !has_writer).collect();
         let name = self.item.name.as_str();
         let excludes_all = |used: &Use| is_excluded(used, name);
@@ -212,10 +201,10 @@ pub fn assign(volumes: &mut Vec<Volume>, uses: Vec<Use>) {
     for volume in volumes {
         volume.list_users();
         let path = volume.path();
-        let is_host_file = HOST_FILE_TREES.iter().any(|tree| path.starts_with(tree))
-            && volume.uses.iter().all(|used| used.task != PROJECT_FILES);
+        let is_host_file =
+            host_files::contains(path) && volume.uses.iter().all(|used| used.task != PROJECT_FILES);
         if is_system(path) || (is_host_file && volume.is_read_only_bind()) {
-            volume.leave_out(Status::Skipped, system_reason(path));
+            volume.leave_out(Status::Skipped, host_files::reason(path, volume.is_written()));
         }
     }
 }

@@ -4,6 +4,9 @@ use std::os::unix::fs::FileExt as _;
 use std::sync::mpsc::{self, TryRecvError};
 
 use serde_json::json;
+use stead_backup::local::{inventory, uses};
+use stead_backup::manifest::{Status, is_intended_skip};
+use stead_model::Job;
 
 use super::coverage::{Disk, back_up, up, with_project, write};
 
@@ -99,4 +102,27 @@ fn a_file_that_the_host_keeps_rewriting_fails_and_a_growing_log_does_not() {
         while_changing(change, || back_up(agent, 2, &expected));
         back_up(agent, 0, &[("/db$", "saved")]);
     });
+}
+
+#[test]
+fn only_the_files_of_the_system_are_skipped_without_a_report() {
+    let saved = "/usr/local/photos:/m:ro /usr/share/nginx/html:/m:ro /etc/caddy/Caddyfile:/m:ro";
+    let reported = "/usr/lib/unifi/data:/m /lib/app:/m /run/media/disk:/m:ro";
+    let skipped = "/etc/localtime:/m /lib/modules:/m /usr/share/zoneinfo/UTC:/m:ro /usr/bin/docker:/m \
+        /run/app.sock:/m /etc/os-release:/m:ro /usr/lib/libz.so.1:/m /var/log/app:/m:ro /usr:/m:ro";
+    for (mounts, expected) in [
+        (saved, (Status::Saved, false)),
+        (reported, (Status::Skipped, false)),
+        (skipped, (Status::Skipped, true)),
+    ] {
+        for mount in mounts.split(' ') {
+            let task = json!({"Driver": "docker", "Config": {"volumes": [mount]}});
+            let job: Job =
+                serde_json::from_value(json!({"TaskGroups": [{"Tasks": [task]}]})).unwrap();
+            let mut volumes = Vec::new();
+            inventory::assign(&mut volumes, uses::declared(&job, &job.task_groups[0], 0));
+            let item = &volumes[0].item;
+            assert_eq!((item.status, is_intended_skip(&item.reason)), expected, "{mount}");
+        }
+    }
 }

@@ -17,7 +17,7 @@ use super::{Local, dump, failed};
 use crate::local::inventory::{self, Volume};
 use crate::local::subset::Subset;
 use crate::local::uses::{self, Source, Use};
-use crate::local::{nested, paths};
+use crate::local::{host_files, nested, paths};
 use crate::manifest::{ABSENT, AGENT_DIR, Item, SPECIAL_FILE, SYSTEM_PATH, Status, TARGET};
 use crate::options::{Dump, Purpose};
 use crate::verdict::dumps;
@@ -119,7 +119,7 @@ async fn take(local: &Local<'_>, mut uses: Vec<Use>, purpose: Purpose) -> NodeAp
         let mut volume = Volume { item, ..Volume::default() };
         if info.read_only {
             read_only.push(volume.item.volume_key.clone());
-            if inventory::HOST_FILE_TREES.iter().any(|tree| info.path.starts_with(tree)) {
+            if host_files::contains(&info.path) {
                 volume.leave_out(Status::Skipped, SYSTEM_PATH);
             }
         }
@@ -323,7 +323,9 @@ async fn inspect(local: &Local<'_>, volume: &mut Volume, writable: &Arc<Vec<Path
         }
         Ok((None, ..)) => ABSENT,
         Ok((_, true, _)) => "it is on a network file system",
-        Ok((_, _, real)) if inventory::is_system(&real) => inventory::system_reason(&real),
+        Ok((_, _, real)) if inventory::is_system(&real) => {
+            host_files::reason(&real, volume.is_written())
+        }
         Ok((Some(meta), _, real)) if meta.is_dir() || meta.is_file() => {
             volume.item.is_file = meta.is_file();
             volume.real = Some(real);
