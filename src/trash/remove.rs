@@ -84,7 +84,9 @@ impl Trash {
             }
         }
         for dir in records.iter().map(Record::parent).collect::<BTreeSet<_>>() {
-            self.evict_while(dir, || disk::shortage(dir, 0).is_ok_and(|bytes| bytes > 0));
+            if self.can_relieve(dir).unwrap_or_default() {
+                self.evict_while(dir, || disk::shortage(dir, 0).is_ok_and(|bytes| bytes > 0));
+            }
         }
         self.state().records.values().any(|it| it.entry.expires > now || it.parent().exists())
     }
@@ -92,11 +94,25 @@ impl Trash {
     /// Deletes the oldest entries on the file system of `dir` until `bytes` more fit there. Deletes
     /// nothing if all of them would not be enough. Returns whether the bytes fit.
     pub fn make_room(&self, dir: &Path, bytes: u64) -> io::Result<bool> {
-        let sizes = self.evictable(dir).into_iter().map(|it| it.entry.size_bytes);
-        if disk::shortage(dir, bytes)? <= sizes.fold(0, u64::saturating_add) {
+        if disk::shortage(dir, bytes)? <= self.evictable_bytes(dir) {
             self.evict_while(dir, || disk::shortage(dir, bytes).is_ok_and(|bytes| bytes > 0));
         }
         Ok(disk::shortage(dir, bytes)? == 0)
+    }
+
+    /// Returns whether deleting entries would end a shortage, or at least double the free space.
+    fn can_relieve(&self, dir: &Path) -> io::Result<bool> {
+        let shortage = disk::shortage(dir, 0)?;
+        Ok(shortage > 0 && self.evictable_bytes(dir) >= shortage.min(quota::space(dir)?.available))
+    }
+
+    fn evictable_bytes(&self, dir: &Path) -> u64 {
+        // A crash or a full disk can leave a record without its size.
+        let size = |record: &Record| match record.entry.size_bytes {
+            0 => disk::measure(record.data()).unwrap_or_default(),
+            bytes => bytes,
+        };
+        self.evictable(dir).iter().map(size).fold(0, u64::saturating_add)
     }
 
     fn evictable(&self, dir: &Path) -> Vec<Record> {

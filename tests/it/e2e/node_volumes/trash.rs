@@ -268,3 +268,22 @@ fn a_whole_disk_takes_a_download_that_fits_nowhere_else() {
     // Otherwise the plugin would mount it again when the lab restarts the agent to stop its tasks.
     agent.ok(&["volume", "delete", "-yes", "-no-trash", "photos"]);
 }
+
+#[test]
+fn a_short_disk_keeps_an_entry_whose_deletion_would_not_help() {
+    if !require_root() {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let disk = mount_disk(&dir.path().join("disk"));
+    let (trash, file) = (stead_trash::Trash::new(&disk.0), disk.0.join("file"));
+    fs::write(&file, vec![1; 64 << 10]).unwrap();
+    trash.put(&stead_trash::Record::default(), &file, &disk.0).unwrap();
+    for (free, entries) in [(512_u64 << 10, 1), (32 << 10, 0)] {
+        let excess = stead_sys::quota::space(&disk.0).unwrap().available - free;
+        fs::write(disk.0.join(free.to_string()), vec![1; excess.try_into().unwrap()]).unwrap();
+        assert!(stead_trash::disk::shortage(&disk.0, 0).unwrap() > 0);
+        trash.sweep(0);
+        assert_eq!(trash.list().len(), entries);
+    }
+}
