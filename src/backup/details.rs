@@ -63,6 +63,9 @@ pub struct Place {
     pub installation: String,
     /// The ancestors of `host_path` that exist, outermost first and without the root.
     pub parents: Vec<Directory>,
+    /// The symlinks through which `host_path` leads, in the order of their resolution.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub links: Vec<Link>,
     /// The item itself, if it is a directory.
     pub own: Option<Directory>,
     /// Describes a disk on which tasks have had data at this path, if it is not mounted.
@@ -74,6 +77,15 @@ pub struct Place {
     /// Size of the files that were excluded since the last good copy, if the item has shrunk.
     #[serde(skip)]
     pub newly_excluded_bytes: u64,
+}
+
+/// A symlink on a node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Link {
+    /// Its location, whose parents are no symlinks.
+    pub path: PathBuf,
+    pub target: PathBuf,
 }
 
 /// The owner and mode of a directory.

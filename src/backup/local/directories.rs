@@ -11,11 +11,11 @@ use stead_sys::mount_table::{fd_path, open_without_symlinks};
 use super::paths;
 use crate::details::Directory;
 
-/// The remedy for a [`missing_disk`].
+/// The remedy for a missing disk.
 pub const DISK_HINT: &str = "mount it, or pass -without-disk to restore onto the disk below it";
 
 /// Returns a message if `real`, a path without symlinks, is below the empty mount point of `disk`.
-pub fn missing_disk(mounts: &FileSystems, disk: &FileSystem, real: &Path) -> Option<String> {
+pub(super) fn missing_disk(mounts: &FileSystems, disk: &FileSystem, real: &Path) -> Option<String> {
     let now = mounts.holding(real).mount_point;
     let is_missing = real.starts_with(&disk.mount_point) && !now.starts_with(&disk.mount_point);
     is_missing.then(|| format!("{} was on {disk}, which is not mounted", real.display()))

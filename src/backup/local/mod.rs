@@ -14,6 +14,7 @@ pub mod fs_snapshot;
 pub(crate) mod host_files;
 pub mod inventory;
 pub(crate) mod kernel;
+pub mod links;
 mod mirror;
 pub(crate) mod nested;
 pub mod paths;

@@ -19,6 +19,15 @@ const MAX_SYMLINKS: usize = 40;
 /// Returns `path` without symlinks. It may be missing. Fails for a symlink below one of `writable`,
 /// because a task could have created it.
 pub fn resolve(path: &Path, writable: &[PathBuf]) -> io::Result<PathBuf> {
+    resolve_with(path, writable, |path| fs::read_link(path))
+}
+
+/// Like [`resolve`], with the symlinks that `read_link` returns.
+pub(super) fn resolve_with(
+    path: &Path,
+    writable: &[PathBuf],
+    mut read_link: impl FnMut(&Path) -> io::Result<PathBuf>,
+) -> io::Result<PathBuf> {
     let mut rest = path.to_owned();
     let (mut real, mut followed) = (PathBuf::from("/"), 0);
     loop {
@@ -29,7 +38,7 @@ pub fn resolve(path: &Path, writable: &[PathBuf]) -> io::Result<PathBuf> {
             Component::RootDir => real = PathBuf::from("/"),
             Component::ParentDir => _ = real.pop(),
             Component::CurDir | Component::Prefix(_) => {}
-            Component::Normal(name) => match fs::read_link(real.join(name)) {
+            Component::Normal(name) => match read_link(&real.join(name)) {
                 Ok(_) if writable.iter().any(|dir| real.starts_with(dir)) => {
                     return Err(io::Error::other(format!(
                         "{} is a symlink in a directory that a task can write; hint: mount the \

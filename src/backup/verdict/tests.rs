@@ -4,7 +4,6 @@ use stead_sys::file_system::FileSystem;
 use stead_view::BackupConfig;
 
 use super::*;
-use crate::details::Place;
 use crate::manifest::JobRef;
 use crate::{retention, settings};
 
@@ -48,6 +47,7 @@ impl Runs {
                 file_system: FileSystem { mount_point: point.into(), kind: "ext4".into() },
                 installation: format!("{}{}", item.node_id, self.installation),
                 parents: Vec::new(),
+                links: Vec::new(),
                 own: None,
                 missing_disk: None,
                 other_disk: None,

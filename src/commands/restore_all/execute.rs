@@ -38,6 +38,7 @@ pub(super) async fn run(
         if plan.start == Start::Fresh {
             service::end_tasks()?;
         }
+        surroundings::create_links(plan).context("failed to create the symlinks to the volumes")?;
         let mut restore = Restore::begin(&plan.adapted.config, plan.journal.clone())?;
         let written = async {
             write_agent(&mut restore, plan, flags)?;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use stead_backup::Session;
 use stead_backup::catalog::Catalog;
-use stead_backup::details::Details;
+use stead_backup::details::{Details, Link};
 use stead_backup::local::directories::DISK_HINT;
 use stead_backup::manifest::{Item, JobRef, Kind, Manifest, Status};
 use stead_cli::backup::NANOS_PER_SEC;
@@ -14,6 +14,7 @@ use stead_cli::exit::Failure;
 use stead_sys::clock;
 
 use super::select::{Wanted, node_names, select};
+use super::surroundings::location;
 use super::{ServerFlags, engine_failure, surroundings};
 use crate::agent::recovery::adapt::{Adapted, Placement, adapt};
 use crate::agent::recovery::host::{Staged, is_normal};
@@ -55,6 +56,8 @@ pub(super) struct Plan<'a> {
     pub is_forced: bool,
     /// Describes the volumes whose disk is not mounted.
     pub missing_disks: Vec<String>,
+    /// The symlinks that led to the data.
+    pub links: Vec<Link>,
 }
 
 impl Plan<'_> {
@@ -111,6 +114,7 @@ pub(super) async fn prepare<'a>(
         details: catalog.details(&backup.id),
         is_forced: args.force,
         missing_disks: Vec::new(),
+        links: Vec::new(),
         newer: catalog.backups.iter().take_while(|other| other.id != backup.id).count(),
         data: destinations(backup, &staged, wanted.id.is_some())?,
         stopped_jobs: BTreeSet::new(),
@@ -128,6 +132,7 @@ pub(super) async fn prepare<'a>(
         adapted,
         snapshot,
     };
+    plan.links = surroundings::recorded_links(&plan);
     inspect_host(&mut plan, args)?;
     plan.missing_disks = surroundings::missing_disks(&plan)?;
     if !(plan.missing_disks.is_empty() || args.without_disk || args.dry_run) {
@@ -144,7 +149,7 @@ pub(super) async fn prepare<'a>(
 /// Fails if the running cluster would start a job on an empty bind mount. Without the cluster's
 /// state, this command cannot stop it.
 fn check_bind_mounts(plan: &Plan<'_>) -> Result<(), Failure> {
-    let binds = plan.lacking().filter(|item| item.volume_key.is_empty() && is_missing(item));
+    let binds = plan.lacking().filter(|item| item.volume_key.is_empty() && is_missing(plan, item));
     let jobs: BTreeSet<&str> =
         binds.flat_map(|item| &item.jobs).map(|job| job.id.as_str()).collect();
     if jobs.is_empty() {
@@ -160,7 +165,8 @@ pub(super) fn check_repository(plan: &Plan<'_>, repository: &Path) -> Result<(),
     let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let mut replaced = plan.downloads().map(|(path, _)| path.as_path()).chain([plan.data_dir()]);
     let repository = real(repository);
-    let Some(parent) = replaced.find(|path| repository.starts_with(real(path))) else {
+    let Some(parent) = replaced.find(|path| repository.starts_with(real(&location(plan, path))))
+    else {
         return Ok(());
     };
     let text = format!("the repository is in {}, which the restore replaces", parent.display());
@@ -168,10 +174,10 @@ pub(super) fn check_repository(plan: &Plan<'_>, repository: &Path) -> Result<(),
 }
 
 /// Returns whether an item that the backup lacks was not excluded, and has no data on this host.
-fn is_missing(item: &Item) -> bool {
+fn is_missing(plan: &Plan<'_>, item: &Item) -> bool {
     (item.status == Status::Failed || item.is_dumped)
         && item.kind == Kind::Volume
-        && !has_data(Path::new(&item.host_path))
+        && !has_data(&location(plan, Path::new(&item.host_path)))
 }
 
 /// Returns whether this host becomes the first server of the cluster.
@@ -293,13 +299,15 @@ fn inspect_host(plan: &mut Plan<'_>, args: &Args) -> Result<(), Failure> {
         // The operator may have provided data that no job writes, such as a project's files.
         let is_only_read = !item.jobs.is_empty() && item.readers == item.jobs;
         let keeps_data = args.server.keep_data || (is_only_read && !args.force);
-        if is_system_path(path) || data_dir.starts_with(path) || (keeps_data && has_data(path)) {
+        let real = location(plan, path);
+        if is_system_path(path) || data_dir.starts_with(path) || (keeps_data && has_data(&real)) {
             plan.journal.untouched.insert(path.clone());
-        } else if has_data(path) && !path.starts_with(&data_dir) {
+        } else if has_data(&real) && !path.starts_with(&data_dir) {
             plan.conflicts.push(item.host_path.clone());
         }
     }
-    let data_dirs: BTreeSet<PathBuf> = service::data_dir().into_iter().chain([data_dir]).collect();
+    let data_dirs: BTreeSet<PathBuf> =
+        service::data_dir().into_iter().chain([location(plan, &data_dir)]).collect();
     plan.conflicts
         .extend(data_dirs.iter().flat_map(|dir| agent_data(dir, &plan.journal.untouched)));
     if let Some(other) = interrupted {
@@ -316,7 +324,7 @@ fn inspect_host(plan: &mut Plan<'_>, args: &Args) -> Result<(), Failure> {
 /// Returns the jobs whose data is neither restored nor excluded. A job waits for a volume of
 /// another node, but could start here with an empty directory for a bind mount.
 fn jobs_without_data(plan: &Plan<'_>, flags: &ServerFlags) -> BTreeSet<JobRef> {
-    let own = plan.lacking().filter(|item| is_missing(item));
+    let own = plan.lacking().filter(|item| is_missing(plan, item));
     let others = plan.backup.saved().filter(|item| {
         let is_bind = item.kind == Kind::Volume && item.volume_key.is_empty();
         let is_here = plan.data.iter().any(|(_, own)| own.jobs == item.jobs);

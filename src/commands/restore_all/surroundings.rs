@@ -1,12 +1,13 @@
 //! The disks, directories and images that the jobs of a rebuilt node need, and that no snapshot holds.
 
-use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use anyhow::Context as _;
-use stead_backup::details::Directory;
-use stead_backup::local::directories::{create_like, create_within, missing_disk, set_like};
+use stead_backup::details::{Directory, Link};
+use stead_backup::local::directories::{create_like, create_within, set_like};
+use stead_backup::local::links::{self, Resolved};
 use stead_backup::local::{inventory, paths};
 use stead_backup::manifest::{EXCLUDED_BY, Item, Status};
 use stead_client::volume::guard;
@@ -23,10 +24,56 @@ pub(super) fn missing_disks(plan: &Plan<'_>) -> anyhow::Result<Vec<String>> {
     let mounts = FileSystems::read().context("failed to read the mount table")?;
     let lacking = plan.lacking().filter(|it| starts_empty(plan, it) || it.is_uncovered());
     let items = plan.downloads().map(|(_, item)| *item).chain(lacking);
-    let missing = items.filter_map(|item| plan.details.place(item)).filter_map(|place| {
-        missing_disk(&mounts, &place.file_system, &resolve(Path::new(&place.host_path)))
+    let missing = items.filter_map(|item| {
+        let disk = &plan.details.place(item)?.file_system;
+        follow(plan, Path::new(&item.host_path)).ok()?.missing_disk(&mounts, disk)
     });
     Ok(missing.collect())
+}
+
+/// Returns the symlinks that led to the node's data, apart from those within its volumes, which a
+/// task may have created.
+pub(super) fn recorded_links(plan: &Plan<'_>) -> Vec<Link> {
+    let items = plan.data.iter().map(|(_, item)| *item).chain(plan.lacking());
+    let items = items.filter(|item| !inventory::is_system(Path::new(&item.host_path)));
+    let (mut links, mut volumes) = (Vec::new(), Vec::new());
+    for (item, place) in items.filter_map(|item| Some((item, plan.details.place(item)?))) {
+        links.extend(place.links.iter().cloned());
+        if !item.snapshot.is_empty() || item.readers.len() < item.jobs.len() {
+            volumes.extend(Resolved::new(Path::new(&item.host_path), &place.links, &[]));
+        }
+    }
+    links.retain(|link| {
+        !volumes.iter().any(|it| link.path != it.real && link.path.starts_with(&it.real))
+    });
+    links
+}
+
+fn follow(plan: &Plan<'_>, path: &Path) -> io::Result<Resolved> {
+    Resolved::new(path, &plan.links, &[])
+}
+
+/// Returns a path to the data that `path` will reach after [`create_links`].
+pub(super) fn location(plan: &Plan<'_>, path: &Path) -> PathBuf {
+    let resolved = follow(plan, path).ok().filter(|it| !it.missing.is_empty());
+    resolved.map_or_else(|| path.to_owned(), |it| it.real)
+}
+
+/// Creates the missing symlinks that lead to the node's data, and the directories around them.
+pub(super) fn create_links(plan: &Plan<'_>) -> io::Result<()> {
+    for item in plan.data.iter().map(|(_, item)| *item).chain(plan.lacking()) {
+        let Some(place) = plan.details.place(item).filter(|it| !it.links.is_empty()) else {
+            continue;
+        };
+        let missing = follow(plan, Path::new(&item.host_path))?.missing;
+        if !missing.is_empty() && (!item.snapshot.is_empty() || starts_empty(plan, item)) {
+            for directory in place.parents.iter().chain(&place.own) {
+                create_like(&follow(plan, &directory.path)?.real, directory)?;
+            }
+        }
+        missing.iter().try_for_each(links::create)?;
+    }
+    Ok(())
 }
 
 /// Returns whether an item that the backup lacks gets an empty directory. The jobs of a dumped volume

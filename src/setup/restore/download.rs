@@ -30,12 +30,15 @@ impl Restore {
             "failed to restore {}: the path has a symlink from another volume",
             path.display()
         );
+        let real = stead_backup::local::paths::resolve(path, &[])?;
         if !self.is_part_of_completed(path) {
-            self.vacate(path, &format!("{}-{}", self.journal.suffix, clock::unix_nanos()))?;
+            // A symlink to a file stays, like one to a directory.
+            let old = if real.is_file() { &real } else { path };
+            self.vacate(old, &format!("{}-{}", self.journal.suffix, clock::unix_nanos()))?;
         }
         // Only a mount point, a symlink or a directory with leftovers remains.
         fs::remove_dir(path).unwrap_or_default();
-        let parent = path.parent().unwrap_or(path);
+        let parent = real.parent().unwrap_or(path);
         let is_private = path.starts_with(&self.config.data_dir);
         create_dir(parent, if is_private { 0o700 } else { 0o755 })?;
         let dir = if path.is_dir() { path } else { parent }.join(DOWNLOAD);
@@ -75,10 +78,11 @@ impl Restore {
         if path.is_dir() && self.is_part_of_completed(path) {
             aside::unmounted_entries(path, &mounts)?.iter().try_for_each(|entry| remove(entry))?;
         }
+        let real = stead_backup::local::paths::resolve(path, &[])?;
         let moved = match file {
-            Some(file) => fs::rename(file, path).and_then(|()| fs::remove_dir(dir)),
+            Some(file) => fs::rename(file, real).and_then(|()| fs::remove_dir(dir)),
             None if dir.starts_with(path) => merge(dir, path, &mounts, items),
-            None => fs::rename(dir, path),
+            None => fs::rename(dir, real),
         };
         moved.with_context(|| format!("failed to move the data to {}", path.display()))?;
         sync(path)?;

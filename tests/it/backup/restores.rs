@@ -182,6 +182,35 @@ fn a_drill_rebuilds_everything_readable_and_leaves_the_original_alone() {
     assert_eq!(old.sh(files), before);
 }
 
+#[test]
+fn data_behind_symlinks_returns_to_its_disk() {
+    let Some(lab) = lab() else { return };
+    let (old, new) = (Host(&lab, "server1"), Host(&lab, "server9"));
+    let mount = "mkdir -p /srv/disk; mount -t tmpfs disk /srv/disk";
+    let link = "mv lib tmp .env /srv/disk; ln -s disk /srv/via; ln -s /srv/via/{lib,tmp,.env} .";
+    old.sh(&format!("{mount}; {link}; stead compose up; {INIT}"));
+    let check = |host: Host<'_>, note: &str| {
+        let read = "for it in lib tmp .env; do test -L $it; test -e $it; done; cat lib/note .env";
+        assert_eq!(host.sh(read), format!("{note}\nWORD=first\n"));
+    };
+    let restore = "stead backup restore -yes -job site";
+    old.sh("stead compose down; rm -r lib tmp .env /srv/disk/lib; mkdir lib");
+    old.exits(restore, 1, "lib was a symlink to /srv/via/lib");
+    old.sh(&format!("rmdir lib; {restore}"));
+    check(old, "first");
+
+    let rebuild = format!("{REBUILD} -drill");
+    new.exits(&rebuild, 1, "at /srv/disk, which is not mounted");
+    new.sh(&format!("test ! -e /srv/own; {mount}; {rebuild}"));
+    check(new, "first");
+    for (flag, note) in [("-keep-data", "newer"), ("-force", "first")] {
+        new.sh("stead setup -remove -purge -yes; echo newer >lib/note; rm -r /srv/{own,via}");
+        new.exits(&rebuild, 1, "data of its own: /srv/own/site/lib");
+        new.sh(&format!("{rebuild} {flag}"));
+        check(new, note);
+    }
+}
+
 /// Mounts the static volume `photos`, which has another path on each node. It does not stop while
 /// that has the file `hold`.
 const STATIC_JOB: &str = r#"job "album" {

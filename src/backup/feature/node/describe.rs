@@ -12,7 +12,7 @@ use stead_sys::file_system::FileSystem;
 use super::survey::with_timeout;
 use super::{Local, failed};
 use crate::details::{Details, Directory, Place, TaskImage};
-use crate::local::uses;
+use crate::local::{links, uses};
 
 /// Time for a task's secrets and templates, on which the name of its image may depend.
 const IMAGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,12 +38,14 @@ pub(super) async fn describe(
             let mut parents: Vec<_> = path.ancestors().skip(1).filter_map(directory).collect();
             parents.reverse();
             let (file_system, own) = (FileSystem::of(path)?, directory(path));
+            let links = links::read(path);
             Ok(Place {
                 node_id,
                 host_path,
                 file_system,
                 installation,
                 parents,
+                links,
                 own,
                 missing_disk,
                 other_disk,

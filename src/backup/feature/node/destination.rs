@@ -12,8 +12,9 @@ use stead_sys::file_system::{FileSystem, FileSystems};
 use super::journal::Entry;
 use super::survey::Survey;
 use super::{Local, failed, stage};
-use crate::details::{Directory, Place};
-use crate::local::directories::{DISK_HINT, missing_disk};
+use crate::details::{Directory, Link, Place};
+use crate::local::directories::DISK_HINT;
+use crate::local::links::Resolved;
 use crate::local::{inventory, paths};
 use crate::manifest::{Item, Kind};
 
@@ -68,17 +69,17 @@ pub(super) struct Destination<'a> {
     pub entry: Entry,
 }
 
-/// Returns the destinations of the items that need a restore, outermost first. In `all`, a volume
-/// precedes the mounts within it. Blocks.
+/// Returns the destinations of the items that need a restore, outermost first, and the missing
+/// symlinks of all items. In `all`, a volume precedes the mounts within it. Blocks.
 pub(super) fn find<'a>(
     local: &Local<'_>,
     survey: &Survey,
     id: &str,
     all: &'a [Wanted],
     beside: bool,
-) -> NodeApiResult<Vec<Destination<'a>>> {
+) -> NodeApiResult<(Vec<Destination<'a>>, Vec<Link>)> {
     let mounts = FileSystems::read().map_err(failed("read the mount table"))?;
-    let (mut found, mut writable) = (Vec::new(), survey.writable.to_vec());
+    let (mut found, mut links, mut writable) = (Vec::new(), Vec::new(), survey.writable.to_vec());
     for (index, wanted) in all.iter().enumerate() {
         let item = &wanted.item;
         let action = format!("restore {}", item.name);
@@ -89,8 +90,12 @@ pub(super) fn find<'a>(
             None if beside => stage::new_volume(survey, &copy_id(&found, item, id), item)?,
             None => stage::in_place(survey, item)?,
         };
-        let real = paths::resolve(&entry.path, &writable).map_err(failed(&action))?;
+        let place = wanted.place.as_ref().filter(|_| item.node_name == local.client.node().name);
+        let recorded = place.map(|place| place.links.as_slice()).unwrap_or_default();
+        let resolved = Resolved::new(&entry.path, recorded, &writable).map_err(failed(&action))?;
+        let real = resolved.real.clone();
         if wanted.only_if_lost && !is_lost(&real, item) {
+            links.extend(resolved.missing);
             continue;
         }
         if inventory::is_system(&real) || !entry.path.is_absolute() {
@@ -98,7 +103,7 @@ pub(super) fn find<'a>(
             return Err(refused(ErrorKind::Invalid, &cause));
         }
         let disk = wanted.disk.as_ref().filter(|_| !wanted.without_disk);
-        if let Some(cause) = disk.and_then(|it| missing_disk(&mounts, it, &real)) {
+        if let Some(cause) = disk.and_then(|it| resolved.missing_disk(&mounts, it)) {
             return Err(refused(ErrorKind::Conflict, &format!("{cause}; hint: {DISK_HINT}")));
         }
         // The job that wrote the item may be purged, so that the survey does not show it.
@@ -115,10 +120,13 @@ pub(super) fn find<'a>(
         }
         entry.keep.sort();
         entry.keep.dedup();
+        links.extend(resolved.missing);
         found.push(Destination { index, wanted, location, entry });
     }
     found.sort_by(|one, other| one.entry.path.cmp(&other.entry.path));
-    Ok(found)
+    // The snapshot of a volume has the symlinks within it.
+    links.retain(|link| !found.iter().any(|it| link.path.starts_with(&it.entry.path)));
+    Ok((found, links))
 }
 
 /// Returns the end of the name of a copy. Two bind mounts can have the same file name.

@@ -16,7 +16,9 @@ use super::destination::{self, Destination, Wanted};
 use super::journal::{Entry, Operation};
 use super::survey::Survey;
 use super::{Local, Repository, engine_error, failed, in_volume, stage};
+use crate::details::Link;
 use crate::local::copier::check_space;
+use crate::local::links::{self, Resolved};
 use crate::local::{directories, paths};
 use crate::manifest::{Item, Kind};
 use crate::{Session, damage};
@@ -30,6 +32,8 @@ const SPACE_INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) struct Order {
     /// A volume precedes the mounts within it.
     pub wanted: Vec<Wanted>,
+    /// The [`Staged::links`] of the dry run, which also had the items that stay as they are.
+    pub links: Vec<Link>,
     pub beside: bool,
     /// Whether only the destinations are checked.
     pub dry_run: bool,
@@ -44,6 +48,8 @@ pub(crate) struct Staged {
     /// Describes the data that could not be restored.
     pub missing: Vec<String>,
     pub warnings: Vec<String>,
+    /// The missing symlinks that lead to the items.
+    pub links: Vec<Link>,
 }
 
 struct Download<'a> {
@@ -63,9 +69,10 @@ pub(super) async fn run(
     order: &Order,
 ) -> NodeApiResult<Staged> {
     if let Some(Operation { locations, missing, .. }) = stage::finished(local, id).await? {
-        return Ok(Staged { locations, missing, warnings: Vec::new() });
+        return Ok(Staged { locations, missing, ..Staged::default() });
     }
-    let all = cpu_bound(|| destination::find(local, survey, id, &order.wanted, order.beside))?;
+    let (all, mut links) =
+        cpu_bound(|| destination::find(local, survey, id, &order.wanted, order.beside))?;
     let paths = |without_disk: bool| -> Vec<PathBuf> {
         let selected = all.iter().filter(|it| it.wanted.without_disk == without_disk);
         selected.map(|it| it.entry.path.clone()).collect()
@@ -79,19 +86,21 @@ pub(super) async fn run(
     }
     let result = Staged { locations, ..Staged::default() };
     if order.dry_run {
-        return Ok(result);
+        return Ok(Staged { links, ..result });
     }
+    links.extend_from_slice(&order.links);
     let session = Session::open(&repository.options(local.cx)).await.map_err(engine_error)?;
     let mut download = Download { local, survey, session, operation: Operation::new(id), result };
     for destination in &all {
         if !order.beside {
-            let created = cpu_bound(|| create_parents(survey, destination, &all));
+            let created = cpu_bound(|| create_parents(survey, destination, &all, &links));
             created.map_err(failed(format!("restore {}", destination.wanted.item.name)))?;
         }
         if !download.stage(destination, &all).await? {
             download.result.locations[destination.index].clear();
         }
     }
+    cpu_bound(|| links.iter().try_for_each(links::create)).map_err(failed("create a symlink"))?;
     let Download { mut operation, result, .. } = download;
     (operation.locations, operation.missing) = (result.locations.clone(), result.missing.clone());
     if !operation.entries.is_empty() {
@@ -110,7 +119,7 @@ pub(super) async fn run_whole(
     beside: bool,
 ) -> NodeApiResult<Vec<String>> {
     let wanted = items.into_iter().map(|item| Wanted { item, ..Wanted::default() }).collect();
-    let order = Order { wanted, beside, dry_run: false };
+    let order = Order { wanted, beside, ..Order::default() };
     let Staged { locations, missing, .. } = run(local, survey, repository, id, &order).await?;
     let failure = || fail(ErrorKind::Internal, missing.join("; "));
     missing.is_empty().then_some(locations).ok_or_else(failure)
@@ -122,6 +131,7 @@ fn create_parents(
     survey: &Survey,
     Destination { wanted, entry, .. }: &Destination<'_>,
     all: &[Destination<'_>],
+    links: &[Link],
 ) -> io::Result<()> {
     if let Some(piece) = &wanted.piece {
         let volume = entry.path.ancestors().nth(piece.parents.len() + 1);
@@ -129,8 +139,11 @@ fn create_parents(
         return directories::create_within(volume, Path::new(""), &piece.parents);
     }
     for parent in wanted.place.iter().flat_map(|place| &place.parents) {
-        let real = paths::resolve(&parent.path, &survey.writable)?;
-        if entry.path.starts_with(&real) && !all.iter().any(|it| real.starts_with(&it.entry.path)) {
+        let real = Resolved::new(&parent.path, links, &survey.writable)?.real;
+        let mut needed = links.iter().map(|link| &link.path).chain([&entry.path]);
+        if needed.any(|path| path.starts_with(&real))
+            && !all.iter().any(|it| real.starts_with(&it.entry.path))
+        {
             directories::create_like(&real, parent)?;
         }
     }

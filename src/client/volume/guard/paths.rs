@@ -58,12 +58,24 @@ pub(super) async fn check(
     let is_lost = |(path, boot): &(PathBuf, Option<String>)| {
         matches!(path.try_exists(), Ok(false)) && (boot.is_none() || *boot == boot_id().ok())
     };
-    let (path, _) = inspect(move || Ok(paths.into_iter().find(is_lost))).await?;
-    Some(format!(
+    inspect(move || Ok(paths.into_iter().find(is_lost).map(|(path, _)| describe_loss(&path)))).await
+}
+
+fn describe_loss(path: &Path) -> String {
+    let mut absent = path.ancestors().take_while(|it| !it.exists());
+    if let Some((link, target)) = absent.find_map(|it| Some((it, it.read_link().ok()?))) {
+        return format!(
+            "{} is a symlink to {}, which does not exist; hint: mount its disk, or correct the \
+             symlink",
+            link.display(),
+            target.display()
+        );
+    }
+    format!(
         "{} no longer exists; hint: move it back, run the job or `stead compose up` with the new \
          path, or create the directory to start without the data",
         path.display()
-    ))
+    )
 }
 
 /// Records the `sources` of a task that has started.

@@ -103,6 +103,11 @@ fn a_renamed_directory_is_created_again_only_after_a_purge() {
     agent.ok(&["alloc", "restart", &alloc]);
     assert_has(&waiting(&agent, "app"), "project/data no longer exists");
     assert!(!project.exists());
+    std::os::unix::fs::symlink("disk/project", &project).unwrap();
+    agent.watch("/v1/job/app/allocations", "the hint is about the symlink", |allocs| {
+        allocs.to_string().contains("does not exist; hint: mount its disk").then_some(())
+    });
+    fs::remove_file(&project).unwrap();
     fs::rename(&renamed, &project).unwrap();
     assert_eq!(finish(&agent, "app").unwrap(), "kept\n");
 

@@ -12,6 +12,7 @@ use stead_sys::error::ErrorKind;
 pub(super) use super::contents::is_copied;
 use super::jobs::{self, AffectedJob};
 use super::prepare;
+use crate::details::Link;
 use crate::feature::leader::queue::Operation;
 use crate::feature::leader::repository::on_node;
 use crate::feature::leader::run::Definition;
@@ -48,12 +49,14 @@ pub(super) struct Part {
     pub items: Vec<Item>,
     /// The same as in the backup, with their users at that time.
     pub sources: Vec<(node::Wanted, Users)>,
+    /// The symlinks that the node must create.
+    pub links: Vec<Link>,
 }
 
 impl Part {
     pub(super) fn order(&self, beside: bool) -> node::Order {
         let wanted = self.sources.iter().map(|(wanted, _)| wanted.clone()).collect();
-        node::Order { wanted, beside, dry_run: false }
+        node::Order { wanted, links: self.links.clone(), beside, dry_run: false }
     }
 }
 

@@ -146,7 +146,12 @@ fn group(catalog: &Catalog, located: Vec<Located>, request: &Request) -> Vec<Par
         wanted.without_disk = request.options.without_disk;
         match parts.iter_mut().find(|part| part.node.id == node.id) {
             Some(part) => part.sources.push((wanted, users)),
-            None => parts.push(Part { node, items: Vec::new(), sources: vec![(wanted, users)] }),
+            None => parts.push(Part {
+                node,
+                items: Vec::new(),
+                sources: vec![(wanted, users)],
+                links: Vec::new(),
+            }),
         }
     }
     parts
@@ -162,7 +167,15 @@ async fn check_part(
 ) -> NodeApiResult<()> {
     let (order, node) = (Order { dry_run: true, ..part.order(beside) }, &part.node);
     let checked = node::download(cx, node, repository, "plan", order, drop);
-    let locations = on_node(store, node, checked).await?.locations;
+    let checked = on_node(store, node, checked).await?;
+    let locations = checked.locations;
+    part.links = checked.links;
+    // A node without data to restore takes no part in the operation.
+    if let Some(link) = part.links.first().filter(|_| locations.iter().all(String::is_empty)) {
+        let (path, target, node) = (link.path.display(), link.target.display(), &node.name);
+        let text = format!("{path} on {node} was a symlink to {target}; hint: create it again");
+        return Err(fail(ErrorKind::Conflict, text));
+    }
     for ((wanted, users), path) in std::mem::take(&mut part.sources).into_iter().zip(locations) {
         if path.is_empty() {
             continue;
