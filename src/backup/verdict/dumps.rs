@@ -6,7 +6,7 @@ use std::path::Path;
 
 use stead_model::{Job, Task, TaskGroup};
 
-use super::{ACCEPTED, MISSING, Past, basis};
+use super::{ACCEPTED, MISSING, Past, accept_command, basis};
 use crate::local::uses::{self, MAX_INSTANCES, Source, Use};
 use crate::manifest::{IN_MEMORY, Item, Kind, SPECIAL_FILE, SYSTEM_PATH, Status};
 use crate::options::{self, Dump, Mode, Purpose, TaskOptions};
@@ -99,8 +99,8 @@ fn judge(mut dump: Item, now: Past<'_>, history: &[Past<'_>]) -> Item {
     }
     let reason = format!(
         "{MISSING}: its task is not running, and no saved volume replaces it; hint: start the job, \
-         or let the earlier dumps expire with `stead backup accept {}`",
-        dump.name
+         or let the earlier dumps expire with {}",
+        accept_command(&dump)
     );
     Item { status: Status::Failed, reason, ..dump }
 }

@@ -203,11 +203,18 @@ fn vanished(outer: &Item, now: Past<'_>, history: &[Past<'_>]) -> Vec<Item> {
 
 fn fail(item: &Item, problem: &str) -> Item {
     let reason = format!(
-        "{problem}; hint: mount its disk or restore it; if the change is intended, run `stead \
-         backup accept {}`",
-        item.name
+        "{problem}; hint: mount its disk or restore it; if the change is intended, run {}",
+        accept_command(item)
     );
     Item { status: Status::Failed, reason, ..item.clone() }
+}
+
+/// Returns the command that accepts `item`, quoted for a shell.
+fn accept_command(Item { name, .. }: &Item) -> String {
+    if name.chars().all(|it| it.is_ascii_alphanumeric() || "@:._-/".contains(it)) {
+        return format!("`stead backup accept {name}`");
+    }
+    format!("`stead backup accept '{}'`", name.replace('\'', r"'\''"))
 }
 
 fn uncovered(item: &Item) -> Item {

@@ -61,7 +61,7 @@ fn a_new_exclusion_explains_only_the_loss_of_its_own_files() {
             );
         };
         exclude("/b/cache/old");
-        back_up(agent, 0, &[]);
+        back_up(agent, 0, &[("/b/cache/old$", "skipped: excluded")]);
         exclude("/a/cache, /a/absent, /b/cache, /c/large");
         std::fs::remove_file(dir.join("b/large")).unwrap();
         back_up(agent, 2, &[("/a$", "saved"), ("/b$", "failed: it has 8 bytes"), ("/c$", "saved")]);

@@ -1,5 +1,7 @@
 //! The variables in which the leader stores the settings and results of backups.
 
+use std::path::Path;
+
 use serde::{Deserialize, Serialize};
 use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
@@ -10,7 +12,7 @@ use stead_view::{BackupConfig, BackupItem};
 use crate::RecoveryKey;
 use crate::feature::node::Repository;
 use crate::history::{self, History};
-use crate::manifest::{Item, Kind, Manifest, Status};
+use crate::manifest::{EXCLUDED_BY, Item, Kind, Manifest, Status};
 use crate::target::Target;
 
 pub(crate) const SETTINGS: &str = "backup/settings";
@@ -120,8 +122,30 @@ pub(super) async fn put_items(store: &Store, manifest: &Manifest) -> NodeApiResu
         bytes += history::json_bytes(item) + 1;
         bytes < 2 * history::MAX_RECORD_BYTES
     };
-    let items: Vec<BackupItem> = items.into_iter().map(item_view).take_while(fits).collect();
+    let views = items.into_iter().map(item_view).chain(excluded_paths(manifest));
+    let items: Vec<BackupItem> = views.take_while(fits).collect();
     store.put(ITEMS, &items).await
+}
+
+/// Returns the paths that saved volumes omit, and that are no items of their own.
+fn excluded_paths(manifest: &Manifest) -> Vec<BackupItem> {
+    let mut found = Vec::new();
+    for outer in manifest.saved() {
+        for path in &outer.excluded {
+            if manifest.items.iter().all(|it| it.offset_in(outer) != Some(Path::new(path))) {
+                found.push(BackupItem {
+                    name: format!("{}/{path}", outer.name),
+                    status: Status::Skipped.as_str().to_owned(),
+                    reason: format!("{EXCLUDED_BY} the job, or as one of stead's own directories"),
+                    method: String::new(),
+                    size_bytes: 0,
+                    snapshot: String::new(),
+                    ..item_view(outer)
+                });
+            }
+        }
+    }
+    found
 }
 
 pub(super) fn item_view(item: &Item) -> BackupItem {

@@ -129,7 +129,7 @@ fn describe(item: &mut Item, captured: &Captured, pause: Option<Duration>) {
     let kind = match captured.method {
         Method::Snapshot => "file system snapshot".to_owned(),
         Method::Reflinks => "reflink copy".to_owned(),
-        Method::Copy if captured.staged_bytes == 0 => "no copy".to_owned(),
+        Method::Copy if captured.staged_bytes == 0 => "direct upload".to_owned(),
         Method::Copy => format!("{} KiB copy", captured.staged_bytes.div_ceil(1024)),
     };
     let pause = pause.map(|pause| format!(", paused for {} ms", pause.as_millis()));
