@@ -136,7 +136,9 @@ fn loss(item: &Item, now: Past<'_>, history: &[Past<'_>]) -> Option<String> {
     }
     after = after.saturating_add(now.details.place(item).map_or(0, |it| it.newly_excluded_bytes));
     let id = &past.manifest.id;
-    is_much_smaller(before, after).then(|| match after {
+    // A dump without rows still has its header.
+    let is_hollow = item.kind == Kind::Dump && after < before / 10;
+    (is_hollow || is_much_smaller(before, after)).then(|| match after {
         0 => format!("it is empty, but had {before} bytes in backup {id}"),
         _ => format!("it has {after} bytes, but had {before} in backup {id}"),
     })

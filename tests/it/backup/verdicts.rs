@@ -126,3 +126,15 @@ fn only_the_files_of_the_system_are_skipped_without_a_report() {
         }
     }
 }
+
+#[test]
+fn a_small_dump_that_loses_its_rows_fails() {
+    with_project(&json!({}), |agent, dir| {
+        write(dir.join("db/table"), "row\n".repeat(200));
+        let dump = "x-stead-backup-dump: /bin/busybox cat /db/table";
+        up(agent, &format!("\n  db: {{<<: *base, volumes: ['./db:/db'], {dump}}}"));
+        back_up(agent, 0, &[]);
+        write(dir.join("db/table"), "-- done\n");
+        back_up(agent, 2, &[("p.db.db", "failed: it has 8 bytes")]);
+    });
+}
