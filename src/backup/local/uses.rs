@@ -2,15 +2,15 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use stead_model::bind_mount::bind_mounts;
 use stead_model::volume_claim::VolumeClaims;
-use stead_model::{Job, Task, TaskGroup, host_volume, image_volume, named_volume};
+use stead_model::{Job, JobType, Task, TaskGroup, host_volume, image_volume, named_volume};
 
 use crate::details::TaskImage;
-use crate::manifest::JobRef;
+use crate::manifest::{ANONYMOUS, JobRef};
 use crate::options::{Purpose, TaskOptions};
 
 /// [`Use::task`] of a project's files, and the name by which a job excludes them.
@@ -166,13 +166,31 @@ fn mounts<'a>(
     }
     let config = task.config.as_ref().filter(|_| task.is_container());
     for bind in config.map(bind_mounts).unwrap_or_default() {
-        if bind.source.starts_with('/') && !bind.source.contains("${") {
-            let target = config.and_then(|config| bind_target(config, bind.source));
-            let source = Source::Path(bind.source.into());
-            mounts.push((source, target.unwrap_or_default(), !bind.read_only));
+        let target = config.and_then(|it| bind_target(it, bind.source)).unwrap_or_default();
+        if bind.source.contains("${") || written.iter().any(|it| it.name == bind.source) {
+            continue;
+        }
+        if bind.source.starts_with('/') {
+            mounts.push((Source::Path(bind.source.into()), target, !bind.read_only));
+        } else if !bind.read_only && !is_scratch(job, task, bind.source) {
+            let name = format!("{target} of {}.{}", owner(job).id, task.name);
+            mounts.push((unsupported(name, ANONYMOUS), target, true));
         }
     }
     mounts
+}
+
+/// Returns whether a path in the task's directory is meant to end with the allocation.
+fn is_scratch(job: &Job, task: &Task, source: &str) -> bool {
+    let source = Path::new(source.trim_start_matches("./"));
+    let templates = task.templates.iter().map(|it| &it.dest_path);
+    let filled = templates.chain(task.artifacts.iter().map(|it| &it.relative_dest));
+    let mut filled =
+        filled.filter(|it| !it.is_empty()).map(|it| Path::new(it.trim_start_matches("./")));
+    matches!(job.kind, JobType::Batch | JobType::Sysbatch)
+        || source.file_name().is_none()
+        || ["..", "alloc", "local", "secrets", "tmp"].iter().any(|dir| source.starts_with(dir))
+        || filled.any(|path| path.starts_with(source) || source.starts_with(path))
 }
 
 fn bind_target<'a>(

@@ -138,3 +138,22 @@ fn a_small_dump_that_loses_its_rows_fails() {
         back_up(agent, 2, &[("p.db.db", "failed: it has 8 bytes")]);
     });
 }
+
+#[test]
+fn a_relative_bind_mount_is_reported_unless_each_allocation_provides_it() {
+    let mounts =
+        "rel:/rel ./a/b:/b ro:/m:ro local/x:/m ./secrets:/m ../alloc/x:/m conf:/m site/x:/m";
+    let task = json!({
+        "Name": "t",
+        "Driver": "docker",
+        "Config": {"volumes": Vec::from_iter(mounts.split(' '))},
+        "Templates": [{"DestPath": "conf/app.ini"}],
+        "Artifacts": [{"RelativeDest": "site"}],
+    });
+    let job = json!({"ID": "j", "Type": "service", "TaskGroups": [{"Tasks": [task]}]});
+    let (job, mut volumes): (Job, _) = (serde_json::from_value(job).unwrap(), Vec::new());
+    inventory::assign(&mut volumes, uses::declared(&job, &job.task_groups[0], 0));
+    let names: Vec<_> = volumes.iter().map(|it| it.item.name.as_str()).collect();
+    assert_eq!(names, ["/rel of j.t", "/b of j.t"]);
+    assert!(volumes.iter().all(|it| it.item.reason.starts_with("it ends with its allocation")));
+}
