@@ -38,6 +38,8 @@ pub const EXCLUDED_BY: &str = "excluded by";
 pub const NOT_COVERED: &str = "not covered";
 /// The reason of a skipped volume that belongs to one allocation.
 pub const ANONYMOUS: &str = "it ends with its allocation; hint: mount a named volume there";
+/// Start of the reason of an item that has left the inventory, and whose last copy is kept.
+pub(crate) const RETIRED: &str = "no longer backed up";
 pub(crate) const TARGET: &str = "it is the backup's target";
 pub(crate) const AGENT_DIR: &str = "it is the agent's own directory";
 pub(crate) const SPECIAL_FILE: &str = "it is a socket or a device";
@@ -46,7 +48,7 @@ pub(crate) const IN_MEMORY: &str = "it is on tmpfs";
 /// Returns whether the reason of a skipped item needs no action from the operator. Manifests and the
 /// API have only its text.
 pub fn is_intended_skip(reason: &str) -> bool {
-    [SYSTEM_PATH, DUMPED, EXCLUDED_BY, TARGET, AGENT_DIR, SPECIAL_FILE, IN_MEMORY]
+    [SYSTEM_PATH, DUMPED, EXCLUDED_BY, TARGET, AGENT_DIR, SPECIAL_FILE, IN_MEMORY, RETIRED]
         .iter()
         .any(|start| reason.starts_with(start))
 }
@@ -282,6 +284,11 @@ impl Item {
     /// Returns whether it is a job's data that is neither saved nor excluded.
     pub fn is_uncovered(&self) -> bool {
         self.status == Status::Skipped && self.reason.starts_with(NOT_COVERED)
+    }
+
+    /// Returns whether it only stands for the copy in an earlier backup.
+    pub(crate) fn is_retired(&self) -> bool {
+        self.status == Status::Skipped && self.reason.starts_with(RETIRED)
     }
 
     /// Returns whether it was uploaded, but is empty, much smaller or on another disk than before.

@@ -17,7 +17,8 @@ type Period = fn(Date) -> (i16, i16);
 ///
 /// Periods without a backup do not count, so nothing expires while backups fail. Whatever the
 /// settings, these are kept: the newest complete backup, the last copy of each item that the newest
-/// backup failed to save or whose node is gone, and the backups of other clusters.
+/// backup failed to save or lists as no longer backed up or whose node is gone, and
+/// the backups of other clusters.
 pub fn kept<'a>(
     backups: &'a [Manifest],
     config: &BackupConfig,
@@ -54,8 +55,12 @@ pub fn kept<'a>(
 /// Returns the backups with the last copy of an item that the newest backup failed to save.
 fn last_copies<'a>(backups: &[&'a Manifest]) -> Vec<&'a Manifest> {
     let Some(newest) = backups.first() else { return Vec::new() };
-    let is_lacking =
-        |item: &&Item| item.status == Status::Failed || item.is_absent() || item.is_uncovered();
+    let is_lacking = |item: &&Item| {
+        item.status == Status::Failed
+            || item.is_absent()
+            || item.is_uncovered()
+            || item.is_retired()
+    };
     let lacking: Vec<&Item> = newest.items.iter().filter(is_lacking).collect();
     let is_unreachable = |item: &Item| {
         // The servers garbage-collect a node that stays down.

@@ -116,7 +116,7 @@ pub(crate) fn named<'a>(
             let is_visible = item.namespace.is_empty() || item.namespace == namespace;
             is_data && is_visible && Path::new(&item.name) == Path::new(&request.volume)
         };
-        matches && (request.node.is_empty() || item.node_name == request.node)
+        matches && !item.is_retired() && (request.node.is_empty() || item.node_name == request.node)
     };
     let outer: Vec<&Item> = backup.items.iter().filter(is_named).collect();
     let is_within = |item: &Item| outer.iter().any(|outer| item.offset_in(outer).is_some());

@@ -6,6 +6,7 @@
 //! Pure: no I/O, clock or randomness.
 
 pub(crate) mod dumps;
+pub(crate) mod retired;
 
 use std::path::Path;
 
@@ -72,7 +73,9 @@ pub(crate) fn judge(backup: &mut Document, history: &[Past<'_>]) {
 pub(crate) fn acceptance(backup: Past<'_>, item: &Item) -> Option<Document> {
     let (status, reason) = if item.is_suspect() {
         (Status::Saved, "")
-    } else if item.status == Status::Failed && item.reason.starts_with(MISSING) {
+    } else if item.is_retired()
+        || (item.status == Status::Failed && item.reason.starts_with(MISSING))
+    {
         (Status::Skipped, ACCEPTED)
     } else {
         return None;

@@ -9,9 +9,9 @@ use crate::output;
 use crate::output_format::OutputFormat;
 use crate::request::{decode, put};
 
-/// Accept that a volume or dump is smaller, on another disk or gone
+/// Accept that a volume or dump is smaller, on another disk, gone or unused
 ///
-/// Such an item fails in every backup, and its last good copy is kept. This command accepts the
+/// Every backup reports such an item, and its last good copy is kept. This command accepts the
 /// state that the newest backup found. The older copies then expire as usual. Needs a management
 /// token.
 #[derive(Debug, clap::Args)]

@@ -8,7 +8,9 @@ use stead_backup::local::{inventory, uses};
 use stead_backup::manifest::{Status, is_intended_skip};
 use stead_model::Job;
 
+use super::commands::expect;
 use super::coverage::{Disk, back_up, up, with_project, write};
+use super::further_targets::{KEEP_ONE, backups};
 
 const DUMPS: &str = "
   excluded:
@@ -156,4 +158,35 @@ fn a_relative_bind_mount_is_reported_unless_each_allocation_provides_it() {
     let names: Vec<_> = volumes.iter().map(|it| it.item.name.as_str()).collect();
     assert_eq!(names, ["/rel of j.t", "/b of j.t"]);
     assert!(volumes.iter().all(|it| it.item.reason.starts_with("it ends with its allocation")));
+}
+
+#[test]
+fn the_last_copy_of_unused_data_is_kept_until_its_end_is_accepted() {
+    with_project(&json!({}), |agent, dir| {
+        let [old, photos] = ["old one", "photos"].map(|it| dir.join(it).display().to_string());
+        write(dir.join("old one/file"), "old");
+        write(dir.join("photos/file"), "photo");
+        expect(agent, &format!("backup configure {KEEP_ONE}"), 0, &[]);
+        let kept = || {
+            agent.ok(&["backup", "prune", "-now"]);
+            backups(agent, "main").len()
+        };
+        up(agent, "\n  app: {<<: *base, volumes: ['./old one:/o', './photos:/p']}");
+        back_up(agent, 0, &[]);
+        up(agent, "\n  app: {<<: *base, volumes: ['./photos:/p']}");
+        expect(agent, "backup run", 0, &[&format!("`stead backup accept '{old}'`")]);
+        agent.ok(&["compose", "down", "-file", "p/compose.yaml"]);
+        let unused =
+            ["/old one$", "/photos$", "/compose.yaml"].map(|it| (it, "skipped: no longer"));
+        for _ in 0..2 {
+            back_up(agent, 0, &unused);
+            assert_eq!(kept(), 3);
+        }
+        std::fs::remove_dir_all(&photos).unwrap();
+        agent.ok(&["backup", "restore", "-yes", "-job", "p"]);
+        assert_eq!(std::fs::read(dir.join("photos/file")).unwrap(), b"photo");
+        agent.ok(&["backup", "accept", &old]);
+        back_up(agent, 0, &[("/photos$", "saved")]);
+        assert_eq!(kept(), 1);
+    });
 }

@@ -80,6 +80,8 @@ pub(super) async fn review(
         let missed = verdict::dumps::missed(job, Past::from(&*backup), &history);
         backup.manifest.items.extend(missed);
     }
+    let retired = verdict::retired::find(&start.jobs, Past::from(&*backup), &history);
+    backup.manifest.items.extend(retired);
     complete_images(store, &mut backup.details.images, &history);
     Ok(())
 }

@@ -200,9 +200,18 @@ async fn report(store: &Store, manifest: &Manifest, operation: &Operation) -> St
     let uncovered = manifest.items.iter().filter(|item| item.is_uncovered());
     let failed: Vec<String> = failed.chain(uncovered).map(describe).collect();
     let is_notable = |item: &&Item| item.status == Status::Saved && !item.reason.is_empty();
+    let mut retired = manifest.items.iter().filter(|item| item.is_retired());
+    let retired = retired.next().map(|first| match retired.count() {
+        0 => describe(first),
+        more => format!(
+            "{} and {more} more are no longer backed up, and their last copies are kept; hint: \
+             `stead backup status` lists them",
+            first.label()
+        ),
+    });
     operation.update(|view| {
         (view.size_bytes, view.added_bytes) = (manifest.size_bytes(), manifest.added_bytes());
-        view.warnings.extend(failed.iter().skip(1).cloned());
+        view.warnings.extend(failed.iter().skip(1).cloned().chain(retired));
         view.warnings.extend(manifest.items.iter().filter(is_notable).map(describe));
         view.error = match failed.as_slice() {
             [] => String::new(),

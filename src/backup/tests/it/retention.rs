@@ -36,7 +36,7 @@ fn each_failing_volume_keeps_its_own_last_copy() {
 }
 
 #[test]
-fn a_volume_that_was_removed_or_excluded_expires() {
+fn a_volume_that_is_unlisted_or_excluded_expires() {
     for newest in [
         vec![item(Node, "", "a", Saved)],
         vec![item(Volume, "x", "a", Skipped)],
