@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use stead_model::node::NodeStatus;
 use stead_model::volume_claim::VolumeClaim;
-use stead_model::{Constraint, Job, JobKey, JobType, Node, NodeId};
+use stead_model::{Constraint, Job, JobKey, JobType, Node, NodeId, TaskGroup};
 use stead_state::State;
 
 use crate::local::uses::{self, Source};
@@ -77,6 +77,27 @@ fn instances(state: &State, key: &JobKey, item: &Item) -> BTreeMap<Instance, Nod
         found.retain(|instance, _| is_user(instance));
     }
     found
+}
+
+/// Returns whether the bind mounts of `group` may have their data on `node`. A node that all
+/// instances have left has only an outdated copy.
+pub(crate) fn may_have_binds(state: &State, job: &Job, group: &TaskGroup, node: &Node) -> bool {
+    if let Some(tied) = tied_node(job).filter(|id| state.nodes().any(|it| it.id.as_str() == *id)) {
+        return tied == node.id.as_str();
+    }
+    let key = job.key();
+    let mut known = instances(state, &key, &Item::default());
+    known.retain(|instance, _| instance.group == group.name);
+    let is_here = known.values().any(|id| *id == node.id);
+    let claims = state.volume_claims(&key).0.claims;
+    let was_moved = claims.iter().any(|it| it.volume == VolumeClaim::MOVED && !it.released);
+    // The allocations of a stopped job are garbage-collected, so it may have run anywhere.
+    let has_allocs = state.allocs_by_job(&key).next().is_some();
+    let count = usize::try_from(group.count).unwrap_or_default().max(1);
+    if (has_allocs || was_moved) && known.len() >= count {
+        return is_here;
+    }
+    is_here || !has_allocs || state.allocs_by_job(&key).any(|alloc| alloc.node_id == node.id)
 }
 
 fn mounts(job: &Job, instance: &Instance, item: &Item) -> bool {

@@ -108,8 +108,11 @@ fn judge_absent(item: &Item, now: Past<'_>, history: &[Past<'_>]) -> Option<Item
         Some((_, old)) if old.reason == ACCEPTED => {
             Some(Item { reason: ACCEPTED.to_owned(), ..item.clone() })
         }
-        Some((past, _)) => {
-            let has_moved = others.any(|it| past.manifest.copies().all(|old| !old.is_same(it)));
+        Some((past, old)) => {
+            // A move leaves a project's files on both nodes.
+            let is_spare = old.is_file && old.readers == old.jobs;
+            let has_moved =
+                others.any(|it| is_spare || past.manifest.copies().all(|old| !old.is_same(it)));
             (!has_moved).then(|| fail(item, &format!("{MISSING}: {ABSENT}")))
         }
         None => others.next().is_none().then(|| uncovered(item)),

@@ -304,6 +304,17 @@ fn named_static_and_bind_volumes_are_restored_where_they_have_moved() {
 }
 
 #[test]
+fn the_paths_that_a_move_leaves_behind_are_not_the_data_of_the_job() {
+    let Some(lab) = two_nodes() else { return };
+    let (host, old) = (Host(&lab, "server1"), Host(&lab, "server9"));
+    host.sh("stead job move site server1; stead backup run");
+    old.sh("echo stale >lib/note");
+    host.sh(&format!("stead backup restore -yes -job site; {RESTORE_LIB} -dry-run"));
+    assert_eq!(old.sh("cat lib/note; rm -r /srv/own"), "stale\n");
+    host.sh("stead backup run");
+}
+
+#[test]
 fn the_jobs_of_a_lost_node_are_restored_on_another() {
     let Some(lab) = two_nodes() else { return };
     let host = Host(&lab, "server1");

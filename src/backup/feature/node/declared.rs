@@ -7,6 +7,7 @@ use crate::feature::Backups;
 use crate::feature::leader::project_files;
 use crate::local::uses::{self, MAX_INSTANCES, Source, Use};
 use crate::options::Purpose;
+use crate::placement::may_have_binds;
 
 /// Returns the mounts of all jobs that may have data on `node`, and the files of projects.
 pub(super) fn declared(cx: &Backups, node: &Node) -> Vec<Use> {
@@ -19,16 +20,15 @@ pub(super) fn declared_for(cx: &Backups, node: &Node, purpose: Purpose) -> Vec<U
     let store = stead_feature::Store(server.clone());
     let (state, mut all) = (server.state(), Vec::new());
     for job in state.jobs().filter(|job| job.parent_id.is_empty()) {
-        let key = job.key();
-        // The allocations of a stopped job are garbage-collected, so it may have run anywhere.
-        let may_be_here = state.allocs_by_job(&key).next().is_none()
-            || state.allocs_by_job(&key).any(|alloc| alloc.node_id == node.id);
+        let is_here = |group| may_have_binds(&state, job, group, node);
         if purpose == Purpose::Backup {
             // The files are on the host on which `compose up` ran, which may be any node.
+            let may_be_here = job.task_groups.iter().any(is_here);
             let files = project_files::uses(&store, job).into_iter();
             all.extend(files.filter(|it| may_be_here || matches!(it.source, Source::Path(_))));
         }
         for group in &job.task_groups {
+            let may_be_here = is_here(group);
             let may_bind = node.attributes.contains_key(HOST_PATHS_ATTRIBUTE)
                 || group.tasks.iter().any(project::may_mount_host_paths);
             let mut of_group: Vec<Use> = Vec::new();
