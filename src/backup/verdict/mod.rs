@@ -10,7 +10,7 @@ pub(crate) mod retired;
 
 use std::path::Path;
 
-use crate::details::{Details, Document};
+use crate::details::{Details, Document, Place};
 use crate::local::subset::Subset;
 use crate::manifest::{self, ABSENT, Item, Kind, Manifest, NOT_COVERED, Status};
 use crate::options::EXCLUDE_META;
@@ -80,16 +80,35 @@ pub(crate) fn acceptance(backup: Past<'_>, item: &Item) -> Option<Document> {
     } else {
         return None;
     };
-    let mut accepted = Document::default();
-    let (reason, definition) = (reason.to_owned(), serde_json::Value::Null);
-    accepted.manifest = Manifest {
-        items: vec![Item { status, reason, definition, ..item.clone() }],
-        ..backup.manifest.clone()
+    Some(excerpt(backup, vec![Item { status, reason: reason.to_owned(), ..item.clone() }]))
+}
+
+/// Returns the parts of `history` with which the failed and retired items were compared. A target
+/// that lacks those backups reaches the same verdicts with them.
+pub(crate) fn baselines(now: Past<'_>, history: &[Past<'_>]) -> Vec<Document> {
+    let is_open = |item: &&Item| {
+        matches!(item.kind, Kind::Volume | Kind::Dump)
+            && (item.status == Status::Failed || item.is_retired())
     };
-    let place = backup.details.place(item).cloned();
-    let place = place.map(|it| crate::details::Place { parents: Vec::new(), own: None, ..it });
-    accepted.details.places.extend(place);
-    Some(accepted)
+    let reduce = |(past, old): (Past<'_>, &Item)| {
+        let is_related =
+            |it: &&Item| it.is_same(old) || it.is_namesake(old) || old.offset_in(it).is_some();
+        let related = past.manifest.items.iter().filter(is_related);
+        excerpt(past, related.cloned().collect())
+    };
+    let open = now.manifest.items.iter().filter(is_open);
+    open.filter_map(|item| basis(item, now, history)).map(reduce).collect()
+}
+
+/// Returns `backup` with only `items`, and without the fields that no comparison reads.
+fn excerpt(backup: Past<'_>, mut items: Vec<Item>) -> Document {
+    let mut details = Details::default();
+    for item in &mut items {
+        item.definition = serde_json::Value::Null;
+        let place = backup.details.place(item).cloned();
+        details.places.extend(place.map(|it| Place { parents: Vec::new(), own: None, ..it }));
+    }
+    Document { manifest: Manifest { items, ..backup.manifest.clone() }, details }
 }
 
 /// Returns the last good or accepted state of `item`.

@@ -137,7 +137,7 @@ fn missing_disks_and_emptied_volumes_fail_until_they_are_accepted() {
         let second = agent.dir().join("second").display().to_string();
         let first = agent.dir().join("repository").display().to_string();
         agent.ok(&["backup", "init", "-no-backup", &second]);
-        back_up(agent, 2, &[("/disk$", "failed: the tmpfs file system")]);
+        back_up(agent, 2, &lost);
         agent.ok(&["backup", "init", "-no-backup", &first]);
         agent.ok(&["backup", "accept", &disk, &nested, &plain]);
         back_up(agent, 0, &[("/plain$", "saved")]);

@@ -76,6 +76,23 @@ fn each_target_has_its_own_retention_and_works_while_the_other_is_down() {
 }
 
 #[test]
+fn a_new_target_does_not_accept_a_shrunken_item() {
+    let Some((agent, data)) = require_root().then(agent_with_volume) else { return };
+    let dir = agent.dir().display();
+    let is_complete = || backups(&agent, "usb")[0]["Complete"] == true;
+    fs::write(data.join("file"), noise(1, 100_000)).unwrap();
+    expect(&agent, &format!("backup init -schedule off {dir}/first"), 0, &[]);
+    fs::write(data.join("file"), "rest").unwrap();
+    expect(&agent, &format!("backup init -name usb {dir}/second"), 2, &["but had 100000"]);
+    assert!(!is_complete());
+    fs::rename(format!("{dir}/first"), format!("{dir}/unmounted")).unwrap();
+    expect(&agent, "backup run", 2, &["target usb: failed to save"]);
+    expect(&agent, "backup accept data", 0, &[]);
+    expect(&agent, "backup run", 2, &["target main"]);
+    assert!(is_complete());
+}
+
+#[test]
 fn a_change_is_accepted_whichever_targets_report_it() {
     let Some((agent, data)) = require_root().then(agent_with_volume) else { return };
     let [first, second, aside] = ["first", "second", "aside"].map(|it| agent.dir().join(it));

@@ -148,7 +148,7 @@ fn a_relative_bind_mount_is_reported_unless_each_allocation_provides_it() {
     let task = json!({
         "Name": "t",
         "Driver": "docker",
-        "Config": {"volumes": Vec::from_iter(mounts.split(' '))},
+        "Config": {"volumes": mounts.split(' ').collect::<Vec<_>>()},
         "Templates": [{"DestPath": "conf/app.ini"}],
         "Artifacts": [{"RelativeDest": "site"}],
     });
@@ -188,5 +188,16 @@ fn the_last_copy_of_unused_data_is_kept_until_its_end_is_accepted() {
         agent.ok(&["backup", "accept", &old]);
         back_up(agent, 0, &[("/photos$", "saved")]);
         assert_eq!(kept(), 1);
+    });
+}
+
+#[test]
+fn a_missing_disk_fails_the_first_backup() {
+    with_project(&json!({}), |agent, dir| {
+        let disk = Disk::tmpfs(dir.join("disk"));
+        write(dir.join("disk/file"), "rows");
+        up(agent, "\n  app: {<<: *base, volumes: ['./disk:/d']}");
+        drop(disk);
+        back_up(agent, 2, &[("/disk$", "failed: the tmpfs file system")]);
     });
 }

@@ -24,6 +24,8 @@ use crate::verdict::{self, Past};
 
 /// The acceptances, newest first.
 const ACCEPTED: &str = "backup/accepted";
+/// The [`verdict::baselines`] of the newest backup on any target.
+const BASELINES: &str = "backup/baselines";
 const MAX_NAMES: usize = 16;
 
 /// The body of `PUT /v1/backup/accept`.
@@ -68,8 +70,10 @@ pub(super) async fn review(
     backup: &mut Document,
 ) -> NodeApiResult<()> {
     let accepted: Vec<Document> = store.get(ACCEPTED)?.unwrap_or_default();
+    let baselines: Vec<Document> = store.get(BASELINES)?.unwrap_or_default();
     let mut history: Vec<Past<'_>> = accepted.iter().map(Past::from).collect();
     history.extend(own_backups(store, catalog));
+    history.extend(baselines.iter().map(Past::from));
     // The sort is stable, so an acceptance stays ahead of its backup.
     history.sort_by_key(|past| Reverse((past.manifest.started, past.manifest.index)));
     measure_exclusions(cx, store, backup, &history).await;
@@ -83,7 +87,23 @@ pub(super) async fn review(
     let retired = verdict::retired::find(&start.jobs, Past::from(&*backup), &history);
     backup.manifest.items.extend(retired);
     complete_images(store, &mut backup.details.images, &history);
+    let new = verdict::baselines(Past::from(&*backup), &history);
+    store_baselines(store, &baselines, new).await;
     Ok(())
+}
+
+/// Stores as many baselines as fit. A server with a full disk must still complete the backup.
+async fn store_baselines(store: &Store, old: &[Document], mut new: Vec<Document>) {
+    let mut bytes = 0;
+    new.retain(|baseline| {
+        bytes += history::json_bytes(baseline) + 1;
+        bytes < history::MAX_RECORD_BYTES
+    });
+    if new != old
+        && let Err(error) = store.put(BASELINES, &new).await
+    {
+        tracing::warn!(%error, "failed to store the baselines of a backup");
+    }
 }
 
 /// Records the size of the new exclusions of items that have shrunk. An unknown size explains nothing.
