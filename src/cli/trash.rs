@@ -1,5 +1,7 @@
 //! The `trash` commands. Nomad has no equivalent.
 
+use std::path::Path;
+
 use http::Method;
 use serde_json::{Value, json};
 use stead_view::{TrashEntry, TrashList, trash_notice};
@@ -13,6 +15,8 @@ use super::output_format::OutputFormat;
 use super::request::{decode, get, send};
 
 const PATH: &str = "/v1/trash";
+const ID_BYTES: usize = 8;
+const CD_HINT: &str = "run `cd \"$PWD\"` to enter the current one";
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
@@ -151,4 +155,34 @@ fn describe(entries: &[TrashEntry], verbose: bool) -> String {
         row.pop();
     }
     table(&rows)
+}
+
+/// Returns whether `path` is in an entry of the trash on this host.
+fn contains(path: &Path) -> bool {
+    path.ancestors().zip(path.ancestors().skip(1)).any(|(entry, dir)| {
+        let name = entry.file_name().unwrap_or_default().as_encoded_bytes();
+        // Only root can see the record.
+        let has_record = || entry.with_extension("json").try_exists().unwrap_or(true);
+        name.len() == ID_BYTES
+            && name.iter().all(u8::is_ascii_hexdigit)
+            && (dir.ends_with(".stead-backup") || (dir.ends_with("trash") && has_record()))
+    })
+}
+
+/// Fails for a path in the trash. A shell follows its directory there when that is replaced.
+pub(crate) fn check_outside(path: &Path) -> Result<(), Failure> {
+    if !contains(path) {
+        return Ok(());
+    }
+    let path = path.display();
+    Err(Failure::new(format!(
+        "{path} is in the trash, because it was replaced or deleted; {CD_HINT}"
+    )))
+}
+
+/// Prints a warning if the working directory is in the trash, or was deleted.
+pub(crate) fn warn_if_directory_replaced() {
+    if std::env::current_dir().ok().is_none_or(|dir| contains(&dir)) {
+        output::note(format!("warning: the working directory was replaced; {CD_HINT}"));
+    }
 }

@@ -13,6 +13,7 @@
 
 mod add;
 pub mod disk;
+mod mounted;
 mod remove;
 #[cfg(test)]
 mod tests;

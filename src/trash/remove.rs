@@ -8,6 +8,7 @@ use stead_model::trash::TrashEntry;
 use stead_sys::fs::remove_with_temporaries;
 use stead_sys::quota;
 
+use crate::mounted::Mounted;
 use crate::{Claim, Record, Trash, disk};
 
 impl Claim<'_> {
@@ -17,6 +18,7 @@ impl Claim<'_> {
         record.parent().metadata()?;
         if record.has_data() {
             disk::check_no_mounts(record.data())?;
+            Mounted::read().check(record)?;
             disk::rename(record.data(), &partial)?;
         }
         if record.definition.as_ref().is_some_and(|volume| volume.capacity_bytes > 0) {
@@ -55,9 +57,12 @@ impl Trash {
         claim.delete().map(|()| claim.record.entry.clone())
     }
 
-    /// Deletes the entries that an operation holds or has reserved.
+    /// Deletes the entries that an operation holds or has reserved, except mounted ones.
     pub fn remove_held(&self, holder: &str) -> io::Result<()> {
-        self.for_each_held(holder, |claim| claim.delete())
+        self.for_each_held(holder, |claim| match claim.delete() {
+            Err(error) if error.kind() == io::ErrorKind::ResourceBusy => Ok(()),
+            result => result,
+        })
     }
 
     /// Returns the entries that were deleted early. [`Self::remove`] drops their records.
@@ -79,6 +84,7 @@ impl Trash {
             // The data of a new entry may have arrived before the claim.
             if is_due(&claim.record)
                 && let Err(error) = claim.delete()
+                && error.kind() != io::ErrorKind::ResourceBusy
             {
                 tracing::warn!(id = record.entry.id, %error, "failed to delete a trash entry");
             }
@@ -94,7 +100,8 @@ impl Trash {
     /// Deletes the oldest entries on the file system of `dir` until `bytes` more fit there. Deletes
     /// nothing if all of them would not be enough. Returns whether the bytes fit.
     pub fn make_room(&self, dir: &Path, bytes: u64) -> io::Result<bool> {
-        if disk::shortage(dir, bytes)? <= self.evictable_bytes(dir) {
+        let shortage = disk::shortage(dir, bytes)?;
+        if shortage > 0 && shortage <= self.evictable_bytes(dir) {
             self.evict_while(dir, || disk::shortage(dir, bytes).is_ok_and(|bytes| bytes > 0));
         }
         Ok(disk::shortage(dir, bytes)? == 0)
@@ -118,6 +125,8 @@ impl Trash {
     fn evictable(&self, dir: &Path) -> Vec<Record> {
         let mut all = self.list();
         all.retain(|it| it.held_by.is_empty() && disk::is_same(it.parent(), dir));
+        let mounted = Mounted::read();
+        all.retain(|it| mounted.check(it).is_ok());
         all
     }
 

@@ -112,6 +112,9 @@ pub(super) fn result(operation: &BackupOperation) -> Outcome {
     for warning in &operation.warnings {
         output::note(format!("warning: {warning}"));
     }
+    if operation.kind == stead_backup::history::RESTORE {
+        crate::trash::warn_if_directory_replaced();
+    }
     let (predicate, code) = match operation.status.as_str() {
         BackupOperation::RUNNING | BackupOperation::SUCCEEDED => return Ok(0),
         BackupOperation::PARTIAL => ("is partial", PARTIAL_EXIT_CODE),

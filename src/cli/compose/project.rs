@@ -11,8 +11,8 @@ use stead_compose::{Diagnostic, Files, LoadOptions, Loaded, MAX_FILE_BYTES};
 
 use crate::connection::Connection;
 use crate::exit::Failure;
-use crate::output;
 use crate::resolve::JobRef;
+use crate::{output, trash};
 
 // Accepted before and after the subcommand. They are not global flags, because `-f` means "follow"
 // after `logs`.
@@ -101,7 +101,12 @@ impl ProjectArgs {
     /// Like [`Self::load`], and also returns the paths of all files that define the project.
     pub(super) fn load_with_paths(&self) -> Result<(Loaded, BTreeSet<String>), Failure> {
         let files = Recorder::default();
-        let loaded = stead_compose::load(&files, &self.options()?);
+        let options = self.options()?;
+        let loaded = stead_compose::load(&files, &options);
+        if loaded.is_err() {
+            trash::check_outside(&options.directory)?;
+        }
+        files.0.borrow().iter().try_for_each(|path| trash::check_outside(Path::new(path)))?;
         Ok((loaded.map_err(|diagnostics| rejected(&diagnostics))?, files.0.into_inner()))
     }
 

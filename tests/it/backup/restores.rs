@@ -366,3 +366,20 @@ fn data_keeps_its_image_after_garbage_collection_a_restore_and_a_rebuild() {
     host.exits("stead job inspect site", 0, "/app:latest@sha256:");
     assert_eq!(version_after("stead compose up -pull always"), "2\n");
 }
+
+#[test]
+fn a_replaced_working_directory_starts_no_project_and_is_kept_while_mounted() {
+    let Some(lab) = lab() else { return };
+    let host = Host(&lab, "server1");
+    host.sh(r#"sed -i 's|volumes: \[.*|volumes: [".:/app"]|; /exclude/d' compose.yaml"#);
+    host.sh(&format!("stead compose up; {INIT}; echo second >lib/note"));
+    host.exits("stead backup restore -yes -job site", 0, "run `cd \"$PWD\"`");
+    let entry = host.sh("stead trash list -verbose");
+    let entry = entry.split_whitespace().next_back().unwrap();
+    host.exits(&format!("cd {entry}; stead compose up"), 1, "is in the trash");
+
+    host.sh(&format!("sed -i 's|[.]:/app|{entry}/lib:/app|' compose.yaml; stead compose up"));
+    host.exits("stead trash empty -yes", 1, "is mounted by process");
+    assert_eq!(host.inside("cat /app/note"), "second\n");
+    host.sh(&format!("stead compose down; stead trash empty -yes; test ! -e {entry}"));
+}

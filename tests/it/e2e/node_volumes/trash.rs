@@ -287,3 +287,20 @@ fn a_short_disk_keeps_an_entry_whose_deletion_would_not_help() {
         assert_eq!(trash.list().len(), entries);
     }
 }
+
+#[test]
+fn a_mounted_entry_neither_expires_nor_gives_way() {
+    let Some(agent) = require_root().then(|| agent_with("")) else { return };
+    let disk = mount_disk(&agent.dir().join("disk"));
+    let (trash, source) = (stead_trash::Trash::new(&disk.0), disk.0.join("data"));
+    fs::create_dir(&source).unwrap();
+    fs::write(source.join("bulk"), vec![1; 12 << 20]).unwrap();
+    trash.put(&stead_trash::Record::default(), &source, &disk.0).unwrap();
+    fs::create_dir(&source).unwrap();
+    let none = None::<&str>;
+    mount(Some(trash.list()[0].data()), &source, none, MsFlags::MS_BIND, none).unwrap();
+    let mounted = Unmount(source);
+    assert!(trash.sweep(i64::MAX), "a later sweep retries");
+    assert!(!trash.make_room(&disk.0, 12 << 20).unwrap());
+    assert!(mounted.0.join("bulk").exists());
+}
