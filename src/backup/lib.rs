@@ -21,6 +21,7 @@ pub mod selection;
 pub mod settings;
 mod spare;
 pub mod target;
+pub mod trashed;
 mod verdict;
 pub mod worker;
 

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use http::Method;
 use serde_json::{Value, json};
+use stead_backup::trashed::has_id;
 use stead_view::{TrashEntry, TrashList, trash_notice};
 
 use super::backup::{NANOS_PER_SEC, operation};
@@ -22,7 +23,7 @@ const CD_HINT: &str = "run `cd \"$PWD\"` to enter the current one";
 pub(super) enum Command {
     /// Delete entries of the trash permanently
     Empty {
-        /// IDs of the entries [default: all]
+        /// IDs of the entries, or of the operation that created them [default: all]
         #[arg(value_name = "id")]
         ids: Vec<String>,
         /// Do not ask for a confirmation
@@ -45,7 +46,7 @@ pub(super) enum Command {
     /// goes to the trash. A deleted volume is created again. The old copy of a moved volume and the
     /// data of a removed allocation become a new volume.
     Restore {
-        /// IDs of entries on one node
+        /// IDs of entries on one node, or of the operation that created them
         #[arg(value_name = "id", required = true)]
         ids: Vec<String>,
         /// Do not ask for a confirmation
@@ -102,8 +103,8 @@ async fn list(client: &Client) -> Result<TrashList, Failure> {
 /// Shows the entries with these IDs, or all, and fails unless the user agrees.
 async fn confirm(client: &Client, ids: &[String], question: &str) -> Result<(), Failure> {
     let TrashList { mut entries, .. } = list(client).await?;
-    entries.retain(|entry| ids.is_empty() || ids.contains(&entry.id));
-    if let Some(id) = ids.iter().find(|id| entries.iter().all(|entry| entry.id != **id)) {
+    entries.retain(|entry| ids.is_empty() || ids.iter().any(|id| has_id(entry, id)));
+    if let Some(id) = ids.iter().find(|id| entries.iter().all(|entry| !has_id(entry, id))) {
         return Err(
             Failure::new(format!("The trash has no entry `{id}`")).hint("run `stead trash list`")
         );

@@ -383,3 +383,19 @@ fn a_replaced_working_directory_starts_no_project_and_is_kept_while_mounted() {
     assert_eq!(host.inside("cat /app/note"), "second\n");
     host.sh(&format!("stead compose down; stead trash empty -yes; test ! -e {entry}"));
 }
+
+#[test]
+fn the_printed_commands_undo_the_restore_of_a_job() {
+    let Some(lab) = lab() else { return };
+    let host = Host(&lab, "server1");
+    back_up(host);
+    host.sh("echo WORD=second >.env; echo second | tee lib/{note,disk/note}; stead compose up");
+    let output = host.sh("stead backup restore -yes -job site 2>&1");
+    assert!(!output.contains("waiting for an image update"), "{output}");
+    let undo = output.split('`').find(|it| it.starts_with("stead trash restore")).unwrap();
+    let output = host.sh(&format!("{undo} -yes 2>&1"));
+    assert!(output.contains("run `stead compose up` in /srv/own/site"), "{output}");
+    assert!(!output.contains("downloading") && !output.contains("repository"), "{output}");
+    host.sh("stead compose up");
+    assert_eq!(host.inside("echo $WORD; cat /l/note /l/disk/note"), "second\n".repeat(3));
+}

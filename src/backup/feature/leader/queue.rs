@@ -63,6 +63,13 @@ impl Operation {
         self.progress(0, 0);
     }
 
+    /// Shows that the operation waits for a lease, if another operation has one.
+    pub(crate) fn note_wait(&self, store: &Store) {
+        if stead_operation::Lease::all(&store.0.state()).iter().any(|lease| !lease.is_stuck) {
+            self.phase("waiting for an image update or a move");
+        }
+    }
+
     pub(crate) fn progress(&self, done_bytes: u64, total_bytes: u64) {
         self.update(|view| (view.done_bytes, view.total_bytes) = (done_bytes, total_bytes));
     }

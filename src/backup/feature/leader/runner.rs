@@ -133,12 +133,16 @@ async fn execute(
 ) -> NodeApiResult<String> {
     let _exclusive = match work {
         Work::Backup => {
-            operation.phase("waiting for an image update or a move");
+            operation.note_wait(store);
             Some(operation.cancellable(async { Ok(cx.engine.exclude(store).await) }).await?)
         }
         Work::Upkeep(_) | Work::Restore(_) => None,
     };
-    operation.phase("opening the repository");
+    operation.phase(if matches!(work, Work::Restore(_)) {
+        "preparing"
+    } else {
+        "opening the repository"
+    });
     operation.update(|view| view.started = now());
     let mut history = records::history(store)?;
     history.running = Some(operation.view());

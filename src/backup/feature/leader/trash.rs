@@ -18,6 +18,7 @@ use crate::feature::{Backups, node};
 use crate::local::uses::{self, Source, Use};
 use crate::manifest::Item;
 use crate::placement::Users;
+use crate::trashed::has_id;
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -48,8 +49,8 @@ fn select(
     TrashList { mut entries, errors }: TrashList,
     ids: &str,
 ) -> NodeApiResult<Vec<TrashEntry>> {
-    entries.retain(|entry| ids.split(',').any(|id| id == entry.id));
-    let Some(id) = ids.split(',').find(|id| entries.iter().all(|entry| entry.id != *id)) else {
+    entries.retain(|entry| ids.split(',').any(|id| has_id(entry, id)));
+    let Some(id) = ids.split(',').find(|id| entries.iter().all(|entry| !has_id(entry, id))) else {
         return Ok(entries);
     };
     let cause = errors.first().map(|error| format!(", but {error}")).unwrap_or_default();

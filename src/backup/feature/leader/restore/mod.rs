@@ -45,7 +45,7 @@ pub(crate) async fn execute(
     };
     let run = Run { cx, journal, source: Some(source), progress };
     run.save(store).await?;
-    progress.phase("waiting for an image update or a move");
+    progress.note_wait(store);
     settle(store, run).await
 }
 
@@ -107,6 +107,10 @@ async fn settle(store: &Store, mut run: Run<'_>) -> NodeApiResult<String> {
         () = drive(store, &mut run).boxed() => String::new(),
         error = cx.engine.stuck(&progress.id) => error,
     };
+    if let Some(source) = run.source.filter(|_| run.journal.step == RestorePhase::Restored) {
+        let warnings = source.definition_warnings(store, &run.journal.jobs);
+        progress.update(|view| view.warnings.extend(warnings));
+    }
     let Journal { step, summary, damage, cause, trashed, .. } = run.journal;
     let warning = match step {
         RestorePhase::Restored => trashed,

@@ -10,14 +10,13 @@ use stead_operation::feature::Operation as _;
 use stead_operation::phases::{Phase as _, RestorePhase};
 use stead_operation::{Cause, Lease, LeasedVolume};
 use stead_sys::error::ErrorKind;
-use stead_view::trash_notice;
 
 use super::jobs::{self, AffectedJob};
 use super::{Source, prepare};
 use crate::feature::leader::queue::Operation;
 use crate::feature::leader::repository::on_node;
 use crate::feature::{Backups, node};
-use crate::history;
+use crate::{history, trashed};
 
 pub(super) const JOURNALS: &str = "backup/restores/";
 const MAX_TEXT_BYTES: usize = 600;
@@ -71,7 +70,10 @@ impl stead_operation::feature::Operation for Run<'_> {
 
     async fn perform(&mut self, store: &Store) -> NodeApiResult<Option<RestorePhase>> {
         use RestorePhase as P;
-        self.progress.phase(self.journal.step.describe());
+        self.progress.phase(match (self.journal.step, self.source) {
+            (P::Download, Some(Source::Trash(..))) => "reading the trash",
+            (step, _) => step.describe(),
+        });
         let (result, next) = match self.journal.step {
             P::Download => (self.download(store).await, P::Swap),
             P::Swap => (self.swap(store).await, P::Start),
@@ -183,7 +185,7 @@ impl<'a> Run<'a> {
             };
             entries.extend(on_node(store, node, request).await?);
         }
-        self.journal.trashed = history::clip(&trash_notice(&entries), MAX_TEXT_BYTES);
+        self.journal.trashed = history::clip(&trashed::notice(&entries), MAX_TEXT_BYTES);
         Ok(())
     }
 }

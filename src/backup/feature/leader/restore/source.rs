@@ -4,16 +4,18 @@ use std::sync::Arc;
 
 use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
-use stead_model::Node;
+use stead_model::{Node, project};
 use stead_operation::LeasedVolume;
 use stead_view::TrashEntry;
 
 use super::jobs::{self, AffectedJob};
 use super::plan::{Downloaded, Plan, is_copied};
+use crate::feature::leader::project_files;
 use crate::feature::leader::queue::Operation;
 use crate::feature::leader::repository::on_node;
 use crate::feature::leader::trash::is_used_elsewhere;
 use crate::feature::{Backups, node};
+use crate::local::uses;
 use crate::manifest::Item;
 
 #[derive(Debug, Clone)]
@@ -66,6 +68,32 @@ impl Source {
             Self::Backup { plan, .. } => plan.affected_jobs(cx, store).await,
             Self::Trash(node, _) => jobs::users(cx, store, &[(node, self.replaced())]).await,
         }
+    }
+
+    /// Returns a warning for each job whose definition may not match the data from the trash.
+    pub(super) fn definition_warnings(&self, store: &Store, jobs: &[AffectedJob]) -> Vec<String> {
+        let Self::Trash(_, entries) = self else { return Vec::new() };
+        let undoes_restore = entries.iter().any(|it| it.cause.starts_with("restore "));
+        let is_put_back = |used: &uses::Use| {
+            let uses::Source::Path(path) = &used.source else { return false };
+            entries.iter().any(|it| !it.host_path.is_empty() && path.starts_with(&it.host_path))
+        };
+        let warning = |AffectedJob { key, .. }: &AffectedJob| {
+            let job = store.0.state().job(key).cloned()?;
+            let has_files = project_files::uses(store, &job).iter().any(is_put_back);
+            let hint = match project::directory(&job).filter(|_| has_files) {
+                Some(dir) => format!(
+                    "run `stead compose up` in {dir} to apply the files, and `stead job upgrade` \
+                     if a restore has set older images"
+                ),
+                None if undoes_restore => {
+                    "to undo `restore -job`, also use `stead job revert`".to_owned()
+                }
+                None => return None,
+            };
+            Some(format!("job {} keeps its definition, values and images; hint: {hint}", job.id))
+        };
+        jobs.iter().filter_map(warning).collect()
     }
 
     /// Stages the data on its nodes, under the ID of the operation.

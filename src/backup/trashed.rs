@@ -1,0 +1,33 @@
+//! Refers to the trash entries of one operation by its ID.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use stead_model::trash::{RETENTION_DAYS, TrashEntry, names};
+
+const SHORT_ID_BYTES: usize = 8;
+
+/// Returns whether `id` is that of the entry or of its operation, which is stored as `1a2b3c4d` or
+/// as a kind and a UUID.
+pub fn has_id(entry: &TrashEntry, id: &str) -> bool {
+    let is_short =
+        id.len() == SHORT_ID_BYTES && entry.operation.split('-').take(2).any(|it| it == id);
+    !id.is_empty() && (entry.id == id || entry.operation == id || is_short)
+}
+
+/// Returns the sentence about the entries of one operation, with the command that puts all of them
+/// back. It is empty without entries.
+pub fn notice(entries: &[TrashEntry]) -> String {
+    let id = match entries {
+        [] => return String::new(),
+        [only] => only.id.as_str(),
+        [first, rest @ ..] if rest.iter().all(|it| it.node_id == first.node_id) => {
+            first.operation.as_str()
+        }
+        _ => "ID",
+    };
+    format!(
+        "The previous data of {} is in the trash for {RETENTION_DAYS} days; `stead trash restore \
+         {id}` puts it back",
+        names(entries)
+    )
+}
