@@ -19,6 +19,8 @@ const MAX_TRIED: usize = 96;
 const MAX_ORIGINALS: usize = 32;
 /// Number of shared volumes that an explanation names.
 const MAX_NAMED: usize = 4;
+/// Part of the explanation of a rollback that has not restored all volumes.
+pub const SHARED_OMITTED: &str = "but not the volumes that other jobs use";
 
 /// The journal of one update.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,7 +92,7 @@ impl Journal {
         if self.shared.len() > MAX_NAMED {
             names.push(format!("and {} more", self.shared.len() - MAX_NAMED));
         }
-        format!("{text}, but not the volumes that other jobs use ({})", names.join(", "))
+        format!("{text}, {SHARED_OMITTED} ({})", names.join(", "))
     }
 
     /// Ends the update with a result.

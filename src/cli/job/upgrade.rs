@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use stead_sys::clock;
+use stead_update::record::SHARED_OMITTED;
 use stead_view::{ImageUpdates, UpdateRun, short_image};
 
 use crate::client::Client;
@@ -13,6 +14,7 @@ use crate::output_format::OutputFormat;
 use crate::request::{decode, get, put};
 use crate::{output, resolve};
 
+const PARTIAL_EXIT_CODE: u8 = 2;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Time for which failed requests are retried, as during an election or a restart.
 const RETRY_TIME: Duration = Duration::from_mins(1);
@@ -22,6 +24,7 @@ const RETRY_TIME: Duration = Duration::from_mins(1);
 /// Ignores the minimum age and the maintenance window, and retries an image that was rolled back.
 /// A task with volumes is stopped for a snapshot. The update continues if this command is
 /// interrupted. Exits with 0 if the update was applied or there is none, and with 1 otherwise.
+/// -rollback exits with 2 if it has left out volumes that other jobs use.
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(crate) struct Args {
@@ -69,7 +72,8 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         }
         format!("Update {}: {}", run.status.replace('-', " "), run.explanation)
     })?;
-    Ok(u8::from(!has_succeeded))
+    let is_partial = has_succeeded && run.explanation.contains(SHARED_OMITTED);
+    Ok(if is_partial { PARTIAL_EXIT_CODE } else { u8::from(!has_succeeded) })
 }
 
 /// Waits for the end of an update, and prints its steps.

@@ -176,3 +176,29 @@ fn a_restore_refuses_an_unchanged_project_and_names_its_cause_on_a_full_disk() {
     assert!(result["Error"].as_str().unwrap().contains(" space"), "{result}");
     assert_eq!(fs::read_to_string(shop.rows()).unwrap(), "newer");
 }
+
+#[test]
+fn a_volume_that_another_job_mounts_is_copied_and_its_rollback_is_partial() {
+    let Some(shop) = Shop::start() else { return };
+    let agent = &shop.site.agent;
+    let roll_back = || {
+        let output = agent.cli(&["job", "upgrade", "-rollback", "-no-trash", "shop"]);
+        let text = String::from_utf8(output.stdout).unwrap();
+        assert_eq!(output.status.code(), Some(2), "{text}");
+        assert_eq!(fs::read_to_string(shop.rows()).unwrap(), "migrated\n");
+        let id = text.split('`').find_map(|it| it.strip_prefix("stead trash restore "));
+        agent.ok(&["trash", "restore", "-yes", id.expect(&text)]);
+        shop.assert_unchanged();
+    };
+    shop.up("reader", "apps/db:/data:ro", "first");
+    shop.migrate();
+    roll_back();
+
+    let file = fs::read_to_string(agent.dir().join("compose.yaml")).unwrap();
+    agent.job("compose.yaml", &file.replace(": 1h", ": 1s"));
+    agent.ok(&["compose", "-p", "shop", "up"]);
+    let applied = agent.ok(&["job", "upgrade", "shop"]);
+    assert!(applied.contains("A rollback does not restore"), "{applied}");
+    agent.ok(&["compose", "-p", "reader", "down"]);
+    roll_back();
+}

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stead_alert::{Alert, Event, job_subject};
+use stead_backup::trashed;
 use stead_feature::{Store, api_error};
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Nanos, Node, Timestamp};
 use stead_operation::feature::jobs;
 use stead_server::DeregisterJob;
 use stead_sys::error::ErrorKind;
-use stead_view::{TrashEntry, UpdateRun, short_image, trash_notice};
+use stead_view::{TrashEntry, UpdateRun, short_image};
 
 use super::run::Update;
 use super::snapshot;
@@ -47,6 +48,7 @@ pub(super) async fn resume(store: &Store, update: &Update) -> NodeApiResult<()> 
 /// Reports and stores the result of an update whose lease is released.
 pub(super) async fn record(cx: &Updates, store: &Store, mut update: Update) -> NodeApiResult<()> {
     let kept = dispose(cx, store, &mut update).await?;
+    dispose_shared(cx, store, &mut update).await;
     let (journal, key) = (&update.journal, update.journal.key());
     let nodes: Vec<Arc<Node>> = {
         let state = store.0.state();
@@ -65,7 +67,7 @@ pub(super) async fn record(cx: &Updates, store: &Store, mut update: Update) -> N
         record.add_run(UpdateRun { finished_at: journal.since, ..journal.run.clone() });
         record.kept = kept;
         record.retry_at = match journal.run.status.as_str() {
-            UpdateRun::FAILED if journal.volumes.is_empty() => journal.since.plus(PULL_RETRY_DELAY),
+            UpdateRun::FAILED if !update.has_data() => journal.since.plus(PULL_RETRY_DELAY),
             UpdateRun::FAILED => journal.since.plus(SNAPSHOT_RETRY_DELAY),
             _ => Timestamp::NEVER,
         };
@@ -109,12 +111,15 @@ async fn dispose(
     let entries = retire(cx, store, journal, !*no_trash).await;
     let notice = match entries.as_deref() {
         None => "A copy of the volumes stays on a node that does not respond".to_owned(),
+        Some([_, ..]) if is_applied && !journal.shared.is_empty() => {
+"For 7 days, `stead job upgrade -rollback` restores the images and the job's own volumes".to_owned()
+}
         Some([_, ..]) if is_applied => {
             "The previous data is in the trash for 7 days, during which \
             `stead job upgrade -rollback` undoes the update"
                 .to_owned()
         }
-        Some(entries) => trash_notice(entries),
+        Some(entries) => trashed::notice(entries),
     };
     if !notice.is_empty() {
         journal.run.explanation = format!("{}. {notice}", journal.run.explanation);
@@ -131,14 +136,46 @@ async fn dispose(
     Ok(Some(kept).filter(|kept| kept.volumes.values().all(|names| !names.is_empty())))
 }
 
+/// Like [`dispose`], for the copy of the shared volumes.
+async fn dispose_shared(cx: &Updates, store: &Store, update: &mut Update) {
+    let (journal, copy) = (&mut update.journal, &update.shared_copy);
+    if journal.shared.is_empty() {
+        return;
+    }
+    let is_applied = journal.run.status == UpdateRun::APPLIED;
+    // After a rollback it is the only good copy, so `no_trash` does not apply.
+    let keep = if is_applied { !update.no_trash } else { !journal.failure.is_empty() };
+    let entries = retry(|| copy.retire(cx, store, keep)).await;
+    if !keep {
+        return;
+    }
+    let notice = match entries.as_deref() {
+        None => "Their copy stays on a node that does not respond".to_owned(),
+        Some([]) => "The trash has no copy of them; see `stead backup restore`".to_owned(),
+        Some(entries) => format!("{}, for all jobs that use it", trashed::notice(entries)),
+    };
+    let state = if is_applied {
+        "A rollback does not restore the volumes that other jobs use"
+    } else {
+        "The shared volumes still have the writes of the new images"
+    };
+    journal.run.explanation = format!("{}. {state}. {notice}", journal.run.explanation);
+}
+
 async fn retire(
     cx: &Updates,
     store: &Store,
     journal: &Journal,
     keep: bool,
 ) -> Option<Vec<TrashEntry>> {
+    retry(|| snapshot::retire(cx, store, journal, keep)).await
+}
+
+async fn retry<F: Future<Output = NodeApiResult<Vec<TrashEntry>>>>(
+    attempt: impl Fn() -> F,
+) -> Option<Vec<TrashEntry>> {
     for _ in 0..RETIRE_ATTEMPTS {
-        match snapshot::retire(cx, store, journal, keep).await {
+        match attempt().await {
             Ok(entries) => return Some(entries),
             Err(error) => tracing::warn!(%error, "failed to free the snapshot of an image update"),
         }

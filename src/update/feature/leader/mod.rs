@@ -8,6 +8,7 @@ pub(super) mod check;
 mod finish;
 pub(super) mod run;
 mod schedule;
+mod shared;
 mod snapshot;
 mod tracking;
 

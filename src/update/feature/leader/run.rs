@@ -16,6 +16,7 @@ use stead_sys::ids;
 use stead_sys::tasks::CancellationToken;
 use stead_view::{ImageChange, ImageStatus, UpdateRun};
 
+use super::shared::SharedCopy;
 use super::{check, finish, snapshot};
 use crate::feature::{JOURNAL, Updates, edit_record, node, now, read_record};
 use crate::record::{Journal, Phase, Record};
@@ -39,9 +40,36 @@ pub(crate) struct Update {
     pub is_undo: bool,
     /// Whether the snapshot or the replaced data is deleted at the end.
     pub no_trash: bool,
+    pub shared_copy: SharedCopy,
 }
 
 impl Update {
+    /// Returns whether the updated tasks can write any volume.
+    pub(super) fn has_data(&self) -> bool {
+        !self.journal.volumes.is_empty() || !self.shared_copy.paths.is_empty()
+    }
+
+    /// Records the selected volumes. `earlier` is the update to undo.
+    fn adopt(&mut self, selected: snapshot::Selection, earlier: Option<Journal>) {
+        (self.groups, self.journal.shared) = (selected.groups, selected.shared);
+        self.shared_copy =
+            SharedCopy { update: self.journal.run.id.clone(), paths: selected.shared_paths };
+        if let Some(earlier) = earlier.filter(|it| !it.shared.is_empty()) {
+            // The snapshot lacks these volumes, even if their other users are gone.
+            self.journal.shared.extend(earlier.shared);
+            self.shared_copy.update = earlier.run.id;
+            self.shared_copy.paths.extend(earlier.nodes.into_iter().map(|id| (id, Vec::new())));
+        }
+        for (node, items) in selected.volumes {
+            self.journal
+                .volumes
+                .insert(node, items.iter().map(|it| it.host_path.clone()).collect());
+            let locked =
+                items.into_iter().map(|it| LeasedVolume { namespace: it.namespace, name: it.name });
+            self.locked.extend(locked);
+        }
+    }
+
     pub(super) fn stopped_groups(&self) -> Groups {
         Groups { job: self.journal.key(), names: self.groups.clone() }
     }
@@ -108,11 +136,11 @@ impl Operation for Run<'_> {
     type Phase = Phase;
 
     fn lease(&self) -> Lease {
-        let Update { journal, locked, .. } = &self.update;
+        let Update { journal, locked, shared_copy, .. } = &self.update;
         let mut lease = Lease::new(Phase::KIND, &journal.run.id);
         lease.jobs.insert(journal.key());
         lease.volumes.extend(locked.clone());
-        lease.nodes.extend(journal.volumes.keys().cloned());
+        lease.nodes.extend(journal.volumes.keys().chain(shared_copy.paths.keys()).cloned());
         lease
     }
 
@@ -129,7 +157,10 @@ impl Operation for Run<'_> {
         Ok(Some(match journal.phase {
             Phase::Pull => self.prepare(store).await?,
             Phase::Stop => self.pause(store, &[]).await.map(|()| Phase::Snapshot)?,
-            Phase::Snapshot => snapshot::take(cx, store, journal).await.map(|()| Phase::Deploy)?,
+            Phase::Snapshot => {
+                self.update.shared_copy.take(cx, store).await?;
+                snapshot::take(cx, store, journal).await.map(|()| Phase::Deploy)?
+            }
             Phase::Deploy => deploy(store, journal).await.map(|()| Phase::Watch)?,
             Phase::Watch => {
                 Groups::all(&key).await_healthy(store, 0, Some(journal.observe)).await?;
@@ -246,28 +277,18 @@ impl Run<'_> {
         let mut selected =
             snapshot::select(cx, store, earlier.as_ref().unwrap_or(journal), &tasks).await?;
         let groups = Groups { job: journal.key(), names: selected.groups.clone() };
-        if !selected.volumes.is_empty() {
+        if !selected.groups.is_empty() {
             groups.check_stop(&store.0.state(), "set `stead_auto_update_snapshot = \"false\"`")?;
         }
         if let Some(earlier) = &earlier {
             snapshot::stage(cx, store, journal, earlier, &mut selected).await?;
         }
-        let update = &mut self.update;
-        (update.groups, update.journal.shared) = (groups.names, selected.shared);
-        for (node, items) in selected.volumes {
-            update
-                .journal
-                .volumes
-                .insert(node, items.iter().map(|it| it.host_path.clone()).collect());
-            let locked =
-                items.into_iter().map(|it| LeasedVolume { namespace: it.namespace, name: it.name });
-            update.locked.extend(locked);
-        }
+        self.update.adopt(selected, earlier);
         cx.backups.engine.extend(store, self.lease()).await?;
-        Ok(match (self.update.is_undo, self.update.journal.volumes.is_empty()) {
+        Ok(match (self.update.is_undo, self.update.has_data()) {
             (true, _) => Phase::Halt,
-            (false, true) => Phase::Deploy,
-            (false, false) => Phase::Stop,
+            (false, false) => Phase::Deploy,
+            (false, true) => Phase::Stop,
         })
     }
 

@@ -1,5 +1,5 @@
 //! The snapshot of the volumes that the updated tasks can write. It is staged beside the volumes
-//! during the update, and in the trash afterwards.
+//! during the update, and in the trash afterwards. [`super::shared`] has those of several jobs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,13 +16,13 @@ use crate::feature::{RECORDS, Updates};
 use crate::record::{Journal, Record};
 
 /// The prefix of the IDs of snapshots on the nodes.
-const ID_PREFIX: &str = "update-";
+pub(super) const ID_PREFIX: &str = "update-";
 
 fn id(journal: &Journal) -> String {
     format!("{ID_PREFIX}{}", journal.run.id)
 }
 
-fn node(store: &Store, id: &NodeId) -> NodeApiResult<Arc<Node>> {
+pub(super) fn node(store: &Store, id: &NodeId) -> NodeApiResult<Arc<Node>> {
     let node = store.0.state().node(id).cloned();
     node.ok_or_else(|| fail(ErrorKind::NotFound, format!("node {} no longer exists", id.short())))
 }
@@ -36,6 +36,8 @@ pub(super) struct Selection {
     pub groups: BTreeSet<String>,
     /// The names of those that another job uses, or uses a part of.
     pub shared: BTreeSet<String>,
+    /// The host paths of `shared`, by node.
+    pub shared_paths: BTreeMap<NodeId, Vec<String>>,
 }
 
 /// Returns the nodes with the data of the updated tasks.
@@ -71,12 +73,13 @@ pub(super) async fn select(
         let node = node(store, &id)?;
         retire_leftovers(cx, store, &node).await?;
         for written in volumes::written_by(&cx.backups, &node, &key, tasks).await? {
+            selected.groups.extend(tasks.iter().map(|(group, _)| group.clone()));
             if written.other_users.iter().all(|(job, ..)| is_own(job)) {
                 selected.groups.extend(written.other_users.into_iter().map(|(_, group, _)| group));
-                selected.groups.extend(tasks.iter().map(|(group, _)| group.clone()));
                 selected.volumes.entry(id.clone()).or_default().push(written.item);
             } else {
                 selected.shared.insert(written.item.name);
+                selected.shared_paths.entry(id.clone()).or_default().push(written.item.host_path);
             }
         }
     }
