@@ -8,7 +8,8 @@ use crate::manifest::Item;
 use crate::{EngineError, Failure, Salvaged};
 
 /// The remedy for missing files.
-pub const HINT: &str = "another backup may have them; see `stead backup ls` and `restore -path`";
+pub const HINT: &str =
+    "see `stead trash list -verbose`, or try another backup with `restore -path`";
 
 /// The result of the download of an item.
 #[derive(Debug)]

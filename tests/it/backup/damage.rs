@@ -304,7 +304,8 @@ fn no_trash_deletes_the_replaced_data_unless_the_backup_is_damaged() {
     assert_eq!(agent.api("/v1/trash")["Entries"][0], Value::Null);
 
     layout.damage_file("one");
-    expect(&agent, restore, 2, &["(1): one", "trash"]);
+    expect(&agent, restore, 2, &["(1): one", "trash", "current version of 1 of 1"]);
+    assert!(contents(&data) == saved, "the intact file stays in the volume");
     let kept = agent.api("/v1/trash")["Entries"][0]["Location"].take();
     assert!(contents(Path::new(kept.as_str().unwrap())) == saved);
 }

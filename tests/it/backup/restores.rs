@@ -121,6 +121,7 @@ fn files_are_listed_and_restored_alone_and_despite_damage() {
     host.exits(&format!("{RESTORE_LIB} -path film"), 1, "film");
     host.sh("test -s lib/film");
     host.exits(RESTORE_LIB, 2, "(1): film");
+    host.sh("test -s lib/film");
     assert_eq!(host.sh("cat lib/{album/2020/note,disk/note,note}"), "first\n".repeat(3));
 }
 

@@ -15,7 +15,7 @@ use stead_sys::tasks::{blocking, cpu_bound};
 use super::destination::{self, Destination, Wanted};
 use super::journal::{Entry, Operation};
 use super::survey::Survey;
-use super::{Local, Repository, engine_error, failed, in_volume, stage};
+use super::{Local, Repository, engine_error, failed, in_volume, spared, stage};
 use crate::details::Link;
 use crate::local::copier::check_space;
 use crate::local::links::{self, Resolved};
@@ -257,7 +257,7 @@ impl Download<'_> {
             }
         } else {
             let dir = if data.is_file { entry.work_dir.join("download") } else { staged.clone() };
-            if !self.fetch(&data, &dir, entry.staging_dir()).await? {
+            if !self.fetch(&data, &dir, entry).await? {
                 return Ok(false);
             }
             if data.is_file {
@@ -269,7 +269,8 @@ impl Download<'_> {
         filled.map(|()| true).map_err(failed(format!("restore {}", data.name)))
     }
 
-    async fn fetch(&mut self, item: &Item, dir: &Path, work_dir: &Path) -> NodeApiResult<bool> {
+    async fn fetch(&mut self, item: &Item, dir: &Path, entry: &Entry) -> NodeApiResult<bool> {
+        let work_dir = entry.staging_dir();
         let report = self.local.phase(format!("downloading {} {}", item.kind.as_str(), item.name));
         let (near, bytes) = (work_dir.to_owned(), item.size_bytes);
         let freed = self.local.client.trash().run(move |trash| trash.make_room(&near, bytes)).await;
@@ -289,6 +290,16 @@ impl Download<'_> {
             salvaged = salvaged => salvaged,
             error = filled => return Err(failed(format!("restore {}", item.name))(error)),
         };
+        if let Some(salvaged) = salvaged.as_ref().ok().filter(|it| it.damaged_count > 0) {
+            let found = cpu_bound(|| spared::find(entry, &salvaged.damaged));
+            if !found.is_empty() {
+                let (name, kept, all) = (&item.name, found.len(), salvaged.damaged_count);
+                self.result.warnings.push(format!(
+                    "{name} keeps its current version of {kept} of {all} damaged files"
+                ));
+            }
+            self.operation.spared.extend(found);
+        }
         let outcome = damage::assess(item, salvaged).map_err(engine_error)?;
         self.result.missing.extend(outcome.missing);
         self.result.warnings.extend(outcome.warnings);

@@ -110,6 +110,8 @@ pub(super) struct Operation {
     pub locations: Vec<String>,
     /// Describes the data that the download lacks.
     pub missing: Vec<String>,
+    /// The current files that stay, because they are damaged in the backup.
+    pub spared: Vec<PathBuf>,
     /// The paths whose former disks the operator has confirmed as lost.
     pub without_disk: Vec<PathBuf>,
     /// Whether tasks could start on the staged data.

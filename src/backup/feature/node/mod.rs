@@ -22,6 +22,7 @@ mod in_volume;
 mod journal;
 mod protocol;
 mod remote;
+mod spared;
 mod stage;
 mod survey;
 mod swap;

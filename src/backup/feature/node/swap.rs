@@ -17,7 +17,7 @@ use stead_sys::error::ErrorKind;
 use stead_sys::tasks::{blocking, cpu_bound};
 
 use super::journal::{self, Entry, Operation, Phase, Step};
-use super::{Local, capture, failed, in_volume, survey};
+use super::{Local, capture, failed, in_volume, spared, survey};
 use crate::local::copier::{Copier, Pair, Request};
 use crate::local::{paths, vacate};
 
@@ -234,6 +234,9 @@ async fn swap_entry(
 ) -> NodeApiResult<()> {
     let mut entry = operation.entries[index].clone();
     let action = format!("replace {}", entry.path.display());
+    if entry.step == Step::Untouched {
+        spared::stage(&entry, &operation.spared).await?;
+    }
     let mut record = |entry: &Entry| {
         operation.entries[index] = entry.clone();
         operation.save(local)
@@ -347,7 +350,7 @@ async fn exchange(entry: &Entry) -> io::Result<()> {
     blocking(move || paths::exchange(&path, &staged)).await
 }
 
-async fn copy(requests: &[Request]) -> NodeApiResult<()> {
+pub(super) async fn copy(requests: &[Request]) -> NodeApiResult<()> {
     let mut copier = Copier::start().map_err(failed("start the copy process"))?;
     for request in requests {
         let results = copier.call(request, |_, _| {}).await.map_err(failed("copy the data"))?;
