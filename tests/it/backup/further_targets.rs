@@ -93,6 +93,22 @@ fn a_new_target_does_not_accept_a_shrunken_item() {
 }
 
 #[test]
+fn a_deleted_file_comes_from_the_newest_backup_that_has_it() {
+    let Some((agent, data)) = require_root().then(agent_with_volume) else { return };
+    let init = format!("backup init -no-backup -schedule off {}/first", agent.dir().display());
+    expect(&agent, &init, 0, &[]);
+    for text in ["old", "new"] {
+        fs::write(data.join("file"), text).unwrap();
+        expect(&agent, "backup run", 0, &[]);
+    }
+    fs::rename(data.join("file"), data.join("other")).unwrap();
+    expect(&agent, "backup run", 0, &[]);
+    expect(&agent, "backup restore -volume data -yes -path file", 0, &["newer backups lack"]);
+    assert_eq!(fs::read_to_string(data.join("file")).unwrap(), "new");
+    expect(&agent, "backup restore -volume data -yes -path none", 1, &["has no `none`"]);
+}
+
+#[test]
 fn a_change_is_accepted_whichever_targets_report_it() {
     let Some((agent, data)) = require_root().then(agent_with_volume) else { return };
     let [first, second, aside] = ["first", "second", "aside"].map(|it| agent.dir().join(it));

@@ -9,6 +9,7 @@ use stead_sys::error::ErrorKind;
 use stead_sys::text::excerpt;
 
 use super::contents;
+use crate::catalog::Catalog;
 use crate::details::Directory;
 use crate::feature::Backups;
 use crate::feature::leader::records::Settings;
@@ -16,6 +17,7 @@ use crate::feature::leader::repository::{self, engine_error};
 use crate::feature::node::{Piece, Wanted};
 use crate::manifest::Item;
 use crate::request::Request;
+use crate::selection::{self, Selection};
 use crate::{Failure, FileEntry, Session};
 
 /// Returns the selected backup, and the entries of a directory in it.
@@ -44,6 +46,34 @@ pub(crate) async fn list(cx: &Backups, store: &Store, request: &Request) -> Node
     Ok(
         json!({"BackupID": selected.backup.id, "BackupTime": selected.backup.started, "Files": files}),
     )
+}
+
+/// Selects the backup of a restore. With a path, that is the newest one that has the path.
+pub(super) async fn select<'a>(
+    cx: &Backups,
+    settings: &Settings,
+    catalog: &'a Catalog,
+    request: &Request,
+) -> NodeApiResult<Selection<'a>> {
+    let mut selected = contents::select(catalog, request)?;
+    let path = request.path().map_err(|text| fail(ErrorKind::Invalid, text))?;
+    if path.as_os_str().is_empty() || !request.subject.backup_id.is_empty() {
+        return Ok(selected);
+    }
+    let path = Path::new(&request.subject.volume).join(path);
+    let _reading = cx.reading.lock().await;
+    let mut session = repository::open(cx, settings).await?;
+    let mut older = catalog.backups.iter();
+    loop {
+        let mut wanted = contents::wanted(catalog, &selected, request, None);
+        let error = match narrow(&mut session, &mut wanted, &path).await {
+            Err(error) if error.kind == ErrorKind::NotFound => error,
+            result => return result.map(|()| selected),
+        };
+        older.find(|backup| backup.id == selected.backup.id);
+        selected = selection::select(older.as_slice(), &request.subject).map_err(|_| error)?;
+        selected.warnings.push(format!("newer backups lack {}", path.display()));
+    }
 }
 
 /// Returns the innermost item with `path`, which starts with a volume's name, and the offset in it.

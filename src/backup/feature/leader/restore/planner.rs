@@ -43,7 +43,7 @@ pub(crate) async fn plan(
 ) -> NodeApiResult<(RestorePlan, Plan)> {
     let settings = Settings::of_target(store, &request.options.target)?;
     let catalog = repository::read_catalog(cx, &settings).await?;
-    let selected = contents::select(&catalog, request)?;
+    let selected = Box::pin(files::select(cx, &settings, &catalog, request)).await?;
     let (backup, beside) = (selected.backup, request.subject.beside);
     if beside && selected.items.is_empty() {
         let text = format!("backup {} holds no volume of the job", backup.id);
