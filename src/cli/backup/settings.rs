@@ -217,9 +217,13 @@ pub(super) async fn disable(args: &DisableArgs, client: &Client) -> Outcome {
     let query = args.target.query(client).await?;
     let scope = args.target.name.as_ref().map(|it| format!(" for target {it}")).unwrap_or_default();
     let config: BackupConfig = get(client, PATH, &query, READ_CONTEXT).await?;
+    let (unless, flag) = match &args.target.name {
+        Some(name) => (" unless another target shares it", format!(" -target {name}")),
+        None => ("", String::new()),
+    };
     let prompt = format!(
-        "The backups in {} can only be restored with the recovery key, which the cluster deletes. \
-         `stead backup key` prints it.\nTurn backups off{scope}? (y/N)",
+        "The backups in {} can only be restored with the recovery key, which the cluster \
+         deletes{unless}. `stead backup key{flag}` prints it.\nTurn backups off{scope}? (y/N)",
         config.target
     );
     if !args.yes && !output::confirm(&prompt)? {

@@ -68,7 +68,8 @@ fn each_target_has_its_own_retention_and_works_while_the_other_is_down() {
     fs::write(&file, "third").unwrap();
     expect(&agent, "backup restore -target usb -volume data -yes", 0, &[]);
     assert_eq!(fs::read_to_string(&file).unwrap(), "second");
-    expect(&agent, "backup restore -volume data -yes", 1, &["no backup repository"]);
+    expect(&agent, "backup restore -volume data -yes", 1, &["no backup repository", "-target usb"]);
+    expect(&agent, "backup disable -target usb", 1, &["unless another target shares it"]);
     expect(&agent, "backup restore -target nas -volume data -yes", 1, &["main, usb"]);
     expect(&agent, "backup disable -yes -target main", 1, &["cannot be removed alone"]);
     expect(&agent, "backup disable -yes -target usb", 0, &[&second]);

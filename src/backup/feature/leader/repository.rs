@@ -37,6 +37,23 @@ pub(super) async fn read_catalog(cx: &Backups, settings: &Settings) -> NodeApiRe
     tokio::time::timeout(READ_TIMEOUT, read).await.unwrap_or_else(late)
 }
 
+/// Like [`read_catalog`]. An error names another target, if there is one.
+pub(super) async fn read_for_restore(
+    cx: &Backups,
+    store: &Store,
+    settings: &Settings,
+) -> NodeApiResult<Catalog> {
+    let other = Settings::all(store)?.into_iter().map(|it| it.name).find(|it| *it != settings.name);
+    read_catalog(cx, settings).await.map_err(|error| {
+        let Some(other) = other else { return error };
+        let lead = if error.text.contains("hint: ") { "or" } else { "hint:" };
+        fail(
+            error.kind,
+            format!("{}; {lead} read another target with `-target {other}`", error.text),
+        )
+    })
+}
+
 pub(crate) fn engine_error(error: EngineError) -> NodeApiError {
     let (kind, message) = (error.kind(), error.message);
     match error.hint {

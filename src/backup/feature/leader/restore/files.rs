@@ -24,7 +24,7 @@ use crate::{Failure, FileEntry, Session};
 pub(crate) async fn list(cx: &Backups, store: &Store, request: &Request) -> NodeApiResult<Value> {
     let path = request.path().map_err(|text| fail(ErrorKind::Invalid, text))?;
     let settings = Settings::of_target(store, &request.options.target)?;
-    let catalog = repository::read_catalog(cx, &settings).await?;
+    let catalog = repository::read_for_restore(cx, store, &settings).await?;
     let selected = contents::select(&catalog, request)?;
     let wanted = Path::new(&request.subject.volume).join(&path);
     let (item, offset) = holder(selected.items.iter().copied(), &wanted)?;

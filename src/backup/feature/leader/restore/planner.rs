@@ -42,7 +42,7 @@ pub(crate) async fn plan(
     request: &Request,
 ) -> NodeApiResult<(RestorePlan, Plan)> {
     let settings = Settings::of_target(store, &request.options.target)?;
-    let catalog = repository::read_catalog(cx, &settings).await?;
+    let catalog = repository::read_for_restore(cx, store, &settings).await?;
     let selected = Box::pin(files::select(cx, &settings, &catalog, request)).await?;
     let (backup, beside) = (selected.backup, request.subject.beside);
     if beside && selected.items.is_empty() {
