@@ -289,6 +289,7 @@ fn a_backup_that_lacks_a_pack_does_not_displace_an_intact_one() {
     expect(&agent, "backup run", 0, &[]);
     let largest = files(&layout.dir).into_iter().max_by_key(|it| it.metadata().unwrap().len());
     fs::remove_file(largest.unwrap()).unwrap();
+    expect(&agent, "backup prune -now", 1, &["stead backup repair"]);
     expect(&agent, "backup prune", 1, &["stead backup repair"]);
     expect(&agent, "backup status -exit-code", 2, &["damage"]);
     assert_eq!(backups(&agent, "main").len(), 2);

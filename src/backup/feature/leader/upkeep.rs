@@ -199,14 +199,12 @@ async fn prune(
     is_forced: bool,
     operation: &Operation,
 ) -> NodeApiResult<String> {
-    // A damaged backup must not displace the older ones. A repair can need the space, though.
+    // A damaged backup must not displace the older ones. A repair can need the unused space.
     if !is_forced {
         refuse_damage(store, settings)?;
     }
     let mut session = repository::open(cx, settings).await?;
-    if !is_forced {
-        check_structure(store, settings, &mut session, operation).await?;
-    }
+    check_structure(store, settings, &mut session, operation).await?;
     let catalog = Catalog::read(&mut session).await.map_err(engine_error)?;
     // The queue excludes the backups of this cluster, so only others need the grace period.
     let own = store.0.state().cluster_id().unwrap_or_default().to_owned();
@@ -216,7 +214,11 @@ async fn prune(
 
     operation.phase("removing expired backups");
     let planning = cx.planning.write().await;
-    let (keep, remove) = divide(cx, store, settings, &catalog);
+    let (mut keep, mut remove) = divide(cx, store, settings, &catalog);
+    if Results::read(store, &settings.name)?.is_damaged {
+        keep.append(&mut remove);
+        operation.update(|view| view.warnings.push(targets::damage_notice(&settings.name)));
+    }
     if let Some(fault) = keep.iter().find_map(|backup| catalog.defect_of(backup)) {
         return Err(fail(ErrorKind::Internal, fault));
     }
