@@ -92,6 +92,32 @@ fn a_broken_image_is_rolled_back_with_its_data() {
 }
 
 #[test]
+fn the_volume_of_a_parameterized_job_is_copied_before_its_update() {
+    // Only an allocation can read the registry's password from a secret, and this job has none.
+    let Some(site) = Site::with_users(None) else { return };
+    let agent = &site.agent;
+    site.push("db:1.0.0", "echo row1 >/data/rows");
+    let settings = "type = \"batch\"\nparameterized {}\nmeta {\nstead_auto_update = \"minor\"\n}";
+    agent.ok(&["job", "run", &site.job_file("db", "db:1.0.0", settings, VOLUME)]);
+    agent.ok(&["job", "dispatch", "-detach", "db"]);
+    eventually("the run completes", || {
+        (agent.api("/v1/allocations")[0]["ClientStatus"] == "complete").then_some(())
+    });
+    site.push("db:1.0.1", CORRUPT);
+    site.check("db");
+    assert_eq!(site.await_update("db", 1)["Status"], "applied", "{}", agent.log());
+    assert_eq!(site.job("db")["Version"], 1, "the job is never scaled to 0");
+    assert_eq!(trashed_rows(&site), "row1\n");
+}
+
+/// Returns the file `rows` of the only trash entry.
+fn trashed_rows(site: &Site) -> String {
+    let entries = site.agent.api("/v1/trash")["Entries"].take();
+    assert_eq!(entries.as_array().unwrap().len(), 1, "{entries}");
+    std::fs::read_to_string(format!("{}/rows", entries[0]["Location"].as_str().unwrap())).unwrap()
+}
+
+#[test]
 fn the_volume_of_an_image_is_rolled_back() {
     let Some(site) = Site::start() else { return };
     let image = format!("{}/db:latest", site.registry.host);

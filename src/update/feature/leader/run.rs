@@ -296,7 +296,10 @@ impl Run<'_> {
     async fn pause(&self, store: &Store, reverted: &[ImageChange]) -> NodeApiResult<()> {
         let groups = self.update.stopped_groups();
         let paused = jobs::edit(store, &groups.job, None, |job, _| {
-            spec::pause_groups(job, |name| groups.contains(name));
+            // A run that started with a count of 0 would do nothing.
+            if !job.is_parent() {
+                spec::pause_groups(job, |name| groups.contains(name));
+            }
             restore_images(job, reverted);
         });
         paused.await?;

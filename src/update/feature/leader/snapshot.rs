@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use stead_backup::feature::node as volumes;
+use stead_backup::local::uses;
 use stead_backup::manifest::{Item, JobRef};
 use stead_feature::{Store, fail};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
-use stead_model::{Node, NodeId};
+use stead_model::{Node, NodeId, NodeStatus};
 use stead_sys::error::ErrorKind;
 use stead_view::TrashEntry;
 
@@ -50,17 +51,26 @@ fn data_nodes(store: &Store, journal: &Journal) -> BTreeSet<NodeId> {
             && alloc.next_allocation.is_empty()
     });
     let claims = store.0.volume_claims(&key).into_iter().filter(|it| is_updated(&it.group));
-    let is_parent = state.job(&key).is_some_and(|job| job.is_parent());
+    if let Some(job) = state.job(&key).filter(|job| job.is_parent()) {
+        // The next run can be on any node.
+        let mut groups = job.task_groups.iter().filter(|group| is_updated(&group.name));
+        if !groups.any(|group| uses::declared(job, group, 0).iter().any(|it| it.writes)) {
+            return BTreeSet::new();
+        }
+        let ready = state.nodes().filter(|node| node.status == NodeStatus::Ready);
+        let claimed = claims.map(|claim| claim.node_id).filter(|id| state.node(id).is_some());
+        return ready.map(|node| node.id.clone()).chain(claimed).collect();
+    }
     let candidates: [BTreeSet<NodeId>; 3] = [
         allocs.map(|alloc| alloc.node_id.clone()).collect(),
-        claims.filter(|_| !is_parent).map(|claim| claim.node_id).collect(),
+        claims.map(|claim| claim.node_id).collect(),
         journal.volumes.keys().cloned().collect(),
     ];
     candidates.into_iter().find(|nodes| !nodes.is_empty()).unwrap_or_default()
 }
 
 /// Selects the volumes for the snapshot. A rollback of a shared volume would discard the writes of
-/// another job.
+/// another job. The runs of a periodic or parameterized job count as other jobs.
 pub(super) async fn select(
     cx: &Updates,
     store: &Store,
@@ -69,12 +79,13 @@ pub(super) async fn select(
 ) -> NodeApiResult<Selection> {
     let (key, mut selected) = (journal.key(), Selection::default());
     let is_own = |user: &JobRef| *user.namespace == *key.namespace && *user.id == *key.id;
+    let is_parent = store.0.state().job(&key).is_some_and(|job| job.is_parent());
     for id in data_nodes(store, journal).into_iter().filter(|_| !tasks.is_empty()) {
         let node = node(store, &id)?;
         retire_leftovers(cx, store, &node).await?;
         for written in volumes::written_by(&cx.backups, &node, &key, tasks).await? {
             selected.groups.extend(tasks.iter().map(|(group, _)| group.clone()));
-            if written.other_users.iter().all(|(job, ..)| is_own(job)) {
+            if !is_parent && written.other_users.iter().all(|(job, ..)| is_own(job)) {
                 selected.groups.extend(written.other_users.into_iter().map(|(_, group, _)| group));
                 selected.volumes.entry(id.clone()).or_default().push(written.item);
             } else {
