@@ -292,12 +292,15 @@ pub(super) async fn remove(
     let alloc = Arc::clone(&row.alloc);
     let mut failures = tear_down(Arc::clone(&client), row, dir.clone()).await;
     let kept = volume::trash::keep_image_volumes(&client, &id, Some(&alloc)).await;
-    let image_volumes = kept.is_ok().then(|| client.image_volumes_dir(&id));
-    failures.extend(kept.err());
+    if let Err(failure) = kept {
+        failures.push(failure);
+        return failures;
+    }
+    let image_volumes = client.image_volumes_dir(&id);
     let removed = blocking(move || {
         let mut failures: Vec<String> =
             dir.remove().err().map(|error| error::chain(&error)).into_iter().collect();
-        for dir in [records, etc].into_iter().chain(image_volumes) {
+        for dir in [records, etc, image_volumes] {
             let failed = remove_tree::remove(&dir).err();
             failures.extend(
                 failed.map(|error| format!("failed to remove `{}`: {error}", dir.display())),

@@ -110,6 +110,22 @@ fn the_volume_of_a_parameterized_job_is_copied_before_its_update() {
     assert_eq!(trashed_rows(&site), "row1\n");
 }
 
+#[test]
+fn a_mounted_task_directory_goes_to_the_trash_with_its_allocation() {
+    let Some(site) = Site::start() else { return };
+    let agent = &site.agent;
+    site.push("db:1", &working("v1"));
+    let volumes = r#"volumes = ["pgdata:/data", "local:/scratch"]"#;
+    agent.ok(&["job", "run", &site.job_file("db", "db:1", SETTINGS, volumes)]);
+    exec(&site, "echo row1 >/data/rows; echo junk >/scratch/rows");
+    agent.ok(&["job", "stop", "-purge", "-detach", "db"]);
+    eventually("the directory is in the trash", || {
+        agent.ok(&["system", "gc"]);
+        (agent.api("/v1/trash")["Entries"][0]["Name"] == "db.t:pgdata").then_some(())
+    });
+    assert_eq!(trashed_rows(&site), "row1\n");
+}
+
 /// Returns the file `rows` of the only trash entry.
 fn trashed_rows(site: &Site) -> String {
     let entries = site.agent.api("/v1/trash")["Entries"].take();
