@@ -58,6 +58,9 @@ pub(super) fn context(
     others: Option<Arc<dyn Forwarder>>,
     tasks: &TaskSet,
 ) -> Arc<Context> {
+    if let Some(node) = node.as_ref().filter(|_| !safe_defaults::includes_data_rules(config)) {
+        node.relax_bind_rules();
+    }
     let mut agent = AgentConfig::default();
     agent.name.clone_from(&config.name);
     agent.region.clone_from(&config.region);

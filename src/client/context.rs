@@ -120,6 +120,8 @@ pub struct ClientContext {
     pub sockets: mpsc::Sender<TaskSocket>,
     /// Whether the defaults that are stricter than in version 0.1.0 apply.
     pub(crate) safe_defaults: bool,
+    /// Whether a service from another node waits for the sources of its bind mounts.
+    pub(crate) strict_binds: AtomicBool,
 }
 
 impl ClientContext {

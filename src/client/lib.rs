@@ -262,6 +262,7 @@ impl ClientHandle {
 impl ClientEndpoint {
     /// Recovers the previous agent's allocations and starts the background tasks. Does not wait for
     /// a server.
+    #[expect(clippy::too_many_lines, reason = "one line per field of the context")]
     pub async fn start(
         prepared: InitializedClient,
         upstream: Arc<dyn Upstream>,
@@ -307,6 +308,7 @@ impl ClientEndpoint {
             halts: Arc::default(),
             crowd_changed: Notify::new(),
             safe_defaults: config.safe_defaults,
+            strict_binds: config.safe_defaults.into(),
             sockets,
         });
         let (mut supervisor, updates, desired_out) = alloc_supervisor(&client, &config, &tasks);

@@ -75,8 +75,11 @@ impl PreparedTask {
         emit: impl Fn(TaskEventKind),
     ) {
         let mounts = self.plan.host_mounts(&self.context);
+        let writable: Vec<_> =
+            mounts.iter().filter(|it| !it.read_only).map(|it| it.source.clone()).collect();
         let sources = mounts.into_iter().map(|mount| mount.source).collect();
-        self.permit = Box::pin(volume::guard::admit(client, task_ref, sources, &emit)).await;
+        self.permit =
+            Box::pin(volume::guard::admit(client, task_ref, sources, &writable, &emit)).await;
     }
 }
 

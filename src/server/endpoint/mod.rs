@@ -10,7 +10,7 @@ mod consul_identity;
 pub(crate) mod csi;
 pub(crate) mod deployments;
 pub(crate) mod dispatch;
-mod ephemeral_disk;
+pub(crate) mod ephemeral_disk;
 pub(crate) mod host_volumes;
 pub(crate) mod identity;
 pub(crate) mod jobs;

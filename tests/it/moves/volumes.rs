@@ -257,3 +257,29 @@ fn a_restore_leaves_the_user_of_a_namesake_on_another_node_running() {
     server.ok(&["backup", "restore", "-yes", "-volume", "photos", "-node", &lab.name(0)]);
     assert_eq!(["here", "there"].map(|name| server.allocs(name).len()), [2, 1]);
 }
+
+#[test]
+fn a_drained_service_waits_for_the_data_of_its_bind_mount() {
+    let config = format!(
+        "{NO_MESH}plugin \"docker\" {{\nconfig {{\nvolumes {{\nenabled = true\n}}\n}}\n}}\n"
+    );
+    let Some(lab) = Nodes::start(STEAD, 2, &config) else { return };
+    // The nodes share a file system, so each has its own path.
+    let (server, root) = (lab.server(), lab.server().dir().join("binds"));
+    let [old, new] = [0, 1].map(|node| root.join(lab.name(node)));
+    let bind = format!("volumes = [\"{}/${{node.unique.name}}:/data\"]", root.display());
+    run_on(&lab, 0, &job("db", "", &bind, "", WRITER));
+    assert_no_lost_row(&lab, &old);
+
+    server.ok(&["node", "drain", "-self", "-enable", "-force", "-yes", "-detach"]);
+    let cause = format!("last ran on node {}", lab.name(0));
+    server.watch("/v1/job/db/allocations", "the task waits for its data", |allocs| {
+        let has_stopped = allocs.as_array()?.iter().any(|it| it["ClientStatus"] == "complete");
+        (has_stopped && allocs.to_string().contains(&cause)).then_some(())
+    });
+    assert!(!new.exists());
+
+    fs::rename(&old, &new).unwrap();
+    assert_eq!(node_of(&lab, "db"), 1);
+    assert_no_lost_row(&lab, &new);
+}

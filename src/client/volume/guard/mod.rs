@@ -4,6 +4,7 @@
 //! of its bind mounts. A later start waits while one of them is missing. Only a start
 //! that needs a recorded disk reads the mount table.
 
+mod arrival;
 mod disks;
 mod paths;
 
@@ -38,6 +39,7 @@ pub(crate) async fn admit(
     client: &ClientContext,
     task_ref: TaskRef<'_>,
     sources: Vec<PathBuf>,
+    writable: &[PathBuf],
     emit: &impl Fn(TaskEventKind),
 ) -> StartPermit {
     let (data, mut reported) = (data_paths(client, &sources), String::new());
@@ -47,6 +49,9 @@ pub(crate) async fn admit(
         let mut problem = disks::check(&client.journal, &data, nested).await;
         if problem.is_none() {
             problem = paths::check(&client.journal, task_ref, &data).await;
+        }
+        if problem.is_none() {
+            problem = arrival::check(client, task_ref, writable).await;
         }
         let Some(problem) = problem else { return permit };
         // A restore can bring the data back meanwhile.

@@ -37,6 +37,13 @@ fn key(task_ref: TaskRef<'_>) -> Option<String> {
         .then(|| format!("{}/{}/{}", alloc.namespace, alloc.name, task.name))
 }
 
+/// Whether the task can create sources, and has not yet started in its allocation.
+pub(super) fn is_first_start(journal: &Journal, task_ref: TaskRef<'_>) -> bool {
+    let Some(key) = key(task_ref) else { return false };
+    let record: Option<Record> = journal.record(KIND, &key);
+    record.is_none_or(|it| it.alloc_created != task_ref.alloc.create_index)
+}
+
 fn boot_id() -> std::io::Result<String> {
     std::fs::read_to_string("/proc/sys/kernel/random/boot_id")
 }

@@ -22,6 +22,7 @@ use stead_model::{
 use stead_state::{Operation, State};
 
 use self::failures::{RecentFailures, ended_at};
+use crate::endpoint::ephemeral_disk::last_writer;
 
 /// Retention periods of terminal objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -235,7 +236,7 @@ fn evals(
     }
 }
 
-/// Returns the allocations that may hold the sticky disk of a successor that has not started.
+/// Returns the allocations that may hold the sticky disk or bind mounts of a waiting successor.
 fn awaited_disks(state: &State) -> BTreeSet<&AllocId> {
     let waits = |alloc: &&Arc<Allocation>| {
         !alloc.is_server_terminal()
@@ -244,8 +245,12 @@ fn awaited_disks(state: &State) -> BTreeSet<&AllocId> {
     };
     let lookup = |id: &AllocId| state.alloc(id).map(|alloc| &**alloc);
     let waiting = state.allocs().filter(waits);
+    let starting = state.allocs().filter(|alloc| {
+        !alloc.is_terminal() && alloc.task_states.values().any(|task| task.started_at.is_never())
+    });
     waiting
         .flat_map(|alloc| ephemeral_disk::predecessors(alloc, lookup))
+        .chain(starting.filter_map(|alloc| last_writer(state, alloc)))
         .map(|one| &one.id)
         .collect()
 }
