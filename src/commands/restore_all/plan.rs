@@ -133,6 +133,7 @@ pub(super) async fn prepare<'a>(
         snapshot,
     };
     plan.links = surroundings::recorded_links(&plan);
+    surroundings::sort_outer_first(&mut plan);
     inspect_host(&mut plan, args)?;
     plan.missing_disks = surroundings::missing_disks(&plan)?;
     if !(plan.missing_disks.is_empty() || args.without_disk || args.dry_run) {

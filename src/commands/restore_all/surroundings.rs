@@ -53,6 +53,23 @@ fn follow(plan: &Plan<'_>, path: &Path) -> io::Result<Resolved> {
     Resolved::new(path, &plan.links, &[])
 }
 
+/// Returns the real paths of the node's volumes that tasks write, restored or not.
+pub(super) fn written_paths(plan: &Plan<'_>) -> Vec<PathBuf> {
+    let items = plan.data.iter().map(|(_, item)| *item).chain(plan.lacking());
+    let written = items.filter(|item| item.readers.len() < item.jobs.len());
+    let paths = written.map(|item| Path::new(&item.host_path)).filter(|path| path.is_absolute());
+    let real = paths.filter_map(|path| Some(follow(plan, path).ok()?.real));
+    real.filter(|path| !inventory::is_system(path)).collect()
+}
+
+/// Orders the downloads so that a volume precedes those within it, also through symlinks.
+pub(super) fn sort_outer_first(plan: &mut Plan<'_>) {
+    let links = &plan.links;
+    plan.data.sort_by_cached_key(|(path, _)| {
+        Resolved::new(path, links, &[]).map_or_else(|_| path.clone(), |it| it.real)
+    });
+}
+
 /// Returns a path to the data that `path` will reach after [`create_links`].
 pub(super) fn location(plan: &Plan<'_>, path: &Path) -> PathBuf {
     let resolved = follow(plan, path).ok().filter(|it| !it.missing.is_empty());
@@ -61,11 +78,15 @@ pub(super) fn location(plan: &Plan<'_>, path: &Path) -> PathBuf {
 
 /// Creates the missing symlinks that lead to the node's data, and the directories around them.
 pub(super) fn create_links(plan: &Plan<'_>) -> io::Result<()> {
+    let written = written_paths(plan);
     for item in plan.data.iter().map(|(_, item)| *item).chain(plan.lacking()) {
         let Some(place) = plan.details.place(item).filter(|it| !it.links.is_empty()) else {
             continue;
         };
-        let missing = follow(plan, Path::new(&item.host_path))?.missing;
+        let missing = match Resolved::new(Path::new(&item.host_path), &plan.links, &written) {
+            Err(_) if item.snapshot.is_empty() => continue,
+            resolved => resolved?.missing,
+        };
         if !missing.is_empty() && (!item.snapshot.is_empty() || starts_empty(plan, item)) {
             for directory in place.parents.iter().chain(&place.own) {
                 create_like(&follow(plan, &directory.path)?.real, directory)?;

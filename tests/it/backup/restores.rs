@@ -212,6 +212,29 @@ fn data_behind_symlinks_returns_to_its_disk() {
     }
 }
 
+#[test]
+fn a_rebuild_nests_volumes_by_their_real_paths_and_follows_no_symlink_of_a_task() {
+    let Some(lab) = lab() else { return };
+    let (old, new) = (Host(&lab, "server1"), Host(&lab, "server9"));
+    old.sh(&format!(
+        "mkdir -p /srv/pool/photos; echo photo >/srv/pool/photos/a; echo text >/srv/pool/conf
+         ln -s pool/photos /srv/album
+         sed -i -e 's|volumes: \\[.*|volumes: [/srv/album:/a, /srv/pool:/p, /srv/pool/conf:/c]|' \
+             -e 's|exclude: .*|exclude: /p/photos|' compose.yaml
+         stead compose up; {INIT}"
+    ));
+    let rebuild = format!("{REBUILD} -drill");
+    new.sh(&rebuild);
+    assert_eq!(new.sh("cat /srv/album/a"), "photo\n");
+    new.sh("stead setup -remove -purge -yes; ln -sf /srv/elsewhere /srv/pool/conf");
+    new.exits(
+        &format!("{rebuild} -keep-data"),
+        1,
+        "a symlink in a directory that a task can write",
+    );
+    new.sh("test ! -e /srv/elsewhere");
+}
+
 /// Mounts the static volume `photos`, which has another path on each node. It does not stop while
 /// that has the file `hold`.
 const STATIC_JOB: &str = r#"job "album" {
