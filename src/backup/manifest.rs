@@ -43,12 +43,13 @@ pub(crate) const RETIRED: &str = "no longer backed up";
 pub(crate) const TARGET: &str = "it is the backup's target";
 pub(crate) const AGENT_DIR: &str = "it is the agent's own directory";
 pub(crate) const SPECIAL_FILE: &str = "it is a socket or a device";
+pub(crate) const LINKED: &str = "it is a symlink within another volume, which has its data";
 pub(crate) const IN_MEMORY: &str = "it is on tmpfs";
 
 /// Returns whether the reason of a skipped item needs no action from the operator. Manifests and the
 /// API have only its text.
 pub fn is_intended_skip(reason: &str) -> bool {
-    [SYSTEM_PATH, DUMPED, EXCLUDED_BY, TARGET, AGENT_DIR, SPECIAL_FILE, IN_MEMORY, RETIRED]
+    [SYSTEM_PATH, DUMPED, EXCLUDED_BY, TARGET, AGENT_DIR, SPECIAL_FILE, IN_MEMORY, RETIRED, LINKED]
         .iter()
         .any(|start| reason.starts_with(start))
 }

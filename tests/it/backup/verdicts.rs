@@ -70,6 +70,21 @@ fn a_new_exclusion_explains_only_the_loss_of_its_own_files() {
     });
 }
 
+#[test]
+fn a_mounted_symlink_is_covered_only_by_a_volume_that_has_its_target() {
+    with_project(&json!({}), |agent, dir| {
+        write(dir.join("certs/archive/1.pem"), "certificate");
+        write(dir.join("other.pem"), "certificate");
+        let link = dir.join("certs/live.pem");
+        std::os::unix::fs::symlink("archive/1.pem", &link).unwrap();
+        up(agent, "\n  app: {<<: *base, volumes: ['./certs:/c', './certs/live.pem:/live:ro']}");
+        back_up(agent, 0, &[("/certs$", "saved"), ("/live.pem$", "skipped: it is a symlink")]);
+        std::fs::remove_file(&link).unwrap();
+        std::os::unix::fs::symlink("../other.pem", &link).unwrap();
+        back_up(agent, 2, &[("/live.pem$", "failed")]);
+    });
+}
+
 /// Runs `test` while this process, which no backup pauses, repeats `change`.
 fn while_changing(change: impl Fn(u64) + Send, test: impl FnOnce()) {
     let (running, ended) = mpsc::sync_channel::<()>(0);

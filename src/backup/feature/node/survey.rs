@@ -18,7 +18,7 @@ use crate::local::inventory::{self, Volume};
 use crate::local::subset::Subset;
 use crate::local::uses::{self, Source, Use};
 use crate::local::{host_files, nested, paths};
-use crate::manifest::{ABSENT, AGENT_DIR, Item, SPECIAL_FILE, SYSTEM_PATH, Status, TARGET};
+use crate::manifest::{ABSENT, AGENT_DIR, Item, LINKED, SPECIAL_FILE, SYSTEM_PATH, Status, TARGET};
 use crate::options::{Dump, Purpose};
 use crate::verdict::dumps;
 
@@ -191,9 +191,13 @@ fn skip_unfilled(client: &ClientEndpoint, volumes: &mut [Volume]) {
 
 /// Decides whether a volume is saved, and returns the mounts and subvolumes within it.
 async fn examine(local: &Local<'_>, survey: &mut Survey, index: usize) -> Vec<Volume> {
+    let is_linked = is_link_within_saved(survey, &survey.volumes[index]).await;
     let volume = &mut survey.volumes[index];
     volume.item = on_node(local, std::mem::take(&mut volume.item));
     volume.list_users();
+    if is_linked {
+        volume.leave_out(Status::Skipped, LINKED);
+    }
     inspect(local, volume, &survey.writable).await;
     let name = volume.item.name.clone();
     let mut image_paths = Vec::new();
@@ -227,6 +231,32 @@ async fn examine(local: &Local<'_>, survey: &mut Survey, index: usize) -> Vec<Vo
     });
     volume.item.excluded.extend(found.iter().map(|inner| inner.offset.clone()));
     found.iter().map(|inner| inner.volume(volume)).collect()
+}
+
+/// Returns whether a read-only bind mount leads through a task's symlink, and an enclosing volume
+/// saves both the link and its target. certbot's `live` directory is an example.
+async fn is_link_within_saved(survey: &Survey, volume: &Volume) -> bool {
+    let holds = |outer: &Volume, root: &Path, path: &Path| {
+        let is_excluded = |rest: &Path| outer.item.excluded.iter().any(|it| rest.starts_with(it));
+        path.strip_prefix(root).is_ok_and(|rest| !is_excluded(rest))
+    };
+    if volume.is_written() || !volume.item.volume_key.is_empty() {
+        return false;
+    }
+    for outer in survey.volumes.iter().filter(|it| it.item.status == Status::Saved) {
+        let Some(real) = outer.real.as_ref().filter(|_| holds(outer, outer.path(), volume.path()))
+        else {
+            continue;
+        };
+        let (path, writable) = (volume.path().to_owned(), Arc::clone(&survey.writable));
+        let target = with_timeout(move || {
+            paths::resolve(&path, &writable).is_err().then(|| path.canonicalize()).transpose()
+        });
+        if target.await.ok().flatten().is_some_and(|target| holds(outer, real, &target)) {
+            return true;
+        }
+    }
+    false
 }
 
 fn of_dynamic(
