@@ -323,8 +323,9 @@ fn a_repair_that_is_interrupted_after_any_write_loses_nothing_and_can_be_repeate
         if is_denied { Handling::Deny } else { Handling::Forward }
     });
     fs::write(data.join("two"), noise(2, 5000)).unwrap();
-    let intact = contents(&data);
     fs::write(data.join("one"), noise(1, 5000)).unwrap();
+    // A restore keeps the live version of the damaged file.
+    let intact = contents(&data);
     let keys = format!("AWS_ACCESS_KEY_ID={S3_KEY_ID}\nAWS_SECRET_ACCESS_KEY={S3_SECRET}\n");
     let (keys, url) =
         (agent.job("keys", &keys), format!("s3:http://{}/bucket/repository", proxy.address));

@@ -165,7 +165,7 @@ fn volumes_are_saved_at_one_instant_and_replaced_in_place() {
     for (name, status, detail) in [
         ("/disk", "saved", "paused for"),
         ("/settings", "saved", "paused for"),
-        ("/small", "saved", "copy\""),
+        ("/small", "saved", "direct upload\""),
         ("/large", "saved", "17825792"),
         ("media", "skipped", "stead_backup_exclude"),
         ("db", "skipped", "dump is saved instead"),
