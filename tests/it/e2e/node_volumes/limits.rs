@@ -63,6 +63,7 @@ fn btrfs_limits_a_volume_and_a_full_one_gives_an_event() {
     });
     agent.ok(&["job", "stop", "-detach", "full"]);
     agent.alloc_with("full", "complete");
+    agent.ok(&["job", "stop", "-purge", "-detach", "full"]);
     let named = volume(&agent, "n", "ready");
     assert_eq!(named.capacity, 16 * MIB);
     let size = |volume: &super::Volume| volume.path.join("big").metadata().unwrap().len();
