@@ -199,7 +199,7 @@ fn volumes_are_restored(agent: &Agent, id: &str, a: &Path, b: &Path) {
     }
     let volumes = agent.api("/v1/volumes?type=host");
     let deleted = volumes.as_array().unwrap().iter().find(|it| it["Name"] == "a").unwrap();
-    let path = format!("/v1/volume/host/{}", deleted["ID"].as_str().unwrap());
+    let path = format!("/v1/volume/host/{}?force=true", deleted["ID"].as_str().unwrap());
     agent.ok(&["operator", "api", "-X", "DELETE", &path]);
     for name in ["a", b.to_str().unwrap(), "db.app.main"] {
         restore(agent, id, "-volume", name);
