@@ -103,8 +103,8 @@ pub trait Lookup: fmt::Debug {
     fn host_volumes(&self, _namespace: &str) -> Vec<HostVolume> {
         Vec::new()
     }
-    /// Whether the volume of an image ties its instance to a node, even if the job does not ask to
-    /// keep it.
+    /// Whether the volume of an image ties its instance to a node, even without
+    /// `stead_image_volumes = keep`.
     fn pins_image_volumes(&self) -> bool {
         false
     }

@@ -1,5 +1,5 @@
 //! Relays an ephemeral disk from the node of a predecessor to the node of its successor, and
-//! tells a node where the bind mounts of an allocation were last written.
+//! finds the node that last wrote the bind mounts of an allocation.
 
 use std::time::Duration;
 
