@@ -1,0 +1,1 @@
+//! Users, passwords, invitations and the audit log.
