@@ -8,6 +8,7 @@ pub mod deploy;
 mod diagnostic;
 mod load;
 pub mod project;
+pub mod record;
 
 pub use convert::convert;
 pub use diagnostic::{Diagnostic, Location, Severity};
