@@ -69,7 +69,8 @@ pub async fn read_json<T: DeserializeOwned>(body: Body) -> NodeApiResult<T> {
         .map_err(|error| fail(ErrorKind::Internal, format!("invalid response: {error}")))
 }
 
-async fn read(body: Body) -> NodeApiResult<Bytes> {
+/// Reads the body of a response.
+pub async fn read(body: Body) -> NodeApiResult<Bytes> {
     match Limited::new(body, MAX_RESPONSE_BYTES).collect().await {
         Ok(body) => Ok(body.to_bytes()),
         Err(error) => {
@@ -78,13 +79,13 @@ async fn read(body: Body) -> NodeApiResult<Bytes> {
     }
 }
 
-fn request(method: Method, path: &str, body: Body) -> NodeApiResult<Request<Body>> {
+pub(crate) fn request(method: Method, path: &str, body: Body) -> NodeApiResult<Request<Body>> {
     let request = Request::builder().method(method).uri(format!("/v1/{path}")).body(body);
     request.map_err(|error| fail(ErrorKind::Invalid, format!("invalid path {path:?}: {error}")))
 }
 
 /// Turns a response that is not successful into an error with its text.
-async fn success(response: Response<Body>) -> NodeApiResult<Body> {
+pub(crate) async fn success(response: Response<Body>) -> NodeApiResult<Body> {
     let kind = match response.status() {
         status if status.is_success() => return Ok(response.into_body()),
         StatusCode::BAD_REQUEST => ErrorKind::Invalid,

@@ -17,6 +17,7 @@
 //! The other modules of its crate hold its settings, decisions and worker processes. A feature that
 //! is not configured waits for a change of the state, and has no timer, thread or process.
 
+mod caller;
 pub mod calls;
 pub mod catalog;
 mod context;
@@ -33,6 +34,7 @@ use stead_server::ServerError;
 use stead_sys::clock;
 use stead_sys::error::{self, ErrorKind};
 
+pub use self::caller::{Caller, Grant};
 pub use self::context::{AgentConfig, Context};
 pub use self::feature::{Feature, StopPhase};
 pub use self::route::{Access, Handler, Route, Target, Verb};

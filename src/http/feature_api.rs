@@ -119,6 +119,27 @@ impl<'a> FeatureRequest<'a> {
         self.query.allows(permission)
     }
 
+    /// Returns the caller's token. Empty if there is none, or if it was not checked on this agent.
+    pub fn caller_token(&self) -> &'a stead_model::acl::Secret {
+        &self.query.principal().token
+    }
+
+    /// Returns the stored ACL token of the caller. Servers only.
+    pub fn caller_acl_token(&self) -> Option<std::sync::Arc<stead_model::acl::AclToken>> {
+        self.cx.server.as_ref()?.state().acl_token_of(self.caller_token().reveal()).cloned()
+    }
+
+    /// Returns whether the caller is root on a server or the agent itself, or ACLs are disabled.
+    pub fn is_from_root(&self) -> bool {
+        let token = self.caller_token().reveal();
+        if !token.is_empty() {
+            return self.cx.server.as_ref().is_some_and(|it| it.management_token().is(token));
+        }
+        // A node grants all permissions to any request that a server has authorized.
+        let route = self.cx.facts.features().and_then(|all| all.routes().get(self.route));
+        self.allows(Permission::Management) && route.is_some_and(|it| it.target != Target::Node)
+    }
+
     /// Returns the reason why the caller may not register a new version of the stored `job`, if
     /// there is one. The checks are those of a revert.
     pub fn refusal(&self, job: &Job) -> Option<String> {
