@@ -45,6 +45,10 @@ pub enum Access {
     Node(Level),
     /// An `operator` policy level.
     Operator(Level),
+    /// None. The handler authenticates the request itself, as by a signature.
+    Public,
+    /// Any valid token, whatever its policies. The anonymous policy is not enough.
+    AnyToken,
 }
 
 /// The agent that serves a feature's route.

@@ -220,7 +220,11 @@ async fn check_request<T: Sync>(
         Err(denied) => return Err(deny(method, path, &denied)),
     };
     let parts = RequestParts { route, method, path, query: &query, body };
-    let row_filter = permissions::check(&acl, &watch.state(), &parts);
+    let row_filter = if route.requirement == Requirement::Token && token.is_none() {
+        Err(Denied("the request has no token".to_owned()))
+    } else {
+        permissions::check(&acl, &watch.state(), &parts)
+    };
     let row_filter = row_filter.map_err(|Denied(reason)| {
         let hint = match token {
             None if path == permissions::BOOTSTRAP => {

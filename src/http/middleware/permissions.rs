@@ -46,6 +46,8 @@ pub(crate) enum Requirement {
     Open,
     /// None, but the handler returns only the data that the caller may see.
     Filtered,
+    /// Any valid token. `auth` rejects a request without one.
+    Token,
     /// A management token.
     Management,
     /// Any one of these namespace capabilities.
@@ -119,7 +121,7 @@ pub(crate) fn check(
     let query = request.query;
     let in_request = |any| acl.check(Permission::In(query.namespace(), any));
     match request.route.requirement {
-        Requirement::Open | Requirement::Filtered => Ok(()),
+        Requirement::Open | Requirement::Filtered | Requirement::Token => Ok(()),
         Requirement::Management => acl.check(Permission::Management),
         Requirement::Any(source, any) => {
             let namespace = namespace(source, name, state, request);

@@ -14,7 +14,7 @@ use stead_state::State;
 use super::route::Route;
 use super::{Table, table};
 use crate::feature_api::FeatureRoute;
-use crate::middleware::permissions::{RequestParts, check};
+use crate::middleware::permissions::{RequestParts, Requirement, check};
 use crate::query::Query;
 
 pub(super) const METHODS: [Method; 4] = [Method::GET, Method::PUT, Method::POST, Method::DELETE];
@@ -54,6 +54,7 @@ fn line(all: &Table, route: &Route, grants: &[(String, Acl)]) -> Result<String, 
     let names: Vec<&str> =
         grants.iter().filter(|(_, acl)| opens(acl)).map(|(name, _)| name.as_str()).collect();
     let by = match names.as_slice() {
+        _ if route.requirement == Requirement::Token => "any token".to_owned(),
         _ if opens(&Acl::nothing()) => "public".to_owned(),
         [] => "management".to_owned(),
         names => names.join(" "),

@@ -53,6 +53,8 @@ impl Route {
             },
             path: route.path,
             requirement: match route.access {
+                Access::Public => Requirement::Open,
+                Access::AnyToken => Requirement::Token,
                 Access::Management => Requirement::Management,
                 Access::Services => Requirement::Services,
                 Access::Namespace(any) => Requirement::Any(NamespaceSource::Request, any),
