@@ -1,7 +1,6 @@
-//! Compatibility with scripts written for Nomad: flags that are accepted without effect, legacy
-//! command names, and hints for Docker's commands. Pure: no I/O, clock or randomness.
+//! Compatibility with scripts written for Nomad: flags that are accepted without effect, and
+//! legacy command names. Pure: no I/O, clock or randomness.
 
-use clap::error::{ContextKind, ContextValue};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
@@ -91,24 +90,6 @@ const LEGACY_COMMANDS: [&str; 7] = [
     "server-join",
     "server-members",
 ];
-
-/// Docker commands and their stead equivalents.
-const DOCKER_COMMANDS: [(&str, &str); 6] = [
-    ("ps", "stead job status"),
-    ("up", "stead compose up"),
-    ("down", "stead compose down"),
-    ("logs", "stead alloc logs -job JOB"),
-    ("exec", "stead alloc exec -job JOB COMMAND"),
-    ("images", "stead image list"),
-];
-
-/// Returns the stead equivalent of the unknown subcommand in `error` if it is a Docker command.
-pub(super) fn docker_equivalent(error: &clap::Error) -> Option<&'static str> {
-    let ContextValue::String(typed) = error.get(ContextKind::InvalidSubcommand)? else {
-        return None;
-    };
-    DOCKER_COMMANDS.iter().find(|(name, _)| name == typed).map(|(_, equivalent)| *equivalent)
-}
 
 /// Expands a legacy command in `args` (program name first), such as `node-status` to `node status`.
 pub(super) fn expand_legacy_command(args: impl IntoIterator<Item = String>) -> Vec<String> {

@@ -43,9 +43,27 @@ fn invocations(line: &str) -> impl Iterator<Item = Vec<String>> {
 
 /// Parses without the ignored flags and legacy commands, which the pages should not use.
 fn parse(words: Vec<String>) -> Result<(), clap::Error> {
-    let command = Cli::command();
+    let command = crate::synonyms::add_to(Cli::command());
     let args = flags::rewrite(words, &command);
     command.try_get_matches_from(args).map(drop)
+}
+
+/// Running text may name a command or flag without its arguments.
+fn lacks_arguments(error: &clap::Error) -> bool {
+    match error.kind() {
+        ErrorKind::MissingRequiredArgument
+        | ErrorKind::MissingSubcommand
+        | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => true,
+        ErrorKind::InvalidValue => error.to_string().contains("none was supplied"),
+        _ => false,
+    }
+}
+
+/// Checks a command that the help or a hint names.
+pub(super) fn assert_parses(line: &str) {
+    if let Err(error) = parse(invocations(line).next().unwrap()) {
+        assert!(lacks_arguments(&error), "{line}\n{error}");
+    }
 }
 
 #[test]
@@ -69,15 +87,7 @@ fn every_documented_command_line_parses() {
             ) {
                 checked += 1;
                 let Err(error) = parse(words) else { continue };
-                // Running text may name a command or flag without its arguments.
-                let lacks_arguments = match error.kind() {
-                    ErrorKind::MissingRequiredArgument
-                    | ErrorKind::MissingSubcommand
-                    | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => true,
-                    ErrorKind::InvalidValue => error.to_string().contains("none was supplied"),
-                    _ => false,
-                };
-                if is_complete || !lacks_arguments {
+                if is_complete || !lacks_arguments(&error) {
                     problems.push(format!("{}: {line}\n{error}", page.path));
                 }
             }

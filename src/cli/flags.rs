@@ -1,7 +1,7 @@
 //! Rewrites Go-style flags into the form that clap parses.
 //!
 //! Go accepts one dash or two and `-flag=true`, and does not bundle single letters. Below
-//! `compose`, a word that is no long flag may bundle them as in Docker: `-it`, `-t5`.
+//! `compose` and `exec`, a word that is no long flag may bundle them as in Docker: `-it`, `-t5`.
 //!
 //! Pure: no I/O, clock or randomness.
 
@@ -14,7 +14,7 @@ pub(super) fn rewrite(args: impl IntoIterator<Item = String>, program: &Command)
     let mut args = args.into_iter();
     let mut out: Vec<String> = args.next().into_iter().collect();
     let (mut command, mut positionals) = (program, 0);
-    let mut is_compose = false;
+    let mut bundles = false;
     while let Some(arg) = args.next() {
         if arg == "--" {
             out.push(arg);
@@ -22,7 +22,7 @@ pub(super) fn rewrite(args: impl IntoIterator<Item = String>, program: &Command)
         }
         if !is_flag(&arg) {
             if let Some(found) = command.find_subcommand(&arg) {
-                is_compose |= found.get_name() == "compose";
+                bundles |= matches!(found.get_name(), "compose" | "exec");
                 command = found;
             } else if command
                 .get_positionals()
@@ -42,7 +42,7 @@ pub(super) fn rewrite(args: impl IntoIterator<Item = String>, program: &Command)
         // The root command's flags are global.
         let mut known = command.get_arguments().chain(program.get_arguments());
         let known = known.find(|flag| is_named(flag, key));
-        if let Some(last) = bundle_end(&arg, command).filter(|_| is_compose && known.is_none()) {
+        if let Some(last) = bundle_end(&arg, command).filter(|_| bundles && known.is_none()) {
             out.push(arg);
             if last == BundleEnd::NeedsValue {
                 out.extend(args.next());
@@ -155,7 +155,8 @@ mod tests {
     }
 
     #[test]
-    fn only_compose_bundles_short_flags() {
+    fn only_compose_and_exec_bundle_short_flags() {
+        assert_eq!(rewritten("stead exec -it web sh"), "stead exec -it web -- sh");
         assert_eq!(rewritten("stead compose ps -qa -all"), "stead compose ps -qa --all");
         assert_eq!(rewritten("stead compose ps -ap -qa"), "stead compose ps -ap -qa");
         assert_eq!(rewritten("stead compose down -purge"), "stead compose down --purge");

@@ -35,6 +35,7 @@ mod flags;
 mod fmt;
 pub mod format;
 mod frames;
+mod hints;
 mod host;
 mod image;
 mod import;
@@ -53,6 +54,7 @@ mod operation;
 mod operator;
 pub mod output;
 pub mod output_format;
+mod overview;
 mod paging;
 mod plugin;
 mod port_access;
@@ -68,6 +70,7 @@ mod service;
 pub mod setup;
 mod spec;
 mod status;
+mod synonyms;
 mod system;
 mod tls;
 mod tls_info;
@@ -139,6 +142,7 @@ enum Command {
     /// Inspect and delete evaluations
     #[command(subcommand)]
     Eval(eval::Command),
+    Exec(alloc::exec::NamedArgs),
     /// Manage a node's container images
     #[command(subcommand)]
     Image(image::Command),
@@ -153,6 +157,7 @@ enum Command {
     Job(job::Command),
     Fmt(fmt::Args),
     Login(login::Args),
+    Logs(alloc::logs::NamedArgs),
     ManPages(man::Args),
     /// Manage the encrypted network between nodes
     #[command(subcommand)]
@@ -206,7 +211,7 @@ enum Command {
     #[command(subcommand)]
     Volume(volume::Command),
 
-    // Nomad's top-level aliases.
+    // Top-level aliases, which are Nomad's except for `restart`.
     /// Alias of `job run`
     #[command(hide = true)]
     Run(job::run::Args),
@@ -231,12 +236,9 @@ enum Command {
     /// Alias of `job inspect`
     #[command(hide = true)]
     Inspect(job::inspect::Args),
-    /// Alias of `alloc logs`
+    /// Alias of `job restart`
     #[command(hide = true)]
-    Logs(alloc::logs::Args),
-    /// Alias of `alloc exec`
-    #[command(hide = true)]
-    Exec(alloc::exec::Args),
+    Restart(job::restart::Args),
     /// Alias of `alloc fs`
     #[command(hide = true)]
     Fs(alloc::fs::Args),
@@ -244,7 +246,8 @@ enum Command {
 
 /// Returns the command tree, with Nomad's usage lines and ignored flags.
 fn program() -> clap::Command {
-    compat::with_ignored_flags(usage::with_nomad_usage(ui::flag::add_to(Cli::command()), ""), "")
+    let program = usage::with_nomad_usage(ui::flag::add_to(Cli::command()), "");
+    overview::add_to(synonyms::add_to(compat::with_ignored_flags(program, "")))
 }
 
 /// Runs the command line `args` (program name first) and returns its exit code.
@@ -266,7 +269,8 @@ fn run_command(args: Vec<String>, host: &Host) -> ExitCode {
         completion::print_candidates(command, words);
         return ExitCode::SUCCESS;
     }
-    let args = flags::rewrite(compat::expand_legacy_command(args), &command);
+    let mut args = flags::rewrite(compat::expand_legacy_command(args), &command);
+    synonyms::resolve_backup_ls(&mut args);
     if matches!(args.get(1).map(String::as_str), Some("--version" | "-v")) {
         print_version();
         return ExitCode::SUCCESS;
@@ -281,7 +285,7 @@ fn run_command(args: Vec<String>, host: &Host) -> ExitCode {
     let usage_exit_code = usage_exit_code(&args, &command);
     let matches = match command.try_get_matches_from_mut(&args) {
         Ok(matches) => matches,
-        Err(error) => return report_usage_error(&error, usage_exit_code),
+        Err(error) => return report_usage_error(error, &args, usage_exit_code),
     };
     let page = ui::flag::Request::of(&command, &matches);
     // The agent would keep the command tree for as long as it runs.
@@ -292,7 +296,7 @@ fn run_command(args: Vec<String>, host: &Host) -> ExitCode {
     }
     let cli = match Cli::from_arg_matches(&matches) {
         Ok(cli) => cli,
-        Err(error) => return report_usage_error(&error, usage_exit_code),
+        Err(error) => return report_usage_error(error, &args, usage_exit_code),
     };
     for name in unused {
         output::warning(format!(
@@ -303,7 +307,7 @@ fn run_command(args: Vec<String>, host: &Host) -> ExitCode {
         Ok(code) => ExitCode::from(code),
         Err(failure) => {
             output::error(&failure.text);
-            if let Some(hint) = failure.hint {
+            if let Some(hint) = failure.hint.or_else(|| hints::for_error(&failure.text)) {
                 output::error(format!("hint: {hint}"));
             }
             ExitCode::from(failure.code)
@@ -323,15 +327,29 @@ fn usage_exit_code(args: &[String], command: &clap::Command) -> u8 {
 }
 
 /// Prints a usage error, or the requested help, and returns the exit code.
-fn report_usage_error(error: &clap::Error, usage_exit_code: u8) -> ExitCode {
-    use clap::error::ErrorKind;
+fn report_usage_error(mut error: clap::Error, args: &[String], usage_exit_code: u8) -> ExitCode {
+    use clap::error::{ContextKind, ContextValue, ErrorKind};
     if error.kind() == ErrorKind::DisplayHelp {
         output::line(usage::with_single_dashes(&error.render().to_string()));
         return ExitCode::SUCCESS;
     }
-    output::error(usage::with_single_dashes(&error.render().to_string()));
-    if let Some(equivalent) = compat::docker_equivalent(error) {
-        output::note(format!("hint: the stead equivalent is `{equivalent}`"));
+    let typed = error.get(ContextKind::InvalidSubcommand).map(ToString::to_string);
+    let hint = typed.and_then(|typed| hints::for_command(&program(), args, &typed));
+    if hint.is_some() {
+        // These are similar only in their spelling.
+        error.remove(ContextKind::SuggestedSubcommand);
+    }
+    // The tip to pass an unknown flag as a value is rarely the fix.
+    let is_useless = |tip: &ContextValue| {
+        let tip = tip.to_string();
+        tip.is_empty() || tip.contains("as a value")
+    };
+    if error.get(ContextKind::Suggested).is_some_and(is_useless) {
+        error.remove(ContextKind::Suggested);
+    }
+    output::error(usage::error_with_single_dashes(&error.render().to_string()));
+    if let Some(hint) = hint {
+        output::note(format!("hint: {hint}"));
     }
     let is_command_error = matches!(
         error.kind(),
@@ -435,8 +453,9 @@ async fn run_async(command: Command, connection: &Connection, host: &Host) -> Ou
         Command::Validate(args) => job::validate::run(args, connection).await,
         Command::Init(args) => job::init::run(&args, connection).await,
         Command::Inspect(args) => job::inspect::run(args, connection).await,
-        Command::Logs(args) => alloc::logs::run(args, connection).await,
-        Command::Exec(args) => alloc::exec::run(args, connection).await,
+        Command::Logs(args) => Box::pin(alloc::logs::run_named(args, connection)).await,
+        Command::Exec(args) => Box::pin(alloc::exec::run_named(args, connection)).await,
+        Command::Restart(args) => job::restart::run(args, connection).await,
         Command::Fs(args) => alloc::fs::run(args, connection).await,
     }
 }

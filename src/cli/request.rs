@@ -159,11 +159,11 @@ fn connect_hint(message: &str, url: &str) -> &'static str {
         "the token is not authorized: exec requires the `alloc-exec` capability in the \
          namespace, and `alloc-node-exec` for tasks without filesystem isolation"
     } else if is_installed_service(url) {
-        "the stead service is stopped, waiting or failing; see `sudo systemctl status stead`, or \
-         select another agent with -address"
+        "the stead service is stopped, waiting or failing; run `sudo systemctl start stead`, see \
+         `sudo systemctl status stead`, or select another agent with -address"
     } else {
-        "check that the agent is running; start one with `stead agent`, or select another \
-         with -address"
+        "check that the agent is running; install and start it with `sudo stead setup`, or select \
+         another with -address"
     }
 }
 

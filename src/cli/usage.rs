@@ -66,6 +66,17 @@ pub(super) fn with_single_dashes(help: &str) -> String {
     help.trim_end().lines().map(rewrite).collect::<Vec<_>>().join("\n")
 }
 
+/// Like [`with_single_dashes`], but also rewrites the flags that a usage error names.
+pub(super) fn error_with_single_dashes(error: &str) -> String {
+    let text = with_single_dashes(error);
+    let is_second_dash = |at: usize| {
+        let (before, after) = text.split_at(at);
+        before.strip_suffix('-').is_some_and(|it| it.ends_with(['\'', ' ', '<', '|']))
+            && after.strip_prefix('-').is_some_and(|it| it.starts_with(char::is_alphabetic))
+    };
+    text.char_indices().filter(|(at, _)| !is_second_dash(*at)).map(|(_, c)| c).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use clap::{Arg, Command};

@@ -1,6 +1,6 @@
-//! The `alloc exec` command.
+//! The `alloc exec` and `exec` commands.
 
-use super::{select_alloc, select_task, session};
+use super::{named, select_alloc, select_task, session};
 use crate::client::{Client, Query, escape};
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
@@ -60,6 +60,50 @@ impl SessionArgs {
         let escape = self.escape.bytes().next().filter(|_| self.escape != "none");
         session::run(socket, session::Options { stdin: interactive, tty, escape }).await
     }
+}
+
+/// Open a shell, or run a command, in a job, a project or an allocation
+///
+/// If there are several services or tasks, name one with -task or before the command, as in
+/// `stead exec shop db psql`. Exits with the command's exit code.
+#[derive(Debug, clap::Args)]
+#[command(
+    mut_arg("alloc", |arg| arg.value_name("name").help("Job, project or allocation ID")),
+    mut_arg("command", |arg| arg.required(false).help("Command and its arguments [default: sh]")),
+    mut_arg("task", |arg| arg.help("Task or service")),
+    mut_arg("group", |arg| arg.help("Task group")),
+    mut_arg("job", |arg| arg.hide(true))
+)]
+pub(crate) struct NamedArgs {
+    #[command(flatten)]
+    args: Args,
+}
+
+pub(crate) async fn run_named(
+    NamedArgs { mut args }: NamedArgs,
+    connection: &Connection,
+) -> Outcome {
+    let client = connection.client();
+    if !args.job
+        && let Some(found) = named::find(&client, &args.alloc, args.group.as_deref()).await?
+    {
+        // Where there is no choice, a task's name is the command, as in `exec proxy nginx -t`.
+        if args.task.is_none()
+            && found.task(None, "exec").is_err()
+            && found.tasks.iter().any(|task| Some(&task.name) == args.command.first())
+        {
+            args.task = Some(args.command.remove(0));
+            if args.command.first().is_some_and(|word| word == "--") {
+                args.command.remove(0);
+            }
+        }
+        let task = found.task(args.task.as_deref(), "exec")?;
+        (args.job, args.group, args.task) = (true, Some(task.group), Some(task.name));
+    }
+    if args.command.is_empty() {
+        args.command.push("sh".to_owned());
+    }
+    run(args, connection).await
 }
 
 pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {

@@ -1,8 +1,9 @@
-//! The `alloc logs` command.
+//! The `alloc logs` and `logs` commands.
 
 use super::lines::{Lines, Piece, Times, stamp};
 use super::tail::TailOffset;
-use super::{select_alloc, select_task};
+use super::{named, select_alloc, select_task};
+use crate::compose::logs::{self, View};
 use crate::connection::Connection;
 use crate::exit::Outcome;
 use crate::output;
@@ -35,7 +36,7 @@ pub(crate) struct Args {
     #[arg(long)]
     stderr: bool,
     /// Keep streaming as more output is written
-    #[arg(short)]
+    #[arg(short, long)]
     follow: bool,
     /// Start near the end instead of at the beginning
     #[arg(long)]
@@ -51,6 +52,50 @@ pub(crate) struct Args {
     /// Show full IDs
     #[arg(long)]
     verbose: bool,
+}
+
+/// Print the output of a job, a project or an allocation
+///
+/// For a project with several services, each line starts with the name of its container. For a job,
+/// prints its newest allocation, preferring a running one.
+#[derive(Debug, clap::Args)]
+#[command(
+    mut_arg("alloc", |arg| arg.value_name("name").help("Job, project or allocation ID")),
+    mut_arg("task", |arg| arg.help("Task or service")),
+    mut_arg("group", |arg| arg.help("Task group")),
+    mut_arg("job", |arg| arg.hide(true))
+)]
+pub(crate) struct NamedArgs {
+    #[command(flatten)]
+    args: Args,
+}
+
+pub(crate) async fn run_named(
+    NamedArgs { mut args }: NamedArgs,
+    connection: &Connection,
+) -> Outcome {
+    let client = connection.client();
+    if !args.job
+        && let Some(found) = named::find(&client, &args.alloc, args.group.as_deref()).await?
+    {
+        let name = args.task_flag.as_deref().or(args.task.as_deref());
+        let has_lines = args.stdout == args.stderr && args.bytes.is_none();
+        if found.is_project && found.tasks.len() > 1 && name.is_none() && has_lines {
+            let view = View {
+                services: found.tasks.into_iter().map(|task| task.name).collect(),
+                tail: args.lines.or_else(|| args.tail.then_some(10)),
+                since: args.times.since,
+                until: args.times.until,
+                has_timestamps: args.times.timestamps,
+                has_colors: connection.colors(),
+                ..View::default()
+            };
+            return logs::print(&client, &found.job, &view, args.follow).await;
+        }
+        let task = found.task(name, "logs")?;
+        (args.job, args.group, args.task_flag) = (true, Some(task.group), Some(task.name));
+    }
+    run(args, connection).await
 }
 
 pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {

@@ -7,6 +7,7 @@ pub(super) mod exec;
 pub(super) mod fs;
 pub(crate) mod lines;
 pub(super) mod logs;
+mod named;
 pub(super) mod session;
 pub(super) mod status;
 pub(super) mod tail;

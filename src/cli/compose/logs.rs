@@ -64,7 +64,7 @@ fn parse_tail(text: &str) -> Result<Count, &'static str> {
 /// The lines to print, and their form. Times are in Unix nanoseconds.
 #[derive(Debug, Clone, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
-pub(super) struct View {
+pub(crate) struct View {
     /// Empty selects all.
     pub services: Vec<String>,
     pub index: Option<u64>,
@@ -104,7 +104,12 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
     } else if deployed::find(&client, &job).await?.is_none() {
         output::note(format!("Project \"{}\" is not running", job.id));
     }
-    let mut printer = Printer::new(&client, &job, &view);
+    print(&client, &job, &view, args.follow).await
+}
+
+/// Prints the output of a project's containers.
+pub(crate) async fn print(client: &Client, job: &JobRef, view: &View, follow: bool) -> Outcome {
+    let mut printer = Printer::new(client, job, view);
     let containers = printer.list(0).await?.1;
     if let Some(index) = view.index.filter(|_| containers.is_empty()) {
         return Err(Failure::new(format!(
@@ -112,7 +117,7 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
             view.services[0]
         )));
     }
-    if args.follow {
+    if follow {
         printer.follow(false).await?;
     } else {
         printer.print_rest(&containers).await?;

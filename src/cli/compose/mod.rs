@@ -18,7 +18,7 @@ mod foreground;
 mod global;
 mod images;
 mod launch;
-mod logs;
+pub(crate) mod logs;
 mod ls;
 mod older_agent;
 mod one_off;

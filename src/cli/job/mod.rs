@@ -13,7 +13,7 @@ mod outdated;
 mod periodic;
 pub(super) mod plan;
 mod promote;
-mod restart;
+pub(super) mod restart;
 pub(super) mod run;
 mod scale;
 pub(super) mod source;

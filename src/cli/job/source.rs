@@ -130,6 +130,10 @@ pub(crate) async fn read(args: &SourceArgs, connection: &Connection) -> Result<P
                  compose up`, or write an example job with `stead job init`",
             );
         }
+        let is_local = args.path != "-" && !args.path.contains("://");
+        if is_local && !std::fs::metadata(&args.path).is_ok_and(|file| !file.is_dir()) {
+            return failure.hint("pass the path of a job file; `stead job init` writes an example");
+        }
         failure
     };
     let source = if ["http://", "https://"].iter().any(|scheme| args.path.starts_with(scheme)) {

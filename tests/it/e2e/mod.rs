@@ -23,6 +23,7 @@ mod docker_bridge;
 mod docker_options;
 mod ephemeral_disk;
 mod error_messages;
+pub(crate) mod everyday_commands;
 pub(crate) mod examples;
 mod exec;
 mod first_job;

@@ -1,0 +1,77 @@
+//! Resolves the name that `stead logs` and `stead exec` take: a job, a project or an allocation.
+
+use serde_json::Value;
+use stead_model::project::PROJECT_META;
+
+use crate::client::Client;
+use crate::exit::Failure;
+use crate::resolve::{self, JobRef};
+
+/// A task of a job.
+#[derive(Debug, Clone)]
+pub(super) struct TaskName {
+    pub(super) group: String,
+    pub(super) name: String,
+    /// Whether the task has no `lifecycle` block.
+    is_main: bool,
+}
+
+/// A job with its tasks.
+#[derive(Debug)]
+pub(super) struct NamedJob {
+    pub(super) job: JobRef,
+    pub(super) is_project: bool,
+    pub(super) tasks: Vec<TaskName>,
+}
+
+/// Returns the job `name` with the tasks of `group`, or `None` if `name` is an allocation ID.
+pub(super) async fn find(
+    client: &Client,
+    name: &str,
+    group: Option<&str>,
+) -> Result<Option<NamedJob>, Failure> {
+    let could_be_id = name.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
+    let job = match resolve::job(client, name).await {
+        Ok(job) if job.id == name || !could_be_id => job,
+        Err(failure) if !could_be_id => return Err(failure),
+        _ => return Ok(None),
+    };
+    let json: Value = job.get(client, "", "Error querying job").await?;
+    let name_of = |value: &Value| value["Name"].as_str().unwrap_or_default().to_owned();
+    let mut tasks = Vec::new();
+    for owner in json["TaskGroups"].as_array().into_iter().flatten() {
+        tasks.extend(owner["Tasks"].as_array().into_iter().flatten().map(|task| TaskName {
+            group: name_of(owner),
+            name: name_of(task),
+            is_main: task["Lifecycle"].is_null(),
+        }));
+    }
+    if tasks.iter().any(|task| Some(task.group.as_str()) == group) {
+        tasks.retain(|task| Some(task.group.as_str()) == group);
+    } else if let Some(group) = group {
+        return Err(Failure::new(format!("Job \"{}\" has no group \"{group}\"", job.id))
+            .hint(format!("`stead status {}` lists its groups", job.id)));
+    }
+    Ok(Some(NamedJob { job, is_project: json["Meta"][PROJECT_META].is_string(), tasks }))
+}
+
+impl NamedJob {
+    /// Returns the task `name`, or else the only main task. `command` is for the hint.
+    pub(super) fn task(&self, name: Option<&str>, command: &str) -> Result<TaskName, Failure> {
+        let is_selected = |task: &&TaskName| name.map_or(task.is_main, |name| task.name == name);
+        let selected: Vec<&TaskName> = self.tasks.iter().filter(is_selected).collect();
+        let (id, noun) = (&self.job.id, if self.is_project { "service" } else { "task" });
+        let text = match (selected.as_slice(), name) {
+            ([task], _) => return Ok((*task).clone()),
+            ([], Some(name)) => format!("\"{id}\" has no {noun} \"{name}\""),
+            _ => format!("\"{id}\" has several {noun}s"),
+        };
+        let choices = self.tasks.iter().map(|TaskName { group, name, .. }| {
+            let is_unique = self.tasks.iter().filter(|other| other.name == *name).count() == 1;
+            let group = if is_unique { String::new() } else { format!(" -group {group}") };
+            format!("  stead {command}{group} -task {name} {id}")
+        });
+        let choices = choices.collect::<Vec<_>>().join("\n");
+        Err(Failure::new(text).hint(format!("select one:\n{choices}")))
+    }
+}
