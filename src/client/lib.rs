@@ -48,6 +48,7 @@ mod error;
 mod exposure;
 pub mod fingerprint;
 mod gc;
+pub mod git;
 pub mod halt;
 mod heartbeat_stop;
 pub mod history;

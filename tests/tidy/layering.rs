@@ -25,6 +25,7 @@ const CONFINED_LIBRARIES: &[(&str, &[&str])] = &[
             "src/image/registry/",
             "src/backup/target/s3/",
             "src/client/artifact/",
+            "src/client/git.rs",
             "src/login/fetch.rs",
             "src/acme/",
             "src/alert/",

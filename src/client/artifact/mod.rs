@@ -12,7 +12,6 @@ mod archive;
 mod checksum;
 mod confined_dir;
 mod format;
-mod git;
 mod http;
 mod s3;
 mod s3_location;
@@ -41,6 +40,7 @@ use self::archive::{Budget, BudgetReader};
 use self::confined_dir::ConfinedDir;
 use self::format::Format;
 use self::source::{Getter, Source};
+use crate::git::{self, GitError};
 
 /// Size and time limits for one artifact.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -117,6 +117,17 @@ enum FetchFailure {
     Write(#[source] io::Error),
     #[error(transparent)]
     Archive(#[from] ArchiveError),
+}
+
+impl From<GitError> for FetchFailure {
+    fn from(error: GitError) -> Self {
+        match error {
+            GitError::NotInstalled => Self::GitNotInstalled,
+            GitError::TooLarge(max_bytes) => Self::TooLarge(max_bytes),
+            GitError::Failed(text) => Self::Git(text),
+            GitError::Scratch(error) => Self::Scratch(error),
+        }
+    }
 }
 
 impl From<FetchError> for FetchFailure {
@@ -278,9 +289,12 @@ impl ArtifactFetcher {
                     headers: artifact.getter_headers.clone(),
                     http_config: self.http_config.clone(),
                     insecure: artifact.getter_insecure,
+                    follows_redirects: true,
                     max_bytes,
                 };
-                git::fetch(options, into, self.scratch.clone(), &self.tasks).await
+                Ok(git::fetch(options, into, self.scratch.clone(), &self.tasks)
+                    .await?
+                    .has_submodules)
             }
         }
     }

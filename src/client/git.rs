@@ -1,4 +1,4 @@
-//! Fetches the files of a repository with the host's `git`.
+//! Fetches the files of a repository with the host's `git`, for artifacts and deployments.
 //!
 //! The repository is never checked out, because filters, hooks and symlinks make checking out an
 //! untrusted repository dangerous. `git archive` exports the files instead, and the result is
@@ -29,19 +29,36 @@ use stead_sys::{ids, remove_tree};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::sync::oneshot;
 
-use super::FetchFailure;
+/// Failure of a Git command.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum GitError {
+    #[error("`git` is not installed")]
+    NotInstalled,
+    #[error("the repository exceeds {0} bytes")]
+    TooLarge(u64),
+    #[error("{0}")]
+    Failed(String),
+    #[error("failed to use the agent's download directory")]
+    Scratch(#[source] io::Error),
+}
 
 /// Repository, revision and credentials to fetch with.
-pub(super) struct CloneOptions {
+#[expect(missing_debug_implementations, reason = "most fields can hold secrets")]
+pub struct CloneOptions {
     pub url: Url,
     pub reference: Option<String>,
     pub key: Option<Vec<u8>>,
     pub headers: BTreeMap<String, String>,
     pub http_config: HttpClientConfig,
     pub insecure: bool,
+    /// Git sends the credentials to the target of a redirect too.
+    pub follows_redirects: bool,
     /// Size limit for each file of the repository and for the exported archive, in bytes.
     pub max_bytes: u64,
 }
+
+const INIT: [&str; 4] = ["init", "--quiet", "--bare", "."];
 
 /// Length of the stderr tail retained for error messages.
 const MAX_STDERR_BYTES: usize = 4096;
@@ -49,22 +66,54 @@ const MAX_STDERR_BYTES: usize = 4096;
 /// Debian's CA bundle. Git accepts only one CA file, so additional CAs are appended to a copy.
 const SYSTEM_CA_BUNDLE: &str = "/etc/ssl/certs/ca-certificates.crt";
 
+/// The commit of an archive.
+#[derive(Debug)]
+pub struct Exported {
+    pub id: String,
+    pub author: String,
+    pub subject: String,
+    /// The archive omits them.
+    pub has_submodules: bool,
+}
+
 /// Writes a tar archive of the repository's files to `file`. `scratch` must be private to the
-/// agent. Returns whether the repository has submodules, which are omitted.
-pub(super) async fn fetch(
+/// agent, and has the pinned host keys in `known_hosts`.
+pub async fn fetch(
     options: CloneOptions,
     file: File,
     scratch: PathBuf,
     tasks: &TaskSet,
-) -> Result<bool, FetchFailure> {
+) -> Result<Exported, GitError> {
+    in_repository(options, scratch, tasks, move |it| async move { it.fetch(file).await }).await
+}
+
+/// Returns the output of `git ls-remote --symref` for the reference.
+pub async fn list(
+    options: CloneOptions,
+    scratch: PathBuf,
+    tasks: &TaskSet,
+) -> Result<String, GitError> {
+    in_repository(options, scratch, tasks, |it| async move {
+        it.text(&INIT).await?;
+        it.text(&["ls-remote", "--symref", "origin", it.reference.as_str()]).await
+    })
+    .await
+}
+
+async fn in_repository<T: Send + 'static, F: Future<Output = Result<T, GitError>> + Send>(
+    options: CloneOptions,
+    scratch: PathBuf,
+    tasks: &TaskSet,
+    work: impl FnOnce(Repository) -> F + Send + 'static,
+) -> Result<T, GitError> {
     let (reply, response) = oneshot::channel();
     let stop = tasks.stop_token().child_token();
     let _cancel_on_drop = stop.clone().drop_guard();
     tasks.spawn("git", async move {
         let path = scratch.join(format!("git-{:016x}", ids::random_u64()));
         let fetched = match Repository::new(&options, &scratch, path.clone(), stop) {
-            Ok(repository) => repository.fetch(file).await,
-            Err(error) => Err(FetchFailure::Scratch(error)),
+            Ok(repository) => Box::pin(work(repository)).await,
+            Err(error) => Err(GitError::Scratch(error)),
         };
         // The caller may have been cancelled.
         drop(reply.send(fetched));
@@ -72,7 +121,7 @@ pub(super) async fn fetch(
             tracing::warn!(%error, "failed to remove temporary Git repository");
         }
     });
-    response.await.unwrap_or(Err(FetchFailure::Git("fetch was cancelled".to_owned())))
+    response.await.unwrap_or(Err(GitError::Failed("fetch was cancelled".to_owned())))
 }
 
 /// Temporary bare repository.
@@ -136,9 +185,15 @@ impl Repository {
         })
     }
 
-    async fn fetch(&self, file: File) -> Result<bool, FetchFailure> {
+    async fn text(&self, arguments: &[&str]) -> Result<String, GitError> {
+        let mut output = Vec::new();
+        self.run(arguments, &mut output).await?;
+        Ok(String::from_utf8_lossy(&output).into_owned())
+    }
+
+    async fn fetch(&self, file: File) -> Result<Exported, GitError> {
         let mut discard = tokio::io::sink();
-        self.run(&["init", "--quiet", "--bare", "."], &mut discard).await?;
+        self.run(&INIT, &mut discard).await?;
         let reference = self.reference.as_str();
         let fetch = ["fetch", "--quiet", "--no-tags"];
         let shallow = [&fetch[..], &["--depth=1", "origin", reference]].concat();
@@ -158,9 +213,15 @@ impl Repository {
         }
         let mut file = tokio::fs::File::from_std(file);
         self.run(&["archive", "--format=tar", revision], &mut file).await?;
-        tokio::io::AsyncWriteExt::flush(&mut file).await.map_err(FetchFailure::Scratch)?;
+        tokio::io::AsyncWriteExt::flush(&mut file).await.map_err(GitError::Scratch)?;
         let modules = format!("{revision}:.gitmodules");
-        Ok(self.run(&["cat-file", "-e", &modules], &mut discard).await.is_ok())
+        let has_submodules = self.run(&["cat-file", "-e", &modules], &mut discard).await.is_ok();
+        let format = "--format=%H%n%<(60,trunc)%an%n%<(120,trunc)%s";
+        let described = self.text(&["log", "-1", format, revision, "--"]).await?;
+        let mut lines =
+            described.lines().map(|line| line.trim().chars().take(120).collect::<String>());
+        let mut next = || lines.next().unwrap_or_default();
+        Ok(Exported { id: next(), author: next(), subject: next(), has_submodules })
     }
 
     /// Runs Git, then kills its process group. Secrets go in the environment, which only root can
@@ -169,7 +230,7 @@ impl Repository {
         &self,
         arguments: &[&str],
         output: &mut (impl tokio::io::AsyncWrite + Unpin),
-    ) -> Result<(), FetchFailure> {
+    ) -> Result<(), GitError> {
         // `ulimit -f` limits the size of the files that Git writes, in 512-byte blocks.
         let mut git = command("/bin/sh");
         git.args(["-c", "ulimit -f \"$0\"; exec git --git-dir=. \"$@\""]);
@@ -183,27 +244,22 @@ impl Repository {
         }
         git.envs(self.no_proxy.iter().map(|hosts| ("NO_PROXY", hosts)));
         git.current_dir(&self.path).process_group(0).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut git = tokio::process::Command::from(git).spawn().map_err(FetchFailure::Scratch)?;
+        let mut git = tokio::process::Command::from(git).spawn().map_err(GitError::Scratch)?;
         let group = git.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw);
         let (stdout, stderr) = (git.stdout.take(), git.stderr.take());
         let written = async {
             let Some(stdout) = stdout else { return Ok(()) };
             let mut stdout = stdout.take(self.max_bytes.saturating_add(1));
-            let length =
-                tokio::io::copy(&mut stdout, output).await.map_err(FetchFailure::Scratch)?;
-            if length > self.max_bytes {
-                Err(FetchFailure::TooLarge(self.max_bytes))
-            } else {
-                Ok(())
-            }
+            let length = tokio::io::copy(&mut stdout, output).await.map_err(GitError::Scratch)?;
+            if length > self.max_bytes { Err(GitError::TooLarge(self.max_bytes)) } else { Ok(()) }
         };
         let result = async {
             let ((), tail) = tokio::try_join!(written, async { Ok(stderr_tail(stderr).await) })?;
-            let status = git.wait().await.map_err(FetchFailure::Scratch)?;
+            let status = git.wait().await.map_err(GitError::Scratch)?;
             match status.code() {
                 Some(0) => Ok(()),
-                Some(127) => Err(FetchFailure::GitNotInstalled),
-                _ => Err(FetchFailure::Git(self.summary(&String::from_utf8_lossy(&tail)))),
+                Some(127) => Err(GitError::NotInstalled),
+                _ => Err(GitError::Failed(self.summary(&String::from_utf8_lossy(&tail)))),
             }
         };
         let result = self.stop.run_until_cancelled(result).await;
@@ -216,7 +272,7 @@ impl Repository {
             });
             drop(reaped.await);
         }
-        result.unwrap_or_else(|| Err(FetchFailure::Git("fetch was cancelled".to_owned())))
+        result.unwrap_or_else(|| Err(GitError::Failed("fetch was cancelled".to_owned())))
     }
 
     /// Returns stderr up to the first `fatal:` line, with secrets redacted.
@@ -257,6 +313,12 @@ fn settings(options: &CloneOptions, repository: &Path) -> io::Result<Vec<(String
         // Abort a transfer that stays below 1 byte/s for a minute.
         setting("http.lowSpeedLimit", "1"),
         setting("http.lowSpeedTime", "60"),
+        // The size limit applies to each file, so the objects must stay in one pack.
+        setting("fetch.unpackLimit", "1"),
+        setting(
+            "http.followRedirects",
+            if options.follows_redirects { "initial" } else { "false" },
+        ),
     ];
     let http_config = &options.http_config;
     settings
