@@ -1,1 +1,4 @@
 //! Deployments from git repositories.
+
+pub mod address;
+pub mod fetch;
