@@ -3,6 +3,7 @@
 //! [`load()`] reads the files of a project into a [`Project`]. It reaches files only through
 //! [`Files`], so the web UI can load pasted text without exposing the agent's disk.
 
+pub mod catalog;
 pub mod convert;
 pub mod deploy;
 mod diagnostic;

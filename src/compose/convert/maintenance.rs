@@ -6,13 +6,16 @@ use stead_model::update_policy as policy;
 
 use super::Context;
 use super::hcl::Value;
+use crate::catalog::LOGIN_KEY;
 use crate::project::Service;
 
 /// Returns the `meta` entries of the service's task.
 pub(super) fn meta(cx: &mut Context<'_>, service: &Service) -> Vec<(String, Value)> {
     let mut meta = Vec::new();
     for (name, extension) in &service.extensions {
-        let Some(rest) = name.strip_prefix("x-stead-") else { continue };
+        let Some(rest) = name.strip_prefix("x-stead-").filter(|_| name != LOGIN_KEY) else {
+            continue;
+        };
         let (key, value) = (format!("stead_{}", rest.replace('-', "_")), text(&extension.value));
         match check(&key, &value) {
             Ok(()) => meta.push((key, value.into())),

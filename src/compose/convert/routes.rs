@@ -7,6 +7,7 @@ use super::network::Mode;
 use super::ports::Ports;
 use super::values::require_plain;
 use super::{Context, Domain, Options};
+use crate::catalog::LOGIN_KEY;
 use crate::project::{Protocol, Service, Text};
 
 /// Common HTTP ports, in order of preference.
@@ -141,7 +142,27 @@ pub(super) fn convert(
         let hint = format!("add a router's `rule`, or `-domain {}=HOST`", service.name);
         cx.warn(&switch.location, "`traefik.enable` alone creates no route", &hint);
     }
+    if let Some(tag) = login_tag(cx, service) {
+        for route in routes.values_mut() {
+            route.tags.push(tag.as_str().into());
+        }
+    }
     routes
+}
+
+/// Returns the tag for the `x-stead-login` of a service, or else of its project.
+fn login_tag(cx: &mut Context<'_>, service: &Service) -> Option<String> {
+    let project = cx.project;
+    let key = service.extensions.get(LOGIN_KEY).or_else(|| project.extensions.get(LOGIN_KEY))?;
+    let value = key.value.as_str().unwrap_or_default();
+    let is_name = |name: &str| {
+        !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_:".contains(c))
+    };
+    if !value.split(',').all(is_name) {
+        let hint = "expected `true`, `false`, or names of policies such as `family,friends`";
+        cx.error(&key.location, format!("invalid value of `{LOGIN_KEY}`"), hint);
+    }
+    (value != "false").then(|| format!("ingress.login={value}"))
 }
 
 fn entry<'a>(

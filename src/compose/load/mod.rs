@@ -155,11 +155,14 @@ fn read(cx: &mut Context<'_>) -> Result<Option<Loaded>, Diagnostic> {
     }
     let disabled_services = resolve::resolve(cx, &mut root, &name)?;
     support::report(cx, &root);
-    let project = Project {
+    let mut project = Project {
         files: files.iter().map(Location::to_string).collect(),
         disabled_services,
         ..typed::project(cx, &root)
     };
+    if let Err(error) = crate::catalog::apply(&mut project) {
+        cx.report(error);
+    }
     if let Some(file) = files.first().filter(|_| project.services.is_empty()) {
         let has_profiles = !project.disabled_services.is_empty();
         let hint = if has_profiles { "enable a profile" } else { "add one under `services`" };

@@ -115,9 +115,29 @@ pub(super) const PROJECT: Shape = Object(&[
     key("volumes", Named(&Checked(&Short(expand::resource, &VOLUME), expand::volume))),
     key("secrets", Named(&Short(expand::resource, &FILE_OBJECT))),
     key("configs", Named(&Short(expand::resource, &FILE_OBJECT))),
+    key("x-stead-app", APP),
     key("x-stead-isolate", Bool),
+    key("x-stead-login", Text),
     refused("models", Any, MODEL),
 ]);
+
+const APP: Shape = Object(&[
+    key("name", Text),
+    key("description", Text),
+    key("documentation", Text),
+    key("tags", TEXTS),
+    key("web", Text),
+    key("login", Text),
+    key("inputs", List(&APP_INPUT)),
+    key("passwords", TEXTS),
+    key("show", TEXTS),
+    key("notes", Text),
+    key("dump", Pairs),
+    key("update", Pairs),
+]);
+
+const APP_INPUT: Shape =
+    Object(&[key("name", Text), key("label", Text), key("help", Text), key("default", Text)]);
 
 const INCLUDE: Shape =
     Object(&[key("path", PATHS), key("env_file", PATHS), key("project_directory", Path)]);
@@ -229,6 +249,7 @@ pub(super) const SERVICE: Shape = Object(&[
     key("x-stead-backup-dump-timeout", Text),
     key("x-stead-backup-exclude", TEXT_OR_LIST),
     key("x-stead-image-volumes", Text),
+    key("x-stead-login", Text),
     key("x-stead-snapshot-exclude", TEXT_OR_LIST),
 ]);
 

@@ -1,0 +1,105 @@
+//! The key `x-stead-app`. The loader's schema has its keys and types.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+
+use crate::project::{Extension, Project};
+use crate::record::MAIN_FILE;
+use crate::{Diagnostic, LoadOptions, MemoryFiles, Step};
+
+pub const HEADER_KEY: &str = "x-stead-app";
+/// Leaves time for a bad image to be withdrawn.
+const MIN_IMAGE_AGE: &str = "1d";
+
+/// Update ranges by service. `*` stands for the other services.
+pub type UpdateRanges = BTreeMap<String, String>;
+
+/// The header of an entry.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Header {
+    pub name: String,
+    pub description: String,
+    pub documentation: String,
+    pub tags: Vec<String>,
+    /// `service:port`.
+    pub web: String,
+    /// The reason why the app needs a login in front of it.
+    pub login: String,
+    pub inputs: Vec<Input>,
+    /// Names of the generated values.
+    pub passwords: Vec<String>,
+    /// Names of the values that are shown with the notes.
+    pub show: Vec<String>,
+    pub notes: String,
+    /// Commands by service.
+    pub dump: BTreeMap<String, String>,
+    pub update: UpdateRanges,
+}
+
+/// A field of the install form.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Input {
+    /// Name of the value.
+    pub name: String,
+    pub label: String,
+    pub help: String,
+    /// Without one, the input is required.
+    pub default: Option<String>,
+}
+
+impl Header {
+    /// Reads the header of a Compose file without substituting variables.
+    pub fn read(compose: &str) -> Result<Self, String> {
+        let files = MemoryFiles::default().with(format!("/app/{MAIN_FILE}"), compose);
+        let options = LoadOptions { directory: "/app".into(), ..LoadOptions::default() };
+        let rendered =
+            crate::render(&files, &options, &[], &[Step::Interpolation]).map_err(|all| {
+                all.iter().find(|it| it.is_error()).map(ToString::to_string).unwrap_or_default()
+            })?;
+        let header = rendered.document.get(HEADER_KEY);
+        Self::decode(header.ok_or_else(|| format!("the file has no `{HEADER_KEY}` key"))?)
+    }
+
+    fn decode(value: &Json) -> Result<Self, String> {
+        Self::deserialize(value).map_err(|error| format!("invalid `{HEADER_KEY}`: {error}"))
+    }
+}
+
+/// Gives the services the dumps and update ranges of the header, unless they set their own.
+pub(crate) fn apply(project: &mut Project) -> Result<(), Diagnostic> {
+    let Some(Extension { location, value }) = project.extensions.get(HEADER_KEY) else {
+        return Ok(());
+    };
+    let header = Header::decode(value).map_err(|text| Diagnostic::error(location, text))?;
+    let mut names = header.dump.keys().chain(header.update.keys().filter(|name| *name != "*"));
+    if let Some(name) = names
+        .find(|name| project.service(name).is_none() && !project.disabled_services.contains(name))
+    {
+        let message = format!("`{HEADER_KEY}` names `{name}`, which is not a service");
+        let hint = "rename or remove it under `dump` and `update`";
+        return Err(Diagnostic::error(location, message).with_hint(hint));
+    }
+    for service in &mut project.services {
+        let is_fixed = service.key("build").is_set() || service.image.as_str().contains('@');
+        let range = header.update.get(&service.name).or_else(|| header.update.get("*"));
+        let range = (!is_fixed).then(|| range.map_or("digest", String::as_str));
+        for (key, text) in [
+            ("x-stead-backup-dump", header.dump.get(&service.name).map(String::as_str)),
+            ("x-stead-auto-update", range),
+            ("x-stead-auto-update-min-age", range.map(|_| MIN_IMAGE_AGE)),
+        ] {
+            let Some(text) = text else { continue };
+            let extension = || Extension { location: location.clone(), value: text.into() };
+            service.extensions.entry(key.to_owned()).or_insert_with(extension);
+        }
+    }
+    Ok(())
+}
