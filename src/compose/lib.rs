@@ -10,6 +10,7 @@ mod diagnostic;
 mod load;
 pub mod project;
 pub mod record;
+pub mod stored;
 
 pub use convert::convert;
 pub use diagnostic::{Diagnostic, Location, Severity};

@@ -47,6 +47,12 @@ pub struct Settings {
     pub directory: Option<String>,
     /// Node ID.
     pub node: Option<String>,
+    /// The services that `compose up` has deployed. Empty for all.
+    pub services: Vec<String>,
+    /// Numbers of replicas that override the files, by service.
+    pub scale: BTreeMap<String, u32>,
+    /// Additional `meta` keys of the job.
+    pub meta: BTreeMap<String, String>,
 }
 
 /// Everything from which a project's job is derived.
@@ -59,6 +65,8 @@ pub struct Definition {
     pub files: Items,
     /// The values for interpolation, and the contents of `.env`.
     pub values: Items,
+    /// The values of the directory at the last `compose up`. As secret as `values`.
+    pub source_values: Items,
     /// Each is `service[:port]=host[/path]`.
     pub domains: Vec<String>,
     /// Each is `[service:]port[-port]`.
@@ -81,6 +89,7 @@ pub struct Edit {
     pub dotenv: stead_model::acl::Secret,
     pub set_values: Items,
     pub delete_values: BTreeSet<String>,
+    pub source_values: Option<Items>,
     /// The complete new list.
     pub domains: Option<Vec<String>>,
     /// The complete new list.

@@ -1,10 +1,11 @@
 //! The state of one load: file access, the current directory and variables, diagnostics and limits.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 use std::rc::Rc;
 
-use super::{Files, LoadOptions, MAX_FILE_BYTES, Step, VariableUse};
+use super::{Files, Inputs, LoadOptions, MAX_FILE_BYTES, Step, StoredValues, VariableUse};
 use crate::{Diagnostic, Location, Text};
 
 /// Approximate memory for a project, with its aliases, `extends`, variables and port ranges expanded.
@@ -37,6 +38,9 @@ pub(super) struct Context<'a> {
     pub skipped: &'a [Step],
     /// The variables in the files, if interpolation is skipped.
     pub references: BTreeMap<String, VariableUse>,
+    /// Receives the files and values that are used.
+    pub inputs: Option<&'a RefCell<Inputs>>,
+    pub stored: StoredValues,
     diagnostics: BTreeSet<Diagnostic>,
     is_truncated: bool,
     bytes: usize,
@@ -55,11 +59,26 @@ impl<'a> Context<'a> {
             selected: None,
             skipped: &[],
             references: BTreeMap::new(),
+            inputs: None,
+            stored: StoredValues::default(),
             diagnostics: BTreeSet::new(),
             is_truncated: false,
             bytes: 0,
             reads: 0,
             keys: 0,
+        }
+    }
+
+    /// Records that the project depends on a variable.
+    pub(super) fn note_use(&self, name: &str) {
+        if let Some((inputs, value)) = self.inputs.zip(self.options.environment.get(name)) {
+            inputs.borrow_mut().values.entry(name.to_owned()).or_insert_with(|| value.clone());
+        }
+    }
+
+    fn note_file(&self, path: &Path, text: Option<&str>) {
+        if let Some((inputs, text)) = self.inputs.zip(text) {
+            inputs.borrow_mut().files.entry(path.to_owned()).or_insert_with(|| text.to_owned());
         }
     }
 
@@ -155,6 +174,7 @@ impl<'a> Context<'a> {
             return Err(failure(&format!("it is larger than {} MiB", MAX_FILE_BYTES >> 20)));
         }
         self.spend(bytes.len(), at)?;
+        self.note_file(path, std::str::from_utf8(&bytes).ok());
         Ok(Some(bytes))
     }
 
@@ -165,6 +185,7 @@ impl<'a> Context<'a> {
         at: &Location,
     ) -> Result<Option<String>, Diagnostic> {
         let text = self.read(path, at)?.map(|bytes| stead_sys::text::normalize(&bytes));
+        self.note_file(path, text.as_ref().and_then(|it| it.as_deref().ok()));
         text.transpose().map_err(|error| Diagnostic::error(&self.file(path), error.to_string()))
     }
 

@@ -37,12 +37,13 @@ pub(super) fn discover(cx: &mut Context<'_>) -> Result<Vec<PathBuf>, Diagnostic>
         (None, None) => options.directory.clone(),
     };
     let mut env_files: Vec<_> = options.env_files.iter().map(|path| resolve(path)).collect();
-    if env_files.is_empty() {
+    if env_files.is_empty() && !cx.stored.is_complete {
         env_files =
             list(&variables, "COMPOSE_ENV_FILES", ",").map(|f| resolve(Path::new(f))).collect();
     }
-    let is_disabled = setting(&variables, "COMPOSE_DISABLE_ENV_FILE")
-        .is_some_and(|value| value == "1" || value.eq_ignore_ascii_case("true"));
+    let is_disabled = cx.stored.is_complete
+        || setting(&variables, "COMPOSE_DISABLE_ENV_FILE")
+            .is_some_and(|value| value == "1" || value.eq_ignore_ascii_case("true"));
     let uses_default = env_files.is_empty() && !is_disabled;
     let start = directory_of(&files);
     if uses_default || !env_files.is_empty() {
@@ -59,6 +60,12 @@ pub(super) fn discover(cx: &mut Context<'_>) -> Result<Vec<PathBuf>, Diagnostic>
     let directory = directory_of(&files);
     if uses_default && directory != start {
         add_variables(cx, &mut variables, &[], &directory, &Location::default())?;
+    }
+    if let Some(inputs) = cx.inputs {
+        let written = variables.iter().filter(|(name, _)| !options.environment.contains_key(*name));
+        let mut inputs = inputs.borrow_mut();
+        inputs.values.extend(written.map(|(name, text)| (name.clone(), text.as_str().to_owned())));
+        inputs.compose_files.clone_from(&files);
     }
     cx.scope = Scope { directory, variables: Rc::new(variables) };
     Ok(files)

@@ -64,6 +64,7 @@ impl EnvFile<'_> {
         cx.spend(NODE_BYTES, at)?;
         let Some(rest) = rest.strip_prefix(['=', ':']) else {
             if let Some(value) = (self.lookup)(key) {
+                cx.note_use(key);
                 cx.spend(value.as_str().len(), at)?;
                 values.insert(key.to_owned(), value);
             }

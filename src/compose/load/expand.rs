@@ -84,6 +84,7 @@ pub(super) fn environment(cx: &mut Context<'_>, node: &mut Node) -> Outcome {
             && let Some(mut value) = cx.scope.variables.get(name).cloned()
         {
             cx.spend(value.as_str().len(), &child.location)?;
+            cx.note_use(name);
             value.location = child.location.clone();
             child.value = Value::Text(value);
         }

@@ -120,6 +120,7 @@ impl Template<'_> {
             return Ok(self.variable(cx, name));
         }
         let operation = rest.strip_prefix(':').unwrap_or(rest);
+        cx.note_use(name);
         let value = (self.lookup)(name);
         let value = value.filter(|value| !(rest.starts_with(':') && value.as_str().is_empty()));
         match (operation.split_at_checked(1), value) {
@@ -139,6 +140,7 @@ impl Template<'_> {
     }
 
     fn variable(&self, cx: &mut Context<'_>, name: &str) -> Text {
+        cx.note_use(name);
         if let Some(value) = (self.lookup)(name) {
             return value;
         }

@@ -19,6 +19,7 @@ mod expand;
 mod files;
 #[doc(hidden)]
 pub mod fuzz;
+mod inputs;
 mod interpolate;
 mod merge;
 mod mounts;
@@ -46,6 +47,8 @@ use std::path::PathBuf;
 
 use context::Context;
 pub use files::{Files, MAX_FILE_BYTES, MemoryFiles};
+pub(crate) use inputs::{Inputs, StoredValues, load_traced};
+pub(crate) use output::yaml as to_raw_yaml;
 pub use render::{Rendered, Step, VariableUse, render};
 
 use crate::{Diagnostic, Location, Project};

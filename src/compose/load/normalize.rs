@@ -119,6 +119,7 @@ pub(super) fn path(cx: &Context<'_>, text: &str) -> Result<Value, String> {
         let is_relative = !text.starts_with('/');
         return Ok(Value::Path { path: absolute(&cx.scope.directory, text), is_relative });
     };
+    cx.note_use("HOME");
     let home = cx.options.environment.get("HOME").filter(|home| home.starts_with('/'));
     let home = home.ok_or("an absolute path, because `HOME` is not set")?;
     Ok(Value::Path {

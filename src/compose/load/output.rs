@@ -72,7 +72,7 @@ pub(super) fn escape_dollars(value: &mut Json) {
     }
 }
 
-pub(super) fn yaml(document: &Json) -> String {
+pub(crate) fn yaml(document: &Json) -> String {
     let Ok(mut text) = stead_yaml::write::<Yaml>(document);
     if !text.ends_with('\n') {
         text.push('\n');

@@ -64,6 +64,7 @@ pub(super) fn secret_values(cx: &mut Context<'_>, root: &mut Node) -> Result<(),
             if let Some(value) =
                 object.str("environment").and_then(|name| cx.scope.variables.get(name)).cloned()
             {
+                cx.note_use(object.str("environment").unwrap_or_default());
                 cx.spend(value.as_str().len(), &object.key)?;
                 object.set(VARIABLE_VALUE, object.derive(Value::Text(value)));
             }
@@ -75,6 +76,7 @@ pub(super) fn secret_values(cx: &mut Context<'_>, root: &mut Node) -> Result<(),
 fn select_profiles(cx: &Context<'_>, services: &mut Map) -> Vec<String> {
     let mut active: BTreeSet<&str> = cx.options.profiles.iter().map(String::as_str).collect();
     if active.is_empty() {
+        cx.note_use("COMPOSE_PROFILES");
         active = discover::list(&cx.scope.variables, "COMPOSE_PROFILES", ",").collect();
     }
     if active.is_empty() {
@@ -157,11 +159,15 @@ fn environment(cx: &mut Context<'_>, service: &mut Node) -> Result<(), Diagnosti
                 EnvFile { text: &text, file, source, is_raw, lookup: &lookup }
                     .read(cx, &mut values)?;
             }
-            None if item.bool("required") == Some(false) => {}
+            None if item.bool("required") == Some(false) || path == cx.stored.file => {}
             None => {
                 let hint = "create it, or write `- {path: FILE, required: false}`";
                 return Err(cx.missing(path, &item.location).with_hint(hint));
             }
+        }
+        if path == cx.stored.file {
+            cx.spend(cx.stored.size(), &item.location)?;
+            cx.stored.apply(&mut values, &item.location);
         }
     }
     add_missing(service, "environment", values, &files);

@@ -1,0 +1,135 @@
+//! Loads a project from its record, and captures a directory as a record. The CLI and the servers
+//! both use this module, so they derive the same job.
+//!
+//! Pure: no I/O, clock or randomness.
+
+mod mounts;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use stead_model::Items;
+
+use crate::deploy::{Choices, Orphans};
+use crate::load::{Inputs, StoredValues, load_traced};
+use crate::record::{Definition, Settings, Source};
+use crate::{Diagnostic, Files, LoadOptions, Loaded, MemoryFiles};
+
+/// Stands for the directory of a project that has none. The names of volumes can depend on it.
+const NO_DIRECTORY: &str = "/pasted-project";
+
+/// Loads the project `name`.
+pub fn load(name: &str, definition: &Definition) -> Result<Loaded, Vec<Diagnostic>> {
+    let (mut loaded, _) = replay(name, definition)?;
+    if definition.settings.directory.is_none() {
+        mounts::embed(&mut loaded, &definition.files);
+    }
+    Ok(loaded)
+}
+
+fn replay(name: &str, definition: &Definition) -> Result<(Loaded, Inputs), Vec<Diagnostic>> {
+    let settings = &definition.settings;
+    let directory = Path::new(settings.directory.as_deref().unwrap_or(NO_DIRECTORY));
+    let mut files = MemoryFiles::default();
+    for (path, text) in &definition.files.0 {
+        files = files.with(directory.join(path), text.as_str());
+    }
+    let is_complete = matches!(definition.source, Source::Directory { .. });
+    let options = LoadOptions {
+        directory: directory.to_owned(),
+        files: settings.compose_files.iter().map(PathBuf::from).collect(),
+        env_files: Vec::new(),
+        name: Some(name.to_owned()),
+        project_directory: is_complete.then(|| directory.to_owned()),
+        profiles: settings.profiles.clone(),
+        environment: definition.values.0.clone(),
+    };
+    let first = options.files.first().and_then(|file| file.parent()).filter(|_| !is_complete);
+    let file = directory.join(first.unwrap_or_else(|| Path::new(""))).join(".env");
+    let stored = StoredValues { file, edits: edits(definition), is_complete };
+    load_traced(&files, &options, &settings.services, stored)
+}
+
+/// Returns the choices that repeat the last `up`. The request must name [`Settings::services`].
+pub fn choices(definition: &Definition) -> Choices {
+    let settings = &definition.settings;
+    // Only `compose up` changes the files of a directory, and it has decided about the orphans.
+    let keeps = matches!(definition.source, Source::Directory { .. });
+    Choices {
+        no_deps: !settings.services.is_empty(),
+        scale: settings.scale.clone(),
+        orphans: if keeps { Orphans::Keep } else { Orphans::Auto },
+        meta: settings.meta.clone().into_iter().collect(),
+        ..Choices::default()
+    }
+}
+
+/// Loads `services`, or all, from a directory, and returns the files and values that it used.
+pub fn capture(
+    files: &dyn Files,
+    options: &LoadOptions,
+    services: &[String],
+) -> Result<(Loaded, Definition), Vec<Diagnostic>> {
+    let (loaded, inputs) = load_traced(files, options, services, StoredValues::default())?;
+    let directory = &loaded.project.directory;
+    let name = |path: &Path| path.strip_prefix(directory).unwrap_or(path).display().to_string();
+    let mut definition = Definition {
+        source: Source::Directory { path: directory.display().to_string() },
+        files: Items(inputs.files.into_iter().map(|(path, text)| (name(&path), text)).collect()),
+        source_values: Items(inputs.values.clone()),
+        values: Items(inputs.values),
+        settings: Settings {
+            compose_files: inputs.compose_files.iter().map(|path| name(path)).collect(),
+            profiles: options.profiles.clone(),
+            directory: Some(directory.display().to_string()),
+            services: services.to_vec(),
+            ..Settings::default()
+        },
+        ..Definition::default()
+    };
+    // The values replace `.env`, unless a service reads it too.
+    if let Ok((_, needed)) = replay(&loaded.project.name, &definition) {
+        definition.files.0.retain(|path, _| needed.files.contains_key(&directory.join(path)));
+    }
+    Ok((loaded, definition))
+}
+
+/// Returns the values that differ from those of the source. `None` is a deleted one.
+fn edits(definition: &Definition) -> BTreeMap<String, Option<String>> {
+    let (own, source) = (&definition.values.0, &definition.source_values.0);
+    let changed =
+        own.keys().chain(source.keys()).filter(|name| own.get(*name) != source.get(*name));
+    changed.map(|name| (name.clone(), own.get(name).cloned())).collect()
+}
+
+/// The names of the values that were edited in the record, and that differ in the directory.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Merged {
+    /// The edit stays.
+    pub kept: Vec<String>,
+    /// The directory's value has changed too, and replaces the edit.
+    pub replaced: Vec<String>,
+}
+
+/// Carries the edited values of the `last` record over to a `captured` directory.
+pub fn merge(last: &Definition, captured: &mut Definition) -> Merged {
+    let mut merged = Merged::default();
+    for (name, edited) in edits(last) {
+        let current = captured.source_values.0.get(&name);
+        if current == edited.as_ref() {
+            continue;
+        }
+        if current.is_some() && current != last.source_values.0.get(&name) {
+            merged.replaced.push(name);
+            continue;
+        }
+        match edited {
+            Some(value) => captured.values.0.insert(name.clone(), value),
+            None => captured.values.0.remove(&name),
+        };
+        merged.kept.push(name);
+    }
+    merged
+}
