@@ -1,1 +1,3 @@
 //! Users, passwords, invitations and the audit log.
+
+pub mod audit;

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use stead_account::audit::Audit;
 use stead_alert::feature::Alerts;
 use stead_autoscaler::feature::Autoscaler;
 use stead_backup::feature::Backups;
@@ -34,6 +35,7 @@ pub(super) fn assemble(
 ) -> (Arc<Features>, Arc<Ingress>) {
     let logins = Logins::new(config.ui.enabled.then(|| config.http_url()), config.acl.is_some());
     let mut all = Features::default();
+    all.add(Audit::new(cx));
     all.add(Autoscaler::new(cx, &config.autoscaler));
     let ingress = all.add(Ingress::new(cx, ingress, logins));
     all.add(Connect::new(cx));

@@ -13,6 +13,7 @@ mod agent_settings;
 mod alert;
 mod alloc;
 mod alloc_failures;
+mod audit;
 pub mod backup;
 mod check;
 pub mod client;
@@ -120,6 +121,7 @@ enum Command {
     /// Inspect and control allocations
     #[command(subcommand)]
     Alloc(alloc::Command),
+    Audit(audit::Args),
     /// Back up and restore the cluster state, configuration and volumes
     #[command(subcommand)]
     Backup(backup::Command),
@@ -414,6 +416,7 @@ async fn run_async(command: Command, connection: &Connection, host: &Host) -> Ou
         Command::AgentInfo(args) => agent_info::run(args, connection).await,
         Command::Alert(command) => alert::run(command, connection).await,
         Command::Alloc(command) => alloc::run(command, connection).await,
+        Command::Audit(args) => Box::pin(audit::run(args, &connection.client())).await,
         Command::Trash(command) => Box::pin(trash::run(command, &connection.client())).await,
         Command::Backup(command) => Box::pin(backup::run(command, connection, host)).await,
         Command::Check(args) => check::run(args, connection).await,

@@ -6,6 +6,8 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
 use futures::future::BoxFuture;
 use stead_client::{ClientConfig, ClientEndpoint};
+use stead_http::audit::Event;
+use stead_http::feature_api::FeatureApi as _;
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_http::{Forwarder, Router};
 use stead_server::Server;
@@ -81,6 +83,15 @@ impl Context {
     /// Returns all features of the agent.
     pub fn features(&self) -> NodeApiResult<Arc<Features>> {
         self.features.get().and_then(Weak::upgrade).ok_or_else(stopping)
+    }
+
+    /// Adds an event to the audit log. The API records the requests that have a token by itself.
+    pub fn audit(&self, event: Event) {
+        if let Ok(features) = self.features()
+            && let Some(log) = features.audit_log()
+        {
+            log.record(event);
+        }
     }
 
     /// Runs `work` as a task, and drops it when the agent stops.

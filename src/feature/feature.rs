@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, ready};
+use stead_http::audit::AuditLog;
 use stead_http::feature_api::JobOrigin;
 use stead_http::node_api::NodeApiResult;
 use stead_model::gauge::Gauge;
@@ -34,6 +35,11 @@ pub trait Feature: Send + Sync + 'static {
     /// Returns the RPCs that nodes call, apart from the `node-call/…` routes.
     fn node_methods(self: Arc<Self>) -> Vec<NodeMethod> {
         Vec::new()
+    }
+
+    /// Returns the audit log, if this feature keeps it.
+    fn audit_log(&self) -> Option<&dyn AuditLog> {
+        None
     }
 
     /// Starts the background work through the [`Context`](crate::Context), which also stops it.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures::future::{BoxFuture, join_all, ready};
 use stead_http::Router;
+use stead_http::audit::AuditLog;
 use stead_http::feature_api::{
     FeatureApi, FeatureRequest, FeatureResponse, FeatureRoute, IngressApi, JobOrigin,
 };
@@ -95,6 +96,10 @@ impl Features {
 impl FeatureApi for Features {
     fn routes(&self) -> &[FeatureRoute] {
         &self.routes
+    }
+
+    fn audit_log(&self) -> Option<&dyn AuditLog> {
+        self.all.iter().find_map(|it| it.audit_log())
     }
 
     fn pin_images(&self, job: &mut Job, origin: JobOrigin) -> Result<Vec<String>, Vec<String>> {

@@ -68,6 +68,10 @@ impl HttpError {
         self.status == StatusCode::CONFLICT
     }
 
+    pub(crate) fn status(&self) -> StatusCode {
+        self.status
+    }
+
     pub(crate) fn text(&self) -> &str {
         &self.text
     }

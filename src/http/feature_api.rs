@@ -214,6 +214,11 @@ pub trait FeatureApi: Send + Sync {
         &[]
     }
 
+    /// Returns the audit log, if the agent has one.
+    fn audit_log(&self) -> Option<&dyn crate::audit::AuditLog> {
+        None
+    }
+
     /// Gives `job` the image digests that updates have recorded. Returns warnings, or the reasons
     /// to refuse the job.
     fn pin_images(&self, job: &mut Job, origin: JobOrigin) -> Result<Vec<String>, Vec<String>>;

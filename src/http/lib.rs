@@ -15,6 +15,7 @@
 #![doc = include_str!("api.md")]
 
 mod admin_socket;
+pub mod audit;
 mod blocking_query;
 mod body;
 mod body_limits;

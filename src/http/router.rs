@@ -1,7 +1,7 @@
 //! The request pipeline.
 //!
 //! ```text
-//! redirects, CORS ──▶ limits ──▶ route lookup ──▶ buffer body ──▶ forward? ──▶ authorize ──▶ handler
+//! redirects, CORS ──▶ limits ──▶ route ──▶ buffer body ──▶ audit ──▶ forward? ──▶ authorize ──▶ handler
 //! ```
 //!
 //! This is the only module that calls both the middleware and the handlers. The decisions for each
@@ -17,6 +17,7 @@ use axum::response::{IntoResponse as _, Response};
 use tower::ServiceExt as _;
 use tower_http::compression::CompressionLayer;
 
+use crate::audit::{self, Matched};
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::feature_api::FeatureApi;
@@ -143,10 +144,30 @@ impl Pipeline {
         {
             return Box::pin(self.other_region(request, name, route.handler)).await;
         }
-        match route.handler {
-            Handler::Buffered(handler) => self.buffered(request, query, &route, handler).await,
-            Handler::Upload(handler) => self.upload(request, query, &route, handler).await,
+        let matched = Matched { pattern: route.pattern, id: route.params[0], query };
+        let mut pending = None;
+        let result = match route.handler {
+            Handler::Buffered(handler) => {
+                let (request, _permit) = self.buffer_body(request).await?;
+                // A shell whose token arrives later is recorded by its node.
+                if auth::authz_query_method(request.headers()).is_none()
+                    && !auth::is_auth_deferred(&route.auth, query)
+                {
+                    pending = audit::begin(&self.cx, &request, request.body(), matched).await;
+                }
+                self.buffered(&request, query, &route, handler).await
+            }
+            Handler::Upload(handler) => {
+                let (parts, body) = request.into_parts();
+                let head = Request::from_parts(parts, ());
+                pending = audit::begin(&self.cx, &head, &Bytes::new(), matched).await;
+                self.upload(head.map(|()| body), query, &route, handler).await
+            }
+        };
+        if let Some(pending) = pending {
+            pending.finish(result.as_ref().map_or_else(HttpError::status, Response::status));
         }
+        result
     }
 
     async fn other_region(
@@ -175,15 +196,13 @@ impl Pipeline {
 
     async fn buffered(
         &self,
-        request: Request<Body>,
+        request: &Request<Bytes>,
         query: &Query,
         route: &Resolved<'_>,
         handler: BufferedHandler,
     ) -> HandlerResult {
         let cx = &self.cx;
         let &Resolved { path, params, is_known_path, .. } = route;
-        let (request, _permit) = self.buffer_body(request).await?;
-        let request = &request;
         if let Some(method) = auth::authz_query_method(request.headers()) {
             let queried = self.table.resolve(&method, path);
             let acl = auth::handle_authz_query(cx, request, &method, &queried.auth).await?;

@@ -17,6 +17,7 @@
 
 pub mod acl;
 pub mod allocation;
+pub mod audit;
 pub mod bind_mount;
 pub mod cni;
 pub mod connect;

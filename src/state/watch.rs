@@ -40,6 +40,9 @@ pub enum Topic {
 
 impl Topic {
     fn for_each_affected(change: &Change, mut visit: impl FnMut(Self)) {
+        if matches!(&change.row, RowKey::Variable(key) if stead_model::audit::is_page(key)) {
+            return;
+        }
         visit(Self::Table(change.row.table()));
         visit(Self::Row(change.row.clone()));
         if let Some(job) = change.job_key() {

@@ -14,6 +14,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, Request, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use stead_model::acl::Acl;
+use stead_model::audit::{Channel, Origin};
 use stead_sys::clock;
 use tower::ServiceExt as _;
 use tower_http::compression::CompressionLayer;
@@ -122,6 +123,9 @@ async fn context(ui: Arc<Ui>, request: &Parts, wildcards: Vec<String>) -> Result
     let session = ui.sessions.resolve(&request.headers).await?;
     let mut connection = request.extensions.clone();
     drop(connection.remove::<hyper::upgrade::OnUpgrade>());
+    // The ingress sets this header. The API ignores it for a connection that has its own address.
+    let address = request.headers.get("x-real-ip").and_then(|it| it.to_str().ok()?.parse().ok());
+    connection.insert(Origin { channel: Channel::Ui, address });
     Ok(Context {
         api: Api::new(ui.api.clone(), session.token.clone(), connection),
         ui,

@@ -11,6 +11,7 @@ use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use stead_gossip::swim::MAX_PACKET_BYTES;
+use stead_http::audit::{Channel, Origin};
 use stead_http::{Hop, Router};
 use stead_model::reason::UnknownRpc;
 use stead_sys::error::ErrorKind;
@@ -166,7 +167,8 @@ impl Federation {
                 (StatusCode::FORBIDDEN, format!("Permission denied: run this on a server of {own}"))
             }
             Ok(_) => {
-                let request = request.map(stead_http::Body::new);
+                let mut request = request.map(stead_http::Body::new);
+                request.extensions_mut().insert(Origin { channel: Channel::Region, address: None });
                 return rpc_response(stead_http::answer(routes, request, Hop::Server).await);
             }
         };

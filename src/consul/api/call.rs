@@ -9,6 +9,7 @@ use axum::response::Response;
 use serde::Serialize;
 use serde_json::Value;
 use stead_api::filter::{FieldType, Filter};
+use stead_model::audit::{Channel, Origin};
 use stead_model::consul::{self, Query};
 use stead_model::{Index, Nanos, duration};
 use stead_sys::error::ErrorKind;
@@ -167,7 +168,8 @@ impl<'a> Call<'a> {
         uri: &str,
         body: Body,
     ) -> Result<String, Failure> {
-        let mut request = Request::builder().method(method).uri(uri);
+        let origin = Origin { channel: Channel::Consul, address: Some(self.peer.address) };
+        let mut request = Request::builder().method(method).uri(uri).extension(origin);
         if let Some(token) = self.token().filter(|_| self.head.method != Method::GET) {
             request = request.header("x-nomad-token", token);
         }

@@ -149,7 +149,7 @@ pub(crate) async fn authorize_deferred<T: Sync>(
 }
 
 /// Builds a GET request for `uri` that carries `token`.
-fn request_with_token(uri: &Uri, token: &str) -> Request<()> {
+pub(crate) fn request_with_token(uri: &Uri, token: &str) -> Request<()> {
     let mut request = Request::new(());
     *request.uri_mut() = uri.clone();
     if let Ok(token) = HeaderValue::from_str(token) {

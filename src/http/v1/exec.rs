@@ -157,6 +157,7 @@ async fn authorize_handshake(
     }
     let token = hello["auth_token"].as_str().unwrap_or_default();
     let authorized = auth::authorize_deferred(cx, head, token, route).await;
+    Box::pin(crate::audit::deferred(cx, head, token, route, authorized.is_ok())).await;
     authorized
         .map(|query| StreamAuth::for_uri(cx, &query, head.uri()))
         .map_err(|denied| close_frame(CLOSE_POLICY_VIOLATION, denied.text()))

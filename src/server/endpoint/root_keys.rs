@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use stead_model::acl::MAINTENANCE_NAMESPACE;
 use stead_model::root_key::Rotation;
-use stead_model::{Index, KeyId, RootKey};
+use stead_model::{Index, KeyId, RootKey, audit};
 use stead_state::Operation;
+use stead_state::command::RekeyedVariable;
 
 use crate::{Server, ServerError, now};
 
@@ -33,8 +35,20 @@ impl Server {
         self.propose(intent).await.map(|proposed| (proposed.index, key))
     }
 
-    /// Removes a root key that no variable uses.
+    /// Removes a root key that no variable uses. The audit log does not hold a key back.
     pub async fn remove_root_key(&self, id: &KeyId) -> Result<Index, ServerError> {
+        let state = self.state();
+        let all = state.variables_by_prefix(MAINTENANCE_NAMESPACE, audit::PREFIX);
+        let pages: Vec<_> = all.filter(|page| page.sealed.key_id == *id).collect();
+        for page in pages {
+            let (key, modify_index) = (page.metadata.key.clone(), page.metadata.modify_index);
+            let active = self.active_root_key().await?;
+            let sealed =
+                self.keyring().seal(&active, &key, &self.open_variable(&state, page)?.items);
+            let sealed = sealed.map_err(ServerError::Keyring)?;
+            let rekeyed = RekeyedVariable { key, modify_index, sealed };
+            self.propose(Operation::SealAgain(vec![rekeyed])).await?;
+        }
         self.propose(Operation::RemoveRootKey(id.clone())).await.map(|proposed| proposed.index)
     }
 

@@ -120,9 +120,14 @@ fn write(
         modify_time: tx.time,
         lock: lock.filter(|lock| !lock.is_free_at(tx.time)),
     };
-    let written = reply(&tx.put_variable(SealedVariable { metadata, sealed: sealed.clone() }));
+    let variable = SealedVariable { metadata, sealed: sealed.clone() };
+    let written = if stead_model::audit::is_page(key) {
+        tx.put_variable_silently(variable)
+    } else {
+        tx.put_variable(variable)
+    };
     root_key::finish_rekeying(tx);
-    Ok(written)
+    Ok(reply(&written))
 }
 
 fn uses_active_key(tx: &Transaction<'_>, sealed: &Sealed) -> bool {

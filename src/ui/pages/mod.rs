@@ -3,6 +3,7 @@
 mod access;
 mod alerts;
 pub(crate) mod allocations;
+mod audit;
 mod backups;
 mod cluster;
 mod doctor;
@@ -42,6 +43,7 @@ const AREAS: &[&[Route]] = &[
     nodes::ROUTES,
     servers::ROUTES,
     doctor::ROUTES,
+    audit::ROUTES,
     services::ROUTES,
     ingress::ROUTES,
     volumes::ROUTES,
