@@ -13,6 +13,7 @@ mod budget;
 mod challenges;
 mod client;
 mod dns;
+pub mod dns_check;
 mod explain;
 pub mod local_ca;
 pub mod manager;

@@ -209,3 +209,32 @@ pub struct IngressEntryPoint {
     /// The reason why it does not.
     pub explanation: String,
 }
+
+/// The relation between a host name's records and the addresses of the nodes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DnsState {
+    /// Every record has the address of a node.
+    Here,
+    /// A record has another address, which may be that of a router or a load balancer.
+    Elsewhere,
+    /// The name has no A or AAAA record.
+    Missing,
+    /// The name is not in the public DNS, and was not looked up.
+    Local,
+    /// No DNS server responded.
+    #[default]
+    Unknown,
+}
+
+/// The response of `GET /v1/ingress/dns`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct DnsCheck {
+    /// The result.
+    pub state: DnsState,
+    /// The name's addresses. For [`DnsState::Elsewhere`], only those of no node.
+    pub addresses: Vec<String>,
+    /// The known public addresses of the nodes.
+    pub expected: Vec<String>,
+}

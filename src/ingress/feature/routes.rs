@@ -6,11 +6,12 @@ use stead_model::acl::Level::{Read, Write};
 
 use super::Ingress;
 use super::leader::certificates::api as certificates;
-use super::leader::status;
+use super::leader::{dns, status};
 use super::node::access_log;
 
 pub(super) const ALL: &[Route<Ingress>] = routes! { |it: Ingress, r|
     Get "ingress/status", Services, State => respond(&status::read(it, &r).await?);
+    Get "ingress/dns", Services, State => respond(&dns::check(it, &r).await?);
     Get "ingress/ca", Operator(Read), Leader => respond(&certificates::ca(it.server()?).await?);
     Get "ingress/certificates", Operator(Read), State
         => respond(&certificates::list(it.server()?)?);

@@ -2,6 +2,7 @@
 //! login key and the certificates. It starts with the first route.
 
 pub(super) mod certificates;
+pub(super) mod dns;
 mod port_warnings;
 pub(super) mod status;
 pub(super) mod tag_warnings;

@@ -118,7 +118,7 @@ fn is_current(node: &NodeReport) -> bool {
 
 /// Collects the held ports. The standard entry points count on any port, since a router may forward
 /// to it.
-fn listeners(reports: &[NodeReport]) -> Listeners {
+pub(super) fn listeners(reports: &[NodeReport]) -> Listeners {
     let mut listeners = Listeners::default();
     for NodeReport { node, report } in reports {
         let networks = node.node_resources.node_networks.iter();
