@@ -174,6 +174,9 @@ impl Pass {
         }
         let resources = alloc.allocated_resources.tasks.get(name);
         let reserved = resources.map_or(0, |resources| kilohertz(resources.cpu.cpu_shares));
+        // With `memory_max = -1`, the cgroup's limit is the memory of the node, which tasks share.
+        let task = alloc.group().and_then(|group| group.tasks.iter().find(|it| it.name == name));
+        let is_limited = task.is_none_or(|task| task.resources.memory_max_mb >= 0);
         let source = Source {
             alloc: stored_name(alloc.id.as_str()),
             task: stored_name(name),
@@ -182,7 +185,7 @@ impl Pass {
             parent: alloc.job.as_ref().map(|job| stored_name(&job.parent_id)).unwrap_or_default(),
             group: stored_name(&alloc.task_group),
             host_network,
-            limits: [reserved, counters.memory_limit_bytes.unwrap_or(0), 0],
+            limits: [reserved, counters.memory_limit_bytes.filter(|_| is_limited).unwrap_or(0), 0],
         };
         Some((source, values))
     }

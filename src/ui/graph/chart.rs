@@ -72,6 +72,9 @@ impl Line {
             total.latest = sum(total.latest, part.latest);
             total.limit = sum(total.limit, part.latest.and(part.limit));
         }
+        if parts.iter().any(|part| part.latest.is_some() && part.limit.is_none()) {
+            total.limit = None;
+        }
         // The limit of a task that has stopped can explain why it did.
         if let (None, [only]) = (total.latest, parts) {
             total.limit = only.limit;
