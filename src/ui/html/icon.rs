@@ -12,6 +12,8 @@ impl Icon {
     pub(crate) const ARROW_UP: Self = Self("M12 19V5m-5.5 5.5L12 5l5.5 5.5");
     pub(crate) const BACKUPS: Self = Self("M3.5 4.5h17v4.5h-17zM5 9v10.5h14V9M10 13h4");
     pub(crate) const BELL: Self = Self("M4.5 17h15L18 14.5V10a6 6 0 0 0-12 0v4.5zM10 20.2h4");
+    pub(crate) const CATALOG: Self =
+        Self("M4 4h6.5v6.5H4zM13.5 4H20v6.5h-6.5zM4 13.5h6.5V20H4zM17 13.5v7M13.5 17h7");
     pub(crate) const CHECK: Self = Self("m5 12.5 4.5 4.5L19 7.5");
     pub(crate) const CLOCK: Self =
         Self("M12 3.5a8.5 8.5 0 1 0 0 17 8.5 8.5 0 0 0 0-17M12 7.5V12l3 2");
@@ -26,6 +28,8 @@ impl Icon {
     );
     pub(crate) const FILE: Self = Self("M6 3.5h8l4.5 4.5v12.5H6zM13.5 3.5v5h5");
     pub(crate) const FOLDER: Self = Self("M3.5 5.5h6l2 2.5h9v11h-17z");
+    pub(crate) const GIT: Self =
+        Self("M7 3.5v12a2.5 2.5 0 1 0 .1 0M17 9.5a2.5 2.5 0 1 0-.1 0q0 4-9.9 4.5");
     pub(crate) const IMAGES: Self =
         Self("m12 4 9 4.5-9 4.5-9-4.5zM3 12.5l9 4.5 9-4.5M3 16.5l9 4.5 9-4.5");
     pub(crate) const INFO: Self =
@@ -40,6 +44,7 @@ impl Icon {
     pub(crate) const MENU: Self = Self("M4 7h16M4 12h16M4 17h16");
     pub(crate) const NODES: Self = Self("M4 4.5h16v6H4zM4 13.5h16v6H4zM7.5 7.5h.1M7.5 16.5h.1");
     pub(crate) const OVERVIEW: Self = Self("M4 4h7v9H4zM14 4h6v5h-6zM14 12h6v8h-6zM4 16h7v4H4z");
+    pub(crate) const PEOPLE: Self = Self("M12 4a3.5 3.5 0 1 0 .1 0M5 20c0-7.5 14-7.5 14 0");
     pub(crate) const PLAY: Self = Self("M7.5 5v14L19 12z");
     pub(crate) const PLUS: Self = Self("M12 5v14M5 12h14");
     pub(crate) const RESTART: Self = Self("M19 8.5A7.8 7.8 0 1 0 19.7 13M19.5 4v5h-5");

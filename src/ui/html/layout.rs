@@ -117,12 +117,14 @@ fn sidebar(cx: &Context, current: Option<Section>) -> Markup {
             }
             nav #menu aria-label="Main" {
                 @for (group, sections) in Section::GROUPS {
-                    @if !group.is_empty() { p.group { (group) } }
-                    @for section in sections {
-                        a href=(section.url) data-key=(section.key)
-                            aria-current=[(Some(*section) == current).then_some("true")] {
-                            (section.icon) (section.label)
+                    @if group == Section::ADVANCED {
+                        details open[current.is_some_and(|it| sections.contains(&it))] {
+                            summary.group { (group) }
+                            (section_links(sections, current))
                         }
+                    } @else {
+                        @if !group.is_empty() { p.group { (group) } }
+                        (section_links(sections, current))
                     }
                 }
                 .account {
@@ -136,6 +138,17 @@ fn sidebar(cx: &Context, current: Option<Section>) -> Markup {
                         (Icon::THEME)
                     }
                 }
+            }
+        }
+    }
+}
+
+fn section_links(sections: &[Section], current: Option<Section>) -> Markup {
+    html! {
+        @for section in sections {
+            a href=(section.url) data-key=(section.key)
+                aria-current=[(Some(*section) == current).then_some("true")] {
+                (section.icon) (section.label)
             }
         }
     }

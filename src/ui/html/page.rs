@@ -41,23 +41,32 @@ impl Section {
     pub(crate) const SERVERS: Self = Self::new("Servers", "/ui/servers", Icon::SERVERS, 'r');
     pub(crate) const ACCESS: Self = Self::new("Access", "/ui/access", Icon::SHIELD, 'a');
     pub(crate) const DOCTOR: Self = Self::new("Doctor", "/ui/doctor", Icon::DOCTOR, 'd');
+    pub(crate) const CATALOG: Self = Self::new("Catalog", "/ui/catalog", Icon::CATALOG, 'k');
+    pub(crate) const GIT: Self = Self::new("Git", "/ui/git", Icon::GIT, 't');
+    pub(crate) const PEOPLE: Self = Self::new("People", "/ui/people", Icon::PEOPLE, 'm');
+    pub(crate) const AUDIT: Self = Self::new("Audit", "/ui/audit", Icon::LOGS, 'h');
 
+    /// The group that is collapsed unless it has the current page.
+    pub(super) const ADVANCED: &'static str = "Advanced";
     /// The navigation, by group.
-    pub(crate) const GROUPS: [(&'static str, &'static [Self]); 4] = [
+    pub(crate) const GROUPS: [(&'static str, &'static [Self]); 5] = [
         ("", &[Self::OVERVIEW]),
+        ("Apps", &[Self::JOBS, Self::CATALOG, Self::GIT]),
+        ("Maintenance", &[Self::BACKUPS, Self::UPDATES, Self::ALERTS]),
+        ("Cluster", &[Self::NODES, Self::PEOPLE, Self::AUDIT, Self::DOCTOR]),
         (
-            "Workloads",
+            Self::ADVANCED,
             &[
-                Self::JOBS,
                 Self::SERVICES,
                 Self::INGRESS,
                 Self::VOLUMES,
                 Self::IMAGES,
                 Self::VARIABLES,
+                Self::SCALING,
+                Self::SERVERS,
+                Self::ACCESS,
             ],
         ),
-        ("Maintenance", &[Self::BACKUPS, Self::UPDATES, Self::SCALING, Self::ALERTS]),
-        ("Cluster", &[Self::NODES, Self::SERVERS, Self::ACCESS, Self::DOCTOR]),
     ];
 
     const fn new(label: &'static str, url: &'static str, icon: Icon, key: char) -> Self {
