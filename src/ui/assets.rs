@@ -58,6 +58,7 @@ static WIDGET_MODULES: &[(&str, &str)] = modules![
     "log-view",
     "login",
     "logs",
+    "result-dialog",
     "run",
     "source",
     "terminal",

@@ -46,6 +46,16 @@ pub(crate) fn job(namespace: &str, id: &str) -> String {
     format!("/ui/jobs/{}@{}", job_segment(id), escape(namespace))
 }
 
+/// Returns the page of a project.
+pub(crate) fn project(namespace: &str, name: &str) -> String {
+    format!("/ui/projects/{}@{}", escape(name), escape(namespace))
+}
+
+/// Returns the API path of a project's resource. `suffix` is empty or like `/plan`.
+pub(crate) fn project_api(namespace: &str, name: &str, suffix: &str) -> String {
+    with_query(&format!("/v1/project/{}{suffix}", escape(name)), &[("namespace", namespace)])
+}
+
 /// Splits the decoded segment `<id>@<namespace>` into namespace and ID.
 pub(crate) fn split_namespace(segment: &str) -> (&str, &str) {
     match segment.rsplit_once('@') {

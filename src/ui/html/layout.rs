@@ -120,11 +120,11 @@ fn sidebar(cx: &Context, current: Option<Section>) -> Markup {
                     @if group == Section::ADVANCED {
                         details open[current.is_some_and(|it| sections.contains(&it))] {
                             summary.group { (group) }
-                            (section_links(sections, current))
+                            (section_links(cx, sections, current))
                         }
                     } @else {
                         @if !group.is_empty() { p.group { (group) } }
-                        (section_links(sections, current))
+                        (section_links(cx, sections, current))
                     }
                 }
                 .account {
@@ -143,9 +143,9 @@ fn sidebar(cx: &Context, current: Option<Section>) -> Markup {
     }
 }
 
-fn section_links(sections: &[Section], current: Option<Section>) -> Markup {
+fn section_links(cx: &Context, sections: &[Section], current: Option<Section>) -> Markup {
     html! {
-        @for section in sections {
+        @for section in sections.iter().filter(|section| section.is_offered(cx)) {
             a href=(section.url) data-key=(section.key)
                 aria-current=[(Some(*section) == current).then_some("true")] {
                 (section.icon) (section.label)

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use maud::{Markup, html};
+use stead_model::acl::Permission;
 use stead_model::reason::Refusal;
 
 use super::{Icon, empty, format, link_button};
@@ -68,6 +69,11 @@ impl Section {
             ],
         ),
     ];
+
+    /// Whether the navigation lists the section for the caller.
+    pub(crate) fn is_offered(&self, cx: &Context) -> bool {
+        ![Self::PEOPLE, Self::AUDIT].contains(self) || cx.allows(Permission::Management)
+    }
 
     const fn new(label: &'static str, url: &'static str, icon: Icon, key: char) -> Self {
         Self { label, url, icon, key }

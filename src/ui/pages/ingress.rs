@@ -99,7 +99,7 @@ fn sentences(text: &str) -> impl Iterator<Item = String> {
     parts.map(|part| format::truncate(&format::capitalize(part), MAX_MESSAGE_CHARS))
 }
 
-fn message(text: &str) -> Markup {
+pub(super) fn message(text: &str) -> Markup {
     with_code(&sentences(text).collect::<Vec<_>>().join(". "))
 }
 
@@ -121,7 +121,7 @@ pub(super) fn failures(all: &IngressStatus) -> Vec<(String, Markup, Problem)> {
     all.routes.iter().filter(|route| route.status == IngressRoute::FAILED).map(failure).collect()
 }
 
-fn problems(all: &IngressStatus) -> Markup {
+pub(super) fn problems(all: &IngressStatus) -> Markup {
     let routes = all.routes.iter().filter(|route| !route.is_ready());
     html! {
         @for route in routes.take(MAX_PROBLEMS) {
@@ -147,7 +147,7 @@ fn job(route: &IngressRoute) -> Markup {
     }
 }
 
-fn certificate_badge(certificate: &IngressCertificate) -> Markup {
+pub(super) fn certificate_badge(certificate: &IngressCertificate) -> Markup {
     let tone = match certificate.status() {
         CertificateStatus::Valid => Tone::Good,
         CertificateStatus::Pending => Tone::Info,

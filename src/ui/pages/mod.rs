@@ -15,6 +15,7 @@ mod login;
 pub(crate) mod logs;
 mod nodes;
 mod overview;
+pub(crate) mod project;
 mod scaling;
 mod search;
 mod servers;
@@ -37,6 +38,7 @@ const AREAS: &[&[Route]] = &[
     logs::ROUTES,
     terminal::ROUTES,
     editor::ROUTES,
+    project::ROUTES,
     login::ROUTES,
     access::ROUTES,
     allocations::ROUTES,

@@ -7,6 +7,7 @@ use maud::{Markup, html};
 use serde::Deserialize;
 use stead_view::{NamespaceServices, NodeStub};
 
+use super::project;
 use crate::context::Context;
 use crate::error::Result;
 use crate::html::{Icon, Section, format};
@@ -54,13 +55,24 @@ impl Hit {
 async fn search(cx: Context, _: Parts) -> Result<Response> {
     let text = cx.query.get("q").trim().to_lowercase();
     let mut hits = if text.is_empty() { Vec::new() } else { objects(&cx, &text).await };
-    for section in Section::GROUPS.into_iter().flat_map(|(_, sections)| sections) {
+    for section in Section::GROUPS
+        .into_iter()
+        .flat_map(|(_, sections)| sections)
+        .filter(|it| it.is_offered(&cx))
+    {
         let hit = Hit::new(section.icon, "Page", "", section.label, section.url.to_owned());
         hits.push(Hit { shortcut: Some(section.key), ..hit });
     }
-    hits.push(Hit::new(Icon::PLUS, "Page", "", "Run a job", "/ui/jobs/run".to_owned()));
-    let compose = "/ui/jobs/compose".to_owned();
-    hits.push(Hit::new(Icon::PLUS, "Page", "", "Run a Compose project", compose));
+    if project::may_add(&cx) {
+        let pages = [
+            ("Add an app", "/ui/apps/new"),
+            ("Run a job", "/ui/jobs/run"),
+            ("Run a Compose project", "/ui/jobs/compose"),
+        ];
+        hits.extend(
+            pages.map(|(label, url)| Hit::new(Icon::PLUS, "Page", "", label, url.to_owned())),
+        );
+    }
     let mut ranked: Vec<_> =
         hits.iter().filter_map(|hit| Some((rank(&hit.label, &text)?, hit))).collect();
     ranked.sort_by_key(|(rank, _)| *rank);
@@ -72,7 +84,15 @@ async fn search(cx: Context, _: Parts) -> Result<Response> {
 async fn objects(cx: &Context, text: &str) -> Vec<Hit> {
     let stubs = async |path: &str| cx.api.get::<Vec<Stub>>(path).await.unwrap_or_default();
     let mut hits = Vec::new();
+    let projects = project::all(cx).await;
+    for one in &projects {
+        let url = link::project(&one.namespace, &one.name);
+        hits.push(Hit::new(Icon::JOBS, "Project", &one.namespace, &one.name, url));
+    }
     for job in stubs("/v1/jobs?namespace=*").await.iter().filter(|job| job.parent_id.is_empty()) {
+        if projects.iter().any(|one| one.name == job.id && one.namespace == job.namespace) {
+            continue;
+        }
         hits.push(Hit::new(
             Icon::JOBS,
             "Job",

@@ -1,4 +1,4 @@
-// The form that plans and applies a job: opens files, and tracks whether the plan is current.
+// The form that plans and applies a change: opens files, and tracks whether the plan is current.
 
 import { element, find } from "./dom.js";
 import { confirm } from "./forms.js";
@@ -12,8 +12,10 @@ import { toast } from "./toast.js";
 export function mount(form) {
   if (!(form instanceof HTMLFormElement)) return;
   trackPlan(form);
-  const source = find(form, "textarea[name=source]", HTMLTextAreaElement);
-  source.placeholder = form.dataset.language === "yaml" ? "services: …" : 'job "name" { … }';
+  const source = form.querySelector("textarea[name=source]");
+  if (!(source instanceof HTMLTextAreaElement)) return;
+  const { language } = form.dataset;
+  if (language !== "text") source.placeholder = language === "yaml" ? "services: …" : 'job "name" { … }';
   const picker = find(form, "input[type=file]", HTMLInputElement);
   const maxBytes = Number(picker.dataset.maxBytes);
   find(form, "#open-file", HTMLElement).addEventListener("click", () => picker.click());
@@ -40,13 +42,13 @@ export function mount(form) {
  */
 function trackPlan(form) {
   const plan = find(form, "#plan", HTMLElement);
-  const fields = "textarea, select, input[type=text]";
-  const read = () => [...form.querySelectorAll(fields)].map((field) => Reflect.get(field, "value"));
+  const fields = "textarea, select, input[type=text], input:checked";
+  const read = () => JSON.stringify([...form.querySelectorAll(fields)].map((field) => Reflect.get(field, "value")));
   let submitted = read();
   let planned = submitted;
   const update = () => {
     const apply = plan.querySelector("#apply");
-    const isOutdated = apply !== null && read().some((value, index) => value !== planned[index]);
+    const isOutdated = apply !== null && read() !== planned;
     find(form, "#plan-outdated", HTMLElement).hidden = !isOutdated;
     find(form, "#plan-button", HTMLElement).classList.toggle("primary", !apply || isOutdated);
     // A button with a tooltip is disabled for lack of a permission.

@@ -1,7 +1,7 @@
-// Adds line numbers and highlighting to read-only HCL or JSON.
+// Adds line numbers and highlighting to read-only HCL, JSON or YAML.
 
 import { element } from "./dom.js";
-import { highlight } from "./highlight.js";
+import { YAML, highlight } from "./highlight.js";
 
 /** A longer text stays plain, because every token is an element. */
 const MAX_LINES = 5000;
@@ -13,7 +13,7 @@ const MAX_LINES = 5000;
 export function mount(root) {
   const lines = (root.textContent ?? "").replace(/\n$/, "").split("\n");
   if (lines.length > MAX_LINES) return;
-  let state = "";
+  let state = root.closest("[data-language=yaml]") ? YAML : "";
   root.replaceChildren(...lines.map((line) => {
     const row = element("span", "source-line");
     state = highlight(row, line, state);

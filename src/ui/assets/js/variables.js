@@ -12,7 +12,7 @@ import { toast } from "./toast.js";
 async function valueOf(root, row) {
   const fields = new URLSearchParams(root.dataset.keep);
   fields.set("item", row.dataset.item ?? "");
-  const outcome = await post("/ui/variables/reveal", fields);
+  const outcome = await post(root.dataset.reveal ?? "/ui/variables/reveal", fields);
   if (outcome.html) return /** @type {string} */ (JSON.parse(parse(outcome.html).textContent ?? ""));
   toast("bad", [outcome.error, outcome.hint].filter(Boolean).join("\n"));
   return undefined;

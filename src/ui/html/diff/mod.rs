@@ -5,4 +5,4 @@ mod names;
 mod text;
 
 pub(crate) use job::job_diff;
-use text::text_diff;
+pub(crate) use text::text_diff;

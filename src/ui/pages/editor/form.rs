@@ -12,13 +12,14 @@ use crate::context::Context;
 use crate::error::Result;
 use crate::html::{Icon, Page, Section, Tone, editor, empty, format, notice};
 use crate::link;
+use crate::pages::project;
 
 fn may_plan(cx: &Context, namespace: &str) -> bool {
     cx.allows(Permission::In(namespace, &[Capability::SubmitJob, Capability::PlanJob]))
 }
 
 /// Returns the choice of a namespace, if there is one, and whether the caller may plan in any.
-pub(super) async fn namespace_field(cx: &Context) -> Result<(Markup, bool)> {
+pub(crate) async fn namespace_field(cx: &Context) -> Result<(Markup, bool)> {
     let listed: Option<Vec<Namespace>> = cx.api.optional("/v1/namespaces").await?;
     let mut namespaces: Vec<String> = listed.into_iter().flatten().map(|it| it.name).collect();
     namespaces.retain(|name| may_plan(cx, name));
@@ -57,6 +58,9 @@ pub(super) async fn run(cx: &Context) -> Result<Page> {
 /// `jobs/*/edit`.
 pub(super) async fn edit(cx: &Context) -> Result<Page> {
     let (namespace, id) = cx.namespaced();
+    if project::find(cx, namespace, id).await.is_some() {
+        return Box::pin(project::files::page(cx)).await;
+    }
     let job: Value = cx.api.get(&link::job_api(namespace, id, "")).await?;
     // The path can have an alias of the ID.
     let id = job["ID"].as_str().unwrap_or(id);
@@ -115,7 +119,7 @@ fn form(source: &Source, fields: &Markup, placeholder: &Markup, is_allowed: bool
     }
 }
 
-pub(super) fn plan_button(is_allowed: bool) -> Markup {
+pub(crate) fn plan_button(is_allowed: bool) -> Markup {
     html! {
         button #plan-button.button.primary.end aria-keyshortcuts="Control+Enter" disabled[!is_allowed]
             title=(if is_allowed { "Ctrl+Enter" } else { "Your token does not allow this" }) {
@@ -125,12 +129,12 @@ pub(super) fn plan_button(is_allowed: bool) -> Markup {
 }
 
 /// Returns the column with the plan. `above` stays, and `placeholder` is shown until the first plan.
-pub(super) fn output(is_allowed: bool, above: &Markup, placeholder: &Markup) -> Markup {
+pub(crate) fn output(is_allowed: bool, above: &Markup, placeholder: &Markup) -> Markup {
     html! {
         .run-output {
             @if !is_allowed {
-                (notice(Tone::Neutral, "Your token cannot run jobs", &html! {
-                    p { "Planning and applying need the capability " code { "submit-job" } " in the job's namespace." }
+                (notice(Tone::Neutral, "Your token cannot run apps", &html! {
+                    p { "Planning and applying need the capability " code { "submit-job" } " in the namespace." }
                 }))
             }
             (above)

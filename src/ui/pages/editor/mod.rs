@@ -1,4 +1,4 @@
-//! The pages that run a new job or a Compose project, and edit an existing one.
+//! The pages that run a new job, and edit an existing one.
 //!
 //! ```text
 //! form ──Plan──▶ parse ──▶ dry run ──▶ diff, with the text's digest and the job's index
@@ -6,11 +6,10 @@
 //! ```
 
 mod apply;
-mod compose;
 mod diagnostics;
 mod draft;
 mod examples;
-mod form;
+pub(super) mod form;
 mod outline;
 mod plan;
 mod source;
@@ -21,10 +20,7 @@ use crate::route::{Route, action, page};
 /// These must precede the routes of jobs, where `jobs/*` would match `jobs/run`.
 pub(super) const ROUTES: &[Route] = &[
     page!("jobs/run", form::run),
-    page!("jobs/compose", compose::page),
     page!("jobs/*/edit", form::edit),
     action!("jobs/run", plan::plan),
     action!("jobs/apply", apply::apply),
-    action!("jobs/compose", compose::plan),
-    action!("jobs/compose/apply", compose::apply),
 ];

@@ -21,7 +21,7 @@ const MAX_CONCURRENT_RESTARTS: usize = 32;
 const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns the requested job's name in quotes.
-pub(super) fn quoted(cx: &Context) -> String {
+pub(crate) fn quoted(cx: &Context) -> String {
     format!("“{}”", format::truncate(target(cx).1, 80))
 }
 

@@ -116,7 +116,7 @@ fn outcome(deployment: &Deployment) -> String {
 }
 
 /// Returns a deployment's progress by group, and its controls while it is active.
-pub(super) async fn card(cx: &Context, deployment: &Deployment) -> Markup {
+pub(crate) async fn card(cx: &Context, deployment: &Deployment) -> Markup {
     let controls =
         if is_active(deployment) { controls(cx, deployment).await } else { Markup::default() };
     let versions = format!("{}/versions", link::job(&deployment.namespace, &deployment.job_id));

@@ -2,6 +2,7 @@
 
 use axum::http::Method;
 use maud::{Markup, html};
+use stead_model::project::PROJECT_META;
 use stead_view::status::JobStatus;
 use stead_view::{Job, JobReport};
 
@@ -11,10 +12,11 @@ use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::{Action, Icon, Page, Section, Tab, format, link_button};
 use crate::link;
+use crate::pages::project;
 
 /// Returns the namespace and the ID of the job in the route's first wildcard. As in Nomad, the
 /// namespace follows an `@`, or is a query field.
-pub(super) fn target(cx: &Context) -> (&str, &str) {
+pub(crate) fn target(cx: &Context) -> (&str, &str) {
     match cx.query.get("namespace") {
         "" | "*" => cx.namespaced(),
         _ if cx.param(0).contains('@') => cx.namespaced(),
@@ -59,6 +61,7 @@ pub(super) async fn assessed_frame(
         job: JobReport::default(),
         health: Health::of_status(&job.status, job.stop),
         is_partial: true,
+        is_project: false,
     });
     let subtitle = html! {
         @if !assessed.job.description.is_empty() {
@@ -113,6 +116,16 @@ fn tabs(cx: &Context, job: &Job) -> Vec<Tab> {
 }
 
 async fn actions(cx: &Context, job: &Job, report: &JobReport) -> Markup {
+    let may_edit = job.parent_id.is_empty() && project::may_submit(cx, &job.namespace);
+    if job.meta.contains_key(PROJECT_META)
+        && project::find(cx, &job.namespace, &job.id).await.is_some()
+    {
+        let buttons = project::buttons(cx, report).await;
+        return html! {
+            (link_button(Icon::JOBS, "Open the project", &link::project(&job.namespace, &job.id)))
+            (buttons)
+        };
+    }
     let name = format::truncate(&job.id, 80);
     let action =
         |label: &str, suffix: &str, icon: Icon| Action::new(label, url(cx, suffix)).icon(icon);
@@ -149,7 +162,7 @@ async fn actions(cx: &Context, job: &Job, report: &JobReport) -> Markup {
     html! {
         @if is_parameterized(job) && !job.stop { (link_button(Icon::PLAY, "Dispatch", &url(cx, "/dispatch"))) }
         @if let Some(first) = first { (first) }
-        @if job.parent_id.is_empty() { (link_button(Icon::EDIT, "Edit", &url(cx, "/edit"))) }
+        @if may_edit { (link_button(Icon::EDIT, "Edit", &url(cx, "/edit"))) }
         (last)
     }
 }

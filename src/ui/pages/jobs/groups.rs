@@ -21,7 +21,7 @@ const MAX_TASKS: usize = 12;
 const MAX_SLOTS: usize = 40;
 
 /// Whether the allocation fills one of its group's places, or was the last to do so.
-pub(super) fn is_current(alloc: &Allocation) -> bool {
+pub(crate) fn is_current(alloc: &Allocation) -> bool {
     alloc.desired_status() == DesiredStatus::Run && alloc.next_allocation.is_empty()
 }
 

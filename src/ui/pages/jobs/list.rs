@@ -11,22 +11,20 @@ use crate::error::Result;
 use crate::html::{
     Icon, Page, Section, Tone, empty, format, paginate, search_box, segments, table,
 };
+use crate::pages::project::add;
 
-const TYPES: [&str; 6] =
-    ["Service", "System", "Batch", "System batch", "Periodic", "Parameterized"];
+const TYPES: [&str; 7] =
+    ["Project", "Service", "System", "Batch", "System batch", "Periodic", "Parameterized"];
 /// Maximum number of namespaces in the filter.
 const MAX_NAMESPACES: usize = 200;
 
 pub(super) async fn page(cx: &Context) -> Result<Page> {
     let jobs = report::all(cx).await?;
-    let page = Page::new(Section::JOBS, "Jobs").actions(run_button());
+    let page = Page::new(Section::JOBS, "Jobs");
     if jobs.is_empty() {
-        let body = html! {
-            p { "A job describes the containers or commands to run. Nomad's job files work unchanged." }
-            .buttons { (run_button()) }
-        };
-        return Ok(page.body(empty(Icon::JOBS, "No jobs yet", &body)));
+        return Ok(page.body(add::first_app(cx)));
     }
+    let page = page.actions(add::button(cx));
     let words: Vec<String> = cx.query.get("q").split_whitespace().map(str::to_lowercase).collect();
     let (kind, namespace) = (cx.query.get("type"), cx.query.get("namespace"));
     let mut found: Vec<&Assessed> = (jobs.iter())
@@ -58,11 +56,10 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
     }))
 }
 
-pub(crate) fn run_button() -> Markup {
-    html! { a.button.primary href="/ui/jobs/run" { (Icon::PLUS) "Run a job" } }
-}
-
 fn kind_of(one: &Assessed) -> &'static str {
+    if one.is_project {
+        return "Project";
+    }
     report::kind(&one.job.kind, one.job.periodic.as_ref(), one.job.parameterized)
 }
 

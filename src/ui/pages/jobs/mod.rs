@@ -2,11 +2,11 @@
 
 mod actions;
 mod definition;
-mod deployments;
+pub(crate) mod deployments;
 mod dispatch;
 mod evaluations;
 mod frame;
-mod groups;
+pub(crate) mod groups;
 pub(crate) mod health;
 pub(crate) mod links;
 mod list;
@@ -15,11 +15,11 @@ pub(crate) mod problem;
 pub(crate) mod report;
 pub(crate) mod runs;
 pub(crate) mod schedule;
-mod summary;
+pub(crate) mod summary;
 mod versions;
 
-pub(crate) use frame::{api_path, frame};
-pub(crate) use list::run_button;
+pub(crate) use actions::quoted;
+pub(crate) use frame::{api_path, frame, target};
 
 use crate::link;
 use crate::route::{Route, action, page, raw, redirect};
@@ -59,13 +59,10 @@ pub(super) const ROUTES: &[Route] = &[
         &[("currentEval", cx.param(0))]
     )),
     redirect!("jobs/*/clients", |cx| frame::url(cx, "/allocations")),
-    redirect!("jobs/*/services", |cx| link::with_query(
-        "/ui/services",
-        &[("q", frame::target(cx).1)]
-    )),
-    redirect!("jobs/*/services/*", |cx| link::service(frame::target(cx).0, cx.param(1))),
+    redirect!("jobs/*/services", |cx| link::with_query("/ui/services", &[("q", target(cx).1)])),
+    redirect!("jobs/*/services/*", |cx| link::service(target(cx).0, cx.param(1))),
     redirect!("jobs/*/variables", |cx| {
-        link::with_query("/ui/variables", &[("q", &format!("nomad/jobs/{}", frame::target(cx).1))])
+        link::with_query("/ui/variables", &[("q", &format!("nomad/jobs/{}", target(cx).1))])
     }),
     redirect!("jobs/*/*", |cx| link::with_query(
         &frame::url(cx, "/allocations"),

@@ -153,6 +153,9 @@ impl Remedy {
     /// Returns a small button, which is disabled if the token lacks the permission.
     pub(crate) async fn button(&self, cx: &Context) -> Markup {
         match self {
+            Self::Link { label: "Edit", .. } if !crate::pages::project::may_add(cx) => {
+                Markup::default()
+            }
             Self::Link { icon, label, url } => {
                 html! { a.button.small href=(url) { (icon) (label) } }
             }

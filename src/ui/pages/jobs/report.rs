@@ -2,15 +2,19 @@
 
 use maud::{Markup, html};
 use serde::de::DeserializeOwned;
+use stead_compose::record::Summary;
 use stead_model::policy::PeriodicConfig;
-use stead_view::{JobReport, JobStub};
+use stead_view::{Allocation, JobReport, JobStub};
 
 use super::health::{self, Health};
+use super::problem::Remedy;
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::layout::digest;
 use crate::html::{Tone, format, notice};
 use crate::link;
+use crate::pages::allocations::addresses::{Address, Addresses};
+use crate::pages::project;
 
 const PATH: &str = "/v1/jobs/health";
 
@@ -21,15 +25,59 @@ pub(crate) struct Assessed {
     pub(crate) health: Health,
     /// Whether only the job's status is known, because the token may not read the job.
     pub(crate) is_partial: bool,
+    /// Whether the job is derived from a stored project.
+    pub(crate) is_project: bool,
 }
 
 impl Assessed {
     pub(crate) fn new(job: JobReport, now: i64) -> Self {
-        Self { health: health::assess(&job, now), job, is_partial: false }
+        Self { health: health::assess(&job, now), job, is_partial: false, is_project: false }
+    }
+
+    /// Returns the verdict on a project whose job has no report.
+    pub(crate) fn without_job(project: &Summary) -> Self {
+        let job = JobReport {
+            id: project.name.clone(),
+            namespace: project.namespace.clone(),
+            stop: project.is_stopped,
+            submit_time: project.version.time.saturating_mul(1_000_000_000),
+            ..JobReport::default()
+        };
+        let health = Health::of_status("pending", project.is_stopped);
+        Self { job, health, is_partial: false, is_project: true }
+    }
+
+    /// Makes the links lead to the project's tabs, where a revert also restores the values.
+    pub(crate) fn mark_as_project(&mut self) {
+        self.is_project = true;
+        let (job, project) = (link::job(&self.job.namespace, &self.job.id), self.url());
+        for remedy in self.health.problems.iter_mut().flat_map(|it| &mut it.remedies) {
+            let Remedy::Link { url, .. } = remedy else { continue };
+            match url.strip_prefix(&job) {
+                Some("/edit") => *url = format!("{project}/compose"),
+                Some("/versions") => *url = format!("{project}/versions"),
+                _ => {}
+            }
+        }
+    }
+
+    /// Returns the ports of an allocation. Those of a project are named after their service, and
+    /// lack the ones that exist only for the ingress.
+    pub(crate) fn ports(&self, nodes: &Addresses, alloc: &Allocation) -> Vec<Address> {
+        let mut ports = nodes.of(alloc);
+        if self.is_project {
+            ports.retain(|port| !port.label.starts_with("route_"));
+            for port in &mut ports {
+                let number = port.to.unwrap_or_else(|| port.socket.port());
+                port.label = format!("{}:{number}", alloc.task_group);
+            }
+        }
+        ports
     }
 
     pub(crate) fn url(&self) -> String {
-        link::job(&self.job.namespace, &self.job.id)
+        let page = if self.is_project { link::project } else { link::job };
+        page(&self.job.namespace, &self.job.id)
     }
 
     /// Returns an ID for the element that shows the job.
@@ -86,7 +134,7 @@ async fn read(cx: &Context, fields: &[(&str, &str)]) -> Result<Option<Vec<Assess
     Ok(reports.map(|jobs| jobs.into_iter().map(|job| Assessed::new(job, cx.now)).collect()))
 }
 
-/// Reads the jobs of all namespaces, without periodic and dispatched runs, sorted by name.
+/// Reads all jobs and projects, without periodic and dispatched runs, sorted by name.
 pub(crate) async fn all(cx: &Context) -> Result<Vec<Assessed>> {
     let mut jobs = if let Some(jobs) = read(cx, &[("namespace", "*")]).await? {
         jobs
@@ -94,12 +142,23 @@ pub(crate) async fn all(cx: &Context) -> Result<Vec<Assessed>> {
         let stubs: Vec<JobStub> = cx.api.get("/v1/jobs?namespace=*").await?;
         stubs.into_iter().filter(|stub| stub.parent_id.is_empty()).map(from_stub).collect()
     };
+    for project in project::all(cx).await {
+        let is_own = |one: &&mut Assessed| {
+            one.job.id == project.name && one.job.namespace == project.namespace
+        };
+        match jobs.iter_mut().find(is_own) {
+            // Another job has taken the name.
+            Some(one) if project.is_stopped && !one.job.stop => {}
+            Some(one) => one.mark_as_project(),
+            None => jobs.push(Assessed::without_job(&project)),
+        }
+    }
     jobs.sort_by_cached_key(|one| (one.job.id.to_lowercase(), one.job.namespace.clone()));
     Ok(jobs)
 }
 
 /// Reads one job. Returns `None` if the servers are too old to report on it.
-pub(super) async fn one(cx: &Context, namespace: &str, id: &str) -> Result<Option<Assessed>> {
+pub(crate) async fn one(cx: &Context, namespace: &str, id: &str) -> Result<Option<Assessed>> {
     let id = short_name(id);
     Ok(read(cx, &[("namespace", namespace), ("id", &id)]).await?.and_then(|mut jobs| jobs.pop()))
 }
@@ -154,5 +213,5 @@ fn from_stub(stub: JobStub) -> Assessed {
         parameterized: stub.parameterized_job,
         ..JobReport::default()
     };
-    Assessed { job, health, is_partial: true }
+    Assessed { job, health, is_partial: true, is_project: false }
 }

@@ -17,7 +17,7 @@ use crate::html::{Icon, Page, card, card_with, empty, external_link, facts, form
 use crate::link;
 use crate::pages::allocations::addresses::{Address, Addresses};
 use crate::pages::allocations::{self, Within};
-use crate::pages::ingress;
+use crate::pages::{ingress, project};
 
 const MAX_PROBLEMS: usize = 6;
 /// Maximum number of allocations on the first tab.
@@ -30,6 +30,10 @@ const MAX_META: usize = 12;
 const COUNTDOWN_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) async fn page(cx: &Context) -> Result<Page> {
+    let (namespace, id) = frame::target(cx);
+    if project::find(cx, namespace, id).await.is_some() {
+        return Box::pin(project::overview::page(cx)).await;
+    }
     let (job, assessed, mut page) = assessed_frame(cx, "Overview").await?;
     if !assessed.health.problems.is_empty() || assessed.job.deployment.is_some() {
         page = page.refresh(COUNTDOWN_INTERVAL);
@@ -78,12 +82,23 @@ async fn usage(cx: &Context, job: &Job, nodes: &[&str]) -> Markup {
     graph::usage(cx, Subject::Job { namespace: &job.namespace, id: &job.id, nodes }).await
 }
 
-async fn problems(cx: &Context, assessed: &Assessed) -> Markup {
+/// Whether the problem is a deployment that waits for the operator.
+pub(crate) fn awaits_decision(problem: &problem::Problem) -> bool {
+    matches!(problem.label, "Needs promotion" | "Paused")
+}
+
+pub(crate) async fn problems(cx: &Context, assessed: &Assessed) -> Markup {
     let mut rows = Vec::new();
     for (position, problem) in assessed.health.problems.iter().take(MAX_PROBLEMS).enumerate() {
         // The deployment's card says the same, and has the buttons.
-        if !matches!(problem.label, "Needs promotion" | "Paused") {
-            let subject = if assessed.job.parent_id.is_empty() { "This job" } else { "This run" };
+        if !awaits_decision(problem) {
+            let subject = if assessed.is_project {
+                "This project"
+            } else if assessed.job.parent_id.is_empty() {
+                "This job"
+            } else {
+                "This run"
+            };
             rows.push(problem::row(
                 cx,
                 format!("problem-{position}"),
@@ -118,14 +133,14 @@ fn recent_allocations(cx: &Context, allocs: &[Allocation]) -> Markup {
     }
 }
 
-async fn addresses(cx: &Context, assessed: &Assessed, allocs: &[Allocation]) -> Markup {
+pub(crate) async fn addresses(cx: &Context, assessed: &Assessed, allocs: &[Allocation]) -> Markup {
     let mut active: Vec<&Allocation> = allocs.iter().filter(|alloc| alloc.is_active()).collect();
     active.sort_by_key(|alloc| (alloc.deployment_status.canary, &alloc.name));
     let nodes = Addresses::load(cx, &active).await;
     // The instances of a port differ only in their address.
     let mut ports: BTreeMap<(&str, String), Vec<_>> = BTreeMap::new();
     for &alloc in &active {
-        for port in nodes.of(alloc) {
+        for port in assessed.ports(&nodes, alloc) {
             ports.entry((&alloc.task_group, port.label.clone())).or_default().push((alloc, port));
         }
     }

@@ -29,6 +29,7 @@ use crate::route::{Route, page, raw};
 pub(super) const ROUTES: &[Route] = &[
     page!("allocations/*/logs", page::of_alloc),
     page!("jobs/*/logs", page::of_job),
+    page!("projects/*/logs", page::of_project),
     raw!("logs/history", history::history),
     raw!("logs/stream", follow::stream),
     raw!("logs/download", download::download),

@@ -1,7 +1,7 @@
 //! The log pages: the list of tasks, and the frame that `logs.js` fills.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use axum::http::Method;
 use maud::{Markup, html};
@@ -13,7 +13,7 @@ use crate::error::Result;
 use crate::html::{Icon, Page, empty, format};
 use crate::link;
 use crate::pages::allocations::{self, health};
-use crate::pages::jobs;
+use crate::pages::{jobs, project};
 
 /// Maximum number of tasks in one view. Each has two sources.
 const MAX_TASKS: usize = 12;
@@ -25,6 +25,7 @@ const MAX_RUNS: usize = 5;
 enum Scope {
     Alloc,
     Job,
+    Project,
     Runs,
 }
 
@@ -52,6 +53,19 @@ pub(super) async fn of_job(cx: &Context) -> Result<Page> {
     }
     let allocs: Vec<_> = lists.iter().flat_map(|list| selection::of_job(list, cx.now)).collect();
     Ok(fill(cx, page, &allocs, if is_parent { Scope::Runs } else { Scope::Job }, &job.id).await)
+}
+
+pub(super) async fn of_project(cx: &Context) -> Result<Page> {
+    let (view, page) = project::frame(cx, "Logs").await?;
+    let path = jobs::api_path(cx, "/allocations");
+    let allocs: Vec<Allocation> = cx.api.optional(&path).await?.unwrap_or_default();
+    let mut groups: BTreeMap<String, Vec<Allocation>> = BTreeMap::new();
+    for alloc in allocs {
+        groups.entry(alloc.task_group.clone()).or_default().push(alloc);
+    }
+    // A service that has finished keeps its logs beside those that run.
+    let shown: Vec<_> = groups.values().flat_map(|list| selection::of_job(list, cx.now)).collect();
+    Ok(fill(cx, page, &shown, Scope::Project, &view.summary.name).await)
 }
 
 /// Returns the IDs of the newest child jobs.
@@ -98,6 +112,7 @@ async fn fill(cx: &Context, page: Page, allocs: &[&Allocation], scope: Scope, na
     let idle = match scope {
         Scope::Alloc => "The allocation has not started. Its output will appear here.",
         Scope::Job => "The job has no allocation that has started. Its output will appear here.",
+        Scope::Project => "No service has run recently. New output will appear here.",
         Scope::Runs => "The job has no recent runs. The output of the next one will appear here.",
     };
     page.full_height().body(html! {
@@ -117,8 +132,9 @@ fn chip(cx: &Context, task: &Task<'_>, scope: Scope) -> Markup {
     let (short_name, id) = (format::truncate(name, 16), alloc.id.get(..4).unwrap_or_default());
     let label = match (scope, alloc.name.rsplit_once('[')) {
         (Scope::Alloc, _) => short_name,
+        (Scope::Project, Some((_, "0]"))) if !alloc.has_exited() => short_name,
         (Scope::Job, Some((_, index))) => format!("{short_name}[{index} {id}"),
-        (Scope::Job | Scope::Runs, _) => format!("{short_name} {id}"),
+        (Scope::Job | Scope::Project | Scope::Runs, _) => format!("{short_name} {id}"),
     };
     let (tone, status) = health::task_state(state);
     let place = format!("{} on {}, version {}", alloc.name, alloc.node_name, alloc.version());

@@ -40,7 +40,7 @@ pub(super) async fn cards(
     let nodes = Addresses::load(cx, &allocs).await;
     let ports = |one: &Assessed| -> Vec<Address> {
         let own = allocs.iter().filter(|alloc| one.job.sample_alloc_ids.contains(&alloc.id));
-        own.flat_map(|alloc| nodes.of(alloc)).collect()
+        own.flat_map(|alloc| one.ports(&nodes, alloc)).collect()
     };
     html! {
         @if total > 0 {
@@ -86,7 +86,7 @@ fn card(one: &Assessed, ports: &[Address], routes: &IngressStatus, recent: &Rece
                     }
                 }
                 @for port in ports.iter().take(MAX_ADDRESSES) { (port.line()) }
-                @if links.is_empty() && ports.is_empty() && !job.description.is_empty() {
+                @if links.is_empty() && ports.is_empty() && !one.is_project && !job.description.is_empty() {
                     p.muted.truncate { (format::truncate(&job.description, 100)) }
                 }
             }

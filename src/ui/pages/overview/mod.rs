@@ -11,10 +11,10 @@ use maud::{Markup, html};
 use self::cluster::Cluster;
 use super::jobs::problem::{self, Problem};
 use super::jobs::report::{self, Assessed};
-use super::jobs::run_button;
+use super::project::add;
 use crate::context::Context;
 use crate::error::Result;
-use crate::html::{Icon, Page, Section, Tone, command, empty, format};
+use crate::html::{Icon, Page, Section, Tone, empty, format};
 use crate::route::{Route, page};
 
 pub(super) const ROUTES: &[Route] = &[page!("", overview)];
@@ -62,11 +62,11 @@ async fn overview(cx: &Context) -> Result<Page> {
     let verdict = if has_verdict { verdict(cx, items, all).await } else { Markup::default() };
     let cards = apps::cards(cx, all, &routes, &cluster.recent).await;
     let page = Page::new(Section::OVERVIEW, "Overview").refresh(REFRESH_INTERVAL);
-    let page = if all.is_empty() { page } else { page.actions(run_button()) };
+    let page = if all.is_empty() { page } else { page.actions(add::button(cx)) };
     Ok(page.body(html! {
         (verdict)
         (report::partial_notice(all))
-        @if jobs.as_ref().is_some_and(Vec::is_empty) { (first_job()) }
+        @if jobs.as_ref().is_some_and(Vec::is_empty) { (add::first_app(cx)) }
         (cluster.figures())
         @if jobs.is_none() {
             (empty(Icon::LOCK, "Your token cannot read jobs", &html! {
@@ -117,29 +117,6 @@ async fn verdict(cx: &Context, items: Vec<Item<'_>>, jobs: &[Assessed]) -> Marku
                     @if total > MAX_PROBLEMS {
                         li { (total - MAX_PROBLEMS) " more. " a href="/ui/jobs?health=problems" { "Show all jobs with problems" } }
                     }
-                }
-            }
-        }
-    }
-}
-
-fn first_job() -> Markup {
-    html! {
-        section #first-job.card.first-job {
-            div {
-                .empty-icon { (Icon::JOBS) }
-                h2 { "Run your first job" }
-                p.muted {
-                    "A job is a short file that names a container image, its ports and its volumes. "
-                    "Start from an example, or paste a job file from Nomad. You see the plan before anything changes."
-                }
-                .buttons { (run_button()) }
-            }
-            div {
-                h3 { "Or from a terminal" }
-                ol.steps {
-                    li { "Write an example job file." (command("stead job init")) }
-                    li { "Run it. It appears on this page at once." (command("stead job run example.nomad.hcl")) }
                 }
             }
         }

@@ -5,7 +5,7 @@ use maud::{Markup, html};
 use serde_json::Value;
 use stead_api::variable::Variable;
 
-use super::{api_path, edit, hide_conflict, readers};
+use super::{api_path, edit, hide_conflict, managed, readers};
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::{
@@ -35,6 +35,11 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
         };
         return Ok(page.body(empty(Icon::KEY, "This variable does not exist", &help)));
     };
+    if let Some(project) = managed::project(cx, &variable).await? {
+        let title = format!("This variable belongs to the project “{}”", project.summary.name);
+        let text = html! { p { "Change its values in " a href=(managed::url(&project)) { "the project's environment" } "." } };
+        return Ok(page.body(html! { (notice(Tone::Neutral, &title, &text)) (items(&variable)) }));
+    }
     let readers = readers::card(cx, namespace, path).await?;
     Ok(page
         .badges(html! {
@@ -112,7 +117,7 @@ fn items(variable: &Variable) -> Markup {
     // A new version replaces the element, and so hides the values again.
     let list = html! {
         ul.rows.variable-items data-widget="variables" data-keep=(source) {
-            @for (position, key) in items.0.keys().take(MAX_ITEMS).enumerate() {
+            @for (position, key) in managed::shown_keys(variable).take(MAX_ITEMS) {
                 @let key = format::truncate(key, 200);
                 li data-item=(position) {
                     strong.mono { (key) }
@@ -143,7 +148,7 @@ fn how_to_read(variable: &Variable) -> Markup {
             && key.len() <= 40
             && key.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
     };
-    let key = variable.items.iter().flat_map(|items| items.0.keys()).find(is_name);
+    let key = managed::shown_keys(variable).map(|(_, key)| key).find(is_name);
     let (key, path) = (key.map_or("key", String::as_str), cluster::hcl_string(&variable.path));
     let text = format!(
         "# In the task\nsecret \"app\" {{\n  provider = \"nomad\"\n  path     = {path}\n}}\n\n\

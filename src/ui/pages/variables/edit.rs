@@ -9,6 +9,7 @@ use stead_model::acl::rules::VariableCapability;
 use stead_model::reason::Refusal;
 
 use super::detail::{self, MAX_ITEMS};
+use super::managed::{self, SALT_ITEM};
 use super::{api_path, hide_conflict, items};
 use crate::context::Context;
 use crate::error::{Result, UiError};
@@ -76,7 +77,7 @@ pub(super) async fn existing(cx: &Context, namespace: &str, path: &str) -> Resul
     };
     Ok(Page::new(Section::VARIABLES, "Edit the variable")
         .crumb(path, &url)
-        .subtitle(html! { span { "Tasks whose templates read it are restarted or notified when you save." } })
+        .subtitle(html! { span { "Tasks whose templates read it are restarted or notified when you save. A secret block reads it at the next start." } })
         .body(form(&location, &variable, &url))
         .fixed())
 }
@@ -94,11 +95,11 @@ fn form(location: &Markup, variable: &Variable, cancel_url: &str) -> Markup {
 }
 
 pub(super) fn rows(variable: &Variable) -> Markup {
-    let keys: Vec<&String> = variable.items.iter().flat_map(|items| items.0.keys()).collect();
+    let keys: Vec<(usize, &String)> = managed::shown_keys(variable).collect();
     html! {
         .stack.tight data-widget="variables" data-keep=(detail::source(variable)) {
             ul.variable-rows {
-                @for (position, key) in keys.iter().enumerate() { (row(key, Some(position))) }
+                @for (position, key) in &keys { (row(key, Some(*position))) }
                 @if keys.is_empty() { (row("", None)) }
             }
             template { (row("", None)) }
@@ -140,7 +141,14 @@ pub(super) async fn save(cx: &Context) -> Result<Outcome> {
     if stored.modify_index != index {
         return Err(UiError::invalid(CHANGED));
     }
-    let body = json!({ "Items": items::from_form(&cx.form, &stored.items.unwrap_or_default().0)? });
+    let project = managed::project(cx, &stored).await?;
+    let old = stored.items.unwrap_or_default().0;
+    let mut new = items::from_form(&cx.form, &old)?;
+    new.extend(old.get(SALT_ITEM).map(|salt| (SALT_ITEM.to_owned(), salt.clone())));
+    if let Some(project) = project {
+        return managed::save(cx, &project, &old, &new).await;
+    }
+    let body = json!({ "Items": new });
     let written = cx
         .api
         .put::<Value>(&link::with_query(&api_path, &[("cas", &index.to_string())]), &body)
@@ -152,5 +160,7 @@ pub(super) async fn save(cx: &Context) -> Result<Outcome> {
         let error = UiError { message: format::capitalize(message), hint, status: error.status };
         hide_conflict(error, if index == 0 { EXISTS } else { CHANGED })
     })?;
-    Ok(Outcome::done("Saved the variable.").then_go(link::variable(namespace, path)))
+    let effect = if old.contains_key(SALT_ITEM) { " Restart its service to apply it." } else { "" };
+    Ok(Outcome::done(format!("Saved the variable.{effect}"))
+        .then_go(link::variable(namespace, path)))
 }

@@ -37,11 +37,10 @@ pub(super) fn from_form(form: &Params, stored: &Items) -> Result<Items> {
             _ if key.trim().is_empty() => return Err(UiError::invalid("Every value needs a key.")),
             _ => key.trim(),
         };
-        let value = in_text_area(value);
         let value = match old {
-            Some((_, old)) if !hidden.is_empty() || in_text_area(old) == value => old.clone(),
-            Some((_, old)) if has_only_crlf(old) => value.replace('\n', "\r\n"),
-            _ => value,
+            Some((_, old)) if !hidden.is_empty() => old.clone(),
+            Some((_, old)) => edited_value(old, value),
+            None => in_text_area(value),
         };
         if items.insert(key.to_owned(), value).is_some() {
             return Err(UiError::invalid(format!(
@@ -54,6 +53,15 @@ pub(super) fn from_form(form: &Params, stored: &Items) -> Result<Items> {
         return Err(UiError::invalid("A variable needs at least one item."));
     }
     Ok(items)
+}
+
+/// Returns the contents of a text area that was filled with `old`, with the line breaks of `old`.
+pub(crate) fn edited_value(old: &str, value: &str) -> String {
+    match in_text_area(value) {
+        value if in_text_area(old) == value => old.to_owned(),
+        value if has_only_crlf(old) => value.replace('\n', "\r\n"),
+        value => value,
+    }
 }
 
 fn has_only_crlf(text: &str) -> bool {

@@ -3,7 +3,8 @@
 
 mod detail;
 mod edit;
-mod items;
+pub(super) mod items;
+mod managed;
 mod readers;
 
 use axum::http::StatusCode;

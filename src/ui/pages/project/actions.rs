@@ -1,0 +1,100 @@
+//! The actions on a whole project: stop, start, restart, deploy and delete.
+
+use axum::http::Method;
+use maud::{Markup, html};
+use serde_json::Value;
+use stead_compose::record::{Applied, Edit};
+use stead_model::acl::{Capability, Permission};
+use stead_view::JobReport;
+
+use super::change::Change;
+use super::{api_path, explained, may_submit, plan, read_to_edit, url};
+use crate::context::Context;
+use crate::error::{Result, UiError};
+use crate::html::{Action, Icon, dialog, open_dialog};
+use crate::pages::jobs::{self, quoted, target};
+use crate::response::Outcome;
+use crate::{api, link};
+
+/// Returns the buttons for the header of the requested project.
+pub(crate) async fn buttons(cx: &Context, job: &JobReport) -> Markup {
+    let (name, namespace) = (quoted(cx), target(cx).0);
+    let may_stop = cx.api.may(Method::DELETE, &jobs::api_path(cx, "")).await;
+    let start = Action::new("Start", url(cx, "/start")).icon(Icon::PLAY).primary();
+    let restart = Action::new("Restart", url(cx, "/restart"))
+        .icon(Icon::RESTART)
+        .confirm(format!("Restart {name}?"), "All its services stop and start again.")
+        .allowed(may_restart(cx, namespace));
+    let stop = Action::new("Stop", url(cx, "/stop")).icon(Icon::STOP).allowed(may_stop).confirm(
+        format!("Stop {name}?"),
+        "Its services stop. Its settings and volumes are kept, and you can start it at any time.",
+    );
+    html! {
+        @if job.stop || job.count("stopped") > 0 { (start.allowed(may_submit(cx, namespace))) }
+        @if !job.stop && job.count("running") > 0 { (restart) }
+        @if !job.stop { (stop) }
+        (open_dialog("delete-project", Icon::TRASH, "Delete", may_stop))
+        @if may_stop { (delete_dialog(cx)) }
+    }
+}
+
+pub(super) fn may_restart(cx: &Context, namespace: &str) -> bool {
+    cx.allows(Permission::In(namespace, &[Capability::AllocLifecycle]))
+}
+
+fn delete_dialog(cx: &Context) -> Markup {
+    let text = "Its services stop. Its Compose file, its values and all its versions are deleted. \
+                To keep them, stop the project instead.";
+    let fields = html! {
+        fieldset.stack.tight {
+            legend { "What should happen to its volumes?" }
+            label.check { input type="radio" name="volumes" value="keep" checked; "Keep the volumes" }
+            label.check { input type="radio" name="volumes" value="trash"; "Move the volumes to the trash" }
+        }
+    };
+    let action = Action::new("Delete", url(cx, "/delete")).destructive("", text);
+    dialog("delete-project", &format!("Delete {}?", quoted(cx)), &fields, &action)
+}
+
+async fn control(cx: &Context, suffix: &str, verb: &str) -> Result<Outcome> {
+    cx.api.put::<Value>(&api_path(cx, suffix), &Value::Null).await.map_err(explained)?;
+    let outcome = Outcome::done(format!("{verb} {}.", quoted(cx)));
+    // The tabs with an editor have no live updates, and would keep showing the old state.
+    let page = cx.header("referer").split('?').next().unwrap_or_default();
+    let is_editor = matches!(page.rsplit('/').next(), Some("compose" | "environment" | "edit"));
+    Ok(if is_editor { outcome.then_go(url(cx, "")) } else { outcome })
+}
+
+pub(super) async fn stop(cx: &Context) -> Result<Outcome> {
+    control(cx, "/stop", "Stopping").await
+}
+
+pub(super) async fn start(cx: &Context) -> Result<Outcome> {
+    control(cx, "/start", "Starting").await
+}
+
+pub(super) async fn restart(cx: &Context) -> Result<Outcome> {
+    control(cx, "/restart", "Restarting").await
+}
+
+/// Derives the job from the record again.
+pub(super) async fn deploy(cx: &Context) -> Result<Outcome> {
+    let view = read_to_edit(cx).await?;
+    let (edit, details) = (Edit::default(), Markup::default());
+    Change { project: &view.summary, edit, editors: &[], details, next: "" }.submit(cx).await
+}
+
+pub(super) async fn delete(cx: &Context) -> Result<Outcome> {
+    let volumes = cx.form.get("volumes");
+    let effect = match volumes {
+        "keep" => "Its volumes were kept.",
+        "trash" => "Its volumes are in the trash.",
+        _ => return Err(UiError::invalid("Choose what should happen to the volumes.")),
+    };
+    let path = link::with_query(&api_path(cx, ""), &[("volumes", volumes)]);
+    let applied: Applied = api::decode(cx.api.delete(&path).await.map_err(explained)?)?;
+    let warnings: Vec<String> =
+        applied.warnings.iter().map(|it| plan::problem(it, &[]).message).collect();
+    let effect = if warnings.is_empty() { effect.to_owned() } else { warnings.join("\n") };
+    Ok(Outcome::done(format!("Deleted {}. {effect}", quoted(cx))).then_go("/ui/"))
+}

@@ -1,0 +1,141 @@
+//! Compose projects: their pages, the form for a pasted file, and the ways to add an app.
+//!
+//! Each form becomes an `Edit` of the project's record, which `change` plans and applies.
+
+mod actions;
+pub(crate) mod add;
+mod change;
+mod domains;
+mod environment;
+pub(crate) mod files;
+mod frame;
+pub(crate) mod overview;
+mod paste;
+pub(crate) mod plan;
+mod versions;
+
+use axum::http::StatusCode;
+use stead_compose::record::{Summary, View};
+use stead_model::acl::{Capability, Permission};
+use stead_model::project::PROJECT_META;
+use stead_view::Job;
+
+pub(crate) use self::actions::buttons;
+pub(crate) use self::add::may_add;
+pub(crate) use self::frame::frame;
+use super::jobs::target;
+use crate::context::Context;
+use crate::error::{Result, UiError};
+use crate::html::format;
+use crate::link;
+use crate::route::{Route, action, page, raw};
+
+/// These must precede the routes of jobs, where `jobs/*` would match `jobs/compose`.
+pub(super) const ROUTES: &[Route] = &[
+    page!("apps/new", add::page),
+    page!("jobs/compose", paste::page),
+    action!("jobs/compose", paste::submit),
+    action!("jobs/compose/apply", paste::submit),
+    page!("projects/*", overview::page),
+    page!("projects/*/compose", files::page),
+    action!("projects/*/compose", files::submit),
+    action!("projects/*/compose/apply", files::submit),
+    action!("projects/*/compose/delete", files::delete),
+    action!("projects/*/compose/delete/apply", files::delete),
+    page!("projects/*/environment", environment::page),
+    action!("projects/*/environment", environment::submit),
+    action!("projects/*/environment/apply", environment::submit),
+    action!("projects/*/environment/reveal", environment::reveal),
+    page!("projects/*/domains", domains::page),
+    action!("projects/*/domains", domains::submit),
+    action!("projects/*/domains/apply", domains::submit),
+    raw!("projects/*/domains/dns", domains::dns),
+    page!("projects/*/versions", versions::page),
+    action!("projects/*/revert", versions::revert),
+    action!("projects/*/revert/apply", versions::revert),
+    action!("projects/*/deploy", actions::deploy),
+    action!("projects/*/deploy/apply", actions::deploy),
+    action!("projects/*/stop", actions::stop),
+    action!("projects/*/start", actions::start),
+    action!("projects/*/restart", actions::restart),
+    action!("projects/*/delete", actions::delete),
+];
+
+/// Any of these allows running a job.
+const SUBMIT: &[Capability] = &[Capability::SubmitJob, Capability::RegisterJob];
+
+/// Whether the caller may run jobs in the namespace.
+pub(crate) fn may_submit(cx: &Context, namespace: &str) -> bool {
+    cx.allows(Permission::In(namespace, SUBMIT))
+}
+
+fn may_edit(cx: &Context, view: &View) -> bool {
+    !view.is_redacted && may_submit(cx, &view.summary.namespace)
+}
+
+/// Returns the URL of the requested project's page, followed by `suffix`.
+fn url(cx: &Context, suffix: &str) -> String {
+    let (namespace, name) = target(cx);
+    link::project(namespace, name) + suffix
+}
+
+fn api_path(cx: &Context, suffix: &str) -> String {
+    let (namespace, name) = target(cx);
+    link::project_api(namespace, name, suffix)
+}
+
+/// Reads the current version of the requested project, without its values.
+async fn read(cx: &Context) -> Result<View> {
+    cx.api.get(&api_path(cx, "")).await.map_err(|error| {
+        if !error.is_not_found() {
+            return error;
+        }
+        UiError::not_found(format!("There is no project “{}”.", format::truncate(target(cx).1, 80)))
+    })
+}
+
+/// Like [`read`], for a form. An edit must not be based on masked files.
+async fn read_to_edit(cx: &Context) -> Result<View> {
+    let view = read(cx).await?;
+    if !may_edit(cx, &view) {
+        let error = UiError::new(StatusCode::FORBIDDEN, "Permission denied");
+        return Err(
+            error.hint("Changing a project needs the rights to run it and to read its values.")
+        );
+    }
+    Ok(view)
+}
+
+/// Reads a version of the requested project.
+async fn read_version(cx: &Context, number: u64, has_values: bool) -> Result<View> {
+    let number = number.to_string();
+    let fields = [("version", number.as_str()), ("reveal", if has_values { "true" } else { "" })];
+    cx.api.unwatched().get(&link::with_query(&api_path(cx, ""), &fields)).await
+}
+
+/// Returns the project of a job. After a failure it returns none, so that the job is still shown.
+pub(crate) async fn find(cx: &Context, namespace: &str, name: &str) -> Option<View> {
+    let api = cx.api.unwatched();
+    let view: View = api.get(&link::project_api(namespace, name, "")).await.ok()?;
+    // Another job can take the name of a project whose job was purged.
+    let job: Option<Job> = api.optional(&link::job_api(namespace, name, "")).await.ok()?;
+    job.is_none_or(|job| job.meta.contains_key(PROJECT_META)).then_some(view)
+}
+
+/// Lists the projects of all namespaces. Returns none after a failure, like [`find`].
+pub(crate) async fn all(cx: &Context) -> Vec<Summary> {
+    cx.api.get("/v1/projects?namespace=*").await.unwrap_or_default()
+}
+
+/// Moves the remedy in an error of the project routes to a line of its own.
+fn explained(error: UiError) -> UiError {
+    let (message, hint) = match error.message.split_once("; hint: ") {
+        Some((message, hint)) => (message, Some(format::capitalize(hint))),
+        None => (error.message.as_str(), error.hint),
+    };
+    UiError { status: error.status, message: format::capitalize(message), hint }
+}
+
+fn nanos(seconds: i64) -> i64 {
+    seconds.saturating_mul(1_000_000_000)
+}

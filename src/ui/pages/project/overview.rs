@@ -1,0 +1,163 @@
+//! The first tab of a project's page: its problems, services, addresses and usage.
+
+use std::time::Duration;
+
+use maud::{Markup, html};
+use serde_json::Value;
+use stead_compose::record::View;
+use stead_model::acl::{Capability, Permission};
+use stead_view::{Allocation, Job, TaskState};
+
+use super::frame::assessed_frame;
+use super::{actions, change, environment, may_edit, url};
+use crate::context::Context;
+use crate::error::Result;
+use crate::graph::{self, Subject};
+use crate::html::layout::digest;
+use crate::html::{Action, Icon, Page, Tone, badge, card, facts, format, notice};
+use crate::link;
+use crate::pages::allocations::health;
+use crate::pages::ingress;
+use crate::pages::jobs::{self, deployments, groups, summary};
+
+/// Maximum number of rows for the replicas of one service.
+const MAX_REPLICAS: usize = 8;
+/// Interval at which a countdown is rendered again.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+
+pub(crate) async fn page(cx: &Context) -> Result<Page> {
+    let (view, assessed, mut page) = assessed_frame(cx, "Overview").await?;
+    if !assessed.health.problems.is_empty() {
+        page = page.refresh(REFRESH_INTERVAL);
+    }
+    let job: Option<Job> = cx.api.optional(&jobs::api_path(cx, "")).await?;
+    let path = link::with_query(&jobs::api_path(cx, "/allocations"), &[("resources", "true")]);
+    let allocs: Vec<Allocation> = cx.api.optional(&path).await?.unwrap_or_default();
+    let (namespace, id) = jobs::target(cx);
+    let nodes: Vec<&str> = allocs.iter().map(|alloc| alloc.node_id.as_str()).collect();
+    // The states of the services describe a deployment that needs no decision.
+    let waits = assessed.health.problems.iter().any(summary::awaits_decision);
+    let deployment = match assessed.job.deployment.as_ref().filter(|_| waits) {
+        Some(deployment) => deployments::card(cx, deployment).await,
+        None => Markup::default(),
+    };
+    let problems = summary::problems(cx, &assessed).await;
+    let addresses = summary::addresses(cx, &assessed, &allocs).await;
+    let usage = if nodes.is_empty() {
+        Markup::default()
+    } else {
+        graph::usage(cx, Subject::Job { namespace, id, nodes: &nodes }).await
+    };
+    Ok(page.body(html! {
+        (problems)
+        (notices(cx, &view))
+        (environment::missing(&view, &html! { a href=(url(cx, "/environment")) { "Open the environment" } }))
+        (deployment)
+        #summary.split.job-layout {
+            .stack { (services(cx, &view, job.as_ref(), &allocs)) }
+            .stack {
+                (addresses)
+                (details(cx, &view, job.is_some(), &allocs))
+            }
+            .stack { (usage) }
+        }
+    }))
+}
+
+fn notices(cx: &Context, view: &View) -> Markup {
+    let deploy =
+        Action::new("Plan a deployment", url(cx, "/deploy")).small().target(change::DIALOG);
+    let body = html! {
+        @for text in &view.notices { p { (ingress::message(text)) } }
+        .buttons { (deploy.allowed(may_edit(cx, view))) }
+    };
+    html! { @if !view.notices.is_empty() { (notice(Tone::Warning, "Check this project", &body)) (change::dialog()) } }
+}
+
+fn services(cx: &Context, view: &View, job: Option<&Job>, allocs: &[Allocation]) -> Markup {
+    let tasks = job.iter().flat_map(|job| &job.task_groups).flat_map(|group| &group.tasks);
+    let mut services: Vec<(&str, &str)> = tasks
+        .map(|task| {
+            (
+                task.name.as_str(),
+                task.config.get("image").and_then(Value::as_str).unwrap_or_default(),
+            )
+        })
+        .collect();
+    if job.is_none() {
+        services.extend(view.services.keys().map(|name| (name.as_str(), "")));
+    }
+    let mut current: Vec<&Allocation> =
+        allocs.iter().filter(|it| groups::is_current(it) || it.is_running()).collect();
+    current.sort_by_key(|alloc| std::cmp::Reverse(alloc.create_index));
+    let idle = if view.summary.is_stopped { "Stopped" } else { "Not running" };
+    let mut rows = Vec::new();
+    for (name, image) in services {
+        let title = html! {
+            div { h3 { (format::truncate(name, 80)) } p.mono.muted.truncate { (format::truncate(image.split('@').next().unwrap_or(image), 200)) } }
+        };
+        let mut own: Vec<(&Allocation, &TaskState)> = current
+            .iter()
+            .filter_map(|alloc| Some((*alloc, alloc.task_states.get(name)?)))
+            .collect();
+        // The newest allocation of each replica remains.
+        own.sort_by(|a, b| a.0.name.cmp(&b.0.name));
+        own.dedup_by(|a, b| a.0.name == b.0.name);
+        rows.push(html! {
+            @if own.is_empty() { li.project-service { (title) (badge(Tone::Neutral, idle)) } }
+            @for (alloc, state) in own.iter().take(MAX_REPLICAS) {
+                @let (tone, label) = health::task_state(state);
+                li.project-service id={ "service-" (digest(&format!("{name} {}", alloc.name))) } {
+                    (title) (badge(tone, label)) (buttons(cx, alloc, name, state))
+                }
+            }
+            @if own.len() > MAX_REPLICAS { li.muted { "and " (format::count(own.len() - MAX_REPLICAS, "more replica")) } }
+        });
+    }
+    card("Services", &html! { ul #services.rows { @for row in &rows { (row) } } })
+}
+
+fn buttons(cx: &Context, alloc: &Allocation, name: &str, state: &TaskState) -> Markup {
+    let (namespace, base) = (jobs::target(cx).0, link::alloc(&alloc.id));
+    let of_task = |url: &str| link::with_query(url, &[("task", name)]);
+    let restart = Action::new("Restart", format!("{base}/restart"))
+        .icon(Icon::RESTART)
+        .small()
+        .field("task", name)
+        .confirm(
+            format!("Restart “{}”?", format::truncate(name, 80)),
+            "The other services keep running.",
+        )
+        .allowed(actions::may_restart(cx, namespace));
+    html! {
+        .buttons {
+            a.button.small href=(of_task(&url(cx, "/logs"))) { (Icon::LOGS) "Logs" }
+            @if state.state == "running" {
+                @if cx.allows(Permission::In(namespace, &[Capability::AllocExec])) {
+                    a.button.small href=(of_task(&format!("{base}/terminal"))) { (Icon::TERMINAL) "Shell" }
+                }
+                (restart)
+            }
+        }
+    }
+}
+
+fn details(cx: &Context, view: &View, has_job: bool, allocs: &[Allocation]) -> Markup {
+    let (summary, newest) = (&view.summary, allocs.iter().max_by_key(|alloc| alloc.create_index));
+    let job = link::job(&summary.namespace, &summary.name);
+    let needs_domain = view.definition.domains.is_empty() && may_edit(cx, view);
+    let rows = [
+        ("Domain", html! { @if needs_domain { a href=(url(cx, "/domains")) { "Add a domain" } } }),
+        ("Version", html! { (summary.version.number) }),
+        ("Changed by", html! { (format::truncate(&summary.version.author, 60)) }),
+        (
+            "Node",
+            html! { @if let Some(alloc) = newest { (format::truncate(&alloc.node_name, 60)) } },
+        ),
+        (
+            "Advanced",
+            html! { @if has_job { a href={ (job) "/allocations" } { "Allocations and events" } } },
+        ),
+    ];
+    card("Details", &facts(&rows))
+}

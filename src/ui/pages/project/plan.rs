@@ -1,0 +1,121 @@
+//! Renders the plan of a change to a project.
+
+use maud::{Markup, html};
+use stead_compose::record::{self, Effect, Line, MAIN_FILE, Preview, Subject};
+
+use super::domains;
+use crate::html::{Problem, Tone, card, format, problems};
+
+/// Returns the errors of a plan, or else its lines, warnings and addresses. `apply` is the button.
+pub(crate) fn render(title: &str, preview: &Preview, apply: &Markup) -> Markup {
+    beside_editor(title, preview, apply, &[])
+}
+
+/// Like [`render`]. `editors` has the path and the field name of each file that the form edits.
+pub(super) fn beside_editor(
+    title: &str,
+    preview: &Preview,
+    apply: &Markup,
+    editors: &[(&str, &'static str)],
+) -> Markup {
+    if !preview.errors.is_empty() {
+        return list(Tone::Bad, &preview.errors, editors);
+    }
+    let is_shown = |it: &&Line| it.effect != Effect::Unchanged || it.subject == Subject::Service;
+    html! {
+        section.card.plan-summary {
+            header {
+                h2 {
+                    (format::truncate(title, 120))
+                    @if let Some(node) = preview.node_name.as_ref().filter(|_| preview.version == 0) {
+                        " on " (format::truncate(node, 80))
+                    }
+                }
+                (apply)
+            }
+            ul.rows { @for one in preview.lines.iter().filter(is_shown) { (line(one)) } }
+        }
+        @if !preview.warnings.is_empty() { (list(Tone::Warning, &preview.warnings, editors)) }
+        @if !preview.addresses.is_empty() {
+            (card("Access", &html! {
+                ul.rows {
+                    @for one in &preview.addresses {
+                        li {
+                            p.prewrap { strong { (format::truncate(&one.service, 80)) } " " (format::truncate(&one.address, 300)) }
+                            small.muted { "Reachable from " (one.reachable_from) }
+                        }
+                    }
+                }
+            }))
+        }
+    }
+}
+
+/// Returns an item of a `ul.rows` in a `.plan-summary`.
+pub(super) fn line(line: &Line) -> Markup {
+    let (subject, name) = match line.subject {
+        Subject::Service => ("Service", line.name.clone()),
+        Subject::File => ("File", line.name.clone()),
+        Subject::Value => ("Value", line.name.clone()),
+        Subject::Domain => ("Domain", domains::describe(&line.name)),
+        Subject::PublicPort => ("Public port", line.name.clone()),
+        Subject::Volume => ("Volume", line.name.clone()),
+    };
+    let (tone, effect) = match line.effect {
+        Effect::Create => (Tone::Good, "add"),
+        Effect::Start => (Tone::Good, "start"),
+        Effect::Update => (Tone::Warning, "update"),
+        Effect::Delete if line.subject == Subject::Volume => (Tone::Bad, "no longer used"),
+        Effect::Delete => (Tone::Bad, "delete"),
+        Effect::Unchanged => (Tone::Neutral, "unchanged"),
+    };
+    html! {
+        li {
+            span { span.muted { (subject) } " " strong { (format::truncate(&name, 200)) } } " "
+            span.diff-effect.(tone.class()) { (effect) }
+        }
+    }
+}
+
+/// Returns a list of errors or of warnings.
+pub(super) fn list(
+    tone: Tone,
+    found: &[record::Problem],
+    editors: &[(&str, &'static str)],
+) -> Markup {
+    let noun = if tone == Tone::Bad { "error" } else { "warning" };
+    let shown: Vec<Problem> = found.iter().map(|one| problem(one, editors)).collect();
+    problems(tone, &format::count(found.len(), noun), &shown)
+}
+
+/// A problem outside the form's editors has its location in the message.
+pub(super) fn problem(found: &record::Problem, editors: &[(&str, &'static str)]) -> Problem {
+    let mut message = format::capitalize(&found.message);
+    if let Some(hint) = &found.hint {
+        message = format!("{message}\n{}", format::capitalize(hint));
+    }
+    if let Some(&(_, field)) = editors.iter().find(|(path, _)| *path == found.file) {
+        return Problem { field, line: found.line, column: found.column, message };
+    }
+    if found.line > 0 {
+        let file = if found.file.is_empty() { MAIN_FILE } else { found.file.as_str() };
+        message = format!("{file}, line {}: {message}", found.line);
+    }
+    Problem { message, ..Problem::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_hides_the_button_and_marks_only_its_own_file() {
+        let error = record::Problem { file: "b.yaml".into(), line: 3, ..Default::default() };
+        let preview = Preview { errors: vec![error], ..Preview::default() };
+        let shown = |path| beside_editor("", &preview, &html! { "Apply" }, &[(path, "source")]).0;
+        assert!(shown("b.yaml").contains("data-line=\"3\""));
+        let other = shown("a.yaml");
+        assert!(other.contains("b.yaml, line 3") && !other.contains("data-line"), "{other}");
+        assert!(!other.contains("Apply"));
+    }
+}
