@@ -8,6 +8,7 @@ use stead_model::{AllocId, Allocation};
 use stead_state::{RowKey, State, Table, Topic};
 use stead_sys::error::ErrorKind;
 
+use super::redaction;
 use super::view::{self, AllocStubOptions};
 use crate::blocking_query;
 use crate::context::Context;
@@ -48,9 +49,9 @@ fn lookup_failed(kind: &str, reason: &str) -> HttpError {
 pub(crate) fn filter_view(query: &Query, alloc: &Allocation) -> Value {
     let filter = query.text("filter");
     if filter.contains("TaskGroups") || filter.contains('\\') {
-        view::alloc_view(alloc)
+        view::alloc_view(&redaction::alloc(query, alloc))
     } else {
-        view::alloc_view(&alloc.with_own_group())
+        view::alloc_view(&redaction::alloc(query, &alloc.with_own_group()))
     }
 }
 
@@ -82,7 +83,9 @@ pub(crate) async fn alloc(cx: &Context, query: &Query, id: &AllocId) -> HandlerR
     check_id("alloc", id.as_str())?;
     let topics = [Topic::Row(RowKey::Alloc(id.clone()))];
     blocking_query::object(cx, query, &topics, "alloc not found", |state| match state.alloc(id) {
-        Some(alloc) => (alloc.modify_index, Some(view::alloc_view(alloc))),
+        Some(alloc) => {
+            (alloc.modify_index, Some(view::alloc_view(&redaction::alloc(query, alloc))))
+        }
         None => (state.table_index(Table::Allocs), None),
     })
     .await

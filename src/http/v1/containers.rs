@@ -9,6 +9,7 @@ use stead_model::container::{self, Control};
 use stead_state::{RowKey, Table, Topic};
 
 use super::client::{alloc_id, node_error};
+use super::redaction;
 use crate::blocking_query;
 use crate::context::Context;
 use crate::error::HttpError;
@@ -21,7 +22,15 @@ pub(crate) async fn list(cx: &Context, query: &Query, key: &JobKey) -> HandlerRe
         let Some(job) = state.job(key) else { return (state.table_index(Table::Jobs), None) };
         let allocs = || state.allocs_by_job(key).map(Arc::as_ref);
         let index = allocs().map(|alloc| alloc.modify_index).fold(job.modify_index, Ord::max);
-        (index, Some(json!(container::list(job, allocs()))))
+        let mut containers = container::list(job, allocs());
+        if redaction::applies(query, job) {
+            for it in &mut containers {
+                let labels =
+                    it.labels.iter_mut().filter(|(key, _)| !key.starts_with("com.docker.compose."));
+                labels.map(|(_, value)| value).chain(&mut it.command).for_each(redaction::mask);
+            }
+        }
+        (index, Some(json!(containers)))
     })
     .await
 }

@@ -13,7 +13,7 @@ use stead_model::acl::{Capability, Level, Permission};
 use stead_state::watch::Subscription;
 use stead_state::{EventBatch, Object, StateEvent};
 
-use super::view;
+use super::{redaction, view};
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::middleware::reauth::StreamAuth;
@@ -97,11 +97,15 @@ fn topics(query: &Query) -> Result<Vec<(String, String)>, HttpError> {
 }
 
 /// Serializes an event. Allocations include the legacy fields that older clients read.
-fn event_view(event: &StateEvent) -> Value {
+fn event_view(query: &Query, event: &StateEvent) -> Value {
     let mut event_view = view::value(&event.to_model());
     if let Object::Alloc(alloc) = &event.object {
         let alloc = Allocation { job: None, ..Allocation::clone(alloc) };
         event_view["Payload"]["Allocation"] = view::alloc_view(&alloc);
+    } else if let Object::Job(job) = &event.object
+        && redaction::applies(query, job)
+    {
+        event_view["Payload"]["Job"] = view::value(&redaction::job(query, job));
     }
     event_view
 }
@@ -131,7 +135,7 @@ impl Subscriber {
 
     fn line(&self, batch: &EventBatch) -> Option<Bytes> {
         let matching = batch.events.iter().filter(|event| self.matches(event));
-        let events: Vec<Value> = matching.map(event_view).collect();
+        let events: Vec<Value> = matching.map(|it| event_view(&self.query, it)).collect();
         let line = json!({ "Index": batch.index, "Events": events });
         (!events.is_empty()).then(|| Bytes::from(format!("{line}\n")))
     }

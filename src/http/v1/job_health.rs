@@ -52,7 +52,7 @@ pub(crate) async fn list(cx: &Context, query: &Query) -> HandlerResult {
         let rows = state.jobs().filter(is_match).map(|job| (key(job), Arc::clone(job)));
         (state.tables_index(&tables), rows.collect())
     };
-    let filter_view = |job: &Arc<Job>| view::value(job);
+    let filter_view = |job: &Arc<Job>| view::value(&super::redaction::job(query, job));
     let render = |state: &State, job: Arc<Job>| row(state, &job, Timestamp(clock::unix_nanos()));
     blocking_query::typed_rows(cx, query, &tables.map(Topic::Table), find, filter_view, render)
         .await

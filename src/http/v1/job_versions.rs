@@ -1,16 +1,18 @@
 //! Job versions: history, revert, tags and stability.
 
+use std::sync::Arc;
+
 use axum::body::Bytes;
 use serde::Deserialize;
 use serde_json::json;
 use stead_api::diff::{self, JobDiff};
 use stead_model::{Job, JobKey};
 use stead_server::RegisterJob;
-use stead_state::{RowKey, State, Table, Topic};
+use stead_state::{RowKey, Table, Topic};
 use stead_sys::error::ErrorKind;
 
 use super::jobs::max_index;
-use super::{job_submission, job_write};
+use super::{job_submission, job_write, redaction};
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::feature_api::JobOrigin;
@@ -60,13 +62,14 @@ pub(crate) async fn versions(cx: &Context, query: &Query, key: &JobKey) -> Handl
     let topics =
         [Topic::Row(RowKey::Job(key.clone())), Topic::OfJob(Table::JobVersions, key.clone())];
     blocking_query::object(cx, query, &topics, "job versions not found", |state| {
-        let found = state.job_versions(key);
+        let found: Vec<_> =
+            state.job_versions(key).iter().map(|job| redaction::job(query, job)).collect();
         let index = max_index(
             found.iter().map(|job| job.modify_index),
             state.table_index(Table::JobVersions),
         );
         let history = (!found.is_empty()).then(|| {
-            let diffs = with_diffs.then(|| diffs(state, query, key)).filter(|d| !d.is_empty());
+            let diffs = with_diffs.then(|| diffs(&found, query)).filter(|d| !d.is_empty());
             json!({
                 "Versions": found,
                 "Diffs": diffs,
@@ -83,8 +86,7 @@ pub(crate) async fn versions(cx: &Context, query: &Query, key: &JobKey) -> Handl
 
 /// Diffs each version against its predecessor, or against the version named by `diff_tag` or
 /// `diff_version`.
-fn diffs(state: &State, query: &Query, key: &JobKey) -> Vec<JobDiff> {
-    let found = state.job_versions(key);
+fn diffs(found: &[Arc<Job>], query: &Query) -> Vec<JobDiff> {
     let tag = query.text("diff_tag");
     let version = query.text("diff_version").parse::<u64>().ok();
     let is_base = |job: &Job| {

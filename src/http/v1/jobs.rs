@@ -10,6 +10,7 @@ use stead_model::{Index, Job, JobKey};
 use stead_state::{RowKey, State, Table, Topic};
 
 use super::job_submission::SubmittedJob;
+use super::redaction;
 use super::view::{self, AllocStubOptions};
 use crate::context::Context;
 use crate::error::HttpError;
@@ -43,7 +44,7 @@ pub(crate) async fn list(cx: &Context, query: &Query) -> HandlerResult {
             .map(|job| (format!("{}.{}", job.namespace, job.id), Arc::clone(job)));
         (state.tables_index(&tables), rows.collect())
     };
-    let filter_view = |job: &Arc<Job>| view::value(job);
+    let filter_view = |job: &Arc<Job>| view::value(&redaction::job(query, job));
     let render = |state: &State, job: Arc<Job>| {
         let summary = state.job_summary(&job.key());
         view::job_stub(&job, summary.map(AsRef::as_ref), with_meta)
@@ -59,7 +60,7 @@ fn job_topics(table: Table, key: &JobKey) -> [Topic; 1] {
 pub(crate) async fn job(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
     let topics = [Topic::Row(RowKey::Job(key.clone()))];
     blocking_query::object(cx, query, &topics, "job not found", |state| match state.job(key) {
-        Some(job) => (job.modify_index, Some(view::value(job))),
+        Some(job) => (job.modify_index, Some(view::value(&redaction::job(query, job)))),
         None => (state.table_index(Table::Jobs), None),
     })
     .await
@@ -151,7 +152,9 @@ pub(crate) async fn submission(cx: &Context, query: &Query, key: &JobKey) -> Han
     })?;
     let topics = [Topic::Row(RowKey::Job(key.clone()))];
     blocking_query::object(cx, query, &topics, "job source not found", |state| {
-        match state.job_submission(key, version) {
+        let job = state.job_version(key, version).or_else(|| state.job(key));
+        let is_hidden = job.is_some_and(|job| redaction::applies(query, job));
+        match state.job_submission(key, version).filter(|_| !is_hidden) {
             Some(found) => (found.job_modify_index, Some(view::value(found))),
             None => (state.table_index(Table::Jobs), None),
         }

@@ -47,6 +47,7 @@ pub(crate) mod nodes;
 pub(crate) mod not_applicable;
 pub(crate) mod operator;
 pub(crate) mod raft;
+mod redaction;
 pub(crate) mod regions;
 pub(crate) mod schedulers;
 pub(crate) mod search;

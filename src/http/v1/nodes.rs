@@ -76,10 +76,10 @@ pub(crate) async fn node(cx: &Context, query: &Query, id: &NodeId) -> HandlerRes
 }
 
 pub(crate) async fn allocations(cx: &Context, query: &Query, id: &NodeId) -> HandlerResult {
-    let render: fn(&Arc<Allocation>) -> Value = if query.flag("own_group", false)? {
-        |alloc| view::alloc_view(&alloc.with_own_group())
-    } else {
-        |alloc| view::alloc_view(alloc)
+    let (has_own_group, caller) = (query.flag("own_group", false)?, query.clone());
+    let render = move |alloc: &Arc<Allocation>| -> Value {
+        let narrowed = has_own_group.then(|| alloc.with_own_group());
+        view::alloc_view(&super::redaction::alloc(&caller, narrowed.as_ref().unwrap_or(alloc)))
     };
     let read = |state: &State| {
         let visible = state.allocs_by_node(id).filter(|alloc| query.can_see(&alloc.namespace));

@@ -151,3 +151,27 @@ async fn bootstrap_requires_root() {
     assert!(again.status == 400 && again.text.contains("already done"), "{}", again.text);
     fixture.harness.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reader_does_not_see_the_literal_values_of_a_project() {
+    let fixture = AclFixture::new().await;
+    for value in ["hunter1", "hunter2"] {
+        let config = json!({ "image": "app", "args": [value], "labels": [{ "key": value }] });
+        let task =
+            json!({ "Name": "web", "Driver": "docker", "Config": config, "Env": { "KEY": value } });
+        let groups = json!([{ "Name": "web", "Tasks": [task] }]);
+        let job =
+            json!({ "ID": "shop", "Meta": { "stead_project": "shop" }, "TaskGroups": groups });
+        let body = json!({ "Job": job, "Submission": { "Source": value, "Format": "hcl2" } });
+        let reply = fixture.send(&fixture.root, "PUT", "/v1/jobs", body).await;
+        assert_eq!(reply.status, 200, "{}", reply.text);
+    }
+    let reader = fixture.token("reader", r#"namespace "default" { policy = "read" }"#).await;
+    let writer = fixture.token("writer", r#"namespace "default" { policy = "write" }"#).await;
+    for suffix in ["", "/versions?diffs=true", "/submission?version=0"] {
+        let path = format!("/v1/job/shop{suffix}");
+        assert!(!fixture.get(&reader, &path).await.1.contains("hunter"), "{path}");
+        assert!(fixture.get(&writer, &path).await.1.contains("hunter"), "{path}");
+    }
+    assert!(fixture.get(&reader, "/v1/job/shop").await.1.contains("KEY"));
+}

@@ -1,15 +1,17 @@
 //! Nomad's JSON views of model types: list stubs, and full objects with their legacy fields.
 //! Pure: no I/O, clock or randomness.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use serde::ser::SerializeMap as _;
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
 use stead_model::allocation::{AllocNetworkStatus, ClientStatus, DesiredTransition, TaskEvent};
+use stead_model::container::Record;
 use stead_model::job::JobSummary;
 use stead_model::resources::Resources;
-use stead_model::{Allocation, Evaluation, Job, Node};
+use stead_model::{Allocation, Evaluation, Job, Node, Timestamp};
 
 /// Serializes a value. Returns `null` on failure, which plain data never causes.
 pub(crate) fn value<T: Serialize>(object: &T) -> Value {
@@ -163,7 +165,12 @@ fn task_states(alloc: &Allocation) -> Value {
         return Value::Null;
     }
     let states = alloc.task_states.iter().map(|(name, state)| {
-        let mut view = value(state);
+        let mut state = Cow::Borrowed(state);
+        // A command can have a password. The list of containers has it for authorized callers.
+        if !Record::of(&state).command.is_empty() {
+            Record::edit(state.to_mut(), Timestamp::NEVER, |record| record.command.clear());
+        }
+        let mut view = value(&state);
         view["Events"] = null_when_empty(state.events.iter().map(event_view).collect());
         (name.clone(), view)
     });
