@@ -9,6 +9,7 @@ pub mod deploy;
 mod diagnostic;
 mod load;
 pub mod project;
+pub mod reconstruct;
 pub mod record;
 pub mod stored;
 

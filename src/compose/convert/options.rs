@@ -121,7 +121,7 @@ pub struct PublicPort {
 }
 
 impl PublicPort {
-    pub(super) fn matches(&self, service: &str, port: u16) -> bool {
+    pub(crate) fn matches(&self, service: &str, port: u16) -> bool {
         self.service.as_deref().is_none_or(|name| name == service)
             && (self.first..=self.last).contains(&port)
     }

@@ -10,6 +10,7 @@
 
 mod api;
 mod choices;
+mod differences;
 mod docker;
 mod exposure;
 mod groups;
