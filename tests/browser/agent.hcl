@@ -15,6 +15,14 @@ client {
   }
 }
 
+ingress {
+  acme {
+    directory = "local"
+    # The server of support/dns.js.
+    resolvers = ["127.0.0.1:5354"]
+  }
+}
+
 autoscaler {
   enabled = true
 }

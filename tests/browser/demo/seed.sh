@@ -32,6 +32,7 @@ stead job run -detach -var release=2.3.0 jobs/blog.hcl
 for job in jobs/*.hcl; do
   [ "$job" = jobs/blog.hcl ] || stead job run -detach "$job"
 done
+stead operator api -X PUT /v1/project/recipes <recipes.json
 stead job periodic force -detach backup
 stead job dispatch -detach -meta folder=photos checksum
 stead job dispatch -detach -meta folder=documents -meta "reason=after the restore" checksum

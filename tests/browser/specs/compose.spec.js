@@ -13,9 +13,9 @@ const FILE = `services:
     ports: ["18099:80"]
 `;
 
-test("a pasted compose file is checked, planned and applied", async ({ page, jobs }) => {
+test("a pasted compose file is checked, planned and applied", async ({ page, jobs, cleanup }) => {
   const id = "pasted";
-  jobs.own(id);
+  cleanup(() => api(`/v1/project/${id}?volumes=trash`, null, "DELETE"));
   await page.goto("/ui/jobs/run");
   await page.getByRole("link", { name: "Paste a compose file instead" }).click();
   await page.waitForURL("/ui/jobs/compose");
@@ -31,10 +31,10 @@ test("a pasted compose file is checked, planned and applied", async ({ page, job
   await planned(FILE);
   await plan.getByRole("button", { name: "Line 7" }).click();
   await expect(page.locator(".editor-lines .bad.current")).toContainText("PASSWORD");
-  await page.locator(".run-variables summary").click();
+  await page.getByText("Paste a .env file").click();
   await page.getByRole("textbox", { name: "Values of .env" }).fill("PASSWORD=tiger-lily");
   await planned(FILE);
-  await expect(plan).toContainText("Enter a project name");
+  await expect(page.locator(".form-error")).toContainText("Enter a project name");
   await page.getByLabel("Project name").fill(id);
 
   // The file exists on the agent's host.
@@ -42,10 +42,10 @@ test("a pasted compose file is checked, planned and applied", async ({ page, job
   await expect(plan).toContainText("/etc/os-release");
   await expect(button("Apply")).toHaveCount(0);
 
-  await page.getByLabel("Domains").fill("app=pasted.home.arpa");
+  await page.getByLabel("Domain").fill("app=pasted.home.arpa");
   await planned(FILE);
   await expect(plan).toContainText("https://pasted.home.arpa");
-  await page.getByLabel("Domains").fill("");
+  await page.getByLabel("Domain").fill("");
   await expect(button("Apply")).toBeDisabled();
   await button("Plan").click();
   await expect(plan).not.toContainText("pasted.home.arpa");
@@ -53,10 +53,9 @@ test("a pasted compose file is checked, planned and applied", async ({ page, job
   await expect(plan).toContainText("this host and private networks");
   await expect(plan).not.toContainText("tiger-lily");
   await button("Apply").click();
-  await expect(page).toHaveURL(`/ui/jobs/${id}@default`);
+  await expect(page).toHaveURL(`/ui/projects/${id}@default`);
 
   const alloc = await jobs.running(id);
   expect(await stead(["alloc", "exec", "-i=false", alloc.ID, "env"])).toContain("PASSWORD=tiger-lily");
   expect(JSON.stringify(await api(`/v1/job/${id}`))).not.toContain("tiger-lily");
-  await stead(["compose", "down", "-p", id]);
 });

@@ -4,12 +4,12 @@ import { expect, test } from "../fixtures.js";
 import { isSeeded } from "../support/cluster.js";
 import { open, overflowOnPhone, violations } from "../support/crawl.js";
 
-test("a new cluster shows how to run the first job", async ({ page }) => {
+test("a new cluster shows how to add the first app", async ({ page }) => {
   test.skip(isSeeded(), "needs a new cluster");
   await open(page, "/ui/");
-  await expect(page.getByRole("heading", { name: "Run your first job" })).toBeVisible();
+  await expect(page.locator("#first-app a")).toHaveText(["Catalog", "Compose file", "Git repository", "Job file"]);
   expect([...(await violations(page)), ...(await overflowOnPhone(page))]).toEqual([]);
-  for (const section of ["jobs", "services", "ingress", "images", "variables", "updates", "scaling", "alerts"]) {
+  for (const section of ["services", "ingress", "images", "variables", "updates", "scaling", "alerts"]) {
     await open(page, `/ui/${section}`);
     await expect(page.locator(".empty h2"), section).toBeVisible();
   }

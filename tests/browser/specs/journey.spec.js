@@ -55,7 +55,7 @@ test("logs in, runs a job, uses its logs and terminal, edits, reverts and stops 
   });
 
   await test.step("shows an error at its line, and keeps the text", async () => {
-    await follow(page.getByRole("link", { name: "Run a job" }), "/ui/jobs/run");
+    await follow(page.getByRole("link", { name: "Job file" }), "/ui/jobs/run");
     const broken = SOURCE.replace("memory =", "memroy =");
     const line = broken.split("\n").findIndex((text) => text.includes("memroy")) + 1;
     await editor.fill(broken);

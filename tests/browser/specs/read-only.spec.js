@@ -77,6 +77,7 @@ test("the agent refuses every action", async ({ context, jobs }) => {
     "jobs/*/launch": "backup",
     "jobs/*/dispatch": "checksum",
     jobs: "blog",
+    projects: "recipes",
     deployments: (await api("/v1/job/wiki/deployment")).ID,
     allocations: alloc.ID,
     nodes: alloc.NodeID,
@@ -89,6 +90,7 @@ test("the agent refuses every action", async ({ context, jobs }) => {
   // The fields of all forms, so that no action fails for its input.
   const form = {
     ...{ name: volume.Name, namespace: "default", node: alloc.NodeID, source, planned, index: "0", version: "0", current: blog.Version },
+    ...{ opened: "1", volumes: "keep" },
     ...{ group: "web", count: "1", signal: "SIGHUP", deadline: "1h", eligibility: "ineligible", role: "client" },
     ...{ type: "management", policy: "deploy", rules: 'node { policy = "read" }', plugin: "mkdir" },
     ...{ image: "localhost/none", reference: "busybox:1.35", path: "shared/smtp", item: "0", key: "a", value: "b", hidden: "" },
