@@ -18,5 +18,5 @@ pub use diagnostic::{Diagnostic, Location, Severity};
 #[doc(hidden)]
 pub use load::fuzz;
 pub use load::{Files, LoadOptions, Loaded, MAX_FILE_BYTES, MemoryFiles, load, to_yaml};
-pub use load::{Rendered, Step, VariableUse, load_for, render};
+pub use load::{Rendered, Step, VariableUse, dotenv_values, load_for, mask, render};
 pub use project::{Project, Text};

@@ -4,12 +4,12 @@
 //! | route after `/v1/` | request | response |
 //! |---|---|---|
 //! | `GET projects` | | A list of [`Summary`] |
-//! | `GET project/NAME[?version=N][&reveal=true]` | | [`View`] |
+//! | `GET project/NAME[?version=N][&reveal=true][&deleted=true]` | | [`View`] |
 //! | `GET project/NAME/versions` | | A list of [`Version`], newest first |
 //! | `PUT project/NAME/plan` | [`Edit`] | [`Preview`] |
 //! | `PUT project/NAME` | [`Edit`] | [`Applied`] |
 //! | `PUT project/NAME/stop`, `…/start`, `…/restart` | | [`Applied`] |
-//! | `DELETE project/NAME?volumes=keep\|trash` | | |
+//! | `DELETE project/NAME?volumes=keep\|trash` | | [`Applied`] |
 //!
 //! Pure: no I/O, clock or randomness.
 
@@ -88,6 +88,9 @@ pub struct Edit {
     /// Text in the format of `.env`. Its values are set before `set_values`.
     pub dotenv: stead_model::acl::Secret,
     pub set_values: Items,
+    /// Values for the names that have none, such as generated passwords. A deleted project of the
+    /// same name supplies its own instead.
+    pub default_values: Items,
     pub delete_values: BTreeSet<String>,
     pub source_values: Option<Items>,
     /// The complete new list.
@@ -98,6 +101,8 @@ pub struct Edit {
     /// Services to replace even if they are unchanged.
     pub recreate: BTreeSet<String>,
     pub ignores_docker_data: bool,
+    /// The caller has submitted the job, so only the record changes.
+    pub is_deployed: bool,
     /// Shown in the list of versions.
     pub note: String,
 }

@@ -36,6 +36,7 @@ pub use output::{Access, Conversion, PublishedPort};
 pub(crate) use routes::needs_image_port;
 use stead_model::Nanos;
 use stead_model::project::PROJECT_META;
+pub use values::{DIGEST_META, SALT_ITEM, values_digest};
 
 use self::hcl::{Block, Template};
 use crate::project::Service;

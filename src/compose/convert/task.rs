@@ -92,7 +92,7 @@ pub(super) fn convert(
     put(project::PULL_POLICY_META, built.or(never).map(str::to_owned));
     put(HOST_PATHS_META, reaches_host.then(|| "true".to_owned()));
     put(PUBLIC_META, Some(ports.public_options(cx, service)));
-    put("stead_values_digest", store(cx, service, &values));
+    put(super::DIGEST_META, store(cx, service, &values));
     meta.extend(lifecycle);
     meta.extend(maintenance::meta(cx, service));
     Task { block, meta, log_mib }

@@ -15,8 +15,10 @@ use crate::project::Part;
 
 /// Label of the task's `secret` block.
 pub(super) const SECRET_LABEL: &str = "env";
-/// The item that salts the digest of the others.
-const SALT_ITEM: &str = "stead_salt";
+/// The item that salts the digest of the others. It marks a variable as written by a conversion.
+pub const SALT_ITEM: &str = "stead_salt";
+/// Task key with the [`values_digest`] of the task's variable.
+pub const DIGEST_META: &str = "stead_values_digest";
 /// Starts of the names that a node interpolates.
 const RUNTIME_NAMES: [&str; 7] = ["NOMAD_", "node.", "attr.", "meta.", "env.", "env[", "secret."];
 
@@ -59,6 +61,11 @@ pub(super) fn digest<'a>(parts: impl IntoIterator<Item = &'a str>) -> String {
         hash.update(part);
     }
     format!("{:.32x}", hash.finalize())
+}
+
+/// Returns the digest of a task's variable, which includes its salt.
+pub fn values_digest(items: &Items) -> String {
+    digest(items.0.iter().flat_map(|(key, value)| [key.as_str(), value]))
 }
 
 impl Values {
@@ -120,8 +127,9 @@ impl Values {
         let stored = options.stored.get(&self.path).and_then(|stored| stored.0.get(SALT_ITEM));
         let salt = stored.cloned().unwrap_or_else(|| digest([&*options.salt, &*self.path]));
         items.insert(SALT_ITEM.to_owned(), salt);
-        let revision = digest(items.iter().flat_map(|(key, value)| [key.as_str(), value]));
-        (Items(items), Some(revision))
+        let items = Items(items);
+        let revision = values_digest(&items);
+        (items, Some(revision))
     }
 }
 

@@ -14,7 +14,7 @@ use super::{Choices, Error, Orphans, Request};
 use crate::Project;
 
 /// Group key with the time of the last forced replacement. Changing it replaces the group.
-pub(super) const RECREATED_META: &str = "stead_recreated";
+pub const RECREATED_META: &str = "stead_recreated";
 
 /// Group key with the external volumes that the group mounts, separated by spaces. It protects them
 /// from a `down` that has no files.

@@ -32,7 +32,7 @@ pub use api::{Api, ApiError, Error, Method};
 pub use choices::{Choices, Orphans};
 pub use docker::check_docker_data;
 pub use exposure::Exposure;
-pub use groups::{Change, EXTERNAL_VOLUMES_META};
+pub use groups::{Change, EXTERNAL_VOLUMES_META, RECREATED_META};
 pub use plan::{Plan, locate, plan, plan_with, plan_with_meta};
 pub use remembered::remembered;
 pub use starts::Target;

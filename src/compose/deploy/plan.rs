@@ -309,6 +309,19 @@ impl Plan {
         Err(Error::refused(reason.replacen("; hint:", ";", 1), "nothing was changed"))
     }
 
+    /// Returns the job that [`Self::apply`] submits, with a default priority.
+    pub fn job(&self) -> Option<stead_model::Job> {
+        Some(stead_api::job::Job::decode(self.job.clone()).ok()?.0.canonical(50))
+    }
+
+    /// Applies the plan's writes and deletions to a copy of the variables, by path.
+    pub fn change_variables(&self, variables: &mut BTreeMap<String, stead_model::Items>) {
+        for Write { path, new, .. } in &self.writes {
+            variables.remove(path);
+            variables.extend(new.clone().map(|items| (path.clone(), items)));
+        }
+    }
+
     /// Whether a variable is written or deleted.
     pub fn changes_variables(&self) -> bool {
         !self.writes.is_empty()

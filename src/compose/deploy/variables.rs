@@ -8,10 +8,7 @@ use stead_model::Items;
 
 use super::api::{Namespace, failed_to};
 use super::{Api, ApiError, Error, Method};
-use crate::convert::variable_prefix;
-
-/// The item that marks a variable as written by a conversion.
-const SALT_ITEM: &str = "stead_salt";
+use crate::convert::{SALT_ITEM, variable_prefix};
 
 /// A stored variable.
 #[derive(Debug, Clone)]

@@ -109,6 +109,26 @@ impl EnvFile<'_> {
     }
 }
 
+/// Parses the text of a `.env`, which may refer to `earlier` values. Also returns its warnings.
+pub fn dotenv_values(
+    text: &str,
+    earlier: &BTreeMap<String, String>,
+) -> Result<(stead_model::Items, Vec<Diagnostic>), Vec<Diagnostic>> {
+    let (path, nowhere) = (std::path::Path::new(".env"), Location::default());
+    let files = super::MemoryFiles::default().with(path, text);
+    let options = super::LoadOptions::default();
+    let mut cx = Context::new(&files, &options);
+    let text = cx.read_text(path, &nowhere).map_err(|error| vec![error])?.unwrap_or_default();
+    let known = earlier.iter().map(|(name, value)| (name.clone(), Text::literal(value, &nowhere)));
+    let (mut values, file): (BTreeMap<_, _>, _) = (known.collect(), cx.file(path));
+    EnvFile { text: &text, file, source: Some(Source::DotEnv), is_raw: false, lookup: &|_| None }
+        .read(&mut cx, &mut values)
+        .map_err(|error| vec![error])?;
+    values.retain(|_, value| value.location != nowhere);
+    let values = values.into_iter().map(|(name, value)| (name, value.as_str().to_owned()));
+    Ok((stead_model::Items(values.collect()), cx.into_diagnostics()))
+}
+
 fn is_blank(c: char) -> bool {
     c != '\n' && c.is_whitespace()
 }

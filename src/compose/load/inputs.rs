@@ -19,6 +19,8 @@ pub(crate) struct Inputs {
     pub files: BTreeMap<PathBuf, String>,
     /// The values of `.env`, and those of the process that were used.
     pub values: BTreeMap<String, String>,
+    /// The names that were used without a value or a default.
+    pub unset: std::collections::BTreeSet<String>,
 }
 
 /// The relation of a record's values to `.env`.

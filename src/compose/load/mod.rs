@@ -21,6 +21,7 @@ mod files;
 pub mod fuzz;
 mod inputs;
 mod interpolate;
+mod mask;
 mod merge;
 mod mounts;
 mod node;
@@ -46,8 +47,10 @@ use std::fmt;
 use std::path::PathBuf;
 
 use context::Context;
+pub use dotenv::dotenv_values;
 pub use files::{Files, MAX_FILE_BYTES, MemoryFiles};
 pub(crate) use inputs::{Inputs, StoredValues, load_traced};
+pub use mask::mask;
 pub(crate) use output::yaml as to_raw_yaml;
 pub use render::{Rendered, Step, VariableUse, render};
 
@@ -139,6 +142,9 @@ fn load_in(mut cx: Context<'_>) -> Result<Loaded, Vec<Diagnostic>> {
         None
     });
     let loaded = loaded.filter(|_| !cx.is_invalid);
+    if let Some(inputs) = cx.inputs {
+        inputs.borrow_mut().unset.clone_from(&cx.unset);
+    }
     let diagnostics = cx.into_diagnostics();
     match loaded {
         Some(loaded) => Ok(Loaded { diagnostics, ..loaded }),

@@ -29,6 +29,12 @@ pub fn load(name: &str, definition: &Definition) -> Result<Loaded, Vec<Diagnosti
     Ok(loaded)
 }
 
+/// Returns the project as it is written, and the names that it uses without a value or a default.
+pub fn inspect(name: &str, definition: &Definition) -> Option<(crate::Project, Vec<String>)> {
+    let (loaded, inputs) = replay(name, definition).ok()?;
+    Some((loaded.project, inputs.unset.into_iter().collect()))
+}
+
 fn replay(name: &str, definition: &Definition) -> Result<(Loaded, Inputs), Vec<Diagnostic>> {
     let settings = &definition.settings;
     let directory = Path::new(settings.directory.as_deref().unwrap_or(NO_DIRECTORY));
