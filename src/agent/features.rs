@@ -42,6 +42,7 @@ pub(super) fn assemble(
     all.add(Mesh::new(cx, mesh_config(config)));
     let alerts = all.add(Alerts::new(cx));
     let engine = all.add(Engine::new(cx, &alerts));
+    all.add(stead_project::Projects::new(cx));
     let recovery = Arc::new(AgentRecovery(config.clone()));
     let backups = all.add(Backups::new(cx, &alerts, &engine, recovery));
     let updates = all.add(Updates::new(cx, &alerts, &backups));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::future::{BoxFuture, ready};
 use stead_http::audit::AuditLog;
-use stead_http::feature_api::JobOrigin;
+use stead_http::feature_api::{JobOrigin, RevertGuard};
 use stead_http::node_api::NodeApiResult;
 use stead_model::gauge::Gauge;
 use stead_model::{Job, JobKey, NodeId, TaskGroup};
@@ -53,6 +53,16 @@ pub trait Feature: Send + Sync + 'static {
     /// Adjusts a job before its registration. Returns warnings, or the reasons to refuse the job.
     fn admit(&self, _job: &mut Job, _origin: JobOrigin) -> Result<Vec<String>, Vec<String>> {
         Ok(Vec::new())
+    }
+
+    /// Restores the state that an earlier version of a job needs, or refuses the revert to it.
+    fn prepare_revert<'a>(
+        &'a self,
+        _job: &'a Job,
+        _author: &'a str,
+    ) -> BoxFuture<'a, NodeApiResult<RevertGuard>> {
+        let guard: RevertGuard = Box::new(());
+        Box::pin(ready(Ok(guard)))
     }
 
     /// Returns the warnings about a valid job. Without `state`, they reveal nothing of the cluster.

@@ -7,7 +7,7 @@ use futures::future::{BoxFuture, join_all, ready};
 use stead_http::Router;
 use stead_http::audit::AuditLog;
 use stead_http::feature_api::{
-    FeatureApi, FeatureRequest, FeatureResponse, FeatureRoute, IngressApi, JobOrigin,
+    FeatureApi, FeatureRequest, FeatureResponse, FeatureRoute, IngressApi, JobOrigin, RevertGuard,
 };
 use stead_http::node_api::NodeApiResult;
 use stead_model::gauge::Gauge;
@@ -100,6 +100,21 @@ impl FeatureApi for Features {
 
     fn audit_log(&self) -> Option<&dyn AuditLog> {
         self.all.iter().find_map(|it| it.audit_log())
+    }
+
+    fn prepare_revert<'a>(
+        &'a self,
+        job: &'a Job,
+        author: &'a str,
+    ) -> BoxFuture<'a, NodeApiResult<RevertGuard>> {
+        Box::pin(async move {
+            let mut guards = Vec::new();
+            for feature in &self.all {
+                guards.push(feature.prepare_revert(job, author).await?);
+            }
+            let all: RevertGuard = Box::new(guards);
+            Ok(all)
+        })
     }
 
     fn pin_images(&self, job: &mut Job, origin: JobOrigin) -> Result<Vec<String>, Vec<String>> {

@@ -207,6 +207,9 @@ pub enum JobOrigin {
     Reverted,
 }
 
+/// A value that is dropped once a revert has succeeded or failed.
+pub type RevertGuard = Box<dyn Send + Sync>;
+
 /// The features of an agent.
 pub trait FeatureApi: Send + Sync {
     /// Returns the routes that [`Self::call`] serves. The rows of one pattern must be adjacent.
@@ -222,6 +225,16 @@ pub trait FeatureApi: Send + Sync {
     /// Gives `job` the image digests that updates have recorded. Returns warnings, or the reasons
     /// to refuse the job.
     fn pin_images(&self, job: &mut Job, origin: JobOrigin) -> Result<Vec<String>, Vec<String>>;
+
+    /// Restores the state that an earlier version of a job needs, or refuses the revert to it.
+    fn prepare_revert<'a>(
+        &'a self,
+        _job: &'a Job,
+        _author: &'a str,
+    ) -> BoxFuture<'a, NodeApiResult<RevertGuard>> {
+        let guard: RevertGuard = Box::new(());
+        Box::pin(std::future::ready(Ok(guard)))
+    }
 
     /// Serves a request. The kind of an error selects the conventional status.
     fn call<'a>(

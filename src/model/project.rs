@@ -110,6 +110,21 @@ pub fn is_project(job: &Job) -> bool {
     job.meta.contains_key(PROJECT_META)
 }
 
+/// Start of the paths of all stored projects, in the variables of `_maintenance`.
+pub const RECORDS_PREFIX: &str = "projects/";
+/// Last segment of the path of [`record_key`].
+pub const RECORD_HEAD: &str = "head";
+
+/// Returns the start of the paths of one stored project.
+pub fn record_prefix(key: &crate::JobKey) -> String {
+    format!("{RECORDS_PREFIX}{}/{}/", key.namespace, key.id)
+}
+
+/// Returns the variable that exists as long as the stored project does.
+pub fn record_key(key: &crate::JobKey) -> crate::VariableKey {
+    crate::VariableKey::new(crate::acl::MAINTENANCE_NAMESPACE, record_prefix(key) + RECORD_HEAD)
+}
+
 /// Whether the job is a container from `compose run`.
 pub fn is_one_off(job: &Job) -> bool {
     job.meta.contains_key(ONE_OFF_META)

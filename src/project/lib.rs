@@ -1,1 +1,29 @@
-//! Stored Compose projects.
+//! Stored Compose projects: one versioned, encrypted record each, from which the leader derives the
+//! job with the caller's permissions.
+//!
+//! ```text
+//! routes ─▶ edit ─▶ plan ─▶ apply ─▶ store ◀─ follow ◀─ reverts of the job, interrupted changes
+//!    └────▶ read, control, delete
+//! ```
+//!
+//! [`stead_compose::record`] has the requests and responses.
+
+mod apply;
+mod control;
+mod delete;
+mod describe;
+mod edit;
+mod feature;
+mod fingerprint;
+mod follow;
+mod plan;
+mod problem;
+mod read;
+mod routes;
+mod session;
+mod store;
+mod variables;
+mod volumes;
+
+pub use feature::Projects;
+pub use store::{Entry, Record};

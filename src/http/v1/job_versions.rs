@@ -15,7 +15,7 @@ use super::jobs::max_index;
 use super::{job_submission, job_write, redaction};
 use crate::context::Context;
 use crate::error::HttpError;
-use crate::feature_api::JobOrigin;
+use crate::feature_api::{JobOrigin, RevertGuard};
 use crate::query::{Query, unescape};
 use crate::response::{self, HandlerResult};
 use crate::{blocking_query, body};
@@ -119,6 +119,7 @@ pub(crate) async fn revert(
         job_submission::pin_images(cx, query, old, JobOrigin::Reverted)
             .map_err(|reasons| HttpError::standard(ErrorKind::Conflict, reasons.join("; ")))?;
     }
+    let _guard = prepare_revert(cx, query, old.as_ref()).await?;
     let (version, enforce, state) =
         (request.job_version, request.enforce_prior_version, cx.state()?);
     let starts = old.as_mut().filter(|_| request.start).is_some_and(|job| {
@@ -143,6 +144,19 @@ pub(crate) async fn revert(
         (old, _) => cx.server()?.revert_job_as(key, version, enforce, old).await,
     };
     job_write::write_response(query, &done.map_err(HttpError::from_server)?, &warning)
+}
+
+async fn prepare_revert(
+    cx: &Context,
+    query: &Query,
+    job: Option<&Job>,
+) -> Result<Option<RevertGuard>, HttpError> {
+    let Some((features, job)) = cx.facts.features().zip(job) else { return Ok(None) };
+    let token = cx.state()?.acl_token_of(query.principal().token.reveal()).cloned();
+    let is_root = query.allows(stead_model::acl::Permission::Management);
+    let author = token.as_ref().map_or(if is_root { "root" } else { "" }, |it| it.name.as_str());
+    let prepared = features.prepare_revert(job, author).await;
+    prepared.map(Some).map_err(|error| HttpError::standard(error.kind, error.text))
 }
 
 /// `PUT /v1/job/<id>/stable`.

@@ -17,7 +17,7 @@ use stead_model::job::JobType;
 use stead_model::{
     AllocId, Allocation, ClientStatus, DeploymentId, DesiredStatus, EvalId, Evaluation, Job,
     JobKey, JobStatus, KeyId, Nanos, NodeId, NodeStatus, RootKey, RootKeyState, Timestamp,
-    container, ephemeral_disk,
+    container, ephemeral_disk, project,
 };
 use stead_state::{Operation, State};
 
@@ -172,6 +172,10 @@ fn jobs(
         if state.job_versions(&key).iter().any(|version| version.version_tag.is_some()) {
             continue;
         }
+        // A stored project starts again with the job's images, counts and containers.
+        if project::is_project(job) && state.variable(&project::record_key(&key)).is_some() {
+            continue;
+        }
         let evals: Vec<&Arc<Evaluation>> = state.evals_by_job(&key).collect();
         let allocs: Vec<&Arc<Allocation>> = state.allocs_by_job(&key).collect();
         let all_collectable =
@@ -298,7 +302,7 @@ fn is_alloc_collectable(
     let is_current = |job: &Arc<Job>| {
         !job.stop && alloc.job.as_ref().is_some_and(|own| own.create_index == job.create_index)
     };
-    let is_needed = stead_model::project::has_completed(alloc) && job.is_some_and(is_current);
+    let is_needed = project::has_completed(alloc) && job.is_some_and(is_current);
     if is_needed || !is_old(alloc.modify_time, retention, now) {
         return false;
     }

@@ -1,0 +1,90 @@
+//! Stops, starts and restarts a project.
+//!
+//! A stop is that of the job. It keeps the containers' files, and unlike a stop of each container it
+//! is one step, works while the node is down, and outlasts a reboot with `restart: always`.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use stead_compose::deploy::Method;
+use stead_compose::record::{Applied, Edit};
+use stead_feature::fail;
+use stead_http::node_api::NodeApiResult;
+use stead_model::container::{self, Action, Container, Control, State};
+use stead_model::{Job, project};
+use stead_sys::error::ErrorKind;
+use stead_view::JobVersions;
+
+use crate::apply::{self, applied};
+use crate::session::Session;
+
+fn containers(session: &Session, job: &Job) -> Vec<Container> {
+    let state = session.store.0.state();
+    container::list(job, state.allocs_by_job(&session.key).map(Arc::as_ref))
+}
+
+pub(crate) async fn stop(session: &Session) -> NodeApiResult<Applied> {
+    let (_guard, record) = session.open().await?;
+    record.require_current()?;
+    if record.job().is_none_or(|job| job.stop) {
+        return Ok(applied(&record, ""));
+    }
+    let path = format!("job/{}", session.key.id);
+    let done = session.send(Method::Delete, &path, &[], &Value::Null).await?;
+    Ok(applied(&record, done["EvalID"].as_str().unwrap_or_default()))
+}
+
+/// Runs the job as it was stopped. Derives it again only if it was purged.
+pub(crate) async fn start(session: &Session) -> NodeApiResult<Applied> {
+    // Both a save and a revert take the lock themselves, and check the version.
+    let (_, record) = session.open().await?;
+    let expected_version = Some(record.require_current()?.version.number);
+    let Some(job) = record.job() else {
+        let edit = Edit { expected_version, note: "Start".to_owned(), ..Edit::default() };
+        return Box::pin(apply::save(session, &edit)).await;
+    };
+    if !job.stop && !containers(session, &job).iter().any(Container::needs_start) {
+        return Ok(applied(&record, ""));
+    }
+    let path = format!("job/{}", job.id);
+    let history = session.send(Method::Get, &format!("{path}/versions"), &[], &Value::Null).await?;
+    let history: JobVersions = stead_api::decode::from_value(history)
+        .map_err(|error| fail(ErrorKind::Internal, format!("invalid response: {error}")))?;
+    let (path, body) = match history.version_to_resume() {
+        Some(version) => (
+            format!("{path}/revert"),
+            json!({ "JobVersion": version, "EnforcePriorVersion": job.version, "Start": true }),
+        ),
+        None => (path, history.start_request(None)),
+    };
+    let done = session.send(Method::Put, &path, &[], &body).await?;
+    Ok(applied(&record, done["EvalID"].as_str().unwrap_or_default()))
+}
+
+/// Restarts the containers, each after those that it depends on.
+pub(crate) async fn restart(session: &Session) -> NodeApiResult<Applied> {
+    let (_, record) = session.open().await?;
+    record.require_current()?;
+    let idle = || fail(ErrorKind::Conflict, "the project is not running; hint: start it");
+    let job = record.job().filter(|job| !job.stop).ok_or_else(idle)?;
+    let mut open = containers(session, &job);
+    open.retain(|it| it.is_controllable && !it.is_leaving && it.state != State::Removed);
+    if open.is_empty() {
+        return Err(idle());
+    }
+    let (needs, none) = (project::group_dependencies(&job), BTreeSet::new());
+    while !open.is_empty() {
+        let ready = open.iter().position(|container| {
+            let needed = needs.get(container.group.as_str()).unwrap_or(&none);
+            open.iter().all(|other| !needed.contains(other.group.as_str()))
+        });
+        let Container { alloc_id, service, .. } = open.remove(ready.unwrap_or(0));
+        let path = format!("client/allocation/{alloc_id}/container");
+        let body = json!(Control::new(&service, Action::Restart));
+        session.send(Method::Put, &path, &[], &body).await.map_err(|error| {
+            fail(error.kind, format!("failed to restart `{service}`: {}", error.text))
+        })?;
+    }
+    Ok(applied(&record, ""))
+}

@@ -1,0 +1,152 @@
+//! Deletes a project. Its versions stay as long as its data may need their passwords.
+//!
+//! The record changes last, so an interrupted deletion leaves a stopped project, and can be repeated.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use stead_compose::deploy::Method;
+use stead_compose::record::{Applied, Edit, Problem};
+use stead_feature::{fail, now};
+use stead_http::node_api::NodeApiResult;
+use stead_model::host_volume::HostVolume;
+use stead_model::project::{ONE_OFF_INFIX, is_one_off, may_mount_host_paths};
+use stead_model::trash::MOUNTED_BY;
+use stead_model::{Items, JobKey};
+use stead_state::{State, Table, Topic};
+use stead_sys::error::ErrorKind;
+
+use crate::session::Session;
+use crate::store::Deletion;
+use crate::{Record, problem, variables, volumes};
+
+const EXIT_TIMEOUT: Duration = Duration::from_mins(3);
+/// Time for which a deleted project's versions outlast its volumes, which may be in the trash.
+const RETENTION_SECONDS: i64 = 90 * 24 * 3600;
+
+/// `DELETE project/NAME`.
+pub(crate) async fn delete(session: &Session, trashes_volumes: bool) -> NodeApiResult<Applied> {
+    let (_guard, mut record) = session.open().await?;
+    let entry = record.require_current()?;
+    let (old, stored) = (record.definition(entry)?, variables::read(&record)?);
+    let mut definition = old.clone();
+    variables::absorb(&mut definition, &record.load(&entry.variables)?, &stored);
+    if definition != old {
+        record.append(&definition, session.caller.name(), "Keep directly edited values").await?;
+    }
+    let (own, has_host_data) = (volumes::of_project(&record)?, has_host_data(&record));
+    for key in jobs(&record) {
+        purge(session, &key).await?;
+    }
+    let mut warnings = Vec::new();
+    if trashes_volumes {
+        for volume in &own {
+            warnings.extend(trash(session, &record, volume).await?);
+        }
+    }
+    for path in stored.keys() {
+        variables::set(&record, path, None).await?;
+    }
+    let names: Vec<&String> = own.iter().map(|volume| &volume.name).collect();
+    let volumes = Some(record.write(json!(names), None).await?);
+    record.head.deletion = Some(Deletion { volumes, has_host_data, unused_since: None });
+    record.save().await?;
+    Ok(Applied { warnings, ..Applied::default() })
+}
+
+/// Whether the record has the only copy of passwords that data in a host path may need.
+fn has_host_data(record: &Record) -> bool {
+    let Some(job) = record.job() else { return false };
+    job.task_groups.iter().flat_map(|group| &group.tasks).any(may_mount_host_paths)
+}
+
+/// Returns the jobs of the project's one-off containers, and then its own.
+fn jobs(record: &Record) -> Vec<JobKey> {
+    let (state, prefix) = (record.store.0.state(), format!("{}{ONE_OFF_INFIX}", record.key.id));
+    let one_offs = state.jobs().filter(|job| {
+        *job.namespace == *record.key.namespace && job.id.starts_with(&prefix) && is_one_off(job)
+    });
+    one_offs.map(|job| job.key()).chain(record.job().map(|job| job.key())).collect()
+}
+
+/// Stops a job, waits until its tasks have released their volumes, and purges it.
+async fn purge(session: &Session, key: &JobKey) -> NodeApiResult<()> {
+    let id: String = form_urlencoded::byte_serialize(key.id.as_bytes()).collect();
+    let path = format!("job/{id}");
+    session.send(Method::Delete, &path, &[("no_shutdown_delay", "true")], &Value::Null).await?;
+    let topics = [Topic::OfJob(Table::Allocs, key.clone())];
+    let exited =
+        |state: &State| state.allocs_by_job(key).all(|it| it.is_client_terminal()).then_some(());
+    if session.store.wait_for(&topics, EXIT_TIMEOUT, exited).await.is_none() {
+        let text = "the services are still stopping, so nothing was deleted; hint: try again later";
+        return Err(fail(ErrorKind::Unavailable, text));
+    }
+    session.send(Method::Delete, &path, &[("purge", "true")], &Value::Null).await.map(drop)
+}
+
+/// Moves a volume to the trash. Returns a warning if it may belong to another job, and so is kept.
+async fn trash(
+    session: &Session,
+    record: &Record,
+    volume: &HostVolume,
+) -> NodeApiResult<Option<Problem>> {
+    let (path, name) = (format!("volume/host/{}", volume.id), &volume.name);
+    let kept = |cause: &str| Some(problem::plain(&format!("the volume `{name}` is kept: {cause}")));
+    let is_elsewhere = match &record.head.node {
+        Some(node) => volume.node_id.as_str() != node,
+        None => volumes::on_node(record, None).iter().filter(|it| it.name == *name).count() > 1,
+    };
+    if is_elsewhere {
+        return Ok(kept("the project may not have run on its node"));
+    }
+    match session.send(Method::Delete, &path, &[("if_unused", "true")], &Value::Null).await {
+        Ok(_) => Ok(None),
+        Err(error) if error.text.starts_with(MOUNTED_BY) => Ok(kept(&error.text)),
+        Err(error) => Err(fail(
+            error.kind,
+            format!(
+                "the project is stopped, but its volume `{name}` was not deleted: {}",
+                error.text
+            ),
+        )),
+    }
+}
+
+/// Whether data of a deleted project is known to exist.
+fn has_data(record: &Record) -> NodeApiResult<bool> {
+    let Some(Deletion { volumes: Some(blob), has_host_data, .. }) = &record.head.deletion else {
+        return Ok(false);
+    };
+    let names: BTreeSet<String> = record.load(blob)?;
+    Ok(*has_host_data || volumes::on_node(record, None).iter().any(|it| names.contains(&it.name)))
+}
+
+/// Returns the values with which a project starts: all those of a deleted project of its name whose
+/// data is kept. Otherwise only those that the edit would generate, for data from the trash.
+pub(crate) fn inherited_values(record: &Record, edit: &Edit) -> NodeApiResult<Items> {
+    let Some(entry) = record.head.entries.last() else { return Ok(Items::default()) };
+    let mut values = record.definition(entry)?.values;
+    if !has_data(record)? {
+        values.0.retain(|name, _| edit.default_values.0.contains_key(name));
+    }
+    Ok(values)
+}
+
+/// Removes the versions of a deleted project once its data has been gone for long enough.
+pub(crate) async fn expire(record: &mut Record) -> NodeApiResult<()> {
+    let is_used = has_data(record)?;
+    let Some(deletion) = record.head.deletion.as_mut().filter(|it| it.volumes.is_some()) else {
+        return Ok(());
+    };
+    match (is_used, deletion.unused_since) {
+        (true, Some(_)) => deletion.unused_since = None,
+        (false, None) => deletion.unused_since = Some(now()),
+        (false, Some(since)) if now() - since > RETENTION_SECONDS => {
+            *deletion = Deletion::default();
+            record.head.entries.clear();
+        }
+        _ => return Ok(()),
+    }
+    record.save().await
+}

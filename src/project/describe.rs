@@ -1,0 +1,126 @@
+//! The lines, addresses and warnings of a plan. None contains a value.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use stead_compose::deploy::{Change, Plan};
+use stead_compose::record::{Address, Definition, Effect, Line, Preview, Problem, Subject};
+use stead_model::host_volume::HostVolume;
+
+use crate::problem::{located, of_admission, plain};
+use crate::{Record, volumes};
+
+type Map = BTreeMap<String, String>;
+
+fn differences(subject: Subject, old: &Map, new: &Map) -> Vec<Line> {
+    let line = |name: &String| {
+        let effect = match (old.get(name), new.get(name)) {
+            (None, _) => Effect::Create,
+            (_, None) => Effect::Delete,
+            (old, new) if old != new => Effect::Update,
+            _ => return None,
+        };
+        Some(Line { subject, name: name.clone(), effect })
+    };
+    old.keys().chain(new.keys()).collect::<BTreeSet<_>>().into_iter().filter_map(line).collect()
+}
+
+pub(crate) fn preview(old: &Definition, new: &Definition, plan: &Plan) -> Preview {
+    let service = |(name, change): (&String, &Change)| {
+        let effect = match change {
+            Change::Create => Effect::Create,
+            Change::Update => Effect::Update,
+            Change::Start => Effect::Start,
+            Change::Remove => Effect::Delete,
+            Change::Unchanged => Effect::Unchanged,
+        };
+        Line { subject: Subject::Service, name: name.clone(), effect }
+    };
+    let keyed =
+        |list: &[String]| list.iter().map(|it| (it.clone(), String::new())).collect::<Map>();
+    let lines = [
+        plan.changes.iter().map(service).collect(),
+        differences(Subject::File, &old.files.0, &new.files.0),
+        differences(Subject::Value, &old.values.0, &new.values.0),
+        differences(Subject::Domain, &keyed(&old.domains), &keyed(&new.domains)),
+        differences(Subject::PublicPort, &keyed(&old.public), &keyed(&new.public)),
+    ];
+    let mut warnings: Vec<Problem> = plan.conversion.diagnostics.iter().map(located).collect();
+    warnings.extend(of_admission(&plan.dry_run.warnings));
+    for (group, metric) in &plan.dry_run.failed_tg_allocs {
+        let causes = metric.dimension_exhausted.keys().map(String::as_str).collect::<Vec<_>>();
+        let cause = if causes.is_empty() { "not available".to_owned() } else { causes.join(", ") };
+        warnings.push(plain(&format!(
+            "`{group}` cannot start on the project's node now ({cause}); hint: it waits until the \
+             node is ready, and has the memory, CPU and ports that it needs"
+        )));
+    }
+    let (lines, node_name) = (lines.concat(), plan.node_name.clone());
+    Preview { warnings, lines, addresses: addresses(plan), node_name, ..Preview::default() }
+}
+
+fn addresses(plan: &Plan) -> Vec<Address> {
+    let urls = plan.conversion.urls.iter().map(|(service, url)| Address {
+        service: service.clone(),
+        address: url.clone(),
+        reachable_from: "the ingress".to_owned(),
+    });
+    let ports = plan.conversion.ports.iter().map(|port| Address {
+        service: port.service.clone(),
+        address: port.host.map_or_else(|| "a dynamic port".to_owned(), |it| format!("port {it}")),
+        reachable_from: port.access.describe().to_owned()
+            + if port.is_for_route { ", bypassing the ingress" } else { "" },
+    });
+    urls.chain(ports).collect()
+}
+
+/// Adds the volumes that start empty, and those of `old` that no service mounts afterwards.
+pub(crate) fn add_volumes(preview: &mut Preview, record: &Record, old: &[HostVolume], plan: &Plan) {
+    let line =
+        |name: &str, effect| Line { subject: Subject::Volume, name: name.to_owned(), effect };
+    let existing = volumes::on_node(record, plan.options.node.as_deref());
+    for name in plan.conversion.volumes.keys() {
+        if existing.iter().all(|volume| volume.name != *name) {
+            preview.lines.push(line(name, Effect::Create));
+        } else if record.current().is_none() {
+            preview.lines.push(line(name, Effect::Unchanged));
+        }
+    }
+    let Some(mounted) = plan.job().as_ref().map(volumes::mounted) else { return };
+    for HostVolume { name, .. } in old.iter().filter(|volume| !mounted.contains(&volume.name)) {
+        preview.lines.push(line(name, Effect::Delete));
+        preview.warnings.push(plain(&format!(
+            "the volume `{name}` is no longer mounted. Its data is kept, but a volume that replaces \
+             it starts empty; hint: to keep using the data, undo the renaming of the volume, its \
+             service or its path"
+        )));
+    }
+}
+
+/// Adds the effects that the edit does not name.
+pub(crate) fn add_state(preview: &mut Preview, record: &Record) {
+    let (Some(entry), job) = (record.current(), record.job()) else { return };
+    if job.as_ref().is_none_or(|job| job.stop) {
+        preview.warnings.push(plain("the project is stopped, and this change starts it"));
+    }
+    if job.is_some() && record.fingerprint() != entry.job {
+        preview.warnings.push(plain(
+            "the project's job was edited directly, and this change discards that edit; hint: to \
+             keep it, make the same change in the Compose file",
+        ));
+    }
+}
+
+/// Returns the warnings of a project that got the values of a `deleted` one.
+pub(crate) fn inheritance(deleted: &Definition, new: &Definition) -> Vec<Problem> {
+    let changed =
+        deleted.values.0.iter().filter(|(name, old)| new.values.0.get(*name) != Some(*old));
+    let changed = changed.map(|(name, _)| {
+        plain(&format!(
+            "`{name}` differs from its value in the deleted project, whose data may need the old \
+             one; hint: the project's earlier versions keep it"
+        ))
+    });
+    let text =
+        "a deleted project had this name, so its passwords and any kept volumes are used again";
+    std::iter::once(plain(text)).chain(changed).collect()
+}

@@ -1,0 +1,156 @@
+//! One caller's access to one project, and to the API on its behalf.
+
+use std::sync::Arc;
+
+use serde_json::Value;
+use stead_compose::convert::variable_prefix;
+use stead_compose::deploy::{Api, ApiError, Method};
+use stead_feature::calls::{json_body, read};
+use stead_feature::{Caller, Store, fail};
+use stead_http::Body;
+use stead_http::feature_api::FeatureRequest;
+use stead_http::node_api::{NodeApiError, NodeApiResult};
+use stead_model::acl::Permission;
+use stead_model::acl::rules::VariableCapability;
+use stead_model::reason::Refusal;
+use stead_model::{JobKey, VariableKey};
+use stead_state::RowTable;
+use stead_sys::error::ErrorKind;
+use stead_sys::text::excerpt;
+use tokio::sync::OwnedMutexGuard;
+
+use crate::variables::Managed;
+use crate::{Projects, Record, follow, problem};
+
+const MAX_NAME_BYTES: usize = 255;
+
+pub(crate) struct Session {
+    projects: Arc<Projects>,
+    pub(crate) store: Store,
+    pub(crate) key: JobKey,
+    pub(crate) caller: Caller,
+    pub(crate) may_read_secrets: bool,
+}
+
+pub(crate) fn namespace<'a>(request: &FeatureRequest<'a>) -> &'a str {
+    Some(request.param("namespace")).filter(|name| !name.is_empty()).unwrap_or("default")
+}
+
+impl Session {
+    pub(crate) fn new(
+        projects: &Arc<Projects>,
+        request: &FeatureRequest<'_>,
+    ) -> NodeApiResult<Self> {
+        let (store, name, namespace) = (projects.cx.store()?, request.id(), namespace(request));
+        let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+        if name.len() > MAX_NAME_BYTES
+            || !name.starts_with(is_plain)
+            || !name.chars().all(|c| is_plain(c) || c == '-' || c == '_')
+        {
+            let text = format!(
+                "invalid project name `{}`: expected up to {MAX_NAME_BYTES} lower-case letters, \
+                 digits, `-` and `_`, starting with a letter or digit",
+                excerpt(name)
+            );
+            let is_read = *request.method == http::Method::GET;
+            return Err(fail(if is_read { ErrorKind::NotFound } else { ErrorKind::Invalid }, text));
+        }
+        if store.0.state().row(RowTable::Namespaces, namespace).is_none() {
+            let text = format!("namespace `{}` not found", excerpt(namespace));
+            return Err(fail(ErrorKind::NotFound, text));
+        }
+        let key = JobKey::new(namespace, name);
+        let may_read_secrets = may_read_secrets(request, &store, &key)?;
+        let (projects, caller) = (Arc::clone(projects), Caller::of(request));
+        Ok(Self { projects, store, key, caller, may_read_secrets })
+    }
+
+    pub(crate) fn require_secrets(&self) -> NodeApiResult<()> {
+        if self.may_read_secrets {
+            return Ok(());
+        }
+        let prefix = variable_prefix(&self.key.id);
+        let text = format!("Permission denied: this needs read access to the variables {prefix}*");
+        Err(fail(ErrorKind::Denied, text))
+    }
+
+    /// Locks the project, and reads its record.
+    pub(crate) async fn open(&self) -> NodeApiResult<(OwnedMutexGuard<()>, Record)> {
+        let guard = self.projects.lock(&self.key).await;
+        Ok((guard, Box::pin(follow::settle(&self.store, &self.key)).await?))
+    }
+
+    /// Sends a request in the project's namespace. `path` follows `/v1/`.
+    pub(crate) async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        query: &[(&str, &str)],
+        body: &Value,
+    ) -> NodeApiResult<Value> {
+        let query = [query, &[("namespace", &*self.key.namespace)]].concat();
+        let response = self.call(method, &format!("/v1/{path}"), &query, body).await;
+        response.map_err(|error| problem::of_api(&error))
+    }
+}
+
+/// A project's files and values are as secret as all its variables together.
+fn may_read_secrets(
+    request: &FeatureRequest<'_>,
+    store: &Store,
+    key: &JobKey,
+) -> NodeApiResult<bool> {
+    if request.allows(Permission::Management) {
+        return Ok(true);
+    }
+    let may_read = |path: &String| {
+        let key = VariableKey::new(&*key.namespace, path.as_str());
+        request.allows(Permission::Variable(&key, VariableCapability::Read))
+    };
+    // No service has this name, so only a wildcard matches it.
+    if !may_read(&(variable_prefix(&key.id) + "~")) {
+        return Ok(false);
+    }
+    let record = Record::read(store, key)?;
+    let mut blobs: Vec<_> = record.head.entries.iter().map(|entry| &entry.variables).collect();
+    blobs.dedup();
+    for blob in blobs {
+        if !record.load::<Managed>(blob)?.keys().all(may_read) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+impl Api for Session {
+    async fn call(
+        &self,
+        method: Method,
+        path: &str,
+        query: &[(&str, &str)],
+        body: &Value,
+    ) -> Result<Value, ApiError> {
+        let verb = match method {
+            Method::Get => http::Method::GET,
+            Method::Put => http::Method::PUT,
+            Method::Delete => http::Method::DELETE,
+        };
+        let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(query).finish();
+        let target = format!("{}?{query}", path.trim_start_matches("/v1/"));
+        let body = if body.is_null() { Body::empty() } else { json_body(body) };
+        let lost = |error: NodeApiError| ApiError { status: None, message: error.text, hint: None };
+        let sent = Box::pin(self.projects.cx.send_as(&self.caller, verb, &target, body));
+        let response = sent.await.map_err(lost)?;
+        let status = response.status();
+        let bytes = read(response.into_body()).await.map_err(lost)?;
+        if status.is_success() {
+            return Ok(serde_json::from_slice(&bytes).unwrap_or_default());
+        }
+        let message = String::from_utf8_lossy(&bytes).trim().to_owned();
+        // A registration that has timed out may still be committed.
+        let is_uncertain = path == "/v1/jobs"
+            && status.is_server_error()
+            && Refusal::of(&message) != Some(Refusal::IndexConflict);
+        Err(ApiError { status: (!is_uncertain).then_some(status.as_u16()), message, hint: None })
+    }
+}
