@@ -21,6 +21,17 @@ pub struct IngressStatus {
 }
 
 impl IngressStatus {
+    /// Returns the route of the web UI, if it has a host name.
+    pub fn ui_route(&self) -> Option<&IngressRoute> {
+        self.routes.iter().find(|route| route.namespace.is_empty())
+    }
+
+    /// Returns the URL of that route, without a path.
+    pub fn ui_origin(&self) -> Option<&str> {
+        let url = self.ui_route()?.urls.iter().find(|url| url.starts_with("https://"))?;
+        Some(url.trim_end_matches('/'))
+    }
+
     /// Returns the URLs of a job's routes, without duplicates.
     pub fn urls_of(&self, namespace: &str, job: &str) -> Vec<&str> {
         let is_own = |route: &&IngressRoute| route.namespace == namespace && route.job_id == job;

@@ -11,6 +11,7 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+pub mod account;
 mod alert;
 mod alloc;
 mod auth;

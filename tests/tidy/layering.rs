@@ -37,7 +37,13 @@ const CONFINED_LIBRARIES: &[(&str, &[&str])] = &[
     ),
     (
         "ring",
-        &["src/server/secrets/", "src/login/", "src/ui/session/", "src/backup/repository/cipher"],
+        &[
+            "src/server/secrets/",
+            "src/login/",
+            "src/ui/session/",
+            "src/account/secrets.rs",
+            "src/backup/repository/cipher",
+        ],
     ),
     ("rusqlite", &["src/raft/", "src/state/disk", "src/client/journal"]),
     (

@@ -1,5 +1,5 @@
 //! `/v1/acl/token…` and `/v1/acl/bootstrap`. A token's secret is returned only to management tokens
-//! and to the token itself.
+//! and to the token itself. That of a user's token is never returned.
 
 use axum::body::Bytes;
 use serde::Deserialize;
@@ -83,7 +83,8 @@ pub(crate) async fn delete(cx: &Context, accessor: &str) -> HandlerResult {
 pub(super) fn token_view(state: &State, token: &AclToken) -> Value {
     let roles = state.roles_of(token).into_iter();
     let roles = roles.map(|role| RoleLink { id: role.id.clone(), name: role.name.clone() });
-    view::value(&AclToken { roles: roles.collect(), ..token.clone() })
+    let secret_id = if token.is_of_user() { Secret::default() } else { token.secret_id.clone() };
+    view::value(&AclToken { roles: roles.collect(), secret_id, ..token.clone() })
 }
 
 pub(crate) async fn list(cx: &Context, query: &Query) -> HandlerResult {

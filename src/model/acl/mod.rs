@@ -16,6 +16,7 @@
 pub mod access;
 pub mod login;
 pub mod rules;
+pub mod user;
 
 use std::fmt;
 use std::hint::black_box;

@@ -1,0 +1,6 @@
+//! The logins and the changes of users, which only the leader serves.
+
+pub(super) mod login;
+pub(super) mod people;
+pub(super) mod profile;
+mod record;
