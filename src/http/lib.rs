@@ -24,6 +24,7 @@ mod error;
 mod extra_headers;
 pub mod feature_api;
 mod forwarder;
+mod host_access;
 pub mod image_api;
 mod list;
 pub mod middleware;

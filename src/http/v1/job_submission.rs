@@ -9,6 +9,7 @@ use stead_api::admission::{
 use stead_model::Job;
 use stead_model::acl::Permission;
 use stead_model::acl::rules::HostVolumeCapability;
+use stead_state::State;
 use stead_state::command::RowTable;
 use stead_sys::error::ErrorKind;
 
@@ -123,8 +124,9 @@ fn validate(
         for problem in job_ownership::restrict(&state, &mut job, submitter, &mut warnings.ours) {
             errors.push(problem);
         }
-        for forbidden in
-            namespaces::forbidden(&state, &job).into_iter().chain(ingress_refusal(cx, query, &job))
+        for forbidden in namespaces::forbidden(&state, &job)
+            .into_iter()
+            .chain(caller_refusal(cx, &state, query, &job))
         {
             errors.push(forbidden);
         }
@@ -158,8 +160,11 @@ fn omit_shutdown_delay_warnings(cx: &Context, job: &Job, warnings: &mut MultiErr
     }
 }
 
-/// Returns the reason why the caller may not take a port of the ingress for `job`.
-fn ingress_refusal(cx: &Context, query: &Query, job: &Job) -> Option<String> {
+/// Returns the reason why the caller may not give `job` host access or a port of the ingress.
+fn caller_refusal(cx: &Context, state: &State, query: &Query, job: &Job) -> Option<String> {
+    if let Err(denied) = crate::host_access::check_job(&query.principal().acl, state, job) {
+        return Some(denied.0);
+    }
     cx.facts.ingress().filter(|_| !query.allows(Permission::Management))?.refusal(job)
 }
 
@@ -193,7 +198,7 @@ pub(crate) fn readmit(cx: &Context, query: &Query, job: &mut Job) -> Result<(), 
         errors.push(problem);
     }
     for forbidden in
-        namespaces::forbidden(&state, job).into_iter().chain(ingress_refusal(cx, query, job))
+        namespaces::forbidden(&state, job).into_iter().chain(caller_refusal(cx, &state, query, job))
     {
         errors.push(forbidden);
     }
