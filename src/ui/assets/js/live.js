@@ -1,6 +1,6 @@
 // Keeps the page current through server-sent events, and reconnects when the agent restarts.
 
-import { find, parse } from "./dom.js";
+import { element, find, on, parse } from "./dom.js";
 import { morph } from "./morph.js";
 import { syncWidgets } from "./widgets.js";
 
@@ -51,7 +51,7 @@ export function subscribe({ url, events, status }, stop) {
     source.addEventListener("error", retry);
     for (const [name, handle] of Object.entries({ ping() {}, ...events })) {
       source.addEventListener(name, (event) => {
-        delay = FIRST_RETRY_MS;
+        if (name !== "logout") delay = FIRST_RETRY_MS;
         expectEvent();
         /** @type {(data: unknown) => void} */ (handle)(JSON.parse(event.data));
       });
@@ -87,6 +87,10 @@ export function startLiveUpdates() {
   const report = (text = "") => {
     if (banner.textContent !== text) banner.textContent = text;
   };
+  /** @type {Set<Element>} */
+  const edited = new Set();
+  on("input", "form[method=post]", (form) => edited.add(form));
+  const hasInput = () => [...edited].some((form) => form.isConnected && !form.closest("dialog:not([open])"));
   const stop = new AbortController();
   reconnect = subscribe({
     url() {
@@ -95,7 +99,7 @@ export function startLiveUpdates() {
       return url.href;
     },
     status(isConnected) {
-      if (!isConnected) report("Connection lost. Reconnecting…");
+      if (!isConnected && !banner.querySelector("a")) report("Connection lost. Reconnecting…");
     },
     events: {
       page(/** @type {{ title: string, html: string, digest: string }} */ page) {
@@ -108,8 +112,16 @@ export function startLiveUpdates() {
       ping: () => report(),
       stale: (/** @type {string} */ cause) => report(`Not up to date: ${cause}`),
       logout(/** @type {string} */ loginUrl) {
-        stop.abort();
-        location.assign(loginUrl);
+        if (!hasInput()) {
+          stop.abort();
+          location.assign(loginUrl);
+        } else if (!banner.querySelector("a")) {
+          // The stream keeps reconnecting, and so picks up a login in another tab.
+          for (const place of [banner, document.querySelector("dialog[open] .form-error")]) {
+            const link = Object.assign(element("a", "", "Log in again in a new tab"), { href: "/ui/login", target: "_blank" });
+            place?.replaceChildren("Your login has ended. ", link, ", then continue here.");
+          }
+        }
       },
     },
   }, stop.signal);
