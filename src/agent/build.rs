@@ -165,7 +165,7 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
     let reloader = Reloader::new(&config, node.clone(), https.clone(), cluster.as_ref());
     let others = cluster.as_ref().map(|it| it.forwarder(server.as_ref(), membership.clone()));
     let cx = features::context(&config, server.clone(), node.clone(), others.clone(), &tasks);
-    let (features, ingress) = features::assemble(&cx, &config, reloader.ingress.subscribe());
+    let (features, ingress, users) = features::assemble(&cx, &config, reloader.ingress.subscribe());
     link.connect(&ingress);
     let facts = AgentInfo::new(config.clone(), server.as_ref(), &reloader, &features);
     let routes = stead_http::router(Context {
@@ -194,7 +194,7 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
     let backend = AgentBackend::new(server.clone(), node, others, routes.clone());
     backend.serve_if_enabled(&config, &tasks, &listener);
     super::consul_advertise::spawn(&config, &tasks, &listener);
-    let public = super::ui::mount(routes.clone(), &config, &ingress, &tasks, &listener);
+    let public = super::ui::mount(routes.clone(), &config, &ingress, users, &tasks, &listener);
     let public = stead_http::with_headers(public, &config.process.response_headers);
     serve(&public, listeners, https.as_ref(), &tasks, &listener);
     serve_admin_socket(&config, routes, server.clone(), &tasks, &listener)?;

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use stead_account::audit::Audit;
+use stead_account::feature::Accounts;
 use stead_alert::feature::Alerts;
 use stead_autoscaler::feature::Autoscaler;
 use stead_backup::feature::Backups;
@@ -27,12 +28,12 @@ use super::node_removal::NodeRemoval;
 use super::recovery::AgentRecovery;
 use super::safe_defaults;
 
-/// Creates the features. Also returns the ingress, which the client and the web UI call.
+/// Creates the features. Also returns those that the client and the web UI call.
 pub(super) fn assemble(
     cx: &Arc<Context>,
     config: &Config,
     ingress: watch::Receiver<Arc<stead_ingress::Settings>>,
-) -> (Arc<Features>, Arc<Ingress>) {
+) -> (Arc<Features>, Arc<Ingress>, Arc<Accounts>) {
     let logins = Logins::new(config.ui.enabled.then(|| config.http_url()), config.acl.is_some());
     let mut all = Features::default();
     all.add(Audit::new(cx));
@@ -51,7 +52,8 @@ pub(super) fn assemble(
     if safe_defaults::includes_data_rules(config) {
         all.add(StrictCanaries(Arc::clone(cx)));
     }
-    (Arc::new(all), ingress)
+    let accounts = all.add(Accounts::new(cx));
+    (Arc::new(all), ingress, accounts)
 }
 
 pub(super) fn context(
@@ -110,7 +112,7 @@ mod tests {
         let config = stead_config::resolve(&[], &options, &host).unwrap();
         let tasks = TaskSet::new("test", &CancellationToken::new());
         let cx = context(&config, None, None, None, &tasks);
-        let (features, _) = assemble(&cx, &config, watch::channel(Arc::default()).1);
+        let (features, ..) = assemble(&cx, &config, watch::channel(Arc::default()).1);
         let matrix = route_matrix(features.routes()).unwrap();
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/agent/routes.txt");
         stead_testkit::assert_golden(path.as_ref(), &matrix);

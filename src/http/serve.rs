@@ -96,6 +96,8 @@ impl Listener for TcpListener {
     fn mark(stream: &TcpStream) -> Extensions {
         let mut extensions = Extensions::new();
         if let Some(caller) = ConnAddrs::from_stream(stream) {
+            // The web UI reads the bare address.
+            extensions.insert(caller.address());
             extensions.insert(caller);
         }
         extensions

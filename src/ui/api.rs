@@ -1,5 +1,6 @@
 //! Calls the HTTP API in process, with the token of the browser's session.
 
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use axum::Router;
@@ -8,6 +9,7 @@ use axum::http::{Extensions, HeaderValue, Method, Request, Response, StatusCode}
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use stead_model::acl::{Acl, Secret};
+use stead_model::audit::Origin;
 use tower::ServiceExt as _;
 
 use crate::error::{Result, UiError};
@@ -48,6 +50,12 @@ impl Api {
     /// Returns a client whose reads do not update the page. For data that changes constantly.
     pub(crate) fn unwatched(&self) -> Self {
         self.with_token(self.token.clone())
+    }
+
+    /// Returns the browser's address: the peer, or the client that the ingress has determined.
+    pub(crate) fn client_address(&self) -> Option<IpAddr> {
+        let peer = self.connection.get::<IpAddr>().map(IpAddr::to_canonical);
+        peer.or_else(|| self.connection.get::<Origin>()?.address)
     }
 
     pub(crate) fn router(&self) -> &Router {

@@ -75,7 +75,7 @@ impl Routes {
         let check: Check = serde_json::from_slice(&body)
             .map_err(|error| UiError::invalid(format!("Invalid check: {error}.")))?;
         let secret = match &check.encrypted_for {
-            Some(authority) => self.key.decrypt(authority, &check.token)?,
+            Some(authority) => self.key.redeem(authority, &check.token).await?,
             None => Some(check.token.into()),
         };
         // The API takes a blank token for none.

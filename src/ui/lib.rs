@@ -35,7 +35,7 @@ mod settings;
 
 pub use ingress_socket::ingress_routes;
 pub use router::mount;
-pub use session::SiteKey;
+pub use session::{SessionService, SiteKey};
 pub use settings::Settings;
 
 /// Entry points of the fuzzer.

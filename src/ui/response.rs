@@ -49,8 +49,9 @@ impl Outcome {
     }
 
     /// Gives the browser the credentials of a new session.
-    pub(crate) fn login(self, login: Login) -> Self {
-        Self { origin_key: Some(login.origin_key), ..self.cookie(login.cookie) }
+    pub(crate) fn login(mut self, login: Login) -> Self {
+        self.cookies.extend(login.cookies);
+        Self { origin_key: Some(login.origin_key), ..self }
     }
 
     /// Adds a `Set-Cookie` header.

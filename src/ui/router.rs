@@ -38,7 +38,7 @@ const FORM_TIMEOUT: Duration = Duration::from_mins(1);
 pub fn mount(api: Router, settings: Settings) -> Router {
     let ui = Ui {
         api: api.clone(),
-        sessions: Sessions::new(settings.session_file.clone()),
+        sessions: Sessions::new(settings.sessions.clone(), settings.session_file.clone()),
         settings,
         limits: Limits::default(),
     };
@@ -92,6 +92,10 @@ async fn dispatch(ui: Arc<Ui>, request: Parts, body: Body) -> Response {
                 act(cx, route, handler, body).await
             };
             return result.await.unwrap_or_else(|error| response::action_error(&error));
+        }
+        // The browser reconnects until the session can be looked up.
+        (Handler::Page(_), Err(error), Some(_)) if cx.session.failure.is_some() => {
+            return (error.status, error.message).into_response();
         }
         // The stream authenticates before each update.
         (Handler::Page(handler), _, Some(digest)) => {
@@ -167,6 +171,9 @@ pub(crate) async fn authenticate(cx: &mut Context, route: &Route) -> Result<()> 
     };
     if is_logged_in || route.is_public {
         return Ok(());
+    }
+    if let Some(error) = &cx.session.failure {
+        return Err(error.clone());
     }
     Err(UiError::new(StatusCode::UNAUTHORIZED, "You are not logged in, or your token has expired.")
         .hint("Log in again in another tab, then retry here."))

@@ -4,13 +4,13 @@ use std::path::PathBuf;
 
 use stead_sys::tasks::{CancellationToken, TaskSet};
 
-use crate::session::SiteKey;
+use crate::session::{SessionService, SiteKey};
 
 /// Settings of the UI. Create them with [`Settings::new`], then set the optional fields.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Settings {
-    /// File in which login sessions survive a restart.
+    /// File with the sessions that only this agent has.
     pub session_file: PathBuf,
     /// Owner of the UI's background tasks, such as terminal sessions.
     pub tasks: TaskSet,
@@ -22,12 +22,22 @@ pub struct Settings {
     pub label: String,
     /// The key for logins to routes of the ingress.
     pub site_key: SiteKey,
+    /// The users and sessions of the cluster.
+    pub sessions: SessionService,
 }
 
 impl Settings {
     /// Returns the settings for plain HTTP, without a label.
     pub fn new(session_file: PathBuf, tasks: TaskSet, stop: CancellationToken) -> Self {
-        let site_key = SiteKey::default();
-        Self { session_file, tasks, stop, is_https: false, label: String::new(), site_key }
+        let (site_key, sessions) = (SiteKey::default(), SessionService::default());
+        Self {
+            session_file,
+            tasks,
+            stop,
+            is_https: false,
+            label: String::new(),
+            site_key,
+            sessions,
+        }
     }
 }

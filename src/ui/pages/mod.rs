@@ -15,6 +15,7 @@ mod login;
 pub(crate) mod logs;
 mod nodes;
 mod overview;
+mod people;
 pub(crate) mod project;
 mod scaling;
 mod search;
@@ -41,6 +42,7 @@ const AREAS: &[&[Route]] = &[
     project::ROUTES,
     login::ROUTES,
     access::ROUTES,
+    people::ROUTES,
     allocations::ROUTES,
     nodes::ROUTES,
     servers::ROUTES,

@@ -4,22 +4,54 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use stead_model::acl::Secret;
 use stead_routes::login_message::{derive, signing_key};
+use stead_view::account::{SessionCall, SessionReply};
 
 use super::id::SessionId;
+use super::{Session, SessionService};
 use crate::error::{Result, UiError};
+
+/// No token contains a space.
+const SESSION_PREFIX: &str = "session ";
 
 /// Holds the key once the agent has read it from the servers. Cheap to clone; clones share state.
 #[derive(Debug, Clone, Default)]
-pub struct SiteKey(Arc<Mutex<Option<Secret>>>);
+pub struct SiteKey {
+    key: Arc<Mutex<Option<Secret>>>,
+    sessions: Arc<Mutex<SessionService>>,
+}
 
 impl SiteKey {
     /// Replaces the key.
     pub fn set(&self, key: Option<Secret>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = key;
+        *self.key.lock().unwrap_or_else(PoisonError::into_inner) = key;
+    }
+
+    /// Sets the service that knows whether the session behind a login has ended.
+    pub fn set_sessions(&self, sessions: SessionService) {
+        *self.sessions.lock().unwrap_or_else(PoisonError::into_inner) = sessions;
+    }
+
+    /// Returns the credential of a login to one host. It refers to the session, and so ends with it.
+    /// A session that other agents lack passes its token instead.
+    pub(crate) fn issue(&self, authority: &str, session: &Session) -> Result<String> {
+        let token =
+            session.token.as_ref().ok_or_else(|| UiError::invalid("You are not logged in."))?;
+        let reference = Secret::from(format!("{SESSION_PREFIX}{}", session.key().reveal()));
+        self.encrypt(authority, if session.is_shared { &reference } else { token })
+    }
+
+    /// Returns the token behind a credential from [`Self::issue`], unless its session has ended.
+    pub(crate) async fn redeem(&self, authority: &str, text: &str) -> Result<Option<Secret>> {
+        let Some(secret) = self.decrypt(authority, text)? else { return Ok(None) };
+        let Some(key) = secret.reveal().strip_prefix(SESSION_PREFIX) else {
+            return Ok(Some(secret));
+        };
+        let sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        sessions.call(SessionCall::Find(key.to_owned().into())).await.map(SessionReply::token)
     }
 
     fn get(&self) -> Result<Secret> {
-        let key = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let key = self.key.lock().unwrap_or_else(PoisonError::into_inner).clone();
         key.ok_or_else(|| {
             UiError::not_found("This agent serves no route with a login.")
                 .hint("Use the web UI of a node that runs jobs.")
@@ -37,12 +69,12 @@ impl SiteKey {
     }
 
     /// Encrypts a token for one host.
-    pub(crate) fn encrypt(&self, authority: &str, token: &Secret) -> Result<String> {
+    fn encrypt(&self, authority: &str, token: &Secret) -> Result<String> {
         self.cipher(authority)?.encrypt(token)
     }
 
     /// Returns `None` if `text` was encrypted for another host or with another key.
-    pub(crate) fn decrypt(&self, authority: &str, text: &str) -> Result<Option<Secret>> {
+    fn decrypt(&self, authority: &str, text: &str) -> Result<Option<Secret>> {
         Ok(self.cipher(authority)?.decrypt(text))
     }
 }

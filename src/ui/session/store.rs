@@ -1,4 +1,5 @@
-//! Stores sessions in memory, with a copy in a file that survives a restart.
+//! The sessions that only this agent has: those of stead 0.2.0, and logins with a token while the
+//! servers cannot store a session. They are in memory, with a copy in a file.
 //!
 //! Each token is encrypted with its session ID, so the file alone grants no access. The file is read
 //! on first use. If it cannot be written, as on a full disk, logins still work until a restart.

@@ -1,14 +1,27 @@
 // Sends the secret in the page's URL, a one-time token or an OIDC code, and removes it from there.
 
+import { find } from "./dom.js";
+
 const SECRET_FIELDS = ["ott", "code", "state", "iss", "session_state"];
 
 /**
- * @param {HTMLElement} form A form that is sent without a click if it has `data-submit`.
+ * @param {HTMLElement} form A form that is sent without a click if it has `data-submit`, or a field to focus.
  * @param {AbortSignal} removed
  * @returns {void}
  */
 export function mount(form, removed) {
-  if (!(form instanceof HTMLFormElement)) return;
+  if (!(form instanceof HTMLFormElement)) {
+    form.focus();
+    return;
+  }
+  if (form.querySelector("input[name=link]")) {
+    // An invitation stays in the URL until it is used, so that the page can be reloaded.
+    form.addEventListener("formdata", ({ formData }) => {
+      formData.set("link", new URLSearchParams(location.hash.slice(1)).get("link") ?? "");
+    });
+    find(form, "button", HTMLButtonElement).disabled = false;
+    return;
+  }
   const input = form.querySelector("input[name=ott]");
   const start = () => {
     const url = new URL(location.href);

@@ -1,8 +1,9 @@
-//! The caller's own token, and what it allows.
+//! The caller's own login or token, and what it allows.
 
 use maud::{Markup, html};
 use stead_model::acl::{Acl, AclPolicy};
 use stead_view::AclToken;
+use stead_view::account::User;
 
 use super::abilities::abilities;
 use super::tokens::{expiry, name_of};
@@ -12,6 +13,7 @@ use crate::error::Result;
 use crate::html::{
     Action, Icon, Page, Section, Tone, badge, card, code, copy, facts, format, link_button, notice,
 };
+use crate::pages::people::account;
 
 /// Maximum number of policies whose rules the page shows.
 const MAX_POLICIES: usize = 50;
@@ -21,6 +23,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
         return Ok(page);
     }
     let token: AclToken = cx.api.get("/v1/acl/token/self").await?;
+    let user: Option<User> = cx.api.optional("/v1/account").await?;
     let is_logged_in = cx.session.token.is_some();
     let policies: Vec<&AclPolicy> = match &cx.acl {
         Acl::Everything => Vec::new(),
@@ -34,16 +37,20 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
                 p { (format::truncate(&missing.join(", "), 300)) ". They grant nothing until an administrator creates them." }
             }))
         }
+        div id=(account::STEPS) data-keep {}
         .columns {
             (card("What you can do", &permissions(&cx.acl)))
             .stack {
-                @if is_logged_in { (card("Token", &details(cx, &token))) }
+                @if let Some(user) = &user { (account::login_card(user)) }
+                @else if is_logged_in { (card("Token", &details(cx, &token))) }
                 @if !policies.is_empty() { (card("Policies", &rules(&policies))) }
             }
         }
     };
     let actions = html! {
-        (link_button(Icon::KEY, if is_logged_in { "Use another token" } else { "Log in" }, "/ui/login"))
+        @if user.is_none() {
+            (link_button(Icon::KEY, if is_logged_in { "Use another token" } else { "Log in" }, "/ui/login"))
+        }
         @if is_logged_in { (Action::new("Log out", "/ui/logout").icon(Icon::LOGOUT)) }
     };
     let subtitle = html! {
@@ -73,8 +80,8 @@ fn details(cx: &Context, token: &AclToken) -> Markup {
 fn permissions(acl: &Acl) -> Markup {
     if *acl == Acl::Everything {
         return html! {
-            p { "Everything. A management token can run any job, read every secret and change who has access." }
-            p.muted { "For other people and for scripts, " a href=(TOKENS) { "create tokens" } " with only the access that they need." }
+            p { "Everything. You can run any job, read every secret and change who has access." }
+            p.muted { a href="/ui/people" { "Invite people" } " and " a href=(TOKENS) { "create tokens" } " for scripts, with only the access that they need." }
         };
     }
     let mut abilities = abilities(acl);

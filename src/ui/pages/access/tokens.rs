@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use stead_api::acl::TokenTtlBounds;
 use stead_model::Nanos;
 use stead_model::acl::AclRole;
+use stead_view::account::User;
 use stead_view::{AclToken, AgentSelf, Described};
 
 use super::{
@@ -43,6 +44,11 @@ pub(super) async fn list(cx: &Context) -> Result<Page> {
         return Ok(page);
     }
     let mut tokens: Vec<AclToken> = cx.api.get("/v1/acl/tokens").await?;
+    // The tokens of users are managed on the People page.
+    let users: Vec<User> = cx.api.optional("/v1/users").await?.unwrap_or_default();
+    tokens.retain(|token| {
+        users.iter().all(|user| user.id != token.accessor_id || user.status == User::SUSPENDED)
+    });
     let own: AclToken = cx.api.get("/v1/acl/token/self").await?;
     let form = create_dialog(cx).await?;
     let (has_tokens, search) = (!tokens.is_empty(), cx.query.get("q").trim().to_lowercase());
@@ -66,7 +72,7 @@ pub(super) async fn list(cx: &Context) -> Result<Page> {
             }
         } @else {
             (empty(Icon::KEY, "No tokens yet", &html! {
-                p { "Create a token for each person, script or CI system, so that you can revoke each on its own." }
+                p { "Create a token for each script or CI system, so that you can revoke each on its own." }
             }))
         }
         (form)
@@ -196,6 +202,11 @@ pub(super) async fn create(cx: &Context) -> Result<Outcome> {
 }
 
 pub(super) async fn delete(cx: &Context) -> Result<Outcome> {
-    cx.api.delete(&format!("/v1/acl/token/{}", link::escape(cx.param(0)))).await?;
+    let path = format!("/v1/acl/token/{}", link::escape(cx.param(0)));
+    if cx.api.optional::<AclToken>(&path).await?.is_some_and(|token| token.secret_id.is_empty()) {
+        return Err(UiError::invalid("This token belongs to a user.")
+            .hint("Remove the user on the People page."));
+    }
+    cx.api.delete(&path).await?;
     Ok(Outcome::done("Deleted the token."))
 }

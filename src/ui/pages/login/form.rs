@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use maud::{Markup, html};
 use stead_view::{AclToken, AuthMethod};
 
-use super::{READ_TIMEOUT, auth_methods};
+use super::{READ_TIMEOUT, auth_methods, password};
 use crate::context::Context;
 use crate::error::Result;
 use crate::html::{Action, Icon, Page, Tone, command, field, format, notice};
@@ -24,22 +24,13 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
         };
         return Ok(frame(cx, "No login needed", &body));
     }
-    let (methods, current) = futures::join!(auth_methods(cx), current_login(cx));
+    let has_users = tokio::time::timeout(READ_TIMEOUT, cx.ui.sessions.has_users());
+    let (methods, current, has_users) =
+        futures::join!(auth_methods(cx), current_login(cx), has_users);
+    let has_users = has_users.unwrap_or(true);
     let (oidc, jwt): (Vec<_>, Vec<_>) =
         methods.iter().take(MAX_METHODS).partition(|method| method.is_oidc());
-    let body = html! {
-        (link_form(current.as_deref(), next))
-        @if let Some(name) = &current {
-            .login-current {
-                (notice(Tone::Good, "You are logged in", &html! {
-                    p { "Your token is " b { (name) } ". " a href=(next) { "Continue" } }
-                }))
-            }
-        }
-        @if !oidc.is_empty() {
-            (provider_form(&oidc, next))
-            p.login-or { "or" }
-        }
+    let other_ways = html! {
         section.stack.tight {
             div {
                 h2 { "Get a login link" }
@@ -48,7 +39,36 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
             (command("sudo stead ui"))
         }
         p.login-or { "or" }
-        (token_form(&jwt, next, oidc.is_empty()))
+        (token_form(&jwt, next, oidc.is_empty() && !has_users))
+    };
+    let body = html! {
+        (link_form(current.as_deref(), next))
+        @if let Some(name) = &current {
+            .login-current {
+                (notice(Tone::Good, "You are logged in", &html! {
+                    p { "Your login is " b { (name) } ". " a href=(next) { "Continue" } }
+                }))
+            }
+        }
+        @if !oidc.is_empty() {
+            (provider_form(&oidc, next))
+            p.login-or { "or" }
+        }
+        @if has_users {
+            (password::form(next))
+            details.login-other {
+                summary { "Lost password, or another way to log in" }
+                .stack {
+                    section.stack.tight {
+                        p.muted { "An Admin can reset your login, or you can run this on the server." }
+                        (command("sudo stead user reset NAME"))
+                    }
+                    (other_ways)
+                }
+            }
+        } @else {
+            (other_ways)
+        }
     };
     Ok(frame(cx, "Log in to stead", &body))
 }

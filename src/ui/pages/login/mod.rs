@@ -1,10 +1,11 @@
-//! Logging in and out: with a token, a JWT, a one-time link or an OIDC provider.
+//! Logging in and out: with a password, a token, a JWT, a one-time link or an OIDC provider.
 //!
 //! Only a POST request logs in, so a link preview cannot use up a one-time token or an
 //! authorization code. The `login` widget sends that request for a link and for an OIDC callback.
 
 mod form;
 mod oidc;
+pub(super) mod password;
 mod site;
 
 use std::time::Duration;
@@ -13,17 +14,20 @@ use serde_json::json;
 use stead_model::acl::Secret;
 use stead_view::{AclToken, AuthMethod, ExchangedToken};
 
-pub(super) use self::oidc::redirect_uri;
+pub(super) use self::oidc::{origin, redirect_uri};
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::format;
-use crate::link;
 use crate::response::Outcome;
 use crate::route::{Route, action, page, raw};
+use crate::{link, session};
 
 pub(super) const ROUTES: &[Route] = &[
     page!("login", form::page).public(),
     action!("login", with_token).public(),
+    action!("login/password", password::log_in).public(),
+    page!("welcome", password::welcome).public(),
+    action!("login/welcome", password::accept).public(),
     action!("login/link", with_link).public(),
     action!("login/oidc", oidc::start).public(),
     action!("login/oidc/complete", oidc::complete).public(),
@@ -86,7 +90,8 @@ async fn verify(cx: &Context, text: &str) -> Result<Secret> {
     let token = Secret::from(text.to_owned());
     let api = cx.api.with_token(Some(token.clone()));
     let found: Option<AclToken> = api.optional("/v1/acl/token/self").await?;
-    found.map(|_| token).ok_or_else(invalid)
+    // A user's token has no visible secret, and needs the password.
+    found.filter(|found| !found.secret_id.is_empty()).map(|_| token).ok_or_else(invalid)
 }
 
 async fn exchange_jwt(cx: &Context, jwt: &str) -> Result<Secret> {
@@ -123,8 +128,13 @@ async fn with_link(cx: &Context) -> Result<Outcome> {
 }
 
 async fn log_out(cx: &Context) -> Result<Outcome> {
-    let cookie = cx.ui.sessions.log_out(cx).await;
-    Ok(Outcome::done("You are logged out.").then_go("/ui/login").cookie(cookie))
+    let message = match cx.ui.sessions.end(&cx.session).await {
+        Ok(()) => "You are logged out.",
+        Err(_) => {
+            "This browser is logged out of stead, but the servers could not end the session. Its logins to apps last until they expire."
+        }
+    };
+    Ok(Outcome::done(message).then_go("/ui/login").cookie(session::expired_cookie(cx)))
 }
 
 #[cfg(test)]

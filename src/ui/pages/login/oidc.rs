@@ -71,12 +71,17 @@ impl Pending {
 
 /// Returns the callback URL for the address at which the browser reached the UI.
 pub(in crate::pages) fn redirect_uri(cx: &Context) -> String {
+    format!("{}{CALLBACK_PATH}", origin(cx))
+}
+
+/// Returns the scheme and the authority by which the browser reached the UI.
+pub(in crate::pages) fn origin(cx: &Context) -> String {
     match cx.header("origin") {
         "" | "null" => {
             let scheme = if cookie::is_https(cx) { "https" } else { "http" };
-            format!("{scheme}://{}{CALLBACK_PATH}", cx.host())
+            format!("{scheme}://{}", cx.host())
         }
-        origin => format!("{origin}{CALLBACK_PATH}"),
+        origin => origin.to_owned(),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Logs the browser in to a route of the ingress, with the token of its session in the UI.
+//! Logs the browser in to a route of the ingress, with its session in the UI.
 //!
 //! The browser returns only to the host of a ticket that a proxy signed. The code is the result of
 //! an action, so the session's cookie alone cannot obtain one.
@@ -57,11 +57,9 @@ pub(super) fn authorize(cx: &Context) -> Ready<Result<Outcome>> {
 
 fn return_url(cx: &Context) -> Result<String> {
     let Ticket { authority, target, state, .. } = ticket(cx, cx.form.get("ticket"))?;
-    let token = cx.session.token.as_ref();
-    let token = token.ok_or_else(|| UiError::invalid("You are not logged in."))?;
     let key = &cx.ui.settings.site_key;
     let url = format!("https://{authority}{target}");
-    let token = key.encrypt(&authority, token)?;
+    let token = key.issue(&authority, &cx.session)?;
     let code = Code { authority, state, token, expires: cx.now / 1_000_000_000 + CODE_SECS };
     Ok(link::with_query(&url, &[(CODE_PARAM, &code.sign(&key.signing()?))]))
 }
