@@ -78,6 +78,7 @@ mod tls_info;
 mod trash;
 mod ui;
 mod usage;
+mod user;
 mod var;
 mod vault;
 mod volume;
@@ -189,7 +190,7 @@ enum Command {
     /// Inspect the service catalog
     #[command(subcommand)]
     Service(service::Command),
-    Setup(setup::Args),
+    Setup(setup::Command),
     /// Run cluster maintenance
     #[command(subcommand)]
     System(system::Command),
@@ -201,6 +202,9 @@ enum Command {
     #[command(subcommand)]
     Trash(trash::Command),
     Ui(ui::Args),
+    /// Invite, reset or remove the users of the web UI
+    #[command(subcommand)]
+    User(user::Command),
     /// Manage variables (encrypted configuration and secrets)
     #[command(subcommand)]
     Var(var::Command),
@@ -376,7 +380,7 @@ fn dispatch(cli: Cli, page: Option<&ui::flag::Request>, host: &Host) -> Outcome 
         Command::Config(command) => return config::run(command, host),
         Command::Doctor(args) => return (host.doctor)(&args),
         Command::Fmt(args) => return fmt::run(&args),
-        Command::Setup(args) => return (host.setup)(&args),
+        Command::Setup(command) => return command.run(host),
         Command::Tls(command) => return tls::run(command, connection.region()),
         Command::Version => {
             print_version();
@@ -417,6 +421,7 @@ async fn run_async(command: Command, connection: &Connection, host: &Host) -> Ou
         Command::Alert(command) => alert::run(command, connection).await,
         Command::Alloc(command) => alloc::run(command, connection).await,
         Command::Audit(args) => Box::pin(audit::run(args, &connection.client())).await,
+        Command::User(command) => Box::pin(user::run(command, &connection.client())).await,
         Command::Trash(command) => Box::pin(trash::run(command, &connection.client())).await,
         Command::Backup(command) => Box::pin(backup::run(command, connection, host)).await,
         Command::Check(args) => check::run(args, connection).await,

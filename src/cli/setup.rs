@@ -1,5 +1,57 @@
 //! The arguments of the `setup` command.
 
+use std::path::Path;
+use std::sync::OnceLock;
+
+use crate::Host;
+use crate::client::{Client, ClientConfig};
+use crate::exit::{Failure, Outcome};
+use crate::user::first_login;
+
+/// The value of `-ui-host`. [`Args`] and [`Host`] are released, and cannot gain a field for it.
+static UI_HOST: OnceLock<String> = OnceLock::new();
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Command {
+    /// Serve the web UI at this DNS name with HTTPS, and print a link that creates the first login
+    #[arg(long, value_name = "NAME", value_parser = parse_host, conflicts_with_all = ["remove", "check"])]
+    ui_host: Option<String>,
+    #[command(flatten)]
+    args: Args,
+}
+
+impl Command {
+    pub(crate) fn run(self, host: &Host) -> Outcome {
+        if let Some(name) = self.ui_host {
+            UI_HOST.get_or_init(|| name);
+        }
+        (host.setup)(&self.args)
+    }
+}
+
+fn parse_host(text: &str) -> Result<String, String> {
+    let host = stead_routes::host::parse(text).ok().filter(|host| !host.starts_with('*'));
+    host.ok_or_else(|| {
+        "expected a name such as stead.example.com, without a scheme or a port".to_owned()
+    })
+}
+
+/// Returns the validated value of `-ui-host`.
+pub fn ui_host() -> Option<&'static str> {
+    UI_HOST.get().map(String::as_str)
+}
+
+/// Waits for the web UI at `host`, and prints its state and the link for the first Admin. `socket`
+/// is the admin socket of a server.
+pub fn print_first_login(socket: &Path, host: &str) -> Outcome {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime
+        .map_err(|error| Failure::with_context("failed to start the async runtime", &error))?;
+    let address = format!("unix://{}", socket.display());
+    let client = Client::new(ClientConfig { address, ..ClientConfig::default() });
+    runtime.block_on(Box::pin(first_login::run(&client, host)))
+}
+
 /// Install, upgrade or remove stead as a systemd service
 ///
 /// Copies this binary to /usr/local/bin, writes /etc/stead/stead.hcl if it is missing, and enables

@@ -11,11 +11,12 @@ use stead_cli::setup::Args;
 use crate::agent;
 use crate::setup::plan::{self, Goal, InstalledState, Join, Step};
 use crate::setup::purge::{self, Volumes};
-use crate::setup::{install, package};
+use crate::setup::{install, package, ui_host};
 
 const NEXT_STEPS: &str = "stead is running. Next:
   stead compose up -domain web=app.example.com  Serve the compose file in this directory on HTTPS
   stead job init                                Write an example job
+  sudo stead setup -ui-host stead.example.com   Serve the web UI on HTTPS, with a login
   stead ui                                      Open the web UI
   stead doctor                                  Check the host";
 
@@ -76,7 +77,9 @@ fn steps(installed: &InstalledState, goal: &Goal, user: Option<&str>) -> Result<
         "root" if installed.is_packaged => plan::root_only_step(current.as_deref()),
         user => plan::admin_user_step(user, current.as_deref()),
     });
-    let steps = plan::steps_with_settings(installed, goal, Vec::from_iter(setting))?;
+    let ui = stead_cli::setup::ui_host().map_or(Ok(None), ui_host::step)?;
+    let steps =
+        plan::steps_with_settings(installed, goal, setting.into_iter().chain(ui).collect())?;
     let is_owner = matches!(goal, Goal::Installed(_)) || !steps.is_empty();
     Ok(if is_owner { [package::takeover_steps(installed), steps].concat() } else { steps })
 }
@@ -107,13 +110,18 @@ fn print_plan(args: &Args, steps: &[Step], user: Option<&str>) -> anyhow::Result
     Ok(())
 }
 
-fn authorize(args: &Args) -> Result<(), Failure> {
+fn require_root() -> Result<(), Failure> {
     if !nix::unistd::geteuid().is_root() {
         // sudo does not search the user's PATH.
         let own = std::env::current_exe().unwrap_or_else(|_| "stead".into());
         return Err(Failure::new("setup must be run as root")
             .hint(format!("run `sudo {} setup` with the same flags", own.display())));
     }
+    Ok(())
+}
+
+fn authorize(args: &Args) -> Result<(), Failure> {
+    require_root()?;
     let is_interactive = std::io::stdin().is_terminal();
     if args.remove && !args.yes && !is_interactive {
         return Err(Failure::new("cannot confirm the removal: stdin is not a terminal")
@@ -154,6 +162,23 @@ fn remove(args: &Args, steps: &[Step]) -> anyhow::Result<()> {
     if args.purge { list_data("This data remains:") } else { Ok(()) }
 }
 
+/// Ends a setup after which the agent runs. Only root on a server can create the first login, and
+/// a host that joins leaves that to its cluster.
+fn finish(args: &Args, message: &str) -> Outcome {
+    let Some(host) = stead_cli::setup::ui_host().filter(|_| !args.dry_run && args.join.is_none())
+    else {
+        line(message);
+        return Ok(0);
+    };
+    require_root()?;
+    if install::config().is_some_and(|config| config.server.is_none()) {
+        line("stead is running. For a login link, run this command on a server too.");
+        return Ok(0);
+    }
+    let socket = install::data_dir().join(stead_config::admin_socket::SOCKET);
+    stead_cli::setup::print_first_login(&socket, host)
+}
+
 pub(super) fn run(args: &Args) -> Outcome {
     if args.check {
         return install::config_error().map_or(Ok(0), |error| Err(Failure::new(error)));
@@ -173,12 +198,14 @@ pub(super) fn run(args: &Args) -> Outcome {
         );
     }
     if steps.is_empty() {
-        line(if args.remove {
-            "stead is not installed"
-        } else {
-            "stead is already installed and running"
-        });
-        return Ok(0);
+        return finish(
+            args,
+            if args.remove {
+                "stead is not installed"
+            } else {
+                "stead is already installed and running"
+            },
+        );
     }
     install::check_writable(&steps).map_err(failed)?;
     if args.purge || replaces_cluster {
@@ -202,7 +229,7 @@ pub(super) fn run(args: &Args) -> Outcome {
     line(if installed.is_masked() {
         "The service is masked, so the agent was not restarted."
     } else if installed.active || steps.contains(&Step::Systemctl(&["start", "stead"])) {
-        NEXT_STEPS
+        return finish(args, NEXT_STEPS);
     } else {
         "The service stays disabled. To start it, run `sudo systemctl enable --now stead`."
     });

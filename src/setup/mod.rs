@@ -13,3 +13,4 @@ pub(crate) mod package;
 pub mod plan;
 pub(crate) mod purge;
 pub(crate) mod restore;
+pub(crate) mod ui_host;

@@ -64,7 +64,7 @@ pub struct Join {
 }
 
 /// Mode of the configuration file, which may contain tokens and registry credentials.
-const CONFIG_MODE: u32 = 0o640;
+pub(super) const CONFIG_MODE: u32 = 0o640;
 
 impl Join {
     /// Returns the steps that write the configuration and the token file.

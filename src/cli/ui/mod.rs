@@ -85,6 +85,13 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
     Ok(0)
 }
 
+/// Returns the UI's origin on the agent's own address, and the SSH tunnel that a browser needs.
+pub(super) async fn origin_and_tunnel(
+    client: &Client,
+) -> Result<(String, Option<String>), Failure> {
+    find_route(client, &Browser::detect()).await.map(|route| (route.origin, route.tunnel))
+}
+
 async fn find_route(client: &Client, browser: &Browser) -> Result<Route, Failure> {
     const CONTEXT: &str = "Error querying the agent";
     let disabled = || {
