@@ -7,6 +7,7 @@ use std::sync::Arc;
 use stead_account::audit::Audit;
 use stead_account::feature::Accounts;
 use stead_alert::feature::Alerts;
+use stead_apps::feature::Apps;
 use stead_autoscaler::feature::Autoscaler;
 use stead_backup::feature::Backups;
 use stead_client::ClientEndpoint;
@@ -39,6 +40,7 @@ pub(super) fn assemble(
     all.add(Audit::new(cx));
     all.add(Autoscaler::new(cx, &config.autoscaler));
     let ingress = all.add(Ingress::new(cx, ingress, logins));
+    all.add(Apps::new(cx));
     all.add(Connect::new(cx));
     all.add(Mesh::new(cx, mesh_config(config)));
     let alerts = all.add(Alerts::new(cx));

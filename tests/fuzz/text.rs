@@ -21,6 +21,7 @@ pub(crate) fn run(bytes: &[u8]) {
     let Ok(text) = text::normalize(bytes) else { return };
     assert!(!text::escape_controls(&text, &[]).contains(char::is_control));
     stead_alert::config::fuzz(&text);
+    stead_apps::fuzz::check(&text);
     stead_autoscaler::hetzner::fuzz(&text);
     drop(stead_builder::ignore::Rules::parse(&text).map(|rules| rules.excludes("a/b")));
     stead_compose::fuzz::check(&text);

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 use crate::project::{Extension, Project};
-use crate::record::MAIN_FILE;
+use crate::record::{Definition, MAIN_FILE, Source};
 use crate::{Diagnostic, LoadOptions, MemoryFiles, Step};
 
 pub const HEADER_KEY: &str = "x-stead-app";
@@ -66,6 +66,18 @@ impl Header {
             })?;
         let header = rendered.document.get(HEADER_KEY);
         Self::decode(header.ok_or_else(|| format!("the file has no `{HEADER_KEY}` key"))?)
+    }
+
+    /// Returns the header of a project that was installed from the catalog.
+    pub fn of_project(definition: &Definition) -> Option<Self> {
+        let Source::Catalog { .. } = definition.source else { return None };
+        Self::read(definition.files.0.get(MAIN_FILE)?).ok()
+    }
+
+    /// Returns the values for the first login, with their names.
+    pub fn shown<'a>(&self, definition: &'a Definition) -> Vec<(&'a str, &'a str)> {
+        let values = definition.values.0.iter().filter(|(name, _)| self.show.contains(name));
+        values.map(|(name, value)| (name.as_str(), value.as_str())).collect()
     }
 
     fn decode(value: &Json) -> Result<Self, String> {

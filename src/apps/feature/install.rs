@@ -1,0 +1,237 @@
+//! Reviews and installs an entry. The project is created by one request with the caller's
+//! permissions, so an interrupted installation leaves nothing of its own behind.
+
+use std::sync::Arc;
+
+use http::Method;
+use serde_json::json;
+use sha2::{Digest as _, Sha256};
+use stead_compose::catalog::{Install, Review, RiskKind};
+use stead_compose::record::{Applied, Definition, Edit, Preview, Problem, View};
+use stead_feature::calls::{json_body, read_json};
+use stead_feature::{Caller, decode, fail, now};
+use stead_http::Body;
+use stead_http::feature_api::FeatureRequest;
+use stead_http::node_api::NodeApiResult;
+use stead_model::JobKey;
+use stead_sys::error::ErrorKind;
+use stead_sys::ids::uuid;
+use stead_sys::tasks::cpu_bound;
+use stead_sys::text::excerpt;
+
+use super::{Apps, indexes, invalid};
+use crate::entry::Entry;
+use crate::generator::Generator;
+use crate::risks::{Findings, examine};
+
+const MAX_NAME_BYTES: usize = 63;
+
+/// An installation before its values are generated.
+struct Draft<'a> {
+    apps: &'a Apps,
+    caller: Caller,
+    namespace: String,
+    request: Install,
+    entry: Entry,
+    /// The deleted project of this name. It has values only if it came from the same entry.
+    deleted: Option<Definition>,
+}
+
+pub(super) async fn plan(apps: &Arc<Apps>, request: &FeatureRequest<'_>) -> NodeApiResult<Review> {
+    let draft = Draft::read(apps, request).await?;
+    let seed = apps.seed.lock().await.get_or_insert_with(new_seed).clone();
+    let (edit, mut review) = cpu_bound(|| draft.prepare(&seed))?;
+    let body = draft.call(Method::PUT, "/plan?", json_body(&edit)).await?;
+    let mut preview: Preview = read_json(body).await?;
+    preview.warnings.append(&mut review.preview.warnings);
+    Ok(Review { preview, ..review })
+}
+
+pub(super) async fn apply(
+    apps: &Arc<Apps>,
+    request: &FeatureRequest<'_>,
+) -> NodeApiResult<Applied> {
+    let draft = Draft::read(apps, request).await?;
+    let mut seed = apps.seed.lock().await;
+    let (edit, review) = cpu_bound(|| draft.prepare(seed.get_or_insert_with(new_seed)))?;
+    if !review.digest.is_empty() && draft.request.accept != review.digest {
+        let text = if draft.request.accept.is_empty() {
+            "the app needs a review; hint: plan the installation, and accept its digest"
+        } else {
+            "the app or its settings have changed since the review; hint: review it again"
+        };
+        return Err(fail(ErrorKind::Conflict, text));
+    }
+    let body = draft.call(Method::PUT, "?", json_body(&edit)).await?;
+    *seed = None;
+    let mut applied: Applied = read_json(body).await?;
+    applied.warnings.extend(review.preview.warnings);
+    Ok(applied)
+}
+
+fn new_seed() -> String {
+    [uuid(), uuid()].concat()
+}
+
+fn check_name(name: &str) -> NodeApiResult<()> {
+    let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    if name.len() <= MAX_NAME_BYTES
+        && name.starts_with(is_plain)
+        && name.chars().all(|c| is_plain(c) || c == '-' || c == '_')
+    {
+        return Ok(());
+    }
+    Err(invalid(format!(
+        "invalid name `{}`: expected at most {MAX_NAME_BYTES} lower-case letters, digits, `-` and `_`",
+        excerpt(name)
+    )))
+}
+
+impl<'a> Draft<'a> {
+    async fn read(apps: &'a Arc<Apps>, from: &FeatureRequest<'_>) -> NodeApiResult<Self> {
+        let mut request: Install = decode(from.body)?;
+        let entry = indexes::entry(apps, &request.app).await?;
+        if request.name.is_empty() {
+            request.name = entry.listing.project_name();
+        }
+        check_name(&request.name)?;
+        let namespace = match from.param("namespace") {
+            "" => "default".to_owned(),
+            "*" => return Err(invalid("an app needs one namespace, not `*`".to_owned())),
+            other => other.to_owned(),
+        };
+        let mut draft =
+            Self { apps, caller: Caller::of(from), namespace, request, entry, deleted: None };
+        let key = JobKey::new(draft.namespace.as_str(), draft.request.name.as_str());
+        let has_job = apps.cx.server()?.state().job(&key).is_some();
+        if has_job || draft.view("?").await?.is_some() {
+            let text = format!(
+                "a project or job named `{}` exists; hint: choose another name",
+                draft.request.name
+            );
+            return Err(fail(ErrorKind::Conflict, text));
+        }
+        // Another entry must not receive the old passwords.
+        draft.deleted = draft.view("?deleted=true&").await?;
+        if draft.deleted.as_ref().is_some_and(|it| it.source == draft.entry.source()) {
+            draft.deleted = draft.view("?deleted=true&reveal=true&").await?;
+        }
+        Ok(draft)
+    }
+
+    /// Calls a route of the project. `suffix` ends where a query parameter can follow.
+    async fn call(&self, method: Method, suffix: &str, body: Body) -> NodeApiResult<Body> {
+        let namespace: String =
+            url::form_urlencoded::byte_serialize(self.namespace.as_bytes()).collect();
+        let path = format!("project/{}{suffix}namespace={namespace}", self.request.name);
+        Box::pin(self.apps.cx.call_api_as(&self.caller, method, &path, body)).await
+    }
+
+    async fn view(&self, query: &str) -> NodeApiResult<Option<Definition>> {
+        match self.call(Method::GET, query, Body::empty()).await {
+            Ok(body) => Ok(Some(read_json::<View>(body).await?.definition)),
+            Err(error) if error.kind == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn examine(&self, definition: &Definition) -> NodeApiResult<Findings> {
+        let host = self.entry.host(&self.request).map_err(invalid)?;
+        examine(&self.request.name, definition, &host).map_err(invalid)
+    }
+
+    fn existing_volume(&self, found: &Findings) -> NodeApiResult<Option<String>> {
+        let state = self.apps.cx.server()?.state();
+        let mut names = state.host_volumes(&self.namespace).map(|volume| volume.name);
+        // A new project would replace the record with the passwords for any kept volume.
+        let prefix = format!("{}_", self.request.name);
+        let is_kept = |name: &str| self.deleted.is_some() && name.starts_with(&prefix);
+        Ok(names.find(|name| found.volumes.contains(name) || is_kept(name)))
+    }
+
+    /// Adapts a new project to the data of an earlier one, or refuses it. Returns warnings.
+    fn respect_data(&self, definition: &mut Definition) -> NodeApiResult<Vec<Problem>> {
+        let name = &self.request.name;
+        if let Some(old) = self.deleted.as_ref().filter(|old| old.source == definition.source) {
+            let found = self.examine(old).unwrap_or_default();
+            if found.writes_outside || self.existing_volume(&found)?.is_some() {
+                let mut warnings = self.entry.resume(&self.request, old, definition);
+                warnings.push(Problem {
+                    message: format!("the app continues with the kept volumes, passwords and Compose file of the deleted project `{name}`"),
+                    hint: Some("for an empty app, choose another name".to_owned()),
+                    ..Problem::default()
+                });
+                return Ok(warnings);
+            }
+            // The old volumes can still return from the trash.
+            let is_kept = |key: &String| {
+                self.entry.header.passwords.contains(key)
+                    && !self.request.values.0.contains_key(key)
+            };
+            definition
+                .values
+                .0
+                .extend(old.values.0.clone().into_iter().filter(|(key, _)| is_kept(key)));
+        }
+        match self.existing_volume(&self.examine(definition)?)? {
+            None => Ok(Vec::new()),
+            Some(volume) => Err(fail(
+                ErrorKind::Conflict,
+                format!(
+                    "the volume `{volume}` exists, and its data is not known to belong to this app; hint: choose another name, or delete the volume"
+                ),
+            )),
+        }
+    }
+
+    fn prepare(&self, seed: &str) -> NodeApiResult<(Edit, Review)> {
+        let Self { entry, request, .. } = self;
+        let identity = json!([self.namespace, request.name, entry.source(), entry.files]);
+        let seed = Sha256::digest(json!([seed, self.caller.grant(), identity]).to_string());
+        let mut definition =
+            entry.define(request, &mut Generator::new(seed.into(), now())).map_err(invalid)?;
+        let warnings = self.respect_data(&mut definition)?;
+        let mut found = self.examine(&definition)?;
+        if entry.is_built_in() {
+            // These entries exclude only caches.
+            found.risks.retain(|risk| risk.kind != RiskKind::NoBackup);
+        }
+        if found.has_login && !definition.domains.is_empty() && !self.apps.cx.server()?.has_acl() {
+            let text = "a stead login needs ACLs, which are disabled; hint: enable them, or turn the login off";
+            return Err(invalid(text.to_owned()));
+        }
+        let wants_login = entry.has_login(request) || !entry.login_reason().is_empty();
+        if wants_login && !found.has_login && !definition.domains.is_empty() {
+            found.add(
+                RiskKind::NoLogin,
+                "",
+                &format!("Anyone can open the app. {}", entry.login_reason()),
+            );
+        }
+        let shown = json!([identity, definition.domains, found.images, found.risks]).to_string();
+        let is_plain = entry.is_built_in() && found.risks.is_empty() && warnings.is_empty();
+        let review = Review {
+            digest: if is_plain { String::new() } else { format!("{:x}", Sha256::digest(shown)) },
+            images: found.images.into_iter().collect(),
+            risks: found.risks.into_iter().collect(),
+            preview: Preview { warnings, ..Preview::default() },
+        };
+        let edit = Edit {
+            expected_version: Some(0),
+            source: Some(definition.source),
+            set_files: definition.files,
+            set_values: definition.values,
+            // An inherited value was not part of the review.
+            delete_values: self
+                .deleted
+                .iter()
+                .flat_map(|old| old.values.0.keys().cloned())
+                .collect(),
+            domains: Some(definition.domains),
+            settings: Some(definition.settings),
+            note: format!("Installed {} from the catalog", entry.listing.reference()),
+            ..Edit::default()
+        };
+        Ok((edit, review))
+    }
+}
