@@ -13,6 +13,7 @@ mod agent_settings;
 mod alert;
 mod alloc;
 mod alloc_failures;
+mod app;
 mod audit;
 pub mod backup;
 mod check;
@@ -122,6 +123,9 @@ enum Command {
     /// Inspect and control allocations
     #[command(subcommand)]
     Alloc(alloc::Command),
+    /// Search the catalog, and install apps from it
+    #[command(subcommand)]
+    App(app::Command),
     Audit(audit::Args),
     /// Back up and restore the cluster state, configuration and volumes
     #[command(subcommand)]
@@ -423,6 +427,7 @@ async fn run_async(command: Command, connection: &Connection, host: &Host) -> Ou
         Command::Audit(args) => Box::pin(audit::run(args, &connection.client())).await,
         Command::User(command) => Box::pin(user::run(command, &connection.client())).await,
         Command::Trash(command) => Box::pin(trash::run(command, &connection.client())).await,
+        Command::App(command) => Box::pin(app::run(command, connection)).await,
         Command::Backup(command) => Box::pin(backup::run(command, connection, host)).await,
         Command::Check(args) => check::run(args, connection).await,
         Command::Compose(args) => Box::pin(compose::run(*args, connection)).await,
