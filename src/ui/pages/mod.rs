@@ -5,6 +5,7 @@ mod alerts;
 pub(crate) mod allocations;
 mod audit;
 mod backups;
+pub(crate) mod catalog;
 mod cluster;
 mod doctor;
 mod editor;
@@ -54,6 +55,7 @@ const AREAS: &[&[Route]] = &[
     images::ROUTES,
     variables::ROUTES,
     backups::ROUTES,
+    catalog::ROUTES,
     updates::ROUTES,
     scaling::ROUTES,
     alerts::ROUTES,

@@ -42,6 +42,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         None => Markup::default(),
     };
     let problems = summary::problems(cx, &assessed).await;
+    let notes = crate::pages::catalog::notes_card(cx, &view).await;
     let addresses = summary::addresses(cx, &assessed, &allocs).await;
     let usage = if nodes.is_empty() {
         Markup::default()
@@ -54,7 +55,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         (environment::missing(&view, &html! { a href=(url(cx, "/environment")) { "Open the environment" } }))
         (deployment)
         #summary.split.job-layout {
-            .stack { (services(cx, &view, job.as_ref(), &allocs)) }
+            .stack { (services(cx, &view, job.as_ref(), &allocs)) (notes) }
             .stack {
                 (addresses)
                 (details(cx, &view, job.is_some(), &allocs))
