@@ -17,6 +17,8 @@ pub struct AlertStatus {
     pub active: Vec<AlertEntry>,
     /// Ended problems and single events, newest first.
     pub recent: Vec<AlertEntry>,
+    /// The names of the events that a channel can select.
+    pub events: Vec<String>,
 }
 
 impl AlertStatus {

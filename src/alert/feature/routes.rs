@@ -66,6 +66,7 @@ fn status(cx: &Alerts, store: &Store) -> NodeApiResult<FeatureResponse> {
         }),
         active: ledger.active(),
         recent: ledger.recent(),
+        events: crate::Event::ALL.map(|event| event.name().to_owned()).into(),
     })
 }
 
@@ -92,6 +93,9 @@ async fn add(cx: &Alerts, store: &Store, request: &FeatureRequest<'_>) -> NodeAp
             return Err(test_failed(&error));
         }
     }
+    if request.param("dry_run") == "true" {
+        return Ok(());
+    }
     let insert = |config: &mut Config| -> NodeApiResult<()> {
         check(config)?;
         config.channels.insert(name.clone(), channel);
@@ -116,6 +120,9 @@ async fn set_heartbeat(
         let sent = HeartbeatClient::default().ping(&heartbeat).await;
         sent.map_err(|error| test_failed(&error.to_string()))?;
         last.success = now();
+    }
+    if request.param("dry_run") == "true" {
+        return Ok(());
     }
     let set = |config: &mut Config| {
         config.heartbeat = Some(heartbeat);
@@ -186,7 +193,7 @@ fn invalid(error: &Invalid) -> NodeApiError {
 }
 
 fn test_failed(error: &str) -> NodeApiError {
-    let text = format!("the test failed, so nothing was saved (-no-test skips it): {error}");
+    let text = format!("the test failed, so nothing was saved: {error}; -no-test skips the test");
     fail(ErrorKind::Invalid, text)
 }
 
