@@ -15,6 +15,8 @@ pub const PRUNE: &str = "prune";
 pub const REPAIR: &str = "repair";
 /// `BackupOperation::kind` of a restore.
 pub const RESTORE: &str = "restore";
+/// `BackupOperation::kind` of a restore into temporary space.
+pub const TEST_RESTORE: &str = "test restore";
 
 /// Size of the JSON that fits into a variable, even if every byte is escaped once more.
 pub const MAX_RECORD_BYTES: usize = 30 << 10;

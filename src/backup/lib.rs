@@ -1,5 +1,6 @@
 //! Backups in restic's repository format. [`feature`] runs them in the agent.
 
+mod browse;
 pub mod catalog;
 pub mod damage;
 pub mod details;

@@ -12,6 +12,7 @@ mod leader;
 pub mod node;
 mod recovery;
 mod routes;
+mod transfer;
 
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
@@ -47,6 +48,10 @@ pub struct Backups {
     configuring: Mutex<()>,
     /// Held while a request reads the repository, so that requests start one worker at a time.
     reading: Mutex<()>,
+    /// Workers that read a backup's files or test a target.
+    backup_readers: transfer::Slots<3>,
+    /// Requests for the current files of this node's volumes.
+    file_readers: transfer::Slots<8>,
     volumes: node::Volumes,
 }
 
@@ -90,6 +95,8 @@ impl Backups {
             planning: RwLock::default(),
             configuring: Mutex::default(),
             reading: Mutex::default(),
+            backup_readers: transfer::Slots::default(),
+            file_readers: transfer::Slots::default(),
             volumes: node::Volumes::default(),
         }
     }

@@ -6,6 +6,7 @@ use serde::Deserialize;
 use stead_feature::{Route, decode, decode_or_default, fail, respond, routes};
 use stead_http::feature_api::FeatureResponse;
 use stead_http::node_api::NodeApiResult;
+use stead_model::acl::Capability::{ReadFs, ReadJob};
 use stead_model::acl::Level::{Read, Write};
 use stead_sys::error::ErrorKind;
 use stead_view::{BackupCheckRequest, BackupKey, BackupOperation, BackupPrune};
@@ -13,7 +14,9 @@ use stead_view::{BackupCheckRequest, BackupKey, BackupOperation, BackupPrune};
 use super::leader::queue::Work;
 use super::leader::records::Settings;
 use super::leader::upkeep::{Task, Upkeep};
-use super::leader::{configure, project_files, restore, review, status, trash, upkeep};
+use super::leader::{
+    configure, data, project_files, restore, review, setup, status, test_restore, trash, upkeep,
+};
 use super::{Backups, node};
 use crate::request::Request;
 use crate::settings;
@@ -55,7 +58,26 @@ pub(super) const ALL: &[Route<Backups>] = routes! { |cx: Backups, r|
     Put "backup/cancel", Operator(Write), Leader => respond(&cx.queue.cancel(r.param("id"))?);
     Put "backup/restore", Management, Leader
         => start_restore(cx, &decode(r.body)?, r.param("no_trash") == "true").await;
-    Put "client/backup/*", Management, Node => node::serve(cx, r);
+    Get "backup/setup", Management, Leader => respond(&setup::read(&cx.store()?, r.param("target"))?);
+    Put "backup/setup", Management, Leader =>
+        respond(&setup::save(cx, &cx.store()?, r.param("target"), decode(r.body)?).await?);
+    Put "backup/setup/test", Management, Leader =>
+        respond(&setup::test(cx, &cx.store()?, r.param("target"), decode(r.body)?).await?);
+    Put "backup/test-restore", Operator(Write), Leader =>
+        respond(&test_restore::start(cx, &cx.store()?)?);
+    Get "checklist", Management, Leader => respond(&test_restore::checklist(cx, &cx.store()?)?);
+    Delete "checklist", Management, Leader => {
+        cx.store()?.put(test_restore::DISMISSED, &true).await?;
+        respond(&serde_json::Map::new())
+    };
+    Get "data/volumes", Namespace(&[ReadJob]), Leader => respond(&data::volumes(cx, &r).await?);
+    Get "data/backups", Namespace(&[ReadFs]), Leader => respond(&data::copies(cx, &r).await?);
+    Get "data/files", Namespace(&[ReadFs]), Leader => respond(&data::list(cx, &r).await?);
+    Get "data/download", Namespace(&[ReadFs]), Leader => data::download(cx, &r).await;
+    Put "client/backup/*", Management, Node => match r.id() {
+        node::files::ROUTE => node::files::serve(cx, r.body).await,
+        _ => node::serve(cx, r),
+    };
     Get "trash", Operator(Read), Leader => respond(&trash::list(cx, &cx.store()?).await);
     Delete "trash", Management, Leader => {
         let ids = (r.param("all") != "true").then(|| r.param("id"));

@@ -133,7 +133,7 @@ pub(super) fn descend(index: &Index, mut node: Node, path: &Path) -> Result<Node
     Ok(node)
 }
 
-fn describe(node: &Node) -> FileEntry {
+pub(super) fn describe(node: &Node) -> FileEntry {
     let kind = match node.node_type {
         _ if repair::is_lost(node) => "lost",
         NodeType::File => "file",

@@ -8,6 +8,7 @@ mod attributes;
 mod cache;
 mod cipher;
 mod content;
+mod export;
 mod index;
 mod lookup;
 mod maintain;
@@ -38,7 +39,7 @@ use self::cipher::Cipher;
 use self::index::Index;
 use self::store::Store;
 use crate::error::{EngineError, Failure, Result};
-use crate::worker::protocol::{Open, Opened};
+use crate::worker::protocol::{Mode, Open, Opened};
 use crate::{Listing, RecoveryKey, Snapshot};
 
 const MIB: u32 = 1024 * 1024;
@@ -70,16 +71,9 @@ pub(crate) struct Repository {
 impl Repository {
     pub(crate) fn open(open: &Open, meter: Arc<Meter>) -> Result<(Self, Opened)> {
         let target = &open.target;
-        ensure_mounted(target)?;
-        let backend = target.open(&HttpClientConfig {
-            ca_certificates: open.ca_certificates.clone(),
-            proxy: open.proxy.clone(),
-            no_proxy: open.no_proxy.clone(),
-        })?;
-        let cache = open.cache_dir.as_deref().and_then(Cache::open);
-        let store = Arc::new(Store::new(backend, cache.filter(|_| target.directory().is_none())));
+        let store = connect(open)?;
         let created = store.ids(FileType::Config)?.is_empty();
-        if created && (!open.create || open.repository_id.is_some()) {
+        if created && (open.mode != Mode::Create || open.repository_id.is_some()) {
             let message = format!("no backup repository at {target}");
             return Err(EngineError::new(Failure::NotARepository, message)
                 .with_hint("check the target's path, and that its disk is mounted"));
@@ -115,10 +109,22 @@ impl Repository {
             known: BTreeMap::new(),
             capture: None,
         };
-        if open.create && !created {
+        if open.mode == Mode::Create && !created {
             this.probe()?;
         }
         Ok((this, Opened { repository_id, created }))
+    }
+
+    /// Checks that the target is writable, and that the key opens its repository if it has one.
+    pub(crate) fn test(open: &Open, meter: Arc<Meter>) -> Result<Opened> {
+        let store = connect(open)?;
+        if store.ids(FileType::Config)?.is_empty() {
+            store.create().map_err(|error| store.explain(&error))?;
+            return probe(&store, open.target.is_append_only()).map(|()| Opened::default());
+        }
+        drop(store);
+        let (repository, opened) = Self::open(open, meter)?;
+        repository.probe().map(|()| opened)
     }
 
     /// Resets the state of the previous request.
@@ -127,15 +133,8 @@ impl Repository {
         self.meter.start(0);
     }
 
-    /// The probe is a pack file, so that a prune removes it after a crash.
     pub(crate) fn probe(&self) -> Result<()> {
-        let content = Id::random().to_hex().as_bytes().to_vec();
-        let id = self.store.put(FileType::Pack, content)?;
-        let read = self.store.get(FileType::Pack, &id);
-        if !self.is_append_only {
-            self.store.delete(FileType::Pack, &id)?;
-        }
-        read.map(drop)
+        probe(&self.store, self.is_append_only)
     }
 
     pub(crate) fn snapshots(&mut self) -> Result<Listing> {
@@ -170,6 +169,29 @@ impl Repository {
         let unread = ids.iter().filter(|id| !self.known.contains_key(id));
         Ok(unread.map(|id| id.to_hex().to_string()).collect())
     }
+}
+
+fn connect(open: &Open) -> Result<Arc<Store>> {
+    let target = &open.target;
+    ensure_mounted(target)?;
+    let backend = target.open(&HttpClientConfig {
+        ca_certificates: open.ca_certificates.clone(),
+        proxy: open.proxy.clone(),
+        no_proxy: open.no_proxy.clone(),
+    })?;
+    let cache = open.cache_dir.as_deref().and_then(Cache::open);
+    Ok(Arc::new(Store::new(backend, cache.filter(|_| target.directory().is_none()))))
+}
+
+/// The probe is a pack file, so that a prune removes it after a crash.
+fn probe(store: &Store, is_append_only: bool) -> Result<()> {
+    let content = Id::random().to_hex().as_bytes().to_vec();
+    let id = store.put(FileType::Pack, content)?;
+    let read = store.get(FileType::Pack, &id);
+    if !is_append_only {
+        store.delete(FileType::Pack, &id)?;
+    }
+    read.map(drop)
 }
 
 fn parse_id(text: &str) -> Result<Id> {

@@ -164,7 +164,7 @@ fn remove_damaged(
 }
 
 /// Returns the entries of a directory, and none for any other node.
-fn children(index: &Index, node: &Node, depth: usize) -> Result<Vec<Node>> {
+pub(super) fn children(index: &Index, node: &Node, depth: usize) -> Result<Vec<Node>> {
     match node.subtree {
         _ if repair::is_lost(node) => Err(repair::lost_error(Path::new(&node.name))),
         _ if !node.is_dir() => Ok(Vec::new()),
@@ -326,7 +326,7 @@ fn set_attributes(store: &Store, file: &File, path: &Path, node: &Node) -> Resul
     attributes::apply(file, node, warn).map_err(|error| unwritable(path, &error))
 }
 
-fn is_component(name: &OsStr) -> bool {
+pub(super) fn is_component(name: &OsStr) -> bool {
     let name = name.as_bytes();
     !matches!(name, b"" | b"." | b"..") && !name.contains(&b'/') && !name.contains(&0)
 }

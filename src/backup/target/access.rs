@@ -111,15 +111,18 @@ pub(super) fn read_file(path: &Path) -> Result<String, TargetError> {
     })
 }
 
-/// Returns the certificates in a PEM file, without any private key that it also holds.
 fn certificates(path: &Path) -> Result<String, TargetError> {
+    pem_certificates(&read_file(path)?, &path.to_string_lossy())
+}
+
+/// Returns the certificates in PEM text, without any private key that it also holds.
+pub(super) fn pem_certificates(text: &str, source: &str) -> Result<String, TargetError> {
     const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
     const END: &str = "-----END CERTIFICATE-----";
-    let text = read_file(path)?;
     let blocks = text.split(BEGIN).skip(1).filter_map(|rest| rest.split_once(END));
     let blocks: Vec<String> = blocks.map(|(data, _)| format!("{BEGIN}{data}{END}\n")).collect();
     if blocks.is_empty() {
-        return Err(TargetError::invalid(format!("{} holds no PEM certificate", path.display())));
+        return Err(TargetError::invalid(format!("{source} holds no PEM certificate")));
     }
     Ok(blocks.concat())
 }

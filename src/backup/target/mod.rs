@@ -9,6 +9,7 @@ mod backend;
 mod directory;
 mod disk;
 mod error;
+pub(crate) mod form;
 pub mod fuzz;
 mod location;
 mod s3;

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use super::{Label, Progress, Prune, Source};
+use crate::manifest::Item;
 use crate::target::Target;
 use crate::{EngineError, RecoveryKey};
 
@@ -16,7 +17,7 @@ use crate::{EngineError, RecoveryKey};
 pub(crate) struct Open {
     pub(crate) target: Target,
     pub(crate) key: RecoveryKey,
-    pub(crate) create: bool,
+    pub(crate) mode: Mode,
     pub(crate) repository_id: Option<String>,
     pub(crate) cache_dir: Option<PathBuf>,
     pub(crate) ca_certificates: Vec<PathBuf>,
@@ -61,6 +62,11 @@ pub(crate) enum Request {
         snapshot: String,
         path: String,
     },
+    ListPage {
+        at: ItemPath,
+        after: String,
+    },
+    Export(ItemPath),
     Roots {
         snapshots: Vec<String>,
     },
@@ -73,6 +79,30 @@ pub(crate) enum Request {
         percent: u8,
     },
     Close,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Mode {
+    Existing,
+    /// Creates the repository if the target has none.
+    Create,
+    /// Tests the target, and exits.
+    Test,
+}
+
+/// A path within an item of a backup.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ItemPath {
+    pub(crate) snapshot: String,
+    pub(crate) root: String,
+    /// Relative to `root`, in the encoding of [`crate::browse`].
+    pub(crate) path: String,
+}
+
+impl ItemPath {
+    pub(crate) fn new(item: &Item, path: &str) -> Self {
+        Self { snapshot: item.snapshot.clone(), root: item.path.clone(), path: path.to_owned() }
+    }
 }
 
 /// A part of a stream.

@@ -15,7 +15,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::limits;
-use super::protocol::{Event, Input, Open, Request};
+use super::protocol::{Event, Input, Mode, Open, Request};
 use crate::error::{EngineError, Failure, Result};
 use crate::repository::{Meter, Repository};
 
@@ -50,6 +50,10 @@ fn die_with_parent() {
 fn serve(stdin: &mut StdinLock<'_>) -> io::Result<()> {
     let open: Open = receive(stdin)?;
     let meter = Meter::new(|progress| emit(&Event::Progress(progress), &[]));
+    if open.mode == Mode::Test {
+        respond(Repository::test(&open, meter));
+        return Ok(());
+    }
     let mut repository = match Repository::open(&open, Arc::clone(&meter)) {
         Ok((repository, opened)) => {
             respond(Ok(opened));
@@ -85,6 +89,12 @@ fn serve(stdin: &mut StdinLock<'_>) -> io::Result<()> {
             Request::ListFiles { snapshot, path } => {
                 respond(repository.list_files(&snapshot, &path));
             }
+            Request::ListPage { at, after } => respond(repository.list_page(&at, &after)),
+            Request::Export(at) => {
+                // The buffer must be dropped before the response is sent.
+                let exported = repository.export(&at, &mut io::BufWriter::new(DataEvents));
+                respond(exported);
+            }
             Request::Roots { snapshots } => respond(repository.roots(&snapshots)),
             Request::Repair => respond(repository.repair()),
             Request::Forget { snapshots } => respond(repository.forget(&snapshots)),
@@ -106,6 +116,20 @@ fn emit(event: &Event, payload: &[u8]) {
     line.push(b'\n');
     let mut out = io::stdout().lock();
     drop(out.write_all(&line).and_then(|()| out.write_all(payload)).and_then(|()| out.flush()));
+}
+
+/// Sends each write as an event.
+struct DataEvents;
+
+impl io::Write for DataEvents {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        emit(&Event::Data(bytes.len()), bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 fn respond<T: Serialize>(result: Result<T>) {

@@ -17,7 +17,7 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::time::timeout;
 
 use super::capture::{Captured, Volume};
-use super::protocol::{Event, Input, Open, Opened, Request};
+use super::protocol::{Event, Input, ItemPath, Mode, Open, Opened, Request};
 use super::{
     Checked, FileEntry, Label, Listing, Progress, Prune, Pruned, Repaired, Restored, Salvaged,
     Saved, Source, VERB,
@@ -110,16 +110,25 @@ struct Streams<'a> {
 impl Session {
     /// Opens an existing repository.
     pub async fn open(options: &Options) -> Result<Self> {
-        Self::start(options, false).await
+        Self::start(options, Mode::Existing).await
     }
 
     /// Opens the repository, or creates it if the target has none and `repository_id` is not set.
     /// Fails if the target is not writable.
     pub async fn init(options: &Options) -> Result<Self> {
-        Self::start(options, true).await
+        Self::start(options, Mode::Create).await
     }
 
-    async fn start(options: &Options, create: bool) -> Result<Self> {
+    /// Tests a target without creating a repository. Returns the ID of the one that it holds, or
+    /// an empty string.
+    pub(crate) async fn test(options: &Options) -> Result<String> {
+        let session = Self::start(options, Mode::Test).await?;
+        let id = session.repository_id().to_owned();
+        session.close().await;
+        Ok(id)
+    }
+
+    async fn start(options: &Options, mode: Mode) -> Result<Self> {
         let process =
             spawn(options).map_err(|error| EngineError::local("start the backup worker", error))?;
         let mut session = Self {
@@ -130,7 +139,7 @@ impl Session {
         let open = Open {
             target: options.target.clone(),
             key: options.key.clone(),
-            create,
+            mode,
             repository_id: options.repository_id.clone(),
             cache_dir: options.cache_dir.clone(),
             ca_certificates: options.http.ca_certificates.clone(),
@@ -284,6 +293,24 @@ impl Session {
     pub async fn list_files(&mut self, snapshot: &str, path: &str) -> Result<Vec<FileEntry>> {
         let request = Request::ListFiles { snapshot: snapshot.to_owned(), path: path.to_owned() };
         self.call(&request, Streams::default()).await
+    }
+
+    pub(crate) async fn list_page(
+        &mut self,
+        at: ItemPath,
+        after: String,
+    ) -> Result<stead_view::DataListing> {
+        self.call(&Request::ListPage { at, after }, Streams::default()).await
+    }
+
+    /// Like [`Self::dump`], and writes a directory as a tar archive.
+    pub(crate) async fn export(
+        &mut self,
+        at: ItemPath,
+        output: &mut (impl AsyncWrite + Unpin + Send),
+    ) -> Result<()> {
+        self.call(&Request::Export(at), Streams { output: Some(output), ..Streams::default() })
+            .await
     }
 
     pub(crate) async fn roots(&mut self, snapshots: Vec<String>) -> Result<Roots> {

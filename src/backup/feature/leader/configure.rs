@@ -31,6 +31,62 @@ const MAX_NAME_BYTES: usize = 32;
 const MAX_WARNINGS: usize = 10;
 const MAX_WARNING_BYTES: usize = 600;
 
+/// A valid change of one target's settings.
+pub(super) struct Change<'a> {
+    name: &'a str,
+    current: Option<Settings>,
+    others: Vec<Settings>,
+    config: BackupConfig,
+    is_rescheduled: bool,
+}
+
+impl<'a> Change<'a> {
+    pub(super) fn new(
+        store: &Store,
+        name: &'a str,
+        request: &BackupConfigRequest,
+    ) -> NodeApiResult<Self> {
+        let name = if name.is_empty() { MAIN } else { name };
+        let (mut own, others): (Vec<_>, Vec<_>) =
+            Settings::all(store)?.into_iter().partition(|it| it.name == name);
+        let current = own.pop();
+        // A new target starts with the key and the retention of the first.
+        let model = current.as_ref().or_else(|| others.first());
+        if request.target.is_none() && name != MAIN {
+            Settings::of_target(store, name)?;
+        }
+        let before = model.map_or_else(defaults, |current| current.config.clone());
+        let config = settings::apply(&before, request, Timestamp(clock::unix_nanos()))
+            .map_err(|text| fail(ErrorKind::Invalid, text))?;
+        if name != MAIN {
+            check_further_target(name, &others, &config)?;
+        }
+        let is_rescheduled = schedules(&config) != schedules(&before);
+        Ok(Self { name, current, others, config, is_rescheduled })
+    }
+
+    pub(super) fn repository(&self, request: &BackupConfigRequest) -> NodeApiResult<Repository> {
+        let model = self.current.as_ref().or_else(|| self.others.first());
+        requested_repository(request, model, &self.config)
+    }
+
+    /// Fails if another target has the repository with this ID.
+    pub(super) fn check_unused(&self, id: &str) -> NodeApiResult<()> {
+        if let Some(other) = self.others.iter().find(|it| it.repository_id == id) {
+            let text = format!(
+                "target {} has the same repository; hint: choose an empty target",
+                other.name
+            );
+            return Err(fail(ErrorKind::Conflict, text));
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn defaults() -> BackupConfig {
+    settings::defaults(TimeZone::system().iana_name().unwrap_or("UTC"))
+}
+
 /// Applies a request to the target `name`, by default the first. Nothing changes unless the leader
 /// can write to the target.
 pub(crate) async fn apply(
@@ -40,44 +96,22 @@ pub(crate) async fn apply(
     request: BackupConfigRequest,
 ) -> NodeApiResult<BackupConfigured> {
     let _configuring = cx.configuring.lock().await;
-    let name = if name.is_empty() { MAIN } else { name };
-    let (mut own, others): (Vec<_>, Vec<_>) =
-        Settings::all(store)?.into_iter().partition(|it| it.name == name);
-    let current = own.pop();
-    // A new target starts with the key and the retention of the first.
-    let model = current.as_ref().or_else(|| others.first());
-    if request.target.is_none() && name != MAIN {
-        Settings::of_target(store, name)?;
-    }
-    let before = model.map_or_else(
-        || settings::defaults(TimeZone::system().iana_name().unwrap_or("UTC")),
-        |current| current.config.clone(),
-    );
-    let config = settings::apply(&before, &request, Timestamp(clock::unix_nanos()))
-        .map_err(|text| fail(ErrorKind::Invalid, text))?;
-    if name != MAIN {
-        check_further_target(name, &others, &config)?;
-    }
-    let is_rescheduled = schedules(&config) != schedules(&before);
+    let change = Change::new(store, name, &request)?;
+    let (name, config) = (change.name, change.config.clone());
     let mut response = BackupConfigured::default();
     let mut idle = None;
     let mut settings = if request.target.is_some() || request.key.is_some() {
         idle = Some(wait_until_idle(cx).await?);
-        let repository = requested_repository(&request, model, &config)?;
+        let repository = change.repository(&request)?;
         let mut settings = open(cx, name, repository, config, &request, &mut response).await?;
-        if let Some(other) = others.iter().find(|it| it.repository_id == settings.repository_id) {
-            let text = format!(
-                "target {} has the same repository; hint: choose an empty target",
-                other.name
-            );
-            return Err(fail(ErrorKind::Conflict, text));
-        }
+        change.check_unused(&settings.repository_id)?;
         probe_nodes(cx, store, &mut settings, &mut response).await;
         settings
     } else {
         Settings { config, ..Settings::of_target(store, name)? }
     };
 
+    let Change { current, is_rescheduled, .. } = change;
     let same = current.filter(|current| current.repository_id == settings.repository_id);
     settings.configured =
         same.as_ref().filter(|_| !is_rescheduled).map_or_else(now, |same| same.configured);

@@ -10,6 +10,7 @@
 //! are in `schedule`, `retention` and `selection`.
 
 pub(super) mod configure;
+pub(super) mod data;
 mod images;
 pub(super) mod project_files;
 pub(super) mod queue;
@@ -20,8 +21,10 @@ pub(super) mod restore;
 pub(super) mod review;
 mod run;
 mod runner;
+pub(super) mod setup;
 pub(super) mod status;
 mod targets;
+pub(super) mod test_restore;
 pub(super) mod trash;
 pub(super) mod upkeep;
 

@@ -24,6 +24,8 @@ pub(crate) enum Work {
     Backup,
     Upkeep(Box<Upkeep>),
     Restore(restore::Source),
+    /// Tests the backup with this ID.
+    TestRestore(String),
 }
 
 impl Work {
@@ -32,6 +34,7 @@ impl Work {
             Self::Backup => history::BACKUP,
             Self::Upkeep(upkeep) => upkeep.task.kind(),
             Self::Restore(_) => history::RESTORE,
+            Self::TestRestore(_) => history::TEST_RESTORE,
         }
     }
 }
@@ -176,6 +179,13 @@ impl Queue {
         let entries = lock(&self.entries);
         let found = entries.iter().find(|entry| id.is_empty() || entry.operation.id == id);
         found.map(|entry| Arc::clone(&entry.operation))
+    }
+
+    /// Returns the first operation of a kind that has not been cancelled.
+    pub(super) fn of_kind(&self, kind: &str) -> Option<BackupOperation> {
+        let entries = lock(&self.entries);
+        let wanted = entries.iter().filter(|entry| !entry.operation.cancel.is_cancelled());
+        wanted.map(|entry| entry.operation.view()).find(|view| view.kind == kind)
     }
 
     /// Returns the IDs of the backups from which the waiting operations restore.

@@ -15,7 +15,7 @@ use stead_view::BackupOperation;
 use super::queue::{Operation, Queue, Work};
 use super::records::{self, HISTORY, SETTINGS, Settings};
 use super::upkeep::{self, Task};
-use super::{restore, targets};
+use super::{restore, targets, test_restore};
 use crate::feature::Backups;
 use crate::schedule::{self, Due, Times};
 use crate::{history, settings};
@@ -136,7 +136,7 @@ async fn execute(
             operation.note_wait(store);
             Some(operation.cancellable(async { Ok(cx.engine.exclude(store).await) }).await?)
         }
-        Work::Upkeep(_) | Work::Restore(_) => None,
+        Work::Upkeep(_) | Work::TestRestore(_) | Work::Restore(_) => None,
     };
     operation.phase(if matches!(work, Work::Restore(_)) {
         "preparing"
@@ -150,6 +150,7 @@ async fn execute(
     let work = match work {
         Work::Backup => targets::back_up(cx, store, operation).boxed(),
         Work::Upkeep(work) => upkeep::execute(cx, store, work, operation).boxed(),
+        Work::TestRestore(id) => test_restore::execute(cx, store, id, operation).boxed(),
         // A cancelled restore must still undo its steps.
         Work::Restore(source) => {
             return restore::execute(cx, store, &source, operation).await;

@@ -15,7 +15,7 @@ use super::run::counted;
 use super::status::backup_view;
 use super::targets::{self, Results};
 use crate::catalog::{Catalog, ORPHAN_AGE};
-use crate::feature::Backups;
+use crate::feature::{Backups, RestoredState};
 use crate::manifest::{Kind, Manifest};
 use crate::target::Target;
 use crate::{EngineError, Failure, Prune, history, retention};
@@ -127,24 +127,12 @@ async fn check(
     if let Some(fault) = catalog.faults().first() {
         return Err(fail(ErrorKind::Internal, fault));
     }
-    let state = catalog.backups.iter().find_map(|it| Some((it, it.find(Kind::State)?)));
-    let Some((backup, state)) = state else {
+    let Some(backup) = catalog.backups.iter().find(|it| it.find(Kind::State).is_some()) else {
         let text = "the repository has no backup; hint: run `stead backup run`";
         return Err(fail(ErrorKind::NotFound, text));
     };
 
-    operation.phase("restoring the state into a scratch agent");
-    let scratch = Scratch::create(store).await?;
-    let path = scratch.path().join("state.snap");
-    let mut file = tokio::fs::File::create(&path).await.map_err(|it| Scratch::error(&it))?;
-    session.dump(&state.snapshot, &state.path, &mut file, |_| {}).await.map_err(engine_error)?;
-    file.flush().await.map_err(|it| Scratch::error(&it))?;
-    session.close().await;
-    let restored = cx.recovery.check_snapshot(&path, settings.key.expose(), scratch.path()).await;
-    let restored = restored.map_err(|error| {
-        let text = format!("failed to restore the state of backup {}: {error}", backup.id);
-        fail(ErrorKind::Internal, text)
-    })?;
+    let restored = restore_state(cx, store, settings, session, backup, operation).await?;
     Ok(format!(
         "Checked {} and {percent}% of the data, and restored the state of {} with {}, {}, {} and {}",
         counted(catalog.backups.len(), "backup"),
@@ -154,6 +142,31 @@ async fn check(
         counted(restored.tokens, "token"),
         counted(restored.nodes, "node"),
     ))
+}
+
+/// Restores the cluster state of a backup into a temporary server.
+pub(super) async fn restore_state(
+    cx: &Backups,
+    store: &Store,
+    settings: &Settings,
+    mut session: crate::Session,
+    backup: &Manifest,
+    operation: &Operation,
+) -> NodeApiResult<RestoredState> {
+    let missing = || fail(ErrorKind::NotFound, "the backup lacks the cluster state");
+    let state = backup.find(Kind::State).ok_or_else(missing)?;
+    operation.phase("restoring the state into a scratch agent");
+    let scratch = Scratch::create(store).await?;
+    let path = scratch.path().join("state.snap");
+    let mut file = tokio::fs::File::create(&path).await.map_err(|it| Scratch::error(&it))?;
+    session.dump(&state.snapshot, &state.path, &mut file, |_| {}).await.map_err(engine_error)?;
+    file.flush().await.map_err(|it| Scratch::error(&it))?;
+    session.close().await;
+    let restored = cx.recovery.check_snapshot(&path, settings.key.expose(), scratch.path()).await;
+    restored.map_err(|error| {
+        let text = format!("failed to restore the state of backup {}: {error}", backup.id);
+        fail(ErrorKind::Internal, text)
+    })
 }
 
 fn refuse_damage(store: &Store, settings: &Settings) -> NodeApiResult<()> {

@@ -279,12 +279,8 @@ impl Download<'_> {
             self.session.salvage(&item.snapshot, &item.path, dir, |it| report(it.done, it.total));
         // The item's size includes the holes of sparse files, so it does not show the space needed.
         let filled = async {
-            loop {
-                if let Err(error) = check_space(work_dir, 0) {
-                    return io::Error::other(format!("{error}; {}", in_volume::HINT));
-                }
-                tokio::time::sleep(SPACE_INTERVAL).await;
-            }
+            let error = until_full(work_dir).await;
+            io::Error::other(format!("{error}; {}", in_volume::HINT))
         };
         let salvaged = tokio::select! {
             salvaged = salvaged => salvaged,
@@ -304,6 +300,16 @@ impl Download<'_> {
         self.result.missing.extend(outcome.missing);
         self.result.warnings.extend(outcome.warnings);
         Ok(outcome.is_readable)
+    }
+}
+
+/// Waits until the file system of `dir` has too little space left for the tasks.
+pub(super) async fn until_full(dir: &Path) -> io::Error {
+    loop {
+        if let Err(error) = check_space(dir, 0) {
+            return error;
+        }
+        tokio::time::sleep(SPACE_INTERVAL).await;
     }
 }
 

@@ -18,6 +18,7 @@ mod describe;
 mod destination;
 mod download;
 mod dump;
+pub(super) mod files;
 mod images;
 mod in_volume;
 mod journal;
@@ -27,6 +28,7 @@ mod spared;
 mod stage;
 mod survey;
 mod swap;
+mod test_restore;
 mod trash;
 mod upload;
 mod written;
@@ -51,13 +53,15 @@ pub(crate) use self::download::Order;
 pub(crate) use self::images::ImageRequest;
 use self::protocol::{Event, Request};
 pub(crate) use self::protocol::{Progress, Repository};
-pub(super) use self::remote::{backup, describe, download, images, measure, probe};
+pub(super) use self::remote::{backup, describe, download, images, measure, probe, test_restore};
 pub use self::remote::{
     commit, empty_trash, inventory, pending, snapshot, stage_trash, swap, swap as rollback, trash,
     undo, written_by,
 };
 pub use self::survey::{Mounted, running};
+pub(crate) use self::test_restore::Tested;
 pub(super) use self::trash::maintain as maintain_trash;
+pub(super) use self::upload::shared_disk;
 pub use self::written::WrittenItem;
 use super::Backups;
 use crate::EngineError;
@@ -102,6 +106,8 @@ struct Local<'a> {
     progress: watch::Sender<Progress>,
     /// The directories of all backup targets.
     targets: Vec<PathBuf>,
+    /// Whether a survey searches volumes for mounts and subvolumes, which can take minutes.
+    finds_nested: bool,
 }
 
 impl<'a> Local<'a> {
@@ -111,7 +117,7 @@ impl<'a> Local<'a> {
         let created =
             blocking(move || paths::create_private(&dir).and_then(|()| dir.canonicalize()));
         let dir = created.await.map_err(failed("create the directory for local copies"))?;
-        Ok(Self { cx, client, dir, progress, targets: Vec::new() })
+        Ok(Self { cx, client, dir, progress, targets: Vec::new(), finds_nested: true })
     }
 
     /// Starts a phase, and returns the function that reports its progress.
@@ -215,6 +221,10 @@ async fn dispatch(local: &Local<'_>, call: Request) -> NodeApiResult<Value> {
             let mut survey = survey::survey(local, uses).await?;
             survey.exclude_target(repository.target.directory());
             json!(download::run(local, &survey, &repository, &id, &order).await?)
+        }
+        Request::TestRestore { repository, id, items, uses } => {
+            let survey = survey::survey(local, uses).await?;
+            json!(Box::pin(test_restore::run(local, &survey, &repository, &id, &items)).await?)
         }
         Request::Snapshot { id, paths, uses, target } => {
             let mut survey = survey::for_snapshot(local, uses).await?;

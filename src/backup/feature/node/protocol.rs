@@ -99,6 +99,12 @@ pub(super) enum Request {
         beside: bool,
         uses: Vec<Use>,
     },
+    TestRestore {
+        repository: Repository,
+        id: String,
+        items: Vec<Item>,
+        uses: Vec<Use>,
+    },
     Snapshot {
         id: String,
         paths: Vec<String>,
@@ -150,6 +156,7 @@ impl Request {
             Self::Backup { .. } => "backup",
             Self::Download { .. } => "download",
             Self::Restore { .. } => "restore",
+            Self::TestRestore { .. } => "test-restore",
             Self::Snapshot { .. } => "snapshot",
             Self::Swap { .. } => "swap",
             Self::Undo { .. } => "undo",
@@ -169,6 +176,7 @@ impl Request {
             Self::Written { .. } | Self::Describe { .. } | Self::Measure { .. } => None,
             Self::Download { id, .. }
             | Self::Restore { id, .. }
+            | Self::TestRestore { id, .. }
             | Self::Snapshot { id, .. }
             | Self::Swap { id }
             | Self::StageTrash { id, .. }

@@ -134,6 +134,19 @@ pub(crate) async fn download(
     result
 }
 
+/// Restores items into temporary directories, and returns the result of each.
+pub(crate) async fn test_restore(
+    cx: &Backups,
+    node: &Arc<Node>,
+    repository: &Repository,
+    id: &str,
+    items: Vec<Item>,
+    on_progress: impl FnMut(Progress) + Send,
+) -> NodeApiResult<Vec<super::Tested>> {
+    let (repository, id, uses) = (repository.clone(), id.to_owned(), declared(cx, node));
+    call(cx, node, Request::TestRestore { repository, id, items, uses }, on_progress).await
+}
+
 /// Stages a local copy of the volumes with these host paths. Ignores those that are not local data,
 /// or that are excluded from snapshots.
 pub async fn snapshot(

@@ -223,7 +223,7 @@ async fn examine(local: &Local<'_>, survey: &mut Survey, index: usize) -> Vec<Vo
             || (!image_paths.is_empty() && image_paths.iter().all(|path| has(Path::new(path))))
     });
     let Item { status, is_dumped, is_file, excluded, .. } = volume.item.clone();
-    let is_searched = !is_file && (status == Status::Saved || is_dumped);
+    let is_searched = local.finds_nested && !is_file && (status == Status::Saved || is_dumped);
     let Some(real) = volume.real.clone().filter(|_| is_searched) else { return Vec::new() };
     let found = within(SEARCH_TIMEOUT, move || nested::find(&real, &excluded)).await;
     let found = found.unwrap_or_else(|error| {

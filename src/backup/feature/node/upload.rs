@@ -27,15 +27,21 @@ pub(super) async fn probe(
 ) -> NodeApiResult<Vec<String>> {
     let mut session = Session::open(&repository.options(local.cx)).await.map_err(engine_error)?;
     session.probe().await.map_err(engine_error)?;
-    let Some(target) = repository.target.directory() else { return Ok(Vec::new()) };
+    Ok(Vec::from_iter(shared_disk(local.cx, &repository.target, &local.client.node().name)))
+}
+
+/// Returns a warning if the target is a directory on the disk of this agent's data.
+pub(crate) fn shared_disk(
+    cx: &crate::feature::Backups,
+    target: &crate::target::Target,
+    node: &str,
+) -> Option<String> {
     let device = |path: &std::path::Path| path.metadata().map(|meta| meta.dev()).ok();
-    let is_shared = device(target) == device(&local.cx.config.data_dir);
     let warning = format!(
-        "{} is on the same file system as the data of node {}, so a disk failure destroys both",
-        target.display(),
-        local.client.node().name
+        "{target} is on the same file system as the data of node {node}, so a disk failure \
+         destroys both"
     );
-    Ok(Vec::from_iter(is_shared.then_some(warning)))
+    (device(target.directory()?) == device(&cx.config.data_dir)).then_some(warning)
 }
 
 struct Run<'a> {

@@ -1,4 +1,4 @@
-//! Chooses the host key and the login of a new SFTP target, on the host where the CLI runs.
+//! Chooses the host key and the login of a new SFTP target.
 
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
@@ -93,18 +93,23 @@ fn no_server(SftpLocation { host, port, .. }: &SftpLocation) -> TargetError {
 /// Reads a private key, and checks that it needs no passphrase.
 fn private_key(path: &Path) -> StoreResult<String> {
     let key = read_file(path)?.replace("\r\n", "\n");
-    let file = MemoryFile::new(&key)?;
-    if run("ssh-keygen", &["-y", "-P", "", "-f", &file.path()])?.is_empty() {
-        let message = format!(
-            "invalid SSH key {}: expected a private key without a passphrase",
-            path.display()
-        );
-        return Err(TargetError::invalid(message).with_hint("omit -ssh-key to generate a key"));
-    }
+    public_key(&key, &path.to_string_lossy())?;
     Ok(key)
 }
 
-fn generate_key(dir: &Path) -> StoreResult<PathBuf> {
+/// Returns the public half of a private key, which must have no passphrase.
+pub(in crate::target) fn public_key(key: &str, source: &str) -> StoreResult<String> {
+    let file = MemoryFile::new(key)?;
+    let public = run("ssh-keygen", &["-y", "-P", "", "-f", &file.path()])?;
+    if public.is_empty() {
+        let message =
+            format!("invalid SSH key {source}: expected a private key without a passphrase");
+        return Err(TargetError::invalid(message).with_hint("omit -ssh-key to generate a key"));
+    }
+    Ok(public.trim().to_owned())
+}
+
+pub(in crate::target) fn generate_key(dir: &Path) -> StoreResult<PathBuf> {
     let path = dir.join(OWN_KEY);
     if !path.exists() {
         // A failure of either step is reported below.
@@ -122,7 +127,7 @@ fn generate_key(dir: &Path) -> StoreResult<PathBuf> {
 
 /// Returns the host keys to pin: the one with the `expected` fingerprint, those in `known_hosts`, or
 /// those that the server presents.
-fn host_keys(
+pub(in crate::target) fn host_keys(
     at: &SftpLocation,
     expected: Option<&str>,
     dir: &Path,
@@ -178,7 +183,7 @@ fn public_keys(lines: &str) -> Vec<String> {
     keys.filter(|key| is_public_key(key) && !revoked.contains(key)).take(8).collect()
 }
 
-fn fingerprint(key: &str) -> StoreResult<String> {
+pub(in crate::target) fn fingerprint(key: &str) -> StoreResult<String> {
     let file = MemoryFile::new(key)?;
     let output = run("ssh-keygen", &["-l", "-E", "sha256", "-f", &file.path()])?;
     let fingerprint = output.split(' ').nth(1).map(str::to_owned);

@@ -1,0 +1,280 @@
+//! `/v1/data/…`: the volumes of a job, and their files on a node or in a backup.
+//!
+//! A request names a volume with `volume`, `node`, `namespace` and optionally `key`, a backup with
+//! `backup` and `target`, and a file with `path`.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use futures::{StreamExt as _, TryStreamExt as _};
+use serde::de::DeserializeOwned;
+use stead_feature::calls::read_json;
+use stead_feature::{Store, fail};
+use stead_http::feature_api::{FeatureRequest, FeatureResponse};
+use stead_http::node_api::{NodeApiError, NodeApiResult};
+use stead_model::Node;
+use stead_model::acl::rules::HostVolumeCapability::{MountReadonly, MountReadwrite};
+use stead_model::acl::{Capability, Permission};
+use stead_model::host_volume::named_key;
+use stead_sys::error::ErrorKind;
+use stead_sys::text::excerpt;
+use stead_view::{DataCopies, DataCopy, DataListing, DataSize, DataVolume, JobData};
+
+use super::records::Settings;
+use super::repository::{self, engine_error};
+use crate::Session;
+use crate::catalog::Catalog;
+use crate::feature::node::files::{self, Query};
+use crate::feature::{Backups, transfer};
+use crate::manifest::{Item, JobRef, Kind, Manifest, Status};
+use crate::placement::find_node;
+use crate::worker::protocol::ItemPath;
+
+/// Time for which a list of copies waits for each target.
+const CATALOG_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The names of targets, each with one of its backups. Newest first.
+type AllBackups = Vec<(String, Manifest)>;
+
+fn namespace<'a>(request: &FeatureRequest<'a>) -> &'a str {
+    Some(request.param("namespace")).filter(|it| !it.is_empty()).unwrap_or("default")
+}
+
+/// Returns whether the caller could also get the item's files by running a job. A host path needs a
+/// management token, because the agent reads it as root.
+fn may_read(request: &FeatureRequest<'_>, item: &Item) -> bool {
+    let namespace = namespace(request);
+    let has = |capability| request.allows(Permission::In(namespace, &[capability]));
+    let may_mount = if item.volume_key.is_empty() {
+        item.kind == Kind::Dump
+    } else if item.volume_key == named_key(namespace, &item.name) {
+        // A named volume without a definition is bound to a host path.
+        !item.definition.is_null()
+    } else {
+        [MountReadonly, MountReadwrite]
+            .into_iter()
+            .any(|it| request.allows(Permission::HostVolume(&item.name, it)))
+    };
+    let is_visible = item.namespace.is_empty() || item.namespace == namespace;
+    request.allows(Permission::Management)
+        || (is_visible && may_mount && has(Capability::ReadFs) && has(Capability::SubmitJob))
+}
+
+fn is_data(item: &Item) -> bool {
+    matches!(item.kind, Kind::Volume | Kind::Dump)
+}
+
+fn is_named(request: &FeatureRequest<'_>, item: &Item) -> bool {
+    is_data(item)
+        && item.name == request.param("volume")
+        && (item.namespace.is_empty() || item.namespace == namespace(request))
+        && ["", item.volume_key.as_str()].contains(&request.param("key"))
+}
+
+fn not_found(request: &FeatureRequest<'_>, field: &str) -> NodeApiError {
+    fail(ErrorKind::NotFound, format!("{field} `{}` not found", excerpt(request.param(field))))
+}
+
+/// Returns the item that the request names, if the caller may read it.
+fn select(request: &FeatureRequest<'_>, items: &[Item]) -> NodeApiResult<Item> {
+    let is_on_node =
+        |it: &Item| [it.node_id.as_str(), it.node_name.as_str()].contains(&request.param("node"));
+    let item = items.iter().find(|it| is_named(request, it) && is_on_node(it));
+    let item = item.ok_or_else(|| not_found(request, "volume"))?;
+    if !may_read(request, item) {
+        let text = "Permission denied; hint: reading a volume needs read-fs, submit-job and the \
+                    right to mount it, and a host path needs a management token";
+        return Err(fail(ErrorKind::Denied, text));
+    }
+    Ok(item.clone())
+}
+
+async fn query<T: DeserializeOwned>(
+    cx: &Backups,
+    store: &Store,
+    node: &Arc<Node>,
+    query: Query,
+) -> NodeApiResult<T> {
+    let request = async { read_json(files::call(cx, node, query).await?).await };
+    repository::on_node(store, node, Box::pin(request)).await
+}
+
+/// Reads all targets. The errors omit their cause, which can quote a target's URL.
+async fn read_backups(cx: &Backups, store: &Store) -> NodeApiResult<(AllBackups, Vec<String>)> {
+    let (mut all, mut errors) = (AllBackups::new(), Vec::new());
+    for settings in Settings::all(store)? {
+        let read = Box::pin(repository::read_catalog(cx, &settings));
+        if let Ok(Ok(catalog)) = tokio::time::timeout(CATALOG_TIMEOUT, read).await {
+            let intact = catalog.backups.iter().filter(|it| catalog.fault_of(it).is_none());
+            all.extend(intact.map(|it| (settings.name.clone(), it.clone())));
+        } else {
+            errors.push(format!("failed to read the backup target {}", settings.name));
+        }
+    }
+    all.sort_by_key(|(_, backup)| Reverse((backup.started, backup.index)));
+    Ok((all, errors))
+}
+
+fn is_own(store: &Store, backup: &Manifest) -> bool {
+    backup.cluster_id == store.0.state().cluster_id().unwrap_or_default()
+}
+
+/// The namespaces of another cluster that shares the repository are not the caller's.
+fn may_open(request: &FeatureRequest<'_>, store: &Store, backup: &Manifest) -> bool {
+    is_own(store, backup) || request.allows(Permission::Management)
+}
+
+fn copy(target: &str, backup: &Manifest, item: &Item) -> DataCopy {
+    DataCopy {
+        target: target.to_owned(),
+        backup_id: backup.id.clone(),
+        time: backup.started,
+        node_name: item.node_name.clone(),
+        size_bytes: item.size_bytes,
+        fault: if item.status == Status::Saved { String::new() } else { item.reason.clone() },
+    }
+}
+
+pub(crate) async fn volumes(cx: &Backups, request: &FeatureRequest<'_>) -> NodeApiResult<JobData> {
+    let job =
+        JobRef { namespace: namespace(request).to_owned(), id: request.param("job").to_owned() };
+    if !request.allows(Permission::In(&job.namespace, &[Capability::ReadJob])) {
+        return Err(fail(ErrorKind::Denied, "Permission denied"));
+    }
+    let store = &cx.store()?;
+    let (nodes, mut requests) = (repository::nodes(store), Vec::new());
+    for node in &nodes {
+        requests.push(query::<Vec<(Item, Option<DataSize>)>>(
+            cx,
+            store,
+            node,
+            Query::Measure(job.clone()),
+        ));
+    }
+    let (measured, backups) = tokio::join!(join_all(requests), read_backups(cx, store));
+    let (mut backups, target_errors) = backups?;
+    backups.retain(|(_, backup)| is_own(store, backup));
+    let mut found: Vec<(Item, Option<DataSize>)> = Vec::new();
+    let mut node_errors = Vec::new();
+    for result in measured {
+        match result {
+            Ok(items) => found.extend(items),
+            Err(error) => node_errors.push(error.text),
+        }
+    }
+    // The dumps of a stopped job, and the volumes of a node that is down, are only in backups.
+    let saved = backups.iter().flat_map(|(_, backup)| backup.saved());
+    for item in saved.filter(|it| is_data(it) && it.jobs.contains(&job)) {
+        if !found.iter().any(|(known, _)| item.is_namesake(known)) {
+            found.push((Item { reason: String::new(), ..item.clone() }, None));
+        }
+    }
+    let current = Manifest {
+        items: found.iter().map(|(item, _)| item.clone()).collect(),
+        ..Manifest::default()
+    };
+    let view = |(item, size): (Item, Option<DataSize>)| DataVolume {
+        last_backup: backups.iter().find_map(|(target, backup)| {
+            let good = backup.copy_of(&item, &current).filter(|it| it.status == Status::Saved)?;
+            Some(copy(target, backup, good))
+        }),
+        may_read: may_read(request, &item),
+        kind: item.kind.as_str().to_owned(),
+        name: item.name,
+        namespace: item.namespace,
+        key: item.volume_key,
+        node_name: item.node_name,
+        size,
+        reason: item.reason,
+    };
+    Ok(JobData { volumes: found.into_iter().map(view).collect(), node_errors, target_errors })
+}
+
+/// Returns the copies of a volume from all nodes, because it may have moved.
+pub(crate) async fn copies(
+    cx: &Backups,
+    request: &FeatureRequest<'_>,
+) -> NodeApiResult<DataCopies> {
+    let store = &cx.store()?;
+    let (backups, target_errors) = read_backups(cx, store).await?;
+    let mut copies = Vec::new();
+    for (target, backup) in backups.iter().filter(|(_, it)| may_open(request, store, it)) {
+        let held = backup.items.iter().filter(|it| !it.snapshot.is_empty());
+        let named = held.filter(|it| is_named(request, it) && may_read(request, it));
+        copies.extend(named.map(|item| copy(target, backup, item)));
+    }
+    Ok(DataCopies { copies, target_errors })
+}
+
+async fn open_live(
+    cx: &Backups,
+    store: &Store,
+    request: &FeatureRequest<'_>,
+) -> NodeApiResult<(Arc<Node>, Box<Item>)> {
+    let name = request.param("node");
+    let node = find_node(&store.0.state(), name, name).ok_or_else(|| not_found(request, "node"))?;
+    let items: Vec<Item> = query(cx, store, &node, Query::Items).await?;
+    Ok((node, Box::new(select(request, &items)?)))
+}
+
+async fn open_backup(
+    cx: &Backups,
+    store: &Store,
+    request: &FeatureRequest<'_>,
+) -> NodeApiResult<(Session, ItemPath, DataCopy)> {
+    let settings = Settings::of_target(store, request.param("target"))?;
+    let mut session = Box::pin(repository::open(cx, &settings)).await?;
+    let catalog = Box::pin(Catalog::read(&mut session)).await.map_err(engine_error)?;
+    let backup = catalog
+        .backups
+        .iter()
+        .find(|it| it.id == request.param("backup") && may_open(request, store, it));
+    let backup = backup.ok_or_else(|| not_found(request, "backup"))?;
+    let item = select(request, &backup.items)?;
+    if item.snapshot.is_empty() {
+        return Err(fail(
+            ErrorKind::NotFound,
+            format!("the backup lacks {}: {}", item.label(), item.reason),
+        ));
+    }
+    Ok((session, ItemPath::new(&item, request.param("path")), copy(&settings.name, backup, &item)))
+}
+
+pub(crate) async fn list(cx: &Backups, request: &FeatureRequest<'_>) -> NodeApiResult<DataListing> {
+    let (store, after) = (&cx.store()?, request.param("after").to_owned());
+    if request.param("backup").is_empty() {
+        let (node, item) = open_live(cx, store, request).await?;
+        let path = request.param("path").to_owned();
+        return query(cx, store, &node, Query::List { item, path, after }).await;
+    }
+    let _slot = cx.backup_readers.take().await?;
+    let (mut session, at, copy) = open_backup(cx, store, request).await?;
+    let listing = session.list_page(at, after).await.map_err(engine_error)?;
+    Ok(DataListing { copy: Some(copy), ..listing })
+}
+
+/// Streams a file, or a directory as a tar archive.
+pub(crate) async fn download(
+    cx: &Backups,
+    request: &FeatureRequest<'_>,
+) -> NodeApiResult<FeatureResponse> {
+    let store = &cx.store()?;
+    if request.param("backup").is_empty() {
+        let (node, item) = open_live(cx, store, request).await?;
+        let path = request.param("path").to_owned();
+        let body = files::call(cx, &node, Query::Export { item, path }).await?;
+        let chunks = body.into_data_stream().map_err(|_| transfer::interrupted());
+        return Ok(FeatureResponse::Stream(transfer::CONTENT_TYPE, chunks.boxed()));
+    }
+    let slot = cx.backup_readers.take().await?;
+    let (mut session, at, _) = open_backup(cx, store, request).await?;
+    let (reader, mut writer) = tokio::io::duplex(transfer::CHUNK_BYTES);
+    let export = Box::pin(async move {
+        let exported = session.export(at, &mut writer).await;
+        drop((writer, session, slot));
+        exported.map_err(engine_error)
+    });
+    transfer::respond(cx, reader, export).await
+}
