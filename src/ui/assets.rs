@@ -59,6 +59,7 @@ static WIDGET_MODULES: &[(&str, &str)] = modules![
     "login",
     "logs",
     "result-dialog",
+    "reveal",
     "run",
     "source",
     "terminal",

@@ -6,7 +6,9 @@ pub(crate) mod allocations;
 mod audit;
 mod backups;
 pub(crate) mod catalog;
+pub(crate) mod checklist;
 mod cluster;
+mod data;
 mod doctor;
 mod editor;
 mod images;
@@ -22,6 +24,7 @@ mod scaling;
 mod search;
 mod servers;
 mod services;
+mod settings_form;
 pub(crate) mod terminal;
 mod updates;
 mod variables;
@@ -55,6 +58,8 @@ const AREAS: &[&[Route]] = &[
     images::ROUTES,
     variables::ROUTES,
     backups::ROUTES,
+    data::ROUTES,
+    checklist::ROUTES,
     catalog::ROUTES,
     updates::ROUTES,
     scaling::ROUTES,

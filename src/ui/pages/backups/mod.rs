@@ -1,7 +1,7 @@
-//! Backups: their state, what they cover, and the operations. The CLI sets them up, so that the
-//! recovery key and the target's credentials never reach a browser.
+//! Backups: their state, what they cover, and the operations.
 
 mod restore;
+mod setup;
 mod tables;
 mod targets;
 
@@ -10,16 +10,17 @@ use std::time::Duration;
 use axum::http::Method;
 use maud::{Markup, html};
 use serde_json::Value;
+use stead_model::acl::Permission;
 use stead_view::{BackupOperation, BackupOverview, BackupProblem, BackupStatus};
 
-use super::cluster;
 use super::jobs::placement::prose;
 use super::jobs::problem::{Problem, Remedy};
+use super::{cluster, settings_form};
 use crate::context::Context;
 use crate::error::Result;
 use crate::html::{
-    Action, Icon, Page, Section, Tone, badge, card, command, empty, facts, format, link_button,
-    notice, stat,
+    Action, Icon, Page, Section, Tone, badge, card_with, empty, facts, format, link_button, notice,
+    stat,
 };
 use crate::link;
 use crate::response::Outcome;
@@ -28,6 +29,12 @@ use crate::route::{Route, action, page};
 pub(super) const ROUTES: &[Route] = &[
     page!("backups", show),
     action!("backups/run", run),
+    page!("backups/setup", setup::page),
+    action!("backups/setup", setup::save),
+    action!("backups/setup/test", setup::test),
+    action!("backups/remove", setup::remove),
+    action!("backups/accept", tables::accept),
+    action!("backups/test-restore", test_restore),
     action!("backups/check", check),
     action!("backups/cancel", cancel),
     action!("backups/repair", targets::repair),
@@ -36,7 +43,7 @@ pub(super) const ROUTES: &[Route] = &[
     action!("backups/restore", restore::start),
 ];
 
-const STATUS_PATH: &str = "/v1/backup/status";
+pub(super) const STATUS_PATH: &str = "/v1/backup/status";
 const RUN_PATH: &str = "/v1/backup/run";
 const IDLE_INTERVAL: Duration = Duration::from_secs(3);
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
@@ -45,10 +52,15 @@ const NANOS_PER_SEC: i64 = 1_000_000_000;
 async fn show(cx: &Context) -> Result<Page> {
     let BackupOverview { status, targets } = cx.api.get(STATUS_PATH).await?;
     let page = Page::new(Section::BACKUPS, "Backups").refresh(IDLE_INTERVAL);
+    let is_admin = cx.allows(Permission::Management);
     if !status.configured {
         let subtitle =
             html! { span { "The cluster state, configuration and volumes of all nodes" } };
-        return Ok(page.subtitle(subtitle).body(empty(Icon::BACKUPS, "No backups", &set_up())));
+        return Ok(page.subtitle(subtitle).body(empty(
+            Icon::BACKUPS,
+            "No backups",
+            &set_up(is_admin),
+        )));
     }
     if cx.query.flag("restore") {
         return restore::form(cx).await;
@@ -59,6 +71,7 @@ async fn show(cx: &Context) -> Result<Page> {
     let actions = html! {
         @if status.running.is_none() {
             (Action::new("Back up now", "/ui/backups/run").icon(Icon::PLAY).primary().allowed(may_run))
+            (test_button().allowed(may_run))
             (Action::new("Check now", "/ui/backups/check").icon(Icon::CHECK).allowed(may_run))
             (link_button(Icon::REVERT, "Restore", "/ui/backups?restore=1"))
         }
@@ -72,23 +85,43 @@ async fn show(cx: &Context) -> Result<Page> {
     let target = html! { span.cluster-name { (cluster::mono(&status.config.target)) } };
     Ok(page.badges(health).subtitle(target).actions(actions).body(html! {
         @if let Some(running) = &status.running { (progress(running, may_run, cx.now)) }
-        @for problem in &problems {
-            @let title = format::capitalize(&format!("{} {}", problem.subject, problem.predicate));
-            (notice(tone(problem), &title, &paragraphs(&[&problem.cause, &problem.hint])))
-        }
+        @for problem in &problems { (problem_notice(problem)) }
         @if !status.warnings.is_empty() { (notice(Tone::Warning, "Risks", &paragraphs(&status.warnings))) }
         (figures(&status, cx.now))
         (targets)
-        (tables::missing(&status.items))
+        (tables::missing(&status.items, is_admin))
         (tables::covered(&status.items))
         (tables::history(&status.history, cx.now))
-        (settings(&status))
+        (settings(&status, is_admin))
     }))
 }
 
 async fn run(cx: &Context) -> Result<Outcome> {
     cx.api.put::<Value>(RUN_PATH, &Value::Null).await?;
     Ok(Outcome::done("Started a backup"))
+}
+
+pub(super) fn test_button() -> Action {
+    Action::new("Back up and test a restore", "/ui/backups/test-restore")
+}
+
+async fn test_restore(cx: &Context) -> Result<Outcome> {
+    cx.api
+        .put::<Value>("/v1/backup/test-restore", &Value::Null)
+        .await
+        .map_err(settings_form::plain)?;
+    Ok(Outcome::done("Started a backup. The test follows it."))
+}
+
+/// Returns the restore page with a kind, name, namespace and node selected.
+pub(super) fn restore_url(subject: [&str; 4]) -> String {
+    let subject = serde_json::json!(subject).to_string();
+    link::with_query("/ui/backups", &[("restore", "1"), ("subject", &subject)])
+}
+
+pub(super) fn problem_notice(problem: &BackupProblem) -> Markup {
+    let title = format::capitalize(&format!("{} {}", problem.subject, problem.predicate));
+    notice(tone(problem), &title, &paragraphs(&[&problem.cause, &problem.hint]))
 }
 
 async fn check(cx: &Context) -> Result<Outcome> {
@@ -119,7 +152,7 @@ pub(super) async fn failures(cx: &Context) -> Vec<(String, Markup, Problem)> {
     problems.into_iter().filter(|problem| problem.is_severe).map(failure).collect()
 }
 
-fn nanos(seconds: i64) -> i64 {
+pub(super) fn nanos(seconds: i64) -> i64 {
     seconds.saturating_mul(NANOS_PER_SEC)
 }
 
@@ -128,29 +161,26 @@ fn tone(problem: &BackupProblem) -> Tone {
 }
 
 /// Renders a message of the API, in which a hint may follow the cause.
-fn sentence(text: &str) -> Markup {
-    let parts: Vec<String> = text.splitn(2, "; hint: ").map(format::capitalize).collect();
+pub(super) fn sentence(text: &str) -> Markup {
+    let parts: Vec<String> =
+        settings_form::name_controls(text).splitn(2, "; hint: ").map(format::capitalize).collect();
     prose(&parts.join(". "))
 }
 
-fn paragraphs(texts: &[impl AsRef<str>]) -> Markup {
+pub(super) fn paragraphs(texts: &[impl AsRef<str>]) -> Markup {
     let texts = texts.iter().map(AsRef::<str>::as_ref).filter(|text| !text.is_empty());
     html! { @for text in texts { p { (sentence(text)) } } }
 }
 
-fn set_up() -> Markup {
+fn set_up(is_admin: bool) -> Markup {
     html! {
-        p {
-            "Without a backup, your jobs, secrets and volumes are lost with the disk. Run one of these "
-            "commands on a server. It sets up encrypted nightly backups, and prints the recovery key."
-        }
-        (command("stead backup init /mnt/usb/stead"))
-        (command("stead backup init s3:https://s3.example.com/bucket/stead"))
-        (command("stead backup init sftp://user@box.example.com:23/stead"))
+        p { "Without a backup, your apps, secrets and volumes are lost with the disk." }
+        @if is_admin { .buttons { a.button.primary href=(setup::URL) { "Set up backups" } } }
+        @else { p { "An admin can set up backups." } }
     }
 }
 
-fn progress(operation: &BackupOperation, may_cancel: bool, now: i64) -> Markup {
+pub(super) fn progress(operation: &BackupOperation, may_cancel: bool, now: i64) -> Markup {
     let (kind, done, total) = (&operation.kind, operation.done_bytes, operation.total_bytes);
     let cancel = Action::new(format!("Cancel the {kind}"), "/ui/backups/cancel")
         .field("id", &operation.id)
@@ -196,22 +226,23 @@ fn figures(status: &BackupStatus, now: i64) -> Markup {
     }
 }
 
-fn settings(status: &BackupStatus) -> Markup {
+fn settings(status: &BackupStatus, is_admin: bool) -> Markup {
     let config = &status.config;
     let check = html! { (cluster::mono(&config.check_schedule)) ", with " (config.check_percent) "% of the data" };
-    card(
+    let consequence = "No further backups are made, and this server deletes its recovery key. The \
+                       existing backups can then be restored only with your own copy of the key.";
+    let off =
+        Action::new("Turn off", "/ui/backups/remove").destructive("Turn backups off?", consequence);
+    card_with(
         "Settings",
+        &html! { @if is_admin { a.button.small href=(setup::URL) { "Edit" } (off.small()) } },
         &html! {
             (facts(&[
-                ("Backups", cluster::mono(&config.schedule)),
+                ("Backups", html! { (setup::schedule_label(&config.schedule)) }),
                 ("Checks", check),
                 ("Prunes", cluster::mono(&config.prune_schedule)),
                 ("Time zone", html! { (config.time_zone) }),
             ]))
-            p.muted {
-                code { "stead backup configure" } " changes these settings, and "
-                code { "stead backup key" } " prints the recovery key."
-            }
         },
     )
 }

@@ -54,8 +54,8 @@ pub(super) async fn form(cx: &Context) -> Result<Page> {
             input type="hidden" name="from" value=(from);
             @if !from.is_empty() { p { "From the target " (cluster::mono(from)) } }
             .cluster-fields {
-                (field("Volume or job", &subject_select(&subjects(&backups, &jobs)), ""))
-                (field("Backup", &backup_select(&backups), ""))
+                (field("Volume or job", &subject_select(cx, &subjects(&backups, &jobs)), ""))
+                (field("Backup", &backup_select(cx, &backups), ""))
                 (field("Destination", &mode, ""))
             }
             .form-error role="alert" data-keep {}
@@ -92,14 +92,22 @@ fn subjects<'a>(backups: &'a [Backup], jobs: &'a [Value]) -> BTreeSet<Subject<'a
     found
 }
 
-fn subject_select(subjects: &BTreeSet<Subject<'_>>) -> Markup {
+fn subject_select(cx: &Context, subjects: &BTreeSet<Subject<'_>>) -> Markup {
+    let [kind, name, namespace, node]: [String; 4] =
+        serde_json::from_str(cx.query.get("subject")).unwrap_or_default();
+    let is_selected = |it: &Subject<'_>| {
+        it.kind == kind
+            && it.name == name
+            && it.node == node
+            && (it.namespace.is_empty() || it.namespace == namespace)
+    };
     html! {
         select name="subject" required {
             option value="" { "Choose…" }
             @for (kind, label) in [("volume", "Volumes"), ("job", "Jobs, with their volumes")] {
                 optgroup label=(label) {
                     @for it in subjects.iter().filter(|it| it.kind == kind) {
-                        option value=(json!([it.kind, it.name, it.namespace, it.node]).to_string()) {
+                        option value=(json!([it.kind, it.name, it.namespace, it.node]).to_string()) selected[is_selected(it)] {
                             (cluster::name(it.name))
                             @if !matches!(it.namespace, "" | "default") { " in " (cluster::name(it.namespace)) }
                             @if !it.node.is_empty() { " on " (cluster::name(it.node)) }
@@ -111,12 +119,12 @@ fn subject_select(subjects: &BTreeSet<Subject<'_>>) -> Markup {
     }
 }
 
-fn backup_select(backups: &[Backup]) -> Markup {
+fn backup_select(cx: &Context, backups: &[Backup]) -> Markup {
     html! {
         select name="backup" {
             option value="" { "The newest that has the data" }
             @for backup in backups {
-                option value=(backup.id) {
+                option value=(backup.id) selected[backup.id == cx.query.get("backup")] {
                     (Timestamp(nanos(backup.time)).rfc3339().replace('T', " ").replace('Z', " UTC"))
                     ", " (format::bytes(backup.size_bytes)) @if !backup.complete { ", partial" }
                 }

@@ -1,10 +1,15 @@
 //! The tables of the backups page.
 
 use maud::{Markup, html};
+use serde_json::{Value, json};
 use stead_view::{BackupItem, BackupOperation};
 
 use super::{cluster, nanos, sentence};
-use crate::html::{Tone, badge, card, format, table};
+use crate::context::Context;
+use crate::error::Result;
+use crate::html::{Action, Tone, badge, card, format, table};
+use crate::pages::settings_form;
+use crate::response::Outcome;
 
 const MAX_ITEMS: usize = 200;
 const MAX_OPERATIONS: usize = 20;
@@ -56,16 +61,35 @@ pub(super) fn covered(items: &[BackupItem]) -> Markup {
     )
 }
 
-pub(super) fn missing(items: &[BackupItem]) -> Markup {
+pub(super) fn missing(items: &[BackupItem], is_admin: bool) -> Markup {
     let missing: Vec<&BackupItem> = items.iter().filter(|item| !item.is_saved()).collect();
     items_card("Not covered", &missing, &html! { th { "Reason" } }, |item| {
         html! {
             td.cluster-name {
                 (badge(Tone::of(&item.status), &format::capitalize(&item.status)))
                 small { (sentence(&item.reason)) }
+                @if is_admin && item.is_data() && item.status == "failed" { (accept_button(item)) }
             }
         }
     })
+}
+
+fn accept_button(item: &BackupItem) -> Action {
+    let effect = "Do this only if the data was meant to shrink or disappear. Later backups count as \
+                  good, and the earlier copies expire.";
+    Action::new("Accept the change", "/ui/backups/accept")
+        .field("name", &item.name)
+        .field("namespace", &item.namespace)
+        .field("node", &item.node_name)
+        .destructive(format!("Accept {} as it is now?", cluster::name(&item.name)), effect)
+        .small()
+}
+
+pub(super) async fn accept(cx: &Context) -> Result<Outcome> {
+    let [name, namespace, node] = ["name", "namespace", "node"].map(|it| cx.form.get(it));
+    let body = json!({ "Names": [name], "Namespace": namespace, "Node": node });
+    cx.api.put::<Value>("/v1/backup/accept", &body).await.map_err(settings_form::plain)?;
+    Ok(Outcome::done("Accepted. It applies from the next backup."))
 }
 
 fn result(operation: &BackupOperation) -> Markup {

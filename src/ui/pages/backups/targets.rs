@@ -8,15 +8,17 @@ use stead_view::BackupTarget;
 use super::{cluster, nanos};
 use crate::context::Context;
 use crate::error::Result;
-use crate::html::{Action, Tone, badge, card, format, table};
+use crate::html::{Action, Tone, badge, card_with, format, table};
 use crate::link;
 use crate::response::Outcome;
 
+/// Names of the targets that the UI adds.
+const FURTHER_NAMES: [&str; 3] = ["second", "third", "fourth"];
 const REPAIR_PATH: &str = "/v1/backup/repair";
 
 pub(super) async fn list(cx: &Context, targets: &[BackupTarget]) -> Markup {
     let may_change = cx.api.may(Method::PUT, REPAIR_PATH).await;
-    let head = html! { th { "Target" } th { "Status" } th.optional { "Last complete backup" } th.optional { "Keeps" } };
+    let head = html! { th { "Target" } th { "Status" } th.optional { "Last complete backup" } th.optional { "Keeps" } th.end { span.visually-hidden { "Actions" } } };
     let rows = html! {
         @for it in targets {
             tr id={ "target-" (it.name) } {
@@ -32,14 +34,12 @@ pub(super) async fn list(cx: &Context, targets: &[BackupTarget]) -> Markup {
                     @if let Some(last) = &it.last_success { (format::ago(nanos(last.finished), cx.now)) } @else { "None" }
                 }
                 td.optional { (format::capitalize(&it.config.retention())) }
+                td.end { @if may_change { (buttons(&it.name)) } }
             }
         }
     };
     let body = html! {
         (table("Targets", &head, &rows))
-        @if targets.len() == 1 {
-            p.muted { code { "stead backup init -name offsite <target>" } " adds a second target." }
-        }
         @if targets.iter().any(|it| it.append_only) {
             p.muted {
                 "For an append-only target, " code { "stead backup prune" } " and "
@@ -47,7 +47,25 @@ pub(super) async fn list(cx: &Context, targets: &[BackupTarget]) -> Markup {
             }
         }
     };
-    html! { @if !targets.is_empty() { (card("Targets", &body)) } }
+    let free = FURTHER_NAMES.into_iter().find(|name| targets.iter().all(|it| it.name != *name));
+    let free = free.filter(|_| may_change && targets.len() <= FURTHER_NAMES.len());
+    let add = html! { @if let Some(name) = free { a.button.small href=(form_url(name)) { "Add a target" } } };
+    html! { @if !targets.is_empty() { (card_with("Targets", &add, &body)) } }
+}
+
+fn form_url(name: &str) -> String {
+    link::with_query(super::setup::URL, &[("target", name)])
+}
+
+fn buttons(name: &str) -> Markup {
+    let effect = "It gets no further backups. Its existing ones stay, and need their recovery key.";
+    let remove = Action::new("Remove", "/ui/backups/remove")
+        .field("target", name)
+        .destructive(format!("Remove the target {name}?"), effect);
+    html! {
+        a.button.small href=(form_url(name)) aria-label={ "Edit " (name) } { "Edit" }
+        @if name != "main" { " " (remove.small()) }
+    }
 }
 
 fn health(target: &BackupTarget, may_change: bool) -> Markup {

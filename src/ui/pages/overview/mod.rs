@@ -61,12 +61,14 @@ async fn overview(cx: &Context) -> Result<Page> {
     let has_verdict = !items.is_empty() || (is_known && !all.is_empty());
     let verdict = if has_verdict { verdict(cx, items, all).await } else { Markup::default() };
     let cards = apps::cards(cx, all, &routes, &cluster.recent).await;
+    let checklist = super::checklist::card(cx, !all.is_empty()).await;
     let page = Page::new(Section::OVERVIEW, "Overview").refresh(REFRESH_INTERVAL);
     let page = if all.is_empty() { page } else { page.actions(add::button(cx)) };
     Ok(page.body(html! {
         (verdict)
         (report::partial_notice(all))
         @if jobs.as_ref().is_some_and(Vec::is_empty) { (add::first_app(cx)) }
+        (checklist)
         (cluster.figures())
         @if jobs.is_none() {
             (empty(Icon::LOCK, "Your token cannot read jobs", &html! {

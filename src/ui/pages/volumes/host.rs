@@ -17,7 +17,7 @@ use super::{Deletion, api_path, check_typed_name, host_url, mount_card, users, u
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::{Page, Section, Tone, card, command, facts, format, meter, notice, stat, status};
-use crate::pages::cluster;
+use crate::pages::{cluster, data};
 use crate::response::Outcome;
 use crate::{api, link};
 
@@ -85,11 +85,18 @@ pub(super) async fn dynamic(cx: &Context) -> Result<Page> {
     let unavailable = html! {
         p { "Its node " (node) " is down, or the directory is missing. Jobs that mount it wait, and never start on an empty copy." }
     };
+    let browse = data::browse_button(
+        cx,
+        &volume.namespace,
+        &volume.name,
+        &volume.node_key(),
+        volume.node_id.as_str(),
+    );
     let placeholder = html! { .stats { (stat("Used", "…", &html! { "Measuring" })) } };
     Ok(Page::new(Section::VOLUMES, &volume.name)
         .badges(html! { (status(volume.state.as_str())) (cluster::namespace_tag(&volume.namespace)) })
         .subtitle(html! { span { (kind(&volume.plugin_id)) " on " (node) } })
-        .actions(deletion.render())
+        .actions(html! { (browse) (deletion.render()) })
         .body(html! {
             @match volume.state {
                 VolumeState::Ready => { (cluster::lazy("usage", &format!("{url}/usage"), &placeholder)) }
@@ -200,6 +207,7 @@ pub(super) async fn configured(cx: &Context) -> Result<Page> {
     let settings = if volume.read_only { "\n  read_only = true\n" } else { "" };
     Ok(Page::new(Section::VOLUMES, name)
         .badges(status(if node.status() == NodeStatus::Ready { "ready" } else { "unavailable" }))
+        .actions(data::browse_button(cx, "default", name, name, node_id))
         .subtitle(html! { span { "Host directory on " (node_link) } })
         .body(html! {
             (users_card(cx, &allocs))

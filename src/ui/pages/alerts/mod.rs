@@ -1,10 +1,13 @@
-//! Active and recent alerts, and the channels that deliver them. The CLI adds channels.
+//! Active and recent alerts, and the channels that deliver them.
+
+mod form;
 
 use std::time::Duration;
 
 use axum::http::Method;
 use maud::{Markup, html};
 use serde_json::Value;
+use stead_model::acl::Permission;
 use stead_view::status::Severity;
 use stead_view::{AlertChannel, AlertEntry, AlertHeartbeat, AlertStatus, AlertTestResult};
 
@@ -14,13 +17,19 @@ use super::jobs::problem::{Problem, Remedy};
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::{
-    Action, Icon, Page, Section, Tone, badge, card, command, empty, format, notice, table,
+    Action, Icon, Page, Section, Tone, badge, card, empty, format, link_button, notice, table,
 };
 use crate::link;
 use crate::response::Outcome;
 use crate::route::{Route, action, page};
 
-pub(super) const ROUTES: &[Route] = &[page!("alerts", show), action!("alerts/test", send_test)];
+pub(super) const ROUTES: &[Route] = &[
+    page!("alerts", show),
+    action!("alerts/test", send_test),
+    page!("alerts/new", form::page),
+    action!("alerts/new", form::save),
+    action!("alerts/remove", form::remove),
+];
 
 const API_PATH: &str = "/v1/alerts";
 const TEST_PATH: &str = "/v1/alerts/test";
@@ -36,29 +45,30 @@ async fn show(cx: &Context) -> Result<Page> {
     let page = Page::new(Section::ALERTS, "Alerts")
         .subtitle(html! { span { "Messages about problems, by ntfy, webhook or email" } })
         .refresh(REFRESH_INTERVAL);
+    let add = html! { @if cx.allows(Permission::Management) { (link_button(Icon::PLUS, "Add a channel", "/ui/alerts/new")) } };
     if !status.is_configured() {
         let help = html! {
             p {
                 "Add a channel, and stead reports crash loops, failed backups, lost nodes, full disks "
                 "and more. It sends another message when the problem has ended."
             }
-            (command("stead alert add ntfy https://ntfy.sh/<your-topic>"))
+            .buttons { (add) }
         };
         return Ok(page.body(empty(Icon::BELL, "No alert channel", &help)));
     }
     let may_test = cx.api.may(Method::PUT, TEST_PATH).await;
     let test = Action::new("Send a test", "/ui/alerts/test").icon(Icon::BELL).allowed(may_test);
-    Ok(page.actions(html! { (test) }).body(html! {
+    Ok(page.actions(html! { (test) (add) }).body(html! {
         @if status.channels.is_empty() {
             (notice(Tone::Warning, "No alert channel", &html! {
-                p { "Only the heartbeat is sent. " code { "stead alert add" } " adds a channel." }
+                p { "Only the heartbeat is sent." }
             }))
         } @else if status.active.is_empty() {
             (notice(Tone::Good, "No active alerts", &Markup::default()))
         } @else {
             (card("Active", &entries("Active alerts", &status.active, false, cx.now)))
         }
-        (channels(&status, may_test, cx.now))
+        (channels(cx, &status, may_test))
         @if !status.recent.is_empty() { (card("Recent", &entries("Recent alerts", &status.recent, true, cx.now))) }
     }))
 }
@@ -144,8 +154,16 @@ fn delivery(error: &str, last_success: i64) -> Markup {
     }
 }
 
-fn channel_row(channel: &AlertChannel, may_test: bool, now: i64) -> Markup {
-    let test = Action::new("Test", "/ui/alerts/test").field("channel", &channel.name);
+fn buttons(cx: &Context, name: &str, may_test: bool) -> Markup {
+    let test = Action::new("Test", "/ui/alerts/test").field("channel", name);
+    let remove = Action::new("Remove", "/ui/alerts/remove")
+        .field("channel", name)
+        .destructive(format!("Remove {name}?"), "Its address and credentials are deleted.")
+        .allowed(cx.allows(Permission::Management));
+    html! { td.end { (test.small().allowed(may_test)) " " (remove.small().icon(Icon::TRASH).icon_only()) } }
+}
+
+fn channel_row(channel: &AlertChannel, buttons: &Markup, now: i64) -> Markup {
     html! {
         tr id={ "channel-" (channel.name) } {
             td.cluster-name {
@@ -160,12 +178,12 @@ fn channel_row(channel: &AlertChannel, may_test: bool, now: i64) -> Markup {
             }
             td.optional { @if channel.events.is_empty() { "All" } @else { (channel.events.join(", ")) } }
             td.optional { (format::ago(nanos(channel.last_success), now)) }
-            td.end { (test.small().allowed(may_test)) }
+            (buttons)
         }
     }
 }
 
-fn heartbeat_row(heartbeat: &AlertHeartbeat, now: i64) -> Markup {
+fn heartbeat_row(heartbeat: &AlertHeartbeat, buttons: &Markup, now: i64) -> Markup {
     let interval = nanos(i64::try_from(heartbeat.interval_seconds).unwrap_or(i64::MAX));
     html! {
         tr #heartbeat {
@@ -173,19 +191,19 @@ fn heartbeat_row(heartbeat: &AlertHeartbeat, now: i64) -> Markup {
             td.cluster-name { (delivery(&heartbeat.error, heartbeat.last_success)) }
             td.optional { "Every " (format::duration(interval)) }
             td.optional { (format::ago(nanos(heartbeat.last_success), now)) }
-            td {}
+            (buttons)
         }
     }
 }
 
-fn channels(status: &AlertStatus, may_test: bool, now: i64) -> Markup {
+fn channels(cx: &Context, status: &AlertStatus, may_test: bool) -> Markup {
     let head = html! {
         th { "Channel" } th { "Status" } th.optional { "Events" } th.optional { "Last delivery" }
         th.end { span.visually-hidden { "Actions" } }
     };
     let rows = html! {
-        @for channel in &status.channels { (channel_row(channel, may_test, now)) }
-        @if let Some(heartbeat) = &status.heartbeat { (heartbeat_row(heartbeat, now)) }
+        @for channel in &status.channels { (channel_row(channel, &buttons(cx, &channel.name, may_test), cx.now)) }
+        @if let Some(heartbeat) = &status.heartbeat { (heartbeat_row(heartbeat, &buttons(cx, form::HEARTBEAT, may_test), cx.now)) }
     };
     card("Channels", &table("Channels", &head, &rows))
 }
