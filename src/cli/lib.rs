@@ -60,6 +60,7 @@ mod overview;
 mod paging;
 mod plugin;
 mod port_access;
+mod project;
 #[cfg(test)]
 mod reference;
 pub mod registry_auth;
@@ -185,6 +186,9 @@ enum Command {
     /// Inspect CSI plugins
     #[command(subcommand)]
     Plugin(plugin::Command),
+    /// Manage stored Compose projects: their files, values, domains and versions
+    #[command(subcommand)]
+    Project(project::Command),
     /// Inspect scaling policies and the autoscaler
     #[command(subcommand)]
     Scaling(scaling::Command),
@@ -431,6 +435,7 @@ async fn run_async(command: Command, connection: &Connection, host: &Host) -> Ou
         Command::Backup(command) => Box::pin(backup::run(command, connection, host)).await,
         Command::Check(args) => check::run(args, connection).await,
         Command::Compose(args) => Box::pin(compose::run(*args, connection)).await,
+        Command::Project(command) => Box::pin(project::run(command, connection)).await,
         Command::Connect(command) => connect::run(command, connection).await,
         Command::Deployment(command) => deployment::run(command, connection).await,
         Command::Eval(command) => eval::run(command, connection).await,

@@ -19,6 +19,7 @@ use crate::client::escape;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output;
+use crate::project::{self, Record};
 use crate::request::put;
 
 #[derive(Debug, clap::Subcommand)]
@@ -172,6 +173,15 @@ async fn stop(stack: &Stack, timeout: Option<i32>) -> u8 {
 }
 
 async fn start(stack: &Stack, waits: bool) -> Outcome {
+    let record = Record { client: &stack.client, job: &stack.job };
+    // A stopped job has no allocations in which the containers could start.
+    if stack.stored.as_ref().is_none_or(|job| job.stop)
+        && stack.wanted.is_empty()
+        && !stack.files.is_dry_run()
+        && record.find().await?.is_some()
+    {
+        return Box::pin(project::start(record)).await;
+    }
     let named = stack.selected().map(|it| it.service.clone()).chain(stack.wanted.clone());
     let needed = |name: &str| stack.dependencies(name).into_iter().map(|it| it.service).collect();
     let services = order::closure(named.collect(), needed);

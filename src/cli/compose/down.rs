@@ -20,6 +20,7 @@ use super::removal::Remover;
 use crate::client::{Client, ClientError, escape};
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
+use crate::project::Record;
 use crate::request::{failed, get, send};
 use crate::{format, output};
 
@@ -29,7 +30,8 @@ const MIN_REPLICAS: u64 = 64;
 /// Stop the project's services, and delete its job and variables
 ///
 /// Keeps the volumes unless -volumes is given. Bind mounts and external volumes are always kept,
-/// and so is a volume that another job mounts, even a stopped one.
+/// and so is a volume that another job mounts, even a stopped one. The project stays, stopped, if
+/// it has the only copy of a file or of a value.
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(crate) struct Args {
@@ -80,7 +82,8 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
         volumes.retain(|name, _| own.contains(name));
     }
     let remover = Remover { client: &client, job: &job, files: &files, timeout: args.timeout };
-    let mut nodes = BTreeSet::new();
+    let (record, mut nodes) = (Record { client: &client, job: &job }, BTreeSet::new());
+    let is_kept = record.find().await?.as_ref().map(super::record::is_only_copy);
     if let Some(stored) = &stored {
         let remembered = || deploy::remembered(&client, &job.namespace, &job.id);
         let last = remembered().await.map_err(failure)?;
@@ -94,6 +97,7 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
         let left = remembered().await.map_err(failure)?.as_ref().and_then(deployed::exposure_flags);
         if let Some(flags) =
             last.as_ref().and_then(deployed::exposure_flags).filter(|it| left.as_ref() != Some(it))
+            && (is_kept != Some(true) || !args.services.is_empty())
         {
             output::note(format!(
                 "hint: its domains and public ports are forgotten; `stead compose up {flags}` \
@@ -113,6 +117,15 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
     }
     if args.services.is_empty() {
         deploy::remove_variables(&client, &job.namespace, &job.id).await.map_err(failure)?;
+        match is_kept {
+            Some(true) => output::line(format!(
+                "Kept the project's files and values, which have no other copy; `stead project \
+                 start {0}` runs it again, and `stead project delete {0}` deletes it",
+                job.id
+            )),
+            Some(false) => drop(record.delete("keep").await?),
+            None => {}
+        }
     }
     let project = project.filter(|_| !files.is_named_only());
     for image in images(&args, &job.id, stored.as_ref(), project.as_ref()) {

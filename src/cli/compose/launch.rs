@@ -1,7 +1,7 @@
 //! Brings services up, for `up`, `create`, `scale` and `run`.
 //!
 //! ```text
-//! load ─▶ select the node ─▶ pull ─▶ plan ─▶ review ─▶ stop (-t, -V) ─▶ apply ─▶ follow
+//! load ─▶ select the node ─▶ pull ─▶ plan ─▶ review ─▶ stop (-t, -V) ─▶ apply ─▶ record ─▶ follow
 //! ```
 
 use std::collections::BTreeSet;
@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use stead_compose::deploy::{self, Change, Choices, Exposure, Orphans, Plan, Request};
 use stead_compose::project::{MountKind, Service};
-use stead_compose::{Loaded, Project, Step};
+use stead_compose::record::Definition;
+use stead_compose::{Loaded, Project, Step, stored};
 use stead_model::container::{Container, UNDERSCORES_META};
 use stead_sys::{clock, ids};
 use stead_view::status::NodeStatus;
@@ -25,6 +26,7 @@ use crate::connection::{self, Connection};
 use crate::exit::{Failure, Outcome};
 use crate::monitor;
 use crate::output::{self, row, table};
+use crate::project::Record;
 use crate::request::{try_get, watch};
 use crate::resolve::{self, JobRef};
 
@@ -41,6 +43,7 @@ pub(super) struct Launch {
     pub(super) exposure: Exposure,
     pub(super) takes_ingress_ports: bool,
     pub(super) ignores_docker_data: bool,
+    pub(super) takes_over: bool,
     /// Name or ID.
     pub(super) node: Option<String>,
     pub(super) pull: pull::Policy,
@@ -84,17 +87,17 @@ impl Launch {
         Ok(())
     }
 
-    /// Loads the project, and returns it with the paths of its files.
-    pub(super) fn load(&self, files: &ProjectArgs) -> Result<(Loaded, BTreeSet<String>), Failure> {
-        let (mut loaded, mut paths) = files.load_for(&self.services)?;
-        // As in Compose, naming a service enables its profile.
-        if self.services.iter().any(|name| loaded.project.disabled_services.contains(name)) {
-            (loaded, paths) = files.clone().with_all_profiles().load_for(&self.services)?;
-        }
+    /// Loads the project from its directory, and also returns the paths of its files.
+    pub(super) fn load(
+        &self,
+        files: &ProjectArgs,
+    ) -> Result<((Loaded, Definition), BTreeSet<String>), Failure> {
+        let ((loaded, definition), paths) =
+            files.read(|disk, options| stored::capture(disk, options, &self.services))?;
         if loaded.has_errors() {
             return Err(project::rejected(&loaded.diagnostics));
         }
-        Ok((loaded, paths))
+        Ok(((loaded, definition), paths))
     }
 }
 
@@ -161,13 +164,16 @@ pub(super) async fn submit<'a>(
     connection: &Connection,
     reruns: bool,
 ) -> Result<Option<Submitted<'a>>, Failure> {
-    let (loaded, paths) = launch.load(files)?;
+    let (loaded, inputs) = Box::pin(super::record::load(launch, files, connection)).await?;
     let (client, project) = (connection.client(), &loaded.project);
     let job = project::job_of(&project.name, connection);
     tokio::time::timeout(NODE_TIMEOUT, first_node(&client)).await.unwrap_or_default();
     let last = deploy::remembered(&client, &job.namespace, &job.id).await.map_err(failure)?;
     files.confirm_directory(&job, &project.directory, last.as_ref())?;
     let mut request = request(launch, project, &job.namespace, &client).await?;
+    if last.is_none() {
+        request.exposure = inputs.exposure(launch, project)?;
+    }
     if let Some(node) = deploy::locate(&client, &loaded, &request).await.map_err(failure)? {
         Box::pin(super::older_agent::warn_about_node(&client, &node)).await;
         request
@@ -189,6 +195,8 @@ pub(super) async fn submit<'a>(
     if files.is_dry_run() {
         return Ok(None);
     }
+    let record = Record { client: &client, job: &job };
+    Box::pin(inputs.confirm_source(launch, record, &plan)).await?;
     if plan.changes_variables() {
         connection.warn_if_unencrypted("the project's configuration");
     }
@@ -201,7 +209,8 @@ pub(super) async fn submit<'a>(
         resources::missing_volumes(&client, &job, project, &plan).await.unwrap_or_default();
     let result = plan.apply(&client).await.map_err(failure)?;
     print_warnings(&result.warnings);
-    record_files(&client, &job, project, &paths).await;
+    record_files(&client, &job, project, &inputs.paths).await;
+    Box::pin(inputs.store(record, project, &plan, &choices)).await;
     cleared?;
     if choices.orphans == Orphans::Remove {
         remover.remove_exited_runs().await?;

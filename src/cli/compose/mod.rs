@@ -29,6 +29,7 @@ mod progress;
 mod project;
 mod ps;
 mod pull;
+mod record;
 mod removal;
 mod render;
 mod rerun;
@@ -43,8 +44,10 @@ mod volumes;
 use super::connection::Connection;
 use super::exit::Outcome;
 pub(crate) use progress::unplaced;
-pub(crate) use project::Disk;
 use project::ProjectArgs;
+pub(crate) use project::{Disk, job_of};
+pub(crate) use stack::find_containers;
+pub(crate) use summary::check_routes;
 
 /// Run a Docker Compose project
 #[derive(Debug, clap::Args)]

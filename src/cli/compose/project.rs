@@ -212,7 +212,7 @@ impl ProjectArgs {
 }
 
 /// Returns the job of the project `name`.
-pub(super) fn job_of(name: &str, connection: &Connection) -> JobRef {
+pub(crate) fn job_of(name: &str, connection: &Connection) -> JobRef {
     let namespace = connection.namespace().filter(|name| !matches!(name.as_str(), "*" | ""));
     JobRef { namespace: namespace.unwrap_or_else(|| "default".to_owned()), id: name.to_owned() }
 }

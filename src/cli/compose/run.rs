@@ -155,7 +155,7 @@ async fn prepare(
     let (name, command) = exec::split(&args.words);
     let mut own = args.launch(vec![name.clone()]);
     own.choices.no_deps = true;
-    let (mut loaded, _) = own.load(&files)?;
+    let (mut loaded, _) = Box::pin(super::record::load(&own, &files, connection)).await?;
     let service = loaded.project.service(&name).cloned();
     let mut service = service.ok_or_else(|| Failure::new(format!("no such service: {name}")))?;
     args.overrides.apply(&files, &mut loaded.project, &mut service, command)?;

@@ -49,7 +49,7 @@ pub(super) async fn containers(
 }
 
 /// Like [`containers`], but returns `None` without the job.
-pub(super) async fn find_containers(
+pub(crate) async fn find_containers(
     client: &Client,
     job: &JobRef,
     index: &mut u64,

@@ -10,7 +10,7 @@ use stead_view::{Allocation, IngressRoute, IngressStatus, Node};
 use tokio::time::Instant;
 
 use crate::client::{Client, escape};
-use crate::exit::Outcome;
+use crate::exit::{Failure, Outcome};
 use crate::output::{self, row, table};
 use crate::request::try_get;
 use crate::resolve::JobRef;
@@ -66,6 +66,21 @@ pub(super) async fn print(client: &Client, job: &JobRef, plan: &Plan) -> Outcome
         is_broken = true;
     }
     Ok(u8::from(is_broken))
+}
+
+/// Prints the URLs of a job once its routes have settled. Fails if a route needs a fix.
+pub(crate) async fn check_routes(client: &Client, job: &JobRef) -> Result<(), Failure> {
+    let status = settled_routes(client, job).await.unwrap_or_default();
+    for route in status.routes.iter().filter(|route| !route.is_ready()) {
+        let text = format!("{} is not served: {}", route.address(), route.explanation);
+        if route.status == IngressRoute::FAILED {
+            let hint = Some(route.hint.clone()).filter(|hint| !hint.is_empty());
+            return Err(Failure { hint, ..Failure::new(text) });
+        }
+        output::note(format!("warning: {text}"));
+    }
+    working_urls(&status).into_iter().for_each(output::line);
+    Ok(())
 }
 
 /// Returns the URLs of the routes that have not failed, without duplicates.

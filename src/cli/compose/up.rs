@@ -44,6 +44,9 @@ struct SharedArgs {
     /// Create empty volumes even if Docker has data of the project; see `stead import docker`
     #[arg(long)]
     ignore_docker_data: bool,
+    /// Run a pasted, catalog or git project of the same name from this directory instead
+    #[arg(long)]
+    take_over: bool,
     /// Name or ID of the node for a new project [default: the node with its volumes, else the
     /// agent's]
     #[arg(long)]
@@ -149,6 +152,7 @@ impl SharedArgs {
             },
             takes_ingress_ports: self.take_ingress_ports,
             ignores_docker_data: self.ignore_docker_data,
+            takes_over: self.take_over,
             node: self.node,
             pull: self.pull,
             build: self.build,

@@ -1,0 +1,184 @@
+//! Keeps the record of a project in step with `up` and `down`.
+//!
+//! `up` submits the job itself, because it also pulls, builds and stops containers, and must work
+//! with an older agent. It then stores the inputs, from which the servers derive the same job.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use stead_compose::convert::Options;
+use stead_compose::deploy::{Choices, Exposure, Plan};
+use stead_compose::reconstruct::is_reconstructed;
+use stead_compose::record::{Definition, Edit, Settings, Source, View};
+use stead_compose::{Loaded, Project, stored};
+use stead_model::Items;
+use stead_model::named_volume::named_mounts;
+
+use super::api::failure;
+use super::launch::Launch;
+use super::project::{self, ProjectArgs};
+use super::stack;
+use crate::connection::Connection;
+use crate::exit::Failure;
+use crate::output;
+use crate::project::{Record, describe_source};
+
+/// The inputs of an `up`.
+pub(super) struct Inputs {
+    /// The files that were read.
+    pub(super) paths: BTreeSet<String>,
+    definition: Definition,
+    last: Option<View>,
+}
+
+/// Loads the project with the values that were edited in its record.
+pub(super) async fn load(
+    launch: &Launch,
+    files: &ProjectArgs,
+    connection: &Connection,
+) -> Result<(Loaded, Inputs), Failure> {
+    let ((mut loaded, mut definition), paths) = launch.load(files)?;
+    let job = project::job_of(&loaded.project.name, connection);
+    let last = Record { client: &connection.client(), job: &job }.find().await?;
+    if let Some(last) = last.as_ref().filter(|it| !it.is_redacted) {
+        let merged = stored::merge(&last.definition, &mut definition);
+        if !merged.replaced.is_empty() {
+            let names = merged.replaced.join(", ");
+            output::note(format!("The directory's new values replace the project's: {names}"));
+        }
+        if !merged.kept.is_empty() {
+            output::note(format!(
+                "Keeping the values that were edited in the project: {}\n\
+                 hint: each stays until it changes here, or through `stead project env {}`",
+                merged.kept.join(", "),
+                job.id
+            ));
+        }
+    }
+    if definition.values != definition.source_values {
+        let names = std::mem::take(&mut loaded.project.files);
+        loaded = stored::load(&job.id, &definition).map_err(|it| project::rejected(&it))?;
+        loaded.project.files = names;
+    }
+    Ok((loaded, Inputs { paths, definition, last }))
+}
+
+impl Inputs {
+    /// Returns the domains and public ports of a project whose job was deleted.
+    pub(super) fn exposure(&self, launch: &Launch, project: &Project) -> Result<Exposure, Failure> {
+        let Some(View { definition, .. }) = &self.last else { return Ok(launch.exposure.clone()) };
+        let mut options = Options {
+            domains: definition.domains.iter().filter_map(|it| it.parse().ok()).collect(),
+            public: definition.public.iter().filter_map(|it| it.parse().ok()).collect(),
+            ..Options::default()
+        };
+        let selected = launch.choices.selected(project, &launch.services);
+        let applies = |name: &String| selected.contains(name) && !launch.choices.no_recreate;
+        options.domains.retain(|it| applies(&it.service));
+        options.public.retain(|it| it.service.as_ref().map_or(launch.services.is_empty(), applies));
+        launch.exposure.apply(project, &mut options).map_err(failure)?;
+        Ok(Exposure { domains: options.domains, public: options.public, ..Exposure::default() })
+    }
+
+    /// Prompts before a directory replaces the files or the data of a project from another source.
+    pub(super) async fn confirm_source(
+        &self,
+        launch: &Launch,
+        record: Record<'_>,
+        plan: &Plan,
+    ) -> Result<(), Failure> {
+        let last = self
+            .last
+            .as_ref()
+            .filter(|it| !matches!(it.definition.source, Source::Directory { .. }));
+        let Some(View { summary, definition, .. }) = last else { return Ok(()) };
+        let job = stack::read_job(record.client, record.job).await?;
+        let configs =
+            job.iter().flat_map(stack::tasks).filter_map(|(_, task)| task.config.as_ref());
+        let mut left: BTreeSet<&str> = configs.flat_map(named_mounts).map(|it| it.name).collect();
+        left.retain(|name| !name.contains('$') && !plan.conversion.volumes.contains_key(*name));
+        if left.is_empty() && is_reconstructed(definition) {
+            return Ok(());
+        }
+        output::note(format!(
+            "Project \"{}\" comes from {}, not from this directory. Its files stay as version {}.",
+            summary.name,
+            describe_source(&definition.source),
+            summary.version.number
+        ));
+        for name in left {
+            output::note(format!(
+                "warning: the services would no longer see the data in volume {name}"
+            ));
+        }
+        if launch.takes_over
+            || output::confirm("Use this directory instead? [y/N]").unwrap_or(false)
+        {
+            return Ok(());
+        }
+        Err(Failure::new("Nothing was changed")
+            .hint("pass `-p NAME` for a separate project, or -take-over to run this one from here"))
+    }
+
+    /// Stores the inputs of the applied `plan`.
+    pub(super) async fn store(
+        self,
+        record: Record<'_>,
+        project: &Project,
+        plan: &Plan,
+        choices: &Choices,
+    ) {
+        let (old, new) = (self.last.unwrap_or_default().definition, self.definition);
+        let dropped = |old: Items, new: &Items| -> BTreeSet<String> {
+            old.0.into_keys().filter(|it| !new.0.contains_key(it)).collect()
+        };
+        let edit = Edit {
+            source: Some(new.source),
+            delete_files: dropped(old.files, &new.files),
+            set_files: new.files,
+            delete_values: dropped(old.values, &new.values),
+            set_values: new.values,
+            source_values: Some(new.source_values),
+            domains: Some(plan.options.domains.iter().map(ToString::to_string).collect()),
+            public: Some(plan.options.public.iter().map(ToString::to_string).collect()),
+            settings: Some(settings(new.settings, project, plan, choices)),
+            is_deployed: true,
+            note: "compose up".to_owned(),
+            ..Edit::default()
+        };
+        let error = record.save(&edit).await.err();
+        if let Some(error) = error.filter(|it| !matches!(it.status, Some(404 | 405))) {
+            output::note(format!(
+                "warning: failed to store the project's files: {}",
+                error.message
+            ));
+        }
+    }
+}
+
+/// Adds the choices of this `up`, and those of earlier ones that the job still has.
+fn settings(mut settings: Settings, project: &Project, plan: &Plan, choices: &Choices) -> Settings {
+    let is_partial = !std::mem::take(&mut settings.services).is_empty();
+    for service in &project.services {
+        let Some(target) = plan.targets().get(&service.name) else { continue };
+        settings.services.extend(is_partial.then(|| service.name.clone()));
+        let count = u32::try_from(target.replicas).unwrap_or(u32::MAX);
+        if target.group == service.name && count != service.deploy.replicas.unwrap_or(1) {
+            settings.scale.insert(service.name.clone(), count);
+        }
+    }
+    settings.meta.extend(choices.meta.iter().cloned());
+    settings.meta.remove(stead_update::spec::PULLED_META);
+    settings
+}
+
+/// Whether `down` must keep the record, because it has the only copy of a file or a value.
+pub(super) fn is_only_copy(view: &View) -> bool {
+    let Definition { source, settings, values, source_values, .. } = &view.definition;
+    let Source::Directory { path } = source else { return true };
+    let is_lost = |file: &String| !Path::new(path).join(file).is_file();
+    view.is_redacted
+        || values != source_values
+        || !Path::new(path).is_dir()
+        || settings.compose_files.iter().any(is_lost)
+}
