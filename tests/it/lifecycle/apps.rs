@@ -91,6 +91,7 @@ pub(super) fn compose_file(app: App, registry: &str) -> Value {
     for (name, _) in SERVICES.into_iter().filter(|it| it.1 == app) {
         let mut service = json!({
             "image": format!("{registry}/app:{name}"),
+            "environment": {"MARK": "${MARK:-}"},
             "stop_grace_period": "20s",
             "deploy": {"update_config": {"monitor": "100ms"}},
             "x-stead-auto-update-observe": "2s",

@@ -148,7 +148,8 @@ pub(super) fn check_modes(trace: &Trace, before: &Modes, now: &Modes) {
                 (old, mode) == (Mode::Paused, Mode::Running)
             }
             _ if action.app() != Some(app) => false,
-            Action::Up(_) => mode == Mode::Running,
+            Action::Project(..) if mode == Mode::Withdrawn => true,
+            Action::Up(_) | Action::Project(..) => mode == Mode::Running,
             Action::Restore(..) if old == Mode::Withdrawn || mode == Mode::Withdrawn => true,
             _ => (old, mode) == (Mode::Paused, Mode::Running),
         };

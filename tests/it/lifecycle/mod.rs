@@ -6,6 +6,7 @@
 //! | A kind of storage | `STORES` in `apps` |
 //! | An action | `Action` and its weights in `sequence`, `perform`, and its rights and effect in `model` |
 //! | A command for one service | `Verb` in `containers`, and its weights in `sequence` |
+//! | A change of a project's record | `Change` in `projects`, and its weights in `sequence` |
 //! | An invariant | `Model::check`, or `containers` and `network` |
 
 mod apps;
@@ -19,6 +20,7 @@ mod model;
 mod network;
 mod observe;
 mod perform;
+mod projects;
 mod records;
 mod run;
 mod sequence;
@@ -180,6 +182,22 @@ fn known_removals_of_containers_keep_every_record() {
     assert_steps("removals", &steps);
 }
 
+#[test]
+fn known_changes_of_projects_survive_operations() {
+    use projects::Change::{Delete, Revert, SaveText, SetValue, Start, Stop};
+    use sequence::Action::{
+        Backup, CollectGarbage, GoodUpdate, Move, Project, Rebuild, Restore, Rollback, Up,
+    };
+    let notes = |change| Project(change, "notes");
+    let actions = [
+        &[notes(SetValue), Backup, notes(SaveText), notes(SetValue), Restore("notes", 0)][..],
+        &[GoodUpdate("editor"), notes(SetValue), Rollback("notes"), Move("notes"), notes(Revert)],
+        &[notes(Stop), CollectGarbage, notes(Start), notes(Delete), Up("notes")],
+        &[notes(Delete), Restore("notes", 0), Rebuild, notes(SetValue)],
+    ];
+    assert_steps("projects", &actions.concat().into_iter().map(Step::of).collect::<Vec<_>>());
+}
+
 fn assert_steps(label: &str, steps: &[Step]) {
     if is_supported()
         && let Some(violation) = run::run(&binary(), label, steps)
@@ -190,6 +208,6 @@ fn assert_steps(label: &str, steps: &[Step]) {
 
 #[test]
 fn campaign() {
-    let seeds = numbers("SEEDS").unwrap_or_else(|| vec![1, 2, 1001, 1002]);
+    let seeds = numbers("SEEDS").unwrap_or_else(|| vec![1, 2, 1001, 1002, 2001]);
     assert_seeds(&seeds, setting("STEPS").unwrap_or(50));
 }

@@ -6,6 +6,7 @@ use super::apps::{APPS, App, Kind, SERVICES, STORES, Store, app_of};
 use super::containers::{self, Mode, Verb};
 use super::observe::{self, JobState, Observation};
 use super::perform::{Failure, Outcome};
+use super::projects;
 use super::records::{Records, assert_within, select};
 use super::sequence::Action;
 use super::world::{World, text};
@@ -127,6 +128,7 @@ impl Model {
                 self.check_success(*action, &now);
             }
         }
+        projects::check(world, trace, &now.modes);
         self.check_images(trace, &now);
         self.check_promises(world, trace, &now);
         self.check_backups(world, trace, &now);
@@ -148,6 +150,7 @@ impl Model {
                 false
             }
             Action::Up(_) | Action::Down(_) | Action::DownWithVolumes(_) | Action::Prune => true,
+            Action::Project(_, app) => self.seen.jobs[app] != JobState::Absent,
             // A directory that contains a mount point cannot move.
             Action::Move(app) => runs(app) && app != "photos",
             Action::Stop(_) | Action::GoodUpdate(_) | Action::BadUpdate(_) => {
@@ -180,16 +183,13 @@ impl Model {
                     *state == JobState::Running
                 }
                 Action::Compose(Verb::DownWithVolumes, _) => *state != JobState::Running,
+                Action::Project(change, _) => change.starts() == (*state == JobState::Running),
                 Action::Stop(_) => *state == JobState::Stopped,
                 Action::Down(_) | Action::DownWithVolumes(_) => *state != JobState::Running,
                 Action::Restore(..) => *state != JobState::Absent,
                 _ => false,
             };
-            let is_collected = *state == JobState::Absent
-                && trace.outcomes.iter().any(|it| it.0 == Action::CollectGarbage)
-                && (self.seen.jobs[app] == JobState::Stopped
-                    || trace.outcomes[0].0 == Action::Stop(app));
-            let is_explained = is_collected || trace.outcomes.iter().any(explains);
+            let is_explained = trace.outcomes.iter().any(explains);
             assert!(is_explained, "a job has changed by itself: {app} is {state:?}");
         }
     }
@@ -221,6 +221,7 @@ impl Model {
                 assert_within(entry, &(&now.live | &now.left_behind), "records were not put back");
             }
             Action::Move(app) => assert_ne!(now.homes[app], self.seen.homes[app], "nothing moved"),
+            Action::Project(it, app) => assert_eq!(now.jobs[app] == JobState::Running, it.starts()),
             Action::Up(app) => assert_eq!(now.jobs[app], JobState::Running),
             Action::Stop(app) | Action::Down(app) => assert_ne!(now.jobs[app], JobState::Running),
             _ => {}

@@ -10,6 +10,7 @@ use nix::sched::{CloneFlags, setns};
 use super::apps::{App, app_of, has_network};
 use super::containers::Verb;
 use super::model::Trace;
+use super::projects::Change;
 use super::sequence::Action;
 use super::world::until;
 use super::writers::Writers;
@@ -39,6 +40,7 @@ impl Addresses {
                 Action::Down(app)
                 | Action::DownWithVolumes(app)
                 | Action::Stop(app)
+                | Action::Project(Change::Stop | Change::Delete, app)
                 | Action::Move(app) => app != app_of(service),
                 Action::Compose(Verb::Down | Verb::DownWithVolumes, it) => it != *service,
                 Action::Reboot(host) | Action::LateDisks(host) => homes[app_of(service)] != host,

@@ -5,11 +5,11 @@ use std::fs;
 use serde_json::{Value, json};
 
 use super::apps::{App, Kind, SERVICES, STORES, app_of, compose_file, store};
-use super::boot;
 use super::host::Disk;
 use super::model::Model;
 use super::sequence::Action;
 use super::world::{HOSTS, World, items, text, until};
+use super::{boot, projects};
 
 /// The report of a success.
 pub(super) type Outcome = Result<Value, Failure>;
@@ -35,6 +35,7 @@ pub(super) fn perform(world: &World, model: &Model, action: Action) -> Outcome {
             compose(world, model, app_of(service), &verb.command(service))
         }
         Action::Compose(..) => Err(Failure::Skipped),
+        Action::Project(change, app) => projects::perform(world, change, app),
         Action::GoodUpdate(service) => {
             publish(world, model, service, "good");
             update(world, app_of(service), "", "applied")
@@ -85,7 +86,7 @@ fn inject(fault: impl FnOnce()) -> Outcome {
     Ok(Value::Null)
 }
 
-fn request(world: &World, method: &str, path: &str, body: &Value) -> Outcome {
+pub(super) fn request(world: &World, method: &str, path: &str, body: &Value) -> Outcome {
     match world.send(method, path, body) {
         Ok(it) if it.status == 200 => Ok(serde_json::from_str(&it.body).unwrap_or_default()),
         Ok(it) => Err(Failure::Reported(format!("{} {}", it.status, it.body))),

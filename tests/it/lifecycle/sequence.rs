@@ -5,10 +5,13 @@ use std::fmt;
 use super::apps::{APPS, App, Kind, SERVICES, STORES, app_of, store};
 use super::containers::Verb;
 use super::host::{Disk, DiskFault};
+use super::projects::Change;
 use crate::agent::cluster::rng::Rng;
 
 /// The first seed that also has commands for single services.
 const FIRST_SERVICE_SEED: u64 = 1000;
+/// The first seed that also changes the records of projects.
+const FIRST_PROJECT_SEED: u64 = 2000;
 
 /// Every action is valid in every state, so that any step can be removed from a sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,6 +22,7 @@ pub(super) enum Action {
     DownWithVolumes(App),
     /// Runs a command for one service of a running job.
     Compose(Verb, &'static str),
+    Project(Change, App),
     /// Updates a service.
     GoodUpdate(&'static str),
     BadUpdate(&'static str),
@@ -62,6 +66,7 @@ impl Action {
             | Self::Rollback(app)
             | Self::Restore(app, _)
             | Self::PutBack(app)
+            | Self::Project(_, app)
             | Self::Move(app) => Some(app),
             Self::GoodUpdate(service) | Self::BadUpdate(service) | Self::Compose(_, service) => {
                 Some(app_of(service))
@@ -74,7 +79,11 @@ impl Action {
     /// Returns the action that ends the outage that this one begins.
     fn remedy(self) -> Option<Self> {
         match self {
-            Self::Stop(app) | Self::Down(app) | Self::DownWithVolumes(app) => Some(Self::Up(app)),
+            Self::Stop(app)
+            | Self::Down(app)
+            | Self::DownWithVolumes(app)
+            | Self::Project(Change::Delete, app) => Some(Self::Up(app)),
+            Self::Project(Change::Stop, app) => Some(Self::Project(Change::Start, app)),
             Self::Compose(Verb::Stop | Verb::Kill, it) => Some(Self::Compose(Verb::Start, it)),
             Self::Compose(Verb::Pause, it) => Some(Self::Compose(Verb::Unpause, it)),
             Self::Compose(
@@ -160,6 +169,18 @@ fn draw(rng: &mut Rng, seed: u64, app: App, is_second: bool) -> Action {
         weighted.extend(
             verbs.map(|(verb, first, second)| (Action::Compose(verb, service), first, second)),
         );
+    }
+    let changes = [
+        (Change::SaveText, 6, 2),
+        (Change::SetValue, 8, 3),
+        (Change::Revert, 6, 2),
+        (Change::Stop, 4, 2),
+        (Change::Start, 1, 2),
+        (Change::Delete, 3, 1),
+    ];
+    if seed >= FIRST_PROJECT_SEED {
+        weighted
+            .extend(changes.map(|(it, first, second)| (Action::Project(it, app), first, second)));
     }
     let copies =
         |(it, first, second)| std::iter::repeat_n(it, if is_second { second } else { first });
