@@ -37,7 +37,7 @@ fn fixtures_convert_to_what_docker_compose_reads() {
 }
 
 /// Returns a `.env` for the variables that have no default, and for all passwords.
-fn dummy_values(variable: &Regex, text: &str) -> String {
+pub(super) fn dummy_values(variable: &Regex, text: &str) -> String {
     let mut values = BTreeMap::new();
     for found in variable.captures_iter(text) {
         let name = &found[1];
@@ -58,20 +58,26 @@ fn dummy_values(variable: &Regex, text: &str) -> String {
     values.iter().map(|(name, value)| [name, "='", value, "'\n"].concat()).collect()
 }
 
-#[test]
-fn real_files_convert_to_what_docker_compose_reads() {
+/// Returns the real files, and the pattern for [`dummy_values`].
+pub(super) fn real_files() -> Option<(Vec<PathBuf>, Regex)> {
     let corpus = std::env::var_os("STEAD_COMPOSE_CORPUS").map_or_else(
         || Path::new(env!("CARGO_MANIFEST_DIR")).join("../shared/compose"),
         PathBuf::from,
     );
     if !require(corpus.is_dir(), "needs real Compose files (STEAD_COMPOSE_CORPUS)") {
-        return;
+        return None;
     }
-    let Some(oracle) = conda_program("docker-compose") else { return };
     let mut files = sorted_entries(&corpus);
     files.retain(|path| stead_sys::text::has_extension(path, &["yml", "yaml"]));
-    let root = tempfile::tempdir().unwrap();
     let variable = Regex::new(r"\$\{?([A-Za-z_][A-Za-z0-9_]*)(:?-)?").unwrap();
+    Some((files, variable))
+}
+
+#[test]
+fn real_files_convert_to_what_docker_compose_reads() {
+    let Some((files, variable)) = real_files() else { return };
+    let Some(oracle) = conda_program("docker-compose") else { return };
+    let root = tempfile::tempdir().unwrap();
     let wanted = std::env::var("STEAD_TEST_COMPOSE_ORACLE_FILES");
     let wanted = wanted.map_or(ORACLE_FILES, |count| count.parse().unwrap());
     let step = files.len().div_ceil(wanted);

@@ -9,6 +9,7 @@ mod keys;
 mod logs;
 mod one_off;
 mod oracle;
+mod records;
 mod remote;
 mod runtime;
 mod shutdown;
