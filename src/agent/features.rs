@@ -45,9 +45,9 @@ pub(super) fn assemble(
     all.add(Mesh::new(cx, mesh_config(config)));
     let alerts = all.add(Alerts::new(cx));
     let engine = all.add(Engine::new(cx, &alerts));
-    all.add(stead_project::Projects::new(cx));
+    let projects = all.add(stead_project::Projects::new(cx));
     let recovery = Arc::new(AgentRecovery(config.clone()));
-    let backups = all.add(Backups::new(cx, &alerts, &engine, recovery));
+    let backups = all.add(Backups::new(cx, &alerts, &engine, &projects, recovery));
     let updates = all.add(Updates::new(cx, &alerts, &backups));
     all.add(Moves::new(cx, &backups, &updates));
     all.add(NodeRemoval(Arc::clone(cx)));

@@ -10,7 +10,7 @@ use stead_http::node_api::NodeApiResult;
 use stead_model::{Job, JobKey};
 use tokio::sync::OwnedMutexGuard;
 
-use crate::{follow, routes};
+use crate::{adopt, follow, routes};
 
 /// The stored projects of a cluster.
 #[derive(Debug)]
@@ -44,6 +44,8 @@ impl Feature for Projects {
 
     fn start(self: Arc<Self>) {
         self.cx.while_leading("projects", &self, |it, store| Box::pin(follow::run(it, store)));
+        self.cx
+            .while_leading("project-adoption", &self, |it, store| Box::pin(adopt::run(it, store)));
     }
 
     fn prepare_revert<'a>(

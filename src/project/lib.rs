@@ -3,11 +3,12 @@
 //!
 //! ```text
 //! routes ─▶ edit ─▶ plan ─▶ apply ─▶ store ◀─ follow ◀─ reverts of the job, interrupted changes
-//!    └────▶ read, control, delete
+//!    └────▶ read, control, delete      └─── adopt, restore
 //! ```
 //!
 //! [`stead_compose::record`] has the requests and responses.
 
+mod adopt;
 mod apply;
 mod control;
 mod delete;
@@ -19,6 +20,7 @@ mod follow;
 mod plan;
 mod problem;
 mod read;
+pub mod restore;
 mod routes;
 mod session;
 mod store;

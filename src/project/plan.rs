@@ -16,7 +16,7 @@ use stead_sys::{clock, ids};
 
 use crate::problem::{self, Rejection};
 use crate::session::Session;
-use crate::{Record, delete, describe, edit, variables, volumes};
+use crate::{Record, adopt, delete, describe, edit, variables, volumes};
 
 /// An edit that can be applied.
 pub(crate) struct Prepared {
@@ -112,6 +112,9 @@ async fn derive(session: &Session, record: &Record, edit: &Edit) -> Result<Prepa
         now: clock::unix_nanos(),
         ..Request::default()
     };
+    if let Some(old) = old.as_ref().filter(|_| job.is_some() && edit.revert_to.is_none()) {
+        adopt::check(session, old, &definition, &request).await?;
+    }
     let plan = Box::pin(deploy::plan_with(session, &loaded, &request, &choices)).await?;
     if !edit.ignores_docker_data {
         let (switch, listed) = ("\"Ignore data in Docker\"", ready(Vec::new()));

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use stead_compose::convert::Domain;
 use stead_compose::project::Protocol;
+use stead_compose::reconstruct::is_reconstructed;
 use stead_compose::record::{Definition, Summary, Version, View};
 use stead_compose::{Project, stored};
 use stead_feature::{Store, fail};
@@ -108,6 +109,11 @@ fn notices(record: &Record) -> NodeApiResult<Vec<String>> {
         return Ok(is_taken.then(|| text.to_owned()).into_iter().collect());
     };
     let mut found = Vec::new();
+    if is_reconstructed(&record.definition(entry)?) {
+        let text = "The Compose file was reconstructed from the job. Values that the original used \
+                    in images, ports or paths are now part of its text.";
+        found.push(text.to_owned());
+    }
     if record.fingerprint() != entry.job {
         let text = "The job was edited directly, so it differs from the Compose file. The next \
                     save of the project discards that edit.";

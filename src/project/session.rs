@@ -36,17 +36,20 @@ pub(crate) fn namespace<'a>(request: &FeatureRequest<'a>) -> &'a str {
     Some(request.param("namespace")).filter(|name| !name.is_empty()).unwrap_or("default")
 }
 
+pub(crate) fn is_valid_name(name: &str) -> bool {
+    let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    name.len() <= MAX_NAME_BYTES
+        && name.starts_with(is_plain)
+        && name.chars().all(|c| is_plain(c) || c == '-' || c == '_')
+}
+
 impl Session {
     pub(crate) fn new(
         projects: &Arc<Projects>,
         request: &FeatureRequest<'_>,
     ) -> NodeApiResult<Self> {
         let (store, name, namespace) = (projects.cx.store()?, request.id(), namespace(request));
-        let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
-        if name.len() > MAX_NAME_BYTES
-            || !name.starts_with(is_plain)
-            || !name.chars().all(|c| is_plain(c) || c == '-' || c == '_')
-        {
+        if !is_valid_name(name) {
             let text = format!(
                 "invalid project name `{}`: expected up to {MAX_NAME_BYTES} lower-case letters, \
                  digits, `-` and `_`, starting with a letter or digit",

@@ -186,19 +186,23 @@ impl Record {
         Ok(record)
     }
 
-    /// Returns the current definition in a copy of a project's variables, which are given by path.
-    pub fn decode(
+    /// Reads a copy of a project's variables, which are given by path. Returns the version of the job
+    /// with this fingerprint, or else the current one, and the fingerprint of that version.
+    pub(crate) fn decode(
         key: &JobKey,
         variables: &BTreeMap<String, Items>,
-    ) -> NodeApiResult<Option<Definition>> {
+        job: &str,
+    ) -> NodeApiResult<Option<(Definition, String)>> {
         let path = |name: &str| record_prefix(key) + name;
         if !variables.contains_key(&path(RECORD_HEAD)) {
             return Ok(None);
         }
         let head: Head = join(variables, &path(RECORD_HEAD))?;
-        let Some(entry) = head.entries.last() else { return Ok(None) };
+        let entry = head.entries.iter().rfind(|it| it.job == job).or_else(|| head.entries.last());
+        let Some(entry) = entry else { return Ok(None) };
         let files = join(variables, &path(&entry.files.id))?;
-        Ok(Some(Definition { files, ..join(variables, &path(&entry.rest.id))? }))
+        let rest = join(variables, &path(&entry.rest.id))?;
+        Ok(Some((Definition { files, ..rest }, entry.job.clone())))
     }
 
     /// Returns the current version, unless the project is deleted or was never created.

@@ -24,6 +24,7 @@ use stead_alert::feature::Alerts;
 use stead_feature::{Context, Feature, Route};
 use stead_http::node_api::NodeApiResult;
 use stead_operation::feature::Engine;
+use stead_project::Projects;
 use tokio::sync::{Mutex, RwLock};
 
 use self::leader::queue::Queue;
@@ -36,6 +37,7 @@ pub struct Backups {
     cx: Arc<Context>,
     alerts: Arc<Alerts>,
     pub engine: Arc<Engine>,
+    projects: Arc<Projects>,
     recovery: Arc<dyn Recovery>,
     queue: Queue,
     /// Start of the current term, in Unix seconds.
@@ -82,12 +84,14 @@ impl Backups {
         cx: &Arc<Context>,
         alerts: &Arc<Alerts>,
         engine: &Arc<Engine>,
+        projects: &Arc<Projects>,
         recovery: Arc<dyn Recovery>,
     ) -> Self {
         Self {
             cx: Arc::clone(cx),
             alerts: Arc::clone(alerts),
             engine: Arc::clone(engine),
+            projects: Arc::clone(projects),
             recovery,
             queue: Queue::default(),
             elected: AtomicI64::default(),

@@ -35,6 +35,8 @@ pub struct Choices {
     /// Leaves the start of one-shots to the caller if nothing else changes, so that the job keeps its
     /// version.
     pub caller_reruns: bool,
+    /// Treats the variables of `compose convert`, which have no salt, as the project's own.
+    pub adopts_variables: bool,
     /// Numbers of replicas that override the files, by service.
     pub scale: BTreeMap<String, u32>,
     /// The treatment of services that are not in the files.

@@ -27,6 +27,8 @@ impl Plan {
     pub fn differences(&self) -> BTreeSet<String> {
         let mut found = BTreeSet::new();
         collect(&self.dry_run.diff, "", &mut found);
+        let overwritten = self.writes.iter().filter(|write| write.is_destructive());
+        found.extend(overwritten.map(|write| format!("the variable {}", write.path)));
         found
     }
 }
@@ -49,8 +51,13 @@ fn collect(diff: &Value, path: &str, found: &mut BTreeSet<String>) {
 fn is_expected(part: &Value) -> bool {
     let is_added = part["Type"] == "Added";
     match name(part).strip_prefix("Meta[").and_then(|rest| rest.strip_suffix(']')) {
-        Some("stead_values_digest" | EXTERNAL_VOLUMES_META) => is_added,
+        // It differs if a variable was edited directly.
+        Some(crate::convert::DIGEST_META) => part["Type"] != "Deleted",
+        Some(EXTERNAL_VOLUMES_META) => is_added,
         Some(key) => TRANSIENT_META.contains(&key) || (is_added && startup::is_live_meta(key)),
-        None => matches!(name(part), "Stop" | "SizeMB") || (is_added && name(part) == "Constraint"),
+        None => {
+            matches!(name(part), "Stop" | "Count" | "SizeMB")
+                || (is_added && name(part) == "Constraint")
+        }
     }
 }

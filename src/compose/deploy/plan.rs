@@ -35,7 +35,7 @@ pub struct Plan {
     job: Value,
     /// Whether the job has stored groups that its text does not describe.
     is_merged: bool,
-    writes: Vec<Write>,
+    pub(super) writes: Vec<Write>,
 }
 
 /// Plans an `up`. Fails if the job's name is taken by a job that is not a project.
@@ -117,7 +117,12 @@ pub async fn plan_with<A: Api>(
     for (key, value) in &choices.meta {
         job["Meta"][key] = json!(value);
     }
-    let writes = writes(&conversion, variables, &untouched)?;
+    let mut writes = writes(&conversion, variables, &untouched);
+    if choices.adopts_variables {
+        variables::keep_unsalted(&mut writes, &mut job);
+    } else {
+        check_writes(&writes)?;
+    }
     let dry_run = dry_run(&api, &path, &job, &stored).await?;
     check_warnings(&dry_run, &conversion)?;
     routes::check(&api, &dry_run, &project.name, request).await?;
@@ -196,7 +201,7 @@ fn writes(
     conversion: &Conversion,
     mut stored: BTreeMap<String, Stored>,
     untouched: &BTreeSet<String>,
-) -> Result<Vec<Write>, Error> {
+) -> Vec<Write> {
     let mut writes = Vec::new();
     for (path, items) in &conversion.variables {
         let old = stored.remove(path);
@@ -211,13 +216,17 @@ fn writes(
         let group = write.path.strip_prefix(&prefix).and_then(|rest| rest.split('/').next());
         group.is_none_or(|group| !untouched.contains(group))
     });
+    writes
+}
+
+fn check_writes(writes: &[Write]) -> Result<(), Error> {
     if let Some(Write { path, .. }) = writes.iter().find(|write| write.is_destructive()) {
         return Err(Error::refused(
             format!("the variable {path} exists, and was not written for this project"),
             format!("give the project another name, or delete it with `stead var purge {path}`"),
         ));
     }
-    Ok(writes)
+    Ok(())
 }
 
 /// Fails if the servers would accept the job, but a service could not start.

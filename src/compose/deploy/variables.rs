@@ -7,8 +7,9 @@ use stead_api::variable::Variable;
 use stead_model::Items;
 
 use super::api::{Namespace, failed_to};
+use super::groups::{list_mut, set_meta};
 use super::{Api, ApiError, Error, Method};
-use crate::convert::{SALT_ITEM, variable_prefix};
+use crate::convert::{DIGEST_META, SALT_ITEM, values_digest, variable_prefix};
 
 /// A stored variable.
 #[derive(Debug, Clone)]
@@ -82,6 +83,21 @@ async fn set<A: Api>(
         }),
         Err(error) => Err(error),
     }
+}
+
+/// Drops each write that would only add a salt, and its digest, which would replace the service.
+pub(super) fn keep_unsalted(writes: &mut Vec<Write>, job: &mut Value) {
+    writes.retain(|write| {
+        let Some((old, mut new)) = write.old.as_ref().zip(write.new.clone()) else { return true };
+        let digest = values_digest(&new);
+        new.0.remove(SALT_ITEM);
+        let is_same = old.items == new;
+        let tasks = list_mut(job, "TaskGroups").iter_mut().flat_map(|it| list_mut(it, "Tasks"));
+        for task in tasks.filter(|task| is_same && task["Meta"][DIGEST_META] == digest) {
+            set_meta(task, DIGEST_META, "");
+        }
+        !is_same
+    });
 }
 
 /// The change to one variable.

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use stead_model::Items;
 
 use super::{Service, entries, list, literal, set, text};
-use crate::convert::variable_prefix;
+use crate::convert::{SALT_ITEM, variable_prefix};
 
 const REFERENCE: &str = "${secret.env.";
 
@@ -17,7 +17,7 @@ impl Service<'_, '_> {
             path.extend(["/", self.name]);
         }
         let mut items = variables.get(&path).cloned().unwrap_or_default().0;
-        items.remove("stead_salt");
+        items.remove(SALT_ITEM);
         for template in list(&self.task["Templates"]) {
             self.file_of(template, &mut items);
         }
@@ -97,7 +97,7 @@ impl Service<'_, '_> {
                 self.definition.files.0.insert(key.to_owned(), content);
             }
             None if key.is_empty() => {
-                self.file[kind][source] = json!({ "content": literal(&output(data)) })
+                self.file[kind][source] = json!({ "content": literal(&output(data)) });
             }
             None => {}
         }

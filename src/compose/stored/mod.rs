@@ -65,6 +65,7 @@ pub fn choices(definition: &Definition) -> Choices {
     let keeps = matches!(definition.source, Source::Directory { .. });
     Choices {
         no_deps: !settings.services.is_empty(),
+        adopts_variables: crate::reconstruct::is_reconstructed(definition),
         scale: settings.scale.clone(),
         orphans: if keeps { Orphans::Keep } else { Orphans::Auto },
         meta: settings.meta.clone().into_iter().collect(),
@@ -138,4 +139,17 @@ pub fn merge(last: &Definition, captured: &mut Definition) -> Merged {
         merged.kept.push(name);
     }
     merged
+}
+
+/// Completes a `reconstructed` definition with the values of the `last` one that the job does not
+/// show. An edit that the job still has remains an edit.
+pub fn inherit(last: &Definition, reconstructed: &mut Definition) {
+    for (name, value) in &last.values.0 {
+        if reconstructed.values.0.entry(name.clone()).or_insert_with(|| value.clone()) == value {
+            match last.source_values.0.get(name) {
+                Some(source) => reconstructed.source_values.0.insert(name.clone(), source.clone()),
+                None => reconstructed.source_values.0.remove(name),
+            };
+        }
+    }
 }

@@ -35,6 +35,8 @@ pub(crate) struct Plan {
     pub(super) definition: Option<Definition>,
     /// The job's variables in the backup.
     pub(super) variables: Vec<(VariableKey, Items)>,
+    /// Set if the job is a project.
+    pub(super) record: Option<stead_project::restore::Saved>,
     pub(super) images: Vec<Needed>,
     /// Describes the requested data that the backup failed to save.
     pub(super) missing: Vec<String>,

@@ -55,7 +55,9 @@ pub(crate) async fn plan(
     let located = contents::locate(&store.0.state(), then, wanted, request)?;
     let (mut warnings, mut variables) = (selected.warnings.clone(), Vec::new());
     let (details, mut images) = (catalog.details(&backup.id), Vec::new());
+    let mut record = None;
     if let Some(Definition { job, .. }) = &mut definition {
+        record = prepare::find_record(job, state.as_ref(), &settings.key, &backup.id)?;
         follow_data(&store.0.state(), then, job, &located);
         if pins::apply(job, &pins::of_writers(backup, details)) {
             let hint = pins::UPGRADE_HINT;
@@ -79,6 +81,7 @@ pub(crate) async fn plan(
         beside,
         definition,
         variables,
+        record,
         images,
         missing,
         lacks_volume,

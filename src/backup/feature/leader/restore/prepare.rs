@@ -6,8 +6,10 @@ use sha2::{Digest as _, Sha256};
 use stead_feature::{Store, Variables, api_error, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::acl::MAINTENANCE_NAMESPACE;
+use stead_model::project::record_prefix;
 use stead_model::volume_claim::VolumeClaims;
 use stead_model::{Items, Job, JobKey, Node, VariableKey};
+use stead_project::restore::{self, Saved};
 use stead_server::PutVariable;
 use stead_state::Operation;
 use stead_state::volume_claims::{VOLUME_CLAIMS_TABLE, volume_claims_key};
@@ -16,6 +18,7 @@ use stead_sys::error::ErrorKind;
 use super::saved::SavedState;
 use super::variables;
 use crate::RecoveryKey;
+use crate::feature::Backups;
 
 /// Returns the path of the job's former `kind` of data. A job's ID may be too long for a path.
 fn former(job: &JobKey, kind: &str) -> String {
@@ -70,6 +73,32 @@ pub(super) fn find_variables(
         }
     }
     Ok(found)
+}
+
+/// Returns the definition of a project in the backup.
+pub(super) fn find_record(
+    job: &Job,
+    saved: Option<&SavedState>,
+    key: &RecoveryKey,
+    backup_id: &str,
+) -> NodeApiResult<Option<Saved>> {
+    let prefix = record_prefix(&job.key());
+    let is_selected = |key: &VariableKey| {
+        *key.namespace == *MAINTENANCE_NAMESPACE && key.path.starts_with(&prefix)
+    };
+    let found = saved.map(|it| it.variables(key, is_selected)).transpose()?.unwrap_or_default();
+    let found = found.into_iter().map(|(key, items)| (key.path.to_string(), items.0)).collect();
+    Ok(Saved::find(job, &found, backup_id))
+}
+
+/// Keeps the definition of a restored project for [`commit_record`].
+pub(super) async fn stage_record(
+    store: &Store,
+    job: &JobKey,
+    saved: Option<&Saved>,
+) -> NodeApiResult<()> {
+    let Some(saved) = saved else { return Ok(()) };
+    saved.stage(store, job, &former(job, "record/")).await
 }
 
 pub(super) async fn write_variables(
@@ -145,7 +174,12 @@ pub(super) async fn revert(store: &Store, job: &JobKey) -> NodeApiResult<()> {
     forget(store, job).await
 }
 
-/// Deletes the records for [`revert`].
+/// Makes the staged definition the project's current version. Can be repeated.
+pub(super) async fn commit_record(cx: &Backups, store: &Store, job: &JobKey) -> NodeApiResult<()> {
+    Box::pin(restore::commit(&cx.projects, store, job, &former(job, "record/"))).await
+}
+
+/// Deletes the records for [`revert`] and [`commit_record`].
 pub(super) async fn forget(store: &Store, job: &JobKey) -> NodeApiResult<()> {
     for record in store.0.variables(MAINTENANCE_NAMESPACE, &former(job, "")) {
         store.delete(&record.key.path).await?;

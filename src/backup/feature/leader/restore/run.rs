@@ -83,9 +83,7 @@ impl stead_operation::feature::Operation for Run<'_> {
         let (result, next) = match self.journal.step {
             P::Download => (self.download(store).await, P::Swap),
             P::Swap => (self.swap(store).await, P::Start),
-            P::Start => {
-                (jobs::start(store, &self.journal.jobs, self.journal.index).await, P::Commit)
-            }
+            P::Start => (self.start(store).await, P::Commit),
             P::Commit => (self.conclude(store).await, P::Restored),
             P::Discard => (self.conclude(store).await, P::Undone),
             P::Stop => (jobs::stop(store, &self.journal.jobs).await, P::Undo),
@@ -161,9 +159,19 @@ impl<'a> Run<'a> {
             plan.prepare_job(store).await?;
             if let Some(definition) = &plan.definition {
                 jobs::define(store, definition).await?;
+                prepare::stage_record(store, &definition.job.key(), plan.record.as_ref()).await?;
             }
         }
         self.journal.index = store.0.state().index();
+        Ok(())
+    }
+
+    async fn start(&self, store: &Store) -> NodeApiResult<()> {
+        jobs::start(store, &self.journal.jobs, self.journal.index).await?;
+        // `Commit` has no lease, so a save of the project could precede it and undo the restore.
+        for AffectedJob { key, .. } in &self.journal.jobs {
+            prepare::commit_record(self.cx, store, key).await?;
+        }
         Ok(())
     }
 
@@ -204,7 +212,10 @@ impl<'a> Run<'a> {
         for AffectedJob { key, .. } in &self.journal.jobs {
             match phase {
                 RestorePhase::Undo => prepare::revert(store, key).await?,
-                RestorePhase::Commit | RestorePhase::Abandon => prepare::forget(store, key).await?,
+                RestorePhase::Commit | RestorePhase::Abandon => {
+                    prepare::commit_record(cx, store, key).await?;
+                    prepare::forget(store, key).await?;
+                }
                 _ => {}
             }
         }

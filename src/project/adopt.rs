@@ -1,0 +1,135 @@
+//! Gives a record to each project whose job was submitted without one: by 0.2.0, by `job run`, or by
+//! a `compose up` that was interrupted. The job is not changed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use stead_compose::convert::variable_prefix;
+use stead_compose::deploy::{self, Exposure, Request};
+use stead_compose::reconstruct::{is_reconstructed, reconstruct};
+use stead_compose::record::{Definition, Source};
+use stead_compose::stored;
+use stead_feature::{Store, api_error, fail};
+use stead_http::node_api::NodeApiResult;
+use stead_model::project::{PROJECT_META, is_one_off};
+use stead_model::{Job, JobKey};
+use stead_state::{Table, Topic};
+use stead_sys::error::ErrorKind;
+
+use crate::problem::Rejection;
+use crate::session::{Session, is_valid_name};
+use crate::{Projects, Record, follow};
+
+/// Time for `compose up` to store its files after it has submitted the job.
+const GRACE_PERIOD: Duration = Duration::from_secs(3);
+const MAX_NAMED_DIFFERENCES: usize = 5;
+
+pub(crate) async fn run(projects: &Arc<Projects>, store: &Store) {
+    let changes = store.0.watch().wait_for(&[Topic::Table(Table::Jobs)]);
+    let (stop, mut checked) = (projects.cx.tasks.stop_token(), BTreeMap::<JobKey, u64>::new());
+    let mut delay = Duration::ZERO;
+    while !stop.is_cancelled() {
+        let mut open = jobs(store);
+        checked.retain(|key, index| open.get(key) == Some(&*index));
+        open.retain(|key, _| !checked.contains_key(key));
+        if open.is_empty() {
+            changes.changed().await;
+        } else {
+            tokio::time::sleep(delay).await;
+        }
+        delay = GRACE_PERIOD;
+        for (key, index) in open {
+            let _guard = projects.lock(&key).await;
+            match Box::pin(catch_up(store, &key, index)).await {
+                Ok(()) => {}
+                Err(error)
+                    if matches!(error.kind, ErrorKind::Conflict | ErrorKind::Unavailable) =>
+                {
+                    continue;
+                }
+                Err(error) => {
+                    tracing::warn!(project = %key.id, error = %error.text, "failed to store a project");
+                }
+            }
+            checked.insert(key, index);
+        }
+    }
+}
+
+/// Whether the job is a project's own, and not a one-off container or a renamed copy.
+pub(crate) fn can_have_record(job: &Job) -> bool {
+    job.meta.get(PROJECT_META) == Some(&job.id) && !is_one_off(job) && is_valid_name(&job.id)
+}
+
+/// Returns the projects' jobs, each with the index of its last change.
+fn jobs(store: &Store) -> BTreeMap<JobKey, u64> {
+    let state = store.0.state();
+    state
+        .jobs()
+        .filter(|job| can_have_record(job))
+        .map(|job| (job.key(), job.job_modify_index))
+        .collect()
+}
+
+async fn catch_up(store: &Store, key: &JobKey, index: u64) -> NodeApiResult<()> {
+    let mut record = follow::settle(store, key).await?;
+    if record.job().is_none_or(|job| job.job_modify_index != index) {
+        return Ok(());
+    }
+    if let Some(entry) = record.current() {
+        // Any other text is the original, and stays. A notice reports the difference.
+        let is_copy =
+            |it: Definition| matches!(it.source, Source::Directory { .. }) || is_reconstructed(&it);
+        if entry.job == record.fingerprint() || !is_copy(record.definition(entry)?) {
+            return Ok(());
+        }
+    }
+    append(&mut record).await
+}
+
+/// Adds a version that is reconstructed from the stored job.
+pub(crate) async fn append(record: &mut Record) -> NodeApiResult<()> {
+    let Some(job) = record.job() else { return Ok(()) };
+    let (state, mut variables) = (record.store.0.state(), BTreeMap::new());
+    // Those of `compose convert` may lack the salt.
+    for sealed in state.variables_by_prefix(&job.namespace, &variable_prefix(&job.id)) {
+        let opened = record.store.0.open_variable(&state, sealed).map_err(|it| api_error(&it))?;
+        variables.insert(sealed.metadata.key.path.to_string(), opened.items);
+    }
+    let mut definition = reconstruct(&job, &variables);
+    if let Some(entry) = record.current() {
+        stored::inherit(&record.definition(entry)?, &mut definition);
+    }
+    record.append(&definition, "stead", "Reconstructed from the job").await.map(drop)
+}
+
+/// Fails if the `old` file is reconstructed, is still in use, and does not give the stored job. An
+/// edit would then change more than it names.
+pub(crate) async fn check(
+    session: &Session,
+    old: &Definition,
+    new: &Definition,
+    request: &Request,
+) -> Result<(), Rejection> {
+    if !(is_reconstructed(old) && is_reconstructed(new)) {
+        return Ok(());
+    }
+    let mut unchanged = Request { exposure: Exposure::default(), ..request.clone() };
+    unchanged.recreate.clear();
+    let (loaded, choices) = (stored::load(&session.key.id, old)?, stored::choices(old));
+    let plan = Box::pin(deploy::plan_with(session, &loaded, &unchanged, &choices)).await?;
+    let found: Vec<String> = plan.differences().into_iter().take(MAX_NAMED_DIFFERENCES).collect();
+    if found.is_empty() {
+        return Ok(());
+    }
+    let hint = match &old.source {
+        Source::Directory { path } => format!("run `stead compose up` in {path} once"),
+        _ => "paste the original file, or delete this file's first line to accept that".to_owned(),
+    };
+    let text = format!(
+        "the Compose file is reconstructed, and saving it would also change {}; hint: {hint}",
+        found.join(", ")
+    );
+    Err(fail(ErrorKind::Conflict, text).into())
+}
