@@ -2,12 +2,13 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+use std::path::Path;
 use std::str::FromStr;
 
 use stead_compose::convert::{Domain, PublicPort};
 use stead_compose::project::MountKind;
 use stead_compose::record::{Definition, Edit, Problem, Source};
-use stead_compose::{MAX_FILE_BYTES, Project};
+use stead_compose::{Diagnostic, MAX_FILE_BYTES, Project};
 use stead_feature::fail;
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_sys::error::ErrorKind;
@@ -21,6 +22,10 @@ const MAX_VALUES: usize = 5_000;
 const MAX_NAME_BYTES: usize = 1_024;
 /// Limit of the domains, and of the public ports.
 const MAX_ADDRESSES: usize = 1_000;
+/// Names and extensions that a directory rarely has.
+const FILE_NAMES: &str = "Caddyfile Corefile Dockerfile .env .htaccess .htpasswd htpasswd \
+                          authorized_keys crontab hosts known_hosts passwd sshd_config";
+const FILE_EXTENSIONS: &str = "cfg cnf conf crt env ini json key pem sh sql toml xml yaml yml";
 
 fn invalid(text: impl Into<String>) -> NodeApiError {
     fail(ErrorKind::Invalid, text)
@@ -135,6 +140,30 @@ pub(crate) fn check_data(
         "the project's relative bind mounts would refer to another place, and its services would \
          start without their data; hint: choose another name for a new project",
     ))
+}
+
+/// Fails if a relative bind mount of a project without a directory seems to name a missing file,
+/// in whose place it would get an empty volume. The mounts of the `old` version stay.
+pub(crate) fn check_files(project: &Project, old: Option<&Project>) -> Result<(), Rejection> {
+    let is_file = |path: &Path| {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let has_extension = path.extension().and_then(|it| it.to_str());
+        FILE_NAMES.split(' ').any(|known| known == name)
+            || has_extension.is_some_and(|it| FILE_EXTENSIONS.split(' ').any(|known| known == it))
+    };
+    let before = || old.iter().flat_map(|it| &it.services).flat_map(|it| &it.volumes);
+    for mount in project.services.iter().flat_map(|service| &service.volumes) {
+        if let MountKind::Bind { source, is_relative: true, .. } = &mount.kind
+            && (is_file(source) || is_file(Path::new(&mount.target)))
+            && before().all(|other| other.kind != mount.kind)
+        {
+            let error =
+                Diagnostic::error(&mount.location, "the project lacks the file of this mount");
+            let hint = "use `configs` with `content`, or a named volume if it is a directory";
+            return Err(vec![error.with_hint(hint)].into());
+        }
+    }
+    Ok(())
 }
 
 fn check_value(name: &str, value: &str) -> NodeApiResult<()> {

@@ -96,6 +96,9 @@ async fn derive(session: &Session, record: &Record, edit: &Edit) -> Result<Prepa
             keep_scale(&mut choices, project, job, old_project, &stored::choices(old));
         }
     }
+    if definition.settings.directory.is_none() {
+        edit::check_files(project, old_project.as_ref())?;
+    }
     if let Some(unknown) = edit.recreate.iter().find(|name| project.service(name).is_none()) {
         let text = format!("no such service: {}", stead_sys::text::excerpt(unknown));
         return Err(fail(ErrorKind::Invalid, text).into());
