@@ -31,6 +31,7 @@ mod migrate;
 mod moves;
 mod network;
 mod operations;
+mod projects;
 mod regions;
 mod scripts;
 mod updates;

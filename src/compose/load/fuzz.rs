@@ -8,6 +8,7 @@ pub fn check(text: &str) {
     let (compose, dotenv) = text.split_once('\u{c}').unwrap_or((text, ""));
     let options = LoadOptions { directory: "/app".into(), ..LoadOptions::default() };
     let files = MemoryFiles::default().with("/app/.env", dotenv);
+    drop((super::mask(compose), super::dotenv_values(dotenv, &options.environment)));
     let skipped = [super::Step::Interpolation, super::Step::Paths];
     drop(super::render(&files.clone().with("/app/compose.yaml", compose), &options, &[], &skipped));
     let loaded = match load(&files.clone().with("/app/compose.yaml", compose), &options) {

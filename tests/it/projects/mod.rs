@@ -1,0 +1,7 @@
+//! Stored projects, through their routes.
+
+mod access;
+mod api;
+mod edits;
+mod failover;
+mod removal;
