@@ -37,6 +37,7 @@ pub mod ephemeral_disk;
 pub mod evaluation;
 pub mod event;
 pub mod exposure;
+pub mod fault;
 pub mod fixed_address;
 pub mod gauge;
 pub mod glob;

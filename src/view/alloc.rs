@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use stead_model::reason::EventReason;
-use stead_model::{AllocMetric, AllocatedResources};
+use stead_model::{AllocMetric, AllocatedResources, fault};
 
 use super::Job;
 use crate::status::{ClientStatus, DesiredStatus, TaskStatus};
@@ -121,10 +121,9 @@ pub struct TaskState {
 impl TaskState {
     /// Returns the events that indicate a failure of the task itself.
     pub fn failures(&self) -> impl Iterator<Item = &TaskEvent> {
-        let kinds = self.events.iter().map(|event| event.kind.as_str());
         // Later events were caused by the sibling's failure.
         let own = self.events.iter().take_while(|event| event.kind != "Sibling Task Failed");
-        own.zip(std::iter::once("").chain(kinds)).filter_map(|(event, previous)| {
+        own.enumerate().filter_map(move |(position, event)| {
             let is_failure = match event.kind.as_str() {
                 "Driver Failure"
                 | "Setup Failure"
@@ -132,8 +131,9 @@ impl TaskState {
                 | "Failed Artifact Download"
                 | "Failed Restoring Task"
                 | "Alloc Unhealthy" => true,
-                "Template" => matches!(event.reason(), Some(EventReason::Missing(_))),
-                "Terminated" => event.exit_code != 0 && previous != "Killing",
+                "Template" | "Secret" => matches!(event.reason(), Some(EventReason::Missing(_))),
+                "Terminated" => fault::is_crash(&self.events, position, event.exit_code),
+                "Restart Signaled" => event.is_from_health_check(),
                 _ => false,
             };
             is_failure.then_some(event)
@@ -151,6 +151,16 @@ pub struct TaskEvent {
     pub display_message: String,
     pub exit_code: i64,
     pub details: BTreeMap<String, String>,
+}
+
+impl fault::Event for TaskEvent {
+    fn kind(&self) -> &str {
+        &self.kind
+    }
+
+    fn detail(&self, key: &str) -> Option<&str> {
+        self.details.get(key).map(String::as_str)
+    }
 }
 
 impl TaskEvent {

@@ -5,16 +5,13 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use stead_model::fault::{FULL_PERCENT, is_disk_full, percent_used};
 
 use crate::event::{Alert, Event};
 use crate::ledger::{Finding, Ledger};
 
-/// Use in percent at which an alert begins.
-const FULL_PERCENT: u64 = 90;
-/// Use in percent below which it ends.
+/// Use in percent below which an alert ends.
 const RECOVERED_PERCENT: u64 = 85;
-/// A large disk with this much free space for each missing percent is not nearly full.
-const AMPLE_BYTES_PER_PERCENT: u64 = 5 << 30;
 const MAX_DISKS: usize = 64;
 /// Network file systems are absent, because a query of a lost server never returns.
 const LOCAL_TYPES: [&str; 8] = ["bcachefs", "btrfs", "ext2", "ext3", "ext4", "f2fs", "xfs", "zfs"];
@@ -74,12 +71,9 @@ pub fn scan(ledger: &mut Ledger, hosts: &[(String, Option<Vec<Disk>>)], now: i64
 }
 
 fn shortage(disk: &Disk, limit: u64) -> Option<String> {
-    let percent = |used: u64, free: u64| {
-        used.saturating_mul(100).checked_div(used.saturating_add(free)).unwrap_or_default()
-    };
-    let space = percent(disk.used, disk.available);
-    let inodes = percent(disk.used_inodes, disk.free_inodes);
-    if space >= limit && disk.available < (100 - limit) * AMPLE_BYTES_PER_PERCENT {
+    let space = percent_used(disk.used, disk.available);
+    let inodes = percent_used(disk.used_inodes, disk.free_inodes);
+    if is_disk_full(disk.used, disk.available, limit) {
         return Some(format!(
             "{space}% is used, and {} MiB are free.\n`stead image gc` and `stead system gc` \
              remove unused images and allocations.",

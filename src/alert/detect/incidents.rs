@@ -2,8 +2,8 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
-use stead_model::TaskEvent;
 use stead_model::reason::EventReason;
+use stead_model::{TaskEvent, fault};
 
 use super::seconds;
 
@@ -24,26 +24,17 @@ pub(super) fn is_oom_kill(event: &TaskEvent) -> bool {
 /// is the exit of a task that runs to completion.
 pub(super) fn incidents(events: &[TaskEvent]) -> Vec<Incident> {
     let mut incidents = Vec::new();
-    // The oldest events can be the rest of a restart whose request is no longer listed.
-    let mut is_requested = events.first().is_some_and(|it| it.kind == "Terminated");
     for (position, event) in events.iter().enumerate() {
-        let next = events.get(position + 1).map_or("", |next| next.kind.as_str());
+        let code = event.details.get("exit_code").and_then(|it| it.parse().ok()).unwrap_or(0);
         let cause = match event.kind.as_str() {
-            "Started" => {
-                is_requested = false;
-                continue;
-            }
             "Restart Signaled" => {
-                is_requested = true;
                 let reason = event.details.get("restart_reason").and_then(|it| EventReason::of(it));
                 if !matches!(reason, Some(EventReason::HealthCheck(_))) {
                     continue;
                 }
                 "failed its health check".to_owned()
             }
-            "Terminated" if !is_requested && matches!(next, "Restarting" | "Not Restarting") => {
-                exit(event)
-            }
+            "Terminated" if fault::is_crash(events, position, code) => exit(event),
             "Driver Failure" | "Setup Failure" | "Failed Validation" => {
                 "failed to start".to_owned()
             }
@@ -82,7 +73,8 @@ mod tests {
 
     #[test]
     fn requested_restarts_and_stops_are_not_failures() {
-        let restart = ["Restart Signaled", "Terminated,signal=15", "Restarting", "Started"];
+        let restart =
+            ["Restart Signaled", "Terminated,signal=15", "Restarting,restart_reason=", "Started"];
         assert!(causes(&restart).is_empty() && causes(&restart[1..]).is_empty());
         assert!(causes(&["Started", "Killing", "Terminated,signal=15", "Killed"]).is_empty());
         assert!(causes(&["Started", "Terminated,exit_code=0"]).is_empty());

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use stead_model::allocation::ClientStatus;
 use stead_model::deployment::DeploymentStatus;
 use stead_model::evaluation::{EvalStatus, SET_ASIDE_PREFIX};
+use stead_model::fault::{self, CRASH_WINDOW_SECS as WINDOW};
 use stead_model::job::JobStatus;
 use stead_model::reason::DeploymentCause;
 use stead_model::{Allocation, CheckStatus, Deployment, Evaluation, Job, JobType};
@@ -29,10 +30,6 @@ const EVENTS: [Event; 5] = [
     Event::PeriodicFailed,
     Event::PlacementFailed,
 ];
-/// Time for which a failure counts.
-const WINDOW: i64 = 600;
-/// Number of failures of one task within the window that make a crash loop.
-const CRASHES: usize = 3;
 /// Time without an OOM kill after which that problem ends.
 const OOM_WINDOW: i64 = 3_600;
 /// Time for which a placement must fail. It covers the restart of a node's agent.
@@ -102,9 +99,7 @@ impl<'a> Scan<'a, '_> {
         let last = failures.iter().max_by_key(|(incident, ..)| incident.time);
         if let Some((incident, alloc, name, restarts)) = last {
             let own = failures.iter().filter(|it| it.1.name == alloc.name && it.2 == *name).count();
-            // The retained events can hold as few as two failures.
-            let is_loop = own >= CRASHES || (own > 1 && *restarts >= CRASHES as u64);
-            if is_loop || failed.as_ref().is_some_and(is_new) {
+            if fault::is_crash_loop(own, *restarts) || failed.as_ref().is_some_and(is_new) {
                 let title = if own > 1 { "keeps failing" } else { "has failed" };
                 let detail = format!("Task {name} {} on {}.", incident.cause, alloc.node_name);
                 return Some(self.alert(Event::CrashLoop, title, &detail).into());

@@ -26,9 +26,7 @@ use crate::{alloc_failures, format, monitor, output};
 const CONTEXT: &str = "Error reading the project's status";
 /// Idle time before health checks are polled, because a failing check produces no event.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// A service that has failed this often, and for [`CRASH_LOOP_TIME`], is in a crash loop. Many apps
-/// exit a few times while their database starts.
-const CRASH_LOOP_FAILURES: usize = 3;
+/// Time for which a crash loop is tolerated. Many apps exit a few times while their database starts.
 const CRASH_LOOP_TIME: Duration = Duration::from_secs(30);
 /// Lines of each output stream that are shown for a failing service.
 const LOG_LINES: usize = 10;
@@ -374,7 +372,7 @@ impl<'a> Reporter<'a> {
         let name = instance_name(alloc, task);
         let since = (!failures.is_empty())
             .then(|| self.failing.entry(name).or_insert_with(Instant::now).elapsed());
-        failures.len() >= CRASH_LOOP_FAILURES
+        stead_model::fault::is_crash_loop(failures.len(), state.restarts)
             && state.state() != TaskStatus::Running
             && since.is_some_and(|time| time >= CRASH_LOOP_TIME)
     }

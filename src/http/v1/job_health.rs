@@ -12,6 +12,7 @@ use stead_model::allocation::{ClientStatus, TaskPhase, TaskState};
 use stead_model::deployment::DeploymentStatus;
 use stead_model::evaluation::{EvalStatus, SET_ASIDE_PREFIX};
 use stead_model::job::JobStatus;
+use stead_model::reason::EventReason;
 use stead_model::service::CheckStatus;
 use stead_model::{Allocation, Evaluation, Job, JobType, Nanos, Timestamp, container, job_alias};
 use stead_state::{State, Table, Topic};
@@ -181,7 +182,8 @@ fn suspects(state: &State, job: &Job, allocs: &[&Allocation], now: Timestamp) ->
             || alloc.deployment_status.as_ref().is_some_and(|status| status.healthy == Some(false))
     };
     let is_unsettled = |task: &TaskState| {
-        task.restarts > 0
+        let reason = task.events.last().and_then(|event| EventReason::of(&event.display_message));
+        (task.restarts > 0 || matches!(reason, Some(EventReason::Missing(_))))
             && task.paused.is_empty()
             && (task.state == TaskPhase::Pending || task.last_restart.plus(RESTART_WINDOW) > now)
     };
@@ -234,7 +236,11 @@ fn task_view(task: &TaskState) -> Value {
             "Time": event.time,
             "DisplayMessage": shorten(&event.display_message),
             "ExitCode": event.details.get("exit_code").and_then(|code| code.parse::<i64>().ok()),
-            "Details": { "oom_killed": event.details.get("oom_killed"), "signal": event.details.get("signal") },
+            "Details": {
+                "oom_killed": event.details.get("oom_killed"),
+                "signal": event.details.get("signal"),
+                "restart_reason": event.details.get("restart_reason").map(|it| shorten(it)),
+            },
         })
     });
     json!({ "State": task.state, "Restarts": task.restarts, "Events": events.collect::<Value>() })

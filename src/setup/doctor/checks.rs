@@ -2,6 +2,7 @@
 //! Pure: no I/O, clock or randomness.
 
 use serde::Serialize;
+use stead_model::fault;
 
 /// Severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -279,7 +280,8 @@ fn space(free: u64, total: u64) -> Finding {
     #[expect(clippy::cast_precision_loss, reason = "only one decimal is displayed")]
     let gib = |bytes: u64| format!("{:.1} GiB", bytes as f64 / f64::from(1 << 30));
     let found = format!("{} of {} free", gib(free), gib(total));
-    if free >= MIN_FREE_BYTES {
+    let is_full = fault::is_disk_full(total.saturating_sub(free), free, fault::FULL_PERCENT);
+    if free >= MIN_FREE_BYTES && !is_full {
         return good("space", found);
     }
     warning("space", found, "free up space with `stead system gc` and `stead image gc`")

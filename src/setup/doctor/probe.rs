@@ -191,7 +191,9 @@ fn dns_responds(server: &str) -> bool {
 fn space(dir: &Path) -> Option<(u64, u64)> {
     let stat = nix::sys::statvfs::statvfs(dir).ok()?;
     let size = stat.fragment_size();
-    Some((stat.blocks_available() * size, stat.blocks() * size))
+    // As in `df`, the blocks that are reserved for root are neither used nor free.
+    let usable = stat.blocks().saturating_sub(stat.blocks_free()) + stat.blocks_available();
+    Some((stat.blocks_available() * size, usable * size))
 }
 
 fn resolvers() -> Vec<String> {

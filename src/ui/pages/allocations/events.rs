@@ -49,7 +49,7 @@ fn tone(state: &TaskState, event: &TaskEvent) -> Tone {
         "Started" => Tone::Good,
         "Restarting" | "Restart Signaled" | "Sibling Task Failed" => Tone::Warning,
         "Not Restarting" => Tone::Bad,
-        _ if health::failures(state).any(|failure| std::ptr::eq(failure, event)) => Tone::Bad,
+        _ if state.failures().any(|failure| std::ptr::eq(failure, event)) => Tone::Bad,
         _ => Tone::Neutral,
     }
 }

@@ -86,20 +86,6 @@ pub(crate) fn badges(alloc: &Allocation) -> Markup {
     }
 }
 
-/// Returns the events that indicate a failure. A restart by a health check is one, and the exit
-/// that any requested restart causes is not.
-pub(super) fn failures(task: &TaskState) -> impl Iterator<Item = &TaskEvent> {
-    let is_request = |event: &TaskEvent| event.kind == "Restart Signaled";
-    let is_requested = move |exit: &TaskEvent| {
-        task.events
-            .windows(2)
-            .any(|pair| is_request(&pair[0]) && std::ptr::eq(&raw const pair[1], exit))
-    };
-    let by_checks =
-        (task.events.iter()).filter(move |event| is_request(event) && event.is_from_health_check());
-    task.failures().filter(move |event| !is_requested(event)).chain(by_checks)
-}
-
 /// Returns the latest failure of a task that has not recovered from it.
 pub(crate) fn cause(alloc: &Allocation) -> Option<Cause<'_>> {
     let is_unhealthy = alloc.deployment_status.healthy == Some(false);
@@ -109,7 +95,7 @@ pub(crate) fn cause(alloc: &Allocation) -> Option<Cause<'_>> {
     let causes = tasks.flat_map(|(task, state)| {
         let restart = state.events.iter().rfind(|event| event.kind == "Restart Signaled");
         let since = restart.map_or(0, |event| event.time);
-        let current = failures(state).filter(move |event| event.time >= since);
+        let current = state.failures().filter(move |event| event.time >= since);
         current.map(move |event| Cause { task: task.as_str(), event })
     });
     // These two events give only the consequence.
@@ -168,9 +154,9 @@ pub(super) fn describe(event: &TaskEvent) -> String {
         "Failed Validation" => format!("Invalid configuration: {message}"),
         "Not Restarting" => format!("Not restarted: {message}"),
         "Restart Signaled" => format!("Restart requested: {message}"),
-        "Template" => match missing_variable(message) {
+        kind @ ("Template" | "Secret") => match missing_variable(message) {
             Some(path) => format!("Waiting for the variable {path}"),
-            None => format!("Template: {message}"),
+            None => format!("{kind}: {message}"),
         },
         _ if message.is_empty() => event.kind.clone(),
         _ => message.clone(),

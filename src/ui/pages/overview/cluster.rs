@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use maud::{Markup, html};
 use serde_json::Value;
+use stead_model::fault;
 use stead_view::status::{Eligibility, MemberStatus, NodeStatus};
 use stead_view::{ClusterHealth, NodeStub};
 
@@ -20,8 +21,9 @@ use crate::{api, link};
 const MAX_NODES: usize = 32;
 /// Time within which a node without a history must report its current usage.
 const STATS_TIMEOUT: Duration = Duration::from_secs(1);
-/// Usage from which a disk is a warning, and from which it is an error.
-const DISK_THRESHOLDS: [f64; 2] = [0.85, 0.95];
+/// Usage from which a nearly full disk is an error.
+const DISK_ERROR: f64 = 0.95;
+/// Usage from which memory is a warning, and from which it is an error.
 const MEMORY_THRESHOLDS: [f64; 2] = [0.9, 0.97];
 
 /// A problem with the ID of its element and the name of its node or server.
@@ -257,6 +259,12 @@ fn of_status(node: &NodeStub) -> Option<Problem> {
     Some(Problem::new(tone, label, predicate, text))
 }
 
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "they are byte counts")]
+fn is_full(disk: &Trend) -> bool {
+    let [used, size] = [disk.latest, disk.limit].map(|bytes| bytes.unwrap_or_default() as u64);
+    fault::is_disk_full(used, size.saturating_sub(used), fault::FULL_PERCENT)
+}
+
 fn of_usage(usage: &Trends) -> Vec<Problem> {
     let pressure = |trend: &Trend, [warning, error]: [f64; 2]| {
         let ratio = trend.ratio().filter(|ratio| *ratio >= warning)?;
@@ -264,7 +272,8 @@ fn of_usage(usage: &Trends) -> Vec<Problem> {
         let text = format!("{} is in use, and {free} is free.", format::percent(ratio));
         Some((if ratio >= error { Tone::Bad } else { Tone::Warning }, text))
     };
-    let disk = pressure(&usage.disk, DISK_THRESHOLDS).map(|(tone, text)| {
+    let disk = pressure(&usage.disk, [0.0, DISK_ERROR]).filter(|_| is_full(&usage.disk));
+    let disk = disk.map(|(tone, text)| {
         let text = format!("{text} Remove unused images or volumes, or enlarge the disk.");
         Problem::new(tone, "Disk", "is running out of disk space", text).remedy(Remedy::link(
             Icon::IMAGES,
@@ -298,10 +307,11 @@ mod tests {
             { "Status": "down", "Drain": true },
             { "Status": "ready", "Drain": true, "SchedulingEligibility": "ineligible" },
         ]);
-        let used = |share| Trend { latest: Some(share), limit: Some(1.0), points: Vec::new() };
+        let used =
+            |share: f64| Trend { latest: Some(share * 1e9), limit: Some(1e9), points: Vec::new() };
         let usage =
             |memory, disk| Trends { cpu: used(1.0), memory: used(memory), disk: used(disk) };
-        let usage = vec![(0, usage(0.89, 0.84)), (1, usage(0.91, 0.96))];
+        let usage = vec![(0, usage(0.89, 0.89)), (1, usage(0.91, 0.96))];
         let cluster = Cluster { nodes: api::decode(nodes).unwrap(), usage, ..Cluster::default() };
         let (bad, warning) = (Tone::Bad, Tone::Warning);
         let expected = [(bad, "Disk"), (warning, "Memory"), (bad, "Down"), (warning, "Draining")];

@@ -2,6 +2,7 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+use stead_model::fault;
 use stead_model::reason::EventReason;
 use stead_view::failures::{image_error, missing_variable};
 use stead_view::status::{ClientStatus, JobStatus, TaskStatus};
@@ -14,7 +15,7 @@ use crate::pages::allocations::health::{Cause, image_advice};
 use crate::pages::jobs::problem::{Probe, Problem, Remedy};
 
 /// Time for which a crash is reported after the task has started again.
-const CRASH_WINDOW: i64 = 10 * MINUTE;
+const CRASH_WINDOW: i64 = fault::CRASH_WINDOW_SECS * super::SECOND;
 /// Time without news after which a starting allocation is reported.
 const START_TIMEOUT: i64 = 5 * MINUTE;
 
@@ -122,26 +123,6 @@ fn of_checks(suspect: &Suspect) -> Option<Problem> {
     Some(Problem { probe, ..problem.remedy(Remedy::link(Icon::LOGS, "Logs", url + "/logs")) })
 }
 
-/// Returns the positions of the events in which a task failed by itself.
-fn incidents(task: &TaskState, is_batch: bool) -> Vec<usize> {
-    let kind = |position: usize| task.events.get(position).map_or("", |event| &event.kind);
-    let is_incident = |(position, event): &(usize, &TaskEvent)| {
-        let was_requested =
-            matches!(kind(position.wrapping_sub(1)), "Restart Signaled" | "Killing");
-        match event.kind.as_str() {
-            "Alloc Unhealthy" => false,
-            "Restart Signaled" => event.is_from_health_check(),
-            "Terminated" if was_requested => false,
-            // A service that exits is restarted even if its exit code is 0.
-            "Terminated" if event.exit_code == 0 => {
-                !is_batch && matches!(kind(position + 1), "Restarting" | "Not Restarting")
-            }
-            _ => task.failures().any(|failure| std::ptr::eq(failure, *event)),
-        }
-    };
-    task.events.iter().enumerate().filter(is_incident).map(|(position, _)| position).collect()
-}
-
 /// Returns the most urgent problem of an allocation's tasks.
 fn of_tasks(job: &JobReport, suspect: &Suspect, now: i64) -> Option<Problem> {
     let tasks = suspect.alloc.task_states.iter();
@@ -155,10 +136,10 @@ fn of_task(
     (name, task): (&String, &TaskState),
     now: i64,
 ) -> Option<Problem> {
-    let incidents = incidents(task, job.is_batch());
-    let (event, later) = task.events.get(*incidents.last()?..)?.split_first()?;
-    let has_restarted =
-        task.state() == TaskStatus::Running || later.iter().any(|it| it.kind == "Started");
+    let incidents: Vec<_> = task.failures().filter(|it| it.kind != "Alloc Unhealthy").collect();
+    let event = *incidents.last()?;
+    let mut later = task.events.iter().skip_while(|it| !std::ptr::eq(*it, event));
+    let has_restarted = task.state() == TaskStatus::Running || later.any(|it| it.kind == "Started");
     let is_crash = matches!(event.kind.as_str(), "Terminated" | "Restart Signaled");
     let is_recent = |time: i64| now - time < CRASH_WINDOW;
     if has_restarted && !(is_crash && task.state() == TaskStatus::Running && is_recent(event.time))
@@ -168,8 +149,9 @@ fn of_task(
     if !is_crash {
         return Some(start_failure(job, suspect, name, event).at(event.time));
     }
-    let times = incidents.iter().filter_map(|position| Some(task.events.get(*position)?.time));
-    let is_loop = times.filter(|time| event.time - time < CRASH_WINDOW).count() > 1;
+    let is_wait = |it: &TaskEvent| matches!(it.reason(), Some(EventReason::Missing(_)));
+    let recent = incidents.iter().filter(|it| !is_wait(it) && event.time - it.time < CRASH_WINDOW);
+    let is_loop = fault::is_crash_loop(recent.count(), task.restarts);
     let is_out_of_memory = event.details.get("oom_killed").is_some_and(|flag| flag == "true");
     let (tone, label, predicate) = match (has_restarted && !is_loop, is_loop) {
         (true, _) if is_out_of_memory => (Tone::Warning, "Out of memory", "ran out of memory"),
@@ -219,15 +201,19 @@ fn start_failure(job: &JobReport, suspect: &Suspect, task: &str, event: &TaskEve
     let sentence =
         |text: &str| format::capitalize(format::truncate(text, 240).trim_end_matches('.'));
     if let Some(path) = missing_variable(&event.display_message) {
-        let text = format!("A template of task `{name}` needs `{path}`, which does not exist.");
+        let text = format!("Task `{name}` needs the variable `{path}`, which does not exist.");
         let fields = [("namespace", job.namespace.as_str()), ("path", path)];
         let url = link::with_query("/ui/variables/new", &fields);
         let create = Remedy::link(Icon::KEY, "Create it", url);
         return Problem::new(Tone::Warning, "Waiting", "waits for a variable", text).remedy(create);
     }
     if let Some(EventReason::Missing(missing)) = event.reason() {
-        let text = format!("A template of task `{name}` waits for `{missing}`.");
-        let problem = Problem::new(Tone::Warning, "Waiting", "waits for a template", text);
+        let (predicate, text) = if event.kind == "Secret" {
+            ("waits for a secret", format!("Task `{name}` needs the {missing}."))
+        } else {
+            ("waits for a template", format!("A template of task `{name}` waits for `{missing}`."))
+        };
+        let problem = Problem::new(Tone::Warning, "Waiting", predicate, text);
         return problem.remedy(events(suspect));
     }
     let problem = if let Some(cause) = image_error(event) {

@@ -39,7 +39,7 @@ fn exit(code: i64, minutes_ago: i64) -> Value {
 
 fn suspect(status: &str, events: &[Value]) -> Value {
     let state = if status == "failed" { "dead" } else { status };
-    let tasks = json!({ "app": { "State": state, "Restarts": 2, "Events": events } });
+    let tasks = json!({ "app": { "State": state, "Restarts": 3, "Events": events } });
     let alloc =
         json!({ "ID": "a1", "ClientStatus": status, "ModifyTime": NOW, "TaskStates": tasks });
     json!({ "Current": true, "Alloc": alloc })
@@ -88,7 +88,7 @@ fn a_crash_loop_is_reported_while_the_task_is_briefly_running() {
         let problem = &health.problems[0];
         assert_eq!(
             problem.text,
-            "Task `app` exited with code 3. This allocation restarted it 2 times."
+            "Task `app` exited with code 3. This allocation restarted it 3 times."
         );
         assert_eq!(problem.remedies[0].label(), "Logs");
     }
@@ -117,6 +117,7 @@ fn each_cause_has_its_own_label_and_advice() {
     let variable = "Missing: nomad.var.block(nomad/jobs/web@default.global)";
     let offline = "image `a:2`: registry `docker.io` is not reachable";
     for (events, label, advice) in [
+        (vec![event("Secret", "Missing: variable default/a/b", 0)], "Waiting", "`a/b`"),
         (vec![killed], "Out of memory", "Raise `memory`"),
         (vec![exit(0, 0), event("Restarting", "", 0)], "Crashed", "in the foreground"),
         (vec![event("Driver Failure", "image `a:2`: not found", 0)], "Image error", "`a:2`"),
