@@ -19,10 +19,9 @@ const ACTIONS: [(Action, &str); 6] = [
     (Action::Fail, "Fail"),
 ];
 
-/// Escapes control characters and line breaks, and replaces bidirectional overrides.
+/// Escapes control characters, line breaks and bidirectional overrides.
 pub(crate) fn one_line(text: &str) -> String {
-    let reorders = |c: char| matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    text::escape_controls(text.trim_end(), &[]).replace(reorders, "\u{fffd}")
+    text::escape_controls(text.trim_end(), &[]).into_owned()
 }
 
 /// Returns the table of the number of objects by kind and action, with its header.

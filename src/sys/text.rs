@@ -85,7 +85,20 @@ pub fn has_extension(path: impl AsRef<Path>, extensions: &[&str]) -> bool {
 ///
 /// The escape is that of JSON and HCL, so a document in either syntax keeps its meaning.
 pub fn escape_controls<'a>(text: &'a str, kept: &[char]) -> Cow<'a, str> {
-    let is_escaped = |c: char| c.is_control() && !kept.contains(&c);
+    escape(text, |c| (c.is_control() || is_bidi_control(c)) && !kept.contains(&c))
+}
+
+/// Returns whether `c` sets the direction of the text after it, up to the end of the paragraph.
+pub fn is_bidi_control(c: char) -> bool {
+    matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Like [`escape_controls`], for directional controls only.
+pub fn escape_bidi(text: &str) -> Cow<'_, str> {
+    escape(text, is_bidi_control)
+}
+
+fn escape(text: &str, is_escaped: impl Fn(char) -> bool + Copy) -> Cow<'_, str> {
     if !text.contains(is_escaped) {
         return text.into();
     }

@@ -16,6 +16,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use serde_json::{Value, json};
 use stead_sys::clock;
+use stead_sys::text::escape_bidi;
 use tower::ServiceExt as _;
 
 use crate::api::{self, Api, Read};
@@ -102,8 +103,8 @@ impl LivePage {
         if digest == self.digest {
             return Some(response::event("ping", &Value::Null));
         }
-        let data =
-            json!({ "title": layout::title(&self.cx, &page), "html": html, "digest": digest });
+        let (title, html) = (layout::title(&self.cx, &page), crate::html::bidi::neutralize(html));
+        let data = json!({ "title": escape_bidi(&title), "html": html, "digest": digest });
         self.digest = digest;
         Some(response::event("page", &data))
     }

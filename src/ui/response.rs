@@ -6,9 +6,11 @@ use axum::response::{IntoResponse as _, Response};
 use futures::{Stream, StreamExt as _};
 use maud::Markup;
 use serde_json::{Value, json};
+use stead_sys::text::escape_bidi;
 
 use crate::context::Context;
 use crate::error::{Result, UiError};
+use crate::html::bidi;
 use crate::link;
 use crate::session::Login;
 
@@ -61,9 +63,10 @@ impl Outcome {
     }
 
     pub(crate) fn into_response(self) -> Response {
-        let html = self.html.map(Markup::into_string);
+        let html = self.html.map(Markup::into_string).map(bidi::neutralize);
+        let message = self.message.as_deref().map(escape_bidi);
         let mut response = json(
-            &json!({ "message": self.message, "location": self.location, "html": html, "originKey": self.origin_key }),
+            &json!({ "message": message, "location": self.location, "html": html, "originKey": self.origin_key }),
         );
         for cookie in self.cookies {
             response.headers_mut().append(header::SET_COOKIE, cookie);
@@ -75,7 +78,8 @@ impl Outcome {
 /// Returns the response to a failed action. Rejected input and API errors have status 200, because
 /// browsers report every other status as a fault of the page.
 pub(crate) fn action_error(error: &UiError) -> Response {
-    let mut response = json(&json!({ "error": error.message, "hint": error.hint }));
+    let (message, hint) = (escape_bidi(&error.message), error.hint.as_deref().map(escape_bidi));
+    let mut response = json(&json!({ "error": message, "hint": hint }));
     if error.is_denied() {
         *response.status_mut() = error.status;
     }
@@ -87,7 +91,11 @@ pub(crate) fn json(value: &Value) -> Response {
 }
 
 pub(crate) fn html(status: StatusCode, html: Markup) -> Response {
-    (status, [(header::CONTENT_TYPE, "text/html; charset=utf-8")], html.into_string())
+    (
+        status,
+        [(header::CONTENT_TYPE, "text/html; charset=utf-8")],
+        bidi::neutralize(html.into_string()),
+    )
         .into_response()
 }
 

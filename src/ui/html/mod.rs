@@ -3,6 +3,7 @@
 //! `maud` escapes every value. `PreEscaped` and `style` attributes are not used anywhere.
 
 mod action;
+pub(crate) mod bidi;
 mod components;
 pub(crate) mod diff;
 pub(crate) mod editor;
