@@ -68,11 +68,10 @@ pub(super) async fn routes_of_job(client: &Client, namespace: &str, job: &Value)
     let status: IngressStatus = try_get(client, "/v1/ingress/status", &query).await?;
     let mut found = BTreeSet::new();
     for route in &status.routes {
-        let reach = if route.private { "private networks" } else { "everyone" };
-        found.extend(route.urls.iter().map(|url| [route.service.as_str(), url.as_str(), reach]));
+        found.extend(route.urls.iter().map(|url| row([&route.service, url, &route.reach()])));
     }
     let mut rows = vec![row(["Service", "URL", "Reachable From"])];
-    rows.extend(found.into_iter().map(row));
+    rows.extend(found);
     (rows.len() > 1).then(|| format!("Routes:\n{}", table(&rows)))
 }
 

@@ -71,6 +71,8 @@ pub struct IngressRoute {
     pub entry_points: Vec<String>,
     /// Whether only private client addresses are served.
     pub private: bool,
+    /// The conditions that a client must meet, such as `with a login`.
+    pub restrictions: Vec<String>,
     /// Names of the middlewares.
     pub middlewares: Vec<String>,
     /// [`Self::READY`], [`Self::PENDING`], [`Self::UNAVAILABLE`] or [`Self::FAILED`].
@@ -94,6 +96,17 @@ pub struct IngressRoute {
 }
 
 impl IngressRoute {
+    /// Describes the clients that reach the service.
+    pub fn reach(&self) -> String {
+        let clients = match (self.private, self.restrictions.is_empty()) {
+            (false, true) => return "everyone".to_owned(),
+            (true, true) => return "private networks".to_owned(),
+            (false, false) => "only clients",
+            (true, false) => "private networks,",
+        };
+        format!("{clients} {}", self.restrictions.join(" and "))
+    }
+
     /// The route serves requests.
     pub const READY: &str = "ready";
     /// The route waits for its certificate or for a proxy.

@@ -118,7 +118,9 @@ fn nodes_table(nodes: &[IngressNode]) -> String {
 }
 
 fn details(route: &IngressRoute, verbose: bool) -> String {
-    let clients = if route.private { "private networks" } else { "any" };
+    let reach = route.reach();
+    let clients =
+        if route.private || !route.restrictions.is_empty() { reach.as_str() } else { "any" };
     let mut fields = vec![
         ("Route", route.name.clone()),
         ("Status", route.status.clone()),

@@ -199,14 +199,18 @@ fn nodes(nodes: &[IngressNode]) -> Markup {
 
 fn detail(cx: &Context, route: &IngressRoute) -> Page {
     let text = |text: &str| html! { (format::truncate(text, MAX_MESSAGE_CHARS)) };
-    let clients = if route.private { "Private networks only" } else { "Any" };
+    let clients = match (route.restrictions.is_empty(), route.private) {
+        (true, true) => "Private networks only".to_owned(),
+        (true, false) => "Any".to_owned(),
+        (false, _) => format::capitalize(&route.reach()),
+    };
     let requests = format!("{}, of which {} had a 5xx status", route.requests, route.server_errors);
     let settings = facts(&[
         ("Address", if route.urls.is_empty() { Markup::default() } else { addresses(route) }),
         ("Rule", cluster::mono(&format::truncate(&route.rule, MAX_MESSAGE_CHARS))),
         ("Protocol", text(&route.protocol.to_uppercase())),
         ("Entry points", text(&route.entry_points.join(", "))),
-        ("Clients", text(clients)),
+        ("Clients", text(&clients)),
         ("Middlewares", text(&route.middlewares.join(", "))),
         ("Job", job(route)),
         ("Service", text(&route.service)),

@@ -2,12 +2,14 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use stead_acme::status::State;
 use stead_acme::stored::Stored;
 use stead_model::NodeId;
 use stead_routes::Settings;
+use stead_routes::middleware::Middleware;
 use stead_routes::routes::{Instance, Problem, RouteInfo, Routes, UI_ROUTE};
 use stead_routes::table::{Backend, TcpTls};
 use stead_view::{IngressBackend, IngressCertificate, IngressRoute};
@@ -43,6 +45,21 @@ pub(super) fn concerns(problem: &Problem, info: &RouteInfo) -> bool {
             || problem.route.is_empty() && problem.service == info.service)
 }
 
+fn restrictions(middlewares: &[Middleware], info: &RouteInfo) -> Vec<String> {
+    let all = middlewares.iter().filter_map(|middleware| match middleware {
+        Middleware::Login(_) | Middleware::WebUi => Some("with a login"),
+        Middleware::BasicAuth(_) => Some("with a password"),
+        Middleware::ForwardAuth(_) => Some("with the approval of an authentication server"),
+        Middleware::IpAllowList(ranges)
+            if !info.private && ranges.iter().all(|range| range.prefix_len() > 0) =>
+        {
+            Some("with a listed address")
+        }
+        _ => None,
+    });
+    all.collect::<BTreeSet<_>>().into_iter().map(str::to_owned).collect()
+}
+
 impl Facts<'_> {
     pub(super) fn describe(&self, info: &RouteInfo) -> IngressRoute {
         let http = self.routes.http.iter().find(|route| route.name == info.name);
@@ -72,6 +89,7 @@ impl Facts<'_> {
             urls: if info.error.is_none() { info.urls.clone() } else { Vec::new() },
             entry_points,
             private: info.private,
+            restrictions: http.map(|it| restrictions(&it.middlewares, info)).unwrap_or_default(),
             middlewares: info.middlewares.clone(),
             backends: self.backends(info, backends),
             certificates: hosts.filter_map(|host| self.certificate(host)).collect(),
