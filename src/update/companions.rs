@@ -16,7 +16,7 @@ pub(crate) fn are_companions(one: &ImageStatus, other: &ImageStatus) -> bool {
 }
 
 /// Returns the repository without its last part, unless it has only one.
-fn publisher(image: &str) -> &str {
+pub(crate) fn publisher(image: &str) -> &str {
     let repository = ImageName::parse(image).map_or(image, |name| name.repository);
     repository.rsplit_once('/').map_or(repository, |(publisher, _)| publisher)
 }

@@ -7,7 +7,7 @@
 //! Pure: no I/O, clock or randomness.
 
 use serde::{Deserialize, Serialize};
-use stead_model::{Job, JobType, Task, TaskGroup, host_image};
+use stead_model::{Job, JobType, Task, TaskGroup, host_image, project};
 use stead_view::short_image;
 
 use crate::version;
@@ -137,6 +137,9 @@ pub fn apply_pins(job: &mut Job, pins: &[Pin]) -> Vec<String> {
                  in place of {written}; hint: to run another image, change `image`, or use `stead \
                  job upgrade` or `stead job revert`"
             ));
+        } else if project::is_project(job) && image.split('@').next() == Some(submitted.as_str()) {
+            // The Compose file has caught up with an update, whose digest was verified.
+            set_image(job, group, name, image);
         } else if names.is_some_and(|(old, new)| version::is_newer(old.tag, new.tag)) {
             warnings.push(format!(
                 "task {name:?} is downgraded from {shown}, which an update set, to {submitted}; \

@@ -170,6 +170,8 @@ pub(super) const WRITES: &[(&str, &str)] = &[
     ("backup/cancel", "Cancel a backup operation"),
     ("backup/restore", "Start restoring {.Job} {.Volume}"),
     ("trash/restore", "Start putting {?id} back from the trash"),
+    ("updates/apply?rollback=true", "Start undoing the update of job {.JobID}"),
+    ("updates/apply?tag", "Start updating job {.JobID} to tag {?tag}"),
     ("updates/apply", "Start updating job {.JobID}"),
     ("moves", "Start moving {.Job} {.Volume} to {.To}"),
     ("moves/cancel", "Cancel move {?id}"),

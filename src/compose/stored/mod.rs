@@ -4,6 +4,7 @@
 //! Pure: no I/O, clock or randomness.
 
 mod mounts;
+pub mod retag;
 #[cfg(test)]
 mod tests;
 

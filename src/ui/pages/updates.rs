@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::http::Method;
 use maud::{Markup, html};
 use serde_json::json;
+use stead_compose::record::{Source, Summary};
 use stead_model::acl::{Capability, Permission};
 use stead_view::{ImageStatus, ImageUpdates, UpdateRequest, UpdateRun, short_image};
 
@@ -13,7 +14,8 @@ use super::jobs::placement::prose;
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::{
-    Action, Icon, Page, Section, Tone, badge, card, command, empty, format, notice, paginate, table,
+    self, Action, Icon, Page, Section, Tone, badge, card_with, command, empty, format, notice,
+    paginate, table,
 };
 use crate::link;
 use crate::response::Outcome;
@@ -43,7 +45,8 @@ async fn show(cx: &Context) -> Result<Page> {
         th { "Job" } th.optional { "Image" } th { "Status" } th.optional { "Mode" } th.optional { "Checked" }
         th.end { span.visually-hidden { "Actions" } }
     };
-    let rows = html! { @for image in shown { (image_row(cx, image)) } };
+    let projects = projects(cx, shown).await;
+    let rows = html! { @for image in shown { (image_row(cx, image, &projects)) } };
     let running = all.history.iter().filter(|run| run.status == UpdateRun::RUNNING);
     Ok(page.actions(html! { (check.allowed(may_check)) }).body(html! {
         @for run in running.take(MAX_HISTORY) {
@@ -52,7 +55,7 @@ async fn show(cx: &Context) -> Result<Page> {
         }
         @if !shown.is_empty() { (table("Images", &head, &rows)) (pager) }
         (history(&all.history, cx.now))
-        @if all.images.iter().all(|image| image.mode == "off") { (card("Update automatically", &opt_in())) }
+        @if all.images.iter().all(|image| image.mode == "off") { (html::card("Update automatically", &opt_in())) }
     }))
 }
 
@@ -64,7 +67,8 @@ async fn check(cx: &Context) -> Result<Outcome> {
         namespace => link::with_query("/v1/updates/check", &[("namespace", namespace)]),
     };
     let all: ImageUpdates = cx.api.put(&path, &json!(request)).await?;
-    let available = all.images.iter().filter(|image| image.has_update()).count();
+    let available =
+        all.images.iter().filter(|it| it.has_update() || !it.newest_tag.is_empty()).count();
     let failed = all.images.iter().filter(|image| image.status == ImageStatus::ERROR).count();
     let found = format!("Found {}", format::count(available, "update"));
     if failed > 0 {
@@ -75,7 +79,8 @@ async fn check(cx: &Context) -> Result<Outcome> {
 }
 
 async fn apply(cx: &Context) -> Result<Outcome> {
-    let path = link::with_query("/v1/updates/apply", &[("namespace", cx.form.get("namespace"))]);
+    let fields = ["namespace", "image", "tag"].map(|name| (name, cx.form.get(name)));
+    let path = link::with_query("/v1/updates/apply", &fields);
     let request = UpdateRequest { job_id: cx.form.get("job").to_owned() };
     let run: UpdateRun = cx.api.put(&path, &json!(request)).await?;
     Ok(Outcome::done(format!("Started the update of {}", cluster::name(&run.job_id))))
@@ -99,8 +104,9 @@ fn job(namespace: &str, id: &str) -> Markup {
     html! { a href=(link::job(namespace, id)) { (cluster::name(id)) } (cluster::namespace_tag(namespace)) }
 }
 
-fn image_badge(status: &str) -> Markup {
-    match status {
+fn image_badge(image: &ImageStatus) -> Markup {
+    match image.status.as_str() {
+        ImageStatus::CURRENT if !image.newest_tag.is_empty() => badge(Tone::Info, "Newer version"),
         ImageStatus::CURRENT => badge(Tone::Good, "Up to date"),
         ImageStatus::AVAILABLE => badge(Tone::Warning, "Available"),
         ImageStatus::SCHEDULED => badge(Tone::Info, "Scheduled"),
@@ -121,41 +127,114 @@ fn available(image: &ImageStatus) -> String {
     }
 }
 
-fn buttons(cx: &Context, image: &ImageStatus) -> Markup {
-    let action = |label: &str, url: &str| {
-        Action::new(label, url)
-            .field("namespace", &image.namespace)
-            .field("job", &image.job_id)
-            .small()
-            .allowed(cx.allows(Permission::In(&image.namespace, &[Capability::SubmitJob])))
+fn job_action(cx: &Context, image: &ImageStatus, label: &str, url: &str) -> Action {
+    Action::new(label, url)
+        .field("namespace", &image.namespace)
+        .field("job", &image.job_id)
+        .small()
+        .allowed(cx.allows(Permission::In(&image.namespace, &[Capability::SubmitJob])))
+}
+
+/// Returns the stored projects, if [`newer_tag`] needs them.
+async fn projects(cx: &Context, images: &[ImageStatus]) -> Vec<Summary> {
+    if images.iter().all(|image| image.newest_tag.is_empty()) {
+        return Vec::new();
+    }
+    cx.api.get("/v1/projects?namespace=*").await.unwrap_or_default()
+}
+
+/// Offers the tag beyond those that the task follows, or names the place to change it.
+fn newer_tag(cx: &Context, image: &ImageStatus, projects: &[Summary]) -> Markup {
+    if image.newest_tag.is_empty() || image.status == ImageStatus::UPDATING {
+        return Markup::default();
+    }
+    let tag = format::truncate(&image.newest_tag, 40);
+    let is_own = |it: &&Summary| it.namespace == image.namespace && it.name == image.job_id;
+    let file = match projects.iter().find(is_own).map(|project| &project.source) {
+        Some(Source::Directory { path: place } | Source::Git { url: place, .. }) => {
+            return html! {
+                small { "Newest tag: " (tag) ". Change it in the Compose file in " (cluster::mono(place)) "." }
+            };
+        }
+        Some(_) => "The Compose file gets the new tag.",
+        None => "Running the unchanged job file keeps the new tag.",
     };
+    let text = format!(
+        "Read the release notes first: a new version may need manual steps. Images of the same \
+         publisher and version are updated too. {file} If the app does not become healthy, the \
+         previous images and any snapshot of its volumes are restored."
+    );
+    let action = job_action(cx, image, &format!("Update to {tag}"), "/ui/updates/apply")
+        .field("image", &image.image)
+        .field("tag", &image.newest_tag)
+        .confirm(format!("Update {} to {tag}?", cluster::name(&image.task)), text);
+    html! { " " (action) }
+}
+
+/// Returns the card with one job's images and their updates. It is empty if the job has none.
+pub(super) async fn card(cx: &Context, namespace: &str, id: &str) -> Markup {
+    let path = link::with_query("/v1/updates", &[("namespace", namespace), ("job", id)]);
+    let all: ImageUpdates = cx.api.get(&path).await.unwrap_or_default();
+    let Some(first) = all.images.first() else { return Markup::default() };
+    let projects = projects(cx, &all.images).await;
+    let rows = html! {
+        @for image in &all.images {
+            tr id={ "image-" (image.group) "/" (image.task) } {
+                td.cluster-name { (cluster::name(&image.task)) small { (cluster::mono(&short_image(&image.image))) } }
+                td.cluster-name {
+                    (image_badge(image))
+                    @if !image.explanation.is_empty() { small { (sentence(&image.explanation)) } }
+                    @if image.has_update() { small { "Update: " (available(image)) } (apply_button(cx, image)) }
+                    (newer_tag(cx, image, &projects))
+                }
+            }
+        }
+        @if let Some(run) = all.history.first().filter(|run| run.status != UpdateRun::RUNNING) {
+            tr #last-update {
+                td { a href="/ui/updates" { "Last update" } small { (format::ago(run.started_at.0, cx.now)) } }
+                td.cluster-name {
+                    (run_badge(&run.status))
+                    @if run.status != UpdateRun::APPLIED { small { (sentence(&run.explanation)) } }
+                }
+            }
+        }
+    };
+    let check = job_action(cx, first, "Check for updates", "/ui/updates/check");
+    let head = html! { th { "Image" } th { "Status" } };
+    card_with("Updates", &html! { (check) }, &table("Images", &head, &rows))
+}
+
+fn apply_button(cx: &Context, image: &ImageStatus) -> Action {
     let label = if image.status == ImageStatus::REJECTED { "Retry" } else { "Update" };
-    let apply = action(label, "/ui/updates/apply").confirm(
+    job_action(cx, image, label, "/ui/updates/apply").confirm(
         format!("Update {} now?", cluster::name(&image.job_id)),
         "All available updates of the job are applied, and its tasks restart. If it does not \
          become healthy, the previous images and any snapshot of its volumes are restored.",
-    );
+    )
+}
+
+fn buttons(cx: &Context, image: &ImageStatus) -> Markup {
     html! {
         .buttons {
-            @if image.has_update() { (apply) }
-            (action("Check", "/ui/updates/check").icon(Icon::RESTART).quiet().icon_only())
+            @if image.has_update() { (apply_button(cx, image)) }
+            (job_action(cx, image, "Check", "/ui/updates/check").icon(Icon::RESTART).quiet().icon_only())
         }
     }
 }
 
-fn image_row(cx: &Context, image: &ImageStatus) -> Markup {
+fn image_row(cx: &Context, image: &ImageStatus, projects: &[Summary]) -> Markup {
     html! {
         tr id={ "image-" (image.namespace) "/" (image.job_id) "/" (image.group) "/" (image.task) } {
             td.cluster-name { (job(&image.namespace, &image.job_id)) small { (cluster::name(&image.task)) } }
             td.optional.cluster-name {
                 (cluster::mono(&short_image(&image.image)))
                 @if !image.available.is_empty() { small { "Update: " (available(image)) } }
-                @if !image.newest_tag.is_empty() { small { "Newest tag: " (cluster::name(&image.newest_tag)) } }
             }
             td.cluster-name {
-                (image_badge(&image.status))
+                (image_badge(image))
                 @if !image.explanation.is_empty() { small { (sentence(&image.explanation)) } }
                 @if image.apply_after.0 > cx.now { small { "Due " (format::ago(image.apply_after.0, cx.now)) } }
+                (newer_tag(cx, image, projects))
             }
             td.optional {
                 @match image.mode.as_str() { "auto" => { "Automatic" } "notify" => { "Notify" } _ => { "Manual" } }
@@ -195,5 +274,5 @@ fn history(runs: &[UpdateRun], now: i64) -> Markup {
             }
         }
     };
-    html! { @if !runs.is_empty() { (card("History", &table("Update history", &head, &rows))) } }
+    html! { @if !runs.is_empty() { (html::card("History", &table("Update history", &head, &rows))) } }
 }

@@ -11,7 +11,7 @@ use stead_model::{Job, JobKey, Timestamp};
 use stead_sys::error::ErrorKind;
 use stead_view::{ImageStatus, ImageUpdates, UpdateRequest, UpdateRun};
 
-use super::leader::{check, run};
+use super::leader::{check, retag, run};
 use super::{JOURNAL, RECORDS, Updates, node, now, read_record, record_path};
 use crate::policy::Mode;
 use crate::record::{Journal, Record};
@@ -61,6 +61,20 @@ async fn serve_apply(cx: &Updates, request: FeatureRequest<'_>) -> NodeApiResult
     let no_trash = request.param("no_trash") == "true";
     if request.param("rollback") == "true" {
         return respond(&roll_back(cx, &store, &job, no_trash).await?);
+    }
+    if !spec::is_updatable(&job) {
+        let text = "only a service, system, periodic or parameterized job that is not stopped can \
+                    be updated";
+        return Err(fail(ErrorKind::Conflict, text));
+    }
+    run::check_idle(&store)?;
+    if let Some(tag) = Some(request.param("tag")).filter(|tag| !tag.is_empty()) {
+        let statuses = Box::pin(retag::plan(cx, &store, &job, request.param("image"), tag)).await?;
+        let chosen_tag = Some(tag.to_owned());
+        let update = run::Update { no_trash, chosen_tag, ..run::journal(&job, &statuses) };
+        run::check_verifiable(&store, &update.journal)?;
+        run::start(cx, &store, &update).await?;
+        return respond(&reported(&update.journal));
     }
     respond(&apply(cx, &store, &job, no_trash).await?)
 }
@@ -124,12 +138,6 @@ fn reported(journal: &Journal) -> UpdateRun {
 /// Starts an update of the tasks that have opted in, or of all tasks if none has. Without a newer
 /// image, returns an applied update without changes.
 async fn apply(cx: &Updates, store: &Store, job: &Job, no_trash: bool) -> NodeApiResult<UpdateRun> {
-    if !spec::is_updatable(job) {
-        let text = "only a service, system, periodic or parameterized job that is not stopped can \
-                    be updated";
-        return Err(fail(ErrorKind::Conflict, text));
-    }
-    run::check_idle(store)?;
     let mut statuses = check::refresh(cx, store, job).await?;
     if statuses.is_empty() {
         let text = "the job has no `image` with a tag in a registry, and without `${…}`";

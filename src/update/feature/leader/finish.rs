@@ -15,7 +15,7 @@ use stead_sys::error::ErrorKind;
 use stead_view::{TrashEntry, UpdateRun, short_image};
 
 use super::run::Update;
-use super::snapshot;
+use super::{retag, snapshot};
 use crate::feature::{Updates, edit_record, node, read_record};
 use crate::record::{Journal, Record};
 use crate::spec;
@@ -47,6 +47,7 @@ pub(super) async fn resume(store: &Store, update: &Update) -> NodeApiResult<()> 
 
 /// Reports and stores the result of an update whose lease is released.
 pub(super) async fn record(cx: &Updates, store: &Store, mut update: Update) -> NodeApiResult<()> {
+    Box::pin(retag::follow(cx, store, &mut update)).await;
     let kept = dispose(cx, store, &mut update).await?;
     dispose_shared(cx, store, &mut update).await;
     let (journal, key) = (&update.journal, update.journal.key());

@@ -6,6 +6,7 @@
 
 pub(super) mod check;
 mod finish;
+pub(super) mod retag;
 pub(super) mod run;
 mod schedule;
 mod shared;

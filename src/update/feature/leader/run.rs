@@ -41,6 +41,8 @@ pub(crate) struct Update {
     /// Whether the snapshot or the replaced data is deleted at the end.
     pub no_trash: bool,
     pub shared_copy: SharedCopy,
+    /// The tag that the operator has chosen, beyond those that the tasks follow.
+    pub chosen_tag: Option<String>,
 }
 
 impl Update {
