@@ -165,7 +165,7 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
     let reloader = Reloader::new(&config, node.clone(), https.clone(), cluster.as_ref());
     let others = cluster.as_ref().map(|it| it.forwarder(server.as_ref(), membership.clone()));
     let cx = features::context(&config, server.clone(), node.clone(), others.clone(), &tasks);
-    let (features, ingress, users) = features::assemble(&cx, &config, reloader.ingress.subscribe());
+    let (features, ingress, users) = features::assemble(&cx, &config, &reloader);
     link.connect(&ingress);
     let facts = AgentInfo::new(config.clone(), server.as_ref(), &reloader, &features);
     let routes = stead_http::router(Context {

@@ -22,24 +22,25 @@ use stead_operation::feature::Engine;
 use stead_server::Server;
 use stead_sys::tasks::TaskSet;
 use stead_update::feature::Updates;
-use tokio::sync::watch;
 
 use super::canaries::StrictCanaries;
+use super::joining::Joining;
 use super::node_removal::NodeRemoval;
 use super::recovery::AgentRecovery;
+use super::reload::Reloader;
 use super::safe_defaults;
 
 /// Creates the features. Also returns those that the client and the web UI call.
 pub(super) fn assemble(
     cx: &Arc<Context>,
     config: &Config,
-    ingress: watch::Receiver<Arc<stead_ingress::Settings>>,
+    reloader: &Arc<Reloader>,
 ) -> (Arc<Features>, Arc<Ingress>, Arc<Accounts>) {
     let logins = Logins::new(config.ui.enabled.then(|| config.http_url()), config.acl.is_some());
     let mut all = Features::default();
     all.add(Audit::new(cx));
     all.add(Autoscaler::new(cx, &config.autoscaler));
-    let ingress = all.add(Ingress::new(cx, ingress, logins));
+    let ingress = all.add(Ingress::new(cx, reloader.ingress.subscribe(), logins));
     all.add(Apps::new(cx));
     all.add(Connect::new(cx));
     all.add(Mesh::new(cx, mesh_config(config)));
@@ -51,6 +52,7 @@ pub(super) fn assemble(
     let updates = all.add(Updates::new(cx, &alerts, &backups));
     all.add(Moves::new(cx, &backups, &updates));
     all.add(NodeRemoval(Arc::clone(cx)));
+    all.add(Joining::new(cx, config, reloader));
     if safe_defaults::includes_data_rules(config) {
         all.add(StrictCanaries(Arc::clone(cx)));
     }
@@ -114,7 +116,7 @@ mod tests {
         let config = stead_config::resolve(&[], &options, &host).unwrap();
         let tasks = TaskSet::new("test", &CancellationToken::new());
         let cx = context(&config, None, None, None, &tasks);
-        let (features, ..) = assemble(&cx, &config, watch::channel(Arc::default()).1);
+        let (features, ..) = assemble(&cx, &config, &Reloader::new(&config, None, None, None));
         let matrix = route_matrix(features.routes()).unwrap();
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/agent/routes.txt");
         stead_testkit::assert_golden(path.as_ref(), &matrix);

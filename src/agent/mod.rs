@@ -36,6 +36,7 @@ pub(crate) mod flag_settings;
 mod host_info;
 mod https;
 mod images;
+mod joining;
 mod last_config;
 mod late_address;
 mod logging;

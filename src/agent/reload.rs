@@ -12,7 +12,7 @@ use stead_cluster::pki::tls::Tls;
 use stead_config::{Config, Options, ShutdownDrain};
 use stead_http::ReloadReport;
 use stead_sys::tasks::blocking;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio_rustls::TlsAcceptor;
 
 use super::cluster::Cluster;
@@ -51,6 +51,8 @@ pub(crate) struct Reloader {
     pub(super) node: Option<ClientEndpoint>,
     /// The `ingress` block. Every reload notifies the receivers.
     pub(super) ingress: watch::Sender<Arc<stead_routes::Settings>>,
+    /// Requests a restart of the agent in its process.
+    pub(super) restart: Notify,
     https: Option<Arc<Reloading<TlsAcceptor>>>,
     /// RPC's TLS, and whether the built-in CA issues its certificate.
     rpc: Option<(Tls, bool)>,
@@ -82,6 +84,12 @@ impl Current {
     }
 }
 
+/// Returns whether the setting `name` is one of `paths`, or in such a block.
+fn is_among(name: &str, paths: &[&str]) -> bool {
+    let mut rests = paths.iter().filter_map(|path| name.strip_prefix(*path));
+    rests.any(|rest| rest.is_empty() || rest.starts_with('.'))
+}
+
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -96,7 +104,15 @@ impl Reloader {
         let rpc = cluster.map(Cluster::tls).zip(config.tls.as_ref().map(|files| files.is_own));
         let current = Mutex::new(Current::of(config));
         let ingress = watch::Sender::new(Arc::new(config.ingress.clone()));
-        Arc::new(Self { node, ingress, https, rpc, source: Mutex::new(None), current })
+        Arc::new(Self {
+            node,
+            ingress,
+            restart: Notify::new(),
+            https,
+            rpc,
+            source: Mutex::new(None),
+            current,
+        })
     }
 
     /// Enables reloads of an agent that has started with `options` and `files`.
@@ -108,6 +124,24 @@ impl Reloader {
             started_with: files.clone(),
             last_loaded: files,
         });
+    }
+
+    /// Returns the options, the data directory, and the current files other than `replaced`. Fails
+    /// if a restart would apply an edit of the operator's that no agent has started with.
+    pub(super) fn restartable(&self, replaced: &str) -> anyhow::Result<(Options, PathBuf, Files)> {
+        let source = lock(&self.source);
+        let Some(source) = source.as_ref() else { anyhow::bail!("the agent has not started yet") };
+        let mut files = stead_config::read::read(&source.options.config)?;
+        files.retain(|(name, _)| !name.ends_with(replaced));
+        let mut changed = stead_config::changed_settings(&source.started_with, &files)?;
+        changed.retain(|name| !is_among(name, &RELOADED) && !is_among(name, &RELOADED_TLS));
+        anyhow::ensure!(
+            changed.is_empty(),
+            "the configuration has other changes that wait for a restart ({}); hint: restart the \
+             agent first",
+            changed.join(", ")
+        );
+        Ok((source.options.clone(), source.data_dir.clone(), files))
     }
 
     pub(super) fn current(&self) -> Current {
@@ -153,13 +187,8 @@ impl Reloader {
         *lock(&self.current) = Current::of(&config);
         self.ingress.send_replace(Arc::new(config.ingress));
         source.last_loaded = files;
-        let is_reloaded = |name: &String| {
-            let has = |path: &&str| {
-                name.strip_prefix(*path)
-                    .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
-            };
-            RELOADED.iter().any(has) || (has_tls && RELOADED_TLS.iter().any(has))
-        };
+        let is_reloaded =
+            |name: &String| is_among(name, &RELOADED) || (has_tls && is_among(name, &RELOADED_TLS));
         reloaded.retain(is_reloaded);
         restart_required.retain(|name| !is_reloaded(name));
         Ok(ReloadReport { reloaded, restart_required, warnings: config.warnings })

@@ -414,11 +414,13 @@ async fn run_until_signal(
     let mut moved = Box::pin(addresses.changed(|| load_config(options).ok()));
     drop(config);
     notify::spawn_watchdog(&agent.tasks);
+    let reloader = Arc::clone(&agent.reloader);
     let reason = loop {
         tokio::select! {
             _ = terminate.recv() => break "SIGTERM",
             _ = interrupt.recv() => break "SIGINT",
             () = &mut moved => return restart(agent).await,
+            () = reloader.restart.notified() => return restart(agent).await,
             () = hangup.recv() => {
                 if !is_persistent {
                     // The terminal of a `-dev` agent was closed.
@@ -429,6 +431,7 @@ async fn run_until_signal(
             }
         }
     };
+    drop(reloader);
     tokio::select! {
         () = Box::pin(shut_down(agent, is_persistent, reason)) => {}
         _ = terminate.recv() => tracing::warn!("received a second signal; exiting immediately"),

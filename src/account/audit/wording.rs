@@ -10,6 +10,7 @@
 /// Writes that change nothing, or that programs repeat.
 pub(super) const UNRECORDED: &[&str] = &[
     "jobs/parse",
+    "operator/join-binary",
     "validate/job",
     "job/**/plan",
     "search",
@@ -121,6 +122,7 @@ pub(super) const WRITES: &[(&str, &str)] = &[
     ("operator/raft/voters", "Start changing the number of voting servers"),
     ("operator/raft/recover", "Recover the cluster on one server"),
     ("operator/join-token", "Create a join token"),
+    ("operator/listener", "Accept other hosts at {.Address}"),
     ("system/gc", "Collect garbage"),
     ("system/reconcile/summaries", "Recompute the job summaries"),
     ("volume/csi/*/create", "Create volume {name}"),

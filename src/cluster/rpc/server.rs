@@ -279,6 +279,8 @@ impl RpcServer {
             async move {
                 Ok::<_, Infallible>(if request.uri().path().starts_with(API_PREFIX) {
                     rpc_server.handle_api(request, role).await
+                } else if let Some(download) = binary_request(request.uri().path()) {
+                    rpc_response(stead_http::answer(&rpc_server.routes, download, Hop::First).await)
                 } else {
                     let result = async {
                         if request.uri().path() == ENROLL_PATH {
@@ -307,7 +309,7 @@ impl RpcServer {
         self.membership.authority().map(Arc::as_ref)
     }
 
-    /// Handles enrollment, the only call allowed without a client certificate.
+    /// Handles enrollment, which needs no client certificate.
     async fn handle_enroll(&self, request: Request<Incoming>) -> Result<Bytes, RpcError> {
         let body = collect(request.into_body(), enroll::MAX_MESSAGE_BYTES);
         let body = with_timeout(ENROLL_PATH, HANDSHAKE_TIMEOUT, body).await??;
@@ -427,6 +429,16 @@ impl RpcServer {
         *response.status_mut() = StatusCode::MISDIRECTED_REQUEST;
         response
     }
+}
+
+/// Converts a new host's download of the program, which needs no certificate, into an anonymous
+/// request for the one route that checks its ticket.
+fn binary_request(path: &str) -> Option<Request<stead_http::Body>> {
+    let is_uuid = |it: &&str| {
+        it.len() == 36 && it.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-')
+    };
+    let ticket = path.strip_prefix("/binary/").filter(is_uuid)?;
+    Request::get(format!("/v1/operator/join-binary/{ticket}")).body(stead_http::Body::empty()).ok()
 }
 
 /// Returns the HTTP/2 settings of an accepted connection.

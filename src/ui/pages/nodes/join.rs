@@ -1,16 +1,13 @@
 //! The steps to add a node, and the join tokens for new nodes and servers.
 
-use std::net::IpAddr;
-
 use axum::http::Method;
 use maud::{Markup, html};
-use serde_json::Value;
-use stead_model::exposure::is_private;
+use serde_json::{Value, json};
 use stead_model::reason::Refusal;
 use stead_view::status::NodeStatus;
-use stead_view::{AgentSelf, JoinToken, Node};
+use stead_view::{JoinAddress, JoinBinary, JoinListener, JoinToken};
 
-use super::{api_path, state_badge};
+use super::state_badge;
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::{Action, Icon, Page, Section, card, card_with, command, format};
@@ -19,8 +16,7 @@ use crate::pages::cluster::{self, step};
 use crate::response::Outcome;
 
 const TOKEN_PATH: &str = "/v1/operator/join-token";
-/// The address in the documentation, for a host whose own is unknown.
-const EXAMPLE_ADDRESS: &str = "10.0.0.1";
+const LISTENER_PATH: &str = "/v1/operator/listener";
 /// Maximum number of nodes that the last step lists.
 const MAX_LISTED_NODES: usize = 20;
 
@@ -29,60 +25,60 @@ const MAX_LISTED_NODES: usize = 20;
 pub(in crate::pages) struct Listener {
     /// Whether other hosts can connect to the server.
     pub(in crate::pages) is_open: bool,
-    /// The address to suggest for `bind_addr`.
-    address: Option<IpAddr>,
+    /// `None` unless the caller is an admin.
+    status: Option<JoinListener>,
 }
 
 impl Listener {
     /// `has_other_agents` proves that a server is reachable.
     pub(in crate::pages) async fn read(cx: &Context, has_other_agents: bool) -> Self {
-        let api = cx.api.unwatched();
-        let agent: AgentSelf = api.get("/v1/agent/self").await.unwrap_or_default();
-        let accepts = agent.stats.get("stead").and_then(|stats| stats.get("accepts_agents"));
-        let is_open = has_other_agents
-            || accepts.is_some_and(|value| value == "true")
-            || agent.config.server.enabled == Some(false);
-        let node = match agent.node_id().filter(|_| !is_open) {
-            Some(id) => api.get::<Node>(&api_path(id, "")).await.ok(),
-            None => None,
-        };
-        Self { is_open, address: node.as_ref().and_then(suggested_address) }
+        let status: Option<JoinListener> = cx.api.unwatched().get(LISTENER_PATH).await.ok();
+        let is_open = has_other_agents || status.as_ref().is_some_and(|it| !it.address.is_empty());
+        Self { is_open, status }
     }
 
     pub(in crate::pages) fn step(&self, current: usize) -> Markup {
-        let address = self.address.map_or_else(|| EXAMPLE_ADDRESS.to_owned(), |ip| ip.to_string());
-        let config = format!(
-            "bind_addr = \"{address}\"\naddresses {{ http = \"127.0.0.1\" }}\ntls {{ rpc = true }}"
-        );
         let body = html! {
             @if self.is_open {
                 p.muted { "The server accepts other hosts, over mutual TLS." }
+            } @else if let Some(status) = &self.status {
+                p.muted { "Choose the address at which the new host reaches this server. Prefer a private network or a VPN." }
+                .buttons { @for address in &status.candidates { (listen_button(address, status.port)) } }
+                @if status.candidates.is_empty() { p { "This server has no network address." } }
             } @else {
-                p.muted {
-                    "On the server, save this as " code { "/etc/stead/cluster.hcl" }
-                    ". Use an address that the other hosts can reach on port 4647. The second line keeps the API on "
-                    "loopback; leave it out if you have set " code { "addresses" } " yourself."
-                }
-                (command(&config))
-                p.muted { "Then restart the agent. Your jobs keep running." }
-                (command("sudo systemctl restart stead"))
+                p.muted { "Only an admin can add a host." }
             }
         };
         step(1, current, "Let the server accept other hosts", &body)
     }
 }
 
-/// Returns the node's private address, or else any but loopback. IPv4 comes first.
-fn suggested_address(node: &Node) -> Option<IpAddr> {
-    let addresses = node.node_resources.node_networks.iter().flat_map(|it| &it.addresses);
-    let addresses = addresses.filter_map(|it| it.address.parse::<IpAddr>().ok());
-    addresses.filter(|ip| !ip.is_loopback()).min_by_key(|ip| (ip.is_ipv6(), !is_private(*ip)))
+fn listen_button(candidate: &JoinAddress, port: u16) -> Action {
+    let JoinAddress { address, interface, is_public } = candidate;
+    let (kind, reach) =
+        if *is_public { ("public", "the internet") } else { ("private", "that network") };
+    let text = format!(
+        "TCP port {port} on {interface} opens to {reach}. Only hosts with a join token are \
+         admitted. Once one has joined, the encrypted network between the nodes opens its UDP port \
+         on all addresses. stead restarts, which takes a few seconds. Your apps keep running."
+    );
+    Action::new(format!("Use {address} ({kind})"), "/ui/nodes/listen")
+        .field("address", address)
+        .field("kind", kind)
+        .confirm(format!("Accept other hosts at {address}?"), text)
+}
+
+pub(super) async fn listen(cx: &Context) -> Result<Outcome> {
+    let (address, is_public) = (cx.form.required("address")?, cx.form.get("kind") == "public");
+    let request = json!({ "Address": address, "AllowPublic": is_public });
+    cx.api.put::<Value>(LISTENER_PATH, &request).await?;
+    Ok(Outcome::done("Saved. The server is restarting."))
 }
 
 /// Returns the button that creates a join token, and the place for its command. `role` is `client`
 /// or `server`.
 pub(in crate::pages) async fn token_button(cx: &Context, role: &str) -> Markup {
-    let create = Action::new("Create a join token", "/ui/nodes/join-token")
+    let create = Action::new("Create the join command", "/ui/nodes/join-token")
         .icon(Icon::KEY)
         .field("role", role)
         .target("join-command")
@@ -98,10 +94,11 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
     let current = if listener.is_open { 2 } else { 1 };
     let join = html! {
         p.muted {
-            "Copy the " code { "stead" } " binary to the new host, in the server's version. One command then installs "
-            "the service and joins the cluster. The new host needs no open port."
+            "One command on the new host downloads stead from this server, installs it and joins the cluster. "
+            "A firewall must allow TCP port " (listener.status.as_ref().map_or(4647, |it| it.port))
+            " to the server, and UDP port 4649 between the nodes."
         }
-        (token_button(cx, "client").await)
+        @if listener.is_open { (token_button(cx, "client").await) }
     };
     let wait =
         html! { p.muted { "It appears in the list within seconds, and takes jobs at once." } };
@@ -140,9 +137,25 @@ pub(super) async fn create_token(cx: &Context) -> Result<Outcome> {
         error
     })?;
     let is_server = role == "server";
+    let binary: JoinBinary = cx.api.put("/v1/operator/join-binary", &Value::Null).await?;
+    let arguments = setup_arguments(is_server, &token);
+    let script = install_script(&binary, &token.address, &arguments);
     Ok(Outcome::show(html! {
         p { @if is_server { "Run this on both new hosts:" } @else { "Run this on the new host:" } }
-        (command(&setup_command(is_server, &token)))
+        (command(&format!("sudo sh -ec {}", shell_word(&script))))
+        // A host's containers may read its user data, and a server's token yields all keys.
+        @if !is_server {
+            details {
+                summary { "For a new cloud server (cloud-init)" }
+                p.muted { "Paste this as the cloud config, or user data, when you create the server." }
+                (command(&format!("#cloud-config\nruncmd:\n  - {}\n", json!(["sh", "-ec", script]))))
+            }
+        }
+        details {
+            summary { "If the host is not " (binary.architecture) ", or has an older Linux" }
+            p.muted { "Build this version of stead for it, and run:" }
+            (command(&format!("sudo stead setup {arguments}")))
+        }
         p.muted {
             small {
                 "Anyone with this token can join until " (format::clock(format::nanos(&token.expires))) "."
@@ -152,24 +165,30 @@ pub(super) async fn create_token(cx: &Context) -> Result<Outcome> {
     }))
 }
 
-fn setup_command(is_server: bool, token: &JoinToken) -> String {
-    let roles = if is_server { "-server -client" } else { "-client" };
+/// Returns a script that runs the downloaded program only if it has the server's checksum.
+fn install_script(binary: &JoinBinary, address: &str, arguments: &str) -> String {
+    let url = shell_word(&format!("https://{address}{}", binary.path));
     format!(
-        "sudo stead setup {roles} -join {} -token {}",
-        shell_word(&token.address),
-        shell_word(&token.token)
+        "f=$(mktemp -p /usr/local/bin); trap \"rm -f $f\" EXIT; \
+         curl -fsSgk --retry 5 --retry-all-errors --connect-timeout 10 -o $f {url}; \
+         echo {} $f | sha256sum -c; chmod 755 $f; $f setup -yes {arguments}",
+        shell_word(&binary.checksum)
     )
 }
 
+fn setup_arguments(is_server: bool, token: &JoinToken) -> String {
+    let roles = if is_server { "-server -client" } else { "-client" };
+    format!("{roles} -join {} -token {}", shell_word(&token.address), shell_word(&token.token))
+}
+
 fn shell_word(text: &str) -> String {
-    let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:".contains(&byte));
+    let is_plain =
+        text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:/".contains(&byte));
     if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', "'\\''")) }
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
@@ -180,21 +199,13 @@ mod tests {
             ..JoinToken::default()
         };
         assert_eq!(
-            setup_command(false, &token("10.0.0.1:4647")),
-            "sudo stead setup -client -join 10.0.0.1:4647 -token a.b"
+            setup_arguments(false, &token("10.0.0.1:4647")),
+            "-client -join 10.0.0.1:4647 -token a.b"
         );
         assert!(
-            setup_command(true, &token("[fd00::1]:4647"))
+            setup_arguments(true, &token("[fd00::1]:4647"))
                 .contains("-server -client -join '[fd00::1]:4647' ")
         );
         assert_eq!(shell_word("a';b"), "'a'\\'';b'");
-    }
-
-    #[test]
-    fn a_private_address_is_suggested_first() {
-        let addresses =
-            ["127.0.0.1", "fd00::1", "8.8.8.8", "10.0.0.7"].map(|it| json!({ "Address": it }));
-        let node = json!({ "NodeResources": { "NodeNetworks": [{ "Addresses": addresses }] } });
-        assert_eq!(suggested_address(&crate::api::decode(node).unwrap()), "10.0.0.7".parse().ok());
     }
 }

@@ -15,6 +15,7 @@ use crate::route::{Route, action, page, redirect};
 pub(super) const ROUTES: &[Route] = &[
     page!("nodes", list::page),
     page!("nodes/add", join::page),
+    action!("nodes/listen", join::listen),
     action!("nodes/join-token", join::create_token),
     page!("nodes/*", detail::overview),
     page!("nodes/*/capabilities", capabilities::page),

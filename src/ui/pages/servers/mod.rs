@@ -172,7 +172,7 @@ async fn growth(cx: &Context, quorum: Quorum) -> Markup {
     let join = html! {
         p.muted {
             @if current > 2 { "Both have joined, and replicate the state." } @else {
-                "Copy the " code { "stead" } " binary to both hosts. They join without a vote, and replicate the state. "
+                "One command installs stead on each host. They join without a vote, and replicate the state. "
                 @if joined > 0 { strong { (joined) " of 2 has joined." } }
             }
         }
