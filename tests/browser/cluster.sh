@@ -3,6 +3,7 @@
 #
 #   cluster.sh up DIR BINARY         Starts the agent, and writes a management token to DIR/token.
 #   cluster.sh exec DIR COMMAND…     Runs a command in the agent's network, with NOMAD_ADDR, NOMAD_TOKEN and `stead` set up.
+#   cluster.sh root DIR ARGUMENT…    Runs `stead` as root on the agent's host.
 #   cluster.sh stop DIR              Stops the agent. Its tasks keep running.
 #   cluster.sh start DIR [BINARY]    Starts the agent again, optionally with another binary.
 #   cluster.sh down DIR              Kills the agent and its tasks, and removes DIR.
@@ -10,7 +11,7 @@
 # The network has a LAN address and a public address, but no link to the real host.
 # shellcheck disable=SC2016 # Quoted scripts are expanded by the shell in the namespaces.
 set -euo pipefail
-[ $# -ge 2 ] || { sed -n '2,8s/^# \?//p' "$0" >&2; exit 2; }
+[ $# -ge 2 ] || { sed -n '2,9s/^# \?//p' "$0" >&2; exit 2; }
 here=$(dirname "$(realpath "$0")")
 action=$1 dir=$(realpath -m "$2")
 shift 2
@@ -93,6 +94,7 @@ down() {
 
 case $action in
   up | start | down | init) "$action" "$@" ;;
+  root) as_root "$@" ;;
   stop)
     inside sh -c 'kill "$(cat /run/agent.pid)"'
     eventually agent_has_exited

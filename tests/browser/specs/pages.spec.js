@@ -11,7 +11,7 @@ test("every page is accessible in both themes, and fits a phone", async ({ page,
   await registerCsiVolume({ jobs, cleanup });
   const alloc = await jobs.running("redis");
   const starts = [
-    ...["/ui/", "/ui/login", "/ui/evaluations", `/ui/allocations/${alloc.ID}`],
+    ...["/ui/", "/ui/login", "/ui/welcome", "/ui/evaluations", `/ui/allocations/${alloc.ID}`],
     ...JOBS.map((id) => `/ui/jobs/${id}@default`),
   ];
   const visited = new Set();

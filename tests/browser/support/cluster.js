@@ -23,6 +23,11 @@ export function stead(args, input) {
   return run("stead", args, input);
 }
 
+/** Runs the CLI as root on the agent's host. */
+export function asRoot(args) {
+  return run("bash", ["cluster.sh", "root", DIR, ...args]);
+}
+
 /** Calls the API with the management token, and resolves to the JSON response. Rejects on an error status. */
 export async function api(path, body, method = body ? "POST" : "GET") {
   const headers = { "x-nomad-token": process.env.NOMAD_TOKEN };

@@ -6,4 +6,5 @@
 
 mod packages;
 mod pages;
+mod people;
 mod procedures;

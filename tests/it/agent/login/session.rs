@@ -170,11 +170,14 @@ fn a_session_survives_a_restart_and_ends_with_a_logout_or_its_token() {
     agent.spawn();
     wait_for_leader(&agent);
     assert!(kept.is_logged_in(&agent) && !ended.is_logged_in(&agent));
-    let stored = std::fs::read_to_string(agent.dir().join("data/ui-sessions.json")).unwrap();
     let id = kept.cookie.split_once('=').unwrap().1;
-    assert!(
-        [secret(&token), id].iter().all(|it| !stored.contains(it) && !agent.log().contains(it))
-    );
+    let found = Command::new("grep")
+        .args(["-rlF", "-D", "skip", "-e", id])
+        .arg(agent.dir())
+        .output()
+        .unwrap();
+    assert_eq!(found.status.code(), Some(1), "{found:?}");
+    assert!(!agent.log().contains(secret(&token)));
 
     let mut curl = kept.curl("/ui/access?live=none");
     let mut stream = agent.on(|| curl.stdout(Stdio::piped()).spawn().unwrap());
@@ -186,4 +189,24 @@ fn a_session_survives_a_restart_and_ends_with_a_logout_or_its_token() {
     assert_eq!(events.last().unwrap(), "event: logout");
     assert!(stream.wait().unwrap().success(), "the agent closes the stream");
     assert!(!kept.is_logged_in(&agent));
+}
+
+#[test]
+fn a_session_in_the_file_format_of_0_2_0_stays_valid() {
+    let Some(lan) = Lan::new(STEAD) else { return };
+    let agent = &server(&lan);
+    let token = json!({ "BootstrapSecret": "11111111-1111-1111-1111-111111111111" });
+    as_root(agent, "PUT acl/bootstrap", &token).json();
+    // That token, encrypted with a session ID of zeros. The agent reads the file on first use.
+    let file = json!({ "bXOmqCmTzvXAVrTqVq0MDD8WBReMtwcqFND3oeY4lck": {
+        "token": "AAAAAAAAAAAAAAAArql5bfP1Yex46G6zztCiJBzT30GU1KyFElKHESsE7k83GgfAyRMg-wYDGChXvXrsGjjCHg",
+        "expires": i64::MAX,
+        "owner": "",
+    }});
+    std::fs::write(agent.dir().join("data/ui-sessions.json"), file.to_string()).unwrap();
+    let mut browser =
+        Browser { cookie: format!("stead_session_4646={}", "A".repeat(43)), ..Browser::new() };
+    assert!(browser.is_logged_in(agent));
+    browser.clone().post(agent, "/ui/logout", "");
+    assert!(!browser.is_logged_in(agent));
 }

@@ -1,0 +1,137 @@
+#!/usr/bin/env bash
+# The steps of people.rs, with curl as the browser. All hosts share the working directory, and so each browser's cookies.
+UI=${UI:-https://ui.test}
+PASSWORD='correct horse battery'
+
+# expect TEXT COMMAND…: fails unless the command prints the text.
+expect() {
+  local out
+  out=$("${@:2}" 2>&1) || true
+  [[ $out == *"$1"* ]] || { echo "expected '$1' from ${*:2}: ${out:0:1500}" >&2; return 1; }
+}
+
+soon() {
+  local deadline=$((SECONDS + 40))
+  until "$@" 2>/dev/null; do
+    [ $SECONDS -lt $deadline ] || { "$@"; return; }
+    sleep 0.2
+  done
+}
+
+# get BROWSER URL [OPTION…]: sends a request to this host's ingress, from the address in FROM.
+get() {
+  curl -sk -m 30 --noproxy '*' --connect-to ::127.0.0.1: --interface "${FROM:-127.0.0.1}" -H 'Accept: text/html' \
+    -H "X-Real-Ip: 192.0.2.$((RANDOM % 250))" -b "$1.jar" -c "$1.jar" "${@:2}"
+}
+
+# post BROWSER PAGE FIELD…: sends a form as the UI's script does.
+post() {
+  local csrf out field fields=(-d '')
+  for field in "${@:3}"; do fields+=(--data-urlencode "$field"); done
+  csrf=$(get "$1" "$UI/ui/login" | grep -oP 'csrf-token" content="\K[^"]+')
+  touch "$1.key"
+  out=$(get "$1" "$UI/ui/$2" -H "X-Stead-CSRF: $csrf" -H "X-Stead-Origin-Key: $(<"$1.key")" "${fields[@]}")
+  if [[ $out =~ \"originKey\":\"([^\"]+) ]]; then echo "${BASH_REMATCH[1]}" >"$1.key"; echo "logged in"; fi
+  echo "$out"
+}
+
+secret() { grep -oP '#link=\K\w+'; }
+accept() { post "$1" login/welcome "name=$1" "link=$2" "new-password=$PASSWORD"; }
+log_in() { post "$1" login/password "name=$2" "password=${3:-$PASSWORD}"; }
+add() { expect "logged in" accept "$1" "$(stead user invite -role "$2" | secret)"; }
+is_in() { expect "Logged in as" get "$1" "$UI/ui/profile"; }
+is_out() { expect "/ui/login" get "$1" "$UI/ui/profile" -o /dev/null -w '%{redirect_url}'; }
+id_of() { stead user list -t "{{range .}}{{if eq .Name \"$1\"}}{{.ID}}{{end}}{{end}}"; }
+
+# Runs while the name does not resolve to this host.
+setup_without_dns() {
+  expect "without a scheme" stead setup -ui-host "$UI"
+  stead setup -ui-host "${UI#*//}" >first
+  for text in "is not ready yet" "does not resolve" "$UI/ui/welcome#link="; do expect "$text" cat first; done
+}
+
+setup_with_dns() {
+  echo "10.0.0.1 ${UI#*//}" >>/etc/hosts
+  stead setup -ui-host "${UI#*//}" >second
+  expect $'stead is running.\nOpen this link' cat second
+  expect "Create account" curl -sS --noproxy '*' --cacert root.pem "$(grep -o 'https.*#link.*' second)"
+  for link in "" "$(secret <first)"; do expect "already used" accept owner "$link"; done
+  expect "Invalid name" accept '<b>' "$(secret <second)"
+  expect "logged in" accept owner "$(secret <second)"
+  is_in owner
+  expect "An Admin exists already" stead setup -ui-host "${UI#*//}"
+  for action in delete role reset; do expect "last Admin" post owner "people/$action" name=owner role=viewer; done
+  expect "belongs to a user" post owner "access/tokens/$(id_of owner)/delete"
+  expect '"SecretID": ""' stead acl token info -json "$(id_of owner)"
+}
+
+a_link_works_once() {
+  local link
+  link=$(stead user invite | secret)
+  [ "$(for name in a b c d; do accept $name "$link" & done | grep -c '^logged in')" = 1 ]
+  add deputy admin
+  link=$(post deputy people/invite role=admin | secret | tail -n 1)
+  stead user role deputy viewer
+  expect "already used" accept late "$link"
+  expect "denied" post deputy people/invite role=admin
+}
+
+changes_by_hand() {
+  local FROM=127.0.0.2
+  add anna viewer
+  stead acl policy delete stead-viewer
+  expect "logged in" log_in phone anna
+  stead acl policy info stead-viewer
+  expect "Changed" post anna profile/password "password=$PASSWORD" new-password=0123456789
+  is_in anna
+  is_out phone
+  stead acl token delete "$(id_of anna)"
+  is_out anna
+  expect "suspended" log_in anna anna 0123456789
+  expect "logged in" accept anna "$(stead user reset anna | secret)"
+}
+
+# job NAME TASK: prints a job with one task.
+job() { printf 'job "%s" {\ngroup "g" {\n%b\ntask "t" {\n%b\n}\n}\n}\n' "$1" "${3:-}" "$2"; }
+
+operators_have_no_host_access() {
+  stead user role anna operator
+  local token container='driver = "docker"\nconfig {\nimage = "127.0.0.1:1/none"\nvolume_driver = "local"\n'
+  token=$(stead acl token create -policy stead-viewer -policy stead-operator -t '{{.SecretID}}')
+  job monitor "$container"'privileged = true\nvolumes = ["shared:/a"]\n}' 'count = 0' >monitor.hcl
+  job neighbour "$container"'volumes = ["shared:/a"]\n}' 'count = 0' >neighbour.hcl
+  job plain "$container"'volumes = ["own:/a"]\n}' 'count = 0' >plain.hcl
+  stead job run -detach monitor.hcl
+  for file in monitor neighbour; do expect "needs the role Admin" stead job run -detach -token "$token" $file.hcl; done
+  expect "needs the role Admin" stead var put -token "$token" nomad/jobs/monitor a=b
+  stead job run -detach -token "$token" plain.hcl
+  stead var put -token "$token" nomad/jobs/plain a=b
+}
+
+# The app does not listen, so a request that passes the login gets 502.
+route_logins_follow_the_user() {
+  local FROM=127.0.0.3 ticket app=(get anna https://app.test/ -o /dev/null -w '%{http_code} %{redirect_url}')
+  job app 'driver = "exec"\nconfig {\ncommand = "/bin/sleep"\nargs = ["600"]\n}' \
+    'network {\nport "p" {}\n}\nservice {\nport = "p"\ntags = ["ingress=app.test login=stead-operator"]\n}' | stead job run -detach -
+  soon expect "$UI" "${app[@]}"
+  ticket=$(get anna https://app.test/ -L | grep -oP 'name="ticket" value="\K[^"]+')
+  get anna "$(post anna login/site "ticket=$ticket" | grep -oP '"location":"\K[^"]+')"
+  soon expect "502 " "${app[@]}"
+  stead user role anna viewer
+  soon expect "403 " "${app[@]}"
+  expect "You are logged out" post anna logout
+  soon expect "$UI" "${app[@]}"
+  stead job stop -purge -detach app
+}
+
+# fail COUNT: enters wrong passwords from one address, for a user and for an unknown name.
+fail() {
+  local names=(owner nobody) n
+  for ((n = 0; n < $1; n++)); do FROM=127.0.0.9 expect "The name or the password is wrong." log_in stranger "${names[n % 2]}" wrong; done
+}
+
+is_limited() {
+  FROM=127.0.0.9 expect "Too many failed attempts" log_in stranger owner
+  FROM=127.0.0.9 expect "logged in" log_in owner owner
+  FROM=127.0.0.8 expect "logged in" log_in laptop owner
+}
