@@ -26,6 +26,11 @@ pub(crate) fn with_query(url: &str, fields: &[(&str, &str)]) -> String {
     url
 }
 
+/// Returns the API path that reads secret values for display, which the audit log records.
+pub(crate) fn shown(path: &str) -> String {
+    with_query(path, &[("reveal", "true"), ("shown", "true")])
+}
+
 /// Encodes a job ID, or its alias if it is too long for a URL.
 fn job_segment(id: &str) -> String {
     escape(job_alias::alias(id.as_bytes()).as_deref().unwrap_or(id))

@@ -50,17 +50,17 @@ fn phrase(request: &Attempt<'_>) -> Option<(String, bool)> {
         return Some((phrase, false));
     }
     if request.method == Method::GET {
-        // The UI reads a variable to list its keys, and marks the read that shows a value.
-        let is_hidden = pattern == "var/**"
+        // The UI also reads values to list their keys or to compare them. It marks those it shows.
+        let is_hidden = matches!(pattern, "var/**" | "project/*")
             && request.channel == Channel::Ui
-            && request.param("reveal").is_none();
+            && request.param("shown").is_none();
         return find(READS).filter(|_| !is_hidden).map(|phrase| (phrase, true));
     }
     let is_listed = |keys: &[&str]| keys.iter().any(|key| is_match(key, request));
     let is_delete = request.method == Method::DELETE;
     if pattern.is_empty()
         || pattern == "jobs/statuses"
-        || (!is_delete && is_listed(UNRECORDED))
+        || (!is_delete && is_listed(UNRECORDED) && !is_listed(&["var/**?lock-acquire"]))
         || (!request.has_token && is_listed(REPORTED_BY_FEATURE))
     {
         return None;
@@ -70,16 +70,18 @@ fn phrase(request: &Attempt<'_>) -> Option<(String, bool)> {
     Some((phrase.unwrap_or_else(|| format!("Call {} /v1/{pattern}", request.method)), false))
 }
 
-/// Matches `pattern`, `pattern?name` or `pattern?name=value`.
+/// Matches `pattern`, `pattern?flag` with Nomad's spellings of true, `pattern?name=value` or
+/// `pattern?name=*`.
 fn is_match(key: &str, request: &Attempt<'_>) -> bool {
     let Some(rest) = key.strip_prefix(request.pattern) else { return false };
     let Some(condition) = rest.strip_prefix('?') else { return rest.is_empty() };
     match condition.split_once('=') {
-        Some((name, "true")) => {
-            matches!(request.param(name), Some("" | "1" | "t" | "T" | "true" | "True" | "TRUE"))
-        }
+        Some((name, "*")) => request.param(name).is_some_and(|value| !value.is_empty()),
         Some((name, value)) => request.param(name) == Some(value),
-        None => request.param(condition).is_some(),
+        None => matches!(
+            request.param(condition),
+            Some("" | "1" | "t" | "T" | "true" | "True" | "TRUE")
+        ),
     }
 }
 

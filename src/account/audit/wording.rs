@@ -15,7 +15,7 @@ pub(super) const UNRECORDED: &[&str] = &[
     "job/**/plan",
     "search",
     "search/fuzzy",
-    "var/**?lock-renew=true",
+    "var/**?lock-renew",
     "consul/external/check",
     "client/preflight",
     "acl/oidc/auth-url",
@@ -25,13 +25,14 @@ pub(super) const UNRECORDED: &[&str] = &[
     "client/subnets/check",
     "client/docker/data",
     "project/*/plan",
+    "app/plan",
 ];
 
 /// Routes that only plan if their body has `DryRun`.
 pub(super) const WITH_DRY_RUN: &[&str] = &["backup/prune", "backup/restore", "moves"];
 
 /// Public routes whose feature knows the caller, and reports the event.
-pub(super) const REPORTED_BY_FEATURE: &[&str] = &[];
+pub(super) const REPORTED_BY_FEATURE: &[&str] = &["git/repository/*/webhook"];
 
 /// Routes that act on a GET too. The command of a shell is omitted, because it can hold a password.
 pub(super) const ANY_METHOD: &[(&str, &str)] = &[
@@ -47,6 +48,8 @@ pub(super) const READS: &[(&str, &str)] = &[
     ("var/**", "Reveal variable {name}"),
     ("vault/secret/**", "Reveal secret {name}"),
     ("project/*?reveal=true", "Reveal the values of project {name}"),
+    ("data/download?backup=*", "Download {?path} from a backup of volume {?volume}"),
+    ("data/download", "Download {?path} from volume {?volume}"),
     ("backup/key", "Reveal the recovery key"),
     ("operator/snapshot", "Download a snapshot of the cluster"),
     ("client/allocation/*/snapshot", "Download the files of {alloc}"),
@@ -72,6 +75,14 @@ pub(super) const WRITES: &[(&str, &str)] = &[
     ("project/*/stop", "Stop project {name}"),
     ("project/*/start", "Start project {name}"),
     ("project/*/restart", "Restart project {name}"),
+    ("app/install", "Install {.App} as project {.Name}"),
+    ("apps/index/*", "Save catalog index {name}"),
+    ("apps/index/*/refresh", "Refresh catalog index {name}"),
+    ("git/repository/*", "Save git repository {name}"),
+    ("git/repository/*/deploy", "Start deploying git repository {name}"),
+    ("git/repository/*/pause", "Pause git repository {name}"),
+    ("git/repository/*/resume", "Resume git repository {name}"),
+    ("git/repository/*/webhook", "Call the webhook of git repository {name}"),
     ("allocation/*/stop", "Replace an instance of {alloc}"),
     ("client/allocation/*/restart", "Restart {alloc}"),
     ("client/allocation/*/container", "Control a container of {alloc}: {.Action} {.Task}"),
@@ -159,11 +170,16 @@ pub(super) const WRITES: &[(&str, &str)] = &[
     ("connect/intentions", "Save a rule for connections between services"),
     ("mesh/config", "Change the settings of the mesh"),
     ("mesh/rotate", "Rotate the keys of the mesh"),
+    ("alerts/channels?dry_run=true", "Test alert channel {.Name}"),
+    ("alerts/heartbeat?dry_run=true", "Test an alert heartbeat"),
     ("alerts/channels", "Save alert channel {.Name}"),
     ("alerts/heartbeat", "Save the alert heartbeat"),
     ("alerts/test", "Send a test alert"),
     ("operations/cancel", "Cancel an operation"),
     ("backup/config", "Change the backup settings"),
+    ("backup/setup", "Change the backup settings"),
+    ("backup/setup/test", "Test a backup target"),
+    ("backup/test-restore", "Start a backup and a test restore"),
     ("backup/accept", "Accept a change in the backed-up data"),
     ("backup/run", "Start a backup"),
     ("backup/check", "Start checking the backups"),
@@ -173,7 +189,7 @@ pub(super) const WRITES: &[(&str, &str)] = &[
     ("backup/restore", "Start restoring {.Job} {.Volume}"),
     ("trash/restore", "Start putting {?id} back from the trash"),
     ("updates/apply?rollback=true", "Start undoing the update of job {.JobID}"),
-    ("updates/apply?tag", "Start updating job {.JobID} to tag {?tag}"),
+    ("updates/apply?tag=*", "Start updating job {.JobID} to tag {?tag}"),
     ("updates/apply", "Start updating job {.JobID}"),
     ("moves", "Start moving {.Job} {.Volume} to {.To}"),
     ("moves/cancel", "Cancel move {?id}"),
@@ -182,12 +198,15 @@ pub(super) const WRITES: &[(&str, &str)] = &[
 
 /// DELETE requests.
 pub(super) const DELETES: &[(&str, &str)] = &[
-    ("job/**?purge=true", "Delete job {name}"),
+    ("job/**?purge", "Delete job {name}"),
     ("job/**", "Stop job {name}"),
     ("job/**/volume-claims", "Release the volumes of job {name}"),
     ("job/**/versions/*/tag", "Remove a version tag of job {name}"),
     ("project/*?volumes=trash", "Delete project {name} and its volumes"),
     ("project/*", "Delete project {name}"),
+    ("apps/index/*", "Remove catalog index {name}"),
+    ("git/repository/*", "Remove git repository {name}"),
+    ("checklist", "Dismiss the checklist"),
     ("evaluations", "Delete evaluations"),
     ("service/*/*", "Deregister an instance of service {name}"),
     ("var/**", "Delete variable {name}"),

@@ -76,7 +76,7 @@ pub(crate) async fn card(cx: &Context, view: &View) -> Markup {
 
 pub(super) async fn credentials(cx: &Context) -> Result<Outcome> {
     let (namespace, name) = cx.namespaced();
-    let path = link::with_query(&link::project_api(namespace, name, ""), &[("reveal", "true")]);
+    let path = link::shown(&link::project_api(namespace, name, ""));
     let definition = cx.api.get::<View>(&path).await?.definition;
     let header = Header::of_project(&definition).unwrap_or_default();
     Ok(Outcome::show(html! {

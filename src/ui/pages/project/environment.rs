@@ -11,6 +11,7 @@ use super::{frame, may_edit, read_to_edit, read_version, url};
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::{Icon, Page, Tone, card, editor, empty, format, notice};
+use crate::link;
 use crate::pages::editor::form::{output, plan_button};
 use crate::pages::variables::items::edited_value;
 use crate::params::Params;
@@ -105,7 +106,9 @@ fn new_row(name: &str) -> Markup {
 
 /// Returns one value as a JSON string, because HTML cannot hold every character.
 pub(super) async fn reveal(cx: &Context) -> Result<Outcome> {
-    let mut view = read_version(cx, cx.form.number("opened")?, true).await?;
+    let version = cx.form.number::<u64>("opened")?.to_string();
+    let path = link::with_query(&super::api_path(cx, ""), &[("version", &version)]);
+    let mut view: View = cx.api.get(&link::shown(&path)).await?;
     let value = view.definition.values.0.remove(cx.form.get("item"));
     let value = value.ok_or_else(|| UiError::not_found("The project has no such value."))?;
     Ok(Outcome::show(html! { (Value::from(value).to_string()) }))

@@ -161,8 +161,7 @@ fn how_to_read(variable: &Variable) -> Markup {
 /// Returns one value as a JSON string, because HTML cannot hold every character.
 pub(super) async fn reveal(cx: &Context) -> Result<Outcome> {
     let path = api_path(cx.form.required("namespace")?, cx.form.required("path")?);
-    // Marks the read for the audit log. The UI's other reads show no value.
-    let path = link::with_query(&path, &[("reveal", "true")]);
+    let path = link::shown(&path);
     let variable: Variable = cx.api.get(&path).await?;
     let is_current = variable.modify_time == cx.form.number::<i64>("version")?;
     let value = variable.items.unwrap_or_default().0.into_values().nth(cx.form.number("item")?);
