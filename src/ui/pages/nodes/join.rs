@@ -69,7 +69,7 @@ fn listen_button(candidate: &JoinAddress, port: u16) -> Action {
 }
 
 pub(super) async fn listen(cx: &Context) -> Result<Outcome> {
-    let (address, is_public) = (cx.form.required("address")?, cx.form.get("kind") == "public");
+    let (address, is_public) = (cx.form.get("address"), cx.form.get("kind") == "public");
     let request = json!({ "Address": address, "AllowPublic": is_public });
     cx.api.put::<Value>(LISTENER_PATH, &request).await?;
     Ok(Outcome::done("Saved. The server is restarting."))

@@ -43,6 +43,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
     };
     let problems = summary::problems(cx, &assessed).await;
     let notes = crate::pages::catalog::notes_card(cx, &view).await;
+    let updates = crate::pages::updates::card(cx, namespace, id).await;
     let addresses = summary::addresses(cx, &assessed, &allocs).await;
     let usage = if nodes.is_empty() {
         Markup::default()
@@ -54,14 +55,14 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         (notices(cx, &view))
         (environment::missing(&view, &html! { a href=(url(cx, "/environment")) { "Open the environment" } }))
         (deployment)
-        #summary.split.job-layout {
-            .stack { (services(cx, &view, job.as_ref(), &allocs)) (notes) }
+        #summary.split {
+            .stack { (services(cx, &view, job.as_ref(), &allocs)) (notes) (updates) }
             .stack {
                 (addresses)
                 (details(cx, &view, job.is_some(), &allocs))
             }
-            .stack { (usage) }
         }
+        (usage)
     }))
 }
 
