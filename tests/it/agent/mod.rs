@@ -3,6 +3,7 @@
 
 mod acl_forwarding;
 mod alerts;
+mod audit;
 mod bridge_subnets;
 mod client_join;
 pub(crate) mod cluster;

@@ -142,6 +142,21 @@ fn update_a_job_and_pass_a_secret() {
 }
 
 #[test]
+fn add_a_node_from_the_web_ui() {
+    let Some(lab) = installed(&[("server1", 1), ("client1", 4)]) else { return };
+    let task = run_sleeper(&lab, "server1");
+    lab.sh("server1", include_str!("add-node.sh"));
+    assert_eq!(lab.sh("server1", "pgrep -x sleep"), task, "tasks keep running");
+    let status = |url: &str| {
+        lab.sh("client1", &format!("curl -sk -o /dev/null -w '%{{http_code}}' {url} || true"))
+    };
+    assert_eq!(status("http://10.0.0.1:4646/v1/regions"), "000", "the API stays on loopback");
+    assert_eq!(status("https://10.0.0.1:4647/binary/00000000-0000-0000-0000-000000000000"), "404");
+    lab.sh("client1", "rm -f /usr/local/bin/stead; sh join.sh");
+    wait_for_nodes(&lab, "server1", 2);
+}
+
+#[test]
 fn add_a_host_volume() {
     let Some(lab) = installed(&SERVERS[..1]) else { return };
     lab.follow("guides/storage", "Add a host volume");
