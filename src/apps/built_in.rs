@@ -8,5 +8,7 @@ macro_rules! entries {
 
 /// IDs with their Compose files.
 pub(crate) const ALL: &[(&str, &str)] = entries! {
-    "ntfy"
+    "actual" "audiobookshelf" "forgejo" "freshrss" "gitea" "grafana" "home-assistant" "immich"
+    "jellyfin" "linkding" "mealie" "miniflux" "n8n" "navidrome" "nextcloud" "ntfy" "paperless-ngx"
+    "syncthing" "uptime-kuma" "vaultwarden" "wordpress"
 };

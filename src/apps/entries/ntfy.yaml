@@ -11,7 +11,7 @@ x-stead-app:
 
 services:
   ntfy:
-    image: binwiederhier/ntfy:v2.15.0
+    image: binwiederhier/ntfy:v2.28.0
     restart: unless-stopped
     # Creates the administrator at the first start.
     entrypoint:
