@@ -30,6 +30,10 @@ pub const PULL_POLICY_META: &str = "stead_pull_policy";
 pub const HOST_PATHS_META: &str = "stead_host_paths";
 /// Group key with the external volumes that the group mounts, separated by spaces.
 pub const EXTERNAL_VOLUMES_META: &str = "stead_external_volumes";
+/// Follows a project's name in the volume with its read-only files from git.
+pub const GIT_FILES_SUFFIX: &str = "_git-files";
+/// Follows a project's name in the volume with its writable files from git.
+pub const GIT_DATA_SUFFIX: &str = "_git-data";
 
 /// Job key of a container from `compose run`: `remove` or `keep` it after its exit. The job's
 /// [`PROJECT_META`] names the project beside which it runs.

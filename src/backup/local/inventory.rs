@@ -6,6 +6,7 @@
 use std::path::{Component, Path, PathBuf};
 
 use stead_model::image_volume;
+use stead_model::project::{GIT_DATA_SUFFIX, GIT_FILES_SUFFIX};
 
 use super::host_files;
 use super::uses::{PROJECT_FILES, Source, Use};
@@ -79,7 +80,12 @@ impl Volume {
         for used in &self.uses {
             add_job(&mut self.item.jobs, &used.job);
         }
-        let only_reads = |job: &&JobRef| !self.uses.iter().any(|it| it.writes && it.job == **job);
+        let only_reads = |job: &&JobRef| {
+            // A project's definition names the files of its commit, so they are restored together.
+            let suffix = self.item.name.strip_prefix(job.id.as_str());
+            !matches!(suffix, Some(GIT_FILES_SUFFIX | GIT_DATA_SUFFIX))
+                && !self.uses.iter().any(|it| it.writes && it.job == **job)
+        };
         self.item.readers = self.item.jobs.iter().filter(only_reads).cloned().collect();
     }
 
