@@ -51,6 +51,7 @@ pub(super) fn assemble(
     let backups = all.add(Backups::new(cx, &alerts, &engine, &projects, recovery));
     let updates = all.add(Updates::new(cx, &alerts, &backups));
     all.add(Moves::new(cx, &backups, &updates));
+    all.add(stead_git::feature::Git::new(cx, &alerts, &engine));
     all.add(NodeRemoval(Arc::clone(cx)));
     all.add(Joining::new(cx, config, reloader));
     if safe_defaults::includes_data_rules(config) {

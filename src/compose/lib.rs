@@ -17,6 +17,8 @@ pub use convert::convert;
 pub use diagnostic::{Diagnostic, Location, Severity};
 #[doc(hidden)]
 pub use load::fuzz;
-pub use load::{Files, LoadOptions, Loaded, MAX_FILE_BYTES, MemoryFiles, load, to_yaml};
+pub use load::{
+    Files, LoadOptions, Loaded, MAX_FILE_BYTES, MemoryFiles, STANDARD_FILES, load, to_yaml,
+};
 pub use load::{Rendered, Step, VariableUse, dotenv_values, load_for, mask, render};
 pub use project::{Project, Text};

@@ -27,6 +27,7 @@ mod data;
 pub mod devices;
 pub mod failures;
 mod frames;
+pub mod git;
 mod health;
 mod history;
 mod ingress;

@@ -10,8 +10,8 @@ use super::node::Node;
 use crate::project::{Source, Variable};
 use crate::{Diagnostic, Location, Text};
 
-/// The standard names, in order of preference.
-const FILES: [&str; 4] =
+/// The standard names of a Compose file, in order of preference.
+pub const STANDARD_FILES: [&str; 4] =
     ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 const OVERRIDES: [&str; 4] = [
     "compose.override.yml",
@@ -117,7 +117,7 @@ pub(super) fn add_variables(
 /// Looks for a file with a standard name, and its override file, in `start` and its parents.
 fn search(cx: &mut Context<'_>, start: &Path) -> Result<Vec<PathBuf>, Diagnostic> {
     for directory in start.ancestors() {
-        if let Some(file) = first_of(cx, directory, FILES)? {
+        if let Some(file) = first_of(cx, directory, STANDARD_FILES)? {
             return Ok([file].into_iter().chain(first_of(cx, directory, OVERRIDES)?).collect());
         }
     }

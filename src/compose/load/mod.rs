@@ -47,6 +47,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use context::Context;
+pub use discover::STANDARD_FILES;
 pub use dotenv::dotenv_values;
 pub use files::{Files, MAX_FILE_BYTES, MemoryFiles};
 pub(crate) use inputs::{Inputs, StoredValues, load_traced};

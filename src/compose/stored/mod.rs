@@ -44,7 +44,7 @@ fn replay(name: &str, definition: &Definition) -> Result<(Loaded, Inputs), Vec<D
         files = files.with(directory.join(path), text.as_str());
     }
     let is_complete = matches!(definition.source, Source::Directory { .. });
-    let options = LoadOptions {
+    let mut options = LoadOptions {
         directory: directory.to_owned(),
         files: settings.compose_files.iter().map(PathBuf::from).collect(),
         env_files: Vec::new(),
@@ -53,6 +53,9 @@ fn replay(name: &str, definition: &Definition) -> Result<(Loaded, Inputs), Vec<D
         profiles: settings.profiles.clone(),
         environment: definition.values.0.clone(),
     };
+    if matches!(definition.source, Source::Git { .. }) {
+        options.environment.insert("PWD".to_owned(), ".".to_owned());
+    }
     let first = options.files.first().and_then(|file| file.parent()).filter(|_| !is_complete);
     let file = directory.join(first.unwrap_or_else(|| Path::new(""))).join(".env");
     let stored = StoredValues { file, edits: edits(definition), is_complete };

@@ -1,0 +1,92 @@
+//! Waits for the health of the changed jobs, and logs the causes of a failure.
+
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use http::Method;
+use stead_feature::calls::read;
+use stead_feature::{Store, fail};
+use stead_http::Body;
+use stead_http::node_api::NodeApiResult;
+use stead_model::{Index, JobKey, Nanos};
+use stead_operation::feature::jobs::{Groups, topics};
+use stead_state::State;
+use stead_sys::error::ErrorKind;
+
+use super::is_stopped;
+use super::run::Run;
+
+/// Time for which the tasks must keep running after the job's own deployment.
+const OBSERVATION: Nanos = Nanos::from_secs(3);
+const LOG_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_EXPLAINED_TASKS: usize = 4;
+
+pub(super) async fn await_healthy(store: &Store, key: &JobKey, since: Index) -> NodeApiResult<()> {
+    let healthy = Groups::all(key).await_healthy(store, since, Some(OBSERVATION)).await;
+    healthy.map_err(|error| fail(error.kind, format!("{} is not healthy: {error}", key.id)))
+}
+
+/// Waits while the owner has stopped the project. Returns whether it was stopped.
+pub(super) async fn await_start(run: &mut Run<'_>) -> bool {
+    let key = run.record.project_key();
+    let may_continue =
+        |state: &State| (state.job(&key).is_none() || !is_stopped(state, &key)).then_some(());
+    if may_continue(&run.store.0.state()).is_some() {
+        return false;
+    }
+    run.log("The project is stopped. The deployment continues when it is started.").await;
+    run.store.wait_for(&topics(&key), Duration::MAX, may_continue).await;
+    true
+}
+
+pub(super) async fn verify(run: &mut Run<'_>) -> NodeApiResult<()> {
+    let keys: Vec<JobKey> = run.journal.jobs.keys().map(|id| run.record.job_key(id)).collect();
+    run.log("Waiting until the services are healthy").await;
+    let waits: Vec<_> =
+        keys.iter().map(|key| await_healthy(run.store, key, run.journal.since)).collect();
+    let Err(error) = try_join_all(waits).await else { return Ok(()) };
+    let is_leased =
+        keys.iter().any(|key| stead_operation::Lease::of_job(&run.store.0.state(), key).is_some());
+    run.await_leases(&keys).await;
+    if is_leased || (run.journal.project_version.is_some() && await_start(run).await) {
+        return Err(fail(ErrorKind::Unavailable, "the services were stopped meanwhile"));
+    }
+    for (alloc, task, events) in suspects(&run.store.0.state(), &keys, run.journal.since) {
+        run.output(&events).await;
+        for stream in ["stdout", "stderr"] {
+            let tail = tokio::time::timeout(LOG_TIMEOUT, tail(run, &alloc, &task, stream)).await;
+            for line in tail.ok().and_then(Result::ok).unwrap_or_default().lines() {
+                run.output(&format!("{task} | {line}")).await;
+            }
+        }
+    }
+    Err(error)
+}
+
+/// Returns the allocation, the name and the last events of the new tasks that are not healthy.
+fn suspects(state: &State, keys: &[JobKey], since: Index) -> Vec<(String, String, String)> {
+    let mut found = Vec::new();
+    for alloc in keys.iter().flat_map(|key| state.allocs_by_job(key)) {
+        let is_healthy =
+            alloc.deployment_status.as_ref().is_some_and(|it| it.healthy == Some(true));
+        for (name, task) in &alloc.task_states {
+            if alloc.create_index > since && (!is_healthy || task.failed || task.restarts > 0) {
+                let last = task.events.iter().skip(task.events.len().saturating_sub(4));
+                let events: Vec<_> =
+                    last.map(|it| format!("{name}: {}", it.display_message)).collect();
+                found.push((alloc.id.to_string(), name.clone(), events.join("\n")));
+            }
+        }
+    }
+    found.truncate(MAX_EXPLAINED_TASKS);
+    found
+}
+
+async fn tail(run: &Run<'_>, alloc: &str, task: &str, stream: &str) -> NodeApiResult<String> {
+    let task = super::jobs::escape(task);
+    let path = format!(
+        "client/fs/logs/{alloc}?task={task}&type={stream}&origin=end&offset=1500&plain=true"
+    );
+    let bytes = read(run.api()?.send(Method::GET, &path, Body::empty()).await?).await?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}

@@ -1,0 +1,315 @@
+//! Deploys a Compose project through the project routes. Its values and domains stay as they are.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use serde_json::json;
+use sha2::{Digest as _, Sha256};
+use stead_compose::record::{
+    Applied, Definition, Edit, Effect, Preview, Problem, Settings, Source, View,
+};
+use stead_compose::{Loaded, Project, deploy};
+use stead_feature::fail;
+use stead_http::node_api::NodeApiResult;
+use stead_model::Items;
+use stead_model::acl::Secret;
+use stead_model::project::{GIT_DATA_SUFFIX, GIT_FILES_SUFFIX};
+use stead_sys::error::ErrorKind;
+use stead_sys::tasks::cpu_bound;
+
+use super::run::Run;
+use super::transfer::{Target, has_volume};
+use super::{health, is_stopped};
+use crate::feature::node::{Action, Call};
+use crate::feature::{invalid, record};
+use crate::fetch::Checkout;
+use crate::layout::{self, Layout, OVERRIDE_FILE};
+use crate::source;
+
+/// Fails unless a project came from git, and from `wanted` if that URL is given.
+pub(in crate::feature) fn check_source(view: &View, wanted: Option<&str>) -> NodeApiResult<()> {
+    if matches!(&view.summary.source, Source::Git { url, .. } if wanted.is_none_or(|it| it == url))
+    {
+        return Ok(());
+    }
+    let text = "exists, and is not from this repository; hint: choose another name";
+    Err(fail(ErrorKind::Conflict, format!("the project `{}` {text}", view.summary.name)))
+}
+
+pub(super) async fn apply(
+    run: &mut Run<'_>,
+    checkout: &Checkout,
+    path: &Path,
+) -> NodeApiResult<()> {
+    let (key, name) = (run.record.project_key(), run.record.name.clone());
+    run.await_leases(std::slice::from_ref(&key)).await;
+    health::await_start(run).await;
+    let view = run.api()?.project(&name, "reveal=true").await?;
+    if let Some(view) = &view {
+        check_source(view, None)?;
+    } else if run.record.has_created_project && run.journal.request.user.is_none() {
+        return Err(invalid("the project was deleted"));
+    } else if run.journal.jobs.is_empty() && !is_stopped(&run.store.0.state(), &key) {
+        return Err(invalid(format!("a job named `{name}` exists; hint: choose another name")));
+    }
+    let (version, current) =
+        view.map(|it| (it.summary.version.number, it.definition)).unwrap_or_default();
+    let dotenv = if version == 0 { run.record.values.clone() } else { Secret::default() };
+    let loaded = cpu_bound(|| {
+        source::project(checkout, path, &name, current.values.0.clone(), dotenv.reveal())
+    });
+    let (loaded, mut files) = loaded.map_err(invalid)?;
+    let domains =
+        (version == 0).then(|| domains(&run.record.domains, &loaded.project)).transpose()?;
+    let target = locate(run, &loaded).await?;
+    let layout = Box::pin(provide(run, &target, checkout, &loaded.project, &current)).await?;
+
+    files.insert(OVERRIDE_FILE.to_owned(), layout.text());
+    let compose_files = [loaded.project.files.clone(), vec![OVERRIDE_FILE.to_owned()]].concat();
+    let source = Source::Git {
+        repository: name.clone(),
+        url: run.record.remote.url.clone(),
+        branch: run.record.remote.branch.clone(),
+        commit: run.deployment.commit.clone(),
+    };
+    let node = Some(target.0.id.to_string());
+    let settings = Settings { compose_files, node, ..current.settings.clone() };
+    let note = format!("{} {}", run.commit(), run.deployment.subject);
+    let edit = replacement(&current, source, Items(files), settings);
+    let edit = Edit { expected_version: Some(version), dotenv, domains, note, ..edit };
+
+    let _turn = run.exclude(std::slice::from_ref(&key)).await;
+    let latest = run.api()?.project(&name, "").await?.map_or(0, |it| it.summary.version.number);
+    if latest != version || locate(run, &loaded).await?.0.id != target.0.id {
+        return Err(fail(ErrorKind::Unavailable, "the project was changed meanwhile"));
+    }
+    check_running(run, version)?;
+    plan(run, &edit).await?;
+    run.journal.project_version.get_or_insert(version);
+    run.journal.nodes.extend(layout.working.as_ref().map(|_| target.0.id.to_string()));
+    run.protect(std::slice::from_ref(&name)).await?;
+    if let Some(tree) = &layout.working {
+        target.merge(run, Some(tree)).await?;
+    }
+    check_running(run, version)?;
+    run.api()?.put::<Applied>(&format!("project/{name}?"), &edit).await?;
+    let created = record::update(run.git, &run.record, |it| {
+        (it.has_created_project, it.values, it.domains) = (true, Secret::default(), Vec::new());
+    });
+    created.await.map(drop)
+}
+
+/// Fails if the owner has stopped the project, which a save would start.
+fn check_running(run: &Run<'_>, version: u64) -> NodeApiResult<()> {
+    if version > 0 && run.store.0.state().job(&run.record.project_key()).is_none_or(|job| job.stop)
+    {
+        return Err(fail(ErrorKind::Unavailable, "the project was stopped meanwhile"));
+    }
+    Ok(())
+}
+
+/// Returns the edit that replaces all files.
+fn replacement(current: &Definition, source: Source, files: Items, settings: Settings) -> Edit {
+    let delete_files =
+        current.files.0.keys().filter(|it| !files.0.contains_key(*it)).cloned().collect();
+    Edit {
+        source: Some(source),
+        delete_files,
+        set_files: files,
+        settings: Some(settings),
+        ..Edit::default()
+    }
+}
+
+/// Gives each bare host name to the only service, or to the only one with ports.
+fn domains(given: &[String], project: &Project) -> NodeApiResult<Vec<String>> {
+    let all = &project.services;
+    let serving =
+        all.iter().filter(|it| all.len() == 1 || !it.ports.is_empty() || !it.expose.is_empty());
+    let serving: Vec<&str> = serving.map(|it| it.name.as_str()).collect();
+    let complete = |domain: &String| match serving[..] {
+        _ if domain.contains('=') => Ok(domain.clone()),
+        [service] => Ok(format!("{service}={domain}")),
+        _ => Err(invalid(format!(
+            "several services could serve {domain}; hint: change the domain to `SERVICE={domain}`"
+        ))),
+    };
+    given.iter().map(complete).collect()
+}
+
+/// Validates the project, and returns its node.
+async fn locate(run: &Run<'_>, loaded: &Loaded) -> NodeApiResult<Target> {
+    let state = run.store.0.state();
+    let with_data = state.nodes().find(|node| has_volume(run, node, GIT_DATA_SUFFIX));
+    let request = deploy::Request {
+        namespace: run.record.namespace.clone(),
+        directory: Some(loaded.project.directory.clone()),
+        preferred_node: with_data.map(|node| node.id.to_string()),
+        ..deploy::Request::default()
+    };
+    match Box::pin(deploy::locate(&run.api()?, loaded, &request)).await {
+        Ok(Some(id)) => Target::find(run, &id),
+        Ok(None) => {
+            Err(invalid(format!("{} needs the permission to read nodes", run.record.grantor)))
+        }
+        Err(deploy::Error::Invalid(found)) => Err(invalid(source::errors(&found))),
+        Err(deploy::Error::Failed(error)) => {
+            let is_final = error.status.is_some_and(|status| status < 500);
+            Err(fail(
+                if is_final { ErrorKind::Invalid } else { ErrorKind::Unavailable },
+                error.message,
+            ))
+        }
+    }
+}
+
+/// Puts the files and the images of the commit on the node, beside those in use.
+async fn provide(
+    run: &mut Run<'_>,
+    target: &Target,
+    checkout: &Checkout,
+    project: &Project,
+    current: &Definition,
+) -> NodeApiResult<Layout> {
+    let previous = current.files.0.get(OVERRIDE_FILE).map_or("", String::as_str);
+    if let Some(mount) =
+        layout::moved_to_host(project, previous).filter(|_| !run.journal.request.is_management)
+    {
+        return Err(invalid(format!(
+            "{}: {} would change from the repository to a path of the host, and its data would not \
+             move; hint: an Admin confirms that by deploying manually",
+            mount.location, mount.target
+        )));
+    }
+    if project.services.iter().any(stead_builder::compose::is_buildable)
+        && !run.api()?.may_build().await?
+    {
+        return Err(invalid(format!(
+            "`build` needs an Admin, and the repository has the permissions of {}; hint: use an \
+             image from a registry, or have an Admin save the repository's settings",
+            run.record.grantor
+        )));
+    }
+    let binds = layout::binds(checkout, project).map_err(invalid)?;
+    let mut written = BTreeSet::new();
+    if has_volume(run, &target.0, GIT_DATA_SUFFIX) {
+        let paths = binds.iter().map(|it| it.path.clone()).collect();
+        written = target.in_volume(run, GIT_DATA_SUFFIX, Action::Written(paths)).await?;
+    }
+    let mut layout =
+        cpu_bound(|| Layout::new(checkout, &project.name, &binds, written)).map_err(invalid)?;
+    let owner =
+        format!("{:x}", Sha256::digest(format!("{}/{}", run.record.namespace, project.name)));
+    let prefix = format!("localhost/{}-{owner:.16}/", layout::alphanumeric(&project.name));
+    let tag = format!("{}-{}", run.commit(), run.deployment.start_time);
+    let builds = layout.builds(checkout, project, &prefix, &tag).map_err(invalid)?;
+    if run.journal.jobs.is_empty() {
+        prune(run, target, prefix, previous).await?;
+    }
+    for service in &project.services {
+        let is_local = service.pull_policy.as_ref().is_some_and(|it| it.as_str() == "never");
+        if !is_local && !layout.is_built(&service.name) {
+            run.log(&format!("Preparing the image of {}", service.name)).await;
+            let platform = service.platform.as_ref().map(|it| it.as_str().to_owned());
+            target
+                .call::<()>(run, Call::Pull { image: service.image.as_str().to_owned(), platform })
+                .await?;
+        }
+    }
+    if !builds.targets.is_empty() {
+        Box::pin(target.build(run, builds)).await?;
+    }
+    run.await_leases(&[run.record.project_key()]).await;
+    target.store(run, GIT_FILES_SUFFIX, &checkout.root, layout.fixed.values().collect()).await?;
+    target.store(run, GIT_DATA_SUFFIX, &checkout.root, layout.working.iter().collect()).await?;
+    Ok(layout)
+}
+
+/// Removes the trees and the images that neither the record, the job nor a live allocation names.
+async fn prune(run: &Run<'_>, target: &Target, prefix: String, current: &str) -> NodeApiResult<()> {
+    let used = {
+        let (state, key) = (run.store.0.state(), run.record.project_key());
+        let live = state.allocs_by_job(&key).filter(|it| !it.is_client_terminal());
+        let groups = state.job(&key).into_iter().flat_map(|job| job.task_groups.iter());
+        let tasks = groups.chain(live.filter_map(|it| it.group())).flat_map(|group| &group.tasks);
+        json!([current, tasks.map(|task| &task.config).collect::<Vec<_>>()]).to_string()
+    };
+    for suffix in [GIT_FILES_SUFFIX, GIT_DATA_SUFFIX] {
+        if has_volume(run, &target.0, suffix) {
+            target.in_volume::<()>(run, suffix, Action::Prune(used.clone())).await?;
+        }
+    }
+    target.call(run, Call::PruneImages { prefix, used }).await
+}
+
+async fn plan(run: &mut Run<'_>, edit: &Edit) -> NodeApiResult<()> {
+    let preview: Preview =
+        run.api()?.put(&format!("project/{}/plan?", run.record.name), edit).await?;
+    if !preview.errors.is_empty() {
+        return Err(invalid(preview.errors.iter().map(describe).collect::<Vec<_>>().join("\n")));
+    }
+    for problem in &preview.warnings {
+        run.output(&format!("Warning: {}", describe(problem))).await;
+    }
+    for line in &preview.lines {
+        if line.effect != Effect::Unchanged && line.name != OVERRIDE_FILE {
+            let subject = format!("{:?}", line.subject).to_lowercase();
+            run.output(&format!("{:?} {subject} {}", line.effect, line.name)).await;
+        }
+    }
+    Ok(())
+}
+
+fn describe(Problem { file, line, message, hint, .. }: &Problem) -> String {
+    let location = if file.is_empty() { String::new() } else { format!("{file}:{line}: ") };
+    format!(
+        "{location}{message}{}",
+        hint.as_ref().map(|it| format!("; hint: {it}")).unwrap_or_default()
+    )
+}
+
+/// Restores the files of the previous commit. Values and domains that were set meanwhile stay.
+pub(super) async fn roll_back(run: &mut Run<'_>) -> NodeApiResult<&'static str> {
+    let (key, name) = (run.record.project_key(), run.record.name.clone());
+    let Some(version) = run.journal.project_version.filter(|it| *it > 0) else {
+        return Ok("There is no previous commit to run");
+    };
+    // A backup can take hours, and the service is down, so only leases delay a rollback.
+    run.await_leases(std::slice::from_ref(&key)).await;
+    health::await_start(run).await;
+    if run.store.0.state().job(&key).is_none() {
+        return Ok("The project was deleted");
+    }
+    run.log("Rolling back to the previous commit").await;
+    let since = run.store.0.state().index();
+    let mut undone = Ok(());
+    for id in run.journal.nodes.clone() {
+        undone = undone.and(Target::find(run, &id)?.merge(run, None).await);
+    }
+    check_running(run, version)?;
+    if let Err(error) = Box::pin(restore_record(run, version)).await {
+        if error.kind == ErrorKind::Unavailable {
+            return Err(error);
+        }
+        // The previous job was running, so it needs no permission of the grantor.
+        run.log(&format!("Reverting the job, because the project was not saved: {error}")).await;
+        let previous = run.journal.jobs.get(&name).copied().flatten();
+        let previous = previous
+            .filter(|it| run.store.0.state().job_version(&key, *it).is_some())
+            .ok_or(error)?;
+        stead_operation::feature::jobs::edit(run.store, &key, Some(previous), |_, _| ()).await?;
+    }
+    undone?;
+    health::await_healthy(run.store, &key, since).await?;
+    Ok("The previous commit is running")
+}
+
+async fn restore_record(run: &Run<'_>, version: u64) -> NodeApiResult<()> {
+    let (api, path) = (run.api()?, format!("project/{}?", run.record.name));
+    let current: View = api.get(&path).await?;
+    let previous: View = api.get(&format!("{path}version={version}&reveal=true")).await?;
+    let Definition { source, files, settings, .. } = previous.definition;
+    let note = format!("Rollback of {}", run.commit());
+    let edit = Edit { note, ..replacement(&current.definition, source, files, settings) };
+    api.put::<Applied>(&path, &edit).await.map(drop)
+}

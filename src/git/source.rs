@@ -1,0 +1,173 @@
+//! Reads the Compose project or the job files of a commit. No path leaves the repository. Blocks.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+use stead_compose::{Diagnostic, Files, LoadOptions, Loaded, MAX_FILE_BYTES};
+use stead_jobspec::{Entry, Host, Inputs, LocalHost, MAX_SOURCE, ReadError};
+use stead_sys::text::has_extension;
+
+use crate::fetch::Checkout;
+
+const MAX_JOBS: usize = 100;
+
+/// The files that a repository deploys, by their path from its top.
+pub(crate) enum Source {
+    Compose(PathBuf),
+    Jobs(Vec<PathBuf>),
+}
+
+/// Returns the files at `path`. A directory with a Compose file is a project.
+pub(crate) fn find(checkout: &Checkout, path: &str) -> Result<Source, String> {
+    let found =
+        checkout.resolve(path)?.ok_or_else(|| format!("the commit has no path `{path}`"))?;
+    let path = PathBuf::from(path);
+    if found.is_file() {
+        let is_job = has_extension(&path, &["hcl", "nomad"]);
+        return Ok(if is_job { Source::Jobs(vec![path]) } else { Source::Compose(path) });
+    }
+    if stead_compose::STANDARD_FILES.iter().any(|name| found.join(name).is_file()) {
+        return Ok(Source::Compose(path));
+    }
+    let is_job = |file: &PathBuf| {
+        let has_block = |text: Vec<u8>| {
+            String::from_utf8_lossy(&text).lines().any(|it| it.trim_start().starts_with("job "))
+        };
+        // Variable files, volumes and policies also end in `.hcl`.
+        has_extension(file, &["hcl", "nomad"])
+            && (file.to_string_lossy().contains(".nomad")
+                || checkout.read(file, MAX_SOURCE).ok().flatten().is_none_or(has_block))
+    };
+    let all = LocalHost.walk(&found.to_string_lossy())?;
+    let jobs: Vec<PathBuf> = all.iter().map(|name| path.join(name)).filter(is_job).collect();
+    match jobs.len() {
+        0 => Err("found neither a Compose file nor a job file; hint: add `compose.yaml`, or set \
+                  the path of the file in the repository"
+            .to_owned()),
+        1..=MAX_JOBS => Ok(Source::Jobs(jobs)),
+        _ => Err(format!("found more than {MAX_JOBS} job files; hint: add each folder separately")),
+    }
+}
+
+/// Records the files that the loader reads.
+struct Recorder<'a> {
+    checkout: &'a Checkout,
+    env_file: PathBuf,
+    dotenv: &'a str,
+    read: RefCell<BTreeMap<String, String>>,
+}
+
+impl Files for Recorder<'_> {
+    fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, String> {
+        let inside = path.strip_prefix(&self.checkout.root);
+        let inside = inside.map_err(|_| "the path leads out of the repository".to_owned())?;
+        let bytes = self.checkout.read(inside, MAX_FILE_BYTES)?;
+        if let Some(text) = bytes.clone().and_then(|bytes| String::from_utf8(bytes).ok()) {
+            self.read.borrow_mut().insert(inside.to_string_lossy().into_owned(), text);
+        }
+        if path != self.env_file {
+            return Ok(bytes);
+        }
+        Ok(Some([bytes.unwrap_or_default(), format!("\n{}", self.dotenv).into_bytes()].concat()))
+    }
+}
+
+/// Loads a project with the stored `values`, or with the text `dotenv` of a new one. Also returns
+/// the text of each file that it consists of.
+pub(crate) fn project(
+    checkout: &Checkout,
+    path: &Path,
+    name: &str,
+    mut values: BTreeMap<String, String>,
+    dotenv: &str,
+) -> Result<(Loaded, BTreeMap<String, String>), String> {
+    let path = checkout.root.join(path);
+    let parent = path.parent().filter(|_| path.is_file());
+    let directory = parent.unwrap_or(&path).to_owned();
+    let files =
+        Recorder { checkout, env_file: directory.join(".env"), dotenv, read: RefCell::default() };
+    // Only the repository selects its files.
+    values.retain(|name, _| !name.starts_with("COMPOSE_") || name == "COMPOSE_PROFILES");
+    values.insert("PWD".to_owned(), ".".to_owned());
+    let options = LoadOptions {
+        directory: checkout.root.clone(),
+        files: parent.map(|_| path.clone()).into_iter().collect(),
+        project_directory: Some(directory),
+        name: Some(name.to_owned()),
+        environment: values,
+        ..LoadOptions::default()
+    };
+    let loaded = stead_compose::load(&files, &options).map_err(|found| errors(&found))?;
+    if loaded.has_errors() {
+        return Err(errors(&loaded.diagnostics));
+    }
+    Ok((loaded, files.read.into_inner()))
+}
+
+/// Formats the errors among `found`.
+pub(crate) fn errors(found: &[Diagnostic]) -> String {
+    found.iter().filter(|it| it.is_error()).map(ToString::to_string).collect::<Vec<_>>().join("\n")
+}
+
+/// The file functions of one job file.
+struct JobFiles<'a> {
+    checkout: &'a Checkout,
+    directory: &'a Path,
+}
+
+impl JobFiles<'_> {
+    /// A relative path starts beside the job file, or else at the top. An absolute one starts at the
+    /// top.
+    fn resolve(&self, path: &str) -> Result<Option<String>, String> {
+        let beside =
+            (!path.starts_with('/')).then(|| self.checkout.resolve(self.directory.join(path)));
+        let found = match beside.transpose()?.flatten() {
+            None => self.checkout.resolve(path.trim_start_matches('/'))?,
+            found => found,
+        };
+        Ok(found.and_then(|path| path.into_os_string().into_string().ok()))
+    }
+}
+
+impl Host for JobFiles<'_> {
+    fn allows_files(&self) -> bool {
+        true
+    }
+
+    fn read(&self, path: &str) -> Result<Vec<u8>, ReadError> {
+        LocalHost.read(&self.resolve(path).map_err(ReadError::Other)?.ok_or(ReadError::Missing)?)
+    }
+
+    fn entry(&self, path: &str) -> Entry {
+        self.resolve(path).ok().flatten().map_or(Entry::Missing, |path| LocalHost.entry(&path))
+    }
+
+    fn walk(&self, folder: &str) -> Result<Vec<String>, String> {
+        self.resolve(folder)?.map_or_else(|| Ok(Vec::new()), |path| LocalHost.walk(&path))
+    }
+
+    fn working_directory(&self) -> Option<String> {
+        Some(format!("/{}", self.directory.display()))
+    }
+
+    fn home(&self) -> Option<String> {
+        None
+    }
+
+    fn random(&self) -> [u8; 16] {
+        LocalHost.random()
+    }
+}
+
+/// Parses a job file, and returns the job with its text.
+pub(crate) fn job(checkout: &Checkout, path: &Path) -> Result<(Value, String), String> {
+    let name = path.display().to_string();
+    let bytes = checkout.read(path, MAX_SOURCE).map_err(|cause| format!("{name}: {cause}"))?;
+    let file = stead_jobspec::Source { name, bytes: bytes.unwrap_or_default() };
+    let host = JobFiles { checkout, directory: path.parent().unwrap_or(path) };
+    let job = stead_jobspec::parse(&file, &Inputs::default(), &host);
+    let job = job.map_err(|error| stead_jobspec::format_error(&error))?;
+    Ok((job, String::from_utf8_lossy(&file.bytes).into_owned()))
+}
