@@ -76,6 +76,11 @@ async fn dispatch(ui: Arc<Ui>, request: Parts, body: Body) -> Response {
         return (StatusCode::METHOD_NOT_ALLOWED, "Invalid method").into_response();
     }
     let path = request.uri.path().trim_start_matches("/ui").trim_matches('/');
+    if request.method == Method::POST
+        && let Some(name) = crate::route::matches(pages::git::webhook::PATTERN, path)
+    {
+        return Box::pin(pages::git::webhook::serve(&ui, &request, &name.concat(), body)).await;
+    }
     let (route, wildcards) = pages::find(&request.method, path);
     let mut cx = match context(ui, &request, wildcards).await {
         Ok(cx) => cx,

@@ -11,6 +11,7 @@ mod cluster;
 mod data;
 mod doctor;
 mod editor;
+pub(crate) mod git;
 mod images;
 mod ingress;
 pub(crate) mod jobs;
@@ -55,6 +56,7 @@ const AREAS: &[&[Route]] = &[
     services::ROUTES,
     ingress::ROUTES,
     volumes::ROUTES,
+    git::ROUTES,
     images::ROUTES,
     variables::ROUTES,
     backups::ROUTES,

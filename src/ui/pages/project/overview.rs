@@ -27,7 +27,8 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
     let (view, assessed, mut page) = assessed_frame(cx, "Overview").await?;
-    if !assessed.health.problems.is_empty() {
+    let repository = crate::pages::git::project_card(cx, &view).await;
+    if !assessed.health.problems.is_empty() || !repository.0.is_empty() {
         page = page.refresh(REFRESH_INTERVAL);
     }
     let job: Option<Job> = cx.api.optional(&jobs::api_path(cx, "")).await?;
@@ -59,6 +60,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
             .stack { (services(cx, &view, job.as_ref(), &allocs)) (notes) (updates) }
             .stack {
                 (addresses)
+                (repository)
                 (details(cx, &view, job.is_some(), &allocs))
             }
         }

@@ -1,0 +1,122 @@
+//! The form that adds a repository, and the one for its settings.
+
+use maud::{Markup, html};
+use serde_json::json;
+use stead_model::acl::{Capability, Permission};
+use stead_view::git::{Change, Repository, default_name};
+
+use super::{api_path, url};
+use crate::context::Context;
+use crate::error::{Result, UiError};
+use crate::html::{Action, Page, Section, card, dialog, field};
+use crate::pages::cluster;
+use crate::response::Outcome;
+
+fn input(name: &str, value: &str, placeholder: &str) -> Markup {
+    html! {
+        input name=(name) value=(value) placeholder=(placeholder) required[name == "url"] maxlength="1000"
+            autocomplete="off" autocapitalize="off" spellcheck="false";
+    }
+}
+
+/// `more` are additional fields among the rare ones.
+fn fields(it: &Repository, more: &Markup) -> Markup {
+    let kept = if it.name.is_empty() { "" } else { "Unchanged" };
+    let values =
+        html! { textarea.mono name="values" rows="3" placeholder=(kept) spellcheck="false" {} };
+    let token = html! { input type="password" name="token" placeholder=(kept) autocomplete="new-password"; };
+    let poll = html! { input type="number" name="poll" value=(it.poll_seconds) min="0" max="86400" required; };
+    html! {
+        (field("Repository URL", &input("url", &it.url, "git@github.com:me/site.git"), "For a private repository, use its SSH URL. You then get a deploy key."))
+        (field("Branch", &input("branch", &it.branch, "The default branch"), ""))
+        @if !it.has_project && it.jobs.is_empty() {
+            (field("Domain", &input("domains", &it.domains.join(" "), "site.example.com"), "Optional. To select a service and its port, write web:3000=site.example.com."))
+            (field("Values", &values, "Optional. One NAME=value per line, for the Compose file. They are stored encrypted."))
+        }
+        details {
+            summary { "More options" }
+            .stack {
+                (field("Path", &input("path", &it.path, "The top of the repository"), "A Compose file, or a folder with a Compose file or job files."))
+                (field("Access token", &token, "For a private repository with an HTTPS URL."))
+                (field("Seconds between checks", &poll, "With 0, only the webhook starts a deployment."))
+                (more)
+            }
+        }
+    }
+}
+
+pub(super) async fn page(cx: &Context) -> Result<Page> {
+    let mut namespaces = cluster::namespaces(cx).await?;
+    namespaces.retain(|name| cx.allows(Permission::In(name, &[Capability::SubmitJob])));
+    let more = html! {
+        (field("Name", &input("name", "", "The name of the repository"), ""))
+        @if namespaces.iter().any(|name| name != "default") {
+            (field("Namespace", &cluster::namespace_select(&namespaces, "default"), ""))
+        }
+    };
+    let settings = html! {
+        (fields(&Repository { poll_seconds: 60, ..Repository::default() }, &more))
+        .form-error role="alert" data-keep {}
+        .buttons { button.button.primary disabled[namespaces.is_empty()] { "Add and deploy" } }
+    };
+    let about = html! {
+        p { "Each new commit of the branch is deployed. If it fails, the previous commit runs and you get an alert." }
+        p.muted { "Everyone who can push to the branch can run apps here with your permissions." }
+    };
+    Ok(Page::new(Section::GIT, "Add a repository").fixed().body(html! {
+        .split {
+            form.stack method="post" action="/ui/git/new" { (card("Repository", &settings)) }
+            (card("About", &about))
+        }
+    }))
+}
+
+pub(super) fn settings(repository: &Repository) -> Markup {
+    let more = html! {
+        @if !repository.deploy_key.is_empty() {
+            label.check { input type="checkbox" name="host-key" value="true"; "Accept the new host key of the server" }
+        }
+    };
+    let save = Action::new("Save and deploy", url(repository) + "/settings")
+        .confirm("", "From now on, deployments have your permissions.");
+    dialog("git-settings", "Repository settings", &fields(repository, &more), &save)
+}
+
+fn change(cx: &Context) -> Result<Change> {
+    let text = |name: &'static str| cx.form.all(name).next().map(str::to_owned);
+    let filled = |name: &'static str| text(name).filter(|it| !it.trim().is_empty());
+    Ok(Change {
+        is_new: false,
+        url: text("url"),
+        branch: text("branch"),
+        path: text("path"),
+        poll_seconds: filled("poll").map(|_| cx.form.number("poll")).transpose()?,
+        token: filled("token").map(Into::into),
+        values: filled("values").map(Into::into),
+        domains: text("domains").map(|it| it.split_whitespace().map(str::to_owned).collect()),
+        accepts_host_key: cx.form.flag("host-key"),
+    })
+}
+
+pub(super) async fn add(cx: &Context) -> Result<Outcome> {
+    let name = match cx.form.get("name").trim() {
+        "" => default_name(cx.form.get("url").trim()),
+        name => name.to_owned(),
+    };
+    if name.is_empty() {
+        return Err(
+            UiError::invalid("The URL contains no name.").hint("Set one under More options.")
+        );
+    }
+    let mut change = Change { is_new: true, ..change(cx)? };
+    change.domains = change.domains.filter(|all| !all.is_empty());
+    let path = api_path((cx.form.get("namespace"), name.as_str()), "");
+    let added: Repository = cx.api.put(&path, &json!(change)).await?;
+    Ok(Outcome::go(url(&added)))
+}
+
+pub(super) async fn save(cx: &Context) -> Result<Outcome> {
+    let (path, body) = (api_path(cx.namespaced(), ""), json!(change(cx)?));
+    cx.api.put::<Repository>(&path, &body).await?;
+    Ok(Outcome::done("Saved the settings"))
+}

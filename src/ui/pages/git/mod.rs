@@ -1,0 +1,101 @@
+//! Git repositories: the list, the form, each repository with its deployments, and the webhook.
+
+mod form;
+mod repository;
+pub(crate) mod webhook;
+
+use std::time::Duration;
+
+use maud::{Markup, html};
+use stead_compose::record::{Source, View};
+use stead_view::git::{Deployment, Repository, short_commit};
+
+use super::{cluster, project};
+use crate::context::Context;
+use crate::error::Result;
+use crate::html::{
+    Icon, Page, Section, Tone, badge, card_with, empty, facts, format, link_button, table,
+};
+use crate::link;
+use crate::route::{Route, action, page};
+
+pub(super) const ROUTES: &[Route] = &[
+    page!("git", list),
+    page!("git/new", form::page),
+    action!("git/new", form::add),
+    page!("git/*", repository::page),
+    page!("git/*/deployments/*", repository::deployment),
+    action!("git/*/settings", form::save),
+    action!("git/*/*", repository::act),
+];
+
+const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
+
+fn url(repository: &Repository) -> String {
+    format!("/ui/git/{}@{}", link::escape(&repository.name), link::escape(&repository.namespace))
+}
+
+fn api_path((namespace, name): (&str, &str), suffix: &str) -> String {
+    let path = format!("/v1/git/repository/{}{suffix}", link::escape(name));
+    link::with_query(&path, &[("namespace", namespace)])
+}
+
+fn status(status: &str) -> Markup {
+    let tone = match status {
+        Deployment::DEPLOYED => Tone::Good,
+        Deployment::DEPLOYING | Repository::CHECKING => Tone::Info,
+        Deployment::FAILED => Tone::Bad,
+        Repository::BLOCKED => Tone::Warning,
+        _ => Tone::Neutral,
+    };
+    badge(tone, &format::capitalize(status))
+}
+
+fn commit(id: &str) -> Markup {
+    cluster::mono(short_commit(id))
+}
+
+fn started(cx: &Context, deployment: &Deployment) -> Markup {
+    format::ago(deployment.start_time.saturating_mul(1_000_000_000), cx.now)
+}
+
+async fn list(cx: &Context) -> Result<Page> {
+    let all: Vec<Repository> = cx.api.get("/v1/git/repositories?namespace=*").await?;
+    let add = html! { @if project::may_add(cx) { (link_button(Icon::PLUS, "Add a repository", "/ui/git/new")) } };
+    let page =
+        Page::new(Section::GIT, "Git").subtitle(html! { span { "Apps that follow a branch" } });
+    if all.is_empty() {
+        let body = html! { p { "Add a repository with a Compose file or job files, and each push is deployed." } (add) };
+        return Ok(page.body(empty(Icon::GIT, "No repositories yet", &body)));
+    }
+    let head = html! { th { "Name" } th { "Status" } th { "Commit" } th.optional { "Branch" } th.optional { "Last deployment" } };
+    let rows = html! {
+        @for one in &all {
+            tr id={ "repository-" (one.name) "." (one.namespace) } {
+                td { a.row-link href=(url(one)) { (one.name) } (cluster::namespace_tag(&one.namespace)) }
+                td { (status(&one.status)) }
+                td { (commit(&one.current_commit)) }
+                td.optional { (cluster::name(&one.branch)) }
+                td.optional.muted { @if let Some(last) = one.deployments.first() { (started(cx, last)) } }
+            }
+        }
+    };
+    Ok(page.refresh(REFRESH_INTERVAL).actions(add).body(table("Repositories", &head, &rows)))
+}
+
+/// Returns the card on the overview of a project from git.
+pub(super) async fn project_card(cx: &Context, view: &View) -> Markup {
+    let Source::Git { repository, .. } = &view.summary.source else { return Markup::default() };
+    let path = api_path((view.summary.namespace.as_str(), repository.as_str()), "");
+    let Ok(Some(found)) = cx.api.optional::<Repository>(&path).await else {
+        return Markup::default();
+    };
+    let last =
+        found.deployments.first().map(|it| html! { (commit(&it.commit)) ", " (started(cx, it)) });
+    let rows = [
+        ("Status", status(&found.status)),
+        ("Current commit", commit(&found.current_commit)),
+        ("Last deployment", last.unwrap_or_default()),
+    ];
+    card_with("Git", &html! { a href=(url(&found)) { "Deployments" } }, &facts(&rows))
+}

@@ -1,0 +1,46 @@
+//! Passes a webhook to the API, because the UI's public host name serves nothing but `/ui`.
+//!
+//! A delivery has neither a session nor a CSRF token. The API checks its signature.
+
+use std::time::Duration;
+
+use axum::body::{Body, HttpBody as _};
+use axum::http::request::Parts;
+use axum::http::{Method, StatusCode};
+use axum::response::{IntoResponse as _, Response};
+
+use crate::api::Api;
+use crate::context::Ui;
+use crate::limits::Caller;
+use crate::link;
+
+pub(crate) const PATTERN: &str = "git/*/webhook";
+const PROOF_HEADERS: [&str; 4] =
+    ["x-hub-signature-256", "x-forgejo-signature", "x-gitea-signature", "x-gitlab-token"];
+const MAX_BYTES: usize = 4 << 20;
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// `repository` is `NAME@NAMESPACE`.
+pub(crate) async fn serve(ui: &Ui, request: &Parts, repository: &str, body: Body) -> Response {
+    let Some(proof) = PROOF_HEADERS.iter().find_map(|name| request.headers.get(*name)) else {
+        return (StatusCode::FORBIDDEN, "The delivery is not signed. Set the webhook's secret.")
+            .into_response();
+    };
+    let declared = body.size_hint().upper().and_then(|size| usize::try_from(size).ok());
+    let read = async {
+        let permit =
+            ui.limits.form(Caller::Anonymous, declared.unwrap_or(MAX_BYTES).min(MAX_BYTES)).await;
+        (axum::body::to_bytes(body, MAX_BYTES).await, permit)
+    };
+    let Ok((Ok(payload), _permit)) = tokio::time::timeout(READ_TIMEOUT, read).await else {
+        return (StatusCode::BAD_REQUEST, "The payload is incomplete, or larger than 4 MiB.")
+            .into_response();
+    };
+    let delivery = Body::from([proof.as_bytes(), &payload[..]].join(&b'\n'));
+    let api = Api::new(ui.api.clone(), None, request.extensions.clone());
+    let path = super::api_path(link::split_namespace(repository), "/webhook");
+    match api.write(Method::PUT, &path, delivery).await {
+        Ok(_) => (StatusCode::ACCEPTED, "Accepted").into_response(),
+        Err(error) => (error.status, error.message).into_response(),
+    }
+}
