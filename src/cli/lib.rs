@@ -37,6 +37,7 @@ mod flags;
 mod fmt;
 pub mod format;
 mod frames;
+mod git;
 mod hints;
 mod host;
 mod image;
@@ -151,6 +152,9 @@ enum Command {
     #[command(subcommand)]
     Eval(eval::Command),
     Exec(alloc::exec::NamedArgs),
+    /// Deploy projects and jobs from git repositories
+    #[command(subcommand)]
+    Git(git::Command),
     /// Manage a node's container images
     #[command(subcommand)]
     Image(image::Command),
@@ -439,6 +443,7 @@ async fn run_async(command: Command, connection: &Connection, host: &Host) -> Ou
         Command::Connect(command) => connect::run(command, connection).await,
         Command::Deployment(command) => deployment::run(command, connection).await,
         Command::Eval(command) => eval::run(command, connection).await,
+        Command::Git(command) => Box::pin(git::run(command, &connection.client())).await,
         Command::Image(command) => image::run(command, connection).await,
         Command::Import(command) => import::run(command, connection).await,
         Command::Ingress(command) => ingress::run(command, connection).await,
