@@ -9,6 +9,7 @@ mod container;
 mod data_dir;
 mod exposure;
 mod firewall;
+mod git;
 mod ingress;
 mod isolation;
 mod maintenance;
@@ -80,6 +81,7 @@ pub fn main() -> ExitCode {
 fn findings(facts: &checks::Facts, config: Option<&Config>) -> Vec<Finding> {
     let mut findings = checks::evaluate(facts);
     findings.extend(service::finding());
+    findings.extend(git::finding());
     findings.extend(config.and_then(consul::finding));
     findings.extend(config.and_then(vault::finding));
     if facts.is_root {
