@@ -15,3 +15,5 @@ pub mod fuzz;
 mod generator;
 mod listing;
 mod risks;
+#[cfg(test)]
+mod tests;

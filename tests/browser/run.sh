@@ -19,6 +19,7 @@ for program in "${CHROMIUM:-$(command -v chromium-headless-shell || echo chromiu
 done
 node -e 'process.exit(Number(parseInt(process.versions.node) < 18))' || skip "needs Node 18 or later"
 bash install.sh
+bash ../programs.sh ntfy >/dev/null
 bash install.sh ../oidc-provider
 
 work=$(mktemp -d)

@@ -44,3 +44,21 @@ fn data_of_release_0_1_0_is_read() {
 fn data_of_release_0_2_0_is_read() {
     check_release("0.2.0");
 }
+
+fn catalog(scenario: &str) {
+    if require_root() && ["busybox", "curl", "git", "jq"].into_iter().all(require_program) {
+        run("bash", &["tests/differential/run.sh", STEAD, &format!("tests/catalog/{scenario}.sh")]);
+    }
+}
+
+#[test]
+fn catalog_entries_run_and_keep_their_data() {
+    if require_program("micromamba") {
+        catalog("entries");
+    }
+}
+
+#[test]
+fn catalog_indexes_need_a_review() {
+    catalog("indexes");
+}

@@ -27,7 +27,7 @@ const WAIT: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// The last download of an index that has not succeeded.
 #[derive(Debug)]
-pub(super) struct Attempt {
+pub(crate) struct Attempt {
     time: i64,
     /// `None` while it runs.
     error: Option<String>,
@@ -96,7 +96,7 @@ fn status(name: &str, source: IndexSource, contents: Contents) -> IndexStatus {
     }
 }
 
-pub(super) async fn add(
+pub(crate) async fn add(
     apps: &Apps,
     name: &str,
     source: IndexSource,
@@ -121,7 +121,7 @@ pub(super) async fn add(
     Ok(status(name, source, contents))
 }
 
-pub(super) async fn remove(apps: &Apps, name: &str) -> NodeApiResult<()> {
+pub(crate) async fn remove(apps: &Apps, name: &str) -> NodeApiResult<()> {
     let _changing = apps.changing.lock().await;
     apps.source(name)?;
     let mut sources = apps.sources()?;
@@ -129,7 +129,7 @@ pub(super) async fn remove(apps: &Apps, name: &str) -> NodeApiResult<()> {
     apps.save(&sources).await
 }
 
-pub(super) async fn refresh(apps: &Apps, name: &str) -> NodeApiResult<IndexStatus> {
+pub(crate) async fn refresh(apps: &Apps, name: &str) -> NodeApiResult<IndexStatus> {
     let _changing = apps.changing.lock().await;
     let source = apps.source(name)?;
     let fetched = apps.fetch(&source).await;
@@ -182,7 +182,7 @@ async fn all_contents(
     join_all(reads).await
 }
 
-pub(super) async fn list(apps: &Arc<Apps>) -> NodeApiResult<Vec<IndexStatus>> {
+pub(crate) async fn list(apps: &Arc<Apps>) -> NodeApiResult<Vec<IndexStatus>> {
     let (sources, mut all) = (apps.sources()?, Vec::new());
     for (read, (name, source)) in all_contents(apps, &sources).await.into_iter().zip(sources) {
         let error = apps.last_error(&name).await.or_else(|| read.as_ref().err().cloned());
@@ -198,7 +198,7 @@ fn built_in_listing(id: &str, compose: &str) -> Result<Listing, String> {
     Ok(Listing { index: BUILT_IN.to_owned(), ..listing::of_header(id, &read_header(compose)?)? })
 }
 
-pub(super) async fn search(apps: &Arc<Apps>, query: &str) -> NodeApiResult<Found> {
+pub(crate) async fn search(apps: &Arc<Apps>, query: &str) -> NodeApiResult<Found> {
     let own: Result<_, _> =
         cpu_bound(|| built_in::ALL.iter().map(|(id, text)| built_in_listing(id, text)).collect());
     let mut found = Found { apps: own.map_err(invalid)?, errors: Vec::new() };
@@ -214,7 +214,7 @@ pub(super) async fn search(apps: &Arc<Apps>, query: &str) -> NodeApiResult<Found
 }
 
 /// Returns the entry `[INDEX/]ID`. An ID alone never selects an added index.
-pub(super) async fn entry(apps: &Arc<Apps>, reference: &str) -> NodeApiResult<Entry> {
+pub(crate) async fn entry(apps: &Arc<Apps>, reference: &str) -> NodeApiResult<Entry> {
     let (index, id) = reference.split_once('/').unwrap_or((BUILT_IN, reference));
     let missing =
         || fail(ErrorKind::NotFound, format!("the catalog has no app `{}`", excerpt(reference)));

@@ -26,7 +26,7 @@ pub(super) fn normalize(mut source: IndexSource) -> Result<IndexSource, String> 
         return Err(format!("the URL is longer than {MAX_URL_BYTES} bytes"));
     }
     let text = source.url.trim().trim_end_matches("/index.json").trim_end_matches("/meta.json");
-    source.url = text.trim_end_matches('/').to_owned();
+    source.url = String::from(text.trim_end_matches('/'));
     let url = Url::parse(&source.url).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
     let url = url.ok_or("invalid URL: expected one that starts with https:// or http://")?;
     if !url.username().is_empty()

@@ -37,7 +37,7 @@ struct Draft<'a> {
     deleted: Option<Definition>,
 }
 
-pub(super) async fn plan(apps: &Arc<Apps>, request: &FeatureRequest<'_>) -> NodeApiResult<Review> {
+pub(crate) async fn plan(apps: &Arc<Apps>, request: &FeatureRequest<'_>) -> NodeApiResult<Review> {
     let draft = Draft::read(apps, request).await?;
     let seed = apps.seed.lock().await.get_or_insert_with(new_seed).clone();
     let (edit, mut review) = cpu_bound(|| draft.prepare(&seed))?;
@@ -47,7 +47,7 @@ pub(super) async fn plan(apps: &Arc<Apps>, request: &FeatureRequest<'_>) -> Node
     Ok(Review { preview, ..review })
 }
 
-pub(super) async fn apply(
+pub(crate) async fn apply(
     apps: &Arc<Apps>,
     request: &FeatureRequest<'_>,
 ) -> NodeApiResult<Applied> {
