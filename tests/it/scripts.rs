@@ -62,3 +62,8 @@ fn catalog_entries_run_and_keep_their_data() {
 fn catalog_indexes_need_a_review() {
     catalog("indexes");
 }
+
+#[test]
+fn catalog_updates_roll_back_with_their_database() {
+    catalog("rollback");
+}

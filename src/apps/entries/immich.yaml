@@ -28,8 +28,6 @@ services:
     expose: [2283]
     volumes:
       - library:/data
-      # With this mount, the rollback of an update also undoes its database migration.
-      - db:/mnt/database:nocopy
     x-stead-snapshot-exclude: /data
     healthcheck:
       # The image has the command.

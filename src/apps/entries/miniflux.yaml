@@ -25,9 +25,6 @@ services:
       ADMIN_USERNAME: admin
       ADMIN_PASSWORD: ${ADMIN_PASSWORD}
     expose: [8080]
-    volumes:
-      # With this mount, the rollback of an update also undoes its database migration.
-      - db:/mnt/database:nocopy
     healthcheck:
       test: [CMD, /usr/bin/miniflux, -healthcheck, auto]
       start_period: 5m

@@ -32,8 +32,6 @@ services:
     volumes:
       - app:/var/www/html
       - files:/var/www/html/data
-      # With this mount, the rollback of an update also undoes its database migration.
-      - db:/mnt/database:nocopy
     x-stead-snapshot-exclude: /var/www/html/data
     healthcheck:
       test: curl -fsS http://localhost/status.php | grep -q '"installed":true.*"needsDbUpgrade":false'

@@ -107,6 +107,7 @@ pub(crate) fn apply(project: &mut Project) -> Result<(), Diagnostic> {
             ("x-stead-backup-dump", header.dump.get(&service.name).map(String::as_str)),
             ("x-stead-auto-update", range),
             ("x-stead-auto-update-min-age", range.map(|_| MIN_IMAGE_AGE)),
+            ("x-stead-auto-update-snapshot", Some("dependencies")),
         ] {
             let Some(text) = text else { continue };
             let extension = || Extension { location: location.clone(), value: text.into() };

@@ -23,6 +23,8 @@ const WINDOW: &str = "stead_auto_update_window";
 const INTERVAL: &str = "stead_auto_update_interval";
 const OBSERVE: &str = "stead_auto_update_observe";
 const SNAPSHOT: &str = "stead_auto_update_snapshot";
+/// The value of [`SNAPSHOT`] that includes the volumes of a task's dependencies.
+const DEPENDENCIES: &str = "dependencies";
 
 const MAX_VALUE_BYTES: usize = 256;
 const HOUR_SECS: i64 = 3600;
@@ -129,7 +131,10 @@ impl Policy {
                 let expected = "a duration from `1s` to `1h`";
                 self.observe = parse_duration(value, 1, HOUR_SECS).ok_or(expected)?;
             }
-            SNAPSHOT => self.takes_snapshot = flag()?,
+            SNAPSHOT => {
+                let expected = "`true`, `false` or `dependencies`";
+                self.takes_snapshot = value == DEPENDENCIES || flag().map_err(|_| expected)?;
+            }
             _ => {}
         }
         Ok(())
@@ -153,6 +158,22 @@ pub fn invalid_value(key: &str, value: &str, expected: &str) -> String {
 /// Checks the value of one of [`KEYS`]. Fails with a description of the expected value.
 pub fn check_value(key: &str, value: &str) -> Result<(), &'static str> {
     Policy::default().set(key, value)
+}
+
+/// Returns the groups and names of the tasks whose volumes belong in the snapshot of one task.
+pub fn snapshot_tasks(job: &Job, group: &str, task: &str) -> Vec<(String, String)> {
+    let mut found = vec![(group.to_owned(), task.to_owned())];
+    let Some(group) = job.task_groups.iter().find(|it| *it.name == *group) else { return found };
+    let Some(task) = group.tasks.iter().find(|it| *it.name == *task) else { return found };
+    let value = [&task.meta, &group.meta, &job.meta].into_iter().find_map(|it| it.get(SNAPSHOT));
+    if value.is_some_and(|value| value == DEPENDENCIES) {
+        let owners = crate::project::groups_by_task(job);
+        for dependency in crate::project::dependencies(group, task) {
+            let Some(owner) = owners.get(dependency.task) else { continue };
+            found.push((String::from(&*owner.name), dependency.task.to_owned()));
+        }
+    }
+    found
 }
 
 /// Returns whether updates, and not restarts, change the image of a task.

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use stead_alert::Event;
 use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
-use stead_model::{Job, Nanos, project};
+use stead_model::{Job, Nanos, project, update_policy};
 use stead_operation::feature::jobs::{self, Groups};
 use stead_operation::feature::{Operation, Request, load};
 use stead_operation::phases::Phase as _;
@@ -303,7 +303,7 @@ impl Run<'_> {
                 node::hold(cx, &node, source, previous.into_iter().chain(new).collect()).await?;
             }
             if subject.policy.takes_snapshot || *is_undo {
-                tasks.push((change.group.clone(), change.task.clone()));
+                tasks.extend(update_policy::snapshot_tasks(&job, &change.group, &change.task));
             }
         }
         let earlier = read_record(store, &journal.key())?.kept.filter(|_| *is_undo);

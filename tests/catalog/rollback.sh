@@ -1,0 +1,48 @@
+# shellcheck shell=bash source-path=SCRIPTDIR
+# A failed update of an app also undoes what the new version wrote to its database.
+# agent: client { insecure_registries = ["http://127.0.0.1:5000"] }
+# shellcheck source=functions.sh
+. "$HARNESS/../catalog/functions.sh"
+
+# Stores a file in the registry, and prints its descriptor.
+blob() {
+  local digest
+  digest=sha256:$(sha256sum <"$1" | cut -d' ' -f1)
+  install -D "$1" "v2/app/$2/$digest"
+  echo "{\"mediaType\": \"application/vnd.oci.image.$3\", \"digest\": \"$digest\", \"size\": $(stat -c %s "$1")}"
+}
+
+# Publishes app:latest with this command.
+push() {
+  image source:1 "{\"Cmd\": [\"sh\", \"-c\", \"$1\"]}"
+  tar -xf "$ARCHIVE"
+  cat >latest <<END
+{"schemaVersion": 2, "mediaType": "application/vnd.oci.image.manifest.v1+json", "layers": [$(blob layer.tar blobs layer.v1.tar)],
+ "config": $(blob "$(jq -r '.[0].Config' manifest.json)" blobs config.v1+json)}
+END
+  blob latest manifests manifest.v1+json
+  cp latest v2/app/manifests
+}
+
+mkdir apps
+echo '[{"id": "shop"}]' >index.json
+cat >apps/shop.yaml <<'END'
+x-stead-app: {name: Shop, update: {db: "off"}}
+services:
+  web: {image: "127.0.0.1:5000/app", init: true, depends_on: {db: {condition: service_healthy}}}
+  db:
+    image: bb:1
+    init: true
+    command: sh -c 'touch /data/kept; exec nc -ll -p 1 -e touch /data/migrated'
+    volumes: [db:/data]
+    healthcheck: {test: netstat -ltn | grep ':1 ', interval: 1s}
+volumes: {db: {}}
+END
+busybox httpd -f -p 127.0.0.1:5000 &
+push 'sleep 999'
+eventually stead app index add own http://127.0.0.1:5000
+accept own/shop
+push 'nc db 1; sleep 3; exit 1'
+refused 'back' stead job upgrade shop
+prints migrated find "$WORK/data" -name migrated
+[ "$(compose -p shop exec -T db ls /data)" = kept ]
