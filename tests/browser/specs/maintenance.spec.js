@@ -60,7 +60,7 @@ test("a job is backed up, restored and updated, and a failure is reported", asyn
   };
 
   await open(page, "/ui/backups");
-  await expect(page.locator(".empty")).toContainText("stead backup init");
+  await expect(page.locator(".empty")).toContainText("Set up backups");
   const [registry, webhook] = [await startRegistry(), await startWebhook(cleanup)];
   cleanup(registry.close);
   cleanup(deleteVolumes);

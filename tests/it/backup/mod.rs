@@ -1,5 +1,6 @@
 //! Backups, against real S3 and SFTP servers and the real restic.
 
+mod browse;
 mod capture;
 mod commands;
 mod coverage;
@@ -15,6 +16,7 @@ mod pins;
 mod restores;
 mod runs;
 pub(crate) mod servers;
+mod setup;
 mod targets;
 mod verdicts;
 mod volumes;

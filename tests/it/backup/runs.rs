@@ -17,7 +17,7 @@ const SCRIPT: &str = "test -e /data/poison && /bin/busybox sleep 1 && exit 1; \
     /bin/busybox sleep 600 & wait";
 
 /// Returns a service on `node` with a named volume of its own name.
-fn job(name: &str, node: &str) -> String {
+pub(super) fn job(name: &str, node: &str) -> String {
     format!(
         r#"job "{name}" {{
   constraint {{
@@ -56,7 +56,7 @@ fn job(name: &str, node: &str) -> String {
 }
 
 /// Starts job `near` on a server that is also a client, and job `far` on a second node.
-fn two_nodes(lan: &Lan) -> Cluster {
+pub(super) fn two_nodes(lan: &Lan) -> Cluster {
     let mut server =
         lan.agent("server", "server {\n enabled = true\n}\nclient {\n enabled = true\n}");
     server.spawn();
@@ -78,12 +78,12 @@ fn two_nodes(lan: &Lan) -> Cluster {
     cluster
 }
 
-fn text(value: &Value) -> &str {
+pub(super) fn text(value: &Value) -> &str {
     value.as_str().unwrap()
 }
 
 /// Returns the directory of the volume with this name.
-fn volume(server: &Agent, name: &str) -> PathBuf {
+pub(super) fn volume(server: &Agent, name: &str) -> PathBuf {
     eventually(&format!("volume {name} has a path"), || {
         let list = server.api("/v1/volumes?type=host");
         let id = text(&list.as_array()?.iter().find(|volume| volume["Name"] == name)?["ID"]);
@@ -96,14 +96,14 @@ fn content(server: &Agent, name: &str) -> String {
     fs::read_to_string(volume(server, name).join("file")).unwrap()
 }
 
-fn put(server: &Agent, route: &str, body: &Value) -> Value {
+pub(super) fn put(server: &Agent, route: &str, body: &Value) -> Value {
     let path = format!("/v1/backup/{route}");
     serde_json::from_str(&server.ok(&["operator", "api", "-X", "PUT", &path, &body.to_string()]))
         .unwrap()
 }
 
 /// Runs `stead`, asserts that it fails, and returns its stderr.
-fn refused(server: &Agent, args: &[&str]) -> String {
+pub(super) fn refused(server: &Agent, args: &[&str]) -> String {
     let output = server.cli(args);
     assert!(!output.status.success(), "{args:?}");
     String::from_utf8(output.stderr).unwrap()
@@ -121,7 +121,7 @@ fn wait_for_phase(server: &Agent, started: &Value, phase: &str) {
 }
 
 /// Waits for the end of an operation, and asserts its status.
-fn ends(server: &Agent, started: &Value, status: &str) -> Value {
+pub(super) fn ends(server: &Agent, started: &Value, status: &str) -> Value {
     let operation = wait_until(server, started, |it| it["Status"] != "running");
     assert_eq!(operation["Status"], status, "{operation:#}");
     operation
@@ -132,7 +132,7 @@ fn restore(server: &Agent, request: &Value) -> Value {
 }
 
 /// Sets up backups into a directory, and returns it with the first backup.
-fn init(server: &Agent) -> (PathBuf, Value) {
+pub(super) fn init(server: &Agent) -> (PathBuf, Value) {
     let repository = server.dir().join("repository");
     server.ok(&["backup", "init", "-schedule", "off", &repository.to_string_lossy()]);
     put(server, "config", &json!({"CheckSchedule": "off", "PruneSchedule": "off"}));
@@ -145,7 +145,7 @@ fn receive_alerts(server: &Agent) -> Receiver {
     receiver
 }
 
-fn restart(server: &mut Agent) {
+pub(super) fn restart(server: &mut Agent) {
     server.kill();
     server.spawn();
     server.wait_for_leader();
