@@ -42,6 +42,9 @@ pub(super) enum Command {
         /// Commit of an earlier successful deployment, to run until the next push
         #[arg(long)]
         commit: Option<String>,
+        /// Name of a second node that builds the images, before a move to that node
+        #[arg(long, value_name = "NODE")]
+        build_on: Option<String>,
         /// Return without waiting for the result
         #[arg(long)]
         detach: bool,
@@ -138,8 +141,11 @@ pub(super) async fn run(command: Command, client: &Client) -> Outcome {
             let change = Change { url, accepts_host_key: accept_host_key, ..Change::default() };
             save(client, &target, change, settings).await
         }
-        Command::Deploy { target, commit, detach } => {
-            let query = [("commit", commit.as_deref().unwrap_or_default())];
+        Command::Deploy { target, commit, build_on, detach } => {
+            let query = [
+                ("commit", commit.as_deref().unwrap_or_default()),
+                ("build_on", build_on.as_deref().unwrap_or_default()),
+            ];
             let before: Repository =
                 send(client, Method::PUT, &target.path("/deploy"), &query, WRITE).await?;
             output::line(format!("Requested a deployment of {}", before.name));

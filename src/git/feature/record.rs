@@ -64,6 +64,8 @@ pub(super) struct Request {
     pub is_management: bool,
     /// An earlier commit to deploy instead of the head.
     pub commit: Option<String>,
+    /// ID of a second node that builds the images, so that the project can move there.
+    pub build_on: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -154,7 +154,13 @@ async fn deploy(git: &Git, request: FeatureRequest<'_>) -> NodeApiResult<Record>
     if commit.is_none() && !prefix.is_empty() {
         return Err(invalid("invalid commit: expected that of an earlier successful deployment"));
     }
+    let (state, name) = (git.server()?.state(), request.param("build_on"));
+    let build_on = state.nodes().find(|it| it.name == name).map(|it| it.id.to_string());
+    if build_on.is_none() && !name.is_empty() {
+        return Err(invalid(format!("invalid node {name:?}: expected the name of a node")));
+    }
     let wanted = Request {
+        build_on,
         id: ids::random_u64(),
         user: Some(record::shorten(Caller::of(&request).name(), 60)),
         is_management: request.allows(Permission::Management),

@@ -202,7 +202,7 @@ async fn provide(
         format!("{:x}", Sha256::digest(format!("{}/{}", run.record.namespace, project.name)));
     let prefix = format!("localhost/{}-{owner:.16}/", layout::alphanumeric(&project.name));
     let tag = format!("{}-{}", run.commit(), run.deployment.start_time);
-    let builds = layout.builds(checkout, project, &prefix, &tag).map_err(invalid)?;
+    let mut builds = layout.builds(checkout, project, &prefix, &tag).map_err(invalid)?;
     if run.journal.jobs.is_empty() {
         prune(run, target, prefix, previous).await?;
     }
@@ -217,7 +217,14 @@ async fn provide(
         }
     }
     if !builds.targets.is_empty() {
-        Box::pin(target.build(run, builds)).await?;
+        Box::pin(target.build(run, builds.clone())).await?;
+        if let Some(id) = run.journal.request.build_on.clone() {
+            // A move accepts only a build that is newer than the running one.
+            for build in &mut builds.targets {
+                build.switches.insert(stead_builder::Switch::NoCache);
+            }
+            Box::pin(Target::find(run, &id)?.build(run, builds)).await?;
+        }
     }
     run.await_leases(&[run.record.project_key()]).await;
     target.store(run, GIT_FILES_SUFFIX, &checkout.root, layout.fixed.values().collect()).await?;

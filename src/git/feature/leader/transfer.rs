@@ -118,7 +118,7 @@ impl Target {
                 return Ok(());
             }
             let path = format!("client/git/upload?repository={}&offset={offset}", run.record.id);
-            self.send(run, &path, Body::from(chunk)).await?;
+            read_json::<()>(self.send(run, &path, Body::from(chunk)).await?).await?;
             offset += length;
         }
     }

@@ -86,7 +86,8 @@ impl Moved<'_> {
         let (image, to) = (self.image, &self.run.journal.view.to);
         let text = format!(
             "{to} has no current build of the image {image}; hint: run `stead compose build \
-             -no-cache -node {to}` in the project's directory"
+             -no-cache -node {to}` in the project's directory, or `stead git deploy -build-on {to}` \
+             for a project from git"
         );
         Err(fail(ErrorKind::Conflict, text))
     }
