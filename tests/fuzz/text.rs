@@ -25,6 +25,8 @@ pub(crate) fn run(bytes: &[u8]) {
     stead_autoscaler::hetzner::fuzz(&text);
     drop(stead_builder::ignore::Rules::parse(&text).map(|rules| rules.excludes("a/b")));
     stead_compose::fuzz::check(&text);
+    assert!(!stead_git::address::parse_url(&text).is_ok_and(|url| url.password().is_some()));
+    assert!(!stead_git::webhook::is_authentic(&"a\nb".to_owned().into(), bytes));
     stead_backup::target::fuzz::check(&text);
     drop(text.parse::<stead_backup::RecoveryKey>());
     drop(stead_backup::Excludes::new(std::slice::from_ref(&text)));

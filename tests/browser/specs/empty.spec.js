@@ -9,7 +9,7 @@ test("a new cluster shows how to add the first app", async ({ page }) => {
   await open(page, "/ui/");
   await expect(page.locator("#first-app a")).toHaveText(["Catalog", "Compose file", "Git repository", "Job file"]);
   expect([...(await violations(page)), ...(await overflowOnPhone(page))]).toEqual([]);
-  for (const section of ["services", "ingress", "images", "variables", "updates", "scaling", "alerts"]) {
+  for (const section of ["git", "services", "ingress", "images", "variables", "updates", "scaling", "alerts"]) {
     await open(page, `/ui/${section}`);
     await expect(page.locator(".empty h2"), section).toBeVisible();
   }

@@ -14,7 +14,8 @@ test("every page is accessible in both themes, and fits a phone", async ({ page,
     ...["/ui/", "/ui/login", "/ui/welcome", "/ui/evaluations", `/ui/allocations/${alloc.ID}`],
     ...JOBS.map((id) => `/ui/jobs/${id}@default`),
   ];
-  const visited = new Set();
+  // These pages need a git server, so git.spec.js makes the same checks on them.
+  const visited = new Set(["git/*", "git/*/deployments/*"]);
   for await (const url of crawl(page, starts)) {
     visited.add(routeOf(url));
     expect.soft(await violations(page), url).toEqual([]);

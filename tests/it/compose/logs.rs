@@ -1,7 +1,7 @@
 //! The order and the times of lines, and `compose logs -f`.
 
 /// Runs a script of this directory in the differential test's lab, on stead alone.
-pub(super) fn assert_script_succeeds(name: &str) {
+pub(crate) fn assert_script_succeeds(name: &str) {
     let mut bash = std::process::Command::new("bash");
     bash.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests"));
     let output = bash

@@ -6,7 +6,7 @@ mod containers;
 mod corpus;
 mod differential;
 mod keys;
-mod logs;
+pub(crate) mod logs;
 mod one_off;
 mod oracle;
 mod records;
