@@ -8,6 +8,8 @@ use stead_feature::calls::read;
 use stead_feature::{Store, fail};
 use stead_http::Body;
 use stead_http::node_api::NodeApiResult;
+use stead_model::allocation::TaskPhase;
+use stead_model::fault::is_crash_loop;
 use stead_model::{Index, JobKey, Nanos};
 use stead_operation::feature::jobs::{Groups, topics};
 use stead_state::State;
@@ -18,12 +20,34 @@ use super::run::Run;
 
 /// Time for which the tasks must keep running after the job's own deployment.
 const OBSERVATION: Nanos = Nanos::from_secs(3);
+/// Time in which a crash loop may end, as when a service waits for its database.
+const CRASH_LOOP_TIME: Duration = Duration::from_secs(15);
 const LOG_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_EXPLAINED_TASKS: usize = 4;
 
 pub(super) async fn await_healthy(store: &Store, key: &JobKey, since: Index) -> NodeApiResult<()> {
-    let healthy = Groups::all(key).await_healthy(store, since, Some(OBSERVATION)).await;
+    let groups = Groups::all(key);
+    let healthy = tokio::select! {
+        healthy = groups.await_healthy(store, since, Some(OBSERVATION)) => healthy,
+        Some(task) = crash_loop(store, key, since) => Err(fail(ErrorKind::Internal, format!("{task} keeps crashing"))),
+    };
     healthy.map_err(|error| fail(error.kind, format!("{} is not healthy: {error}", key.id)))
+}
+
+/// Returns a new task that stays in a crash loop. With `restart: always`, it would be unhealthy only
+/// at its deadline.
+async fn crash_loop(store: &Store, key: &JobKey, since: Index) -> Option<String> {
+    let looping = |state: &State| {
+        let new = state.allocs_by_job_non_terminal(key).filter(|it| it.create_index > since);
+        new.flat_map(|it| &it.task_states).find_map(|(name, task)| {
+            let crashes = usize::try_from(task.restarts).unwrap_or(usize::MAX);
+            (task.state == TaskPhase::Pending && is_crash_loop(crashes, task.restarts))
+                .then(|| name.clone())
+        })
+    };
+    store.wait_for(&topics(key), Duration::MAX, looping).await;
+    tokio::time::sleep(CRASH_LOOP_TIME).await;
+    store.wait_for(&topics(key), Duration::MAX, looping).await
 }
 
 /// Waits while the owner has stopped the project. Returns whether it was stopped.
