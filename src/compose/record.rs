@@ -100,6 +100,8 @@ pub struct Edit {
     pub settings: Option<Settings>,
     /// Services to replace even if they are unchanged.
     pub recreate: BTreeSet<String>,
+    /// The former counts of the groups that the caller has scaled to zero for this edit.
+    pub suspended: BTreeMap<String, i64>,
     pub ignores_docker_data: bool,
     /// The caller has submitted the job, so only the record changes.
     pub is_deployed: bool,

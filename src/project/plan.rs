@@ -93,7 +93,7 @@ async fn derive(session: &Session, record: &Record, edit: &Edit) -> Result<Prepa
     if let Some(old) = &old {
         edit::check_data(old, old_project.as_ref(), &definition)?;
         if let Some((job, old_project)) = job.as_deref().zip(old_project.as_ref()) {
-            keep_scale(&mut choices, project, job, old_project, &stored::choices(old));
+            keep_scale(&mut choices, project, job, old_project, &stored::choices(old), edit);
         }
     }
     if definition.settings.directory.is_none() {
@@ -168,7 +168,14 @@ fn edited(
 }
 
 /// Keeps the number of replicas of each service for which the edit does not change it.
-fn keep_scale(choices: &mut Choices, new: &Project, job: &Job, old: &Project, before: &Choices) {
+fn keep_scale(
+    choices: &mut Choices,
+    new: &Project,
+    job: &Job,
+    old: &Project,
+    before: &Choices,
+    edit: &Edit,
+) {
     let declared = |project: &Project, choices: &Choices, name: &str| {
         let written = project.service(name)?.deploy.replicas.unwrap_or(1);
         Some((written, choices.scale.get(name).copied()))
@@ -176,8 +183,9 @@ fn keep_scale(choices: &mut Choices, new: &Project, job: &Job, old: &Project, be
     for group in &job.task_groups {
         let Some(task) = group.tasks.first() else { continue };
         let Some((written, chosen)) = declared(new, choices, &task.name) else { continue };
+        let suspended = edit.suspended.get(&group.name).filter(|_| group.count == 0);
         if declared(old, before, &task.name) == Some((written, chosen))
-            && let Ok(count) = u32::try_from(group.count)
+            && let Ok(count) = u32::try_from(suspended.copied().unwrap_or(group.count))
             && count != chosen.unwrap_or(written)
         {
             choices.scale.insert(task.name.clone(), count);

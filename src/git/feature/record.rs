@@ -89,6 +89,8 @@ pub(super) struct Journal {
     pub jobs: BTreeMap<String, Option<u64>>,
     /// The previous version of the project: zero for a new one, and `None` for job files.
     pub project_version: Option<u64>,
+    /// The former counts of the groups that were stopped for a change of their files.
+    pub suspended: BTreeMap<String, i64>,
     /// The node whose working copy may have been changed.
     pub nodes: BTreeSet<String>,
 }

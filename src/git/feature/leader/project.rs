@@ -92,6 +92,7 @@ pub(super) async fn apply(
         target.merge(run, Some(tree)).await?;
     }
     check_running(run, version)?;
+    let edit = Edit { suspended: run.journal.suspended.clone(), ..edit };
     run.api()?.put::<Applied>(&format!("project/{name}?"), &edit).await?;
     let created = record::update(run.git, &run.record, |it| {
         (it.has_created_project, it.values, it.domains) = (true, Secret::default(), Vec::new());
@@ -317,6 +318,10 @@ async fn restore_record(run: &Run<'_>, version: u64) -> NodeApiResult<()> {
     let previous: View = api.get(&format!("{path}version={version}&reveal=true")).await?;
     let Definition { source, files, settings, .. } = previous.definition;
     let note = format!("Rollback of {}", run.commit());
-    let edit = Edit { note, ..replacement(&current.definition, source, files, settings) };
+    let edit = Edit {
+        note,
+        suspended: run.journal.suspended.clone(),
+        ..replacement(&current.definition, source, files, settings)
+    };
     api.put::<Applied>(&path, &edit).await.map(drop)
 }

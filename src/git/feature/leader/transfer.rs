@@ -175,6 +175,12 @@ impl Target {
             let listed = Vec::from_iter(names.clone()).join(", ");
             run.log(&format!("Stopping {listed} to change files in a writable mount")).await;
             let groups = Groups { job, names };
+            if let Some(job) = run.store.0.state().job(&groups.job) {
+                let running =
+                    job.task_groups.iter().filter(|it| it.count > 0 && groups.contains(&it.name));
+                run.journal.suspended.extend(running.map(|it| (it.name.clone(), it.count)));
+            }
+            run.save().await?;
             jobs::edit(run.store, &groups.job, None, |job, _| {
                 for group in job.task_groups.iter_mut().filter(|it| groups.contains(&it.name)) {
                     group.count = 0;
