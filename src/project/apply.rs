@@ -69,6 +69,10 @@ async fn record_deployed(
     let old = record.current().map(|entry| record.definition(entry)).transpose()?;
     let mut definition = old.unwrap_or_default();
     edit::apply(&mut definition, edit)?;
+    if matches!(definition.source, stead_compose::record::Source::Git { .. }) {
+        // The next commit would deploy this unchecked version with another user's permissions.
+        return Err(fail(ErrorKind::Invalid, "a project from git changes only through a plan"));
+    }
     record.append(&definition, session.caller.name(), &edit.note).await?;
     Ok(applied(record, ""))
 }
