@@ -48,6 +48,8 @@ pub(super) struct Record {
     pub request: Option<Request>,
     /// The jobs that a rollback has stopped, each with its modify index after that.
     pub halted: BTreeMap<String, Index>,
+    /// A digest of each job of the last successful commit. It outlasts garbage collection.
+    pub digests: BTreeMap<String, String>,
     /// Newest first.
     pub history: Vec<Deployment>,
     /// Set while the first entry of `history` is in progress.
@@ -91,6 +93,8 @@ pub(super) struct Journal {
     pub project_version: Option<u64>,
     /// The former counts of the groups that were stopped for a change of their files.
     pub suspended: BTreeMap<String, i64>,
+    /// Becomes [`Record::digests`] on success.
+    pub digests: BTreeMap<String, String>,
     /// The node whose working copy may have been changed.
     pub nodes: BTreeSet<String>,
 }

@@ -4,6 +4,7 @@
 . "$HARNESS/../it/git/common.sh"
 sed -i '/volumes {/d; s/acl { enabled = false/acl { enabled = true/' "$WORK/agent.hcl"
 export STEAD_ADDR=unix://$WORK/data/api.sock
+echo 'ingress { ui_host = "ui.localhost" }' >>"$WORK/agent.hcl"
 restart_agent TERM
 stead acl policy apply deployer - <<'END'
 namespace "default" {
@@ -79,6 +80,13 @@ rm jobs/site.*
 push fewer
 prints 'a has no file any more' stead git deploy jobs
 prints 'Status *= running' stead job status a
+
+# A webhook at the UI's host name needs no login, and does not bring back a job that was removed.
+stead job stop -purge b
+push again
+eventually curl -fsSk -d '{}' -H "X-Gitlab-Token: $(stead git status -json jobs | jq -r .WebhookSecret)" \
+  https://ui.localhost/ui/git/jobs@default/webhook
+eventually prints 'b is stopped' stead git logs jobs
 
 stead acl token delete "$(jq -r .AccessorID <<<"$token")"
 refuses 'anna may no longer deploy' stead git deploy site

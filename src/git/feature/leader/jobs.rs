@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
 use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_model::reason::WarningKind;
@@ -104,7 +105,20 @@ async fn plan(
         )));
     }
     let index = stored.as_ref().map_or(0, |it| it.job_modify_index);
-    if stored.is_some_and(|it| it.stop) && run.record.halted.get(id) != Some(&index) {
+    let digest = format!("{:.12x}", Sha256::digest(job.to_string()));
+    // Garbage collection removes the jobs that were stopped or have completed.
+    let is_automatic = run.journal.request.user.is_none();
+    let collected =
+        run.record.digests.get(id).filter(|_| stored.is_none() && is_automatic).cloned();
+    let runs_once = matches!(job["Type"].as_str(), Some("batch" | "sysbatch"))
+        && job["Periodic"].is_null()
+        && job["ParameterizedJob"].is_null();
+    run.journal.digests.insert(id.to_owned(), digest.clone());
+    if runs_once && collected == Some(digest) {
+        return Ok(None);
+    }
+    let is_stopped = stored.is_some_and(|it| it.stop) && run.record.halted.get(id) != Some(&index);
+    if is_stopped || (collected.is_some() && !runs_once) {
         run.warn(&format!("the job {id} is stopped, and was not updated")).await;
         return Ok(None);
     }
