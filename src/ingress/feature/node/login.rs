@@ -115,6 +115,10 @@ impl Ingress {
         tasks: &TaskSet,
         stop: CancellationToken,
     ) {
+        // Without a leader no table arrives, but the proxy of the previous agent still serves the UI.
+        if self.settings().ui.is_some() && self.proxy.log_dir().join(AGENT_SOCKET).exists() {
+            self.logins.needed.cancel();
+        }
         let ingress = Arc::clone(self);
         tasks.spawn("ingress socket", async move {
             let listening = listen_when(ingress.logins.needed.clone(), ingress.proxy.log_dir());
