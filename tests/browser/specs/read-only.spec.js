@@ -97,7 +97,8 @@ test("the agent refuses every action", async ({ context, jobs }) => {
   };
   const accepted = [];
   // Only a node that is down can be purged, so that action never reaches the API here.
-  for (const pattern of ACTIONS.filter((pattern) => !/^(login|logout|nodes.*purge)/.test(pattern))) {
+  // A profile belongs to its user, whatever the role.
+  for (const pattern of ACTIONS.filter((pattern) => !/^(login|logout|profile|nodes.*purge)/.test(pattern))) {
     const [, target] = targets.find(([start]) => pattern.startsWith(start)) ?? [];
     const response = await post(context, `/ui/${pattern.replace("*", target)}`, form);
     const { error } = await response.json();
