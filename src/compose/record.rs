@@ -88,9 +88,6 @@ pub struct Edit {
     /// Text in the format of `.env`. Its values are set before `set_values`.
     pub dotenv: stead_model::acl::Secret,
     pub set_values: Items,
-    /// Values for the names that have none, such as generated passwords. A deleted project of the
-    /// same name supplies its own instead.
-    pub default_values: Items,
     pub delete_values: BTreeSet<String>,
     pub source_values: Option<Items>,
     /// The complete new list.

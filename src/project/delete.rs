@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use stead_compose::deploy::Method;
-use stead_compose::record::{Applied, Edit, Problem};
+use stead_compose::record::{Applied, Problem};
 use stead_feature::{fail, now};
 use stead_http::node_api::NodeApiResult;
 use stead_model::host_volume::HostVolume;
@@ -123,14 +123,10 @@ fn has_data(record: &Record) -> NodeApiResult<bool> {
 }
 
 /// Returns the values with which a project starts: all those of a deleted project of its name whose
-/// data is kept. Otherwise only those that the edit would generate, for data from the trash.
-pub(crate) fn inherited_values(record: &Record, edit: &Edit) -> NodeApiResult<Items> {
+/// data is kept.
+pub(crate) fn inherited_values(record: &Record) -> NodeApiResult<Items> {
     let Some(entry) = record.head.entries.last() else { return Ok(Items::default()) };
-    let mut values = record.definition(entry)?.values;
-    if !has_data(record)? {
-        values.0.retain(|name, _| edit.default_values.0.contains_key(name));
-    }
-    Ok(values)
+    Ok(if has_data(record)? { record.definition(entry)?.values } else { Items::default() })
 }
 
 /// Removes the versions of a deleted project once its data has been gone for long enough.

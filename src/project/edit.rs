@@ -52,7 +52,7 @@ pub(crate) fn apply(definition: &mut Definition, edit: &Edit) -> Result<Vec<Prob
     check_source(definition, edit)?;
     let (dotenv, warnings) =
         stead_compose::dotenv_values(edit.dotenv.reveal(), &definition.values.0)?;
-    for (name, value) in dotenv.0.iter().chain(&edit.set_values.0).chain(&edit.default_values.0) {
+    for (name, value) in dotenv.0.iter().chain(&edit.set_values.0) {
         check_value(name, value)?;
     }
     let (files, values) = (&mut definition.files.0, &mut definition.values.0);
@@ -60,9 +60,6 @@ pub(crate) fn apply(definition: &mut Definition, edit: &Edit) -> Result<Vec<Prob
     files.extend(edit.set_files.0.clone());
     values.retain(|name, _| !edit.delete_values.contains(name));
     values.extend(dotenv.0.into_iter().chain(edit.set_values.0.clone()));
-    for (name, value) in &edit.default_values.0 {
-        values.entry(name.clone()).or_insert_with(|| value.clone());
-    }
     if let Some(source) = &edit.source {
         definition.source.clone_from(source);
     }

@@ -152,7 +152,7 @@ fn edited(
             )));
         }
     } else {
-        base.values = delete::inherited_values(record, edit)?;
+        base.values = delete::inherited_values(record)?;
     }
     if let Some(number) = edit.revert_to {
         base = record.definition(record.entry(number)?)?;

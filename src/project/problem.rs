@@ -9,7 +9,7 @@ use stead_feature::fail;
 use stead_http::node_api::NodeApiError;
 use stead_sys::error::ErrorKind;
 
-/// The phrases of the conversion that name a flag or a command, each with its replacement.
+/// The phrases of the conversion that suit only the command line, each with its replacement.
 const REWORDED: &[(&str, &str)] = &[
     (", or name the file with `-f`", ""),
     (" with `-profile`", " with the value COMPOSE_PROFILES"),
@@ -19,6 +19,7 @@ const REWORDED: &[(&str, &str)] = &[
     (" and run `stead compose up` again", ", and save it again"),
     ("run `stead compose up` in that directory", "add the file to the project"),
     ("run `stead compose up` in the project's directory", "deploy it from git or a directory"),
+    ("use a named volume, or an absolute path", "keep this path, because another one starts empty"),
     ("run the command again", "try again"),
     ("another command changed", "another request changed"),
     (", or with -undo", ""),

@@ -41,7 +41,8 @@ fn a_caller_gets_no_secret_and_no_right_beyond_its_token() {
             .refuses(&password("other"), "failed to write");
         root.await_password("hunter2");
 
-        let anna = user(&root, "anna", "policy = \"write\"");
+        let writes = reads.replace('[', r#"["write", "destroy", "#);
+        let anna = user(&root, "anna", &format!("policy = \"write\"\n{writes}"));
         let bind = format!("{}:/host", lab.agent.dir().display());
         anna.refuses(&text(&FILE.replace("data:/data", &bind)), "volumes {");
         anna.save(&password("second"));

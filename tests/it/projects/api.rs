@@ -42,7 +42,7 @@ impl<'a> Shop<'a> {
     /// Creates the project from [`FILE`], and waits until it runs.
     pub(super) fn create(agent: &'a Agent, value: &str) -> Self {
         let (shop, mut edit) = (Self::new(agent), text(FILE));
-        edit["DefaultValues"] = json!({ "PASSWORD": value });
+        edit["SetValues"] = json!({ "PASSWORD": value });
         shop.save(&edit);
         shop.await_output("echo -n up", "up");
         shop

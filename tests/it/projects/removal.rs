@@ -45,7 +45,10 @@ fn the_data_of_a_deleted_project_keeps_its_passwords() {
             assert_eq!(shop.get(list), json!([]), "{list}");
         }
         assert!(shop.plan(&text(FILE)).contains("unchanged volume shop_data"));
-        let shop = Shop::create(&lab.agent, "generated again");
+        assert!(
+            shop.plan(&json!({ "RevertTo": 1, "Dotenv": "PASSWORD=new" })).contains("differs from")
+        );
+        shop.save(&text(FILE));
         shop.await_password("first");
         shop.await_output("/bin/busybox cat /data/file", "b");
 
