@@ -99,11 +99,13 @@ fn a_stopped_volume_is_read_on_its_node_and_in_a_backup() {
     assert_eq!(download(server, &format!("{saved}&path=file")).unwrap(), b"first");
 }
 
-/// Changes one byte in the middle of the largest pack.
-fn damage(repository: &Path) {
+/// Flips one bit in the middle of a pack. `rank` 0 is the largest.
+fn flip(repository: &Path, rank: usize) {
     let dirs = fs::read_dir(repository.join("data")).unwrap().flatten();
-    let packs = dirs.flat_map(|dir| fs::read_dir(dir.path()).unwrap().flatten());
-    let pack = packs.max_by_key(|it| it.metadata().unwrap().len()).unwrap().path();
+    let mut packs: Vec<_> =
+        dirs.flat_map(|dir| fs::read_dir(dir.path()).unwrap().flatten()).collect();
+    packs.sort_by_key(|it| std::cmp::Reverse(it.metadata().unwrap().len()));
+    let pack = packs[rank].path();
     let mut bytes = fs::read(&pack).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
@@ -127,7 +129,7 @@ fn a_test_restore_succeeds_only_with_intact_data_of_every_service() {
     test("failed", "no file of any app");
 
     let random: Vec<u8> =
-        (0..100_000).flat_map(|_| stead_sys::ids::random_u64().to_le_bytes()).collect();
+        (0..400_000).flat_map(|_| stead_sys::ids::random_u64().to_le_bytes()).collect();
     let file = volume(server, "far").join("file");
     fs::write(&file, &random).unwrap();
     server.ok(&["job", "run", "-detach", &server.job("late.hcl", &job("late", "no-node"))]);
@@ -135,8 +137,13 @@ fn a_test_restore_succeeds_only_with_intact_data_of_every_service() {
     server.ok(&["job", "stop", "-purge", "-detach", "late"]);
     test("succeeded", "1 file in 2 volumes");
 
-    damage(&repository);
+    // The largest packs hold the random file and the loaded image.
+    flip(&repository, 1);
     test("failed", "damaged");
+    flip(&repository, 1);
+    ends(server, &put(server, "check", &json!({"Percent": 100})), "succeeded");
+    flip(&repository, 0);
+    test("failed", "volume far");
     let backups = server.api("/v1/backup/list");
     assert_eq!(download(server, &format!("{FAR}&backup={}", text(&backups[0]["ID"]))), None);
     assert_eq!(fs::read(&file).unwrap(), random);

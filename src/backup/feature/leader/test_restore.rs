@@ -20,7 +20,7 @@ use crate::feature::node::{self, Tested};
 use crate::history::TEST_RESTORE;
 use crate::local::inventory::is_system;
 use crate::local::uses::{self, Source, Use};
-use crate::manifest::{Item, Kind, Manifest, Status};
+use crate::manifest::{Item, Kind, Manifest};
 
 /// Exists once an operator has dismissed the checklist.
 pub(crate) const DISMISSED: &str = "checklist/dismissed";
@@ -87,7 +87,8 @@ async fn test(
     let state = upkeep::restore_state(cx, store, settings, session, backup, operation).await?;
 
     let (mut volumes, mut files, mut only_read, mut has_data) = (0, 0, 0, false);
-    for (item, tested) in restore_items(cx, store, settings, backup, operation).await? {
+    let items = node_items(&catalog, backup);
+    for (item, tested) in restore_items(cx, store, settings, items, operation).await? {
         let is_written = item.kind != Kind::Node && item.jobs.len() > item.readers.len();
         match tested {
             Tested::Failed(error) => {
@@ -164,18 +165,35 @@ fn written(job: &Job) -> Vec<Use> {
     groups.flat_map(|group| uses::declared(job, group, 0)).filter(|used| used.writes).collect()
 }
 
+/// Returns everything that the nodes have saved. Their local images count as their own files.
+fn node_items(catalog: &Catalog, backup: &Manifest) -> Vec<Item> {
+    let mut items: Vec<Item> = backup.saved().cloned().collect();
+    for image in &catalog.details(&backup.id).local_images {
+        let item = Item {
+            kind: Kind::Node,
+            node_id: image.task.node_id.clone(),
+            node_name: image.task.node_name.clone(),
+            snapshot: image.snapshot.clone().unwrap_or_default(),
+            path: crate::images::PATH.to_owned(),
+            ..Item::default()
+        };
+        if !items.contains(&item) {
+            items.push(item);
+        }
+    }
+    items.retain(|it| !it.node_id.is_empty() && !it.snapshot.is_empty());
+    items
+}
+
 /// Has each node restore its own items.
 async fn restore_items(
     cx: &Backups,
     store: &Store,
     settings: &Settings,
-    backup: &Manifest,
+    mut rest: Vec<Item>,
     operation: &Operation,
 ) -> NodeApiResult<Vec<(Item, Tested)>> {
-    let (mut rest, mut results) = (backup.items.clone(), Vec::new());
-    rest.retain(|it| {
-        it.status == Status::Saved && !it.node_id.is_empty() && !it.snapshot.is_empty()
-    });
+    let mut results = Vec::new();
     let access = settings.repository();
     for node in repository::nodes(store) {
         let items: Vec<Item> = rest.extract_if(.., |it| it.node_id == node.id.as_str()).collect();

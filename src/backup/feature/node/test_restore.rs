@@ -56,7 +56,8 @@ async fn restore(
     dir: &Path,
 ) -> Result<Tested, EngineError> {
     let report = local.phase(format!("restoring a temporary copy of {}", item.label()));
-    if check_space(dir, item.size_bytes).is_err() {
+    // The size of a node's images is unknown, so they are never written.
+    if item.path == crate::images::PATH || check_space(dir, item.size_bytes).is_err() {
         session.export(ItemPath::new(item, ""), &mut tokio::io::sink()).await?;
         return Ok(Tested::OnlyRead);
     }
