@@ -2,8 +2,6 @@
 //! a `compose up` that was interrupted. The job is not changed.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Duration;
 
 use stead_compose::convert::variable_prefix;
 use stead_compose::deploy::{self, Exposure, Request};
@@ -14,65 +12,21 @@ use stead_feature::{Store, api_error, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::project::{PROJECT_META, is_one_off};
 use stead_model::{Job, JobKey};
-use stead_state::{Table, Topic};
 use stead_sys::error::ErrorKind;
 
 use crate::problem::Rejection;
 use crate::session::{Session, is_valid_name};
-use crate::{Projects, Record, follow};
+use crate::{Record, follow};
 
-/// Time for `compose up` to store its files after it has submitted the job.
-const GRACE_PERIOD: Duration = Duration::from_secs(3);
 const MAX_NAMED_DIFFERENCES: usize = 5;
-
-pub(crate) async fn run(projects: &Arc<Projects>, store: &Store) {
-    let changes = store.0.watch().wait_for(&[Topic::Table(Table::Jobs)]);
-    let (stop, mut checked) = (projects.cx.tasks.stop_token(), BTreeMap::<JobKey, u64>::new());
-    let mut delay = Duration::ZERO;
-    while !stop.is_cancelled() {
-        let mut open = jobs(store);
-        checked.retain(|key, index| open.get(key) == Some(&*index));
-        open.retain(|key, _| !checked.contains_key(key));
-        if open.is_empty() {
-            changes.changed().await;
-        } else {
-            tokio::time::sleep(delay).await;
-        }
-        delay = GRACE_PERIOD;
-        for (key, index) in open {
-            let _guard = projects.lock(&key).await;
-            match Box::pin(catch_up(store, &key, index)).await {
-                Ok(()) => {}
-                Err(error)
-                    if matches!(error.kind, ErrorKind::Conflict | ErrorKind::Unavailable) =>
-                {
-                    continue;
-                }
-                Err(error) => {
-                    tracing::warn!(project = %key.id, error = %error.text, "failed to store a project");
-                }
-            }
-            checked.insert(key, index);
-        }
-    }
-}
 
 /// Whether the job is a project's own, and not a one-off container or a renamed copy.
 pub(crate) fn can_have_record(job: &Job) -> bool {
     job.meta.get(PROJECT_META) == Some(&job.id) && !is_one_off(job) && is_valid_name(&job.id)
 }
 
-/// Returns the projects' jobs, each with the index of its last change.
-fn jobs(store: &Store) -> BTreeMap<JobKey, u64> {
-    let state = store.0.state();
-    state
-        .jobs()
-        .filter(|job| can_have_record(job))
-        .map(|job| (job.key(), job.job_modify_index))
-        .collect()
-}
-
-async fn catch_up(store: &Store, key: &JobKey, index: u64) -> NodeApiResult<()> {
+/// Stores the job as it is at `index`, unless its record describes it.
+pub(crate) async fn catch_up(store: &Store, key: &JobKey, index: u64) -> NodeApiResult<()> {
     let mut record = follow::settle(store, key).await?;
     if record.job().is_none_or(|job| job.job_modify_index != index) {
         return Ok(());

@@ -8,10 +8,6 @@
 //! The registration decides a change. A job that returns to an earlier version in another way takes
 //! the record and the variables with it.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Duration;
-
 use serde_json::json;
 use stead_compose::convert::{DIGEST_META, values_digest};
 use stead_compose::deploy::RECREATED_META;
@@ -22,52 +18,13 @@ use stead_model::project::record_key;
 use stead_model::{Job, JobKey, Timestamp};
 use stead_server::RegisterJob;
 use stead_server::lease::Lease;
-use stead_state::{Table, Topic};
-use stead_sys::backoff::Backoff;
 use stead_sys::clock;
 use stead_sys::error::ErrorKind;
 
 use crate::fingerprint::fingerprint;
-use crate::store::{self, Pending};
+use crate::store::Pending;
 use crate::variables::{self, Managed};
 use crate::{Entry, Projects, Record, delete, edit};
-
-const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
-
-/// Settles each project whose job or record has changed.
-pub(crate) async fn run(projects: &Arc<Projects>, store: &Store) {
-    let topics = [Topic::Table(Table::Jobs), Topic::Table(Table::Variables)];
-    let (changes, stop) = (store.0.watch().wait_for(&topics), projects.cx.tasks.stop_token());
-    let (mut settled, mut delays) = (BTreeMap::<JobKey, (u64, u64)>::new(), RETRY.start());
-    while !stop.is_cancelled() {
-        let (all, mut has_failed) = (store::keys(&store.0.state()), false);
-        settled.retain(|key, _| all.contains_key(key));
-        for (key, index) in all {
-            let indexes = (index, store.0.state().job(&key).map_or(0, |it| it.job_modify_index));
-            if settled.get(&key) == Some(&indexes) {
-                continue;
-            }
-            let _guard = projects.lock(&key).await;
-            match Box::pin(settle(store, &key)).await {
-                Ok(_) => {
-                    settled.insert(key, indexes);
-                }
-                Err(error) => {
-                    has_failed = true;
-                    if error.kind != ErrorKind::Conflict {
-                        tracing::warn!(project = %key.id, error = %error.text, "failed to update a project's record");
-                    }
-                }
-            }
-        }
-        if has_failed {
-            drop(tokio::time::timeout(delays.advance(), changes.changed()).await);
-        } else {
-            delays.reset();
-            changes.changed().await;
-        }
-    }
-}
 
 /// Fails while an operation holds the project's job.
 pub(crate) fn check_lease(store: &Store, key: &JobKey) -> NodeApiResult<()> {
@@ -166,7 +123,7 @@ async fn follow(record: &mut Record, job: &Job) -> NodeApiResult<()> {
     record.commit(entry).await.map(drop)
 }
 
-/// Restores the values of `job` before it is registered again. Once the guard is dropped, [`run`]
+/// Restores the values of `job` before it is registered again. Once the guard is dropped, [`settle`]
 /// completes or undoes the change.
 pub(crate) async fn prepare_revert(
     projects: &Projects,

@@ -21,7 +21,6 @@ mod plan;
 mod problem;
 mod read;
 pub mod restore;
-mod routes;
 mod session;
 mod store;
 mod variables;

@@ -1,5 +1,8 @@
 //! The state in memory, and the implementation of [`Feature`].
 
+mod leader;
+mod routes;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
@@ -10,7 +13,7 @@ use stead_http::node_api::NodeApiResult;
 use stead_model::{Job, JobKey};
 use tokio::sync::OwnedMutexGuard;
 
-use crate::{adopt, follow, routes};
+use crate::follow;
 
 /// The stored projects of a cluster.
 #[derive(Debug)]
@@ -43,9 +46,10 @@ impl Feature for Projects {
     }
 
     fn start(self: Arc<Self>) {
-        self.cx.while_leading("projects", &self, |it, store| Box::pin(follow::run(it, store)));
-        self.cx
-            .while_leading("project-adoption", &self, |it, store| Box::pin(adopt::run(it, store)));
+        self.cx.while_leading("projects", &self, |it, store| Box::pin(leader::follow(it, store)));
+        self.cx.while_leading("project-adoption", &self, |it, store| {
+            Box::pin(leader::adopt(it, store))
+        });
     }
 
     fn prepare_revert<'a>(
