@@ -1,19 +1,31 @@
 //! Removes images some time after their last task stops, as Nomad's Docker driver does. The image
-//! store selects which ones.
+//! store selects which ones. Those of a stopped project stay.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use stead_image::Store;
 use stead_sys::error;
 use stead_sys::tasks::CancellationToken;
+
+use crate::context::ClientContext;
+use crate::task::kept_layer;
 
 /// Delay after a failed collection, which is most likely a disk error.
 const RETRY_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Runs until stopped. Sleeps until a task releases an image or the next image is due.
-pub(crate) async fn collect(store: Store, delay: Duration, stop: CancellationToken) {
+pub(crate) async fn collect(
+    client: Arc<ClientContext>,
+    store: Store,
+    delay: Duration,
+    stop: CancellationToken,
+) {
     loop {
-        let next = match store.collect_spent(delay).await {
+        // Pinned only during the collection, so that `down -rmi` can remove them.
+        let kept = kept_layer::awaited_images(&client);
+        let mut next = match store.collect_spent(delay).await {
             Ok((removed, next)) => {
                 if !removed.images.is_empty() {
                     let (images, bytes) = (removed.images.len(), removed.bytes);
@@ -26,6 +38,12 @@ pub(crate) async fn collect(store: Store, delay: Duration, stop: CancellationTok
                 Some(RETRY_INTERVAL)
             }
         };
+        if !kept.is_empty() {
+            drop(kept);
+            // That release must not start another pass. The timer covers any concurrent one.
+            store.released().now_or_never();
+            next = next.or_else(|| Some(delay.max(RETRY_INTERVAL)));
+        }
         let due = async {
             match next {
                 Some(wait) => tokio::time::sleep(wait).await,

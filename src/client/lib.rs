@@ -468,7 +468,8 @@ fn spawn_maintenance(
     tasks.spawn("devices", device::run(Arc::clone(client), allocs.clone(), stop()));
     tasks.spawn("cores", cores::enforce(Arc::clone(client), allocs, stop()));
     if let (Some(store), Some(delay)) = (&client.images, image_delay) {
-        tasks.spawn("image gc", image_gc::collect(store.clone(), delay, stop()));
+        tasks
+            .spawn("image gc", image_gc::collect(Arc::clone(client), store.clone(), delay, stop()));
     }
 }
 

@@ -51,14 +51,17 @@ pub(crate) async fn start(session: &Session) -> NodeApiResult<Applied> {
     let history = session.send(Method::Get, &format!("{path}/versions"), &[], &Value::Null).await?;
     let history: JobVersions = stead_api::decode::from_value(history)
         .map_err(|error| fail(ErrorKind::Internal, format!("invalid response: {error}")))?;
-    let (path, body) = match history.version_to_resume() {
+    let version = history.version_to_resume();
+    // A change after the stop, such as a restore, may have replaced an image on purpose.
+    let resumes = version.is_some_and(|it| it.unsigned_abs() + 1 == job.version).to_string();
+    let (path, body) = match version {
         Some(version) => (
             format!("{path}/revert"),
             json!({ "JobVersion": version, "EnforcePriorVersion": job.version, "Start": true }),
         ),
         None => (path, history.start_request(None)),
     };
-    let done = session.send(Method::Put, &path, &[], &body).await?;
+    let done = session.send(Method::Put, &path, &[("resume", &resumes)], &body).await?;
     Ok(applied(&record, done["EvalID"].as_str().unwrap_or_default()))
 }
 

@@ -39,8 +39,8 @@ fn definition(TaskRef { group, task, .. }: TaskRef<'_>) -> Task {
 
 /// Takes over the layer of a predecessor with the same definition, once that has stopped.
 ///
-/// A lost one passes its image on too. Any other must have the `resolved` image, because `up` and a
-/// restore may change the image of a stopped job.
+/// One that is lost, or whose ID is in the task's start request, passes its image on too. Any other
+/// must have the `resolved` image, because `up` and a restore may change the image of a stopped job.
 pub(super) async fn inherit(
     client: &ClientContext,
     task_ref: TaskRef<'_>,
@@ -53,10 +53,14 @@ pub(super) async fn inherit(
         let id = std::fs::read_to_string(layer::dir(&state(old)).join(IMAGE_FILE)).ok();
         resolved.zip(id).is_some_and(|(image, id)| image.id.to_string() == id)
     };
+    let is_resumed = |old: &Allocation| {
+        startup::lists(task, startup::START_META, old.id.as_str())
+            && image_of(client, old, &task.name).is_some()
+    };
     let old = client.projects.predecessor(alloc).filter(|old| {
         is_passed_on(old)
             && old.create_index >= job.create_index
-            && (old.desired_description == LOST || has_image(old))
+            && (old.desired_description == LOST || has_image(old) || is_resumed(old))
             && (old.next_allocation.is_empty() || old.next_allocation == alloc.id)
             && TaskRef::find(old, &task.name).is_ok_and(|it| definition(it) == definition(task_ref))
             && !path.join(IMAGE_FILE).exists()
@@ -75,8 +79,25 @@ pub(super) async fn inherit(
 
 /// Returns the image below the container's kept layer. Its tag may have moved since.
 pub(super) fn image(client: &ClientContext, task_ref: TaskRef<'_>) -> Option<Image> {
-    let store = client.images.as_ref().filter(|_| keeps_containers(task_ref.alloc))?;
-    let state = client.task_state_dir(task_ref.alloc.id.as_str(), &task_ref.task.name);
+    image_of(client, task_ref.alloc, &task_ref.task.name)
+}
+
+/// Returns the images below the layers that a replacement may still take.
+pub(crate) fn awaited_images(client: &ClientContext) -> Vec<Image> {
+    let mut images = Vec::new();
+    for runner in client.disks.allocs().values() {
+        let snapshot = runner.snapshot.borrow();
+        if is_passed_on(&snapshot.alloc) {
+            let tasks = snapshot.alloc.group().into_iter().flat_map(|group| &group.tasks);
+            images.extend(tasks.filter_map(|task| image_of(client, &snapshot.alloc, &task.name)));
+        }
+    }
+    images
+}
+
+fn image_of(client: &ClientContext, alloc: &Allocation, task: &str) -> Option<Image> {
+    let store = client.images.as_ref().filter(|_| keeps_containers(alloc))?;
+    let state = client.task_state_dir(alloc.id.as_str(), task);
     let id = std::fs::read_to_string(layer::dir(&state).join(IMAGE_FILE)).ok()?;
     store.get(&id.parse().ok()?)
 }

@@ -1,14 +1,16 @@
 //! Job versions: history, revert, tags and stability.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::body::Bytes;
 use serde::Deserialize;
 use serde_json::json;
 use stead_api::diff::{self, JobDiff};
+use stead_model::startup::START_META;
 use stead_model::{Job, JobKey};
 use stead_server::RegisterJob;
-use stead_state::{RowKey, Table, Topic};
+use stead_state::{RowKey, State, Table, Topic};
 use stead_sys::error::ErrorKind;
 
 use super::jobs::max_index;
@@ -125,6 +127,11 @@ pub(crate) async fn revert(
     let starts = old.as_mut().filter(|_| request.start).is_some_and(|job| {
         stead_model::startup::request_all(job, state.allocs_by_job(key).map(|alloc| &**alloc))
     });
+    if query.flag("resume", false)?
+        && let Some(job) = &mut old
+    {
+        resume(job, &state);
+    }
     let starts = starts && enforce.is_none_or(|prior| prior == version);
     let done = match (old, current.filter(|it| starts && it.version == version)) {
         (Some(job), Some(current)) => {
@@ -144,6 +151,24 @@ pub(crate) async fn revert(
         (old, _) => cx.server()?.revert_job_as(key, version, enforce, old).await,
     };
     job_write::write_response(query, &done.map_err(HttpError::from_server)?, &warning)
+}
+
+/// Adds the allocations that the job's stop has ended to the start requests of their tasks. Their
+/// replacements then keep their images, even if a tag has moved.
+fn resume(job: &mut Job, state: &State) {
+    let key = job.key();
+    let mut allocs: Vec<_> = state.allocs_by_job(&key).collect();
+    allocs.sort_by_key(|alloc| alloc.create_index);
+    let last: BTreeMap<_, _> = allocs.into_iter().map(|alloc| (&alloc.name, alloc)).collect();
+    for group in &mut job.task_groups {
+        let own = last.values().filter(|alloc| alloc.task_group == group.name);
+        let ids: Vec<&str> = own.map(|alloc| alloc.id.as_str()).collect();
+        for task in group.tasks.iter_mut().filter(|_| !ids.is_empty()) {
+            let list = task.meta.entry(START_META.to_owned()).or_default();
+            let runs = list.split(',').filter(|entry| entry.contains(':'));
+            *list = runs.chain(ids.iter().copied()).collect::<Vec<_>>().join(",");
+        }
+    }
 }
 
 async fn prepare_revert(

@@ -56,10 +56,13 @@ stead backup restore -yes -job shop
 stead project show shop compose.yaml | cmp - compose.yaml
 stead project env shop TITLE=restored
 has shop db PASSWORD=tiger
+inside shop web 'touch /layer'
 stead project stop shop
+image bb:1 '{"Env": ["PATH=/bin", "NEWER=1"]}'
 stead system gc
 stead project start shop
 stead project restart shop
+inside shop web 'test -e /layer && ! env | grep NEWER'
 inside shop db 'grep kept /data/file'
 sed 's/sleep 9999/"false"/; s/100ms/3s/' compose.yaml | refuses 'did not come up\|has failed' stead project apply shop -
 
