@@ -3,20 +3,23 @@
 
 use std::collections::BTreeMap;
 
+use serde_json::json;
 use stead_compose::convert::variable_prefix;
-use stead_compose::deploy::{self, Exposure, Request};
+use stead_compose::deploy::{self, Exposure, Method, Request};
 use stead_compose::reconstruct::{is_reconstructed, reconstruct};
-use stead_compose::record::{Definition, Source};
+use stead_compose::record::{Definition, Edit, Source};
 use stead_compose::stored;
 use stead_feature::{Store, api_error, fail};
 use stead_http::node_api::NodeApiResult;
+use stead_model::container::CREATE_META;
 use stead_model::project::{PROJECT_META, is_one_off};
-use stead_model::{Job, JobKey};
+use stead_model::{Job, JobKey, VariableKey};
 use stead_sys::error::ErrorKind;
 
 use crate::problem::Rejection;
 use crate::session::{Session, is_valid_name};
-use crate::{Record, follow};
+use crate::variables::Managed;
+use crate::{Record, follow, plan};
 
 const MAX_NAMED_DIFFERENCES: usize = 5;
 
@@ -58,6 +61,43 @@ pub(crate) async fn append(record: &mut Record) -> NodeApiResult<()> {
     record.append(&definition, "stead", "Reconstructed from the job").await.map(drop)
 }
 
+/// Copies the job into the head while its file is reconstructed. Returns whether that has changed.
+pub(crate) async fn keep_job(record: &mut Record) -> NodeApiResult<bool> {
+    let Some((entry, job)) = record.current().zip(record.job()) else { return Ok(false) };
+    let copy = if is_reconstructed(&record.definition(entry)?) {
+        Some(record.write(json!(*job), record.head.job.as_ref()).await?)
+    } else {
+        None
+    };
+    Ok(std::mem::replace(&mut record.head.job, copy) != record.head.job)
+}
+
+/// Submits the kept job after a purge, with its variables. Returns the ID of the evaluation, or
+/// `None` if no job is kept or its volumes have left its node.
+pub(crate) async fn resubmit(session: &Session, record: &Record) -> NodeApiResult<Option<String>> {
+    let (entry, Some(copy)) = (record.require_current()?, &record.head.job) else {
+        return Ok(None);
+    };
+    let definition = record.definition(entry)?;
+    if !is_reconstructed(&definition) || plan::node(record, &definition) != record.head.node {
+        return Ok(None);
+    }
+    plan::check_target(record, &Edit::default())?;
+    session.require_secrets()?;
+    for (path, items) in record.load::<Managed>(&entry.variables)? {
+        let key = VariableKey::new(&*record.key.namespace, path.as_str());
+        if record.store.0.state().variable(&key).is_none() {
+            let body = json!({ "Items": items });
+            session.send(Method::Put, &format!("var/{path}"), &[("cas", "0")], &body).await?;
+        }
+    }
+    let mut job = Job { stop: false, stable: false, version_tag: None, ..record.load(copy)? };
+    job.meta.remove(CREATE_META);
+    let body = json!({ "Job": job, "EnforceIndex": true, "JobModifyIndex": 0 });
+    let done = session.send(Method::Put, "jobs", &[], &body).await?;
+    Ok(Some(done["EvalID"].as_str().unwrap_or_default().to_owned()))
+}
+
 /// Fails if the `old` file is reconstructed, is still in use, and does not give the stored job. An
 /// edit would then change more than it names.
 pub(crate) async fn check(
@@ -69,6 +109,17 @@ pub(crate) async fn check(
     if !(is_reconstructed(old) && is_reconstructed(new)) {
         return Ok(());
     }
+    let hint = match &old.source {
+        Source::Directory { path } => format!("run `stead compose up` in {path} once"),
+        _ => "paste the original file, or delete this file's first line to accept that".to_owned(),
+    };
+    if session.store.0.state().job(&session.key).is_none() {
+        let text = format!(
+            "the Compose file is reconstructed, and may lack settings of the removed job; hint: \
+             start the project before a change, or {hint}"
+        );
+        return Err(fail(ErrorKind::Conflict, text).into());
+    }
     let mut unchanged = Request { exposure: Exposure::default(), ..request.clone() };
     unchanged.recreate.clear();
     let (loaded, choices) = (stored::load(&session.key.id, old)?, stored::choices(old));
@@ -77,10 +128,6 @@ pub(crate) async fn check(
     if found.is_empty() {
         return Ok(());
     }
-    let hint = match &old.source {
-        Source::Directory { path } => format!("run `stead compose up` in {path} once"),
-        _ => "paste the original file, or delete this file's first line to accept that".to_owned(),
-    };
     let text = format!(
         "the Compose file is reconstructed, and saving it would also change {}; hint: {hint}",
         found.join(", ")

@@ -16,6 +16,7 @@ use stead_model::{Job, project};
 use stead_sys::error::ErrorKind;
 use stead_view::JobVersions;
 
+use crate::adopt;
 use crate::apply::{self, applied};
 use crate::session::Session;
 
@@ -37,8 +38,14 @@ pub(crate) async fn stop(session: &Session) -> NodeApiResult<Applied> {
 
 /// Runs the job as it was stopped. Derives it again only if it was purged.
 pub(crate) async fn start(session: &Session) -> NodeApiResult<Applied> {
+    let (guard, record) = session.open().await?;
+    if record.job().is_none()
+        && let Some(eval_id) = Box::pin(adopt::resubmit(session, &record)).await?
+    {
+        return Ok(applied(&record, &eval_id));
+    }
     // Both a save and a revert take the lock themselves, and check the version.
-    let (_, record) = session.open().await?;
+    drop(guard);
     let expected_version = Some(record.require_current()?.version.number);
     let Some(job) = record.job() else {
         let edit = Edit { expected_version, note: "Start".to_owned(), ..Edit::default() };

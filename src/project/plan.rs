@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use stead_compose::convert::{Domain, Options, PublicPort};
 use stead_compose::deploy::{self, Choices, Exposure, Plan, Request};
+use stead_compose::reconstruct::is_reconstructed;
 use stead_compose::record::{Definition, Edit, Preview, Problem, Source};
 use stead_compose::{Project, stored};
 use stead_feature::fail;
@@ -115,7 +116,7 @@ async fn derive(session: &Session, record: &Record, edit: &Edit) -> Result<Prepa
         now: clock::unix_nanos(),
         ..Request::default()
     };
-    if let Some(old) = old.as_ref().filter(|_| job.is_some() && edit.revert_to.is_none()) {
+    if let Some(old) = old.as_ref().filter(|_| edit.revert_to.is_none()) {
         adopt::check(session, old, &definition, &request).await?;
     }
     let plan = Box::pin(deploy::plan_with(session, &loaded, &request, &choices)).await?;
@@ -157,6 +158,12 @@ fn edited(
     if let Some(number) = edit.revert_to {
         base = record.definition(record.entry(number)?)?;
         old.map_or(Ok(()), |old| edit::check_revert(&old.source, &base.source))?;
+        if is_reconstructed(&base) {
+            warnings.push(problem::plain(
+                "that version's file is reconstructed, and lacks any hooks, links, fixed addresses \
+                 and direct edits of its job; hint: revert the job to get those back",
+            ));
+        }
     }
     let mut new = base.clone();
     warnings.extend(edit::apply(&mut new, edit)?);
@@ -194,7 +201,7 @@ fn keep_scale(
 }
 
 /// Returns the node for a project without a job. With `None`, its volumes decide.
-fn node(record: &Record, definition: &Definition) -> Option<String> {
+pub(crate) fn node(record: &Record, definition: &Definition) -> Option<String> {
     if record.current().is_none() {
         return definition.settings.node.clone();
     }

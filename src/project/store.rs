@@ -99,6 +99,8 @@ pub(crate) struct Head {
     pub(crate) deletion: Option<Deletion>,
     /// ID of the job's last node, for a start after the job was purged.
     pub(crate) node: Option<String>,
+    /// The last job of a reconstructed file, which may not describe all of it.
+    pub(crate) job: Option<Blob>,
 }
 
 impl Head {
@@ -106,7 +108,11 @@ impl Head {
         let pending = self.pending.iter().filter_map(|it| it.entry.as_ref());
         let of_entries = self.entries.iter().chain(pending).flat_map(Entry::blobs);
         let of_deletion = self.deletion.iter().filter_map(|it| it.volumes.as_ref());
-        of_entries.chain(self.pending.iter().map(|it| &it.variables)).chain(of_deletion).collect()
+        of_entries
+            .chain(self.pending.iter().map(|it| &it.variables))
+            .chain(of_deletion)
+            .chain(&self.job)
+            .collect()
     }
 
     /// Adds a version unless it equals the current one, and returns the current number.

@@ -79,3 +79,10 @@ has old db PASSWORD=tiger
 stead job inspect old | jq '.Job.TaskGroups[0].Meta.owner = "me"' | stead job run -json -
 eventually prints '^3 .*Reconstructed' stead project history old
 refuses 'would also change.*owner' stead project env old TITLE=lost
+
+# Its start after `down` keeps the settings that the reconstructed file lacks.
+compose -p old down
+refuses 'start the project before' stead project env old TITLE=lost
+stead project start old
+stead job inspect old | jq -e '.Job.TaskGroups[0].Meta.owner == "me"'
+has old db PASSWORD=tiger
