@@ -20,5 +20,5 @@ pub use load::fuzz;
 pub use load::{
     Files, LoadOptions, Loaded, MAX_FILE_BYTES, MemoryFiles, STANDARD_FILES, load, to_yaml,
 };
-pub use load::{Rendered, Step, VariableUse, dotenv_values, load_for, mask, render};
+pub use load::{Rendered, Step, VariableUse, dotenv_values, identify, load_for, mask, render};
 pub use project::{Project, Text};

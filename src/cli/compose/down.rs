@@ -66,6 +66,7 @@ impl Args {
 pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection) -> Outcome {
     let (client, files) =
         (connection.client(), args.project.clone().after(outer).with_all_profiles());
+    let files = files.with_stored_values(connection).await;
     let job = files.job(connection)?;
     let stored = deployed::find(&client, &job).await?;
     let project = files.load_quietly().map(|loaded| loaded.project);

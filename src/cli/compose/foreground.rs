@@ -96,6 +96,7 @@ pub(super) async fn run(
     files: &ProjectArgs,
     connection: &Connection,
 ) -> Outcome {
+    let files = &files.clone().with_stored_values(connection).await;
     let services = flags.attached(launch, &launch.load(files)?.0.0.project)?;
     let since = Some(stead_sys::clock::unix_nanos());
     let Some(up) = Box::pin(launch::submit(launch, files, connection, false)).await? else {

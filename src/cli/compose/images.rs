@@ -111,6 +111,7 @@ pub(crate) struct PullArgs {
 
 pub(super) async fn pull(args: PullArgs, outer: ProjectArgs, connection: &Connection) -> Outcome {
     let files = args.project.clone().after(outer).quiet_if(args.quiet);
+    let files = files.with_stored_values(connection).await;
     let (project, client) = (files.load_for(&args.services)?.0.project, connection.client());
     let job = job_of(&project.name, connection);
     let last = deploy::remembered(&client, &job.namespace, &job.id).await.map_err(failure)?;

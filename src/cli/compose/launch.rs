@@ -91,7 +91,7 @@ impl Launch {
     pub(super) fn load(
         &self,
         files: &ProjectArgs,
-    ) -> Result<((Loaded, Definition), BTreeSet<String>), Failure> {
+    ) -> Result<(Captured, BTreeSet<String>), Failure> {
         let ((loaded, definition), paths) =
             files.read(|disk, options| stored::capture(disk, options, &self.services))?;
         if loaded.has_errors() {
@@ -100,6 +100,9 @@ impl Launch {
         Ok(((loaded, definition), paths))
     }
 }
+
+/// A project, and the inputs from which it was loaded.
+type Captured = (Loaded, Definition);
 
 /// A project whose job is submitted.
 pub(super) struct Submitted<'a> {
@@ -181,7 +184,8 @@ pub(super) async fn submit<'a>(
             .extend(prepare_images(launch, files, &client, &job, project, &node).await?);
     }
     let remover = Remover { client: &client, job: &job, files, timeout: launch.stop_timeout };
-    let (before, mut choices) = (remover.containers().await?, choices(launch, files, project)?);
+    let (before, mut choices) =
+        (remover.containers().await?, choices(launch, &inputs.files, project)?);
     choices.caller_reruns = reruns;
     let mut plan = make_plan(&client, &loaded, &request, &choices).await?;
     if choices.orphans == Orphans::Auto && !files.is_dry_run() && keeps_orphans(&plan, &before)? {

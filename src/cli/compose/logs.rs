@@ -80,6 +80,7 @@ pub(crate) struct View {
 
 pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection) -> Outcome {
     let (client, files) = (connection.client(), args.project.after(outer));
+    let files = files.with_stored_values(connection).await;
     let job = files.job(connection)?;
     let view = View {
         services: args.services,

@@ -1,10 +1,10 @@
 //! The flags that select a project, and its files on this host.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 use stead_compose::convert::Options;
 use stead_compose::{Diagnostic, Files, LoadOptions, Loaded, MAX_FILE_BYTES};
@@ -37,6 +37,9 @@ pub(super) struct ProjectArgs {
     env_file: Vec<PathBuf>,
     #[command(flatten)]
     pub(super) global: GlobalArgs,
+    /// The stored project's values that the directory lacks, each with whether it is empty there.
+    #[arg(skip)]
+    pub(super) stored_values: BTreeMap<String, (String, bool)>,
 }
 
 /// The files of this host.
@@ -46,12 +49,22 @@ impl Files for Disk {
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, String> {
         // A command may load the project twice.
         static STDIN: OnceLock<Result<Vec<u8>, String>> = OnceLock::new();
+        static PIPES: Mutex<BTreeMap<PathBuf, Vec<u8>>> = Mutex::new(BTreeMap::new());
         if path.file_name().is_some_and(|name| name == "-") {
             let read = || read_bounded(io::stdin()).map_err(|error| error.to_string());
             return STDIN.get_or_init(read).clone().map(Some);
         }
+        let pipes = || PIPES.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(bytes) = pipes().get(path) {
+            return Ok(Some(bytes.clone()));
+        }
         match std::fs::File::open(path).and_then(read_bounded) {
-            Ok(bytes) => Ok(Some(bytes)),
+            Ok(bytes) => {
+                if !path.is_file() {
+                    pipes().insert(path.to_owned(), bytes.clone());
+                }
+                Ok(Some(bytes))
+            }
             // A Python environment is often a directory named `.env`.
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::IsADirectory) => {
                 Ok(None)
@@ -89,6 +102,7 @@ impl ProjectArgs {
             profile: [outer.profile, self.profile].concat(),
             env_file: [outer.env_file, self.env_file].concat(),
             global: self.global.after(outer.global),
+            stored_values: self.stored_values,
         }
     }
 
@@ -147,6 +161,8 @@ impl ProjectArgs {
         let directory = std::env::current_dir().map_err(|error| {
             Failure::with_context("failed to get the current directory", &error)
         })?;
+        let stored =
+            self.stored_values.iter().map(|(name, (value, _))| (name.clone(), value.clone()));
         Ok(LoadOptions {
             directory,
             files: self.file.clone(),
@@ -154,7 +170,7 @@ impl ProjectArgs {
             name: self.project_name.clone(),
             project_directory: self.project_directory.clone(),
             profiles: self.profile.clone(),
-            environment: crate::job::source::environment().into_iter().collect(),
+            environment: crate::job::source::environment().into_iter().chain(stored).collect(),
         })
     }
 

@@ -27,8 +27,29 @@ use crate::project::{Record, describe_source};
 pub(super) struct Inputs {
     /// The files that were read.
     pub(super) paths: BTreeSet<String>,
+    /// The flags, with the stored values that the files need.
+    pub(super) files: ProjectArgs,
     definition: Definition,
     last: Option<View>,
+}
+
+impl ProjectArgs {
+    /// Adds the values that only the stored project has, if the files are invalid without them.
+    pub(super) async fn with_stored_values(mut self, connection: &Connection) -> Self {
+        let options = self.options().ok().filter(|_| self.load_quietly().is_none());
+        let found = options.and_then(|it| stead_compose::identify(&project::Disk, &it));
+        let Some((name, own)) = found else { return self };
+        let (client, job) = (connection.client(), project::job_of(&name, connection));
+        let view = Box::pin(Record { client: &client, job: &job }.find()).await.ok().flatten();
+        let Some(view) = view.filter(|it| !it.is_redacted) else { return self };
+        for (name, value) in stored::edits(&view.definition) {
+            let written = own.get(&name);
+            if let Some(value) = value.filter(|_| written.is_none_or(String::is_empty)) {
+                self.stored_values.insert(name, (value, written.is_some()));
+            }
+        }
+        self
+    }
 }
 
 /// Loads the project with the values that were edited in its record.
@@ -37,7 +58,9 @@ pub(super) async fn load(
     files: &ProjectArgs,
     connection: &Connection,
 ) -> Result<(Loaded, Inputs), Failure> {
-    let ((mut loaded, mut definition), paths) = launch.load(files)?;
+    let files = files.clone().with_stored_values(connection).await;
+    let ((mut loaded, mut definition), paths) = launch.load(&files)?;
+    definition.source_values.0.retain(|name, _| !files.stored_values.contains_key(name));
     let job = project::job_of(&loaded.project.name, connection);
     let last = Record { client: &connection.client(), job: &job }.find().await?;
     if let Some(last) = last.as_ref().filter(|it| !it.is_redacted) {
@@ -55,12 +78,14 @@ pub(super) async fn load(
             ));
         }
     }
+    let empty = files.stored_values.iter().filter(|(_, (_, is_empty))| *is_empty);
+    definition.source_values.0.extend(empty.map(|(name, _)| (name.clone(), String::new())));
     if definition.values != definition.source_values {
         let names = std::mem::take(&mut loaded.project.files);
         loaded = stored::load(&job.id, &definition).map_err(|it| project::rejected(&it))?;
         loaded.project.files = names;
     }
-    Ok((loaded, Inputs { paths, definition, last }))
+    Ok((loaded, Inputs { paths, files, definition, last }))
 }
 
 impl Inputs {

@@ -97,6 +97,7 @@ impl Stack {
         wanted: &[String],
         connection: &Connection,
     ) -> Result<Self, Failure> {
+        let files = files.with_stored_values(connection).await;
         let (name, project) = files.identify()?;
         let (client, job) = (connection.client(), job_of(&name, connection));
         let stored = read_job(&client, &job).await?;

@@ -137,6 +137,19 @@ pub fn load_for(
     load_in(cx)
 }
 
+/// Returns a project's name and its values for interpolation, even if a required one is missing.
+pub fn identify(
+    files: &dyn Files,
+    options: &LoadOptions,
+) -> Option<(String, BTreeMap<String, String>)> {
+    let cx = &mut Context::new(files, options);
+    let paths = discover::discover(cx).ok()?;
+    let documents = assemble::parse(cx, &paths, &Location::default()).ok()?;
+    let name = discover::name(cx, &documents).ok()?;
+    let values = cx.scope.variables.iter();
+    Some((name, values.map(|(name, text)| (name.clone(), text.as_str().to_owned())).collect()))
+}
+
 fn load_in(mut cx: Context<'_>) -> Result<Loaded, Vec<Diagnostic>> {
     let loaded = read(&mut cx).unwrap_or_else(|error| {
         cx.fail(error);

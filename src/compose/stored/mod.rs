@@ -108,7 +108,7 @@ pub fn capture(
 }
 
 /// Returns the values that differ from those of the source. `None` is a deleted one.
-fn edits(definition: &Definition) -> BTreeMap<String, Option<String>> {
+pub fn edits(definition: &Definition) -> BTreeMap<String, Option<String>> {
     let (own, source) = (&definition.values.0, &definition.source_values.0);
     let changed =
         own.keys().chain(source.keys()).filter(|name| own.get(*name) != source.get(*name));

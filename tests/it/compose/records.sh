@@ -42,6 +42,12 @@ compose down
 compose up -scale web=2 web
 stead project env demo TITLE=three
 [ "$(compose ps --format '{{.Service}}' | xargs)" = "web web" ]
+
+# A required value may be set in the project alone, and a pipe is read only once.
+stead project env demo KEY=stored
+required="services: {web: {environment: {KEY: '\${KEY:?}'}}}"
+for _ in 1 2; do compose -f compose.yaml -f <(echo "$required") up web 2>&1 | grep 'edited in the project: KEY'; done
+compose -f compose.yaml -f <(echo "$required") exec -T web env | grep -x KEY=stored
 stead project delete -yes demo
 
 # A directory does not replace a stored file or its data unasked, and a restore brings both back.

@@ -102,7 +102,7 @@ pub(super) struct Builds<'a> {
 }
 
 pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection) -> Outcome {
-    let files = args.project.clone().after(outer);
+    let files = args.project.clone().after(outer).with_stored_values(connection).await;
     let mut loaded = files.load_outline()?;
     let bases = loaded.project.services.iter().flat_map(stead_builder::compose::base_services);
     let is_disabled = |name: String| loaded.project.disabled_services.contains(&name);
