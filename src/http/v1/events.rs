@@ -102,6 +102,9 @@ fn event_view(query: &Query, event: &StateEvent) -> Value {
     if let Object::Alloc(alloc) = &event.object {
         let alloc = Allocation { job: None, ..Allocation::clone(alloc) };
         event_view["Payload"]["Allocation"] = view::alloc_view(&alloc);
+    } else if let Object::Service(service) = &event.object {
+        let service = redaction::service(query, (**service).clone());
+        event_view["Payload"]["Service"] = view::value(&service);
     } else if let Object::Job(job) = &event.object
         && redaction::applies(query, job)
     {

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use stead_model::{AllocId, Allocation, JobKey, ServiceKey, ServiceRegistration};
 use stead_state::{RowKey, State, Table, Topic};
 
-use super::view;
+use super::{redaction, view};
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::query::{Query, unescape};
@@ -22,7 +22,7 @@ pub(crate) async fn list_names(cx: &Context, query: &Query) -> HandlerResult {
         for (key, alloc) in
             state.services().filter(|(key, _)| query.includes_namespace(&key.namespace))
         {
-            let own = alloc.service_registrations().filter(|s| *s.service_name == *key.name);
+            let own = registrations(query, alloc).filter(|s| *s.service_name == *key.name);
             tags.entry(key).or_default().extend(own.flat_map(|service| service.tags));
         }
         let row = |(key, tags): (&ServiceKey, BTreeSet<String>)| {
@@ -58,7 +58,7 @@ pub(crate) async fn list_instances(cx: &Context, query: &Query) -> HandlerResult
     blocking_query::rows(cx, query, &[Topic::Table(Table::Services)], |state| {
         let mut rows = BTreeMap::new();
         for (key, alloc) in state.services().filter(|(key, _)| is_selected(key)) {
-            for service in alloc.service_registrations().filter(|s| *s.service_name == *key.name) {
+            for service in registrations(query, alloc).filter(|s| *s.service_name == *key.name) {
                 let mut fields = view::value(&service);
                 fields["Status"] = view::value(&service.status);
                 fields["NodeName"] = view::value(&alloc.node_name);
@@ -91,7 +91,7 @@ pub(crate) async fn instances(cx: &Context, query: &Query, name: &str) -> Handle
         } else {
             state.allocs_by_service(&key).collect()
         };
-        let found = found.into_iter().flat_map(|alloc| alloc.service_registrations());
+        let found = found.into_iter().flat_map(|alloc| registrations(query, alloc));
         (state.table_index(Table::Services), rows(found.filter(|s| s.service_name == name)))
     };
     let topic = match query.namespace() {
@@ -108,6 +108,11 @@ pub(crate) async fn instances(cx: &Context, query: &Query, name: &str) -> Handle
         response::indexed(query, index.max(1), &rendered),
         page.next.as_deref(),
     )
+}
+
+/// Returns the allocation's registrations as the caller may see them.
+fn registrations(query: &Query, alloc: &Allocation) -> impl Iterator<Item = ServiceRegistration> {
+    alloc.service_registrations().map(move |service| redaction::service(query, service))
 }
 
 /// Keys the registrations for pagination and sorts them by key.
@@ -141,7 +146,7 @@ async fn list_for_allocs(
 ) -> HandlerResult {
     let find = |state: &State| {
         let allocs = allocs(state);
-        let found = allocs.iter().flat_map(|alloc| alloc.service_registrations());
+        let found = allocs.iter().flat_map(|alloc| registrations(query, alloc));
         (state.table_index(Table::Services), rows(found))
     };
     let render = |_: &State, service| service;

@@ -1,7 +1,7 @@
 //! The routes with limited tokens.
 
 use serde_json::{Value, json};
-use stead_testkit::lab::with_agent;
+use stead_testkit::lab::{eventually, with_agent};
 
 use super::api::{FILE, Shop, password, text};
 use crate::STEAD;
@@ -50,5 +50,34 @@ fn a_caller_gets_no_secret_and_no_right_beyond_its_token() {
         let versions = root.get("project/shop/versions");
         assert_eq!([&versions[0]["Author"], &versions[1]["Author"]], ["anna", "root"]);
         assert_eq!(versions[0]["Number"], 3);
+    });
+}
+
+#[test]
+fn middleware_settings_reach_a_proxy_but_not_a_viewer() {
+    const LABELS: &str = "    expose: [80]
+    labels:
+      traefik.enable: 'true'
+      traefik.http.routers.shop.rule: Host(`shop.localhost`)
+      traefik.http.routers.shop.middlewares: key
+      traefik.http.middlewares.key.headers.customRequestHeaders.X-Key: hunter2
+    restart:";
+    with_agent(STEAD, "acl { enabled = true }", |lab| {
+        let root = Shop::new(&lab.agent);
+        root.save(&text(&FILE.replace("    restart:", LABELS)));
+        let [proxy, viewer] =
+            ["proxy", "stead-viewer"].map(|it| user(&root, it, "policy = \"read\""));
+        eventually("the proxy reads the header", || {
+            proxy.get("services").to_string().contains("hunter2").then_some(())
+        });
+        let first = root.get("job/shop/services")[0].take();
+        let service = format!("service/{}", first["ServiceName"].as_str().unwrap());
+        let alloc = format!("allocation/{}", first["AllocID"].as_str().unwrap());
+        for path in
+            ["job/shop", "job/shop/services", "services", "services/instances", &service, &alloc]
+        {
+            let body = viewer.get(path).to_string();
+            assert!(body.contains("shop.localhost") && !body.contains("hunter2"), "{path}: {body}");
+        }
     });
 }
