@@ -10,6 +10,7 @@ use stead_compose::{Project, stored};
 use stead_feature::{Store, fail};
 use stead_http::feature_api::FeatureRequest;
 use stead_http::node_api::NodeApiResult;
+use stead_state::RowTable;
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks::cpu_bound;
 
@@ -30,7 +31,10 @@ fn summary(record: &Record, entry: &Entry) -> NodeApiResult<Summary> {
 }
 
 pub(crate) fn list(store: &Store, request: &FeatureRequest<'_>) -> NodeApiResult<Vec<Summary>> {
-    let (keys, mut all) = (store::keys(&store.0.state()), Vec::new());
+    let state = store.0.state();
+    let (mut keys, mut all) = (store::keys(&state), Vec::new());
+    // The records of a deleted namespace return with it.
+    keys.retain(|key, _| state.row(RowTable::Namespaces, &key.namespace).is_some());
     for key in keys.keys().filter(|key| request.includes_namespace(&key.namespace)) {
         let record = Record::read(store, key)?;
         all.extend(record.current().map(|entry| summary(&record, entry)).transpose()?);

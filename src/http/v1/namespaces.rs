@@ -149,13 +149,7 @@ fn blockers(state: &State, name: &str, region: &str) -> Vec<String> {
     let variables = state.variables_by_prefix(name, "").next();
     let variables =
         variables.map(|_| format!("namespace \"{name}\" has variables in regions: [{region}]"));
-    let prefix = format!("{}{name}/", stead_model::project::RECORDS_PREFIX);
-    let projects = state
-        .variables_by_prefix(stead_model::acl::MAINTENANCE_NAMESPACE, &prefix)
-        .find(|it| it.metadata.key.path.ends_with(stead_model::project::RECORD_HEAD))
-        .map(|_| format!("namespace \"{name}\" has projects in regions: [{region}]"));
     jobs.into_iter()
-        .chain(projects)
         .chain(allocs.map(|_| message("allocations")))
         .chain(csi)
         .chain(host)

@@ -63,8 +63,12 @@ fn the_data_of_a_deleted_project_keeps_its_passwords() {
         let idle = text("services: {web: {image: 'web:1', scale: 0}}");
         shop.ok("PUT", "project/shop?namespace=team", &idle);
         shop.ok("DELETE", "job/shop?namespace=team&purge=true", &Value::Null);
-        lab.agent.fails(&["namespace", "delete", "team"], "has projects");
-        shop.ok("DELETE", "project/shop?namespace=team", &Value::Null);
         lab.agent.ok(&["namespace", "delete", "team"]);
+        assert_eq!(shop.get("projects?namespace=*"), json!([]));
+        lab.agent.ok(&["namespace", "apply", "team"]);
+        assert_eq!(
+            shop.get("project/shop?namespace=team")["Definition"]["Files"],
+            idle["SetFiles"]
+        );
     });
 }
