@@ -16,6 +16,7 @@ use stead_view::{Allocation, Job, Task, WriteResult};
 use super::api::failure;
 use super::deployed;
 use super::project::ProjectArgs;
+use super::record::{is_only_copy, keeps_exposure};
 use super::removal::Remover;
 use crate::client::{Client, ClientError, escape};
 use crate::connection::Connection;
@@ -84,7 +85,7 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
     }
     let remover = Remover { client: &client, job: &job, files: &files, timeout: args.timeout };
     let (record, mut nodes) = (Record { client: &client, job: &job }, BTreeSet::new());
-    let is_kept = record.find().await?.as_ref().map(super::record::is_only_copy);
+    let view = record.find().await?;
     if let Some(stored) = &stored {
         let remembered = || deploy::remembered(&client, &job.namespace, &job.id);
         let last = remembered().await.map_err(failure)?;
@@ -98,7 +99,7 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
         let left = remembered().await.map_err(failure)?.as_ref().and_then(deployed::exposure_flags);
         if let Some(flags) =
             last.as_ref().and_then(deployed::exposure_flags).filter(|it| left.as_ref() != Some(it))
-            && (is_kept != Some(true) || !args.services.is_empty())
+            && !(args.services.is_empty() && view.as_ref().is_some_and(keeps_exposure))
         {
             output::note(format!(
                 "hint: its domains and public ports are forgotten; `stead compose up {flags}` \
@@ -118,7 +119,7 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
     }
     if args.services.is_empty() {
         deploy::remove_variables(&client, &job.namespace, &job.id).await.map_err(failure)?;
-        match is_kept {
+        match view.as_ref().map(is_only_copy) {
             Some(true) => output::line(format!(
                 "Kept the project's files and values, which have no other copy; `stead project \
                  start {0}` runs it again, and `stead project delete {0}` deletes it",

@@ -91,7 +91,11 @@ pub(super) async fn load(
 impl Inputs {
     /// Returns the domains and public ports of a project whose job was deleted.
     pub(super) fn exposure(&self, launch: &Launch, project: &Project) -> Result<Exposure, Failure> {
-        let Some(View { definition, .. }) = &self.last else { return Ok(launch.exposure.clone()) };
+        let is_own =
+            |it: &Source| !matches!(it, Source::Directory { .. }) || *it == self.definition.source;
+        let last =
+            self.last.as_ref().filter(|it| keeps_exposure(it) && is_own(&it.definition.source));
+        let Some(View { definition, .. }) = last else { return Ok(launch.exposure.clone()) };
         let mut options = Options {
             domains: definition.domains.iter().filter_map(|it| it.parse().ok()).collect(),
             public: definition.public.iter().filter_map(|it| it.parse().ok()).collect(),
@@ -197,12 +201,21 @@ fn settings(mut settings: Settings, project: &Project, plan: &Plan, choices: &Ch
     settings
 }
 
+/// Whether an `up` after `down` or a purge serves the record's domains and public ports again. A
+/// project that only the commands of 0.2.0 have changed becomes private, as it did there.
+pub(super) fn keeps_exposure(View { definition, .. }: &View) -> bool {
+    match definition.source {
+        Source::Directory { .. } => definition.values != definition.source_values,
+        _ => !is_reconstructed(definition),
+    }
+}
+
 /// Whether `down` must keep the record, because it has the only copy of a file or a value.
 pub(super) fn is_only_copy(view: &View) -> bool {
     let Definition { source, settings, values, source_values, .. } = &view.definition;
     let Source::Directory { path } = source else { return true };
     let is_lost = |file: &String| !Path::new(path).join(file).is_file();
-    view.is_redacted
+    (view.is_redacted && !values.0.is_empty())
         || values != source_values
         || !Path::new(path).is_dir()
         || settings.compose_files.iter().any(is_lost)
