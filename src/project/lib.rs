@@ -9,6 +9,7 @@
 //! [`stead_compose::record`] has the requests and responses.
 
 mod adopt;
+mod api;
 mod apply;
 mod control;
 mod delete;
@@ -26,5 +27,6 @@ mod store;
 mod variables;
 mod volumes;
 
+pub use api::CallerApi;
 pub use feature::Projects;
 pub use store::{Entry, Record};

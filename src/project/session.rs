@@ -5,14 +5,11 @@ use std::sync::Arc;
 use serde_json::Value;
 use stead_compose::convert::variable_prefix;
 use stead_compose::deploy::{Api, ApiError, Method};
-use stead_feature::calls::{json_body, read};
 use stead_feature::{Caller, Store, fail};
-use stead_http::Body;
 use stead_http::feature_api::FeatureRequest;
-use stead_http::node_api::{NodeApiError, NodeApiResult};
+use stead_http::node_api::NodeApiResult;
 use stead_model::acl::Permission;
 use stead_model::acl::rules::VariableCapability;
-use stead_model::reason::Refusal;
 use stead_model::{JobKey, VariableKey};
 use stead_state::RowTable;
 use stead_sys::error::ErrorKind;
@@ -20,7 +17,7 @@ use stead_sys::text::excerpt;
 use tokio::sync::OwnedMutexGuard;
 
 use crate::variables::Managed;
-use crate::{Projects, Record, follow, problem};
+use crate::{CallerApi, Projects, Record, follow, problem};
 
 const MAX_NAME_BYTES: usize = 255;
 
@@ -133,27 +130,8 @@ impl Api for Session {
         query: &[(&str, &str)],
         body: &Value,
     ) -> Result<Value, ApiError> {
-        let verb = match method {
-            Method::Get => http::Method::GET,
-            Method::Put => http::Method::PUT,
-            Method::Delete => http::Method::DELETE,
-        };
-        let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(query).finish();
-        let target = format!("{}?{query}", path.trim_start_matches("/v1/"));
-        let body = if body.is_null() { Body::empty() } else { json_body(body) };
-        let lost = |error: NodeApiError| ApiError { status: None, message: error.text, hint: None };
-        let sent = Box::pin(self.projects.cx.send_as(&self.caller, verb, &target, body));
-        let response = sent.await.map_err(lost)?;
-        let status = response.status();
-        let bytes = read(response.into_body()).await.map_err(lost)?;
-        if status.is_success() {
-            return Ok(serde_json::from_slice(&bytes).unwrap_or_default());
-        }
-        let message = String::from_utf8_lossy(&bytes).trim().to_owned();
-        // A registration that has timed out may still be committed.
-        let is_uncertain = path == "/v1/jobs"
-            && status.is_server_error()
-            && Refusal::of(&message) != Some(Refusal::IndexConflict);
-        Err(ApiError { status: (!is_uncertain).then_some(status.as_u16()), message, hint: None })
+        CallerApi { cx: &self.projects.cx, caller: &self.caller }
+            .call(method, path, query, body)
+            .await
     }
 }

@@ -3,13 +3,11 @@
 use http::Method;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
-use stead_compose::deploy::{self, ApiError};
 use stead_compose::record::View;
 use stead_feature::Caller;
-use stead_feature::calls::{json_body, read, read_json};
+use stead_feature::calls::{json_body, read_json};
 use stead_http::Body;
-use stead_http::node_api::{NodeApiError, NodeApiResult};
+use stead_http::node_api::NodeApiResult;
 use stead_sys::error::ErrorKind;
 
 use crate::feature::Git;
@@ -66,34 +64,5 @@ impl<'a> Api<'a> {
     /// Returns whether the user may build images. Fails if the user may not deploy.
     pub(super) async fn may_build(&self) -> NodeApiResult<bool> {
         self.get("git/may-build?").await
-    }
-}
-
-impl deploy::Api for Api<'_> {
-    async fn call(
-        &self,
-        method: deploy::Method,
-        path: &str,
-        query: &[(&str, &str)],
-        body: &Value,
-    ) -> Result<Value, ApiError> {
-        let (method, body) = match method {
-            deploy::Method::Get => (Method::GET, Body::empty()),
-            deploy::Method::Put => (Method::PUT, json_body(body)),
-            deploy::Method::Delete => (Method::DELETE, Body::empty()),
-        };
-        let failed = |it: NodeApiError| ApiError { status: None, message: it.text, hint: None };
-        let query =
-            url::form_urlencoded::Serializer::new(String::new()).extend_pairs(query).finish();
-        let path = format!("{}?{query}", path.trim_start_matches("/v1/"));
-        let response =
-            Box::pin(self.git.send_as(&self.caller, method, &path, body)).await.map_err(failed)?;
-        let status = response.status();
-        let bytes = read(response.into_body()).await.map_err(failed)?;
-        if status.is_success() {
-            return Ok(serde_json::from_slice(&bytes).unwrap_or_default());
-        }
-        let message = String::from_utf8_lossy(&bytes).into_owned();
-        Err(ApiError { status: Some(status.as_u16()), message, hint: None })
     }
 }

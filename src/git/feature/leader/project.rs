@@ -14,6 +14,7 @@ use stead_http::node_api::NodeApiResult;
 use stead_model::Items;
 use stead_model::acl::Secret;
 use stead_model::project::{GIT_DATA_SUFFIX, GIT_FILES_SUFFIX};
+use stead_project::CallerApi;
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks::cpu_bound;
 
@@ -148,7 +149,9 @@ async fn locate(run: &Run<'_>, loaded: &Loaded) -> NodeApiResult<Target> {
         preferred_node: with_data.map(|node| node.id.to_string()),
         ..deploy::Request::default()
     };
-    match Box::pin(deploy::locate(&run.api()?, loaded, &request)).await {
+    let caller = run.api()?.caller;
+    let api = CallerApi { cx: run.git, caller: &caller };
+    match Box::pin(deploy::locate(&api, loaded, &request)).await {
         Ok(Some(id)) => Target::find(run, &id),
         Ok(None) => {
             Err(invalid(format!("{} needs the permission to read nodes", run.record.grantor)))
