@@ -30,3 +30,8 @@ fn private_repositories_deploy_on_a_webhook_and_by_polling() {
 fn each_commit_is_built_as_an_image_of_its_own() {
     run("build", &["buildkitd"]);
 }
+
+#[test]
+fn a_site_with_a_writable_mount_deploys_over_http() {
+    run("writable", &[]);
+}

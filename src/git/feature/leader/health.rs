@@ -10,7 +10,7 @@ use stead_http::Body;
 use stead_http::node_api::NodeApiResult;
 use stead_model::allocation::TaskPhase;
 use stead_model::fault::is_crash_loop;
-use stead_model::{Index, JobKey, Nanos};
+use stead_model::{ClientStatus, Index, JobKey, Nanos};
 use stead_operation::feature::jobs::{Groups, topics};
 use stead_state::State;
 use stead_sys::error::ErrorKind;
@@ -26,17 +26,22 @@ const LOG_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_EXPLAINED_TASKS: usize = 4;
 
 pub(super) async fn await_healthy(store: &Store, key: &JobKey, since: Index) -> NodeApiResult<()> {
+    observe(store, key, since, false).await
+}
+
+/// `is_update` means that the job is a project with a previous commit to return to.
+async fn observe(store: &Store, key: &JobKey, since: Index, is_update: bool) -> NodeApiResult<()> {
     let groups = Groups::all(key);
     let healthy = tokio::select! {
         healthy = groups.await_healthy(store, since, Some(OBSERVATION)) => healthy,
-        Some(task) = crash_loop(store, key, since) => Err(fail(ErrorKind::Internal, format!("{task} keeps crashing"))),
+        Some(task) = crash_loop(store, key, since, is_update) => Err(fail(ErrorKind::Internal, format!("{task} keeps crashing"))),
     };
     healthy.map_err(|error| fail(error.kind, format!("{} is not healthy: {error}", key.id)))
 }
 
 /// Returns a new task that stays in a crash loop. With `restart: always`, it would be unhealthy only
 /// at its deadline.
-async fn crash_loop(store: &Store, key: &JobKey, since: Index) -> Option<String> {
+async fn crash_loop(store: &Store, key: &JobKey, since: Index, is_update: bool) -> Option<String> {
     let looping = |state: &State| {
         let new = state.allocs_by_job_non_terminal(key).filter(|it| it.create_index > since);
         new.flat_map(|it| &it.task_states).find_map(|(name, task)| {
@@ -45,9 +50,21 @@ async fn crash_loop(store: &Store, key: &JobKey, since: Index) -> Option<String>
                 .then(|| name.clone())
         })
     };
-    store.wait_for(&topics(key), Duration::MAX, looping).await;
+    let task = store.wait_for(&topics(key), Duration::MAX, looping).await?;
+    if is_update && !may_await_peer(&store.0.state(), key, since, &task) {
+        return Some(task);
+    }
     tokio::time::sleep(CRASH_LOOP_TIME).await;
     store.wait_for(&topics(key), Duration::MAX, looping).await
+}
+
+/// Returns whether another service of the project is new or not running, so that `task` may only be
+/// crashing until that one is ready.
+fn may_await_peer(state: &State, key: &JobKey, since: Index, task: &str) -> bool {
+    state.allocs_by_job_non_terminal(key).any(|alloc| {
+        let has_peer = alloc.group().is_some_and(|it| it.tasks.iter().any(|it| it.name != task));
+        has_peer && (alloc.create_index > since || alloc.client_status != ClientStatus::Running)
+    })
 }
 
 /// Waits while the owner has stopped the project. Returns whether it was stopped.
@@ -66,8 +83,9 @@ pub(super) async fn await_start(run: &mut Run<'_>) -> bool {
 pub(super) async fn verify(run: &mut Run<'_>) -> NodeApiResult<()> {
     let keys: Vec<JobKey> = run.journal.jobs.keys().map(|id| run.record.job_key(id)).collect();
     run.log("Waiting until the services are healthy").await;
+    let is_update = run.journal.project_version.is_some_and(|it| it > 0);
     let waits: Vec<_> =
-        keys.iter().map(|key| await_healthy(run.store, key, run.journal.since)).collect();
+        keys.iter().map(|key| observe(run.store, key, run.journal.since, is_update)).collect();
     let Err(error) = try_join_all(waits).await else { return Ok(()) };
     let is_leased =
         keys.iter().any(|key| stead_operation::Lease::of_job(&run.store.0.state(), key).is_some());

@@ -174,6 +174,9 @@ impl Target {
         if !names.is_empty() {
             let listed = Vec::from_iter(names.clone()).join(", ");
             run.log(&format!("Stopping {listed} to change files in a writable mount")).await;
+            if tree.is_some() {
+                run.output("hint: a service whose mounts all end in `:ro` keeps running").await;
+            }
             let groups = Groups { job, names };
             if let Some(job) = run.store.0.state().job(&groups.job) {
                 let running =

@@ -1,0 +1,31 @@
+# shellcheck shell=bash
+# A site with a writable mount, from both kinds of HTTP server.
+# shellcheck source=tests/it/git/common.sh
+. "$HARNESS/../it/git/common.sh"
+install -D /dev/stdin "$WORK/cgi-bin/git" <<END
+#!/bin/sh
+GIT_PROJECT_ROOT=$WORK GIT_HTTP_EXPORT_ALL=1 exec git http-backend
+END
+mv "$WORK"/site.git/hooks/post-update{.sample,}
+busybox httpd -p 127.0.0.1:9000 -h "$WORK"
+sed -i 's/:ro//' compose.yaml
+cat >>compose.yaml <<'END'
+    environment: ["PASSWORD=${PASSWORD:?}"]
+END
+echo PASSWORD=original >"$WORK/values"
+push first
+stead git add -poll 0 -env-file "$WORK/values" http://127.0.0.1:9000/cgi-bin/git/site.git
+inside web 'echo mine >/www/upload'
+echo two >html/index.html
+push second
+stead git update -url http://127.0.0.1:9000/site.git site
+[ "$(page)" = two ]
+stead git deploy -commit "$(git rev-parse HEAD~)" site
+[ "$(page)" = one ]
+
+# The site is down while it crashes, so the third crash ends the commit.
+sed -i 's|command:.*|command: sh -c "echo >>/www/starts; exit 1"|' compose.yaml
+refuses 'The previous commit is running' deploy broken
+[ "$(page)" = one ]
+[ "$(inside web 'wc -l </www/starts')" -le 5 ]
+git reset -q --hard HEAD~
