@@ -55,7 +55,6 @@ pub(crate) fn find(checkout: &Checkout, path: &str) -> Result<Source, String> {
 struct Recorder<'a> {
     checkout: &'a Checkout,
     env_file: PathBuf,
-    dotenv: &'a str,
     read: RefCell<BTreeMap<String, String>>,
 }
 
@@ -67,27 +66,22 @@ impl Files for Recorder<'_> {
         if let Some(text) = bytes.clone().and_then(|bytes| String::from_utf8(bytes).ok()) {
             self.read.borrow_mut().insert(inside.to_string_lossy().into_owned(), text);
         }
-        if path != self.env_file {
-            return Ok(bytes);
-        }
-        Ok(Some([bytes.unwrap_or_default(), format!("\n{}", self.dotenv).into_bytes()].concat()))
+        // The project's record provides this file, with the values.
+        Ok(bytes.or_else(|| (path == self.env_file).then(Vec::new)))
     }
 }
 
-/// Loads a project with the stored `values`, or with the text `dotenv` of a new one. Also returns
-/// the text of each file that it consists of.
+/// Loads a project with its `values`. Also returns the text of each file that it consists of.
 pub(crate) fn project(
     checkout: &Checkout,
     path: &Path,
     name: &str,
     mut values: BTreeMap<String, String>,
-    dotenv: &str,
 ) -> Result<(Loaded, BTreeMap<String, String>), String> {
     let path = checkout.root.join(path);
     let parent = path.parent().filter(|_| path.is_file());
     let directory = parent.unwrap_or(&path).to_owned();
-    let files =
-        Recorder { checkout, env_file: directory.join(".env"), dotenv, read: RefCell::default() };
+    let files = Recorder { checkout, env_file: directory.join(".env"), read: RefCell::default() };
     // Only the repository selects its files.
     values.retain(|name, _| !name.starts_with("COMPOSE_") || name == "COMPOSE_PROFILES");
     values.insert("PWD".to_owned(), ".".to_owned());

@@ -124,7 +124,7 @@ fn has_data(record: &Record) -> NodeApiResult<bool> {
 
 /// Returns the values with which a project starts: all those of a deleted project of its name whose
 /// data is kept.
-pub(crate) fn inherited_values(record: &Record) -> NodeApiResult<Items> {
+pub fn inherited_values(record: &Record) -> NodeApiResult<Items> {
     let Some(entry) = record.head.entries.last() else { return Ok(Items::default()) };
     Ok(if has_data(record)? { record.definition(entry)?.values } else { Items::default() })
 }

@@ -28,5 +28,6 @@ mod variables;
 mod volumes;
 
 pub use api::CallerApi;
+pub use delete::inherited_values;
 pub use feature::Projects;
 pub use store::{Entry, Record};

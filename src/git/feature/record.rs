@@ -64,6 +64,7 @@ pub(super) struct Request {
     /// The user who wants a deployment even without a new commit. `None` for a webhook.
     pub user: Option<String>,
     pub is_management: bool,
+    pub is_grantor: bool,
     /// An earlier commit to deploy instead of the head.
     pub commit: Option<String>,
     /// ID of a second node that builds the images, so that the project can move there.
@@ -122,6 +123,15 @@ impl Record {
 
     pub(super) fn project_key(&self) -> JobKey {
         self.job_key(&self.name)
+    }
+
+    /// Returns whether the project has been deleted. Only a user's request creates it again.
+    pub(super) fn is_orphaned(&self, store: &Store) -> NodeApiResult<bool> {
+        Ok(self.has_created_project && !self.has_project(store)?)
+    }
+
+    pub(super) fn has_project(&self, store: &Store) -> NodeApiResult<bool> {
+        Ok(stead_project::Record::read(store, &self.project_key())?.current().is_some())
     }
 
     pub(super) fn changed_jobs(&self) -> Vec<JobKey> {

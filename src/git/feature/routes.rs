@@ -86,6 +86,10 @@ fn describe(
             deployment.message.clear();
         }
     }
+    if record.problem.is_empty() && record.journal.is_none() && record.is_orphaned(&git.store()?)? {
+        "the project was deleted; hint: remove the repository, or deploy it again"
+            .clone_into(&mut record.problem);
+    }
     let status = match record.history.first() {
         _ if record.journal.is_some() => Deployment::DEPLOYING,
         _ if record.request.is_some() => Repository::CHECKING,
@@ -164,6 +168,7 @@ async fn deploy(git: &Git, request: FeatureRequest<'_>) -> NodeApiResult<Record>
         id: ids::random_u64(),
         user: Some(record::shorten(Caller::of(&request).name(), 60)),
         is_management: request.allows(Permission::Management),
+        is_grantor: Caller::of(&request).grant() == record.grant,
         commit: commit.map(|it| it.commit.clone()),
     };
     record::update(git, &record, |it| it.request = Some(wanted)).await
@@ -185,7 +190,7 @@ async fn webhook(git: &Git, request: FeatureRequest<'_>) -> NodeApiResult<()> {
         record.ok_or_else(|| fail(ErrorKind::Denied, "wrong secret, or unknown repository"))?;
     if !record.is_paused {
         record::update(git, &record, |it| {
-            it.request.get_or_insert_default().id = ids::random_u64()
+            it.request.get_or_insert_default().id = ids::random_u64();
         })
         .await?;
     }

@@ -57,7 +57,8 @@ pub(super) async fn put(git: &Git, request: FeatureRequest<'_>) -> NodeApiResult
     }
     if !record.is_paused {
         let user = Some(record.grantor.clone());
-        record.request = Some(Request { id: ids::random_u64(), user, ..Request::default() });
+        record.request =
+            Some(Request { id: ids::random_u64(), user, is_grantor: true, ..Request::default() });
     }
     record.seen.clear();
     store.put(&record.storage_path(), &record).await?;

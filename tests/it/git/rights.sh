@@ -42,6 +42,7 @@ with 'leads out' 'extends: {file: link/file, service: a}'
 with 'Error' 'secrets: [a]' 'secrets: {a: {file: link/file}}'
 with 'volumes' "volumes: [$WORK/outside:/x]"
 with 'needs an Admin' 'build: .'
+echo 'include: [web.yaml]' >deploy/compose.yaml
 
 job() {
   cat >"jobs/$1.nomad.hcl" <<END
@@ -93,3 +94,10 @@ refuses 'anna may no longer deploy' stead git deploy site
 [ "$(field .Status) $(page)" = "paused one" ]
 stead git resume site
 [ "$(field .Grantor)" = root ]
+
+# Values that one user leaves in a deleted project do not run with the permissions of another.
+token=$(stead acl token create -json -name anna -policy deployer)
+eventually prints 'deployed|failed' field .Status
+as_anna project env site CHOSEN=1
+as_anna project delete -yes site
+refuses 'values of a deleted one' as_anna git deploy site

@@ -29,3 +29,17 @@ refuses 'The previous commit is running' deploy broken
 [ "$(page)" = one ]
 [ "$(inside web 'wc -l </www/starts')" -le 5 ]
 git reset -q --hard HEAD~
+
+# A push does not bring back a deleted project. A user does, with its data and its password.
+notify() { curl -fsS -d '{}' -H "X-Gitlab-Token: $(field .WebhookSecret)" "$STEAD_ADDR/ui/git/site@default/webhook"; }
+stead project delete -yes site
+prints 'was deleted' field .Problem
+push ignored
+notify
+eventually prints blocked field .Status
+refuses '' page
+stead git deploy site
+[ "$(page) $(inside web 'cat /www/upload; env | grep PASSWORD' | xargs)" = "two mine PASSWORD=original" ]
+push followed
+notify
+ends deployed

@@ -141,6 +141,10 @@ impl Worker<'_> {
 
     /// Also sets the record's default branch and host key.
     async fn check(&self, record: &mut Record) -> NodeApiResult<Finding> {
+        let is_manual = record.request.as_ref().is_some_and(|it| it.user.is_some());
+        if !is_manual && record.is_orphaned(self.store)? {
+            return Ok(Finding::Unchanged);
+        }
         let allowed = async { Api::of_grantor(self.git, record)?.may_build().await }.await;
         if let Err(error) = allowed {
             let text = format!(
@@ -158,21 +162,12 @@ impl Worker<'_> {
             Ok(head) => head,
             Err(cause) => return Ok(Finding::Unreachable(cause)),
         };
-        let is_manual = record.request.as_ref().is_some_and(|it| it.user.is_some());
         if head == record.seen && !is_manual {
             return Ok(Finding::Unchanged);
         }
-        let project = Api::new(self.git, stead_feature::Caller::root(), record)
-            .project(&record.name, "")
-            .await?;
-        Ok(match project {
-            Some(_) if is_stopped(&self.store.0.state(), &record.project_key()) => Finding::Stopped,
-            None if record.has_created_project && !is_manual => Finding::Suspended(
-                "the project was deleted; hint: remove the repository, or deploy it again"
-                    .to_owned(),
-            ),
-            Some(_) | None => Finding::Head(head),
-        })
+        let waits = record.has_project(self.store)?
+            && is_stopped(&self.store.0.state(), &record.project_key());
+        Ok(if waits { Finding::Stopped } else { Finding::Head(head) })
     }
 
     /// Stores the result of a check, unless the settings have changed meanwhile.

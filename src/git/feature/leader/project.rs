@@ -56,9 +56,8 @@ pub(super) async fn apply(
     let (version, current) =
         view.map(|it| (it.summary.version.number, it.definition)).unwrap_or_default();
     let dotenv = if version == 0 { run.record.values.clone() } else { Secret::default() };
-    let loaded = cpu_bound(|| {
-        source::project(checkout, path, &name, current.values.0.clone(), dotenv.reveal())
-    });
+    let values = if version == 0 { first_values(run).await? } else { current.values.clone() };
+    let loaded = cpu_bound(|| source::project(checkout, path, &name, values.0));
     let (loaded, mut files) = loaded.map_err(invalid)?;
     let domains =
         (version == 0).then(|| domains(&run.record.domains, &loaded.project)).transpose()?;
@@ -99,6 +98,27 @@ pub(super) async fn apply(
         (it.has_created_project, it.values, it.domains) = (true, Secret::default(), Vec::new());
     });
     created.await.map(drop)
+}
+
+/// Returns the values of a new project: those that it inherits from a deleted one, and the given ones.
+async fn first_values(run: &Run<'_>) -> NodeApiResult<Items> {
+    let deleted = stead_project::Record::read(run.store, &run.record.project_key())?;
+    let mut values = stead_project::inherited_values(&deleted)?;
+    if !values.0.is_empty() {
+        // Another user may have chosen them, and no plan has checked them with these files.
+        if !run.journal.request.is_grantor && !run.journal.request.is_management {
+            return Err(invalid(
+                "the project would get the values of a deleted one; hint: to confirm that, save \
+                 the repository's settings",
+            ));
+        }
+        // Fails unless the grantor may read them.
+        run.api()?.project(&run.record.name, "deleted=true&reveal=true").await?;
+    }
+    let given = stead_compose::dotenv_values(run.record.values.reveal(), &values.0);
+    let (given, _) = given.map_err(|found| invalid(source::errors(&found)))?;
+    values.0.extend(given.0);
+    Ok(values)
 }
 
 /// Fails if the owner has stopped the project, which a save would start.

@@ -209,6 +209,7 @@ impl<'a> Run<'a> {
             }
             if deployment.status == Deployment::DEPLOYED {
                 record.deployed.clone_from(&deployment.commit);
+                record.has_created_project = journal.project_version.is_some();
                 record.digests.clone_from(&journal.digests);
             }
             record.journal = (deployment.status == Deployment::DEPLOYING).then_some(journal);
