@@ -22,6 +22,7 @@ use crate::address::{check_branch, parse_url};
 const LIST_TIMEOUT: Duration = Duration::from_secs(45);
 const FETCH_TIMEOUT: Duration = Duration::from_mins(10);
 const MAX_LIST_BYTES: u64 = 1 << 20;
+const MAX_ATTRIBUTES_BYTES: usize = 1 << 20;
 const MAX_HOST_KEY_BYTES: usize = 8 << 10;
 /// Size limit of the download, and of the files of a commit.
 pub(crate) const MAX_BYTES: u64 = 1 << 30;
@@ -67,6 +68,15 @@ impl Checkout {
             Ok(_) => Err("the path leads out of the repository".to_owned()),
             Err(_) => Ok(None),
         }
+    }
+
+    /// Returns whether the top `.gitattributes` assigns files to Git LFS.
+    pub(crate) fn uses_lfs(&self) -> bool {
+        let bytes =
+            self.read(".gitattributes", MAX_ATTRIBUTES_BYTES).ok().flatten().unwrap_or_default();
+        String::from_utf8_lossy(&bytes)
+            .lines()
+            .any(|it| !it.starts_with('#') && it.contains("filter=lfs"))
     }
 
     /// Returns the content of a file, or `None` if there is no such file. Blocks.

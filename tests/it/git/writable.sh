@@ -40,6 +40,8 @@ eventually prints blocked field .Status
 refuses '' page
 stead git deploy site
 [ "$(page) $(inside web 'cat /www/upload; env | grep PASSWORD' | xargs)" = "two mine PASSWORD=original" ]
+echo '*.png filter=lfs' >.gitattributes
 push followed
 notify
 ends deployed
+prints 'Git LFS' field '.Deployments[0].Message'

@@ -104,7 +104,7 @@ impl<'a> Run<'a> {
                 tokio::time::sleep(RETRY.delay(attempts.saturating_sub(1))).await;
             }
             (Phase::Apply, Ok(_)) => {
-                (self.journal.phase, self.journal.attempts) = (Phase::Verify, 0)
+                (self.journal.phase, self.journal.attempts) = (Phase::Verify, 0);
             }
             (Phase::Verify, Ok(_)) => {
                 self.log(&format!("Deployed {}", self.commit())).await;
@@ -120,7 +120,7 @@ impl<'a> Run<'a> {
             }
             (Phase::RollBack, Ok(state)) => self.fail(state).await,
             (Phase::RollBack, Err(error)) => {
-                self.fail(&format!("The rollback failed too: {error}")).await
+                self.fail(&format!("The rollback failed too: {error}")).await;
             }
         }
     }
@@ -148,6 +148,9 @@ impl<'a> Run<'a> {
         self.log(&format!("Commit {}: {}", self.commit(), self.deployment.subject)).await;
         if checkout.commit.has_submodules {
             self.warn("submodules are not fetched, so their directories are empty").await;
+        }
+        if checkout.uses_lfs() {
+            self.warn("Git LFS files are not fetched, so they contain only a pointer").await;
         }
         let result =
             match cpu_bound(|| source::find(&checkout, &self.record.path)).map_err(invalid)? {
