@@ -258,7 +258,7 @@ impl Repository {
             let status = git.wait().await.map_err(GitError::Scratch)?;
             match status.code() {
                 Some(0) => Ok(()),
-                Some(127) => Err(GitError::NotInstalled),
+                Some(126 | 127) => Err(GitError::NotInstalled),
                 _ => Err(GitError::Failed(self.summary(&String::from_utf8_lossy(&tail)))),
             }
         };

@@ -5,13 +5,13 @@ use std::path::Path;
 
 use nix::unistd::User;
 use stead_cli::exit::{Failure, Outcome};
-use stead_cli::output::{confirm, line};
+use stead_cli::output::{confirm, line, note};
 use stead_cli::setup::Args;
 
 use crate::agent;
 use crate::setup::plan::{self, Goal, InstalledState, Join, Step};
 use crate::setup::purge::{self, Volumes};
-use crate::setup::{install, package, ui_host};
+use crate::setup::{git, install, package, ui_host};
 
 const NEXT_STEPS: &str = "stead is running. Next:
   stead compose up -domain web=app.example.com  Serve the compose file in this directory on HTTPS
@@ -214,6 +214,15 @@ pub(super) fn run(args: &Args) -> Outcome {
     if replaces_cluster {
         line("- stop the empty cluster that the package started, and set its state aside");
     }
+    // A plain upgrade adds nothing to the host.
+    let is_first = installed.config.is_none() || stead_cli::setup::ui_host().is_some();
+    let packages = if is_first && !args.remove { git::packages() } else { Vec::new() };
+    if !packages.is_empty() {
+        line(format!(
+            "- install {} with apt-get, for deployments from git",
+            packages.join(" and ")
+        ));
+    }
     print_plan(args, &steps, user.as_deref()).map_err(failed)?;
     if args.dry_run {
         return Ok(0);
@@ -224,6 +233,11 @@ pub(super) fn run(args: &Args) -> Outcome {
     }
     if replaces_cluster {
         package::retire_cluster().map_err(failed)?;
+    }
+    if !packages.is_empty()
+        && let Err(error) = git::install(&packages)
+    {
+        note(format!("warning: deployments from git will not work: {error:#}"));
     }
     steps.iter().try_for_each(install::execute).map_err(failed)?;
     line(if installed.is_masked() {

@@ -8,6 +8,7 @@
 //!   suggests fixes.
 
 pub mod doctor;
+pub(crate) mod git;
 pub mod install;
 pub(crate) mod package;
 pub mod plan;

@@ -3,10 +3,7 @@
 use super::checks::{Finding, Severity};
 
 pub(super) fn finding() -> Option<Finding> {
-    let path = std::env::var_os("PATH")?;
-    let is_missing =
-        |name: &&str| !std::env::split_paths(&path).any(|dir| dir.join(name).is_file());
-    let missing = ["git", "ssh"].into_iter().find(is_missing)?;
+    let (missing, _) = crate::setup::git::missing().next()?;
     Some(Finding {
         check: "git",
         state: Severity::Warning,

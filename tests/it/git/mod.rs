@@ -35,3 +35,20 @@ fn each_commit_is_built_as_an_image_of_its_own() {
 fn a_site_with_a_writable_mount_deploys_over_http() {
     run("writable", &[]);
 }
+
+#[test]
+fn setup_installs_a_missing_git_and_completes_without_it() {
+    if !stead_testkit::require_root() {
+        return;
+    }
+    let lab = stead_testkit::lab::Machines::new(crate::STEAD, &[("server1", 1)]);
+    let on = |script: &str| lab.sh("server1", script);
+    on(r#"mount --bind /dev/null /usr/bin/git
+        printf '#!/bin/sh\necho "$*" >>/root/apt; exit 100\n' | install /dev/stdin /usr/local/bin/apt-get"#);
+    let plan = on("sudo .cargo/bin/stead setup -dry-run; [ ! -e /root/apt ]");
+    assert!(plan.contains("install git with apt-get"), "{plan}");
+    let output = on("sudo .cargo/bin/stead setup -yes 2>&1; grep '^install .* git$' /root/apt");
+    assert!(output.contains("will not work") && output.contains("stead is running"), "{output}");
+    let error = on("stead git add git://127.0.0.1/site.git 2>&1 || true");
+    assert!(error.contains("apt install git"), "{error}");
+}
