@@ -20,6 +20,8 @@ for what in "$@"; do
       nginx-light nghttp2-client wrk wireguard-go wireguard-tools iperf3) ;;
     *) echo "packages.sh: unknown purpose $what" >&2; exit 2 ;;
   esac
+  # Debian's runc conflicts with Docker's containerd.io.
+  if [[ $what == test ]] && ! PATH=$PATH:/usr/sbin command -v runc >/dev/null; then wanted+=(runc); fi
   # Debian's npm conflicts with the Node packages of other repositories.
   if [[ $what == test || $what == lint ]] && ! command -v npm >/dev/null; then wanted+=(nodejs npm); fi
 done

@@ -28,7 +28,9 @@ fn private_repositories_deploy_on_a_webhook_and_by_polling() {
 
 #[test]
 fn each_commit_is_built_as_an_image_of_its_own() {
-    run("build", &["buildkitd"]);
+    if stead_testkit::require_program("runc") {
+        run("build", &["buildkitd"]);
+    }
 }
 
 #[test]
