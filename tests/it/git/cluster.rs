@@ -1,10 +1,11 @@
 //! A project on another node than the leader, through a change of the leader and a move.
 
-use std::process::{Child, Command};
+use std::process::Command;
 
 use serde_json::json;
 use stead_testkit::lab::{Agent, CLIENT, Lan, busybox_archive, eventually, succeed};
 
+use super::Daemon;
 use crate::STEAD;
 
 const SERVER: &str = r#"
@@ -23,14 +24,6 @@ services:
     entrypoint: [/bin/busybox, sh, -c, ". /code/version; exec /bin/busybox sleep 999"]
     volumes: ["./code:/code:ro", ./data:/data]
 "#;
-
-struct Daemon(Child);
-
-impl Drop for Daemon {
-    fn drop(&mut self) {
-        drop(self.0.kill().and_then(|()| self.0.wait()));
-    }
-}
 
 #[test]
 fn a_new_leader_rolls_back_and_the_files_move_with_the_project() {
@@ -53,9 +46,7 @@ fn a_new_leader_rolls_back_and_the_files_move_with_the_project() {
         );
         succeed(Command::new("sh").args(["-ec", &script]).current_dir(dir.path()));
     };
-    let mut daemon = Command::new("/usr/lib/git-core/git-daemon");
-    let _daemon =
-        Daemon(servers[0].on(|| daemon.arg("--export-all").arg(dir.path()).spawn().unwrap()));
+    let _daemon = servers[0].on(|| Daemon::serve(dir.path()));
     let inside = |agent: &Agent, script: &str| {
         agent.ok(&[
             "compose",

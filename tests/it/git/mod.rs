@@ -2,7 +2,31 @@
 
 mod cluster;
 
+use std::path::Path;
+use std::process::{Child, Command};
+
 use crate::compose::logs::assert_script_succeeds;
+
+/// A `git daemon` in the network of the calling thread.
+pub(crate) struct Daemon(Child);
+
+impl Daemon {
+    pub(crate) fn serve(dir: &Path) -> Self {
+        Self(
+            Command::new("/usr/lib/git-core/git-daemon")
+                .arg("--export-all")
+                .arg(dir)
+                .spawn()
+                .unwrap(),
+        )
+    }
+}
+
+impl Drop for Daemon {
+    fn drop(&mut self) {
+        drop(self.0.kill().and_then(|()| self.0.wait()));
+    }
+}
 
 fn run(script: &str, programs: &[&str]) {
     let is_installed = |name: &&str| stead_testkit::conda_program(name).is_some();

@@ -5,10 +5,19 @@ use serde_json::{Value, json};
 /// The name of a project, and of its job.
 pub(super) type App = &'static str;
 
-pub(super) const APPS: [App; 3] = ["notes", "photos", "shop"];
+/// The projects that `compose up` starts.
+pub(super) const DIRECTORY_APPS: [App; 3] = ["notes", "photos", "shop"];
+/// The project from git. It exists only in sequences with an action on it.
+pub(super) const SITE: App = "site";
+pub(super) const APPS: [App; 4] = ["notes", "photos", "shop", SITE];
 /// Each service with its project. `cache` has no storage.
-pub(super) const SERVICES: [(&str, App); 4] =
-    [("editor", "notes"), ("library", "photos"), ("cache", "photos"), ("db", "shop")];
+pub(super) const SERVICES: [(&str, App); 5] = [
+    ("editor", "notes"),
+    ("library", "photos"),
+    ("cache", "photos"),
+    ("db", "shop"),
+    ("web", SITE),
+];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -22,6 +31,8 @@ pub(super) enum Kind {
     Excluded,
     /// A named volume that a dump replaces in backups.
     Dumped,
+    /// A bind mount of a directory of a git repository.
+    Tracked,
 }
 
 /// A directory to which one service writes records.
@@ -33,7 +44,7 @@ pub(super) struct Store {
     pub(super) kind: Kind,
 }
 
-pub(super) static STORES: [Store; 9] = [
+pub(super) static STORES: [Store; 10] = [
     Store { service: "editor", target: "/pages", kind: Kind::Named },
     Store { service: "editor", target: "/sqlite", kind: Kind::Named },
     Store { service: "editor", target: "/files", kind: Kind::Bind },
@@ -43,6 +54,7 @@ pub(super) static STORES: [Store; 9] = [
     Store { service: "library", target: "/thumbs", kind: Kind::Excluded },
     Store { service: "db", target: "/tables", kind: Kind::Dumped },
     Store { service: "db", target: "/invoices", kind: Kind::Named },
+    Store { service: "web", target: "/uploads", kind: Kind::Tracked },
 ];
 
 impl Store {
@@ -59,6 +71,7 @@ impl Store {
         match self.kind {
             Kind::Bind | Kind::Nested => None,
             Kind::Image => Some(format!("{}_{}.image-", self.app(), self.service)),
+            Kind::Tracked => Some(format!("{}_git-data", self.app())),
             _ => Some(format!("{}_{}", self.app(), self.name())),
         }
     }
@@ -74,7 +87,7 @@ pub(super) fn app_of(service: &str) -> App {
 }
 
 pub(super) fn has_network(service: &str) -> bool {
-    service != "db"
+    !matches!(service, "db" | "web")
 }
 
 pub(super) fn store(name: &str) -> &'static Store {
@@ -104,7 +117,7 @@ pub(super) fn compose_file(app: App, registry: &str) -> Value {
             let (volume, target) = (store.name(), store.target);
             match store.kind {
                 Kind::Nested | Kind::Image => continue,
-                Kind::Bind => {
+                Kind::Bind | Kind::Tracked => {
                     mounts.push(format!(".{target}:{target}"));
                     continue;
                 }

@@ -12,6 +12,7 @@
 mod apps;
 mod boot;
 mod containers;
+mod git;
 mod host;
 mod http;
 mod images;
@@ -196,6 +197,22 @@ fn known_changes_of_projects_survive_operations() {
         &[notes(Delete), Restore("notes", 0), Rebuild, notes(SetValue)],
     ];
     assert_steps("projects", &actions.concat().into_iter().map(Step::of).collect::<Vec<_>>());
+}
+
+#[test]
+fn known_pushes_survive_operations() {
+    use apps::SITE;
+    use sequence::Action::{Backup, BadPush, GoodPush, GoodUpdate, Kill, Move, Rebuild, Restore};
+    let mut steps = [BadPush, GoodUpdate("web"), GoodPush].map(Step::of).to_vec();
+    steps.extend([
+        // The push waits for the lease.
+        Step(vec![(Move(SITE), 0), (GoodPush, 300)]),
+        Step(vec![(Restore(SITE, 0), 0), (BadPush, 300)]),
+        Step(vec![(Backup, 0), (GoodPush, 100)]),
+        Step(vec![(BadPush, 0), (Kill(0), 1200)]),
+    ]);
+    steps.extend([Rebuild, GoodPush].map(Step::of));
+    assert_steps("pushes", &steps);
 }
 
 fn assert_steps(label: &str, steps: &[Step]) {

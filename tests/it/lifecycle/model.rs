@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::apps::{APPS, App, Kind, SERVICES, STORES, Store, app_of};
+use super::apps::{APPS, App, DIRECTORY_APPS, Kind, SERVICES, SITE, STORES, Store, app_of};
 use super::containers::{self, Mode, Verb};
 use super::observe::{self, JobState, Observation};
 use super::perform::{Failure, Outcome};
@@ -153,10 +153,11 @@ impl Model {
             Action::Project(_, app) => self.seen.jobs[app] != JobState::Absent,
             // A directory that contains a mount point cannot move.
             Action::Move(app) => runs(app) && app != "photos",
-            Action::Stop(_) | Action::GoodUpdate(_) | Action::BadUpdate(_) => {
+            Action::GoodPush => self.seen.jobs[SITE] != JobState::Stopped,
+            Action::Stop(_) | Action::BadPush | Action::GoodUpdate(_) | Action::BadUpdate(_) => {
                 action.app().is_some_and(runs)
             }
-            Action::Backup => APPS.into_iter().all(runs),
+            Action::Backup => DIRECTORY_APPS.into_iter().all(runs),
             Action::Restore(..) | Action::RestoreVolume(_) => self.source(action).is_some(),
             Action::PutBack(app) => self.seen.newest_in_trash(app).is_some(),
             _ => false,
@@ -178,6 +179,7 @@ impl Model {
                 _ if matches!(outcome, Err(Failure::Reported(_) | Failure::Skipped)) => false,
                 Action::Rebuild => true,
                 _ if action.app() != Some(*app) => false,
+                Action::GoodPush => self.seen.jobs[SITE] == JobState::Absent,
                 Action::Up(_) | Action::Rollback(_) => *state == JobState::Running,
                 Action::Compose(Verb::Recreate | Verb::RenewVolumes, _) => {
                     *state == JobState::Running

@@ -9,7 +9,7 @@ use super::host::Disk;
 use super::model::Model;
 use super::sequence::Action;
 use super::world::{HOSTS, World, items, text, until};
-use super::{boot, projects};
+use super::{boot, git, projects};
 
 /// The report of a success.
 pub(super) type Outcome = Result<Value, Failure>;
@@ -36,6 +36,8 @@ pub(super) fn perform(world: &World, model: &Model, action: Action) -> Outcome {
         }
         Action::Compose(..) => Err(Failure::Skipped),
         Action::Project(change, app) => projects::perform(world, change, app),
+        Action::GoodPush => git::push(world, "good"),
+        Action::BadPush => git::push(world, "bad"),
         Action::GoodUpdate(service) => {
             publish(world, model, service, "good");
             update(world, app_of(service), "", "applied")

@@ -61,6 +61,8 @@ pub(super) fn check(world: &World, trace: &Trace, modes: &Modes) {
             | Action::GoodUpdate(_)
             | Action::BadUpdate(_)
             | Action::Rollback(_)
+            | Action::GoodPush
+            | Action::BadPush
             | Action::Rebuild
     );
     for app in APPS.into_iter().filter(|app| action.app().is_none_or(|it| it == *app)) {

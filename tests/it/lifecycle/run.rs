@@ -6,8 +6,9 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::apps::{APPS, SERVICES, STORES};
+use super::apps::{DIRECTORY_APPS, SERVICES, SITE, STORES};
 use super::containers::{self, Files, Mode, Modes};
+use super::git;
 use super::host::DiskFault;
 use super::model::{Model, Trace};
 use super::network::Addresses;
@@ -46,6 +47,8 @@ pub(super) fn run(binary: &Path, label: &str, steps: &[Step]) -> Option<Violatio
         // Without a channel, the server looks for no problems.
         let _receiver = Receiver::on(TcpListener::bind("10.0.0.1:8000").unwrap());
         world.cli(0, "alert add webhook http://10.0.0.1:8000").unwrap();
+        let has_site = steps.iter().flat_map(|it| &it.0).any(|it| it.0.app() == Some(SITE));
+        let _daemon = has_site.then(|| git::serve(&world.dir));
         let mut begun = 0;
         let result = catch_unwind(AssertUnwindSafe(|| {
             let mut run = Run {
@@ -55,7 +58,9 @@ pub(super) fn run(binary: &Path, label: &str, steps: &[Step]) -> Option<Violatio
                 files: Files::default(),
                 addresses: Addresses::default(),
             };
-            for action in APPS.map(Action::Up).into_iter().chain([Action::Backup]) {
+            let starts = DIRECTORY_APPS.map(Action::Up).into_iter();
+            for action in starts.chain(has_site.then_some(Action::GoodPush)).chain([Action::Backup])
+            {
                 run.step(&format!("{label}, setup"), &Step::of(action));
             }
             for (index, step) in steps.iter().enumerate() {
@@ -105,6 +110,7 @@ impl Run<'_> {
         let builds = self.writers.builds();
         let trace = Trace { outcomes, during, after, builds, had_fault, was_full };
         self.model.check(world, &trace);
+        git::check(world, &trace, &self.writers);
         self.files.check(&trace, &self.writers);
         self.addresses.check(&trace, &self.writers, &self.model.seen.homes);
     }
@@ -150,6 +156,7 @@ impl Run<'_> {
             }
             return Err(operation.to_string());
         }
+        git::idle(world)?;
         let modes = containers::modes(world);
         self.idle(&modes)?;
         containers::check_alerts(world, &modes)?;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::apps::{APPS, App, Kind, SERVICES, STORES, app_of, store};
+use super::apps::{App, DIRECTORY_APPS, Kind, SERVICES, SITE, STORES, app_of, store};
 use super::containers::Verb;
 use super::host::{Disk, DiskFault};
 use super::projects::Change;
@@ -12,6 +12,8 @@ use crate::agent::cluster::rng::Rng;
 const FIRST_SERVICE_SEED: u64 = 1000;
 /// The first seed that also changes the records of projects.
 const FIRST_PROJECT_SEED: u64 = 2000;
+/// The first seed whose actions are about the project from git.
+const FIRST_GIT_SEED: u64 = 3000;
 
 /// Every action is valid in every state, so that any step can be removed from a sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,6 +25,9 @@ pub(super) enum Action {
     /// Runs a command for one service of a running job.
     Compose(Verb, &'static str),
     Project(Change, App),
+    /// Deploys a new commit of the project from git.
+    GoodPush,
+    BadPush,
     /// Updates a service.
     GoodUpdate(&'static str),
     BadUpdate(&'static str),
@@ -71,6 +76,7 @@ impl Action {
             Self::GoodUpdate(service) | Self::BadUpdate(service) | Self::Compose(_, service) => {
                 Some(app_of(service))
             }
+            Self::GoodPush | Self::BadPush => Some(SITE),
             Self::RestoreVolume(name) => Some(store(name).app()),
             _ => None,
         }
@@ -187,10 +193,26 @@ fn draw(rng: &mut Rng, seed: u64, app: App, is_second: bool) -> Action {
     pick(rng, &weighted.into_iter().flat_map(copies).collect::<Vec<Action>>())
 }
 
+/// Draws an operation and then a push, or a push and then a fault or an operation.
+fn draw_git_step(rng: &mut Rng) -> Step {
+    use Action::{Backup, BadPush, CollectGarbage, GoodPush, Kill, Move, Project, Reboot, Restore};
+    let (push, host) = (pick(rng, &[GoodPush, BadPush]), pick(rng, &[0, 0, 1]));
+    let (restore, edit) = (Restore(SITE, 0), Project(Change::SetValue, SITE));
+    let earlier = pick(rng, &[Backup, restore, Move(SITE), edit]);
+    let later = pick(rng, &[Kill(host), Reboot(host), CollectGarbage, restore, Move(SITE), edit]);
+    let delay = pick(rng, &[100, 300, 600, 1200, 2400]);
+    match rng.below(4) {
+        0 => Step::of(push),
+        1 => Step::of(earlier),
+        2 => Step(vec![(earlier, 0), (push, delay)]),
+        _ => Step(vec![(push, 0), (later, delay)]),
+    }
+}
+
 /// Returns the sequence of a seed. A longer one begins with the same steps.
 pub(super) fn generate(seed: u64, length: usize) -> Vec<Step> {
     let rng = &mut Rng::new(seed);
-    let (mut steps, mut remedies, mut app) = (Vec::new(), Vec::new(), pick(rng, &APPS));
+    let (mut steps, mut remedies, mut app) = (Vec::new(), Vec::new(), pick(rng, &DIRECTORY_APPS));
     // Slow boots run alone, between the other steps.
     let mut boots = Rng::new(!seed);
     while steps.len() < length {
@@ -204,9 +226,13 @@ pub(super) fn generate(seed: u64, length: usize) -> Vec<Step> {
             steps.push(Step::of(remedies.remove(0)));
             continue;
         }
+        if seed >= FIRST_GIT_SEED {
+            steps.push(draw_git_step(rng));
+            continue;
+        }
         // Most faults need several actions on the same app.
         if rng.below(2) == 0 {
-            app = pick(rng, &APPS);
+            app = pick(rng, &DIRECTORY_APPS);
         }
         let first = draw(rng, seed, app, false);
         let mut step = Step::of(first);
