@@ -1,16 +1,22 @@
 //! Keeps users with the role Operator from the tasks that expose their host. A node that allows
-//! such tasks allows them for every submitter, and a shell or a variable controls one too.
+//! such tasks allows them for every submitter, and a shell or a variable controls one too. The
+//! same holds for a task with a policy, because its identity is not confined.
 //!
 //! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use serde_json::{Map, Value};
 use stead_model::acl::rules::HostVolumeCapability::{MountReadonly, MountReadwrite};
+use stead_model::acl::rules::{
+    NamespaceRule, NodePoolCapability, OperatorCapability, VariableCapability,
+};
 use stead_model::acl::user::OPERATOR_POLICY;
-use stead_model::acl::{Acl, Denied, Permission};
+use stead_model::acl::{Acl, AclPolicy, Capability, Denied, Level, Permission, Rules};
 use stead_model::bind_mount::{bind_mounts, device_paths, items};
-use stead_model::{Job, Task, TaskGroup, VariableKey, host_image, named_volume};
+use stead_model::container::hooks::Hooks;
+use stead_model::{Job, Task, TaskGroup, VariableKey, consul, host_image, named_volume};
 use stead_server::secrets::implicit_acl;
 use stead_state::State;
 
@@ -19,15 +25,24 @@ const DEFAULT_CAPABILITIES: &str = "audit_write chown dac_override fowner fsetid
     net_bind_service setfcap setgid setpcap setuid sys_chroot";
 const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
 const HARMLESS_DEVICES: [&str; 3] = ["/dev/dri", "/dev/dri/renderD128", "/dev/net/tun"];
+const KEY_FUNCTIONS: [&str; 6] = ["key", "keyOrDefault", "ls", "safeLs", "tree", "safeTree"];
+/// The capabilities that this module restricts.
+const CONTROLLING: [Capability; 5] = [
+    Capability::SubmitJob,
+    Capability::RegisterJob,
+    Capability::RevertJob,
+    Capability::DispatchJob,
+    Capability::AllocExec,
+];
 
-fn is_confined(acl: &Acl) -> bool {
-    matches!(acl, Acl::Limited { policies, .. } if policies.iter().any(|it| it.name == OPERATOR_POLICY))
+pub(crate) fn has_policy(acl: &Acl, name: &str) -> bool {
+    matches!(acl, Acl::Limited { policies, .. } if policies.iter().any(|it| it.name == name))
 }
 
 /// Authorizes control of a job. That also affects its stored version, and each job that mounts one
 /// of its named volumes.
 pub(crate) fn check_job(acl: &Acl, state: &State, job: &Job) -> Result<(), Denied> {
-    if !is_confined(acl) {
+    if !has_policy(acl, OPERATOR_POLICY) {
         return Ok(());
     }
     let own = named_volumes(job);
@@ -36,16 +51,75 @@ pub(crate) fn check_job(acl: &Acl, state: &State, job: &Job) -> Result<(), Denie
             && (other.id == job.id || !own.is_disjoint(&named_volumes(other)))
     };
     for other in std::iter::once(job).chain(state.jobs().map(|it| &**it).filter(is_affected)) {
-        if let Some(what) = other.task_groups.iter().find_map(|group| of_group(acl, group)) {
+        let access = other.task_groups.iter().find_map(|group| of_group(acl, group));
+        let found = access.map(|what| format!("access to the host through {what}")).or_else(|| {
+            let policy = policies(state, other).find(|it| !adds_nothing(acl, &it.rules))?;
+            Some(format!("the permissions of the ACL policy {:?}", policy.name))
+        });
+        if let Some(what) = found {
             let relation =
                 if other.id == job.id { "" } else { " shares a volume with this one, and" };
             return Err(Denied(format!(
-                "{:?}{relation} has access to the host through {what}, which needs the role Admin",
+                "{:?}{relation} has {what}, which needs the role Admin",
                 other.id
             )));
         }
     }
     Ok(())
+}
+
+/// Returns the policies that are attached or granted to any task that the job could have.
+fn policies<'a>(state: &'a State, job: &'a Job) -> impl Iterator<Item = &'a Arc<AclPolicy>> {
+    let id = implicit_acl::owner(job);
+    state.acl_policies().filter(move |policy| {
+        policy
+            .job_acl
+            .as_ref()
+            .is_some_and(|it| it.has(&job.namespace, [id, it.group.as_str(), it.task.as_str()]))
+            || state.has_vault_grant(&policy.name, &job.namespace, id)
+    })
+}
+
+/// Whether a task with these rules can do only what the Operator can. A pattern is treated as a name.
+fn adds_nothing(acl: &Acl, rules: &Rules) -> bool {
+    // Mounting a host volume also needs `submit-job`, and stead has no quotas.
+    let Rules { namespaces, node_pools, agent, node, operator, plugin, host_volumes: _, quota: _ } =
+        rules;
+    let holds = |level: Option<Level>, permission: fn(Level) -> Permission<'static>| {
+        level.is_none_or(|level| level == Level::Deny || acl.allows(permission(level)))
+    };
+    holds(agent.as_ref().map(|it| it.policy), Permission::Agent)
+        && holds(node.as_ref().map(|it| it.policy), Permission::Node)
+        && holds(plugin.as_ref().map(|it| it.policy), Permission::Plugin)
+        && holds(operator.as_ref().and_then(|it| Level::named(&it.policy)), Permission::Operator)
+        && operator
+            .iter()
+            .flat_map(|it| &it.capabilities)
+            .all(|it| *it == OperatorCapability::Deny || acl.allows(Permission::Servers(*it)))
+        && node_pools.iter().all(|pool| {
+            pool.capabilities.iter().all(|it| {
+                *it == NodePoolCapability::Deny || acl.allows(Permission::NodePool(&pool.name, *it))
+            })
+        })
+        && namespaces.iter().all(|rule| adds_nothing_in_namespace(acl, rule))
+}
+
+fn adds_nothing_in_namespace(acl: &Acl, rule: &NamespaceRule) -> bool {
+    let holds = |it: &Capability| {
+        *it == Capability::Deny
+            || (!CONTROLLING.contains(it) && acl.allows(Permission::In(&rule.name, &[*it])))
+    };
+    rule.capabilities.iter().all(holds)
+        && rule.variables.iter().flat_map(|it| &it.paths).all(|path| {
+            let key = VariableKey::new(rule.name.as_str(), path.path_spec.as_str());
+            path.capabilities.iter().all(|it| match it {
+                VariableCapability::Deny => true,
+                VariableCapability::List | VariableCapability::Read => {
+                    acl.allows(Permission::Variable(&key, *it))
+                }
+                VariableCapability::Write | VariableCapability::Destroy => false,
+            })
+        })
 }
 
 fn named_volumes(job: &Job) -> BTreeSet<&str> {
@@ -58,27 +132,65 @@ fn of_group(acl: &Acl, group: &TaskGroup) -> Option<&'static str> {
         let capability = if volume.read_only { MountReadonly } else { MountReadwrite };
         volume.kind != "csi" && !acl.allows(Permission::HostVolume(&volume.source, capability))
     });
-    volume.map(|_| "a host volume").or_else(|| group.tasks.iter().find_map(of_task))
+    let has_network = group.networks.iter().any(|it| !matches!(it.mode.as_str(), "" | "host"));
+    let mut configs = group.tasks.iter().filter_map(|task| task.config.as_ref());
+    if volume.is_some() {
+        Some("a host volume")
+    } else if configs.any(|config| has_host_sysctl(config, has_network)) {
+        Some("`sysctl` without a network of its own")
+    } else {
+        group.tasks.iter().find_map(of_task)
+    }
 }
 
-/// Authorizes a change of a variable that tasks read without a policy.
+fn has_host_sysctl(config: &Map<String, Value>, has_network: bool) -> bool {
+    let may_contain = |key: &str, text: &str| {
+        let mut values = items(config, key).iter().map(Value::to_string);
+        values.any(|value| value.contains(text) || value.contains("${") || value.contains("%{"))
+    };
+    may_contain("sysctl", "net") && (!has_network || may_contain("network_mode", "\"host\""))
+}
+
+/// Authorizes a change of a variable that tasks may read.
 pub(crate) fn check_variable(acl: &Acl, state: &State, key: &VariableKey) -> Result<(), Denied> {
-    if !is_confined(acl) {
+    if !has_policy(acl, OPERATOR_POLICY) {
         return Ok(());
     }
     let (namespace, path): (&str, &str) = (&key.namespace, &key.path);
-    for job in state.jobs().filter(|job| job.namespace == namespace) {
-        for group in &job.task_groups {
-            let mut paths = group
+    let is_consul_key = path.starts_with(consul::KV_PREFIX);
+    let is_granted = |policy: &Arc<AclPolicy>| {
+        let alone = Acl::Limited { policies: vec![Arc::clone(policy)], own: None };
+        alone.allows(Permission::Variable(key, VariableCapability::Read))
+    };
+    for job in state.jobs() {
+        let mut own = job.task_groups.iter().flat_map(|group| {
+            group
                 .tasks
                 .iter()
-                .flat_map(|task| implicit_acl::paths(job, &group.name, &task.name));
-            if paths.any(|own| own == path) {
-                check_job(acl, state, job)?;
-            }
+                .flat_map(move |task| implicit_acl::paths(job, &group.name, &task.name))
+        });
+        if (job.namespace == namespace && own.any(|it| it == path))
+            || (is_consul_key && may_read_keys(job))
+            || policies(state, job).any(is_granted)
+        {
+            check_job(acl, state, job).map_err(|Denied(cause)| {
+                Denied(format!("the job {:?} can read this variable, and {cause}", job.id))
+            })?;
         }
     }
     Ok(())
+}
+
+/// Whether a template may read the Consul-compatible store, which needs no policy.
+fn may_read_keys(job: &Job) -> bool {
+    let tasks = job.task_groups.iter().flat_map(|group| &group.tasks);
+    tasks.flat_map(|task| &task.templates).any(|template| {
+        let actions = template.embedded_tmpl.split(template.left_delim.as_str()).skip(1);
+        let actions = actions.filter_map(|it| it.split(template.right_delim.as_str()).next());
+        let mut words =
+            actions.flat_map(|it| it.split(|c: char| !c.is_alphanumeric() && !"$._".contains(c)));
+        !template.source_path.is_empty() || words.any(|word| KEY_FUNCTIONS.contains(&word))
+    })
 }
 
 fn of_task(task: &Task) -> Option<&'static str> {
@@ -86,6 +198,10 @@ fn of_task(task: &Task) -> Option<&'static str> {
         Some("the `raw_exec` driver")
     } else if host_image::written(task).is_some() {
         Some("an image at a host path")
+    } else if Hooks::of(task).is_none_or(|it| {
+        it.pre_start.iter().chain(&it.post_start).chain(&it.pre_stop).any(|hook| hook.privileged)
+    }) {
+        Some("a privileged hook")
     } else {
         of_config(task.config.as_ref()?)
     }
@@ -117,7 +233,10 @@ fn of_config(config: &Map<String, Value>) -> Option<&'static str> {
             only(&["pid_mode", "ipc_mode", "uts_mode", "cgroupns"], is_private),
         ),
         ("`cap_add`", only(&["cap_add"], is_default)),
-        ("`security_opt`", only(&["security_opt"], |it| !it.contains("unconfined"))),
+        (
+            "an unconfined profile",
+            only(&["security_opt", "apparmor_profile"], |it| !it.contains("unconfined")),
+        ),
         ("a device", has_no_device && only(&["device_cgroup_rules"], |_| false)),
         ("a host path", has_no_path),
         ("the driver options of a volume", driver_options(config).into_iter().all(is_tmpfs)),
@@ -157,6 +276,7 @@ mod tests {
         for config in [
             json!({ "privileged": "true" }),
             json!({ "pid_mode": "host" }),
+            json!({ "apparmor_profile": "unconfined" }),
             json!({ "cap_add": ["sys_admin"] }),
             json!({ "devices": [{ "host_path": "/dev/sda" }] }),
             json!({ "volumes": ["/etc/localtime:/etc/localtime"] }),

@@ -156,7 +156,11 @@ pub(crate) fn check(
             acl.check(Permission::Variable(&key, capability))
         }
         Requirement::ConsulKey(capability) => {
-            acl.check(Permission::Variable(&consul::variable_key(&unescape(name)), capability))
+            let key = consul::variable_key(&unescape(name));
+            if *request.method != Method::GET {
+                host_access::check_variable(acl, state, &key)?;
+            }
+            acl.check(Permission::Variable(&key, capability))
         }
         Requirement::AnyInNamespace => acl.check(Permission::Anything(name)),
         Requirement::NodePool(capability) => {

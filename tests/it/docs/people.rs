@@ -31,7 +31,7 @@ fn setup_leads_to_a_login_that_survives_the_loss_of_the_server() {
     print!("{}", on("server1", "install -D -t /etc/stead acme.hcl; setup_without_dns; cat first"));
     pebble.resolve(NAME, &["10.0.0.1"]);
     on("server1", "setup_with_dns; a_link_works_once; changes_by_hand");
-    on("server1", "operators_have_no_host_access; route_logins_follow_the_user");
+    on("server1", "stead user role anna operator; route_logins_follow_the_user");
     on("server1", "soon expect 'Change the role of anna to viewer' get owner $UI/ui/audit");
 
     on("server1", "stead backup init /root/backup; stead backup key >key; systemctl stop stead");
@@ -68,4 +68,10 @@ fn sessions_and_limits_apply_on_every_node() {
     on("server1", "systemctl stop stead");
     on("server2", "systemctl stop stead");
     on("server3", "systemctl restart stead; soon expect quorum get owner $UI/ui/servers");
+}
+
+#[test]
+fn roles_have_no_further_permissions() {
+    let Some(lab) = machines(&[("server1", 1)]) else { return };
+    lab.sh("server1", ". ./people.sh; stead setup; operators_have_no_host_access");
 }

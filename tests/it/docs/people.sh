@@ -94,8 +94,11 @@ changes_by_hand() {
 # job NAME TASK: prints a job with one task.
 job() { printf 'job "%s" {\ngroup "g" {\n%b\ntask "t" {\n%b\n}\n}\n}\n' "$1" "${3:-}" "$2"; }
 
+# attach JOB RULES
+attach() { printf '%b\n' "$2" | stead acl policy apply -namespace default -job "$1" attached -; }
+
 operators_have_no_host_access() {
-  stead user role anna operator
+  stead user invite -role operator
   local token container='driver = "docker"\nconfig {\nimage = "127.0.0.1:1/none"\nvolume_driver = "local"\n'
   token=$(stead acl token create -policy stead-viewer -policy stead-operator -t '{{.SecretID}}')
   job monitor "$container"'privileged = true\nvolumes = ["shared:/a"]\n}' 'count = 0' >monitor.hcl
@@ -106,6 +109,35 @@ operators_have_no_host_access() {
   expect "needs the role Admin" stead var put -token "$token" nomad/jobs/monitor a=b
   stead job run -detach -token "$token" plain.hcl
   stead var put -token "$token" nomad/jobs/plain a=b
+
+  local options run=(stead job run -detach -token "$token")
+  for options in 'network_mode = "host"\nsysctl = { "net.ipv4.ip_forward" = "1" }\n}' \
+    '}\nmeta {\nstead_hooks = jsonencode({ post_start = [{ args = ["true"], privileged = true }] })\n}'; do
+    job other "$container$options" 'count = 0' | expect "needs the role Admin" "${run[@]}" -
+  done
+  sed '1s/.*/job "batch" {\ntype = "batch"\nparameterized {}/' monitor.hcl | stead job run -detach -
+  expect "needs the role Admin" stead job dispatch -detach -token "$token" batch
+
+  attach plain 'namespace "*" { policy = "read" }\nnode { policy = "read" }'
+  "${run[@]}" plain.hcl
+  for options in 'node { policy = "write" }' 'namespace "default" { capabilities = ["submit-job"] }'; do
+    attach plain "$options"
+    expect 'ACL policy "attached"' "${run[@]}" plain.hcl
+  done
+  attach monitor 'namespace "default" {\nvariables {\npath "common/*" { capabilities = ["read"] }\n}\n}'
+  expect "can read this variable" stead var put -token "$token" common/script a=b
+  stead var put -token "$token" unrelated a=b
+  stead consul kv put -token "$token" script a
+  job keys "$container"'privileged = true\n}\ntemplate {\ndestination = "local/a"\ndata = "{{ key \\"script\\" }}"\n}' 'count = 0' |
+    stead job run -detach -
+  expect "can read this variable" stead consul kv put -token "$token" script b
+
+  job shell 'driver = "exec"\nconfig {\ncommand = "/bin/sleep"\nargs = ["600"]\n}' | "${run[@]}" -
+  local shell=(stead alloc exec -i=false -token "$token" -job shell /bin/echo opened)
+  soon "${shell[@]}"
+  attach shell 'node { policy = "write" }'
+  expect "needs the role Admin" "${shell[@]}"
+  stead job stop -purge -detach shell
 }
 
 # The app does not listen, so a request that passes the login gets 502.
