@@ -47,6 +47,7 @@ pub(crate) async fn list(cx: &Context, query: &Query) -> HandlerResult {
     let filter_view = |job: &Arc<Job>| view::value(&redaction::job(query, job));
     let render = |state: &State, job: Arc<Job>| {
         let summary = state.job_summary(&job.key());
+        let job = if with_meta { redaction::job(query, &job) } else { job };
         view::job_stub(&job, summary.map(AsRef::as_ref), with_meta)
     };
     blocking_query::typed_rows(cx, query, &tables.map(Topic::Table), find, filter_view, render)
@@ -193,6 +194,7 @@ pub(crate) fn parse(query: &Query, body: &Bytes) -> HandlerResult {
 pub(crate) fn actions(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
     let state = cx.state()?;
     let job = state.job(key).ok_or_else(|| HttpError::not_found("job not found"))?;
+    let job = redaction::job(query, job);
     let tasks = job.task_groups.iter().flat_map(|g| g.tasks.iter().map(move |t| (g, t)));
     let actions = tasks.flat_map(|(group, task)| {
         task.actions.iter().map(move |action| {

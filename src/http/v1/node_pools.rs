@@ -138,7 +138,8 @@ pub(crate) async fn jobs(cx: &Context, query: &Query, name: &str) -> HandlerResu
         let jobs = jobs.filter(|job| query.includes_namespace(&job.namespace));
         let rows = jobs.map(|job| {
             let summary = state.job_summary(&job.key()).map(AsRef::as_ref);
-            (format!("{}.{}", job.namespace, job.id), view::job_stub(job, summary, with_meta))
+            let job = super::redaction::job(query, job);
+            (format!("{}.{}", job.namespace, job.id), view::job_stub(&job, summary, with_meta))
         });
         (state.tables_index(&tables), rows.collect())
     })

@@ -1,4 +1,5 @@
-//! Hides the literal values of a Compose project from callers that may only read its job.
+//! Hides the literal values of a Compose project from callers that may only read its job, and
+//! those of every job from the role Viewer.
 //!
 //! Compose files often have passwords in `environment`, commands and health checks. The stored job
 //! keeps them, so that no task restarts. A caller that may submit the job gets it unchanged, and so
@@ -7,15 +8,17 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::Value;
 use stead_model::acl::user::VIEWER_POLICY;
-use stead_model::acl::{Acl, Capability, Permission};
+use stead_model::acl::{Capability, Permission};
 use stead_model::container::HOOKS_META;
 use stead_model::project::{COMMAND_KEYS, is_project};
 use stead_model::{Allocation, Job, Service, ServiceRegistration, Task};
 
+use crate::host_access::has_policy;
 use crate::query::Query;
 
 const MASK: &str = "<redacted>";
@@ -25,14 +28,19 @@ const REVEALING: &[Capability] =
 
 /// Whether the job's values are hidden from the caller.
 pub(crate) fn applies(query: &Query, job: &Job) -> bool {
-    is_project(job) && !query.allows(Permission::In(&job.namespace, REVEALING))
+    (is_project(job) || has_policy(&query.principal().acl, VIEWER_POLICY))
+        && !query.allows(Permission::In(&job.namespace, REVEALING))
 }
 
 /// Returns the job as the caller may see it.
 pub(crate) fn job(query: &Query, job: &Arc<Job>) -> Arc<Job> {
     let mut job = Arc::clone(job);
     if applies(query, &job) {
-        for group in &mut Arc::make_mut(&mut job).task_groups {
+        let job = Arc::make_mut(&mut job);
+        job.payload = None;
+        mask_meta(&mut job.meta);
+        for group in &mut job.task_groups {
+            mask_meta(&mut group.meta);
             mask_services(&mut group.services);
             group.tasks.iter_mut().for_each(mask_task);
         }
@@ -47,8 +55,7 @@ pub(crate) fn alloc(query: &Query, alloc: &Allocation) -> Allocation {
 
 /// Returns the registration as the caller may see it.
 pub(crate) fn service(query: &Query, mut service: ServiceRegistration) -> ServiceRegistration {
-    if let Acl::Limited { policies, .. } = &query.principal().acl
-        && policies.iter().any(|it| it.name == VIEWER_POLICY)
+    if has_policy(&query.principal().acl, VIEWER_POLICY)
         && !query.allows(Permission::In(&service.namespace, REVEALING))
     {
         service.tags.iter_mut().for_each(mask_tag);
@@ -68,10 +75,31 @@ pub(crate) fn mask(text: &mut String) {
     MASK.clone_into(text);
 }
 
+/// Keeps stead's own settings, which clients interpret.
+fn mask_meta(meta: &mut BTreeMap<String, String>) {
+    meta.remove(HOOKS_META);
+    for (key, value) in meta {
+        if !key.starts_with("stead_") || key == "stead_backup_dump" {
+            mask(value);
+        }
+    }
+}
+
 fn mask_services(services: &mut [Service]) {
     for service in services {
-        service.checks.iter_mut().flat_map(|check| &mut check.args).for_each(mask);
         service.tags.iter_mut().chain(&mut service.canary_tags).for_each(mask_tag);
+        if let Some(sidecar) = service.connect.as_mut().and_then(|it| it.get_mut("SidecarTask")) {
+            *sidecar = Value::Null;
+        }
+        for check in &mut service.checks {
+            check.args.iter_mut().chain(check.header.values_mut().flatten()).for_each(mask);
+            if !check.body.is_empty() {
+                mask(&mut check.body);
+            }
+            if let Some((path, _)) = check.path.split_once('?') {
+                check.path = format!("{path}?{MASK}");
+            }
+        }
     }
 }
 
@@ -79,9 +107,15 @@ fn mask_task(task: &mut Task) {
     task.env.values_mut().for_each(mask);
     task.templates.iter_mut().map(|it| &mut it.embedded_tmpl).for_each(mask);
     mask_services(&mut task.services);
-    task.meta.remove(HOOKS_META);
-    if let Some(command) = task.meta.get_mut("stead_backup_dump") {
-        mask(command);
+    mask_meta(&mut task.meta);
+    task.actions.iter_mut().flat_map(|action| &mut action.args).for_each(mask);
+    for artifact in &mut task.artifacts {
+        mask(&mut artifact.getter_source);
+        artifact
+            .getter_options
+            .values_mut()
+            .chain(artifact.getter_headers.values_mut())
+            .for_each(mask);
     }
     for (key, value) in task.config.iter_mut().flatten() {
         mask_config(key, value, false);
@@ -90,8 +124,9 @@ fn mask_task(task: &mut Task) {
 
 fn mask_config(key: &str, value: &mut Value, is_inside: bool) {
     // `o` has the options of a network share.
-    let is_secret =
-        is_inside || COMMAND_KEYS.contains(&key) || matches!(key, "labels" | "o" | "auth");
+    let is_secret = is_inside
+        || COMMAND_KEYS.contains(&key)
+        || matches!(key, "labels" | "logging" | "o" | "auth");
     match value {
         Value::String(text) if is_secret => mask(text),
         Value::Array(items) => items.iter_mut().for_each(|it| mask_config(key, it, is_secret)),

@@ -74,4 +74,5 @@ fn sessions_and_limits_apply_on_every_node() {
 fn roles_have_no_further_permissions() {
     let Some(lab) = machines(&[("server1", 1)]) else { return };
     lab.sh("server1", ". ./people.sh; stead setup; operators_have_no_host_access");
+    lab.sh("server1", ". ./people.sh; viewers_see_no_passwords");
 }

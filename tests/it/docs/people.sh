@@ -140,6 +140,21 @@ operators_have_no_host_access() {
   stead job stop -purge -detach shell
 }
 
+viewers_see_no_passwords() {
+  local viewer reader path
+  viewer=$(stead acl token create -policy stead-viewer -t '{{.SecretID}}')
+  printf '%s "*" { policy = "read" }\n' namespace node_pool | stead acl policy apply reader -
+  reader=$(stead acl token create -policy reader -t '{{.SecretID}}')
+  job literal 'driver = "exec"\nconfig {\ncommand = "a"\nargs = ["hunter2"]\n}\nenv { KEY = "hunter2" }
+    artifact { source = "https://anna:hunter2@127.0.0.1:1/a" }\naction "a" {\ncommand = "a"\nargs = ["hunter2"]\n}' 'count = 0' |
+    sed '1a meta { key = "hunter2" }' | stead job run -detach -
+  for path in job/literal{,/versions,/actions,'/submission?version=0'} {,node/pool/all/}'jobs?meta=true'; do
+    expect hunter2 stead operator api -token "$reader" -X GET "/v1/$path"
+    [[ $(stead operator api -token "$viewer" -X GET "/v1/$path") != *hunter2* ]]
+  done
+  expect KEY stead job inspect -token "$viewer" literal
+}
+
 # The app does not listen, so a request that passes the login gets 502.
 route_logins_follow_the_user() {
   local FROM=127.0.0.3 ticket app=(get anna https://app.test/ -o /dev/null -w '%{http_code} %{redirect_url}')
