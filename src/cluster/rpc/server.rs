@@ -1,6 +1,7 @@
 //! A server's RPC listener: accepts connections from nodes and servers and dispatches their calls.
 
 use std::convert::Infallible;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -51,6 +52,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_PENDING_HANDSHAKES: usize = 512;
 /// Time to receive a complete request body.
 const REQUEST_BODY_TIMEOUT: Duration = Duration::from_mins(1);
+/// Further time for a new host that downloads the program with a valid ticket.
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_mins(30);
 /// Path prefix of forwarded HTTP API requests.
 pub(crate) const API_PREFIX: &str = "/v1/";
 /// Timeout of a call forwarded to the leader. It exceeds the five minutes that a blocking query may
@@ -196,11 +199,16 @@ impl RpcServer {
         let is_anonymous = certificate.is_none();
         let is_revocable = matches!(role, Ok(Role::Client)) && self.authority().is_some();
         let key = certificate.filter(|_| is_revocable).and_then(|it| removal::certified_key(it));
-        let serving = self.serve_requests(stream, role, key.as_deref());
+        let has_ticket = Arc::new(AtomicBool::new(false));
+        let serving = self.serve_requests(stream, role, key.as_deref(), &has_ticket);
         if rejection.is_err() {
             // Serve the peer just long enough to deliver the error or its first certificate.
-            let result =
-                tokio::time::timeout(REQUEST_BODY_TIMEOUT, serving).await.unwrap_or(Ok(()));
+            let mut serving = Box::pin(serving);
+            let mut result = tokio::time::timeout(REQUEST_BODY_TIMEOUT, &mut serving).await;
+            if result.is_err() && has_ticket.load(Ordering::Relaxed) {
+                result = tokio::time::timeout(DOWNLOAD_TIMEOUT, serving).await;
+            }
+            let result = result.unwrap_or(Ok(()));
             return if is_anonymous { result } else { result.and(rejection) };
         }
         serving.await
@@ -267,6 +275,7 @@ impl RpcServer {
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         role: Result<Role, RpcError>,
         key: Option<&str>,
+        has_ticket: &Arc<AtomicBool>,
     ) -> Result<(), RpcError> {
         let max_streams = match role {
             Ok(Role::Server) => MAX_SERVER_STREAMS,
@@ -275,12 +284,15 @@ impl RpcServer {
         let service = service_fn(|request: Request<Incoming>| {
             let admitted = key.map_or(Ok(()), |key| removal::check_key(&self.server.state(), key));
             let (rpc_server, role) = (self.clone(), admitted.and_then(|()| role.clone()));
-            let key = key.map(str::to_owned);
+            let (key, has_ticket) = (key.map(str::to_owned), Arc::clone(has_ticket));
             async move {
                 Ok::<_, Infallible>(if request.uri().path().starts_with(API_PREFIX) {
                     rpc_server.handle_api(request, role).await
                 } else if let Some(download) = binary_request(request.uri().path()) {
-                    rpc_response(stead_http::answer(&rpc_server.routes, download, Hop::First).await)
+                    let response =
+                        stead_http::answer(&rpc_server.routes, download, Hop::First).await;
+                    has_ticket.fetch_or(response.status().is_success(), Ordering::Relaxed);
+                    rpc_response(response)
                 } else {
                     let result = async {
                         if request.uri().path() == ENROLL_PATH {

@@ -152,6 +152,10 @@ fn add_a_node_from_the_web_ui() {
     };
     assert_eq!(status("http://10.0.0.1:4646/v1/regions"), "000", "the API stays on loopback");
     assert_eq!(status("https://10.0.0.1:4647/binary/00000000-0000-0000-0000-000000000000"), "404");
+    // A download may outlast the minute that other connections without a certificate get.
+    let slow = "curl -fsSk --limit-rate $(($(stat -c %s .cargo/bin/stead) / 75)) \
+                $(grep -o 'https://[^;]*' join.sh) | cmp - .cargo/bin/stead";
+    lab.sh("client1", slow);
     lab.sh("client1", "rm -f /usr/local/bin/stead; sh join.sh");
     wait_for_nodes(&lab, "server1", 2);
 }
