@@ -13,7 +13,7 @@ pub(crate) struct SecondFactor {
     /// In Base32.
     key: Secret,
     /// The time step of the last accepted code. Codes up to it are replays.
-    last_step: u64,
+    pub(crate) last_step: u64,
     /// Hashes of the unused recovery codes.
     pub(crate) recovery: Vec<String>,
 }

@@ -11,7 +11,7 @@ mod leader;
 mod routes;
 mod sessions;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use http::Method;
@@ -23,6 +23,7 @@ use stead_sys::error::ErrorKind;
 use stead_view::account::{SessionCall, SessionReply};
 use tokio::sync::{Semaphore, oneshot};
 
+use self::leader::unsaved::Unsaved;
 use crate::password::Hasher;
 use crate::throttle::{Bucket, Throttle};
 
@@ -40,6 +41,8 @@ pub struct Accounts {
     waiting: Semaphore,
     /// The leader checks every attempt, so its counts cover all agents. Leaf lock.
     throttle: Mutex<Throttle>,
+    /// Never held across an await.
+    unsaved: Mutex<Unsaved>,
     /// Held from reading a record until it is written, but never while a password is hashed.
     writing: tokio::sync::Mutex<()>,
 }
@@ -57,6 +60,7 @@ impl Accounts {
             hasher: Hasher::default(),
             waiting: Semaphore::new(MAX_WAITING_LOGINS),
             throttle: Mutex::default(),
+            unsaved: Mutex::default(),
             writing: tokio::sync::Mutex::default(),
         }
     }
@@ -68,7 +72,10 @@ impl Accounts {
             SessionCall::HasUsers => Ok(has_users(&store)),
             SessionCall::Find(key) => Ok(match sessions::find(&store, key)? {
                 Some(token) => SessionReply::Token(token),
-                None if store.0.is_followed() => SessionReply::NoSession,
+                None if store.0.is_followed() => self
+                    .unsaved()
+                    .find(&store, key)?
+                    .map_or(SessionReply::NoSession, SessionReply::Token),
                 None => {
                     self.ask_leader(&call, CONFIRM_TIMEOUT).await.unwrap_or(SessionReply::NoSession)
                 }
@@ -113,6 +120,10 @@ impl Accounts {
         let (sender, result) = oneshot::channel();
         self.cx.spawn("account change", async move { drop(sender.send(change.await)) });
         result.await.map_err(|_| fail(ErrorKind::Unavailable, "the agent is stopping"))?
+    }
+
+    fn unsaved(&self) -> MutexGuard<'_, Unsaved> {
+        self.unsaved.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn charge(&self, buckets: &[Bucket]) -> NodeApiResult<()> {

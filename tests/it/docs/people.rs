@@ -76,3 +76,9 @@ fn roles_have_no_further_permissions() {
     lab.sh("server1", ". ./people.sh; stead setup; operators_have_no_host_access");
     lab.sh("server1", ". ./people.sh; viewers_see_no_passwords");
 }
+
+#[test]
+fn an_owner_logs_in_while_the_disk_is_full() {
+    let Some(lab) = machines(&[("server1", 1)]) else { return };
+    lab.sh("server1", ". ./people.sh; a_full_disk_allows_logins");
+}

@@ -91,6 +91,28 @@ changes_by_hand() {
   expect "logged in" accept anna "$(stead user reset anna | secret)"
 }
 
+a_full_disk_allows_logins() {
+  local UI=http://127.0.0.1:4646 data=/var/lib/stead
+  mkdir -p $data
+  mount -t tmpfs -o size=256m,mode=711 none $data
+  stead setup
+  add owner admin
+  expect "No space left" dd if=/dev/zero of=$data/filler bs=1M
+  # Uses up the space that the log has reserved.
+  { echo 'node { policy = "read" }'; printf '# %060000d\n' 0; } >large.hcl
+  while stead acl policy apply "p$RANDOM" large.hcl; do :; done
+  expect "password is wrong" log_in phone owner wrong
+  for browser in phone laptop; do expect "logged in" log_in $browser owner; done
+  cp laptop.jar copy.jar
+  is_in copy
+  post laptop logout
+  is_out copy
+  rm $data/filler
+  is_in phone
+  soon stead user reset owner
+  is_out phone
+}
+
 # job NAME TASK: prints a job with one task.
 job() { printf 'job "%s" {\ngroup "g" {\n%b\ntask "t" {\n%b\n}\n}\n}\n' "$1" "${3:-}" "$2"; }
 

@@ -42,9 +42,13 @@ async fn dispatch(it: Arc<Accounts>, call: SessionCall) -> NodeApiResult<Session
     match call {
         SessionCall::HasUsers => Ok(has_users(&store)),
         SessionCall::Find(key) => {
-            Ok(sessions::find(&store, &key)?.map_or(SessionReply::NoSession, SessionReply::Token))
+            let unsaved = it.unsaved().find(&store, &key)?;
+            Ok(sessions::find(&store, &key)?
+                .or(unsaved)
+                .map_or(SessionReply::NoSession, SessionReply::Token))
         }
         SessionCall::End(key) => {
+            it.unsaved().end(&key);
             sessions::end(&store, &key).await.map(|()| SessionReply::NoSession)
         }
         SessionCall::Start(visitor, credential) => {
@@ -67,6 +71,7 @@ pub(super) fn consume_code(it: &Accounts, user: &mut Record, code: &str) -> Node
     let Some(factor) = &mut user.second_factor else { return Ok(()) };
     let buckets = [Bucket::Code(user.id.clone())];
     it.charge(&buckets)?;
+    factor.last_step = factor.last_step.max(it.unsaved().last_step(&user.id).unwrap_or_default());
     if !factor.consume(code, now()) {
         let text = "the code is wrong, or was already used; enter the next one";
         return Err(fail(ErrorKind::Invalid, text));
@@ -143,11 +148,21 @@ impl Attempt {
         if user.second_factor.is_some() && code.is_empty() {
             return Ok(SessionReply::NeedsCode);
         }
+        let recovery_codes = user.recovery_codes();
         if let Err(error) = consume_code(&self.it, &mut user, code) {
             if error.kind == ErrorKind::Invalid {
                 self.it.cx.audit(self.event(&user.name, "Log in with a wrong code").refused());
             }
             return Err(error);
+        }
+        // Only a write uses up a recovery code for good.
+        if self.store.0.raft().disk_trouble().is_some()
+            && user.recovery_codes() == recovery_codes
+            && let Some(token) = user.token(&self.store)
+        {
+            self.it.cx.audit(self.event(&user.name, "Log in"));
+            self.it.unsaved().start(&self.visitor.session, user);
+            return Ok(SessionReply::Token(token.secret_id.clone()));
         }
         self.start(user, "Log in").await
     }

@@ -4,3 +4,4 @@ pub(super) mod login;
 pub(super) mod people;
 pub(super) mod profile;
 mod record;
+pub(super) mod unsaved;

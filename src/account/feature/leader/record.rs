@@ -144,6 +144,10 @@ impl Record {
         store.0.change_acl(change).await.map(drop).map_err(|error| api_error(&error))
     }
 
+    pub(super) fn recovery_codes(&self) -> usize {
+        self.second_factor.as_ref().map_or(0, |it| it.recovery.len())
+    }
+
     pub(super) fn is_invitation(&self) -> bool {
         self.last_login == 0
     }
@@ -174,7 +178,7 @@ impl Record {
             role: role.map_or("custom", Role::word).to_owned(),
             status: status.to_owned(),
             second_factor: self.second_factor.is_some(),
-            recovery_codes: self.second_factor.as_ref().map_or(0, |it| it.recovery.len()),
+            recovery_codes: self.recovery_codes(),
             last_login: self.last_login,
             link_expires: self.link.as_ref().map_or(0, |link| link.expires),
         }
