@@ -74,6 +74,10 @@ a_link_works_once() {
   stead user role deputy viewer
   expect "already used" accept late "$link"
   expect "denied" post deputy people/invite role=admin
+  stead user role deputy admin
+  link=$(post deputy people/invite role=admin | secret | tail -n 1)
+  stead acl token delete "$(id_of deputy)"
+  expect "already used" accept late "$link"
 }
 
 changes_by_hand() {

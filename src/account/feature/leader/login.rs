@@ -191,8 +191,7 @@ impl Attempt {
     /// Returns the record of a valid link, with the name that the user will have.
     fn holder(&self, link: &Secret, name: &str) -> NodeApiResult<Record> {
         let hash = secrets::digest(link.reveal());
-        let has_link =
-            |it: &Record| it.link.as_ref().is_some_and(|it| it.hash == hash && it.expires > now());
+        let has_link = |it: &Record| it.open_link(&self.store).is_some_and(|it| it.hash == hash);
         let mut user = Record::all(&self.store)?.into_iter().find(has_link).ok_or_else(|| {
             fail(
                 ErrorKind::Invalid,

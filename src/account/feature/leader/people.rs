@@ -47,7 +47,7 @@ impl Request {
 
     fn user(&self, store: &Store) -> NodeApiResult<Record> {
         let (mut all, name) = (Record::all(store)?, self.name.as_str());
-        all.retain(|it| !it.has_expired());
+        all.retain(|it| !it.has_expired(store));
         let found = (all.iter().find(|it| it.id == name))
             .or_else(|| {
                 all.iter().find(|it| !name.is_empty() && it.name.eq_ignore_ascii_case(name))
@@ -62,7 +62,7 @@ impl Request {
 pub(crate) fn list(store: &Store) -> NodeApiResult<Vec<User>> {
     let mut all = Record::all(store)?;
     all.sort_by_key(|it| (it.is_invitation(), it.name.to_ascii_lowercase()));
-    Ok(all.iter().filter(|it| !it.has_expired()).map(|it| it.view(store)).collect())
+    Ok(all.iter().filter(|it| !it.has_expired(store)).map(|it| it.view(store)).collect())
 }
 
 /// Returns `None` if the request is for the first Admin, and there is one already.
@@ -84,7 +84,7 @@ pub(crate) async fn invite(
         }
     }
     for user in Record::all(&store)? {
-        if user.has_expired() {
+        if user.has_expired(&store) {
             user.delete(&store).await?;
         }
     }
@@ -166,7 +166,14 @@ async fn issue_link(
     secs: i64,
 ) -> NodeApiResult<UserLink> {
     let (secret, expires) = (secrets::random::<20>()?.to_lowercase(), now() + secs);
-    user.link = Some(Link { hash: secrets::digest(&secret), expires, issuer: issuer.to_owned() });
+    let needs_issuer =
+        store.0.state().acl_token(issuer).is_some_and(|it| it.expiration_time.is_never());
+    user.link = Some(Link {
+        hash: secrets::digest(&secret),
+        expires,
+        issuer: issuer.to_owned(),
+        needs_issuer,
+    });
     user.save(store).await?;
     let query = match user.name.as_str() {
         "" => String::new(),

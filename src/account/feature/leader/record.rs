@@ -55,6 +55,16 @@ pub(super) struct Link {
     pub(super) expires: i64,
     /// Accessor ID of the token that created the link, `setup`, or empty for root.
     pub(super) issuer: String,
+    /// Whether the link ends with the issuer's token. One of single sign-on would expire too soon.
+    #[serde(default)]
+    pub(super) needs_issuer: bool,
+}
+
+impl Link {
+    /// Whether the link still works. `is_admin` takes an accessor ID.
+    fn is_open(&self, now: i64, is_admin: impl FnOnce(&str) -> bool) -> bool {
+        self.expires > now && (!self.needs_issuer || is_admin(&self.issuer))
+    }
 }
 
 /// Returns a new name for the record `id`. It is ASCII, because apps receive it in a header, and so
@@ -75,9 +85,9 @@ pub(super) fn free_name(store: &Store, id: &str, name: &str) -> NodeApiResult<St
     // Apps behind a login and the audit log identify a caller by the token's name.
     let is_taken = ["root", "anonymous", "stead"].into_iter().any(is_same)
         || store.0.state().acl_tokens().any(|it| it.accessor_id != id && is_same(&it.name))
-        || Record::all(store)?
-            .iter()
-            .any(|it| is_same(&it.id) || (it.id != id && !it.has_expired() && is_same(&it.name)));
+        || Record::all(store)?.iter().any(|it| {
+            is_same(&it.id) || (it.id != id && !it.has_expired(store) && is_same(&it.name))
+        });
     if is_taken {
         let text =
             format!("the name {name} is reserved, or in use by a user or a token; choose another");
@@ -152,9 +162,16 @@ impl Record {
         self.last_login == 0
     }
 
+    pub(super) fn open_link(&self, store: &Store) -> Option<&Link> {
+        let state = store.0.state();
+        let is_admin =
+            |id: &str| state.acl_token(id).is_some_and(|it| Role::of(it) == Some(Role::Admin));
+        self.link.as_ref().filter(|link| link.is_open(now(), is_admin))
+    }
+
     /// Whether this is an invitation that can no longer be accepted.
-    pub(super) fn has_expired(&self) -> bool {
-        self.is_invitation() && self.link.as_ref().is_none_or(|link| link.expires <= now())
+    pub(super) fn has_expired(&self, store: &Store) -> bool {
+        self.is_invitation() && self.open_link(store).is_none()
     }
 
     /// Whether this is an Admin who can log in.
@@ -181,6 +198,21 @@ impl Record {
             recovery_codes: self.recovery_codes(),
             last_login: self.last_login,
             link_expires: self.link.as_ref().map_or(0, |link| link.expires),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_ends_at_its_time_or_with_its_issuer() {
+        for needs_issuer in [false, true] {
+            let link =
+                Link { hash: String::new(), expires: 100, issuer: String::new(), needs_issuer };
+            assert!(link.is_open(99, |_| true) && !link.is_open(100, |_| true));
+            assert_eq!(link.is_open(99, |_| false), !needs_issuer);
         }
     }
 }
