@@ -11,7 +11,7 @@ use stead_sys::clock;
 use stead_sys::error::ErrorKind;
 
 use super::Audit;
-use super::pages::{self, Ring};
+use super::leader::{self, Ring};
 
 const DEFAULT_PER_PAGE: usize = 50;
 /// More than a spool holds.
@@ -23,7 +23,7 @@ pub(super) const ALL: &[Route<Audit>] = routes! { |audit: Audit, r|
     Get "audit", Management, Leader => {
         // The log stays readable while it cannot be written, as on a full disk.
         drop(Box::pin(audit.send()).await);
-        respond(&list(pages::read(&audit.cx.store()?)?, &r)?)
+        respond(&list(leader::read(&audit.cx.store()?)?, &r)?)
     };
     Put "audit/entries", Management, Leader => from_server(audit, &r).await;
     Put "node-call/audit", Management, Leader => from_node(audit, &r).await;
@@ -34,7 +34,7 @@ fn batch(request: &FeatureRequest<'_>) -> NodeApiResult<Vec<Entry>> {
         return Err(fail(ErrorKind::Denied, "only agents can add audit entries"));
     }
     let entries: Vec<Entry> = decode(request.body)?;
-    Ok(entries.into_iter().take(MAX_BATCH).map(pages::bounded).collect())
+    Ok(entries.into_iter().take(MAX_BATCH).map(leader::bounded).collect())
 }
 
 async fn from_server(
@@ -46,7 +46,7 @@ async fn from_server(
     for ring in Ring::OF_SERVERS {
         let own: Vec<_> =
             entries.iter().filter(|it| Ring::of(&it.event) == ring).cloned().collect();
-        pages::append(&store, ring, own).await?;
+        leader::append(&store, ring, own).await?;
     }
     respond(&Value::Null)
 }
@@ -59,11 +59,11 @@ async fn from_node(audit: &Audit, request: &FeatureRequest<'_>) -> NodeApiResult
     let name = name.ok_or_else(|| fail(ErrorKind::NotFound, "node not found"))?;
     let now = clock::unix_nanos();
     let (rejected, others): (Vec<_>, Vec<_>) = (batch(request)?.into_iter())
-        .map(|it| pages::bounded(Entry { agent: name.clone(), time: it.time.min(now), ..it }))
+        .map(|it| leader::bounded(Entry { agent: name.clone(), time: it.time.min(now), ..it }))
         .partition(|it| Ring::of(&it.event) == Ring::Rejected);
     let _appending = audit.appending.lock().await;
-    pages::append(&store, Ring::Rejected, rejected).await?;
-    pages::append(&store, Ring::Nodes, others).await?;
+    leader::append(&store, Ring::Rejected, rejected).await?;
+    leader::append(&store, Ring::Nodes, others).await?;
     respond(&Value::Null)
 }
 

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use stead_model::audit::{Entry, Event};
 
-use super::pages::Ring;
+use super::leader::Ring;
 
 /// Time for which a repeated read is not recorded again, in nanoseconds. Programs poll.
 const READ_INTERVAL: i64 = 600_000_000_000;
