@@ -24,7 +24,7 @@ use crate::manifest::{Item, Kind};
 use crate::{Session, damage};
 
 /// Interval of the checks of the free space during a download.
-const SPACE_INTERVAL: Duration = Duration::from_millis(200);
+pub(super) const SPACE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// One node's part of a restore.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -279,8 +279,12 @@ impl Download<'_> {
             self.session.salvage(&item.snapshot, &item.path, dir, |it| report(it.done, it.total));
         // The item's size includes the holes of sparse files, so it does not show the space needed.
         let filled = async {
-            let error = until_full(work_dir).await;
-            io::Error::other(format!("{error}; {}", in_volume::HINT))
+            loop {
+                if let Err(error) = check_space(work_dir, 0) {
+                    return io::Error::other(format!("{error}; {}", in_volume::HINT));
+                }
+                tokio::time::sleep(SPACE_INTERVAL).await;
+            }
         };
         let salvaged = tokio::select! {
             salvaged = salvaged => salvaged,
@@ -300,16 +304,6 @@ impl Download<'_> {
         self.result.missing.extend(outcome.missing);
         self.result.warnings.extend(outcome.warnings);
         Ok(outcome.is_readable)
-    }
-}
-
-/// Waits until the file system of `dir` has too little space left for the tasks.
-pub(super) async fn until_full(dir: &Path) -> io::Error {
-    loop {
-        if let Err(error) = check_space(dir, 0) {
-            return error;
-        }
-        tokio::time::sleep(SPACE_INTERVAL).await;
     }
 }
 

@@ -3,17 +3,22 @@
 
 use std::path::{Path, PathBuf};
 
+use nix::sys::statvfs::statvfs;
 use serde::{Deserialize, Serialize};
 use stead_http::node_api::NodeApiResult;
+use stead_model::fault::{FULL_PERCENT, percent_used};
+use stead_sys::quota;
 
-use super::download::until_full;
+use super::download::SPACE_INTERVAL;
 use super::journal::{Entry, Operation};
 use super::survey::Survey;
 use super::{Local, Repository, engine_error};
-use crate::local::copier::check_space;
 use crate::manifest::Item;
 use crate::worker::protocol::ItemPath;
 use crate::{EngineError, Options, Session};
+
+/// A fuller disk soon raises an alert, and then loses its trash and its ended allocations.
+const MAX_USED_PERCENT: u64 = FULL_PERCENT - 5;
 
 /// The result for one item.
 #[derive(Debug, Serialize, Deserialize)]
@@ -42,30 +47,54 @@ pub(super) async fn run(
         let path: PathBuf = volume.and_then(|it| it.real.as_ref()).unwrap_or(&local.dir).clone();
         let mut operation = Operation::new(id);
         let entry = operation.add(local, survey, Entry { path, ..Entry::default() }).await?;
-        let tested = Box::pin(restore(local, &mut session, item, &entry.work_dir)).await;
-        results.push(tested.unwrap_or_else(Tested::Failed));
+        let dir = &entry.work_dir;
+        let mut tested = Tested::OnlyRead;
+        // The size of a node's images is unknown, so they are never written.
+        if item.path != crate::images::PATH && has_room(dir, item.size_bytes) {
+            tested = Box::pin(restore(local, &mut session, item, dir)).await;
+            if matches!(tested, Tested::OnlyRead) {
+                // The interruption has ended the worker.
+                session.close().await;
+                session = Session::open(&options).await.map_err(engine_error)?;
+            }
+        }
         operation.remove(local).await?;
+        if matches!(tested, Tested::OnlyRead) {
+            drop(local.phase(format!("verifying {}", item.label())));
+            let read = session.export(ItemPath::new(item, ""), &mut tokio::io::sink()).await;
+            tested = read.map_or_else(Tested::Failed, |()| Tested::OnlyRead);
+        }
+        results.push(tested);
     }
     Ok(results)
 }
 
-async fn restore(
-    local: &Local<'_>,
-    session: &mut Session,
-    item: &Item,
-    dir: &Path,
-) -> Result<Tested, EngineError> {
+/// Returns `OnlyRead` if it has stopped for lack of room, so that the item must be read instead.
+async fn restore(local: &Local<'_>, session: &mut Session, item: &Item, dir: &Path) -> Tested {
     let report = local.phase(format!("restoring a temporary copy of {}", item.label()));
-    // The size of a node's images is unknown, so they are never written.
-    if item.path == crate::images::PATH || check_space(dir, item.size_bytes).is_err() {
-        session.export(ItemPath::new(item, ""), &mut tokio::io::sink()).await?;
-        return Ok(Tested::OnlyRead);
-    }
     let copy = dir.join("test");
-    tokio::select! {
-        restored = session.restore(&item.snapshot, &item.path, &copy, |it| report(it.done, it.total)) => {
-            Ok(Tested::Restored { files: restored?.files })
+    let restored =
+        session.restore(&item.snapshot, &item.path, &copy, |it| report(it.done, it.total));
+    // Small files take more than their size, and the tasks keep writing.
+    let filled = async {
+        while has_room(dir, 0) {
+            tokio::time::sleep(SPACE_INTERVAL).await;
         }
-        error = until_full(dir) => Err(EngineError::local("write the copy", error)),
+    };
+    tokio::select! {
+        restored = restored => match restored {
+            Ok(restored) => Tested::Restored { files: restored.files },
+            Err(error) => Tested::Failed(error),
+        },
+        () = filled => Tested::OnlyRead,
     }
+}
+
+/// Returns whether the disk stays below [`MAX_USED_PERCENT`] with `bytes` more.
+fn has_room(dir: &Path, bytes: u64) -> bool {
+    let (Ok(space), Ok(stat)) = (quota::space(dir), statvfs(dir)) else { return false };
+    let blocks =
+        percent_used(space.used.saturating_add(bytes), space.available.saturating_sub(bytes));
+    let inodes = percent_used(stat.files().saturating_sub(stat.files_free()), stat.files_free());
+    blocks.max(inodes) < MAX_USED_PERCENT
 }
