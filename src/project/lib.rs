@@ -31,3 +31,4 @@ pub use api::CallerApi;
 pub use delete::inherited_values;
 pub use feature::Projects;
 pub use store::{Entry, Record};
+pub use volumes::of_project as volumes_of;

@@ -37,7 +37,7 @@ pub(crate) fn on_node(record: &Record, node: Option<&str>) -> Vec<HostVolume> {
 
 /// Returns the existing volumes that the project mounts, except external ones. A name is unique only
 /// on one node, so those of other nodes count only if the project has no job, and none on its own.
-pub(crate) fn of_project(record: &Record) -> NodeApiResult<Vec<HostVolume>> {
+pub fn of_project(record: &Record) -> NodeApiResult<Vec<HostVolume>> {
     let Some(entry) = record.current() else { return Ok(Vec::new()) };
     let (job, mut names) = (record.job(), BTreeSet::new());
     if let Some(job) = &job {

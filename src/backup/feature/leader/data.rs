@@ -14,10 +14,11 @@ use stead_feature::calls::read_json;
 use stead_feature::{Store, fail};
 use stead_http::feature_api::{FeatureRequest, FeatureResponse};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
-use stead_model::Node;
 use stead_model::acl::rules::HostVolumeCapability::{MountReadonly, MountReadwrite};
 use stead_model::acl::{Capability, Permission};
 use stead_model::host_volume::named_key;
+use stead_model::{JobKey, Node};
+use stead_project::{Record, volumes_of};
 use stead_sys::error::ErrorKind;
 use stead_sys::text::excerpt;
 use stead_view::{DataCopies, DataCopy, DataListing, DataSize, DataVolume, JobData};
@@ -145,12 +146,17 @@ pub(crate) async fn volumes(cx: &Backups, request: &FeatureRequest<'_>) -> NodeA
     }
     let store = &cx.store()?;
     let (nodes, mut requests) = (repository::nodes(store), Vec::new());
+    // A project keeps its volumes after a purge of its job.
+    let key = JobKey::new(job.namespace.as_str(), job.id.as_str());
+    let owned = volumes_of(&Record::read(store, &key)?)?;
     for node in &nodes {
+        let here = owned.iter().filter(|it| it.node_id.as_str() == node.id.as_str());
+        let keys = here.map(|it| named_key(&job.namespace, &it.name)).collect();
         requests.push(query::<Vec<(Item, Option<DataSize>)>>(
             cx,
             store,
             node,
-            Query::Measure(job.clone()),
+            Query::Measure(job.clone(), keys),
         ));
     }
     let (measured, backups) = tokio::join!(join_all(requests), read_backups(cx, store));

@@ -44,8 +44,9 @@ const MEASURE_TIMEOUT: Duration = Duration::from_secs(4);
 pub(crate) enum Query {
     /// Returns all items.
     Items,
-    /// Returns the items of a job, each with its size if it can be browsed.
-    Measure(JobRef),
+    /// Returns the items of a job, each with its size if it can be browsed. The volumes with
+    /// the given keys count as the job's.
+    Measure(JobRef, Vec<String>),
     List {
         item: Box<Item>,
         path: String,
@@ -74,9 +75,9 @@ pub(crate) async fn serve(cx: &Backups, body: &[u8]) -> NodeApiResult<FeatureRes
     let survey = Box::pin(survey::survey(&local, uses)).await?;
     match query {
         Query::Items => respond(&survey.items(&local)),
-        Query::Measure(job) => {
+        Query::Measure(job, keys) => {
             let mut items = survey.items(&local);
-            items.retain(|item| item.jobs.contains(&job));
+            items.retain(|item| item.jobs.contains(&job) || keys.contains(&item.volume_key));
             respond(&measure(&survey, items).await)
         }
         Query::List { item, path, after } => {
