@@ -30,7 +30,9 @@ fn stored(store: &Store, name: &str) -> NodeApiResult<Option<Settings>> {
 pub(crate) fn read(store: &Store, name: &str) -> NodeApiResult<BackupSetup> {
     let own = stored(store, name)?;
     let target = own.as_ref().map(|it| form::describe(&it.target));
-    Ok(BackupSetup { target, config: own.map_or_else(configure::defaults, |it| it.config) })
+    // A new target starts with the retention of the first.
+    let model = if own.is_some() { own } else { stored(store, MAIN)? };
+    Ok(BackupSetup { target, config: model.map_or_else(configure::defaults, |it| it.config) })
 }
 
 async fn complete(
