@@ -10,7 +10,7 @@ use stead_view::{
 
 use super::paragraphs;
 use crate::context::Context;
-use crate::error::Result;
+use crate::error::{Result, UiError};
 use crate::html::{Icon, Page, Section, Tab, Tone, card, command, field, format, notice};
 use crate::link;
 use crate::pages::settings_form::{certificates, lines, more, optional, plain, required, secret};
@@ -189,6 +189,10 @@ fn api_path(cx: &Context, suffix: &str) -> String {
 pub(super) async fn test(cx: &Context) -> Result<Outcome> {
     let body = json!(request(cx)?);
     let tested: BackupSetupTest = cx.api.put(&api_path(cx, "/test"), &body).await.map_err(plain)?;
+    if !tested.has_repository && given(cx, "key").is_some() {
+        return Err(UiError::invalid(format!("{} holds no backups.", tested.url))
+            .hint("Check the directory or bucket. To start new backups, clear the recovery key."));
+    }
     // A repeated test shows the same key, which the user may have saved already.
     let shown = given(cx, "new_key").filter(|_| given(cx, "key").is_none());
     let key = shown.unwrap_or_else(|| tested.new_key.reveal().to_owned());
