@@ -15,6 +15,7 @@ use crate::html::{
 };
 use crate::link;
 use crate::pages::editor::form::{output, plan_button};
+use crate::pages::variables::items::edited_value;
 use crate::response::Outcome;
 
 /// The file that a deployment from git generates.
@@ -42,7 +43,8 @@ pub(super) fn main_file(definition: &Definition) -> &str {
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
     let (view, page) = frame(cx, "Compose").await?;
     let (definition, main) = (&view.definition, main_file(&view.definition));
-    let path = Some(cx.query.get("file").trim()).filter(|it| !it.is_empty()).unwrap_or(main);
+    let path = cx.query.get("file").trim().trim_start_matches("./");
+    let path = Some(path).filter(|it| !it.is_empty()).unwrap_or(main);
     let is_editable = may_edit(cx, &view) && require_own_files(&view).is_ok();
     let exists = definition.files.0.contains_key(path);
     let others = definition
@@ -155,8 +157,8 @@ pub(super) fn diff(definition: &Definition, path: &str, new: &str) -> Markup {
 pub(super) async fn submit(cx: &Context) -> Result<Outcome> {
     let view = read_to_edit(cx).await?;
     require_own_files(&view)?;
-    let (path, new) = (cx.form.required("file")?, cx.form.get("source").replace("\r\n", "\n"));
-    let path = path.trim_start_matches("./");
+    let path = cx.form.required("file")?.trim_start_matches("./");
+    let new = edited_value(text(&view.definition, path), cx.form.get("source"));
     let details = diff(&view.definition, path, &new);
     let mut edit = Edit {
         ignores_docker_data: cx.form.flag("ignore_docker"),
