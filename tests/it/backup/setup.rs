@@ -1,9 +1,11 @@
-//! The routes behind the form of a target, against real S3 and SFTP servers.
+//! The form of a target and its routes, against real servers, and the test restore that follows.
 
 use std::fs;
+use std::process::Command;
 
 use serde_json::{Value, json};
 use stead_testkit::lab::Agent;
+use stead_testkit::{require_program, require_root};
 
 use super::runs::{put, refused, text};
 use super::servers::{self, S3_KEY_ID, S3_SECRET, S3Server, SSH_PASSWORD, SSH_USER, SftpServer};
@@ -15,6 +17,28 @@ fn assert_refused(agent: &Agent, route: &str, body: &Value, part: &str) -> Strin
     let error = refused(agent, &["operator", "api", "-X", "PUT", &path, &body.to_string()]);
     assert!(error.contains(part), "{error}");
     error
+}
+
+fn run_scenario(name: &str) {
+    if require_root() && ["busybox", "curl", "jq"].into_iter().all(require_program) {
+        let mut bash = Command::new("bash");
+        bash.args(["tests/differential/run.sh", STEAD, &format!("tests/it/backup/{name}.sh")]);
+        let output = bash.current_dir(env!("CARGO_MANIFEST_DIR")).output().unwrap();
+        println!("{}", String::from_utf8_lossy(&output.stdout));
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    }
+}
+
+#[test]
+fn the_forms_reach_real_servers() {
+    if servers::installed() && require_program("aiosmtpd") {
+        run_scenario("forms");
+    }
+}
+
+#[test]
+fn a_test_restore_spares_a_small_disk_and_leaves_no_copy() {
+    run_scenario("test-restore");
 }
 
 #[test]

@@ -71,6 +71,27 @@ fn version_ranges_are_followed_with_and_without_deployments() {
     assert_eq!(site.events(4), ["update-applied", "update-rolled-back"].repeat(2));
 }
 
+#[test]
+fn a_chosen_tag_outlasts_the_next_run_of_the_job_file() {
+    let Some(site) = Site::start() else { return };
+    site.push("web:1.0", SERVE);
+    let settings = "meta {\n stead_auto_update_observe = \"1s\"\n}\n\
+                    update {\n min_healthy_time = \"200ms\"\n}";
+    let file = site.job_file("web", "web:1.0", settings, "");
+    site.agent.ok(&["job", "run", &file]);
+    let newer = site.push("web:2.0", &format!("# 2.0\n{SERVE}"));
+    let apply = |tag: &str| {
+        let path = format!("/v1/updates/apply?image={}&tag={tag}", site.image("web"));
+        site.agent.cli(&["operator", "api", "-X", "PUT", &path, r#"{"JobID": "web"}"#])
+    };
+    assert!(!apply("3.0").status.success());
+    let applied = apply("2.0");
+    assert!(applied.status.success(), "{applied:?}");
+    assert_eq!(site.await_update("web", 1)["Status"], "applied");
+    site.agent.ok(&["job", "run", "-detach", &file]);
+    assert_eq!(site.image("web"), newer);
+}
+
 /// A new job version would end the observation, and with it the rollback.
 #[test]
 fn the_autoscaler_waits_for_an_update() {
