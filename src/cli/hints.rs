@@ -20,7 +20,7 @@ const COMMANDS: &[(&str, &str, &str)] = &[
     ("stead", "uninstall", "`stead setup -uninstall` removes stead, and `stead project delete NAME` an app"),
     ("stead", "secret secrets env", "`stead var put PATH KEY=VALUE` stores a secret; for a project, see `stead project env`"),
     ("stead", "domain domains route routes proxy", "`stead ingress status` lists the routes; for a project, see `stead project domain`"),
-    ("stead", "password passwd", "use `stead user reset NAME`"),
+    ("stead user", "password passwd", "use `stead user reset NAME`"),
     ("stead", "dashboard web open", "use `stead ui`"),
     ("stead", "catalog", "use `stead app search`"),
     ("stead node server", "add join", "`stead operator join-token` prints the token for `stead setup -join ADDRESS` on the new host"),
@@ -28,6 +28,7 @@ const COMMANDS: &[(&str, &str, &str)] = &[
     ("backup", "create now start", "use `stead backup run`"),
     ("backup", "setup enable add", "use `stead backup init`"),
     ("backup", "delete remove rm", "`stead backup prune` deletes the backups that the retention no longer keeps"),
+    ("git", "pull push sync fetch", "use `stead git deploy NAME`"),
     ("image", "prune", "use `stead image gc`"),
     ("system", "prune", "`stead system gc` removes finished jobs, and `stead image gc` unused images"),
     ("user", "add create", "use `stead user invite`"),
@@ -40,7 +41,7 @@ const RELATED: [&[&str]; 3] = [
     &["revert", "rollback", "undo"],
 ];
 
-/// Parts of Nomad's error texts, each with the fix.
+/// Parts of error texts, each with the fix. `*` separates several parts of one text.
 #[rustfmt::skip]
 const ERRORS: &[(&str, &str)] = &[
     ("Must supply data", "add the items after the path, as in `stead var put app/db password=secret`"),
@@ -62,6 +63,13 @@ const ERRORS: &[(&str, &str)] = &[
     ("no volumes with prefix", "`stead volume status` lists the volumes"),
     ("ACL policy not found", "`stead acl policy list` lists the policies"),
     ("Please specify the task", "add -task NAME before the ID"),
+    ("`bash` not found", "many images have only sh"),
+    ("project \"set\" not found", "omit the verb, as in `stead project env NAME KEY=VALUE`"),
+    ("project \"*has no version", "`stead project history NAME` lists the versions"),
+    ("project \"*\" not found", "`stead project list` lists the projects"),
+    ("invalid project name*ml`", "the name precedes the file, as in `stead project apply NAME FILE`"),
+    ("repository \"*\" not found", "`stead git list` lists the repositories"),
+    ("user \"*\" not found", "`stead user list` lists the users"),
     ("Missing peer id", "pass -peer-id with an ID from `stead operator raft list-peers`"),
     ("Eval broker is not paused", "pause it with `stead operator scheduler set-config -pause-eval-broker=true`"),
 ];
@@ -71,8 +79,19 @@ const MAX_SUGGESTIONS: usize = 4;
 
 /// Returns the fix for an error that has none of its own.
 pub(super) fn for_error(text: &str) -> Option<String> {
-    let found = ERRORS.iter().find(|(part, _)| text.contains(part) && !text.contains("hint:"));
+    let has = |parts: &str| parts.split('*').all(|part| text.contains(part));
+    let found = ERRORS.iter().find(|(parts, _)| has(parts) && !text.contains("hint:"));
     found.map(|(_, hint)| (*hint).to_owned())
+}
+
+/// The fix for a number after `-tail`, which is Docker's form.
+pub(crate) const TAIL: &str = "pass the number of lines with -n, as in `stead logs -n 5 NAME`";
+
+/// Returns the fix for arguments that do not parse.
+pub(super) fn for_arguments(args: &[String]) -> Option<String> {
+    let line = args.get(1..)?.join(" ");
+    let count = line.strip_prefix("logs ")?.split_once("--tail")?.1.trim_start_matches([' ', '=']);
+    count.starts_with(|c: char| c.is_ascii_digit()).then(|| TAIL.to_owned())
 }
 
 /// Returns the fix for `typed`, the unknown subcommand in `args`.

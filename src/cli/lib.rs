@@ -353,6 +353,7 @@ fn report_usage_error(mut error: clap::Error, args: &[String], usage_exit_code: 
     }
     let typed = error.get(ContextKind::InvalidSubcommand).map(ToString::to_string);
     let hint = typed.and_then(|typed| hints::for_command(&program(), args, &typed));
+    let hint = hint.or_else(|| hints::for_arguments(args));
     if hint.is_some() {
         // These are similar only in their spelling.
         error.remove(ContextKind::SuggestedSubcommand);

@@ -85,7 +85,8 @@ pub(crate) async fn run_named(
 ) -> Outcome {
     let client = connection.client();
     if !args.job
-        && let Some(found) = named::find(&client, &args.alloc, args.group.as_deref()).await?
+        && let Some(found) =
+            named::find(&client, &args.alloc, args.group.as_deref(), "exec").await?
     {
         // Where there is no choice, a task's name is the command, as in `exec proxy nginx -t`.
         if args.task.is_none()

@@ -70,13 +70,19 @@ pub(crate) struct NamedArgs {
     args: Args,
 }
 
-pub(crate) async fn run_named(
-    NamedArgs { mut args }: NamedArgs,
-    connection: &Connection,
-) -> Outcome {
+pub(crate) async fn run_named(NamedArgs { args }: NamedArgs, connection: &Connection) -> Outcome {
+    let is_count = |word: &str| word.parse::<u16>().is_ok();
+    let has_count =
+        args.tail && (is_count(&args.alloc) || args.task.as_deref().is_some_and(is_count));
+    let printed = print_named(args, connection).await;
+    printed.map_err(|failure| if has_count { failure.hint(crate::hints::TAIL) } else { failure })
+}
+
+async fn print_named(mut args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     if !args.job
-        && let Some(found) = named::find(&client, &args.alloc, args.group.as_deref()).await?
+        && let Some(found) =
+            named::find(&client, &args.alloc, args.group.as_deref(), "logs").await?
     {
         let name = args.task_flag.as_deref().or(args.task.as_deref());
         let has_lines = args.stdout == args.stderr && args.bytes.is_none();

@@ -29,11 +29,15 @@ pub(super) async fn find(
     client: &Client,
     name: &str,
     group: Option<&str>,
+    command: &str,
 ) -> Result<Option<NamedJob>, Failure> {
     let could_be_id = name.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
     let job = match resolve::job(client, name).await {
         Ok(job) if job.id == name || !could_be_id => job,
-        Err(failure) if !could_be_id => return Err(failure),
+        Err(failure) if !could_be_id => {
+            let hint = service_hint(client, name, command).await.or(failure.hint);
+            return Err(Failure { hint, ..failure });
+        }
         _ => return Ok(None),
     };
     let json: Value = job.get(client, "", "Error querying job").await?;
@@ -53,6 +57,18 @@ pub(super) async fn find(
             .hint(format!("`stead status {}` lists its groups", job.id)));
     }
     Ok(Some(NamedJob { job, is_project: json["Meta"][PROJECT_META].is_string(), tasks }))
+}
+
+/// Returns the fix if `name` is a task, a service or a container, and not its job.
+async fn service_hint(client: &Client, name: &str, command: &str) -> Option<String> {
+    let allocs: Vec<Value> = client.get_json("/v1/allocations", &[]).await.ok()?;
+    let container = name.trim_end_matches(|c: char| c.is_ascii_digit());
+    allocs.iter().find_map(|alloc| {
+        let job = alloc["JobID"].as_str()?;
+        let mut tasks = alloc["TaskStates"].as_object()?.keys();
+        let task = tasks.find(|task| *task == name || format!("{job}-{task}-") == container)?;
+        Some(format!("name its job or project, as in `stead {command} -task {task} {job}`"))
+    })
 }
 
 impl NamedJob {

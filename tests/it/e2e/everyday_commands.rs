@@ -56,6 +56,9 @@ fn logs_and_exec_take_the_name_of_a_job() {
         eventually(line, || (agent.cli(&words(line)).stdout == expected.as_bytes()).then_some(()));
     }
     assert!(error_of(&agent, "exec pair true").contains("stead exec -task back pair"));
+    for line in ["logs front", "logs pair-front-1"] {
+        assert!(error_of(&agent, line).contains("stead logs -task front pair"));
+    }
     assert!(error_of(&agent, "logs pair side").contains("stead logs -task front pair"));
 }
 
@@ -76,6 +79,13 @@ fn synonyms_work_and_mistakes_name_their_fix() {
         ("node status garage", "`stead node status`"),
         ("namespace status nope", "`stead namespace list`"),
         ("volume status nope", "`stead volume status`"),
+        ("logs --tail=5 shop", "-n 5"),
+        ("logs shop --tail 5", "-n 5"),
+        ("project show shop", "`stead project list`"),
+        ("project env set shop A=b", "omit the verb"),
+        ("project apply c.yaml", "NAME FILE"),
+        ("git deploy shop", "`stead git list`"),
+        ("git pull", "`stead git deploy NAME`"),
         ("update", "`stead job upgrade NAME`"),
         ("job run -detatch a.hcl", "'-detach'"),
         ("job run compose.yaml", "`stead compose"),
