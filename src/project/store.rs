@@ -243,7 +243,7 @@ impl Record {
         self.current().ok_or_else(missing)
     }
 
-    pub(crate) fn entry(&self, number: u64) -> NodeApiResult<&Entry> {
+    pub fn entry(&self, number: u64) -> NodeApiResult<&Entry> {
         self.head.entries.iter().find(|it| it.version.number == number).ok_or_else(|| {
             fail(ErrorKind::NotFound, format!("project {:?} has no version {number}", self.key.id))
         })

@@ -16,6 +16,8 @@ echo PASSWORD=original >"$WORK/values"
 push first
 stead git add -poll 0 -env-file "$WORK/values" http://127.0.0.1:9000/cgi-bin/git/site.git
 inside web 'echo mine >/www/upload'
+stead backup init -no-backup "$WORK/backups"
+stead backup run
 echo two >html/index.html
 push second
 stead git update -url http://127.0.0.1:9000/site.git site
@@ -45,3 +47,13 @@ push followed
 notify
 ends deployed
 prints 'Git LFS' field '.Deployments[0].Message'
+
+# A restore replaces a commit that is not healthy yet. That is no success, and is not rolled back.
+echo '    healthcheck: {test: "false", start_period: 5m}' >>compose.yaml
+push hangs
+notify
+eventually prints "$(git rev-parse HEAD)" field .CurrentCommit
+stead backup restore -yes -job site
+ends failed
+prints 'restored commit stays' field '.Deployments[0].Message'
+[ "$(page)" = one ]

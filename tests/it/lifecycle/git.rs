@@ -67,6 +67,7 @@ pub(super) fn push(world: &World, version: &str) -> Outcome {
     let found = until(|| idle(world));
     let own = items(&found["Deployments"]).find(|it| it["Commit"] == id.as_str());
     let own = own.ok_or_else(|| Failure::Reported(found["Problem"].to_string()))?;
+    assert!(version == "good" || own["Status"] == "failed", "a broken commit succeeds: {own}");
     let is_expected = match version {
         "good" => own["Status"] == "deployed",
         _ => text(&own["Message"]).ends_with("The previous commit is running"),

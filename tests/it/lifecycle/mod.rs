@@ -209,6 +209,7 @@ fn known_pushes_survive_operations() {
         Step(vec![(Move(SITE), 0), (GoodPush, 300)]),
         Step(vec![(Restore(SITE, 0), 0), (BadPush, 300)]),
         Step(vec![(Backup, 0), (GoodPush, 100)]),
+        Step(vec![(BadPush, 0), (Move(SITE), 1200)]),
         Step(vec![(BadPush, 0), (Kill(0), 1200)]),
     ]);
     steps.extend([Rebuild, GoodPush].map(Step::of));

@@ -86,10 +86,19 @@ pub(super) async fn verify(run: &mut Run<'_>) -> NodeApiResult<()> {
     let is_update = run.journal.project_version.is_some_and(|it| it > 0);
     let waits: Vec<_> =
         keys.iter().map(|key| observe(run.store, key, run.journal.since, is_update)).collect();
-    let Err(error) = try_join_all(waits).await else { return Ok(()) };
+    let result = try_join_all(waits).await;
     let is_leased =
         keys.iter().any(|key| stead_operation::Lease::of_job(&run.store.0.state(), key).is_some());
     run.await_leases(&keys).await;
+    if super::project::is_replaced(run)? {
+        return Err(fail(ErrorKind::Conflict, "a restore has replaced the commit"));
+    }
+    // A job that an operation has scaled to zero counts as healthy.
+    let error = match result {
+        Ok(_) if !is_leased => return Ok(()),
+        Ok(_) => return Err(fail(ErrorKind::Unavailable, "the services were changed meanwhile")),
+        Err(error) => error,
+    };
     if is_leased || (run.journal.project_version.is_some() && await_start(run).await) {
         return Err(fail(ErrorKind::Unavailable, "the services were stopped meanwhile"));
     }

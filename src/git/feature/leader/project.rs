@@ -299,6 +299,20 @@ fn describe(Problem { file, line, message, hint, .. }: &Problem) -> String {
     )
 }
 
+/// Returns the commit of a version of the project, or of its current one.
+fn commit_of(run: &Run<'_>, version: Option<u64>) -> NodeApiResult<Option<String>> {
+    let record = stead_project::Record::read(run.store, &run.record.project_key())?;
+    let entry = version.map_or_else(|| record.current(), |number| record.entry(number).ok());
+    let source = entry.map(|it| record.definition(it)).transpose()?.map(|it| it.source);
+    Ok(if let Some(Source::Git { commit, .. }) = source { Some(commit) } else { None })
+}
+
+/// Returns whether the project has another commit than the deployment, as after a restore.
+pub(super) fn is_replaced(run: &Run<'_>) -> NodeApiResult<bool> {
+    Ok(run.journal.project_version.is_some()
+        && commit_of(run, None)?.is_some_and(|it| it != run.deployment.commit))
+}
+
 /// Restores the files of the previous commit. Values and domains that were set meanwhile stay.
 pub(super) async fn roll_back(run: &mut Run<'_>) -> NodeApiResult<&'static str> {
     let (key, name) = (run.record.project_key(), run.record.name.clone());
@@ -311,11 +325,14 @@ pub(super) async fn roll_back(run: &mut Run<'_>) -> NodeApiResult<&'static str> 
     if run.store.0.state().job(&key).is_none() {
         return Ok("The project was deleted");
     }
+    if is_replaced(run)? && commit_of(run, None)? != commit_of(run, Some(version))? {
+        return Ok("The restored commit stays");
+    }
     run.log("Rolling back to the previous commit").await;
     let since = run.store.0.state().index();
     let mut undone = Ok(());
     for id in run.journal.nodes.clone() {
-        undone = undone.and(Target::find(run, &id)?.merge(run, None).await);
+        undone = undone.and(Target::find(run, &id)?.after_move(run).merge(run, None).await);
     }
     check_running(run, version)?;
     if let Err(error) = Box::pin(restore_record(run, version)).await {

@@ -49,6 +49,13 @@ impl Target {
         found.map(Self).ok_or_else(|| invalid(format!("the project's node {id:.8} does not exist")))
     }
 
+    /// Returns the node to which the working copy has moved, or else this one.
+    pub(super) fn after_move(self, run: &Run<'_>) -> Self {
+        let state = run.store.0.state();
+        let holder = state.nodes().find(|it| has_volume(run, it, GIT_DATA_SUFFIX)).cloned();
+        holder.filter(|_| !has_volume(run, &self.0, GIT_DATA_SUFFIX)).map_or(self, Self)
+    }
+
     async fn send(&self, run: &Run<'_>, path: &str, body: Body) -> NodeApiResult<Body> {
         let sent =
             timeout(CALL_TIMEOUT, Box::pin(run.git.call_node(&self.0, Method::PUT, path, body)));
