@@ -32,6 +32,8 @@ pub(crate) struct Findings {
     pub(crate) images: BTreeSet<String>,
     /// Names of the volumes that the project can create.
     pub(crate) volumes: BTreeSet<String>,
+    /// Names of the networks that seem to be the project's own.
+    pub(crate) networks: BTreeSet<String>,
     /// Whether the project's `x-stead-login` is `true`.
     pub(crate) has_login: bool,
     /// Whether a host path or an external volume can have data of the project.
@@ -58,6 +60,8 @@ pub(crate) fn examine(name: &str, definition: &Definition, host: &str) -> Result
     let other = Findings::of(name, &switched, host)?;
     found.risks.extend(other.risks);
     found.images.extend(other.images);
+    found.volumes.extend(other.volumes);
+    found.networks.extend(other.networks);
     if found.risks.len() > MAX_RISKS
         || found.risks.iter().any(|it| it.detail.len() > MAX_DETAIL_BYTES)
     {
@@ -110,7 +114,7 @@ fn kind_of_key(key: &str, value: &Value) -> Option<Kind> {
         "external_links" | "extra_hosts" => Some(Kind::SharedNetwork),
         LOGIN_KEY => (text != "true").then_some(Kind::NoLogin),
         "x-stead-backup" | "x-stead-auto-update-snapshot" => {
-            (text == "false").then_some(Kind::NoBackup)
+            (!matches!(text.as_str(), "true" | "dependencies")).then_some(Kind::NoBackup)
         }
         _ if key.starts_with("x-stead-auto-update") => None,
         _ if key.starts_with("x-stead-") => Some(Kind::NoBackup),
@@ -216,6 +220,8 @@ impl Findings {
                 || is_special
             {
                 self.add(Kind::SharedNetwork, "", &format!("{key} {}", describe(keys)));
+            } else {
+                self.networks.insert(network.name.clone());
             }
         }
         for object in project.secrets.values().chain(project.configs.values()) {

@@ -79,6 +79,7 @@ fn each_request_is_listed_after_interpolation() {
         ("post_start: [{command: a, privileged: true}]", "", Privilege, "post_start"),
         ("ports: ['443:1']", "", PublicPort, "443"),
         ("labels: {traefik.http.routers.a.rule: 'Host(`b.test`)'}", "", Route, "b.test"),
+        ("x-stead-backup: live", "", RiskKind::NoBackup, "live"),
         ("x-stead-login: 'false'", "", NoLogin, "false"),
     ] {
         let compose =

@@ -77,6 +77,13 @@ refused 'is not known to belong' stead app install -name site own/crash
 accept -login off -domain site.internal templates/site
 eventually prints "^$secret " web https://site.internal
 
+# The name of an entry's own network can be that of another project's.
+printf 'services: {db: {image: "bb:1", init: true, command: sleep 999, networks: [back]}}\nnetworks: {back: {}}' >other.yaml
+compose -p my_shop -f other.yaml up -d
+sed '1i x-stead-app: {name: Neighbor}
+s/back/shop_back/' other.yaml >own/apps/crash.yaml
+refused 'Shared network: my_shop_back, with my_shop' stead app install -name my own/crash
+
 # A new leader has no cache, and an index that is down keeps its list.
 rm -r "$WORK/data/catalog"
 restart_agent KILL

@@ -13,7 +13,7 @@ use stead_feature::{Caller, decode, fail, now};
 use stead_http::Body;
 use stead_http::feature_api::FeatureRequest;
 use stead_http::node_api::NodeApiResult;
-use stead_model::JobKey;
+use stead_model::{JobKey, project};
 use stead_sys::error::ErrorKind;
 use stead_sys::ids::uuid;
 use stead_sys::tasks::cpu_bound;
@@ -149,6 +149,19 @@ impl<'a> Draft<'a> {
         Ok(names.find(|name| found.volumes.contains(name) || is_kept(name)))
     }
 
+    /// Lists the networks that other jobs are in. `a_b_c` can belong to the projects `a` and `a_b`.
+    fn add_shared_networks(&self, found: &mut Findings) -> NodeApiResult<()> {
+        let state = self.apps.cx.server()?.state();
+        for job in state.jobs().filter(|job| job.namespace == self.namespace) {
+            for name in job.task_groups.iter().flat_map(|group| project::networks(job, group)) {
+                if found.networks.contains(&name) {
+                    found.add(RiskKind::SharedNetwork, "", &format!("{name}, with {}", job.id));
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Adapts a new project to the data of an earlier one, or refuses it. Returns warnings.
     fn respect_data(&self, definition: &mut Definition) -> NodeApiResult<Vec<Problem>> {
         let name = &self.request.name;
@@ -192,6 +205,7 @@ impl<'a> Draft<'a> {
             entry.define(request, &mut Generator::new(seed.into(), now())).map_err(invalid)?;
         let warnings = self.respect_data(&mut definition)?;
         let mut found = self.examine(&definition)?;
+        self.add_shared_networks(&mut found)?;
         if entry.is_built_in() {
             // These entries exclude only caches.
             found.risks.retain(|risk| risk.kind != RiskKind::NoBackup);
