@@ -122,6 +122,19 @@ fn a_template_gives_values_domains_and_files() {
 }
 
 #[test]
+fn a_template_with_only_subdomains_serves_the_chosen_domain() {
+    let template = r#"
+        variables.main = "${domain}"
+        [config]
+        domains = [{serviceName = "web", port = 1, host = "a.${main}"}, {serviceName = "web", port = 2, host = "b.${main}"}]
+        env.URLS = "http://a.${main},http://b.${main}"
+    "#;
+    let definition = define(WEB, Some(template)).unwrap();
+    assert_eq!(definition.domains, ["web:1=app.example.com", "web:2=b.app.example.com"]);
+    assert_eq!(definition.values.0["URLS"], "https://app.example.com,https://b.app.example.com");
+}
+
+#[test]
 fn a_template_has_limits() {
     let doubling: Vec<String> =
         (1..30).map(|n| format!("v{n} = '${{v{0}}}${{v{0}}}'", n - 1)).collect();

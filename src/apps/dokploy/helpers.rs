@@ -15,7 +15,7 @@ use crate::generator::Generator;
 const MAX_EXPANDED_BYTES: usize = 2 << 20;
 const MAX_DEPTH: usize = 32;
 const MAX_LENGTH: usize = 4096;
-const MAX_HOSTS: usize = 32;
+pub(super) const MAX_HOSTS: usize = 32;
 const JWT_LIFETIME_SECS: i64 = 10 * 365 * 24 * 3600;
 
 pub(super) struct Expander<'a> {

@@ -2,7 +2,7 @@
 
 mod helpers;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use stead_compose::catalog::HEADER_KEY;
@@ -11,7 +11,7 @@ use stead_compose::record::{Definition, MAIN_FILE};
 use stead_compose::{LoadOptions, MemoryFiles};
 use stead_sys::text::excerpt;
 
-use self::helpers::Expander;
+use self::helpers::{Expander, MAX_HOSTS};
 use crate::entry::{Entry, append};
 use crate::generator::Generator;
 use crate::risks::{first_error, load};
@@ -94,9 +94,16 @@ impl Template {
             let path = file_path(&expander.expand(&text(&mount["filePath"]))?)?;
             definition.files.0.insert(path, expander.expand(&text(&mount["content"]))?);
         }
+        use_chosen_host(&mut definition, host);
         // Dokploy runs a project in a sibling of `files`, and serves new domains without TLS.
         let mut compose = entry.files.compose.replace("../files", "./files");
-        for host in &expander.hosts {
+        let routed = definition.domains.iter().map(String::as_str).filter_map(host_of);
+        let hosts: BTreeSet<&str> =
+            routed.chain(expander.hosts.iter().map(String::as_str)).collect();
+        if hosts.len() > MAX_HOSTS {
+            return Err(format!("the template has more than {MAX_HOSTS} domains"));
+        }
+        for host in hosts {
             for text in definition.values.0.values_mut().chain(definition.files.0.values_mut()) {
                 *text = with_https(text, host);
             }
@@ -175,6 +182,26 @@ impl Template {
         let mut values = rendered.map_err(|all| first_error(&all))?.environment;
         values.retain(|name, _| !name.starts_with("COMPOSE_"));
         Ok(values)
+    }
+}
+
+fn host_of(route: &str) -> Option<&str> {
+    route.split(['=', '/']).nth(1)
+}
+
+/// Moves the first route to `host` if a template has only names below it, such as `app.${domain}`.
+fn use_chosen_host(definition: &mut Definition, host: &str) {
+    let Definition { domains, values, files, .. } = definition;
+    let hosts: Vec<&str> = domains.iter().map(String::as_str).filter_map(host_of).collect();
+    let first = hosts.first().copied().unwrap_or_default().to_owned();
+    let conflicts = |other: &&str| *other == host || (*other != first && other.contains(&first));
+    // The Compose file could derive the name from a value.
+    let is_derived = values.0.values().any(|value| value == host);
+    if !first.ends_with(&format!(".{host}")) || is_derived || hosts.iter().any(conflicts) {
+        return;
+    }
+    for text in domains.iter_mut().chain(values.0.values_mut()).chain(files.0.values_mut()) {
+        *text = text.replace(&first, host);
     }
 }
 
