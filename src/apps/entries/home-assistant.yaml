@@ -21,8 +21,14 @@ services:
       - |
         mkdir -p /config/.storage
         [ -s /config/.storage/http ] || cat >/config/.storage/http <<END
-        {"version": 1, "key": "http", "data": {"use_x_forwarded_for": true,
-         "trusted_proxies": ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10"]}}
+        {"version": 2, "minor_version": 2, "key": "http",
+         "data": {"yaml_migration_done": true, "pending": null, "stable": {
+          "use_x_forwarded_for": true,
+          "trusted_proxies": ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10"],
+          "server_port": 8123, "ssl_profile": "modern", "use_x_frame_options": true,
+          "cors_allowed_origins": ["https://cast.home-assistant.io"],
+          "ip_ban_enabled": true, "login_attempts_threshold": -1,
+          "created_at": "$$(date -u +%FT%T+00:00)", "error": null, "error_message": null}}}
         END
         exec /init
     expose: [8123]

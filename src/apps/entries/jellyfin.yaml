@@ -11,8 +11,9 @@ x-stead-app:
       default: /srv/media
       help: An absolute path on the server. The app can only read it.
   notes: >-
-    Finish the setup, and add a library for /media. Then turn off the stead login, so that TVs and
-    phones can connect.
+    Finish the setup, and add a library for /media. Under Networking, add the address that the
+    activity log shows for your login to "Known proxies", or every visitor counts as local. Then
+    turn off the stead login, so that TVs and phones can connect.
   update: {jellyfin: minor}
 
 services:

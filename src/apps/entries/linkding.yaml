@@ -21,7 +21,8 @@ services:
     volumes:
       - data:/etc/linkding/data
     healthcheck:
-      # The image has the command.
+      # The image has the command, with a timeout of one second.
+      timeout: 10s
       start_period: 5m
 
 volumes:

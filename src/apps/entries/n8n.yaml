@@ -19,7 +19,7 @@ services:
     restart: unless-stopped
     environment:
       N8N_EDITOR_BASE_URL: https://${APP_DOMAIN}/
-      WEBHOOK_URL: https://${APP_DOMAIN}/
+      N8N_WEBHOOK_URL: https://${APP_DOMAIN}/
       N8N_PROXY_HOPS: "1"
       GENERIC_TIMEZONE: ${TIME_ZONE}
       TZ: ${TIME_ZONE}
