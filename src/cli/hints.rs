@@ -17,7 +17,7 @@ const COMMANDS: &[(&str, &str, &str)] = &[
     ("stead job app project service", "log logs tail", "use `stead logs NAME`"),
     ("stead job app project service", "exec shell sh ssh attach", "use `stead exec NAME`"),
     ("stead", "install", "`stead setup` installs stead, and `stead app install APP` an app"),
-    ("stead", "uninstall", "`stead setup -uninstall` removes stead, and `stead project delete NAME` an app"),
+    ("stead", "uninstall", "`stead setup -remove` removes stead, and `stead project delete NAME` an app"),
     ("stead", "secret secrets env", "`stead var put PATH KEY=VALUE` stores a secret; for a project, see `stead project env`"),
     ("stead", "domain domains route routes proxy", "`stead ingress status` lists the routes; for a project, see `stead project domain`"),
     ("stead user", "password passwd", "use `stead user reset NAME`"),
@@ -44,6 +44,7 @@ const RELATED: [&[&str]; 3] = [
 /// Parts of error texts, each with the fix. `*` separates several parts of one text.
 #[rustfmt::skip]
 const ERRORS: &[(&str, &str)] = &[
+    ("a stead login needs ACLs", "add -login off to install the app without one"),
     ("Must supply data", "add the items after the path, as in `stead var put app/db password=secret`"),
     ("Variable not found", "`stead var list` lists the paths"),
     ("Variable does not contain", "`stead var get PATH` lists the items"),

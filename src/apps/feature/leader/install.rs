@@ -211,7 +211,7 @@ impl<'a> Draft<'a> {
             found.risks.retain(|risk| risk.kind != RiskKind::NoBackup);
         }
         if found.has_login && !definition.domains.is_empty() && !self.apps.cx.server()?.has_acl() {
-            let text = "a stead login needs ACLs, which are disabled; hint: enable them, or turn the login off";
+            let text = "a stead login needs ACLs, so enable them or turn the login off";
             return Err(invalid(text.to_owned()));
         }
         let wants_login = entry.has_login(request) || !entry.login_reason().is_empty();
