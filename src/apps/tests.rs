@@ -143,6 +143,7 @@ fn a_template_has_limits() {
         (doubling.as_str(), "expands to more than"),
         ("config.env.A = '${password:99999999999}'", "is above 4096"),
         ("config.mounts = [{filePath = '../compose.yaml'}]", "without `..`"),
+        ("config.domains = [{host = '${domain}'}]", "no `serviceName`"),
         ("a = 1\nb = ", "template.toml:2:"),
     ] {
         let error = define(WEB, Some(template)).unwrap_err();

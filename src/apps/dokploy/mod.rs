@@ -63,6 +63,9 @@ impl Template {
             items.filter(|item| !text(&item[required]).is_empty()).cloned().collect()
         };
         let (domains, mounts) = (list("domains", "serviceName"), list("mounts", "filePath"));
+        if list("domains", "host").iter().any(|it| text(&it["serviceName"]).is_empty()) {
+            return Err("template.toml: a domain has a `host`, but no `serviceName`".to_owned());
+        }
         // In TOML, an `env` that follows a domain belongs to that domain.
         let tables = domains.iter().chain([&root["config"]]);
         let env: Vec<String> = tables.flat_map(|table| env_lines(&table["env"])).collect();
