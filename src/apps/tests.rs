@@ -54,6 +54,17 @@ fn every_entry_converts_without_warnings_and_is_protected() {
 }
 
 #[test]
+fn the_login_outlasts_a_replaced_compose_file() {
+    let entry = format!("x-stead-app: {{name: a, web: 'web:80', login: open}}\n{WEB}");
+    let mut definition = define(&entry, None).unwrap();
+    definition.files.0.insert("compose.yaml".to_owned(), WEB.to_owned());
+    let options =
+        Options { domains: vec![definition.domains[0].parse().unwrap()], ..Options::default() };
+    let job = stead_compose::convert(&risks::load("app", &definition).unwrap().project, &options);
+    assert!(job.unwrap().text.contains("ingress.login=true"));
+}
+
+#[test]
 fn each_request_is_listed_after_interpolation() {
     use RiskKind::{
         DockerSocket, HostPath, NoLogin, Privilege, PublicPort, Route, SharedNetwork, SharedVolume,

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
+use super::{LOGIN_KEY, LOGIN_VALUE};
 use crate::project::{Extension, Project};
 use crate::record::{Definition, MAIN_FILE, Source};
 use crate::{Diagnostic, LoadOptions, MemoryFiles, Step};
@@ -82,6 +83,17 @@ impl Header {
 
     fn decode(value: &Json) -> Result<Self, String> {
         Self::deserialize(value).map_err(|error| format!("invalid `{HEADER_KEY}`: {error}"))
+    }
+}
+
+/// Keeps the login of an installed app whose Compose file was replaced by one without the key.
+pub(crate) fn keep_login(project: &mut Project, definition: &Definition) {
+    if matches!(definition.source, Source::Catalog { .. })
+        && let Some(value) = definition.values.0.get(LOGIN_VALUE)
+        && let Some(service) = project.services.first()
+    {
+        let login = Extension { location: service.location.clone(), value: value.as_str().into() };
+        project.extensions.entry(LOGIN_KEY.to_owned()).or_insert(login);
     }
 }
 

@@ -20,8 +20,8 @@ use serde::{Deserialize, Serialize};
 use stead_model::Items;
 
 pub use self::domain::follow_domain;
-pub(crate) use self::header::apply;
 pub use self::header::{HEADER_KEY, Header, Input, UpdateRanges};
+pub(crate) use self::header::{apply, keep_login};
 use crate::record::Preview;
 
 /// Name of the index whose entries are part of the binary.

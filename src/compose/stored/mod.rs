@@ -24,6 +24,7 @@ const NO_DIRECTORY: &str = "/pasted-project";
 /// Loads the project `name`.
 pub fn load(name: &str, definition: &Definition) -> Result<Loaded, Vec<Diagnostic>> {
     let (mut loaded, _) = replay(name, definition)?;
+    crate::catalog::keep_login(&mut loaded.project, definition);
     if definition.settings.directory.is_none() {
         mounts::embed(&mut loaded, &definition.files);
     }
