@@ -55,7 +55,12 @@ impl Contents {
     pub(crate) fn parse(format: Format, bytes: &[u8]) -> Result<Self, String> {
         let file = format.list_file();
         let items: Vec<&RawValue> = serde_json::from_slice(bytes).map_err(|error| {
-            format!("{file}:{}:{}: expected a JSON list", error.line(), error.column())
+            let cause = if error.is_data() {
+                "expected a JSON list"
+            } else {
+                "invalid JSON; check for comments and trailing commas"
+            };
+            format!("{file}:{}:{}: {cause}", error.line(), error.column())
         })?;
         if items.len() > MAX_ENTRIES {
             return Err(format!("{file} has more than {MAX_ENTRIES} entries"));
