@@ -59,6 +59,13 @@ fn catalog_entries_run_and_keep_their_data() {
 }
 
 #[test]
+fn catalog_dumps_can_be_imported() {
+    if require_program("pg_ctlcluster") {
+        catalog("dumps");
+    }
+}
+
+#[test]
 fn catalog_indexes_need_a_review() {
     catalog("indexes");
 }
