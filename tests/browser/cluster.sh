@@ -16,27 +16,13 @@ here=$(dirname "$(realpath "$0")")
 action=$1 dir=$(realpath -m "$2")
 shift 2
 cgroup=stead-browser-$(cksum <<<"$dir" | cut -d' ' -f1)
-
-# Retries a command for up to a minute.
-eventually() {
-  local deadline=$((SECONDS + 60))
-  until "$@" >/dev/null 2>&1; do
-    [ $SECONDS -lt $deadline ] || { echo "timed out waiting for: $*" >&2; tail -n 40 "$dir/agent.log" >&2; return 1; }
-    sleep 0.05
-  done
-}
-
-# Prints the host's process ID of the namespaces' PID 1. Fails if that process has exited.
-init_pid() {
-  local pid
-  pid=$(cat "$dir/init.pid") && grep -qzFx "$dir" "/proc/$pid/cmdline" && echo "$pid"
-}
+# shellcheck source-path=SCRIPTDIR source=support/namespaces.sh
+. "$here/support/namespaces.sh"
 
 inside() { nsenter --target "$(init_pid)" --net --mount --pid --uts env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin "$@"; }
 as_root() { inside "$dir/bin/stead" "$@"; }
 node_is_ready() { as_root node status -quiet -filter 'Status == "ready"' | grep .; }
 agent_has_exited() { ! inside sh -c 'kill -0 "$(cat /run/agent.pid)"'; }
-init_has_exited() { ! init_pid; }
 
 # Runs as PID 1. Private directories hide the real host's agent, resolvers and data.
 init() {
@@ -83,11 +69,7 @@ remove_cgroups() { find /sys/fs/cgroup -maxdepth 2 -name "$cgroup" -print0 | xar
 # The kernel kills all processes of a PID namespace with its PID 1, which releases the mounts and links. Only cgroups remain.
 down() {
   [ -e "$dir/config/cgroup.hcl" ] || return 0
-  local pid
-  if pid=$(init_pid 2>/dev/null); then
-    kill -KILL "$pid"
-    eventually init_has_exited
-  fi
+  kill_init
   eventually remove_cgroups
   rm -rf "$dir"
 }

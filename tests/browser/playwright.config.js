@@ -5,6 +5,15 @@ import { defineConfig } from "@playwright/test";
 /** The headless shell has no browser window to draw, which saves much CPU time. */
 const FIND_CHROMIUM = "command -v chromium-headless-shell || command -v chromium";
 const BEFORE_DEMO = ["empty.spec.js", "install-app.spec.js", "journey.spec.js", "maintenance.spec.js", "project-data.spec.js", "upkeep.spec.js", "people.spec.js", "project.spec.js"];
+/** The specs for cluster.sh and for hosts.sh. */
+const PROJECTS = {
+  // The first test that needs the demo's data seeds the cluster, so these run in order.
+  cluster: [
+    { name: "empty", testMatch: BEFORE_DEMO, use: { demo: false } },
+    { name: "demo", testIgnore: [...BEFORE_DEMO, "owner.spec.js"] },
+  ],
+  hosts: [{ name: "hosts", testMatch: "owner.spec.js", use: { demo: false } }],
+};
 
 export default defineConfig({
   testDir: "specs",
@@ -29,9 +38,5 @@ export default defineConfig({
       args: ["--disable-gpu", "--font-render-hinting=none"],
     },
   },
-  // The first test that needs the demo's data seeds the cluster, so these run in order.
-  projects: [
-    { name: "empty", testMatch: BEFORE_DEMO, use: { demo: false } },
-    { name: "demo", testIgnore: BEFORE_DEMO },
-  ],
+  projects: PROJECTS[process.env.STEAD_BROWSER_LAB ?? "cluster"],
 });

@@ -2,9 +2,12 @@
 # Runs the browser tests against a new agent, and removes it afterwards. See fixtures.js.
 #
 #   run.sh BINARY [PLAYWRIGHT_ARGUMENT…]
+#
+# With STEAD_BROWSER_LAB=hosts, it runs specs/owner.spec.js on the simulated hosts of hosts.sh instead.
 set -euo pipefail
 binary=$(realpath "${1:?usage: run.sh BINARY [PLAYWRIGHT_ARGUMENT…]}")
 shift
+lab=${STEAD_BROWSER_LAB:-cluster}.sh
 cd "$(dirname "$0")"
 
 # Records the skip in the format of src/testkit/skip.rs.
@@ -23,12 +26,12 @@ bash ../programs.sh ntfy >/dev/null
 bash install.sh ../oidc-provider
 
 work=$(mktemp -d)
-trap 'bash cluster.sh down "$work/cluster"; rm -rf "$work"' EXIT
+trap 'bash "$lab" down "$work/cluster"; rm -rf "$work"' EXIT
 mkdir "$work/tmp"
-bash cluster.sh up "$work/cluster" "$binary"
+bash "$lab" up "$work/cluster" "$binary"
 # Playwright and Chromium write their caches and profiles to these directories.
 export TMPDIR=$work/tmp XDG_CONFIG_HOME=$work/tmp XDG_CACHE_HOME=$work/tmp
-if ! bash cluster.sh exec "$work/cluster" node_modules/.bin/playwright test "$@"; then
+if ! bash "$lab" exec "$work/cluster" node_modules/.bin/playwright test "$@"; then
   echo "-- end of the agent's log --"
   tail -n 40 "$work/cluster/agent.log" | cut -c 1-400
   exit 1

@@ -14,19 +14,31 @@ fn run(interpreter: &str, arguments: &[&str]) {
 }
 
 /// Runs the specs that `arguments` select. The script records its own skips.
-fn playwright(output: &str, arguments: &[&str]) {
+fn playwright(lab: &str, output: &str, arguments: &[&str]) {
+    let lab = format!("STEAD_BROWSER_LAB={lab}");
     let output = format!("--output={}/browser/{output}", env!("CARGO_TARGET_TMPDIR"));
-    run("bash", &[&["tests/browser/run.sh", STEAD, &output], arguments].concat());
+    run(
+        "env",
+        &[&[lab.as_str(), "bash", "tests/browser/run.sh", STEAD, &output], arguments].concat(),
+    );
 }
 
 #[test]
 fn browser_journey() {
-    playwright("journey", &["specs/journey.spec.js"]);
+    playwright("cluster", "journey", &["specs/journey.spec.js"]);
 }
 
 #[test]
 fn browser_specs() {
-    playwright("specs", &["--grep-invert=journey.spec.js"]);
+    playwright("cluster", "specs", &["--grep-invert=journey.spec.js"]);
+}
+
+#[test]
+fn browser_owner_tasks() {
+    let has_programs = ["curl", "git", "openssl"].into_iter().all(require_program);
+    if has_programs && stead_testkit::conda_program("pebble").is_some() {
+        playwright("hosts", "owner", &[]);
+    }
 }
 
 fn check_release(version: &str) {

@@ -1,4 +1,4 @@
-// A repository from its form to its removal. STEAD_SCREENSHOTS names a directory for pictures.
+// A repository from its form to its removal.
 
 import { execFileSync, spawn } from "node:child_process";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
@@ -6,7 +6,8 @@ import { tmpdir } from "node:os";
 
 import { api, expect, logIn, secretOf, test } from "../fixtures.js";
 import { loadBusybox } from "../support/cluster.js";
-import { open, overflowOnPhone, violations } from "../support/crawl.js";
+import { open } from "../support/crawl.js";
+import { check } from "../support/steps.js";
 
 const PAGE = "/ui/git/pushed@default";
 const FILE = `services:
@@ -20,15 +21,6 @@ const FILE = `services:
 `;
 
 test.use({ demo: false });
-
-async function check(page, name) {
-  expect.soft([...(await violations(page)), ...(await overflowOnPhone(page))], name).toEqual([]);
-  const directory = process.env.STEAD_SCREENSHOTS;
-  for (const width of directory ? [360, 1280] : []) {
-    await page.setViewportSize({ width, height: 800 });
-    await page.screenshot({ path: `${directory}/${name}-${width}.png`, fullPage: true });
-  }
-}
 
 test("a push is deployed, and a broken one is explained", async ({ page, context, cleanup, faults }) => {
   test.slow();

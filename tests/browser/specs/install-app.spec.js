@@ -6,14 +6,10 @@ import { fileURLToPath } from "node:url";
 
 import { api, expect, stead, test } from "../fixtures.js";
 import { loadBusybox } from "../support/cluster.js";
-import { overflowOnPhone, violations } from "../support/crawl.js";
+import { check } from "../support/steps.js";
 
 const button = (page, name) => page.getByRole("button", { name, exact: true });
 const remove = (name) => api(`/v1/project/${name}?volumes=trash`, null, "DELETE");
-
-async function check(page) {
-  expect([...(await violations(page)), ...(await overflowOnPhone(page))]).toEqual([]);
-}
 
 test("a built-in app is installed with one click, and shows its password", async ({ page, cleanup }) => {
   const archive = `${process.env.STEAD_CLUSTER_DIR}/ntfy.tar`;

@@ -3,9 +3,8 @@ import { createHmac } from "node:crypto";
 
 import { api, expect, post, stead, test } from "../fixtures.js";
 import { asRoot } from "../support/cluster.js";
-import { open, overflowOnPhone, violations } from "../support/crawl.js";
-
-const PASSWORD = "correct horse battery";
+import { open } from "../support/crawl.js";
+import { accept, check, PASSWORD } from "../support/steps.js";
 
 test.use({ token: "none" });
 // Only root can remove the last Admin. Invitations are listed last, and end with their issuer.
@@ -22,19 +21,6 @@ function totp(key, stepsAhead = 0) {
   step.writeUInt32BE(Math.floor(Date.now() / 30_000) + stepsAhead, 4);
   const mac = createHmac("sha1", Buffer.from(bits.match(/.{8}/g).map((it) => parseInt(it, 2)))).update(step).digest();
   return String((mac.readUInt32BE(mac[19] & 15) & 0x7fffffff) % 1e6).padStart(6, "0");
-}
-
-async function check(page) {
-  expect.soft(await violations(page), page.url()).toEqual([]);
-  expect.soft(await overflowOnPhone(page), page.url()).toEqual([]);
-}
-
-async function accept(page, link, name) {
-  await open(page, link);
-  await page.getByLabel("Name").fill(name);
-  await page.getByLabel("Password").fill(PASSWORD);
-  await button(page, "Create account").click();
-  await expect(page).toHaveURL("/ui/");
 }
 
 const invite = async (role) => (await api("/v1/users/invite", { Role: role })).Path;

@@ -1,12 +1,12 @@
 // The checklist, the forms of backups and alerts, and the Data tab. This runs before the demo's apps start.
 
-import { once } from "node:events";
-import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
-import { createServer } from "node:http";
+import { existsSync, mkdirSync, writeFileSync } from "node:fs";
 
 import { api, expect, logIn, stead, test } from "../fixtures.js";
 import { loadBusybox } from "../support/cluster.js";
-import { open, overflowOnPhone, violations } from "../support/crawl.js";
+import { open } from "../support/crawl.js";
+import { startReceiver } from "../support/receiver.js";
+import { check, download } from "../support/steps.js";
 
 const SRV = `${process.env.STEAD_CLUSTER_DIR}/srv`;
 const TAB = "/ui/projects/diary@default/data";
@@ -20,34 +20,6 @@ const COMPOSE = `services:
 volumes:
   pages:
 `;
-
-async function inspect(page, name) {
-  expect.soft([...(await violations(page)), ...(await overflowOnPhone(page))], name).toEqual([]);
-  for (const width of [360, 1280]) {
-    await page.setViewportSize({ width, height: 800 });
-    await page.screenshot({ path: test.info().outputPath(`${name}-${width}.png`), fullPage: true });
-  }
-}
-
-async function download(page, name) {
-  const [file] = await Promise.all([page.waitForEvent("download"), page.getByRole("link", { name, exact: true }).click()]);
-  return readFileSync(await file.path(), "utf8");
-}
-
-/** Starts a server that records its requests, and rejects the path /wrong. */
-async function startReceiver(cleanup) {
-  const requests = [];
-  const server = createServer((request, response) => {
-    let text = `${request.method} ${request.url} `;
-    request.on("data", (data) => (text += data)).on("end", () => {
-      requests.push(text);
-      response.writeHead(request.url === "/wrong" ? 404 : 200).end();
-    });
-  });
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  cleanup(() => server.close().closeAllConnections());
-  return { url: `http://127.0.0.1:${server.address().port}`, requests };
-}
 
 test("an owner completes the checklist, and reads files now and from a backup", async ({ page, context, cleanup }) => {
   test.slow();
@@ -65,7 +37,7 @@ test("an owner completes the checklist, and reads files now and from a backup", 
     await open(page, "/ui/");
     await link("Set up backups").click();
     await expect(page.getByLabel("Server")).toBeVisible();
-    await inspect(page, "sftp");
+    await check(page, "sftp");
     await link("Directory").click();
     await page.waitForURL(/kind=directory/);
     await page.getByLabel("Directory").fill("relative");
@@ -77,7 +49,7 @@ test("an owner completes the checklist, and reads files now and from a backup", 
     expect(await download(page, "Download")).toContain(key);
     expect((await api("/v1/backup/status")).Configured).toBe(false);
     expect(existsSync(`${SRV}/diary-backups/config`)).toBe(false);
-    await inspect(page, "key");
+    await check(page, "key");
     await page.getByLabel("Directory").fill("/srv/diary-backups/");
     await expect(page.getByText("The target works")).toBeHidden();
     await button("Test and continue").click();
@@ -86,7 +58,7 @@ test("an owner completes the checklist, and reads files now and from a backup", 
     await button("Back up and test a restore").click();
     await expect(checklist).toContainText(/Restored and verified.*\d files/, { timeout: 120_000 });
     expect((await stead(["backup", "key"])).trim()).toBe(key);
-    await inspect(page, "checklist");
+    await check(page, "checklist");
 
     await open(page, "/ui/backups/setup");
     expect(await page.content()).not.toContain(key);
@@ -94,14 +66,14 @@ test("an owner completes the checklist, and reads files now and from a backup", 
     await page.getByLabel("Daily backups to keep").fill("14");
     await button("Save").click();
     await expect(page.locator("#target-main")).toContainText("14 daily");
-    await inspect(page, "backups");
+    await check(page, "backups");
   });
 
   await test.step("alerts are saved only after a delivered test", async () => {
     const receiver = await startReceiver(cleanup);
     await open(page, "/ui/alerts/new?kind=email");
     await page.getByText("More options").click();
-    await inspect(page, "email");
+    await check(page, "email");
     await open(page, "/ui/alerts/new?kind=webhook");
     await page.getByLabel("Webhook URL").fill(`${receiver.url}/wrong`);
     await button("Test and save").click();
@@ -121,7 +93,7 @@ test("an owner completes the checklist, and reads files now and from a backup", 
     await page.getByLabel("Monitor URL").fill(`${receiver.url}/ping`);
     await button("Test and save").click();
     await expect(page.locator("#heartbeat")).toContainText("Working");
-    await inspect(page, "alerts");
+    await check(page, "alerts");
     for (const row of [page.locator("#heartbeat"), page.locator("#channel-webhook")]) {
       await row.getByRole("button", { name: "Remove" }).click();
       await page.locator("#confirm-button").click();
@@ -137,13 +109,13 @@ test("an owner completes the checklist, and reads files now and from a backup", 
     writeFileSync(`${SRV}/diary/${ODD_NAME}`, "changed");
     await open(page, TAB);
     await expect(page.locator("#data")).toContainText(/diary_pages.*6 B.*Browse the backup/);
-    await inspect(page, "data");
+    await check(page, "data");
     await link("/srv/diary").click();
     expect(await download(page, ODD_NAME)).toBe("changed");
     await link("Choose a backup").click();
     await page.locator("#data-copies a").first().click();
     expect(await download(page, ODD_NAME)).toBe("saved");
-    await inspect(page, "files");
+    await check(page, "files");
     await link("Restore this volume").click();
     await button("Show the plan").click();
     await expect(button("Restore /srv/diary")).toBeVisible();

@@ -1,12 +1,13 @@
-// A project from the pasted file to its deletion. STEAD_SCREENSHOTS names a directory for pictures.
+// A project from the pasted file to its deletion.
 
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 
 import { api, expect, logIn, post, secretOf, stead, test } from "../fixtures.js";
 import { loadBusybox } from "../support/cluster.js";
-import { open, overflowOnPhone, ready, violations } from "../support/crawl.js";
+import { open, ready } from "../support/crawl.js";
 import { serveDns } from "../support/dns.js";
+import { check } from "../support/steps.js";
 
 const [NAME, HOST] = ["shop", "shop.example.com"];
 const [PAGE, API] = [`/ui/projects/${NAME}@default`, `/v1/project/${NAME}`];
@@ -32,15 +33,6 @@ const definition = async () => (await api(`${API}?reveal=true`)).Definition;
 
 /** Returns the output of a command in the service `web`, or its error. */
 const inWeb = (...command) => stead(["alloc", "exec", "-i=false", "-group", "web", "-job", NAME, ...command]).catch(String);
-
-async function check(page, name) {
-  expect.soft([...(await violations(page)), ...(await overflowOnPhone(page))], name).toEqual([]);
-  const directory = process.env.STEAD_SCREENSHOTS;
-  for (const width of directory ? [360, 1280] : []) {
-    await page.setViewportSize({ width, height: 800 });
-    await page.screenshot({ path: `${directory}/${name}-${width}.png`, fullPage: true });
-  }
-}
 
 test("a project from a directory shows its file read-only", async ({ page, context, cleanup }) => {
   await loadBusybox();

@@ -2,18 +2,11 @@
 
 import { api, expect, shellJob, stead, test } from "../fixtures.js";
 import { loadBusybox } from "../support/cluster.js";
-import { open, overflowOnPhone, violations } from "../support/crawl.js";
+import { open } from "../support/crawl.js";
 import { startRegistry } from "../support/registry.js";
+import { check } from "../support/steps.js";
 
 test.beforeAll(() => loadBusybox());
-
-async function inspect(page, name) {
-  expect.soft([...(await violations(page)), ...(await overflowOnPhone(page))], name).toEqual([]);
-  for (const width of [390, 1280]) {
-    await page.setViewportSize({ width, height: 800 });
-    await page.screenshot({ path: test.info().outputPath(`${name}-${width}.png`) });
-  }
-}
 
 test("a task waits for its variable, logs in order, and restarts without a crash", async ({ page, jobs, cleanup }) => {
   const task = `shutdown_delay = "100ms"
@@ -43,7 +36,7 @@ test("a task waits for its variable, logs in order, and restarts without a crash
   await open(page, "/ui/audit?q=talker");
   await expect(page.locator("tbody tr")).toContainText(["Open a shell", "Restart job talker", "Save variable", "Run job talker"]);
   expect(await page.content()).not.toContain("s3cret");
-  await inspect(page, "audit");
+  await check(page, "audit");
 });
 
 test("the audit log has filters and pages, and a name reorders no sentence", async ({ page, jobs }) => {
@@ -91,7 +84,7 @@ volumes:
   await open(page, "/ui/projects/tagged@default");
   await page.getByRole("button", { name: "Check for updates" }).click();
   await expect(page.getByRole("button", { name: "Update to 2.0" })).toBeVisible();
-  await inspect(page, "newer-tag");
+  await check(page, "newer-tag");
   await page.getByRole("button", { name: "Update to 2.0" }).click();
   await page.locator("#confirm-button").click();
   await expect(page.locator("#last-update")).toContainText("Applied");

@@ -9,7 +9,7 @@ const DIR = process.env.STEAD_CLUSTER_DIR;
 if (!DIR) throw new Error("no cluster: use tests/browser/run.sh, or cluster.sh exec");
 
 /** Runs a program in tests/browser, and resolves to its standard output. Rejects if it fails. */
-function run(program, args, input = "") {
+export function run(program, args, input = "") {
   return new Promise((resolve, reject) => {
     const child = execFile(program, args, { cwd: ROOT, maxBuffer: 64 << 20 }, (error, stdout) =>
       error ? reject(new Error(`${error.message}\n${stdout}`)) : resolve(stdout),

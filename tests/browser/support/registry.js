@@ -1,4 +1,4 @@
-// A registry on the cluster's loopback, whose tags are all busybox. agent.hcl allows its address.
+// A registry whose repositories all have the same tags. agent.hcl and hosts.sh allow its address.
 
 import { execFileSync } from "node:child_process";
 import { createHash } from "node:crypto";
@@ -8,8 +8,8 @@ import { createServer } from "node:http";
 const PORT = 5055;
 const OCI = "application/vnd.oci.image";
 
-/** Starts the registry. `push(tag)` gives a tag a new digest. */
-export async function startRegistry() {
+/** Starts the registry. `push(tag)` gives a tag a new image with busybox, and `load(path)` adds the image of an archive. */
+export async function startRegistry(address = "127.0.0.1") {
   const objects = new Map();
   const store = (mediaType, body) => {
     const digest = `sha256:${createHash("sha256").update(body).digest("hex")}`;
@@ -17,6 +17,11 @@ export async function startRegistry() {
     return { mediaType, digest, size: Buffer.byteLength(body) };
   };
   const layer = store(`${OCI}.layer.v1.tar`, execFileSync("tar", ["-c", "-C", "/bin", "busybox"], { maxBuffer: 64 << 20 }));
+  const publish = (tag, image, layers) => {
+    const [config, mediaType] = [store(`${OCI}.config.v1+json`, image), `${OCI}.manifest.v1+json`];
+    const { digest } = store(mediaType, JSON.stringify({ schemaVersion: 2, mediaType, config, layers }));
+    objects.set(tag, objects.get(digest));
+  };
   const push = (tag = "latest") => {
     const image = {
       architecture: process.arch === "x64" ? "amd64" : process.arch,
@@ -24,9 +29,12 @@ export async function startRegistry() {
       config: { Env: [`BUILD=${objects.size}`] },
       rootfs: { type: "layers", diff_ids: [layer.digest] },
     };
-    const [config, mediaType] = [store(`${OCI}.config.v1+json`, JSON.stringify(image)), `${OCI}.manifest.v1+json`];
-    const { digest } = store(mediaType, JSON.stringify({ schemaVersion: 2, mediaType, config, layers: [layer] }));
-    objects.set(tag, objects.get(digest));
+    publish(tag, JSON.stringify(image), [layer]);
+  };
+  const load = (archive) => {
+    const read = (name) => execFileSync("tar", ["-xOf", archive, name], { maxBuffer: 512 << 20 });
+    const [{ Config, RepoTags, Layers }] = JSON.parse(read("manifest.json"));
+    publish(RepoTags[0].split(":").pop(), read(Config), Layers.map((name) => store(layer.mediaType, read(name))));
   };
   push();
   const server = createServer((request, response) => {
@@ -38,6 +46,6 @@ export async function startRegistry() {
     response.writeHead(200, { "content-type": mediaType, "content-length": Buffer.byteLength(body), "docker-content-digest": digest });
     response.end(body);
   });
-  await once(server.listen(PORT, "127.0.0.1"), "listening");
-  return { image: `127.0.0.1:${PORT}/notes:latest`, push, close: () => server.close().closeAllConnections() };
+  await once(server.listen(PORT, address), "listening");
+  return { image: `${address}:${PORT}/notes:latest`, push, load, close: () => server.close().closeAllConnections() };
 }

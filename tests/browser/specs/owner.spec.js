@@ -1,0 +1,365 @@
+// An owner's tasks on a host where only `stead setup -ui-host` has run. The tests have no token and no CLI: they follow links from
+// the overview, and observe the apps as a visitor does. Each continues from the previous one, also in a later run:
+//
+//   bash hosts.sh up /tmp/hosts ../../target/debug/stead
+//   bash hosts.sh exec /tmp/hosts npx playwright test --grep newcomer
+
+import { spawn } from "node:child_process";
+import { existsSync, readFileSync, writeFileSync } from "node:fs";
+
+import { expect, test } from "../fixtures.js";
+import { run } from "../support/cluster.js";
+import { open, ready } from "../support/crawl.js";
+import { startReceiver } from "../support/receiver.js";
+import { startRegistry } from "../support/registry.js";
+import { accept, check, download, PASSWORD } from "../support/steps.js";
+
+const DIR = process.env.STEAD_CLUSTER_DIR;
+const SESSION = `${DIR}/session.json`;
+const OUTSIDE = "203.0.113.1";
+const MAX_CLICKS = 12;
+const SLOW = { timeout: 120_000 };
+const IMAGE = `${OUTSIDE}:5055/notes:1.0`;
+const SHOP = `# My shop
+services:
+  web:
+    image: ${IMAGE}
+    command:
+      - /busybox
+      - sh
+      - -ec
+      - |
+        /busybox mkdir -p /bin /www; /busybox --install -s /bin
+        [ "$$GREETING" != wrong ] || { echo "cannot read the greeting" >&2; exit 3; }
+        echo "$$GREETING, visitor" >/www/index.html
+        echo "$$BUILD" >/www/build
+        cat /proc/sys/kernel/random/uuid >/www/run
+        ln -sfn /orders /www/orders
+        echo opening; sleep 0.5; echo "low stock" >&2; sleep 0.5; echo open
+        exec httpd -f -h /www
+    environment:
+      GREETING: \${GREETING}
+    restart: unless-stopped
+    stop_signal: SIGKILL
+    expose: [80]
+    volumes: [orders:/orders]
+    x-stead-auto-update-observe: 1s
+volumes:
+  orders:
+`;
+
+test.describe.configure({ mode: "serial", timeout: 360_000 });
+test.use({
+  baseURL: "https://stead.example.com",
+  token: "none",
+  // Chromium does not know Pebble's root. `visit` verifies the certificates.
+  ignoreHTTPSErrors: true,
+  storageState: ({}, use) => use(existsSync(SESSION) ? SESSION : undefined),
+});
+
+let page, registry;
+test.beforeAll(async () => {
+  registry = await startRegistry(OUTSIDE);
+  registry.push("1.0");
+  registry.load(`${DIR}/ntfy.tar`);
+});
+test.afterAll(() => registry.close());
+test.beforeEach(({ page: opened }) => (page = opened));
+test.afterEach(({ context }) => context.storageState({ path: SESSION }));
+
+const main = () => page.locator("main");
+const header = () => page.locator("#page-header");
+const dialog = () => page.locator("dialog[open]");
+const button = (name, scope = page) => scope.getByRole("button", { name, exact: true });
+const link = (name, scope = main()) => scope.getByRole("link", { name }).first();
+const follow = (control) => Promise.all([page.waitForEvent("load"), control.click()]).then(() => ready(page));
+const confirmed = (control) => control.click().then(() => page.locator("#confirm-button").click());
+const tab = (name) => follow(link(name, header()));
+const hasState = (state) => expect(header().locator(".badge")).toHaveText(state, SLOW);
+
+/** Opens the overview, and follows the links with these names. */
+async function go(...names) {
+  await open(page, "/ui/");
+  for (const [index, name] of names.entries()) await follow(link(name, index === 0 ? page : main()));
+}
+
+async function planAndApply(name) {
+  await button("Plan").click();
+  await expect(button("Apply")).toBeVisible();
+  await check(page, name);
+  await follow(button("Apply"));
+}
+
+/** Requests a page of a subdomain over verified HTTPS. Resolves to the text, an error status, or the code of a failure. */
+function visit(name, path = "", options = {}) {
+  return fetch(`https://${name}.example.com/${path}`, { ...options, signal: AbortSignal.timeout(10_000) }).then(
+    async (response) => (response.ok ? (await response.text()).trim() : `${response.status}`),
+    (error) => error.cause?.code ?? error.name,
+  );
+}
+
+const served = (...request) => expect.poll(() => visit(...request), SLOW);
+
+async function setGreeting(value) {
+  await go("shop", "Environment");
+  await button("Show and edit GREETING").click();
+  await expect(page.getByLabel("Value of GREETING")).not.toHaveValue("");
+  await page.getByLabel("Value of GREETING").fill(value);
+  await planAndApply("environment");
+}
+
+async function writeOrder(text) {
+  await go("shop");
+  await follow(link("Shell", page.locator("#services li").filter({ hasText: "web" })));
+  await button("Connect").click();
+  await expect(page.locator(".terminal-rows")).toContainText("#");
+  await page.keyboard.type(`echo ${text} >/orders/1.txt\n`);
+  await served("store", "orders/1.txt").toBe(text);
+}
+
+test(`a newcomer has a catalog app on HTTPS with a tested backup after at most ${MAX_CLICKS} clicks`, async ({ context }) => {
+  await context.addInitScript(() => {
+    addEventListener("pointerdown", () => (sessionStorage.clicks = Number(sessionStorage.clicks ?? 0) + 1), true);
+  });
+  // A field without the focus costs a click too.
+  const type = async (label, text) => {
+    const field = page.getByLabel(label);
+    if (!(await field.evaluate((it) => it === document.activeElement))) await field.click();
+    await field.fill(text);
+  };
+  expect(await visit("stead", "ui/welcome")).toContain("Create account");
+  await open(page, readFileSync(`${DIR}/setup.txt`, "utf8").match(/https:\S+#link=\w+/)[0]);
+  await type("Name", "owner");
+  await page.keyboard.press("Tab");
+  await type("Password", PASSWORD);
+  await check(page, "welcome");
+  await follow(button("Create account"));
+  await check(page, "first-overview");
+  await follow(link("Catalog"));
+  await check(page, "catalog");
+  await follow(link("ntfy"));
+  await expect(page.getByLabel("Domain")).toHaveValue("ntfy.example.com");
+  await check(page, "install");
+  await follow(button("Install"));
+  await served("ntfy", "v1/health").toBe('{"healthy":true}');
+  await hasState("Healthy");
+  await check(page, "installed");
+
+  await follow(link("Overview", page));
+  await follow(link("Set up backups"));
+  await check(page, "backup-form");
+  await follow(link("Directory"));
+  await type("Directory", "/srv/backups");
+  await button("Test and continue").click();
+  expect(await download(page, "Download")).toContain(await page.locator("#recovery-key code").textContent());
+  await check(page, "recovery-key");
+  await follow(button("I saved the key: turn on backups"));
+  await button("Back up and test a restore").click();
+  await expect(main()).toContainText(/Restored and verified.*[1-9]\d* files/, SLOW);
+  await check(page, "tested");
+  const clicks = await page.evaluate(() => Number(sessionStorage.clicks));
+  console.log(`${clicks} clicks`);
+  expect(clicks).toBeLessThanOrEqual(MAX_CLICKS);
+});
+
+test("logs in to the catalog app with the password that its page shows", async () => {
+  await go("ntfy");
+  await button("Show password").click();
+  const authorization = `Basic ${btoa(`admin:${await page.locator("#credentials code").last().textContent()}`)}`;
+  expect(await visit("ntfy", "news", { method: "POST", body: "hello" })).toBe("403");
+  expect(await visit("ntfy", "news", { method: "POST", body: "hello", headers: { authorization } })).toContain('"message":"hello"');
+});
+
+test("pastes a Compose file, and gives it a domain", async () => {
+  await go("Add an app");
+  await check(page, "add");
+  await follow(link("Compose file"));
+  await page.getByRole("textbox", { name: "Compose file" }).fill(SHOP);
+  await page.getByText("Paste a .env file").click();
+  await page.getByLabel("Values of .env").fill("GREETING=Hello");
+  await page.getByLabel("Project name").fill("shop");
+  await page.getByLabel("Domain").fill("shop.example.com");
+  await planAndApply("paste");
+  await served("shop").toBe("Hello, visitor");
+});
+
+test("changes the domain", async () => {
+  const row = (name) => page.getByRole("row", { name: `${name}.example.com` });
+  await go("shop", "Domains");
+  await button("Add a domain").click();
+  await dialog().getByLabel("Domain").fill("store.example.com");
+  await button("Plan").click();
+  await follow(button("Apply"));
+  await expect(row("store")).toContainText(/Points here.*Valid/);
+  await check(page, "domains");
+  await button("Remove", row("shop")).click();
+  await follow(button("Apply"));
+  await served("shop").toMatch(/^404$|TLS|CERT/);
+  await served("store").toBe("Hello, visitor");
+});
+
+test("edits a value and the Compose file", async () => {
+  await setGreeting("Welcome");
+  await served("store").toBe("Welcome, visitor");
+  await tab("Compose");
+  const source = page.getByRole("textbox", { name: "Compose file" });
+  await expect(source).toHaveValue(SHOP);
+  await source.fill(SHOP.replace("visitor", "customer"));
+  await planAndApply("compose");
+  await served("store").toBe("Welcome, customer");
+});
+
+test("sees why the app is down, and rolls its text and values back", async () => {
+  await setGreeting("wrong");
+  await go();
+  await expect(page.locator("#verdict")).toContainText(/shop.*code 3.*cannot read the greeting/s, SLOW);
+  await check(page, "down");
+  await go("shop");
+  await check(page, "down-project");
+  await tab("Versions");
+  await check(page, "versions");
+  await button("Revert", page.locator("#version-3")).click();
+  await follow(button("Apply"));
+  await served("store").toBe("Hello, visitor");
+  await hasState("Healthy");
+});
+
+test("reads the logs, opens a shell and browses a volume", async () => {
+  await go("shop", "Logs");
+  await expect(page.locator(".log-row")).toContainText(["opening", "low stock", "open"]);
+  await expect(page.locator(".log-stderr").last()).toHaveAttribute("data-time", /\d\d:\d\d:\d\d/);
+  await check(page, "logs");
+  await writeOrder("tea");
+  await check(page, "shell");
+  await go("shop", "Data", "shop_orders");
+  expect(await download(page, "1.txt")).toBe("tea\n");
+  await check(page, "files");
+});
+
+test("backs up now, and restores", async () => {
+  await go("shop", "Data");
+  await button("Back up now").click();
+  await expect(link("Browse the backup")).toBeVisible(SLOW);
+  await check(page, "data");
+  await writeOrder("mistake");
+  await go("shop", "Data", "Browse the backup", "Restore this volume");
+  await button("Show the plan").click();
+  await expect(button("Restore shop_orders")).toBeVisible();
+  await check(page, "restore");
+  await confirmed(button("Restore shop_orders"));
+  await expect(page.getByRole("group", { name: "History" }).getByRole("row").nth(1)).toContainText(/Restore.*Succeeded/, SLOW);
+  await served("store", "orders/1.txt").toBe("tea");
+  await check(page, "backups");
+});
+
+test("updates the image to a newer tag", async () => {
+  const build = Number(await visit("store", "build"));
+  registry.push("2.0");
+  await go("shop");
+  await hasState("Healthy");
+  await button("Check for updates").click();
+  await expect(button("Update to 2.0")).toBeVisible();
+  await check(page, "update");
+  await confirmed(button("Update to 2.0"));
+  await expect(page.locator("#last-update")).toContainText("Applied", SLOW);
+  await served("store", "orders/1.txt").toBe("tea");
+  expect(Number(await visit("store", "build"))).toBeGreaterThan(build);
+  await tab("Compose");
+  await expect(page.getByRole("textbox", { name: "Compose file" })).toHaveValue(SHOP.replace("notes:1.0", "notes:2.0"));
+});
+
+test("restarts the app without a crash, and stops it", async () => {
+  const before = await visit("store", "run");
+  expect(before).toHaveLength(36);
+  await go("shop");
+  await confirmed(button("Restart", header()));
+  await served("store", "run").toMatch(new RegExp(`^(?!${before})[0-9a-f-]{36}$`));
+  await go("shop");
+  expect(await main().textContent()).not.toMatch(/crash/i);
+  await confirmed(button("Stop"));
+  await expect(page.locator("#services .badge")).toHaveText("Stopped");
+  await served("store").toMatch(/^404$|^503$|TLS|CERT/);
+  await check(page, "stopped");
+});
+
+test("sets up alerts, deploys on a push, and is told of a broken push that leaves the site up", async ({ cleanup }) => {
+  const receiver = await startReceiver(cleanup, OUTSIDE);
+  await go("Set up alerts", "Webhook");
+  await page.getByLabel("Webhook URL").fill(`${receiver.url}/hook`);
+  await check(page, "alert-form");
+  await follow(button("Test and save"));
+  expect(receiver.requests[0]).toContain("POST /hook");
+
+  const [url, work] = [`git://${OUTSIDE}/site.git`, `${DIR}/site`];
+  const daemon = spawn("git", ["daemon", "--reuseaddr", "--export-all", "--enable=receive-pack", `--base-path=${DIR}`], { stdio: "ignore" });
+  cleanup(() => daemon.kill());
+  const git = (...words) => run("git", ["-C", work, "-c", "user.name=Anna", "-c", "user.email=anna@example.com", ...words]);
+  const push = async (text, image = IMAGE) => {
+    const web = { image, command: "/busybox httpd -f -h /www", stop_signal: "SIGKILL", expose: [80], volumes: [".:/www:ro"] };
+    writeFileSync(`${work}/compose.yaml`, JSON.stringify({ services: { web } }));
+    writeFileSync(`${work}/index.html`, text);
+    for (const words of [["add", "."], ["commit", "-m", text], ["push", url, "main"]]) await git(...words);
+  };
+  await run("git", ["init", "-b", "main", work]);
+  await git("init", "-b", "main", "--bare", `${work}.git`);
+  await expect(() => git("ls-remote", url)).toPass(SLOW);
+  await push("First page");
+  await go("Add an app", "Git repository");
+  await page.getByLabel("Repository URL").fill(url);
+  await page.getByLabel("Domain").fill("site.example.com");
+  await page.getByText("More options").click();
+  await page.getByLabel("Seconds between checks").fill("5");
+  await check(page, "git-form");
+  await follow(button("Add and deploy"));
+  await served("site").toBe("First page");
+  await push("Second page");
+  await served("site").toBe("Second page");
+  await push("Broken page", `${IMAGE}-missing`);
+  const alerts = async () => {
+    expect.soft(await visit("site")).toBe("Second page");
+    return receiver.requests.join("\n");
+  };
+  await expect.poll(alerts, SLOW).toMatch(/deployment-failed.*site|site.*deployment-failed/);
+  await expect(main()).toContainText("Nothing was changed");
+  await check(page, "git");
+});
+
+test("adds a second person, who can look but not change", async ({ browser, cleanup }) => {
+  await go("People");
+  await button("Invite").click();
+  await page.getByRole("radio", { name: "Viewer" }).check();
+  await button("Create link").click();
+  const invitation = await page.locator("#new-link code").textContent();
+  await check(page, "people");
+  const guest = await browser.newPage({ storageState: { cookies: [], origins: [] } });
+  cleanup(() => guest.close());
+  await accept(guest, invitation, "anna");
+  await link("shop", guest).click();
+  await expect(button("Start", guest)).toBeDisabled();
+  await expect(page.getByRole("row", { name: "anna" })).toContainText("Viewer");
+  await go("Audit");
+  await expect(page.getByRole("row", { name: /Stop.*shop/ })).toContainText("owner");
+  await check(page, "audit");
+});
+
+test("adds a node", async ({ faults }) => {
+  // The agent restarts to open its port.
+  faults.allow(/status of 50[23]|net::ERR_/);
+  await go("Nodes", "Add a node");
+  await confirmed(button("Use 203.0.113.10 (public)"));
+  await button("Create the join command").click();
+  const command = await page.locator("#join-command code").first().textContent();
+  await run("bash", ["hosts.sh", "spare", DIR, command]);
+  await expect(page.getByRole("listitem").filter({ hasText: "spare" })).toContainText("Ready");
+  await check(page, "node");
+});
+
+test("starts the stopped app after a garbage collection, with its data", async () => {
+  await go("shop");
+  await button("Start").click();
+  await served("store", "orders/1.txt").toBe("tea");
+  await served("store").toBe("Hello, visitor");
+  await hasState("Healthy");
+  await go();
+  await check(page, "overview");
+});
