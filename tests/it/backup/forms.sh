@@ -26,8 +26,8 @@ python3 -m aiosmtpd -n -l 127.0.0.1:2525 -c aiosmtpd.handlers.Mailbox mail &
 cat >compose.yaml <<'END'
 name: shop
 services:
-  web: {image: "bb:1", init: true, restart: always, command: sleep 999, volumes: ["files:/data"]}
-volumes: {files: {}}
+  web: {image: "bb:1", init: true, restart: always, command: sleep 999, volumes: ["files:/data", "git-files:/www:ro"]}
+volumes: {files: {}, git-files: {}}
 END
 jq -Rs '{SetFiles: {"compose.yaml": ., "app.ini": "a\r\n"}}' compose.yaml |
   curl -s --fail-with-body -X PUT -d @- "$STEAD_ADDR/v1/project/shop"
@@ -62,6 +62,7 @@ post backups/setup "${sftp[@]}" "new_host_key=$(hidden new_host_key)"
 stead backup run
 test -s sftp/stead/config
 stead backup ls -target second
+refused 'restore the job shop' stead backup restore -y -volume shop_git-files
 
 stead exec shop rm /data/rows
 refused shop_files stead backup run
@@ -76,4 +77,4 @@ post backups/setup/test "${s3[@]}" secret=se/cr+et "key=$key" | grep 'It holds b
 stead job stop -purge -detach shop
 no_container() { ! pgrep -fx 'sleep 999'; }
 eventually no_container
-curl -sf "$STEAD_ADDR/v1/data/volumes?job=shop" | jq -e '.Volumes[0] | .Name == "shop_files" and .Size != null'
+curl -sf "$STEAD_ADDR/v1/data/volumes?job=shop" | jq -e 'any(.Volumes[]; .Name == "shop_files" and .Size != null)'

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use stead_feature::{Store, api_error, fail};
 use stead_http::node_api::NodeApiResult;
+use stead_model::project::GIT_FILES_SUFFIX;
 use stead_model::{Job, JobKey, Node};
 use stead_state::State;
 use stead_sys::error::ErrorKind;
@@ -49,6 +50,9 @@ pub(crate) async fn plan(
         let text = format!("backup {} holds no volume of the job", backup.id);
         return Err(fail(ErrorKind::NotFound, text));
     }
+    if !beside && selected.job.is_none() {
+        refuse_commit_files(&selected)?;
+    }
     let Source { wanted, mut definition, state } =
         Box::pin(read(cx, store, &settings, &catalog, &selected, request)).await?;
     let then = state.as_ref().map(|saved| &saved.state);
@@ -89,6 +93,22 @@ pub(crate) async fn plan(
     };
     check_users(&store.0.state(), &plan)?;
     Ok((describe(cx, store, &plan, backup, warnings).await?, plan))
+}
+
+/// A project from git mounts the files of its current commit, which an older copy lacks.
+fn refuse_commit_files(selected: &Selection<'_>) -> NodeApiResult<()> {
+    for item in &selected.items {
+        let project = item.name.strip_suffix(GIT_FILES_SUFFIX);
+        if let Some(id) = project.filter(|id| item.jobs.iter().any(|job| job.id == *id)) {
+            let text = format!(
+                "volume {} holds the files of commits, and cannot be restored without its project; \
+                 hint: restore the job {id}, or deploy an earlier commit",
+                item.name
+            );
+            return Err(fail(ErrorKind::Conflict, text));
+        }
+    }
+    Ok(())
 }
 
 async fn read(
