@@ -44,6 +44,9 @@ services:
     expose: [80]
     volumes: [orders:/orders]
     x-stead-auto-update-observe: 1s
+  migrate:
+    image: ${IMAGE.replace("notes:1.0", "tools")}
+    command: /busybox true
 volumes:
   orders:
 `;
@@ -277,7 +280,7 @@ test("restarts the app without a crash, and stops it", async () => {
   await go("shop");
   expect(await main().textContent()).not.toMatch(/crash/i);
   await confirmed(button("Stop"));
-  await expect(page.locator("#services .badge")).toHaveText("Stopped");
+  await expect(page.locator("#services .badge")).toHaveText(["Stopped", "Stopped"]);
   await served("store").toMatch(/^404$|^503$|TLS|CERT/);
   await check(page, "stopped");
 });

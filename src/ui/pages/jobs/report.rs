@@ -47,8 +47,11 @@ impl Assessed {
         Self { job, health, is_partial: false, is_project: true }
     }
 
-    /// Makes the links lead to the project's tabs, where a revert also restores the values.
-    pub(crate) fn mark_as_project(&mut self) {
+    /// Assesses the job as a project. Links lead to its tabs, where a revert also restores values.
+    pub(crate) fn mark_as_project(&mut self, now: i64) {
+        if !self.is_partial && !self.is_project {
+            self.health = health::assess_as(&self.job, true, now);
+        }
         self.is_project = true;
         let (job, project) = (link::job(&self.job.namespace, &self.job.id), self.url());
         for remedy in self.health.problems.iter_mut().flat_map(|it| &mut it.remedies) {
@@ -149,7 +152,7 @@ pub(crate) async fn all(cx: &Context) -> Result<Vec<Assessed>> {
         match jobs.iter_mut().find(is_own) {
             // Another job has taken the name.
             Some(one) if project.is_stopped && !one.job.stop => {}
-            Some(one) => one.mark_as_project(),
+            Some(one) => one.mark_as_project(cx.now),
             None => jobs.push(Assessed::without_job(&project)),
         }
     }

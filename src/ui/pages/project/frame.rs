@@ -35,7 +35,7 @@ pub(super) async fn assessed_frame(
     let summary = &view.summary;
     let found = report::one(cx, &summary.namespace, &summary.name).await?;
     let mut assessed = found.unwrap_or_else(|| Assessed::without_job(summary));
-    assessed.mark_as_project();
+    assessed.mark_as_project(cx.now);
     let subtitle = html! {
         span { (origin(&summary.source)) }
         @if summary.namespace != "default" { span { "Namespace " (format::truncate(&summary.namespace, 60)) } }

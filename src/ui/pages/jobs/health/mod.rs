@@ -58,19 +58,25 @@ impl Health {
 
 /// Returns the health of a job at `now`, in Unix nanoseconds.
 pub(crate) fn assess(job: &JobReport, now: i64) -> Health {
+    assess_as(job, job.description.starts_with(stead_model::project::DESCRIPTION), now)
+}
+
+/// Like [`assess`], which recognizes only the projects that have a directory.
+pub(super) fn assess_as(job: &JobReport, is_project: bool, now: i64) -> Health {
     if job.stop {
         return Health::of_status(&job.status, true);
     }
-    let mut problems = if job.is_parent() { of_runs(job, now) } else { of_allocations(job, now) };
+    let mut problems =
+        if job.is_parent() { of_runs(job, now) } else { of_allocations(job, is_project, now) };
     problems.sort_by_key(|problem| Reverse(problem.tone));
     match problems.first() {
         Some(first) => Health { tone: first.tone, label: first.label, problems },
-        None => Health::calm(state(job)),
+        None => Health::calm(state(job, is_project)),
     }
 }
 
 /// Returns the state of a job without problems.
-fn state(job: &JobReport) -> (Tone, &'static str) {
+fn state(job: &JobReport, is_project: bool) -> (Tone, &'static str) {
     let running = job.count("running");
     if job.is_parent() {
         return match &job.periodic {
@@ -96,9 +102,9 @@ fn state(job: &JobReport) -> (Tone, &'static str) {
         (Tone::Neutral, "Scaled to 0")
     } else if running == 0 && job.count("stopped") > 0 && job.count("pending") == 0 {
         (Tone::Neutral, "Stopped")
-    } else if job.count("stopped") > 0 && running + resting(job) >= expected(job) {
+    } else if job.count("stopped") > 0 && running + resting(job, is_project) >= expected(job) {
         (Tone::Neutral, "Partly stopped")
-    } else if running + resting(job) < expected(job) {
+    } else if running + resting(job, is_project) < expected(job) {
         (Tone::Info, "Starting")
     } else {
         (Tone::Good, "Healthy")
@@ -106,8 +112,7 @@ fn state(job: &JobReport) -> (Tone, &'static str) {
 }
 
 /// Returns the number of a project's containers that were stopped, or have finished beside others.
-fn resting(job: &JobReport) -> u64 {
-    let is_project = job.description.starts_with(stead_model::project::DESCRIPTION);
+fn resting(job: &JobReport, is_project: bool) -> u64 {
     let has_others = job.count("running") + job.count("stopped") > 0;
     job.count("stopped") + if is_project && has_others { job.count("complete") } else { 0 }
 }
@@ -136,7 +141,7 @@ pub(crate) fn can_promote(deployment: &Deployment) -> bool {
         && waiting.all(|group| group.healthy_allocs >= group.desired_canaries)
 }
 
-fn of_allocations(job: &JobReport, now: i64) -> Vec<Problem> {
+fn of_allocations(job: &JobReport, is_project: bool, now: i64) -> Vec<Problem> {
     let url = link::job(&job.namespace, &job.id);
     let mut problems = Vec::new();
     if !job.set_aside.is_empty() {
@@ -150,12 +155,16 @@ fn of_allocations(job: &JobReport, now: i64) -> Vec<Problem> {
     problems.extend(causes::problems(job, now));
     problems.extend(unplaced(job));
     let deployment = job.deployment.as_ref();
-    problems.extend(deployment.and_then(|deployment| of_deployment(job, deployment, now)));
+    problems.extend(deployment.and_then(|it| of_deployment(job, is_project, it, now)));
     let (running, expected) = (job.count("running"), expected(job));
     let is_settled = now - job.submit_time.max(job.change_time) > SETTLE_TIME
         && job.count("pending") == 0
         && !deployment.is_some_and(is_active);
-    if problems.is_empty() && !job.is_batch() && is_settled && running + resting(job) < expected {
+    if problems.is_empty()
+        && !job.is_batch()
+        && is_settled
+        && running + resting(job, is_project) < expected
+    {
         let (tone, label, predicate) = match running {
             0 => (Tone::Bad, "Down", "is not running".to_owned()),
             _ => (Tone::Warning, "Degraded", format!("runs {running} of {expected} allocations")),
@@ -202,18 +211,25 @@ fn placement_text(job: &JobReport, reason: &placement::Reason) -> String {
     }
 }
 
-fn of_deployment(job: &JobReport, deployment: &Deployment, now: i64) -> Option<Problem> {
+fn of_deployment(
+    job: &JobReport,
+    is_project: bool,
+    deployment: &Deployment,
+    now: i64,
+) -> Option<Problem> {
     let (url, version) = (link::job(&job.namespace, &job.id), deployment.job_version);
+    // A project numbers its versions differently from its job.
+    let change = if is_project { "a change".to_owned() } else { format!("version {version}") };
     let versions = Remedy::link(Icon::REVERT, "Versions", format!("{url}/versions"));
     if deployment.status() == DeploymentStatus::Paused {
-        let text = format!("Version {version} is not rolled out further until you resume it.");
+        let text = format!("The rollout of {change} waits until you resume it.");
         let problem = Problem::new(Tone::Warning, "Paused", "has a paused deployment", text);
         return Some(problem.remedy(Remedy::resume(deployment)).at(deployment.modify_time));
     }
     let groups = || deployment.task_groups.values().filter(|group| group.desired_canaries > 0);
     if can_promote(deployment) && !groups().all(|group| group.auto_promote) {
         let text = format!(
-            "The canaries of version {version} are healthy. Promote them to update the other \
+            "The canaries of {change} are healthy. Promote them to update the other \
              allocations."
         );
         let problem = Problem::new(Tone::Warning, "Needs promotion", "waits for promotion", text);
@@ -230,12 +246,12 @@ fn of_deployment(job: &JobReport, deployment: &Deployment, now: i64) -> Option<P
         if now - deployment.modify_time > ROLLBACK_WINDOW {
             return None;
         }
-        ("Rolled back", format!("was rolled back from version {version}"), "")
+        ("Rolled back", format!("was rolled back from {change}"), "")
     } else if has_recovered || (job.outdated == 0 && !causes::problems(job, now).is_empty()) {
         // Without an older version to return to, the failing task is the whole story.
         return None;
     } else {
-        ("Deploy failed", format!("failed to deploy version {version}"), "Fix it or revert it.")
+        ("Deploy failed", format!("failed to deploy {change}"), "Fix it or revert it.")
     };
     let mut problem = Problem::new(Tone::Warning, label, predicate, failure_text(deployment));
     if let Some(cause) = causes::of_version(job, version, now) {

@@ -212,3 +212,12 @@ proptest! {
         prop_assert!(health.problems.iter().all(|problem| !problem.remedies.is_empty()));
     }
 }
+
+#[test]
+fn a_project_may_have_finished_services_and_quotes_no_job_version() {
+    let project = |changes| assess_as(&crate::api::decode(report(changes)).unwrap(), true, NOW);
+    let finished = json!({ "Desired": 2, "Counts": { "running": 1, "complete": 1 } });
+    assert_eq!([label(finished.clone()), project(finished).label], ["Degraded", "Healthy"]);
+    let failed = json!({ "Deployment": { "Status": "failed" }, "Outdated": 1 });
+    assert_eq!(project(failed).problems[0].predicate, "failed to deploy a change");
+}
