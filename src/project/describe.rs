@@ -62,7 +62,7 @@ fn addresses(plan: &Plan) -> Vec<Address> {
     let urls = plan.conversion.urls.iter().map(|(service, url)| Address {
         service: service.clone(),
         address: url.clone(),
-        reachable_from: "the ingress".to_owned(),
+        reachable_from: "every network that reaches port 443 of the server".to_owned(),
     });
     let ports = plan.conversion.ports.iter().map(|port| Address {
         service: port.service.clone(),

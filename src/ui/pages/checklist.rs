@@ -46,19 +46,19 @@ pub(crate) async fn card(cx: &Context, has_app: bool) -> Markup {
         (
             has_app,
             "First app",
-            html! { "From the catalog, a Compose file or a git repository." },
+            html! { @if !has_app { "From the catalog, a Compose file or a git repository." } },
             link("Choose an app", "/ui/apps/new"),
         ),
         (
             state.has_backups,
             "Backups",
-            html! { "Encrypted copies of your apps and their data." },
+            html! { @if !state.has_backups { "Encrypted copies of your apps and their data." } },
             link("Set up backups", "/ui/backups/setup?next=/ui/"),
         ),
         (
             has_alerts,
             "Alerts",
-            html! { "A message when an app crashes or a backup fails." },
+            html! { @if !has_alerts { "A message when an app crashes or a backup fails." } },
             link("Set up alerts", "/ui/alerts/new?next=/ui/"),
         ),
         (is_tested, "Test restore", test_text, test_control),

@@ -76,7 +76,7 @@ fn card(one: &Assessed, ports: &[Address], routes: &IngressStatus, recent: &Rece
                 (one.health.badge())
             }
             p.app-facts {
-                span.mono.truncate { (format::truncate(&job.image, 100)) }
+                span.mono.truncate { (format::truncate(job.image.split('@').next().unwrap_or_default(), 100)) }
                 span.nowrap { (one.progress()) }
             }
             .app-addresses {

@@ -31,8 +31,7 @@ pub(crate) async fn buttons(cx: &Context, job: &JobReport) -> Markup {
     );
     html! {
         @if job.stop || job.count("stopped") > 0 { (start.allowed(may_submit(cx, namespace))) }
-        @if !job.stop && job.count("running") > 0 { (restart) }
-        @if !job.stop { (stop) }
+        @if !job.stop { (restart) (stop) }
         (open_dialog("delete-project", Icon::TRASH, "Delete", may_stop))
         @if may_stop { (delete_dialog(cx)) }
     }
