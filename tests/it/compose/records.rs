@@ -20,6 +20,13 @@ fn commands_keep_the_record_and_the_job_in_step() {
     }
 }
 
+#[test]
+fn the_record_follows_restores_snapshots_and_reverts() {
+    if stead_testkit::require_root() {
+        super::logs::assert_script_succeeds("records-recovery.sh");
+    }
+}
+
 fn converted(loaded: &Loaded) -> Option<(Job, Conversion)> {
     let options =
         Options { directory: Some("/srv/app".into()), salt: "salt".into(), ..Options::default() };

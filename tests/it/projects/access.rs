@@ -81,3 +81,16 @@ fn middleware_settings_reach_a_proxy_but_not_a_viewer() {
         }
     });
 }
+
+#[test]
+fn compose_needs_only_the_policy_write_for_a_project_without_values() {
+    with_agent(STEAD, "acl { enabled = true }", |lab| {
+        let (agent, root) = (&lab.agent, Shop::new(&lab.agent));
+        let token = user(&root, "ci", "policy = \"write\"").token;
+        std::fs::write(agent.dir().join("compose.yaml"), FILE.replace("${PASSWORD}", "a")).unwrap();
+        for (verb, count) in [("up", 1), ("up", 1), ("down", 0), ("up", 1)] {
+            agent.ok(&["compose", "-p", "shop", verb, "-token", &token]);
+            assert_eq!(root.get("projects").as_array().unwrap().len(), count, "{verb}");
+        }
+    });
+}
