@@ -75,6 +75,9 @@ fn roles_have_no_further_permissions() {
     let Some(lab) = machines(&[("server1", 1)]) else { return };
     lab.sh("server1", ". ./people.sh; stead setup; operators_have_no_host_access");
     lab.sh("server1", ". ./people.sh; viewers_see_no_passwords");
+    let restore = "export STEAD_SNAPSHOT_PASSPHRASE=$PASSWORD; stead operator snapshot save a; \
+                   expect 'stead user list' stead operator snapshot restore a";
+    lab.sh("server1", &format!(". ./people.sh; {restore}"));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use http::Method;
+use stead_view::account::User;
 use tokio_util::io::ReaderStream;
 
 use super::{client, open, passphrase, read_failure};
@@ -10,7 +11,7 @@ use crate::client::streamed;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output;
-use crate::request::failed;
+use crate::request::{failed, try_get};
 
 /// Read buffer size for uploading the snapshot.
 const CHUNK_BYTES: usize = 256 * 1024;
@@ -58,5 +59,12 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         "Jobs that are newer than the snapshot are being stopped. Tasks started by a \
          different cluster keep running; `stead node status -self` lists them.",
     );
+    let users: Vec<User> = try_get(&client, "/v1/users", &[]).await.unwrap_or_default();
+    if !users.is_empty() {
+        output::warning(
+            "users, roles and passwords are as in the snapshot, so a person who was removed since \
+             can log in again; hint: check `stead user list`",
+        );
+    }
     Ok(0)
 }
