@@ -51,6 +51,7 @@ const names = process.argv.length > 2 ? process.argv.slice(2) : Object.keys(SHOT
 const unknown = names.find((name) => !(name in SHOTS));
 if (unknown) throw new Error(`invalid screenshot ${unknown}: expected one of ${Object.keys(SHOTS).join(", ")}`);
 
+await api("/v1/checklist", null, "DELETE");
 mkdirSync(OUTPUT, { recursive: true });
 const { baseURL, locale, launchOptions } = config.use;
 const browser = await chromium.launch(launchOptions);
