@@ -201,8 +201,11 @@ impl<'a> Reporter<'a> {
 
     /// Whether the allocation is more than a record of an earlier attempt.
     fn concerns(&self, alloc: &Allocation, version: i64) -> bool {
+        // After a snapshot's restore, a lost allocation may have no link to its replacement.
+        let is_replaced =
+            !alloc.next_allocation.is_empty() || alloc.client_status() == ClientStatus::Lost;
         (self.is_new(alloc) && alloc.version() == version)
-            || (alloc.desired_status() == DesiredStatus::Run && alloc.next_allocation.is_empty())
+            || (alloc.desired_status() == DesiredStatus::Run && !is_replaced)
     }
 
     fn is_recent(&self, alloc: &Allocation, event: &TaskEvent) -> bool {
