@@ -63,6 +63,11 @@ fn a_site_with_a_writable_mount_deploys_over_http() {
 }
 
 #[test]
+fn an_unfinished_deployment_is_not_in_a_good_backup() {
+    run("unfinished", &[]);
+}
+
+#[test]
 fn setup_installs_a_missing_git_and_completes_without_it() {
     if !stead_testkit::require_root() {
         return;

@@ -11,6 +11,7 @@
 
 pub(super) mod configure;
 pub(super) mod data;
+mod deployments;
 mod images;
 pub(super) mod project_files;
 pub(super) mod queue;

@@ -17,11 +17,11 @@ use tokio::io::AsyncRead;
 use tokio::sync::Notify;
 use tokio_util::io::StreamReader;
 
-use super::images;
 use super::queue::Operation;
 use super::records::{self, Settings};
 use super::repository::{self, Scratch, engine_error};
 use super::review::{Start, review};
+use super::{deployments, images};
 use crate::catalog::{self, Catalog};
 use crate::details::{Details, Document};
 use crate::feature::{Backups, node};
@@ -63,7 +63,7 @@ pub(super) async fn back_up(
         ..Manifest::default()
     };
     operation.phase("saving the cluster state");
-    let start = Start::read(store);
+    let (start, unfinished) = (Start::read(store), deployments::unfinished(cx, store));
     // Each of the two derives a key.
     let open = Box::pin(repository::open(cx, settings));
     let (session, state) = tokio::join!(open, cx.save_snapshot(settings.key.expose()));
@@ -83,6 +83,7 @@ pub(super) async fn back_up(
     let (items, (earlier, session)) = own?;
     manifest.items.splice(..0, items);
     manifest.items.extend(start.jobs.iter().filter_map(|job| purged(store, job)));
+    manifest.items.extend(unfinished);
 
     operation.phase("saving the manifest");
     manifest.finished = now();

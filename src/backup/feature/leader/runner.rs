@@ -15,7 +15,7 @@ use stead_view::BackupOperation;
 use super::queue::{Operation, Queue, Work};
 use super::records::{self, HISTORY, SETTINGS, Settings};
 use super::upkeep::{self, Task};
-use super::{restore, targets, test_restore};
+use super::{deployments, restore, targets, test_restore};
 use crate::feature::Backups;
 use crate::schedule::{self, Due, Times};
 use crate::{history, settings};
@@ -133,8 +133,8 @@ async fn execute(
 ) -> NodeApiResult<String> {
     let _exclusive = match work {
         Work::Backup => {
-            operation.note_wait(store);
-            Some(operation.cancellable(async { Ok(cx.engine.exclude(store).await) }).await?)
+            let turn = async { Ok(deployments::exclude(cx, store, operation).await) };
+            Some(operation.cancellable(turn).await?)
         }
         Work::Upkeep(_) | Work::TestRestore(_) | Work::Restore(_) => None,
     };
