@@ -115,11 +115,12 @@ async fn in_repository<T: Send + 'static, F: Future<Output = Result<T, GitError>
             Ok(repository) => Box::pin(work(repository)).await,
             Err(error) => Err(GitError::Scratch(error)),
         };
-        // The caller may have been cancelled.
-        drop(reply.send(fetched));
-        if let Err(error) = blocking(move || remove_tree::remove(&path)).await {
+        // The caller may remove `scratch` once it has the reply, or has been cancelled.
+        let removed = blocking(move || remove_tree::remove(&path)).await;
+        if let Some(error) = removed.err().filter(|it| it.kind() != io::ErrorKind::NotFound) {
             tracing::warn!(%error, "failed to remove temporary Git repository");
         }
+        drop(reply.send(fetched));
     });
     response.await.unwrap_or(Err(GitError::Failed("fetch was cancelled".to_owned())))
 }

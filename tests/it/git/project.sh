@@ -77,3 +77,4 @@ stead backup restore -yes -job site
 stead git add "$URL"
 [ "$(page)" = three ]
 has_data
+[ "$(grep -c 'failed to remove temporary' "$WORK/engine.log" || true)" = 0 ]
