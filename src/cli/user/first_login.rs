@@ -14,6 +14,8 @@ use crate::exit::{Failure, Outcome};
 use crate::output::line;
 use crate::request::{decode, put, try_get};
 
+/// Exit code if the agent runs, but the web UI is not ready at its name.
+const NOT_READY_EXIT_CODE: u8 = 2;
 /// Time for the agent to start and to get the certificate.
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -79,7 +81,7 @@ pub(crate) async fn run(client: &Client, host: &str) -> Outcome {
             link.path.reveal()
         ));
     }
-    Ok(0)
+    Ok(if problems.is_empty() { 0 } else { NOT_READY_EXIT_CODE })
 }
 
 async fn resolve(host: &str) -> Vec<IpAddr> {

@@ -44,12 +44,12 @@ fn sessions_and_limits_apply_on_every_node() {
     let hosts = [("server1", 1), ("server2", 2), ("server3", 3), ("client1", 11)];
     let Some(lab) = machines(&hosts) else { return };
     let on = |host: &str, steps: &str| lab.sh(host, &format!(". ./people.sh; {steps}"));
-    on("server1", "stead setup -ui-host ui.test; add owner admin");
+    on("server1", "stead setup -ui-host ui.test || [ $? = 2 ]; add owner admin");
     for procedure in ["Accept other agents", "Grow to three servers", "Add a client"] {
         lab.follow("guides/nodes", procedure);
     }
     for (host, _) in hosts {
-        on(host, "stead setup -ui-host ui.test; soon is_in owner");
+        on(host, "stead setup -ui-host ui.test || [ $? = 2 ]; soon is_in owner");
     }
     on("server2", "TOKEN=$(stead acl token create -type management -t '{{.SecretID}}')");
     on("client1", "expect 'logged in' post script login token=$TOKEN; fail 5");

@@ -46,7 +46,9 @@ id_of() { stead user list -t "{{range .}}{{if eq .Name \"$1\"}}{{.ID}}{{end}}{{e
 # Runs while the name does not resolve to this host.
 setup_without_dns() {
   expect "without a scheme" stead setup -ui-host "$UI"
-  stead setup -ui-host "${UI#*//}" >first
+  local code=0
+  stead setup -ui-host "${UI#*//}" >first || code=$?
+  [ "$code" = 2 ]
   for text in "is not ready yet" "does not resolve" "$UI/ui/welcome#link="; do expect "$text" cat first; done
 }
 
