@@ -170,7 +170,9 @@ fn effects(plan: &Plan<'_>) -> Vec<String> {
         "This host continues the backups, alerts and heartbeat. If the original runs, use -drill."
     };
     let images = format!("Each job keeps the images that wrote its data; {}.", pins::UPGRADE_HINT);
-    [role.to_owned()].into_iter().chain(has_images.then_some(images)).collect()
+    let users = "Users, roles, passwords and tokens are as in the backup, so a person who was removed \
+                 since can log in again. Check `stead user list` after the restore.";
+    [role.to_owned(), users.to_owned()].into_iter().chain(has_images.then_some(images)).collect()
 }
 
 fn not_restored(plan: &Plan<'_>) -> Vec<String> {

@@ -35,7 +35,8 @@ fn setup_leads_to_a_login_that_survives_the_loss_of_the_server() {
     on("server1", "soon expect 'Change the role of anna to viewer' get owner $UI/ui/audit");
 
     on("server1", "stead backup init /root/backup; stead backup key >key; systemctl stop stead");
-    on("server2", "stead backup restore -all -yes -key-file key /root/backup");
+    let report = on("server2", "stead backup restore -all -yes -key-file key /root/backup");
+    assert!(report.contains("can log in again"), "{report}");
     on("server2", "soon is_in owner; expect 'logged in' log_in anna anna");
 }
 
