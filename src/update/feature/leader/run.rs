@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use stead_alert::Event;
 use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
-use stead_model::{Job, Nanos, project, update_policy};
+use stead_model::{Job, Nanos, project};
 use stead_operation::feature::jobs::{self, Groups};
 use stead_operation::feature::{Operation, Request, load};
 use stead_operation::phases::Phase as _;
@@ -19,6 +19,7 @@ use stead_view::{ImageChange, ImageStatus, UpdateRun};
 use super::shared::SharedCopy;
 use super::{check, finish, snapshot};
 use crate::feature::{JOURNAL, Updates, edit_record, node, now, read_record};
+use crate::policy;
 use crate::record::{Journal, Phase, Record};
 use crate::spec::{self, ImageName, Pin};
 use crate::status::{self, Subject};
@@ -303,7 +304,7 @@ impl Run<'_> {
                 node::hold(cx, &node, source, previous.into_iter().chain(new).collect()).await?;
             }
             if subject.policy.takes_snapshot || *is_undo {
-                tasks.extend(update_policy::snapshot_tasks(&job, &change.group, &change.task));
+                tasks.extend(policy::all_snapshot_tasks(&job, &change.group, &change.task));
             }
         }
         let earlier = read_record(store, &journal.key())?.kept.filter(|_| *is_undo);
