@@ -42,6 +42,9 @@ pub(crate) struct Args {
     /// Return without waiting for the result
     #[arg(long)]
     detach: bool,
+    /// Accepted for scripts; this command asks for no confirmation
+    #[arg(long, short = 'y', hide = true)]
+    yes: bool,
     #[command(flatten)]
     format: OutputFormat,
 }

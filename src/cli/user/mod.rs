@@ -26,6 +26,9 @@ pub(super) enum Command {
         /// Name or ID
         #[arg(value_name = "user")]
         name: String,
+        /// Accepted for scripts; this command asks for no confirmation
+        #[arg(long, short = 'y', hide = true)]
+        yes: bool,
     },
     /// Print a one-time link at which a new user sets a password
     Invite {
@@ -85,7 +88,7 @@ pub(super) async fn run(command: Command, client: &Client) -> Outcome {
             put(client, "/v1/users/role", &[], &request, "Error changing the role").await?;
             output::line(format!("{name} now has the role {role}"));
         }
-        Command::Delete { name } => {
+        Command::Delete { name, .. } => {
             put(
                 client,
                 "/v1/users/delete",

@@ -85,6 +85,7 @@ fn synonyms_work_and_mistakes_name_their_fix() {
         ("project env set shop A=b", "omit the verb"),
         ("project apply c.yaml", "NAME FILE"),
         ("git deploy shop", "`stead git list`"),
+        ("user delete -y nobody", "Error removing the user"),
         ("git pull", "`stead git deploy NAME`"),
         ("update", "`stead job upgrade NAME`"),
         ("job run -detatch a.hcl", "'-detach'"),

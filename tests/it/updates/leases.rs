@@ -59,7 +59,7 @@ fn a_rollback_keeps_all_data_and_leaves_other_services_alone() {
     agent.ok(&["operation", "cancel", &await_phase(agent, "restore", WAITING)]);
     assert_eq!(await_restore(agent, &restore)["Status"], "cancelled");
 
-    let output = agent.ok(&["job", "upgrade", "-rollback", "shop"]);
+    let output = agent.ok(&["job", "upgrade", "-rollback", "-y", "shop"]);
     assert!(output.contains("in the trash"), "{output}");
     assert_eq!((read(), site.image("shop")), ("current".to_owned(), first.clone()));
     assert!(photo.exists());
