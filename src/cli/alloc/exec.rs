@@ -72,7 +72,7 @@ impl SessionArgs {
     mut_arg("command", |arg| arg.required(false).help("Command and its arguments [default: sh]")),
     mut_arg("task", |arg| arg.help("Task or service")),
     mut_arg("group", |arg| arg.help("Task group")),
-    mut_arg("job", |arg| arg.hide(true))
+    mut_arg("job", |arg| arg.help("Treat the name as a job, and choose one of its allocations"))
 )]
 pub(crate) struct NamedArgs {
     #[command(flatten)]
@@ -84,9 +84,11 @@ pub(crate) async fn run_named(
     connection: &Connection,
 ) -> Outcome {
     let client = connection.client();
+    let words = args.command.iter().map(|word| crate::desktop::quote(word));
+    let rest = words.fold(String::new(), |all, word| format!("{all} {word}"));
     if !args.job
         && let Some(found) =
-            named::find(&client, &args.alloc, args.group.as_deref(), "exec").await?
+            named::find(&client, &args.alloc, args.group.as_deref(), "exec", &rest).await?
     {
         // Where there is no choice, a task's name is the command, as in `exec proxy nginx -t`.
         if args.task.is_none()

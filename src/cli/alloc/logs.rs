@@ -63,7 +63,7 @@ pub(crate) struct Args {
     mut_arg("alloc", |arg| arg.value_name("name").help("Job, project or allocation ID")),
     mut_arg("task", |arg| arg.help("Task or service")),
     mut_arg("group", |arg| arg.help("Task group")),
-    mut_arg("job", |arg| arg.hide(true))
+    mut_arg("job", |arg| arg.help("Treat the name as a job, and choose one of its allocations"))
 )]
 pub(crate) struct NamedArgs {
     #[command(flatten)]
@@ -82,7 +82,7 @@ async fn print_named(mut args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     if !args.job
         && let Some(found) =
-            named::find(&client, &args.alloc, args.group.as_deref(), "logs").await?
+            named::find(&client, &args.alloc, args.group.as_deref(), "logs", "").await?
     {
         let name = args.task_flag.as_deref().or(args.task.as_deref());
         let has_lines = args.stdout == args.stderr && args.bytes.is_none();

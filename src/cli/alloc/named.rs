@@ -22,20 +22,24 @@ pub(super) struct NamedJob {
     pub(super) job: JobRef,
     pub(super) is_project: bool,
     pub(super) tasks: Vec<TaskName>,
+    /// The arguments that follow the job in a hint.
+    rest: String,
 }
 
 /// Returns the job `name` with the tasks of `group`, or `None` if `name` is an allocation ID.
+/// A hint starts with `command`, and ends with `rest`.
 pub(super) async fn find(
     client: &Client,
     name: &str,
     group: Option<&str>,
     command: &str,
+    rest: &str,
 ) -> Result<Option<NamedJob>, Failure> {
     let could_be_id = name.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
     let job = match resolve::job(client, name).await {
         Ok(job) if job.id == name || !could_be_id => job,
         Err(failure) if !could_be_id => {
-            let hint = service_hint(client, name, command).await.or(failure.hint);
+            let hint = service_hint(client, name, command, rest).await.or(failure.hint);
             return Err(Failure { hint, ..failure });
         }
         _ => return Ok(None),
@@ -56,18 +60,23 @@ pub(super) async fn find(
         return Err(Failure::new(format!("Job \"{}\" has no group \"{group}\"", job.id))
             .hint(format!("`stead status {}` lists its groups", job.id)));
     }
-    Ok(Some(NamedJob { job, is_project: json["Meta"][PROJECT_META].is_string(), tasks }))
+    Ok(Some(NamedJob {
+        job,
+        is_project: json["Meta"][PROJECT_META].is_string(),
+        tasks,
+        rest: rest.to_owned(),
+    }))
 }
 
 /// Returns the fix if `name` is a task, a service or a container, and not its job.
-async fn service_hint(client: &Client, name: &str, command: &str) -> Option<String> {
+async fn service_hint(client: &Client, name: &str, command: &str, rest: &str) -> Option<String> {
     let allocs: Vec<Value> = client.get_json("/v1/allocations", &[]).await.ok()?;
     let container = name.trim_end_matches(|c: char| c.is_ascii_digit());
     allocs.iter().find_map(|alloc| {
         let job = alloc["JobID"].as_str()?;
         let mut tasks = alloc["TaskStates"].as_object()?.keys();
         let task = tasks.find(|task| *task == name || format!("{job}-{task}-") == container)?;
-        Some(format!("name its job or project, as in `stead {command} -task {task} {job}`"))
+        Some(format!("name its job or project, as in `stead {command} -task {task} {job}{rest}`"))
     })
 }
 
@@ -85,7 +94,7 @@ impl NamedJob {
         let choices = self.tasks.iter().map(|TaskName { group, name, .. }| {
             let is_unique = self.tasks.iter().filter(|other| other.name == *name).count() == 1;
             let group = if is_unique { String::new() } else { format!(" -group {group}") };
-            format!("  stead {command}{group} -task {name} {id}")
+            format!("  stead {command}{group} -task {name} {id}{}", self.rest)
         });
         let choices = choices.collect::<Vec<_>>().join("\n");
         Err(Failure::new(text).hint(format!("select one:\n{choices}")))

@@ -55,7 +55,8 @@ fn logs_and_exec_take_the_name_of_a_job() {
     ] {
         eventually(line, || (agent.cli(&words(line)).stdout == expected.as_bytes()).then_some(()));
     }
-    assert!(error_of(&agent, "exec pair true").contains("stead exec -task back pair"));
+    assert!(error_of(&agent, "exec pair true").contains("stead exec -task back pair true"));
+    assert!(error_of(&agent, "exec back ls /").contains("stead exec -task back pair ls"));
     for line in ["logs front", "logs pair-front-1"] {
         assert!(error_of(&agent, line).contains("stead logs -task front pair"));
     }
