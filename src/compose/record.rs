@@ -171,6 +171,8 @@ pub enum Subject {
     Domain,
     PublicPort,
     Volume,
+    /// The login in front of a service.
+    Login,
 }
 
 /// The effect of a line of a plan.

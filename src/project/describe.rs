@@ -97,8 +97,11 @@ pub(crate) fn add_volumes(preview: &mut Preview, record: &Record, old: &[HostVol
 }
 
 /// Adds the effects that the edit does not name.
-pub(crate) fn add_state(preview: &mut Preview, record: &Record) {
+pub(crate) fn add_state(preview: &mut Preview, record: &Record, plan: &Plan) {
     let (Some(entry), job) = (record.current(), record.job()) else { return };
+    for name in job.as_deref().map(|job| plan.lost_logins(job)).unwrap_or_default() {
+        preview.lines.push(Line { subject: Subject::Login, name, effect: Effect::Delete });
+    }
     if job.as_ref().is_none_or(|job| job.stop) {
         preview.warnings.push(plain("the project is stopped, and this change starts it"));
     }

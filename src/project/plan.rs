@@ -128,7 +128,7 @@ async fn derive(session: &Session, record: &Record, edit: &Edit) -> Result<Prepa
     Box::pin(plan.check_subnets(session)).await?;
     let mut preview = describe::preview(&old.unwrap_or_default(), &definition, &plan);
     describe::add_volumes(&mut preview, record, &old_volumes, &plan);
-    describe::add_state(&mut preview, record);
+    describe::add_state(&mut preview, record, &plan);
     preview.version = current_number(record);
     preview.warnings.extend(warnings);
     Ok(Prepared { definition, plan, preview })

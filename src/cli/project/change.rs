@@ -23,7 +23,7 @@ pub(crate) struct Flags {
     /// Print the plan without applying it
     #[arg(long)]
     dry_run: bool,
-    /// Confirm a plan that removes a service, or stops mounting a volume
+    /// Confirm a plan that removes a service or a login, or stops mounting a volume
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
@@ -63,7 +63,8 @@ pub(super) async fn save(record: Record<'_>, mut edit: Edit, flags: &Flags) -> O
         output::line(text);
     }
     let removes = |it: &Line| {
-        it.effect == Effect::Delete && matches!(it.subject, Subject::Service | Subject::Volume)
+        it.effect == Effect::Delete
+            && matches!(it.subject, Subject::Service | Subject::Volume | Subject::Login)
     };
     if plan.lines.iter().any(removes) && !flags.yes {
         confirm("Apply this plan? [y/N]")?;

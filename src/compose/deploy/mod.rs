@@ -21,6 +21,7 @@ pub mod one_off;
 mod plan;
 mod remembered;
 mod routes;
+mod safeguards;
 mod starts;
 mod variables;
 mod withdraw;

@@ -13,7 +13,7 @@ use super::node::Cluster;
 use super::remembered::{options_of, record_directory};
 use super::starts::{Starts, Target};
 use super::variables::{self, Stored, Write};
-use super::{Api, ApiError, Change, Choices, Error, Method, Request, groups, routes};
+use super::{Api, ApiError, Change, Choices, Error, Method, Request, groups, routes, safeguards};
 use crate::convert::{Conversion, Domain, Options, variable_prefix};
 use crate::{Diagnostic, Loaded, Location, Project, convert};
 
@@ -258,6 +258,7 @@ fn warnings(job: &Value, stored: &Value, options: &Options) -> Vec<Diagnostic> {
     let dropped = old.difference(&new);
     let mut found: Vec<_> =
         dropped.map(|path| warning(format!("the host path {path} is no longer mounted"))).collect();
+    found.extend(safeguards::warnings(job, stored));
     if options.node.is_none() {
         let message = "the token cannot list nodes, so the project is not tied to one; services on \
                        different nodes do not reach each other by name";
@@ -329,6 +330,11 @@ impl Plan {
             variables.remove(path);
             variables.extend(new.clone().map(|items| (path.clone(), items)));
         }
+    }
+
+    /// Returns the services whose routes lose the login that they have in the `stored` job.
+    pub fn lost_logins(&self, stored: &stead_model::Job) -> BTreeSet<String> {
+        safeguards::lost_logins(&self.job, &json!(stored))
     }
 
     /// Whether a variable is written or deleted.

@@ -92,3 +92,14 @@ refuses 'start the project before' stead project env old TITLE=lost
 stead project start old
 stead job inspect old | jq -e '.Job.TaskGroups[0].Meta.owner == "me"'
 has old db PASSWORD=tiger
+
+# A plan names the login, the dump and the updates that a new file lacks.
+echo 'services: {web: {image: "bb:1", init: true, command: httpd -f, expose: [80]}}' >plain.yaml
+printf 'x-stead-login: true\nx-stead-app: {name: Wiki, dump: {web: date}}\n' | cat - plain.yaml >app.yaml
+stead project apply -detach wiki app.yaml
+stead project domain -detach wiki web=wiki.localhost
+[[ $(stead project apply -dry-run wiki app.yaml 2>&1) != *loses* ]]
+for line in 'login  *web  *delete' 'loses its login' 'loses its dump' 'loses its automatic update'; do
+  refuses "$line" stead project apply wiki plain.yaml </dev/null
+done
+stead project apply -detach -yes wiki plain.yaml

@@ -59,6 +59,7 @@ pub(super) fn line(line: &Line) -> Markup {
         Subject::Value => ("Value", line.name.clone()),
         Subject::Domain => ("Domain", domains::describe(&line.name)),
         Subject::PublicPort => ("Public port", line.name.clone()),
+        Subject::Login => ("Login of", line.name.clone()),
         Subject::Volume => ("Volume", line.name.clone()),
     };
     let (tone, effect) = match line.effect {
