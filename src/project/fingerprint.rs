@@ -12,7 +12,7 @@ use stead_model::project::HOST_PATHS_META;
 use stead_model::startup::{SKIPPED_META, START_META};
 
 /// Task key with the image of the file, while an update, a restore or a move has pinned another.
-const WRITTEN_IMAGE_META: &str = "stead_auto_update_from";
+pub(crate) const WRITTEN_IMAGE_META: &str = "stead_auto_update_from";
 /// Group key with the count, while an update has stopped the group.
 const PAUSED_META: &str = "stead_auto_update_paused";
 

@@ -18,6 +18,7 @@ mod edit;
 mod feature;
 mod fingerprint;
 mod follow;
+mod images;
 mod plan;
 mod problem;
 mod read;

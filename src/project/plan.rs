@@ -17,7 +17,7 @@ use stead_sys::{clock, ids};
 
 use crate::problem::{self, Rejection};
 use crate::session::Session;
-use crate::{Record, adopt, delete, describe, edit, variables, volumes};
+use crate::{Record, adopt, delete, describe, edit, images, variables, volumes};
 
 /// An edit that can be applied.
 pub(crate) struct Prepared {
@@ -119,7 +119,10 @@ async fn derive(session: &Session, record: &Record, edit: &Edit) -> Result<Prepa
     if let Some(old) = old.as_ref().filter(|_| edit.revert_to.is_none()) {
         adopt::check(session, old, &definition, &request).await?;
     }
-    let plan = Box::pin(deploy::plan_with(session, &loaded, &request, &choices)).await?;
+    let mut plan = Box::pin(deploy::plan_with(session, &loaded, &request, &choices)).await?;
+    if let Some(number) = edit.revert_to {
+        warnings.extend(images::undo_restore(record, number, &mut plan)?);
+    }
     if !edit.ignores_docker_data {
         let (switch, listed) = ("\"Ignore data in Docker\"", ready(Vec::new()));
         let checked = deploy::check_docker_data(session, project, &plan, switch, listed);

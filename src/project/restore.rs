@@ -14,7 +14,8 @@ use stead_model::{Job, JobKey};
 use stead_sys::error::ErrorKind;
 
 use crate::fingerprint::fingerprint;
-use crate::{Projects, Record, adopt};
+use crate::images::{self, Images};
+use crate::{Projects, Record, adopt, plan};
 
 /// Each chunk is stored as a JSON string, which may double its size.
 const CHUNK_BYTES: usize = 30 << 10;
@@ -39,9 +40,16 @@ impl Saved {
         Some(Self { definition, describes_job: found == Some(wanted), note })
     }
 
-    /// Stores the definition below `prefix`. The job must have been restored.
-    pub async fn stage(&self, store: &Store, key: &JobKey, prefix: &str) -> NodeApiResult<()> {
-        let text = json!(self).to_string();
+    /// Stores the definition below `prefix`. The job must have been restored over the `replaced` one.
+    pub async fn stage(
+        &self,
+        store: &Store,
+        key: &JobKey,
+        prefix: &str,
+        replaced: Option<&Job>,
+    ) -> NodeApiResult<()> {
+        let number = Record::read(store, key).map_or(0, |record| plan::current_number(&record));
+        let text = json!([self, number, images::of(replaced)]).to_string();
         let mut start = 0;
         while start < text.len() {
             let end = text.floor_char_boundary(start + CHUNK_BYTES);
@@ -67,7 +75,8 @@ pub async fn commit(
     if restored == record.fingerprint() {
         let text: String = store.list::<String>(&format!("{prefix}text/"))?.into_values().collect();
         let damaged = |_| fail(ErrorKind::Internal, format!("the record `{prefix}` is damaged"));
-        let saved: Saved = serde_json::from_str(&text).map_err(damaged)?;
+        let (saved, number, replaced): (Saved, u64, Images) =
+            serde_json::from_str(&text).map_err(damaged)?;
         if let Some(definition) = &saved.definition {
             record.append(definition, "stead", &saved.note).await?;
         }
@@ -76,6 +85,7 @@ pub async fn commit(
         if !(saved.describes_job || is_current) {
             adopt::append(&mut record).await?;
         }
+        images::note_restore(&mut record, number, replaced).await?;
     }
     store.delete(&marker).await
 }

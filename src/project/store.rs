@@ -101,6 +101,8 @@ pub(crate) struct Head {
     pub(crate) node: Option<String>,
     /// The last job of a reconstructed file, which may not describe all of it.
     pub(crate) job: Option<Blob>,
+    /// See [`crate::images`].
+    pub(crate) restores: Option<Blob>,
 }
 
 impl Head {
@@ -112,6 +114,7 @@ impl Head {
             .chain(self.pending.iter().map(|it| &it.variables))
             .chain(of_deletion)
             .chain(&self.job)
+            .chain(&self.restores)
             .collect()
     }
 

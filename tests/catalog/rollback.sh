@@ -46,3 +46,15 @@ push 'nc db 1; sleep 3; exit 1'
 refused 'back' stead job upgrade shop
 prints migrated find "$WORK/data" -name migrated
 [ "$(compose -p shop exec -T db ls /data)" = kept ]
+
+# A revert to the version that a restore has replaced brings back its image. Other reverts keep theirs.
+runs() { eventually prints "sleep $1" compose -p shop exec -T web ps; }
+stead backup init "$WORK/backups"
+push 'sleep 777'
+stead job upgrade shop
+stead project env shop A=b
+stead backup restore -yes -job shop
+stead project revert shop 1
+runs 999
+stead project revert shop 2
+runs 777

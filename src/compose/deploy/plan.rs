@@ -91,12 +91,8 @@ pub async fn plan_with<A: Api>(
     let mut options = options(last, project, request, choices)?;
     let variables = variables::read(&api, &project.name).await?;
     options.stored = variables.iter().map(|(path, it)| (path.clone(), it.items.clone())).collect();
-    let converted = |project: &Project, options: &Options| {
-        convert(project, options)
-            .map_err(|found| Error::Invalid([loaded.diagnostics.clone(), found].concat()))
-    };
     let cluster = Cluster::read(&api, &project.name, options.node.clone()).await?;
-    let volumes = converted(project, &options)?.volumes;
+    let volumes = converted(loaded, project, &options)?.volumes;
     options.node = cluster.select(request, &volumes)?;
     let has_files = request.directory.is_some();
     let (completed, notes) =
@@ -105,12 +101,10 @@ pub async fn plan_with<A: Api>(
         return Err(Error::Invalid(notes));
     }
     let project = &completed;
-    let mut conversion = converted(project, &options)?;
+    let mut conversion = converted(loaded, project, &options)?;
     conversion.diagnostics.extend(notes);
 
-    let source = json!({ "JobHCL": conversion.text });
-    let parsed = api.call(Method::Put, "/v1/jobs/parse", &[], &source).await;
-    let mut job = parsed.map_err(failed_to("parse the converted job"))?;
+    let mut job = parse(&api, &conversion).await?;
     let untouched = groups::merge(&mut job, &stored, project, request, choices)?;
     super::isolation::constrain(&mut job, project);
     record_directory(&mut job, &stored, request.directory.as_deref());
@@ -150,6 +144,18 @@ pub async fn plan_with<A: Api>(
         is_merged: !untouched.is_empty(),
         writes,
     })
+}
+
+/// Converts `project`. An error also has the diagnostics of its files.
+fn converted(loaded: &Loaded, project: &Project, options: &Options) -> Result<Conversion, Error> {
+    convert(project, options)
+        .map_err(|found| Error::Invalid([loaded.diagnostics.clone(), found].concat()))
+}
+
+async fn parse<A: Api>(api: &Namespace<'_, A>, conversion: &Conversion) -> Result<Value, Error> {
+    let source = json!({ "JobHCL": conversion.text });
+    let parsed = api.call(Method::Put, "/v1/jobs/parse", &[], &source).await;
+    parsed.map_err(failed_to("parse the converted job"))
 }
 
 /// Has the scheduler plan `job`, whose route is `path`.
@@ -335,6 +341,25 @@ impl Plan {
     /// Returns the services whose routes lose the login that they have in the `stored` job.
     pub fn lost_logins(&self, stored: &stead_model::Job) -> BTreeSet<String> {
         safeguards::lost_logins(&self.job, &json!(stored))
+    }
+
+    /// Runs `image` in a service whose file has `written`, whichever image the stored job has
+    /// pinned. Returns whether there is such a service.
+    pub fn set_image(&mut self, service: &str, written: &str, image: &str) -> bool {
+        let groups = self.job["TaskGroups"].as_array_mut().into_iter().flatten();
+        let found = groups
+            .filter_map(|group| group["Tasks"].as_array_mut())
+            .flatten()
+            .find(|task| task["Name"] == service && task["Config"]["image"] == written);
+        let Some(task) = found else { return false };
+        let from = if image == written { "" } else { written };
+        task["Config"]["image"] = json!(image);
+        task["Meta"]["stead_auto_update_from"] = json!(from);
+        self.changes.insert(service.to_owned(), Change::Update);
+        let outdated = format!("task {service:?} keeps the image");
+        let kept = self.dry_run.warnings.lines().filter(|line| !line.contains(&outdated));
+        self.dry_run.warnings = kept.collect::<Vec<_>>().join("\n");
+        true
     }
 
     /// Whether a variable is written or deleted.

@@ -96,9 +96,10 @@ pub(super) async fn stage_record(
     store: &Store,
     job: &JobKey,
     saved: Option<&Saved>,
+    replaced: Option<&Job>,
 ) -> NodeApiResult<()> {
     let Some(saved) = saved else { return Ok(()) };
-    saved.stage(store, job, &former(job, "record/")).await
+    saved.stage(store, job, &former(job, "record/"), replaced).await
 }
 
 pub(super) async fn write_variables(

@@ -158,8 +158,11 @@ impl<'a> Run<'a> {
         if let Source::Backup { plan, .. } = source {
             plan.prepare_job(store).await?;
             if let Some(definition) = &plan.definition {
+                let key = definition.job.key();
+                let replaced = store.0.state().job(&key).cloned();
                 jobs::define(store, definition).await?;
-                prepare::stage_record(store, &definition.job.key(), plan.record.as_ref()).await?;
+                prepare::stage_record(store, &key, plan.record.as_ref(), replaced.as_deref())
+                    .await?;
             }
         }
         self.journal.index = store.0.state().index();
