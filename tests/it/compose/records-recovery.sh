@@ -31,7 +31,8 @@ stead operator snapshot save -passphrase-file "$WORK/passphrase" "$WORK/state.sn
 stead project env demo TITLE=two
 stead operator snapshot restore -passphrase-file "$WORK/passphrase" "$WORK/state.snap"
 has_title one
-stead project env demo TITLE=two
+stead operator snapshot restore "$WORK"/stead-replaced-*.snap
+has_title two
 stead backup restore -yes -beside -job demo
 has_title two
 

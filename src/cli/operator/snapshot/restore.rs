@@ -1,13 +1,15 @@
 //! The `operator snapshot restore` command.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use http::Method;
+use stead_compose::record::Summary;
+use stead_sys::clock;
 use stead_view::account::User;
 use tokio_util::io::ReaderStream;
 
-use super::{client, open, passphrase, read_failure};
-use crate::client::streamed;
+use super::{client, open, passphrase, read_failure, save};
+use crate::client::{Client, streamed};
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output;
@@ -45,6 +47,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = client(connection, passphrase(args.passphrase_file.as_ref())?);
     let file = tokio::fs::File::open(&args.file).await;
     let file = file.map_err(|error| read_failure(&args.file)(&error))?;
+    Box::pin(keep_projects(&connection.client(), &args.file)).await;
     let body = streamed(ReaderStream::with_capacity(file, CHUNK_BYTES));
     let context = "Error restoring snapshot";
     let restored = async {
@@ -67,4 +70,30 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         );
     }
     Ok(0)
+}
+
+/// Saves the current state if it has projects, whose volumes outlast their passwords otherwise.
+/// A state that cannot be saved must not prevent its own repair.
+async fn keep_projects(client: &Client, snapshot: &Path) {
+    let projects: Vec<Summary> =
+        try_get(client, "/v1/projects", &[("namespace", "*")]).await.unwrap_or_default();
+    if projects.is_empty() {
+        return;
+    }
+    let name = format!("stead-replaced-{}.snap", clock::unix_nanos() / 1_000_000);
+    for path in [snapshot.with_file_name(&name), PathBuf::from(&name)] {
+        if save::save(client, &path, &save::Args::default()).await.is_ok() {
+            output::note(format!(
+                "Saved the current state to {}\n\
+                 hint: it has the files and passwords of newer projects, whose volumes stay; \
+                 restore it on this cluster to get them back",
+                path.display()
+            ));
+            return;
+        }
+    }
+    output::warning(
+        "failed to save the current state, so project files and passwords that are newer than the \
+         snapshot are not kept",
+    );
 }

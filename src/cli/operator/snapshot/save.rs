@@ -24,7 +24,7 @@ use crate::request::failed;
 /// Example:
 ///
 ///   stead operator snapshot save -passphrase-file ~/.passphrase backup.snap
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Args {
     /// File to create; must not exist [default: stead-state-DATE-TIME.snap]
@@ -67,7 +67,7 @@ fn default_file_name() -> PathBuf {
 }
 
 /// Downloads to a `.part` file, verifies it and renames it, so that `path` is never incomplete.
-async fn save(client: &Client, path: &Path, args: &Args) -> Result<(), Failure> {
+pub(super) async fn save(client: &Client, path: &Path, args: &Args) -> Result<(), Failure> {
     let context = "Error saving snapshot";
     let write_failure = |error: std::io::Error| {
         Failure::with_context(&format!("{context} to {}", path.display()), &error)
