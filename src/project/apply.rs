@@ -23,7 +23,7 @@ pub(crate) fn applied(record: &Record, eval_id: &str) -> Applied {
 
 /// `PUT project/NAME`.
 pub(crate) async fn save(session: &Session, edit: &Edit) -> NodeApiResult<Applied> {
-    let (_guard, mut record) = session.open().await?;
+    let (_guard, mut record) = session.open_for(edit).await?;
     if edit.is_deployed {
         return record_deployed(session, &mut record, edit).await;
     }

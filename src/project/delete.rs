@@ -8,13 +8,15 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use stead_compose::deploy::Method;
 use stead_compose::record::{Applied, Problem};
-use stead_feature::{fail, now};
+use stead_feature::{api_error, fail, now};
 use stead_http::node_api::NodeApiResult;
 use stead_model::host_volume::HostVolume;
+use stead_model::job::JobStatus;
 use stead_model::project::{ONE_OFF_INFIX, is_one_off, may_mount_host_paths};
 use stead_model::trash::MOUNTED_BY;
 use stead_model::{Items, JobKey};
-use stead_state::{State, Table, Topic};
+use stead_server::DeregisterJob;
+use stead_state::{RowTable, State, Table, Topic};
 use stead_sys::error::ErrorKind;
 
 use crate::session::Session;
@@ -50,9 +52,32 @@ pub(crate) async fn delete(session: &Session, trashes_volumes: bool) -> NodeApiR
     }
     let names: Vec<&String> = own.iter().map(|volume| &volume.name).collect();
     let volumes = Some(record.write(json!(names), None).await?);
-    record.head.deletion = Some(Deletion { volumes, has_host_data, unused_since: None });
+    record.head.deletion = Some(Deletion { volumes, has_host_data, ..Deletion::default() });
     record.save().await?;
     Ok(Applied { warnings, ..Applied::default() })
+}
+
+/// Deletes a project whose namespace is gone. Only a management token can bring it back.
+pub(crate) async fn follow_namespace(record: &mut Record) -> NodeApiResult<()> {
+    if record.store.0.state().row(RowTable::Namespaces, &record.key.namespace).is_some()
+        || record.head.entries.is_empty()
+        || record.job().is_some_and(|job| job.status != JobStatus::Dead)
+    {
+        return Ok(());
+    }
+    if !record.is_orphan() {
+        let mut deletion = record.head.deletion.take().unwrap_or_default();
+        deletion.has_host_data |= has_host_data(record);
+        let volumes = Some(record.write(json!([]), None).await?);
+        record.head.deletion = Some(Deletion { volumes, is_orphan: true, ..deletion });
+        record.save().await?;
+    }
+    if record.job().is_some() {
+        let request = DeregisterJob { purge: true, ..DeregisterJob::default() };
+        let purged = Box::pin(record.store.0.deregister_job(&record.key, request)).await;
+        purged.map_err(|error| api_error(&error))?;
+    }
+    Ok(())
 }
 
 /// Whether the record has the only copy of passwords that data in a host path may need.
@@ -126,7 +151,8 @@ fn has_data(record: &Record) -> NodeApiResult<bool> {
 /// data is kept.
 pub fn inherited_values(record: &Record) -> NodeApiResult<Items> {
     let Some(entry) = record.head.entries.last() else { return Ok(Items::default()) };
-    Ok(if has_data(record)? { record.definition(entry)?.values } else { Items::default() })
+    let inherits = !record.is_orphan() && has_data(record)?;
+    Ok(if inherits { record.definition(entry)?.values } else { Items::default() })
 }
 
 /// Removes the versions of a deleted project once its data has been gone for long enough.

@@ -37,6 +37,7 @@ pub(crate) async fn settle(store: &Store, key: &JobKey) -> NodeApiResult<Record>
     check_lease(store, key)?;
     let mut record = Record::read(store, key)?;
     resolve(&mut record).await?;
+    Box::pin(delete::follow_namespace(&mut record)).await?;
     match (record.current().map(|entry| entry.job.clone()), record.job()) {
         (None, _) => delete::expire(&mut record).await?,
         (Some(recorded), Some(job)) if recorded != fingerprint(&job) => {

@@ -32,7 +32,7 @@ pub(crate) fn current_number(record: &Record) -> u64 {
 
 /// `PUT project/NAME/plan`.
 pub(crate) async fn preview(session: &Session, edit: &Edit) -> NodeApiResult<Preview> {
-    let (_, record) = session.open().await?;
+    let (_, record) = session.open_for(edit).await?;
     match prepare(session, &record, edit).await {
         Ok(prepared) => Ok(prepared.preview),
         Err(rejection) if matches!(rejection.kind, ErrorKind::Denied | ErrorKind::Unavailable) => {

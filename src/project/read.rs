@@ -33,7 +33,7 @@ fn summary(record: &Record, entry: &Entry) -> NodeApiResult<Summary> {
 pub(crate) fn list(store: &Store, request: &FeatureRequest<'_>) -> NodeApiResult<Vec<Summary>> {
     let state = store.0.state();
     let (mut keys, mut all) = (store::keys(&state), Vec::new());
-    // The records of a deleted namespace return with it.
+    // The leader may not have deleted the projects of a deleted namespace yet.
     keys.retain(|key, _| state.row(RowTable::Namespaces, &key.namespace).is_some());
     for key in keys.keys().filter(|key| request.includes_namespace(&key.namespace)) {
         let record = Record::read(store, key)?;
@@ -52,6 +52,7 @@ pub(crate) fn view(session: &Session, request: &FeatureRequest<'_>) -> NodeApiRe
     let record = Record::read(&session.store, &session.key)?;
     let mut entry = if request.param("deleted") == "true" {
         let last = record.head.entries.last().filter(|_| record.current().is_none());
+        let last = last.filter(|_| !record.is_orphan());
         last.ok_or_else(|| fail(ErrorKind::NotFound, "no deleted project has this name"))?
     } else {
         record.require_current()?

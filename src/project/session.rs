@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde_json::Value;
 use stead_compose::convert::variable_prefix;
 use stead_compose::deploy::{Api, ApiError, Method};
+use stead_compose::record::Edit;
 use stead_feature::{Caller, Store, fail};
 use stead_http::feature_api::FeatureRequest;
 use stead_http::node_api::NodeApiResult;
@@ -27,6 +28,7 @@ pub(crate) struct Session {
     pub(crate) key: JobKey,
     pub(crate) caller: Caller,
     pub(crate) may_read_secrets: bool,
+    is_management: bool,
 }
 
 pub(crate) fn namespace<'a>(request: &FeatureRequest<'a>) -> &'a str {
@@ -62,7 +64,8 @@ impl Session {
         let key = JobKey::new(namespace, name);
         let may_read_secrets = may_read_secrets(request, &store, &key)?;
         let (projects, caller) = (Arc::clone(projects), Caller::of(request));
-        Ok(Self { projects, store, key, caller, may_read_secrets })
+        let is_management = request.allows(Permission::Management);
+        Ok(Self { projects, store, key, caller, may_read_secrets, is_management })
     }
 
     pub(crate) fn require_secrets(&self) -> NodeApiResult<()> {
@@ -78,6 +81,18 @@ impl Session {
     pub(crate) async fn open(&self) -> NodeApiResult<(OwnedMutexGuard<()>, Record)> {
         let guard = self.projects.lock(&self.key).await;
         Ok((guard, Box::pin(follow::settle(&self.store, &self.key)).await?))
+    }
+
+    /// Like [`Self::open`], with only the versions that `edit` may use.
+    pub(crate) async fn open_for(
+        &self,
+        edit: &Edit,
+    ) -> NodeApiResult<(OwnedMutexGuard<()>, Record)> {
+        let (guard, mut record) = self.open().await?;
+        if !self.is_management || edit.revert_to.is_none() {
+            record.forget_orphan();
+        }
+        Ok((guard, record))
     }
 
     /// Sends a request in the project's namespace. `path` follows `/v1/`.

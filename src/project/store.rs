@@ -88,6 +88,8 @@ pub(crate) struct Deletion {
     pub(crate) has_host_data: bool,
     /// When the volumes were first found to be gone, in Unix seconds.
     pub(crate) unused_since: Option<i64>,
+    /// Whether its namespace was deleted. A new one of that name may belong to other people.
+    pub(crate) is_orphan: bool,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -237,8 +239,20 @@ impl Record {
         author: &str,
         note: &str,
     ) -> NodeApiResult<u64> {
+        self.forget_orphan();
         let entry = self.stage(definition, &variables::read(self)?, author, note).await?;
         self.commit(entry).await
+    }
+
+    pub(crate) fn is_orphan(&self) -> bool {
+        self.head.deletion.as_ref().is_some_and(|it| it.is_orphan)
+    }
+
+    /// Drops the versions from a deleted namespace, so that a new project does not get them.
+    pub(crate) fn forget_orphan(&mut self) {
+        if self.is_orphan() {
+            self.head = Head { deletion: Some(Deletion::default()), ..Head::default() };
+        }
     }
 
     pub(crate) fn require_current(&self) -> NodeApiResult<&Entry> {

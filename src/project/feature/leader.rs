@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use stead_feature::Store;
 use stead_model::JobKey;
-use stead_state::{Table, Topic};
+use stead_state::{RowTable, Table, Topic};
 use stead_sys::backoff::Backoff;
 use stead_sys::error::ErrorKind;
 
@@ -20,7 +20,7 @@ const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(
 
 /// Settles each project whose job or record has changed.
 pub(super) async fn follow(projects: &Arc<Projects>, store: &Store) {
-    let topics = [Topic::Table(Table::Jobs), Topic::Table(Table::Variables)];
+    let topics = [Table::Jobs, Table::Variables, Table::Namespaces].map(Topic::Table);
     let (changes, stop) = (store.0.watch().wait_for(&topics), projects.cx.tasks.stop_token());
     let (mut settled, mut delays) = (BTreeMap::<JobKey, (u64, u64)>::new(), RETRY.start());
     while !stop.is_cancelled() {
@@ -28,7 +28,8 @@ pub(super) async fn follow(projects: &Arc<Projects>, store: &Store) {
         settled.retain(|key, _| all.contains_key(key));
         for (key, index) in all {
             let indexes = (index, store.0.state().job(&key).map_or(0, |it| it.job_modify_index));
-            if settled.get(&key) == Some(&indexes) {
+            let has_namespace = store.0.state().row(RowTable::Namespaces, &key.namespace).is_some();
+            if has_namespace && settled.get(&key) == Some(&indexes) {
                 continue;
             }
             let _guard = projects.lock(&key).await;

@@ -62,13 +62,22 @@ fn the_data_of_a_deleted_project_keeps_its_passwords() {
         lab.agent.ok(&["namespace", "apply", "team"]);
         let idle = text("services: {web: {image: 'web:1', scale: 0}}");
         shop.ok("PUT", "project/shop?namespace=team", &idle);
-        shop.ok("DELETE", "job/shop?namespace=team&purge=true", &Value::Null);
-        lab.agent.ok(&["namespace", "delete", "team"]);
-        assert_eq!(shop.get("projects?namespace=*"), json!([]));
-        lab.agent.ok(&["namespace", "apply", "team"]);
-        assert_eq!(
-            shop.get("project/shop?namespace=team")["Definition"]["Files"],
-            idle["SetFiles"]
-        );
+        let path = "project/shop?namespace=team";
+        let recreate_namespace = || {
+            let job = "job/shop?namespace=team";
+            shop.ok("DELETE", job, &Value::Null);
+            eventually("the job is dead", || (shop.get(job)["Status"] == "dead").then_some(()));
+            lab.agent.ok(&["namespace", "delete", "team"]);
+            eventually("the job is purged", || {
+                (shop.get("jobs?namespace=*") == json!([])).then_some(())
+            });
+            lab.agent.ok(&["namespace", "apply", "team"]);
+            assert_eq!(shop.get("projects?namespace=*"), json!([]));
+        };
+        recreate_namespace();
+        shop.ok("PUT", path, &json!({ "RevertTo": 1 }));
+        assert_eq!(shop.get(path)["Definition"]["Files"], idle["SetFiles"]);
+        recreate_namespace();
+        assert_eq!(shop.ok("PUT", path, &idle)["Version"], 1, "a new project gets no old version");
     });
 }
