@@ -6,6 +6,7 @@ use http::Method;
 use stead_compose::Project;
 use stead_compose::convert::{Options, anonymous_volumes};
 use stead_compose::deploy;
+use stead_compose::record::View;
 use stead_model::container::{Container, HOOKS_META, State};
 use stead_model::host_volume::HostVolumeStub;
 use stead_model::image_volume;
@@ -54,6 +55,9 @@ pub(crate) struct Args {
     /// Accepted for Compose compatibility; all services of the project are removed
     #[arg(long)]
     remove_orphans: bool,
+    /// Accepted as in `up`; has no effect
+    #[arg(long, short, hide = true)]
+    yes: bool,
     #[command(flatten)]
     project: ProjectArgs,
 }
@@ -118,16 +122,7 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
         return Ok(0);
     }
     if args.services.is_empty() {
-        deploy::remove_variables(&client, &job.namespace, &job.id).await.map_err(failure)?;
-        match view.as_ref().map(is_only_copy) {
-            Some(true) => output::line(format!(
-                "Kept the project's files and values, which have no other copy; `stead project \
-                 start {0}` runs it again, and `stead project delete {0}` deletes it",
-                job.id
-            )),
-            Some(false) => drop(record.delete("keep").await?),
-            None => {}
-        }
+        remove_record(record, view.as_ref()).await?;
     }
     let project = project.filter(|_| !files.is_named_only());
     for image in images(&args, &job.id, stored.as_ref(), project.as_ref()) {
@@ -141,6 +136,22 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
         return Ok(0);
     }
     remove_volumes(&args, remover, &volumes, nodes).await
+}
+
+/// Deletes the job's variables, and the stored project unless it is the only copy of its files.
+async fn remove_record(record: Record<'_>, view: Option<&View>) -> Result<(), Failure> {
+    let Record { client, job } = record;
+    deploy::remove_variables(client, &job.namespace, &job.id).await.map_err(failure)?;
+    match view.map(is_only_copy) {
+        Some(true) => output::line(format!(
+            "Kept the project's files and values, which have no other copy; `stead project \
+             start {0}` runs it again, and `stead project delete {0}` deletes it",
+            job.id
+        )),
+        Some(false) => drop(record.delete("keep").await?),
+        None => {}
+    }
+    Ok(())
 }
 
 /// Deletes or lists the `volumes`. `nodes` are those of the project's allocations.

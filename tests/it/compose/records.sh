@@ -35,7 +35,7 @@ compose down | grep 'no other copy'
 compose -p demo start
 has demo web TITLE=edited
 TITLE=two compose up
-compose down
+compose down -y
 [ "$(stead project list -json)" = '[]' ]
 
 # An edit does not start the services that `up` has left out, or undo its scale.
