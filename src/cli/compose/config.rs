@@ -147,7 +147,7 @@ impl Args {
 }
 
 pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection) -> Outcome {
-    let files = args.project.clone().after(outer);
+    let files = args.project.clone().after(outer).with_stored_values(connection).await;
     let skipped = args.skipped(&files);
     let names = args.names.iter().chain(&args.hash).filter(|name| *name != "*");
     let names: Vec<String> = names.cloned().collect();

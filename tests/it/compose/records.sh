@@ -48,6 +48,8 @@ stead project env demo KEY=stored
 required="services: {web: {environment: {KEY: '\${KEY:?}'}}}"
 for _ in 1 2; do compose -f compose.yaml -f <(echo "$required") up web 2>&1 | grep 'edited in the project: KEY'; done
 compose -f compose.yaml -f <(echo "$required") exec -T web env | grep -x KEY=stored
+compose -f compose.yaml -f <(echo "$required") config | grep "KEY: stored"
+compose -f compose.yaml -f <(echo "$required") convert -output - >/dev/null
 stead project delete -yes demo
 
 # A directory does not replace a stored file or its data unasked, and a restore brings both back.
