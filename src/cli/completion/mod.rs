@@ -144,7 +144,7 @@ mod tests {
         assert_eq!(complete("job run -det"), ["-detach"]);
         assert_eq!(complete("job run --det"), ["--detach"]);
         assert_eq!(complete("job run -var a=b -verbose=false -det"), ["-detach"]);
-        assert_eq!(complete("alloc logs -f"), ["-f", "-force-color"]);
+        assert_eq!(complete("alloc logs -f"), ["-f", "-follow", "-force-color"]);
     }
 
     #[test]

@@ -350,7 +350,7 @@ async fn a_blocked_worker_dies_when_its_parent_closes_the_pipe() {
     worker.args(["__backup", "512"]).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut worker = worker.spawn().unwrap();
     let Options { target, key, .. } = &it.options;
-    let open = json!({ "target": target, "key": key, "create": false, "ca_certificates": [] });
+    let open = json!({ "target": target, "key": key, "mode": "Existing", "ca_certificates": [] });
     let dump = json!({ "Dump": { "snapshot": snapshot, "path": "/file", "limit": 500_000 } });
     writeln!(worker.stdin.as_mut().unwrap(), "{open}\n{dump}").unwrap();
     // The file exceeds the pipe's capacity, and is never read.
