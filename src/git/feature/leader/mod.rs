@@ -32,6 +32,8 @@ use super::record::{self, Journal, MAX_HISTORY, PREFIX, Record, shorten};
 const CHECK_GAP: Duration = Duration::from_secs(1);
 /// Delay after a failed check of a repository that is not polled.
 const RETRY_INTERVAL: Duration = Duration::from_mins(1);
+/// Longest wait for a started project to become healthy. The waiting commit may be its repair.
+const START_TIMEOUT: Duration = Duration::from_mins(1);
 /// Number of consecutive failed checks that sends an alert.
 const ALERT_FAILURES: u32 = 5;
 
@@ -81,6 +83,12 @@ pub(super) fn is_stopped(state: &State, key: &JobKey) -> bool {
     state.job(key).is_none_or(|job| job.stop)
         || (tasks().any(container::is_held_down)
             && tasks().all(|it| container::is_held_down(it) || it.is_successful()))
+}
+
+/// Returns whether the deployment of a job's current version has yet to begin or to end.
+fn is_starting(state: &State, key: &JobKey) -> bool {
+    let Some(job) = state.job(key).filter(|_| !is_stopped(state, key)) else { return false };
+    state.latest_deployment(key).is_none_or(|it| it.job_version != job.version || it.is_active())
 }
 
 pub(super) async fn resolve_alert(git: &Git, record: &Record) {
@@ -136,6 +144,11 @@ impl Worker<'_> {
             (is_requested || (awaits_start && !is_stopped(state, &key))).then_some(())
         };
         store.wait_for(&watched, delay, is_due).await;
+        if awaits_start {
+            // A commit would cancel the deployment of the start, which then reports a failure.
+            let has_started = |state: &State| (!is_starting(state, &key)).then_some(());
+            store.wait_for(&watched, START_TIMEOUT, has_started).await;
+        }
         Ok(())
     }
 
