@@ -7,7 +7,7 @@ use stead_model::exposure::Reach;
 use stead_model::{Job, Port, TaskGroup, glob};
 use stead_routes::settings::{has_ingress_tag, has_traefik_tag};
 use stead_view::status::NodeStatus;
-use stead_view::{Allocation, IngressStatus, Node, NodeStub, maps_ports, published_ports};
+use stead_view::{Allocation, IngressReport, Node, NodeStub, maps_ports, published_ports};
 
 use super::client::{Client, escape};
 use super::output::{row, table};
@@ -65,10 +65,10 @@ pub(super) async fn routes_of_job(client: &Client, namespace: &str, job: &Value)
         .flat_map(TaskGroup::all_services)
         .find(|service| has_ingress_tag(&service.tags) || has_traefik_tag(&service.tags))?;
     let query = [("namespace", namespace), ("job", job.id.as_str()), ("brief", "true")];
-    let status: IngressStatus = try_get(client, "/v1/ingress/status", &query).await?;
+    let report: IngressReport = try_get(client, "/v1/ingress/status", &query).await?;
     let mut found = BTreeSet::new();
-    for route in &status.routes {
-        found.extend(route.urls.iter().map(|url| row([&route.service, url, &route.reach()])));
+    for route in &report.status.routes {
+        found.extend(route.urls.iter().map(|url| row([&route.service, url, &report.reach(route)])));
     }
     let mut rows = vec![row(["Service", "URL", "Reachable From"])];
     rows.extend(found);

@@ -17,6 +17,15 @@ pub struct AlertStatus {
     pub active: Vec<AlertEntry>,
     /// Ended problems and single events, newest first.
     pub recent: Vec<AlertEntry>,
+}
+
+/// An [`AlertStatus`] with the remaining fields of its response.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct AlertReport {
+    /// The channels and alerts.
+    #[serde(flatten)]
+    pub status: AlertStatus,
     /// The names of the events that a channel can select.
     pub events: Vec<String>,
 }

@@ -2,6 +2,8 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::status::CertificateStatus;
@@ -18,6 +20,36 @@ pub struct IngressStatus {
     pub problems: Vec<IngressProblem>,
     /// The nodes' proxies. Empty without a route, or if the caller may not read nodes.
     pub nodes: Vec<IngressNode>,
+}
+
+/// An [`IngressStatus`] with the remaining fields of its response.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct IngressReport {
+    /// The routes and proxies.
+    #[serde(flatten)]
+    pub status: IngressStatus,
+    /// The conditions that a client must meet, such as `with a login`, by the route's name.
+    pub restrictions: BTreeMap<String, Vec<String>>,
+}
+
+impl IngressReport {
+    /// Returns the conditions that a client of `route` must meet.
+    pub fn restrictions_of(&self, route: &IngressRoute) -> &[String] {
+        self.restrictions.get(&route.name).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// Describes the clients that reach the service of `route`.
+    pub fn reach(&self, route: &IngressRoute) -> String {
+        let restrictions = self.restrictions_of(route);
+        let clients = match (route.private, restrictions.is_empty()) {
+            (false, true) => return "everyone".to_owned(),
+            (true, true) => return "private networks".to_owned(),
+            (false, false) => "only clients",
+            (true, false) => "private networks,",
+        };
+        format!("{clients} {}", restrictions.join(" and "))
+    }
 }
 
 impl IngressStatus {
@@ -71,8 +103,6 @@ pub struct IngressRoute {
     pub entry_points: Vec<String>,
     /// Whether only private client addresses are served.
     pub private: bool,
-    /// The conditions that a client must meet, such as `with a login`.
-    pub restrictions: Vec<String>,
     /// Names of the middlewares.
     pub middlewares: Vec<String>,
     /// [`Self::READY`], [`Self::PENDING`], [`Self::UNAVAILABLE`] or [`Self::FAILED`].
@@ -96,17 +126,6 @@ pub struct IngressRoute {
 }
 
 impl IngressRoute {
-    /// Describes the clients that reach the service.
-    pub fn reach(&self) -> String {
-        let clients = match (self.private, self.restrictions.is_empty()) {
-            (false, true) => return "everyone".to_owned(),
-            (true, true) => return "private networks".to_owned(),
-            (false, false) => "only clients",
-            (true, false) => "private networks,",
-        };
-        format!("{clients} {}", self.restrictions.join(" and "))
-    }
-
     /// The route serves requests.
     pub const READY: &str = "ready";
     /// The route waits for its certificate or for a proxy.

@@ -8,7 +8,7 @@ use stead_http::feature_api::{FeatureRequest, FeatureResponse};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::acl::Level::{Read, Write};
 use stead_sys::error::ErrorKind;
-use stead_view::{AlertHeartbeat, AlertStatus, AlertTestResult};
+use stead_view::{AlertHeartbeat, AlertReport, AlertStatus, AlertTestResult};
 
 use super::leader::deliver::{self, LastPing};
 use super::leader::journal::LEDGER_PATH;
@@ -56,7 +56,7 @@ fn status(cx: &Alerts, store: &Store) -> NodeApiResult<FeatureResponse> {
     let config = read_config(store)?;
     let ledger: Ledger = cx.journal.edit(store, |it| it.clone()).unwrap_or_default();
     let last = cx.heartbeat.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    respond(&AlertStatus {
+    let status = AlertStatus {
         channels: config.channels.values().map(|channel| ledger.channel(channel)).collect(),
         heartbeat: config.heartbeat.map(|heartbeat| AlertHeartbeat {
             destination: heartbeat.destination(),
@@ -66,8 +66,9 @@ fn status(cx: &Alerts, store: &Store) -> NodeApiResult<FeatureResponse> {
         }),
         active: ledger.active(),
         recent: ledger.recent(),
-        events: crate::Event::ALL.map(|event| event.name().to_owned()).into(),
-    })
+    };
+    let events = crate::Event::ALL.map(|event| event.name().to_owned()).into();
+    respond(&AlertReport { status, events })
 }
 
 async fn add(cx: &Alerts, store: &Store, request: &FeatureRequest<'_>) -> NodeApiResult<()> {

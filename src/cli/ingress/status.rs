@@ -1,7 +1,7 @@
 //! `ingress status`: the routes, their backends and certificates, and the nodes' proxies.
 
 use serde_json::Value;
-use stead_view::{IngressCertificate, IngressNode, IngressRoute, IngressStatus};
+use stead_view::{IngressCertificate, IngressNode, IngressReport, IngressRoute, IngressStatus};
 
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
@@ -45,17 +45,18 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
     {
         return Err(Failure::new(format!("No route, host, job or service named {name:?} found")));
     }
-    args.format.print(status, |status: IngressStatus| {
+    args.format.print(status, |report: IngressReport| {
+        let status = &report.status;
         if !status.enabled {
             return DISABLED.to_owned();
         }
         let mut sections = if args.name.is_some() {
-            status.routes.iter().map(|route| details(route, args.verbose)).collect()
+            status.routes.iter().map(|route| details(&report, route, args.verbose)).collect()
         } else {
             vec![routes_table(&status.routes)]
         };
         let routes = if args.name.is_some() { &[] } else { status.routes.as_slice() };
-        sections.push(problems(routes, &status));
+        sections.push(problems(routes, status));
         sections.push(nodes_table(&status.nodes));
         sections.retain(|section| !section.is_empty());
         sections.join("\n\n")
@@ -117,10 +118,13 @@ fn nodes_table(nodes: &[IngressNode]) -> String {
     format!("Nodes\n{}", table(&rows))
 }
 
-fn details(route: &IngressRoute, verbose: bool) -> String {
-    let reach = route.reach();
-    let clients =
-        if route.private || !route.restrictions.is_empty() { reach.as_str() } else { "any" };
+fn details(report: &IngressReport, route: &IngressRoute, verbose: bool) -> String {
+    let reach = report.reach(route);
+    let clients = if route.private || !report.restrictions_of(route).is_empty() {
+        reach.as_str()
+    } else {
+        "any"
+    };
     let mut fields = vec![
         ("Route", route.name.clone()),
         ("Status", route.status.clone()),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 use stead_view::status::CertificateStatus;
-use stead_view::{IngressCertificate, IngressNode, IngressRoute, IngressStatus};
+use stead_view::{IngressCertificate, IngressNode, IngressReport, IngressRoute, IngressStatus};
 
 use super::cluster;
 use super::jobs::problem::{Problem, Remedy};
@@ -42,15 +42,16 @@ fn url(route: &IngressRoute) -> String {
 async fn show(cx: &Context) -> Result<Page> {
     let name = cx.query.get("route");
     let path = link::with_query(API_PATH, &[("namespace", "*"), ("name", name)]);
-    let all: IngressStatus = cx.api.get(&path).await?;
+    let report: IngressReport = cx.api.get(&path).await?;
+    let all = &report.status;
     if name.is_empty() {
-        return Ok(list(cx, &all).refresh(REFRESH_INTERVAL));
+        return Ok(list(cx, all).refresh(REFRESH_INTERVAL));
     }
     let route = all.routes.iter().find(|route| route.name == name).ok_or_else(|| {
         UiError::not_found(format!("There is no route “{}”.", cluster::name(name)))
             .hint("A route is listed until its job is stopped.")
     })?;
-    Ok(detail(cx, route).refresh(REFRESH_INTERVAL))
+    Ok(detail(cx, &report, route).refresh(REFRESH_INTERVAL))
 }
 
 fn list(cx: &Context, all: &IngressStatus) -> Page {
@@ -197,12 +198,12 @@ fn nodes(nodes: &[IngressNode]) -> Markup {
     html! { @if !nodes.is_empty() { (card("Nodes", &table("Nodes", &head, &rows))) } }
 }
 
-fn detail(cx: &Context, route: &IngressRoute) -> Page {
+fn detail(cx: &Context, report: &IngressReport, route: &IngressRoute) -> Page {
     let text = |text: &str| html! { (format::truncate(text, MAX_MESSAGE_CHARS)) };
-    let clients = match (route.restrictions.is_empty(), route.private) {
+    let clients = match (report.restrictions_of(route).is_empty(), route.private) {
         (true, true) => "Private networks only".to_owned(),
         (true, false) => "Any".to_owned(),
-        (false, _) => format::capitalize(&route.reach()),
+        (false, _) => format::capitalize(&report.reach(route)),
     };
     let requests = format!("{}, of which {} had a 5xx status", route.requests, route.server_errors);
     let settings = facts(&[

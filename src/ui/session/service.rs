@@ -1,6 +1,7 @@
 //! The UI's connection to the users and sessions on the servers.
 
 use std::fmt;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
 use axum::http::StatusCode;
@@ -17,6 +18,10 @@ type Handler = dyn Fn(SessionCall) -> Reply + Send + Sync;
 /// with a token, on one agent.
 #[derive(Clone, Default)]
 pub struct SessionService(Option<Arc<Handler>>);
+
+// `Settings` was released with these traits. The sessions themselves are on the servers.
+impl UnwindSafe for SessionService {}
+impl RefUnwindSafe for SessionService {}
 
 impl fmt::Debug for SessionService {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

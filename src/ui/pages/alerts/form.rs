@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use serde_json::{Value, json};
-use stead_view::AlertStatus;
+use stead_view::AlertReport;
 
 use crate::context::Context;
 use crate::error::Result;
@@ -39,7 +39,7 @@ const FORMATS: [(&str, &str); 4] = [
 
 pub(super) async fn page(cx: &Context) -> Result<Page> {
     require_admin(cx)?;
-    let status: AlertStatus = cx.api.get(super::API_PATH).await?;
+    let AlertReport { status, events } = cx.api.get(super::API_PATH).await?;
     let (kind, tab, title) =
         KINDS.into_iter().find(|it| it.0 == cx.query.get("kind")).unwrap_or(KINDS[0]);
     let tabs = KINDS.map(|(kind, tab, _)| Tab::new(tab, cx.url_with(&[("kind", kind)])));
@@ -57,7 +57,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
             fieldset {
                 legend { "Only these events (all if none is selected)" }
                 .cluster-fields {
-                    @for event in &status.events {
+                    @for event in &events {
                         label.check { input type="checkbox" name="event" value=(event); (format::capitalize(&event.replace('-', " "))) }
                     }
                 }

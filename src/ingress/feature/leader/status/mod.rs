@@ -9,7 +9,7 @@ use stead_http::node_api::NodeApiResult;
 use stead_model::acl::{Level, Permission};
 use stead_routes::routes::{Problem, RouteInfo};
 use stead_state::Table;
-use stead_view::{IngressEntryPoint, IngressNode, IngressProblem, IngressStatus};
+use stead_view::{IngressEntryPoint, IngressNode, IngressProblem, IngressReport, IngressStatus};
 
 use self::route::Facts;
 use crate::feature::Ingress;
@@ -20,11 +20,11 @@ use crate::feature::report::NodeReport;
 pub(crate) async fn read(
     ingress: &Ingress,
     request: &FeatureRequest<'_>,
-) -> NodeApiResult<IngressStatus> {
+) -> NodeApiResult<IngressReport> {
     let (server, settings) = (ingress.server()?, ingress.settings());
     let mut status = IngressStatus { enabled: settings.enabled, ..IngressStatus::default() };
     if !settings.enabled {
-        return Ok(status);
+        return Ok(IngressReport::default());
     }
     let catalog = catalog::read(server, None, &Query::of(&settings));
     let catalog = catalog.map_err(|error| api_error(&error))?.unwrap_or_default();
@@ -77,7 +77,8 @@ pub(crate) async fn read(
     }
     let nodes = reports.iter().flatten().filter(|_| may_read_nodes);
     status.nodes = nodes.map(|report| describe_node(report, &can_see)).collect();
-    Ok(status)
+    let restrictions = listed.iter().map(|it| (it.name.clone(), route::restrictions(&routes, it)));
+    Ok(IngressReport { status, restrictions: restrictions.collect() })
 }
 
 fn has_name(info: &RouteInfo, name: &str) -> bool {

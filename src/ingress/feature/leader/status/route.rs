@@ -45,8 +45,10 @@ pub(super) fn concerns(problem: &Problem, info: &RouteInfo) -> bool {
             || problem.route.is_empty() && problem.service == info.service)
 }
 
-fn restrictions(middlewares: &[Middleware], info: &RouteInfo) -> Vec<String> {
-    let all = middlewares.iter().filter_map(|middleware| match middleware {
+pub(super) fn restrictions(routes: &Routes, info: &RouteInfo) -> Vec<String> {
+    let http = routes.http.iter().find(|route| route.name == info.name);
+    let middlewares = http.into_iter().flat_map(|route| &route.middlewares);
+    let all = middlewares.filter_map(|middleware| match middleware {
         Middleware::Login(_) | Middleware::WebUi => Some("with a login"),
         Middleware::BasicAuth(_) => Some("with a password"),
         Middleware::ForwardAuth(_) => Some("with the approval of an authentication server"),
@@ -89,7 +91,6 @@ impl Facts<'_> {
             urls: if info.error.is_none() { info.urls.clone() } else { Vec::new() },
             entry_points,
             private: info.private,
-            restrictions: http.map(|it| restrictions(&it.middlewares, info)).unwrap_or_default(),
             middlewares: info.middlewares.clone(),
             backends: self.backends(info, backends),
             certificates: hosts.filter_map(|host| self.certificate(host)).collect(),
