@@ -1,4 +1,4 @@
-//! The audit log: who changed what, when, from where, and with which result.
+//! The audit log: the user, time, client address and result of each change.
 //!
 //! ```text
 //! request ──`describe`──▶ `spool` of the receiving agent ──in batches──▶ `leader`

@@ -1,4 +1,4 @@
-//! The caller's own login or token, and what it allows.
+//! The caller's own login or token, and its permissions.
 
 use maud::{Markup, html};
 use stead_model::acl::{Acl, AclPolicy};
