@@ -21,7 +21,7 @@ use super::journal::{AllocRow, Recovered};
 use super::upstream::{Lease, UpstreamError};
 
 /// Node attribute with the subnet that the bridge has now.
-pub const ACTIVE: &str = "unique.stead.bridge.subnet";
+pub const ACTIVE: &str = stead_model::address_scope::BRIDGE_SUBNET;
 /// Node attribute with the bridge's address.
 pub const GATEWAY: &str = "unique.stead.bridge.gateway";
 /// Nomad's name for [`GATEWAY`].

@@ -7,7 +7,7 @@
 use std::net::Ipv4Addr;
 
 use stead_client::bridge_subnet::{ACTIVE, ASSIGNED, Assignment, FIXED};
-use stead_model::{Node, ServiceRegistration};
+use stead_model::Node;
 use stead_network::ipam::Subnet4;
 use stead_server::{NodeLease, Server, ServerError};
 use tokio::sync::Mutex;
@@ -105,15 +105,6 @@ fn assign(node: &Node, nodes: &[&Node]) -> Option<Assignment> {
     Some(Assignment { subnet, shared_with: holder(subnet).map(|other| other.name.clone()) })
 }
 
-/// Removes the instances on other nodes whose address lies in the bridge subnet of `node`. There,
-/// such an address leads to an unrelated task.
-pub(crate) fn hide_ambiguous(node: &Node, instances: &mut Vec<ServiceRegistration>) {
-    let Some(subnet) = attribute(node, ACTIVE) else { return };
-    instances.retain(|one| {
-        one.node_id == node.id || !one.address.parse().is_ok_and(|ip| subnet.overlaps(ip, 32))
-    });
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -160,19 +151,6 @@ mod tests {
         assert_eq!(assign(&old("a"), &[]), None);
         assert_eq!(assigned(&node("b", DEFAULT), &[&old("a"), &old("b")]), DEFAULT);
         assert_ne!(assigned(&node("b", DEFAULT), &[&old("a")]), DEFAULT);
-    }
-
-    #[test]
-    fn remote_instance_in_the_local_subnet_is_hidden() {
-        let at = |node: &str, address: &str| ServiceRegistration {
-            node_id: node.into(),
-            address: address.to_owned(),
-            ..ServiceRegistration::default()
-        };
-        let visible = [at("a", "172.26.64.2"), at("b", "10.0.0.2"), at("b", "db.example")];
-        let mut instances = [visible.as_slice(), &[at("b", "172.26.64.3")]].concat();
-        hide_ambiguous(&node("a", DEFAULT), &mut instances);
-        assert_eq!(instances, visible);
     }
 
     proptest! {

@@ -6,6 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use ipnet::IpNet;
+
 use super::group::TaskGroup;
 use super::node::Node;
 use super::task_network::TaskNetwork;
@@ -74,6 +76,44 @@ impl NetworkInfo {
     pub fn of(group: &TaskGroup, node: &Node) -> Option<Self> {
         Self::from_attributes(&node.attributes, network_name(group.network_mode())?)
     }
+}
+
+/// The addresses of a CNI network whose router is its host.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Routing {
+    /// Empty if the configuration does not name them.
+    pub subnets: Vec<IpNet>,
+    /// Whether the host translates the addresses of outgoing traffic.
+    pub masquerades: bool,
+}
+
+impl Routing {
+    /// Encodes the properties of network `name` as node attributes.
+    pub fn to_attributes(&self, name: &str) -> Vec<(String, String)> {
+        let subnets: Vec<String> = self.subnets.iter().map(IpNet::to_string).collect();
+        let subnets =
+            (!subnets.is_empty()).then(|| (attribute("subnets", name), subnets.join(",")));
+        let nat = self.masquerades.then(|| (attribute("masquerade", name), "true".to_owned()));
+        subnets.into_iter().chain(nat).collect()
+    }
+
+    pub(crate) fn of(node: &Node, name: &str) -> Self {
+        let get = |field: &str| node.attributes.get(&attribute(field, name));
+        let subnets = get("subnets").into_iter().flat_map(|list| parse_subnets(list)).collect();
+        Self { subnets, masquerades: get("masquerade").is_some() }
+    }
+
+    /// Returns the subnets of all such networks of `node`.
+    pub(crate) fn all_subnets(node: &Node) -> impl Iterator<Item = IpNet> {
+        let prefix = attribute("subnets", "");
+        let lists = node.attributes.range(prefix.clone()..);
+        let lists = lists.take_while(move |(name, _)| name.starts_with(&prefix));
+        lists.flat_map(|(_, list)| parse_subnets(list))
+    }
+}
+
+fn parse_subnets(list: &str) -> impl Iterator<Item = IpNet> {
+    list.split(',').filter_map(|subnet| subnet.parse().ok())
 }
 
 fn attribute(field: &str, name: &str) -> String {

@@ -16,6 +16,7 @@
 #![warn(clippy::wildcard_enum_match_arm)]
 
 pub mod acl;
+pub mod address_scope;
 pub mod allocation;
 pub mod audit;
 pub mod bind_mount;

@@ -53,6 +53,7 @@ fn apply(node: &mut Node, catalog: &Catalog, versions: &BTreeMap<String, PluginV
     for (name, entry) in &catalog.networks {
         let info = NetworkInfo { error: entry.error.clone(), ..entry.config.info() };
         node.attributes.extend(info.to_attributes(name));
+        node.attributes.extend(entry.config.routing().to_attributes(name));
         if entry.error.is_none() {
             let mode = || format!("{MODE_PREFIX}{name}");
             resources.networks.push(NetworkResource { mode: mode(), ..NetworkResource::default() });

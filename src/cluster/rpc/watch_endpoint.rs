@@ -6,13 +6,12 @@ use std::time::Duration;
 
 use stead_client::discovery::catalog;
 use stead_client::upstream::{TaskIdentity, WatchQuery, WatchResult};
+use stead_model::address_scope::is_usable;
 use stead_model::exposure::peer_addresses;
 use stead_model::isolation::{RemoteMembers, is_isolated};
 use stead_model::{Index, NodeId, Variable, VariableMetadata};
 use stead_server::{Server, ServerError, Workload};
 use stead_state::{RowKey, State, Table, Topic};
-
-use crate::bridge_subnets;
 
 /// Maximum time a query blocks.
 const MAX_WAIT: Duration = Duration::from_mins(5);
@@ -29,9 +28,14 @@ pub async fn watch(
         WatchQuery::Service(key) => {
             let read = |state: &State| {
                 let mut instances = catalog::instances(state.allocs_by_service(key), &key.name);
-                if let Some(node) = state.node(node) {
-                    bridge_subnets::hide_ambiguous(node, &mut instances);
-                }
+                instances.retain(|it| {
+                    match (state.alloc(&it.alloc_id), state.node(&it.node_id), state.node(node)) {
+                        (Some(alloc), Some(host), Some(from)) => {
+                            is_usable(&it.address, alloc, host, from)
+                        }
+                        _ => true,
+                    }
+                });
                 Ok(WatchResult::Service(instances))
             };
             block_on_topic(server, Topic::Service(key.clone()), Table::Services, after, read).await

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-use stead_model::cni::{NetworkInfo, canonical_address};
+use stead_model::cni::{NetworkInfo, Routing, canonical_address};
 use stead_sys::text::{self, excerpt};
 
 /// Maximum size of a configuration file.
@@ -202,6 +202,22 @@ impl NetworkList {
         }
     }
 
+    /// Returns the addresses of the network, if the host is its router.
+    pub fn routing(&self) -> Routing {
+        let Some(plugin) = self.plugins.iter().find(|plugin| plugin.is_routed()) else {
+            return Routing::default();
+        };
+        let list = |key: &str| plugin.ipam(key).and_then(Value::as_array).into_iter().flatten();
+        let ranges = list("ranges").filter_map(Value::as_array).flatten();
+        let fixed = list("addresses").filter_map(|entry| entry.get("address"));
+        let all =
+            ranges.filter_map(|it| it.get("subnet")).chain(plugin.ipam("subnet")).chain(fixed);
+        Routing {
+            subnets: all.filter_map(|it| it.as_str()?.parse().ok()).take(MAX_PLUGINS).collect(),
+            masquerades: plugin.0.get("ipMasq") == Some(&Value::Bool(true)),
+        }
+    }
+
     /// Keeps the versions that `program` supports. Fails if none is left.
     pub fn restrict_versions(&mut self, program: &str, supported: &[String]) -> Result<(), String> {
         if !self.versions.iter().any(|version| supported.contains(version)) {
@@ -241,6 +257,15 @@ mod tests {
         let single = parse(br#"{"name": "a", "type": "ptp", "ipam": {"type": "dhcp"}}"#).unwrap();
         assert_eq!((single.version(), single.dhcp_socket()), ("0.1.0", Some(DEFAULT_DHCP_SOCKET)));
         assert!(single.info().is_routed);
+    }
+
+    #[test]
+    fn only_a_network_behind_the_host_reports_its_subnets() {
+        assert_eq!(parse(LIST.as_bytes()).unwrap().routing(), Routing::default());
+        let text = br#"{"name": "a", "type": "ptp", "ipMasq": true, "ipam": {"type": "host-local",
+            "subnet": "10.1.0.0/24", "ranges": [[{"subnet": "fd00::/64"}]]}}"#;
+        let subnets = ["fd00::/64", "10.1.0.0/24"].map(|it| it.parse().unwrap()).into();
+        assert_eq!(parse(text).unwrap().routing(), Routing { subnets, masquerades: true });
     }
 
     #[test]

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use stead_model::address_scope::is_usable;
 use stead_model::consul::{
     API_PORT_ATTRIBUTE, AgentService, CatalogNode, ExternalNode, HealthCheck, NodeServices,
     ServiceAddress, ServiceEntry,
@@ -211,7 +212,10 @@ impl<'a> Catalog<'a> {
             let Some(node) = node else { continue };
             let host = Host::of_agent(instance::node(node), node.status);
             let is_ambiguous = |address: &str| {
-                node.id != *self.caller.node && address.parse().is_ok_and(self.caller.is_on_bridge)
+                let from = self.state.node(self.caller.node);
+                let is_on_bridge = address.parse().is_ok_and(self.caller.is_on_bridge);
+                (node.id != *self.caller.node && is_on_bridge)
+                    || from.is_some_and(|from| !is_usable(address, alloc, node, from))
             };
             for registration in &alloc.services {
                 let is_listed = !registration.withdrawn && registration.name == *key.name;

@@ -58,6 +58,7 @@ fn catalog_has_the_reachable_consul_services_of_all_namespaces() {
         alloc("one", "a", "consul", "172.26.64.2"),
         alloc("two", "b", "consul", "10.0.0.2"),
         alloc("native", "a", "nomad", "10.0.0.1"),
+        alloc("loopback", "b", "consul", "127.0.0.1"),
         alloc("ambiguous", "b", "consul", "172.26.64.2"),
     ]);
     let summary = |entry: &ServiceEntry| (entry.service.id.clone(), entry.status());

@@ -7,7 +7,7 @@ mod query;
 pub(crate) mod rpc;
 mod scan;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
@@ -121,6 +121,10 @@ pub(crate) struct Placement {
     pub node_address: Option<IpAddr>,
     /// Its addresses on the node's bridge, IPv4 first.
     pub bridge: Vec<IpAddr>,
+    /// Its addresses in a CNI network.
+    pub cni: Vec<IpAddr>,
+    /// The registered addresses that do not lead to it from another node, each with that node.
+    pub unusable: BTreeSet<(IpAddr, NodeId)>,
     pub ports: Vec<HostPort>,
     /// Whether a task runs in the host's network.
     pub uses_host_network: bool,
@@ -135,7 +139,7 @@ pub(crate) struct Placement {
 pub(crate) struct HostPort {
     pub address: IpAddr,
     pub port: u16,
-    /// The port on the bridge to which it is published.
+    /// The allocation's port to which it is published.
     pub to: Option<u16>,
     pub is_static: bool,
 }

@@ -8,6 +8,8 @@ use std::net::{IpAddr, SocketAddr};
 use stead_client::task::env::{self, Dirs, EnvInputs};
 use stead_client::task::interpolate::Interpolator;
 use stead_client::workload::TaskCredentials;
+use stead_model::address_scope::{is_usable, own_addresses};
+use stead_model::cni::NetworkInfo;
 use stead_model::connect::gateway::Gateway;
 use stead_model::handover::HandoverPhase;
 use stead_model::task_network::{Bridging, TaskNetwork};
@@ -38,41 +40,52 @@ pub(super) fn scan(state: &State, query: &Query, node: Option<&NodeId>) -> Optio
         let promoted = promoted_tags(alloc, registration, is_routed);
         let tags = promoted.as_deref().unwrap_or(&registration.tags);
         if is_routed(tags) {
-            add_instance(&mut catalog, state, alloc, registration, tags);
+            add_instance(&mut catalog, host_of(state, alloc), alloc, registration, tags);
         }
     }
-    add_gateways(&mut catalog, state);
+    for (_, alloc) in state.services().filter(|(_, alloc)| !alloc.is_client_terminal()) {
+        add_gateways_of(&mut catalog, host_of(state, alloc), alloc);
+    }
     if catalog.sources.is_empty() && catalog.gateways.is_empty() && !query.always {
         return None;
     }
     add_auth_servers(&mut catalog, state, query);
+    mark_unusable(&mut catalog, state, node);
     catalog.ports = job_ports(state, &query.ports, node);
     Some(catalog)
 }
 
-/// Adds the ingress gateways that are registered. Their checks do not count, because they probe the
+fn host_of<'a>(state: &'a State, alloc: &Allocation) -> Option<&'a Node> {
+    state.node(&alloc.node_id).map(|node| &**node)
+}
+
+/// Adds the ingress gateways of `alloc`. Their checks do not count, because they probe the
 /// listeners.
-fn add_gateways(catalog: &mut Catalog, state: &State) {
-    let mut seen = BTreeSet::new();
-    for (_, alloc) in state.services().filter(|(_, alloc)| !alloc.is_client_terminal()) {
-        let Some(group) = alloc.group() else { continue };
-        for service in &group.services {
-            let Some(gateway) = Gateway::of(group, service) else { continue };
-            let at = placement(state, alloc);
-            let Some(&address) = at.bridge.first() else { continue };
-            if seen.insert((&alloc.id, &service.name)) {
-                let (namespace, job) = (alloc.namespace.clone(), alloc.job_id.clone());
-                let (name, alloc) = (service.name.clone(), alloc.id.as_str().to_owned());
-                catalog.allocs.insert(alloc.clone(), at);
-                catalog.gateways.push(GatewaySource {
-                    namespace,
-                    job,
-                    name,
-                    alloc,
-                    address,
-                    gateway,
-                });
-            }
+pub(super) fn add_gateways_of(catalog: &mut Catalog, host: Option<&Node>, alloc: &Allocation) {
+    let Some(group) = alloc.group() else { return };
+    for service in &group.services {
+        let Some(gateway) = Gateway::of(group, service) else { continue };
+        let at = placement(host, alloc);
+        let Some(&address) = at.bridge.first() else { continue };
+        let (namespace, job) = (alloc.namespace.clone(), alloc.job_id.clone());
+        let (name, alloc) = (service.name.clone(), alloc.id.as_str().to_owned());
+        if !catalog.gateways.iter().any(|it| it.alloc == alloc && it.name == name) {
+            catalog.allocs.insert(alloc.clone(), at);
+            catalog.gateways.push(GatewaySource { namespace, job, name, alloc, address, gateway });
+        }
+    }
+}
+
+/// Records the addresses that `node`, or any node, must not dial.
+fn mark_unusable(catalog: &mut Catalog, state: &State, node: Option<&NodeId>) {
+    let nodes: Vec<_> = state.nodes().filter(|it| node.is_none_or(|id| it.id == *id)).collect();
+    for (alloc, Registration { address, .. }) in registrations(state) {
+        let at = catalog.allocs.get_mut(alloc.id.as_str());
+        if let (Some(at), Some(host), Ok(ip)) =
+            (at, host_of(state, alloc), address.parse::<IpAddr>())
+        {
+            let others = nodes.iter().filter(|from| !is_usable(address, alloc, host, from));
+            at.unusable.extend(others.map(|from| (ip.to_canonical(), from.id.clone())));
         }
     }
 }
@@ -100,7 +113,7 @@ fn add_auth_servers(catalog: &mut Catalog, state: &State, query: &Query) {
     add_blocks(catalog, state, |service| is_server(&service.name, &service.tags));
     for (alloc, registration) in registrations(state) {
         if is_server(&registration.name, &registration.tags) {
-            add_instance(catalog, state, alloc, registration, &[]);
+            add_instance(catalog, host_of(state, alloc), alloc, registration, &[]);
         }
     }
 }
@@ -204,9 +217,9 @@ fn promoted_tags(
     tags.iter().all(|tag| !tag.contains("${")).then_some(tags)
 }
 
-fn add_instance(
+pub(super) fn add_instance(
     catalog: &mut Catalog,
-    state: &State,
+    host: Option<&Node>,
     alloc: &Allocation,
     registration: &Registration,
     tags: &[String],
@@ -229,7 +242,7 @@ fn add_instance(
         return;
     };
     let id = alloc.id.as_str().to_owned();
-    let placement = catalog.allocs.entry(id.clone()).or_insert_with(|| placement(state, alloc));
+    let placement = catalog.allocs.entry(id.clone()).or_insert_with(|| placement(host, alloc));
     let healthy = registration.status == CheckStatus::Success
         && alloc.client_status != ClientStatus::Unknown
         && !placement.is_standby;
@@ -239,17 +252,17 @@ fn add_instance(
     catalog.sources.push(Source { namespace, job, name, tags, index, is_stopped: false, instance });
 }
 
-fn placement(state: &State, alloc: &Allocation) -> Placement {
+fn placement(host: Option<&Node>, alloc: &Allocation) -> Placement {
     let group = alloc.group();
     let is_bridged = group.is_some_and(|group| group.bridging() != Bridging::None);
-    let network = alloc.network_status.iter().filter(|_| is_bridged);
-    let addresses = network.flat_map(|network| [&network.address, &network.address_ipv6]);
-    let bridge: Vec<IpAddr> = addresses.filter_map(|address| address.parse().ok()).collect();
+    let bridge = if is_bridged { own_addresses(alloc) } else { Vec::new() };
+    let cni = group.zip(host).and_then(|(group, host)| NetworkInfo::of(group, host));
+    let maps_ports = !bridge.is_empty() || cni.as_ref().is_some_and(|cni| cni.maps_ports);
     let attribute = |node: &Node| node.attributes.get("unique.network.ip-address")?.parse().ok();
-    let node_address: Option<IpAddr> = state.node(&alloc.node_id).and_then(|node| attribute(node));
+    let node_address: Option<IpAddr> = host.and_then(attribute);
     let on_host = group.map(TaskGroup::host_port_labels).unwrap_or_default();
     let ports = alloc.allocated_resources.shared.ports.iter().filter_map(|port| {
-        let is_published = !bridge.is_empty() && !on_host.contains(port.label.as_str());
+        let is_published = maps_ports && !on_host.contains(port.label.as_str());
         Some(HostPort {
             address: port.host_ip.parse().ok().or(node_address)?,
             port: port.value,
@@ -266,6 +279,8 @@ fn placement(state: &State, alloc: &Allocation) -> Placement {
         node_address,
         ports: ports.collect(),
         bridge,
+        cni: cni.map(|_| own_addresses(alloc)).unwrap_or_default(),
+        unusable: BTreeSet::new(),
         uses_host_network: group.is_some_and(|group| {
             group.tasks.iter().any(|task| group.task_network(task) == TaskNetwork::Host)
         }),

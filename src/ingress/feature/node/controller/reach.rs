@@ -26,6 +26,11 @@ pub(crate) enum Unreachable {
     #[error("only its own node reaches it, because the address is a loopback address")]
     Loopback,
     #[error(
+        "only its own node reaches it, because the address is in a network of that node; hint: \
+         publish the port, in a CNI network with the `portmap` plugin"
+    )]
+    NodeLocal,
+    #[error(
         "the ingress does not dial this address for a job; hint: remove the service's `address`, \
          and use a port of the group's `network`"
     )]
@@ -57,6 +62,11 @@ impl Viewpoint<'_> {
         let is_inside = at.bridge.contains(&ip);
         if is_inside && is_local {
             return dial(ip, port);
+        }
+        if !is_inside && !ip.is_loopback() && at.unusable.contains(&(ip, self.node.clone())) {
+            let is_mapped = |own: &&HostPort| own.to == Some(port) && !own.address.is_loopback();
+            let own = at.ports.iter().find(is_mapped).filter(|_| at.cni.contains(&ip));
+            return own.map_or(Err(Unreachable::NodeLocal), |own| dial(own.address, own.port));
         }
         // A published port also answers at the node's other addresses.
         let is_alias = is_local && self.addresses.contains(&ip);
@@ -156,6 +166,17 @@ mod tests {
         assert_eq!(reach("a", "172.26.64.2:9", &at).unwrap(), "172.26.64.2:9 new");
         assert_eq!(reach("b", "172.26.64.2:9", &at), Err(Unreachable::NotPublished));
         assert_eq!(reach("b", "192.168.1.5:443", &at).unwrap(), "192.168.1.5:443 new");
+    }
+
+    #[test]
+    fn an_address_of_a_nodes_own_network_is_replaced_by_the_published_port() {
+        let [own, foreign] = [2, 3].map(|last| IpAddr::from([10, 89, 0, last]));
+        let unusable = [(own, "b".into()), (foreign, "b".into())].into();
+        let at = Placement { bridge: Vec::new(), cni: vec![own], unusable, ..placement() };
+        assert_eq!(reach("a", "10.89.0.2:3000", &at).unwrap(), "10.89.0.2:3000 new");
+        assert_eq!(reach("b", "10.89.0.2:3000", &at).unwrap(), "10.0.0.1:20001 new");
+        assert_eq!(reach("b", "10.89.0.2:9", &at), Err(Unreachable::NodeLocal));
+        assert_eq!(reach("b", "10.89.0.3:3000", &at), Err(Unreachable::NodeLocal));
     }
 
     #[test]
