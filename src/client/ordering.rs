@@ -196,6 +196,7 @@ mod tests {
     fn snapshot(alloc: &Allocation, ended: bool) -> (AllocId, AllocSnapshot) {
         let snapshot = AllocSnapshot {
             alloc: Arc::new(alloc.clone()),
+            reported: None,
             cluster: Arc::default(),
             ended,
             stopping: ended,

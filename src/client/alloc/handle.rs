@@ -32,6 +32,8 @@ pub(crate) enum AllocCommand {
 pub(crate) struct AllocSnapshot {
     /// Latest version received from the servers.
     pub alloc: Arc<Allocation>,
+    /// Latest status update for the servers.
+    pub reported: Option<Arc<Allocation>>,
     /// ID of the cluster that assigned it.
     pub cluster: Arc<str>,
     /// Whether all tasks have stopped and the shared resources are released, so that it can be

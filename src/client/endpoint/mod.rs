@@ -121,6 +121,22 @@ impl ClientEndpoint {
         Ok(Arc::clone(&self.runner(id)?.snapshot.borrow().alloc))
     }
 
+    /// Returns the allocations with the addresses and services that they have now, even if the
+    /// servers have not received these.
+    pub fn current_allocs(&self) -> Vec<Allocation> {
+        let current = |handle: &AllocHandle| {
+            let snapshot = handle.snapshot.borrow();
+            let reported = snapshot.reported.as_deref()?;
+            Some(Allocation {
+                client_status: reported.client_status,
+                network_status: reported.network_status.clone(),
+                services: reported.services.clone(),
+                ..Allocation::clone(&snapshot.alloc)
+            })
+        };
+        self.handles.borrow().values().filter_map(current).collect()
+    }
+
     /// Returns the image store, or `None` if the node runs no containers.
     pub fn images(&self) -> Option<&Store> {
         self.client.images.as_ref()

@@ -12,6 +12,7 @@
 //!   never enters the state, so a copy of the state, the log or a snapshot reveals no variables.
 //!   All servers of a cluster share it, and the management token is derived from it.
 //! - [`Keyring`] generates root keys, encrypts and decrypts items, and signs tokens.
+//! - [`NodeKey`] encrypts the secrets that a node stores.
 //! - `legacy_rsa.rs` derives the RSA keys of root keys in the format of stead 0.1.0.
 //! - `passphrase.rs` wraps the key-encryption key for snapshots.
 //! - `validate.rs` checks variable paths and sizes, and `implicit_acl.rs` lists the paths that a
@@ -25,6 +26,7 @@ pub mod implicit_acl;
 mod kek;
 mod keyring;
 mod legacy_rsa;
+mod node_key;
 mod passphrase;
 mod signing;
 pub mod validate;
@@ -32,4 +34,5 @@ pub mod validate;
 pub use kek::{FileError, KeyEncryptionKey};
 pub(crate) use keyring::has_generated_rsa_key;
 pub use keyring::{Keyring, KeyringError};
+pub use node_key::NodeKey;
 pub use passphrase::{Credential, reveal};

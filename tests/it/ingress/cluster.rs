@@ -133,3 +133,46 @@ fn every_node_serves_one_certificate_and_a_backend_on_another_node() {
     eventually("it has stopped", || (api(&a, &open)["ClientStatus"] == "complete").then_some(()));
     assert_eq!(pebble.orders(), 1, "{}", pebble.log());
 }
+
+#[test]
+fn a_node_that_boots_without_a_leader_serves_its_last_routes() {
+    if !stead_testkit::require_root() {
+        return;
+    }
+    let (internet, private) = (Switch::with_address("203.0.113"), Switch::with_address("10.0.0"));
+    let Some(pebble) = Pebble::start(&internet.namespace, "203.0.113.1", ADDRESSES[2]) else {
+        return;
+    };
+    let [mut a, _b, mut c] = start_cluster(&internet, &private, &pebble.agent_config());
+    let client = Client { from: internet.namespace, address: ADDRESSES[2] };
+    c.agent.load_image(&busybox_archive(&json!({})));
+    submit(&a, "v1");
+    let verified = format!("--no-insecure --cacert {} {URL}", pebble.root_file().display());
+    client.await_page(&verified, "v1");
+    let health = local_dir(&c.path("data"), &await_settled(&a)).join("health");
+    // The leader's last catalog has no healthy instance, as after a shutdown.
+    fs::remove_file(&health).unwrap();
+    let await_outage = || {
+        eventually("the route has no instance", || (client.status(URL) == "503").then_some(()));
+    };
+    await_outage();
+
+    a.agent.terminate();
+    c.agent.terminate();
+    // The proxy exits when its control socket is deleted.
+    for socket in stead_sys::daemon::sockets(&c.path("data/ingress")) {
+        fs::remove_file(c.path("data/ingress").join(socket)).unwrap();
+    }
+    eventually("the proxy has exited", || (client.status(URL) == "000").then_some(()));
+    let stored = fs::read_to_string(c.path("data/ingress/catalog")).unwrap();
+    assert!(!stored.contains("PRIVATE KEY") && !stored.contains("example.com"));
+    c.restart();
+    await_outage();
+    fs::write(&health, "").unwrap();
+    client.await_page(&verified, "v1");
+
+    a.restart();
+    a.await_node("c");
+    submit(&a, "v2");
+    client.await_page(&verified, "v2");
+}

@@ -76,7 +76,7 @@ struct Runner {
     /// `AllocRow::began` in monotonic time.
     began: Option<MonotonicTime>,
     background: FuturesUnordered<BoxFuture<'static, Completion>>,
-    last_reported: Option<Allocation>,
+    last_reported: Option<Arc<Allocation>>,
     /// Whether setup is in progress.
     is_setting_up: bool,
     /// Whether the row was saved during setup, and therefore without the result of setup.
@@ -155,6 +155,7 @@ impl Runner {
         lifecycle.keeps_tasks = stead_model::container::keeps_containers(&row.alloc);
         let snapshot = AllocSnapshot {
             alloc: Arc::clone(&row.alloc),
+            reported: None,
             cluster: Arc::clone(&row.cluster),
             ended: row.ended,
             stopping: row.ended,

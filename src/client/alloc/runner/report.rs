@@ -41,8 +41,15 @@ impl Runner {
         self.publish_to_consul();
         self.publish_to_project();
         let status_update = self.status_update();
+        if self.last_reported.as_deref() != Some(&status_update)
+            && self.cleanup != CleanupState::Finished
+        {
+            self.last_reported = Some(Arc::new(status_update.clone()));
+            self.updates.put(status_update);
+        }
         let snapshot = AllocSnapshot {
             alloc: Arc::clone(&self.row.alloc),
+            reported: self.last_reported.clone(),
             cluster: Arc::clone(&self.row.cluster),
             ended: self.row.ended,
             stopping: self.lifecycle.is_stopping() || self.row.ended,
@@ -50,12 +57,6 @@ impl Runner {
             has_switched: self.handover.has_switched(),
             checks: self.services.results(),
         };
-        if self.last_reported.as_ref() != Some(&status_update)
-            && self.cleanup != CleanupState::Finished
-        {
-            self.last_reported = Some(status_update.clone());
-            self.updates.put(status_update);
-        }
         let now = (snapshot.ended, snapshot.gone, snapshot.has_switched);
         let before = self.out.send_replace(snapshot);
         if now != (before.ended, before.gone, before.has_switched) {

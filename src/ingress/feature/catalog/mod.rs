@@ -2,6 +2,7 @@
 //! built from, and the RPCs of nodes.
 
 mod claims;
+mod offline;
 mod preview;
 mod query;
 pub(crate) mod rpc;

@@ -1,12 +1,14 @@
 //! Builds this node's table from the catalog, and applies it to the proxy.
 //!
-//! Only the leader's catalog leads to a table. Until one arrives, and while the servers are
-//! unreachable, the proxy keeps the table that it has, even that of an earlier agent.
+//! Until the leader's catalog arrives, and while the servers are unreachable, the proxy keeps the
+//! table that it has, even that of an earlier agent. If there is no such proxy, as after a reboot,
+//! the table comes from the stored catalog.
 
 mod applied;
 mod gateways;
 mod ports;
 pub(crate) mod reach;
+mod saved;
 mod source;
 mod table;
 
@@ -18,12 +20,14 @@ use stead_model::{Index, NodeId};
 use stead_routes::Settings;
 use stead_routes::table::Table;
 use stead_sys::clock;
+use tokio::sync::watch;
 
 pub(crate) use self::applied::Applied;
 pub(crate) use self::ports::Listener;
 use self::ports::Ports;
-use crate::feature::Ingress;
+use self::saved::Saved;
 use crate::feature::catalog::{Catalog, Query};
+use crate::feature::{DIR, Ingress};
 use stead_feature::now;
 
 /// Delay after a failure to apply a table or to bind a port.
@@ -31,19 +35,28 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// Longest sleep until a certificate expires, which bounds the effect of a change of the clock.
 const MAX_EXPIRY_WAIT: Duration = Duration::from_hours(1);
 
+/// Wait for the leader's catalog before the stored one is used.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Interval at which a table from the stored catalog follows the node's allocations.
+const OFFLINE_INTERVAL: Duration = Duration::from_millis(500);
+
 /// Runs the controller. Drop the future to stop it.
 pub(crate) async fn run(ingress: &Ingress, node: &ClientEndpoint) {
+    let saved = Saved::new(ingress.config.data_dir.join(DIR), &node.node());
     tokio::select! {
-        () = follow_settings(ingress, node) => {}
+        () = follow_settings(ingress, node, &saved) => {}
+        () = saved.write_changes() => {}
         () = ingress.proxy.supervise() => {}
     }
 }
 
-async fn follow_settings(ingress: &Ingress, node: &ClientEndpoint) {
+async fn follow_settings(ingress: &Ingress, node: &ClientEndpoint, saved: &Saved) {
     let mut changes = ingress.settings.clone();
     let mut controller = Controller {
         ingress,
         node: node.node().id.clone(),
+        saved,
+        offline: None,
         catalog: None,
         table: None,
         ports: Ports::default(),
@@ -52,7 +65,8 @@ async fn follow_settings(ingress: &Ingress, node: &ClientEndpoint) {
     loop {
         let settings = Arc::clone(&changes.borrow_and_update());
         if !settings.enabled {
-            (controller.catalog, controller.table) = (None, None);
+            (controller.catalog, controller.offline, controller.table) = (None, None, None);
+            saved.put(&Catalog::default());
             ingress.proxy.stop().await;
             ingress.applied.send_replace(Applied::off());
             if changes.changed().await.is_err() {
@@ -64,6 +78,11 @@ async fn follow_settings(ingress: &Ingress, node: &ClientEndpoint) {
         // A reload also retries the ports of other programs at once.
         controller.ports = Ports::default();
         let mut query = Query::of(&settings);
+        if controller.catalog.is_none() {
+            let first = controller.first_catalog(node, &settings, &mut changes);
+            let Some(catalog) = Box::pin(first).await else { continue };
+            Box::pin(controller.on_event(Event::Catalog(catalog), &settings, &mut query)).await;
+        }
         loop {
             let event = tokio::select! {
                 changed = changes.changed() => if changed.is_ok() { break } else { return },
@@ -84,6 +103,9 @@ enum Event {
 struct Controller<'a> {
     ingress: &'a Ingress,
     node: NodeId,
+    saved: &'a Saved,
+    /// The stored catalog, while it is served.
+    offline: Option<Catalog>,
     catalog: Option<Catalog>,
     /// The table that the proxy has, if all of its ports were bound.
     table: Option<Table>,
@@ -92,6 +114,41 @@ struct Controller<'a> {
 }
 
 impl Controller<'_> {
+    /// Waits for the leader's catalog, and meanwhile serves the stored one. Returns `None` if the
+    /// settings change first.
+    async fn first_catalog(
+        &mut self,
+        node: &ClientEndpoint,
+        settings: &Settings,
+        changes: &mut watch::Receiver<Arc<Settings>>,
+    ) -> Option<Box<Catalog>> {
+        let query = Query::of(settings);
+        let mut first = std::pin::pin!(source::next(self.ingress, node, &query));
+        let (mut delay, mut served) = (LEADER_TIMEOUT, None);
+        loop {
+            tokio::select! {
+                Ok(()) = changes.changed() => return None,
+                catalog = &mut first => return Some(Box::new(catalog)),
+                () = tokio::time::sleep(delay) => {}
+            }
+            if self.offline.is_none() && self.ingress.proxy.status().await.pid.is_none() {
+                self.offline = self.saved.read().await.inspect(|_| {
+                    tracing::warn!("ingress: no leader; serving the stored routes");
+                });
+            }
+            let Some(stored) = &self.offline else { continue };
+            delay = OFFLINE_INTERVAL;
+            let allocs = node.current_allocs();
+            let is_due = self.wake.take_if(|at| *at <= tokio::time::Instant::now()).is_some();
+            if is_due || served.as_ref() != Some(&allocs) {
+                let catalog = stored.with_local(&node.node(), &allocs, &query);
+                self.ports.check_programs().await;
+                self.apply(&catalog, settings).await;
+                served = Some(allocs);
+            }
+        }
+    }
+
     /// Waits for the next event. Cancel-safe.
     async fn next(&self, node: &ClientEndpoint, query: &Query) -> Event {
         let timer = async {
@@ -126,7 +183,8 @@ impl Controller<'_> {
             }
             Event::Catalog(catalog) => {
                 query.known = Some(catalog.digest.clone());
-                self.catalog = Some(*catalog);
+                self.saved.put(&catalog);
+                (self.catalog, self.offline) = (Some(*catalog), None);
             }
         }
         let Some(catalog) = self.catalog.take() else { return };
