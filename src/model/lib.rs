@@ -72,6 +72,7 @@ pub mod root_key;
 pub mod service;
 pub mod snapshot;
 pub mod sparse_json;
+pub mod standby;
 pub mod startup;
 pub mod task;
 pub mod task_network;

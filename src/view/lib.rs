@@ -41,6 +41,7 @@ pub mod placement;
 mod port;
 mod scaling;
 mod scheduling;
+mod standby;
 mod start;
 pub mod status;
 mod update;
@@ -70,6 +71,7 @@ pub use operation::*;
 pub use port::*;
 pub use scaling::*;
 pub use scheduling::*;
+pub use standby::*;
 pub use stead_model::trash::{TrashEntry, TrashList, trash_notice};
 pub use update::*;
 
@@ -196,6 +198,7 @@ mod tests {
         check::<IngressRoute>();
         check::<MeshStatus>();
         check::<MeshNode>();
+        check::<Standby>();
         check::<VariableStub>();
         check::<AclPolicy>();
         check::<AclToken>();

@@ -14,6 +14,7 @@ mod leader;
 mod node;
 mod protocol;
 mod routes;
+mod standby;
 
 use std::collections::BTreeMap;
 use std::ops::Deref;

@@ -7,9 +7,9 @@ pub(super) mod images;
 mod jobs;
 pub(super) mod plan;
 mod relay;
-mod remote;
+pub(super) mod remote;
 mod run;
 mod selection;
-mod users;
+pub(super) mod users;
 
 pub(super) use self::run::lead;

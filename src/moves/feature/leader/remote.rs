@@ -29,7 +29,7 @@ pub(crate) struct Remote<'a> {
 }
 
 impl Remote<'_> {
-    pub(super) fn lookup(self) -> NodeApiResult<Arc<Node>> {
+    pub(crate) fn lookup(self) -> NodeApiResult<Arc<Node>> {
         let node = self.store.0.state().node(self.node).cloned();
         node.ok_or_else(|| {
             fail(ErrorKind::NotFound, format!("node {} was removed", self.node.short()))
@@ -48,7 +48,7 @@ impl Remote<'_> {
     }
 
     /// Runs `work` unless the node is down, and adds the node's name to its error.
-    pub(super) async fn watched<T>(
+    pub(crate) async fn watched<T>(
         self,
         work: impl Future<Output = NodeApiResult<T>>,
     ) -> NodeApiResult<T> {

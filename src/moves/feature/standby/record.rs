@@ -1,0 +1,149 @@
+//! The replicated record of a set: the data and the jobs that a move would take from one node.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use stead_feature::{Store, api_error, fail};
+use stead_http::node_api::NodeApiResult;
+use stead_model::standby::{self, Settings};
+use stead_model::{JobKey, NodeId};
+use stead_server::ServerError;
+use stead_state::State;
+use stead_state::records::Record;
+use stead_sys::error::ErrorKind;
+
+use super::age::Taken;
+use crate::feature::journal::Journal;
+
+/// Number of attempts of a check-and-set.
+const MAX_ATTEMPTS: usize = 16;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Set {
+    pub id: String,
+    /// The job from which the selection starts.
+    pub owner: JobKey,
+    /// The jobs that use the data, including the owner.
+    pub jobs: BTreeSet<JobKey>,
+    pub source: NodeId,
+    pub source_name: String,
+    /// Increases when the source changes. A standby rejects the passes of an earlier epoch.
+    pub epoch: u64,
+    /// ID of the failover that has taken the set over. Only that operation changes it meanwhile.
+    pub failover: Option<String>,
+    /// The plan of the next pass, unless that is the plan of `copy`. Stored before the pass.
+    pub next: Option<Journal>,
+    /// The last complete copy.
+    pub copy: Option<Replica>,
+    /// The former sources, whose outdated data is not in the trash yet. They cannot be the standby.
+    pub outdated: BTreeSet<NodeId>,
+    /// The node that becomes the standby as soon as it can.
+    pub preferred: Option<NodeId>,
+    /// The nodes that may have a complete or partial copy.
+    pub holders: BTreeSet<NodeId>,
+    /// The reason why the last pass failed or was skipped.
+    pub error: String,
+}
+
+/// A complete copy.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Replica {
+    /// A move to the standby, with the images that wrote the data. Its `planned_index` is the
+    /// revision that the standby stores with the copy.
+    pub plan: Journal,
+    pub taken: Taken,
+    pub sent_bytes: u64,
+}
+
+impl Record for Set {
+    const PREFIX: &'static str = "standby/";
+}
+
+impl Set {
+    pub(crate) fn new(id: String, owner: JobKey, source: NodeId, source_name: String) -> Self {
+        Self {
+            id,
+            jobs: [owner.clone()].into(),
+            owner,
+            source,
+            source_name,
+            epoch: 1,
+            failover: None,
+            next: None,
+            copy: None,
+            outdated: BTreeSet::new(),
+            preferred: None,
+            holders: BTreeSet::new(),
+            error: String::new(),
+        }
+    }
+
+    pub(crate) fn all(state: &State) -> Vec<Self> {
+        state.records::<Self>("").map(|row| row.value).collect()
+    }
+
+    pub(crate) fn find(state: &State, id: &str) -> Option<Self> {
+        state.record::<Self>(id).map(|row| row.value)
+    }
+
+    /// Returns the sets of a job, one for each node on which it has data.
+    pub(crate) fn of_job(state: &State, job: &JobKey) -> Vec<Self> {
+        Self::all(state).into_iter().filter(|set| set.jobs.contains(job)).collect()
+    }
+
+    /// Changes the stored record with a check-and-set, and returns the result. `change` may be
+    /// called more than once.
+    pub(crate) async fn update(
+        store: &Store,
+        id: &str,
+        change: impl Fn(&mut Self) -> NodeApiResult<()> + Send + Sync,
+    ) -> NodeApiResult<Self> {
+        for _ in 0..MAX_ATTEMPTS {
+            let Some(mut row) = store.0.state().record::<Self>(id) else {
+                return Err(fail(ErrorKind::NotFound, format!("standby copy {id} was removed")));
+            };
+            change(&mut row.value)?;
+            match store.0.put_record(id, &row.value, Some(row.modify_index)).await {
+                Ok(_) => return Ok(row.value),
+                Err(ServerError::Conflict(_)) => {}
+                Err(error) => return Err(api_error(&error)),
+            }
+        }
+        Err(fail(ErrorKind::Unavailable, format!("standby copy {id} keeps changing")))
+    }
+
+    /// Returns the node that has the last complete copy.
+    pub(crate) fn standby(&self) -> Option<&NodeId> {
+        self.copy.as_ref().map(|copy| &copy.plan.target)
+    }
+
+    /// Returns the plan of the revision that the standby reports. That is `next` if a leader was
+    /// lost between a pass and its record.
+    pub(crate) fn plan_of(&self, revision: u64) -> Option<&Journal> {
+        let mut plans = self.copy.iter().map(|copy| &copy.plan).chain(&self.next);
+        plans.find(|plan| plan.planned_index == revision)
+    }
+
+    /// Returns the settings of the jobs that request the copy.
+    pub(crate) fn settings(&self, state: &State) -> Vec<Settings> {
+        self.jobs.iter().filter_map(|key| Settings::of(state.job(key)?)).collect()
+    }
+
+    /// Returns whether every job is fenced, so that a failover needs no command.
+    pub(crate) fn is_automatic(&self, state: &State) -> bool {
+        let mut jobs = self.jobs.iter().filter_map(|key| state.job(key)).peekable();
+        jobs.peek().is_some() && jobs.all(|job| standby::is_automatic(job))
+    }
+
+    /// Makes `node` the source after a failover. Can be repeated.
+    pub(crate) fn promote(&mut self, node: &NodeId, name: &str) {
+        if self.source != *node {
+            let old = std::mem::replace(&mut self.source, node.clone());
+            name.clone_into(&mut self.source_name);
+            self.outdated.insert(old.clone());
+            (self.next, self.copy, self.preferred) = (None, None, Some(old));
+            self.epoch += 1;
+            self.error.clear();
+        }
+    }
+}
