@@ -24,6 +24,7 @@ mod context;
 pub mod copy;
 mod denied_ids;
 mod error;
+pub mod fence;
 mod handle;
 mod host_mounts;
 pub mod inspect;

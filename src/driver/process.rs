@@ -83,6 +83,10 @@ impl Process {
         }
     }
 
+    pub(crate) fn pid(&self) -> i32 {
+        self.id.pid
+    }
+
     /// Returns the pidfd, which becomes readable when the process exits.
     pub(crate) fn fd(&self) -> BorrowedFd<'_> {
         self.fd.as_fd()

@@ -24,6 +24,11 @@ pub fn uptime() -> Duration {
     ClockId::CLOCK_MONOTONIC.now().map(Duration::from).unwrap_or_default()
 }
 
+/// Like [`uptime`], but includes the time for which the host was suspended.
+pub fn boot_time() -> Duration {
+    ClockId::CLOCK_BOOTTIME.now().map(Duration::from).unwrap_or_default()
+}
+
 /// Returns Unix nanoseconds that advance with the monotonic clock from the first call, and so
 /// ignore later wall clock changes.
 pub fn steady_nanos() -> i64 {

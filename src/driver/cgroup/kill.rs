@@ -36,7 +36,7 @@ pub(super) fn kill(cgroup: &Cgroup) -> io::Result<()> {
     ))
 }
 
-fn kill_once(cgroup: &Cgroup) -> io::Result<()> {
+pub(super) fn kill_once(cgroup: &Cgroup) -> io::Result<()> {
     match cgroup.version() {
         Version::V2 => {
             let Some(dir) = cgroup.dir("cgroup") else { return Ok(()) };

@@ -35,6 +35,9 @@ const CONTROLLERS: [&str; 6] = ["cpu", "cpuacct", "cpuset", "freezer", "memory",
 /// under Docker.
 const DEFAULT_CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 
+/// Every hierarchy lists the same processes, so the first of these that is mounted is used.
+const LISTING_CONTROLLERS: [&str; 4] = ["pids", "freezer", "memory", "cpu"];
+
 /// The v2 mount point on a unified host, and the parent of the v1 mount points otherwise.
 const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 
@@ -209,8 +212,7 @@ impl Cgroup {
 
     /// Returns the PIDs in this cgroup and its descendants.
     pub(crate) fn pids(&self) -> Vec<i32> {
-        // Every hierarchy lists the same processes, so use the first one that is mounted.
-        let dir = ["pids", "freezer", "memory", "cpu"].iter().find_map(|name| self.dir(name));
+        let dir = LISTING_CONTROLLERS.iter().find_map(|name| self.dir(name));
         let mut pids = Vec::new();
         if let Some(dir) = dir {
             collect_pids(&dir, &mut pids);
@@ -221,6 +223,11 @@ impl Cgroup {
     /// Kills all processes, including any forked meanwhile, and waits until they are gone.
     pub(crate) fn kill(&self) -> io::Result<()> {
         kill::kill(self)
+    }
+
+    /// Like [`Self::kill`], but makes one attempt and does not wait.
+    pub(crate) fn send_kill(&self) -> io::Result<()> {
+        kill::kill_once(self)
     }
 
     /// Returns the file that freezes and thaws the processes.
@@ -331,18 +338,23 @@ fn path_of(parent: &str, alloc_id: &str, task: &str) -> PathBuf {
 
 /// Kills and removes all cgroups of an allocation under `parent`.
 pub(crate) fn kill_alloc(parent: &str, alloc_id: &str) -> io::Result<()> {
+    of_alloc(parent, alloc_id)?.iter().try_for_each(|it| it.kill().and_then(|()| it.remove()))
+}
+
+/// Returns the existing cgroups of an allocation's tasks.
+pub(crate) fn of_alloc(parent: &str, alloc_id: &str) -> io::Result<Vec<Cgroup>> {
     let layout = Layout::detect()?;
     let parent = Path::new(parent.trim_matches('/'));
     let start = format!("{alloc_id}.");
-    let Some(mount) = layout.mount_of("pids") else { return Ok(()) };
-    for entry in fs::read_dir(mount.join(parent)).into_iter().flatten().flatten() {
-        if entry.file_name().to_string_lossy().starts_with(&start) {
-            let cgroup = Cgroup { layout: layout.clone(), path: parent.join(entry.file_name()) };
-            cgroup.kill()?;
-            cgroup.remove()?;
-        }
-    }
-    Ok(())
+    let mount = LISTING_CONTROLLERS.iter().find_map(|name| layout.mount_of(name));
+    let Some(mount) = mount else { return Ok(Vec::new()) };
+    let entries = match fs::read_dir(mount.join(parent)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries?,
+    };
+    let names = entries.flatten().map(|entry| entry.file_name());
+    let own = names.filter(|name| name.to_string_lossy().starts_with(&start));
+    Ok(own.map(|name| Cgroup { layout: layout.clone(), path: parent.join(name) }).collect())
 }
 
 /// Sets the cpuset of `tasks` (allocation ID and task name) to all cores except `reserved`, or to

@@ -64,7 +64,7 @@ impl Program {
     }
 
     /// Spawns a shim as a child process, and returns it with its stdout. Blocks.
-    fn run(&self, verb: &str, dir: &Path) -> io::Result<(Process, OwnedFd)> {
+    pub(crate) fn run(&self, verb: &str, dir: &Path) -> io::Result<(Process, OwnedFd)> {
         let (pid, stdout) = self.spawner.fork(&self.executable(), verb, dir, &open_log(dir)?)?;
         // Only this process reaps the child, so its PID cannot have been reused.
         let process = Process::open(ProcessId::from_pid(pid)?)?

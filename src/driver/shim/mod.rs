@@ -63,6 +63,9 @@ pub fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
         (Some("run"), Some(dir)) => run::run(&dir),
         (Some("adopt"), Some(dir)) => run::adopt(&dir),
         (Some("exec"), Some(dir)) => exec::exec(&dir),
+        (Some(crate::fence::VERB), Some(dir)) => run::detach()
+            .and_then(|()| run::ignore_signals())
+            .and_then(|()| crate::fence::watch(&dir)),
         (Some(spawner::VERB), Some(_)) => match spawner::serve() {
             Ok(Some(args)) => return main(args.into_iter()),
             other => other.map(drop),

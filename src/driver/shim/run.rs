@@ -22,6 +22,7 @@ use crate::container::runtime::{self, Stdio};
 use crate::container::setup;
 use crate::context::TaskContext;
 use crate::error::failed_to;
+use crate::fence;
 use crate::process::{Process, ProcessId, become_subreaper, boot_id};
 
 /// `__shim run`. A start failure is reported to the agent, not returned as an error.
@@ -100,12 +101,14 @@ fn start_in(
     let context = &task.context;
     cgroup.create(&limits(task)).map_err(failed_to("create the cgroup"))?;
     let mut streams = Streams::create(context).map_err(failed_to("open the output FIFOs"))?;
+    fence::check(&context.alloc_id)?;
     let pid = match &task.workload {
         Workload::Process(plan) => {
             spawn::spawn(plan, context, cgroup, streams.take_output()?.into())?
         }
         Workload::Container(plan) => start_container(plan, context, cgroup, &mut streams)?,
     };
+    fence::check(&context.alloc_id)?;
     let running = RunRecord {
         task: ProcessId::from_pid(pid).map_err(failed_to("read the task's start time"))?,
         shim: own_id().map_err(failed_to("read the shim's start time"))?,
@@ -132,6 +135,7 @@ fn start_container(
             .map_err(|error| format!("failed to open stdin: {error}"))?;
         Stdio::Files { stdin, stdout: output.stdout, stderr: output.stderr }
     };
+    fence::check(&context.alloc_id)?;
     let started = runtime::start(bundle, plan, stdio)?;
     if let Some(terminal) = started.terminal {
         streams.read_terminal(terminal);

@@ -165,11 +165,11 @@ fn finish(
         // The exit status matters more.
         drop(supervised.state_dir.write_exit_notes(&notes));
     }
-    supervised.state_dir.write_exited(&ExitResult::from_status(
-        exit_status,
-        oom_kills,
-        finished_at,
-    ))?;
+    let mut exit = ExitResult::from_status(exit_status, oom_kills, finished_at);
+    if let Ok(task) = supervised.state_dir.task() {
+        crate::fence::explain(&task.context.alloc_id, supervised.running.task, &mut exit);
+    }
+    supervised.state_dir.write_exited(&exit)?;
     killed?;
     supervised.cgroup.remove()
 }

@@ -1,0 +1,196 @@
+//! Enforces the deadline of an allocation's fencing lease, without the agent.
+//!
+//! The agent writes the deadline to a file in `/run`, so a full or hung disk has no effect and a
+//! reboot ends the lease. A watchdog process, `__shim fence`, kills the allocation's cgroups at the
+//! deadline, and a shim starts no task after it. The shims cannot be the watchdog, because they
+//! block on the disk of the logs. Deadlines are readings of [`boot_time`].
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use nix::fcntl::{Flock, FlockArg};
+use nix::poll::{PollFd, PollFlags, poll};
+use nix::time::{ClockId, ClockNanosleepFlags, clock_nanosleep};
+use serde::{Deserialize, Serialize};
+use stead_sys::clock::boot_time;
+
+use crate::cgroup::{self, Cgroup};
+use crate::process::{Process, ProcessId, boot_id, is_another_boot};
+use crate::shim::state_files::StateDir;
+use crate::{Drivers, ExitResult};
+
+/// The `err` of the exit of a task that was killed at the deadline.
+pub const FENCED: &str = "the task was killed, because the node failed to renew its fencing lease";
+pub(crate) const VERB: &str = "fence";
+/// Has a directory for each allocation, on which its watchdogs hold a shared lock.
+const ROOT: &str = "/run/stead-fence";
+const LEASE_FILE: &str = "lease.json";
+/// The time of the last kill.
+const EXPIRY_FILE: &str = "expired.json";
+/// The unit of the start time of a process.
+const TICK_MS: u64 = 10;
+/// Longest time for which a watchdog outlives its lease file.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const EXIT_TIMEOUT_MS: u16 = 1000;
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Lease {
+    alloc: String,
+    /// Every cgroup parent that the allocation may have tasks in.
+    parents: BTreeSet<String>,
+    boot_id: String,
+    deadline: Duration,
+}
+
+impl Lease {
+    fn read(dir: &Path) -> Option<Self> {
+        let lease: Self = StateDir::new(dir).read(LEASE_FILE).ok()?;
+        (!is_another_boot(&lease.boot_id)).then_some(lease)
+    }
+
+    /// Kills all tasks, including frozen ones.
+    fn expire(&self, dir: &Path) -> io::Result<()> {
+        // Without this file, the exits count as failures of the tasks.
+        drop(StateDir::new(dir).replace(EXPIRY_FILE, &boot_time()));
+        let mut cgroups = Vec::new();
+        for parent in &self.parents {
+            cgroups.extend(cgroup::of_alloc(parent, &self.alloc)?);
+        }
+        for cgroup in &cgroups {
+            // A task that is stuck in the kernel must not delay the others. The next step retries.
+            drop(cgroup.send_kill());
+        }
+        cgroups.iter().try_for_each(Cgroup::kill)
+    }
+}
+
+/// The agent's handle to the lease of one allocation. Its methods block. Dropping it has no effect.
+#[derive(Debug)]
+pub struct Fence {
+    drivers: Drivers,
+    alloc: String,
+    cgroup_parent: String,
+    dir: PathBuf,
+    /// The watchdogs that this process must reap.
+    children: Mutex<Vec<Process>>,
+}
+
+impl Fence {
+    pub fn new(drivers: &Drivers, cgroup_parent: &str, alloc: &str) -> Self {
+        Self {
+            drivers: drivers.clone(),
+            alloc: alloc.to_owned(),
+            cgroup_parent: cgroup_parent.to_owned(),
+            dir: Path::new(ROOT).join(alloc),
+            children: Mutex::default(),
+        }
+    }
+
+    /// Replaces a dead watchdog, or kills the tasks if the lease has expired. Returns the deadline,
+    /// which is zero if there was no lease since the boot.
+    pub fn enforce(&self) -> io::Result<Duration> {
+        let lease = self.lease()?;
+        if lease.deadline <= boot_time() {
+            lease.expire(&self.dir)?;
+        } else if !has_watchdog(&self.dir) {
+            self.spawn_watchdog()?;
+        }
+        Ok(lease.deadline)
+    }
+
+    /// Moves the deadline.
+    pub fn extend(&self, deadline: Duration) -> io::Result<()> {
+        let mut lease = self.lease()?;
+        let previous = std::mem::replace(&mut lease.deadline, deadline);
+        StateDir::new(&self.dir).replace(LEASE_FILE, &lease)?;
+        // A watchdog that has seen the previous deadline pass is about to exit.
+        if previous <= boot_time() || !has_watchdog(&self.dir) {
+            self.spawn_watchdog()?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the lease of an allocation that has no processes.
+    pub fn remove(&self) -> io::Result<()> {
+        for child in self.children.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
+            // It may have exited.
+            drop(child.signal(libc::SIGKILL));
+            let _ = poll(&mut [PollFd::new(child.fd(), PollFlags::POLLIN)], EXIT_TIMEOUT_MS);
+            child.reap();
+        }
+        fs::remove_dir_all(&self.dir)
+    }
+
+    fn lease(&self) -> io::Result<Lease> {
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
+        let mut lease = Lease::read(&self.dir).unwrap_or_default();
+        lease.parents.extend([self.cgroup_parent.clone(), cgroup::in_scope(&self.cgroup_parent)]);
+        Ok(Lease { alloc: self.alloc.clone(), boot_id: boot_id(), ..lease })
+    }
+
+    fn spawn_watchdog(&self) -> io::Result<()> {
+        let shared = &self.drivers.shared;
+        let (child, stdout) = shared.program.run(VERB, &self.dir)?;
+        let pid = child.pid();
+        let mut children = self.children.lock().unwrap_or_else(PoisonError::into_inner);
+        children.extract_if(.., |child| !child.is_alive()).for_each(|child| child.reap());
+        children.push(child);
+        drop(children);
+        File::from(stdout).read_to_end(&mut Vec::new())?;
+        if let Some(scope) = &shared.scope {
+            // In the agent's unit, `systemctl freeze` and `systemctl kill` would reach it.
+            scope.adopt_shim(&self.cgroup_parent, pid)?;
+        }
+        if has_watchdog(&self.dir) { Ok(()) } else { Err(io::Error::other("the watchdog exited")) }
+    }
+}
+
+fn has_watchdog(dir: &Path) -> bool {
+    File::open(dir).is_ok_and(|dir| Flock::lock(dir, FlockArg::LockExclusiveNonblock).is_err())
+}
+
+/// `__shim fence`. Closes its stdout when it is in effect.
+pub(crate) fn watch(dir: &Path) -> io::Result<()> {
+    let _ = nix::sys::prctl::set_name(c"stead-fence");
+    let mut lease = Lease::read(dir).ok_or(io::ErrorKind::NotFound)?;
+    let _lock = Flock::lock(File::open(dir)?, FlockArg::LockShared).map_err(|(_, errno)| errno)?;
+    nix::unistd::dup2_stdout(File::options().write(true).open("/dev/null")?)?;
+    loop {
+        // `Fence::extend` relies on the clock being read before the file.
+        let now = boot_time();
+        lease = Lease::read(dir).unwrap_or(lease);
+        let mut wake = now + POLL_INTERVAL;
+        if now < lease.deadline && dir.exists() {
+            wake = wake.min(lease.deadline);
+        } else if lease.expire(dir).is_ok() {
+            return Ok(());
+        }
+        let flags = ClockNanosleepFlags::TIMER_ABSTIME;
+        let _ = clock_nanosleep(ClockId::CLOCK_BOOTTIME, flags, &wake.into());
+    }
+}
+
+/// Fails if the allocation needs a lease and has none. A shim calls it before and after a start,
+/// because the agent may have been frozen since it decided on the start.
+pub(crate) fn check(alloc: &str) -> Result<(), String> {
+    let dir = Path::new(ROOT).join(alloc);
+    let is_valid = |lease: Lease| has_watchdog(&dir) && boot_time() < lease.deadline;
+    if dir.exists() && !Lease::read(&dir).is_some_and(is_valid) {
+        return Err("the node's fencing lease has expired".to_owned());
+    }
+    Ok(())
+}
+
+/// Marks the failure of a task that was running when its lease expired.
+pub(crate) fn explain(alloc: &str, task: ProcessId, exit: &mut ExitResult) {
+    let started = Duration::from_millis(task.start_time.saturating_add(1).saturating_mul(TICK_MS));
+    let expiry = StateDir::new(&Path::new(ROOT).join(alloc)).read::<Duration>(EXPIRY_FILE);
+    if !exit.is_successful() && expiry.is_ok_and(|at| started <= at) {
+        exit.err = Some(FENCED.to_owned());
+    }
+}
