@@ -79,6 +79,8 @@ pub struct ClientContext {
     pub(crate) host_volumes: crate::volume::host::HostVolumes,
     /// The holds and pauses of backups and restores.
     pub(crate) volume_access: crate::volume::access::VolumeAccess,
+    /// The leases of jobs with automatic failover.
+    pub(crate) fences: crate::fence::Fences,
     /// Replaced and deleted data.
     pub(crate) trash: Arc<stead_trash::Trash>,
     /// Secrets from the built-in store or a Vault server.

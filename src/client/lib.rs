@@ -46,6 +46,7 @@ mod docker_api;
 pub mod endpoint;
 mod error;
 mod exposure;
+pub mod fence;
 pub mod fingerprint;
 mod gc;
 pub mod git;
@@ -325,6 +326,7 @@ impl ClientEndpoint {
             docker_api: config.docker_api.clone().map(docker_api::DockerApi::new),
             host_volumes: volume::host::HostVolumes::new(&config),
             volume_access: volume::access::VolumeAccess::new(&journal),
+            fences: fence::Fences::default(),
             trash: stead_trash::Trash::new(&config.state_dir),
             resolver: dns.clone(),
             consul,

@@ -75,7 +75,12 @@ pub(super) async fn wait_for_exit(
     handle: TaskHandle,
     mailbox: Mailbox,
 ) -> Completion {
-    Completion::Exited(wait_with_events(&client, &handle, &mailbox).await)
+    let exit = wait_with_events(&client, &handle, &mailbox).await;
+    match exit.err {
+        // The task is not at fault, so its restart policy does not apply.
+        Some(reason) if reason == stead_driver::fence::FENCED => Completion::Lost(reason),
+        _ => Completion::Exited(exit),
+    }
 }
 
 /// Waits for the exit, and turns the driver's notices and full volumes into task events.

@@ -10,10 +10,24 @@ use stead_sys::error;
 use stead_sys::tasks::CancellationToken;
 
 use super::{Completion, Runner};
+use crate::context::ClientContext;
 use crate::task::event::TaskEventKind;
 use crate::task::handle::TaskCommand;
 use crate::task::prepare::{self, PrepareError, PreparedTask};
 use crate::task::{artifacts, built_in, hooks, kept_layer};
+
+/// Waits for the task's data and its fencing lease. The lease comes first, so that a fenced task
+/// does not count as starting on the data, and last, because it can expire meanwhile.
+async fn admit(
+    client: &ClientContext,
+    task_ref: prepare::TaskRef<'_>,
+    ready: &mut PreparedTask,
+    emit: impl Fn(TaskEventKind) + Copy,
+) -> Result<(), PrepareError> {
+    client.fences.admit(task_ref, emit).await?;
+    ready.admit(client, task_ref, emit).await;
+    client.fences.admit(task_ref, emit).await
+}
 
 impl Runner {
     pub(super) fn prepare(&mut self) {
@@ -67,7 +81,7 @@ impl Runner {
                 if !is_requested {
                     client.projects.wait_for_dependencies(&alloc, &task, has_run, emit).await;
                 }
-                ready.admit(&client, task_ref, emit).await;
+                Box::pin(admit(&client, task_ref, &mut ready, emit)).await?;
                 crate::task::project::locate_peers(&client, task_ref, &mut ready.plan)?;
                 crate::task::network::join_service(&client, task_ref, &mut ready.context)?;
                 if needs_pre_start {
