@@ -9,6 +9,7 @@
 //! The engine of `stead_operation` runs and journals the phases, so any leader can end a move.
 //! The data travels over the connections that nodes have opened to the servers.
 
+mod fence;
 mod journal;
 mod leader;
 mod node;
@@ -36,6 +37,7 @@ use self::journal::{Journal, Step};
 #[derive(Debug)]
 pub struct Moves {
     cx: Arc<Context>,
+    grantor: fence::Grantor,
     backups: Arc<Backups>,
     updates: Arc<Updates>,
     /// Held while a request checks and writes journals.
@@ -59,6 +61,7 @@ impl Feature for Moves {
     }
 
     fn start(self: Arc<Self>) {
+        self.spawn("fencing leases", fence::keep_leases(Arc::clone(&self)));
         self.while_leading("moves", &self, |it, store| leader::lead(it, store).boxed());
     }
 
@@ -79,6 +82,7 @@ impl Moves {
     pub fn new(cx: &Arc<Context>, backups: &Arc<Backups>, updates: &Arc<Updates>) -> Self {
         Self {
             cx: Arc::clone(cx),
+            grantor: fence::Grantor::default(),
             backups: Arc::clone(backups),
             updates: Arc::clone(updates),
             requests: tokio::sync::Mutex::default(),

@@ -39,6 +39,7 @@ pub(super) const ALL: &[Route<Moves>] = routes! { |cx: Moves, r|
     Put "client/moves/write", Management, Node
         => respond(&cx.sessions.worker(r.param("id"))?.write(r.body).await?);
     Put "client/moves/clock", Management, Node => respond(&super::standby::age::Stamp::now());
+    Put "node-call/fence/renew", Management, Leader => respond(&super::fence::renew(cx, r).await?);
     Put "client/subnets/check", Management, Node
         => respond(&node::subnet_conflict(cx, decode(r.body)?).await?);
     Get "client/docker/import", Management, Node => respond(&node::docker::places(cx).await?);

@@ -1,0 +1,120 @@
+//! Grants and revokes leases, and detects the nodes that no longer renew them.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use stead_client::fence::needs_lease;
+use stead_feature::{Store, catalog, decode, fail};
+use stead_http::feature_api::FeatureRequest;
+use stead_http::node_api::{NodeApiError, NodeApiResult};
+use stead_model::{Allocation, ClientStatus, JobKey, NodeId, NodeStatus};
+use stead_operation::fencing::{Grant, Ledger, RENEWAL_INTERVAL};
+use stead_state::State;
+use stead_sys::clock::uptime;
+use stead_sys::error::ErrorKind;
+
+use super::{Holder, jobs_of};
+use crate::feature::Moves;
+
+const PREFIX: &str = "fence/";
+
+/// While it is stored, the node gets no lease for the jobs.
+#[derive(Debug, Serialize, Deserialize)]
+struct Revocation {
+    node: NodeId,
+    jobs: Vec<JobKey>,
+}
+
+/// The ledger of this server, with its term. Never held across an await.
+#[derive(Debug, Default)]
+pub(crate) struct Grantor(Mutex<Option<(u64, Ledger)>>);
+
+impl Grantor {
+    /// Calls `work` with the ledger of the current term, and the time.
+    fn with<T>(
+        &self,
+        store: &Store,
+        work: impl FnOnce(&mut Ledger, Duration) -> T,
+    ) -> NodeApiResult<T> {
+        let mut slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let term = store.0.raft().leadership().borrow().term().ok_or_else(not_leader)?;
+        let now = uptime();
+        slot.take_if(|(other, _)| *other != term);
+        Ok(work(&mut slot.get_or_insert_with(|| (term, Ledger::new(now))).1, now))
+    }
+}
+
+fn not_leader() -> NodeApiError {
+    fail(ErrorKind::Unavailable, "the server is no longer the leader")
+}
+
+/// Serves a node's request. The order of the steps is what makes a revocation safe.
+pub(crate) async fn renew(cx: &Moves, request: FeatureRequest<'_>) -> NodeApiResult<Vec<Grant>> {
+    let (store, node) = (cx.store()?, catalog::caller(&request));
+    let holders: Vec<Holder> = decode(request.body)?;
+    cx.grantor.with(&store, |ledger, now| ledger.record(&node, now))?;
+    if !store.0.raft().is_newest().await {
+        return Err(not_leader());
+    }
+    let revocations = store.list::<Revocation>(PREFIX)?.into_values();
+    let revoked: Vec<JobKey> =
+        revocations.filter(|it| it.node == node).flat_map(|it| it.jobs).collect();
+    // A failover stops the allocations before it deletes its revocation.
+    let state = store.0.state();
+    let grant = |holder: &Holder| match state.alloc(&holder.alloc) {
+        _ if holder.jobs.iter().any(|job| revoked.contains(job)) => Grant::Revoked,
+        Some(alloc) if alloc.client_status == ClientStatus::Lost => Grant::Finish,
+        Some(alloc) if alloc.node_id == node && !alloc.is_server_terminal() => Grant::Run,
+        _ => Grant::Finish,
+    };
+    Ok(holders.iter().map(grant).collect())
+}
+
+/// Revokes the node's leases for `jobs`, and waits until they have expired. If [`is_fenced`] holds,
+/// no task of the jobs runs there until [`reinstate`]. Repeatable and cancel-safe.
+pub(crate) async fn revoke_and_wait(
+    cx: &Moves,
+    store: &Store,
+    id: &str,
+    node: &NodeId,
+    jobs: &[JobKey],
+) -> NodeApiResult<()> {
+    let revocation = Revocation { node: node.clone(), jobs: jobs.to_vec() };
+    store.put(&format!("{PREFIX}{id}"), &revocation).await?;
+    let wait = cx.grantor.with(store, |ledger, now| ledger.expiry(node).saturating_sub(now))?;
+    tokio::time::sleep(wait).await;
+    Ok(())
+}
+
+/// Deletes a revocation. The allocations that the servers have not stopped then start again.
+pub(crate) async fn reinstate(store: &Store, id: &str) -> NodeApiResult<()> {
+    store.delete(&format!("{PREFIX}{id}")).await
+}
+
+fn allocs<'a>(state: &'a State, node: &NodeId, jobs: &[JobKey]) -> Vec<&'a Arc<Allocation>> {
+    let is_own = |alloc: &&Arc<Allocation>| jobs_of(alloc).iter().any(|job| jobs.contains(job));
+    state.allocs_by_node(node).filter(is_own).collect()
+}
+
+/// Returns whether every allocation of the jobs that may still run on the node needs a lease.
+pub(crate) fn is_fenced(state: &State, node: &NodeId, jobs: &[JobKey]) -> bool {
+    let allocs = allocs(state, node, jobs);
+    let has_exited =
+        |it: &Allocation| matches!(it.client_status, ClientStatus::Complete | ClientStatus::Failed);
+    allocs.iter().any(|it| needs_lease(it))
+        && allocs.iter().all(|it| needs_lease(it) || has_exited(it))
+}
+
+/// Returns whether the node has let the leases of the jobs expire. Call it every second.
+pub(crate) fn is_lost(cx: &Moves, store: &Store, node: &NodeId, jobs: &[JobKey]) -> bool {
+    let is_silent = || cx.grantor.with(store, |ledger, now| ledger.is_silent(node, now));
+    if store.0.raft().last_contact() > RENEWAL_INTERVAL || !is_silent().unwrap_or_default() {
+        return false;
+    }
+    // A healthy node that runs none of the jobs has no lease to renew.
+    let state = store.0.state();
+    let is_missed = state.node(node).is_none_or(|it| it.status != NodeStatus::Ready)
+        || allocs(&state, node, jobs).iter().any(|it| it.client_status == ClientStatus::Running);
+    is_missed && is_fenced(&state, node, jobs)
+}
