@@ -281,3 +281,33 @@ pub struct DnsCheck {
     /// The known public addresses of the nodes.
     pub expected: Vec<String>,
 }
+
+/// The response of `GET /v1/ingress/addresses`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct IngressAddresses {
+    /// The names and floating IPs that follow a healthy node.
+    pub addresses: Vec<IngressAddress>,
+    /// With `check=true`, in a cluster: the host names of routes that none of them covers.
+    pub fixed_names: Vec<String>,
+}
+
+/// A DNS name or floating IP that the leader keeps on a healthy node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct IngressAddress {
+    /// The name or the IP address.
+    pub name: String,
+    /// `dns` or `floating-ip`.
+    pub kind: String,
+    /// Name of the node that it last pointed to.
+    pub node_name: String,
+    /// [`IngressRoute::READY`], [`IngressRoute::PENDING`] or [`IngressRoute::FAILED`].
+    pub status: String,
+    /// The reason why it is not ready, or else a warning.
+    pub explanation: String,
+    /// Names of the other healthy nodes that can take it.
+    pub spares: Vec<String>,
+    /// Time of the last move in Unix seconds, or 0.
+    pub moved_at: i64,
+}
