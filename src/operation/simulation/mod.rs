@@ -4,6 +4,7 @@
 //! and responses, outages, timeouts, cancellations, and an operator who starts the job. `model`
 //! stands in for the effects of the phases.
 
+mod fencing;
 mod model;
 
 use rand::rngs::SmallRng;
