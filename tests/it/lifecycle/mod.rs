@@ -20,6 +20,7 @@ mod late_disks;
 mod model;
 mod network;
 mod observe;
+mod outages;
 mod perform;
 mod projects;
 mod records;
