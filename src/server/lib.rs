@@ -66,6 +66,7 @@ pub use endpoint::allocs::{AllocCursor, NodeAllocs};
 pub use endpoint::csi::{CsiPage, PutCsiVolume};
 pub use endpoint::deployments::{DeploymentChanged, SetAllocHealth};
 pub use endpoint::dispatch::Dispatched;
+pub use endpoint::host_volumes::outdated::OutdatedVolumes;
 pub use endpoint::host_volumes::{
     DeleteHostVolume, HostVolumeAction, HostVolumeDeleted, HostVolumeWritten,
 };

@@ -9,6 +9,7 @@
 mod delete;
 mod idle_users;
 mod node_calls;
+pub(crate) mod outdated;
 mod spec;
 
 use std::time::Duration;

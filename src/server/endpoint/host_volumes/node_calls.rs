@@ -10,6 +10,7 @@ use stead_model::{AllocId, Allocation, NodeId, NodeStatus, image_volume, named_v
 use stead_state::State;
 use stead_state::host_volumes::record_key;
 
+use super::outdated::OutdatedVolumes;
 use super::spec;
 use crate::{Server, ServerError, now};
 
@@ -148,7 +149,10 @@ fn reconcile(
     reported: HostVolume,
     stored: Option<HostVolume>,
 ) -> Option<HostVolume> {
-    if reported.id.is_empty() || spec::validate(&reported).is_err() {
+    if reported.id.is_empty()
+        || spec::validate(&reported).is_err()
+        || OutdatedVolumes::contains(state, node, &reported.id)
+    {
         return None;
     }
     let Some(stored) = stored else {
