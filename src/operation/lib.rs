@@ -1,6 +1,6 @@
 //! The engine of every operation that replaces or moves a job's data.
 //!
-//! - [`phases`] has the phases of restores, image updates and moves, each with its undo.
+//! - [`phases`] has the phases of restores, image updates, moves and failovers, each with its undo.
 //! - `machine` decides on leases, retries, deadlines and cancellation. `simulation` tests both.
 //! - [`fencing`] decides for how long a node may run a job with automatic failover.
 //! - [`health`] decides whether a job works.

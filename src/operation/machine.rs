@@ -226,11 +226,16 @@ pub(crate) enum Admission {
 
 /// Decides on a new lease, or on the extension of one of `leases`.
 pub(crate) fn admission(leases: &[Lease], wanted: &Lease) -> Admission {
-    let mut others = leases.iter().filter(|lease| lease.id != wanted.id);
-    let is_new = others.clone().count() == leases.len();
-    if is_new && others.clone().any(|lease| !lease.is_stuck) {
+    let is_new = leases.iter().all(|lease| lease.id != wanted.id);
+    if is_new && leases.iter().any(|lease| !lease.is_stuck) {
         return Admission::Wait;
     }
+    urgent_admission(leases, wanted)
+}
+
+/// Like [`admission`], for an operation that does not wait for those on other jobs.
+pub(crate) fn urgent_admission(leases: &[Lease], wanted: &Lease) -> Admission {
+    let mut others = leases.iter().filter(|lease| lease.id != wanted.id);
     let refusal = others.find_map(|lease| Some(lease.refusal(&lease.overlap(wanted)?)));
     refusal.map_or(Admission::Granted, Admission::Refused)
 }

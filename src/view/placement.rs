@@ -48,6 +48,7 @@ pub fn hint(reason: &str) -> Option<String> {
     if kind == FilterKind::ClaimedVolume {
         return Some(
             "the job waits for the node that has its data; `stead job move JOB NODE` moves both, \
+             `stead job failover JOB` starts it from a standby copy or a backup, \
              and after `stead job release-volumes JOB` it can start without the data"
                 .to_owned(),
         );

@@ -14,7 +14,7 @@ use stead_model::JobKey;
 use stead_view::DataOperation;
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 
-pub use self::leader::{Request, drive_all, jobs, load};
+pub use self::leader::{Request, drive_all, drive_on, jobs, load};
 use crate::phases::Phase;
 use crate::{Cause, Lease};
 
@@ -26,6 +26,12 @@ pub trait Operation: Send + Sync {
     fn lease(&self) -> Lease;
 
     fn phase(&self) -> Self::Phase;
+
+    /// Returns whether the jobs are down until the operation ends. It then waits neither for a backup
+    /// nor for operations on other jobs.
+    fn is_urgent(&self) -> bool {
+        false
+    }
 
     /// Performs the current phase, and returns the next one, or `None` in the last. The future may
     /// be dropped at any point. An error of the kind `Unavailable` counts as transient.
@@ -58,6 +64,8 @@ pub struct Engine {
     alerts: Arc<Alerts>,
     /// Held while a lease is acquired, and during a backup. Its queue orders those that wait.
     turn: Mutex<()>,
+    /// Held from the admission of a lease until it is stored.
+    admitting: Mutex<()>,
     /// By ID.
     running: watch::Sender<BTreeMap<String, Running>>,
 }
@@ -81,14 +89,25 @@ impl Feature for Engine {
 
     fn activity(&self, store: &Store, job: &JobKey) -> NodeApiResult<Option<&'static str>> {
         let lease = Lease::of_job(&store.0.state(), job);
-        Ok(lease.map(|_| "a restore, an image update or a move of the job is in progress"))
+        Ok(lease
+            .map(|_| "a restore, an image update, a move or a failover of the job is in progress"))
     }
 }
 
 impl Engine {
     pub fn new(cx: &Arc<Context>, alerts: &Arc<Alerts>) -> Self {
         let (cx, alerts) = (Arc::clone(cx), Arc::clone(alerts));
-        Self { cx, alerts, turn: Mutex::default(), running: watch::Sender::default() }
+        Self {
+            cx,
+            alerts,
+            turn: Mutex::default(),
+            admitting: Mutex::default(),
+            running: watch::Sender::default(),
+        }
+    }
+
+    pub fn alerts(&self) -> &Alerts {
+        &self.alerts
     }
 
     /// Returns the status of an operation that this leader runs.

@@ -4,12 +4,14 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+mod failover;
 mod moves;
 mod restore;
 mod update;
 
 use stead_model::Nanos;
 
+pub use self::failover::FailoverPhase;
 pub use self::moves::MovePhase;
 pub use self::restore::RestorePhase;
 pub use self::update::UpdatePhase;

@@ -14,7 +14,7 @@ use stead_model::{JobKey, MonotonicTime, Nanos};
 use self::model::{App, Model, Work};
 use crate::Lease;
 use crate::machine::{Action, Admission, Event, Machine, Task, admission};
-use crate::phases::{Leasing, Mode, MovePhase, RestorePhase, UpdatePhase};
+use crate::phases::{FailoverPhase, Leasing, Mode, MovePhase, RestorePhase, UpdatePhase};
 
 /// Steps after which the faults end.
 const FAULTY_STEPS: usize = 200;
@@ -179,9 +179,14 @@ fn simulate(seed: u64, crash_after: Option<usize>) -> usize {
     let fault_rate = [0.0, 0.005, 0.02, 0.1][rng.random_range(0..4)];
     let (now, app) = (MonotonicTime(0), App { is_wanted: true, ..App::default() });
     let world = &mut World { rng, now, fault_rate, outage_end: now, app, leases: Vec::new() };
-    let kinds = [Run::<RestorePhase>::start, Run::<UpdatePhase>::start, Run::<MovePhase>::start];
+    let kinds = [
+        Run::<RestorePhase>::start,
+        Run::<UpdatePhase>::start,
+        Run::<MovePhase>::start,
+        Run::<FailoverPhase>::start,
+    ];
     let mut runs: Vec<_> =
-        (0..3).map(|id| kinds[world.rng.random_range(0..3)](id, world)).collect();
+        (0..3).map(|id| kinds[world.rng.random_range(0..kinds.len())](id, world)).collect();
     for step in 0..MAX_STEPS {
         if runs.is_empty() {
             assert_eq!(world.leases, [], "a lease outlives its operation");

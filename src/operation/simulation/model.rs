@@ -1,6 +1,6 @@
 //! A job with one volume, and the effects of each phase on them.
 
-use crate::phases::{MovePhase, Phase, RestorePhase, UpdatePhase};
+use crate::phases::{FailoverPhase, MovePhase, Phase, RestorePhase, UpdatePhase};
 
 /// A copy of the volume.
 #[derive(Debug, Clone, Copy, Default)]
@@ -67,6 +67,8 @@ pub(super) enum Effect {
     Start,
     /// Starts the job if this operation has left it stopped.
     Resume,
+    /// Lets the job be placed again. Does not override the stop of another operation.
+    Unblock,
     Judge,
     Trash,
     Delete,
@@ -75,7 +77,7 @@ pub(super) enum Effect {
 impl Effect {
     /// Returns `false` if the phase fails.
     pub(super) fn apply(self, app: &mut App, work: &mut Work, has_lease: bool) -> bool {
-        let is_free = matches!(self, Self::Trash | Self::Delete | Self::Resume);
+        let is_free = matches!(self, Self::Trash | Self::Delete | Self::Resume | Self::Unblock);
         assert!(has_lease || is_free, "{self:?} without the lease");
         match self {
             Self::Download => work.copy = Some(Data::default()),
@@ -101,6 +103,7 @@ impl Effect {
                 return Self::Start.apply(app, work, has_lease);
             }
             Self::Resume => {}
+            Self::Unblock => app.is_wanted |= std::mem::take(&mut work.is_paused) && has_lease,
             Self::Judge => return !work.is_bad,
             Self::Trash => app.trash |= work.copy.take().unwrap_or_default().records,
             Self::Delete => work.copy = None,
@@ -182,6 +185,23 @@ impl Model for MovePhase {
             Self::Undo => &[E::Start],
             Self::LateSwitch | Self::LateUndo => &[E::Resume],
             Self::Abort => &[E::Delete],
+        }
+    }
+}
+
+impl Model for FailoverPhase {
+    const FIRST: Self = Self::Queued;
+    const DECISIVE: Self = Self::Promote;
+
+    fn effects(self) -> &'static [Effect] {
+        use Effect as E;
+        match self {
+            Self::Queued | Self::Promote | Self::Settle | Self::Waiting | Self::Done => &[],
+            Self::Drain | Self::Fence => &[E::Stop, E::AwaitExit, E::Snapshot],
+            Self::Switch => &[E::HandOver, E::Start],
+            Self::Observe => &[E::Judge],
+            Self::LateSwitch | Self::Undo => &[E::Unblock],
+            Self::Retire => &[E::Trash],
         }
     }
 }

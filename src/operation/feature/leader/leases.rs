@@ -10,7 +10,7 @@ use tokio::sync::MutexGuard;
 
 use crate::Lease;
 use crate::feature::Engine;
-use crate::machine::{Admission, admission};
+use crate::machine::{Admission, admission, urgent_admission};
 
 /// Time for the features of a new leader to resume their operations.
 const RESUME_TIME: Duration = Duration::from_mins(2);
@@ -50,10 +50,26 @@ impl Engine {
         self.extend(store, wanted).await
     }
 
+    pub(super) async fn acquire_urgently(&self, store: &Store, wanted: Lease) -> NodeApiResult<()> {
+        self.admit(store, wanted, urgent_admission).await
+    }
+
     /// Adds to an operation's lease. Afterwards, no command that it forbids is in flight.
-    pub async fn extend(&self, store: &Store, mut wanted: Lease) -> NodeApiResult<()> {
+    pub async fn extend(&self, store: &Store, wanted: Lease) -> NodeApiResult<()> {
+        self.admit(store, wanted, admission).await
+    }
+
+    async fn admit(
+        &self,
+        store: &Store,
+        mut wanted: Lease,
+        decide: fn(&[Lease], &Lease) -> Admission,
+    ) -> NodeApiResult<()> {
+        let _admitting = self.admitting.lock().await;
+        // A cancelled acquisition may still be committed.
+        store.0.await_commands().await;
         let leases = Lease::all(&store.0.state());
-        match admission(&leases, &wanted) {
+        match decide(&leases, &wanted) {
             Admission::Granted => {}
             Admission::Wait => return Err(fail(ErrorKind::Unavailable, "an operation is running")),
             Admission::Refused(text) => return Err(fail(ErrorKind::Conflict, text)),

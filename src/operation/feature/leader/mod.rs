@@ -13,6 +13,7 @@ use futures::stream::FuturesUnordered;
 use serde::de::DeserializeOwned;
 use stead_feature::{Store, api_error};
 use stead_http::node_api::NodeApiResult;
+use stead_state::watch::WatchGuard;
 
 pub use self::runner::Request;
 
@@ -34,7 +35,16 @@ pub async fn drive_all<'a>(
     unfinished: impl Fn() -> NodeApiResult<Vec<String>> + Send,
     drive: impl Fn(String) -> BoxFuture<'a, NodeApiResult<()>> + Send,
 ) {
-    let (changes, mut ids) = (store.changes(), BTreeSet::new());
+    drive_on(store.changes(), unfinished, drive).await;
+}
+
+/// Like [`drive_all`], for operations that depend on other `changes` than those of variables.
+pub async fn drive_on<'a>(
+    changes: WatchGuard,
+    unfinished: impl Fn() -> NodeApiResult<Vec<String>> + Send,
+    drive: impl Fn(String) -> BoxFuture<'a, NodeApiResult<()>> + Send,
+) {
+    let mut ids = BTreeSet::new();
     let mut running = FuturesUnordered::new();
     loop {
         let listed = unfinished();

@@ -85,6 +85,9 @@ impl Engine {
     ) -> NodeApiResult<Option<O::Phase>> {
         match task {
             Task::Perform => return Box::pin(operation.perform(store)).await,
+            Task::Acquire if operation.is_urgent() => {
+                self.acquire_urgently(store, operation.lease()).await?;
+            }
             Task::Acquire => self.acquire(store, operation.lease()).await?,
             Task::Release => self.release(store, &operation.lease().id).await?,
             Task::Journal => {
