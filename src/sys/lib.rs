@@ -3,6 +3,7 @@
 //! - `address`: server address parsing.
 //! - `backoff`: the delays between retries.
 //! - `clock`: the only code that reads clocks.
+//! - `cluster_clock`, `timeline`: the leader's time on every agent, and its jumps.
 //! - `command`: the only code that builds subprocess commands.
 //! - `crash`: attribution of panics and aborts to the work that caused them.
 //! - `daemon`: processes that outlive the agent, and their control sockets.
@@ -32,6 +33,7 @@
 pub mod address;
 pub mod backoff;
 pub mod clock;
+pub mod cluster_clock;
 pub mod command;
 pub mod crash;
 pub mod daemon;
@@ -56,5 +58,6 @@ pub mod task_socket;
 pub mod tasks;
 pub mod text;
 pub mod text_file;
+pub mod timeline;
 pub mod tree;
 pub mod user_namespace;
