@@ -27,6 +27,7 @@ use super::canaries::StrictCanaries;
 use super::joining::Joining;
 use super::node_removal::NodeRemoval;
 use super::recovery::AgentRecovery;
+use super::region_name::RegionRenaming;
 use super::reload::Reloader;
 use super::safe_defaults;
 
@@ -53,6 +54,7 @@ pub(super) fn assemble(
     all.add(Moves::new(cx, &backups, &updates));
     all.add(stead_git::feature::Git::new(cx, &alerts, &engine));
     all.add(NodeRemoval(Arc::clone(cx)));
+    all.add(RegionRenaming(Arc::clone(cx)));
     all.add(Joining::new(cx, config, reloader));
     if safe_defaults::includes_data_rules(config) {
         all.add(StrictCanaries(Arc::clone(cx)));

@@ -46,6 +46,7 @@ mod notify;
 mod private_socket;
 #[doc(hidden)]
 pub mod recovery;
+mod region_name;
 mod reload;
 pub mod run;
 mod safe_defaults;

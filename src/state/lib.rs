@@ -40,6 +40,7 @@ mod key;
 mod login;
 mod read;
 pub mod records;
+pub mod region_name;
 pub mod restore;
 mod row;
 mod tables;

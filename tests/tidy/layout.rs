@@ -38,8 +38,13 @@ fn every_feature_has_the_same_layout() {
     let exists = |path: String| sources.iter().any(|source| source.path == path);
     let mut features: Vec<_> =
         sources.iter().filter(|it| it.text.contains("impl Feature for ")).collect();
-    // These are routes and one admission rule of the agent itself, with no stored state.
-    let own = ["src/agent/node_removal.rs", "src/agent/joining/mod.rs", "src/agent/canaries.rs"];
+    // These are routes and rules of the agent itself, with no settings of their own.
+    let own = [
+        "src/agent/node_removal.rs",
+        "src/agent/joining/mod.rs",
+        "src/agent/canaries.rs",
+        "src/agent/region_name.rs",
+    ];
     features.retain(|source| !own.contains(&source.path.as_str()));
     assert!(features.len() >= 8, "failed to find the features");
     let mut problems = Vec::new();

@@ -14,6 +14,7 @@ mod job;
 mod node;
 mod periodic;
 mod plan;
+mod region;
 mod restore;
 mod root_key;
 mod row;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use stead_model::Index;
 
-use super::host_volume;
 use super::transaction::Transaction;
+use super::{host_volume, region};
 use crate::command::{ApplyError, Reply, RowTable};
 use crate::row::Row;
 
@@ -31,6 +31,7 @@ pub(super) fn put(
     if let Some(row) = tx.state.row(table, key).cloned() {
         host_volume::follow_row(tx, table, key, &row);
     }
+    region::follow_row(tx, table, key);
     Ok(Reply::Done)
 }
 
