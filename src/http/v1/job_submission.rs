@@ -174,6 +174,7 @@ pub(crate) async fn admit(
     query: &Query,
     submitted: SubmittedJob,
 ) -> Result<(Job, String), HttpError> {
+    let is_multiregion = submitted.job.multiregion.is_some();
     match validate(cx, query, submitted)? {
         Ok((job, mut warnings)) => {
             // Authorize against the job's final namespace, which may differ from the request's.
@@ -185,6 +186,7 @@ pub(crate) async fn admit(
         Err(AdmissionError::SystemScaling) => {
             Err(HttpError::bad_request(AdmissionError::SystemScaling.to_string()))
         }
+        Err(invalid) if is_multiregion => Err(HttpError::bad_request(invalid.to_string())),
         Err(invalid) => Err(HttpError::from_error(invalid.kind(), &invalid)),
     }
 }

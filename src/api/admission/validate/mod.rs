@@ -73,7 +73,10 @@ fn core(job: &Job, unknown_type: Option<&str>) -> MultiError {
         });
     }
     if job.multiregion.is_some() {
-        errors.push("Multiregion jobs are unlicensed.");
+        errors.push(
+            "the multiregion block is not supported; hint: remove it, and run the job in each \
+             region with `stead job run -region <name>`",
+        );
     }
     errors
 }
