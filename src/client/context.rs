@@ -189,6 +189,21 @@ pub fn now() -> Timestamp {
     Timestamp(clock::unix_nanos())
 }
 
+/// Returns the leader's time. Use it for times that the servers receive or have issued.
+pub(crate) fn cluster_now() -> Timestamp {
+    Timestamp(stead_sys::cluster_clock::now())
+}
+
+/// Converts a time of this host, such as one from a shim, to the leader's clock.
+pub(crate) fn to_cluster_time(time: Timestamp) -> Timestamp {
+    Timestamp(time.0.saturating_add(stead_sys::cluster_clock::host_offset()))
+}
+
+/// Reverses [`to_cluster_time`].
+pub(crate) fn to_host_time(time: Timestamp) -> Timestamp {
+    Timestamp(time.0.saturating_sub(stead_sys::cluster_clock::host_offset()))
+}
+
 /// Returns the monotonic time. Use it for delays, which must not change when the wall clock is set.
 pub fn monotonic_now() -> MonotonicTime {
     MonotonicTime(clock::steady_nanos())

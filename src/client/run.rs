@@ -401,7 +401,8 @@ impl AllocSupervisor {
                 return;
             }
             let cluster = Arc::clone(&cluster);
-            let row = AllocRow { alloc, cluster, since: context::now(), ..AllocRow::default() };
+            let row =
+                AllocRow { alloc, cluster, since: context::cluster_now(), ..AllocRow::default() };
             self.start(row, None).await;
         }
     }

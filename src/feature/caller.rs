@@ -7,7 +7,7 @@ use stead_http::node_api::NodeApiResult;
 use stead_http::{Body, Hop};
 use stead_model::Timestamp;
 use stead_model::acl::{AclToken, Secret};
-use stead_sys::clock;
+use stead_sys::cluster_clock;
 use stead_sys::error::ErrorKind;
 
 use super::calls::{request, success};
@@ -78,7 +78,7 @@ impl Caller {
             Grant::Root => Ok(Self::root()),
             Grant::Anonymous => Ok(Self::anonymous()),
             Grant::Token(accessor) => {
-                let (state, now) = (cx.server()?.state(), Timestamp(clock::unix_nanos()));
+                let (state, now) = (cx.server()?.state(), Timestamp(cluster_clock::now()));
                 let token = state.acl_token(accessor).filter(|token| !token.is_over(now));
                 token.map(|token| Self::of_token(token)).ok_or_else(|| {
                     let text = format!("the token {accessor:.8} was deleted or has expired");

@@ -277,6 +277,11 @@ fn scheduler_config(state: &State) -> Config {
     row.and_then(|row| serde_json::from_value(row.value.clone()).ok()).unwrap_or_default()
 }
 
+/// Returns the leader's time, for checks that a follower makes too.
+fn cluster_now() -> Timestamp {
+    Timestamp(stead_sys::cluster_clock::now())
+}
+
 fn now() -> Timestamp {
     Timestamp(stead_sys::clock::unix_nanos())
 }

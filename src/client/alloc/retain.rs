@@ -50,8 +50,13 @@ pub(super) fn journal_removal(client: &ClientContext, row: &AllocRow) -> Result<
         Some(false) => journal.note(vec![Entry::Alloc(&AllocRow { doomed: false, ..row.clone() })]),
         Some(true) => {
             let AllocRow { alloc, cluster, health, .. } = row.clone();
-            let new =
-                AllocRow { alloc, cluster, health, since: context::now(), ..AllocRow::default() };
+            let new = AllocRow {
+                alloc,
+                cluster,
+                health,
+                since: context::cluster_now(),
+                ..AllocRow::default()
+            };
             let unstarted = TaskRow::default();
             let tasks = row.alloc.group().into_iter().flat_map(|group| &group.tasks);
             let tasks = tasks.map(|task| Entry::Task(id, &task.name, &unstarted));

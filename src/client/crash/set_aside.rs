@@ -86,14 +86,14 @@ pub(crate) async fn fail(
     let stops = specs.iter().map(|spec| stop(client, &alloc, spec, &tasks[&spec.name]));
     futures::future::join_all(stops).await;
     for task in tasks.values_mut().filter(|task| task.state.state != TaskPhase::Dead) {
-        let now = context::now();
+        let now = context::cluster_now();
         task.state.push(TaskEventKind::SetupFailure(reason.to_owned()).at(now));
         (task.state.state, task.state.failed) = (TaskPhase::Dead, true);
         (task.state.finished_at, task.is_over) = (now, true);
     }
     let status = alloc.deployment_status.clone().unwrap_or_default();
     if !alloc.deployment_id.is_empty() && status.healthy.is_none() {
-        let (healthy, timestamp) = (Some(false), context::now());
+        let (healthy, timestamp) = (Some(false), context::cluster_now());
         row.health.get_or_insert(AllocDeploymentStatus { healthy, timestamp, ..status });
     }
     row.alloc = strip(&alloc);

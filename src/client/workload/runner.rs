@@ -231,11 +231,11 @@ impl CredentialsHandle {
                 stored_token.map_or(Some(Timestamp::NEVER), |token| identity::renewal(&token))
             };
             let Some(next) = identities.iter().filter_map(renewal).min() else { return };
-            context::sleep_until(Some(next)).await;
+            stead_sys::cluster_clock::sleep(next.since(context::cluster_now()).to_std()).await;
             if !snapshot.borrow().running {
                 continue;
             }
-            let now = context::now();
+            let now = context::cluster_now();
             for identity in &identities {
                 if renewal(identity).is_none_or(|due| due > now) {
                     continue;
@@ -287,8 +287,9 @@ impl CredentialsHandle {
     }
 
     async fn token(&self, identity: &WorkloadIdentity) -> Result<String, PrepareError> {
-        let is_fresh =
-            |token: &String| identity::renewal(token).is_none_or(|due| due > context::now());
+        let is_fresh = |token: &String| {
+            identity::renewal(token).is_none_or(|due| due > context::cluster_now())
+        };
         if let Some(token) = self.stored_token(identity).filter(is_fresh) {
             return Ok(token);
         }

@@ -86,6 +86,10 @@ impl Membership {
                 let others = serde_json::from_slice(body).map_err(invalid)?;
                 serde_json::to_vec(&server_health::health_report(&self.local, &others).await)
             }
+            protocol::CLOCK_PATH => {
+                server_health::follow_clock(serde_json::from_slice(body).map_err(invalid)?);
+                serde_json::to_vec(&())
+            }
             IDENTIFY_PATH => serde_json::to_vec(&self.local.hello()),
             _ => {
                 let other = serde_json::from_slice(body).map_err(invalid)?;

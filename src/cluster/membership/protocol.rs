@@ -17,6 +17,8 @@ pub(super) const IDENTIFY_PATH: &str = "/founding/who";
 pub(super) const SHARE_KEY_PATH: &str = "/founding/share-key";
 /// Returns the recipient's `HealthReport`.
 pub(super) const HEALTH_PATH: &str = "/founding/look";
+/// Delivers the offset of the recipient's clock from the leader's, in nanoseconds.
+pub(super) const CLOCK_PATH: &str = "/founding/clock";
 
 /// Timeout of one membership RPC.
 pub(super) const RPC_TIMEOUT: Duration = Duration::from_secs(2);

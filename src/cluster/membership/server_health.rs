@@ -10,12 +10,12 @@ use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use stead_raft::{Leadership, Member, MemberStatus};
 use stead_server::Server;
-use stead_sys::clock;
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks::CancellationToken;
+use stead_sys::{clock, cluster_clock};
 
 use super::local_server::LocalServer;
-use super::protocol::{HEALTH_PATH, RPC_TIMEOUT};
+use super::protocol::{CLOCK_PATH, HEALTH_PATH, RPC_TIMEOUT};
 use crate::RpcError;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
@@ -151,13 +151,31 @@ pub(super) async fn watch(
 async fn probe_peers(local: &LocalServer, health: &PeerHealth) {
     let members = local.raft.members();
     let others = members.iter().filter(|peer| peer.id != local.raft.id());
-    let probes = others.map(|peer| async move { (peer, probe(local, &peer.member).await) });
+    let probes =
+        others.map(|peer| async move { (peer, probe_and_share_time(local, &peer.member).await) });
     for (peer, result) in join_all(probes).await {
         // Unreachable peers are reported through Raft's last contact instead.
         if let Ok((report, offset_ns)) = result {
             health.record(peer, problem(&report, offset_ns));
         }
     }
+}
+
+/// Like [`probe`], and sends the offset to the peer. Unlike a time, it stays true if it is delayed.
+async fn probe_and_share_time(
+    local: &LocalServer,
+    member: &Member,
+) -> Result<(HealthReport, i64), RpcError> {
+    let (report, offset_ns) = probe(local, member).await?;
+    let conn = local.peers.conn(&member.address).await?;
+    // An older server lacks the RPC.
+    conn.call::<_, ()>(CLOCK_PATH, &offset_ns, RPC_TIMEOUT).await.unwrap_or_default();
+    Ok((report, offset_ns))
+}
+
+/// Adopts the time of the leader, which this host's clock is `offset_ns` ahead of.
+pub(super) fn follow_clock(offset_ns: i64) {
+    cluster_clock::follow(clock::unix_nanos().saturating_sub(offset_ns));
 }
 
 /// Reports this server's health, including which of `others` it cannot reach.

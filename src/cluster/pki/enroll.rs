@@ -21,7 +21,7 @@ use rustls::{
 };
 use serde::{Deserialize, Serialize};
 use stead_model::Timestamp;
-use stead_sys::clock;
+use stead_sys::cluster_clock;
 use stead_sys::error::{self, ErrorKind};
 use stead_sys::tasks::TaskSet;
 use tokio_rustls::TlsConnector;
@@ -63,7 +63,7 @@ pub(crate) fn handle(
     let authority = authority.ok_or_else(no_ca_error)?;
     let request: EnrollRequest =
         serde_json::from_slice(body).map_err(|e| rpc_error(ErrorKind::Invalid, e.to_string()))?;
-    let now = Timestamp(clock::unix_nanos());
+    let now = Timestamp(cluster_clock::now());
     let denied = |error: ca::CaError| rpc_error(ErrorKind::Denied, error::chain(&error));
     let role = authority.check(&request.token, now).map_err(denied)?;
     if request.is_server && role != Role::Server {

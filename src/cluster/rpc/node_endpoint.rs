@@ -62,6 +62,9 @@ pub(crate) struct HeartbeatResponse {
     /// Whether the servers enforce ACLs.
     #[serde(default)]
     pub has_acl: bool,
+    /// The cluster's time in Unix nanoseconds. Absent on older servers.
+    #[serde(default)]
+    pub time: Option<i64>,
     /// The node's bridge subnet. Only in the response to a registration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subnet: Option<Assignment>,
@@ -258,7 +261,15 @@ fn heartbeat_response(lease: &NodeLease, server: &Server) -> HeartbeatResponse {
     let members = server.raft().members().into_iter();
     let servers = members.map(|status| status.member.address).collect();
     let (has_neighbours, has_acl) = (lease.has_neighbours, server.has_acl());
-    HeartbeatResponse { ttl_ms, has_neighbours, reign: lease.reign, servers, has_acl, subnet: None }
+    HeartbeatResponse {
+        ttl_ms,
+        has_neighbours,
+        reign: lease.reign,
+        servers,
+        has_acl,
+        time: Some(stead_sys::cluster_clock::now()),
+        subnet: None,
+    }
 }
 
 /// Checks the node's secret against the one it first registered with. An unregistered node passes

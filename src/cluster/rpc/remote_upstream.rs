@@ -19,6 +19,7 @@ use stead_model::volume_call::ServerCall;
 use stead_model::{Allocation, Index, Node, NodeId};
 use stead_server::{AllocCursor, LeaderEpoch};
 use stead_sys::error::ErrorKind;
+use stead_sys::{clock, cluster_clock};
 
 use super::consul_endpoint::ConsulRequest;
 use super::node_endpoint::{
@@ -33,6 +34,8 @@ use crate::RpcError;
 
 /// Timeout of an ordinary RPC.
 const RPC_TIMEOUT: Duration = Duration::from_secs(15);
+/// Longest round trip after which the time in a response is still used.
+const MAX_TIME_DELAY: Duration = Duration::from_secs(3);
 /// Timeout of a blocking query. It exceeds the server's maximum wait.
 const BLOCKING_QUERY_TIMEOUT: Duration = Duration::from_secs(330);
 
@@ -88,8 +91,12 @@ impl RemoteUpstream {
         path: &str,
         request: &Q,
     ) -> Result<(Lease, Option<Assignment>), UpstreamError> {
-        let HeartbeatResponse { ttl_ms, has_neighbours, reign, servers, has_acl, subnet } =
+        let sent = clock::monotonic();
+        let HeartbeatResponse { ttl_ms, has_neighbours, reign, servers, has_acl, time, subnet } =
             self.call(path, request, RPC_TIMEOUT).await?;
+        if let Some(time) = time.filter(|_| sent.elapsed() < MAX_TIME_DELAY) {
+            cluster_clock::follow(time);
+        }
         self.picker.on_heartbeat(servers, has_acl);
         let LeaderEpoch { term, since } = reign;
         Ok((Lease { ttl: Duration::from_millis(ttl_ms), has_neighbours, term, since }, subnet))

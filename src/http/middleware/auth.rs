@@ -14,7 +14,7 @@ use axum::body::{Body, Bytes};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header};
 use stead_model::acl::{Acl, Denied, Permission};
 use stead_model::{Timestamp, host_image};
-use stead_sys::clock;
+use stead_sys::cluster_clock;
 use stead_sys::error::ErrorKind;
 
 use super::peer_cred::ConnAddrs;
@@ -96,7 +96,7 @@ pub(crate) async fn is_authenticated(cx: &Context, request: &Request<()>) -> boo
     match (&cx.server, &cx.watch) {
         (Some(server), _) => matches!(server.access(Some(token)).await, Ok(Ok(_))),
         (None, Some(watch)) => {
-            watch.state().access(Some(token), Timestamp(clock::unix_nanos())).is_ok()
+            watch.state().access(Some(token), Timestamp(cluster_clock::now())).is_ok()
         }
         // Only servers can resolve tokens. This route accepts any valid one.
         (None, None) => remote_acl(cx, &Uri::from_static("/v1/regions"), token).await.is_ok(),
@@ -203,7 +203,7 @@ async fn check_request<T: Sync>(
     };
     let resolved = match &cx.server {
         Some(server) => server.access(token).await.map_err(HttpError::from_server)?,
-        None => watch.state().access(token, Timestamp(clock::unix_nanos())),
+        None => watch.state().access(token, Timestamp(cluster_clock::now())),
     };
     let hop = request.extensions().get::<Hop>().copied().unwrap_or_default();
     let may_be_stale = cx.others.is_some()

@@ -6,7 +6,7 @@ use stead_model::Index;
 use stead_model::acl::{Acl, AclToken, Denied};
 use stead_state::{AclChange, Operation};
 
-use crate::{Server, ServerError, now};
+use crate::{Server, ServerError, cluster_now};
 
 impl Server {
     /// Changes policies, roles or tokens.
@@ -46,7 +46,7 @@ impl Server {
         }
         // ACL secrets contain no dot, while a JWT contains two.
         let Some(identity) = token.filter(|token| token.contains('.')) else {
-            return Ok(self.state().access(token, now()));
+            return Ok(self.state().access(token, cluster_now()));
         };
         let task = self.whose_token(identity).await?;
         let denied = || Denied("the token does not belong to a running task".to_owned());

@@ -189,8 +189,8 @@ impl Server {
     /// Resolves a workload identity token to its task. Returns `None` if the token is invalid for
     /// this cluster or the allocation has terminated.
     pub async fn whose_token(&self, token: &str) -> Result<Option<Workload>, ServerError> {
-        let Some(token) =
-            Token::read(token).filter(|token| token.claims.is_for(API_AUDIENCE, now()))
+        let Some(token) = Token::read(token)
+            .filter(|token| token.claims.is_for(API_AUDIENCE, crate::cluster_now()))
         else {
             return Ok(None);
         };

@@ -65,7 +65,7 @@ impl Runner {
     fn record_first_start(&mut self) -> Option<MonotonicTime> {
         let start = |handle: &TaskRunnerHandle| {
             let snapshot = handle.snapshot.borrow();
-            Some((snapshot.started?, snapshot.state.started_at))
+            Some((snapshot.started?, context::to_host_time(snapshot.state.started_at)))
         };
         let (began, timestamp) = self.task_runners.values().filter_map(start).min()?;
         (self.began, self.row.began) = (Some(began), timestamp);
@@ -185,7 +185,7 @@ impl Runner {
         let canary = self.row.alloc.deployment_status.as_ref().is_some_and(|status| status.canary);
         self.row.health = Some(AllocDeploymentStatus {
             healthy: Some(healthy),
-            timestamp: context::now(),
+            timestamp: context::cluster_now(),
             canary,
             modify_index: 0,
         });

@@ -310,7 +310,8 @@ impl Runner {
             let differ = groups.is_some_and(|(new, old)| !new.has_templates_of(old));
             self.row.rewritten = is_unproven || differ;
             self.row.health = None;
-            (self.row.since, self.health_since) = (context::now(), context::monotonic_now());
+            (self.row.since, self.health_since) =
+                (context::cluster_now(), context::monotonic_now());
         }
         // After a snapshot restore, the servers may consider a stopped allocation to be running.
         let was_unwanted = self.row.alloc.is_server_terminal();

@@ -195,12 +195,13 @@ impl Runner {
         let running = self.handle.as_ref().filter(|_| !self.row.is_over);
         let started = running.and_then(TaskHandle::started_at).map(Timestamp);
         if let Some(at) = started.filter(|_| self.row.state.state == TaskPhase::Pending) {
+            let at = context::to_cluster_time(at);
             push_event(&mut self.row.state, TaskEventKind::Started.at(at));
             self.row.state.started_at = at;
             self.row.state.state = TaskPhase::Running;
             self.save();
         }
-        self.started = context::past_to_monotonic(self.row.state.started_at);
+        self.started = context::past_to_monotonic(started.unwrap_or(self.row.state.started_at));
     }
 
     /// Returns whether a kill or cleanup is in progress. Agent shutdown waits for it within its
@@ -358,7 +359,7 @@ impl Runner {
             Completion::Exited(exit) => {
                 self.on_exit(Some(exit.exit_code));
                 self.row.is_over = true;
-                self.ended_at = Some(Timestamp(exit.finished_at));
+                self.ended_at = Some(context::to_cluster_time(Timestamp(exit.finished_at)));
                 self.oom_kills += u64::from(exit.oom_killed);
                 Some(Event::Exited(Exit {
                     code: exit.exit_code,
@@ -421,7 +422,7 @@ impl Runner {
             Action::Tell(task_event) => self.emit(&task_event),
             Action::CountRestart => {
                 self.row.state.restarts += 1;
-                self.row.state.last_restart = context::now();
+                self.row.state.last_restart = context::cluster_now();
             }
             Action::WakeAt(time) => self.wake = Some(time),
         }
@@ -441,7 +442,7 @@ impl Runner {
 
     /// Copies the lifecycle state into the row, and starts the cleanup of a dead task.
     fn sync_row(&mut self) {
-        let (phase, now) = (self.lifecycle.phase(), context::now());
+        let (phase, now) = (self.lifecycle.phase(), context::cluster_now());
         let state = &mut self.row.state;
         if phase == TaskPhase::Running && state.state != TaskPhase::Running {
             (state.started_at, self.started) = (now, Some(context::monotonic_now()));
@@ -474,7 +475,7 @@ impl Runner {
         }
         failure::log_event(&self.alloc, &self.task, &self.row.state, task_event);
         let ended = self.ended_at.filter(|_| matches!(task_event, TaskEventKind::Terminated(_)));
-        push_event(&mut self.row.state, task_event.at(ended.unwrap_or_else(context::now)));
+        push_event(&mut self.row.state, task_event.at(ended.unwrap_or_else(context::cluster_now)));
     }
 
     fn save(&self) {

@@ -154,7 +154,9 @@ impl Runner {
             self.delete_files().await?;
             let generation = Record::of(&self.row.state).generation + 1;
             (self.row.state, self.started) = (TaskState::default(), None);
-            Record::edit(&mut self.row.state, context::now(), |new| new.generation = generation);
+            Record::edit(&mut self.row.state, context::cluster_now(), |new| {
+                new.generation = generation;
+            });
         }
         self.request_start(action);
         Ok(())
