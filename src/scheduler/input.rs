@@ -90,6 +90,10 @@ pub trait Lookup: fmt::Debug {
     fn allocs_on(&self, id: &NodeId) -> Vec<Arc<Allocation>>;
     /// Returns one version of a job.
     fn job_version(&self, key: &JobKey, version: u64) -> Option<Arc<Job>>;
+    /// Converts the stored time of a past event to the current clock, which may have jumped since.
+    fn corrected(&self, time: Timestamp) -> Timestamp {
+        time
+    }
     /// Whether a rolling-update evaluation of the job is already due in the given time range.
     /// The scheduler does not call this: deployments drive all rolling updates.
     fn will_roll(&self, _key: &JobKey, _within: Range<Timestamp>) -> bool {

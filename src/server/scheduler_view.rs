@@ -9,7 +9,7 @@ use stead_model::host_volume::{HostVolume, TaskGroupClaim};
 use stead_model::usage::NodeUsage;
 use stead_model::volume_claim::VolumeClaims;
 use stead_model::volume_use::NamedVolumeUser;
-use stead_model::{AllocId, Allocation, Evaluation, Index, Job, JobKey, Node, NodeId};
+use stead_model::{AllocId, Allocation, Evaluation, Index, Job, JobKey, Node, NodeId, Timestamp};
 use stead_scheduler::{Config, Input, Lookup, NodeSet};
 use stead_state::{State, Table};
 
@@ -19,6 +19,10 @@ use stead_state::{State, Table};
 pub(crate) struct SchedulerView(pub(crate) Arc<State>, pub(crate) bool);
 
 impl Lookup for SchedulerView {
+    fn corrected(&self, time: Timestamp) -> Timestamp {
+        Timestamp(stead_sys::cluster_clock::lead().corrected(time.0))
+    }
+
     fn node(&self, id: &NodeId) -> Option<Arc<Node>> {
         self.0.node(id).cloned()
     }

@@ -124,13 +124,8 @@ impl Reconciler<'_, '_> {
         self.count(&group.name, |d| d.ignore += as_u64(by_node.ignore.len()));
         let (untainted, reconnected) =
             self.reconnect(group, by_node.untainted, by_node.reconnecting);
-        let failures = by_failure(
-            untainted,
-            self.is_batch,
-            self.now,
-            &self.input.eval.id,
-            self.deployment.as_ref(),
-        );
+        let failures =
+            by_failure(untainted, self.is_batch, self.now, self.input, self.deployment.as_ref());
         let ByFailure { mut untainted, now: mut due, later } = failures;
         untainted.extend(reconnected);
         self.count(&group.name, |d| {

@@ -51,7 +51,8 @@ impl Reconciler<'_, '_> {
         }
         let (eval, trigger) = (self.input.eval.id.clone(), self.input.eval.triggered_by);
         for alloc in all.iter().filter(|alloc| awaits_replacement(alloc)) {
-            match reschedule::due_after(alloc, reschedule::ended_at(alloc)) {
+            let due = reschedule::due_after(alloc, reschedule::ended_at(alloc));
+            match due.map(|at| super::set::corrected_due(alloc, at, self.input.lookup, self.now)) {
                 Some(at)
                     if alloc.followup_eval_id == eval
                         || at.since(self.now) <= RESCHEDULE_NOW_WINDOW =>

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use stead_model::allocation::{AllocStateChange, ClientStatus, DesiredStatus};
 use stead_model::hash::HashSet;
-use stead_model::{AllocId, Allocation, Deployment, EvalId, Nanos, NodeStatus, Task, Timestamp};
+use stead_model::{AllocId, Allocation, Deployment, Nanos, NodeStatus, Task, Timestamp};
 
-use crate::input::Lookup;
+use crate::input::{Input, Lookup};
 use crate::reschedule;
 
 /// Allocations, sorted by name index and age.
@@ -81,7 +81,7 @@ fn taint_class(alloc: &Allocation, lookup: &dyn Lookup, now: Timestamp) -> Taint
             }
             (Some(NodeStatus::Disconnected), ClientStatus::Pending) => return TaintClass::Lost,
             (Some(NodeStatus::Ready), _) if is_reconnecting => {
-                return if is_expired(alloc, now) {
+                return if is_expired(alloc, lookup, now) {
                     TaintClass::Lost
                 } else {
                     TaintClass::Reconnecting
@@ -96,7 +96,7 @@ fn taint_class(alloc: &Allocation, lookup: &dyn Lookup, now: Timestamp) -> Taint
     if alloc.desired_transition.should_migrate() {
         return TaintClass::Migrate;
     }
-    if tolerates_disconnect && is_expired(alloc, now) {
+    if tolerates_disconnect && is_expired(alloc, lookup, now) {
         return TaintClass::Lost;
     }
     if tolerates_disconnect && runs && alloc.client_status == ClientStatus::Unknown {
@@ -153,7 +153,8 @@ pub(super) fn runs_until(
     let add = |sum: Nanos, one: Nanos| Nanos(sum.0.saturating_add(one.0));
     let total_stop_time = group.tasks.iter().map(stop_time).fold(Nanos::ZERO, add);
     // This is an upper bound: the node counts from its last server contact, which was earlier.
-    let until = Timestamp(node.status_updated_at.saturating_mul(1_000_000_000)).plus(after);
+    let down_at = Timestamp(node.status_updated_at.saturating_mul(1_000_000_000));
+    let until = lookup.corrected(down_at).plus(after);
     let until = until.plus(group.shutdown_delay.unwrap_or_default()).plus(total_stop_time);
     (until > now).then_some(until)
 }
@@ -206,12 +207,12 @@ fn is_client_status(field: &str) -> bool {
     field.eq_ignore_ascii_case("clientstatus") || field == "client_status"
 }
 
-fn is_expired(alloc: &Allocation, now: Timestamp) -> bool {
+fn is_expired(alloc: &Allocation, lookup: &dyn Lookup, now: Timestamp) -> bool {
     let Some(after) = lost_after(alloc) else { return false };
     let since =
         alloc.alloc_states.iter().rfind(|c| is_client_status(&c.field) && c.value == "unknown");
     alloc.client_status == ClientStatus::Unknown
-        && since.is_some_and(|change| now >= change.time.plus(after))
+        && since.is_some_and(|change| now >= lookup.corrected(change.time).plus(after))
 }
 
 /// Allocations classified by whether they are rescheduled.
@@ -230,7 +231,7 @@ pub(super) fn by_failure(
     set: AllocSet,
     is_batch: bool,
     now: Timestamp,
-    eval: &EvalId,
+    input: &Input<'_>,
     deployment: Option<&Deployment>,
 ) -> ByFailure {
     let mut sorted = ByFailure::default();
@@ -241,7 +242,7 @@ pub(super) fn by_failure(
         match failure_class(&alloc, is_batch) {
             FailureClass::Live => sorted.untainted.push(alloc),
             FailureClass::Gone => {}
-            FailureClass::Failed => match reschedule_timing(&alloc, now, eval, deployment) {
+            FailureClass::Failed => match reschedule_timing(&alloc, now, input, deployment) {
                 RescheduleTiming::Now => sorted.now.push(alloc),
                 RescheduleTiming::Later(at) => {
                     sorted.later.push((Arc::clone(&alloc), at));
@@ -290,10 +291,26 @@ enum RescheduleTiming {
     Never,
 }
 
+/// Converts the time at which `alloc` is rescheduled to the current clock.
+pub(super) fn corrected_due(
+    alloc: &Allocation,
+    due: Timestamp,
+    lookup: &dyn Lookup,
+    now: Timestamp,
+) -> Timestamp {
+    let ended = reschedule::ended_at(alloc);
+    let mut start = lookup.corrected(ended);
+    if ended > now && start != ended {
+        // The node may not have had the leader's time, so count from the arrival of its report.
+        start = lookup.corrected(alloc.modify_time);
+    }
+    start.plus(due.since(ended))
+}
+
 fn reschedule_timing(
     alloc: &Allocation,
     now: Timestamp,
-    eval: &EvalId,
+    input: &Input<'_>,
     deployment: Option<&Deployment>,
 ) -> RescheduleTiming {
     let in_deployment = deployment.is_some_and(|d| d.is_active() && d.id == alloc.deployment_id);
@@ -303,9 +320,12 @@ fn reschedule_timing(
     if alloc.desired_transition.should_force_reschedule() {
         return RescheduleTiming::Now;
     }
-    match reschedule::due(alloc) {
+    match reschedule::due(alloc).map(|at| corrected_due(alloc, at, input.lookup, now)) {
         None => RescheduleTiming::Never,
-        Some(at) if alloc.followup_eval_id == *eval || at.since(now) <= RESCHEDULE_NOW_WINDOW => {
+        Some(at)
+            if alloc.followup_eval_id == input.eval.id
+                || at.since(now) <= RESCHEDULE_NOW_WINDOW =>
+        {
             RescheduleTiming::Now
         }
         Some(at) if alloc.followup_eval_id.is_empty() => RescheduleTiming::Later(at),

@@ -42,12 +42,16 @@ impl Server {
         if job.is_stopped() {
             return Err(ServerError::Invalid(format!("job \"{}\" is stopped", job.id)));
         }
-        // Child IDs have a resolution of one second, so use the next free second.
-        let mut at = now();
-        while state.job(&launched(&job, at, at).key()).is_some() {
+        self.launch(&job, self.free_launch_time(&job, now())).await
+    }
+
+    /// Returns the first second from `at` that is not part of a child's ID.
+    pub(crate) fn free_launch_time(&self, parent: &Job, mut at: Timestamp) -> Timestamp {
+        let state = self.state();
+        while state.job(&launched(parent, at, at).key()).is_some() {
             at = at.plus(Nanos::from_secs(1));
         }
-        self.launch(&job, at).await
+        at
     }
 
     /// Dispatches a parameterized job.

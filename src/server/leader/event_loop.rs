@@ -1,13 +1,14 @@
 //! The event loop shared by the leader's subsystems, and helpers for retries.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use stead_model::Timestamp;
 use stead_sys::tasks::CancellationToken;
+use stead_sys::{clock, cluster_clock};
 use tokio::sync::mpsc;
 
 use crate::error::ServerError;
-use crate::now;
 
 /// Maximum number of events per turn.
 const MAX_BATCH: usize = 256;
@@ -20,13 +21,15 @@ pub(crate) fn mailbox<E>() -> (mpsc::Sender<E>, mpsc::Receiver<E>) {
 }
 
 /// Calls `turn` until `stop` is cancelled: once at the start, then for each batch of events and at
-/// each deadline. `turn` returns the next deadline.
+/// each deadline and jump of the wall clock. `turn` receives [`steady_now`], and returns the next
+/// deadline by that clock.
 pub(crate) async fn drive<E>(
     mut mailbox: mpsc::Receiver<E>,
     stop: CancellationToken,
     mut turn: impl FnMut(Vec<E>, Timestamp) -> Option<Timestamp>,
 ) {
-    let mut deadline = turn(Vec::new(), now());
+    let mut jumped = pin!(cluster_clock::jumped());
+    let mut deadline = turn(Vec::new(), steady_now());
     loop {
         let mut events = Vec::new();
         tokio::select! {
@@ -35,9 +38,23 @@ pub(crate) async fn drive<E>(
             // `recv_many` is cancel-safe: it removes events only when it returns.
             received = mailbox.recv_many(&mut events, MAX_BATCH) => if received == 0 { return },
             () = sleep_until(deadline) => {}
+            () = &mut jumped => jumped.set(cluster_clock::jumped()),
         }
-        deadline = turn(events, now());
+        // Heartbeats arrive here, so jumps are detected without a timer.
+        cluster_clock::lead();
+        deadline = turn(events, steady_now());
     }
+}
+
+/// Returns the time of the loops, which never jumps. It is not comparable with a stored time.
+pub(crate) fn steady_now() -> Timestamp {
+    Timestamp(clock::steady_nanos())
+}
+
+/// Converts a time of the wall clock to the time of the loops.
+pub(crate) fn to_steady(at: Timestamp) -> Timestamp {
+    let left = at.since(crate::now());
+    steady_now().plus(left)
 }
 
 /// Delay after a failed proposal, for example on a full disk or without a quorum.
@@ -77,10 +94,10 @@ where
     }
 }
 
-/// Sleeps until `at`, or forever if it is `None`.
+/// Sleeps until [`steady_now`] is `at`, or forever if it is `None`.
 pub(crate) async fn sleep_until(at: Option<Timestamp>) {
     match at {
-        Some(at) => tokio::time::sleep(at.since(now()).to_std()).await,
+        Some(at) => tokio::time::sleep(at.since(steady_now()).to_std()).await,
         None => std::future::pending().await,
     }
 }

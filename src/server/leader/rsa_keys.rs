@@ -5,9 +5,9 @@ use stead_model::Nanos;
 use stead_state::{Table, Topic};
 use stead_sys::tasks::CancellationToken;
 
-use super::event_loop::sleep_until;
+use super::event_loop::{sleep_until, steady_now};
 use crate::secrets::has_generated_rsa_key;
-use crate::{Server, ServerError, now};
+use crate::{Server, ServerError};
 
 /// Delay after a failure.
 const RETRY_INTERVAL: Nanos = Nanos::from_secs(60);
@@ -20,7 +20,7 @@ pub(super) async fn run(server: Server, stop: CancellationToken) {
     while let Some(result) = stop.run_until_cancelled(reconcile(&server)).await {
         let retry_at = result.err().map(|error| {
             tracing::warn!(%error, "failed to update the RSA signing keys");
-            now().plus(RETRY_INTERVAL)
+            steady_now().plus(RETRY_INTERVAL)
         });
         tokio::select! {
             biased;

@@ -8,7 +8,9 @@ use stead_model::node::{DrainMetadata, NodeEvent};
 use stead_model::{AllocId, Allocation, EvalTrigger, JobKey, Node, NodeId, Timestamp};
 use stead_state::command::NodeDrain;
 use stead_state::{Operation, State};
+use stead_sys::cluster_clock;
 use stead_sys::tasks::TaskSet;
+use stead_sys::timeline::Timeline;
 use tokio::sync::mpsc;
 
 use super::{Step, View, deadline, reconcile};
@@ -53,12 +55,13 @@ pub(crate) async fn run(
     // Skip reconciling while a step is in flight, because the old state would produce the same step
     // again.
     let busy = Arc::new(AtomicBool::new(false));
-    let turn = |_: Vec<()>, now: Timestamp| {
-        let state = server.state();
+    let turn = |_: Vec<()>, _: Timestamp| {
+        let (state, timeline) = (server.state(), cluster_clock::lead());
+        let now = Timestamp(timeline.now());
         let nodes: Vec<Arc<Node>> =
-            state.nodes().filter(|node| node.drain_strategy.is_some()).cloned().collect();
+            state.nodes().filter_map(|node| draining(node, &timeline)).collect();
         flags.draining.store(!nodes.is_empty(), Ordering::Release);
-        let next = deadline(&nodes, now);
+        let next = deadline(&nodes, now).map(event_loop::to_steady);
         if nodes.is_empty() || busy.load(Ordering::Acquire) {
             return next;
         }
@@ -79,6 +82,15 @@ pub(crate) async fn run(
         next
     };
     event_loop::drive(hints, tasks.stop_token(), turn).await;
+}
+
+/// Returns the node if it is draining, with its deadline by the current clock.
+fn draining(node: &Node, timeline: &Timeline) -> Option<Arc<Node>> {
+    let mut strategy = node.drain_strategy.clone()?;
+    let end = strategy.force_deadline.0;
+    let start = end.saturating_sub(strategy.deadline.0);
+    strategy.force_deadline = Timestamp(timeline.deadline(start, end));
+    Some(Arc::new(Node { drain_strategy: Some(strategy), ..node.clone() }))
 }
 
 async fn perform(server: &Server, state: &State, step: Step) -> Result<(), ServerError> {

@@ -85,6 +85,17 @@ pub struct EvalBroker {
 impl EvalBroker {
     /// Adds an evaluation. Duplicates are ignored.
     pub fn enqueue(&mut self, eval: Arc<Evaluation>, now: Timestamp) -> Vec<Action> {
+        let due = eval.wait_until;
+        self.enqueue_at(eval, due, now)
+    }
+
+    /// Like [`Self::enqueue`], for a caller whose clock is not that of `wait_until`.
+    pub(crate) fn enqueue_at(
+        &mut self,
+        eval: Arc<Evaluation>,
+        due: Timestamp,
+        now: Timestamp,
+    ) -> Vec<Action> {
         let id = eval.id.clone();
         if self.unacked.contains_key(&id) {
             // The evaluation blocked and was unblocked again before its worker acked it.
@@ -95,8 +106,8 @@ impl EvalBroker {
             return Vec::new();
         }
         self.evals.insert(id.clone(), Arc::clone(&eval));
-        if eval.wait_until > now {
-            self.delayed.insert((eval.wait_until, id));
+        if due > now {
+            self.delayed.insert((due, id));
             return Vec::new();
         }
         self.admit(&eval);
@@ -138,7 +149,7 @@ impl EvalBroker {
         let mut actions = self.promote_waiting(&key);
         actions.extend(self.deliver(now));
         if let Some(requeued) = self.requeued.remove(id) {
-            actions.extend(self.enqueue(requeued, now));
+            actions.extend(self.enqueue_at(requeued, now, now));
         }
         actions
     }

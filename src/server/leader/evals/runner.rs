@@ -5,6 +5,7 @@ use std::sync::Arc;
 use stead_model::{EvalId, EvalStatus, EvalTrigger, Evaluation, Index, JobKey, Nanos, Timestamp};
 use stead_scheduler::rng::Rng;
 use stead_state::Operation;
+use stead_sys::cluster_clock;
 use stead_sys::tasks::TaskSet;
 use tokio::sync::{mpsc, oneshot};
 
@@ -17,6 +18,9 @@ use crate::{Server, now};
 const FOLLOW_UP_DELAY: Nanos = Nanos::from_secs(60);
 /// Maximum random addition to that delay, in seconds.
 const FOLLOW_UP_JITTER_SECS: u32 = 300;
+
+/// Addition to each delay, so that it has also passed by the scheduler's reading of the clocks.
+const DELAY_MARGIN: Nanos = Nanos::from_millis(50);
 
 /// An input of the loop.
 #[derive(Debug)]
@@ -87,11 +91,11 @@ impl EvalLoop {
             evals.broker.pause();
         }
         for eval in state.evals().filter(|eval| !eval.is_terminal()) {
-            evals.handle(Event::Eval(Arc::clone(eval)), now());
+            evals.handle(Event::Eval(Arc::clone(eval)), event_loop::steady_now());
         }
         // Capacity changes during the election were not tracked, so unblock everything.
         let unblocked = evals.blocked.gain_all();
-        evals.unblock(unblocked, now());
+        evals.unblock(unblocked, event_loop::steady_now());
         evals
     }
 
@@ -148,7 +152,8 @@ impl EvalLoop {
     fn eval(&mut self, eval: Arc<Evaluation>, now: Timestamp) {
         match eval.status {
             EvalStatus::Pending => {
-                let actions = self.broker.enqueue(eval, now);
+                let due = delayed_until(&eval).unwrap_or(now);
+                let actions = self.broker.enqueue_at(eval, due, now);
                 self.perform(actions);
             }
             EvalStatus::Blocked => {
@@ -166,7 +171,7 @@ impl EvalLoop {
         for action in actions {
             match action {
                 blocked_evals::Action::Unblock(eval) => {
-                    let actions = self.broker.enqueue(eval, now);
+                    let actions = self.broker.enqueue_at(eval, now, now);
                     self.perform(actions);
                 }
                 blocked_evals::Action::Cancel(id) => self.cancel(&[id]),
@@ -251,6 +256,14 @@ impl EvalLoop {
             }
         });
     }
+}
+
+/// Returns the end of an evaluation's delay, by the clock of the loop.
+fn delayed_until(eval: &Evaluation) -> Option<Timestamp> {
+    (!eval.wait_until.is_never()).then(|| {
+        let end = cluster_clock::lead().deadline(eval.create_time.0, eval.wait_until.0);
+        event_loop::to_steady(Timestamp(end).plus(DELAY_MARGIN))
+    })
 }
 
 pub(crate) async fn run(mut evals: EvalLoop, mailbox: mpsc::Receiver<Event>) {

@@ -63,7 +63,7 @@ pub(crate) async fn run(
 ) {
     let config = server.inner.config.pace.of(server.state().nodes().count());
     let mut beats = Heartbeats::new(config, stead_sys::ids::random_u64());
-    let start = crate::now();
+    let start = event_loop::steady_now();
     for node in server.state().nodes() {
         match node.status {
             NodeStatus::Ready | NodeStatus::Disconnected => beats.expect(node.id.clone(), start),

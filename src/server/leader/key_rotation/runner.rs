@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 
 use super::{Step, next_step, variables_to_rekey};
 use crate::error::ServerError;
-use crate::leader::event_loop::sleep_until;
+use crate::leader::event_loop::{sleep_until, to_steady};
 use crate::{Server, now};
 
 /// Approximate number of bytes re-encrypted per command. Bounds the delay for other writes.
@@ -38,7 +38,8 @@ pub(crate) async fn run(server: Server, mut hints: mpsc::Receiver<()>, stop: Can
             () = stop.cancelled() => return,
             // Cancel-safe: the next iteration reads the latest state.
             hint = hints.recv() => if hint.is_none() { return },
-            () = sleep_until(deadline) => {}
+            () = sleep_until(deadline.map(to_steady)) => {}
+            () = stead_sys::cluster_clock::jumped() => {}
         }
     }
 }

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Launches that were missed, because there was no leader or the clock jumped, are coalesced into
-//! one.
+//! one. After the clock is set back, the schedule continues from the new time.
 //!
 //! Pure: no I/O, clock or randomness.
 
@@ -17,8 +17,11 @@ pub(crate) mod runner;
 use std::collections::BTreeMap;
 
 use stead_model::policy::PeriodicConfig;
-use stead_model::{Job, JobKey, JobStatus, Timestamp};
+use stead_model::{Job, JobKey, JobStatus, Nanos, Timestamp};
 use stead_state::State;
+
+/// Largest backward step of the clock that is waited out, so that no launch is repeated.
+const MAX_AWAITED_STEP: Nanos = Nanos::from_secs(60);
 
 /// The periodic jobs with their next launch times.
 #[derive(Debug, Default)]
@@ -37,10 +40,20 @@ struct Waiting {
 impl Periodic {
     /// Updates the tracking of a job that may be new, changed, stopped or purged.
     pub fn look(&mut self, state: &State, key: &JobKey) {
+        self.look_at(state, key, Timestamp(i64::MAX));
+    }
+
+    /// Like [`Self::look`], and ignores the times that were recorded before the clock was set back.
+    pub(crate) fn look_at(&mut self, state: &State, key: &JobKey, now: Timestamp) {
         let before = self.jobs.remove(key);
         let Some(job) = state.job(key).filter(|job| is_scheduled(job)) else { return };
-        let seen = before.map_or(Timestamp::NEVER, |waiting| waiting.seen);
-        let last = state.last_launch(key).max(job.submit_time).max(seen);
+        let mut seen = before.map_or(Timestamp::NEVER, |waiting| waiting.seen);
+        let is_past = |time: &Timestamp| time.since(now) <= MAX_AWAITED_STEP;
+        let stored = [state.last_launch(key), job.submit_time];
+        if !is_past(&seen) || (seen.is_never() && !stored.iter().all(is_past)) {
+            seen = now;
+        }
+        let last = stored.into_iter().filter(is_past).fold(seen, Timestamp::max);
         let Some(config) = &job.periodic else { return };
         if let Some(next) = config.next_launch(last) {
             self.jobs.insert(key.clone(), Waiting { config: config.clone(), next, seen });
@@ -172,5 +185,20 @@ mod tests {
         register(&mut state, Job { stop: true, ..job("0 * * * *") }, at(61));
         periodic.look(&state, &key);
         assert_eq!(periodic.deadline(), None);
+    }
+
+    #[test]
+    fn schedule_continues_after_the_clock_is_set_back() {
+        let (mut state, mut periodic, key) = (State::new(), Periodic::default(), job("").key());
+        register(&mut state, job("* * * * *"), at(300));
+        periodic.look_at(&state, &key, at(300));
+        assert_eq!(periodic.due(at(301)).len(), 1);
+        periodic.look_at(&state, &key, at(300));
+        assert_eq!(periodic.deadline(), Some(at(302)), "a small step repeats no launch");
+        for mut periodic in [periodic, Periodic::default()] {
+            periodic.look_at(&state, &key, at(1));
+            periodic.look_at(&state, &key, at(2));
+            assert_eq!(periodic.due(at(2)), [(key.clone(), at(2))]);
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! The periodic job loop: launches the jobs that are due and sleeps until the next one.
 
 use stead_model::{JobKey, Timestamp};
+use stead_sys::cluster_clock;
 use stead_sys::tasks::TaskSet;
 use tokio::sync::mpsc;
 
@@ -11,14 +12,15 @@ use crate::leader::event_loop;
 /// Runs the loop. `changed` receives the keys of jobs that may have changed.
 pub(crate) async fn run(server: Server, tasks: TaskSet, changed: mpsc::Receiver<JobKey>) {
     let mut periodic = Periodic::default();
-    let state = server.state();
-    for job in state.jobs().filter(|job| job.periodic.is_some()) {
-        periodic.look(&state, &job.key());
-    }
-    let turn = |changed: Vec<JobKey>, now: Timestamp| {
-        let state = server.state();
+    let mut known_jump = None;
+    let turn = |mut changed: Vec<JobKey>, _: Timestamp| {
+        let (state, timeline) = (server.state(), cluster_clock::lead());
+        let (now, jump) = (Timestamp(timeline.now()), timeline.total_jump());
+        if known_jump.replace(jump) != Some(jump) {
+            changed.extend(state.jobs().filter(|job| job.periodic.is_some()).map(|job| job.key()));
+        }
         for key in changed {
-            periodic.look(&state, &key);
+            periodic.look_at(&state, &key, now);
         }
         for (key, at) in periodic.due(now) {
             let Some(job) = state.job(&key).cloned() else { continue };
@@ -26,6 +28,8 @@ pub(crate) async fn run(server: Server, tasks: TaskSet, changed: mpsc::Receiver<
                 tracing::info!(job = %job.id, "skipping periodic launch: the previous launch is still running");
                 continue;
             }
+            // A clock that was ahead may have used this time already.
+            let free = server.free_launch_time(&job, at);
             let (server, stop) = (server.clone(), tasks.stop_token());
             tasks.spawn("launch", async move {
                 let launch = || async {
@@ -36,7 +40,7 @@ pub(crate) async fn run(server: Server, tasks: TaskSet, changed: mpsc::Receiver<
                     if !is_active || is_missed(&job, at, crate::now()) || overlaps(&state, &job) {
                         return Ok(());
                     }
-                    server.launch(&job, at).await.map(drop)
+                    server.launch(&job, free).await.map(drop)
                 };
                 let launched = event_loop::retry(&stop, launch).await;
                 if let Err(error) = launched {
@@ -44,7 +48,7 @@ pub(crate) async fn run(server: Server, tasks: TaskSet, changed: mpsc::Receiver<
                 }
             });
         }
-        periodic.deadline()
+        periodic.deadline().map(event_loop::to_steady)
     };
     event_loop::drive(changed, tasks.stop_token(), turn).await;
 }

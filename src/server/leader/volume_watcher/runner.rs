@@ -17,8 +17,8 @@ use stead_sys::tasks::TaskSet;
 use super::retries::Retries;
 use super::{Completion, Step, View, complete, fail, is_shared_attachment, steps};
 use crate::endpoint::csi::controller::{Controller, check_size};
-use crate::leader::event_loop::{mailbox, sleep_until};
-use crate::{Server, ServerError, now};
+use crate::leader::event_loop::{mailbox, sleep_until, steady_now};
+use crate::{Server, ServerError};
 
 impl View for State {
     fn allocation(&self, id: &AllocId) -> Option<Arc<Allocation>> {
@@ -65,7 +65,7 @@ pub(crate) async fn run(server: Server, tasks: TaskSet) {
         if std::mem::replace(&mut nodes_index, state.table_index(Table::Nodes)) != nodes_index {
             retries.reset();
         }
-        for work in retries.start(wanted_steps(&busy, &state), now()) {
+        for work in retries.start(wanted_steps(&busy, &state), steady_now()) {
             let (server, finished, stop) = (server.clone(), finished.clone(), stop.clone());
             tasks.spawn("volume", async move {
                 let result = stop.run_until_cancelled(perform(&server, &work.0, &work.1)).await;
@@ -76,7 +76,7 @@ pub(crate) async fn run(server: Server, tasks: TaskSet) {
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            Some((work, has_succeeded)) = results.recv() => retries.finish(&work, has_succeeded, now()),
+            Some((work, has_succeeded)) = results.recv() => retries.finish(&work, has_succeeded, steady_now()),
             () = records.changed() => {}
             () = changed(cluster.as_ref()) => {}
             () = sleep_until(retries.deadline()) => {}
