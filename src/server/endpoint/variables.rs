@@ -2,12 +2,12 @@
 //! and state never do.
 
 use stead_model::{
-    Index, Items, Nanos, Sealed, SealedVariable, Variable, VariableKey, VariableLock,
+    Index, Items, Nanos, Sealed, SealedVariable, Timestamp, Variable, VariableKey, VariableLock,
     VariableMetadata,
 };
 use stead_state::command::LockOperation;
 use stead_state::{Operation, Reply, RowTable, State};
-use stead_sys::error;
+use stead_sys::{cluster_clock, error};
 
 use crate::secrets::{KeyringError, validate};
 use crate::{Proposed, Server, ServerError};
@@ -76,6 +76,7 @@ impl Server {
         let PutVariable { key, items, check_index, lock_id } = put;
         let _ticket = self.check_variable_lease(&key)?;
         self.check(&key, &items)?;
+        self.correct_lock(&key).await?;
         let intent = |sealed| Operation::PutVariable {
             key: key.clone(),
             sealed,
@@ -93,6 +94,7 @@ impl Server {
         check_index: Option<Index>,
     ) -> Result<Result<Index, VariableConflict>, ServerError> {
         let _ticket = self.check_variable_lease(key)?;
+        self.correct_lock(key).await?;
         let intent = Operation::DeleteVariable { key: key.clone(), check_index };
         let proposed = self.propose(intent).await;
         let index = proposed.as_ref().map_or(0, |proposed| proposed.index);
@@ -113,6 +115,7 @@ impl Server {
         if !errors.is_empty() {
             return Err(ServerError::Invalid(error::multierror(&errors)));
         }
+        self.correct_lock(key).await?;
         let id = stead_sys::ids::uuid();
         let lock = VariableLock { id, ttl, lock_delay, ..VariableLock::default() };
         let intent = |sealed| {
@@ -130,9 +133,34 @@ impl Server {
         key: &VariableKey,
         operation: LockOperation,
     ) -> Result<Result<Variable, VariableConflict>, ServerError> {
+        self.correct_lock(key).await?;
         let intent = Operation::LockVariable { key: key.clone(), operation };
         let proposed = self.propose(intent).await;
         self.write_result(key, Items::default(), proposed)
+    }
+
+    /// Undoes the effect of a jump of the clock on a lock, whose expiry is a stored time.
+    async fn correct_lock(&self, key: &VariableKey) -> Result<(), ServerError> {
+        let Some(variable) = self.state().variable(key).cloned() else { return Ok(()) };
+        let Some(lock) = &variable.metadata.lock else { return Ok(()) };
+        let timeline = cluster_clock::lead();
+        let (now, end) = (Timestamp(timeline.now()), lock.until.0);
+        let until = Timestamp(timeline.deadline(end.saturating_sub(lock.ttl.0), end));
+        let is_free = VariableLock { until, ..lock.clone() }.is_free_at(now);
+        let operation = if is_free && now < lock.until {
+            LockOperation::Release(lock.id.clone())
+        } else if !is_free && lock.is_free_at(now) {
+            let sealed = variable.sealed.clone();
+            LockOperation::Acquire { lock: lock.clone(), sealed, keeps_items: true }
+        } else {
+            return Ok(());
+        };
+        match Box::pin(self.propose(Operation::LockVariable { key: key.clone(), operation })).await
+        {
+            // A concurrent request may have corrected it first.
+            Ok(_) | Err(ServerError::Locked(_)) => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     fn check(&self, key: &VariableKey, items: &Items) -> Result<(), ServerError> {
