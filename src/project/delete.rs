@@ -155,6 +155,10 @@ pub fn inherited_values(record: &Record) -> NodeApiResult<Items> {
     Ok(if inherits { record.definition(entry)?.values } else { Items::default() })
 }
 
+fn min_age_secs(since: i64) -> i64 {
+    stead_sys::cluster_clock::lead().min_age(since.saturating_mul(1_000_000_000)) / 1_000_000_000
+}
+
 /// Removes the versions of a deleted project once its data has been gone for long enough.
 pub(crate) async fn expire(record: &mut Record) -> NodeApiResult<()> {
     let is_used = has_data(record)?;
@@ -164,7 +168,7 @@ pub(crate) async fn expire(record: &mut Record) -> NodeApiResult<()> {
     match (is_used, deletion.unused_since) {
         (true, Some(_)) => deletion.unused_since = None,
         (false, None) => deletion.unused_since = Some(now()),
-        (false, Some(since)) if now() - since > RETENTION_SECONDS => {
+        (false, Some(since)) if min_age_secs(since) > RETENTION_SECONDS => {
             *deletion = Deletion::default();
             record.head.entries.clear();
         }

@@ -74,6 +74,7 @@ impl Trash {
         let own = disk::create_private(&self.dir)?;
         let parent = near.map_or(Ok(own), |near| disk::create_private(&near.join(PRIVATE_DIR)))?;
         record.sequence = clock::unix_nanos();
+        record.remaining_secs = (RETENTION_DAYS * SECONDS_PER_DAY).unsigned_abs();
         let TrashEntry { id, location, created, expires, .. } = &mut record.entry;
         if *created == 0 {
             *created = record.sequence / 1_000_000_000;

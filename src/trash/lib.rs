@@ -45,6 +45,9 @@ pub struct Record {
     pub is_evicted: bool,
     /// Time of the creation, in Unix nanoseconds. It orders the entries of one second.
     pub sequence: i64,
+    /// Seconds for which agents must still run before the entry can expire. No wrong clock
+    /// shortens them.
+    pub remaining_secs: u64,
 }
 
 impl Record {
@@ -72,6 +75,8 @@ struct State {
     records: BTreeMap<String, Record>,
     /// The IDs that have a [`Claim`].
     claimed: BTreeSet<String>,
+    /// The IDs that the last call of [`Trash::age`] found.
+    aging: BTreeSet<String>,
 }
 
 /// The trash of a node.

@@ -75,7 +75,7 @@ impl Trash {
     pub fn sweep(&self, now: i64) -> bool {
         let is_due = |it: &Record| {
             let is_absent = it.data().try_exists().is_ok_and(|exists| !exists);
-            !it.is_evicted && (it.entry.expires <= now || is_absent)
+            !it.is_evicted && ((it.entry.expires <= now && it.remaining_secs == 0) || is_absent)
         };
         let mut records = self.select(|it| !it.is_evicted);
         records.retain(|record| record.parent().exists());
@@ -95,6 +95,22 @@ impl Trash {
             }
         }
         self.state().records.values().any(|it| it.entry.expires > now || it.parent().exists())
+    }
+
+    /// Counts `secs` of the monotonic clock towards the retention of the entries that existed at
+    /// the previous call.
+    pub fn age(&self, secs: u64) {
+        let waiting = self.select(|it| it.remaining_secs > 0 && !it.is_evicted);
+        let ids = waiting.iter().map(|it| it.entry.id.clone()).collect();
+        let known = std::mem::replace(&mut self.state().aging, ids);
+        for record in waiting.iter().filter(|it| known.contains(&it.entry.id)) {
+            let Ok(mut claim) = self.claim(&record.entry.id, "") else { continue };
+            claim.record.remaining_secs = claim.record.remaining_secs.saturating_sub(secs);
+            if claim.save().is_err() {
+                // Entries must also expire on a full disk.
+                claim.publish();
+            }
+        }
     }
 
     /// Deletes the oldest entries on the file system of `dir` until `bytes` more fit there. Deletes

@@ -23,6 +23,10 @@ fn open() -> (TempDir, Arc<Trash>) {
 fn an_entry_expires_after_seven_days_unless_it_is_held() {
     let (dir, trash) = open();
     let [free, held] = ["free", "held"].map(|name| add(&trash, dir.path(), name, 100));
+    for secs in [u64::MAX, 7 * 24 * 3600 - 1, 1] {
+        assert!(trash.sweep(i64::MAX) && free.has_data(), "a clock that is ahead deletes nothing");
+        trash.age(secs);
+    }
     let held = trash.hold(&held.entry.id, "restore").unwrap();
     let (trash, expiry) = (Trash::new(dir.path()), 100 + 7 * 24 * 3600);
     assert!(trash.sweep(expiry - 1));

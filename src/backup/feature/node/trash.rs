@@ -26,6 +26,8 @@ use crate::manifest::Item;
 
 /// Interval of the checks of the free space while the trash has entries.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+/// Time between the writes of the remaining retention of each entry.
+const AGING_INTERVAL: Duration = Duration::from_mins(30);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_REPORTED_ENTRIES: usize = 100;
 
@@ -257,12 +259,21 @@ pub(super) async fn make_room(local: &Local<'_>, pairs: Vec<Pair>) {
 pub(crate) async fn maintain(cx: &Backups) {
     let Some(trash) = cx.node.as_ref().map(stead_client::ClientEndpoint::trash) else { return };
     let (stop, mut has_work) = (cx.tasks.stop_token(), trash.exists());
+    let mut uncounted = Duration::ZERO;
     while !stop.is_cancelled() {
         if !has_work {
             trash.changed().await;
         }
         tokio::time::sleep(SWEEP_INTERVAL).await;
-        has_work = trash.run(|trash| Ok(trash.sweep(now()))).await.unwrap_or(true);
+        uncounted += SWEEP_INTERVAL;
+        let elapsed = (uncounted >= AGING_INTERVAL).then(|| std::mem::take(&mut uncounted));
+        let sweep = move |trash: &Trash| {
+            if let Some(elapsed) = elapsed {
+                trash.age(elapsed.as_secs());
+            }
+            Ok(trash.sweep(now()))
+        };
+        has_work = trash.run(sweep).await.unwrap_or(true);
         if let Err(error) = Box::pin(report_evicted(cx, trash)).await {
             tracing::debug!(%error, "failed to report the trash entries that were deleted early");
         }

@@ -68,6 +68,18 @@ impl Thresholds {
         token: Nanos::ZERO,
         root_key: Nanos::ZERO,
     };
+
+    fn map(&self, change: impl Fn(Nanos) -> Nanos) -> Self {
+        Self {
+            eval: change(self.eval),
+            batch_eval: change(self.batch_eval),
+            job: change(self.job),
+            node: change(self.node),
+            deployment: change(self.deployment),
+            token: change(self.token),
+            root_key: change(self.root_key),
+        }
+    }
 }
 
 /// The objects to delete in one pass.
@@ -149,7 +161,7 @@ pub fn old_keys(state: &State, retention: Nanos, now: Timestamp) -> Vec<KeyId> {
 }
 
 fn is_old(since: Timestamp, retention: Nanos, now: Timestamp) -> bool {
-    now.since(since) >= retention
+    retention == Nanos::ZERO || now.since(since) >= retention
 }
 
 /// Collects dead jobs with their evaluations, allocations and deployments.

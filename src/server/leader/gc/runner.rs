@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use stead_model::acl::login::OneTimeToken;
-use stead_model::{Job, NodeStatus, Timestamp, project};
+use stead_model::{Job, Nanos, NodeStatus, Timestamp, project};
 use stead_state::{AclChange, State};
 use stead_sys::tasks::TaskSet;
 use tokio::sync::mpsc;
@@ -55,7 +55,9 @@ fn has_future_garbage(state: &Arc<State>) -> bool {
 impl Server {
     /// Deletes the objects that have been terminal for longer than their threshold.
     pub(crate) async fn collect(&self, thresholds: &Thresholds) -> Result<(), ServerError> {
-        let (state, now) = (self.state(), crate::now());
+        let (state, timeline) = (self.state(), stead_sys::cluster_clock::lead());
+        let now = Timestamp(timeline.now());
+        let thresholds = &thresholds.map(|it| Nanos(timeline.safe_retention(it.0)));
         let tokens = expired_tokens(&state, thresholds.token, now);
         if !tokens.is_empty() {
             self.change_acl(AclChange::DeleteTokens(tokens)).await?;

@@ -10,6 +10,7 @@ use stead_http::node_api::NodeApiResult;
 use stead_model::{Job, JobKey, Nanos, Timestamp};
 use stead_operation::feature::jobs;
 use stead_state::{Table, Topic};
+use stead_sys::cluster_clock;
 use stead_view::{ImageStatus, short_image};
 
 use super::{check, run, snapshot, tracking};
@@ -130,17 +131,18 @@ async fn maintain_records(cx: &Updates, store: &Store, wake: &mut Wake) -> NodeA
     for (key, pins) in pinned {
         edit_record(store, &key, |record| record.pins = pins).await?;
     }
+    let min_age = |time: Timestamp| Nanos(cluster_clock::lead().min_age(time.0));
     for (path, record) in store.list::<Record>(RECORDS)? {
         let (key, now) = (record.key(), now());
         let job = store.0.state().job(&key).cloned();
         let mut has_expired = false;
         if let Some(kept) = &record.kept {
             let expiry = kept.since.plus(SNAPSHOT_LIFETIME);
-            has_expired = expiry <= now
+            has_expired = min_age(kept.since) >= SNAPSHOT_LIFETIME
                 && (!kept.keeps_snapshot || snapshot::retire(cx, store, kept, true).await.is_ok());
             wake.by(expiry.max(now.plus(Nanos::from_secs(3600))));
         }
-        let is_old = !record.purged_at.is_never() && now.since(record.purged_at) > RECORD_LIFETIME;
+        let is_old = !record.purged_at.is_never() && min_age(record.purged_at) > RECORD_LIFETIME;
         let is_empty = record.pins.is_empty() && record.history.is_empty();
         if job.is_none() && record.kept.is_none() && (is_old || is_empty) {
             store.delete(&path).await?;

@@ -300,6 +300,8 @@ fn a_mounted_entry_neither_expires_nor_gives_way() {
     let none = None::<&str>;
     mount(Some(trash.list()[0].data()), &source, none, MsFlags::MS_BIND, none).unwrap();
     let mounted = Unmount(source);
+    trash.age(0);
+    trash.age(u64::MAX);
     assert!(trash.sweep(i64::MAX), "a later sweep retries");
     assert!(!trash.make_room(&disk.0, 12 << 20).unwrap());
     assert!(mounted.0.join("bulk").exists());
