@@ -14,8 +14,8 @@ use crate::x509::{self, CertificateError};
 /// The name under which the root is stored.
 pub const ROOT: &str = "root";
 const LIFETIME: Duration = Duration::days(90);
-/// Allows for clients whose clock is behind.
-const BACKDATING: Duration = Duration::hours(1);
+/// Allows for a clock that is set to the local time of any zone, here or on a client.
+const BACKDATING: Duration = Duration::hours(15);
 const MAX_COMMON_NAME_BYTES: usize = 64;
 
 /// Failure to create a certificate.

@@ -77,7 +77,7 @@ pub async fn run(cluster: &dyn Cluster) {
         let pause = wake_at.saturating_sub(now()).clamp(0, MAX_SLEEP).unsigned_abs();
         let mut finished = tokio::select! {
             has_changed = cluster.changed() => if has_changed { None } else { return },
-            () = tokio::time::sleep(Duration::from_secs(pause)) => None,
+            () = stead_sys::cluster_clock::sleep(Duration::from_secs(pause)) => None,
             Some(finished) = running.next() => Some(finished),
         };
         while let Some((name, outcome)) = finished {

@@ -29,6 +29,8 @@ pub fn kept<'a>(
     let count = |count: u32| usize::try_from(count).unwrap_or(usize::MAX);
     kept.extend(own.iter().take(count(config.keep_last.max(1))));
     kept.extend(own.iter().find(|backup| backup.is_complete()));
+    // After a wrong clock, the newest backup may not have the latest date.
+    kept.extend(own.iter().rev().filter(|it| it.is_complete()).max_by_key(|it| it.index));
 
     let zone = settings::zone(config);
     let date = |backup: &Manifest| {

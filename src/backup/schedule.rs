@@ -29,7 +29,7 @@ const MAX_ELECTION_GRACE: i64 = 30 * 60;
 pub struct Times {
     /// The last change of a schedule or of the repository.
     pub configured: i64,
-    /// The start of the leader's term.
+    /// The start of the leader's term, or a later jump of its clock.
     pub elected: i64,
     /// The current time.
     pub now: i64,
@@ -55,7 +55,7 @@ pub fn due(config: &BackupConfig, history: &History, times: Times) -> Due {
     let zone = settings::zone(config);
     // A time in the future was recorded with a wrong clock, and must not suspend the schedule.
     let past = |time: i64| if time > times.now { times.elected.min(times.now) } else { time };
-    let after = |schedule, last: i64| next(schedule, past(last.max(times.configured)), &zone);
+    let after = |schedule, last: i64| next(schedule, past(last).max(past(times.configured)), &zone);
     let started =
         |operation: &Option<BackupOperation>| operation.as_ref().map_or(0, |it| it.started);
     let delayed = |time: i64| {

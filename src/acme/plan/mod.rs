@@ -165,6 +165,7 @@ struct Slot {
 pub(crate) struct Planner {
     settings: AcmeSettings,
     slots: BTreeMap<String, Slot>,
+    last_step: i64,
     busy: BTreeSet<String>,
     /// The records of the running orders, as they will be after a success.
     ordering: BTreeMap<String, Progress>,
@@ -187,7 +188,8 @@ impl Planner {
     }
 
     pub(crate) fn step(&mut self, inputs: &Inputs, now: i64) -> Step {
-        if self.settings != inputs.settings {
+        let is_set_back = std::mem::replace(&mut self.last_step, now) > now + MINUTE;
+        if is_set_back || self.settings != inputs.settings {
             self.settings.clone_from(&inputs.settings);
             self.slots.clear();
         }
@@ -363,7 +365,11 @@ impl Decision<'_> {
         };
         let conditions = findings.conditions(settings);
         let has_changed = conditions != progress.conditions;
-        if progress.retry_at > now && !(has_changed && may_order_early(&progress, now)) {
+        // A longer wait than any backoff was stored before the clock was set back.
+        let longest =
+            if progress.attempts == 0 { DAY } else { backoff(progress.attempts, None, now) };
+        let is_outdated = has_changed || progress.retry_at > now + longest + MINUTE;
+        if progress.retry_at > now && !(is_outdated && may_order_early(&progress, now)) {
             self.slot.probe_at = self.slot.probe_at.min(progress.retry_at);
             return Next::At(self.slot.probe_at);
         }

@@ -40,7 +40,7 @@ pub struct Backups {
     projects: Arc<Projects>,
     recovery: Arc<dyn Recovery>,
     queue: Queue,
-    /// Start of the current term, in Unix seconds.
+    /// Start of the current term, by `clock::steady_nanos`.
     elected: AtomicI64,
     /// Held by the running operation, and while the repository is replaced or turned off.
     operating: Mutex<()>,

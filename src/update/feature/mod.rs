@@ -98,6 +98,11 @@ impl Updates {
     }
 }
 
+/// Converts the time of a past event to the current clock.
+fn corrected(time: Timestamp) -> Timestamp {
+    Timestamp(stead_sys::cluster_clock::lead().corrected(time.0))
+}
+
 fn now() -> Timestamp {
     Timestamp(clock::unix_nanos())
 }

@@ -95,10 +95,22 @@ pub(super) async fn back_up(
         Some(catalog) => catalog,
         None => Catalog::read(&mut session).await.map_err(engine_error)?,
     };
+    date_after(&mut manifest, &earlier.backups);
     let mut backup = Document { manifest, details };
     review(cx, store, &earlier, &start, &mut backup).await?;
     catalog::write(&mut session, &backup).await.map_err(engine_error)?;
     Ok(report(store, &backup.manifest, operation).await)
+}
+
+/// Keeps a backup from sorting before older ones after the clock was set back. Restores and prunes
+/// rely on that order. A date far in the future is ignored: all later backups would share its day.
+fn date_after(manifest: &mut Manifest, earlier: &[Manifest]) {
+    let limit = manifest.started + stead_sys::timeline::MAX_UNSEEN_ERROR / 1_000_000_000;
+    let own = earlier.iter().filter(|it| it.cluster_id == manifest.cluster_id);
+    let latest = own.map(|it| it.started).filter(|time| *time <= limit).max();
+    let behind = latest.map_or(0, |time| time.saturating_sub(manifest.started).max(0));
+    manifest.started += behind;
+    manifest.finished += behind;
 }
 
 /// Returns the item that makes the backup partial if a job with host paths was purged during it. The

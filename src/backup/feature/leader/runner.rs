@@ -10,6 +10,7 @@ use stead_alert::{Alert, Event};
 use stead_feature::{Store, fail, now};
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::ErrorKind;
+use stead_sys::{clock, cluster_clock};
 use stead_view::BackupOperation;
 
 use super::queue::{Operation, Queue, Work};
@@ -39,7 +40,7 @@ impl Drop for Term<'_> {
 
 /// Does the work of the leader during one term.
 pub(crate) async fn lead(cx: &Arc<Backups>, store: &Store) {
-    let (_term, elected) = (Term(&cx.queue), now());
+    let (_term, elected) = (Term(&cx.queue), clock::steady_nanos());
     cx.elected.store(elected, Ordering::Relaxed);
     let stop = cx.tasks.stop_token();
     let operate = async {
@@ -76,12 +77,14 @@ pub(crate) async fn lead(cx: &Arc<Backups>, store: &Store) {
 async fn sleep_until(time: Option<i64>) {
     let Some(time) = time else { return std::future::pending().await };
     let seconds = time.saturating_sub(now()).clamp(0, MAX_SLEEP);
-    tokio::time::sleep(Duration::from_secs(seconds.unsigned_abs())).await;
+    cluster_clock::sleep(Duration::from_secs(seconds.unsigned_abs())).await;
 }
 
 /// Returns the next time of each activity.
 pub(super) fn due(cx: &Backups, store: &Store, settings: &Settings) -> NodeApiResult<Due> {
-    let elected = cx.elected.load(Ordering::Relaxed);
+    let timeline = cluster_clock::lead();
+    let term_age = clock::steady_nanos() - cx.elected.load(Ordering::Relaxed);
+    let elected = (timeline.now() - term_age.min(timeline.steady_for())) / 1_000_000_000;
     let times = Times { configured: settings.configured, elected, now: now() };
     let due = schedule::due(&settings.config, &records::history(store)?, times);
     let can_prune = Settings::all(store)?.iter().any(|it| !it.target.is_append_only());

@@ -26,3 +26,12 @@ fn only_a_run_that_was_due_before_the_election_is_delayed() {
     // The clock was set back after the election.
     assert_eq!(next(9 * HOUR, HOUR), Some(HOUR));
 }
+
+#[test]
+fn a_schedule_that_was_set_in_the_future_runs_once_per_period() {
+    let config = BackupConfig { schedule: "0 * * * *".into(), ..settings::defaults("UTC") };
+    let run = stead_view::BackupOperation { finished: HOUR + 5, ..Default::default() };
+    let history = History { last_run: Some(run), ..History::default() };
+    let times = Times { configured: 9 * HOUR, elected: 0, now: HOUR + 6 };
+    assert_eq!(due(&config, &history, times).backup, Some(2 * HOUR));
+}

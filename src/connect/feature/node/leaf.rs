@@ -7,7 +7,7 @@ use std::time::Duration;
 use stead_feature::now;
 use stead_model::AllocId;
 use stead_sys::backoff::Backoff;
-use stead_sys::error;
+use stead_sys::{clock, error};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::DropGuard;
@@ -66,7 +66,11 @@ async fn renew(node: Arc<Node>, alloc: AllocId, service: String, out: watch::Sen
                 delays.reset();
                 let half = not_after.saturating_sub(now()) / 2;
                 let due = now().saturating_add(half.max(MIN_RENEWAL_SECONDS));
-                while let Ok(left @ 1..) = u64::try_from(due - now()) {
+                // A clock that is behind, or is set back, must not postpone the renewal.
+                let signed = clock::monotonic();
+                while let Ok(left @ 1..) = u64::try_from(due - now())
+                    && signed.elapsed() < identity::LEAF_LIFETIME / 2
+                {
                     sleep(Duration::from_secs(left).min(MAX_SLEEP)).await;
                 }
             }

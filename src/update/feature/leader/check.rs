@@ -14,7 +14,7 @@ use stead_view::ImageStatus;
 use super::tracking;
 use crate::candidates::{Candidate, Candidates};
 use crate::feature::node::{self, Found, Query, Source, Urgency};
-use crate::feature::{Updates, now, read_record};
+use crate::feature::{Updates, corrected, now, read_record};
 use crate::policy::Mode;
 use crate::record::Record;
 use crate::status::{self, Check, Subject};
@@ -178,9 +178,14 @@ pub(crate) fn latest(cx: &Updates, job: &Job, subject: &Subject<'_>) -> Option<C
 /// Returns the status of each image of a job, in the order of [`Subject::all`].
 pub(crate) fn statuses(cx: &Updates, job: &Job, record: &Record) -> Vec<ImageStatus> {
     let (subjects, now) = (Subject::all(job), now());
+    let mut record = record.clone();
+    if let Some(run) = record.history.first().filter(|_| !record.retry_at.is_never()) {
+        record.retry_at = corrected(run.finished_at).plus(record.retry_at.since(run.finished_at));
+    }
     let of = |subject: &Subject<'_>| {
-        let check = tracked(cx, job, subject).map(|it| it.into_scheduled(subject, record));
-        status::of(job, subject, check.as_ref(), record, now)
+        let check = tracked(cx, job, subject).map(|it| it.into_scheduled(subject, &record));
+        let check = check.map(|it| Check { first_seen: corrected(it.first_seen), ..it });
+        status::of(job, subject, check.as_ref(), &record, now)
     };
     let mut statuses: Vec<_> = subjects.iter().map(of).collect();
     companions::align(&subjects, &mut statuses);

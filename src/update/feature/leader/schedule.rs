@@ -16,7 +16,7 @@ use stead_view::{ImageStatus, short_image};
 use super::{check, run, snapshot, tracking};
 use crate::companions::are_companions;
 use crate::feature::node::Urgency;
-use crate::feature::{JOURNAL, RECORDS, Updates, edit_record, now};
+use crate::feature::{JOURNAL, RECORDS, Updates, corrected, edit_record, now};
 use crate::policy::{self, Mode};
 use crate::record::Record;
 use crate::spec;
@@ -72,7 +72,7 @@ pub(crate) async fn lead(cx: &Arc<Updates>, store: &Store) {
         }
         let due = async {
             match delay {
-                Some(delay) => tokio::time::sleep(delay).await,
+                Some(delay) => cluster_clock::sleep(delay).await,
                 None => std::future::pending().await,
             }
         };
@@ -170,10 +170,12 @@ async fn consider(cx: &Updates, store: &Store, job: &Job, wake: &mut Wake) -> No
     let next_check = |subject: &Subject<'_>| match check::latest(cx, job, subject) {
         // The task had not started.
         Some(it) if it.running.is_empty() && it.error.is_empty() && !job.is_parent() => {
-            it.at.plus(Nanos::from_secs(60))
+            corrected(it.at).plus(Nanos::from_secs(60))
         }
-        Some(it) if !it.error.is_empty() => it.at.plus(subject.policy.interval.min(ERROR_INTERVAL)),
-        Some(it) => it.at.plus(subject.policy.interval),
+        Some(it) if !it.error.is_empty() => {
+            corrected(it.at).plus(subject.policy.interval.min(ERROR_INTERVAL))
+        }
+        Some(it) => corrected(it.at).plus(subject.policy.interval),
         None => Timestamp::NEVER,
     };
     let is_due = |subject: &&Subject<'_>| next_check(subject) <= now();
@@ -240,7 +242,8 @@ async fn check_companions(cx: &Updates, store: &Store, job: &Job) -> NodeApiResu
         }
     }
     let is_recent = |subject: &Subject<'_>| {
-        check::tracked(cx, job, subject).is_some_and(|it| now().since(it.uncached_at) < RECENT)
+        check::tracked(cx, job, subject)
+            .is_some_and(|it| now().since(corrected(it.uncached_at)) < RECENT)
     };
     companions.retain(|(_, subject)| !is_recent(subject));
     check::run_as(cx, store, &companions, Urgency::BeforeUpdate).await;
