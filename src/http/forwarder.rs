@@ -95,6 +95,12 @@ pub trait Forwarder: fmt::Debug + Send + Sync {
         None
     }
 
+    /// Returns the nanoseconds by which another server's clock is ahead, or zero if no skew is
+    /// known. Leader only.
+    fn clock_offset(&self, _server: u64) -> i64 {
+        0
+    }
+
     /// Returns the health problem that this server found on another server. Leader only.
     fn trouble(&self, _server: &str) -> Option<String> {
         None

@@ -316,6 +316,7 @@ impl<'a> Scan<'a, '_> {
     }
 
     fn is_within(&self, time: i64, window: i64) -> bool {
+        let time = self.ledger.corrected(time);
         time > self.muted_until && self.now - time < window
     }
 

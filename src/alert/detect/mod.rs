@@ -5,6 +5,7 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+pub(crate) mod clocks;
 pub mod disks;
 mod incidents;
 mod jobs;
@@ -40,13 +41,18 @@ pub fn scan_nodes(ledger: &mut Ledger, state: &State, servers: &[ServerContact],
     ledger.discard(|alert| {
         let mut names = state.nodes().map(|it| &it.name).chain(servers.iter().map(|it| &it.name));
         alert.event == Event::NodeLost
-            && !names.any(|name| [subject(name), network(name)].contains(&alert.subject))
+            && !names.any(|name| {
+                [subject(name), network(name), clocks::subject(name)].contains(&alert.subject)
+            })
     });
     let lost = |name: &str, detail: &str, grace: i64| {
         let title = format!("Node {name} is unreachable");
         Finding { alert: Alert::new(Event::NodeLost, &subject(name), &title, detail), grace }
     };
-    let mut findings = Vec::new();
+    // `clocks::scan` ends these problems.
+    let names = state.nodes().map(|it| &it.name).chain(servers.iter().map(|it| &it.name));
+    let mut findings: Vec<_> =
+        names.filter_map(|name| ledger.ongoing(Event::NodeLost, &clocks::subject(name))).collect();
     for server in servers {
         let detail = "The leader cannot reach this server. Run `stead server members`.";
         match server.is_reachable {

@@ -10,6 +10,7 @@ use stead_model::acl::Level::{Read, Write};
 use stead_sys::error::ErrorKind;
 use stead_view::{AlertHeartbeat, AlertReport, AlertStatus, AlertTestResult};
 
+use super::leader::clocks;
 use super::leader::deliver::{self, LastPing};
 use super::leader::journal::LEDGER_PATH;
 use super::{Alerts, CONFIG_PATH, node, read_config};
@@ -44,6 +45,9 @@ pub(super) const ALL: &[Route<Alerts>] = routes! { |cx: Alerts, r|
     };
     Put "alerts/test", Operator(Write), Leader
         => respond(&test(cx, &cx.store()?, r.param("name")).await?);
+    Get "alerts/clocks", Operator(Read), Leader
+        => respond(&clocks::faults(cx, &cx.store()?).await);
+    Get "client/alerts/clock", Management, Node => respond(&stead_sys::clock::unix_nanos());
     Get "client/alerts/network", Management, Node
         => respond(&stead_network::drift::faults(&cx.node()?.node()));
     Get "client/alerts/disks", Management, Node => {

@@ -14,6 +14,7 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+mod jumps;
 mod outbox;
 #[cfg(test)]
 mod tests;
@@ -21,6 +22,7 @@ mod tests;
 use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
+use stead_sys::timeline::Timeline;
 use stead_view::AlertEntry;
 
 pub use self::outbox::Batch;
@@ -146,6 +148,9 @@ pub struct Ledger {
     /// The start of each finding that is within its grace. A new leader starts these again.
     #[serde(skip)]
     pending: BTreeMap<(Event, String), i64>,
+    /// The history of the clock, as of the last edit.
+    #[serde(skip)]
+    timeline: Option<Timeline>,
 }
 
 impl Ledger {

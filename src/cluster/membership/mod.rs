@@ -131,6 +131,11 @@ impl Membership {
         self.health.get(id)
     }
 
+    /// Returns the skew that this server, as leader, found on server `id`, in nanoseconds.
+    pub(crate) fn peer_clock_offset(&self, id: u64) -> i64 {
+        if let Some(HealthProblem::ClockSkew(offset)) = self.health.get(id) { offset } else { 0 }
+    }
+
     /// Prepares a forced recovery and stops the agent.
     pub(crate) fn recover(&self) -> Result<(), RpcError> {
         recovery_check::request_recovery(&self.local, &self.keys.directory)

@@ -98,6 +98,10 @@ impl stead_http::Forwarder for RpcForwarder {
         self.membership.is_none().then(|| self.servers.all())
     }
 
+    fn clock_offset(&self, server: u64) -> i64 {
+        self.membership.as_ref().map_or(0, |membership| membership.peer_clock_offset(server))
+    }
+
     fn trouble(&self, server: &str) -> Option<String> {
         let problem = self.membership.as_ref()?.peer_problem(server.parse().ok()?)?;
         Some(problem.to_string())

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use stead_feature::Store;
-use stead_sys::clock;
+use stead_sys::{clock, cluster_clock};
 use tokio::sync::watch;
 
 use crate::feature::{STORE_RETRY, read_config};
@@ -55,6 +55,7 @@ impl Journal {
         }
         let cache = slot.as_mut()?;
         cache.ledger.set_channels(&config);
+        cache.ledger.follow_clock(cluster_clock::lead());
         let result = work(&mut cache.ledger);
         let encoded = json!(cache.ledger);
         if encoded != cache.encoded {

@@ -1,6 +1,7 @@
 //! The leader's work: `scan` and `disks` detect, `journal` keeps the ledger in memory and in the
 //! store, and `deliver` sends messages and heartbeats.
 
+pub(super) mod clocks;
 pub(super) mod deliver;
 mod disks;
 pub(super) mod journal;
@@ -42,6 +43,7 @@ async fn run(cx: &Alerts, store: &Store, config: &Config, changes: &WatchGuard) 
                 scan::state(cx, store),
                 scan::certificates(cx, store),
                 disks::watch(cx, store),
+                clocks::watch(cx, store),
                 cx.journal.keep_saved(store),
             );
         }

@@ -2,6 +2,7 @@
 
 mod alerts;
 mod backups;
+mod clocks;
 mod disks;
 mod drift;
 mod mesh;
@@ -58,6 +59,11 @@ pub(super) fn findings(config: &Config) -> Vec<Finding> {
     });
     findings.extend(evaluate(disks::CHECK, allocs, disks::of_tasks));
     findings.extend(evaluate(updates::CHECK, updates, |it| updates::findings(it, now)));
+    // Without a leader, this would only wait for another timeout.
+    if alerts.is_ok() {
+        let faults = runtime.block_on(get::<Vec<String>>(&socket, "/v1/alerts/clocks"));
+        findings.extend(evaluate(clocks::CHECK, faults, |it| clocks::findings(it)));
+    }
     findings.extend(evaluate(alerts::CHECK, alerts, alerts::findings));
     findings.extend(evaluate(mesh::CHECK, tunnel, mesh::findings));
     if config.client.is_some() {
