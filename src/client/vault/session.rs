@@ -7,7 +7,8 @@
 use std::sync::Arc;
 
 use stead_model::vault::{Block, Query, Response};
-use stead_model::{Index, Timestamp};
+use stead_model::{Index, Nanos, Timestamp};
+use stead_sys::clock::ClockSample;
 use stead_sys::ids;
 use stead_vault::{Client, Error, Token};
 use tokio::sync::{Mutex, Notify, watch};
@@ -44,6 +45,8 @@ pub(crate) struct Session {
     requesting: Mutex<()>,
     /// Notified when Vault rejects the token of a read.
     rejected: Notify,
+    /// The clocks at the last check for a jump.
+    clock: watch::Sender<ClockSample>,
 }
 
 impl Session {
@@ -64,6 +67,7 @@ impl Session {
             file,
             requesting: Mutex::default(),
             rejected: Notify::new(),
+            clock: watch::Sender::new(ClockSample::now()),
         }
     }
 
@@ -131,6 +135,7 @@ impl Session {
     ) -> Result<(Index, Response), Error> {
         let mut changes = self.state.subscribe();
         loop {
+            self.follow_clock();
             let step = changes.borrow_and_update().read_step(query, after, context::now());
             match step {
                 ReadStep::Return(index, response) => return Ok((index, response)),
@@ -177,6 +182,7 @@ impl Session {
     pub(crate) async fn renew(&self) -> Result<Renewed, Error> {
         let mut changes = self.state.subscribe();
         loop {
+            self.follow_clock();
             let (token_due, entry) = {
                 let state = changes.borrow_and_update();
                 (state.token_due(), state.next_renewal().map(|(at, entry)| (at, entry.clone())))
@@ -248,8 +254,27 @@ impl Session {
         }
     }
 
+    /// Moves the leases with a clock that was set back, which would let them expire. A jump forward
+    /// can be a suspend, and only renews them early.
+    fn follow_clock(&self) {
+        let now = ClockSample::now();
+        let jump = now.set_since(self.clock.send_replace(now));
+        if jump < 0 {
+            self.update(|state| {
+                let token = state.login.iter_mut().map(|login| &mut login.lease);
+                for lease in token.chain(state.entries.iter_mut().map(|entry| &mut entry.lease)) {
+                    if let Lease::Renew { at, .. } | Lease::Replace(at) = lease {
+                        *at = at.plus(Nanos::from_secs(jump));
+                    }
+                }
+            });
+        }
+    }
+
     /// Wakes the node's monitor if `result` indicates an outage.
     fn observe<T>(&self, result: Result<T, Error>) -> Result<T, Error> {
+        // A new lease follows, which must not be moved.
+        self.follow_clock();
         if result.as_ref().is_err_and(Error::is_transient) {
             self.remote.failed.notify_one();
         }
