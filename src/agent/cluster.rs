@@ -214,6 +214,25 @@ impl Cluster {
             let serving = server::serve(rpc_server.clone(), listener, self.tasks.stop_token());
             self.tasks.spawn("rpc", serving);
         }
+        self.connect_to_peers(server, move |address| rpc_server.offer_callback(address));
+    }
+
+    /// Keeps one connection from `connect` to each other member.
+    fn connect_to_peers(
+        &self,
+        server: &Server,
+        connect: impl Fn(String) -> DropGuard + Send + 'static,
+    ) {
+        let raft = server.raft().clone();
+        let changes = raft.follow_members();
+        let others = move || {
+            let members = raft.members().into_iter().filter(|status| status.id != raft.id());
+            members.map(|status| status.member.address).collect()
+        };
+        self.tasks.spawn(
+            "reverse connections to peers",
+            maintain_reverse_connections(connect, changes, others, self.tasks.stop_token()),
+        );
     }
 
     /// Opens a client's reverse connections to all servers except `server`, the one in this process.
@@ -229,16 +248,7 @@ impl Cluster {
             ReverseDialer::new(self.tls.clone(), credentials, routes.clone(), self.tasks.clone());
         let stop = self.tasks.stop_token();
         if let Some(server) = server {
-            let raft = server.raft().clone();
-            let changes = raft.follow_members();
-            let others = move || {
-                let members = raft.members().into_iter().filter(|status| status.id != raft.id());
-                members.map(|status| status.member.address).collect()
-            };
-            self.tasks.spawn(
-                "reverse connections to peers",
-                maintain_reverse_connections(dialer, changes, others, stop),
-            );
+            self.connect_to_peers(server, move |address| dialer.connect_to(address));
         } else {
             let servers = self.servers.clone();
             let changes = servers.subscribe();
@@ -246,7 +256,12 @@ impl Cluster {
             let dialer = dialer.with_registration(self.registration.clone());
             self.tasks.spawn(
                 "reverse connections to servers",
-                maintain_reverse_connections(dialer, changes, all, stop),
+                maintain_reverse_connections(
+                    move |address| dialer.connect_to(address),
+                    changes,
+                    all,
+                    stop,
+                ),
             );
         }
     }
@@ -300,7 +315,7 @@ impl Cluster {
 
 /// Maintains one reverse connection to each server address, and follows changes to the list.
 async fn maintain_reverse_connections<T: Send + Sync>(
-    dialer: ReverseDialer,
+    connect: impl Fn(String) -> DropGuard + Send,
     mut changes: watch::Receiver<T>,
     addresses: impl Fn() -> Vec<String> + Send,
     stop: CancellationToken,
@@ -311,9 +326,7 @@ async fn maintain_reverse_connections<T: Send + Sync>(
         let now = addresses();
         connections.retain(|address, _| now.contains(address));
         for address in now {
-            connections
-                .entry(address)
-                .or_insert_with_key(|address| dialer.connect_to(address.clone()));
+            connections.entry(address).or_insert_with_key(|address| connect(address.clone()));
         }
         tokio::select! {
             biased;

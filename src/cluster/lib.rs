@@ -4,7 +4,8 @@
 //! ```text
 //! agent ──dials──▶ server   ALPN `h2`: node registration, heartbeats, allocations, Raft
 //! node ◀──calls─── server   ALPN `stead-reverse`: the node dials, then serves. It needs no open port.
-//!       ── /v1/… ──▶        on both: HTTP API requests, forwarded unchanged
+//! server ◀─calls── server   ALPN `stead-callback`: likewise, for a peer whose own dial fails
+//!       ── /v1/… ──▶        on all: HTTP API requests, forwarded unchanged
 //! ```
 //!
 //! - `rpc`: connections, the RPC listener, the node endpoints and request forwarding.
@@ -38,6 +39,8 @@ use stead_sys::error::ErrorKind;
 const ALPN_FORWARD: &[u8] = b"h2";
 /// ALPN protocol of a connection on which the listener sends the requests.
 const ALPN_REVERSE: &[u8] = b"stead-reverse";
+/// Like [`ALPN_REVERSE`], between two servers.
+const ALPN_CALLBACK: &[u8] = b"stead-callback";
 /// ALPN protocol of a connection between the servers of federated regions.
 const ALPN_REGION: &[u8] = b"stead-region";
 

@@ -1,5 +1,6 @@
 //! This server's identity and its view of its peers. Every other membership module builds on it.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use stead_raft::{Member, RaftHandle};
@@ -18,7 +19,10 @@ pub struct LocalServer {
     pub(super) process: Arc<str>,
     /// This server's current record, which may be newer than the one in the Raft membership.
     pub(super) member: Member,
+    /// Connections that this server has dialed.
     pub(super) peers: PeerPool,
+    /// Includes callback connections.
+    pub(super) any_route: PeerPool,
     state: BootstrapState,
     /// Never held across an await.
     discovered: Arc<Mutex<DiscoveredPeers>>,
@@ -34,7 +38,13 @@ impl LocalServer {
         };
         let discovered = DiscoveredPeers::new(raft.id(), member.clone(), expect);
         let discovered = Arc::new(Mutex::new(discovered));
-        Self { raft, process: ids::uuid().into(), member, peers, state, discovered }
+        let (peers, any_route) = (peers.direct(), peers);
+        Self { raft, process: ids::uuid().into(), member, peers, any_route, state, discovered }
+    }
+
+    /// Returns the addresses in the Raft membership, by server ID.
+    pub(super) fn member_addresses(&self) -> BTreeMap<u64, String> {
+        self.raft.members().into_iter().map(|it| (it.id, it.member.address)).collect()
     }
 
     pub(super) fn discovered(&self) -> MutexGuard<'_, DiscoveredPeers> {

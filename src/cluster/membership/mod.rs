@@ -6,6 +6,7 @@
 //! - `bootstrap`: the discovery loop. `bootstrap_expect` decides when it may bootstrap.
 //! - `admission`: the receiving side of a join. `keys` hands the cluster's keys to the new server.
 //! - `server_health`: health reports and the leader's probes.
+//! - `connectivity`: probes of the links between servers. `links` decides which server should lead.
 //! - `resize`: changes between one and three voters.
 //! - `recovery_check`: safety checks around a forced recovery.
 //! - `protocol`: paths and timeouts of the RPCs.
@@ -13,7 +14,9 @@
 mod admission;
 mod bootstrap;
 mod bootstrap_expect;
+mod connectivity;
 mod keys;
+mod links;
 mod local_server;
 mod protocol;
 pub mod recovery_check;
@@ -25,11 +28,12 @@ use std::sync::Arc;
 use bootstrap::Bootstrapper;
 pub use bootstrap_expect::BootstrapState;
 use bytes::Bytes;
+use connectivity::Connectivity;
 use futures::stream::BoxStream;
 pub use keys::ClusterKeys;
 pub use local_server::LocalServer;
-pub(crate) use protocol::MEMBERSHIP_PREFIX;
-use protocol::{HEALTH_PATH, IDENTIFY_PATH, SHARE_KEY_PATH};
+use protocol::{HEALTH_PATH, IDENTIFY_PATH, LINKS_PATH, SHARE_KEY_PATH};
+pub(crate) use protocol::{MEMBERSHIP_PREFIX, advertised_address};
 use server_health::{HealthProblem, PeerHealth};
 use stead_http::middleware::forward::ResizeProgress;
 use stead_http::node_api::NodeApiError;
@@ -41,6 +45,7 @@ use stead_sys::tasks::TaskSet;
 use crate::RpcError;
 use crate::pki::ca::CertificateAuthority;
 use crate::pki::tls::Role;
+use crate::rpc::callback::Callbacks;
 use crate::rpc::server_addresses::ServerAddresses;
 
 /// The membership operations of one server. Cheap to clone; clones share state.
@@ -50,13 +55,20 @@ pub struct Membership {
     keys: ClusterKeys,
     bootstrapper: Bootstrapper,
     health: PeerHealth,
+    connectivity: Connectivity,
 }
 
 impl Membership {
     /// `peer_addresses` receives the addresses of the other members.
     pub fn new(local: LocalServer, keys: ClusterKeys, peer_addresses: ServerAddresses) -> Self {
         let bootstrapper = Bootstrapper::new(local.clone(), keys.clone(), peer_addresses);
-        Self { local, keys, bootstrapper, health: PeerHealth::default() }
+        Self {
+            local,
+            keys,
+            bootstrapper,
+            health: PeerHealth::default(),
+            connectivity: Connectivity::default(),
+        }
     }
 
     /// Starts peer discovery at the addresses in `seeds`, and the health probes.
@@ -65,6 +77,16 @@ impl Membership {
         let (local, health) = (self.local.clone(), self.health.clone());
         let probes = server_health::watch(local, health, server.clone(), tasks.stop_token());
         tasks.spawn("server health", probes);
+        let (local, health) = (self.local.clone(), self.health.clone());
+        let links = Box::pin(self.connectivity.clone().run(local, health, server.clone()));
+        let stop = tasks.stop_token();
+        tasks.spawn("server links", async move {
+            stop.run_until_cancelled(links).await;
+        });
+    }
+
+    pub(crate) fn callbacks(&self) -> &Callbacks {
+        &self.local.any_route.callbacks
     }
 
     /// Returns the built-in CA, or `None` if the operator supplies the certificates.
@@ -89,6 +111,11 @@ impl Membership {
             protocol::CLOCK_PATH => {
                 server_health::follow_clock(serde_json::from_slice(body).map_err(invalid)?);
                 serde_json::to_vec(&())
+            }
+            LINKS_PATH => {
+                let addresses = serde_json::from_slice(body).map_err(invalid)?;
+                let unreached = connectivity::unreached(&self.local, &addresses).await;
+                serde_json::to_vec(&(self.local.raft.id(), unreached))
             }
             IDENTIFY_PATH => serde_json::to_vec(&self.local.hello()),
             _ => {
@@ -127,8 +154,9 @@ impl Membership {
     }
 
     /// Returns the problem that this server, as leader, found on server `id`.
-    pub(crate) fn peer_problem(&self, id: u64) -> Option<HealthProblem> {
-        self.health.get(id)
+    pub(crate) fn peer_problem(&self, id: u64) -> Option<String> {
+        let problem = self.health.get(id).map(|problem| problem.to_string());
+        problem.or_else(|| self.connectivity.problem(&self.local, id))
     }
 
     /// Returns the skew that this server, as leader, found on server `id`, in nanoseconds.

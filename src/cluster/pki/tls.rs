@@ -21,7 +21,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::region_trust::{self, KeyPossession};
 use super::reload::Reloading;
-use crate::{ALPN_FORWARD, ALPN_REGION, ALPN_REVERSE, RpcError};
+use crate::{ALPN_CALLBACK, ALPN_FORWARD, ALPN_REGION, ALPN_REVERSE, RpcError};
 
 /// Paths of the PEM files for mutual TLS between agents.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -149,7 +149,8 @@ impl TlsConfigs {
             .map_err(unusable)?
             .with_client_cert_verifier(verifier)
             .with_cert_resolver(Arc::<SingleCertAndKey>::clone(&own));
-        acceptor.alpn_protocols = vec![ALPN_FORWARD.to_vec(), ALPN_REVERSE.to_vec()];
+        acceptor.alpn_protocols =
+            vec![ALPN_FORWARD.to_vec(), ALPN_REVERSE.to_vec(), ALPN_CALLBACK.to_vec()];
         let mut forward = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(unusable)?
@@ -300,6 +301,13 @@ impl Tls {
     /// Returns the connector for reverse connections.
     pub(crate) fn reverse(&self) -> TlsConnector {
         self.configs.current().reverse
+    }
+
+    /// Returns the connector for callback connections.
+    pub(crate) fn callback(&self) -> TlsConnector {
+        let mut config = ClientConfig::clone(self.reverse().config());
+        config.alpn_protocols = vec![ALPN_CALLBACK.to_vec()];
+        Arc::new(config).into()
     }
 
     /// Returns the name in every server certificate.

@@ -38,7 +38,7 @@ pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 const CONNECT_ATTEMPT_DELAY: Duration = Duration::from_millis(500);
 /// Size limit of a buffered response from a server. The largest is a node's allocations, each with
 /// its job.
-const MAX_SERVER_RESPONSE_BYTES: usize = 256 * 1024 * 1024;
+pub(super) const MAX_SERVER_RESPONSE_BYTES: usize = 256 * 1024 * 1024;
 /// HTTP/2 flow-control window of one stream.
 pub(crate) const STREAM_WINDOW: u32 = 1024 * 1024;
 /// HTTP/2 flow-control window of the connection. It is the maximum, so that a stalled reader cannot
@@ -132,6 +132,11 @@ impl RpcConnection {
     /// Renames the remote end once it has identified itself.
     pub(crate) fn with_name(self, name: String) -> Self {
         Self { remote: name.into(), ..self }
+    }
+
+    /// Counts the connection as established now, because the remote end has just responded.
+    pub(super) fn verified(self) -> Self {
+        Self { established: clock::monotonic(), ..self }
     }
 
     /// Returns when the connection was established.

@@ -103,8 +103,7 @@ impl stead_http::Forwarder for RpcForwarder {
     }
 
     fn trouble(&self, server: &str) -> Option<String> {
-        let problem = self.membership.as_ref()?.peer_problem(server.parse().ok()?)?;
-        Some(problem.to_string())
+        self.membership.as_ref()?.peer_problem(server.parse().ok()?)
     }
 
     fn regions(&self) -> Option<&dyn RegionApi> {

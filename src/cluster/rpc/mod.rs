@@ -1,6 +1,7 @@
 //! RPC between agents: HTTP/2 over mutual TLS, with request forwarding and reverse connections to
 //! nodes.
 
+pub(super) mod callback;
 pub(super) mod connection;
 pub mod consul_endpoint;
 pub mod feature_endpoint;

@@ -12,6 +12,7 @@ use stead_sys::error::ErrorKind;
 use stead_sys::tasks::TaskSet;
 use tokio::sync::watch;
 
+use super::callback::Callbacks;
 use super::connection::{RpcConnection, with_timeout};
 use crate::pki::tls::Tls;
 use crate::{RpcError, full_body};
@@ -30,7 +31,12 @@ pub struct PeerPool {
     reported_address: Arc<Mutex<HashMap<u64, String>>>,
     /// Stall state of each address. Never held across an await.
     stalls: Arc<Mutex<HashMap<String, StallDetector>>>,
+    /// Used when a dial fails.
+    pub(crate) callbacks: Callbacks,
 }
+
+/// Time that a dial has before a callback connection is tried too.
+const CALLBACK_DELAY: Duration = Duration::from_secs(1);
 
 /// Time without a Raft response after which the connections to a server count as dead.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -67,6 +73,7 @@ impl PeerPool {
             connections: Arc::default(),
             reported_address: Arc::default(),
             stalls: Arc::default(),
+            callbacks: Callbacks::default(),
         }
     }
 
@@ -75,6 +82,11 @@ impl PeerPool {
     #[must_use]
     pub fn with_separate_connections(&self) -> Self {
         Self { connections: Arc::default(), ..self.clone() }
+    }
+
+    /// Returns a pool without callback connections, whose calls prove that an address is reachable.
+    pub(crate) fn direct(&self) -> Self {
+        Self { callbacks: Callbacks::default(), ..self.with_separate_connections() }
     }
 
     /// Records a server's self-reported address.
@@ -152,12 +164,34 @@ impl PeerPool {
                 biased;
                 () = stop.cancelled() => {}
                 // Cancelled only on shutdown.
-                conn = RpcConnection::dial(&address, &peers.tls, &peers.tasks) => {
+                conn = peers.connect(&address) => {
                     result_tx.send_replace(Some(conn));
                 }
             }
         });
         dial
+    }
+
+    /// Dials `address`, or falls back on the connection that the server there has opened.
+    async fn connect(&self, address: &str) -> Result<RpcConnection, RpcError> {
+        let dialed = async {
+            match Box::pin(RpcConnection::dial(address, &self.tls, &self.tasks)).await {
+                Err(error) if error.kind == ErrorKind::Unavailable => {
+                    self.callbacks.responsive(address).await.ok_or(error)
+                }
+                result => result,
+            }
+        };
+        let callback = async {
+            tokio::time::sleep(CALLBACK_DELAY).await;
+            self.callbacks.responsive(address).await
+        };
+        // Cancel-safe: neither branch changes any state.
+        tokio::select! {
+            biased;
+            result = dialed => result,
+            Some(conn) = callback => Ok(conn),
+        }
     }
 }
 

@@ -43,7 +43,8 @@ use crate::pki::enroll::{self, ENROLL_PATH};
 use crate::pki::renew::{self, RENEW_PATH};
 use crate::pki::tls::{Role, Tls};
 use crate::{
-    ALPN_REGION, ALPN_REVERSE, Body, ErrorBody, RpcError, full_body, removal, rpc_response,
+    ALPN_CALLBACK, ALPN_REGION, ALPN_REVERSE, Body, ErrorBody, RpcError, full_body, removal,
+    rpc_response,
 };
 
 /// Time a peer has to complete the handshake and identify itself.
@@ -194,6 +195,9 @@ impl RpcServer {
         if stream.get_ref().1.alpn_protocol() == Some(ALPN_REVERSE) {
             return self.accept_reverse(stream, role).await;
         }
+        if stream.get_ref().1.alpn_protocol() == Some(ALPN_CALLBACK) {
+            return Box::pin(self.accept_callback(stream, role?)).await;
+        }
         let rejection = role.clone().map(drop);
         let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         let is_anonymous = certificate.is_none();
@@ -270,7 +274,7 @@ impl RpcServer {
     }
 
     /// `key` is the fingerprint of a client's key from the built-in CA.
-    async fn serve_requests(
+    pub(super) async fn serve_requests(
         &self,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         role: Result<Role, RpcError>,
