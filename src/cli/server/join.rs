@@ -12,7 +12,8 @@ use crate::request::{decode, failed, put, send, try_get};
 /// Join the local server to an existing cluster, or federate with another region
 ///
 /// A server that has no cluster yet joins the one at the addresses. A server that has one federates
-/// its region with the region at each address.
+/// its region with the region at each address. After all servers have got new addresses, run it on
+/// one of them with the addresses of the others.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Join {
     /// RPC addresses of servers in the cluster, as host or host:port

@@ -157,7 +157,7 @@ impl Bootstrapper {
                 .await;
             return updated.map_err(|error| (error.to_string(), Vec::new()));
         }
-        let (hellos, failures) = self.greet_all().await;
+        let (hellos, failures) = Box::pin(self.greet_all()).await;
         if self.local.is_known() {
             return Ok(());
         }
@@ -186,36 +186,51 @@ impl Bootstrapper {
         bootstrapped.map_err(|error| RpcError::new(ErrorKind::Internal, error::chain(&error)))
     }
 
-    /// Exchanges hellos with every known peer and seed address.
+    /// Exchanges hellos with every known peer and seed address. A server without a cluster falls
+    /// back on the peers that it had before it lost its state.
     async fn greet_all(&self) -> (Vec<PeerHello>, Vec<RpcError>) {
         let own = self.local.hello();
         let known = own.known.iter().filter(|(id, _)| **id != own.id);
         let mut all: Vec<String> = known.map(|(_, member)| member.address.clone()).collect();
         all.extend(self.seeds.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned());
         // Include second-hand addresses, because peers may have moved while this server was down.
-        all.extend(self.local.discovered().known().values().map(|member| member.address.clone()));
+        all.extend(self.local.discovered().addresses());
         all.sort();
         all.dedup();
-        let calls = all.iter().map(|address| self.local.greet(address, &own));
+        let (mut hellos, mut failures) = self.greet(&all).await;
+        // Stored addresses come last, because the configuration may name another cluster on purpose.
+        for mut stored in [self.peer_addresses.advertised(), self.peer_addresses.former()] {
+            let has_cluster = |it: &PeerHello| it.state == BootstrapState::Member && !it.is_fenced;
+            if own.state == BootstrapState::Member || hellos.iter().any(has_cluster) {
+                break;
+            }
+            stored.retain(|address| !all.contains(address));
+            let (more_hellos, more_failures) = self.greet(&stored).await;
+            hellos.extend(more_hellos);
+            failures.extend(more_failures);
+        }
+        (hellos, failures)
+    }
+
+    async fn greet(&self, addresses: &[String]) -> (Vec<PeerHello>, Vec<RpcError>) {
+        let calls = addresses.iter().map(|address| self.local.meet(address));
         let (mut hellos, mut failures) = (Vec::new(), Vec::new());
         for reply in futures::future::join_all(calls).await {
             match reply {
                 // The seed addresses may include this server.
-                Ok(hello) if hello.id == own.id => {}
-                Ok(hello) => {
-                    self.local.record_address(&hello);
-                    self.local.discovered().merge(&hello);
-                    hellos.push(hello);
-                }
+                Ok(hello) if hello.id == self.local.raft.id() => {}
+                Ok(hello) => hellos.push(hello),
                 Err(error) => failures.push(error),
             }
         }
         (hellos, failures)
     }
 
-    /// Warns that a single-server cluster ignores its join addresses.
+    /// Warns that a single-server cluster ignores its join addresses, except those of former peers.
     fn warn_if_join_ignored(&self, addresses: &[String]) {
-        let others = addresses.iter().filter(|address| **address != self.local.member.address);
+        let others = addresses.iter().filter(|address| {
+            **address != self.local.member.address && !self.peer_addresses.has_known(address)
+        });
         let others = others.map(String::as_str).collect::<Vec<_>>().join(", ");
         if !others.is_empty() && self.local.is_known() && self.local.raft.members().len() == 1 {
             tracing::warn!(

@@ -50,6 +50,9 @@ pub(crate) struct DiscoveredPeers {
     own: u64,
     expect: u64,
     known: BTreeMap<u64, Member>,
+    /// The address that each server last reported itself. In `known`, a peer's outdated copy may
+    /// replace it.
+    reported: BTreeMap<u64, String>,
 }
 
 /// A server's next bootstrap step.
@@ -63,7 +66,13 @@ pub(crate) enum BootstrapDecision {
 
 impl DiscoveredPeers {
     pub(crate) fn new(own: u64, member: Member, expect: u64) -> Self {
-        Self { own, expect, known: BTreeMap::from([(own, member)]) }
+        Self { own, expect, known: BTreeMap::from([(own, member)]), reported: BTreeMap::new() }
+    }
+
+    /// Returns every address at which a discovered server may be.
+    pub(crate) fn addresses(&self) -> Vec<String> {
+        let known = self.known.values().map(|member| &member.address);
+        known.chain(self.reported.values()).cloned().collect()
     }
 
     pub(crate) fn known(&self) -> &BTreeMap<u64, Member> {
@@ -83,6 +92,7 @@ impl DiscoveredPeers {
             // A server's own record is newer than any copy of it.
             if other.id != self.own {
                 self.known.insert(other.id, itself.clone());
+                self.reported.insert(other.id, itself.address.clone());
             }
         }
         for (id, member) in &other.known {
@@ -130,7 +140,7 @@ impl DiscoveredPeers {
         }
         if self.expect == 0 {
             let text = "no contacted server is in a cluster; hint: to bootstrap one, set the number of \
-             servers on each, such as `bootstrap_expect = 3`";
+             servers on each, such as `bootstrap_expect = 3`, or 1 for a single server";
             return BootstrapDecision::Wait(text.to_owned());
         }
         let count = self.known.len() as u64;

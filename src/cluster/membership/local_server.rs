@@ -73,6 +73,16 @@ impl LocalServer {
         self.peers.conn(address).await?.call(HELLO_PATH, own, RPC_TIMEOUT).await
     }
 
+    /// Greets the server at `address`, and records its address and its peers.
+    pub(super) async fn meet(&self, address: &str) -> Result<PeerHello, RpcError> {
+        let hello = self.greet(address, &self.hello()).await?;
+        if hello.id != self.raft.id() {
+            self.record_address(&hello);
+            self.discovered().merge(&hello);
+        }
+        Ok(hello)
+    }
+
     /// Returns whether the Raft membership contains this server's current record.
     pub(super) fn is_known(&self) -> bool {
         let id = self.raft.id();

@@ -5,6 +5,7 @@
 //! - `local_server`: this server's identity and its view of its peers.
 //! - `bootstrap`: the discovery loop. `bootstrap_expect` decides when it may bootstrap.
 //! - `admission`: the receiving side of a join. `keys` hands the cluster's keys to the new server.
+//! - `reconnect`: `server join` after addresses have changed.
 //! - `server_health`: health reports and the leader's probes.
 //! - `connectivity`: probes of the links between servers. `links` decides which server should lead.
 //! - `resize`: changes between one and three voters.
@@ -19,6 +20,7 @@ mod keys;
 mod links;
 mod local_server;
 mod protocol;
+mod reconnect;
 pub mod recovery_check;
 mod resize;
 mod server_health;
@@ -138,6 +140,11 @@ impl Membership {
     /// Adds addresses to the discovery. Fails on a member of a working cluster.
     pub(crate) fn add_seeds(&self, addresses: Vec<String>) -> Result<(), RpcError> {
         self.bootstrapper.add_seeds(addresses)
+    }
+
+    /// Greets the servers at `addresses`. Returns how many responded, and the problems.
+    pub(crate) async fn reconnect(&self, addresses: &[String]) -> (usize, Vec<String>) {
+        reconnect::reconnect(&self.local, addresses).await
     }
 
     /// Returns whether this server is a member of a working cluster.

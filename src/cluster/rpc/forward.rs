@@ -122,6 +122,13 @@ impl stead_http::Forwarder for RpcForwarder {
         as_server(self.membership.as_ref(), |membership| membership.add_seeds(addresses))
     }
 
+    fn reconnect<'a>(&'a self, addresses: &'a [String]) -> BoxFuture<'a, (usize, Vec<String>)> {
+        match &self.membership {
+            Some(membership) => membership.reconnect(addresses).boxed(),
+            None => std::future::ready((0, Vec::new())).boxed(),
+        }
+    }
+
     fn turn_to(&self, addresses: Vec<String>) -> Result<(), NodeApiError> {
         if self.membership.is_some() {
             let text = "this agent is a server and discovers its peers automatically".to_owned();

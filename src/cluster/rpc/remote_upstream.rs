@@ -120,6 +120,7 @@ impl Upstream for RemoteUpstream {
         async move {
             self.set_secret(&node);
             let request = RegisterRequest { node: Node::clone(&node) };
+            self.picker.try_former_servers(&self.credentials(&node.id)).await;
             self.lease("/node/register", &request).await
         }
         .boxed()
@@ -127,7 +128,11 @@ impl Upstream for RemoteUpstream {
 
     fn heartbeat(&self, node: &NodeId) -> BoxFuture<'_, Result<Lease, UpstreamError>> {
         let credentials = self.credentials(node);
-        async move { Ok(self.lease("/node/heartbeat", &credentials).await?.0) }.boxed()
+        async move {
+            self.picker.try_former_servers(&credentials).await;
+            Ok(self.lease("/node/heartbeat", &credentials).await?.0)
+        }
+        .boxed()
     }
 
     fn desired(

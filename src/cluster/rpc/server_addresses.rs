@@ -2,7 +2,8 @@
 //! advertised since.
 //!
 //! The list is stored in `servers.json`, so a client depends on no particular server, even after a
-//! restart. A server stores its peers here in case it loses its Raft data.
+//! restart. A server stores its peers here in case it loses its Raft data. Addresses that leave
+//! the list are kept as a last resort.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use tokio::sync::watch;
 
 use super::unreachable_since::UnreachableSince;
 
-/// Maximum number of advertised addresses, far above any real cluster size.
+/// Maximum number of advertised addresses, and of former ones. Far above any real cluster size.
 const MAX_SERVERS: usize = 64;
 
 /// Known server addresses. Cheap to clone; clones share state.
@@ -22,6 +23,8 @@ const MAX_SERVERS: usize = 64;
 pub struct ServerAddresses {
     configured: Arc<[String]>,
     advertised: watch::Sender<Vec<String>>,
+    /// Addresses that are no longer advertised, the most recent first.
+    former: watch::Sender<Vec<String>>,
     /// Whether the servers enforce ACLs.
     have_acl: Arc<AtomicBool>,
     file: Option<Arc<Path>>,
@@ -31,11 +34,13 @@ pub struct ServerAddresses {
 /// Contents of `servers.json`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct StoredServerList {
-    /// The configured addresses at the time of writing. If they have changed, the node may belong
-    /// to another cluster.
+    /// The configured addresses at the time of writing. If only unknown ones have replaced them, the
+    /// node may belong to another cluster.
     configured: Vec<String>,
     #[serde(rename = "told")]
     advertised: Vec<String>,
+    #[serde(default)]
+    former: Vec<String>,
     #[serde(default)]
     have_acl: bool,
 }
@@ -46,13 +51,16 @@ impl ServerAddresses {
         let text = file.as_ref().and_then(|file| std::fs::read(file).ok()).unwrap_or_default();
         // An unreadable file is harmless: the servers advertise their addresses again.
         let stored: StoredServerList = serde_json::from_slice(&text).unwrap_or_default();
-        let advertised = if configured.is_empty() {
+        let is_known =
+            |it: &String| stored.configured.contains(it) || stored.advertised.contains(it);
+        let is_same_cluster = configured.iter().any(is_known);
+        let (advertised, former) = if configured.is_empty() {
             // The addresses were given only once, on the command line.
-            stored.configured.into_iter().chain(stored.advertised).collect()
-        } else if stored.configured == configured {
-            stored.advertised
+            (stored.configured.into_iter().chain(stored.advertised).collect(), stored.former)
+        } else if is_same_cluster {
+            (stored.advertised, stored.former)
         } else {
-            Vec::new()
+            (Vec::new(), Vec::new())
         };
         let advertised = watch::channel(advertised).0;
         // Changing the addresses must not disable ACLs. The new servers report their own mode.
@@ -60,6 +68,7 @@ impl ServerAddresses {
         Self {
             configured: configured.into(),
             advertised,
+            former: watch::channel(former).0,
             have_acl,
             file: file.map(Into::into),
             outage: UnreachableSince::default(),
@@ -82,7 +91,17 @@ impl ServerAddresses {
         self.advertised.borrow().clone()
     }
 
-    /// Returns all addresses, the configured ones first.
+    /// Returns the addresses that were advertised earlier. Another cluster may have them now.
+    pub(crate) fn former(&self) -> Vec<String> {
+        self.former.borrow().clone()
+    }
+
+    /// Returns whether `address` was ever advertised.
+    pub(crate) fn has_known(&self, address: &str) -> bool {
+        [self.advertised(), self.former()].concat().iter().any(|known| known == address)
+    }
+
+    /// Returns all current addresses, the configured ones first.
     pub fn all(&self) -> Vec<String> {
         let mut all = self.configured.to_vec();
         for address in self.advertised.borrow().iter() {
@@ -113,6 +132,10 @@ impl ServerAddresses {
     /// Replaces the advertised addresses.
     pub(crate) fn set(&self, advertised: Vec<String>) {
         if *self.advertised.borrow() != advertised {
+            let mut former = [self.advertised(), self.former()].concat();
+            former.retain(|address| !advertised.contains(address));
+            former.truncate(MAX_SERVERS);
+            self.former.send_replace(former);
             self.advertised.send_replace(advertised);
             self.persist();
         }
@@ -121,7 +144,12 @@ impl ServerAddresses {
     fn persist(&self) {
         let Some(file) = &self.file else { return };
         let (configured, advertised) = (self.configured.to_vec(), self.advertised());
-        let stored = StoredServerList { configured, advertised, have_acl: self.have_acl() };
+        let stored = StoredServerList {
+            configured,
+            advertised,
+            former: self.former(),
+            have_acl: self.have_acl(),
+        };
         let text = serde_json::to_vec(&stored).unwrap_or_default();
         if let Err(error) = write_atomic(file, &text, 0o600) {
             tracing::warn!(file = %file.display(), %error, "failed to store the server addresses");
@@ -154,5 +182,10 @@ mod tests {
         assert!(open(all[0]).have_acl() && open("10.9.9.9:4647").have_acl());
         assert_eq!(open(all[0]).all(), strings(&[all[0], all[2], all[1]]));
         assert_eq!(open("10.9.9.9:4647").all(), strings(&["10.9.9.9:4647"]), "another cluster");
+        assert_eq!(open(all[1]).all().len(), 3, "another server of the same cluster");
+        open(all[0]).update(strings(&all[..1]));
+        assert_eq!(open(all[0]).former(), strings(&[all[2], all[1]]));
+        open(all[0]).update(strings(&all[1..]));
+        assert_eq!(open(all[0]).former(), strings(&all[..1]));
     }
 }

@@ -5,7 +5,7 @@ use std::future::pending;
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use futures::future::{BoxFuture, FutureExt as _};
+use futures::future::{BoxFuture, FutureExt as _, select_ok};
 use futures::stream::FuturesUnordered;
 use stead_http::middleware::forward::NO_LEADER;
 use stead_raft::{Leadership, RaftHandle};
@@ -15,6 +15,7 @@ use stead_sys::tasks::TaskSet;
 use tokio::sync::Mutex;
 
 use super::connection::RpcConnection;
+use super::node_endpoint::{HeartbeatResponse, NodeCredentials};
 use super::peers::PeerPool;
 use super::server_addresses::ServerAddresses;
 use crate::RpcError;
@@ -22,6 +23,8 @@ use crate::pki::tls::Tls;
 
 /// Delay before also dialing the next server. A host that is powered off sends no reset.
 const NEXT_SERVER_DELAY: Duration = Duration::from_millis(300);
+/// Time that a former server has to accept a heartbeat.
+const FORMER_SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Strategy for choosing a server.
 #[derive(Debug)]
@@ -55,6 +58,24 @@ impl ServerPicker {
             }
             // A server has the Raft membership.
             Self::Leader(_) => {}
+        }
+    }
+
+    /// During an outage, adopts the server list of a former server that accepts the node's
+    /// heartbeat. A server of another cluster does not know the node.
+    pub(crate) async fn try_former_servers(&self, node: &NodeCredentials) {
+        let Self::Any(any) = self else { return };
+        let former = any.servers.former();
+        if former.is_empty() || any.servers.outage.prolonged().is_none() {
+            return;
+        }
+        let mut calls = Vec::new();
+        for address in &former {
+            calls.push(any.servers_at(address, node).boxed());
+        }
+        let first = tokio::time::timeout(FORMER_SERVER_TIMEOUT, select_ok(calls)).await;
+        if let Ok(Ok((servers, _))) = first {
+            any.servers.update(servers);
         }
     }
 
@@ -207,6 +228,18 @@ impl FailoverPicker {
             if failures.iter().all(|e| e.kind == kind) { kind } else { ErrorKind::Unavailable };
         let reasons: Vec<_> = failures.into_iter().map(|error| error.reason).collect();
         Err(RpcError::new(kind, reasons.join("; ")))
+    }
+
+    /// Sends a heartbeat to `address`, and returns the advertised servers.
+    async fn servers_at(
+        &self,
+        address: &str,
+        node: &NodeCredentials,
+    ) -> Result<Vec<String>, RpcError> {
+        let conn = RpcConnection::dial(address, &self.tls, &self.tasks).await?;
+        let response: HeartbeatResponse =
+            conn.call("/node/heartbeat", node, FORMER_SERVER_TIMEOUT).await?;
+        Ok(response.servers)
     }
 
     /// Discards `conn` only if it is still current. A late failure must not close a newer

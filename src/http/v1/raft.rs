@@ -52,6 +52,9 @@ pub(crate) fn set_voters(cx: &Context, query: &Query) -> HandlerResult {
 /// A server counts as alive if its last contact is more recent than this.
 const ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Maximum number of addresses in one join.
+const MAX_ADDRESSES: usize = 64;
+
 const MAX_JOIN_TOKEN_TTL: Nanos = Nanos::from_secs(7 * 24 * 3600);
 
 /// `PUT /v1/operator/join-token?role=&ttl=` (not in Nomad).
@@ -162,19 +165,30 @@ pub(crate) async fn transfer_leadership(cx: &Context, query: &Query) -> HandlerR
 }
 
 /// `PUT /v1/agent/join?address=`, repeatable. As in Nomad, failures are reported in the body of
-/// a 200. A member of a working cluster federates with the region at the address.
+/// a 200. A member of a working cluster federates with the region at the address, unless one of its
+/// own peers responds there.
 pub(crate) async fn join(cx: &Context, query: &Query, body: &Bytes) -> HandlerResult {
     let addresses = addresses(query);
     if addresses.is_empty() {
         return Err(HttpError::bad_request("missing address to join"));
     }
+    if addresses.len() > MAX_ADDRESSES {
+        let text = format!("too many addresses; the limit is {MAX_ADDRESSES}");
+        return Err(HttpError::bad_request(text));
+    }
     let (joined, errors) = match (regions::join_token(query, body)?, &cx.others) {
         (_, None) => (0, vec![RPC_DISABLED.to_owned()]),
         (Some(token), Some(_)) => regions::federate(cx, &addresses, Some(&token)).await,
         (None, Some(forwarder)) => match forwarder.join(addresses.clone()) {
-            Ok(()) => (addresses.len(), Vec::new()),
+            Ok(()) => forwarder.reconnect(&addresses).await,
             Err(error) if forwarder.is_settled() => {
-                let (joined, mut errors) = regions::federate(cx, &addresses, None).await;
+                let (mut joined, mut errors) = (0, Vec::new());
+                if cx.server()?.raft().members().len() > 1 {
+                    (joined, errors) = forwarder.reconnect(&addresses).await;
+                }
+                if joined == 0 {
+                    (joined, errors) = regions::federate(cx, &addresses, None).await;
+                }
                 if joined == 0 {
                     errors.insert(0, error.text);
                 }
