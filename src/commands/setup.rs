@@ -11,7 +11,7 @@ use stead_cli::setup::Args;
 use crate::agent;
 use crate::setup::plan::{self, Goal, InstalledState, Join, Step};
 use crate::setup::purge::{self, Volumes};
-use crate::setup::{git, install, package, ui_host};
+use crate::setup::{git, install, join, package, ui_host};
 
 const NEXT_STEPS: &str = "stead is running. Next:
   stead compose up -domain web=app.example.com  Serve the compose file in this directory on HTTPS
@@ -228,6 +228,7 @@ pub(super) fn run(args: &Args) -> Outcome {
         return Ok(0);
     }
     authorize(args)?;
+    join::check(&installed, &goal, &steps)?;
     if args.remove {
         return remove(args, &steps).map(|()| 0).map_err(failed);
     }

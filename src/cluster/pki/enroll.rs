@@ -106,12 +106,38 @@ impl std::fmt::Debug for Enrollment<'_> {
 pub async fn enroll(
     files: &TlsFiles,
     address: &str,
-    Enrollment { token, is_server, region }: Enrollment<'_>,
+    enrollment: Enrollment<'_>,
     tasks: &TaskSet,
 ) -> Result<(), RpcError> {
-    let failed = |error: &(dyn std::error::Error + 'static)| {
-        RpcError::new(ErrorKind::Internal, error::chain(error))
+    let (key, response) = request(address, enrollment, tasks).await?;
+    let bundle = PemBundle {
+        ca_cert: &response.authority,
+        ca_key: response.authority_key.as_deref(),
+        cert: &response.certificate,
+        key: &key.serialize_pem(),
     };
+    ca::store(files, &bundle).map_err(|error| failed(&error))
+}
+
+/// Fails as [`enroll`] would, but stores nothing. `Denied` means that the token's own cluster has
+/// rejected it.
+pub async fn check(
+    address: &str,
+    enrollment: Enrollment<'_>,
+    tasks: &TaskSet,
+) -> Result<(), RpcError> {
+    request(address, enrollment, tasks).await.map(drop)
+}
+
+fn failed(error: &(dyn std::error::Error + 'static)) -> RpcError {
+    RpcError::new(ErrorKind::Internal, error::chain(error))
+}
+
+async fn request(
+    address: &str,
+    Enrollment { token, is_server, region }: Enrollment<'_>,
+    tasks: &TaskSet,
+) -> Result<(KeyPair, EnrollResponse), RpcError> {
     let key = KeyPair::generate().map_err(|error| failed(&error))?;
     let request = EnrollRequest {
         token: token.to_owned(),
@@ -121,14 +147,28 @@ pub async fn enroll(
     };
     let payload = serde_json::to_vec(&request).map_err(|error| failed(&error))?;
     let body = send(address, token, region, payload, tasks).await?;
-    let response: EnrollResponse = serde_json::from_slice(&body).map_err(|error| failed(&error))?;
-    let bundle = PemBundle {
-        ca_cert: &response.authority,
-        ca_key: response.authority_key.as_deref(),
-        cert: &response.certificate,
-        key: &key.serialize_pem(),
+    Ok((key, serde_json::from_slice(&body).map_err(|error| failed(&error))?))
+}
+
+/// Explains a failed handshake. Only a broken connection is worth a retry.
+fn handshake_error(remote: &str, error: &std::io::Error) -> RpcError {
+    let advice = match error.get_ref().and_then(|cause| cause.downcast_ref::<Error>()) {
+        Some(Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. })) => {
+            "the server is in another region; hint: set its `region` in this host's configuration"
+        }
+        Some(Error::InvalidCertificate(CertificateError::ExpiredContext { .. })) => {
+            "hint: check the clocks of both hosts"
+        }
+        Some(Error::InvalidCertificate(_)) => {
+            "the join token is not from this server's cluster; hint: check the address, or run \
+             `stead operator join-token` on that server"
+        }
+        Some(Error::InvalidMessage(_)) => {
+            "this is not the RPC port of a server; hint: the default port is 4647"
+        }
+        _ => return RpcError::unavailable(format!("{remote}: {error}")),
     };
-    ca::store(files, &bundle).map_err(|error| failed(&error))
+    RpcError::new(ErrorKind::Invalid, format!("{remote}: {error}; {advice}"))
 }
 
 async fn send(
@@ -147,15 +187,8 @@ async fn send(
     let name = ServerName::try_from(format!("server.{region}.nomad"));
     let name = name.map_err(|_| invalid("the region is not valid in a host name"))?;
     let tls_stream = connector(authority)?.connect(name, connect(address).await?);
-    let tls_stream = with_timeout(&remote, DIAL_TIMEOUT, tls_stream).await?.map_err(|error| {
-        let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
-        if matches!(cause, Some(Error::InvalidCertificate(_))) {
-            // The server is reachable but does not have the pinned CA, so retrying is pointless.
-            RpcError::new(ErrorKind::Denied, format!("{remote}: {error}"))
-        } else {
-            unavailable(&error)
-        }
-    })?;
+    let tls_stream = with_timeout(&remote, DIAL_TIMEOUT, tls_stream).await?;
+    let tls_stream = tls_stream.map_err(|error| handshake_error(&remote, &error))?;
     let connected = http2::handshake(TokioExecutor::new(), TokioIo::new(tls_stream)).await;
     let (mut sender, connection) = connected.map_err(|error| unavailable(&error))?;
     tasks.spawn("enroll", async move {
