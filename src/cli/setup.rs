@@ -6,16 +6,22 @@ use std::sync::OnceLock;
 use crate::Host;
 use crate::client::{Client, ClientConfig};
 use crate::exit::{Failure, Outcome};
+use crate::operator::new_server;
 use crate::user::first_login;
 
 /// The value of `-ui-host`. [`Args`] and [`Host`] are released, and cannot gain a field for it.
 static UI_HOST: OnceLock<String> = OnceLock::new();
+/// The value of `-grow`, likewise.
+static GROW: OnceLock<bool> = OnceLock::new();
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Command {
     /// Serve the web UI at this DNS name with HTTPS, and print a link that creates the first login
     #[arg(long, value_name = "NAME", value_parser = parse_host, conflicts_with_all = ["remove", "check"])]
     ui_host: Option<String>,
+    /// With -server, promote the new servers to voters if the cluster now has three
+    #[arg(long, requires = "server")]
+    grow: bool,
     #[command(flatten)]
     args: Args,
 }
@@ -25,6 +31,7 @@ impl Command {
         if let Some(name) = self.ui_host {
             UI_HOST.get_or_init(|| name);
         }
+        GROW.get_or_init(|| self.grow);
         (host.setup)(&self.args)
     }
 }
@@ -44,12 +51,22 @@ pub fn ui_host() -> Option<&'static str> {
 /// Waits for the web UI at `host`, and prints its state and the link for the first Admin. `socket`
 /// is the admin socket of a server.
 pub fn print_first_login(socket: &Path, host: &str) -> Outcome {
+    let (runtime, client) = connect(socket)?;
+    runtime.block_on(Box::pin(first_login::run(&client, host)))
+}
+
+/// Waits until the server with the admin socket `socket` is a member, and applies `-grow`.
+pub fn finish_server_join(socket: &Path) -> Result<(), Failure> {
+    let (runtime, client) = connect(socket)?;
+    runtime.block_on(Box::pin(new_server::finish(&client, GROW.get() == Some(&true))))
+}
+
+fn connect(socket: &Path) -> Result<(tokio::runtime::Runtime, Client), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime
         .map_err(|error| Failure::with_context("failed to start the async runtime", &error))?;
     let address = format!("unix://{}", socket.display());
-    let client = Client::new(ClientConfig { address, ..ClientConfig::default() });
-    runtime.block_on(Box::pin(first_login::run(&client, host)))
+    Ok((runtime, Client::new(ClientConfig { address, ..ClientConfig::default() })))
 }
 
 /// Install, upgrade or remove stead as a systemd service

@@ -165,6 +165,11 @@ fn remove(args: &Args, steps: &[Step]) -> anyhow::Result<()> {
 /// Ends a setup after which the agent runs. Only root on a server can create the first login, and
 /// a host that joins leaves that to its cluster.
 fn finish(args: &Args, message: &str) -> Outcome {
+    let socket = || install::data_dir().join(stead_config::admin_socket::SOCKET);
+    if args.server && !args.dry_run {
+        require_root()?;
+        stead_cli::setup::finish_server_join(&socket())?;
+    }
     let Some(host) = stead_cli::setup::ui_host().filter(|_| !args.dry_run && args.join.is_none())
     else {
         line(message);
@@ -175,8 +180,7 @@ fn finish(args: &Args, message: &str) -> Outcome {
         line("stead is running. For a login link, run this command on a server too.");
         return Ok(0);
     }
-    let socket = install::data_dir().join(stead_config::admin_socket::SOCKET);
-    stead_cli::setup::print_first_login(&socket, host)
+    stead_cli::setup::print_first_login(&socket(), host)
 }
 
 pub(super) fn run(args: &Args) -> Outcome {

@@ -111,7 +111,7 @@ fn configure(reloader: &Reloader, address: IpAddr) -> anyhow::Result<()> {
     let path = dir.with_context(|| format!("the agent has no configuration directory; {hint}"))?;
     let path = path.join(FILE);
     let text = format!(
-        "# Written by \"Add a node\" in the web UI. Other hosts connect here, over mutual TLS.\n\
+        "# Written for the first node that was added. Other hosts connect here, over mutual TLS.\n\
          addresses {{ rpc = \"{address}\" }}\ntls {{ rpc = true }}\n"
     );
     files.insert(0, (path.display().to_string(), text.clone()));

@@ -126,14 +126,25 @@ async fn choose_leader(
 }
 
 async fn run(to: u64, keep: Option<&str>, context: &str, connection: &Connection) -> Outcome {
-    let (client, count) = (connection.client(), to.to_string());
+    let client = connection.client();
     // Verify the address and TLS settings first, so that a later connection error means that the
     // leader was lost.
     let _leader: Value =
         client.get_json("/v1/status/leader", &[]).await.map_err(failed(context))?;
     let kept = choose_leader(&client, to, keep, context).await?;
+    set_voters(&client, to, kept.as_deref(), context).await
+}
+
+/// Changes the number of voters, and prints the progress. `kept` is the ID of the expected leader.
+pub(super) async fn set_voters(
+    client: &Client,
+    to: u64,
+    kept: Option<&str>,
+    context: &str,
+) -> Outcome {
+    let count = to.to_string();
     let mut query = vec![("count", count.as_str())];
-    query.extend(kept.as_deref().map(|id| ("keep", id)));
+    query.extend(kept.map(|id| ("keep", id)));
     let path = "/v1/operator/raft/voters";
     let result = client.exchange(Method::PUT, path, &query, buffered(Bytes::new())).await;
     let mut chunks = result.map_err(|error| {

@@ -7,6 +7,7 @@ mod grow;
 mod join_token;
 mod keyring;
 mod metrics;
+pub(crate) mod new_server;
 mod offline;
 mod raft;
 mod redact;

@@ -38,8 +38,9 @@ fn join_token_is_enough_to_join() {
     let token = |role: &[&str]| {
         let out = first.cli(&[&["operator", "join-token"], role].concat());
         let hint = String::from_utf8_lossy(&out.stderr);
-        assert!(hint.contains(" -client -join "), "the new host must run jobs: {hint}");
+        assert!(hint.contains(" -client "), "the new host must run jobs: {hint}");
         assert_eq!(hint.contains("-server"), role.is_empty(), "{hint}");
+        assert_eq!(hint.contains("-grow"), role.is_empty(), "{hint}");
         String::from_utf8(out.stdout).unwrap().trim().to_owned()
     };
 

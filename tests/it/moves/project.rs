@@ -35,7 +35,7 @@ fn a_single_server_moves_to_new_hardware() {
     fs::write(lab.home().join("compose.yaml"), PROJECT).unwrap();
     lab.follow("start/installation", "Install the service");
     lab.sh("server1", PLUGIN);
-    lab.follow("guides/nodes", "Accept other agents");
+    lab.sh("server1", "systemctl restart stead");
     lab.wait_for("server1", "stead node status -self -verbose | grep host_volume.loop");
     lab.sh(
         "server1",
