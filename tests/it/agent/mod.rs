@@ -21,6 +21,7 @@ pub(crate) mod login;
 mod mtls_rejection;
 mod node_down;
 mod node_removal;
+mod partitions;
 mod quorum_loss;
 mod resize;
 mod server_health;

@@ -195,6 +195,14 @@ pub(super) fn move_to(lan: &Lan, agent: &mut Agent, address: &str, more: &str) {
     agent.spawn();
 }
 
+/// Repeats `server join` until it succeeds, and returns its warnings.
+fn join(server: &Agent, address: &str) -> String {
+    eventually("the join is accepted", || {
+        let out = server.cli(&["server", "join", address]);
+        out.status.success().then(|| String::from_utf8_lossy(&out.stderr).into_owned())
+    })
+}
+
 #[test]
 fn servers_keep_their_identity_when_addresses_change() {
     let Some(lan) = Lan::new(STEAD) else { return };
@@ -244,11 +252,10 @@ fn servers_keep_their_identity_when_addresses_change() {
     for (number, server) in (211..).zip(&mut servers) {
         move_to(&lan, server, &format!("10.88.0.{number}"), &joins);
     }
-    for server in &servers[1..] {
-        // Nomad's gossip port is accepted too.
-        let join = ["server", "join", "10.88.0.211:4648"];
-        eventually("the join is accepted", || server.cli(&join).status.success().then_some(()));
-    }
+    // Nomad's gossip port is accepted too.
+    assert!(join(servers[0], "10.88.0.212:4648").contains("`server-3` does not respond"));
+    servers[0].wait_for_leader();
+    join(servers[0], "10.88.0.213");
     for server in &servers {
         known(server, ["10.88.0.211", "10.88.0.212", "10.88.0.213"]);
         assert_eq!(server.ok(&["var", "get", "-item", "k", "a"]), "v");

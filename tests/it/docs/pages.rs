@@ -179,6 +179,7 @@ fn is_volume_specification(text: &str) -> bool {
 #[test]
 fn every_procedure_has_a_test() {
     let tests = [
+        include_str!("membership.rs"),
         include_str!("procedures.rs"),
         include_str!("../migrate/guide.rs"),
         include_str!("../image/commands.rs"),

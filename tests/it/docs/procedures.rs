@@ -8,11 +8,11 @@ use stead_testkit::require_root;
 use crate::STEAD;
 use crate::e2e::examples;
 
-const SERVERS: [(&str, u8); 3] = [("server1", 1), ("server2", 2), ("server3", 3)];
+pub(super) const SERVERS: [(&str, u8); 3] = [("server1", 1), ("server2", 2), ("server3", 3)];
 
 /// Creates the hosts, and installs the service on the first, `server1`. Returns `None` if the test
 /// is skipped.
-fn installed(hosts: &[(&str, u8)]) -> Option<Machines> {
+pub(super) fn installed(hosts: &[(&str, u8)]) -> Option<Machines> {
     if !require_root() {
         return None;
     }
@@ -22,7 +22,7 @@ fn installed(hosts: &[(&str, u8)]) -> Option<Machines> {
     Some(lab)
 }
 
-fn wait_for_nodes(lab: &Machines, host: &str, count: usize) {
+pub(super) fn wait_for_nodes(lab: &Machines, host: &str, count: usize) {
     let ready = "stead node status -quiet -filter 'Status == \"ready\"'";
     lab.wait_for(host, &format!("[ $({ready} | wc -l) = {count} ]"));
 }
@@ -31,10 +31,9 @@ fn voters(lab: &Machines) -> usize {
     lab.sh("server1", "stead operator raft list-peers").matches("true").count()
 }
 
-fn three_servers() -> Option<Machines> {
+pub(super) fn three_servers() -> Option<Machines> {
     let lab = installed(&SERVERS)?;
     lab.sh("server1", "stead var put photos album=1");
-    lab.follow("guides/nodes", "Accept other agents");
     lab.follow("guides/nodes", "Grow to three servers");
     assert_eq!(voters(&lab), 3);
     Some(lab)
@@ -53,7 +52,7 @@ fn preload(lab: &Machines, name: &str, entrypoint: &str) {
 }
 
 /// Runs a job on the node `host`, and returns the PID of its task.
-fn run_sleeper(lab: &Machines, host: &str) -> String {
+pub(super) fn run_sleeper(lab: &Machines, host: &str) -> String {
     let job = format!(
         r#"job "sleeper" {{
   constraint {{
