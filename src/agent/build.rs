@@ -38,6 +38,8 @@ use super::{data_check, features};
 use stead_cluster::pki::reload::Reloading;
 use stead_cluster::pki::renew;
 use stead_cluster::pki::tls::Tls;
+use stead_cluster::rpc::registration_status::RegistrationStatus;
+use stead_cluster::takeover;
 use stead_feature::{Features, StopPhase};
 use stead_ingress::feature::ClientLink;
 
@@ -59,6 +61,7 @@ pub struct Agent {
     server: Option<Server>,
     client: Option<ClientHandle>,
     pub(super) reloader: Arc<Reloader>,
+    pub(super) registration: RegistrationStatus,
     features: Arc<Features>,
     mode: ShutdownMode,
     /// Parent cgroup of all tasks. Removed at shutdown if it is empty.
@@ -146,15 +149,11 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
     let listeners = listen(&config.http_bind, config.http_port, &config.data_dir).await?;
     let rpc_listeners = listen_for_rpc(&config).await?;
     let data_dir_lock = data_dir_lock(&config)?;
-    data_check::log_missing_files(&config);
-    cluster::extend_join_addresses(&mut config);
-    if let Some(files) = config.tls.as_ref().filter(|files| files.is_own) {
-        ensure_certificate(&config, files, &tasks).await?;
-    }
+    let claim = establish_identity(&mut config, &tasks).await?;
     let https = https::acceptor(&config)?;
     let cluster = open_cluster(&config, &tasks)?;
     Box::pin(stead_mesh::feature::restore(&features::mesh_config(&config))).await;
-    let preparing = prepare(&config, &data_dir_lock, &tasks)?;
+    let preparing = prepare(&config, claim, &data_dir_lock, &tasks)?;
     let server = config.server.as_ref().map(|it| start_server(&config, it, cluster.as_ref(), stop));
     let server = OptionFuture::from(server).await.transpose()?;
     let link = Arc::new(ClientLink::default());
@@ -205,11 +204,26 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
         server,
         client,
         reloader,
+        registration: cluster.as_ref().map(Cluster::registration).unwrap_or_default(),
         features,
         mode: if config.ephemeral { ShutdownMode::Ends } else { ShutdownMode::GoesOn },
         cgroup_parent: config.client.map(|role| role.node.cgroup_parent),
         _data_dir_lock: data_dir_lock,
     })
+}
+
+/// Checks the data directory, and obtains the agent's certificate. Returns the machine's claim.
+async fn establish_identity(
+    config: &mut Config,
+    tasks: &TaskSet,
+) -> anyhow::Result<Option<String>> {
+    let claim = super::machine::bind(config)?;
+    data_check::log_missing_files(config);
+    cluster::extend_join_addresses(config);
+    if let Some(files) = config.tls.as_ref().filter(|files| files.is_own) {
+        ensure_certificate(config, files, tasks).await?;
+    }
+    Ok(claim)
 }
 
 fn serve_task_sockets(client: Option<&mut ClientHandle>, routes: &Router, tasks: &TaskSet) {
@@ -305,6 +319,7 @@ type ClientInit = JoinHandle<anyhow::Result<InitializedClient>>;
 /// data directory lock, so the next agent waits for it too.
 fn prepare(
     config: &Config,
+    claim: Option<String>,
     data_dir_lock: &File,
     tasks: &TaskSet,
 ) -> anyhow::Result<Option<ClientInit>> {
@@ -318,7 +333,8 @@ fn prepare(
         let store = StoreConfig { registry: role.registry, ..StoreConfig::default() };
         let images = Some(Store::open_with(&images, store, role.registry_sources)?);
         let parts = ClientDeps { drivers: Drivers::new(role.drivers), images };
-        Ok(InitializedClient::new(role.node, parts)?.with_relaxed_disks(is_relaxed))
+        let client = InitializedClient::new(role.node, parts)?.with_relaxed_disks(is_relaxed);
+        Ok(client.with_attributes(claim.map(|it| (takeover::CLAIM.to_owned(), it))))
     };
     Ok(Some(tokio::task::spawn_blocking(work)))
 }

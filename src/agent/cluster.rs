@@ -114,6 +114,10 @@ impl Cluster {
         self.tls.clone()
     }
 
+    pub(crate) fn registration(&self) -> RegistrationStatus {
+        self.registration.clone()
+    }
+
     fn servers_file(config: &Config) -> PathBuf {
         config.data_dir.join(SERVERS_FILE)
     }
@@ -245,7 +249,9 @@ impl Cluster {
         let node = client.node();
         let credentials = NodeCredentials { node: node.id.clone(), secret: node.secret_id.clone() };
         let dialer =
-            ReverseDialer::new(self.tls.clone(), credentials, routes.clone(), self.tasks.clone());
+            ReverseDialer::new(self.tls.clone(), credentials, routes.clone(), self.tasks.clone())
+                .with_claim(stead_cluster::takeover::claim(&node))
+                .with_registration(self.registration());
         let stop = self.tasks.stop_token();
         if let Some(server) = server {
             self.connect_to_peers(server, move |address| dialer.connect_to(address));
@@ -253,7 +259,6 @@ impl Cluster {
             let servers = self.servers.clone();
             let changes = servers.subscribe();
             let all = move || servers.all();
-            let dialer = dialer.with_registration(self.registration.clone());
             self.tasks.spawn(
                 "reverse connections to servers",
                 maintain_reverse_connections(

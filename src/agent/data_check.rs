@@ -67,7 +67,8 @@ impl fmt::Display for FileProblem {
 
 /// Checks every database and key file. Changes none of them.
 pub(crate) fn check_all(config: &Config) -> Vec<FileProblem> {
-    if let Some((cause, hint)) = super::data_disks::obstacle(config) {
+    let obstacle = super::data_disks::obstacle(config).or_else(|| super::machine::obstacle(config));
+    if let Some((cause, hint)) = obstacle {
         let (path, cause) = (config.data_dir.clone(), format!("is unavailable: {cause}"));
         return vec![FileProblem { path, cause, hint, is_severe: true }];
     }

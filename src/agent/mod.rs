@@ -40,6 +40,7 @@ mod joining;
 mod last_config;
 mod late_address;
 mod logging;
+pub(crate) mod machine;
 mod node_api;
 mod node_removal;
 mod notify;

@@ -24,7 +24,9 @@ use super::data_check::{self, FileProblem};
 use super::last_config::{self, Fallback};
 use super::late_address::{self, LateAddresses};
 use super::reload::Reloader;
-use super::{data_disks, dev_cleanup, doctor, logging, notify, safe_defaults, shutdown_drain};
+use super::{
+    data_disks, dev_cleanup, doctor, logging, machine, notify, safe_defaults, shutdown_drain,
+};
 
 #[doc(hidden)]
 pub use crate::compat::agent_run::*;
@@ -361,6 +363,29 @@ async fn restart(agent: build::Agent) -> anyhow::Result<()> {
     Err(late_address::restart()).context("failed to restart the agent")
 }
 
+/// Stops the tasks and the agent of a machine that the servers have refused. Its data stays.
+async fn withdraw(mut agent: build::Agent, data_dir: &Path, reason: &str) -> anyhow::Result<()> {
+    tracing::error!(reason, "stopping all tasks, because this node runs on another machine");
+    agent.decide(ShutdownMode::Pauses);
+    Box::pin(agent.shutdown(SHUTDOWN_GRACE)).await;
+    // Stored last: after a crash, the next agent must start in order to stop the remaining tasks.
+    Err(machine::record_refusal(data_dir, reason))
+}
+
+/// Handles `-end-tasks` if that needs no agent or permits none. Returns whether it did.
+async fn end_tasks_without_agent(config: &Config) -> anyhow::Result<bool> {
+    let has_run = config.client.as_ref().is_some_and(|client| client.node.state_dir.exists());
+    // A restore stops all tasks before it begins.
+    if !has_run || super::recovery::ensure_complete(&config.data_dir).is_err() {
+        tracing::info!("no tasks have run on this node");
+        return Ok(true);
+    }
+    if machine::obstacle(config).is_none() {
+        return Ok(false);
+    }
+    machine::stop_tasks(config).await.map(|()| true)
+}
+
 /// Starts the agent and runs it. `on_start` is called unless the agent only stops its tasks.
 async fn run_until_signal(
     config: Config,
@@ -372,11 +397,7 @@ async fn run_until_signal(
     let mut interrupt = signal(SignalKind::interrupt()).context("failed to listen for SIGINT")?;
     let mut hangup = Hangup::listen(config.ephemeral)?;
     let stop = CancellationToken::new();
-    let has_run = config.client.as_ref().is_some_and(|client| client.node.state_dir.exists());
-    // A restore stops all tasks before it begins.
-    let is_restoring = super::recovery::ensure_complete(&config.data_dir).is_err();
-    if end_tasks && (!has_run || is_restoring) {
-        tracing::info!("no tasks have run on this node");
+    if end_tasks && end_tasks_without_agent(&config).await? {
         return Ok(());
     }
     let is_persistent = !config.ephemeral;
@@ -412,6 +433,7 @@ async fn run_until_signal(
     shutdown_drain::spawn_undo(&agent.reloader, &agent.tasks);
     let addresses = LateAddresses::track(&config);
     let mut moved = Box::pin(addresses.changed(|| load_config(options).ok()));
+    let (data_dir, registration) = (config.data_dir.clone(), agent.registration.clone());
     drop(config);
     notify::spawn_watchdog(&agent.tasks);
     let reloader = Arc::clone(&agent.reloader);
@@ -421,6 +443,7 @@ async fn run_until_signal(
             _ = interrupt.recv() => break "SIGINT",
             () = &mut moved => return restart(agent).await,
             () = reloader.restart.notified() => return restart(agent).await,
+            reason = registration.rejected() => return withdraw(agent, &data_dir, &reason).await,
             () = hangup.recv() => {
                 if !is_persistent {
                     // The terminal of a `-dev` agent was closed.

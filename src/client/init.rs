@@ -53,6 +53,13 @@ impl InitializedClient {
         self
     }
 
+    /// Adds attributes to the node.
+    #[must_use]
+    pub fn with_attributes(mut self, added: impl IntoIterator<Item = (String, String)>) -> Self {
+        self.node.attributes.extend(added);
+        self
+    }
+
     /// Makes allocations wait for the ingress.
     #[must_use]
     pub fn with_ingress(self, ingress: Arc<dyn IngressHooks>) -> Self {

@@ -29,6 +29,8 @@ pub async fn register(
     mut node: Node,
 ) -> Result<(NodeLease, Option<Assignment>), ServerError> {
     super::removal::check_node(&server.state(), &node.id)?;
+    let known = server.state().node(&node.id).cloned();
+    super::takeover::admit(known.as_deref(), &mut node).map_err(ServerError::Invalid)?;
     let decide = |node: &Node| {
         let state = server.state();
         let nodes: Vec<&Node> = state.nodes().map(|one| &**one).collect();

@@ -23,6 +23,7 @@ pub mod pki;
 pub mod removal;
 pub mod rpc;
 pub mod self_drain;
+pub mod takeover;
 
 #[cfg(test)]
 mod tests;

@@ -24,6 +24,7 @@ mod ingress;
 mod ingress_acme;
 mod legacy;
 mod lenient;
+pub mod machine;
 mod mesh;
 mod options;
 mod plugin;

@@ -16,9 +16,10 @@ use super::install;
 use super::plan::{CONFIG_DIR, DATA};
 
 /// The agent's state and caches, relative to the data directory, except those in `client`.
-const STATE: [&str; 16] = [
+const STATE: [&str; 17] = [
     LOCK,
     SOCKET,
+    stead_config::machine::FILE,
     "addresses.json",
     "backup/cache",
     "connect",

@@ -6,6 +6,7 @@ mod meta;
 mod pool;
 mod remove;
 pub(super) mod status;
+mod take_over;
 
 use stead_view::Node;
 use stead_view::status::{Eligibility, NodeStatus};
@@ -22,6 +23,7 @@ pub(super) enum Command {
     Eligibility(eligibility::Args),
     Drain(drain::Args),
     Remove(remove::Args),
+    TakeOver(take_over::Args),
     /// Read or change a node's metadata
     #[command(subcommand)]
     Meta(meta::Command),
@@ -37,6 +39,7 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
         Command::Eligibility(args) => eligibility::run(args, connection).await,
         Command::Drain(args) => drain::run(args, connection).await,
         Command::Remove(args) => remove::run(args, connection).await,
+        Command::TakeOver(args) => take_over::run(&args),
         Command::Meta(command) => meta::run(command, connection).await,
         Command::Pool(command) => pool::run(command, connection).await,
         Command::Config(args) => meta::config(args, connection).await,

@@ -155,7 +155,12 @@ pub fn main(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let stopped = runtime.and_then(|runtime| {
-        let stopped = runtime.block_on(stop_from_journal(&state_dir, Nanos(limit)));
+        let stopped = runtime.block_on(async {
+            if !units::is_host_shutting_down().await {
+                return Ok(());
+            }
+            stop_from_journal(&state_dir, Nanos(limit)).await
+        });
         runtime.shutdown_background();
         stopped
     });
@@ -164,9 +169,10 @@ pub fn main(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
     ExitCode::FAILURE
 }
 
-async fn stop_from_journal(state_dir: &Path, limit: Nanos) -> io::Result<()> {
+/// Stops the tasks of an agent that is not running. `limit` is its `max_kill_timeout`.
+pub async fn stop_from_journal(state_dir: &Path, limit: Nanos) -> io::Result<()> {
     let path = state_dir.join("client.db");
-    if !path.exists() || !units::is_host_shutting_down().await {
+    if !path.exists() {
         return Ok(());
     }
     let recovered = journal::inspect(&path)

@@ -33,7 +33,7 @@ impl NodeConnections {
 
     /// Registers a connection and returns its generation.
     pub(crate) fn add(&self, hello: ReverseHello, conn: RpcConnection) -> u64 {
-        let ReverseHello { proof: credentials, process } = hello;
+        let ReverseHello { proof: credentials, process, .. } = hello;
         let mut connections = self.lock();
         let generation = connections.get(&credentials).map_or(1, |entry| entry.generation + 1);
         connections.insert(credentials, Entry { generation, process, conn });

@@ -44,6 +44,9 @@ pub(crate) struct ReverseHello {
     /// Random per-process ID. Empty on older nodes.
     #[serde(default)]
     pub process: String,
+    /// The machine's [claim](crate::takeover). Empty on older nodes.
+    #[serde(default)]
+    pub claim: String,
 }
 
 /// Response to a registration or heartbeat.

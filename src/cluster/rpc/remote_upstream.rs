@@ -30,7 +30,7 @@ use super::node_endpoint::{
 use super::registration_status::RegistrationStatus;
 use super::server_picker::ServerPicker;
 use super::vault_endpoint::VaultRequest;
-use crate::RpcError;
+use crate::{RpcError, takeover};
 
 /// Timeout of an ordinary RPC.
 const RPC_TIMEOUT: Duration = Duration::from_secs(15);
@@ -119,6 +119,11 @@ impl Upstream for RemoteUpstream {
     ) -> BoxFuture<'_, Result<(Lease, Option<Assignment>), UpstreamError>> {
         async move {
             self.set_secret(&node);
+            if let Some(registration) = &self.registration
+                && takeover::is_takeover(takeover::claim(&node))
+            {
+                registration.check_takeover().await?;
+            }
             let request = RegisterRequest { node: Node::clone(&node) };
             self.picker.try_former_servers(&self.credentials(&node.id)).await;
             self.lease("/node/register", &request).await

@@ -48,7 +48,11 @@ pub struct ReverseDialer {
 
 impl ReverseDialer {
     pub fn new(tls: Tls, credentials: NodeCredentials, routes: Router, tasks: TaskSet) -> Self {
-        let hello = ReverseHello { proof: credentials, process: stead_sys::ids::uuid() };
+        let hello = ReverseHello {
+            proof: credentials,
+            process: stead_sys::ids::uuid(),
+            claim: String::new(),
+        };
         Self { tls, hello, routes, registration: RegistrationStatus::default(), tasks }
     }
 
@@ -56,6 +60,13 @@ impl ReverseDialer {
     #[must_use]
     pub fn with_registration(self, registration: RegistrationStatus) -> Self {
         Self { registration, ..self }
+    }
+
+    /// Sends the machine's [claim](crate::takeover) to the servers.
+    #[must_use]
+    pub fn with_claim(mut self, claim: &str) -> Self {
+        claim.clone_into(&mut self.hello.claim);
+        self
     }
 
     /// Maintains a reverse connection to `address` until the guard is dropped. Reconnects with

@@ -253,21 +253,35 @@ impl RpcServer {
         Err(ended)
     }
 
-    /// Rejects a node while another process with the same identity responds. One of the two
-    /// machines is then a clone.
+    fn check_claim(&self, hello: &ReverseHello) -> Result<(), RpcError> {
+        let Some(node) = self.server.state().node(&hello.proof.node).cloned() else {
+            return Ok(());
+        };
+        crate::takeover::check(&node, &hello.claim)
+            .map_err(|reason| RpcError::new(ErrorKind::Conflict, reason))
+    }
+
+    /// Rejects a machine that the node does not belong to, and any machine while another process
+    /// with the same identity responds.
     async fn reject_clone(&self, hello: &ReverseHello) -> Result<(), RpcError> {
+        self.check_claim(hello)?;
         let Some(existing) = self.nodes.other_process(hello) else { return Ok(()) };
         // A killed agent no longer responds, even if its connection still looks open.
-        if existing.call::<_, ReverseHello>("/who", &(), HANDSHAKE_TIMEOUT).await.is_err() {
+        let Ok(first) = existing.call::<_, ReverseHello>("/who", &(), HANDSHAKE_TIMEOUT).await
+        else {
+            return Ok(());
+        };
+        if let Err(error) = self.check_claim(&first) {
+            // The takeover went through another server.
+            let refusal = ErrorBody::from(&error);
+            existing.call("/refused", &refusal, HANDSHAKE_TIMEOUT).await.unwrap_or(());
             return Ok(());
         }
         let id = &hello.proof.node;
         let state = self.server.state();
         let other = state.node(id).map(|node| format!(" ({} at {})", node.name, node.http_addr));
         let reason = format!(
-            "another running machine{} is also node {id}, so one is a clone of the other; \
-             hint: on the clone, stop the agent, stop its tasks with `stead agent -end-tasks` \
-             and start it with an empty `client.state_dir`",
+            "another running machine{} is also node {id}, so one is a clone of the other",
             other.unwrap_or_default()
         );
         Err(RpcError::new(ErrorKind::Conflict, reason))

@@ -126,17 +126,13 @@ async fn clone_is_rejected_while_the_original_runs() {
     let _copy = copy.connect_to(harness.address.clone());
     let servers = ServerAddresses::new(vec![harness.address.clone()], None);
     let picker = ServerPicker::Any(FailoverPicker::new(servers, tls, harness.tasks.clone()));
-    let upstream = RemoteUpstream::new(picker).with_registration(registration);
+    let upstream = RemoteUpstream::new(picker).with_registration(registration.clone());
     let refused = upstream.register(Arc::new(node.clone())).await.unwrap_err();
     assert_eq!(refused.kind, ErrorKind::Conflict);
     assert!(refused.reason.contains("one is a clone of the other"), "{}", refused.reason);
-    // The clone takes over once the original disconnects.
+    // The rejection outlasts the original, and the acceptance by another server.
     drop(first);
-    let taken = async {
-        while upstream.register(Arc::new(node.clone())).await.is_err() {
-            tokio::task::yield_now().await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, taken).await.unwrap();
+    assert!(!registration.record(Ok(())));
+    assert_eq!(registration.rejected().await, refused.reason);
     harness.shutdown().await;
 }

@@ -33,6 +33,7 @@ use crate::agent::recovery::changes::Changes;
 use crate::agent::recovery::host::Staged;
 use crate::agent::recovery::{JOURNAL, LOCK, scratch};
 use stead_config::Config;
+use stead_config::machine::MachineRecord;
 
 /// Describes the jobs, variables and volumes that an agent has stored in `data_dir`. A new
 /// installation has none. Directories that contain one of `ignored` do not count.
@@ -156,6 +157,8 @@ impl Restore {
     pub(crate) fn commit(mut self) -> anyhow::Result<Journal> {
         self.trash_replaced()?;
         data_disks::delete_record()?;
+        let record = MachineRecord::takeover();
+        record.save(&self.config.data_dir).context("failed to take the node over")?;
         Journal::commit(&self.config.data_dir)?;
         Ok(self.journal)
     }
