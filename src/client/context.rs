@@ -117,6 +117,8 @@ pub struct ClientContext {
     pub halts: Arc<AtomicBool>,
     /// Notified when a task starts or an allocation ends.
     pub crowd_changed: Notify,
+    /// Notified when the servers report that the node was removed.
+    pub(crate) removed: Notify,
     /// Hands Task API sockets to the HTTP server.
     pub sockets: mpsc::Sender<TaskSocket>,
     /// Whether the defaults that are stricter than in version 0.1.0 apply.

@@ -69,6 +69,7 @@ mod pacing;
 mod project;
 mod query_cache;
 pub mod reconcile;
+mod removed;
 mod reserved_cores;
 mod resolver;
 pub mod restrictions;
@@ -345,6 +346,7 @@ impl ClientEndpoint {
             contact: Arc::new(LastContact::open(config.state_dir.join("contact"))),
             halts: Arc::default(),
             crowd_changed: Notify::new(),
+            removed: Notify::new(),
             safe_defaults: config.safe_defaults,
             strict_binds: config.safe_defaults.into(),
             sockets,
@@ -466,6 +468,7 @@ fn spawn_maintenance(
     exposure::spawn(client, allocs.clone(), tasks);
     cni::spawn(client, allocs.clone(), tasks);
     docker_api::spawn(client, allocs.clone(), tasks);
+    removed::spawn(client, allocs.clone(), tasks);
     vault::spawn(client, tasks);
     tasks.spawn("devices", device::run(Arc::clone(client), allocs.clone(), stop()));
     tasks.spawn("cores", cores::enforce(Arc::clone(client), allocs, stop()));

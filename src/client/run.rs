@@ -206,6 +206,7 @@ pub(crate) async fn register(
                 continue;
             }
             Err(error) => {
+                super::removed::observe(&client, &error);
                 let lease = client.contact.lease_left();
                 if failures == 0 && matches!(error.kind, ErrorKind::Denied | ErrorKind::Invalid) {
                     tracing::warn!(error = %error::chain(&error), "the servers refused this node");

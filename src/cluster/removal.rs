@@ -8,6 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
+use stead_model::reason::NodeRemoved;
 use stead_model::{Node, NodeId};
 use stead_server::{Server, ServerError};
 use stead_state::State;
@@ -57,10 +58,7 @@ pub(crate) fn certified_key(certificate: &[u8]) -> Option<String> {
 }
 
 fn refusal(node: &NodeId) -> String {
-    format!(
-        "node {node} was removed from the cluster; hint: run `stead node remove -undo {node}` on \
-         a server, or join again with an empty data directory"
-    )
+    NodeRemoved(node.as_str()).to_string()
 }
 
 /// Fails if the key with this fingerprint is revoked.

@@ -16,6 +16,8 @@ pub(crate) enum AllocCommand {
     Update(Arc<Allocation>),
     /// The node's addresses changed.
     AddressesChanged,
+    /// The node was removed from the cluster. Stop the allocation, and keep its files.
+    NodeRemoved,
     /// Stop the allocation and remove all its files.
     Destroy,
     /// Like `Destroy`, but keep its data for the next agent.

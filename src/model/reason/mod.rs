@@ -12,4 +12,4 @@ mod refusal;
 pub use deployment::{DeploymentCause, DeploymentReason, Rollback};
 pub use event::{EventReason, WarningKind};
 pub use placement::{Exhausted, Exhaustion, Filter, FilterKind};
-pub use refusal::{FileRefusal, Refusal, UnknownRpc};
+pub use refusal::{FileRefusal, NodeRemoved, Refusal, UnknownRpc};

@@ -126,6 +126,30 @@ impl FileRefusal {
     }
 }
 
+/// The refusal of the node with this ID, which an operator has removed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NodeRemoved<'a>(pub &'a str);
+
+impl NodeRemoved<'_> {
+    const TEXT: &'static str = "was removed from the cluster; hint: run `stead node remove -undo";
+
+    /// Whether the text of an error contains this refusal.
+    pub fn is_in(message: &str) -> bool {
+        message.contains(Self::TEXT)
+    }
+}
+
+impl fmt::Display for NodeRemoved<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "node {0} {1} {0}` on a server to get it back with its volumes",
+            self.0,
+            Self::TEXT
+        )
+    }
+}
+
 /// The error of an agent that lacks an RPC, usually because it runs an earlier release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UnknownRpc<'a>(pub &'a str);

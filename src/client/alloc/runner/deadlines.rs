@@ -30,10 +30,17 @@ impl Runner {
             return Vec::new();
         }
         tracing::warn!(alloc = %self.row.alloc.id, "stopping allocation: no server contact within stop_on_client_after");
+        self.forsake(&format!("No server contact for {:?} (stop_on_client_after)", limit.to_std()))
+    }
+
+    /// Stops the allocation for good, because the servers may have replaced it.
+    pub(super) fn forsake(&mut self, message: &str) -> Vec<Action> {
+        if self.lifecycle.is_stopping() || self.row.ended {
+            return Vec::new();
+        }
         self.row.forsaken = true;
         self.save();
-        let message = format!("No server contact for {:?} (stop_on_client_after)", limit.to_std());
-        let mut actions = self.event_for_all_tasks("Client", &message);
+        let mut actions = self.event_for_all_tasks("Client", message);
         actions.extend(self.stop(ShutdownDelay::Observe));
         actions
     }

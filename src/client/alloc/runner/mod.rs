@@ -288,6 +288,7 @@ impl Runner {
                 self.update(alloc).await
             }
             AllocCommand::Report(reply) => self.report_now(reply),
+            AllocCommand::NodeRemoved => self.forsake("The node was removed from the cluster"),
             AllocCommand::Destroy => self.begin_removal(),
             AllocCommand::Uninstall => self.uninstall(),
             AllocCommand::RestartAll { reason, reply } => {
