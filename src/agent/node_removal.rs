@@ -1,4 +1,5 @@
-//! Serves `/v1/node/:id/remove` on the leader. `stead_cluster::removal` enforces the result.
+//! Serves `/v1/node/:id/remove` and `/v1/nodes/data` on the leader. `stead_cluster::removal`
+//! enforces a removal.
 
 use std::sync::Arc;
 
@@ -7,12 +8,14 @@ use stead_cluster::removal::{self, RemovedNode};
 use stead_feature::{Context, Feature, Route, api_error, fail, respond, routes};
 use stead_http::feature_api::FeatureResponse;
 use stead_http::node_api::NodeApiResult;
-use stead_model::acl::Level::Write;
+use stead_model::acl::Level::{Read, Write};
 use stead_server::Server;
 use stead_sys::error::ErrorKind;
 
 const ROUTES: &[Route<NodeRemoval>] = routes! { |it: NodeRemoval, r|
-    Put "node/*/remove", Node(Write), Leader => remove(it.0.server()?, r.id()).await;
+    Get "nodes/data", Node(Read), Leader => respond(&it.0.server()?.node_data());
+    Put "node/*/remove", Node(Write), Leader =>
+        remove(it.0.server()?, r.id(), r.param("leave_volumes") == "true").await;
     Delete "node/*/remove", Node(Write), Leader => undo(it.0.server()?, r.id()).await;
 };
 
@@ -24,9 +27,13 @@ impl Feature for NodeRemoval {
     }
 }
 
-async fn remove(server: &Server, id: &str) -> NodeApiResult<FeatureResponse> {
+async fn remove(server: &Server, id: &str, leaves_volumes: bool) -> NodeApiResult<FeatureResponse> {
     let node = server.state().node(&id.into()).cloned();
     let node = node.ok_or_else(|| fail(ErrorKind::NotFound, "node not found"))?;
+    server.check_node_lease(&node.id).map_err(|error| api_error(&error))?;
+    if !leaves_volumes {
+        server.check_node_removal(&node.id).map_err(|error| api_error(&error))?;
+    }
     if removal::is_server(server, &node) {
         let text = format!(
             "node {} is also a server; hint: first stop it, and remove it with `stead operator \

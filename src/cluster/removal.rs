@@ -10,17 +10,13 @@ use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 use stead_model::reason::NodeRemoved;
 use stead_model::{Node, NodeId};
-use stead_server::{Server, ServerError};
+use stead_server::{CLIENT_KEY_ATTRIBUTE as KEY_ATTRIBUTE, Server, ServerError};
 use stead_state::State;
 use stead_state::records::Record;
 use stead_sys::error::ErrorKind;
 use x509_parser::parse_x509_certificate;
 
 use super::RpcError;
-
-/// Node attribute with the fingerprint of the key that the node registered with. The server that
-/// accepts the registration sets it.
-const KEY_ATTRIBUTE: &str = "unique.stead.certificate_key";
 
 /// A removed node, by its ID.
 #[derive(Debug, Clone, Serialize, Deserialize)]

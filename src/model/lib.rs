@@ -61,6 +61,7 @@ pub mod metric;
 pub mod named_volume;
 pub mod network;
 pub mod node;
+pub mod node_data;
 pub mod plan;
 pub mod policy;
 pub mod port_binding;

@@ -74,6 +74,7 @@ pub use endpoint::identity::Workload;
 pub use endpoint::jobs::{
     DeregisterJob, DryRun, ForceReschedule, JobChanged, Preserve, RegisterJob,
 };
+pub use endpoint::node_data::CLIENT_KEY_ATTRIBUTE;
 pub use endpoint::nodes::{NodeChanged, NodeLease};
 pub use endpoint::one_time_tokens::OneTimeTokenCreated;
 pub use endpoint::operator::ServerHealth;

@@ -1,5 +1,6 @@
 //! The `node` commands.
 
+pub(crate) mod data;
 mod drain;
 mod eligibility;
 mod meta;

@@ -4,6 +4,7 @@ use http::Method;
 use serde_json::{Value, json};
 use stead_view::{Node, PrefixMatch};
 
+use super::data::{self, LeaveVolumes};
 use crate::client::{Client, escape};
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
@@ -13,7 +14,8 @@ use crate::{output, resolve};
 /// Remove a node from the cluster and the mesh, and keep it out
 ///
 /// The servers refuse the node even while its agent runs, and revoke its certificate if the
-/// built-in CA issued it. Its allocations are lost, so run `node drain` first.
+/// built-in CA issued it. It stops its tasks and keeps its volumes, so first run
+/// `node drain -enable -move-volumes`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Node name, ID or ID prefix; with -undo, its ID
@@ -24,6 +26,8 @@ pub(crate) struct Args {
     /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
+    #[command(flatten)]
+    volumes: LeaveVolumes,
 }
 
 pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
@@ -36,11 +40,17 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         return Ok(0);
     }
     let node = find(&client, &args.node).await?;
+    let held = data::list(&client).await.into_iter().find(|it| it.node_id.as_str() == node.id);
+    if let Some(held) = held.as_ref().filter(|_| !args.yes) {
+        output::note(format!("warning: {}", held.warning()));
+    }
     let prompt = format!("Remove node {:?}? Its allocations will be lost. [y/N]", node.name);
     if !args.yes && !output::confirm(&prompt)? {
         return Err(Failure::new("The node was not removed"));
     }
-    let removed = put(&client, &path(&node.id), &[], &json!({}), "Error removing the node").await?;
+    let query = [args.volumes.param()];
+    let removed =
+        put(&client, &path(&node.id), &query, &json!({}), "Error removing the node").await?;
     output::line(format!("Node {:?} removed", node.id));
     if removed["CertificateRevoked"] != true {
         output::note(
@@ -48,7 +58,16 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
              hint: block its access to the RPC port",
         );
     }
-    output::note("hint: stop any tasks that still run on its host with `stead setup -remove`");
+    if let Some(held) = held {
+        output::note(format!(
+            "warning: {}\nhint: their jobs wait; to reach the data again, run `stead node remove -undo {}`",
+            held.summary(),
+            node.id
+        ));
+    }
+    output::note(
+        "hint: uninstall stead on its host with `stead setup -remove`, which keeps the data",
+    );
     Ok(0)
 }
 

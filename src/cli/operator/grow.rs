@@ -65,7 +65,12 @@ pub(crate) async fn shrink(args: Shrink, connection: &Connection) -> Outcome {
         );
         return Err(Failure::new(text));
     }
-    run(args.to, args.keep.as_deref(), context, connection).await
+    let code = run(args.to, args.keep.as_deref(), context, connection).await?;
+    for data in crate::node::data::on_non_voters(&connection.client()).await {
+        let (summary, remedy) = (data.summary(), data.remedy());
+        output::note(format!("note: {summary}\nhint: before you retire that server, and {remedy}"));
+    }
+    Ok(code)
 }
 
 const RESUME_HINT: &str = "the connection to the leader was lost; run the command again to resume";

@@ -10,6 +10,7 @@ use stead_view::{AgentSelf, RaftConfiguration, RaftInfo};
 use super::offline;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
+use crate::node::data::{self, LeaveVolumes};
 use crate::output::{self, pairs, row, table};
 use crate::request::{failed, get, try_get};
 
@@ -42,6 +43,8 @@ pub(crate) enum Command {
         /// Not supported, because an address may have been reused; use -peer-id
         #[arg(long, value_name = "ADDR", hide = true)]
         peer_address: Option<String>,
+        #[command(flatten)]
+        volumes: LeaveVolumes,
     },
     State(offline::StateArgs),
     /// Transfer leadership to another voter
@@ -76,7 +79,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
         Command::Logs(args) => offline::logs(&args),
         Command::State(args) => offline::state(&args),
         Command::Recover { yes } => recover(yes, connection).await,
-        Command::RemovePeer { peer_id, peer_address } => {
+        Command::RemovePeer { peer_id, peer_address, volumes } => {
             if peer_address.is_some() {
                 let text = "removing a peer by address is not supported, because several servers may \
                  have used the same address";
@@ -84,10 +87,12 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
                 return Err(Failure::new(text).hint(hint));
             }
             let id = peer_id.ok_or_else(|| Failure::new("Missing peer id required"))?;
-            let query = [("id", id.as_str())];
+            let query = [("id", id.as_str()), volumes.param()];
+            let before = data::on_non_voters(&client).await;
             let removed = client.send(Method::DELETE, "/v1/operator/raft/peer", &query, None).await;
             removed.map_err(failed("Error removing peer"))?;
             output::line(format!("Removed peer with id \"{id}\""));
+            data::warn_if_left(&client, &before).await;
             Ok(0)
         }
         Command::TransferLeadership { peer_id, peer_address } => {

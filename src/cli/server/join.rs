@@ -6,6 +6,7 @@ use stead_view::{JoinResult, Member, Members};
 
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
+use crate::node::data::{self, LeaveVolumes};
 use crate::output;
 use crate::request::{decode, failed, put, send, try_get};
 
@@ -33,6 +34,8 @@ pub(crate) struct ForceLeave {
     /// Accepted for Nomad compatibility; the server is always removed from the member list
     #[arg(long)]
     prune: bool,
+    #[command(flatten)]
+    volumes: LeaveVolumes,
 }
 
 pub(crate) async fn join(args: Join, connection: &Connection) -> Outcome {
@@ -64,7 +67,7 @@ pub(crate) async fn join(args: Join, connection: &Connection) -> Outcome {
 
 pub(crate) async fn force_leave(args: ForceLeave, connection: &Connection) -> Outcome {
     let prune = if args.prune { "1" } else { "0" };
-    let query = [("node", args.node.as_str()), ("prune", prune)];
+    let query = [("node", args.node.as_str()), ("prune", prune), args.volumes.param()];
     let client = connection.client();
     // If the member list cannot be read, skip the unknown-server warning.
     let members: Option<Members> = try_get(&client, "/v1/agent/members", &[]).await;
@@ -73,8 +76,10 @@ pub(crate) async fn force_leave(args: ForceLeave, connection: &Connection) -> Ou
             || member.name.rsplit_once('.').is_some_and(|(name, _region)| name == args.node)
     };
     let is_known = members.is_none_or(|list| list.members.iter().any(is_target));
+    let before = data::on_non_voters(&client).await;
     let left = client.send(Method::PUT, "/v1/agent/force-leave", &query, None).await;
     left.map_err(failed("Error force-leaving server"))?;
+    data::warn_if_left(&client, &before).await;
     if !is_known {
         output::note(format!("warning: no server is named \"{}\"; nothing was changed", args.node));
     }

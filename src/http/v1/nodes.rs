@@ -167,16 +167,19 @@ pub(crate) async fn drain(cx: &Context, query: &Query, id: &NodeId, body: &Bytes
 }
 
 pub(crate) async fn purge(cx: &Context, query: &Query, id: &NodeId) -> HandlerResult {
-    let done = cx.server()?.purge_node(id).await.map_err(HttpError::from_server)?;
-    response::indexed(
-        query,
-        done.index,
-        &json!({
-            "NodeModifyIndex": done.index,
-            "EvalIDs": done.eval_ids,
-            "EvalCreateIndex": done.eval_create_index,
-            "HeartbeatTTL": 0,
-            "Index": done.index,
-        }),
-    )
+    let server = cx.server()?;
+    let data = server.node_data().into_iter().find(|data| data.node_id == *id);
+    let done = server.purge_node(id).await.map_err(HttpError::from_server)?;
+    let mut body = json!({
+        "NodeModifyIndex": done.index,
+        "EvalIDs": done.eval_ids,
+        "EvalCreateIndex": done.eval_create_index,
+        "HeartbeatTTL": 0,
+        "Index": done.index,
+    });
+    // A purged node registers again with its volumes, so they are not out of reach.
+    if let Some(data) = data {
+        body["Warnings"] = data.warning().into();
+    }
+    response::indexed(query, done.index, &body)
 }

@@ -120,11 +120,21 @@ fn membership_error(error: ServerError) -> HttpError {
     }
 }
 
+async fn remove_server(cx: &Context, query: &Query, id: &str) -> Result<(), HttpError> {
+    let server = cx.server()?;
+    let removed = if query.flag("leave_volumes", false)? {
+        server.remove_server(id).await
+    } else {
+        server.remove_empty_server(id).await
+    };
+    removed.map_err(membership_error)
+}
+
 /// `DELETE /v1/operator/raft/peer?id=`.
 pub(crate) async fn remove_peer(cx: &Context, query: &Query) -> HandlerResult {
     match (query.non_empty("id"), query.non_empty("address")) {
         (Some(id), None) => {
-            cx.server()?.remove_server(id).await.map_err(membership_error)?;
+            remove_server(cx, query, id).await?;
             Ok(Body::empty().into_response())
         }
         (None, Some(_)) => {
@@ -263,7 +273,7 @@ pub(crate) async fn force_leave(cx: &Context, query: &Query) -> HandlerResult {
     // A server that lost its disk rejoins with a new ID and may reuse its name. Remove only the
     // dead entries.
     for peer in dead {
-        server.remove_server(&peer.id).await.map_err(membership_error)?;
+        remove_server(cx, query, &peer.id).await?;
     }
     Ok(Body::empty().into_response())
 }

@@ -15,6 +15,7 @@ pub(crate) mod host_volumes;
 pub(crate) mod identity;
 pub(crate) mod jobs;
 mod login;
+pub(crate) mod node_data;
 pub(crate) mod nodes;
 pub(crate) mod one_time_tokens;
 pub(crate) mod operator;

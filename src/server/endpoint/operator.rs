@@ -82,6 +82,15 @@ impl Server {
             .ok_or_else(|| unknown_server(id))
     }
 
+    /// Like [`Self::remove_server`], but fails while the server's host has volumes.
+    pub async fn remove_empty_server(&self, id: &str) -> Result<(), ServerError> {
+        let server = self.find_server(id)?;
+        if server.role != Role::Voter {
+            self.check_server_removal(&server.member.name)?;
+        }
+        self.remove_server(id).await
+    }
+
     /// Removes a non-voting server.
     pub async fn remove_server(&self, id: &str) -> Result<(), ServerError> {
         let server = self.find_server(id)?;

@@ -375,7 +375,7 @@ fn the_jobs_of_a_lost_node_are_restored_on_another() {
     host.exits(&format!("{RESTORE_LIB} -beside -to server1"), 0, "on server1 as");
     assert_eq!(host.sh("cat /var/lib/stead/host_volumes/*/album/2020/note"), "first\n");
     lab.sh("server9", "stead setup -remove -purge -delete-volumes -yes");
-    host.sh(REMOVE_CLIENT);
+    host.sh("stead node remove -yes -leave-volumes server9");
     host.exits(RESTORE_LIB, 1, "restore it with -job");
     host.sh(
         "stead backup restore -yes -job site -to server1; stead backup restore -yes -job album",

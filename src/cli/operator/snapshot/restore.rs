@@ -62,6 +62,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         "Jobs that are newer than the snapshot are being stopped. Tasks started by a \
          different cluster keep running; `stead node status -self` lists them.",
     );
+    crate::node::data::note_snapshot(&connection.client()).await;
     let users: Vec<User> = try_get(&client, "/v1/users", &[]).await.unwrap_or_default();
     if !users.is_empty() {
         output::warning(

@@ -56,6 +56,9 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
              hint: back up that file too, or save with -passphrase-file",
         );
     }
+    if !args.redact && !args.stale {
+        crate::node::data::note_snapshot(&connection.client()).await;
+    }
     Ok(0)
 }
 

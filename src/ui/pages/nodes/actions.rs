@@ -4,6 +4,7 @@ use axum::http::Method;
 use maud::{Markup, html};
 use serde_json::{Value, json};
 use stead_model::node::DrainStrategy;
+use stead_model::node_data::NodeData;
 use stead_model::{Nanos, duration};
 use stead_view::status::{Eligibility, NodeStatus};
 use stead_view::{Allocation, Node};
@@ -35,10 +36,9 @@ pub(super) async fn buttons(cx: &Context, node: &Node) -> Result<Markup> {
     });
     let (url, name) = (link::node(&node.id), cluster::name(&node.name));
     let action = |label: &str, path: &str| Action::new(label, format!("{url}/{path}")).allowed(may);
-    let purge = action("Remove node", "purge").icon(Icon::TRASH).destructive(
-        format!("Remove the node {name}?"),
-        "The cluster deletes its record. Data on the host is kept, and the node registers again if its agent returns.",
-    );
+    let purge = action("Remove node", "purge")
+        .icon(Icon::TRASH)
+        .destructive(format!("Remove the node {name}?"), purge_effect(cx, node).await);
     let pause = action("Mark ineligible", "eligibility").field("eligibility", "ineligible").confirm(
         format!("Mark {name} as ineligible?"),
         if has_other_node {
@@ -59,6 +59,23 @@ pub(super) async fn buttons(cx: &Context, node: &Node) -> Result<Markup> {
             (drain_dialog(&name, action("Drain node", "drain"), has_other_node))
         }
     })
+}
+
+async fn purge_effect(cx: &Context, node: &Node) -> String {
+    let effect = "The cluster deletes its record. Data on the host is kept, and the node registers \
+                  again if its agent returns.";
+    if node.status() != NodeStatus::Down {
+        return effect.to_owned();
+    }
+    let all: Vec<NodeData> = cx.api.unwatched().get("/v1/nodes/data").await.unwrap_or_default();
+    match all.iter().find(|data| data.node_id.as_str() == node.id) {
+        Some(data) => format!(
+            "The {}. Their jobs wait until you start the host, fail them over or restore a backup. \
+             {effect}",
+            data.summary()
+        ),
+        None => effect.to_owned(),
+    }
 }
 
 fn drain_dialog(name: &str, action: Action, has_other_node: bool) -> Markup {

@@ -1,0 +1,96 @@
+//! Finds the data that the removal of a node or a server would put out of reach.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use stead_model::host_volume::HostVolume;
+use stead_model::node_data::NodeData;
+use stead_model::volume_claim::{VolumeClaim, VolumeLocality};
+use stead_model::{Node, NodeId, NodeStatus, host_data};
+use stead_state::State;
+
+use crate::{Server, ServerError};
+
+/// Node attribute with the fingerprint of the key that a client-only agent registered with. The
+/// server that accepts the registration sets it.
+pub const CLIENT_KEY_ATTRIBUTE: &str = "unique.stead.certificate_key";
+/// Stands for the paths, which a token that may only read nodes must not learn.
+const BIND_MOUNTS: &str = "(bind mounts)";
+/// Bind mounts from these trees hold no data of a job.
+const SYSTEM_TREES: [&str; 6] = ["/dev", "/etc/localtime", "/proc", "/run", "/sys", "/var/run"];
+
+/// Returns the node's dynamic volumes, and the other data that its allocations write.
+fn volumes(state: &State, node: &Node) -> BTreeSet<String> {
+    let is_local = |key: &str| VolumeLocality::of(node, key) != Some(VolumeLocality::Shared);
+    let mut recorded: Vec<HostVolume> = state.host_volumes_on(&node.id);
+    recorded.retain(|volume| is_local(&volume.node_key()));
+    let mut names: BTreeSet<String> = recorded.into_iter().map(|volume| volume.name).collect();
+    let is_data = |path: &str| !SYSTEM_TREES.iter().any(|tree| Path::new(path).starts_with(tree));
+    for group in state.allocs_by_node_non_terminal(&node.id).filter_map(|alloc| alloc.group()) {
+        let written = host_data::writable_volumes(group).into_iter();
+        let own = written.filter(|name| node.host_volumes.contains_key(*name) && is_local(name));
+        names.extend(own.map(str::to_owned));
+        if host_data::writable_paths(group).any(is_data) {
+            names.insert(BIND_MOUNTS.to_owned());
+        }
+    }
+    names
+}
+
+impl Server {
+    /// Returns the nodes that have data of jobs, including that of stopped jobs.
+    pub fn node_data(&self) -> Vec<NodeData> {
+        let state = self.state();
+        let mut claimed: BTreeMap<NodeId, BTreeSet<String>> = BTreeMap::new();
+        let owners = state.jobs().filter(|job| job.parent_id.is_empty());
+        for claim in owners.flat_map(|job| self.volume_claims(&job.key())) {
+            if claim.volume_id.is_empty() {
+                claimed.entry(claim.node_id).or_default().insert(claim.volume);
+            }
+        }
+        let mut found = Vec::new();
+        for node in state.nodes() {
+            let mut volumes = volumes(&state, node);
+            volumes.extend(claimed.remove(&node.id).unwrap_or_default());
+            if volumes.remove(VolumeClaim::MOVED) && volumes.is_empty() {
+                volumes.insert(BIND_MOUNTS.to_owned());
+            }
+            if !volumes.is_empty() {
+                let (node_id, node_name) = (node.id.clone(), node.name.clone());
+                let is_down = node.status == NodeStatus::Down;
+                found.push(NodeData { node_id, node_name, is_down, volumes });
+            }
+        }
+        found
+    }
+
+    /// Fails if the node has data that can still be moved.
+    pub fn check_node_removal(&self, id: &NodeId) -> Result<(), ServerError> {
+        self.refuse_data(|data| data.node_id == *id && !data.is_down)
+    }
+
+    /// Fails if the agent of the server `name` is a node with data. The node may be down, because
+    /// the removal of a server cannot be undone.
+    pub(super) fn check_server_removal(&self, name: &str) -> Result<(), ServerError> {
+        // A server that has rejoined under a new ID keeps its node.
+        if self.raft().members().iter().filter(|it| it.member.name == name).count() > 1 {
+            return Ok(());
+        }
+        let state = self.state();
+        self.refuse_data(|data| {
+            let node = state.node(&data.node_id).filter(|node| node.name == name);
+            node.is_some_and(|node| !node.attributes.contains_key(CLIENT_KEY_ATTRIBUTE))
+        })
+    }
+
+    /// A cluster from an earlier release refuses nothing, and its CLI prints a warning.
+    fn refuse_data(&self, is_affected: impl Fn(&NodeData) -> bool) -> Result<(), ServerError> {
+        match self.node_data().into_iter().find(is_affected) {
+            Some(data) if self.has_strict_volumes() => Err(ServerError::Conflict(format!(
+                "{}; to leave them on the host, out of reach of their jobs, pass -leave-volumes",
+                data.warning()
+            ))),
+            Some(_) | None => Ok(()),
+        }
+    }
+}
