@@ -9,6 +9,7 @@ use stead_cli::output::{confirm, line, note};
 use stead_cli::setup::Args;
 
 use crate::agent;
+use crate::setup::former::Former;
 use crate::setup::plan::{self, Goal, InstalledState, Join, Step};
 use crate::setup::purge::{self, Volumes};
 use crate::setup::{git, install, join, package, ui_host};
@@ -19,13 +20,6 @@ const NEXT_STEPS: &str = "stead is running. Next:
   sudo stead setup -ui-host stead.example.com   Serve the web UI on HTTPS, with a login
   stead ui                                      Open the web UI
   stead doctor                                  Check the host";
-
-/// Whether any installed configuration file sets the admin user.
-fn names_admin_user() -> bool {
-    let files = stead_config::read::read(&[plan::CONFIG_DIR.into()]).unwrap_or_default();
-    let settings = stead_config::changed_settings(&[], &files).unwrap_or_default();
-    settings.iter().any(|it| it == "acl.admin_user")
-}
 
 /// Returns the admin user to configure. An upgrade never grants access unless it is asked to.
 fn admin_user(args: &Args, installed: &InstalledState) -> anyhow::Result<Option<String>> {
@@ -38,7 +32,7 @@ fn admin_user(args: &Args, installed: &InstalledState) -> anyhow::Result<Option<
         && !Path::new(plan::ADMIN_USER_CONFIG).exists()
         && install::config().is_none_or(|it| it.server.is_some());
     let is_new = (installed.config.is_none() || follows_package) && is_server && !args.remove;
-    let is_unset = is_new && !names_admin_user();
+    let is_unset = is_new && !install::has_setting("acl.admin_user");
     let invoking =
         is_unset.then(stead_cli::desktop::user_name).filter(|name| name != "root" && exists(name));
     Ok(args.admin_user.clone().or(invoking))
@@ -191,10 +185,7 @@ pub(super) fn run(args: &Args) -> Outcome {
     let goal = goal(args).map_err(failed)?;
     let mut installed = install::inspect(&goal).map_err(failed)?;
     let user = admin_user(args, &installed).map_err(failed)?;
-    let replaces_cluster = package::replaces_cluster(&installed, &goal).map_err(failed)?;
-    if replaces_cluster {
-        (installed.config, installed.active) = (None, false);
-    }
+    let former = Former::find(&mut installed, &goal).map_err(failed)?;
     let steps = steps(&installed, &goal, user.as_deref()).map_err(Failure::new)?;
     if installed.is_packaged && !installed.same_binary && !args.remove {
         line(
@@ -212,11 +203,11 @@ pub(super) fn run(args: &Args) -> Outcome {
         );
     }
     install::check_writable(&steps).map_err(failed)?;
-    if args.purge || replaces_cluster {
+    if args.purge {
         purge::check_layout().map_err(failed)?;
     }
-    if replaces_cluster {
-        line("- stop the empty cluster that the package started, and set its state aside");
+    if let Some(former) = &former {
+        line(former.describe());
     }
     // A plain upgrade adds nothing to the host.
     let is_first = installed.config.is_none() || stead_cli::setup::ui_host().is_some();
@@ -236,8 +227,8 @@ pub(super) fn run(args: &Args) -> Outcome {
     if args.remove {
         return remove(args, &steps).map(|()| 0).map_err(failed);
     }
-    if replaces_cluster {
-        package::retire_cluster().map_err(failed)?;
+    for dir in former.map_or_else(|| Ok(Vec::new()), |it| it.retire()).map_err(failed)? {
+        line(format!("The former state is in {}", dir.display()));
     }
     if !packages.is_empty()
         && let Err(error) = git::install(&packages)

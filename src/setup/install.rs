@@ -73,6 +73,13 @@ pub(crate) fn config() -> Option<stead_config::Config> {
     agent::run::config_for_end_tasks(&files, &options).ok()?
 }
 
+/// Whether any installed configuration file has the setting `path`, such as `acl.enabled`.
+pub(crate) fn has_setting(path: &str) -> bool {
+    let files = stead_config::read::read(&[CONFIG_DIR.into()]).unwrap_or_default();
+    let settings = stead_config::changed_settings(&[], &files).unwrap_or_default();
+    settings.iter().any(|it| it == path)
+}
+
 /// Returns the configured data directory, or the default one if the configuration is unusable.
 pub(crate) fn data_dir() -> PathBuf {
     config().map_or_else(|| DATA.into(), |config| config.data_dir)

@@ -1,12 +1,8 @@
 //! The parts of `setup` that concern the Debian package, whether it is installed or was removed.
 
-use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
 
-use super::plan::{self, CONFIG_DIR, DATA, Goal, InstalledState, Step};
-use super::purge::{self, Volumes};
-use super::{install, restore};
+use super::plan::{CONFIG_DIR, InstalledState, Step};
 
 /// The script and the file list that dpkg keeps of a removed package, until it is purged.
 const POSTRM: &str = "/var/lib/dpkg/info/stead.postrm";
@@ -29,30 +25,4 @@ pub(crate) fn takeover_steps(found: &InstalledState) -> Vec<Step> {
         steps.push(Step::Write { path: FILE_LIST, text: text.into(), mode: 0o644 });
     }
     steps
-}
-
-/// Whether a join replaces the cluster that the package has started. Fails if that was used.
-pub(crate) fn replaces_cluster(found: &InstalledState, goal: &Goal) -> anyhow::Result<bool> {
-    let is_default = found.config.as_deref().is_some_and(plan::is_default_config)
-        && install::data_dir() == Path::new(DATA);
-    if !found.is_packaged || !is_default || !matches!(goal, Goal::Installed(Some(_))) {
-        return Ok(false);
-    }
-    let data = restore::agent_data(Path::new(DATA), &BTreeSet::new());
-    anyhow::ensure!(
-        data.is_empty(),
-        "nothing was changed, because this host has a cluster with data: {}\n\
-         hint: to give it up, run `sudo dpkg --purge stead`, move {DATA} away, and install the \
-         package again",
-        data.join(", ")
-    );
-    Ok(true)
-}
-
-/// Stops the package's own cluster, and moves its state out of the way.
-pub(crate) fn retire_cluster() -> anyhow::Result<()> {
-    install::systemctl(&["stop", "stead"])?;
-    install::execute(&Step::EndTasks)?;
-    purge::set_aside(Path::new(DATA), &["server", "tls"])?;
-    purge::purge(Path::new(DATA), Volumes::Keep)
 }

@@ -120,10 +120,6 @@ fn same_settings(one: &str, other: &str) -> bool {
     settings(one).eq(settings(other))
 }
 
-pub(super) fn is_default_config(config: &str) -> bool {
-    same_settings(config, CONFIG_TEXT)
-}
-
 /// Current state of the installation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "the fields are independent facts")]
@@ -255,13 +251,10 @@ pub(crate) fn steps_with_settings(
             steps.extend(join.write_steps(config));
         }
         (Some(other), Some(join)) if !same_settings(other, &config) => {
-            let reset = if found.is_packaged {
-                "purge the package, move its configuration and data away, and install it again"
-            } else {
-                "run `sudo stead setup -remove -purge` first"
-            };
             return Err(format!(
-                "{CONFIG} already exists with a different configuration\nhint: to discard this host's jobs and join {}, {reset}",
+                "{CONFIG} already exists with a different configuration\nhint: to join {}, move \
+                 your own settings to another file in {CONFIG_DIR}, rename this one to \
+                 `stead.hcl.old`, and repeat the command; the node keeps its volumes",
                 join.server
             ));
         }

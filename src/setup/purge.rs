@@ -57,7 +57,7 @@ pub(crate) enum Volumes {
 }
 
 /// Returns no entries for anything but a directory, and follows no symlink.
-fn children(dir: &Path) -> io::Result<Vec<PathBuf>> {
+pub(super) fn children(dir: &Path) -> io::Result<Vec<PathBuf>> {
     if dir.is_symlink() || !dir.try_exists()? || !dir.is_dir() {
         return Ok(Vec::new());
     }
@@ -190,7 +190,7 @@ pub(crate) fn set_custom_dirs_aside() -> anyhow::Result<Vec<PathBuf>> {
     dirs.iter().filter(is_custom).filter_map(|dir| set_entries_aside(dir).transpose()).collect()
 }
 
-fn lock(data_dir: &Path) -> anyhow::Result<Option<fs::File>> {
+pub(super) fn lock(data_dir: &Path) -> anyhow::Result<Option<fs::File>> {
     let path = data_dir.join(LOCK);
     if !path.exists() {
         return Ok(None);
