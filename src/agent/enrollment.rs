@@ -52,7 +52,7 @@ pub(super) async fn ensure_certificate(
         if token.is_some_and(|token| is_from_another_ca(&token, files)) {
             tracing::warn!(
                 "ignoring the join token: this server already belongs to another cluster; \
-                 hint: stop the agent and delete `server` in its data directory (tasks keep \
+                 hint: stop the agent and move `server` out of its data directory (tasks keep \
                  running), or join the other server to this one"
             );
         }

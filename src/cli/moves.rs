@@ -205,7 +205,8 @@ fn print_warnings(it: &Move, known: usize) {
         let (from, paths, id) = (&it.from, it.kept.join(", "), &it.id);
         output::note(format!(
             "The old copy is kept on {from} in {paths}\n\
-             hint: delete it with `stead volume moves discard {id}`"
+             hint: once you have checked the new copy, discard the old one with `stead volume \
+             moves discard {id}`"
         ));
     }
 }

@@ -52,7 +52,8 @@ fn load_or_generate(path: &Path) -> Result<String, IdentityError> {
         Ok(text) if is_uuid(text.trim()) => return Ok(text.trim().to_ascii_lowercase()),
         Ok(_) => {
             let source = io::Error::other(
-                "expected a UUID; hint: remove the file to register as a new node",
+                "expected a UUID; hint: copy the file from a backup to keep the node, or remove \
+                 it to register as a new one",
             );
             return Err(failed("read")(source));
         }

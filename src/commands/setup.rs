@@ -96,6 +96,13 @@ fn print_plan(args: &Args, steps: &[Step], user: Option<&str>) -> anyhow::Result
              access. To allow only root, pass `-admin-user root`."
         ));
     }
+    if args.purge {
+        line(
+            "This host loses its identity, and a single server its jobs and secrets. To keep them, \
+             first run `stead backup run`. In a cluster, first move its volumes with `stead node \
+             drain -enable -self -move-volumes`. `stead setup -join` needs no purge.",
+        );
+    }
     if args.delete_volumes {
         list_data("Warning: this data is deleted permanently, except for mounted file systems:")?;
     } else if args.purge {

@@ -41,22 +41,22 @@ impl FenceReason {
         match self {
             Self::Recovered => {
                 "this server was removed by a forced recovery on another server; hint: to \
-                 rejoin as a new member, stop it, delete `server` in its data directory and \
+                 rejoin as a new member, stop it, move `server` out of its data directory and \
                  start it again; to continue from this server's data instead, stop the other \
                  server and run `stead operator raft recover` here"
             }
             Self::RolledBack => {
                 "this server's disk was rolled back, for example to a VM snapshot: it lacks \
                  entries that it acknowledged and may not vote; hint: to rejoin as a new \
-                 member, stop it, delete `server` in its data directory, start it again and \
-                 run `stead operator grow`"
+                 member, stop it, move `server` out of its data directory, start it again and run \
+                 `stead operator grow`"
             }
             Self::LeaderRolledBack => {
                 "this server has entries that the leader lacks because the leader's disk was \
                  rolled back, for example to a VM snapshot; hint: to continue from the \
-                 leader's data, stop this server, delete `server` in its data directory and \
-                 start it again; to continue from this server's data instead, stop the leader \
-                 and run `stead operator raft recover` here"
+                 leader's data, stop this server, move `server` out of its data directory and \
+                 start it again; to continue from this server's data instead, stop the leader and \
+                 run `stead operator raft recover` here"
             }
         }
     }

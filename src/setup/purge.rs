@@ -167,7 +167,7 @@ pub(crate) fn check_layout() -> anyhow::Result<()> {
     match paths.iter().find(|path| path.exists() && is_purged(path) && has_files(path, 0)) {
         Some(path) => anyhow::bail!(
             "nothing was changed, because the data in {} would be deleted with the agent's state\n\
-             hint: run `sudo stead setup -remove`, and move or delete that directory first",
+             hint: run `sudo stead setup -remove`, and move that directory elsewhere first",
             path.display()
         ),
         None => Ok(()),

@@ -65,13 +65,16 @@ pub fn hint(reason: &str) -> Option<String> {
     }
     let block = match kind {
         FilterKind::NamedVolume => {
-            let hint = "the job waits for the node that has its volume; `stead volume status` lists \
-                        the volumes, and after `stead volume delete` the job gets an empty one";
+            let hint = "the job waits for the node that has its volume; start that host, or join \
+                it with `stead setup -join`, and `stead job move JOB NODE` can move both; if it \
+                is lost, use `stead job failover` or `stead backup restore`; after `stead volume \
+                delete` the job gets an empty one";
             return Some(hint.to_owned());
         }
         FilterKind::StickyVolume => {
-            let hint = "the group waits for the volume that it has claimed; to use another, run \
-                        `stead volume claim list` and `stead volume claim delete`";
+            let hint = "the group waits for the volume that it has claimed; start its node or \
+                restore a backup to keep the data; to use another, run `stead volume claim list` \
+                and `stead volume claim delete`";
             return Some(hint.to_owned());
         }
         FilterKind::WrongDatacenter | FilterKind::WrongNodePool | FilterKind::NodeUnavailable => {

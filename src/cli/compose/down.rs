@@ -128,14 +128,20 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
     for image in images(&args, &job.id, stored.as_ref(), project.as_ref()) {
         remove_image(remover, &image, nodes.first()).await?;
     }
-    if volumes.is_empty() {
-        if args.volumes && stored.is_none() && files.is_named_only() {
-            output::note("No volume was deleted, because the project's files were not found");
-            output::note("hint: pass them with -f, or use `stead volume delete`");
-        }
-        return Ok(0);
+    if !volumes.is_empty() {
+        return remove_volumes(&args, remover, &volumes, nodes).await;
     }
-    remove_volumes(&args, remover, &volumes, nodes).await
+    if args.volumes && stored.is_none() && files.is_named_only() {
+        note_unknown_volumes();
+    }
+    Ok(0)
+}
+
+fn note_unknown_volumes() {
+    output::note("No volume was deleted, because the project's files were not found");
+    output::note(
+        "hint: pass them with -f, or move the volumes to the trash with `stead volume delete`",
+    );
 }
 
 /// Deletes the job's variables, and the stored project unless it is the only copy of its files.
@@ -181,7 +187,7 @@ async fn remove_volumes(
     }
     if args.volumes && nodes.is_empty() && !listed.is_empty() {
         return Err(Failure::new("No volume was deleted, because several nodes have such volumes")
-            .hint("delete them by ID with `stead volume delete`"));
+            .hint("move them to the trash by ID with `stead volume delete`"));
     }
     Ok(code)
 }
@@ -398,7 +404,7 @@ async fn delete(remover: Remover<'_>, stub: &HostVolumeStub, no_trash: bool) -> 
         }
         Err(ClientError::Status { body, .. }) if body.starts_with(MOUNTED_BY) => {
             output::note(format!(
-                "Kept volume {name}: {body}\nhint: `stead volume delete -force {name}` deletes it anyway"
+                "Kept volume {name}: {body}\nhint: move it to the trash with `stead volume delete -force {name}`"
             ));
         }
         Err(error) => output::note(failed(&format!("Error deleting volume {name}"))(error).text),

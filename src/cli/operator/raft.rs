@@ -126,7 +126,7 @@ async fn recover(is_confirmed: bool, connection: &Connection) -> Outcome {
         list_peers(true, connection).await?;
         output::note(
             "Recovery makes this server a single-server cluster and permanently removes the \
-             other peers. They can rejoin only with an empty data directory.\n\
+             other peers. They can rejoin as new members, and keep their volumes.\n\
              An unreachable peer may still be running: if the other servers have quorum, every \
              write they have accepted since would be lost. Check or stop them first.",
         );

@@ -45,7 +45,7 @@ async fn admit(local: &LocalServer, keys: &ClusterKeys, other: &PeerHello) -> Re
         }
         (None, BootstrapState::Member) if is_former_member(local, other) => {
             let text = "this server was removed from the cluster; hint: to rejoin as a new member, \
-             stop the agent, delete `server` in its data directory and start it again";
+             stop the agent, move `server` out of its data directory and start it again";
             return Err(RpcError::new(ErrorKind::Conflict, text));
         }
         (None, BootstrapState::Member | BootstrapState::Ephemeral) => return Ok(()),
@@ -81,8 +81,8 @@ async fn reject_clone(local: &LocalServer, other: &PeerHello) -> Result<(), RpcE
     let Some(at) = find_clone(local, other).await else { return Ok(()) };
     let text = format!(
         "a running server at {at} has the same ID as this server, so one machine is a \
-         clone of the other; hint: on the clone, stop the agent, delete `server` and \
-         `client` in its data directory and start it again"
+         clone of the other; hint: on the clone, stop the agent, move its data directory aside \
+         and join with a new token"
     );
     Err(RpcError::new(ErrorKind::Conflict, text))
 }

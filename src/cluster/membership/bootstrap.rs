@@ -68,8 +68,8 @@ impl Bootstrapper {
         if self.is_settled() {
             let text = "this server already belongs to a cluster; hint: join the other server to it with \
              `server_join` in its configuration or `stead server join`; to move this server \
-             instead, stop it, delete `server` in its data directory (this discards its \
-             cluster state) and start it with `-join`";
+             instead, stop it, move `server` out of its data directory (that directory has its \
+             jobs and variables) and start it with `-join`";
             return Err(RpcError::new(ErrorKind::Conflict, text));
         }
         self.seeds.lock().unwrap_or_else(PoisonError::into_inner).extend(addresses);
@@ -235,8 +235,8 @@ impl Bootstrapper {
         if !others.is_empty() && self.local.is_known() && self.local.raft.members().len() == 1 {
             tracing::warn!(
                 "this server is already a single-server cluster and does not join {others}; \
-                 hint: stop it and delete `server` in its data directory (tasks keep \
-                 running), or join the other server to this one"
+                 hint: stop it and move `server` out of its data directory (tasks keep running), \
+                 or join the other server to this one"
             );
         }
     }

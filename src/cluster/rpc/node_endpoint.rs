@@ -298,8 +298,9 @@ pub(super) fn authenticate(
     };
     if secret.is_empty() || authenticate.secret_id != *secret {
         let reason = format!(
-            "node {node}: secret does not match its registration; hint: if its data was \
-             restored or copied, start it with an empty `client.state_dir`"
+            "node {node}: secret does not match its registration; hint: copy `secret-id` from a \
+             backup into `client.state_dir`, or move `client-id` out of it to register as a new \
+             node; volumes are kept"
         );
         return Err(RpcError::new(ErrorKind::Denied, reason));
     }

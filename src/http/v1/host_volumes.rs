@@ -164,7 +164,10 @@ pub(super) fn refuse_users(jobs: &[String], if_unused: Option<bool>) -> Result<(
     let noun = if jobs.len() == 1 { "job" } else { "jobs" };
     let mut text = format!("{MOUNTED_BY} the stopped {noun} {}", jobs.join(", "));
     if if_unused.is_none() {
-        text.push_str("; hint: run `stead job stop -purge` first, or `stead volume delete -force`");
+        text.push_str(
+            "; hint: back up any data that the jobs need; then run `stead job stop \
+            -purge` first, or `stead volume delete -force`",
+        );
     }
     Err(HttpError::standard(ErrorKind::Conflict, text))
 }

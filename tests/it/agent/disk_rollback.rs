@@ -60,7 +60,7 @@ fn rolled_back_follower_is_fenced() {
     assert_eq!(leader(&servers[leading]).as_deref(), Some(led.as_str()), "the leader is unchanged");
     eventually("the server reports why it is fenced", || {
         let refused = servers[follower].cli(&["server", "join", "10.88.0.9"]);
-        String::from_utf8_lossy(&refused.stderr).contains("delete `server`").then_some(())
+        String::from_utf8_lossy(&refused.stderr).contains("move `server`").then_some(())
     });
 
     wipe_and_restart(&mut servers[follower]);

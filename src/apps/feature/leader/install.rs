@@ -191,7 +191,8 @@ impl<'a> Draft<'a> {
             Some(volume) => Err(fail(
                 ErrorKind::Conflict,
                 format!(
-                    "the volume `{volume}` exists, and its data is not known to belong to this app; hint: choose another name, or delete the volume"
+                    "the volume `{volume}` exists, and its data is not known to belong to this app; hint: choose \
+                     another name to keep it, or move it to the trash with `stead volume delete`"
                 ),
             )),
         }

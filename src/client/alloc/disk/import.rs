@@ -104,8 +104,8 @@ pub(crate) async fn receive(client: &ClientContext, row: &AllocRow) -> Result<()
                 {
                     return Err(format!(
                         "failed to take over the ephemeral disk: {}; hint: the previous \
-                         allocation still has the data; to start without it, purge the job and \
-                         run it again",
+                         allocation still has the data, so copy it from there with `stead alloc \
+                         fs`; to start without it, purge the job and run it again",
                         error::chain(&error)
                     ));
                 }

@@ -271,8 +271,8 @@ fn compare_options(record: &mut Record, wanted: &NamedVolume, is_declared: bool)
             format!("The {subject} is now stored on disk")
         }
         (None, Some(stored)) if is_tmpfs(stored) => format!(
-            "The {subject} was created as a tmpfs, so a restart empties it; hint: delete it with \
-             `stead volume delete`"
+            "The {subject} was created as a tmpfs, so a restart empties it; hint: copy its files \
+             while the task runs, then run `stead volume delete`"
         ),
         (None, Some(stored)) if is_declared => {
             format!("The {subject} stays on {stored}, although it has no `driver_opts`; {hint}")
@@ -309,7 +309,7 @@ async fn apply_options(
             {
                 return Err(format!(
                     "{subject} holds data on this node, which {mount} would hide; hint: use \
-                     another name, or delete the volume"
+                     another name to keep it, or move it to the trash with `stead volume delete`"
                 ));
             }
             (record.mount, record.is_redacted) = (Some(mount.redacted()), !mount.is_public());

@@ -52,7 +52,8 @@ impl ClientEndpoint {
         match volumes.entry(&volume.node_key()) {
             Some(Entry { record, .. }) if record.phase == Phase::Parked => Err(refusal(&record)),
             Some(Entry { record, .. }) => Err(format!(
-                "the node has another {}; hint: delete it with `stead volume delete {}`",
+                "the node has another {}; hint: if its data is not needed, move it to the trash \
+                 with `stead volume delete {}`",
                 record.subject(),
                 record.volume.id
             )),
@@ -79,7 +80,7 @@ impl ClientEndpoint {
         if record.origin == Origin::Plugin {
             let (path, exists) = (record.path(), |path: &Path| path.symlink_metadata().map(drop));
             if volumes.access(path, IO_TIMEOUT, exists).await.is_ok() {
-                return Err(format!("{} exists; hint: remove or rename it", path.display()));
+                return Err(format!("{} exists; hint: rename it", path.display()));
             }
         }
         save_parked(client, &mut record).await?;

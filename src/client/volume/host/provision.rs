@@ -225,8 +225,8 @@ pub(super) async fn check_volumes_dir(client: &ClientContext) -> Result<(), Stri
     match volumes.access(dir, IO_TIMEOUT, has_any).await {
         Ok(true) => Ok(()),
         Ok(false) => Err(format!(
-            "{} has lost all its volumes; hint: mount its disk, or remove them with `stead volume \
-             delete`",
+            "{} has lost all its volumes; hint: mount its disk or restore a backup; if the data \
+             is lost, remove them with `stead volume delete`",
             dir.display()
         )),
         Err(error) => Err(format!("{}: {error}", dir.display())),

@@ -16,7 +16,10 @@ pub(super) fn deletion_id(volume_id: &str) -> String {
 
 /// Returns the error for a volume whose data cannot be kept.
 pub(super) fn refusal(cause: impl std::fmt::Display) -> String {
-    format!("failed to move its data to the trash: {cause}; hint: -no-trash deletes it at once")
+    format!(
+        "failed to move its data to the trash: {cause}; hint: copy the data that you need; \
+        -no-trash then deletes it at once"
+    )
 }
 
 /// Fails if removing the directory of a built-in plugin would affect another file system.

@@ -166,8 +166,8 @@ impl<'a> Mounts<'a> {
         let (free, total) = (space.available >> 10, space.total >> 20);
         Some(if is_own(space, capacity) {
             format!(
-                "The {subject} is full: {free} KiB of {total} MiB are free; hint: delete data, or \
-                 raise its size limit"
+                "The {subject} is full: {free} KiB of {total} MiB are free; hint: raise its size \
+                 limit, or move files out of it"
             )
         } else {
             format!("The disk of {subject} is full: {free} KiB of {total} MiB are free")

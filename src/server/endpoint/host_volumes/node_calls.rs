@@ -75,8 +75,9 @@ impl Server {
         }
         if self.state().host_volumes_on(node).len() >= MAX_VOLUMES_PER_NODE {
             return Ok(FirstUse::Refused(format!(
-                "the node has reached its limit of {MAX_VOLUMES_PER_NODE} volumes; hint: delete \
-                 unused volumes with `stead volume delete`"
+                "the node has reached its limit of {MAX_VOLUMES_PER_NODE} volumes; hint: move \
+                 volumes to another node with `stead volume move`, or to the trash with `stead \
+                 volume delete`"
             )));
         }
         self.store_host_volume(&volume).await?;
