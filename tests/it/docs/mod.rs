@@ -4,6 +4,7 @@
 //! command line, and `src/agent/config/documented.rs` compares the configuration reference with
 //! the schema.
 
+mod identity;
 mod membership;
 mod packages;
 mod pages;

@@ -181,6 +181,7 @@ fn every_procedure_has_a_test() {
     let tests = [
         include_str!("membership.rs"),
         include_str!("procedures.rs"),
+        include_str!("identity.rs"),
         include_str!("../migrate/guide.rs"),
         include_str!("../image/commands.rs"),
         include_str!("../backup/lost_server.rs"),

@@ -1,0 +1,216 @@
+//! Clones, moves and retires hosts that have a volume, and checks that the data stays reachable and
+//! has one writer.
+
+use std::fs;
+
+use serde_json::json;
+use stead_testkit::lab::{Machines, busybox_archive};
+use stead_testkit::require_root;
+
+use crate::STEAD;
+
+const JOB: &str = r#"job "db" {
+  update { min_healthy_time = "1s" }
+  constraint {
+    attribute = "${node.unique.name}"
+    value     = "NODE"
+  }
+  group "g" {
+    task "t" {
+      driver      = "docker"
+      kill_signal = "SIGKILL"
+      config {
+        image         = "web:1"
+        network_mode  = "none"
+        entrypoint    = ["/bin/busybox", "sleep", "86400"]
+        volume_driver = "local"
+        volumes       = ["rows:/data"]
+      }
+    }
+  }
+}"#;
+const SETUP: &str = ".cargo/bin/stead setup -yes";
+const JOIN: &str = ".cargo/bin/stead setup -yes -join 10.0.0.1 -token $TOKEN";
+const EXEC: &str = "stead alloc exec -i=false -job db /bin/busybox";
+const RUNS: &str = "pgrep -x busybox";
+const IS_IDLE: &str = "[ -z \"$(pgrep -x busybox)\" ]";
+/// Runs an agent that must exit with an error.
+const REFUSED: &str = "timeout 60 stead agent -config /etc/stead 2>&1 || [ $? = 1 ]";
+const POWER_OFF: &str = "systemctl stop stead; stead agent -config /etc/stead -end-tasks";
+const SAVE_DISK: &str = "tar -C / -cf disk.tar --exclude cgroup.hcl var/lib/stead etc/stead \
+    etc/stead.enabled etc/systemd";
+const LOAD_DISK: &str = "tar -C / -xf disk.tar";
+
+/// Creates hosts with their own machine IDs, and a cluster on `server1`.
+fn cluster(others: &[(&str, u8)]) -> Option<Machines> {
+    if !require_root() {
+        return None;
+    }
+    let hosts = [&[("server1", 1)][..], others].concat();
+    let lab = Machines::new(STEAD, &hosts);
+    // The hosts share one cgroup tree, and two of them may have the same allocation.
+    let prepare = r#"tr -d - </proc/sys/kernel/random/uuid >/etc/machine-id; mkdir /etc/stead
+        echo "client { cgroup_parent = \"stead-$(</etc/machine-id)\" }" >/etc/stead/cgroup.hcl"#;
+    for (host, _) in hosts {
+        lab.sh(host, prepare);
+    }
+    fs::write(lab.home().join("db.tar"), busybox_archive(&json!({}))).unwrap();
+    lab.sh("server1", SETUP);
+    lab.follow("guides/nodes", "Accept other agents");
+    lab.sh("server1", "TOKEN=$(stead operator join-token)");
+    Some(lab)
+}
+
+fn wait_until_ready(lab: &Machines, server: &str, node: &str) {
+    lab.wait_for(server, &format!("stead node status | grep ' {node} .*ready'"));
+}
+
+fn load_image(lab: &Machines, server: &str, node: &str) {
+    wait_until_ready(lab, server, node);
+    let token = lab.sh(server, "cat /var/lib/stead/server/management.token");
+    lab.wait_for(node, &format!("NOMAD_TOKEN={} stead image load db.tar", token.trim()));
+}
+
+fn run_database(lab: &Machines, node: &str) {
+    load_image(lab, "server1", node);
+    fs::write(lab.home().join("db.hcl"), JOB.replace("NODE", node)).unwrap();
+    lab.sh("server1", &format!("stead job run db.hcl; {EXEC} sh -c 'echo kept >/data/row'"));
+}
+
+fn wait_for_database(lab: &Machines, server: &str, node: &str) {
+    lab.wait_for(node, RUNS);
+    lab.wait_for(server, &format!("{EXEC} cat /data/row | grep kept"));
+}
+
+#[track_caller]
+fn prints(lab: &Machines, host: &str, script: &str, expected: &str) {
+    let output = lab.sh(host, &format!("exec 2>&1; {script}"));
+    assert!(output.contains(expected), "{script}: {output}");
+}
+
+#[track_caller]
+fn fails(lab: &Machines, host: &str, command: &str, expected: &str) {
+    prints(lab, host, &format!("if {command}; then exit 1; fi"), expected);
+}
+
+/// Returns a cluster whose database is on `client1`, which is off. `client2` has a copy of its disk.
+fn cloned() -> Option<Machines> {
+    let lab = cluster(&[("client1", 11), ("client2", 12)])?;
+    lab.sh("client1", JOIN);
+    run_database(&lab, "client1");
+    // An installation of an earlier release has no record.
+    lab.sh("client1", "rm /var/lib/stead/machine.json; systemctl restart stead");
+    lab.sh("client1", &format!("{POWER_OFF}; {SAVE_DISK}"));
+    lab.sh("client2", LOAD_DISK);
+    Some(lab)
+}
+
+#[test]
+fn a_copied_disk_needs_a_takeover_and_the_former_machine_stays_out() {
+    let Some(lab) = cloned() else { return };
+    prints(&lab, "client2", REFUSED, "last used on another machine");
+    lab.sh("client2", &format!("{IS_IDLE}; echo 'name = \"client1\"' >/etc/stead/name.hcl"));
+    // The former machine becomes unreachable while its task runs.
+    lab.sh("client1", "systemctl start stead");
+    wait_for_database(&lab, "server1", "client1");
+    lab.sh("client1", "systemctl stop stead");
+    lab.follow("guides/nodes", "Move a disk to another machine");
+    wait_for_database(&lab, "server1", "client2");
+
+    lab.sh("client2", "systemctl stop stead");
+    prints(&lab, "client1", &format!("{RUNS}; {REFUSED}"), "belongs to another machine");
+    lab.sh("client1", &format!("{IS_IDLE}; grep kept /var/lib/stead/host_volumes/*/row"));
+    lab.sh("client2", "systemctl start stead");
+    wait_for_database(&lab, "server1", "client2");
+}
+
+#[test]
+fn an_exact_clone_stays_refused_and_can_join_as_a_new_node() {
+    let Some(lab) = cloned() else { return };
+    lab.sh("client1", "cp /etc/machine-id .; systemctl start stead");
+    wait_for_database(&lab, "server1", "client1");
+    prints(&lab, "client2", &format!("cp machine-id /etc; {REFUSED}"), "clone of the other");
+    let take_over = format!("stead node take-over -yes; {REFUSED}");
+    prints(&lab, "client2", &take_over, "clone of the other");
+    lab.sh("client1", "systemctl stop stead");
+    prints(&lab, "client2", REFUSED, "refusing to use");
+    lab.sh("client1", "systemctl start stead");
+
+    lab.sh("client2", JOIN);
+    wait_until_ready(&lab, "server1", "client2");
+    lab.sh("client2", &format!("{IS_IDLE}; grep kept /var/lib/stead/kept-1/host_volumes/*/row"));
+    wait_for_database(&lab, "server1", "client1");
+}
+
+#[test]
+fn an_image_on_which_setup_ran_joins_as_a_new_node() {
+    let Some(lab) = cluster(&[("image", 10), ("client1", 11), ("client2", 12)]) else { return };
+    lab.sh("image", &format!("{SETUP}; stead var put own a=b"));
+    lab.sh("image", "echo 'datacenter = \"cloud\"' >>/etc/stead/stead.hcl");
+    fails(&lab, "image", JOIN, "has a cluster with data");
+    lab.sh("image", &format!("{POWER_OFF}; {SAVE_DISK}"));
+    // A single server starts on any machine, before or after the first-boot script.
+    lab.sh("client1", &format!("{LOAD_DISK}; systemctl start stead; stead var get own; {JOIN}"));
+    lab.sh("client2", &format!("{LOAD_DISK}; {JOIN}; {JOIN}"));
+    lab.sh("image", &format!("systemctl start stead; stead var purge own; {JOIN}"));
+    lab.wait_for("server1", "[ $(stead node status | grep -c 'cloud.*ready') = 3 ]");
+    lab.sh("server1", "[ $(stead server members | grep -c alive) = 1 ]");
+}
+
+#[test]
+fn a_server_or_node_with_a_volume_is_removed_only_on_request_and_can_return() {
+    let Some(lab) = cluster(&[("server2", 2)]) else { return };
+    lab.sh("server2", &format!("{JOIN} -server -client"));
+    run_database(&lab, "server2");
+    let held = "node \"server2\" has volumes: rows";
+    prints(&lab, "server1", "stead operator shrink -to 1", held);
+    lab.sh("server2", "systemctl stop stead");
+    let remove = "stead operator raft remove-peer -peer-id \
+        $(stead operator raft list-peers | awk '/^server2/ { print $2 }')";
+    fails(&lab, "server1", remove, held);
+    lab.wait_for("server1", "(stead server force-leave server2 2>&1 || true) | grep leave-volumes");
+    prints(&lab, "server1", &format!("{remove} -leave-volumes"), held);
+    lab.sh("server2", JOIN);
+    wait_for_database(&lab, "server1", "server2");
+
+    let id = lab.sh("server2", "cat /var/lib/stead/client/client-id");
+    fails(&lab, "server1", "stead node remove -yes server2", held);
+    prints(&lab, "server1", "stead node remove -yes -leave-volumes server2", held);
+    lab.wait_for("server2", IS_IDLE);
+    lab.sh("server1", &format!("stead node remove -undo {id}"));
+    wait_for_database(&lab, "server1", "server2");
+    let purge = format!("stead operator api -X PUT /v1/node/{id}/purge");
+    prints(&lab, "server1", &purge, "has volumes: rows");
+}
+
+#[test]
+fn a_server_moves_with_a_snapshot_and_its_volume_follows() {
+    let Some(lab) = cluster(&[("server9", 9), ("client1", 11)]) else { return };
+    lab.sh("client1", JOIN);
+    run_database(&lab, "server1");
+    prints(&lab, "server1", "stead operator snapshot save first.snap", "has volumes: rows");
+    lab.follow("guides/disaster-recovery", "Save a snapshot");
+    let task = lab.sh("server1", RUNS);
+    lab.follow("guides/disaster-recovery", "Move a server with a snapshot");
+    wait_for_database(&lab, "server9", "server1");
+    assert_eq!(lab.sh("server1", RUNS), task, "the task keeps running");
+
+    load_image(&lab, "server9", "server9");
+    lab.follow("guides/disaster-recovery", "Bring the volumes to the new server");
+    wait_for_database(&lab, "server9", "server9");
+    lab.sh("server1", &format!("{IS_IDLE}; [ -e /var/lib/stead/kept-1/server/raft.db ]"));
+}
+
+#[test]
+fn an_uninstalled_server_joins_after_the_restore_of_its_snapshot() {
+    let Some(lab) = cluster(&[("server9", 9)]) else { return };
+    run_database(&lab, "server1");
+    lab.follow("guides/disaster-recovery", "Save a snapshot");
+    lab.sh("server1", "stead setup -remove -yes");
+    let listen = "printf 'bind_addr = \"10.0.0.9\"\\ntls { rpc = true }' >/etc/stead/cluster.hcl";
+    let restore = "stead operator snapshot restore -passphrase-file passphrase backup.snap";
+    prints(&lab, "server9", &format!("{listen}; {SETUP}; {restore}"), "stead setup -join");
+    lab.sh("server9", "TOKEN=$(stead operator join-token -client)");
+    lab.sh("server1", &JOIN.replace("10.0.0.1", "10.0.0.9"));
+    wait_for_database(&lab, "server9", "server1");
+}
