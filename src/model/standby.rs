@@ -92,6 +92,12 @@ pub fn is_automatic(job: &Job) -> bool {
     !is_system(job) && Settings::parse(&job.meta).ok().flatten().is_some_and(|it| it.is_automatic)
 }
 
+/// Returns whether a task keeps running when this `meta` entry changes. Only a new allocation is
+/// fenced, so automatic failover replaces it.
+pub fn is_live_meta(key: &str, value: &str) -> bool {
+    key == STANDBY_META || key == INTERVAL_META || (key == FAILOVER_META && value == "manual")
+}
+
 /// Returns the reasons to refuse a job.
 pub fn errors(job: &Job) -> Vec<String> {
     let mut errors = Vec::new();

@@ -170,6 +170,7 @@ fn meta<'a>(job: &'a Job, group: &'a TaskGroup, task: &'a Task) -> BTreeMap<&'a 
         .into_iter()
         .flatten()
         .filter(|(key, _)| !(startup::is_live_meta(key) && project::is_project(job)))
+        .filter(|(key, value)| !stead_model::standby::is_live_meta(key, value))
         .map(|(key, value)| (key.as_str(), value.as_str()))
         .collect()
 }

@@ -53,6 +53,10 @@ impl Standby {
     pub const UNAVAILABLE: &'static str = "unavailable";
     /// The source is down or was removed.
     pub const SOURCE_LOST: &'static str = "source-lost";
+    /// The copy is current, but the jobs cannot start on its node.
+    pub const BLOCKED: &'static str = "blocked";
+    /// The job is gone, and its data is still on the source.
+    pub const PAUSED: &'static str = "paused";
     /// A failover is running.
     pub const FAILING_OVER: &'static str = "failing-over";
     /// No job requests the copy, but it may be the only data left.
@@ -60,7 +64,8 @@ impl Standby {
 
     /// Returns whether an operator has to act.
     pub fn has_problem(&self) -> bool {
-        [Self::STALE, Self::UNAVAILABLE, Self::SOURCE_LOST, Self::KEPT].contains(&&*self.status)
+        [Self::STALE, Self::BLOCKED, Self::UNAVAILABLE, Self::SOURCE_LOST, Self::KEPT]
+            .contains(&&*self.status)
     }
 
     /// Returns the age, rounded up to seconds, such as `1m5s`.
@@ -68,6 +73,23 @@ impl Standby {
         let seconds = u32::try_from(self.age_millis?.div_ceil(1000)).unwrap_or(u32::MAX);
         let about = if self.is_age_estimated { "about " } else { "" };
         Some(format!("{about}{}", duration::format(Nanos::from_secs(seconds.into()))))
+    }
+
+    /// Returns the next step for a copy that has a problem.
+    pub fn hint(&self) -> String {
+        let Self { id, job, source, namespace, .. } = self;
+        let flag =
+            if namespace == "default" { String::new() } else { format!("-namespace {namespace} ") };
+        match self.status.as_str() {
+            Self::SOURCE_LOST => {
+                format!("wait for {source} to return, or run `stead job failover {flag}{job}`")
+            }
+            Self::KEPT => format!(
+                "`stead job standby -discard {id}` moves the copy to the trash, from which \
+                 `stead trash restore` recovers it"
+            ),
+            _ => format!("`stead job standby {flag}{job}` shows the cause"),
+        }
     }
 
     /// Describes the copy in one line, such as `current, 12s old on server2`.

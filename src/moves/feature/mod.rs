@@ -25,9 +25,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use futures::FutureExt as _;
 use stead_backup::feature::Backups;
 use stead_feature::{Context, Feature, Route, Store};
+use stead_http::feature_api::JobOrigin;
 use stead_http::node_api::NodeApiResult;
-use stead_model::NodeId;
+use stead_model::{Job, NodeId};
 use stead_operation::phases::Phase as _;
+use stead_state::State;
 use stead_sys::tasks::CancellationToken;
 use stead_update::feature::Updates;
 
@@ -62,7 +64,21 @@ impl Feature for Moves {
 
     fn start(self: Arc<Self>) {
         self.spawn("fencing leases", fence::keep_leases(Arc::clone(&self)));
+        self.while_leading("standby", &self, |it, store| standby::lead(it, store).boxed());
         self.while_leading("moves", &self, |it, store| leader::lead(it, store).boxed());
+    }
+
+    fn admit(&self, job: &mut Job, _: JobOrigin) -> Result<Vec<String>, Vec<String>> {
+        let errors = stead_model::standby::errors(job);
+        if errors.is_empty() { Ok(Vec::new()) } else { Err(errors) }
+    }
+
+    fn warnings(&self, job: &Job, state: Option<&State>) -> Vec<String> {
+        let voters = self
+            .server
+            .as_ref()
+            .map(|it| it.servers_health().iter().filter(|it| it.is_voter).count());
+        standby::warnings::of(job, state, voters)
     }
 
     /// Names host paths, copies in progress, and kept copies.
@@ -74,6 +90,7 @@ impl Feature for Moves {
                 names.extend(view.volumes.iter().map(|name| format!("{name} (move {})", view.id)));
             }
         }
+        names.extend(standby::duty::copies_on(&store.0.state(), node));
         Ok(names)
     }
 }

@@ -38,6 +38,11 @@ pub(super) const ALL: &[Route<Moves>] = routes! { |cx: Moves, r|
     };
     Put "client/moves/write", Management, Node
         => respond(&cx.sessions.worker(r.param("id"))?.write(r.body).await?);
+    Get "standby", Namespace(&[stead_model::acl::Capability::ReadJob]), Leader
+        => respond(&super::standby::status::list(cx, &cx.store()?, r).await);
+    Put "standby/discard", Management, Leader
+        => respond(&super::standby::retire::discard(cx, &cx.store()?, r.param("id")).await?);
+    Put "client/moves/images", Management, Node => respond(&super::standby::images::serve(cx, r.body)?);
     Put "client/moves/clock", Management, Node => respond(&super::standby::age::Stamp::now());
     Put "node-call/fence/renew", Management, Leader => respond(&super::fence::renew(cx, r).await?);
     Put "client/subnets/check", Management, Node

@@ -28,7 +28,7 @@ use tokio::sync::Notify;
 
 use self::leader::check::Checks;
 pub use self::node::{pull_image, release_images};
-pub use self::stored::{ImageQuery, StoredImage, stored_image};
+pub use self::stored::{ImageQuery, StoredImage, keep_images, stored_image};
 use crate::record::Record;
 
 /// The variable with the journal. It exists while an update is in progress.
@@ -50,6 +50,8 @@ pub struct Updates {
     requested: Notify,
     /// The images that this node keeps for the update in progress. Never held across an await.
     held: Mutex<Vec<Image>>,
+    /// The images that this node keeps for other features, by owner. Never held across an await.
+    kept: Mutex<BTreeMap<String, Vec<Image>>>,
     cache: finder::Cache,
 }
 
@@ -85,6 +87,7 @@ impl Updates {
             starting: tokio::sync::Mutex::default(),
             requested: Notify::new(),
             held: Mutex::default(),
+            kept: Mutex::default(),
             cache: finder::Cache::default(),
         }
     }

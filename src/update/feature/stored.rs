@@ -1,5 +1,6 @@
 //! Identifies the image that a task has on a node, without a request to its registry.
 
+use std::sync::PoisonError;
 use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
@@ -76,4 +77,19 @@ pub async fn stored_image(cx: &Updates, query: ImageQuery) -> NodeApiResult<Stor
         id: id.map(|it| it.to_string()),
         digest: digest.map(|it| it.to_string()),
     })
+}
+
+/// Replaces the images that this node keeps for `owner` until the agent exits. They then no longer
+/// depend on the hold of `pull_image`, which any update releases.
+pub fn keep_images(cx: &Updates, owner: String, wanted: &[ImageQuery]) {
+    let find = |query: &ImageQuery| {
+        let platform = query.platform.as_ref().and_then(|text| text.parse().ok());
+        let reference = Reference::Registry(registry_name(&query.image).ok()?);
+        image_store(cx).ok()?.find(&Request::new(reference).for_platform(platform))
+    };
+    let images: Vec<_> = wanted.iter().filter_map(find).collect();
+    cx.held().retain(|held| images.iter().all(|it| it.id != held.id));
+    let mut kept = cx.kept.lock().unwrap_or_else(PoisonError::into_inner);
+    kept.insert(owner, images);
+    kept.retain(|_, images| !images.is_empty());
 }

@@ -41,6 +41,8 @@ pub(crate) fn tied_to(state: &State, node: &NodeId) -> Vec<String> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Placement {
     Nowhere,
+    /// On the source, while the destination is only its standby.
+    Source,
     /// On the destination, to which the claims of the moved volumes pass too.
     Target,
     /// Wherever the remaining claims allow, after the move.
@@ -60,7 +62,11 @@ pub(crate) fn changes(state: &State, journal: &Journal, placement: Placement) ->
         direct(claims, journal, instance, placement);
     }
     // The scheduler also derives claims from allocations, which must not point at the source later.
-    for key in journal.jobs().iter().filter(|_| placement != Placement::Restored) {
+    for key in journal
+        .jobs()
+        .iter()
+        .filter(|_| !matches!(placement, Placement::Source | Placement::Restored))
+    {
         let claims = rows.entry(volume_claims_key(key)).or_default();
         for alloc in allocs_of(state, key) {
             if let Some(node) = state.node(&alloc.node_id) {
@@ -107,10 +113,13 @@ fn direct(row: &mut VolumeClaims, journal: &Journal, instance: &Instance, placem
         Placement::Target => (journal.target.clone(), journal.view.to.clone()),
         Placement::Moved if instance.is_tied => return,
         Placement::Restored if !is_blocked => return,
-        Placement::Restored if instance.is_tied => {
+        Placement::Source if is_blocked || !instance.is_tied => return,
+        Placement::Source | Placement::Restored if instance.is_tied => {
             (journal.source.clone(), journal.view.from.clone())
         }
-        Placement::Moved | Placement::Restored => return row.claims.retain(|it| !is_own(it)),
+        Placement::Source | Placement::Moved | Placement::Restored => {
+            return row.claims.retain(|it| !is_own(it));
+        }
     };
     let claim = VolumeClaim {
         volume: VolumeClaim::MOVED.to_owned(),

@@ -12,6 +12,7 @@ use stead_transfer::passes;
 use stead_update::feature::release_images;
 
 use super::claims::Placement;
+use super::images::Pulls;
 use super::run::{Run, millis_since};
 use super::{images, jobs, plan, relay};
 use crate::feature::protocol::Action;
@@ -20,7 +21,7 @@ use crate::feature::protocol::Action;
 pub(crate) async fn run(run: &mut Run<'_>) -> NodeApiResult<()> {
     let (cx, store) = (run.cx, run.store);
     run.report(&format!("pulling images on {}", run.journal.view.to), 0);
-    images::prepare(run).await?;
+    images::prepare(&Pulls::new(cx, store, &run.journal)).await?;
     let has_data = !run.journal.items.is_empty();
     let total_bytes = if has_data { begin(run).await? } else { 0 };
     if has_data {
@@ -28,7 +29,7 @@ pub(crate) async fn run(run: &mut Run<'_>) -> NodeApiResult<()> {
     }
     run.report("checking the jobs", 0);
     // A task may have restarted with another image during the copy.
-    let pins = images::prepare(run).await?;
+    let pins = images::prepare(&Pulls::new(cx, store, &run.journal)).await?;
     release_images(&cx.updates, &run.remote(&run.journal.target).lookup()?).await;
     plan::check_unchanged(cx, store, &run.journal).await?;
     cx.backups.engine.mute(&run.lease()).await;

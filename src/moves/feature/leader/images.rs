@@ -1,20 +1,22 @@
 //! Gives moved data the images that wrote it. A tag can have another image on each node.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use stead_backup::details::TaskImage;
 use stead_backup::local::uses::owner;
-use stead_feature::fail;
+use stead_feature::{Store, fail};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::{AllocId, Allocation, Job, NodeId, Task, TaskGroup, project, update_policy};
 use stead_sys::error::ErrorKind;
 use stead_update::feature::{ImageQuery, StoredImage, pull_image};
 use stead_update::spec::{self, ImageName};
 
-use super::run::Run;
+use super::remote::Remote;
 use super::users::allocs_of;
+use crate::feature::Moves;
+use crate::feature::journal::Journal;
 use crate::feature::protocol::Action;
 
 /// An image whose digest the job needs on the destination.
@@ -25,8 +27,35 @@ pub(crate) struct Pin {
     pub is_pulled_at_start: bool,
 }
 
+/// One preparation of the images of a plan.
+pub(crate) struct Pulls<'a> {
+    cx: &'a Moves,
+    store: &'a Store,
+    journal: &'a Journal,
+    /// The images that were pulled or looked up on the destination. Never held across an await.
+    used: Mutex<Vec<ImageQuery>>,
+}
+
+impl<'a> Pulls<'a> {
+    pub(crate) fn new(cx: &'a Moves, store: &'a Store, journal: &'a Journal) -> Self {
+        Self { cx, store, journal, used: Mutex::default() }
+    }
+
+    pub(crate) fn into_used(self) -> Vec<ImageQuery> {
+        self.used.into_inner().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn remote<'b>(&'b self, node: &'b NodeId) -> Remote<'b> {
+        Remote { cx: self.cx, store: self.store, node, move_id: &self.journal.view.id }
+    }
+
+    fn note(&self, image: ImageQuery) {
+        self.used.lock().unwrap_or_else(PoisonError::into_inner).push(image);
+    }
+}
+
 /// Pulls the images on the destination, so that a job is not stopped for one that is unavailable.
-pub(super) async fn prepare(run: &Run<'_>) -> NodeApiResult<Vec<Pin>> {
+pub(crate) async fn prepare(run: &Pulls<'_>) -> NodeApiResult<Vec<Pin>> {
     let mut pins = Vec::new();
     for key in run.journal.jobs() {
         let Some(job) = run.store.0.state().job(&key).cloned() else { continue };
@@ -46,7 +75,7 @@ pub(super) async fn prepare(run: &Run<'_>) -> NodeApiResult<Vec<Pin>> {
 
 /// A container task that moves.
 struct Moved<'a> {
-    run: &'a Run<'a>,
+    run: &'a Pulls<'a>,
     job: &'a Job,
     group: &'a TaskGroup,
     task: &'a Task,
@@ -55,7 +84,7 @@ struct Moved<'a> {
 
 impl Moved<'_> {
     async fn prepare(&self, should_run: bool) -> NodeApiResult<Option<Pin>> {
-        let journal = &self.run.journal;
+        let journal = self.run.journal;
         let is_per_node =
             ["${attr.", "${meta.", "${node."].iter().any(|it| self.image.contains(it));
         let is_written = journal.items.iter().any(|item| item.is_written);
@@ -184,14 +213,22 @@ impl Moved<'_> {
         alloc: Option<AllocId>,
         image: &str,
     ) -> NodeApiResult<StoredImage> {
+        if *node == self.run.journal.target {
+            self.run.note(self.query(None, image));
+        }
+        self.run.remote(node).call(Action::Image(self.query(alloc, image))).await
+    }
+
+    fn query(&self, alloc: Option<AllocId>, image: &str) -> ImageQuery {
         let platform = self.option("platform").and_then(Value::as_str).map(str::to_owned);
         let (task, image) = (self.task.name.clone(), image.to_owned());
-        self.run.remote(node).call(Action::Image(ImageQuery { alloc, task, image, platform })).await
+        ImageQuery { alloc, task, image, platform }
     }
 
     async fn pull(&self, image: &str) -> NodeApiResult<()> {
         let (target, mut task) = (self.run.remote(&self.run.journal.target), self.task.clone());
         task.config.get_or_insert_default().insert("image".to_owned(), image.into());
+        self.run.note(self.query(None, image));
         let node = target.lookup()?;
         target.watched(pull_image(&self.run.cx.updates, &node, &task)).await
     }

@@ -81,7 +81,7 @@ pub(crate) async fn place(
             Err(error) => return Err(api_error(&error)),
         }
     }
-    if matches!(placement, Placement::Nowhere | Placement::Moved) {
+    if matches!(placement, Placement::Nowhere | Placement::Source | Placement::Moved) {
         return Ok(());
     }
     let (state, mut keys) = (store.0.state(), Vec::new());

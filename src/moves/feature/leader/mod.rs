@@ -4,12 +4,12 @@ pub(super) mod claims;
 pub(super) mod constraints;
 mod copy;
 pub(super) mod images;
-mod jobs;
+pub(super) mod jobs;
 pub(super) mod plan;
 mod relay;
 pub(super) mod remote;
 mod run;
-mod selection;
+pub(super) mod selection;
 pub(super) mod users;
 
 pub(super) use self::run::lead;

@@ -21,7 +21,7 @@ use super::selection::{Use, User};
 use crate::feature::journal::{Instance, Item, Kind};
 
 /// Returns the allocations of a job and of its runs.
-pub(super) fn allocs_of<'a>(state: &'a State, key: &JobKey) -> Vec<&'a Arc<Allocation>> {
+pub(crate) fn allocs_of<'a>(state: &'a State, key: &JobKey) -> Vec<&'a Arc<Allocation>> {
     let keys = state.children(key).map(|child| child.key()).chain([key.clone()]);
     keys.flat_map(|key| state.allocs_by_job(&key).collect::<Vec<_>>()).collect()
 }
@@ -38,7 +38,7 @@ pub(crate) struct Located {
 }
 
 /// Returns the instances of a job that is not a run of another. `claims` are those that bind it.
-pub(super) fn locate(state: &State, job: &Job, claims: &[VolumeClaim]) -> Vec<Located> {
+pub(crate) fn locate(state: &State, job: &Job, claims: &[VolumeClaim]) -> Vec<Located> {
     let mut found = Vec::new();
     let all = allocs_of(state, &job.key());
     for group in &job.task_groups {
@@ -95,7 +95,7 @@ fn infer_node(
 }
 
 /// Returns the dynamic volumes of a node whose data is local.
-pub(super) fn dynamic_items(state: &State, node: &Node) -> Vec<Item> {
+pub(crate) fn dynamic_items(state: &State, node: &Node) -> Vec<Item> {
     let mut volumes = state.host_volumes_on(&node.id);
     volumes.retain(|it| VolumeLocality::of(node, &it.node_key()) != Some(VolumeLocality::Shared));
     let item = |volume: &stead_model::host_volume::HostVolume| {
@@ -115,14 +115,14 @@ pub(super) fn intern(items: &mut Vec<Item>, item: Item) -> usize {
 
 /// Describes an instance on `node`, and adds its static volumes and host paths to `items`.
 pub(crate) fn user(
-    state: &State,
     job: &Job,
     instance: Instance,
     node: &Node,
     items: &mut Vec<Item>,
 ) -> Option<User> {
     let group = job.group(&instance.group)?;
-    let (mut uses, mut obstacle) = (Vec::new(), obstacle(state, job, group));
+    let of_system = "it is a system job, which has its own data on each node";
+    let (mut uses, mut obstacle) = (Vec::new(), is_system(job).then(|| of_system.to_owned()));
     for used in VolumeUse::of_instance(job, group, instance.index) {
         let located = used.locate(node, &job.namespace);
         if used.name.contains('*') && used.backing == Backing::Local {
@@ -209,14 +209,14 @@ fn is_of(User { instance, .. }: &User, job: &JobRef) -> bool {
     instance.job == JobKey::new(job.namespace.as_str(), job.id.as_str())
 }
 
-/// Returns the reason why the instances of a group cannot be stopped and placed again.
-fn obstacle(state: &State, job: &Job, group: &TaskGroup) -> Option<String> {
+/// Returns the reason why an instance cannot be stopped and placed again.
+pub(crate) fn stop_obstacle(state: &State, instance: &Instance) -> Option<String> {
+    let job = state.job(&instance.job).filter(|job| !is_system(job))?;
+    let group = job.group(&instance.group)?;
     let deployment = state.latest_deployment(&job.key()).filter(|it| {
         !job.stop && (it.job_create_index, it.job_version) == (job.create_index, job.version)
     });
-    let reason = if is_system(job) {
-        "it is a system job, which has its own data on each node"
-    } else if deployment.is_some_and(|it| it.is_active()) {
+    let reason = if deployment.is_some_and(|it| it.is_active()) {
         "its deployment is in progress; hint: retry when the deployment has completed, or revert \
          or stop the job if it cannot be placed"
     } else if deployment.is_some_and(|it| it.status == DeploymentStatus::Failed) {

@@ -46,7 +46,7 @@ impl Stamp {
         let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id");
         Self {
             boot_id: boot_id.unwrap_or_default().trim().to_owned(),
-            since_boot: clock::uptime(),
+            since_boot: clock::boot_time(),
             since_epoch: Duration::from_nanos(clock::unix_nanos().try_into().unwrap_or_default()),
         }
     }

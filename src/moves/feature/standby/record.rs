@@ -18,6 +18,7 @@ use crate::feature::journal::Journal;
 /// Number of attempts of a check-and-set.
 const MAX_ATTEMPTS: usize = 16;
 
+/// `Server::node_data` reads `source`, `error` and the target of `copy` too.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Set {
     pub id: String,
@@ -43,6 +44,12 @@ pub(crate) struct Set {
     pub holders: BTreeSet<NodeId>,
     /// The reason why the last pass failed or was skipped.
     pub error: String,
+    /// The reason why the jobs cannot start on the standby.
+    pub blocker: String,
+    /// Whether an operation on the data got stuck, and the jobs have not been started since.
+    pub is_doubtful: bool,
+    /// Whether the record remains only until its holders have moved their copies to the trash.
+    pub is_retired: bool,
 }
 
 /// A complete copy.
@@ -53,6 +60,8 @@ pub(crate) struct Replica {
     pub plan: Journal,
     pub taken: Taken,
     pub sent_bytes: u64,
+    /// The names of the written items that were not empty.
+    pub filled: BTreeSet<String>,
 }
 
 impl Record for Set {
@@ -75,6 +84,9 @@ impl Set {
             preferred: None,
             holders: BTreeSet::new(),
             error: String::new(),
+            blocker: String::new(),
+            is_doubtful: false,
+            is_retired: false,
         }
     }
 
@@ -88,7 +100,8 @@ impl Set {
 
     /// Returns the sets of a job, one for each node on which it has data.
     pub(crate) fn of_job(state: &State, job: &JobKey) -> Vec<Self> {
-        Self::all(state).into_iter().filter(|set| set.jobs.contains(job)).collect()
+        let own = Self::all(state).into_iter().filter(|set| set.jobs.contains(job));
+        own.filter(|set| !super::duty::is_superseded(state, set)).collect()
     }
 
     /// Changes the stored record with a check-and-set, and returns the result. `change` may be
@@ -132,7 +145,9 @@ impl Set {
     /// Returns whether every job is fenced, so that a failover needs no command.
     pub(crate) fn is_automatic(&self, state: &State) -> bool {
         let mut jobs = self.jobs.iter().filter_map(|key| state.job(key)).peekable();
-        jobs.peek().is_some() && jobs.all(|job| standby::is_automatic(job))
+        jobs.peek().is_some()
+            && jobs.all(|job| standby::is_automatic(job))
+            && !super::duty::is_superseded(state, self)
     }
 
     /// Makes `node` the source after a failover. Can be repeated.
@@ -144,6 +159,8 @@ impl Set {
             (self.next, self.copy, self.preferred) = (None, None, Some(old));
             self.epoch += 1;
             self.error.clear();
+            self.blocker.clear();
+            self.is_doubtful = false;
         }
     }
 }

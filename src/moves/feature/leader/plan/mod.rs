@@ -4,6 +4,7 @@
 
 mod snapshots;
 mod source;
+pub(crate) mod standby;
 mod target;
 
 use std::sync::Arc;
@@ -20,6 +21,23 @@ use crate::feature::Moves;
 use crate::feature::journal::Journal;
 use stead_feature::Store;
 use stead_feature::fail;
+
+/// The use of a plan.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Move,
+    /// The jobs keep running, and later fail over with all their instances on the source.
+    Standby,
+}
+
+impl Purpose {
+    fn verb(self) -> &'static str {
+        match self {
+            Self::Move => "move",
+            Self::Standby => "copy",
+        }
+    }
+}
 
 fn conflict(text: impl Into<String>) -> NodeApiError {
     fail(ErrorKind::Conflict, text)
@@ -57,7 +75,9 @@ pub(crate) async fn plan(
         let text = "invalid request: expected `To` with either `Job` or `Volume`, or else `From`";
         return Err(fail(ErrorKind::Invalid, text));
     }
-    let Some(selected) = source::select(cx, store, request).await? else { return Ok(None) };
+    let Some(selected) = source::select(cx, store, request, Purpose::Move).await? else {
+        return Ok(None);
+    };
     if let Some(node) = find_node(&state, &request.to)? {
         return target::fit(cx, store, &selected, &node).await.map(Some);
     }
@@ -83,7 +103,7 @@ pub(crate) async fn check_unchanged(
     store: &Store,
     journal: &Journal,
 ) -> NodeApiResult<()> {
-    let selected = source::select(cx, store, &journal.request).await?;
+    let selected = source::select(cx, store, &journal.request, Purpose::Move).await?;
     if selected.is_none_or(|selected| selected.outline() != journal.outline) {
         return Err(conflict(
             "the jobs that use the data have changed; hint: run the command again",

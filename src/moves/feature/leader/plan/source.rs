@@ -13,7 +13,7 @@ use stead_sys::error::ErrorKind;
 use stead_sys::text::excerpt;
 use stead_view::MoveRequest;
 
-use super::{conflict, find_node};
+use super::{Purpose, conflict, find_node};
 use crate::feature::Moves;
 use crate::feature::journal::{Item, Kind};
 use crate::feature::leader::remote::Remote;
@@ -27,6 +27,7 @@ const SHORT_ID_LENGTH: usize = 8;
 /// The part of a node that moves.
 #[derive(Debug)]
 pub(super) struct Selected {
+    pub purpose: Purpose,
     pub node: Arc<Node>,
     /// A request that names this node, and a job or a volume of the selection.
     pub request: MoveRequest,
@@ -133,6 +134,7 @@ pub(super) async fn select(
     cx: &Moves,
     store: &Store,
     request: &MoveRequest,
+    purpose: Purpose,
 ) -> NodeApiResult<Option<Selected>> {
     let state = store.0.state();
     let mut located = locate_all(store, &state);
@@ -141,7 +143,14 @@ pub(super) async fn select(
     let (mut items, mut all) = (users::dynamic_items(&state, &node), Vec::new());
     for Located { instance, .. } in located {
         let job = state.job(&instance.job);
-        all.extend(job.and_then(|job| users::user(&state, job, instance, &node, &mut items)));
+        all.extend(job.and_then(|job| users::user(job, instance, &node, &mut items)));
+    }
+    for user in &mut all {
+        if purpose == Purpose::Standby {
+            user.moves_with_job = true;
+        } else if user.obstacle.is_none() {
+            user.obstacle = users::stop_obstacle(&state, &user.instance);
+        }
     }
     let remote = Remote { cx, store, node: &node.id, move_id: "" };
     let inventory = remote.watched(inventory(&cx.backups, &node)).await?;
@@ -167,7 +176,7 @@ pub(super) async fn select(
     let Some(seed) = seed(&survey, &mut request, named) else { return Ok(None) };
     let selection = survey.complete(seed);
     let omissions = selection.users.iter().flat_map(|user| omitted[*user].clone()).collect();
-    let selected = Selected { node, request, survey, found, selection, omissions };
+    let selected = Selected { purpose, node, request, survey, found, selection, omissions };
     check(&selected).map(|()| Some(selected))
 }
 
@@ -206,9 +215,10 @@ fn seed(survey: &Survey, request: &mut MoveRequest, named: Option<usize>) -> Opt
 }
 
 fn check(selected: &Selected) -> NodeApiResult<()> {
+    let verb = selected.purpose.verb();
     for User { instance, obstacle, .. } in selected.users() {
         if let Some(reason) = obstacle {
-            return Err(conflict(format!("failed to move job {}: {reason}", instance.job.id)));
+            return Err(conflict(format!("failed to {verb} job {}: {reason}", instance.job.id)));
         }
     }
     for index in &selected.selection.items {
@@ -218,7 +228,7 @@ fn check(selected: &Selected) -> NodeApiResult<()> {
             Found::NotLocal(reason) | Found::Refused(reason) => reason,
         };
         let (name, node) = (&selected.survey.item(*index).name, &selected.node.name);
-        return Err(conflict(format!("failed to move {name} from {node}: {reason}")));
+        return Err(conflict(format!("failed to {verb} {name} from {node}: {reason}")));
     }
     Ok(())
 }

@@ -20,7 +20,7 @@ use stead_sys::error::ErrorKind;
 use stead_view::{Move, MoveRequest};
 
 use super::source::Selected;
-use super::{conflict, snapshots};
+use super::{Purpose, conflict, snapshots};
 use crate::feature::Moves;
 use crate::feature::journal::{Instance, Item, Journal, Kind, Step};
 use crate::feature::leader::claims::{self, Placement};
@@ -45,6 +45,26 @@ pub(super) async fn fit(
     if !node.is_ready() {
         return Err(conflict(format!("node {} is down, draining or ineligible", node.name)));
     }
+    let mut journal = fit_data(cx, store, selected, node).await?;
+    if !journal.items.is_empty() {
+        // This also refuses a node that has no trash, and would delete data at once.
+        let (here, there) =
+            (trash(&cx.backups, &selected.node).await?, trash(&cx.backups, node).await?);
+        let snapshots = snapshots::following(&journal.items, &here, &there);
+        journal.items.extend(snapshots);
+    }
+    check_placement(store, &journal)?;
+    let remote = Remote { cx, store, node: &node.id, move_id: "" };
+    check_subnets(remote, node, &journal).await.map(|()| journal)
+}
+
+/// Like [`fit`], without update snapshots, and whether or not the jobs can run on `node`.
+pub(super) async fn fit_data(
+    cx: &Moves,
+    store: &Store,
+    selected: &Selected,
+    node: &Arc<Node>,
+) -> NodeApiResult<Journal> {
     let indexes: Vec<usize> = selected.selection.items.iter().copied().collect();
     if indexes.len() > MAX_ITEMS {
         return Err(conflict(format!(
@@ -61,25 +81,21 @@ pub(super) async fn fit(
     let mut copies = Copies::new();
     for ((index, item), there) in indexes.into_iter().zip(items).zip(found) {
         let name = item.name.clone();
-        let copy = decide(item, &selected.found[index], there, selected.request.overwrite);
-        let refused =
-            |reason| conflict(format!("failed to move {name} to {}: {reason}", node.name));
+        let copy = decide(item, &selected.found[index], there, selected);
+        let refused = |reason| {
+            conflict(format!(
+                "failed to {} {name} to {}: {reason}",
+                selected.purpose.verb(),
+                node.name
+            ))
+        };
         copies.extend(copy.map_err(refused)?.map(|item| (index, item)));
     }
-    let mut journal = journal(&store.0.state(), selected, node, &copies)?;
-    if !journal.items.is_empty() {
-        // This also refuses a node that has no trash, and would delete data at once.
-        let (here, there) =
-            (trash(&cx.backups, &selected.node).await?, trash(&cx.backups, node).await?);
-        let snapshots = snapshots::following(&journal.items, &here, &there);
-        journal.items.extend(snapshots);
-    }
-    check_placement(store, &journal)?;
-    check_subnets(remote, node, &journal).await.map(|()| journal)
+    journal(&store.0.state(), selected, node, &copies)
 }
 
 /// Fails if `node` would refuse the subnets or addresses of a project.
-async fn check_subnets(
+pub(super) async fn check_subnets(
     remote: Remote<'_>,
     node: &Arc<Node>,
     journal: &Journal,
@@ -136,9 +152,20 @@ fn placed(item: &Item, node: &Node) -> NodeApiResult<Item> {
 }
 
 /// Returns the item to copy, or `None` if the destination has its own version of read-only data.
-fn decide(item: Item, here: &Found, there: Found, overwrite: bool) -> Result<Option<Item>, String> {
+fn decide(
+    item: Item,
+    here: &Found,
+    there: Found,
+    selected: &Selected,
+) -> Result<Option<Item>, String> {
     let Found::Data(here) = here else { return Ok(None) };
     let path = item.target_path.display();
+    let (overwrite, hint) = match selected.purpose {
+        Purpose::Move => (selected.request.overwrite, "-overwrite moves its content to the trash"),
+        Purpose::Standby => {
+            (!item.is_written, "move its content elsewhere, or name another standby")
+        }
+    };
     let can_stand_in = |there: &Data| {
         if item.is_project_file {
             there.identity == here.identity
@@ -160,9 +187,7 @@ fn decide(item: Item, here: &Found, there: Found, overwrite: bool) -> Result<Opt
             return Err(format!("{path} is a file on one node and a directory on the other"));
         }
         Found::Data(there) if !there.is_empty && !overwrite => {
-            return Err(format!(
-                "{path} is not empty; hint: -overwrite moves its content to the trash"
-            ));
+            return Err(format!("{path} is not empty; hint: {hint}"));
         }
         Found::Data(_) => false,
     };

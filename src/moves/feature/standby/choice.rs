@@ -1,0 +1,113 @@
+//! Chooses the node that keeps a copy.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use stead_feature::{Store, fail};
+use stead_http::node_api::NodeApiResult;
+use stead_model::{Node, NodeId};
+use stead_state::State;
+use stead_sys::error::ErrorKind;
+
+use super::duty;
+use super::record::Set;
+use super::refresh::promptly;
+use crate::feature::Moves;
+use crate::feature::leader::plan::find_node;
+use crate::feature::leader::plan::standby::{Fit, Source};
+
+/// Number of failed passes after which the other nodes get their turn.
+const MAX_FAILURES: u32 = 3;
+/// Number of nodes whose refusal an error quotes.
+const MAX_REASONS: usize = 3;
+
+/// The failed passes to each node since its last success.
+pub(super) type Failures = BTreeMap<NodeId, u32>;
+
+/// Returns the node that the jobs name. After a failover it is the source, and any other will do.
+fn named(state: &State, set: &Set) -> NodeApiResult<Option<Arc<Node>>> {
+    let name = set.settings(state).into_iter().find_map(|it| it.node).unwrap_or_default();
+    Ok(find_node(state, &name)?.filter(|node| node.id != set.source))
+}
+
+/// Returns the nodes to try, the best first.
+fn candidates(state: &State, set: &Set, failures: &Failures) -> NodeApiResult<Vec<Arc<Node>>> {
+    let sets = Set::all(state);
+    let is_usable = |node: &Node| {
+        duty::is_up(state, &node.id) && !duty::is_outdated(&sets, &set.owner, &node.id)
+    };
+    if let Some(node) = named(state, set)? {
+        let text = format!("node {} is down; hint: start it, or name another standby", node.name);
+        return if is_usable(&node) {
+            Ok(vec![node])
+        } else {
+            Err(fail(ErrorKind::Unavailable, text))
+        };
+    }
+    let mut nodes: Vec<Arc<Node>> = state.nodes().cloned().collect();
+    nodes.retain(|node| node.id != set.source && is_usable(node));
+    nodes.retain(|node| node.is_ready() || set.standby() == Some(&node.id));
+    let known = [set.preferred.as_ref(), set.standby(), set.next.as_ref().map(|it| &it.target)];
+    nodes.sort_by_cached_key(|node| {
+        let id = Some(&node.id);
+        (
+            failures.get(&node.id).map_or(0, |count| count / MAX_FAILURES),
+            known.iter().position(|it| *it == id).unwrap_or(known.len()),
+            sets.iter().filter(|other| other.standby() == id).count(),
+            state.allocs_by_node_non_terminal(&node.id).count(),
+            node.name.clone(),
+        )
+    });
+    Ok(nodes)
+}
+
+/// Returns the standby if a directory has become empty since its copy. No other node can check
+/// whether the app has emptied it or its disk is missing.
+fn witness(state: &State, set: &Set, source: &Source) -> Option<Arc<Node>> {
+    let copy = set.copy.as_ref().filter(|copy| !copy.filled.is_subset(&source.filled()))?;
+    state.node(&copy.plan.target).filter(|node| duty::is_up(state, &node.id)).cloned()
+}
+
+/// Returns the plan for the best node that can run the jobs. Without one, a copy that needs a fix
+/// before a failover is better than none, but the data does not leave its node pool for that.
+pub(super) async fn choose(
+    cx: &Moves,
+    store: &Store,
+    set: &Set,
+    source: &Source,
+    failures: &Failures,
+) -> NodeApiResult<Fit> {
+    let state = store.0.state();
+    let is_deploying = is_deploying(&state, set);
+    let is_named = named(&state, set)?.is_some();
+    let pool = state.node(&set.source).map(|node| node.node_pool.clone()).unwrap_or_default();
+    let (mut fallback, mut reasons) = (None, Vec::new());
+    let nodes = match witness(&state, set, source) {
+        Some(node) => vec![node],
+        None => candidates(&state, set, failures)?,
+    };
+    for node in nodes {
+        let has_copy = set.standby() == Some(&node.id);
+        match promptly(&node.name, Box::pin(source.fit(cx, store, &node))).await {
+            Ok(fit) if fit.blocker.is_empty() => return Ok(fit),
+            // The scheduler holds placements back during a deployment.
+            Ok(fit) if has_copy && is_deploying && node.is_ready() => {
+                return Ok(Fit { blocker: set.blocker.clone(), ..fit });
+            }
+            Ok(fit) if has_copy || is_named || node.node_pool == pool => {
+                fallback.get_or_insert(fit);
+            }
+            Ok(fit) => reasons.push(fit.blocker),
+            Err(error) => reasons.push(error.text),
+        }
+    }
+    reasons.truncate(MAX_REASONS);
+    if reasons.is_empty() {
+        reasons.push("no other node is ready; hint: see `stead node status`".to_owned());
+    }
+    fallback.ok_or_else(|| fail(ErrorKind::Conflict, reasons.join("; ")))
+}
+
+pub(super) fn is_deploying(state: &State, set: &Set) -> bool {
+    set.jobs.iter().any(|key| state.latest_deployment(key).is_some_and(|it| it.is_active()))
+}
