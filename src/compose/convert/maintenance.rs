@@ -1,8 +1,10 @@
-//! Converts a service's `x-stead-…` keys to `meta` keys of the same names.
+//! Converts the `x-stead-…` keys of a project and its services to `meta` keys of the same names.
+
+use std::collections::BTreeMap;
 
 use serde_json::Value as Json;
-use stead_model::duration;
 use stead_model::update_policy as policy;
+use stead_model::{duration, standby};
 
 use super::Context;
 use super::hcl::Value;
@@ -26,6 +28,24 @@ pub(super) fn meta(cx: &mut Context<'_>, service: &Service) -> Vec<(String, Valu
         }
     }
     meta
+}
+
+/// Returns the `meta` entries of the job that request a standby copy.
+pub(super) fn standby_meta(cx: &mut Context<'_>) -> Vec<(String, Value)> {
+    let project = cx.project;
+    let given = || {
+        let keys = standby::KEYS.into_iter();
+        keys.filter_map(|(key, name)| Some((key, name, project.extensions.get(name)?)))
+    };
+    let meta: BTreeMap<_, _> =
+        given().map(|(key, _, it)| (key.to_owned(), text(&it.value))).collect();
+    if let Err(invalid) = standby::Settings::parse(&meta)
+        && let Some((_, name, extension)) = given().find(|it| it.0 == invalid.key)
+    {
+        let hint = format!("expected {}", invalid.expected);
+        cx.error(&extension.location, format!("invalid value of `{name}`"), &hint);
+    }
+    meta.into_iter().map(|(key, value)| (key, value.into())).collect()
 }
 
 fn text(value: &Json) -> String {

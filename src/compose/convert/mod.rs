@@ -54,7 +54,7 @@ pub fn convert(project: &Project, options: &Options) -> Result<Conversion, Vec<D
     cx.check_options();
     isolation::report(&mut cx);
     addresses::report(&mut cx);
-    let mut job = job_block(project, options);
+    let mut job = job_block(&mut cx);
     for block in group::convert_all(&mut cx) {
         job.push(block);
     }
@@ -114,12 +114,14 @@ impl Context<'_> {
     }
 }
 
-fn job_block(project: &Project, options: &Options) -> Block {
+fn job_block(cx: &mut Context<'_>) -> Block {
+    let (project, options) = (cx.project, cx.options);
     let mut job = Block::labelled("job", &project.name);
     job.set_some("namespace", options.namespace.as_deref());
     job.comment("Keeps the names of the services within the project, and applies `memory_max`.");
     let mut meta = vec![(PROJECT_META.to_owned(), project.name.as_str().into())];
     meta.extend(isolation::job_meta(project));
+    meta.extend(maintenance::standby_meta(cx));
     job.push(Block::map("meta", meta));
     if let Some(node) = &options.node {
         job.comment("The services reach each other over the bridge of one node.");

@@ -158,6 +158,10 @@ fn unknown_key(key: &str, node: &Node, parent: &str, fields: &[Field]) -> Diagno
     if node.str("image").is_some() {
         return error.with_hint("put each service directly under the top-level key `services`");
     }
+    if stead_model::standby::KEYS.iter().any(|it| it.1 == key) {
+        return error
+            .with_hint("move it to the top level, because a project fails over as a whole");
+    }
     let otherwise = if key.starts_with("x-") {
         "stead's extensions are `x-stead-auto-update` and `x-stead-backup` in a service, and \
          `x-stead-public` in the long form of a port"

@@ -116,8 +116,11 @@ pub(super) const PROJECT: Shape = Object(&[
     key("secrets", Named(&Short(expand::resource, &FILE_OBJECT))),
     key("configs", Named(&Short(expand::resource, &FILE_OBJECT))),
     key("x-stead-app", APP),
+    key("x-stead-failover", Text),
     key("x-stead-isolate", Bool),
     key("x-stead-login", Text),
+    key("x-stead-standby", Text),
+    key("x-stead-standby-interval", Text),
     refused("models", Any, MODEL),
 ]);
 

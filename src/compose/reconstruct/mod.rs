@@ -57,6 +57,11 @@ pub fn reconstruct(job: &Job, variables: &BTreeMap<String, Items>) -> Definition
     if let Some(choice) = job.meta.get(ISOLATION_META) {
         file[isolation::KEY] = json!(choice != "false");
     }
+    for (key, name) in stead_model::standby::KEYS {
+        if let Some(value) = job.meta.get(key) {
+            file[name] = json!(value.replace('$', "$$"));
+        }
+    }
     let yaml = crate::load::to_raw_yaml(&file);
     definition.files.0.insert(MAIN_FILE.to_owned(), format!("{HEADER}\n{yaml}"));
     if definition.settings.directory.is_some() {
