@@ -115,6 +115,7 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
     render::list(&args.format, &columns, &rows)?.iter().for_each(output::line);
     if args.format == "table" && states.is_empty() {
         print_problems(&stack, &hidden, &routes);
+        crate::job::standby::print_notes(&stack.client, &stack.job).await;
     }
     Ok(0)
 }

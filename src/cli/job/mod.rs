@@ -17,6 +17,7 @@ pub(super) mod restart;
 pub(super) mod run;
 mod scale;
 pub(super) mod source;
+pub(super) mod standby;
 pub(super) mod status;
 pub(super) mod stop;
 mod upgrade;
@@ -58,6 +59,7 @@ pub(super) enum Command {
     Promote(promote::Args),
     Eval(eval::Args),
     Move(super::moves::JobArgs),
+    Standby(standby::Args),
     ReleaseVolumes(volumes::Args),
 }
 
@@ -88,6 +90,7 @@ pub(super) async fn perform(command: Command, connection: &Connection) -> Outcom
         Command::Promote(args) => promote::run(args, connection).await,
         Command::Eval(args) => eval::run(args, connection).await,
         Command::Move(args) => super::moves::job(args, &connection.client()).await,
+        Command::Standby(args) => standby::run(args, connection).await,
         Command::ReleaseVolumes(args) => volumes::run(args, connection).await,
     }
 }

@@ -68,6 +68,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         return Ok(0);
     }
     super::volumes::print_claims(&client, &target, args.verbose).await;
+    super::standby::print_section(&client, &target).await;
     let summary: JobSummary = target.get(&client, "/summary", context).await?;
     if job.periodic.is_some() || parameters(&job).is_some() {
         print_children(&client, &job, &summary.children.unwrap_or_default(), args.verbose).await?;

@@ -6,6 +6,7 @@ mod clocks;
 mod disks;
 mod drift;
 mod mesh;
+mod standby;
 mod updates;
 
 use std::path::Path;
@@ -35,11 +36,12 @@ pub(super) fn findings(config: &Config) -> Vec<Finding> {
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
         return Vec::new();
     };
-    let (backups, allocs, updates, alerts, tunnel) = runtime.block_on(async {
+    let (backups, allocs, updates, copies, alerts, tunnel) = runtime.block_on(async {
         tokio::join!(
             get::<BackupOverview>(&socket, "/v1/backup/status"),
             get(&socket, "/v1/allocations?namespace=*"),
             get(&socket, "/v1/updates?namespace=*"),
+            get::<Vec<stead_view::Standby>>(&socket, "/v1/standby?namespace=*"),
             get(&socket, "/v1/alerts"),
             async {
                 if config.client.is_some() {
@@ -64,6 +66,7 @@ pub(super) fn findings(config: &Config) -> Vec<Finding> {
         let faults = runtime.block_on(get::<Vec<String>>(&socket, "/v1/alerts/clocks"));
         findings.extend(evaluate(clocks::CHECK, faults, |it| clocks::findings(it)));
     }
+    findings.extend(evaluate(standby::CHECK, copies, |it| standby::findings(it)));
     findings.extend(evaluate(alerts::CHECK, alerts, alerts::findings));
     findings.extend(evaluate(mesh::CHECK, tunnel, mesh::findings));
     if config.client.is_some() {
