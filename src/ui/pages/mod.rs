@@ -26,6 +26,7 @@ mod search;
 mod servers;
 mod services;
 mod settings_form;
+mod standby;
 pub(crate) mod terminal;
 mod updates;
 mod variables;
@@ -61,6 +62,7 @@ const AREAS: &[&[Route]] = &[
     variables::ROUTES,
     backups::ROUTES,
     data::ROUTES,
+    standby::ROUTES,
     checklist::ROUTES,
     catalog::ROUTES,
     updates::ROUTES,

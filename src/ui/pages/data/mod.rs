@@ -52,7 +52,7 @@ async fn volume_files(cx: &Context) -> Result<Page> {
 }
 
 async fn tab(cx: &Context) -> Result<Page> {
-    let (_, page) = project::frame(cx, "Data").await?;
+    let (view, page) = project::frame(cx, "Data").await?;
     if !cx.query.get("volume").is_empty() {
         return Ok(page.fixed().body(files::browser(cx).await?));
     }
@@ -79,6 +79,7 @@ async fn tab(cx: &Context) -> Result<Page> {
         @if is_admin { .buttons { (link_button(Icon::BACKUPS, "Set up backups", "/ui/backups/setup")) } }
     };
     let list = cluster::lazy("data-volumes", &url, &html! { p.muted { "Measuring…" } });
+    let standby = project::standby::card(cx, &view).await?;
     Ok(page.refresh(REFRESH_INTERVAL).body(html! {
         @if is_off { (notice(Tone::Warning, "No backups", &set_up)) }
         @if let Some(running) = &status.running { (backups::progress(running, may_run, cx.now)) }
@@ -86,6 +87,7 @@ async fn tab(cx: &Context) -> Result<Page> {
             @if problem.is_severe { (backups::problem_notice(&problem)) }
         }
         div id="data" { (card_with("Volumes", &buttons, &list)) }
+        (standby)
     }))
 }
 

@@ -35,7 +35,11 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
         return Box::pin(project::overview::page(cx)).await;
     }
     let (job, assessed, mut page) = assessed_frame(cx, "Overview").await?;
-    if !assessed.health.problems.is_empty() || assessed.job.deployment.is_some() {
+    let standby = crate::pages::standby::card(cx).await;
+    if !assessed.health.problems.is_empty()
+        || assessed.job.deployment.is_some()
+        || !standby.0.is_empty()
+    {
         page = page.refresh(COUNTDOWN_INTERVAL);
     }
     let problems = problems(cx, &assessed).await;
@@ -49,7 +53,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
             (figures)
             .split.job-layout {
                 .stack { (history) (tasks) }
-                .stack { (addresses) (details(&job)) }
+                .stack { (addresses) (standby) (details(&job)) }
                 .stack { (usage) }
             }
         }));
@@ -69,7 +73,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
         (deployment)
         .split.job-layout {
             .stack { (groups) (recent_allocations(cx, &allocs)) }
-            .stack { (addresses) (details(&job)) }
+            .stack { (addresses) (standby) (details(&job)) }
             .stack { (usage) }
         }
     }))

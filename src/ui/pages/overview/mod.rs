@@ -41,8 +41,12 @@ async fn overview(cx: &Context) -> Result<Page> {
     let routes = super::ingress::routes(cx, "*", "").await;
     let mut of_cluster = cluster.problems();
     of_cluster.extend(super::ingress::failures(&routes));
-    let (backups, alerts) = tokio::join!(super::backups::failures(cx), super::alerts::failures(cx));
-    of_cluster.extend(backups.into_iter().chain(alerts));
+    let (backups, copies, alerts) = tokio::join!(
+        super::backups::failures(cx),
+        super::standby::failures(cx),
+        super::alerts::failures(cx)
+    );
+    of_cluster.extend(backups.into_iter().chain(copies).chain(alerts));
     let mut items: Vec<Item<'_>> = Vec::new();
     for (id, subject, problem) in &of_cluster {
         items.push(Item { id: id.clone(), subject: subject.clone(), problem });

@@ -12,6 +12,7 @@ mod frame;
 pub(crate) mod overview;
 mod paste;
 pub(crate) mod plan;
+pub(crate) mod standby;
 mod versions;
 
 use axum::http::StatusCode;
@@ -50,6 +51,8 @@ pub(super) const ROUTES: &[Route] = &[
     action!("projects/*/domains", domains::submit),
     action!("projects/*/domains/apply", domains::submit),
     raw!("projects/*/domains/dns", domains::dns),
+    action!("projects/*/standby", standby::submit),
+    action!("projects/*/standby/apply", standby::submit),
     page!("projects/*/versions", versions::page),
     action!("projects/*/revert", versions::revert),
     action!("projects/*/revert/apply", versions::revert),

@@ -28,7 +28,8 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
     let (view, assessed, mut page) = assessed_frame(cx, "Overview").await?;
     let repository = crate::pages::git::project_card(cx, &view).await;
-    if !assessed.health.problems.is_empty() || !repository.0.is_empty() {
+    let standby = crate::pages::standby::card(cx).await;
+    if !assessed.health.problems.is_empty() || !repository.0.is_empty() || !standby.0.is_empty() {
         page = page.refresh(REFRESH_INTERVAL);
     }
     let job: Option<Job> = cx.api.optional(&jobs::api_path(cx, "")).await?;
@@ -60,6 +61,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
             .stack { (services(cx, &view, job.as_ref(), &allocs)) (notes) (updates) }
             .stack {
                 (addresses)
+                (standby)
                 (repository)
                 (details(cx, &view, job.is_some(), &allocs))
             }
