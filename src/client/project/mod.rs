@@ -60,6 +60,11 @@ impl Projects {
         self.desired.get_or_init(|| desired);
     }
 
+    /// Returns the allocations that the servers assign, which are `None` before their first response.
+    pub(crate) fn desired(&self) -> Option<watch::Receiver<Option<Arc<DesiredAllocs>>>> {
+        self.desired.get().cloned()
+    }
+
     /// Records the progress of an allocation's tasks.
     pub(crate) fn publish(&self, alloc: &Arc<Allocation>, tasks: BTreeMap<String, Progress>) {
         for (task, _) in tasks.iter().filter(|(_, progress)| progress.is_running()) {

@@ -7,6 +7,7 @@
 mod arrival;
 pub mod declared;
 mod disks;
+mod failover;
 mod paths;
 
 use std::path::{Path, PathBuf};
@@ -82,6 +83,7 @@ pub(crate) async fn admit(
     writable: &[PathBuf],
     emit: &impl Fn(TaskEventKind),
 ) -> StartPermit {
+    failover::confirm(client, task_ref, emit).await;
     let (data, mut reported) = (data_paths(client, &sources), String::new());
     let (nested, mut retry) = (needs_nested_mounts(task_ref.task), Retry::default());
     loop {
