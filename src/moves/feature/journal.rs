@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use stead_backup::pins::UPGRADE_HINT;
 use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
 use stead_model::host_volume::HostVolume;
 use stead_model::{Index, JobKey, NodeId};
 pub(super) use stead_operation::phases::MovePhase as Step;
+use stead_operation::{Lease, LeasedVolume};
 use stead_view::{Move, MoveRequest};
 
 use super::leader::constraints::Substitution;
@@ -158,6 +160,29 @@ impl Journal {
         keys.sort();
         keys.dedup();
         keys
+    }
+
+    /// Returns the lease on the jobs, their written data and both nodes.
+    pub(super) fn lease(&self, kind: &str, id: &str) -> Lease {
+        let mut lease = Lease::new(kind, id);
+        lease.jobs.extend(self.jobs());
+        lease.nodes.extend([self.source.clone(), self.target.clone()]);
+        for item in self.items.iter().filter(|item| item.is_written) {
+            let namespace = item.volume().map(|it| it.namespace.clone()).unwrap_or_default();
+            lease.volumes.insert(LeasedVolume { namespace, name: item.name.clone() });
+        }
+        lease
+    }
+
+    /// Describes the pinned images.
+    pub(super) fn pin_notices(&self) -> Vec<String> {
+        let notice = |Pin { image, .. }: &Pin| {
+            format!(
+                "job {} is pinned to the build of {} that wrote its data; {UPGRADE_HINT}",
+                image.job.id, image.reference
+            )
+        };
+        self.pins.iter().map(notice).collect()
     }
 
     /// Returns whether both moves concern one job or the same data.

@@ -9,6 +9,7 @@
 //! The engine of `stead_operation` runs and journals the phases, so any leader can end a move.
 //! The data travels over the connections that nodes have opened to the servers.
 
+mod failover;
 mod fence;
 mod journal;
 mod leader;
@@ -44,6 +45,8 @@ pub struct Moves {
     updates: Arc<Updates>,
     /// Held while a request checks and writes journals.
     requests: tokio::sync::Mutex<()>,
+    /// Likewise for failovers, which must not wait while a move is planned on a lost node.
+    failover_requests: tokio::sync::Mutex<()>,
     /// The moves that this leader drives, by ID. Never held across an await.
     live: Mutex<BTreeMap<String, Arc<Live>>>,
     sessions: node::Sessions,
@@ -65,6 +68,7 @@ impl Feature for Moves {
     fn start(self: Arc<Self>) {
         self.spawn("fencing leases", fence::keep_leases(Arc::clone(&self)));
         self.while_leading("standby", &self, |it, store| standby::lead(it, store).boxed());
+        self.while_leading("failovers", &self, |it, store| failover::lead(it, store).boxed());
         self.while_leading("moves", &self, |it, store| leader::lead(it, store).boxed());
     }
 
@@ -103,6 +107,7 @@ impl Moves {
             backups: Arc::clone(backups),
             updates: Arc::clone(updates),
             requests: tokio::sync::Mutex::default(),
+            failover_requests: tokio::sync::Mutex::default(),
             live: Mutex::default(),
             sessions: node::Sessions::default(),
         }

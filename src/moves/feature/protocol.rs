@@ -61,6 +61,10 @@ pub(super) enum Action {
     Discard,
     /// Deletes the source's parked volumes at once.
     Destroy,
+    /// Fails if a task can write the source's items.
+    CheckUnused(Vec<Item>),
+    /// Holds the items that a failover has replaced, and moves them to the trash.
+    Retire(Vec<Item>),
     /// Returns the trash entries that the move has created on the node.
     Trashed,
 }

@@ -13,6 +13,7 @@ use stead_sys::error::ErrorKind;
 use stead_sys::text::excerpt;
 use stead_view::{Move, MoveRequest};
 
+use super::failover::routes as failovers;
 use super::journal::{Journal, Step};
 use super::leader::plan;
 use super::{Moves, node};
@@ -24,6 +25,10 @@ const MAX_ENDED_MOVES: usize = 20;
 const ID_LENGTH: usize = 8;
 
 pub(super) const ALL: &[Route<Moves>] = routes! { |cx: Moves, r|
+    Get "failovers", Operator(Read), Leader
+        => respond(&failovers::list(cx, &cx.store()?, r.param("id"))?);
+    Put "failovers", Management, Leader
+        => respond(&failovers::start(cx, &cx.store()?, decode(r.body)?).await?);
     Get "moves", Operator(Read), Leader => respond(&list(cx, &cx.store()?, r.param("id"))?);
     Put "moves", Management, Leader => respond(&start(cx, &cx.store()?, r).await?);
     Put "moves/cancel", Management, Leader

@@ -136,7 +136,7 @@ fn direct(row: &mut VolumeClaims, journal: &Journal, instance: &Instance, placem
 }
 
 /// Returns the write that puts the record of `item` on `node`, unless it is there.
-pub(super) fn relocation(
+pub(crate) fn relocation(
     state: &State,
     journal: &Journal,
     item: &Item,

@@ -41,7 +41,7 @@ pub(crate) fn names(job: &Job, node: &Node) -> bool {
 }
 
 /// Returns the rewritten job, or `None` if it needs no change.
-pub(super) fn rewrite(job: &Job, all: &[Substitution]) -> Option<Job> {
+pub(crate) fn rewrite(job: &Job, all: &[Substitution]) -> Option<Job> {
     let mut new = job.clone();
     let of_groups = new.task_groups.iter_mut().flat_map(|group| {
         let of_tasks = group.tasks.iter_mut().flat_map(|task| &mut task.constraints);

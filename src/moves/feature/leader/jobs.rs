@@ -23,7 +23,7 @@ const START_TIMEOUT: Duration = Duration::from_mins(15);
 /// Attempts to write claims that allocations change at the same time.
 const CLAIM_ATTEMPTS: usize = 5;
 
-fn allocs<'a>(state: &'a State, instance: &Instance) -> Vec<&'a Arc<Allocation>> {
+pub(crate) fn allocs<'a>(state: &'a State, instance: &Instance) -> Vec<&'a Arc<Allocation>> {
     let mut all = allocs_of(state, &instance.job);
     all.retain(|it| {
         it.task_group == instance.group && it.index().unwrap_or_default() == instance.index
@@ -32,14 +32,14 @@ fn allocs<'a>(state: &'a State, instance: &Instance) -> Vec<&'a Arc<Allocation>>
 }
 
 /// Returns the allocations of the move's instances that have not ended on the source.
-pub(super) fn on_source<'a>(state: &'a State, journal: &Journal) -> Vec<&'a Arc<Allocation>> {
+pub(crate) fn on_source<'a>(state: &'a State, journal: &Journal) -> Vec<&'a Arc<Allocation>> {
     let all = journal.instances.iter().flat_map(|instance| allocs(state, instance));
     all.filter(|alloc| alloc.node_id == journal.source && !alloc.is_client_terminal()).collect()
 }
 
 /// Returns the allocations that were placed on the source during the move, up to the index `until`.
 /// Their tasks may be waiting to start on the old copy of a volume.
-pub(super) fn latecomers<'a>(
+pub(crate) fn latecomers<'a>(
     state: &'a State,
     journal: &Journal,
     until: Index,
@@ -110,7 +110,7 @@ pub(super) fn has_batch_runs(state: &State, journal: &Journal) -> bool {
     on_source(state, journal).iter().any(is_batch)
 }
 
-pub(super) async fn await_batch_runs(store: &Store, journal: &Journal) -> NodeApiResult<()> {
+pub(crate) async fn await_batch_runs(store: &Store, journal: &Journal) -> NodeApiResult<()> {
     let ended = wait(store, BATCH_TIMEOUT, |state| (!has_batch_runs(state, journal)).then_some(()));
     let text = "a batch job that uses the data did not complete within an hour; hint: stop it";
     ended.await.ok_or_else(|| fail(ErrorKind::Conflict, text))
@@ -118,7 +118,7 @@ pub(super) async fn await_batch_runs(store: &Store, journal: &Journal) -> NodeAp
 
 /// Registers the jobs again that need a pin, or whose constraints name the source. An undo passes
 /// no `substitutions`.
-pub(super) async fn rewrite(
+pub(crate) async fn rewrite(
     store: &Store,
     journal: &Journal,
     substitutions: &[Substitution],
@@ -143,8 +143,8 @@ pub(super) async fn rewrite(
     Ok(())
 }
 
-/// Waits until the instances have started on the destination. Returns `false` after a timeout.
-pub(super) async fn await_started(store: &Store, journal: &Journal) -> bool {
+/// Waits until the instances have started on the destination.
+pub(crate) async fn await_started(store: &Store, journal: &Journal) -> NodeApiResult<()> {
     let is_started = |alloc: &&Arc<Allocation>| {
         alloc.node_id == journal.target
             && alloc.create_index > journal.planned_index
@@ -154,11 +154,15 @@ pub(super) async fn await_started(store: &Store, journal: &Journal) -> bool {
         let mut wanted = journal.instances.iter().filter(|instance| instance.should_run);
         wanted.all(|instance| allocs(state, instance).iter().any(is_started)).then_some(())
     });
-    started.await.is_some()
+    let text = format!(
+        "the jobs did not start on {} within 15 minutes; hint: see `stead job status`",
+        journal.view.to
+    );
+    started.await.ok_or_else(|| fail(ErrorKind::Internal, text))
 }
 
 /// Waits until the groups of the running instances are healthy.
-pub(super) async fn await_healthy(store: &Store, journal: &Journal) -> NodeApiResult<()> {
+pub(crate) async fn await_healthy(store: &Store, journal: &Journal) -> NodeApiResult<()> {
     let observe = |job: JobKey| async move {
         let own = journal.instances.iter().filter(|it| it.should_run && it.job == job);
         let groups = Groups { names: own.map(|it| it.group.clone()).collect(), job };

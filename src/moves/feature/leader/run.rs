@@ -7,15 +7,13 @@ use std::time::Instant;
 use futures::FutureExt as _;
 use serde::de::DeserializeOwned;
 use stead_alert::Event;
-use stead_backup::pins::UPGRADE_HINT;
 use stead_feature::{Store, api_error, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::NodeId;
 use stead_operation::feature::jobs::stop_allocs;
 use stead_operation::feature::{Operation, Request, drive_all, load};
 use stead_operation::phases::Phase as _;
-use stead_operation::{Cause, Lease, LeasedVolume};
-use stead_sys::error::ErrorKind;
+use stead_operation::{Cause, Lease};
 use stead_view::{Move, TrashEntry, trash_notice};
 
 use super::claims::{self, Placement};
@@ -23,7 +21,7 @@ use super::remote::Remote;
 use super::{copy, jobs};
 use crate::feature::journal::{Journal, Step};
 use crate::feature::protocol::Action;
-use crate::feature::{Live, Moves, Progress};
+use crate::feature::{Live, Moves, Progress, failover};
 
 /// Drives the moves during one term.
 pub(crate) async fn lead(cx: &Arc<Moves>, store: &Store) {
@@ -65,15 +63,7 @@ impl Operation for Run<'_> {
     type Phase = Step;
 
     fn lease(&self) -> Lease {
-        let journal = &self.journal;
-        let mut lease = Lease::new(Step::KIND, &journal.view.id);
-        lease.jobs.extend(journal.jobs());
-        lease.nodes.extend([journal.source.clone(), journal.target.clone()]);
-        for item in journal.items.iter().filter(|item| item.is_written) {
-            let namespace = item.volume().map(|it| it.namespace.clone()).unwrap_or_default();
-            lease.volumes.insert(LeasedVolume { namespace, name: item.name.clone() });
-        }
-        lease
+        self.journal.lease(Step::KIND, &self.journal.view.id)
     }
 
     fn phase(&self) -> Step {
@@ -146,6 +136,11 @@ impl Run<'_> {
         self.live.update(|now| *now = progress);
     }
 
+    /// Returns whether a failover has taken the jobs from the source.
+    fn is_superseded(&self) -> bool {
+        failover::has_superseded(&self.store.0.state(), &self.journal.view.id)
+    }
+
     /// Sends a request. Returns `None` if the move has no data, or no longer waits for the node. A
     /// node that was removed may still return, so only an operator can give it up.
     async fn call<T: DeserializeOwned>(
@@ -156,6 +151,7 @@ impl Run<'_> {
         let (remote, id) = (self.remote(node), &self.journal.view.id);
         match remote.lookup() {
             _ if self.journal.items.is_empty() => Ok(None),
+            _ if *node == self.journal.source && self.is_superseded() => Ok(None),
             Err(_) if self.live.is_abandoned.load(Ordering::Relaxed) => Ok(None),
             _ => remote.call(action).await.map(Some).map_err(|error| {
                 let is_locked = matches!(self.journal.step, Step::Switch | Step::Undo);
@@ -195,12 +191,8 @@ impl Run<'_> {
 
     /// Adds the pinned images to the result.
     fn note_pins(&mut self) {
-        let Journal { view, pins, .. } = &mut self.journal;
-        for image in pins.iter().map(|pin| &pin.image) {
-            let notice = format!(
-                "job {} is pinned to the build of {} that wrote its data; {UPGRADE_HINT}",
-                image.job.id, image.reference
-            );
+        for notice in self.journal.pin_notices() {
+            let view = &mut self.journal.view;
             if !view.warnings.contains(&notice) {
                 view.warnings.push(notice);
             }
@@ -226,13 +218,7 @@ impl Run<'_> {
     }
 
     async fn observe(&mut self) -> NodeApiResult<Step> {
-        if !jobs::await_started(self.store, &self.journal).await {
-            let text = format!(
-                "the jobs did not start on {} within 15 minutes; hint: see `stead job status`",
-                self.journal.view.to
-            );
-            return Err(fail(ErrorKind::Internal, text));
-        }
+        jobs::await_started(self.store, &self.journal).await?;
         let has_run = self.journal.instances.iter().any(|instance| instance.should_run);
         if let Some(stopped) = self.stopped.take().filter(|_| has_run) {
             self.journal.view.downtime_millis = millis_since(stopped);
@@ -283,11 +269,12 @@ impl Run<'_> {
         let Journal { view, items, source, target, resumed, .. } = &self.journal;
         self.report(&format!("discarding the copy on {}", view.to), 0);
         // Without the source, the destination has the only copy.
+        let resumed = resumed.as_ref().filter(|_| !self.is_superseded());
         let is_redundant = resumed.is_some() && !self.journal.is_late;
         let action = if is_redundant { Action::Abort } else { Action::Abandon };
         self.call::<()>(target, action(items.clone())).await?;
         // A node that offers a volume takes over its record while the recorded node is down.
-        self.relocate(source, |id| resumed.as_ref().is_some_and(|ids| ids.contains(id))).await?;
+        self.relocate(source, |id| resumed.is_some_and(|ids| ids.contains(id))).await?;
         self.note_trash(target.clone()).await;
         Ok(Step::Done)
     }

@@ -6,6 +6,7 @@
 
 pub(super) mod docker;
 mod inspect;
+mod retire;
 mod trash;
 mod worker;
 
@@ -155,15 +156,12 @@ impl Local<'_> {
             }
             Action::Abort(items) => json!(self.abort(items, false).await?),
             Action::Abandon(items) => json!(self.abort(items, true).await?),
-            Action::Discard | Action::Destroy => {
-                let origin = matches!(action, Action::Discard).then(|| self.origin());
-                json!(
-                    client
-                        .trash_volumes(self.id, false, origin.as_ref())
-                        .await
-                        .map_err(internal)?
-                )
+            Action::Discard => json!(self.discard(Some(&self.origin())).await?),
+            Action::Destroy => json!(self.discard(None).await?),
+            Action::CheckUnused(items) => {
+                json!(inspect::check_unused(client, &self.written_paths(&items).await?).await?)
             }
+            Action::Retire(items) => json!(self.retire(&items).await?),
             Action::Trashed => json!(client.trashed_by(&self.origin().operation).await),
         })
     }
@@ -230,13 +228,18 @@ impl Local<'_> {
         }
     }
 
-    async fn hold_source(&self, items: &[Item]) -> NodeApiResult<()> {
+    async fn written_paths(&self, items: &[Item]) -> NodeApiResult<Vec<PathBuf>> {
         let (inspector, mut held) = (Inspector::new(self.cx, items).await?, Vec::new());
         for item in items {
             if item.is_written {
                 held.extend([item.path.clone(), inspector.resolve(&item.path).await?]);
             }
         }
+        Ok(held)
+    }
+
+    async fn hold_source(&self, items: &[Item]) -> NodeApiResult<()> {
+        let held = self.written_paths(items).await?;
         self.client.hold_paths(&self.hold_id(), held.clone()).await.map_err(internal)?;
         inspect::check_unused(self.client, &held).await
     }

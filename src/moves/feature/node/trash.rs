@@ -13,13 +13,21 @@ use stead_view::TrashEntry;
 
 use super::inspect::Inspector;
 use super::{Local, internal};
+use crate::feature::failover::NODE_ID_PREFIX;
 use crate::feature::journal::{Item, Kind};
 
 impl Local<'_> {
     /// Returns the operation and the cause of the move's entries.
     pub(super) fn origin(&self) -> TrashEntry {
-        let (operation, cause) = (format!("move-{}", self.id), format!("move {}", self.id));
+        let failover = self.id.strip_prefix(NODE_ID_PREFIX);
+        let (kind, id) = failover.map_or(("move", self.id), |id| ("failover", id));
+        let (operation, cause) = (format!("{kind}-{id}"), format!("{kind} {id}"));
         TrashEntry { operation, cause, ..TrashEntry::default() }
+    }
+
+    /// Removes the parked volumes. With an `origin`, their data goes to the trash.
+    pub(super) async fn discard(&self, origin: Option<&TrashEntry>) -> NodeApiResult<()> {
+        self.client.trash_volumes(self.id, false, origin).await.map_err(internal)
     }
 
     /// Runs `work` with the trash and the name under which the move holds entries.
