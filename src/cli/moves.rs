@@ -19,15 +19,15 @@ use super::output_format::OutputFormat;
 use super::request::{decode, failed, get, put, send};
 use super::{format, resolve};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time for which a wait tolerates errors, such as those during an election or a restart.
 const OUTAGE_TIMEOUT: Duration = Duration::from_mins(1);
 const CONTINUES: &str = "the move continues; `stead volume moves list` shows it, and `stead volume \
                          moves cancel` ends it";
 /// Exit code of a move whose jobs are not healthy on the destination.
-const UNHEALTHY_EXIT_CODE: u8 = 2;
+pub(super) const UNHEALTHY_EXIT_CODE: u8 = 2;
 /// Exit code after SIGINT, as in a shell.
-const INTERRUPTED_EXIT_CODE: u8 = 130;
+pub(super) const INTERRUPTED_EXIT_CODE: u8 = 130;
 
 /// Move a host volume to another node, with the jobs that use it
 ///

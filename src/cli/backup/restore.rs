@@ -191,14 +191,24 @@ pub(super) async fn run(args: &Args, connection: &Connection) -> Outcome {
         send(&client, &request, args.no_trash).await?;
     }
     request.subject.dry_run = args.dry_run;
-    let mut plan = send(&client, &request, args.no_trash).await?;
+    let plan = send(&client, &request, args.no_trash).await?;
     if !args.format.is_given() && !must_confirm {
         output::line(describe(&plan));
     }
-    if let Some(started) = plan.operation.as_mut().filter(|_| !args.detach) {
-        *started = operation::wait(&client, &started.id).await?;
+    finish(&client, plan, args.detach, &args.format).await
+}
+
+/// Waits for the restore that `plan` has started, if any, and prints its result.
+pub(crate) async fn finish(
+    client: &Client,
+    mut plan: RestorePlan,
+    detach: bool,
+    format: &OutputFormat,
+) -> Outcome {
+    if let Some(started) = plan.operation.as_mut().filter(|_| !detach) {
+        *started = operation::wait(client, &started.id).await?;
     }
-    match (args.format.render(&json!(plan))?, &plan.operation) {
+    match (format.render(&json!(plan))?, &plan.operation) {
         (Some(text), _) => output::line(text),
         (None, Some(operation)) => operation::print_summary(operation),
         (None, None) => {}
@@ -206,7 +216,11 @@ pub(super) async fn run(args: &Args, connection: &Connection) -> Outcome {
     plan.operation.as_ref().map_or(Ok(0), operation::result)
 }
 
-async fn send(client: &Client, request: &Request, no_trash: bool) -> Result<RestorePlan, Failure> {
+pub(crate) async fn send(
+    client: &Client,
+    request: &Request,
+    no_trash: bool,
+) -> Result<RestorePlan, Failure> {
     let query = Vec::from_iter(no_trash.then_some(("no_trash", "true")));
     let plan =
         put(client, "/v1/backup/restore", &query, &json!(request), "Error restoring").await?;

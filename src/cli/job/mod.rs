@@ -5,6 +5,7 @@ mod check;
 mod deployments;
 mod dispatch;
 mod eval;
+mod failover;
 pub(super) mod init;
 pub(super) mod inspect;
 pub(super) mod launches;
@@ -58,6 +59,7 @@ pub(super) enum Command {
     Deployments(deployments::Args),
     Promote(promote::Args),
     Eval(eval::Args),
+    Failover(failover::Args),
     Move(super::moves::JobArgs),
     Standby(standby::Args),
     ReleaseVolumes(volumes::Args),
@@ -89,6 +91,7 @@ pub(super) async fn perform(command: Command, connection: &Connection) -> Outcom
         Command::Deployments(args) => deployments::run(args, connection).await,
         Command::Promote(args) => promote::run(args, connection).await,
         Command::Eval(args) => eval::run(args, connection).await,
+        Command::Failover(args) => Box::pin(failover::run(args, &connection.client())).await,
         Command::Move(args) => super::moves::job(args, &connection.client()).await,
         Command::Standby(args) => standby::run(args, connection).await,
         Command::ReleaseVolumes(args) => volumes::run(args, connection).await,
