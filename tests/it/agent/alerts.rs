@@ -14,9 +14,9 @@ use super::resize::JOINS;
 use crate::STEAD;
 use crate::alerts::receiver::{Receiver, alerts_in};
 
-const URL: &str = "http://127.0.0.1:9099/hook";
+pub(super) const URL: &str = "http://127.0.0.1:9099/hook";
 
-fn receiver_on(agent: &Agent) -> Receiver {
+pub(super) fn receiver_on(agent: &Agent) -> Receiver {
     Receiver::on(agent.on(|| TcpListener::bind("127.0.0.1:9099").unwrap()))
 }
 
@@ -28,7 +28,7 @@ fn count(receivers: &[Receiver], subject: &str, state: &str) -> usize {
     alerts.filter(|alert| has_subject(alert) && alert["State"] == state).count()
 }
 
-fn await_alert(receivers: &[Receiver], subject: &str, state: &str) {
+pub(super) fn await_alert(receivers: &[Receiver], subject: &str, state: &str) {
     let is_sent = || (count(receivers, subject, state) > 0).then_some(());
     eventually(&format!("{subject} is {state}"), is_sent);
 }

@@ -6,6 +6,7 @@ mod alerts;
 mod audit;
 mod bridge_subnets;
 mod client_join;
+mod clocks;
 pub(crate) mod cluster;
 mod consul_api;
 mod csi;
