@@ -1,6 +1,7 @@
 //! Tests of federated regions, with real agents in network namespaces.
 
 mod forwarding;
+mod jobs;
 mod replication;
 mod trust;
 
