@@ -16,6 +16,7 @@ mod blocks;
 mod digest;
 pub mod local;
 pub mod message;
+mod output;
 pub mod passes;
 mod receiver;
 mod record;

@@ -43,7 +43,7 @@ impl Pair {
             Message::Records(records) => self.receiver.apply(&records),
             Message::Control(_) => Ok(()),
         };
-        let sent = self.sender.pass(false, &mut emit).unwrap();
+        let sent = self.sender.pass(false, &mut emit).unwrap().sent;
         assert_eq!(describe(&self.to), describe(&self.from));
         assert_eq!(self.receiver.verify().unwrap(), self.sender.verify().unwrap());
         sent

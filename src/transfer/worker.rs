@@ -75,7 +75,7 @@ fn serve(
                 Control::Ready
             }
             (Message::Control(Control::Pass { is_final }), Some(sender), _) => {
-                Control::Sent(sender.pass(is_final, emit)?)
+                Control::Sent(sender.pass(is_final, emit)?.sent)
             }
             (Message::Control(Control::Verify), Some(sender), _) => {
                 Control::Digest(sender.verify()?)

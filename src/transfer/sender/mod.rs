@@ -1,21 +1,20 @@
 //! The source of a transfer. It keeps a model of the receiver's trees, and sends the records that make
 //! them equal to its own.
 
-mod output;
 mod pass;
+mod survey;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
-use stead_sys::tree::{Attributes, ChangeTime, Entry, InodeId, Shape, located};
+use stead_sys::tree::{Attributes, ChangeTime, InodeId, Shape, located};
 
-use self::output::Output;
-use crate::blocks::{Hashes, Pieces};
+use crate::blocks::{Hash, Hashes, Pieces};
 use crate::digest::Digest;
 use crate::message::Message;
-use crate::record::Record;
+use crate::output::Output;
 use crate::tree::open_root;
 
 /// An entry that the receiver has.
@@ -29,7 +28,12 @@ struct Name {
 #[derive(Debug)]
 enum Kind {
     /// `is_stale` is whether the receiver lacks the attributes, or has changed the directory since.
-    Directory { attributes: Attributes, is_stale: bool },
+    /// `settled` is the source's inode and change time, if any later change alters them.
+    Directory {
+        attributes: Box<Attributes>,
+        is_stale: bool,
+        settled: Option<(InodeId, ChangeTime)>,
+    },
     /// A link to the copy of this inode of the source.
     Link(InodeId),
 }
@@ -39,15 +43,50 @@ enum Kind {
 struct Inode {
     shape: Shape,
     /// Never empty.
-    paths: BTreeSet<PathBuf>,
-    hashes: Hashes,
-    /// By block, for a file that was written recently.
-    pieces: BTreeMap<u64, Pieces>,
+    paths: Vec<PathBuf>,
+    size: u64,
+    /// Sorted by block. A map would take several times the memory for a small file.
+    hashes: Vec<(u64, Hash)>,
+    /// Sorted by block, for a file of several blocks that was written recently.
+    pieces: Vec<(u64, Pieces)>,
     /// The last pass that compared it, and the source's change time at that point.
     pass: u32,
     changed: ChangeTime,
     /// Whether any later write to the source changes that time.
     is_settled: bool,
+}
+
+impl Inode {
+    fn new(shape: Shape) -> Self {
+        Self {
+            shape,
+            paths: Vec::with_capacity(1),
+            size: 0,
+            hashes: Vec::new(),
+            pieces: Vec::new(),
+            pass: 0,
+            changed: (0, 0),
+            is_settled: false,
+        }
+    }
+
+    /// Returns whether a source with this change time and size is known to equal the copy.
+    fn is_current(&self, changed: ChangeTime, size: u64) -> bool {
+        self.is_settled && self.changed == changed && self.size == size
+    }
+}
+
+/// The result of a pass.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Outcome {
+    /// Size of the records.
+    pub sent: u64,
+    /// Disk space of the trees.
+    pub bytes: u64,
+    /// Entries that may have changed since the previous pass.
+    pub changed: u64,
+    /// Entries that the next pass has to read again, even if they do not change.
+    pub unsettled: u64,
 }
 
 /// The receiver's copy of one tree.
@@ -60,7 +99,6 @@ struct Model {
 #[derive(Debug)]
 struct Tree {
     path: PathBuf,
-    root: Entry,
     model: Model,
 }
 
@@ -73,7 +111,7 @@ pub(crate) struct Sender {
 impl Sender {
     pub(crate) fn open(paths: &[PathBuf]) -> io::Result<Self> {
         let open = |path: &PathBuf| {
-            Ok(Tree { path: path.clone(), root: open_root(path)?, model: Model::default() })
+            open_root(path).map(|_| Tree { path: path.clone(), model: Model::default() })
         };
         Ok(Self { trees: paths.iter().map(open).collect::<io::Result<_>>()?, passes: 0 })
     }
@@ -82,7 +120,7 @@ impl Sender {
     pub(crate) fn measure(&self) -> io::Result<Vec<u64>> {
         let measure = |tree: &Tree| {
             let (mut bytes, mut linked) = (0_u64, HashSet::new());
-            let walked = tree.root.walk(&mut |_, entry| {
+            let walked = open_root(&tree.path)?.walk(&mut |_, entry| {
                 if entry.meta.is_dir() || entry.meta.nlink() == 1 || linked.insert(entry.id()) {
                     bytes = bytes.saturating_add(entry.allocated());
                 }
@@ -93,22 +131,22 @@ impl Sender {
         self.trees.iter().map(measure).collect()
     }
 
-    /// Emits the records of one pass and its progress. Returns the size of the records.
+    /// Emits the records of one pass and its progress.
     pub(crate) fn pass(
         &mut self,
         is_final: bool,
         emit: &mut dyn FnMut(Message) -> io::Result<()>,
-    ) -> io::Result<u64> {
+    ) -> io::Result<Outcome> {
         self.passes += 1;
-        let mut output = Output::new(emit);
-        for (index, Tree { path, root, model }) in (0..).zip(&mut self.trees) {
-            output.push(&Record::Tree(index))?;
+        let (mut output, mut outcome) = (Output::new(emit), Outcome::default());
+        for (index, Tree { path, model }) in (0..).zip(&mut self.trees) {
+            output.select(index);
             // The model of a file that was replaced by a rename must follow the new file.
-            *root = open_root(path)?;
-            let done = pass::run(root, model, self.passes, is_final, &mut output);
+            let root = open_root(path)?;
+            let done = pass::run(&root, model, self.passes, is_final, &mut output, &mut outcome);
             done.map_err(|error| located(path, &error))?;
         }
-        output.finish()
+        Ok(Outcome { bytes: output.done(), sent: output.finish()?, ..outcome })
     }
 
     /// Returns the digest of the trees, or fails if a file has changed since the last pass.
@@ -126,7 +164,8 @@ impl Sender {
                          writes it",
                     )
                 })?;
-                digest.add(path, entry, entry.meta.is_file().then_some(&copy.hashes))
+                let hashes: Hashes = copy.hashes.iter().copied().collect();
+                digest.add(path, entry, entry.meta.is_file().then_some(&hashes))
             });
             walked.map_err(|error| located(path, &error))?;
         }

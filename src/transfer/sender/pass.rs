@@ -3,7 +3,7 @@
 //! Copies are tracked by the inode of their source, and entries that are gone are removed last. A
 //! renamed file therefore becomes a new link to its copy, and is not sent again.
 //!
-//! A file is not read again if its change time is the same, and:
+//! A file or directory is not read again if its change time is the same, and:
 //!
 //! - That time was well before the pass that read it. Timestamps are coarse, so a write shortly after
 //!   another may leave them equal.
@@ -12,19 +12,20 @@
 //! - Its file system is known to behave like this.
 
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::ops::Bound;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use nix::sys::statfs::{BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, fstatfs};
 use stead_sys::clock;
-use stead_sys::tree::{Attributes, Entry, Shape, XattrPolicy, contents};
+use stead_sys::tree::{Attributes, Entry, MAX_DEPTH, Shape, XattrPolicy, contents, located};
 
-use super::output::Output;
-use super::{Inode, Kind, Model, Name};
+use super::{Inode, Kind, Model, Name, Outcome, survey};
 use crate::blocks::{self, BLOCK_BYTES, Hashes, PIECE_LENGTH, Pieces, Reader};
+use crate::output::Output;
 use crate::record::Record;
 
 /// Exceeds the granularity of timestamps, which is 1 s on ext4 with small inodes.
@@ -39,6 +40,7 @@ const MAX_FILE_SYNCS: usize = 256;
 struct Pass<'a, 'o> {
     model: &'a mut Model,
     output: &'a mut Output<'o>,
+    outcome: &'a mut Outcome,
     number: u32,
     /// The start, in Unix seconds.
     now: i64,
@@ -54,16 +56,19 @@ pub(super) fn run(
     number: u32,
     is_final: bool,
     output: &mut Output<'_>,
+    outcome: &mut Outcome,
 ) -> io::Result<()> {
     let file_system = fstatfs(&root.file)?.filesystem_type();
     let is_reliable = [EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, BTRFS_SUPER_MAGIC].contains(&file_system);
     let now = clock::unix_nanos() / 1_000_000_000;
     let settled_before = (is_reliable && !is_final).then_some(now - SETTLE_SECONDS);
-    let mut pass =
-        Pass { model, output, number, now, settled_before, syncs: 0, reader: Reader::new() };
-    root.walk(&mut |path, entry| {
-        if entry.meta.is_dir() { pass.directory(path, entry) } else { pass.leaf(path, entry) }
-    })?;
+    let suspects = survey::run(root, model, number, output)?;
+    outcome.changed += suspects.len() as u64;
+    let reader = Reader::new();
+    let mut pass = Pass { model, output, outcome, number, now, settled_before, syncs: 0, reader };
+    for path in suspects {
+        pass.revisit(root, &path)?;
+    }
     pass.finish()
 }
 
@@ -82,16 +87,83 @@ fn write(
 }
 
 impl Pass<'_, '_> {
+    fn is_done(&self, path: &Path) -> bool {
+        self.model.names.get(path).is_some_and(|name| name.pass == self.number)
+    }
+
+    /// Visits a result of the survey, unless the visit of its parent has covered it.
+    fn revisit(&mut self, root: &Entry, path: &Path) -> io::Result<()> {
+        let Some(parent) = path.parent() else { return self.visit(path, root) };
+        if self.is_done(path) || !self.is_done(parent) {
+            return Ok(());
+        }
+        let Some(Name { kind: Kind::Directory { settled, .. }, .. }) =
+            self.model.names.get_mut(parent)
+        else {
+            return Ok(());
+        };
+        match root.open(path) {
+            Ok(entry) => self.visit(path, &entry),
+            Err(error) if survey::is_gone(&error) => {
+                // An ancestor may have been renamed for a moment, which leaves the parent's time.
+                *settled = None;
+                Ok(())
+            }
+            Err(error) => Err(located(path, &error)),
+        }
+    }
+
+    /// Compares an entry, and those below it that the survey has not found unchanged.
+    fn visit(&mut self, path: &Path, entry: &Entry) -> io::Result<()> {
+        let locate = |error: io::Error| located(path, &error);
+        if entry.meta.file_type().is_socket() {
+            return Ok(());
+        }
+        if !entry.meta.is_dir() {
+            return self.leaf(path, entry).map_err(locate);
+        }
+        self.directory(path, entry).map_err(locate)?;
+        let depth = path.iter().count();
+        if depth == MAX_DEPTH {
+            return Err(io::Error::other(format!("directories are nested {MAX_DEPTH} deep")));
+        }
+        let names = if depth == 0 { entry.root_names() } else { entry.names() };
+        for name in names.map_err(locate)? {
+            let path = path.join(&name);
+            if self.is_done(&path) {
+                continue;
+            }
+            match entry.open(Path::new(&name)) {
+                Ok(child) => self.visit(&path, &child)?,
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(located(&path, &error)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether any later change of `entry` alters its change time. That includes a time in
+    /// the future, which a wrong clock has left.
+    fn settle(&mut self, entry: &Entry) -> bool {
+        let (changed, now) = (entry.changed().0, clock::unix_nanos() / 1_000_000_000);
+        let is_settled = self.settled_before.is_some_and(|limit| {
+            changed < limit.min(now - SETTLE_SECONDS) || changed > now + SETTLE_SECONDS
+        });
+        self.outcome.unsettled += u64::from(!is_settled);
+        is_settled
+    }
+
     fn directory(&mut self, path: &Path, entry: &Entry) -> io::Result<()> {
-        let wanted = Attributes::of(entry, XattrPolicy::Portable)?;
-        if let Some(Name { pass, kind: Kind::Directory { attributes, is_stale } }) =
+        let stamp = self.settle(entry).then(|| (entry.id(), entry.changed()));
+        let wanted = Box::new(Attributes::of(entry, XattrPolicy::Portable)?);
+        if let Some(Name { pass, kind: Kind::Directory { attributes, is_stale, settled } }) =
             self.model.names.get_mut(path)
         {
             *is_stale |= *attributes != wanted;
-            (*pass, *attributes) = (self.number, wanted);
+            (*pass, *attributes, *settled) = (self.number, wanted, stamp);
         } else {
             self.remove(path)?;
-            let kind = Kind::Directory { attributes: wanted, is_stale: true };
+            let kind = Kind::Directory { attributes: wanted, is_stale: true, settled: stamp };
             self.add(path, kind, &Record::Create(path, Shape::Directory))?;
         }
         self.output.advance(entry.allocated())
@@ -116,17 +188,10 @@ impl Pass<'_, '_> {
     /// Makes `path` a link to the copy of `entry`, which is created if necessary.
     fn link(&mut self, path: &Path, entry: &Entry, shape: Shape) -> io::Result<()> {
         self.remove(path)?;
-        let inode = self.model.inodes.entry(entry.id()).or_insert_with(|| Inode {
-            shape: shape.clone(),
-            paths: [].into(),
-            hashes: Hashes::new(),
-            pieces: [].into(),
-            pass: 0,
-            changed: (0, 0),
-            is_settled: false,
-        });
+        let inode =
+            self.model.inodes.entry(entry.id()).or_insert_with(|| Inode::new(shape.clone()));
         let existing = inode.paths.first().cloned();
-        inode.paths.insert(path.to_owned());
+        inode.paths.push(path.to_owned());
         let record = match &existing {
             Some(existing) => Record::Link { path, existing },
             None => Record::Create(path, shape),
@@ -138,11 +203,11 @@ impl Pass<'_, '_> {
         if std::mem::replace(&mut inode.pass, self.number) == self.number {
             return Ok(());
         }
-        if inode.is_settled && inode.changed == entry.changed() {
+        if inode.is_current(entry.changed(), entry.meta.len()) {
             return self.output.advance(entry.allocated());
         }
-        inode.changed = entry.changed();
-        inode.is_settled = self.settled_before.is_some_and(|limit| inode.changed.0 < limit);
+        (inode.changed, inode.size) = (entry.changed(), entry.meta.len());
+        inode.is_settled = self.settle(entry);
         if entry.meta.is_file() {
             let file = entry.read()?;
             if inode.is_settled {
@@ -162,8 +227,9 @@ impl Pass<'_, '_> {
         inode: &mut Inode,
     ) -> io::Result<()> {
         let (size, is_recent) = (entry.meta.len(), entry.meta.mtime() > self.now - RECENT_SECONDS);
-        let (output, mut before) = (&mut *self.output, std::mem::take(&mut inode.hashes));
-        let mut pieces_before = std::mem::take(&mut inode.pieces);
+        let output = &mut *self.output;
+        let mut before: Hashes = inode.hashes.drain(..).collect();
+        let mut pieces_before: BTreeMap<u64, Pieces> = inode.pieces.drain(..).collect();
         output.push(&Record::Open { path, size, is_sparse: contents::is_sparse(file, size)? })?;
         for window in blocks::present(file, size)?.chunks(WINDOW_BLOCKS) {
             let current =
@@ -175,16 +241,18 @@ impl Pass<'_, '_> {
                 } else {
                     // The block may have changed again, so the hashes must be those of this read.
                     let data = self.reader.read(file, block, size)?;
-                    let new = is_recent.then(|| blocks::pieces(data));
+                    let new = (is_recent && size > BLOCK_BYTES).then(|| blocks::pieces(data));
                     write(output, block, data, pieces.zip(new))?;
                     pieces = new;
                     blocks::hash(data)
                 };
-                inode.hashes.insert(block, hash);
+                inode.hashes.push((block, hash));
                 inode.pieces.extend(pieces.map(|pieces| (block, pieces)));
                 output.advance(blocks::length(block, size) as u64)?;
             }
         }
+        inode.hashes.shrink_to_fit();
+        inode.pieces.shrink_to_fit();
         let mut holes = before.into_keys().filter(|block| blocks::length(*block, size) > 0);
         holes.try_for_each(|block| output.push(&Record::Punch(block)))
     }
@@ -212,10 +280,11 @@ impl Pass<'_, '_> {
         for path in &removed {
             if let Some(Name { kind: Kind::Link(id), .. }) = names.remove(path)
                 && let Some(inode) = inodes.get_mut(&id)
-                && inode.paths.remove(path)
-                && inode.paths.is_empty()
             {
-                inodes.remove(&id);
+                inode.paths.retain(|other| other.as_os_str() != path.as_os_str());
+                if inode.paths.is_empty() {
+                    inodes.remove(&id);
+                }
             }
         }
         if removed.is_empty() {
@@ -242,13 +311,14 @@ impl Pass<'_, '_> {
     fn finish(mut self) -> io::Result<()> {
         let gone = self.model.names.iter().filter(|(_, name)| name.pass != self.number);
         for path in gone.map(|(path, _)| path.clone()).collect::<Vec<_>>() {
+            self.outcome.changed += 1;
             self.remove(&path)?;
         }
         for (path, name) in &mut self.model.names {
-            if let Kind::Directory { attributes, is_stale } = &mut name.kind
+            if let Kind::Directory { attributes, is_stale, .. } = &mut name.kind
                 && std::mem::take(is_stale)
             {
-                self.output.push(&Record::Attributes(path, attributes.clone()))?;
+                self.output.push(&Record::Attributes(path, (**attributes).clone()))?;
             }
         }
         Ok(())
