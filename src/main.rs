@@ -33,6 +33,9 @@ fn main() -> ExitCode {
         Some(word) if word == stead_transfer::worker::VERB => {
             return stead_transfer::worker::main();
         }
+        Some(word) if word == stead_transfer::standby::VERB => {
+            return stead_transfer::standby::main();
+        }
         Some(word) if word == doctor::VERB => return doctor::main(),
         Some(word) if word == scratch::VERB => return scratch::main(),
         Some(_) | None => {}

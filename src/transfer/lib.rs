@@ -10,7 +10,8 @@
 //! tree, the receiver from the data that it reads back from its disk.
 //!
 //! Each side runs in a [`worker`] process of its agent, and keeps its state in memory. This crate has
-//! no knowledge of volumes, jobs or the network.
+//! no knowledge of volumes, jobs or the network. [`standby`] repeats the passes without end, and
+//! applies them in transactions.
 
 mod blocks;
 mod digest;
@@ -21,6 +22,7 @@ pub mod passes;
 mod receiver;
 mod record;
 mod sender;
+pub mod standby;
 #[cfg(test)]
 mod tests;
 mod tree;

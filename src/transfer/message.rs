@@ -6,6 +6,7 @@
 use std::io;
 use std::path::PathBuf;
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 /// Size of a header.
@@ -22,6 +23,15 @@ pub enum Message {
     Records(Vec<u8>),
     /// A command or a response.
     Control(Control),
+}
+
+/// A message of any worker, whose commands or responses are `C`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Frame<C> {
+    /// Complete records.
+    Records(Vec<u8>),
+    /// A command or a response.
+    Control(C),
 }
 
 /// A command to a worker, or its response. A worker exits after [`Self::Failed`].
@@ -84,14 +94,32 @@ impl Header {
 
     /// Decodes the payload that follows this header.
     pub fn message(self, payload: Vec<u8>) -> io::Result<Message> {
+        Ok(match self.frame(payload)? {
+            Frame::Records(records) => Message::Records(records),
+            Frame::Control(control) => Message::Control(control),
+        })
+    }
+
+    /// Like [`Self::message`], for any worker.
+    pub fn frame<C: DeserializeOwned>(self, payload: Vec<u8>) -> io::Result<Frame<C>> {
         if self.tag == RECORDS_TAG {
-            return Ok(Message::Records(payload));
+            return Ok(Frame::Records(payload));
         }
-        Ok(Message::Control(serde_json::from_slice(&payload)?))
+        Ok(Frame::Control(serde_json::from_slice(&payload)?))
     }
 }
 
 impl Message {
+    /// Returns the header and the payload.
+    pub fn encode(self) -> io::Result<([u8; HEADER_BYTES], Vec<u8>)> {
+        match self {
+            Self::Records(records) => Frame::<Control>::Records(records).encode(),
+            Self::Control(control) => Frame::Control(control).encode(),
+        }
+    }
+}
+
+impl<C: Serialize> Frame<C> {
     /// Returns the header and the payload.
     pub fn encode(self) -> io::Result<([u8; HEADER_BYTES], Vec<u8>)> {
         let (tag, payload) = match self {

@@ -48,7 +48,7 @@ pub(crate) struct Receiver {
     contents: HashMap<InodeId, Content>,
 }
 
-fn invalid(text: &str) -> io::Error {
+pub(crate) fn invalid(text: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, text)
 }
 
@@ -81,7 +81,7 @@ impl Receiver {
         Ok(())
     }
 
-    fn apply_one(&mut self, record: &Record<'_>) -> io::Result<()> {
+    pub(crate) fn apply_one(&mut self, record: &Record<'_>) -> io::Result<()> {
         match record {
             Record::Tree(index) => self.tree = usize::try_from(*index).unwrap_or(usize::MAX),
             Record::Create(path, shape) => self.create(path, shape)?,

@@ -51,7 +51,7 @@ impl Pair {
 }
 
 /// Describes a tree without the code under test.
-fn describe(root: &Path) -> Vec<String> {
+pub(crate) fn describe(root: &Path) -> Vec<String> {
     let (mut pending, mut found) = (vec![root.to_owned()], BTreeMap::new());
     while let Some(path) = pending.pop() {
         let meta = fs::symlink_metadata(&path).unwrap();
@@ -73,13 +73,13 @@ fn describe(root: &Path) -> Vec<String> {
     found.iter().map(line).collect()
 }
 
-fn noise(seed: u8, length: usize) -> Vec<u8> {
+pub(crate) fn noise(seed: u8, length: usize) -> Vec<u8> {
     let mut data = vec![0; length];
     blake3::Hasher::new().update(&[seed]).finalize_xof().fill(&mut data);
     data
 }
 
-fn open(path: &Path) -> std::io::Result<File> {
+pub(crate) fn open(path: &Path) -> std::io::Result<File> {
     File::options().write(true).create(true).truncate(false).open(path)
 }
 
@@ -171,7 +171,10 @@ fn records_cannot_reach_outside_the_tree() {
 }
 
 /// Changes a tree. Most combinations fail, for example because a parent is missing.
-fn change(root: &Path, (kind, one, other, size): (u8, usize, usize, usize)) -> std::io::Result<()> {
+pub(crate) fn change(
+    root: &Path,
+    (kind, one, other, size): (u8, usize, usize, usize),
+) -> std::io::Result<()> {
     const NAMES: [&str; 7] = ["a", "b", "c", "a/a", "a/b", "b/a", "a/a/a"];
     let (one, other, offset) = (root.join(NAMES[one]), root.join(NAMES[other]), size as u64);
     match kind {

@@ -23,32 +23,43 @@ const STACK_BYTES: usize = 8 << 20;
 
 /// Runs the child process.
 pub fn main() -> ExitCode {
+    process(Header::message, run)
+}
+
+/// Reads requests until the input closes, while a thread runs them and writes to the output.
+pub(crate) fn process<T: Send + 'static>(
+    decode: fn(Header, Vec<u8>) -> io::Result<T>,
+    run: fn(&mpsc::Receiver<T>, &File),
+) -> ExitCode {
+    // `Stdout` would search the records for line ends.
+    let Ok(output) = io::stdout().as_fd().try_clone_to_owned().map(File::from) else {
+        return ExitCode::FAILURE;
+    };
     for pipe in [io::stdin().as_fd(), io::stdout().as_fd()] {
         // A small pipe only costs more context switches.
         fcntl(pipe, FcntlArg::F_SETPIPE_SZ(PIPE_BYTES)).unwrap_or_default();
     }
     let (requests, received) = mpsc::sync_channel(QUEUED_MESSAGES);
     let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
-    if thread.spawn(move || run(&received)).is_err() {
+    if thread.spawn(move || run(&received, &output)).is_err() {
         return ExitCode::FAILURE;
     }
     let mut input = io::stdin().lock();
-    while read(&mut input).is_ok_and(|message| requests.send(message).is_ok()) {}
+    let mut next = || read(&mut input).and_then(|(header, payload)| decode(header, payload));
+    while next().is_ok_and(|message| requests.send(message).is_ok()) {}
     ExitCode::SUCCESS
 }
 
-fn read(input: &mut impl Read) -> io::Result<Message> {
+fn read(input: &mut impl Read) -> io::Result<(Header, Vec<u8>)> {
     let mut header = [0; HEADER_BYTES];
     input.read_exact(&mut header)?;
     let header = Header::decode(header)?;
     let mut payload = vec![0; header.length];
     input.read_exact(&mut payload)?;
-    header.message(payload)
+    Ok((header, payload))
 }
 
-fn run(requests: &mpsc::Receiver<Message>) {
-    // `Stdout` would search the records for line ends.
-    let Ok(mut output) = io::stdout().as_fd().try_clone_to_owned().map(File::from) else { return };
+fn run(requests: &mpsc::Receiver<Message>, mut output: &File) {
     let mut emit = |message: Message| {
         let (header, payload) = message.encode()?;
         output.write_all(&header)?;

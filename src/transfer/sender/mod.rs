@@ -1,6 +1,7 @@
 //! The source of a transfer. It keeps a model of the receiver's trees, and sends the records that make
 //! them equal to its own.
 
+mod adopt;
 mod pass;
 mod survey;
 
@@ -106,6 +107,7 @@ struct Tree {
 pub(crate) struct Sender {
     trees: Vec<Tree>,
     passes: u32,
+    listing: adopt::Cursor,
 }
 
 impl Sender {
@@ -113,7 +115,11 @@ impl Sender {
         let open = |path: &PathBuf| {
             open_root(path).map(|_| Tree { path: path.clone(), model: Model::default() })
         };
-        Ok(Self { trees: paths.iter().map(open).collect::<io::Result<_>>()?, passes: 0 })
+        Ok(Self {
+            trees: paths.iter().map(open).collect::<io::Result<_>>()?,
+            passes: 0,
+            listing: adopt::Cursor::default(),
+        })
     }
 
     /// Returns the disk space that each tree occupies.
@@ -147,6 +153,23 @@ impl Sender {
             done.map_err(|error| located(path, &error))?;
         }
         Ok(Outcome { bytes: output.done(), sent: output.finish()?, ..outcome })
+    }
+
+    /// Fails if a file that the final pass has read has changed since.
+    pub(crate) fn check_unwritten(&self) -> io::Result<()> {
+        for Tree { path, model } in &self.trees {
+            let root = open_root(path)?;
+            for inode in model.inodes.values().filter(|inode| !inode.is_settled) {
+                if let Some(name) = inode.paths.first()
+                    && !root.open(name).is_ok_and(|entry| entry.changed() == inode.changed)
+                {
+                    let text = "it changed while the tasks were paused; hint: stop the process \
+                                that writes it, or run that as a task that mounts the data";
+                    return Err(located(&path.join(name), &io::Error::other(text)));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Returns the digest of the trees, or fails if a file has changed since the last pass.

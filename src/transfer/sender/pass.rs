@@ -175,6 +175,7 @@ impl Pass<'_, '_> {
         if let Some(other) = self.model.inodes.get(&id).filter(|known| known.shape != shape) {
             other.paths.clone().iter().try_for_each(|path| self.remove(path))?;
         }
+        self.model.identify(path, id, &shape);
         match self.model.names.get_mut(path) {
             Some(Name { pass, kind: Kind::Link(known) }) if *known == id => *pass = self.number,
             Some(_) | None => self.link(path, entry, shape)?,
