@@ -1,7 +1,8 @@
 //! The child process that copies volumes, and the agent's handle to it. They exchange lines of JSON.
 //!
 //! The agent freezes and thaws the tasks. The child thaws them and exits when its standard input
-//! closes, so that a killed agent leaves no task paused.
+//! closes, so that a killed agent leaves no task paused. It also thaws them after a time limit, in case
+//! the agent hangs.
 
 use std::io::{self, BufRead as _, Write as _};
 use std::path::{Path, PathBuf};
@@ -26,6 +27,10 @@ const SHORT_PASS: Duration = Duration::from_secs(1);
 const CHECK_BYTES: u64 = 8 << 20;
 /// Space that copies leave free for the tasks, unless it exceeds 5% of the file system.
 const RESERVE_BYTES: u64 = 512 << 20;
+/// Variable with the milliseconds from `Guard` until the child thaws the tasks.
+const LIMIT_VARIABLE: &str = "STEAD_PAUSE_LIMIT_MS";
+/// Interval of the thawing after that limit. A stalled agent may still freeze a task.
+const THAW_INTERVAL: Duration = Duration::from_secs(1);
 const NO_SPACE: &str = "not enough disk space";
 const STACK_BYTES: usize = 8 << 20;
 
@@ -84,9 +89,21 @@ pub struct Copier {
 impl Copier {
     /// Starts the child.
     pub fn start() -> io::Result<Self> {
+        Self::spawn(None)
+    }
+
+    /// Starts a child that thaws `files` when the agent exits, and once `limit` has passed.
+    pub(crate) async fn guard(files: Vec<PathBuf>, limit: Duration) -> io::Result<Self> {
+        let mut guard = Self::spawn(Some(limit))?;
+        guard.call(&Request::Guard(files), |_, _| {}).await?;
+        Ok(guard)
+    }
+
+    fn spawn(limit: Option<Duration>) -> io::Result<Self> {
         let mut command =
             tokio::process::Command::from(stead_sys::command::command("/proc/self/exe"));
         command.arg0("stead").arg(VERB).stdin(Stdio::piped()).stdout(Stdio::piped());
+        command.envs(limit.map(|limit| (LIMIT_VARIABLE, limit.as_millis().to_string())));
         // A signal to the agent's process group must not keep the child from thawing the tasks.
         let mut child = command.process_group(0).kill_on_drop(true).spawn()?;
         let pipes = child.stdin.take().zip(child.stdout.take());
@@ -162,8 +179,9 @@ fn serve(requests: &mpsc::Receiver<Request>) {
                 works = vec![Work::open(pair)];
                 advance(&mut works, Work::replace);
             }
-            Request::Guard(_) => {
+            Request::Guard(files) => {
                 respond(&Response::Done(Vec::new()));
+                thaw_when_overdue(&files, requests);
                 continue;
             }
         }
@@ -176,6 +194,16 @@ fn serve(requests: &mpsc::Receiver<Request>) {
             Err(reason) => Err(reason.clone()),
         };
         respond(&Response::Done(works.iter().map(result).collect()));
+    }
+}
+
+/// Enforces the time limit of [`Copier::guard`], whose child gets no further request.
+fn thaw_when_overdue(files: &[PathBuf], requests: &mpsc::Receiver<Request>) {
+    let limit = std::env::var(LIMIT_VARIABLE).ok().and_then(|text| text.parse().ok());
+    let Some(mut wait) = limit.map(Duration::from_millis) else { return };
+    while matches!(requests.recv_timeout(wait), Err(mpsc::RecvTimeoutError::Timeout)) {
+        freezer::thaw(files);
+        wait = THAW_INTERVAL;
     }
 }
 

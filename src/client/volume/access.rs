@@ -190,6 +190,14 @@ impl ClientEndpoint {
         self.client.volume_access.state.borrow().holds.keys().cloned().collect()
     }
 
+    /// Returns the IDs of the holds at, above or below one of `paths`.
+    pub fn holds_on(&self, paths: &[PathBuf]) -> Vec<String> {
+        let state = self.client.volume_access.state.borrow();
+        let holds = state.holds.iter();
+        let found = holds.filter(|(_, held)| is_within(paths, held) || is_within(held, paths));
+        found.map(|(id, _)| id.clone()).collect()
+    }
+
     /// Returns whether a task that mounts one of `paths`, or a path below it, is being started.
     pub fn is_starting_on(&self, paths: &[PathBuf]) -> bool {
         let state = self.client.volume_access.state.borrow();

@@ -5,16 +5,19 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
+use stead_client::ClientEndpoint;
 use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_sys::clock;
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks::blocking;
+use tokio::sync::watch;
 
 use super::journal::Entry;
 use super::survey::{self, Survey};
-use super::{Local, engine_error, failed};
+use super::{Local, MOVE_HOLD_PREFIX, engine_error, failed};
 use crate::Session;
+use crate::feature::Backups;
 use crate::local::copier::{Copier, Pair, Request, Results};
 use crate::local::{freezer, fs_snapshot, inventory};
 
@@ -28,6 +31,14 @@ const PAUSE: &str = "pause the tasks";
 const FROZEN_FILE: &str = "frozen.json";
 /// ID of the hold during a pause. No operation has it.
 pub(super) const HOLD_ID: &str = "backup.pause";
+
+/// The longest time for which tasks are frozen.
+#[derive(Debug, Clone, Copy)]
+pub struct PauseLimit {
+    pub time: Duration,
+    /// The remedy, if the work takes longer.
+    pub hint: &'static str,
+}
 
 /// The result of a capture.
 #[derive(Debug)]
@@ -95,10 +106,58 @@ async fn paused<T>(
         }
     }
     paths.dedup();
+    let hint = "free some disk space, exclude the files that change, replace them with a dump, or \
+                set the job's meta `stead_backup = \"live\"` to read them without a pause";
+    hold_and_freeze(local, paths, &parents, PauseLimit { time: MAX_PAUSE, hint }, work).await
+}
+
+/// Runs `work` while no task can write the `real` paths, which tasks also mount as `aliases`. Returns
+/// the pause, if a task was running. The future must not be dropped.
+pub async fn pause_writers<T>(
+    cx: &Backups,
+    real: &[PathBuf],
+    aliases: &[PathBuf],
+    limit: PauseLimit,
+    work: impl Future<Output = NodeApiResult<T>>,
+) -> NodeApiResult<(T, Option<Duration>)> {
+    let local = Local::new(cx, watch::Sender::default()).await?;
+    let (tasks, mut paths) = (survey::running(local.client).await?, [real, aliases].concat());
+    let classify = move || {
+        let mut parents = Vec::new();
+        for mount in tasks.into_iter().flat_map(|it| it.mounts).filter(|it| !it.read_only) {
+            let Ok(source) = mount.source.canonicalize() else { continue };
+            if paths.iter().any(|path| source.starts_with(path)) {
+                paths.push(mount.source);
+            } else if !inventory::is_system(&source)
+                && paths.iter().any(|path| path.starts_with(&source))
+            {
+                parents.push(mount.source);
+            }
+        }
+        Ok::<_, io::Error>((paths, parents))
+    };
+    let found = tokio::time::timeout(START_TIMEOUT, blocking(classify)).await;
+    let found = found.unwrap_or_else(|elapsed| Err(elapsed.into()));
+    let (paths, parents) = found.map_err(failed("resolve the mounts of the tasks"))?;
+    hold_and_freeze(&local, paths, &parents, limit, work).await
+}
+
+/// Returns whether a restore or an update has begun to replace data in `paths`, and has not ended.
+pub fn is_being_replaced(client: &ClientEndpoint, paths: &[PathBuf]) -> bool {
+    client.holds_on(paths).iter().any(|id| id != HOLD_ID && !id.starts_with(MOVE_HOLD_PREFIX))
+}
+
+async fn hold_and_freeze<T>(
+    local: &Local<'_>,
+    paths: Vec<PathBuf>,
+    parents: &[PathBuf],
+    limit: PauseLimit,
+    work: impl Future<Output = NodeApiResult<T>>,
+) -> NodeApiResult<(T, Option<Duration>)> {
     let _only_pause = local.cx.volumes.pause.lock().await;
     let held = local.client.hold_paths(HOLD_ID, paths.clone()).await;
     let result = match held {
-        Ok(()) => Box::pin(freeze_for(local, &paths, &parents, work)).await,
+        Ok(()) => Box::pin(freeze_for(local, &paths, parents, limit, work)).await,
         Err(reason) => Err(fail(ErrorKind::Internal, reason)),
     };
     local.client.release_paths(HOLD_ID).await;
@@ -116,6 +175,7 @@ async fn freeze_for<T>(
     local: &Local<'_>,
     paths: &[PathBuf],
     parents: &[PathBuf],
+    limit: PauseLimit,
     work: impl Future<Output = NodeApiResult<T>>,
 ) -> NodeApiResult<(T, Option<Duration>)> {
     let started = async {
@@ -142,9 +202,9 @@ async fn freeze_for<T>(
     let text = "failed to pause a task: the kernel has no cgroup freezer";
     let files: Option<Vec<_>> = active.iter().map(|it| it.task.handle.freezer()).collect();
     let files = files.ok_or_else(|| fail(ErrorKind::Internal, text))?;
-    // This process thaws the tasks if the agent is killed.
-    let mut guard = Copier::start().map_err(failed(PAUSE))?;
-    guard.call(&Request::Guard(files.clone()), |_, _| {}).await.map_err(failed(PAUSE))?;
+    // This process thaws the tasks if the agent is killed or hangs.
+    let guarded = clock::monotonic();
+    let _guard = Copier::guard(files.clone(), limit.time).await.map_err(failed(PAUSE))?;
     let frozen = Frozen { record: local.dir.join(FROZEN_FILE), files };
     let paused = async {
         if local.client.is_halting() {
@@ -165,15 +225,14 @@ async fn freeze_for<T>(
         result
     };
     let since = clock::monotonic();
-    let results = tokio::time::timeout(MAX_PAUSE, paused).await;
+    let results = tokio::time::timeout(limit.time, paused).await;
+    // After the limit, the guard may have thawed the tasks during the work.
+    let results = results.ok().filter(|_| guarded.elapsed() < limit.time);
     drop((frozen, checks));
-    let results = results.map_err(|_| {
-        let text = format!(
-            "the changes could not be copied within a pause of {} s; hint: free some disk space, \
-             exclude the files that change, replace them with a dump, or set the job's meta \
-             `stead_backup = \"live\"` to read them without a pause",
-            MAX_PAUSE.as_secs()
-        );
+    let results = results.ok_or_else(|| {
+        let (seconds, hint) = (limit.time.as_secs(), limit.hint);
+        let text =
+            format!("the changes could not be copied within a pause of {seconds} s; hint: {hint}");
         fail(ErrorKind::Internal, text)
     })?;
     Ok((results?, Some(since.elapsed())))

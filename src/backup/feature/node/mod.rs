@@ -48,6 +48,7 @@ use stead_sys::error::ErrorKind;
 use stead_sys::tasks::blocking;
 use tokio::sync::{OwnedMutexGuard, mpsc, watch};
 
+pub use self::capture::{PauseLimit, is_being_replaced, pause_writers};
 pub(crate) use self::destination::{Piece, Wanted};
 pub(crate) use self::download::Order;
 pub(crate) use self::images::ImageRequest;
