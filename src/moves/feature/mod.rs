@@ -15,6 +15,7 @@ mod journal;
 mod leader;
 mod node;
 mod protocol;
+mod replica;
 mod routes;
 mod standby;
 
@@ -50,6 +51,7 @@ pub struct Moves {
     /// The moves that this leader drives, by ID. Never held across an await.
     live: Mutex<BTreeMap<String, Arc<Live>>>,
     sessions: node::Sessions,
+    replicas: replica::node::Slots,
 }
 
 impl Deref for Moves {
@@ -110,6 +112,7 @@ impl Moves {
             failover_requests: tokio::sync::Mutex::default(),
             live: Mutex::default(),
             sessions: node::Sessions::default(),
+            replicas: replica::node::Slots::default(),
         }
     }
 

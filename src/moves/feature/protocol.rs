@@ -94,10 +94,17 @@ pub(super) struct Data {
 
 /// Reads one message of a worker.
 pub(super) async fn read_message(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<Message> {
+    read_payload(reader).await.and_then(|(header, payload)| header.message(payload))
+}
+
+/// Like [`read_message`], without decoding the payload.
+pub(super) async fn read_payload(
+    reader: &mut (impl AsyncRead + Unpin),
+) -> io::Result<(Header, Vec<u8>)> {
     let mut header = [0; HEADER_BYTES];
     reader.read_exact(&mut header).await?;
     let header = Header::decode(header)?;
     let mut payload = vec![0; header.length];
     reader.read_exact(&mut payload).await?;
-    header.message(payload)
+    Ok((header, payload))
 }

@@ -50,6 +50,7 @@ pub(super) const ALL: &[Route<Moves>] = routes! { |cx: Moves, r|
     Put "client/moves/images", Management, Node => respond(&super::standby::images::serve(cx, r.body)?);
     Put "client/moves/clock", Management, Node => respond(&super::standby::age::Stamp::now());
     Put "node-call/fence/renew", Management, Leader => respond(&super::fence::renew(cx, r).await?);
+    Put "client/moves/replica", Management, Node => super::replica::node::serve(cx, r).await;
     Put "client/subnets/check", Management, Node
         => respond(&node::subnet_conflict(cx, decode(r.body)?).await?);
     Get "client/docker/import", Management, Node => respond(&node::docker::places(cx).await?);

@@ -43,7 +43,7 @@ fn is_system(path: &Path) -> bool {
 
 /// The paths of a node that need care. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(super) struct Inspector {
+pub(crate) struct Inspector {
     /// The paths that tasks can write. A symlink below them is not followed.
     writable: Arc<Vec<PathBuf>>,
     /// The agent's own directories.
@@ -52,7 +52,7 @@ pub(super) struct Inspector {
 }
 
 impl Inspector {
-    pub(super) async fn new(cx: &Moves, items: &[Item]) -> NodeApiResult<Self> {
+    pub(crate) async fn new(cx: &Moves, items: &[Item]) -> NodeApiResult<Self> {
         let client = cx.node()?;
         let mounts = running(client).await?.into_iter().flat_map(|task| task.mounts);
         let mut writable: Vec<PathBuf> =
@@ -67,19 +67,19 @@ impl Inspector {
     }
 
     /// Returns `path` without symlinks. It may be missing.
-    pub(super) async fn resolve(&self, path: &Path) -> NodeApiResult<PathBuf> {
+    pub(crate) async fn resolve(&self, path: &Path) -> NodeApiResult<PathBuf> {
         let (owned, writable) = (path.to_owned(), Arc::clone(&self.writable));
         let resolved = with_timeout(move || paths::resolve(&owned, &writable)).await;
         resolved.map_err(|error| fail(ErrorKind::Internal, format!("{}: {error}", path.display())))
     }
 
     /// Returns the private directory for copies of the `real` path. Blocks.
-    pub(super) fn work_parent(&self, real: &Path) -> io::Result<PathBuf> {
+    pub(crate) fn work_parent(&self, real: &Path) -> io::Result<PathBuf> {
         paths::work_parent(real, &self.client.settings().state_dir.canonicalize()?, &self.writable)
     }
 
     /// Inspects an item on the source. `volumes` are the node's.
-    pub(super) async fn source(&self, item: &Item, volumes: &[DynamicVolume]) -> Found {
+    pub(crate) async fn source(&self, item: &Item, volumes: &[DynamicVolume]) -> Found {
         let Some(wanted) = item.volume() else { return self.path(item, &item.path).await };
         let reason = match volumes.iter().find(|it| it.volume.id == wanted.id) {
             None => "the node does not have it in use".to_owned(),
@@ -99,7 +99,7 @@ impl Inspector {
     }
 
     /// Inspects the place of an item on the destination.
-    pub(super) async fn target(&self, item: &Item) -> Found {
+    pub(crate) async fn target(&self, item: &Item) -> Found {
         if let Some(volume) = item.volume()
             && let Err(reason) = self.client.check_vacancy(volume).await
         {
@@ -186,7 +186,7 @@ async fn with_timeout<T: Send + 'static>(
 }
 
 /// Fails if a task can write one of the `held` paths.
-pub(super) async fn check_unused(client: &ClientEndpoint, held: &[PathBuf]) -> NodeApiResult<()> {
+pub(crate) async fn check_unused(client: &ClientEndpoint, held: &[PathBuf]) -> NodeApiResult<()> {
     let started = clock::monotonic();
     loop {
         // A task stops counting as starting only after it counts as running.
@@ -208,7 +208,7 @@ pub(super) async fn check_unused(client: &ClientEndpoint, held: &[PathBuf]) -> N
 }
 
 /// Fails unless the file systems of the `real` paths can take `sizes` more bytes.
-pub(super) fn check_space(items: &[Item], real: &[PathBuf], sizes: &[u64]) -> io::Result<()> {
+pub(crate) fn check_space(items: &[Item], real: &[PathBuf], sizes: &[u64]) -> io::Result<()> {
     let mut needed: BTreeMap<(u64, u64), u64> = BTreeMap::new();
     for ((item, path), size) in items.iter().zip(real).zip(sizes) {
         let dir = path.parent().filter(|_| item.is_file).unwrap_or(path);

@@ -5,10 +5,11 @@
 //! shows that the paths contain nothing but the move's copy.
 
 pub(super) mod docker;
-mod inspect;
+pub(super) mod inspect;
+pub(super) mod places;
 mod retire;
 mod trash;
-mod worker;
+pub(super) mod worker;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -78,7 +79,7 @@ pub(super) async fn subnet_conflict(cx: &Moves, planned: Planned) -> NodeApiResu
     cx.node()?.subnet_conflict(planned).await.map_err(internal)
 }
 
-fn internal(cause: impl std::fmt::Display) -> NodeApiError {
+pub(super) fn internal(cause: impl std::fmt::Display) -> NodeApiError {
     fail(ErrorKind::Internal, cause.to_string())
 }
 
@@ -292,16 +293,16 @@ impl Local<'_> {
         taken.map(|()| held)
     }
 
-    async fn receive(
+    /// Creates and holds the places of the items. Returns their paths, as spelled and without symlinks.
+    async fn create(
         &self,
-        items: Vec<Item>,
-        sizes: Vec<u64>,
+        items: &[Item],
         content: Content,
-    ) -> NodeApiResult<Vec<PathBuf>> {
+    ) -> NodeApiResult<(Vec<PathBuf>, Vec<PathBuf>)> {
         let inspector = Inspector::new(self.cx, &[]).await?;
-        let mut held = self.hold_target(&inspector, &items, content).await?;
+        let mut held = self.hold_target(&inspector, items, content).await?;
         let (mut spelled, mut real) = (Vec::new(), Vec::new());
-        for item in &items {
+        for item in items {
             let mut path = item.target_path.clone();
             if item.has_fixed_path() {
                 let (new, is_file) = (inspector.resolve(&path).await?, item.is_file);
@@ -313,13 +314,23 @@ impl Local<'_> {
                 path = self.client.stage_volume(self.id, volume.clone()).await.map_err(internal)?;
             }
             if let Kind::Snapshot(entry) = &item.kind {
-                path = self.reserve(&inspector, entry, &items).await?;
+                path = self.reserve(&inspector, entry, items).await?;
             }
             real.push(inspector.resolve(&path).await?);
             spelled.push(path);
         }
         held.extend(spelled.iter().cloned());
         self.client.hold_paths(&self.hold_id(), held).await.map_err(internal)?;
+        Ok((spelled, real))
+    }
+
+    async fn receive(
+        &self,
+        items: Vec<Item>,
+        sizes: Vec<u64>,
+        content: Content,
+    ) -> NodeApiResult<Vec<PathBuf>> {
+        let (spelled, real) = self.create(&items, content).await?;
         let prepare = move || {
             real.iter().try_for_each(|path| stead_transfer::clear(path))?;
             inspect::check_space(&items, &real, &sizes).map(|()| real)

@@ -30,12 +30,12 @@ struct Pipes {
     output: ChildStdout,
 }
 
-fn exited() -> NodeApiError {
+pub(crate) fn exited() -> NodeApiError {
     fail(ErrorKind::Internal, "the copy process exited unexpectedly")
 }
 
 /// Returns the error for a response of the wrong type.
-pub(super) fn unexpected() -> NodeApiError {
+pub(crate) fn unexpected() -> NodeApiError {
     fail(ErrorKind::Internal, "unexpected response of the copy process")
 }
 
@@ -69,14 +69,19 @@ fn encode(message: Message) -> NodeApiResult<(Vec<u8>, Vec<u8>)> {
         .map_err(|error| fail(ErrorKind::Internal, format!("failed to encode a message: {error}")))
 }
 
+/// Starts this binary with `verb`. The process is killed when it is dropped.
+pub(crate) fn spawn(verb: &str) -> io::Result<(Child, ChildStdin, ChildStdout)> {
+    let mut command = Command::from(stead_sys::command::command("/proc/self/exe"));
+    command.arg0("stead").arg(verb).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut child = command.kill_on_drop(true).spawn()?;
+    let pipes = child.stdin.take().zip(child.stdout.take());
+    let (input, output) = pipes.ok_or(io::ErrorKind::BrokenPipe)?;
+    Ok((child, input, output))
+}
+
 impl Worker {
     pub(super) fn start() -> io::Result<Self> {
-        let mut command = Command::from(stead_sys::command::command("/proc/self/exe"));
-        command.arg0("stead").arg(stead_transfer::worker::VERB);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = command.kill_on_drop(true).spawn()?;
-        let pipes = child.stdin.take().zip(child.stdout.take());
-        let (input, output) = pipes.ok_or(io::ErrorKind::BrokenPipe)?;
+        let (child, input, output) = spawn(stead_transfer::worker::VERB)?;
         Ok(Self { child: Mutex::new(child), pipes: Arc::new(Mutex::new(Pipes { input, output })) })
     }
 

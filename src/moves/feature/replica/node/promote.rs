@@ -1,0 +1,195 @@
+//! The end of a copy: it is put into use, or discarded.
+//!
+//! ```text
+//! Create ──▶ Fill ──▶ Offer ──▶ Done      the manifest has the next step, and each can be repeated
+//! ```
+
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+
+use stead_backup::local::copier::{Copier, Pair, Request};
+use stead_backup::local::{paths, vacate};
+use stead_http::node_api::NodeApiResult;
+use stead_sys::mount_table::{fd_path, open_without_symlinks};
+use stead_sys::tasks::blocking;
+use stead_transfer::standby::DATA;
+use stead_trash::Record;
+use stead_view::TrashEntry;
+
+use super::manifest::{Committed, Manifest, Promotion, Step};
+use super::{Local, Session, conflict};
+use crate::feature::journal::Kind;
+use crate::feature::node::{internal, places};
+use crate::feature::replica::protocol::StandbyCopy;
+
+const NO_COPY: &str = "it has no complete standby copy";
+
+/// Renames the copy in `dir` to the empty `place`, durably. Returns false if that is not possible.
+fn rename(dir: &Path, place: &Path) -> io::Result<bool> {
+    // Without the directory, a missing copy would not show that it was renamed.
+    let (opened, data) = (File::open(dir)?, dir.join(DATA));
+    let (parent, name) =
+        place.parent().zip(place.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
+    if let Some(meta) = paths::inspect(&data)? {
+        paths::create_empty(place, meta.is_file())?;
+        let parent = open_without_symlinks(parent)?;
+        if !paths::can_exchange(place, &data, &[])?
+            || fs::rename(&data, fd_path(&parent).join(name)).is_err()
+        {
+            return Ok(false);
+        }
+    }
+    // The parents may be new.
+    for ancestor in parent.ancestors() {
+        match File::open(fd_path(&open_without_symlinks(ancestor)?).join("."))?.sync_all() {
+            // A read-only file system above the data may not support it.
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => break,
+            result => result?,
+        }
+    }
+    opened.sync_all().map(|()| true)
+}
+
+/// Moves the copy in `dir` to `place`. A mount point or a directory with a quota gets a copy of it.
+async fn fill(dir: &Path, place: &Path) -> io::Result<()> {
+    let (from, to) = (dir.to_owned(), place.to_owned());
+    if blocking(move || rename(&from, &to)).await? {
+        return Ok(());
+    }
+    let pair = Pair { from: dir.join(DATA), to: place.to_owned(), keep: Vec::new() };
+    let results = Copier::start()?.call(&Request::Replace(pair), |_, _| {}).await?;
+    results.into_iter().try_for_each(|result| result.map(drop).map_err(io::Error::other))
+}
+
+impl Local<'_> {
+    pub(super) async fn describe(self) -> NodeApiResult<Option<StandbyCopy>> {
+        let manifest = self.load().await?;
+        let committed = match &manifest.promotion {
+            Some(Promotion { next: Step::Done, .. }) => None,
+            Some(_) => manifest.committed,
+            None => manifest.intact().await?,
+        };
+        Ok(committed.map(|it| it.copy))
+    }
+
+    pub(super) async fn promote(
+        self,
+        session: &mut Session,
+        operation: String,
+    ) -> NodeApiResult<StandbyCopy> {
+        let mut manifest = self.load().await?;
+        let mut promotion = match manifest.promotion.clone() {
+            Some(it) if it.next == Step::Done && it.operation != operation => {
+                return Err(conflict(NO_COPY));
+            }
+            Some(begun) => Promotion { operation, ..begun },
+            None => {
+                session.end().await;
+                self.recover(&mut manifest).await?.ok_or_else(|| conflict(NO_COPY))?;
+                Promotion { holder: operation.clone(), operation, next: Step::Create }
+            }
+        };
+        loop {
+            manifest.promotion = Some(promotion.clone());
+            self.save(&manifest).await?;
+            let Committed { copy, dirs, .. } =
+                manifest.committed.clone().ok_or_else(|| conflict(NO_COPY))?;
+            promotion.next = match &promotion.next {
+                Step::Create => self.create_places(&mut manifest, &promotion.holder).await?,
+                Step::Fill(real) => {
+                    for (dir, place) in dirs.iter().zip(real) {
+                        fill(dir, place).await.map_err(|it| {
+                            internal(format!(
+                                "failed to move the copy to {}: {it}",
+                                place.display()
+                            ))
+                        })?;
+                    }
+                    Step::Offer
+                }
+                Step::Offer => {
+                    places::offer(self.cx, &promotion.holder).await.map(|()| Step::Done)?
+                }
+                Step::Done => {
+                    if let Err(error) = self.prune(&mut manifest, &[]).await {
+                        tracing::warn!(%error, "failed to clean up after promoting a standby copy");
+                    }
+                    return Ok(copy);
+                }
+            };
+        }
+    }
+
+    /// Returns the next step. After a failure, the node is a standby again.
+    async fn create_places(self, manifest: &mut Manifest, holder: &str) -> NodeApiResult<Step> {
+        let items = &mut manifest.committed.as_mut().ok_or_else(|| conflict(NO_COPY))?.copy.items;
+        places::remove(self.cx, holder).await?;
+        match places::create(self.cx, holder, items).await {
+            Ok((spelled, real)) => {
+                for (item, path) in items.iter_mut().zip(spelled) {
+                    item.target_path = path;
+                }
+                Ok(Step::Fill(real))
+            }
+            Err(error) => {
+                places::remove(self.cx, holder).await?;
+                manifest.promotion = None;
+                self.save(manifest).await.and(Err(error))
+            }
+        }
+    }
+
+    pub(super) async fn discard(self, session: &mut Session, keep: bool) -> NodeApiResult<()> {
+        session.end().await;
+        let mut manifest = self.load().await?;
+        match &manifest.promotion {
+            Some(Promotion { next: Step::Done, .. }) => {}
+            Some(Promotion { operation, .. }) => {
+                return Err(conflict(format!("failover {operation} is putting the copy into use")));
+            }
+            None if keep => self.move_to_trash(&mut manifest).await?,
+            None => {}
+        }
+        // A partly deleted copy must not count as complete.
+        if manifest.committed.take().is_some() {
+            self.save(&manifest).await?;
+        }
+        self.prune(&mut manifest, &[]).await?;
+        self.delete().await
+    }
+
+    async fn move_to_trash(self, manifest: &mut Manifest) -> NodeApiResult<()> {
+        if let Err(error) = self.recover(manifest).await {
+            tracing::warn!(%error, "failed to apply the last changes to a discarded standby copy");
+        }
+        let cause = if manifest.is_applying { "damaged standby copy" } else { "standby copy" };
+        let Some(Committed { copy, dirs, .. }) = manifest.committed.clone() else { return Ok(()) };
+        for (item, dir) in copy.items.into_iter().zip(dirs) {
+            let entry = TrashEntry {
+                operation: format!("standby-{}", self.set),
+                cause: cause.to_owned(),
+                name: item.name.clone(),
+                namespace: item.volume().map(|it| it.namespace.clone()).unwrap_or_default(),
+                volume_key: match &item.kind {
+                    Kind::Dynamic(volume) => volume.node_key(),
+                    Kind::Static => item.name.clone(),
+                    Kind::HostPath | Kind::Snapshot(_) => String::new(),
+                },
+                host_path: item.target_path.display().to_string(),
+                is_file: item.is_file,
+                ..TrashEntry::default()
+            };
+            let record = Record { entry, definition: item.volume().cloned(), ..Record::default() };
+            let moved = self.client.trash().run(move |trash| {
+                let (data, parent) = (dir.join(DATA), dir.ancestors().nth(2).unwrap_or(&dir));
+                let near = vacate::near(parent).unwrap_or(parent);
+                if data.try_exists()? { trash.put(&record, &data, near) } else { Ok(()) }
+            });
+            moved.await.map_err(|error| {
+                internal(format!("failed to move the copy of {} to the trash: {error}", item.name))
+            })?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,168 @@
+//! The standby's side of a pass.
+
+use std::io;
+use std::path::PathBuf;
+
+use sha2::{Digest as _, Sha256};
+use stead_backup::local::paths;
+use stead_http::node_api::NodeApiResult;
+use stead_sys::tasks::blocking;
+use stead_transfer::standby::{Command, DATA};
+
+use super::manifest::{self, Committed, Manifest, Step};
+use super::worker::Worker;
+use super::{Local, Session, conflict, superseded};
+use crate::feature::journal::Item;
+use crate::feature::node::inspect::{self, Inspector};
+use crate::feature::node::internal;
+use crate::feature::replica::protocol::{Position, Roots, StandbyCopy, Standing};
+
+/// Returns the position after the open transaction, or else that of the copy.
+fn position(session: &Session, committed: Option<&Committed>) -> Option<Position> {
+    match &session.worker {
+        Some(worker) => {
+            Some(Position { stream: session.stream.clone()?, batches: worker.consumed })
+        }
+        None => committed.filter(|it| it.dirs == session.paths).map(|it| it.position.clone()),
+    }
+}
+
+/// Begins a transaction.
+async fn stage(session: &mut Session, position: Position) -> NodeApiResult<()> {
+    let (mut worker, _) = Worker::start(Command::Stage(session.paths.clone())).await?;
+    worker.consumed = position.batches;
+    (session.worker, session.stream) = (Some(worker), Some(position.stream));
+    Ok(())
+}
+
+/// Fails unless the disks can take the items that have no copy yet.
+fn check_space(items: &[Item], dirs: &[PathBuf], mut sizes: Vec<u64>) -> io::Result<()> {
+    let copies: Vec<PathBuf> = dirs.iter().map(|dir| dir.join(DATA)).collect();
+    for (copy, size) in copies.iter().zip(&mut sizes) {
+        if !stead_transfer::is_empty(copy)? {
+            *size = 0;
+        }
+    }
+    inspect::check_space(items, &copies, &sizes)
+}
+
+impl Local<'_> {
+    pub(super) async fn begin(
+        self,
+        session: &mut Session,
+        epoch: u64,
+        items: Vec<Item>,
+    ) -> NodeApiResult<Standing> {
+        let mut manifest = self.load().await?;
+        let is_promoted = (manifest.promotion.as_ref())
+            .is_some_and(|it| it.next != Step::Done || epoch == manifest.epoch);
+        if is_promoted || epoch < manifest.epoch {
+            return Err(conflict("a failover has replaced the source of this pass"));
+        }
+        if epoch > manifest.epoch {
+            if manifest.promotion.take().is_some() {
+                manifest.committed = None;
+            }
+            manifest.epoch = epoch;
+            self.save(&manifest).await?;
+        }
+        let dirs = self.directories(&items).await?;
+        session.enter(self.ticket, true, items, dirs).await;
+        let committed = self.recover(&mut manifest).await?;
+        if committed.is_none() && manifest.committed.is_some() {
+            session.stop().await;
+        }
+        let position = position(session, committed.as_ref());
+        Ok(Standing { position, roots: manifest.committed.map(|it| it.roots).unwrap_or_default() })
+    }
+
+    /// Returns the directory for the copy of each item, if possible on the file system of its place.
+    async fn directories(self, items: &[Item]) -> NodeApiResult<Vec<PathBuf>> {
+        let inspector = Inspector::new(self.cx, &[]).await?;
+        let (volumes_dir, mut dirs) = (self.client.dynamic_volumes().await.1, Vec::new());
+        for (index, item) in items.iter().enumerate() {
+            let place = if item.has_fixed_path() {
+                item.target_path.clone()
+            } else {
+                volumes_dir.join(self.set)
+            };
+            self.client.check_disks(std::slice::from_ref(&place)).await.map_err(conflict)?;
+            let (real, inspector) = (inspector.resolve(&place).await?, inspector.clone());
+            let parent = blocking(move || inspector.work_parent(&real)).await.map_err(internal)?;
+            let namesakes = items[..index].iter().filter(|it| it.name == item.name).count();
+            let key =
+                format!("{} {namesakes} {} {}", self.client.node().id, item.is_file, item.name);
+            let digest: [u8; 32] = Sha256::digest(key).into();
+            let hash = u64::from_be_bytes(std::array::from_fn(|at| digest[at]));
+            dirs.push(parent.join(manifest::DIR).join(format!("{}.{hash:016x}", self.set)));
+        }
+        Ok(dirs)
+    }
+
+    /// Applies a committed transaction. Returns the copy, unless a part of it is missing.
+    pub(super) async fn recover(self, manifest: &mut Manifest) -> NodeApiResult<Option<Committed>> {
+        let Some(committed) = manifest.intact().await? else { return Ok(None) };
+        if manifest.is_applying {
+            Worker::start(Command::Apply(committed.dirs.clone())).await?;
+            manifest.is_applying = false;
+            self.save(manifest).await?;
+        }
+        Ok(Some(committed))
+    }
+
+    pub(super) async fn list(self, session: &mut Session, sizes: Vec<u64>) -> NodeApiResult<()> {
+        session.stop().await;
+        let mut manifest = self.load().await?;
+        manifest.committed = self.recover(&mut manifest).await?;
+        manifest.is_applying = false;
+        manifest.dirs.extend(session.paths.iter().cloned());
+        self.save(&manifest).await?;
+        let (items, dirs) = (session.items.clone(), session.paths.clone());
+        let create = move || {
+            for (item, dir) in items.iter().zip(&dirs) {
+                paths::create_private(dir)?;
+                paths::create_empty(&dir.join(DATA), item.is_file)?;
+            }
+            Ok((items, dirs))
+        };
+        let created = blocking(create).await;
+        let (items, dirs) =
+            created.map_err(|error| internal(format!("failed to create the copy: {error}")))?;
+        // This also frees the space of an unfinished transaction.
+        stage(session, Position { stream: self.ticket.to_owned(), batches: 0 }).await?;
+        blocking(move || check_space(&items, &dirs, sizes)).await.map_err(internal)?;
+        session.worker()?.begin(Command::List).await
+    }
+
+    /// Begins a transaction at the position of the copy.
+    pub(super) async fn continue_stream(self, session: &mut Session) -> NodeApiResult<()> {
+        let committed = self.recover(&mut self.load().await?).await?;
+        let position = position(session, committed.as_ref()).ok_or_else(superseded)?;
+        stage(session, position).await
+    }
+
+    pub(super) async fn commit(
+        self,
+        session: &mut Session,
+        batches: u64,
+        copy: StandbyCopy,
+        roots: Roots,
+    ) -> NodeApiResult<()> {
+        let mut manifest = self.load().await?;
+        let position = position(session, manifest.committed.as_ref());
+        let position = position.filter(|it| it.batches == batches).ok_or_else(superseded)?;
+        let Session { worker, paths: dirs, .. } = std::mem::take(session);
+        if let Some(mut worker) = worker {
+            worker.call(Command::Prepare).await?;
+            manifest.is_applying = true;
+        }
+        let committed = Some(Committed { copy, dirs: dirs.clone(), roots, position });
+        if manifest.is_applying || manifest.committed != committed {
+            manifest.committed = committed;
+            self.save(&manifest).await?;
+        }
+        let missing = || conflict("the copy was deleted during the pass");
+        self.recover(&mut manifest).await?.ok_or_else(missing)?;
+        self.prune(&mut manifest, &dirs).await
+    }
+}
