@@ -35,6 +35,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::DropGuard;
 
+use super::peer_fallback::PeerFallback;
 use super::upstream::LocalUpstream;
 
 /// Resources for communicating with other agents. Cheap to clone; clones share state.
@@ -360,7 +361,14 @@ pub(crate) fn upstream(
 ) -> anyhow::Result<Arc<dyn Upstream>> {
     if let Some(server) = server {
         let others = cluster.map(|cluster| RemoteUpstream::new(cluster.to_leader(server)));
-        return Ok(Arc::new(LocalUpstream::new(server.clone(), others)));
+        let local = LocalUpstream::new(server.clone(), others);
+        let Some(cluster) = cluster else { return Ok(Arc::new(local)) };
+        let addresses = ServerAddresses::new(Vec::new(), None);
+        let any = FailoverPicker::new(addresses.clone(), cluster.tls(), cluster.tasks.clone());
+        let remote =
+            RemoteUpstream::new(ServerPicker::Any(any)).with_registration(cluster.registration());
+        let (raft, uses_peers) = (server.raft().clone(), watch::Sender::new(false));
+        return Ok(Arc::new(PeerFallback { raft, local, remote, addresses, uses_peers }));
     }
     let cluster =
         cluster.context("failed to connect to the servers: RPC requires TLS certificates")?;

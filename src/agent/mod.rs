@@ -44,6 +44,7 @@ pub(crate) mod machine;
 mod node_api;
 mod node_removal;
 mod notify;
+mod peer_fallback;
 mod private_socket;
 #[doc(hidden)]
 pub mod recovery;

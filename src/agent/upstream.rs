@@ -38,6 +38,13 @@ impl LocalUpstream {
         Self { server, remote, cursor: Mutex::default() }
     }
 
+    /// Stores the node's secret for calls to the leader.
+    pub(super) fn set_secret(&self, node: &Node) {
+        if let Some(remote) = &self.remote {
+            remote.set_secret(node);
+        }
+    }
+
     /// Returns the connection to the leader, unless the local server is the leader.
     fn leader(&self) -> Option<&RemoteUpstream> {
         self.remote.as_ref().filter(|_| !self.server.is_leading())
@@ -58,9 +65,6 @@ impl Upstream for LocalUpstream {
         node: Arc<Node>,
     ) -> BoxFuture<'_, Result<(Lease, Option<Assignment>), UpstreamError>> {
         async move {
-            if let Some(remote) = &self.remote {
-                remote.set_secret(&node);
-            }
             if let Some(leader) = self.leader() {
                 return leader.register_with_subnet(node).await;
             }

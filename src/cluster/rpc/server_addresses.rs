@@ -130,7 +130,7 @@ impl ServerAddresses {
     }
 
     /// Replaces the advertised addresses.
-    pub(crate) fn set(&self, advertised: Vec<String>) {
+    pub fn set(&self, advertised: Vec<String>) {
         if *self.advertised.borrow() != advertised {
             let mut former = [self.advertised(), self.former()].concat();
             former.retain(|address| !advertised.contains(address));

@@ -164,13 +164,18 @@ fn a_server_or_node_with_a_volume_is_removed_only_on_request_and_can_return() {
     run_database(&lab, "server2");
     let held = "node \"server2\" has volumes: rows";
     prints(&lab, "server1", "stead operator shrink -to 1", held);
-    lab.sh("server2", "systemctl stop stead");
     let remove = "stead operator raft remove-peer -peer-id \
         $(stead operator raft list-peers | awk '/^server2/ { print $2 }')";
     fails(&lab, "server1", remove, held);
+    lab.sh("server2", "systemctl stop stead");
     lab.wait_for("server1", "(stead server force-leave server2 2>&1 || true) | grep leave-volumes");
     prints(&lab, "server1", &format!("{remove} -leave-volumes"), held);
-    lab.sh("server2", JOIN);
+    // The removed server's own state is frozen, but its node follows the cluster.
+    lab.sh("server2", "systemctl start stead");
+    lab.sh("server1", "stead job stop -detach db");
+    lab.wait_for("server2", IS_IDLE);
+    lab.sh("server2", &format!("systemctl stop stead; {JOIN}"));
+    lab.sh("server1", "stead job run -detach db.hcl");
     wait_for_database(&lab, "server1", "server2");
 
     let id = lab.sh("server2", "cat /var/lib/stead/client/client-id");
