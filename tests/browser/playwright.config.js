@@ -4,7 +4,7 @@ import { defineConfig } from "@playwright/test";
 
 /** The headless shell has no browser window to draw, which saves much CPU time. */
 const FIND_CHROMIUM = "command -v chromium-headless-shell || command -v chromium";
-const BEFORE_DEMO = ["empty.spec.js", "install-app.spec.js", "journey.spec.js", "maintenance.spec.js", "project-data.spec.js", "upkeep.spec.js", "people.spec.js", "project.spec.js"];
+const BEFORE_DEMO = ["empty.spec.js", "install-app.spec.js", "journey.spec.js", "maintenance.spec.js", "project-data.spec.js", "upkeep.spec.js", "people.spec.js", "project.spec.js", "standby.spec.js"];
 /** The specs for cluster.sh and for hosts.sh. */
 const PROJECTS = {
   // The first test that needs the demo's data seeds the cluster, so these run in order.

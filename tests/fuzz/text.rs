@@ -33,6 +33,9 @@ pub(crate) fn run(bytes: &[u8]) {
     for key in ["stead_backup_exclude", "stead_backup_dump", "stead_backup_dump_timeout"] {
         drop(stead_backup::options::check_value(key, &text));
     }
+    for (key, _) in stead_model::standby::KEYS {
+        drop(stead_model::standby::Settings::parse(&[(key.to_owned(), text.clone())].into()));
+    }
     stead_login::fuzz::parse(&text);
     drop(stead_acme::x509::read_own(&text, &text, 0));
     stead_migrate::vault::fuzz::policy(&text);

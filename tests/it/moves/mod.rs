@@ -7,6 +7,7 @@ mod networks;
 mod postgres;
 mod project;
 mod rollback;
+mod standby;
 mod volumes;
 
 use std::fs;

@@ -1,0 +1,291 @@
+//! The leader's care of standby copies. The copies are read once they are in the trash.
+
+use std::fs;
+use std::net::TcpListener;
+use std::path::Path;
+
+use serde_json::{Value, json};
+use stead_testkit::lab::{Nodes, eventually};
+
+use super::{NO_MESH, fails, job, node_of, only_copy, run_on, start_with_registry, volume};
+use crate::STEAD;
+use crate::alerts::receiver::{Receiver, alerts_in};
+use crate::image::fixture::push_script;
+use crate::operations::{await_phase, await_restore, start_restore};
+
+const NODE_LOSS: &str = "server {\nheartbeat_grace = \"6s\"\nmin_heartbeat_ttl = \"500ms\"\n}\n";
+const ON: &str = "stead_standby = \"true\"\nstead_standby_interval = \"1s\"";
+/// Does not exit while the volume has the file `hold`.
+const SCRIPT: &str = "trap 'while [ -e /data/hold ]; do /bin/busybox sleep 0.1; done; exit' TERM; \
+    /bin/busybox sleep 999 & wait";
+
+fn app(name: &str, meta: &str) -> String {
+    let task = "kill_signal = \"SIGTERM\"\nkill_timeout = \"30s\"";
+    let text = job(name, "", "volumes = [\"rows:/data\"]", task, SCRIPT);
+    text.replacen('\n', &format!("\nmeta {{\n{meta}\n}}\n"), 1)
+}
+
+/// Runs `app` on the node `source`, with `saved` in its copy.
+fn start(count: usize, source: usize) -> Option<Nodes> {
+    let mut lab = Nodes::new(STEAD)?;
+    lab.add(&format!("{NO_MESH}{NODE_LOSS}")).spawn();
+    for _ in 1..count {
+        lab.add(NO_MESH).spawn();
+    }
+    lab.await_nodes();
+    run_on(&lab, source, &app("app", ON));
+    save(&lab, source, "saved");
+    Some(lab)
+}
+
+/// Waits until there is one copy, and that is as expected.
+fn await_copy(lab: &Nodes, condition: &str, is_met: impl Fn(&Value) -> bool) -> Value {
+    lab.server().watch("/v1/standby", condition, |all| {
+        all.as_array().filter(|all| all.len() == 1 && is_met(&all[0])).map(|all| all[0].clone())
+    })
+}
+
+fn await_status(lab: &Nodes, status: &str) -> Value {
+    await_copy(lab, status, |it| it["Status"] == status)
+}
+
+fn await_error(lab: &Nodes, text: &str) -> Value {
+    await_copy(lab, text, |it| it["Error"].as_str().unwrap().contains(text))
+}
+
+fn await_node(lab: &Nodes, node: usize) {
+    await_copy(lab, "the standby has changed", |it| {
+        it["Node"] == lab.name(node) && it["Status"] == "current"
+    });
+}
+
+fn await_none(lab: &Nodes) {
+    lab.server().watch("/v1/standby", "no copy is left", |it| (*it == json!([])).then_some(()));
+}
+
+/// Writes `file`, and waits until the reported age claims that the copy has it.
+fn save(lab: &Nodes, source: usize, text: &str) {
+    fs::write(only_copy(lab, "rows", source).join("file"), text).unwrap();
+    await_pass(lab);
+}
+
+fn await_pass(lab: &Nodes) {
+    let written = stead_sys::clock::monotonic();
+    eventually("the copy is newer than the file", || {
+        let elapsed = written.elapsed().as_millis();
+        let age = lab.server().api("/v1/standby")[0]["AgeMillis"].as_u64()?;
+        (u128::from(age) < elapsed).then_some(())
+    });
+}
+
+/// Waits for an entry in the trash of `node` whose `file` has `text`, and returns its ID.
+fn await_trash(lab: &Nodes, node: usize, text: &str) -> String {
+    lab.server().watch("/v1/trash", text, |trash| {
+        let mut own =
+            trash["Entries"].as_array()?.iter().filter(|it| it["NodeName"] == lab.name(node));
+        let read =
+            |it: &Value| fs::read_to_string(Path::new(it["Location"].as_str()?).join("file")).ok();
+        Some(own.find(|it| read(it).as_deref() == Some(text))?["ID"].as_str()?.to_owned())
+    })
+}
+
+fn discard(lab: &Nodes, copy: &Value) {
+    lab.server().ok(&["job", "standby", "-discard", copy["ID"].as_str().unwrap()]);
+}
+
+#[test]
+fn invalid_settings_are_refused_and_useless_ones_get_a_warning() {
+    let Some(lab) = Nodes::start(STEAD, 1, NO_MESH) else { return };
+    let server = lab.server();
+    let automatic = format!("{ON}\nstead_failover = \"auto\"");
+    let misplaced = job("app", &format!("meta {{\n{ON}\n}}"), "", "", SCRIPT);
+    for (text, is_valid, expected) in [
+        (app("app", "stead_standby = \"yes\""), false, "invalid stead_standby `yes`"),
+        (app("app", "stead_failover = \"auto\""), false, "no standby copy is requested"),
+        (misplaced, false, "move it to the job's `meta`"),
+        (app("app", ON), true, "until a second node is ready"),
+        (app("app", ON).replace(":/data", ":/data:ro"), true, "writes to no host volume"),
+        (app("app", "stead_standby = \"typo\""), true, "no node has the name or ID `typo`"),
+        (app("app", "stead_standby_every = \"1m\""), true, "unknown meta key"),
+        (app("app", &automatic), true, "grow it to three servers"),
+    ] {
+        fs::write(server.dir().join("job.hcl"), text).unwrap();
+        let output = server.cli(&["job", "validate", "job.hcl"]);
+        let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(
+            output.status.success() == is_valid && printed.contains(expected),
+            "{expected}: {printed}"
+        );
+    }
+    let file = "name: site\nx-stead-standby: true\nx-stead-standby-interval: 60\nservices:\n  a:\n    image: web:1\n";
+    fs::write(server.dir().join("compose.yaml"), file).unwrap();
+    let error = fails(&lab, 1, &["compose", "convert"]);
+    assert!(error.contains("compose.yaml:3") && error.contains("from `1s` to `24h`"), "{error}");
+}
+
+#[test]
+fn a_lost_or_drained_standby_is_replaced_and_its_copy_goes_to_the_trash() {
+    let Some(mut lab) = start(3, 0) else { return };
+    let alloc = lab.server().alloc_with("app", "running");
+    let (first, second) =
+        if await_status(&lab, "current")["Node"] == lab.name(1) { (1, 2) } else { (2, 1) };
+    assert!(lab.server().ok(&["job", "status", "app"]).contains("Standby Copies"));
+    lab.nodes[first].kill();
+    await_node(&lab, second);
+    save(&lab, 0, "later");
+    lab.nodes[first].spawn();
+    await_trash(&lab, first, "saved");
+
+    lab.nodes[second].ok(&["node", "drain", "-self", "-enable", "-yes"]);
+    await_node(&lab, first);
+    await_trash(&lab, second, "later");
+    lab.nodes[first].ok(&["node", "eligibility", "-disable", "-self"]);
+    await_status(&lab, "blocked");
+    save(&lab, 0, "last");
+
+    run_on(&lab, 0, &app("app", "stead_standby = \"false\""));
+    await_none(&lab);
+    await_trash(&lab, first, "last");
+    assert_eq!(lab.server().alloc_with("app", "running"), alloc);
+}
+
+#[test]
+fn an_emptied_source_replaces_no_copy_on_any_node() {
+    let Some(lab) = start(3, 0) else { return };
+    let standby = if await_status(&lab, "current")["Node"] == lab.name(1) { 1 } else { 2 };
+    save(&lab, 0, "only");
+    fs::remove_file(only_copy(&lab, "rows", 0).join("file")).unwrap();
+    lab.nodes[standby].ok(&["node", "eligibility", "-disable", "-self"]);
+    await_error(&lab, "rows is empty or missing");
+    run_on(&lab, 0, &app("app", ""));
+    let copy = await_status(&lab, "kept");
+    assert!(lab.server().api("/v1/nodes/data").to_string().contains("standby copy"));
+    discard(&lab, &copy);
+    await_trash(&lab, standby, "only");
+}
+
+#[test]
+fn the_copy_of_a_lost_node_raises_an_alert_and_outlasts_its_job() {
+    let Some(mut lab) = start(2, 1) else { return };
+    let receiver = Receiver::on(lab.server().on(|| TcpListener::bind("127.0.0.1:9099").unwrap()));
+    lab.server().ok(&["alert", "add", "webhook", "http://127.0.0.1:9099/"]);
+    lab.nodes[1].kill();
+    await_status(&lab, "source-lost");
+    assert!(lab.server().ok(&["job", "standby", "ap"]).contains("stead job failover app"));
+    lab.server().ok(&["job", "stop", "-purge", "-detach", "app"]);
+    lab.server().ok(&["system", "gc"]);
+    lab.nodes[0].kill();
+    lab.nodes[0].launch();
+    let copy = await_status(&lab, "kept");
+    eventually("the alert is sent", || {
+        json!(alerts_in(&receiver.requests()))
+            .to_string()
+            .contains("standby copy of job app")
+            .then_some(())
+    });
+    discard(&lab, &copy);
+    lab.server().ok(&["trash", "restore", "-yes", &await_trash(&lab, 0, "saved")]);
+    let volumes = fs::read_dir(lab.server().dir().join("data/host_volumes")).unwrap();
+    let files: Vec<_> =
+        volumes.flat_map(|it| fs::read_to_string(it.unwrap().path().join("file"))).collect();
+    assert_eq!(files, ["saved"]);
+}
+
+#[test]
+fn a_copy_waits_for_a_restore_follows_a_move_and_ends_with_its_volume() {
+    let Some(lab) = start(2, 0) else { return };
+    let (server, hold) = (lab.server(), only_copy(&lab, "rows", 0).join("hold"));
+    server.ok(&["backup", "init", server.dir().join("repository").to_str().unwrap()]);
+    fs::write(&hold, "").unwrap();
+    let restore = start_restore(server, "rows");
+    await_phase(server, "restore", "replacing the data");
+    await_error(&lab, "waiting for restore");
+    fs::remove_file(&hold).unwrap();
+    assert_eq!(await_restore(server, &restore)["Status"], "succeeded");
+    save(&lab, 0, "restored");
+
+    server.watch("/v1/job/app/deployment", "it is deployed", |it| {
+        (it["Status"] == "successful").then_some(())
+    });
+    server.ok(&["job", "move", "app", &lab.name(1)]);
+    await_node(&lab, 0);
+    await_trash(&lab, 1, "restored");
+
+    server.ok(&["job", "stop", "app"]);
+    save(&lab, 1, "stopped");
+    server.ok(&["job", "stop", "-purge", "app"]);
+    await_status(&lab, "paused");
+    let id = volume(&lab, "rows")["ID"].as_str().unwrap().to_owned();
+    eventually("the volume is deleted", || {
+        server
+            .cli(&["volume", "delete", "-type", "host", "-yes", &id])
+            .status
+            .success()
+            .then_some(())
+    });
+    await_none(&lab);
+    await_trash(&lab, 0, "stopped");
+}
+
+#[test]
+fn jobs_that_share_a_volume_share_one_copy_which_is_automatic_only_if_both_are() {
+    let Some(lab) = start(2, 0) else { return };
+    let automatic = format!("{ON}\nstead_failover = \"auto\"");
+    run_on(&lab, 0, &app("reader", &automatic).replace(":/data", ":/data:ro"));
+    let copy = await_copy(&lab, "it has both jobs", |it| it["Jobs"] == json!(["app", "reader"]));
+    assert_eq!(copy["IsAutomatic"], false);
+    assert!(copy["Warnings"].to_string().contains("job app uses the same data"), "{copy}");
+    let unfenced = lab.server().alloc_with("app", "running");
+    run_on(&lab, 0, &app("app", &automatic));
+    await_copy(&lab, "it is automatic", |it| {
+        it["IsAutomatic"] == true && it["Status"] == "current"
+    });
+    assert_eq!(node_of(&lab, "app"), 0);
+    assert_ne!(lab.server().alloc_with("app", "running"), unfenced);
+}
+
+#[test]
+fn the_last_write_of_a_purged_job_is_copied() {
+    let Some(lab) = start(2, 0) else { return };
+    let text = app("app", &ON.replace("1s", "1h"));
+    run_on(&lab, 0, &text.replace("done; exit", "done; printf last >/data/file; exit"));
+    await_status(&lab, "current");
+    let hold = only_copy(&lab, "rows", 0).join("hold");
+    fs::write(&hold, "").unwrap();
+    lab.server().ok(&["job", "stop", "-purge", "-detach", "app"]);
+    await_status(&lab, "paused");
+    fs::remove_file(hold).unwrap();
+    eventually("the standby has the last write", || {
+        let mut grep = std::process::Command::new("grep");
+        grep.args(["-rqsx", "--include=file", "last"]).arg(lab.nodes[1].dir().join("data"));
+        grep.status().unwrap().success().then_some(())
+    });
+}
+
+#[test]
+fn the_standby_keeps_the_image_of_an_update_so_a_failover_needs_no_registry() {
+    let Some(mut lab) = Nodes::new(STEAD) else { return };
+    let Some(registry) = start_with_registry(&mut lab) else { return };
+    let (server, image) = (lab.server(), format!("{}/db:1", registry.host));
+    let push = |build: &str| {
+        let script = format!("echo {build} >>/data/starts; exec /bin/busybox sleep 999");
+        server.on(|| push_script(&image, &script))
+    };
+    push("old");
+    let text = app("app", &format!("{ON}\nstead_auto_update_observe = \"1s\""));
+    let text = text.replace(SCRIPT, "exec /app").replace("SIGTERM", "SIGKILL");
+    run_on(&lab, 0, &text.replace("web:1", &image));
+    await_status(&lab, "current");
+    push("new");
+    server.ok(&["job", "upgrade", "app"]);
+    await_pass(&lab);
+    drop(registry);
+    lab.nodes[1].ok(&["image", "gc"]);
+    await_pass(&lab);
+    server.ok(&["job", "failover", "-yes", "app"]);
+    let file = Path::new(volume(&lab, "rows")["HostPath"].as_str().unwrap()).join("starts");
+    assert!(file.starts_with(lab.nodes[1].dir()));
+    eventually("the new image has started again", || {
+        (fs::read_to_string(&file).ok()? == "old\nnew\nnew\n").then_some(())
+    });
+}
