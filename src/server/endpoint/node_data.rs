@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use serde::{Deserialize, Serialize};
 use stead_model::host_volume::HostVolume;
 use stead_model::node_data::NodeData;
 use stead_model::volume_claim::{VolumeClaim, VolumeLocality};
 use stead_model::{Node, NodeId, NodeStatus, host_data};
 use stead_state::State;
+use stead_state::records::Record;
 
 use crate::{Server, ServerError};
 
@@ -18,6 +20,31 @@ pub const CLIENT_KEY_ATTRIBUTE: &str = "unique.stead.certificate_key";
 const BIND_MOUNTS: &str = "(bind mounts)";
 /// Bind mounts from these trees hold no data of a job.
 const SYSTEM_TREES: [&str; 6] = ["/dev", "/etc/localtime", "/proc", "/run", "/sys", "/var/run"];
+
+/// A part of the record of a standby copy.
+#[derive(Serialize, Deserialize)]
+struct Standby {
+    source: NodeId,
+    error: String,
+    copy: serde_json::Value,
+}
+
+impl Record for Standby {
+    const PREFIX: &'static str = "standby/";
+}
+
+impl Standby {
+    /// Returns the node with the copy, unless the source is known to have the data too.
+    fn only_holder(&self, state: &State) -> Option<NodeId> {
+        let is_up = state.node(&self.source).is_some_and(|node| node.status == NodeStatus::Ready);
+        let holder = self.copy["plan"]["target"].as_str().map(NodeId::from);
+        holder.filter(|id| {
+            // The loss of the standby itself fails the passes too.
+            let is_lost = state.node(id).is_none_or(|node| node.status == NodeStatus::Down);
+            !is_up || !(self.error.is_empty() || is_lost)
+        })
+    }
+}
 
 /// Returns the node's dynamic volumes, and the other data that its allocations write.
 fn volumes(state: &State, node: &Node) -> BTreeSet<String> {
@@ -46,6 +73,11 @@ impl Server {
         for claim in owners.flat_map(|job| self.volume_claims(&job.key())) {
             if claim.volume_id.is_empty() {
                 claimed.entry(claim.node_id).or_default().insert(claim.volume);
+            }
+        }
+        for row in state.records::<Standby>("") {
+            if let Some(node) = row.value.only_holder(&state) {
+                claimed.entry(node).or_default().insert(format!("(standby copy {})", row.key));
             }
         }
         let mut found = Vec::new();
