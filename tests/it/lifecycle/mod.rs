@@ -12,6 +12,7 @@
 mod apps;
 mod boot;
 mod containers;
+mod failover;
 mod git;
 mod host;
 mod http;
@@ -217,6 +218,27 @@ fn known_pushes_survive_operations() {
     assert_steps("pushes", &steps);
 }
 
+#[test]
+fn known_failovers_survive_operations() {
+    use failover::Source::{Healthy, Rejected};
+    use sequence::Action::{
+        Backup, BadUpdate, Failover, GoodUpdate, Kill, Move, Rebuild, Restore, Rollback,
+    };
+    let (planned, forced) = (Failover("notes", Healthy), Failover("notes", Rejected));
+    let actions = [
+        &[planned, Backup, GoodUpdate("editor"), Rollback("notes"), forced, Restore("notes", 0)][..],
+        &[GoodUpdate("editor"), planned, Rollback("notes"), BadUpdate("editor"), Move("notes")],
+        &[planned, Failover("shop", Rejected), Backup],
+    ];
+    let mut steps: Vec<Step> = actions.concat().into_iter().map(Step::of).collect();
+    steps.extend([
+        Step(vec![(planned, 0), (Kill(0), 2400)]),
+        Step(vec![(forced, 0), (Backup, 1200)]),
+    ]);
+    steps.extend([Backup, Rebuild, planned].map(Step::of));
+    assert_steps("failovers", &steps);
+}
+
 fn assert_steps(label: &str, steps: &[Step]) {
     if is_supported()
         && let Some(violation) = run::run(&binary(), label, steps)
@@ -227,6 +249,6 @@ fn assert_steps(label: &str, steps: &[Step]) {
 
 #[test]
 fn campaign() {
-    let seeds = numbers("SEEDS").unwrap_or_else(|| vec![1, 2, 1001, 1002, 2001]);
+    let seeds = numbers("SEEDS").unwrap_or_else(|| vec![1, 2, 1001, 1002, 2001, 4001]);
     assert_seeds(&seeds, setting("STEPS").unwrap_or(50));
 }

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use super::apps::{APPS, App, DIRECTORY_APPS, Kind, SERVICES, SITE, STORES, Store, app_of};
 use super::containers::{self, Mode, Verb};
+use super::failover::Source;
 use super::observe::{self, JobState, Observation};
 use super::perform::{Failure, Outcome};
 use super::projects;
 use super::records::{Records, assert_within, select};
-use super::sequence::Action;
+use super::sequence::{Action, Step};
 use super::world::{World, text};
 
 /// A backup that stead reported as a success.
@@ -20,6 +21,8 @@ pub(super) struct Backup {
 }
 
 pub(super) struct Model {
+    /// The apps with a standby copy.
+    pub(super) standbys: Vec<App>,
     /// The state after the previous step.
     pub(super) seen: Observation,
     /// The build of the image that each service ran last.
@@ -74,6 +77,7 @@ fn reach(action: Action, outcome: &Outcome, store: &Store) -> Reach {
         Action::Restore(..) if store.kind != Kind::Excluded => replaced,
         Action::RestoreVolume(name) if name == store.name() => replaced,
         Action::Rollback(_) | Action::PutBack(_) => replaced,
+        Action::Failover(_, Source::Rejected) => Reach::Recent,
         Action::BadUpdate(service) if service == store.service => Reach::Recent,
         Action::GoodUpdate(service) if service == store.service && outcome.is_err() => {
             Reach::Recent
@@ -96,9 +100,12 @@ impl Trace {
 }
 
 impl Model {
-    pub(super) fn new(world: &World) -> Self {
+    pub(super) fn new(world: &World, steps: &[Step]) -> Self {
+        let failovers =
+            steps.iter().flat_map(|it| &it.0).filter(|it| matches!(it.0, Action::Failover(..)));
         let homes = BTreeMap::from(APPS.map(|app| (app, usize::from(app == "shop"))));
         Self {
+            standbys: failovers.filter_map(|it| it.0.app()).collect(),
             seen: Observation::take(world, homes),
             builds: BTreeMap::new(),
             newest: Records::new(),
@@ -152,7 +159,7 @@ impl Model {
             Action::Up(_) | Action::Down(_) | Action::DownWithVolumes(_) | Action::Prune => true,
             Action::Project(_, app) => self.seen.jobs[app] != JobState::Absent,
             // A directory that contains a mount point cannot move.
-            Action::Move(app) => runs(app) && app != "photos",
+            Action::Move(app) | Action::Failover(app, _) => runs(app) && app != "photos",
             Action::GoodPush => self.seen.jobs[SITE] != JobState::Stopped,
             Action::Stop(_) | Action::BadPush | Action::GoodUpdate(_) | Action::BadUpdate(_) => {
                 action.app().is_some_and(runs)
@@ -222,7 +229,9 @@ impl Model {
                 let entry = &self.seen.newest_in_trash(app).unwrap().records;
                 assert_within(entry, &(&now.live | &now.left_behind), "records were not put back");
             }
-            Action::Move(app) => assert_ne!(now.homes[app], self.seen.homes[app], "nothing moved"),
+            Action::Move(app) | Action::Failover(app, _) => {
+                assert_ne!(now.homes[app], self.seen.homes[app], "nothing moved");
+            }
             Action::Project(it, app) => assert_eq!(now.jobs[app] == JobState::Running, it.starts()),
             Action::Up(app) => assert_eq!(now.jobs[app], JobState::Running),
             Action::Stop(app) | Action::Down(app) => assert_ne!(now.jobs[app], JobState::Running),

@@ -41,6 +41,7 @@ impl Addresses {
                 | Action::DownWithVolumes(app)
                 | Action::Stop(app)
                 | Action::Project(Change::Stop | Change::Delete, app)
+                | Action::Failover(app, _)
                 | Action::Move(app) => app != app_of(service),
                 Action::Compose(Verb::Down | Verb::DownWithVolumes, it) => it != *service,
                 Action::Reboot(host) | Action::LateDisks(host) => homes[app_of(service)] != host,

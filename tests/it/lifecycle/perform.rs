@@ -9,7 +9,7 @@ use super::host::Disk;
 use super::model::Model;
 use super::sequence::Action;
 use super::world::{HOSTS, World, items, text, until};
-use super::{boot, git, projects};
+use super::{boot, failover, git, projects};
 
 /// The report of a success.
 pub(super) type Outcome = Result<Value, Failure>;
@@ -63,6 +63,7 @@ pub(super) fn perform(world: &World, model: &Model, action: Action) -> Outcome {
             let path = format!("moves?id={}", text(&request(world, "PUT", "moves", &body)?["ID"]));
             result("succeeded", || world.get(&path)[0].clone())
         }
+        Action::Failover(app, source) => failover::perform(world, model, app, source),
         Action::Rebuild => rebuild(world, &model.source(action).ok_or(Failure::Skipped)?.id),
         Action::Cancel => {
             let operations = world.get("operations");
@@ -101,14 +102,19 @@ fn compose(world: &World, model: &Model, app: App, command: &str) -> Outcome {
     let file = world.host(home).on_disk(&format!("/srv/{app}/compose.yaml"));
     if !file.exists() {
         fs::create_dir_all(file.parent().unwrap()).unwrap();
-        fs::write(file, compose_file(app, &world.images.registry.host).to_string()).unwrap();
+        let mut content = compose_file(app, &world.images.registry.host);
+        if model.standbys.contains(&app) {
+            content["x-stead-standby"] = true.into();
+            content["x-stead-standby-interval"] = "1s".into();
+        }
+        fs::write(file, content.to_string()).unwrap();
     }
     let printed = world.cli(home, &format!("compose -f /srv/{app}/compose.yaml {command}"));
     printed.map(Value::from).map_err(Failure::Unknown)
 }
 
 /// Polls `report` until its operation has ended. `success` is the expected status.
-fn result(success: &str, report: impl Fn() -> Value) -> Outcome {
+pub(super) fn result(success: &str, report: impl Fn() -> Value) -> Outcome {
     let report = until(|| {
         let report = report();
         if report["Status"] == "running" { Err(report.to_string()) } else { Ok(report) }

@@ -58,6 +58,7 @@ pub(super) fn check(world: &World, trace: &Trace, modes: &Modes) {
     let follows = matches!(
         action,
         Action::Move(_)
+            | Action::Failover(..)
             | Action::GoodUpdate(_)
             | Action::BadUpdate(_)
             | Action::Rollback(_)

@@ -53,7 +53,7 @@ pub(super) fn run(binary: &Path, label: &str, steps: &[Step]) -> Option<Violatio
         let result = catch_unwind(AssertUnwindSafe(|| {
             let mut run = Run {
                 world,
-                model: Model::new(world),
+                model: Model::new(world, steps),
                 writers: Writers::default(),
                 files: Files::default(),
                 addresses: Addresses::default(),

@@ -4,6 +4,7 @@ use std::fmt;
 
 use super::apps::{App, DIRECTORY_APPS, Kind, SERVICES, SITE, STORES, app_of, store};
 use super::containers::Verb;
+use super::failover::Source;
 use super::host::{Disk, DiskFault};
 use super::projects::Change;
 use crate::agent::cluster::rng::Rng;
@@ -14,6 +15,8 @@ const FIRST_SERVICE_SEED: u64 = 1000;
 const FIRST_PROJECT_SEED: u64 = 2000;
 /// The first seed whose actions are about the project from git.
 const FIRST_GIT_SEED: u64 = 3000;
+/// The first seed that has failovers, and no project from git.
+const FIRST_FAILOVER_SEED: u64 = 4000;
 
 /// Every action is valid in every state, so that any step can be removed from a sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,6 +46,8 @@ pub(super) enum Action {
     Prune,
     /// Moves the job to the other host.
     Move(App),
+    /// Starts the job from its standby copy on the other host.
+    Failover(App, Source),
     /// Replaces both hosts with empty ones, and restores the newest good backup.
     Rebuild,
     Cancel,
@@ -72,6 +77,7 @@ impl Action {
             | Self::Restore(app, _)
             | Self::PutBack(app)
             | Self::Project(_, app)
+            | Self::Failover(app, _)
             | Self::Move(app) => Some(app),
             Self::GoodUpdate(service) | Self::BadUpdate(service) | Self::Compose(_, service) => {
                 Some(app_of(service))
@@ -209,6 +215,19 @@ fn draw_git_step(rng: &mut Rng) -> Step {
     }
 }
 
+/// Draws a failover, alone or with a later fault or operation.
+fn draw_failover_step(rng: &mut Rng, app: App) -> Step {
+    use Action::{Backup, Cancel, CollectGarbage, Failover, Kill, Move, Reboot, Restore};
+    let mut step = Step::of(Failover(app, pick(rng, &[Source::Healthy, Source::Rejected])));
+    let host = pick(rng, &[0, 1]);
+    let later =
+        [Kill(host), Reboot(host), Cancel, CollectGarbage, Backup, Restore(app, 0), Move(app)];
+    if rng.below(2) == 0 {
+        step.0.push((pick(rng, &later), pick(rng, &[600, 1200, 1800, 2400])));
+    }
+    step
+}
+
 /// Returns the sequence of a seed. A longer one begins with the same steps.
 pub(super) fn generate(seed: u64, length: usize) -> Vec<Step> {
     let rng = &mut Rng::new(seed);
@@ -226,7 +245,13 @@ pub(super) fn generate(seed: u64, length: usize) -> Vec<Step> {
             steps.push(Step::of(remedies.remove(0)));
             continue;
         }
-        if seed >= FIRST_GIT_SEED {
+        if seed >= FIRST_FAILOVER_SEED && rng.below(3) == 0 {
+            // A directory that contains a mount point has no copy.
+            app = pick(rng, &["notes", "shop"]);
+            steps.push(draw_failover_step(rng, app));
+            continue;
+        }
+        if (FIRST_GIT_SEED..FIRST_FAILOVER_SEED).contains(&seed) {
             steps.push(draw_git_step(rng));
             continue;
         }

@@ -1,5 +1,6 @@
 //! Moves of volumes and jobs between nodes in network namespaces.
 
+mod failover;
 mod faults;
 mod images;
 mod leases;
@@ -58,8 +59,14 @@ fn job(name: &str, group: &str, config: &str, task: &str, script: &str) -> Strin
 
 /// Starts two nodes and a registry that both can use.
 fn start_with_registry(lab: &mut Nodes) -> Option<Registry> {
-    let registry = lab.add(NO_MESH).on(|| Registry::start_on("10.88.0.1", None))?;
-    lab.add(NO_MESH);
+    start_nodes_with_registry(lab, 2, NO_MESH)
+}
+
+fn start_nodes_with_registry(lab: &mut Nodes, count: usize, extra: &str) -> Option<Registry> {
+    let registry = lab.add(extra).on(|| Registry::start_on("10.88.0.1", None))?;
+    for _ in 1..count {
+        lab.add(extra);
+    }
     let client =
         format!("client {{\ninsecure_registries = [\"http://{}\"]\n}}\n{CLIENT}", registry.host);
     for agent in &mut lab.nodes {
