@@ -2,7 +2,7 @@
 //! them equal to its own.
 
 mod adopt;
-mod pass;
+pub(crate) mod pass;
 mod survey;
 
 use std::collections::{BTreeMap, HashMap, HashSet};

@@ -19,7 +19,7 @@ use std::ops::Bound;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
-use nix::sys::statfs::{BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, fstatfs};
+use nix::sys::statfs::{BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, FsType, XFS_SUPER_MAGIC, fstatfs};
 use stead_sys::clock;
 use stead_sys::tree::{Attributes, Entry, MAX_DEPTH, Shape, XattrPolicy, contents, located};
 
@@ -28,6 +28,7 @@ use crate::blocks::{self, BLOCK_BYTES, Hashes, PIECE_LENGTH, Pieces, Reader};
 use crate::output::Output;
 use crate::record::Record;
 
+const ZFS_SUPER_MAGIC: FsType = FsType(0x2fc1_2fc1);
 /// Exceeds the granularity of timestamps, which is 1 s on ext4 with small inodes.
 const SETTLE_SECONDS: i64 = 2;
 /// A file that was written within this time is expected to change again.
@@ -58,8 +59,7 @@ pub(super) fn run(
     output: &mut Output<'_>,
     outcome: &mut Outcome,
 ) -> io::Result<()> {
-    let file_system = fstatfs(&root.file)?.filesystem_type();
-    let is_reliable = [EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, BTRFS_SUPER_MAGIC].contains(&file_system);
+    let is_reliable = has_reliable_times(&root.file)?;
     let now = clock::unix_nanos() / 1_000_000_000;
     let settled_before = (is_reliable && !is_final).then_some(now - SETTLE_SECONDS);
     let suspects = survey::run(root, model, number, output)?;
@@ -70,6 +70,12 @@ pub(super) fn run(
         pass.revisit(root, &path)?;
     }
     pass.finish()
+}
+
+/// Returns whether passes rely on the change times of the file system of `file`.
+pub(crate) fn has_reliable_times(file: &File) -> io::Result<bool> {
+    let known = [EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, BTRFS_SUPER_MAGIC, ZFS_SUPER_MAGIC];
+    Ok(known.contains(&fstatfs(file)?.filesystem_type()))
 }
 
 /// Sends a block, or only its changed pieces if their old and new hashes are known.

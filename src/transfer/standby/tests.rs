@@ -5,7 +5,6 @@ use std::os::unix::fs::{FileExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use nix::sys::statfs::{BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, statfs};
 use proptest::prelude::*;
 use stead_sys::tree::Shape;
 use tempfile::TempDir;
@@ -15,6 +14,7 @@ use super::{Command, DATA, Reply, Summary, log, stage};
 use crate::message::Frame;
 use crate::receiver::Receiver;
 use crate::record::{Decoder, Record};
+use crate::sender::pass::has_reliable_times;
 use crate::tests::{change, describe, noise, open};
 
 struct Pair {
@@ -132,8 +132,7 @@ fn a_small_change_of_a_large_file_is_small_also_after_a_restart() {
 
 #[test]
 fn every_kind_of_change_ends_the_idle_passes() {
-    let reliable = [EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, BTRFS_SUPER_MAGIC];
-    let is_reliable = reliable.contains(&statfs(&std::env::temp_dir()).unwrap().filesystem_type());
+    let is_reliable = has_reliable_times(&File::open(std::env::temp_dir()).unwrap()).unwrap();
     let changes: [fn(&Path); 7] = [
         |root| {
             let file = open(&root.join("a/b/file")).unwrap();
