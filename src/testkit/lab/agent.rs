@@ -162,6 +162,17 @@ impl Agent {
         self.child.as_ref().unwrap().id()
     }
 
+    /// Returns the IDs of the agent's child processes that have the argument `verb`.
+    pub fn children(&self, verb: &str) -> Vec<u32> {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.pid())).unwrap().flatten();
+        let children: String =
+            threads.flat_map(|it| fs::read_to_string(it.path().join("children"))).collect();
+        let has_verb = |pid: &u32| {
+            fs::read_to_string(format!("/proc/{pid}/cmdline")).is_ok_and(|it| it.contains(verb))
+        };
+        children.split_whitespace().map(|pid| pid.parse().unwrap()).filter(has_verb).collect()
+    }
+
     /// Returns whether the agent was started and not stopped since.
     pub fn is_running(&self) -> bool {
         self.child.is_some()

@@ -49,6 +49,13 @@ fn writer() -> String {
     job("app", "restart { attempts = 0 }", "volumes = [\"rows:/data\"]", "", &script)
 }
 
+/// Kills the agents' child processes that have this argument.
+pub(super) fn kill_workers(lab: &Nodes, verb: &str) {
+    for pid in lab.nodes.iter().flat_map(|node| node.children(verb)) {
+        kill(Pid::from_raw(pid.cast_signed()), Signal::SIGKILL).unwrap_or_default();
+    }
+}
+
 /// A server without jobs, and two clients.
 struct Cluster {
     lab: Nodes,
@@ -105,21 +112,6 @@ impl Cluster {
         })
     }
 
-    fn kill_workers(&self) {
-        for node in &self.lab.nodes {
-            let threads = fs::read_dir(format!("/proc/{}/task", node.pid())).unwrap().flatten();
-            let children: String =
-                threads.flat_map(|it| fs::read_to_string(it.path().join("children"))).collect();
-            for pid in children.split_whitespace() {
-                let command =
-                    fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-                if command.contains("__transfer") {
-                    kill(Pid::from_raw(pid.parse().unwrap()), Signal::SIGKILL).unwrap_or_default();
-                }
-            }
-        }
-    }
-
     /// Causes `fault` while the leader is paused at the start of `phase`, and checks the outcome.
     fn inject(&mut self, phase: &str, fault: Fault) {
         let id = self.move_until(phase);
@@ -131,7 +123,7 @@ impl Cluster {
             Fault::KillWorkers | Fault::Cancel => Vec::new(),
         };
         if matches!(fault, Fault::KillWorkers) {
-            self.kill_workers();
+            kill_workers(&self.lab, "__transfer");
         }
         for node in &killed {
             self.lab.nodes[*node].kill();

@@ -5,6 +5,7 @@ mod faults;
 mod images;
 mod leases;
 mod networks;
+mod passes;
 mod postgres;
 mod project;
 mod rollback;
