@@ -17,7 +17,7 @@ for what in "$@"; do
     arm64) wanted+=(gcc-aarch64-linux-gnu libc6-dev-arm64-cross libseccomp-dev:arm64 libgcc-s1:arm64 qemu-user) ;;
     vm) wanted+=(mmdebstrap qemu-system-x86 e2fsprogs) ;;
     bench) wanted+=(busybox-static skopeo docker.io podman etcd-server curl containernetworking-plugins crun iptables iproute2 procps util-linux
-      nginx-light nghttp2-client wrk wireguard-go wireguard-tools iperf3) ;;
+      nginx-light nghttp2-client wrk wireguard-go wireguard-tools iperf3 rsync) ;;
     *) echo "packages.sh: unknown purpose $what" >&2; exit 2 ;;
   esac
   # Debian's runc conflicts with Docker's containerd.io.
