@@ -69,6 +69,33 @@ pub(crate) fn judge(backup: &mut Document, history: &[Past<'_>]) {
     backup.manifest.items = judged;
 }
 
+/// Accepts an emptied item whose jobs have taken its data to another node, as in a failover.
+/// `is_unused` returns whether all users of an item run elsewhere.
+pub(crate) fn accept_vacated(
+    backup: &mut Document,
+    history: &[Past<'_>],
+    is_unused: impl Fn(&Item) -> bool,
+) {
+    let now = Past::from(&*backup);
+    let is_vacated = |item: &Item| {
+        let has_successor = |(_, old): (Past<'_>, &Item)| {
+            now.manifest.items.iter().any(|it| {
+                it.is_namesake(item)
+                    && it.status == Status::Saved
+                    && !is_much_smaller(old.size_bytes, it.size_bytes)
+            })
+        };
+        item.is_suspect()
+            && item.size_bytes == 0
+            && is_unused(item)
+            && basis(item, now, history).is_some_and(has_successor)
+    };
+    let vacated: Vec<bool> = now.manifest.items.iter().map(is_vacated).collect();
+    for (item, _) in backup.manifest.items.iter_mut().zip(vacated).filter(|it| it.1) {
+        (item.status, item.reason) = (Status::Saved, String::new());
+    }
+}
+
 /// Returns the record of accepting `item` of `backup` as it is, if it failed a comparison.
 pub(crate) fn acceptance(backup: Past<'_>, item: &Item) -> Option<Document> {
     let (status, reason) = if item.is_suspect() {

@@ -21,6 +21,7 @@ use crate::history;
 use crate::local::uses;
 use crate::manifest::{Item, Status};
 use crate::pins;
+use crate::placement::Users;
 use crate::verdict::{self, Past};
 
 /// The acceptances, newest first.
@@ -79,6 +80,9 @@ pub(super) async fn review(
     history.sort_by_key(|past| Reverse((past.manifest.started, past.manifest.index)));
     measure_exclusions(cx, store, backup, &history).await;
     verdict::judge(backup, &history);
+    verdict::accept_vacated(backup, &history, |it| {
+        Users::of(&store.0.state(), it).are_elsewhere(it)
+    });
     reject_leased(&start.leases, &mut backup.manifest.items);
     reject_leased(&Lease::all(&store.0.state()), &mut backup.manifest.items);
     for job in start.jobs.iter().filter(|job| job.parent_id.is_empty()) {
