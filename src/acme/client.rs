@@ -32,10 +32,15 @@ const RENEWAL_INTERVAL: (i64, i64) = (MINUTE, 12 * HOUR);
 
 /// Builds the client for the CA and the DNS providers.
 pub(crate) async fn http_client(settings: &AcmeSettings) -> Result<reqwest::Client, OrderError> {
+    provider_client(settings).await.map_err(OrderError::Unreachable)
+}
+
+/// Like [`http_client`], for use outside an order.
+pub(crate) async fn provider_client(settings: &AcmeSettings) -> Result<reqwest::Client, String> {
     let ca_certificates = settings.ca_file.iter().cloned().collect();
     let config = HttpClientConfig { ca_certificates, ..HttpClientConfig::default() };
     let client = config.client(TlsVerify::Certified, Policy::none()).await;
-    client.map_err(|cause| OrderError::Unreachable(error::chain(&cause)))
+    client.map_err(|cause| error::chain(&cause))
 }
 
 /// Sends a request, and reads a response of bounded size.

@@ -23,3 +23,9 @@ pub async fn addresses(settings: &AcmeSettings, name: &str) -> Option<BTreeSet<I
 pub fn public(addresses: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
     addresses.iter().copied().filter(|address| is_public(*address)).collect()
 }
+
+/// Returns the name to which the CNAME records of `name` lead, or else `name`.
+pub async fn canonical_name(settings: &AcmeSettings, name: &str) -> String {
+    let resolver = Resolver::new(settings).await;
+    Box::pin(resolver.canonical_name(name)).await
+}

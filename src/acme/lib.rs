@@ -26,6 +26,7 @@ pub mod stored;
 pub mod x509;
 
 pub use challenges::Listeners;
+pub use dns::addresses::{AddressRecords, Replacement};
 pub use needs::Inputs;
 
 /// Seconds per minute.

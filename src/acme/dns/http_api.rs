@@ -20,11 +20,7 @@ pub(super) async fn cloudflare(
     change: Change,
 ) -> Result<(), String> {
     let api = Client::new(http, api).await?;
-    let zones = api.call(Method::GET, &format!("zones?name={}", txt.zone.name), None).await?;
-    let zone = zones["result"][0]["id"].as_str();
-    let zone =
-        zone.ok_or_else(|| format!("the token has no access to a zone {}", txt.zone.name))?;
-    let records = format!("zones/{zone}/dns_records");
+    let records = api.cloudflare_records(&txt.zone.name).await?;
     let listed =
         api.call(Method::GET, &format!("{records}?type=TXT&name={}", txt.record), None).await?;
     let existing = listed["result"].as_array().and_then(|records| {
@@ -62,31 +58,21 @@ pub(super) async fn hetzner(
     }
     let verb = if change == Change::Add { "add_records" } else { "remove_records" };
     let path = format!("zones/{zone}/rrsets/{}/TXT/actions/{verb}", name.unwrap_or("@"));
-    let mut action = api.call(Method::POST, &path, Some(body)).await?["action"].take();
-    for _ in 0..MAX_ACTION_POLLS {
-        match action["status"].as_str() {
-            Some("success") => return Ok(()),
-            Some("running") => tokio::time::sleep(ACTION_POLL_INTERVAL).await,
-            _ => return Err(format!("the change failed: {}", api.message(&action))),
-        }
-        let path = format!("actions/{}", action["id"].as_u64().unwrap_or_default());
-        action = api.call(Method::GET, &path, None).await?["action"].take();
-    }
-    Err("the change did not complete in time".to_owned())
+    api.hetzner_action(&path, body).await
 }
 
 fn quoted(txt: &Txt<'_>) -> String {
     format!("\"{}\"", txt.value)
 }
 
-struct Client<'a> {
+pub(super) struct Client<'a> {
     http: &'a reqwest::Client,
     endpoint: &'a str,
     token: String,
 }
 
 impl<'a> Client<'a> {
-    async fn new(http: &'a reqwest::Client, api: &'a Api) -> Result<Self, String> {
+    pub(super) async fn new(http: &'a reqwest::Client, api: &'a Api) -> Result<Self, String> {
         let token = client::reveal(&api.token).await?;
         if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err("invalid token: expected one word".to_owned());
@@ -94,7 +80,35 @@ impl<'a> Client<'a> {
         Ok(Self { http, endpoint: &api.endpoint, token })
     }
 
-    async fn call(&self, method: Method, path: &str, body: Option<Value>) -> Result<Value, String> {
+    /// Returns the path of the records of a zone.
+    pub(super) async fn cloudflare_records(&self, zone: &str) -> Result<String, String> {
+        let zones = self.call(Method::GET, &format!("zones?name={zone}"), None).await?;
+        let id = zones["result"][0]["id"].as_str();
+        let id = id.ok_or_else(|| format!("the token has no access to a zone {zone}"))?;
+        Ok(format!("zones/{id}/dns_records"))
+    }
+
+    /// Starts an action, and waits for its end.
+    pub(super) async fn hetzner_action(&self, path: &str, body: Value) -> Result<(), String> {
+        let mut action = self.call(Method::POST, path, Some(body)).await?["action"].take();
+        for _ in 0..MAX_ACTION_POLLS {
+            match action["status"].as_str() {
+                Some("success") => return Ok(()),
+                Some("running") => tokio::time::sleep(ACTION_POLL_INTERVAL).await,
+                _ => return Err(format!("the change failed: {}", self.message(&action))),
+            }
+            let path = format!("actions/{}", action["id"].as_u64().unwrap_or_default());
+            action = self.call(Method::GET, &path, None).await?["action"].take();
+        }
+        Err("the change did not complete in time".to_owned())
+    }
+
+    pub(super) async fn call(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<Value>,
+    ) -> Result<Value, String> {
         let url = format!("{}/{path}", self.endpoint);
         let mut request = self.http.request(method, url).bearer_auth(&self.token);
         if let Some(body) = body {

@@ -93,6 +93,16 @@ impl Resolver {
         None
     }
 
+    /// Returns the responses of the zone's name servers to the queries for A and AAAA.
+    pub(super) async fn address_records(&self, name: &str) -> Result<Vec<Record>, String> {
+        let (v4, v6) =
+            join(self.lookup(name, RecordType::A), self.lookup(name, RecordType::AAAA)).await;
+        if !v4.is_authoritative || !v6.is_authoritative {
+            return Err("the zone's name servers did not respond".to_owned());
+        }
+        Ok(v4.records().chain(v6.records()).cloned().collect())
+    }
+
     /// Follows the CNAME records from `name`.
     pub(crate) async fn canonical_name(&self, name: &str) -> String {
         let mut name = name.to_owned();
@@ -168,7 +178,7 @@ fn text(name: &Name) -> String {
     names::normalize(&name.to_ascii())
 }
 
-fn address(record: &Record) -> Option<IpAddr> {
+pub(super) fn address(record: &Record) -> Option<IpAddr> {
     match &record.data {
         RData::A(address) => Some(address.0.into()),
         RData::AAAA(address) => Some(address.0.into()),

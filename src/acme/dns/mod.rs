@@ -1,5 +1,8 @@
 //! DNS-01: the record's name, its creation and removal at a provider, and the propagation check.
+//! `addresses` changes address records through the same providers.
 
+pub(crate) mod addresses;
+mod http_addresses;
 mod http_api;
 mod lookup;
 mod rfc2136;
@@ -100,28 +103,33 @@ impl Providers {
         http: &reqwest::Client,
     ) -> Result<(), Failure> {
         let _turn = self.0.lock().await;
-        let (result, hint) = match &txt.zone.provider {
-            Provider::Cloudflare(api) => (
-                http_api::cloudflare(http, api, txt, change).await,
-                "check that the Cloudflare token has the permissions Zone Read and DNS Edit",
-            ),
-            Provider::Hetzner(api) => (
-                http_api::hetzner(http, api, txt, change).await,
-                "check that the token is a read-write token of the Hetzner Console project that \
-                 has the zone",
-            ),
-            Provider::Rfc2136(tsig) => (
-                rfc2136::update(tsig, txt, change).await,
-                "check `server` and the TSIG key, and that the key may update the zone",
-            ),
-            Provider::Script(command) => (
-                script::run(command, txt, change).await,
-                "see the script's output in the leader's log",
-            ),
+        let result = match &txt.zone.provider {
+            Provider::Cloudflare(api) => http_api::cloudflare(http, api, txt, change).await,
+            Provider::Hetzner(api) => http_api::hetzner(http, api, txt, change).await,
+            Provider::Rfc2136(tsig) => rfc2136::update(tsig, txt, change).await,
+            Provider::Script(command) => script::update(command, txt, change).await,
         };
+        let hint = hint(&txt.zone.provider);
         let verb = if change == Change::Add { "create" } else { "remove" };
         result.map_err(|cause| {
             Failure::new(format!("failed to {verb} the TXT record {}: {cause}", txt.record), hint)
         })
+    }
+}
+
+/// Returns the usual fix for a failure of `provider`.
+fn hint(provider: &Provider) -> &'static str {
+    match provider {
+        Provider::Cloudflare(_) => {
+            "check that the Cloudflare token has the permissions Zone Read and DNS Edit"
+        }
+        Provider::Hetzner(_) => {
+            "check that the token is a read-write token of the Hetzner Console project that has \
+             the zone"
+        }
+        Provider::Rfc2136(_) => {
+            "check `server` and the TSIG key, and that the key may update the zone"
+        }
+        Provider::Script(_) => "see the script's output in the leader's log",
     }
 }

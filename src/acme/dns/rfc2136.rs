@@ -2,20 +2,69 @@
 
 use std::time::Duration;
 
-use hickory_proto::op::{Message, ResponseCode, update_message};
+use hickory_proto::op::{Message, OpCode, Query, ResponseCode, update_message};
 use hickory_proto::rr::rdata::TXT;
 use hickory_proto::rr::rdata::tsig::TsigAlgorithm as Algorithm;
-use hickory_proto::rr::{Name, RData, Record, TSigner};
+use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType, TSigner};
 use stead_routes::acme_settings::{Tsig, TsigAlgorithm};
 
+use super::addresses::Replacement;
 use super::{Change, TTL, Txt, lookup};
 use crate::client;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// Tolerated difference between the clocks, in seconds.
 const FUDGE: u16 = 300;
+/// TTL of address records in seconds. It adds to the outage after the loss of a node.
+const ADDRESS_TTL: u32 = 15;
 
 pub(super) async fn update(tsig: &Tsig, txt: &Txt<'_>, change: Change) -> Result<(), String> {
+    exchange(tsig, message(txt, change)?).await.map(drop)
+}
+
+/// Returns the server's responses to the queries for A and AAAA. The key can select a view.
+pub(super) async fn address_records(tsig: &Tsig, host: &str) -> Result<Vec<Record>, String> {
+    let mut records = Vec::new();
+    for kind in [RecordType::A, RecordType::AAAA] {
+        let mut request = Message::query();
+        request.add_query(Query::query(name(host)?, kind));
+        let response = exchange(tsig, request).await?;
+        if !response.metadata.authoritative {
+            return Err(format!("{} is not authoritative for the name", tsig.server));
+        }
+        records.extend(response.answers);
+    }
+    Ok(records)
+}
+
+/// Makes the change in one atomic update.
+pub(super) async fn replace(
+    tsig: &Tsig,
+    zone: &str,
+    host: &str,
+    change: &Replacement,
+) -> Result<(), String> {
+    let kind = if change.is_ipv6 { RecordType::AAAA } else { RecordType::A };
+    let shared = if change.is_shared { address_records(tsig, host).await? } else { Vec::new() };
+    let ttl = shared.iter().find(|it| it.record_type() == kind).map_or(ADDRESS_TTL, |it| it.ttl);
+    let mut request = Message::query();
+    request.metadata.op_code = OpCode::Update;
+    request.metadata.recursion_desired = false;
+    request.add_query(Query::query(name(zone)?, RecordType::SOA));
+    // A server may ignore the TTL of a value that it has, so the new one is removed too.
+    for value in change.old.iter().chain(&change.new) {
+        let mut removal = Record::from_rdata(name(host)?, 0, RData::from(*value));
+        removal.dns_class = DNSClass::NONE;
+        request.add_authority(removal);
+    }
+    if let Some(new) = change.new {
+        request.add_authority(Record::from_rdata(name(host)?, ttl, RData::from(new)));
+    }
+    exchange(tsig, request).await.map(drop)
+}
+
+/// Signs and sends a request, and verifies the response.
+async fn exchange(tsig: &Tsig, mut request: Message) -> Result<Message, String> {
     let algorithm = match tsig.algorithm {
         TsigAlgorithm::Sha256 => Algorithm::HmacSha256,
         TsigAlgorithm::Sha384 => Algorithm::HmacSha384,
@@ -23,7 +72,6 @@ pub(super) async fn update(tsig: &Tsig, txt: &Txt<'_>, change: Change) -> Result
     };
     let key = client::reveal_key(&tsig.secret).await?;
     let signer = TSigner::new(key, algorithm, name(&tsig.key_name)?, FUDGE).map_err(describe)?;
-    let mut request = message(txt, change)?;
     let verifier = request.finalize(&signer, crate::now().unsigned_abs()).map_err(describe)?;
     let (server, bytes) = (tsig.server.as_str(), request.to_vec().map_err(describe)?);
     let response = tokio::time::timeout(TIMEOUT, lookup::exchange_tcp(server, &bytes)).await;
@@ -31,13 +79,15 @@ pub(super) async fn update(tsig: &Tsig, txt: &Txt<'_>, change: Change) -> Result
     let response = response.map_err(|cause| format!("failed to reach {server}: {cause}"))?;
     let decoded = Message::from_vec(&response).map_err(describe)?;
     let code = decoded.metadata.response_code;
-    if code != ResponseCode::NoError {
+    let is_query = request.metadata.op_code == OpCode::Query;
+    if !(code == ResponseCode::NoError || is_query && code == ResponseCode::NXDomain) {
+        let kind = if is_query { "query" } else { "update" };
         let reason = decoded.signature().and_then(|signature| signature.data.error.as_ref());
         let reason = reason.map(|error| format!(" ({error:?})")).unwrap_or_default();
-        return Err(format!("{server} rejected the update: {code}{reason}"));
+        return Err(format!("{server} rejected the {kind}: {code}{reason}"));
     }
     match verifier.map(|mut verifier| verifier.verify(&response)) {
-        Some(Ok(_)) => Ok(()),
+        Some(Ok(_)) => Ok(decoded),
         Some(Err(_)) | None => Err(format!("the response of {server} has no valid signature")),
     }
 }
