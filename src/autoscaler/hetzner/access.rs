@@ -8,7 +8,8 @@ use stead_sys::text::excerpt;
 
 use super::labels::{CLUSTER_LABEL, NAME_LABEL, is_label_key};
 
-const DEFAULT_ENDPOINT: &str = "https://api.hetzner.cloud/v1";
+/// URL of the Hetzner Cloud API.
+pub const DEFAULT_ENDPOINT: &str = "https://api.hetzner.cloud/v1";
 const DEFAULT_GROUP_LABEL: &str = "group-id";
 
 /// The access to one project.

@@ -3,24 +3,27 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use reqwest::header::CONTENT_TYPE;
 use reqwest::redirect::Policy;
 use reqwest::{Method, StatusCode};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use stead_sys::error;
 use stead_sys::http_client::{HttpClientConfig, TlsVerify};
 use stead_sys::text::{escape_controls, excerpt};
 use url::Url;
 
-use super::{Group, Template};
+use super::pace::Pace;
+use super::{Group, Template, actions};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_RESPONSE_BYTES: usize = 8 << 20;
 const MAX_MESSAGE_CHARS: usize = 300;
-/// Pages of 50 servers.
+/// Pages of 50 items.
 const MAX_PAGES: u64 = 40;
 
 /// The fields of a server that the autoscaler uses. A response that lacks the labels or the
@@ -59,7 +62,8 @@ pub enum ApiError {
 pub struct Api {
     http: reqwest::Client,
     endpoint: Url,
-    token: String,
+    pub(super) token: String,
+    pace: Arc<Pace>,
 }
 
 impl fmt::Debug for Api {
@@ -74,7 +78,8 @@ impl Api {
         let endpoint = Url::parse(&format!("{}/", endpoint.trim_end_matches('/')));
         let endpoint = endpoint.map_err(|cause| format!("invalid Hetzner endpoint: {cause}"))?;
         let http = HttpClientConfig::default().client(TlsVerify::Certified, Policy::none()).await;
-        Ok(Self { http: http.map_err(|it| error::chain(&it))?, endpoint, token: String::new() })
+        let http = http.map_err(|it| error::chain(&it))?;
+        Ok(Self { http, endpoint, token: String::new(), pace: Arc::default() })
     }
 
     /// Returns a client that authenticates with `token`.
@@ -88,30 +93,41 @@ impl Api {
 
     /// Returns the servers that count towards the size of `group`, sorted by ID.
     pub async fn servers(&self, group: &Group) -> Result<Vec<Server>, ApiError> {
-        let (selector, mut servers) = (group.selector(), BTreeMap::new());
-        for page in 1..=MAX_PAGES {
-            let page = page.to_string();
-            let query = [
-                ("label_selector", selector.as_str()),
-                ("sort", "id"),
-                ("per_page", "50"),
-                ("page", page.as_str()),
-            ];
-            let body = self.call("list servers", Method::GET, "servers", &query, None).await?;
-            servers.extend(decode_servers(&body)?.into_iter().map(|server| (server.id, server)));
-            if body["meta"]["pagination"]["next_page"].is_null() {
-                return Ok(servers.into_values().filter(|server| group.contains(server)).collect());
-            }
-        }
-        let text = format!("failed to list servers: the group has more than {MAX_PAGES} pages");
-        Err(ApiError::Rejected(text))
+        let selector = group.selector();
+        let query = [("label_selector", selector.as_str())];
+        let mut servers = self.list::<Server>("servers", &query).await?;
+        servers.retain(|server| group.contains(server));
+        servers.sort_by_key(|server| server.id);
+        servers.dedup_by_key(|server| server.id);
+        Ok(servers)
     }
 
     /// Returns the project's server with this name.
     pub async fn server(&self, name: &str) -> Result<Option<Server>, ApiError> {
-        let query = [("name", name)];
-        let body = self.call("look up the server", Method::GET, "servers", &query, None).await?;
-        Ok(decode_servers(&body)?.into_iter().find(|server| server.name == name))
+        let servers = self.list::<Server>("servers", &[("name", name)]).await?;
+        Ok(servers.into_iter().find(|server| server.name == name))
+    }
+
+    /// Returns all pages of the collection `kind`.
+    pub(super) async fn list<T: DeserializeOwned>(
+        &self,
+        kind: &str,
+        filter: &[(&str, &str)],
+    ) -> Result<Vec<T>, ApiError> {
+        let (action, mut all) = (format!("list {kind}"), Vec::new());
+        for page in 1..=MAX_PAGES {
+            let page = page.to_string();
+            let mut query = vec![("sort", "id"), ("per_page", "50"), ("page", page.as_str())];
+            query.extend_from_slice(filter);
+            let body = self.call(&action, Method::GET, kind, &query, None).await?;
+            let invalid =
+                |_| ApiError::Uncertain(format!("Hetzner returned an invalid list of {kind}"));
+            all.extend(Vec::<T>::deserialize(&body[kind]).map_err(invalid)?);
+            if body["meta"]["pagination"]["next_page"].is_null() {
+                return Ok(all);
+            }
+        }
+        Err(ApiError::Rejected(format!("failed to {action}: more than {MAX_PAGES} pages")))
     }
 
     /// Creates the server `name`. Names are unique in a project, so a repeat creates nothing.
@@ -122,6 +138,18 @@ impl Api {
         template: &Template,
         user_data: &str,
     ) -> Result<(), ApiError> {
+        self.start_creation(group, name, template, user_data).await.map(drop)
+    }
+
+    /// Like [`Self::create`], but returns the IDs of the actions that decide the result.
+    pub(crate) async fn start_creation(
+        &self,
+        group: &Group,
+        name: &str,
+        template: &Template,
+        user_data: &str,
+    ) -> Result<Vec<u64>, ApiError> {
+        let ssh_keys = self.ids("ssh_keys", &template.ssh_keys).await?;
         let mut labels = template.labels.clone();
         labels.extend(group.labels(name));
         let firewalls = self.ids("firewalls", &template.firewalls).await?;
@@ -134,7 +162,7 @@ impl Api {
             "image": template.image,
             "labels": labels,
             "user_data": user_data,
-            "ssh_keys": template.ssh_keys,
+            "ssh_keys": ssh_keys,
             "networks": networks,
             "firewalls": firewalls,
             "public_net": {"enable_ipv4": template.has_ipv4, "enable_ipv6": template.has_ipv6},
@@ -146,13 +174,14 @@ impl Api {
             body["placement_group"] = json!(id);
         }
         // The response holds a root password.
-        self.call("create the server", Method::POST, "servers", &[], Some(body)).await.map(drop)
+        let created = self.call("create the server", Method::POST, "servers", &[], Some(body));
+        Ok(actions::started(&created.await?))
     }
 
-    /// Starts the deletion of a server.
+    /// Deletes a server, and waits for the result.
     pub async fn delete(&self, id: u64) -> Result<(), ApiError> {
         let path = format!("servers/{id}");
-        self.call("delete the server", Method::DELETE, &path, &[], None).await.map(drop)
+        self.perform("delete the server", Method::DELETE, &path, None).await
     }
 
     /// Resolves the names among `items` in the collection `kind`.
@@ -172,7 +201,7 @@ impl Api {
         Ok(ids)
     }
 
-    async fn call(
+    pub(super) async fn call(
         &self,
         action: &str,
         method: Method,
@@ -190,7 +219,9 @@ impl Api {
         if let Some(body) = body {
             request = request.header(CONTENT_TYPE, "application/json").body(body.to_string());
         }
+        self.pace.wait().await;
         let mut response = request.timeout(REQUEST_TIMEOUT).send().await.map_err(transport)?;
+        self.pace.record(response.status(), response.headers());
         let mut bytes = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(transport)? {
             if bytes.len() + chunk.len() > MAX_RESPONSE_BYTES {
@@ -206,16 +237,17 @@ impl Api {
     }
 }
 
-fn decode_servers(body: &Value) -> Result<Vec<Server>, ApiError> {
-    Vec::deserialize(&body["servers"])
-        .map_err(|_| ApiError::Uncertain("Hetzner returned an invalid list of servers".to_owned()))
-}
-
-/// Classifies an error response.
-pub(super) fn failure(action: &str, status: StatusCode, body: &Value, token: &str) -> ApiError {
-    let code = body["error"]["code"].as_str().unwrap_or_default();
-    let message = body["error"]["message"].as_str().unwrap_or("no reason given");
-    let cause = format!("{} {code}: {message}", status.as_u16()).replace(token, "<redacted>");
+/// Describes the error of a response or an action, after the words `start`.
+pub(super) fn explain(start: &str, error: &Value, token: &str) -> String {
+    let code = error["code"].as_str().unwrap_or_default();
+    let message = error["message"].as_str().unwrap_or("no reason given");
+    let mut parts = vec![format!("{start} {code}: {message}")];
+    for field in error["details"]["fields"].as_array().into_iter().flatten() {
+        let name = field["name"].as_str().unwrap_or_default();
+        let messages = field["messages"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        parts.extend(messages.map(|message| format!("({name}: {message})")));
+    }
+    let cause = parts.join(" ").replace(token, "<redacted>");
     let cause: String = escape_controls(&cause, &[]).chars().take(MAX_MESSAGE_CHARS).collect();
     let hint = match code {
         "unauthorized" | "token_readonly" => "; hint: use an API token with read and write access",
@@ -225,7 +257,14 @@ pub(super) fn failure(action: &str, status: StatusCode, body: &Value, token: &st
         }
         _ => "",
     };
-    let text = format!("failed to {action}: Hetzner responded with {cause}{hint}");
+    format!("{cause}{hint}")
+}
+
+/// Classifies an error response.
+pub(super) fn failure(action: &str, status: StatusCode, body: &Value, token: &str) -> ApiError {
+    let code = body["error"]["code"].as_str().unwrap_or_default();
+    let start = format!("Hetzner responded with {}", status.as_u16());
+    let text = format!("failed to {action}: {}", explain(&start, &body["error"], token));
     let is_temporary =
         matches!(code, "conflict" | "locked" | "maintenance" | "uniqueness_error" | "timeout")
             || matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT);

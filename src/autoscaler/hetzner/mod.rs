@@ -4,15 +4,20 @@
 //! creation and deletion of servers, and the agent executes the plan.
 
 mod access;
+mod actions;
 mod api;
+mod floating;
 mod labels;
+mod pace;
 mod target;
 #[cfg(test)]
 mod tests;
 mod user_data;
 
-pub use self::access::{Access, Token};
+pub use self::access::{Access, DEFAULT_ENDPOINT, Token};
+pub(crate) use self::actions::Progress;
 pub use self::api::{Api, ApiError, Protection, Server};
+pub use self::floating::FloatingIp;
 pub use self::labels::Group;
 pub use self::target::{Agent, Binary, Target, Template};
 pub use self::user_data::{Join, user_data};

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -14,7 +15,7 @@ use super::user_data::MAX_USER_DATA_BYTES;
 use crate::nodes::{Removal, Selector};
 use crate::target::Pool;
 
-pub(super) const KEYS: [&str; 27] = [
+pub(super) const KEYS: [&str; 28] = [
     "datacenter",
     "hcloud_b64_user_data_encoded",
     "hcloud_datacenter",
@@ -42,12 +43,17 @@ pub(super) const KEYS: [&str; 27] = [
     "stead_join",
     "stead_join_address",
     "stead_join_timeout",
+    "stead_replace_after",
 ];
 const DEFAULT_IMAGE: &str = "debian-12";
 const DEFAULT_DRAIN_DEADLINE: Nanos = Nanos::from_secs(15 * 60);
 const MAX_DRAIN_DEADLINE: Nanos = Nanos::from_secs(24 * 3600);
 const DEFAULT_JOIN_TIMEOUT: Nanos = Nanos::from_secs(10 * 60);
 const MAX_JOIN_TIMEOUT: Nanos = Nanos::from_secs(3600);
+/// Covers a reboot.
+const DEFAULT_REPLACE_AFTER: Nanos = Nanos::from_secs(5 * 60);
+/// Garbage collection removes a node that is down for a day.
+const MAX_REPLACE_AFTER: Nanos = Nanos::from_secs(12 * 3600);
 /// Limit of each value except the user data.
 const MAX_VALUE_BYTES: usize = 2048;
 /// A host name has 63 characters, of which the suffix takes 11.
@@ -126,6 +132,7 @@ impl Target {
             let key = excerpt(key);
             return Err(format!("invalid {key}: expected at most {MAX_VALUE_BYTES} bytes"));
         }
+        Self::replace_after(config)?;
         let values = Values(config);
         let group_id = values.required("hcloud_group_id", "workers")?;
         if !is_label_value(&group_id) {
@@ -153,6 +160,19 @@ impl Target {
         })
     }
 
+    /// Returns the time for which a node must be away before its server is replaced. 0 means never.
+    pub(crate) fn replace_after(config: &BTreeMap<String, String>) -> Result<Duration, String> {
+        let key = "stead_replace_after";
+        Ok(Values(config).duration(key, DEFAULT_REPLACE_AFTER, MAX_REPLACE_AFTER)?.to_std())
+    }
+
+    /// Returns the user data in the content of `hcloud_user_data_file`. A file that is not in base64
+    /// is used as it is, as in earlier releases.
+    pub(crate) fn decode_file(config: &BTreeMap<String, String>, text: String) -> String {
+        let is_encoded = Values(config).flag("hcloud_b64_user_data_encoded", false) == Ok(true);
+        decode_base64(&text).filter(|_| is_encoded).unwrap_or(text)
+    }
+
     /// Returns a host name that consists of the group's ID and 40 bits of `random`.
     pub fn server_name(&self, random: u64) -> String {
         let prefix = self.group_id.chars().take(MAX_NAME_PREFIX_BYTES);
@@ -165,6 +185,11 @@ impl Target {
 
 const LABEL_SYNTAX: &str =
     "at most 63 letters, digits, `-`, `_` and `.`, with a letter or digit at both ends";
+
+fn decode_base64(text: &str) -> Option<String> {
+    let text: String = text.split_ascii_whitespace().collect();
+    String::from_utf8(STANDARD.decode(text).ok()?).ok()
+}
 
 fn invalid(key: &str, value: &str, expected: &str) -> String {
     format!("invalid {key} `{}`: expected {expected}", excerpt(value))
@@ -254,9 +279,7 @@ impl Values<'_> {
     fn user_data(&self) -> Result<String, String> {
         let mut text = self.0.get("hcloud_user_data").cloned().unwrap_or_default();
         if self.flag("hcloud_b64_user_data_encoded", false)? {
-            text.retain(|c| !c.is_ascii_whitespace());
-            let decoded = STANDARD.decode(&text).ok().and_then(|it| String::from_utf8(it).ok());
-            text = decoded.ok_or(
+            text = decode_base64(&text).ok_or(
                 "invalid hcloud_user_data: expected UTF-8 text in base64, because \
                  hcloud_b64_user_data_encoded is set",
             )?;

@@ -67,6 +67,7 @@ fn invalid_values_name_their_key() {
         ("node_selector_strategy", "random"),
         ("stead_join_timeout", "2h"),
         ("stead_join_timeout", "0s"),
+        ("stead_replace_after", "soon"),
         ("stead_join_address", "http://a"),
         ("stead_binary_url", "https://example.com/stead"),
     ] {
@@ -134,6 +135,30 @@ fn only_definite_errors_end_an_operation() {
         let error = failure("act", StatusCode::from_u16(status).unwrap(), &body, "SECRET");
         assert_eq!(matches!(error, ApiError::Rejected(_)), is_rejected, "{code}");
         assert!(error.to_string().contains("bad <redacted>\\u001b"), "{error}");
+    }
+}
+
+#[test]
+fn a_file_of_user_data_is_decoded_only_on_request() {
+    let (encoded, plain) = ("I2Nsb3Vk\nLWNvbmZpZwo=\n", "#cloud-config\n");
+    let config = map(&[("hcloud_b64_user_data_encoded", "true")]);
+    assert_eq!(Target::decode_file(&config, encoded.to_owned()), plain);
+    assert_eq!(Target::decode_file(&config, plain.to_owned()), plain);
+    assert_eq!(Target::decode_file(&map(&[]), encoded.to_owned()), encoded);
+}
+
+#[test]
+fn requests_slow_down_near_the_rate_limit() {
+    for (status, limit, remaining, seconds) in [
+        (StatusCode::OK, "3600", "100", None),
+        (StatusCode::OK, "3600", "99", Some(2)),
+        (StatusCode::OK, "0", "0", Some(30)),
+        (StatusCode::TOO_MANY_REQUESTS, "x", "x", Some(2)),
+    ] {
+        let mut headers = reqwest::header::HeaderMap::new();
+        headers.insert("ratelimit-limit", limit.parse().unwrap());
+        headers.insert("ratelimit-remaining", remaining.parse().unwrap());
+        assert_eq!(pace::interval(status, &headers).map(|it| it.as_secs()), seconds);
     }
 }
 

@@ -56,7 +56,8 @@ impl NodeFacts {
         if self.is_server {
             return Some("it is a server of the cluster".to_owned());
         }
-        self.volumes.first().map(|name| format!("it holds the volume `{name}`"))
+        let claim = if self.is_ready { "holds the volume" } else { "may have data in" };
+        self.volumes.first().map(|name| format!("it {claim} `{name}`"))
     }
 }
 
@@ -122,6 +123,12 @@ impl Operation {
     /// Starts the removal of a server.
     pub fn remove(name: String, group: Group, removal: Removal) -> Self {
         Self { name, group, removal, phase: Phase::Drain, deadline: None, failure: None }
+    }
+
+    /// Turns a creation that has failed into the removal of the server, in case it exists.
+    pub(crate) fn abandon(&self, cause: &str) -> Self {
+        let failure = Some(format!("failed to create server {}: {cause}", self.name));
+        Self { phase: Phase::Drain, deadline: None, failure, ..self.clone() }
     }
 
     /// Whether [`Self::step`] needs the server. The other phases cost no API request.

@@ -104,6 +104,11 @@ impl Worker<'_> {
         self.report.checks = decision.checks;
         let (from, to, reason) = (status.count, decision.count, decision.reason);
         if from == to {
+            if let Target::Nodes(nodes) = &policy.target
+                && !policy.is_dry_run
+            {
+                self.autoscaler.nodes.remove_dead(store, policy, nodes).await?;
+            }
             let has_failed = decision.has_failed;
             return if has_failed { Err(reason) } else { Ok((AutoscalerPolicy::STEADY, reason)) };
         }
@@ -113,7 +118,12 @@ impl Worker<'_> {
         }
         let earlier = history::read(store, self.key).map_err(|error| error.text)?;
         let latest = earlier.first();
-        if let Some(until) = decision::cooldown_until(policy, latest, status.changed_at, now()) {
+        // A lost server is replaced without a cooldown, unless the previous change has failed.
+        let is_urgent = matches!(policy.target, Target::Nodes(_))
+            && from < policy.min
+            && latest.is_none_or(|event| event.error.is_empty());
+        let cooldown = decision::cooldown_until(policy, latest, status.changed_at, now());
+        if let Some(until) = cooldown.filter(|_| !is_urgent) {
             self.report.cooldown_until = until;
             if let Some(failed) =
                 latest.filter(|it| !it.error.is_empty() && it.error != INTERRUPTED)

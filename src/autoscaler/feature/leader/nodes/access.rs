@@ -1,6 +1,8 @@
 //! Obtains the credentials and files that a server's creation needs. Each is read when it is used,
 //! so a replaced token applies at once.
 
+use std::collections::BTreeMap;
+
 use http::Method;
 use stead_feature::Store;
 use stead_feature::calls::read_json;
@@ -95,10 +97,14 @@ impl Nodes {
 }
 
 /// Returns the target's template, with the content of `hcloud_user_data_file`.
-pub(super) async fn template(target: &Target) -> Result<Template, String> {
+pub(super) async fn template(
+    target: &Target,
+    config: &BTreeMap<String, String>,
+) -> Result<Template, String> {
     let mut template = target.template.clone();
     if let Some(path) = &target.user_data_file {
-        template.user_data = read_file("hcloud_user_data_file", path).await?;
+        let text = read_file("hcloud_user_data_file", path).await?;
+        template.user_data = Target::decode_file(config, text);
         user_data(&template, "", None)?;
     }
     Ok(template)

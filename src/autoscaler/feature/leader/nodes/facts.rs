@@ -16,7 +16,7 @@ use stead_model::{Allocation, ClientStatus, JobType, Node, NodeStatus, ephemeral
 use stead_state::State;
 use stead_view::{AutoscalerServer, RaftConfiguration};
 
-use super::Nodes;
+use super::{Nodes, dead};
 use crate::hetzner::{Group, Server, Target};
 use crate::nodes::{Candidate, NodeFacts};
 
@@ -78,6 +78,9 @@ pub(super) fn of(
         // A record that cannot be read keeps the server too.
         let moved = cx.features().and_then(|all| all.data_on(store, &node.id));
         volumes.extend(moved.unwrap_or_else(|error| vec![error.text]));
+    }
+    if node.status != NodeStatus::Ready {
+        volumes.extend(dead::former_data(store, name));
     }
     // A member's name ends with its region.
     let member = format!("{}.", node.name);

@@ -16,6 +16,20 @@ pub(super) struct Record {
     /// Label of the agent's `target` block that gives access to the project.
     pub plugin: String,
     pub operation: Operation,
+    /// IDs of Hetzner's actions that create the server, until they have ended.
+    #[serde(default)]
+    pub actions: Vec<u64>,
+}
+
+impl Record {
+    pub(super) fn new(policy: &str, plugin: &str, operation: Operation) -> Self {
+        Self {
+            policy: policy.to_owned(),
+            plugin: plugin.to_owned(),
+            operation,
+            actions: Vec::new(),
+        }
+    }
 }
 
 pub(super) fn list(store: &Store) -> Result<Vec<Record>, String> {

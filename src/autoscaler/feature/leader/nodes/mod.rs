@@ -8,6 +8,7 @@
 //! leader left. A finished server has no record: its labels identify the cluster that created it.
 
 mod access;
+mod dead;
 mod facts;
 mod journal;
 mod runner;
@@ -22,6 +23,7 @@ use stead_sys::backoff::Backoff;
 use stead_sys::{clock, ids};
 use stead_view::AutoscalerServer;
 
+use self::dead::Census;
 use self::journal::Record;
 use crate::feature::now;
 use crate::hetzner::{Access, Api, Group, Join, Server, Target, user_data};
@@ -64,6 +66,10 @@ struct Memory {
 struct PolicyMemory {
     listing: Option<Listing>,
     rows: Vec<AutoscalerServer>,
+    /// The latest count of the servers that are not dead.
+    live: usize,
+    /// The first sight of each server without a ready node, by ID.
+    absent: BTreeMap<u64, Instant>,
     /// End of the latest operation.
     changed_at: Timestamp,
     /// Failures of the operations since the latest decision.
@@ -132,19 +138,20 @@ impl Nodes {
         policy: &Policy,
         target: &NodeTarget,
     ) -> Result<TargetStatus, String> {
-        let (target, access, group) = parse(store, target)?;
+        let (parsed, _, group) = parse(store, target)?;
         // The runner invalidates the listings before it deletes a record, so a listing that is read
         // after the journal includes every finished operation.
         let busy = journal::activity(store, &group)?;
-        let servers = self.listing(store, &policy.name, &access, &group).await?;
-        let candidates = self.candidates(store, servers).await?;
+        let Census { live, dead } = self.census(store, policy, target).await?;
         let state = store.0.state();
-        let rows = candidates.iter().map(|it| facts::row(&state, it, &group, &target)).collect();
+        let row = |it: &Candidate| facts::row(&state, it, &group, &parsed);
+        let dead = dead.iter().map(|it| AutoscalerServer { status: "dead".to_owned(), ..row(it) });
+        let rows = live.iter().map(row).chain(dead).collect();
         let changed_at = self.with_policy(&policy.name, |memory| {
-            memory.rows = rows;
+            (memory.rows, memory.live) = (rows, live.len());
             memory.changed_at
         });
-        let count = i64::try_from(candidates.len()).unwrap_or(i64::MAX);
+        let count = i64::try_from(live.len()).unwrap_or(i64::MAX);
         Ok(TargetStatus { count, busy, changed_at })
     }
 
@@ -187,7 +194,7 @@ impl Nodes {
         let operations = self.decide(store, policy, target, count).await?;
         let creates = operations.iter().any(|it| matches!(it.phase, Phase::Create(_)));
         for operation in operations {
-            let record = Record { policy: policy.name.clone(), plugin: plugin.clone(), operation };
+            let record = Record::new(&policy.name, &plugin, operation);
             journal::put(store, &record).await?;
         }
         drop(deciding);
@@ -213,15 +220,14 @@ impl Nodes {
         &self,
         store: &Store,
         policy: &Policy,
-        target: &NodeTarget,
+        block: &NodeTarget,
         count: i64,
     ) -> Result<Vec<Operation>, String> {
-        let (target, access, group) = parse(store, target)?;
+        let (target, _, group) = parse(store, block)?;
         let [desired, max] = [count, policy.max].map(|it| usize::try_from(it).unwrap_or(0));
         let (evaluated, pause) = self.with_policy(&policy.name, |memory| {
             memory.failures.clear();
-            let evaluated = memory.listing.as_ref().and_then(|it| it.servers.as_ref().ok());
-            (evaluated.map_or(0, Vec::len), memory.pause.clone())
+            (memory.live, memory.pause.clone())
         });
         // The direction is the evaluation's, even if the count has changed since.
         let grows = desired > evaluated;
@@ -236,16 +242,26 @@ impl Nodes {
             return Err(format!("another change of the group is in progress: {activity}"));
         }
         self.with_policy(&policy.name, |memory| memory.listing = None);
-        let servers = self.listing(store, &policy.name, &access, &group).await?;
+        let Census { live: candidates, dead } = self.census(store, policy, block).await?;
         if grows {
-            let template = access::template(&target).await?;
+            // Dead servers are billed too, and their replacements may die of the same cause.
+            let limit = max.min(max.saturating_mul(2).saturating_sub(dead.len()));
+            if limit < max && candidates.len() >= limit {
+                return Err(format!(
+                    "with its {} dead servers, the group has twice `max`; hint: repair them, or \
+                     save their data and delete them at Hetzner",
+                    dead.len()
+                ));
+            }
+            let template = access::template(&target, &block.config).await?;
             let create = |_| {
                 let name = target.server_name(ids::random_u64());
                 Operation::create(name, group.clone(), template.clone(), target.removal, now())
             };
-            return Ok((0..servers_to_create(servers.len(), desired, max)).map(create).collect());
+            return Ok((0..servers_to_create(candidates.len(), desired, limit))
+                .map(create)
+                .collect());
         }
-        let candidates = self.candidates(store, servers).await?;
         let chosen = select(&group, target.selector, &candidates, desired);
         if chosen.is_empty() && candidates.len() > desired {
             let kept = candidates.iter().take(3).map(|it| {

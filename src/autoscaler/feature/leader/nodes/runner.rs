@@ -14,13 +14,13 @@ use stead_sys::backoff::{Backoff, Delays};
 use stead_sys::error;
 
 use super::journal::{self, Record};
-use super::{Nodes, facts, now};
-use crate::hetzner::{ApiError, Template};
-use crate::nodes::{Operation, Step};
+use super::{Nodes, dead, facts, now};
+use crate::hetzner::{ApiError, Progress, Template};
+use crate::nodes::{Operation, Phase, Step};
 
 /// Delay after a failure. It doubles with each further one.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_mins(1));
-/// Interval of the requests while Hetzner deletes a server. It doubles too.
+/// Interval of the requests while Hetzner creates or deletes a server. It doubles too.
 const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(15));
 /// Pause after each change of the state, so that a burst of writes causes few scans.
 const DEBOUNCE: Duration = Duration::from_millis(100);
@@ -41,6 +41,9 @@ impl Nodes {
     pub(crate) async fn resume(&self, store: &Store) {
         // Another leader may have changed the servers.
         self.memory().generation += 1;
+        for memory in self.memory().policies.values_mut() {
+            memory.absent.clear();
+        }
         let changes = store.changes();
         let (mut names, mut running) = (BTreeSet::new(), FuturesUnordered::new());
         loop {
@@ -90,6 +93,9 @@ impl Nodes {
 
 impl Run<'_> {
     async fn step(&mut self, record: Record) -> Result<(), String> {
+        if self.settle_actions(&record).await? {
+            return Ok(());
+        }
         let (store, operation) = (self.store, &record.operation);
         let mut server = None;
         if operation.needs_server() {
@@ -99,6 +105,8 @@ impl Run<'_> {
         let members = self.nodes.members().await?;
         let node = facts::of(&self.nodes.cx, store, &members, self.name);
         match operation.step(server.as_ref(), node.as_ref(), now()) {
+            // Hetzner removes a server whose creation fails, and its action then has the cause.
+            Step::Wait | Step::Create(_) if !record.actions.is_empty() => self.pause().await,
             Step::Wait => self.wait(operation).await,
             Step::Advance(next) => self.advance(record, *next).await?,
             Step::Create(template) => self.create(&record, &template).await?,
@@ -121,6 +129,10 @@ impl Run<'_> {
                 for id in if purges { self.node_ids() } else { Vec::new() } {
                     store.0.purge_node(&id).await.map_err(|cause| error::chain(&cause))?;
                 }
+                let data = dead::data_path(self.name);
+                if operation.phase == Phase::Delete && store.contains(&data) {
+                    store.delete(&data).await.map_err(|error| error.text)?;
+                }
                 self.finish(&record, operation.failure.clone()).await?;
             }
             Step::Abort { reason, undoes_drain } => {
@@ -131,6 +143,25 @@ impl Run<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Journals the result of the actions that create the server. Returns whether there is one.
+    async fn settle_actions(&self, record: &Record) -> Result<bool, String> {
+        let operation = &record.operation;
+        if record.actions.is_empty() {
+            return Ok(false);
+        }
+        let mut next = Record { actions: Vec::new(), ..record.clone() };
+        if matches!(operation.phase, Phase::Create(_) | Phase::Join) {
+            let api = self.nodes.api_of(self.store, &record.plugin).await?;
+            match api.progress(&record.actions).await {
+                // The node or the deadline decides if the actions cannot be read.
+                Ok(Progress::Running) | Err(_) => return Ok(false),
+                Ok(Progress::Succeeded) => {}
+                Ok(Progress::Failed(cause)) => next.operation = operation.abandon(&cause),
+            }
+        }
+        journal::put(self.store, &next).await.map(|()| true)
     }
 
     async fn wait(&self, operation: &Operation) {
@@ -153,11 +184,13 @@ impl Run<'_> {
     async fn create(&self, record: &Record, template: &Template) -> Result<(), String> {
         let api = self.nodes.api_of(self.store, &record.plugin).await?;
         let created = match self.nodes.user_data(template, self.name).await {
-            Ok(text) => api.create(&record.operation.group, self.name, template, &text).await,
+            Ok(text) => {
+                api.start_creation(&record.operation.group, self.name, template, &text).await
+            }
             Err(error) => Err(error),
         };
         match created {
-            Ok(()) => Ok(()),
+            Ok(actions) => journal::put(self.store, &Record { actions, ..record.clone() }).await,
             Err(ApiError::Uncertain(error)) => Err(error),
             // An earlier attempt may have succeeded meanwhile, and used up the project's limit.
             Err(ApiError::Rejected(error)) => {
