@@ -41,11 +41,11 @@ pub(super) fn assemble(
     let mut all = Features::default();
     all.add(Audit::new(cx));
     all.add(Autoscaler::new(cx, &config.autoscaler));
-    let ingress = all.add(Ingress::new(cx, reloader.ingress.subscribe(), logins));
+    let alerts = all.add(Alerts::new(cx));
+    let ingress = all.add(Ingress::new(cx, reloader.ingress.subscribe(), logins, &alerts));
     all.add(Apps::new(cx));
     all.add(Connect::new(cx));
     all.add(Mesh::new(cx, mesh_config(config)));
-    let alerts = all.add(Alerts::new(cx));
     let engine = all.add(Engine::new(cx, &alerts));
     let projects = all.add(stead_project::Projects::new(cx));
     let recovery = Arc::new(AgentRecovery(config.clone()));

@@ -46,6 +46,7 @@ mod error;
 pub mod etc_files;
 mod filter;
 pub mod firewall;
+pub mod floating;
 mod forward_probe;
 pub mod host_dns;
 pub mod host_links;

@@ -16,7 +16,7 @@ use super::install;
 use super::plan::{CONFIG_DIR, DATA};
 
 /// The agent's state and caches, relative to the data directory, except those in `client`.
-const STATE: [&str; 17] = [
+const STATE: [&str; 18] = [
     LOCK,
     SOCKET,
     stead_config::machine::FILE,
@@ -28,6 +28,7 @@ const STATE: [&str; 17] = [
     "join-token",
     "last-config.json",
     "mesh",
+    "floating-ips.json",
     "mesh.json",
     "safe-defaults",
     "server",

@@ -50,7 +50,7 @@ fn candidates(joining: &Joining) -> Vec<(IpAddr, String)> {
         let is_internal = INTERNAL_INTERFACES.iter().any(|name| it.interface.starts_with(name))
             || network.is_some_and(|network| network.bridge == it.interface);
         it.flags.contains(&"up")
-            && !it.address.is_loopback()
+            && !it.flags.contains(&"loopback")
             && !is_link_local
             && (it.is_default || !is_internal)
     });

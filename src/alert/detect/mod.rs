@@ -39,6 +39,9 @@ pub fn scan_nodes(ledger: &mut Ledger, state: &State, servers: &[ServerContact],
     let network = |name: &str| Alert::subject(&format!("network of node {name}"));
     // Garbage collection removes a node that stays down, which is no recovery.
     ledger.discard(|alert| {
+        if is_about_address(alert) {
+            return false;
+        }
         let mut names = state.nodes().map(|it| &it.name).chain(servers.iter().map(|it| &it.name));
         alert.event == Event::NodeLost
             && !names.any(|name| {
@@ -77,7 +80,17 @@ pub fn scan_nodes(ledger: &mut Ledger, state: &State, servers: &[ServerContact],
             findings.push(Finding { alert, grace: NETWORK_GRACE });
         }
     }
+    findings.extend(ledger.firing().filter(|it| is_about_address(it)).cloned().map(Finding::from));
     ledger.observe(&[Event::NodeLost], findings, now);
+}
+
+/// Returns the subject of the `node-lost` alert about an address, which the ingress raises and ends.
+pub fn address_subject(name: &str) -> String {
+    Alert::subject(&format!("address {name}"))
+}
+
+fn is_about_address(alert: &Alert) -> bool {
+    alert.event == Event::NodeLost && alert.subject.starts_with(&address_subject(""))
 }
 
 /// Converts a time of the state to Unix seconds.

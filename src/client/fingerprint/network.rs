@@ -8,6 +8,7 @@ use std::path::Path;
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::SockaddrStorage;
+use stead_network::floating;
 use stead_template::data_source::InterfaceAddress;
 
 use crate::config::HostNetwork;
@@ -73,7 +74,7 @@ pub(super) fn addresses_by_interface() -> BTreeMap<String, Vec<IpAddr>> {
     let mut found: BTreeMap<String, Vec<IpAddr>> = BTreeMap::new();
     let Ok(addresses) = getifaddrs() else { return found };
     let short_lived = short_lived(&fs::read_to_string("/proc/net/if_inet6").unwrap_or_default());
-    for address in addresses {
+    for address in addresses.filter(|it| it.interface_name != floating::LABEL) {
         // Link-local addresses need a zone, which makes them unusable in URLs.
         let usable = |ip: &IpAddr| !matches!(ip, IpAddr::V6(v6) if v6.is_unicast_link_local() || short_lived.contains(v6));
         if let Some(ip) = address.address.and_then(ip).filter(usable) {
@@ -133,7 +134,7 @@ pub fn addresses() -> Vec<InterfaceAddress> {
                 .collect(),
         })
     };
-    found.filter_map(one).collect()
+    found.filter(|it| it.interface_name != floating::LABEL).filter_map(one).collect()
 }
 
 fn ip(address: SockaddrStorage) -> Option<IpAddr> {

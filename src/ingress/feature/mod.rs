@@ -10,10 +10,12 @@
 //! - `catalog` reads everything in the state that routes depend on.
 //! - `leader` runs the cluster-wide work, and `node` drives the node's proxy.
 //! - `drain` makes allocations wait for the proxies, and `report` collects the nodes' state.
+//! - `address` keeps DNS names and floating IPs on a healthy node.
 //!
 //! While no route exists, the controller and the leader each wait for a change of jobs or services,
 //! and nothing else runs.
 
+mod address;
 mod catalog;
 mod drain;
 mod leader;
@@ -26,6 +28,7 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use stead_alert::feature::Alerts;
 use stead_feature::{Context, Feature, NodeMethod, Route, StopPhase, Variables};
 use stead_model::acl::INGRESS_NAMESPACE;
 use stead_model::gauge::Gauge;
@@ -37,6 +40,7 @@ use stead_state::State;
 use stead_sys::tasks::CancellationToken;
 use tokio::sync::{Mutex, Notify, watch};
 
+use self::address::Addresses;
 use self::catalog::may_route;
 pub use self::node::client_link::ClientLink;
 use self::node::controller::{self, Applied};
@@ -53,6 +57,7 @@ pub struct Ingress {
     settings: watch::Receiver<Arc<Settings>>,
     proxy: Proxy,
     logins: Logins,
+    addresses: Addresses,
     /// The result of the controller's last table.
     applied: watch::Sender<Applied>,
     /// Makes the controller read the catalog, even if that has not changed.
@@ -89,6 +94,10 @@ impl Feature for Ingress {
                 ingress.stop.run_until_cancelled(controller::run(&ingress, &node)).await;
             });
         }
+        address::node::restore(&self);
+        self.while_leading("addresses", &self, |it, store| {
+            address::leader::lead(it, store).boxed()
+        });
         self.while_leading("ingress leader", &self, |it, store| {
             it.stop.run_until_cancelled(leader::lead(it, &store.0)).map(drop).boxed()
         });
@@ -101,6 +110,8 @@ impl Feature for Ingress {
                 let _stopped = self.controlling.lock().await;
                 self.applied.send_replace(Applied::off());
                 self.proxy.stop().await;
+            } else if phase == StopPhase::Leaving {
+                address::node::release(self).await;
             }
         }
         .boxed()
@@ -133,12 +144,14 @@ impl Ingress {
         cx: &Arc<Context>,
         settings: watch::Receiver<Arc<Settings>>,
         logins: Logins,
+        alerts: &Arc<Alerts>,
     ) -> Self {
         Self {
             cx: Arc::clone(cx),
             settings,
             proxy: Proxy::new(cx.config.data_dir.join(DIR), "/proc/self/exe"),
             logins,
+            addresses: Addresses::new(alerts),
             applied: watch::Sender::default(),
             refresh: Notify::new(),
             stop: cx.tasks.stop_token().child_token(),

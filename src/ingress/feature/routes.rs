@@ -4,10 +4,10 @@ use serde_json::json;
 use stead_feature::{Route, decode, respond, routes};
 use stead_model::acl::Level::{Read, Write};
 
-use super::Ingress;
 use super::leader::certificates::api as certificates;
 use super::leader::{dns, status};
 use super::node::access_log;
+use super::{Ingress, address};
 
 pub(super) const ALL: &[Route<Ingress>] = routes! { |it: Ingress, r|
     Get "ingress/status", Services, State => respond(&status::read(it, &r).await?);
@@ -21,6 +21,13 @@ pub(super) const ALL: &[Route<Ingress>] = routes! { |it: Ingress, r|
         => respond(&certificates::delete(it.server()?, r.param("name")).await?);
     Put "ingress/certificates/renew", Operator(Write), State
         => respond(&certificates::renew(it, r.param("name"), r.param("if_due") == "true").await?);
+    Get "ingress/addresses", Operator(Read), Leader => respond(&address::api::list(it, &r).await?);
+    Put "ingress/addresses", Management, Leader
+        => respond(&Box::pin(address::api::add(it, decode(r.body)?)).await?);
+    Delete "ingress/addresses", Management, Leader
+        => respond(&address::api::delete(it, r.param("name")).await?);
+    Put "client/ingress/addresses", Management, Node
+        => respond(&address::node::report(it, decode(r.body)?).await?);
     Put "ingress/drain", Management, Agent => {
         it.drain(&decode(r.body)?).await;
         respond(&json!({}))

@@ -2,6 +2,7 @@
 //! opened the socket. Every call blocks until the kernel has responded.
 
 mod endpoint;
+mod floating;
 mod routes;
 mod survey;
 #[cfg(test)]

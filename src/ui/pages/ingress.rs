@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 use stead_view::status::CertificateStatus;
-use stead_view::{IngressCertificate, IngressNode, IngressReport, IngressRoute, IngressStatus};
+use stead_view::{
+    IngressAddress, IngressAddresses, IngressCertificate, IngressNode, IngressRoute, IngressStatus,
+};
 
 use super::cluster;
 use super::jobs::problem::{Problem, Remedy};
@@ -45,7 +47,10 @@ async fn show(cx: &Context) -> Result<Page> {
     let report: IngressReport = cx.api.get(&path).await?;
     let all = &report.status;
     if name.is_empty() {
-        return Ok(list(cx, all).refresh(REFRESH_INTERVAL));
+        // Not every reader of routes may read these.
+        let followed: IngressAddresses =
+            cx.api.unwatched().get("/v1/ingress/addresses").await.unwrap_or_default();
+        return Ok(list(cx, &all, &followed.addresses).refresh(REFRESH_INTERVAL));
     }
     let route = all.routes.iter().find(|route| route.name == name).ok_or_else(|| {
         UiError::not_found(format!("There is no route “{}”.", cluster::name(name)))
@@ -54,7 +59,7 @@ async fn show(cx: &Context) -> Result<Page> {
     Ok(detail(cx, &report, route).refresh(REFRESH_INTERVAL))
 }
 
-fn list(cx: &Context, all: &IngressStatus) -> Page {
+fn list(cx: &Context, all: &IngressStatus, followed: &[IngressAddress]) -> Page {
     let page = Page::new(Section::INGRESS, "Ingress")
         .subtitle(html! { span { "The host names under which your apps are served" } });
     if !all.enabled {
@@ -86,6 +91,7 @@ fn list(cx: &Context, all: &IngressStatus) -> Page {
         (problems(all))
         form.toolbar data-filter { (search_box(cx, "Search hosts, jobs and services")) }
         @if shown.is_empty() { (cluster::no_match("routes")) } @else { (table("Routes", &head, &rows)) (pager) }
+        (public_addresses(followed))
         (nodes(&all.nodes))
     })
 }
@@ -174,6 +180,25 @@ fn route_row(route: &IngressRoute) -> Markup {
             td.optional { (route.worst_certificate().map_or_else(format::none, certificate_badge)) }
         }
     }
+}
+
+fn public_addresses(all: &[IngressAddress]) -> Markup {
+    let head =
+        html! { th { "Address" } th { "Node" } th.optional { "Spare nodes" } th { "Status" } };
+    let rows = html! {
+        @for address in all {
+            tr id={ "address-" (address.name) } {
+                td.cluster-name { (cluster::mono(&address.name)) }
+                td.cluster-name { (cluster::name(&address.node_name)) }
+                td.optional.cluster-name {
+                    @if address.spares.is_empty() { (format::none()) } @else { (cluster::name(&address.spares.join(", "))) }
+                }
+                td.cluster-name { (status(&address.status)) div { (message(&address.explanation)) } }
+            }
+        }
+    };
+    let title = "Public addresses";
+    html! { @if !all.is_empty() { (card(title, &table(title, &head, &rows))) } }
 }
 
 fn nodes(nodes: &[IngressNode]) -> Markup {

@@ -10,7 +10,7 @@ use stead_sys::error::ErrorKind;
 use stead_view::{DnsCheck, DnsState};
 
 use super::{certificates, status};
-use crate::feature::Ingress;
+use crate::feature::{Ingress, address};
 
 /// Maximum length of each list in the response.
 const MAX_ADDRESSES: usize = 8;
@@ -32,7 +32,8 @@ pub(crate) async fn check(
     if with_ca.is_local(&name) {
         return Ok(DnsCheck { state: DnsState::Local, ..DnsCheck::default() });
     }
-    let own = certificates::listeners(&ingress.reports(0).await).addresses;
+    let mut own = certificates::listeners(&ingress.reports(0).await).addresses;
+    own.extend(address::stored_floating_ips(&ingress.store()?)?);
     let found = dns_check::addresses(&settings.acme, &name).await;
     Ok(found.map(|found| compare(&found, &own)).unwrap_or_default())
 }

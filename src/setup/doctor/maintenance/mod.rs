@@ -1,5 +1,6 @@
 //! Checks backups, disks, image updates, alerts and the network, through the agent's API socket.
 
+mod addresses;
 mod alerts;
 mod backups;
 mod clocks;
@@ -65,6 +66,8 @@ pub(super) fn findings(config: &Config) -> Vec<Finding> {
     if alerts.is_ok() {
         let faults = runtime.block_on(get::<Vec<String>>(&socket, "/v1/alerts/clocks"));
         findings.extend(evaluate(clocks::CHECK, faults, |it| clocks::findings(it)));
+        let all = runtime.block_on(get(&socket, addresses::PATH));
+        findings.extend(evaluate(addresses::CHECK, all, addresses::findings));
     }
     findings.extend(evaluate(standby::CHECK, copies, |it| standby::findings(it)));
     findings.extend(evaluate(alerts::CHECK, alerts, alerts::findings));
