@@ -1,5 +1,5 @@
 //! The built-in autoscaler.
 
-mod cloud;
+pub(crate) mod cloud;
 mod groups;
 mod servers;

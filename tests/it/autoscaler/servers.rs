@@ -101,6 +101,7 @@ scaling "workers" {
       hcloud_networks        = "lan"
       hcloud_firewalls       = "12"
       hcloud_placement_group = "spread"
+      hcloud_ssh_keys        = "laptop,15"
       hcloud_labels          = "role=web"
       hcloud_user_data       = <<-EOT
         #!/bin/sh
@@ -180,6 +181,7 @@ fn load_scales_a_group_and_its_nodes_out_and_in() {
     let [request, _] = &report["created"].as_array().unwrap()[..] else { panic!("{report:#}") };
     assert_eq!(request["networks"], json!([11]));
     assert_eq!(request["firewalls"], json!([{"firewall": 12}]));
+    assert_eq!(request["ssh_keys"], json!([14, 15]));
     assert_eq!(request["placement_group"], 13);
     assert_eq!(request["labels"]["role"], "web");
 }
@@ -288,4 +290,102 @@ fn failed_creations_are_explained(cloud: &Cloud) {
     );
     let refusal = cloud.lab.sh("cloud", &join);
     assert!(refusal.contains("expired"), "{refusal}");
+}
+
+/// Its only data is in a bind mount. It never starts, because the LAN has no registry.
+const BIND_JOB: &str = r#"
+job "notes" {
+  constraint {
+    attribute = "${node.class}"
+    value     = "pool"
+  }
+  task "notes" {
+    driver = "docker"
+    config {
+      image   = "10.0.0.2:8080/notes"
+      volumes = ["/srv/notes:/data"]
+    }
+  }
+}
+"#;
+
+const MINIMUM_POLICY: &str = r#"
+scaling "pool" {
+  enabled = true
+  min     = 1
+  max     = 1
+  policy {
+    cooldown = "1h"
+    check "fixed" {
+      strategy "fixed-value" { value = 0 }
+    }
+    target "hcloud-server" {
+      node_class          = "pool"
+      hcloud_group_id     = "pool"
+      hcloud_server_type  = "cx23"
+      stead_replace_after = "2s"
+      hcloud_user_data    = <<-EOT
+        #!/bin/sh
+        mkdir -p /etc/stead
+        echo '{"plugin": {"docker": {"config": {"volumes": {"enabled": true}}}}}' >/etc/stead/binds.json
+      EOT
+    }
+  }
+}
+"#;
+
+#[test]
+fn a_dead_worker_is_replaced_and_deleted_only_without_data() {
+    let Some(cloud) = Cloud::start() else { return };
+    let await_text =
+        |text: &str| cloud.await_policy("pool", text, |it| it.to_string().contains(text));
+    cloud.write("policies/pool.hcl", MINIMUM_POLICY);
+    await_steady(&cloud, "pool", 1);
+    let first = cloud.servers().remove(0);
+    cloud.control("fail/delete_server");
+    cloud.control(&format!("unplug/{first}"));
+    await_text("delete_server ended with action_failed");
+    assert_eq!(cloud.servers().len(), 2, "the replacement comes first");
+    cloud.control("fail/nothing");
+    await_steady(&cloud, "pool", 1);
+
+    // The server is kept even after the job and its allocation are gone.
+    let second = cloud.servers().remove(0);
+    cloud.write("notes.hcl", BIND_JOB);
+    cloud.sh("stead job run -detach notes.hcl");
+    eventually("the job is placed", || cloud.get("job/notes/allocations").get(0).cloned());
+    await_steady(&cloud, "pool", 1);
+    cloud.sh("stead job stop -purge -detach notes");
+    cloud
+        .lab
+        .wait_for("server1", "stead system gc; [ $(stead operator api /v1/allocations) = [] ]");
+    cloud.control(&format!("unplug/{second}"));
+    await_text("\"dead\"");
+    let status = await_steady(&cloud, "pool", 1).to_string();
+    assert!(status.contains("kept because it may have data in `/srv/notes`"), "{status}");
+    assert_eq!(cloud.servers().len(), 2);
+    assert_eq!(cloud.control("report")["deleted"], json!([first]));
+}
+
+#[test]
+fn failed_actions_and_invalid_fields_are_explained_within_the_rate_limit() {
+    let Some(cloud) = Cloud::start() else { return };
+    ask_for(&cloud, 1, "hcloud_server_type = \"cx23\"\nhcloud_ssh_keys = \"99\"");
+    await_error(&cloud, "(ssh_keys: is not valid)");
+
+    cloud.control("fail/create_server");
+    cloud.control("remaining/2");
+    ask_for(&cloud, 1, "hcloud_server_type = \"cx23\"");
+    await_error(&cloud, "create_server ended with action_failed");
+    let report = cloud.control("report");
+    assert_eq!(report["created"].as_array().unwrap().len(), 1);
+    assert_eq!(report["refused"], 0);
+
+    // Another client has used up the limit.
+    cloud.control("fail/nothing");
+    cloud.control("remaining/-60");
+    ask_for(&cloud, 1, "hcloud_server_type = \"cx23\"\nhcloud_location = \"fsn1\"");
+    await_error(&cloud, "429 rate_limit_exceeded");
+    cloud.control("remaining/3600");
+    await_steady(&cloud, "pool", 1);
 }

@@ -1,5 +1,6 @@
 //! The built-in ingress, with real clients, Pebble, Knot and Traefik.
 
+mod addresses;
 mod certificates;
 mod cluster;
 mod controller;

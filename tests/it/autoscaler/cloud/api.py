@@ -2,12 +2,18 @@
 """Stand-in for the Hetzner Cloud API: api.py OPENAPI_FILE TOKEN. Runs on a simulated host, on port 8080.
 
 A server with the image `debian-12` boots as a simulated host; any other never does. The type `sold-out` is unavailable.
-The description lacks the lookups in COLLECTIONS, so those are not validated. Besides the API, it serves:
+The description lacks the routes in UNDESCRIBED, so those are not validated. TOKEN-read-only is a second token. Besides
+the API, and Cloudflare's under /cloudflare, it serves under /fake:
 
-  GET  /fake/report    the created and deleted servers, and every violation of the description
-  GET  /fake/stead     a script that stands for the download of the binary
-  POST /fake/lose      the next creation gets no response, and its server is missing from the next lookup by name
-  POST /fake/shutdown  destroys the hosts
+  report             the created and deleted servers, and every violation of the description
+  stead              a script that stands for the download of the binary
+  lose               the next creation gets no response, and its server is missing from the next lookup by name
+  fail/COMMAND       the actions with this command fail, and no others
+  remaining/COUNT    sets the requests that the rate limit has left
+  unplug/NAME        disconnects a server
+  adopt/NAME/NUMBER  lists the existing host 10.0.0.NUMBER as a server
+  alert              a webhook, whose bodies are in the report
+  shutdown           destroys the hosts
 """
 
 import json
@@ -19,10 +25,14 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
-from machine import HOME, Machine, create_bridge
+from actions import Actions, RateLimit, Response, error, invalid
+from machine import HOME, Machine, configure, create_bridge
 from spec import Spec
+from zones import CloudflareZone, HetznerZone
 
 SPEC = Spec(Path(sys.argv[1]))
+# hcloud-go sends the IDs of keys as numbers.
+SPEC.document["components"]["schemas"]["create_server_request"]["properties"]["ssh_keys"]["items"] = {}
 TOKEN = sys.argv[2]
 MAX_USER_DATA_BYTES = 32 * 1024
 # Fewer than a client requests, so that it must follow the pages.
@@ -35,13 +45,13 @@ COLLECTIONS = {
     "networks": [{"id": 11, "name": "lan"}],
     "firewalls": [{"id": 12, "name": "closed"}],
     "placement_groups": [{"id": 13, "name": "spread"}],
+    "ssh_keys": [{"id": 14, "name": "laptop"}, {"id": 15, "name": "desktop"}],
+    "floating_ips": [
+        {"id": id_, "name": kind, "type": kind, "ip": ip, "server": None, "blocked": False, "home_location": LOCATION}
+        for id_, kind, ip in [(16, "ipv4", "203.0.113.7"), (17, "ipv6", "2001:db8:f::/64")]
+    ],
 }
-
-Response = tuple[int, Any]
-
-
-def error(status: int, code: str, message: str) -> Response:
-    return status, {"error": {"code": code, "message": message, "details": {}}}
+UNDESCRIBED = re.compile(rf"/({'|'.join(COLLECTIONS)}|floating_ips/.*|zones/.*/(rrsets|change_ttl))")
 
 
 def find(kind: str, key: Any) -> dict[str, Any] | None:
@@ -53,16 +63,39 @@ def page(kind: str, items: list[Any], query: dict[str, list[str]]) -> Response:
     number = max(int(query.get("page", ["1"])[0]), 1)
     following = number + 1 if number * PAGE_SIZE < len(items) else None
     pagination = SPEC.sample("pagination", page=number, per_page=PAGE_SIZE, next_page=following)
+    pagination.update(last_page=max(-(-len(items) // PAGE_SIZE), 1), total_entries=len(items))
     return 200, {kind: items[(number - 1) * PAGE_SIZE : number * PAGE_SIZE], "meta": {"pagination": pagination}}
 
 
-def action(id_: int) -> dict[str, Any]:
-    return SPEC.sample("action", id=id_, status="success", progress=100)
+def is_label(key: str, value: str) -> bool:
+    word = r"[a-zA-Z0-9]([-_.a-zA-Z0-9]{0,61}[a-zA-Z0-9])?"
+    return bool(re.fullmatch(rf"(?!hetzner\.cloud/)([-.a-z0-9]+/)?{word}=({word})?", f"{key}={value}"))
+
+
+def invalid_field(request: dict[str, Any]) -> str | None:
+    # A string is the name of a key, and a number its ID.
+    keys = [value for key in COLLECTIONS["ssh_keys"] for value in (key["id"], key["name"])]
+    checks = {
+        "name": re.fullmatch(r"[a-zA-Z0-9]([-a-zA-Z0-9]{0,61}[a-zA-Z0-9])?", request["name"]),
+        "server_type": find("server_types", request["server_type"]),
+        "image": find("images", request["image"]),
+        "location": find("locations", request.get("location", "fsn1")),
+        "datacenter": "datacenter" not in request,
+        "placement_group": find("placement_groups", request.get("placement_group", "spread")),
+        "networks": all(find("networks", id_) for id_ in request.get("networks", [])),
+        "firewalls": all(find("firewalls", one["firewall"]) for one in request.get("firewalls", [])),
+        "ssh_keys": all(key in keys for key in request.get("ssh_keys", [])),
+        "labels": all(is_label(*label) for label in request.get("labels", {}).items()),
+        "user_data": len(request.get("user_data", "").encode()) <= MAX_USER_DATA_BYTES,
+    }
+    return next((field for field, is_valid in checks.items() if not is_valid), None)
 
 
 class Project:
     def __init__(self) -> None:
-        self.lock = threading.Lock()
+        self.actions, self.limit = Actions(SPEC), RateLimit()
+        self.zone, self.cloudflare = HetznerZone(self.actions), CloudflareZone()
+        self.alerts: list[str] = []
         self.servers: dict[int, dict[str, Any]] = {}
         self.machines: dict[int, Machine] = {}
         self.deletions: list[threading.Thread] = []
@@ -78,9 +111,9 @@ class Project:
             case "GET", [kind] if kind in COLLECTIONS:
                 return page(kind, COLLECTIONS[kind], query)
             case "GET", ["actions"]:
-                return 200, {"actions": [action(int(id_)) for id_ in query["id"]]}
-            case "GET", ["actions", id_]:
-                return 200, {"action": action(int(id_))}
+                return 200, {"actions": [self.actions.all[int(id_)] for id_ in query["id"]]}
+            case "GET", ["actions", id_] if int(id_) in self.actions.all:
+                return 200, {"action": self.actions.all[int(id_)]}
             case "GET", ["servers"]:
                 return self.list_servers(query)
             case "POST", ["servers"]:
@@ -89,6 +122,19 @@ class Project:
                 return 200, {"server": self.servers[int(id_)]}
             case "DELETE", ["servers", id_] if int(id_) in self.servers:
                 return self.delete(self.servers[int(id_)])
+        return self.route_addresses(method, path, query, body)
+
+    def route_addresses(self, method: str, path: str, query: dict[str, list[str]], body: Any) -> Response:
+        match method, path.split("/")[1:]:
+            case "PUT", ["floating_ips", id_] if ip := find("floating_ips", id_):
+                ip["name"] = body["name"]
+                return 200, {"floating_ip": ip}
+            case "POST", ["floating_ips", id_, "actions", "assign"] if ip := find("floating_ips", id_):
+                return self.assign(ip, body)
+            case "GET", ["zones", "example.org", "rrsets"]:
+                return page("rrsets", list(self.zone.sets.values()), query)
+            case "POST", ["zones", "example.org", "rrsets", name, kind, "actions", verb]:
+                return self.zone.change(name, kind, verb, body)
         return error(404, "not_found", "not found")
 
     def list_servers(self, query: dict[str, list[str]]) -> Response:
@@ -103,66 +149,87 @@ class Project:
     def create(self, request: dict[str, Any]) -> Response | None:
         name, user_data = request["name"], request.get("user_data", "")
         kind, image = find("server_types", request["server_type"]), find("images", request["image"])
-        references = [kind, image, find("locations", request.get("location", "fsn1"))]
-        references += [find("networks", id_) for id_ in request.get("networks", [])]
-        references += [find("firewalls", one["firewall"]) for one in request.get("firewalls", [])]
-        is_host_name = re.fullmatch(r"[a-zA-Z0-9]([-a-zA-Z0-9]{0,61}[a-zA-Z0-9])?", name)
-        if not (all(references) and is_host_name) or len(user_data.encode()) > MAX_USER_DATA_BYTES:
-            return error(422, "invalid_input", "invalid input")
+        if field := invalid_field(request):
+            return invalid(field, "is not valid")
         if any(server["name"] == name for server in self.servers.values()):
             self.duplicates += 1
             return error(409, "uniqueness_error", "server name is already used")
         if kind["name"] == "sold-out":
             return error(412, "resource_unavailable", "the server type is unavailable")
         id_ = 100 + len(self.created)
-        address = f"10.0.0.{id_}"
         self.created.append(request)
-        self.servers[id_] = SPEC.sample(
-            "server",
-            id=id_,
-            name=name,
-            status="running",
-            labels=request.get("labels", {}),
-            location=LOCATION,
-            server_type=kind,
-            image=image,
-            public_net=SPEC.sample("server_public_net", ipv4=SPEC.sample("ipv4", ip=address)),
-        )
-        if image["name"] == "debian-12":
-            self.machines[id_] = Machine(name, address, user_data)
+        server = self.add(id_, name, status="initializing", labels=request.get("labels", {}), image=image)
+
+        def boot() -> None:
+            server["status"] = "running"
+            if image["name"] == "debian-12":
+                self.machines[id_] = Machine(name, f"10.0.0.{id_}", user_data)
+
+        _, started = self.actions.start("create_server", name, boot, lambda: self.servers.pop(id_))
         if self.loses_next:
             self.loses_next, self.hidden = False, name
             return None
-        created = {"server": self.servers[id_], "action": action(id_), "next_actions": []}
-        return 201, {**created, "root_password": "ROOT-PASSWORD"}
+        return 201, {**started, "server": server, "next_actions": [], "root_password": "ROOT-PASSWORD"}
+
+    def add(self, id_: int, name: str, **values: Any) -> dict[str, Any]:
+        ipv4, ipv6 = SPEC.sample("ipv4", ip=f"10.0.0.{id_}"), SPEC.sample("ipv6", ip=f"2001:db8:{id_}::/64")
+        values["public_net"] = SPEC.sample("server_public_net", ipv4=ipv4, ipv6=ipv6)
+        values["server_type"] = find("server_types", "cx23")
+        self.servers[id_] = SPEC.sample("server", id=id_, name=name, location=LOCATION, **values)
+        return self.servers[id_]
 
     def delete(self, server: dict[str, Any]) -> Response:
-        if server["status"] == "deleting":
+        if server["name"] in self.actions.locked:
             return error(423, "locked", "the server is locked")
         server["status"] = "deleting"
-        self.deleted.append(server["name"])
-        self.deletions.append(threading.Thread(target=self.destroy, args=(server["id"],)))
-        self.deletions[-1].start()
-        return 200, {"action": action(server["id"])}
+        ends = (lambda: self.destroy(server["id"]), lambda: server.update(status="running"))
+        return 200, self.actions.start("delete_server", server["name"], *ends)[1]
 
     def destroy(self, id_: int) -> None:
-        machine = self.machines.pop(id_, None)
-        if machine:
+        self.deleted.append(self.servers.pop(id_)["name"])
+        if machine := self.machines.pop(id_, None):
             machine.disconnect()
-        with self.lock:
-            self.servers.pop(id_, None)
-        if machine:
-            machine.destroy()
+            self.deletions.append(threading.Thread(target=machine.destroy))
+            self.deletions[-1].start()
 
-    def control(self, name: str) -> Any:
-        if name == "lose":
-            self.loses_next = True
-        elif name == "shutdown":
-            while self.machines:
-                self.machines.popitem()[1].destroy()
-            for deletion in self.deletions:
-                deletion.join()
-        return {key: getattr(self, key) for key in ("created", "deleted", "duplicates", "violations")}
+    def assign(self, ip: dict[str, Any], body: dict[str, Any]) -> Response:
+        if list(body) != ["server"] or body["server"] not in self.servers:
+            return invalid("server", "is not valid")
+
+        def apply() -> None:
+            ip["server"] = body["server"]
+            if ip["type"] == "ipv4":
+                configure(f"ip route replace {ip['ip']} via 10.0.0.{ip['server']}")
+
+        return self.actions.start("assign_floating_ip", ip["ip"], apply)
+
+    def control(self, path: str, body: str) -> Any:
+        match path.split("/"):
+            case ["lose"]:
+                self.loses_next = True
+            case ["fail", command]:
+                self.actions.failing = {command}
+            case ["remaining", count]:
+                self.limit.set_remaining(int(count))
+            case ["unplug", name]:
+                next(one for one in self.machines.values() if one.directory.name == name).disconnect()
+            case ["adopt", name, number]:
+                self.add(int(number), name, status="running")
+            case ["alert"]:
+                self.alerts.append(body)
+            case ["shutdown"]:
+                self.shut_down()
+        report = {key: getattr(self, key) for key in ("created", "deleted", "duplicates", "violations", "alerts")}
+        return {**report, "refused": self.limit.refused}
+
+    def shut_down(self) -> None:
+        self.actions.failing = {"create_server"}
+        for timer in list(self.actions.timers):
+            timer.join()
+        while self.machines:
+            self.machines.popitem()[1].destroy()
+        for deletion in self.deletions:
+            deletion.join()
 
 
 PROJECT = Project()
@@ -175,28 +242,39 @@ class Handler(BaseHTTPRequestHandler):
         if url.path == "/fake/stead":
             self.send(200, (HOME / "download").read_bytes())
         elif url.path.startswith("/fake/"):
-            self.send(200, json.dumps(PROJECT.control(url.path.removeprefix("/fake/"))).encode())
+            self.send(200, json.dumps(PROJECT.control(url.path.removeprefix("/fake/"), text.decode())).encode())
         elif response := self.call(url.path.removeprefix("/v1"), parse_qs(url.query), json.loads(text or "null")):
             self.send(response[0], json.dumps(response[1]).encode())
         else:
             # Returns when the client has disconnected.
             self.rfile.read()
 
-    def call(self, path: str, query: dict[str, list[str]], body: Any) -> Response | None:
-        if self.headers.get("Authorization") != f"Bearer {TOKEN}":
+    def refusal(self) -> Response | None:
+        token = self.headers.get("Authorization", "")
+        if token.removesuffix("-read-only") != f"Bearer {TOKEN}":
             return error(401, "unauthorized", "unable to authenticate")
+        if token.endswith("-read-only") and self.command != "GET":
+            return error(401, "token_readonly", "the token is only allowed to perform GET requests")
+        return None if PROJECT.limit.take() else error(429, "rate_limit_exceeded", "limit of requests reached")
+
+    def call(self, path: str, query: dict[str, list[str]], body: Any) -> Response | None:
+        with PROJECT.actions.lock:
+            if refusal := self.refusal():
+                return refusal
+            if path.startswith("/cloudflare/"):
+                return PROJECT.cloudflare.route(self.command, path, query, body)
         if "hcloud-cli" in self.headers.get("User-Agent", ""):
             # Hetzner's own client departs from the description in two ways.
             if path == "/actions":
                 query.pop("page", None)
-            if body:
+            if body and "image" in body:
                 body["image"] = str(body["image"])
         operation = SPEC.operation(self.command, path)
         if operation:
             problems = SPEC.request_errors(operation, query, body)
         else:
-            problems = [] if path[1:] in COLLECTIONS else ["unknown operation"]
-        with PROJECT.lock:
+            problems = [] if UNDESCRIBED.fullmatch(path) else ["unknown operation"]
+        with PROJECT.actions.lock:
             if problems:
                 response = error(422, "invalid_input", "; ".join(problems))
             else:
@@ -210,6 +288,8 @@ class Handler(BaseHTTPRequestHandler):
         self.send_response(status)
         self.send_header("Content-Type", "application/json")
         self.send_header("Content-Length", str(len(body)))
+        for name, value in PROJECT.limit.headers().items():
+            self.send_header(name, str(value))
         self.end_headers()
         self.wfile.write(body)
 
@@ -217,7 +297,7 @@ class Handler(BaseHTTPRequestHandler):
         if not self.path.startswith("/fake/"):
             super().log_message(*arguments)
 
-    do_GET = do_POST = do_PUT = do_DELETE = serve  # noqa: N815
+    do_GET = do_POST = do_PUT = do_PATCH = do_DELETE = serve  # noqa: N815
 
 
 if __name__ == "__main__":

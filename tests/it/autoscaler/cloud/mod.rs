@@ -17,8 +17,8 @@ use stead_testkit::{require, require_program, require_root};
 use crate::STEAD;
 
 /// The `hcloud` CLI accepts only 64 characters.
-pub(super) const TOKEN: &str = "ApiToken0123456789012345678901234567890123456789012345678901234x";
-pub(super) const URL: &str = "http://10.0.0.2:8080";
+pub(crate) const TOKEN: &str = "ApiToken0123456789012345678901234567890123456789012345678901234x";
+pub(crate) const URL: &str = "http://10.0.0.2:8080";
 const SERVER_CONFIG: &str = r#"
 bind_addr = "10.0.0.1"
 addresses { http = "127.0.0.1" }
@@ -43,13 +43,18 @@ autoscaler {
 }
 "#;
 
-pub(super) struct Cloud {
-    pub(super) lab: Machines,
+pub(crate) struct Cloud {
+    pub(crate) lab: Machines,
 }
 
 impl Cloud {
     /// Starts the API and the agent, or returns `None` after reporting a skip.
-    pub(super) fn start() -> Option<Self> {
+    pub(crate) fn start() -> Option<Self> {
+        Self::with_hosts(&[])
+    }
+
+    /// Like [`Self::start`], with further hosts that run nothing yet.
+    pub(crate) fn with_hosts(others: &[(&str, u8)]) -> Option<Self> {
         let description = std::env::var_os("STEAD_HETZNER_OPENAPI").map_or_else(
             || Path::new(env!("CARGO_MANIFEST_DIR")).join("../shared/hetzner/openapi.json"),
             PathBuf::from,
@@ -65,11 +70,14 @@ impl Cloud {
         if !can_run {
             return None;
         }
-        let cloud = Self { lab: Machines::new(STEAD, &[("server1", 1), ("cloud", 2)]) };
+        let hosts = [&[("server1", 1), ("cloud", 2)][..], others].concat();
+        let cloud = Self { lab: Machines::new(STEAD, &hosts) };
         let home = cloud.lab.home();
         fs::copy(description, home.join("openapi.json")).unwrap();
         fs::copy(root().join("tests/it/docs/host.sh"), home.join("host.sh")).unwrap();
-        for name in ["api.py", "load.py", "machine.py", "spec.py"] {
+        for name in
+            ["actions.py", "api.py", "dns.sh", "load.py", "machine.py", "spec.py", "zones.py"]
+        {
             fs::copy(root().join("tests/it/autoscaler/cloud").join(name), home.join(name)).unwrap();
         }
         fs::create_dir(home.join("policies")).unwrap();
@@ -86,37 +94,37 @@ impl Cloud {
     }
 
     /// Replaces a file in `/root` of all hosts.
-    pub(super) fn write(&self, name: &str, text: &str) {
+    pub(crate) fn write(&self, name: &str, text: &str) {
         let staged = self.lab.home().join("staged");
         fs::write(&staged, text).unwrap();
         fs::rename(staged, self.lab.home().join(name)).unwrap();
     }
 
     /// Runs a script on `server1`.
-    pub(super) fn sh(&self, script: &str) -> String {
+    pub(crate) fn sh(&self, script: &str) -> String {
         self.lab.sh("server1", script)
     }
 
     /// Runs the real `hcloud` CLI against the stand-in.
-    pub(super) fn hcloud(&self, arguments: &str) -> String {
+    pub(crate) fn hcloud(&self, arguments: &str) -> String {
         self.sh(&format!("HCLOUD_ENDPOINT={URL}/v1 HCLOUD_TOKEN={TOKEN} hcloud {arguments}"))
     }
 
     /// Returns the names of the project's servers, oldest first.
-    pub(super) fn servers(&self) -> Vec<String> {
+    pub(crate) fn servers(&self) -> Vec<String> {
         let names = self.hcloud("server list -o noheader -o columns=name");
         names.split_whitespace().map(str::to_owned).collect()
     }
 
     /// Calls a route under `/fake/`, and returns the report. No request may have been invalid.
-    pub(super) fn control(&self, name: &str) -> Value {
+    pub(crate) fn control(&self, name: &str) -> Value {
         let report = self.request("10.0.0.2:8080", format!("POST /fake/{name} HTTP/1.0"));
         assert_eq!(report["violations"], serde_json::json!([]));
         report
     }
 
     /// Returns the response of the agent's API, or null.
-    pub(super) fn get(&self, path: &str) -> Value {
+    pub(crate) fn get(&self, path: &str) -> Value {
         let file = self.lab.home().with_file_name("server1/lib/stead/server/management.token");
         let token = fs::read_to_string(file).unwrap();
         let head = format!("GET /v1/{path} HTTP/1.0\r\nX-Nomad-Token: {}", token.trim());
@@ -137,7 +145,7 @@ impl Cloud {
     }
 
     /// Waits until the status of a policy satisfies `holds`, and returns it.
-    pub(super) fn await_policy(
+    pub(crate) fn await_policy(
         &self,
         name: &str,
         condition: &str,

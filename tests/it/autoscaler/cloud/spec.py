@@ -35,7 +35,7 @@ class Spec:
 
     def operation(self, method: str, path: str) -> dict[str, Any] | None:
         for template, operations in self.document["paths"].items():
-            if re.fullmatch(re.sub(r"\{\w+\}", r"\\d+", template), path):
+            if re.fullmatch(re.sub(r"\{\w+\}", "[^/]+", template.replace("{id}", r"\d+")), path):
                 return operations.get(method.lower())
         return None
 
