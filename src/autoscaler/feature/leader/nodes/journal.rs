@@ -2,7 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 use stead_feature::Store;
+use stead_model::Timestamp;
 
+use crate::feature::now;
 use crate::hetzner::Group;
 use crate::nodes::Operation;
 
@@ -19,6 +21,9 @@ pub(super) struct Record {
     /// IDs of Hetzner's actions that create the server, until they have ended.
     #[serde(default)]
     pub actions: Vec<u64>,
+    /// Start of the phase, on the clock of its deadline.
+    #[serde(default)]
+    pub since: Option<Timestamp>,
 }
 
 impl Record {
@@ -28,6 +33,7 @@ impl Record {
             plugin: plugin.to_owned(),
             operation,
             actions: Vec::new(),
+            since: Some(now()),
         }
     }
 }

@@ -90,6 +90,8 @@ struct Listing {
 struct Pause {
     target: Target,
     length: Duration,
+    started: Instant,
+    /// The end, for messages.
     until: Timestamp,
     cause: String,
 }
@@ -208,8 +210,13 @@ impl Nodes {
                 let length = CREATE_BACKOFF.after(before.map_or(Duration::ZERO, |it| it.length));
                 let seconds = i64::try_from(length.as_secs()).unwrap_or_default();
                 let until = Timestamp(Nanos::from_secs(stead_feature::now() + seconds).0);
-                memory.pause =
-                    failure.clone().map(|cause| Pause { target: parsed, length, until, cause });
+                memory.pause = failure.clone().map(|cause| Pause {
+                    target: parsed,
+                    length,
+                    started: clock::monotonic(),
+                    until,
+                    cause,
+                });
             }
             failure.map_or(Ok(()), Err)
         })
@@ -231,7 +238,9 @@ impl Nodes {
         });
         // The direction is the evaluation's, even if the count has changed since.
         let grows = desired > evaluated;
-        if let Some(pause) = pause.filter(|it| grows && it.target == target && now() < it.until) {
+        if let Some(pause) =
+            pause.filter(|it| grows && it.target == target && it.started.elapsed() < it.length)
+        {
             return Err(format!(
                 "{}; the next attempt is at {}",
                 pause.cause,

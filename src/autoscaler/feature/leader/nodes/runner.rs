@@ -1,17 +1,17 @@
 //! Performs the journaled operations. [`Operation::step`] makes every decision.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use stead_feature::Store;
-use stead_model::NodeId;
 use stead_model::node::DrainStrategy;
+use stead_model::{Nanos, NodeId, Timestamp};
 use stead_state::watch::WatchGuard;
 use stead_state::{Table, Topic};
 use stead_sys::backoff::{Backoff, Delays};
-use stead_sys::error;
+use stead_sys::{clock, error};
 
 use super::journal::{self, Record};
 use super::{Nodes, dead, facts, now};
@@ -24,7 +24,7 @@ const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::fr
 const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(15));
 /// Pause after each change of the state, so that a burst of writes causes few scans.
 const DEBOUNCE: Duration = Duration::from_millis(100);
-/// Maximum wait for a deadline, in case the clock is set.
+/// Maximum wait between two steps.
 const MAX_WAIT: Duration = Duration::from_mins(1);
 
 /// The work on one operation.
@@ -34,6 +34,9 @@ struct Run<'a> {
     name: &'a str,
     changes: WatchGuard,
     polls: Delays,
+    /// The time at `started`. A new leader begins the phase again, because clocks may differ.
+    origin: Timestamp,
+    started: Instant,
 }
 
 impl Nodes {
@@ -69,7 +72,17 @@ impl Nodes {
     async fn perform(&self, store: &Store, name: String) -> String {
         let topics = [Topic::Table(Table::Nodes), Topic::Table(Table::Allocs)];
         let changes = store.0.watch().wait_for(&topics);
-        let mut run = Run { nodes: self, store, name: &name, changes, polls: POLL_BACKOFF.start() };
+        let since = journal::get(store, &name).ok().flatten().and_then(|record| record.since);
+        let (origin, started) = (since.unwrap_or_else(now), clock::monotonic());
+        let mut run = Run {
+            nodes: self,
+            store,
+            name: &name,
+            changes,
+            polls: POLL_BACKOFF.start(),
+            origin,
+            started,
+        };
         let mut delays = RETRY_BACKOFF.start();
         loop {
             let result = match journal::get(store, &name) {
@@ -92,6 +105,11 @@ impl Nodes {
 }
 
 impl Run<'_> {
+    /// Returns the time for deadlines, which no change of the wall clock affects.
+    fn now(&self) -> Timestamp {
+        self.origin.plus(Nanos(i64::try_from(self.started.elapsed().as_nanos()).unwrap_or(0)))
+    }
+
     async fn step(&mut self, record: Record) -> Result<(), String> {
         if self.settle_actions(&record).await? {
             return Ok(());
@@ -104,7 +122,7 @@ impl Run<'_> {
         }
         let members = self.nodes.members().await?;
         let node = facts::of(&self.nodes.cx, store, &members, self.name);
-        match operation.step(server.as_ref(), node.as_ref(), now()) {
+        match operation.step(server.as_ref(), node.as_ref(), self.now()) {
             // Hetzner removes a server whose creation fails, and its action then has the cause.
             Step::Wait | Step::Create(_) if !record.actions.is_empty() => self.pause().await,
             Step::Wait => self.wait(operation).await,
@@ -165,7 +183,8 @@ impl Run<'_> {
     }
 
     async fn wait(&self, operation: &Operation) {
-        let left = operation.deadline.map_or(MAX_WAIT, |deadline| deadline.since(now()).to_std());
+        let left =
+            operation.deadline.map_or(MAX_WAIT, |deadline| deadline.since(self.now()).to_std());
         drop(tokio::time::timeout(left.min(MAX_WAIT), self.changes.changed()).await);
         tokio::time::sleep(DEBOUNCE).await;
     }
@@ -176,7 +195,7 @@ impl Run<'_> {
 
     async fn advance(&self, record: Record, operation: Operation) -> Result<(), String> {
         let step = operation.describe();
-        journal::put(self.store, &Record { operation, ..record }).await?;
+        journal::put(self.store, &Record { operation, since: Some(self.now()), ..record }).await?;
         tracing::info!(server = self.name, %step, "scaling a cloud server");
         Ok(())
     }
