@@ -10,6 +10,7 @@ use stead_alert::Event;
 use stead_feature::{Store, api_error, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::NodeId;
+use stead_model::standby::Settings;
 use stead_operation::feature::jobs::stop_allocs;
 use stead_operation::feature::{Operation, Request, drive_all, load};
 use stead_operation::phases::Phase as _;
@@ -22,6 +23,8 @@ use super::{copy, jobs};
 use crate::feature::journal::{Journal, Step};
 use crate::feature::protocol::Action;
 use crate::feature::{Live, Moves, Progress, failover};
+
+const OUT_OF_DATE: &str = "is now out of date; delete it when you no longer need it";
 
 /// Drives the moves during one term.
 pub(crate) async fn lead(cx: &Arc<Moves>, store: &Store) {
@@ -111,8 +114,7 @@ impl Operation for Run<'_> {
                 view.kept.push(path.clone());
             }
             if !item.has_plugin() {
-                let text = "is now out of date; delete it when you no longer need it";
-                view.warnings.push(format!("{path} on {} {text}", view.from));
+                view.warnings.push(format!("{path} on {} {OUT_OF_DATE}", view.from));
             }
         }
     }
@@ -235,6 +237,8 @@ impl Run<'_> {
         // Later allocations cannot have found the volumes.
         let until = self.store.0.state().index();
         stop_allocs(self.store, move |state| jobs::latecomers(state, journal, until)).await?;
+        self.vacate_for_standby().await;
+        let journal = &self.journal;
         self.call::<()>(&journal.source, Action::Release).await?;
         Ok(if journal.view.kept.is_empty() {
             Step::Done
@@ -243,6 +247,30 @@ impl Run<'_> {
         } else {
             Step::Discard
         })
+    }
+
+    /// Moves the outdated static volumes and host paths of jobs with a standby copy to the trash,
+    /// because a node with data in their place cannot be the standby.
+    async fn vacate_for_standby(&mut self) {
+        let (journal, state) = (&self.journal, self.store.0.state());
+        let has_standby = journal
+            .jobs()
+            .iter()
+            .any(|key| state.job(key).is_some_and(|job| Settings::of(job).is_some()));
+        let is_kept = journal.request.keep || journal.view.status != Move::SUCCEEDED;
+        let mut items = journal.items.clone();
+        items.retain(|item| item.is_written && item.has_fixed_path());
+        if !has_standby || is_kept || journal.no_trash || items.is_empty() {
+            return;
+        }
+        for item in &mut items {
+            item.target_path.clone_from(&item.path);
+        }
+        // After a failure, the warnings about the outdated paths still apply.
+        if self.call::<()>(&journal.source, Action::Retire(items)).await.is_ok() {
+            self.journal.view.warnings.retain(|it| !it.ends_with(OUT_OF_DATE));
+            self.note_trash(self.journal.source.clone()).await;
+        }
     }
 
     async fn discard(&mut self) -> NodeApiResult<Step> {
