@@ -5,7 +5,8 @@ use std::time::Duration;
 use maud::{Markup, html};
 use stead_view::status::CertificateStatus;
 use stead_view::{
-    IngressAddress, IngressAddresses, IngressCertificate, IngressNode, IngressRoute, IngressStatus,
+    IngressAddress, IngressAddresses, IngressCertificate, IngressNode, IngressReport, IngressRoute,
+    IngressStatus,
 };
 
 use super::cluster;
@@ -50,7 +51,7 @@ async fn show(cx: &Context) -> Result<Page> {
         // Not every reader of routes may read these.
         let followed: IngressAddresses =
             cx.api.unwatched().get("/v1/ingress/addresses").await.unwrap_or_default();
-        return Ok(list(cx, &all, &followed.addresses).refresh(REFRESH_INTERVAL));
+        return Ok(list(cx, all, &followed.addresses).refresh(REFRESH_INTERVAL));
     }
     let route = all.routes.iter().find(|route| route.name == name).ok_or_else(|| {
         UiError::not_found(format!("There is no route “{}”.", cluster::name(name)))
