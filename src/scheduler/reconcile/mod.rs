@@ -180,6 +180,7 @@ impl<'p, 'a> Reconciler<'p, 'a> {
             }
         }
         self.stop_all(&orphans);
+        self.repeat_early_timeout();
         let mut complete = true;
         for group in &job.task_groups {
             let mut allocs = groups.remove(group.name.as_str()).unwrap_or_default();
@@ -264,6 +265,20 @@ impl<'p, 'a> Reconciler<'p, 'a> {
             reason: reason::LOST,
             follow_up,
         });
+    }
+
+    /// Repeats a disconnect timeout that appears early because the clock was set back. No other
+    /// evaluation would mark its allocations as lost.
+    fn repeat_early_timeout(&mut self) {
+        let eval = &self.input.eval;
+        if eval.triggered_by != stead_model::EvalTrigger::MaxDisconnectTimeout {
+            return;
+        }
+        let delay = eval.wait_until.since(eval.create_time);
+        let due = self.input.lookup.corrected(eval.create_time).plus(delay);
+        if due > self.now {
+            self.follow_up(due, FollowUp::Disconnect);
+        }
     }
 
     /// Creates an evaluation of this job that is delayed until `at`.

@@ -422,6 +422,20 @@ fn reconnected_node_reports_before_its_allocation_is_replaced() {
 }
 
 #[test]
+fn disconnect_timeout_is_repeated_after_the_clock_is_set_back() {
+    let strategy = DisconnectStrategy { lost_after: Nanos::from_secs(60), ..Default::default() };
+    let (mut harness, first) = one_placed(2, group("app", 1, 100, 100), strategy);
+    harness.change_node(first.node_id.as_str(), |node| node.status = NodeStatus::Disconnected);
+    let timeout = harness.run("web").follow_ups.remove(0);
+    harness.wait(58);
+    let repeated = harness.run_eval(&timeout).follow_ups.remove(0);
+    assert_eq!(repeated.wait_until, timeout.wait_until);
+    harness.wait(2);
+    assert!(harness.run_eval(&repeated).follow_ups.is_empty());
+    assert_eq!(harness.allocs[&first.id].client_status, ClientStatus::Lost);
+}
+
+#[test]
 fn unknown_allocation_is_lost_after_lost_after() {
     let strategy = DisconnectStrategy {
         lost_after: Nanos::from_secs(60),
