@@ -32,7 +32,7 @@ enum Source {
 }
 
 /// Reads the clocks, and passes the timeline and the host's time to `read`.
-fn observe<T>(source: Source, read: impl FnOnce(&Timeline, i64) -> T) -> T {
+fn observe<T>(source: Source, read: impl FnOnce(&mut Timeline, i64) -> T) -> T {
     let mut readings = READINGS.lock().unwrap_or_else(PoisonError::into_inner);
     let reference = i64::try_from(clock::boot_time().as_nanos()).unwrap_or_default();
     let host = clock::unix_nanos();
@@ -68,6 +68,16 @@ pub fn follow(leader_time: i64) {
 /// Makes the host's clock the cluster's, and returns its history. Only for the leader.
 pub fn lead() -> Timeline {
     observe(Source::Host, |timeline, _| timeline.clone())
+}
+
+/// Starts a term as the leader. The previous leader may not have shared its last time.
+pub fn take_over() {
+    observe(Source::Host, |timeline, _| timeline.take_over());
+}
+
+/// Returns the history of the cluster's time, on any agent.
+pub fn timeline() -> Timeline {
+    observe(Source::Unchanged, |timeline, _| timeline.clone())
 }
 
 /// Completes at the first jump that is detected after this call.

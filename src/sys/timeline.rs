@@ -38,13 +38,20 @@ pub struct Timeline {
     earlier: Vec<Segment>,
     current: Segment,
     total_jump: i64,
+    /// The last reference time at which an unobserved clock can have stored a time.
+    unseen_until: i64,
 }
 
 impl Timeline {
     /// Starts with simultaneous readings of the reference clock and the wall clock.
     pub fn new(reference: i64, wall: i64) -> Self {
         let current = Segment { start: reference, end: reference, offset: wall - reference };
-        Self { earlier: Vec::new(), current, total_jump: 0 }
+        Self { earlier: Vec::new(), current, total_jump: 0, unseen_until: reference }
+    }
+
+    /// Records that another clock has stored times until the last observation.
+    pub fn take_over(&mut self) {
+        self.unseen_until = self.current.end;
     }
 
     /// Adds a later pair of readings, and returns whether the wall clock has jumped.
@@ -56,7 +63,7 @@ impl Timeline {
             return false;
         }
         if self.earlier.len() == MAX_SEGMENTS {
-            self.earlier.remove(0);
+            self.unseen_until = self.unseen_until.max(self.earlier.remove(0).end);
         }
         self.earlier.push(Segment { end: reference, ..before });
         self.current.start = before.end;
@@ -87,7 +94,8 @@ impl Timeline {
     /// Converts the stored time of a past event to the current clock. Zero means "never", and stays.
     ///
     /// A time that the clock has shown twice counts as the later one. A time that it has not shown
-    /// precedes the first observation, and is attributed to the setting that has lasted longest.
+    /// precedes the first observation or [`Self::take_over`], and is attributed to the setting that
+    /// has lasted longest.
     pub fn corrected(&self, time: i64) -> i64 {
         if time == 0 {
             return 0;
@@ -98,9 +106,8 @@ impl Timeline {
         if let Some(segment) = all().rfind(|segment| segment.contains(time)) {
             return convert(segment);
         }
-        let first = self.earlier.first().unwrap_or(&self.current);
         let longest = all().max_by_key(|segment| segment.end - segment.start);
-        longest.map_or(time, convert).min(first.start.saturating_add(self.current.offset))
+        longest.map_or(time, convert).min(self.unseen_until.saturating_add(self.current.offset))
     }
 
     /// Like [`Self::corrected`], in Unix seconds.
@@ -184,6 +191,15 @@ mod tests {
                 assert!(timeline.now() - wall < timeline.safe_retention(age + 1), "{errors:?}");
             }
         }
+    }
+
+    #[test]
+    fn a_future_time_of_the_previous_leader_counts_from_the_election() {
+        let (mut timeline, _) = observed([0; 3], 40);
+        timeline.take_over();
+        timeline.observe(2 * HOUR, START + 2 * HOUR);
+        assert_eq!(timeline.corrected(START + 5 * HOUR), timeline.now() - MINUTE);
+        assert_eq!(timeline.corrected(START - HOUR), START - HOUR);
     }
 
     #[test]
