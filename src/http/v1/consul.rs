@@ -11,7 +11,7 @@ use stead_model::{Index, SealedVariable, Timestamp};
 use stead_server::consul::{external_nodes, stored_keys};
 use stead_server::{ServerError, VariableConflict};
 use stead_state::{State, Table, Topic};
-use stead_sys::clock;
+use stead_sys::cluster_clock;
 use stead_sys::error::{self, ErrorKind};
 
 use crate::body;
@@ -93,7 +93,7 @@ pub(crate) async fn delete_tree(cx: &Context, query: &Query, prefix: &str) -> Ha
 /// `GET /v1/consul/external`.
 pub(crate) fn list_external(cx: &Context, query: &Query) -> HandlerResult {
     let state = cx.state()?;
-    let (nodes, _) = external_nodes(&state, Timestamp(clock::unix_nanos()));
+    let (nodes, _) = external_nodes(&state, Timestamp(cluster_clock::now()));
     response::indexed(query, state.records_index(), &nodes)
 }
 

@@ -5,8 +5,10 @@ use stead_model::consul::{ExternalChange, ExternalError, ExternalNode};
 use stead_model::{Index, Timestamp};
 use stead_state::State;
 use stead_state::records::Record;
+use stead_sys::cluster_clock;
+use stead_sys::timeline::Timeline;
 
-use crate::{Server, ServerError, now};
+use crate::{Server, ServerError};
 
 const MAX_NODES: usize = 256;
 /// Maximum size of one node's record. Every report of a check rewrites the record.
@@ -27,9 +29,41 @@ impl Record for ExternalRecord {
 /// Returns the external nodes as they are at `now`, and the time of the next expiry of a TTL.
 pub fn external_nodes(state: &State, now: Timestamp) -> (Vec<ExternalNode>, Option<Timestamp>) {
     let records = state.records::<ExternalRecord>("");
-    let mut nodes: Vec<_> = records.map(|stored| stored.value.registered).collect();
+    let timeline = cluster_clock::timeline();
+    let mut nodes: Vec<_> = records.map(|it| corrected(it.value.registered, &timeline)).collect();
     let next_expiry = nodes.iter_mut().filter_map(|node| node.expire(now)).min();
     (nodes, next_expiry)
+}
+
+/// Converts the times of the reports to the current clock, if that has jumped.
+fn corrected(mut node: ExternalNode, timeline: &Timeline) -> ExternalNode {
+    if timeline.last_jump().is_some() {
+        for check in node.checks.values_mut() {
+            check.reported_at = Timestamp(timeline.corrected(check.reported_at.0));
+        }
+    }
+    node
+}
+
+/// Returns the node to store after `change`.
+fn changed(
+    before: &ExternalNode,
+    change: &ExternalChange,
+    index: Index,
+    timeline: &Timeline,
+) -> Result<ExternalNode, ExternalError> {
+    let current = corrected(before.clone(), timeline);
+    let mut node = current.clone();
+    node.apply(change, index, Timestamp(timeline.now()))?;
+    // A converted time must not be stored, because the next read would convert it again.
+    for ((id, stored), converted) in before.checks.iter().zip(current.checks.values()) {
+        if let Some(check) = node.checks.get_mut(id)
+            && check.reported_at == converted.reported_at
+        {
+            check.reported_at = stored.reported_at;
+        }
+    }
+    Ok(node)
 }
 
 impl Server {
@@ -42,8 +76,8 @@ impl Server {
         let stored = state.record::<ExternalRecord>(&key);
         let (check_index, before) =
             stored.map(|old| (old.modify_index, old.value.registered)).unwrap_or_default();
-        let mut node = before.clone();
-        node.apply(change, state.index() + 1, now()).map_err(|error| match error {
+        let result = changed(&before, change, state.index() + 1, &cluster_clock::timeline());
+        let node = result.map_err(|error| match error {
             ExternalError::Invalid(text) => ServerError::Invalid(text),
             ExternalError::NotFound(text) => ServerError::NotFound(text),
         })?;
@@ -83,4 +117,38 @@ fn check_limits(state: &State, key: &str, node: &ExternalNode) -> Result<(), Ser
         "external services are limited to {limit}; hint: remove unused ones with `stead consul \
          services deregister`"
     )))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use stead_model::Nanos;
+    use stead_model::consul::CheckUpdate;
+
+    use super::*;
+
+    #[test]
+    fn a_jump_of_the_clock_changes_no_ttl() {
+        let secs = |secs: i64| Nanos::from_secs(secs).0;
+        let start = secs(1_800_000_000);
+        let stored = json!({ "Services": { "smb": {} } });
+        let mut before: ExternalNode = serde_json::from_value(stored).unwrap();
+        for id in ["a", "b"] {
+            let it = before.checks.entry(id.into()).or_default();
+            (it.check.check_id, it.check.service_id) = (id.into(), "smb".into());
+            (it.ttl, it.deregister_after) = (Nanos::from_secs(90), Nanos::from_secs(60));
+            it.reported_at = Timestamp(start);
+        }
+        let report = CheckUpdate { check_id: "a".into(), ..CheckUpdate::default() };
+        let report = ExternalChange::UpdateCheck(report);
+        for jump in [-18_000, 18_000] {
+            let now = start + secs(60 + jump);
+            let mut timeline = Timeline::new(0, start);
+            timeline.observe(secs(60), now);
+            let node = changed(&before, &report, 2, &timeline).unwrap();
+            assert_eq!(["a", "b"].map(|id| node.checks[id].reported_at.0), [now, start]);
+            let next = corrected(node, &timeline).expire(Timestamp(now));
+            assert_eq!(next, Some(Timestamp(now + secs(30))));
+        }
+    }
 }

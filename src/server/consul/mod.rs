@@ -24,7 +24,7 @@ use self::catalog::Catalog;
 pub use self::external::external_nodes;
 pub(crate) use self::indexes::ResultIndexes;
 pub use self::kv::stored_keys;
-use crate::{Server, ServerError, now};
+use crate::{Server, ServerError, cluster_now};
 
 /// Maximum time that a query blocks.
 const MAX_WAIT: Duration = Duration::from_mins(5);
@@ -64,7 +64,7 @@ impl Server {
         let indexes = &self.inner.consul_indexes;
         let (id, mut first) = (indexes.hash(&(caller.node, query)), None);
         loop {
-            let (state, time) = (self.state(), now());
+            let (state, time) = (self.state(), cluster_now());
             check_datacenter(&state, request.datacenter.as_deref())?;
             let (response, expiry) = self.outline(&state, caller, query, time);
             let digest = indexes.hash(&serde_json::to_vec(&response).unwrap_or_default());
