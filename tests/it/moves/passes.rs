@@ -237,6 +237,26 @@ fn a_pass_sends_only_the_change_and_never_an_emptied_source() {
 }
 
 #[test]
+fn the_copy_of_a_replaced_directory_goes_to_the_trash() {
+    let script = "trap 'exit 0' TERM; /bin/busybox sleep 1000 & wait";
+    let Some(cluster) = Cluster::start(script) else { return };
+    let has = |dir: &Path, text: &str| {
+        (fs::read_to_string(dir.join("table")).ok()? == text).then_some(())
+    };
+    fs::write(cluster.dir.join("table"), "all rows").unwrap();
+    cluster.await_copy("the copy has the rows", |a, _| has(a, "all rows"));
+    fs::rename(&cluster.dir, cluster.dir.with_extension("lost")).unwrap();
+    fs::create_dir_all(&cluster.dir).unwrap();
+    fs::write(cluster.dir.join("table"), "no rows").unwrap();
+    cluster.await_copy("the copy has the new table", |a, _| has(a, "no rows"));
+    eventually("the trash has the rows", || {
+        let trash = cluster.lab.server().api("/v1/trash");
+        let mut entries = trash["Entries"].as_array()?.iter();
+        entries.find_map(|it| has(Path::new(it["Location"].as_str()?), "all rows"))
+    });
+}
+
+#[test]
 fn a_place_that_no_rename_can_replace_is_filled_with_a_copy() {
     let Some(mut lab) = Nodes::new(STEAD) else { return };
     let disks = [0, 1].map(|_| tempfile::tempdir().unwrap());

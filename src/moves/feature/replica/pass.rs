@@ -14,7 +14,8 @@ use stead_transfer::passes;
 use stead_transfer::standby::{Reply, Summary};
 
 use super::Peer;
-use super::protocol::{Call, StandbyCopy, Standing};
+use super::protocol::{Call, Roots, StandbyCopy, Standing};
+use super::roots::Root;
 use crate::feature::journal::Item;
 use crate::feature::node::internal;
 use crate::feature::node::worker::unexpected;
@@ -57,7 +58,8 @@ pub(super) async fn run(
 ) -> NodeApiResult<Passed> {
     (pass.check)()?;
     let mut relay = Relay { from: source, to: standby, batches: 0, bytes: 0 };
-    relay.connect(pass).await?;
+    let initial: Roots = source.call(Call::Identify { items: pass.items.to_vec() }).await?;
+    relay.connect(pass, initial.clone()).await?;
     let mut sent = Vec::new();
     let (instant, summary, pause) = loop {
         (pass.check)()?;
@@ -81,7 +83,10 @@ pub(super) async fn run(
     if let Some(conflict) = summary.conflict {
         return Err(fail(ErrorKind::Conflict, conflict));
     }
-    let roots = source.call(Call::Confirm).await?;
+    let roots: Roots = source.call(Call::Confirm).await?;
+    if !roots.values().map(Root::generation).eq(initial.values().map(Root::generation)) {
+        return Err(fail(ErrorKind::Conflict, "a volume was replaced during the pass"));
+    }
     (pass.check)()?;
     let copy = StandbyCopy {
         epoch: pass.epoch,
@@ -113,10 +118,10 @@ struct Relay<'a> {
 
 impl Relay<'_> {
     /// Returns once the source's worker is idle, and has a model of the standby's data.
-    async fn connect(&mut self, pass: &Pass<'_>) -> NodeApiResult<()> {
+    async fn connect(&mut self, pass: &Pass<'_>, roots: Roots) -> NodeApiResult<()> {
         let (source, standby, items) = (self.from, self.to, pass.items.to_vec());
         let standing: Standing =
-            standby.call(Call::Begin { epoch: pass.epoch, items: items.clone() }).await?;
+            standby.call(Call::Begin { epoch: pass.epoch, items: items.clone(), roots }).await?;
         let batches = standing.position.as_ref().map_or(0, |it| it.batches);
         if source.call::<bool>(Call::Open { items, standing }).await? {
             self.batches = batches;

@@ -18,10 +18,15 @@ use crate::feature::journal::Item;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Call {
+    /// Checks the source's items, and returns their [`Roots`].
+    Identify {
+        items: Vec<Item>,
+    },
     /// Begins a pass on the standby, and returns its [`Standing`].
     Begin {
         epoch: u64,
         items: Vec<Item>,
+        roots: Roots,
     },
     /// Begins a pass on the source. Returns whether it can continue at the standby's position.
     Open {

@@ -17,6 +17,14 @@ pub(super) struct Root {
     pub is_written: bool,
 }
 
+impl Root {
+    /// Returns a value that differs once another directory has replaced the tasks' data, as after the
+    /// loss of a disk or a restore.
+    pub(super) fn generation(&self) -> Option<(u64, Option<Duration>)> {
+        self.identity.filter(|_| self.is_written)
+    }
+}
+
 /// Returns an item whose copy has data that `now` must not replace. An item may become empty only if
 /// it is still the same directory, and the tasks have data in another item.
 pub(super) fn lost<'a>(copied: &Roots, now: &'a Roots) -> Option<&'a str> {

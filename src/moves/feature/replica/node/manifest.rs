@@ -1,7 +1,7 @@
 //! The standby's record of a set, in `standby/<set>.json` of the client's state directory. Writing it
 //! is the commit point of a pass, for all items at once.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::{fs, io};
 
@@ -13,6 +13,7 @@ use stead_sys::tasks::blocking;
 use stead_transfer::standby::DATA;
 
 use super::Local;
+use crate::feature::journal::Item;
 use crate::feature::node::internal;
 use crate::feature::replica::protocol::{Position, Roots, StandbyCopy};
 
@@ -26,6 +27,8 @@ pub(super) struct Manifest {
     pub epoch: u64,
     /// The directories of items that may exist, also those of unfinished passes.
     pub dirs: BTreeSet<PathBuf>,
+    /// Those of `dirs` that have a part of an earlier copy, which belongs in the trash.
+    pub replaced: BTreeMap<PathBuf, Item>,
     pub committed: Option<Committed>,
     /// Whether the copy is complete only together with the redo logs in its directories.
     pub is_applying: bool,
@@ -118,7 +121,7 @@ impl Local<'_> {
         .await
     }
 
-    /// Deletes the directories other than `kept`.
+    /// Moves the replaced copies to the trash, and deletes the directories other than `kept`.
     pub(super) async fn prune(
         self,
         manifest: &mut Manifest,
@@ -128,6 +131,9 @@ impl Local<'_> {
             manifest.dirs.iter().filter(|dir| !kept.contains(dir)).cloned().collect();
         if unused.is_empty() {
             return Ok(());
+        }
+        while let Some((dir, item)) = manifest.replaced.pop_first() {
+            self.trash_item(&item, dir, "replaced standby copy").await?;
         }
         let removed = blocking(move || unused.iter().try_for_each(|dir| paths::remove(dir))).await;
         removed.map_err(|error| internal(format!("failed to delete an old copy: {error}")))?;

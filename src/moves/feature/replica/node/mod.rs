@@ -183,12 +183,15 @@ impl Local<'_> {
         let is_source = self.owns(session) && !session.is_standby;
         let is_standby = self.owns(session) && session.is_standby;
         Ok(match call {
+            Call::Identify { items } => json!(self.identify(&items).await?),
             Call::Open { items, standing } => json!(self.open(session, items, standing).await?),
             Call::Follow if is_source => json!(source::follow(session).await?),
             Call::Scan if is_source => json!(self.scan(session).await?),
             Call::Cut if is_source => json!(self.cut(session).await?),
             Call::Confirm if is_source => json!(self.confirm(session).await?),
-            Call::Begin { epoch, items } => json!(self.begin(session, epoch, items).await?),
+            Call::Begin { epoch, items, roots } => {
+                json!(self.begin(session, epoch, items, &roots).await?)
+            }
             Call::List { sizes } if is_standby => json!(self.list(session, sizes).await?),
             Call::Commit { batches, copy, roots } if is_standby => {
                 json!(self.commit(session, batches, copy, roots).await?)

@@ -6,7 +6,7 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use stead_backup::local::copier::{Copier, Pair, Request};
 use stead_backup::local::{paths, vacate};
@@ -19,7 +19,7 @@ use stead_view::TrashEntry;
 
 use super::manifest::{Committed, Manifest, Promotion, Step};
 use super::{Local, Session, conflict};
-use crate::feature::journal::Kind;
+use crate::feature::journal::{Item, Kind};
 use crate::feature::node::{internal, places};
 use crate::feature::replica::protocol::StandbyCopy;
 
@@ -165,31 +165,41 @@ impl Local<'_> {
         }
         let cause = if manifest.is_applying { "damaged standby copy" } else { "standby copy" };
         let Some(Committed { copy, dirs, .. }) = manifest.committed.clone() else { return Ok(()) };
-        for (item, dir) in copy.items.into_iter().zip(dirs) {
-            let entry = TrashEntry {
-                operation: format!("standby-{}", self.set),
-                cause: cause.to_owned(),
-                name: item.name.clone(),
-                namespace: item.volume().map(|it| it.namespace.clone()).unwrap_or_default(),
-                volume_key: match &item.kind {
-                    Kind::Dynamic(volume) => volume.node_key(),
-                    Kind::Static => item.name.clone(),
-                    Kind::HostPath | Kind::Snapshot(_) => String::new(),
-                },
-                host_path: item.target_path.display().to_string(),
-                is_file: item.is_file,
-                ..TrashEntry::default()
-            };
-            let record = Record { entry, definition: item.volume().cloned(), ..Record::default() };
-            let moved = self.client.trash().run(move |trash| {
-                let (data, parent) = (dir.join(DATA), dir.ancestors().nth(2).unwrap_or(&dir));
-                let near = vacate::near(parent).unwrap_or(parent);
-                if data.try_exists()? { trash.put(&record, &data, near) } else { Ok(()) }
-            });
-            moved.await.map_err(|error| {
-                internal(format!("failed to move the copy of {} to the trash: {error}", item.name))
-            })?;
+        for (item, dir) in copy.items.iter().zip(dirs) {
+            self.trash_item(item, dir, cause).await?;
         }
         Ok(())
+    }
+
+    /// Moves the copy in `dir` to the trash, if it is still there.
+    pub(super) async fn trash_item(
+        self,
+        item: &Item,
+        dir: PathBuf,
+        cause: &str,
+    ) -> NodeApiResult<()> {
+        let entry = TrashEntry {
+            operation: format!("standby-{}", self.set),
+            cause: cause.to_owned(),
+            name: item.name.clone(),
+            namespace: item.volume().map(|it| it.namespace.clone()).unwrap_or_default(),
+            volume_key: match &item.kind {
+                Kind::Dynamic(volume) => volume.node_key(),
+                Kind::Static => item.name.clone(),
+                Kind::HostPath | Kind::Snapshot(_) => String::new(),
+            },
+            host_path: item.target_path.display().to_string(),
+            is_file: item.is_file,
+            ..TrashEntry::default()
+        };
+        let record = Record { entry, definition: item.volume().cloned(), ..Record::default() };
+        let moved = self.client.trash().run(move |trash| {
+            let (data, parent) = (dir.join(DATA), dir.ancestors().nth(2).unwrap_or(&dir));
+            let near = vacate::near(parent).unwrap_or(parent);
+            if data.try_exists()? { trash.put(&record, &data, near) } else { Ok(()) }
+        });
+        moved.await.map_err(|error| {
+            internal(format!("failed to move the copy of {} to the trash: {error}", item.name))
+        })
     }
 }

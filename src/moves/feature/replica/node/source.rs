@@ -45,13 +45,17 @@ fn root(data: &Data, is_written: bool) -> io::Result<Root> {
 }
 
 impl Local<'_> {
+    pub(super) async fn identify(self, items: &[Item]) -> NodeApiResult<Roots> {
+        self.client.settle_volumes(&spelled(items)).await.map_err(internal)?;
+        Ok(self.inspect(items, &Roots::new()).await?.1)
+    }
+
     pub(super) async fn open(
         self,
         session: &mut Session,
         items: Vec<Item>,
         Standing { position, roots }: Standing,
     ) -> NodeApiResult<bool> {
-        self.client.settle_volumes(&spelled(&items)).await.map_err(internal)?;
         let (paths, _) = self.inspect(&items, &roots).await?;
         session.enter(self.ticket, false, items, paths).await;
         session.copied = roots;

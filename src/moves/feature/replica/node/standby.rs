@@ -3,6 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
+use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use stead_backup::local::paths;
 use stead_http::node_api::NodeApiResult;
@@ -16,6 +17,7 @@ use crate::feature::journal::Item;
 use crate::feature::node::inspect::{self, Inspector};
 use crate::feature::node::internal;
 use crate::feature::replica::protocol::{Position, Roots, StandbyCopy, Standing};
+use crate::feature::replica::roots::Root;
 
 /// Returns the position after the open transaction, or else that of the copy.
 fn position(session: &Session, committed: Option<&Committed>) -> Option<Position> {
@@ -52,6 +54,7 @@ impl Local<'_> {
         session: &mut Session,
         epoch: u64,
         items: Vec<Item>,
+        roots: &Roots,
     ) -> NodeApiResult<Standing> {
         let mut manifest = self.load().await?;
         let is_promoted = (manifest.promotion.as_ref())
@@ -66,7 +69,7 @@ impl Local<'_> {
             manifest.epoch = epoch;
             self.save(&manifest).await?;
         }
-        let dirs = self.directories(&items).await?;
+        let dirs = self.directories(&items, roots).await?;
         session.enter(self.ticket, true, items, dirs).await;
         let committed = self.recover(&mut manifest).await?;
         if committed.is_none() && manifest.committed.is_some() {
@@ -77,7 +80,8 @@ impl Local<'_> {
     }
 
     /// Returns the directory for the copy of each item, if possible on the file system of its place.
-    async fn directories(self, items: &[Item]) -> NodeApiResult<Vec<PathBuf>> {
+    /// Each generation has its own, so an app that starts over on a new disk overwrites no copy.
+    async fn directories(self, items: &[Item], roots: &Roots) -> NodeApiResult<Vec<PathBuf>> {
         let inspector = Inspector::new(self.cx, &[]).await?;
         let (volumes_dir, mut dirs) = (self.client.dynamic_volumes().await.1, Vec::new());
         for (index, item) in items.iter().enumerate() {
@@ -90,8 +94,13 @@ impl Local<'_> {
             let (real, inspector) = (inspector.resolve(&place).await?, inspector.clone());
             let parent = blocking(move || inspector.work_parent(&real)).await.map_err(internal)?;
             let namesakes = items[..index].iter().filter(|it| it.name == item.name).count();
-            let key =
-                format!("{} {namesakes} {} {}", self.client.node().id, item.is_file, item.name);
+            let generation = json!(roots.get(&item.name).and_then(Root::generation));
+            let key = format!(
+                "{} {namesakes} {generation} {} {}",
+                self.client.node().id,
+                item.is_file,
+                item.name
+            );
             let digest: [u8; 32] = Sha256::digest(key).into();
             let hash = u64::from_be_bytes(std::array::from_fn(|at| digest[at]));
             dirs.push(parent.join(manifest::DIR).join(format!("{}.{hash:016x}", self.set)));
@@ -158,7 +167,10 @@ impl Local<'_> {
         }
         let committed = Some(Committed { copy, dirs: dirs.clone(), roots, position });
         if manifest.is_applying || manifest.committed != committed {
-            manifest.committed = committed;
+            if let Some(old) = std::mem::replace(&mut manifest.committed, committed) {
+                manifest.replaced.extend(old.dirs.into_iter().zip(old.copy.items));
+            }
+            manifest.replaced.retain(|dir, item| item.is_written && !dirs.contains(dir));
             self.save(&manifest).await?;
         }
         let missing = || conflict("the copy was deleted during the pass");
