@@ -84,6 +84,26 @@ pub(crate) fn open(path: &Path) -> std::io::Result<File> {
 }
 
 #[test]
+fn a_new_name_after_a_pass_counts_as_a_write() {
+    let mut pair = Pair::of_directories();
+    let dir = pair.from.join("dir");
+    fs::create_dir(&dir).unwrap();
+    fs::write(dir.join("old"), "text").unwrap();
+    pair.sync();
+    pair.sender.check_unwritten().unwrap();
+    let modified = || dir.metadata().unwrap().modified().unwrap();
+    let before = modified();
+    // Timestamps are coarse.
+    while modified() == before {
+        drop(fs::remove_file(dir.join("new")));
+        fs::write(dir.join("new"), "text").unwrap();
+    }
+    assert!(pair.sender.check_unwritten().unwrap_err().to_string().contains("from/dir"));
+    pair.sync();
+    pair.sender.check_unwritten().unwrap();
+}
+
+#[test]
 fn attributes_links_and_holes_are_preserved() {
     let mut pair = Pair::of_directories();
     let at = |name: &str| pair.from.join(name);

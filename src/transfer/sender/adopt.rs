@@ -49,7 +49,10 @@ impl Sender {
             }
             Record::Create(path, Shape::Directory) => {
                 let attributes = Box::default();
-                (path, Kind::Directory { attributes, is_stale: true, settled: None })
+                (
+                    path,
+                    Kind::Directory { attributes, is_stale: true, seen: None, is_settled: false },
+                )
             }
             Record::Create(path, shape) => {
                 cursor.inode += 1;

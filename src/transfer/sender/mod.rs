@@ -29,11 +29,13 @@ struct Name {
 #[derive(Debug)]
 enum Kind {
     /// `is_stale` is whether the receiver lacks the attributes, or has changed the directory since.
-    /// `settled` is the source's inode and change time, if any later change alters them.
+    /// `seen` is the source's inode and change time, and `is_settled` whether any later change alters
+    /// them.
     Directory {
         attributes: Box<Attributes>,
         is_stale: bool,
-        settled: Option<(InodeId, ChangeTime)>,
+        seen: Option<(InodeId, ChangeTime)>,
+        is_settled: bool,
     },
     /// A link to the copy of this inode of the source.
     Link(InodeId),
@@ -155,18 +157,18 @@ impl Sender {
         Ok(Outcome { bytes: output.done(), sent: output.finish()?, ..outcome })
     }
 
-    /// Fails if a file that the final pass has read has changed since.
-    pub(crate) fn check_unwritten(&self) -> io::Result<()> {
-        for Tree { path, model } in &self.trees {
+    /// Fails if any entry has changed since the last pass compared it. Otherwise the records describe
+    /// the trees as they were at the end of that pass.
+    pub(crate) fn check_unwritten(&mut self) -> io::Result<()> {
+        let mut ignore = |_: Message| -> io::Result<()> { Ok(()) };
+        let mut output = Output::new(&mut ignore);
+        for Tree { path, model } in &mut self.trees {
             let root = open_root(path)?;
-            for inode in model.inodes.values().filter(|inode| !inode.is_settled) {
-                if let Some(name) = inode.paths.first()
-                    && !root.open(name).is_ok_and(|entry| entry.changed() == inode.changed)
-                {
-                    let text = "it changed while the tasks were paused; hint: stop the process \
-                                that writes it, or run that as a task that mounts the data";
-                    return Err(located(&path.join(name), &io::Error::other(text)));
-                }
+            let changed = survey::run(&root, model, self.passes, survey::Trust::All, &mut output)?;
+            if let Some(name) = changed.last() {
+                let text = "it changed while the tasks were paused; hint: stop the process that \
+                            writes it, or run that as a task that mounts the data";
+                return Err(located(&path.join(name), &io::Error::other(text)));
             }
         }
         Ok(())

@@ -62,7 +62,7 @@ pub(super) fn run(
     let is_reliable = has_reliable_times(&root.file)?;
     let now = clock::unix_nanos() / 1_000_000_000;
     let settled_before = (is_reliable && !is_final).then_some(now - SETTLE_SECONDS);
-    let suspects = survey::run(root, model, number, output)?;
+    let suspects = survey::run(root, model, number, survey::Trust::Settled, output)?;
     outcome.changed += suspects.len() as u64;
     let reader = Reader::new();
     let mut pass = Pass { model, output, outcome, number, now, settled_before, syncs: 0, reader };
@@ -103,7 +103,7 @@ impl Pass<'_, '_> {
         if self.is_done(path) || !self.is_done(parent) {
             return Ok(());
         }
-        let Some(Name { kind: Kind::Directory { settled, .. }, .. }) =
+        let Some(Name { kind: Kind::Directory { seen, .. }, .. }) =
             self.model.names.get_mut(parent)
         else {
             return Ok(());
@@ -112,7 +112,7 @@ impl Pass<'_, '_> {
             Ok(entry) => self.visit(path, &entry),
             Err(error) if survey::is_gone(&error) => {
                 // An ancestor may have been renamed for a moment, which leaves the parent's time.
-                *settled = None;
+                *seen = None;
                 Ok(())
             }
             Err(error) => Err(located(path, &error)),
@@ -160,16 +160,23 @@ impl Pass<'_, '_> {
     }
 
     fn directory(&mut self, path: &Path, entry: &Entry) -> io::Result<()> {
-        let stamp = self.settle(entry).then(|| (entry.id(), entry.changed()));
+        let (stamp, is_old) = (Some((entry.id(), entry.changed())), self.settle(entry));
         let wanted = Box::new(Attributes::of(entry, XattrPolicy::Portable)?);
-        if let Some(Name { pass, kind: Kind::Directory { attributes, is_stale, settled } }) =
-            self.model.names.get_mut(path)
+        if let Some(Name {
+            pass,
+            kind: Kind::Directory { attributes, is_stale, seen, is_settled },
+        }) = self.model.names.get_mut(path)
         {
             *is_stale |= *attributes != wanted;
-            (*pass, *attributes, *settled) = (self.number, wanted, stamp);
+            (*pass, *attributes, *seen, *is_settled) = (self.number, wanted, stamp, is_old);
         } else {
             self.remove(path)?;
-            let kind = Kind::Directory { attributes: wanted, is_stale: true, settled: stamp };
+            let kind = Kind::Directory {
+                attributes: wanted,
+                is_stale: true,
+                seen: stamp,
+                is_settled: is_old,
+            };
             self.add(path, kind, &Record::Create(path, Shape::Directory))?;
         }
         self.output.advance(entry.allocated())

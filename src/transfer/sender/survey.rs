@@ -18,6 +18,13 @@ use crate::output::Output;
 
 const LOST_AND_FOUND: &str = "lost+found";
 
+/// The entries that count as unchanged if their change time is the same.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Trust {
+    Settled,
+    All,
+}
+
 /// Returns whether a lookup has failed because the entry or an ancestor was removed or replaced.
 pub(super) fn is_gone(error: &io::Error) -> bool {
     let errno = error.raw_os_error().map(Errno::from_raw);
@@ -30,6 +37,7 @@ pub(super) fn run(
     root: &Entry,
     model: &mut Model,
     number: u32,
+    trust: Trust,
     output: &mut Output<'_>,
 ) -> io::Result<Vec<PathBuf>> {
     let Model { names, inodes } = model;
@@ -53,10 +61,11 @@ pub(super) fn run(
         }
         let dir = open.last().map_or(Some(root), |(_, dir)| dir.as_ref());
         let unchanged_bytes = match &name.kind {
-            Kind::Directory { settled, .. } => {
+            Kind::Directory { seen, is_settled, .. } => {
                 let entry = dir.and_then(|dir| dir.open(last).ok()).filter(|it| it.meta.is_dir());
-                let same = entry.as_ref().filter(|it| *settled == Some((it.id(), it.changed())));
-                let allocated = same.map(Entry::allocated);
+                let same = entry.as_ref().filter(|it| *seen == Some((it.id(), it.changed())));
+                let allocated =
+                    same.filter(|_| *is_settled || trust == Trust::All).map(Entry::allocated);
                 open.push((full, entry));
                 output.advance(std::mem::take(&mut bytes))?;
                 allocated
@@ -66,7 +75,8 @@ pub(super) fn run(
                 let (stat, inode) = (fstatat(&dir.file, last, flags).ok()?, inodes.get(id)?);
                 let changed = (stat.st_ctime, stat.st_ctime_nsec);
                 let is_same = (stat.st_dev, stat.st_ino) == *id
-                    && inode.is_current(changed, stat.st_size.cast_unsigned());
+                    && (inode.changed, inode.size) == (changed, stat.st_size.cast_unsigned())
+                    && (inode.is_settled || trust == Trust::All);
                 let links = inode.paths.len().max(1) as u64;
                 is_same.then(|| stat.st_blocks.cast_unsigned().saturating_mul(512) / links)
             }),
