@@ -398,13 +398,31 @@ impl Services {
     }
 }
 
+/// Repeats a check that has failed during a pause: its task, or one that it depends on, may have been
+/// frozen. The number is limited, because standby copies can pause more often than a check times out.
+async fn despite_pauses<F: Future<Output = Outcome>>(
+    mut pauses: watch::Receiver<u64>,
+    attempt: impl Fn() -> F,
+) -> Outcome {
+    const MAX_REPEATS: usize = 3;
+    for _ in 0..MAX_REPEATS {
+        let before = *pauses.borrow();
+        let outcome = attempt().await;
+        let was_paused = before % 2 == 1 || *pauses.borrow() != before;
+        if outcome.well || !was_paused || pauses.wait_for(|count| count % 2 == 0).await.is_err() {
+            return outcome;
+        }
+    }
+    attempt().await
+}
+
 fn run_check(
     definition: ResolvedCheck,
     round: u64,
     runners: &BTreeMap<String, TaskRunnerHandle>,
     roots: RootStore,
     own_network: Option<OwnNetwork>,
-    mut pauses: watch::Receiver<u64>,
+    pauses: watch::Receiver<u64>,
 ) -> BoxFuture<'static, CheckResult> {
     let handle = match &definition.question {
         CheckKind::Script { task, .. } => runners.get(task).and_then(|runner| {
@@ -414,9 +432,8 @@ fn run_check(
         CheckKind::Probe(_) | CheckKind::Impossible(_) => None,
     };
     Box::pin(async move {
-        loop {
-            let before = *pauses.borrow();
-            let outcome = match &definition.question {
+        let attempt = || async {
+            match &definition.question {
                 CheckKind::Probe(probe) => {
                     probe::run_from(probe, definition.timeout, &roots, own_network.as_ref()).await
                 }
@@ -436,14 +453,10 @@ fn run_check(
                     }
                     None => Outcome::bad(format!("task {task} is not running")),
                 },
-            };
-            // The task, or one that it depends on, may have been frozen for a backup.
-            let was_paused = before % 2 == 1 || *pauses.borrow() != before;
-            if outcome.well || !was_paused || pauses.wait_for(|count| count % 2 == 0).await.is_err()
-            {
-                return CheckResult { check: definition.id, round, outcome };
             }
-        }
+        };
+        let outcome = despite_pauses(pauses, attempt).await;
+        CheckResult { check: definition.id, round, outcome }
     })
 }
 
@@ -469,5 +482,22 @@ async fn run_script(handle: &TaskHandle, command: Vec<String>) -> Outcome {
             }
             None => return Outcome::bad("the script was interrupted"),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Outcome, despite_pauses, watch};
+
+    #[tokio::test]
+    async fn a_check_fails_although_each_attempt_overlaps_a_pause() {
+        let (sender, pauses) = watch::channel(0_u64);
+        let attempt = || {
+            sender.send_modify(|count| *count += 2);
+            assert!(*sender.borrow() < 100, "the check never ends");
+            std::future::ready(Outcome::bad("timed out"))
+        };
+        assert!(!despite_pauses(pauses, attempt).await.well);
+        assert_eq!(*sender.borrow(), 8);
     }
 }
