@@ -64,7 +64,7 @@ job "site" {
   type = "system"
   group "site" {
     network {
-      port "http" {}
+      port "http" { static = 8000 }
     }
     service {
       provider = "nomad"
@@ -151,6 +151,12 @@ fn add_addresses(cloud: &Cloud) {
     let record = cloud.sh("kdig @10.0.0.2 +noall +answer app.example.com A | xargs");
     assert!(record.contains("app.example.com. 15 IN A 10.0.0.1"), "{record}");
     await_site(cloud, FLOATING_IP);
+
+    // The task listens on all addresses, but its port is private.
+    let curl = "curl -sf -m 2 -o /dev/null";
+    cloud.lab.wait_for("server1", &format!("{curl} {FLOATING_IP}:8000"));
+    let reply = cloud.lab.sh("cloud", &format!("{curl} {FLOATING_IP}:8000 || echo closed"));
+    assert_eq!(reply.trim(), "closed");
 }
 
 /// Returns the address of the node that has taken over.
