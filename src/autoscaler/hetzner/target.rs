@@ -50,8 +50,6 @@ const DEFAULT_DRAIN_DEADLINE: Nanos = Nanos::from_secs(15 * 60);
 const MAX_DRAIN_DEADLINE: Nanos = Nanos::from_secs(24 * 3600);
 const DEFAULT_JOIN_TIMEOUT: Nanos = Nanos::from_secs(10 * 60);
 const MAX_JOIN_TIMEOUT: Nanos = Nanos::from_secs(3600);
-/// Covers a reboot.
-const DEFAULT_REPLACE_AFTER: Nanos = Nanos::from_secs(5 * 60);
 /// Garbage collection removes a node that is down for a day.
 const MAX_REPLACE_AFTER: Nanos = Nanos::from_secs(12 * 3600);
 /// Limit of each value except the user data.
@@ -163,7 +161,7 @@ impl Target {
     /// Returns the time for which a node must be away before its server is replaced. 0 means never.
     pub(crate) fn replace_after(config: &BTreeMap<String, String>) -> Result<Duration, String> {
         let key = "stead_replace_after";
-        Ok(Values(config).duration(key, DEFAULT_REPLACE_AFTER, MAX_REPLACE_AFTER)?.to_std())
+        Ok(Values(config).duration(key, Nanos::ZERO, MAX_REPLACE_AFTER)?.to_std())
     }
 
     /// Returns the user data in the content of `hcloud_user_data_file`. A file that is not in base64

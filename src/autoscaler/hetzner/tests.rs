@@ -148,6 +148,13 @@ fn a_file_of_user_data_is_decoded_only_on_request() {
 }
 
 #[test]
+fn dead_servers_are_replaced_only_on_request() {
+    assert!(Target::replace_after(&map(&[])).unwrap().is_zero());
+    let config = map(&[("stead_replace_after", "5m")]);
+    assert_eq!(Target::replace_after(&config).unwrap().as_secs(), 300);
+}
+
+#[test]
 fn requests_slow_down_near_the_rate_limit() {
     for (status, limit, remaining, seconds) in [
         (StatusCode::OK, "3600", "100", None),

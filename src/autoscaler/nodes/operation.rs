@@ -40,7 +40,7 @@ pub struct NodeFacts {
     pub was_drain_cancelled: bool,
     /// Whether the agent is also a server of the cluster.
     pub is_server: bool,
-    /// Names of the volumes whose data is only on this node.
+    /// Names of the volumes and host paths whose data is only on this node.
     pub volumes: Vec<String>,
     /// Allocations that have not exited, except those of system jobs.
     pub allocs: usize,
@@ -56,8 +56,10 @@ impl NodeFacts {
         if self.is_server {
             return Some("it is a server of the cluster".to_owned());
         }
-        let claim = if self.is_ready { "holds the volume" } else { "may have data in" };
-        self.volumes.first().map(|name| format!("it {claim} `{name}`"))
+        let name = self.volumes.first()?;
+        let is_certain = self.is_ready && !name.starts_with(['/', '$']);
+        let claim = if is_certain { "holds the volume" } else { "may have data in" };
+        Some(format!("it {claim} `{name}`"))
     }
 }
 

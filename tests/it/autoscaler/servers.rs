@@ -334,6 +334,20 @@ scaling "pool" {
 }
 "#;
 
+/// Runs [`BIND_JOB`], and removes it and its allocation. Returns the ID of its node.
+fn leave_notes(cloud: &Cloud) -> Value {
+    cloud.write("notes.hcl", BIND_JOB);
+    cloud.sh("stead job run -detach notes.hcl");
+    let alloc =
+        eventually("the job is placed", || cloud.get("job/notes/allocations").get(0).cloned());
+    await_steady(cloud, "pool", 1);
+    cloud.sh("stead job stop -purge -detach notes");
+    cloud
+        .lab
+        .wait_for("server1", "stead system gc; [ $(stead operator api /v1/allocations) = [] ]");
+    alloc["NodeID"].clone()
+}
+
 #[test]
 fn a_dead_worker_is_replaced_and_deleted_only_without_data() {
     let Some(cloud) = Cloud::start() else { return };
@@ -351,20 +365,27 @@ fn a_dead_worker_is_replaced_and_deleted_only_without_data() {
 
     // The server is kept even after the job and its allocation are gone.
     let second = cloud.servers().remove(0);
-    cloud.write("notes.hcl", BIND_JOB);
-    cloud.sh("stead job run -detach notes.hcl");
-    eventually("the job is placed", || cloud.get("job/notes/allocations").get(0).cloned());
-    await_steady(&cloud, "pool", 1);
-    cloud.sh("stead job stop -purge -detach notes");
-    cloud
-        .lab
-        .wait_for("server1", "stead system gc; [ $(stead operator api /v1/allocations) = [] ]");
+    leave_notes(&cloud);
     cloud.control(&format!("unplug/{second}"));
     await_text("\"dead\"");
     let status = await_steady(&cloud, "pool", 1).to_string();
     assert!(status.contains("kept because it may have data in `/srv/notes`"), "{status}");
     assert_eq!(cloud.servers().len(), 2);
     assert_eq!(cloud.control("report")["deleted"], json!([first]));
+}
+
+#[test]
+fn a_bind_mount_keeps_a_running_worker_until_it_is_disposable() {
+    let Some(cloud) = Cloud::start() else { return };
+    cloud.write("policies/pool.hcl", MINIMUM_POLICY);
+    await_steady(&cloud, "pool", 1);
+    let node = leave_notes(&cloud);
+    ask_for(&cloud, 0, "hcloud_server_type = \"cx23\"");
+    await_error(&cloud, "kept because it may have data in `/srv/notes`");
+    assert_eq!(cloud.control("report")["deleted"], json!([]));
+
+    cloud.sh(&format!("stead node meta apply -node-id {node} stead_disposable_paths=/srv"));
+    eventually("the server is deleted", || cloud.servers().is_empty().then_some(()));
 }
 
 #[test]

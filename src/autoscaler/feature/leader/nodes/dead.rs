@@ -1,75 +1,24 @@
 //! Finds the servers whose node stays away, and deletes those that never held data.
 //!
-//! A dead server does not count towards its group's size, so the policy replaces it. Its disk
-//! cannot be inspected, and its allocations are garbage-collected. Each evaluation therefore records
-//! the first sign of data on a server.
+//! A dead server does not count towards its group's size, so the policy replaces it.
 
 use std::time::Duration;
 
 use stead_feature::Store;
-use stead_model::bind_mount::bind_mounts;
-use stead_model::{Allocation, ClientStatus};
 use stead_sys::clock;
-use stead_sys::text::excerpt;
 
 use super::journal::{self, Record};
-use super::{Nodes, facts, parse};
+use super::{Nodes, data, parse};
 use crate::hetzner::{Group, Target};
 use crate::nodes::{Candidate, Operation, Selector};
 use crate::policy::Policy;
 use crate::target::NodeTarget;
-
-/// Host paths that do not survive a reboot.
-const VOLATILE: [&str; 5] = ["/dev", "/proc", "/run", "/sys", "/var/run"];
 
 /// The servers of a group.
 #[derive(Debug, Default)]
 pub(super) struct Census {
     pub live: Vec<Candidate>,
     pub dead: Vec<Candidate>,
-}
-
-pub(super) fn data_path(server: &str) -> String {
-    format!("autoscaler/data/{server}")
-}
-
-/// Returns the name of a volume or path in which `server` has had data.
-pub(super) fn former_data(store: &Store, server: &str) -> Option<String> {
-    store.get(&data_path(server)).unwrap_or_else(|error| Some(error.text))
-}
-
-/// Names data of an allocation that is in no volume.
-fn loose_data(alloc: &Allocation) -> Option<String> {
-    let group = alloc.group()?;
-    let is_durable = |source: &str| {
-        let is_volatile = VOLATILE.iter().any(|dir| std::path::Path::new(source).starts_with(dir));
-        source.starts_with(['/', '$']) && !source.starts_with("${NOMAD_") && !is_volatile
-    };
-    let mut binds =
-        group.tasks.iter().filter_map(|task| task.config.as_ref()).flat_map(bind_mounts);
-    let bind = binds.find(|bind| !bind.read_only && is_durable(bind.source));
-    let disk = &group.ephemeral_disk;
-    let has_disk = (disk.sticky || disk.migrate) && alloc.client_status != ClientStatus::Pending;
-    let disk = has_disk.then(|| format!("ephemeral disk of {}", excerpt(&alloc.name)));
-    bind.map(|bind| excerpt(bind.source)).or(disk)
-}
-
-/// Records the first sign of data on a server, and adds it to the facts of a node that is down.
-async fn record_data(store: &Store, candidate: &mut Candidate) -> Result<(), String> {
-    let (name, path) = (&candidate.server.name, data_path(&candidate.server.name));
-    let Some(node) = candidate.node.as_mut().filter(|_| !store.contains(&path)) else {
-        return Ok(());
-    };
-    let found = node.volumes.first().cloned().or_else(|| {
-        let state = store.0.state();
-        let nodes = facts::nodes(&state, name);
-        nodes.iter().find_map(|it| state.allocs_by_node(&it.id).find_map(|it| loose_data(it)))
-    });
-    if let Some(data) = found {
-        store.put(&path, &data).await.map_err(|error| error.text)?;
-        node.volumes.extend((!node.is_ready).then_some(data));
-    }
-    Ok(())
 }
 
 impl Nodes {
@@ -82,10 +31,10 @@ impl Nodes {
     ) -> Result<Census, String> {
         let (_, access, group) = parse(store, target)?;
         let servers = self.listing(store, &policy.name, &access, &group).await?;
-        let mut all = self.candidates(store, servers).await?;
-        for candidate in &mut all {
+        let all = self.candidates(store, servers).await?;
+        for candidate in &all {
             if group.owns(&candidate.server) {
-                record_data(store, candidate).await?;
+                data::record(store, candidate).await?;
             }
         }
         Ok(self.split(&policy.name, &group, all, Target::replace_after(&target.config)?))

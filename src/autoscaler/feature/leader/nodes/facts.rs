@@ -16,7 +16,7 @@ use stead_model::{Allocation, ClientStatus, JobType, Node, NodeStatus, ephemeral
 use stead_state::State;
 use stead_view::{AutoscalerServer, RaftConfiguration};
 
-use super::{Nodes, dead};
+use super::{Nodes, data};
 use crate::hetzner::{Group, Server, Target};
 use crate::nodes::{Candidate, NodeFacts};
 
@@ -79,9 +79,7 @@ pub(super) fn of(
         let moved = cx.features().and_then(|all| all.data_on(store, &node.id));
         volumes.extend(moved.unwrap_or_else(|error| vec![error.text]));
     }
-    if node.status != NodeStatus::Ready {
-        volumes.extend(dead::former_data(store, name));
-    }
+    volumes.extend(data::obstacles(store, name, node));
     // A member's name ends with its region.
     let member = format!("{}.", node.name);
     Some(NodeFacts {

@@ -8,6 +8,7 @@
 //! leader left. A finished server has no record: its labels identify the cluster that created it.
 
 mod access;
+mod data;
 mod dead;
 mod facts;
 mod journal;

@@ -14,7 +14,7 @@ use stead_sys::backoff::{Backoff, Delays};
 use stead_sys::{clock, error};
 
 use super::journal::{self, Record};
-use super::{Nodes, dead, facts, now};
+use super::{Nodes, data, facts, now};
 use crate::hetzner::{ApiError, Progress, Template};
 use crate::nodes::{Operation, Phase, Step};
 
@@ -147,9 +147,9 @@ impl Run<'_> {
                 for id in if purges { self.node_ids() } else { Vec::new() } {
                     store.0.purge_node(&id).await.map_err(|cause| error::chain(&cause))?;
                 }
-                let data = dead::data_path(self.name);
-                if operation.phase == Phase::Delete && store.contains(&data) {
-                    store.delete(&data).await.map_err(|error| error.text)?;
+                let signs = data::path(self.name);
+                if operation.phase == Phase::Delete && store.contains(&signs) {
+                    store.delete(&signs).await.map_err(|error| error.text)?;
                 }
                 self.finish(&record, operation.failure.clone()).await?;
             }
