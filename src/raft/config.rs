@@ -78,9 +78,10 @@ impl Default for Retention {
 /// election timeout. With the defaults that is less than two seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
-    /// Interval between the leader's heartbeats.
+    /// Interval between the leader's heartbeats, and the timeout of each.
     pub heartbeat_ms: u64,
-    /// Minimum time without a heartbeat before a server starts an election.
+    /// Minimum time without a heartbeat before a server starts an election. It is also the timeout
+    /// of a vote, which includes the voter's fsync.
     pub election_min_ms: u64,
     /// Maximum of that time. The actual timeout is random, which makes split votes rare.
     pub election_max_ms: u64,
@@ -90,6 +91,6 @@ pub struct Timing {
 
 impl Default for Timing {
     fn default() -> Self {
-        Self { heartbeat_ms: 150, election_min_ms: 350, election_max_ms: 800, propose_ms: 10_000 }
+        Self { heartbeat_ms: 250, election_min_ms: 600, election_max_ms: 800, propose_ms: 10_000 }
     }
 }

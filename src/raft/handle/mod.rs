@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::Instant as _;
+use openraft::LinearizerOption;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::ReadPolicy;
 use stead_model::{Index, Timestamp, sparse_json};
@@ -33,6 +34,8 @@ use super::types::{Member, Openraft};
 
 /// Time the background tasks have to stop.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
+/// Time for a quorum to confirm the leader. A follower responds only after its pending fsync.
+const CONFIRM_TIMEOUT: Duration = Duration::from_millis(2500);
 /// Time without a leader after which requests fail immediately. Nomad's `rpc_hold_timeout`.
 const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time a proposal keeps waiting after a disk error. The peers may commit it, or the disk may
@@ -180,7 +183,10 @@ impl RaftHandle {
     /// replaced. On success, the local state contains every write acknowledged before the call.
     /// Call this only on the leader.
     pub async fn is_newest(&self) -> bool {
-        let policy = ReadPolicy::ReadIndex;
+        let mut policy = LinearizerOption::from(ReadPolicy::ReadIndex);
+        if !self.is_lost() {
+            policy = policy.with_wait_timeout(CONFIRM_TIMEOUT);
+        }
         self.is_alone() || self.inner.handler.raft.ensure_linearizable(policy).await.is_ok()
     }
 

@@ -37,6 +37,16 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Extra timeout per byte of entries. 200 kB/s allows for a link between two home connections.
 const TIMEOUT_PER_BYTE: Duration = Duration::from_micros(5);
 
+/// Heartbeat intervals that a peer has to store entries. An append that times out is sent again
+/// after a pause, so a short timeout only adds to the load of a slow peer.
+const STORE_INTERVALS: u32 = 12;
+
+/// Returns the timeout of a call that openraft cancels itself. It ends just before that, so that
+/// the failure is recorded.
+fn before_cancellation(option: &RPCOption) -> Duration {
+    option.hard_ttl().mul_f64(0.9)
+}
+
 /// Creates the RPC client for each peer.
 #[derive(Debug, Clone)]
 pub(crate) struct Network {
@@ -223,7 +233,11 @@ impl RaftNetworkV2<Types> for Client {
         let bytes: usize = request.entries.iter().map(estimated_size).sum();
         let transfer_time =
             TIMEOUT_PER_BYTE.saturating_mul(u32::try_from(bytes).unwrap_or(u32::MAX));
-        let timeout = option.soft_ttl().saturating_add(transfer_time);
+        let timeout = if request.entries.is_empty() {
+            before_cancellation(&option)
+        } else {
+            option.hard_ttl().saturating_mul(STORE_INTERVALS).saturating_add(transfer_time)
+        };
         let reply: AppendEntriesReply = self.call(RpcKind::Append, body, timeout).await?;
         let upto = match &reply {
             AppendEntriesReply::All => {
@@ -242,7 +256,7 @@ impl RaftNetworkV2<Types> for Client {
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let body = VoteMsg::from(&request);
-        let reply: VoteReply = self.call(RpcKind::Vote, body, option.soft_ttl()).await?;
+        let reply: VoteReply = self.call(RpcKind::Vote, body, before_cancellation(&option)).await?;
         Ok(reply.into())
     }
 
@@ -252,7 +266,8 @@ impl RaftNetworkV2<Types> for Client {
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let body = VoteMsg::from(&request);
-        let reply: VoteReply = self.call(RpcKind::PreVote, body, option.soft_ttl()).await?;
+        let reply: VoteReply =
+            self.call(RpcKind::PreVote, body, before_cancellation(&option)).await?;
         Ok(reply.into())
     }
 
@@ -281,7 +296,7 @@ impl RaftNetworkV2<Types> for Client {
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
         let body = TransferLeaderMsg::from(&request);
         let reply: TransferLeaderReply =
-            self.call(RpcKind::TransferLeader, body, option.soft_ttl()).await?;
+            self.call(RpcKind::TransferLeader, body, before_cancellation(&option)).await?;
         Ok(match reply {
             TransferLeaderReply::Begun => Ok(()),
             TransferLeaderReply::VoteChanged { expected, actual } => {

@@ -170,6 +170,28 @@ async fn without_quorum_reads_work_and_writes_explain_the_failure() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn slow_followers_still_commit_and_confirm_the_leader() {
+    let cluster = TestCluster::start().await;
+    let leader = cluster.leader().await;
+    let index = put(&leader, "k", 1).await;
+    for server in cluster.servers.values() {
+        wait_for_index(server, index).await;
+    }
+    let term = leader.stats().term;
+    // The followers apply the entry just before they respond to its commit.
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    *cluster.net.delay.lock().unwrap() = Duration::from_millis(4 * quick().heartbeat_ms);
+    put(&leader, "k", 2).await;
+    let recover = async {
+        tokio::time::sleep(Duration::from_millis(2 * quick().election_max_ms)).await;
+        *cluster.net.delay.lock().unwrap() = Duration::ZERO;
+    };
+    assert!(futures::future::join(leader.is_newest(), recover).await.0);
+    assert_eq!(leader.stats().term, term);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_transfers_on_request() {
     let cluster = TestCluster::start().await;
     let leader = cluster.leader().await;

@@ -29,6 +29,8 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 struct Net {
     servers: Mutex<BTreeMap<u64, RaftHandle>>,
     cut: Mutex<BTreeSet<u64>>,
+    /// Delay of every response, as from a slow disk.
+    delay: Mutex<Duration>,
 }
 
 /// One server's transport.
@@ -54,6 +56,7 @@ impl Transport for Link {
             let is_cut = cut.contains(&target) || cut.contains(&own);
             if is_cut { None } else { net.servers.lock().unwrap().get(&target).cloned() }
         });
+        let delay = self.net.upgrade().map(|net| *net.delay.lock().unwrap()).unwrap_or_default();
         Box::pin(async move {
             let unreachable = |reason: &str| TransportError::Unreachable {
                 target,
@@ -61,7 +64,14 @@ impl Transport for Link {
                 reason: reason.to_owned(),
             };
             let Some(server) = server else { return Err(unreachable("partitioned")) };
-            let response = tokio::time::timeout(timeout, server.handle_rpc(kind, &body)).await;
+            let respond = async {
+                let response = server.handle_rpc(kind, &body).await;
+                if !delay.is_zero() {
+                    tokio::time::sleep(delay).await;
+                }
+                response
+            };
+            let response = tokio::time::timeout(timeout, respond).await;
             response.map_err(|_| unreachable("timed out"))?.map_err(|error| {
                 TransportError::Refused {
                     target,
