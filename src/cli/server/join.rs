@@ -61,7 +61,11 @@ pub(crate) async fn join(args: Join, connection: &Connection) -> Outcome {
     if !error.is_empty() {
         return Err(Failure::new(format!("Error joining: failed joining: {error}")));
     }
-    output::line(format!("Joined {num_joined} servers successfully"));
+    if num_joined == 0 {
+        output::line("No server is joined yet; the agent keeps trying");
+    } else {
+        output::line(format!("Joined {num_joined} servers successfully"));
+    }
     Ok(0)
 }
 

@@ -186,11 +186,16 @@ pub(crate) async fn join(cx: &Context, query: &Query, body: &Bytes) -> HandlerRe
         let text = format!("too many addresses; the limit is {MAX_ADDRESSES}");
         return Err(HttpError::bad_request(text));
     }
+    // A server without a working cluster keeps trying the addresses, which may not be up yet.
+    let mut is_retried = false;
     let (joined, errors) = match (regions::join_token(query, body)?, &cx.others) {
         (_, None) => (0, vec![RPC_DISABLED.to_owned()]),
         (Some(token), Some(_)) => regions::federate(cx, &addresses, Some(&token)).await,
         (None, Some(forwarder)) => match forwarder.join(addresses.clone()) {
-            Ok(()) => forwarder.reconnect(&addresses).await,
+            Ok(()) => {
+                is_retried = true;
+                forwarder.reconnect(&addresses).await
+            }
             Err(error) if forwarder.is_settled() => {
                 let (mut joined, mut errors) = (0, Vec::new());
                 if cx.server()?.raft().members().len() > 1 {
@@ -208,7 +213,7 @@ pub(crate) async fn join(cx: &Context, query: &Query, body: &Bytes) -> HandlerRe
         },
     };
     let text = if errors.is_empty() { String::new() } else { multierror(&errors) };
-    let (error, warning) = if joined == 0 { (&*text, "") } else { ("", &*text) };
+    let (error, warning) = if joined == 0 && !is_retried { (&*text, "") } else { ("", &*text) };
     response::plain(query, &json!({ "num_joined": joined, "error": error, "warning": warning }))
 }
 

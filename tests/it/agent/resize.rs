@@ -199,7 +199,7 @@ pub(super) fn move_to(lan: &Lan, agent: &mut Agent, address: &str, more: &str) {
 fn join(server: &Agent, address: &str) -> String {
     eventually("the join is accepted", || {
         let out = server.cli(&["server", "join", address]);
-        out.status.success().then(|| String::from_utf8_lossy(&out.stderr).into_owned())
+        out.stdout.starts_with(b"Joined").then(|| String::from_utf8_lossy(&out.stderr).into_owned())
     })
 }
 

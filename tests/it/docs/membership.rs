@@ -93,7 +93,11 @@ fn setup_fails_while_the_leader_cannot_reach_the_new_server() {
          add rule inet t c tcp dport 4647 drop'");
     let join = "stead setup -server -grow -join 10.0.0.1 -token $TOKEN";
     fails(&lab, "server2", join, &["has not admitted this server", "TCP 4647"]);
-    fails(&lab, "server2", "stead server join 10.0.0.1:4000", &["Connection refused"]);
+    let pending = lab.sh("server2", "stead server join 10.0.0.1:4000 2>&1");
+    assert!(
+        pending.contains("Connection refused") && pending.contains("keeps trying"),
+        "{pending}"
+    );
     lab.network("server2").sh("nft delete table inet t");
     assert!(lab.sh("server2", join).contains("join one more"));
 }
