@@ -46,14 +46,12 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let query = [("role", role), ("ttl", args.ttl.as_str())];
     let client = connection.client();
     let path = "/v1/operator/join-token";
-    if args.listen.is_some() {
-        listen(&client, args.listen).await?;
-    }
+    // The server checks the arguments before any port is opened.
     let mut response = client.send(Method::PUT, path, &query, None).await;
-    if let Err(ClientError::Status { body, .. }) = &response
-        && Refusal::of(body) == Some(Refusal::RpcDisabled)
-    {
-        listen(&client, None).await?;
+    let is_closed = matches!(&response, Err(ClientError::Status { body, .. })
+        if Refusal::of(body) == Some(Refusal::RpcDisabled));
+    if is_closed || (response.is_ok() && args.listen.is_some()) {
+        listen(&client, args.listen).await?;
         response = client.send(Method::PUT, path, &query, None).await;
     }
     let JoinToken { token, expires, address } =

@@ -67,6 +67,13 @@ fn old_servers_return_without_the_server_that_they_joined() {
 fn a_failed_join_names_its_cause_and_changes_nothing() {
     let Some(lab) = installed(&SERVERS) else { return };
     lab.sh("server3", "stead setup -yes; stead operator join-token >foreign");
+    fails(
+        &lab,
+        "server1",
+        "stead operator join-token -listen 10.0.0.1 -ttl 999h",
+        &["invalid ttl"],
+    );
+    lab.sh("server1", "[ ! -e /etc/stead/00-accept-nodes.hcl ]");
     lab.sh("server1", "stead operator join-token -listen 10.0.0.1 -ttl 1ms >expired");
     lab.sh(
         "server1",
