@@ -2,7 +2,7 @@
 //!
 //! The agent writes the deadline to a file in `/run`, so a full or hung disk has no effect and a
 //! reboot ends the lease. A watchdog process, `__shim fence`, kills the allocation's cgroups at the
-//! deadline, and a shim starts no task after it. The shims cannot be the watchdog, because they
+//! deadline, and a shim starts no task after it. The shims are only its `Fallback`, because they
 //! block on the disk of the logs. Deadlines are readings of [`boot_time`].
 
 use std::collections::BTreeSet;
@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use stead_sys::clock::boot_time;
 
 use crate::cgroup::{self, Cgroup};
-use crate::process::{Process, ProcessId, boot_id, is_another_boot};
+use crate::process::{Process, ProcessId, boot_id, is_another_boot, set_title};
 use crate::shim::state_files::StateDir;
 use crate::{Drivers, ExitResult};
 
@@ -36,6 +36,8 @@ const EXPIRY_FILE: &str = "expired.json";
 const TICK_MS: u64 = 10;
 /// Longest time for which a watchdog outlives its lease file.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Time after the deadline at which a shim no longer waits for the watchdog.
+const FALLBACK_DELAY: Duration = Duration::from_millis(250);
 const EXIT_TIMEOUT_MS: u16 = 1000;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -55,8 +57,7 @@ impl Lease {
 
     /// Kills all tasks, including frozen ones.
     fn expire(&self, dir: &Path) -> io::Result<()> {
-        // Without this file, the exits count as failures of the tasks.
-        drop(StateDir::new(dir).replace(EXPIRY_FILE, &boot_time()));
+        record_expiry(dir);
         let mut cgroups = Vec::new();
         for parent in &self.parents {
             cgroups.extend(cgroup::of_alloc(parent, &self.alloc)?);
@@ -66,6 +67,43 @@ impl Lease {
             drop(cgroup.send_kill());
         }
         cgroups.iter().try_for_each(Cgroup::kill)
+    }
+}
+
+fn record_expiry(dir: &Path) {
+    // Without this file, the exits count as failures of the tasks.
+    drop(StateDir::new(dir).replace(EXPIRY_FILE, &boot_time()));
+}
+
+/// A shim's enforcement of the deadline, in case both the agent and the watchdog are dead.
+pub(crate) struct Fallback {
+    dir: PathBuf,
+    due: Duration,
+}
+
+impl Fallback {
+    /// Returns `None` if the task's allocation has no lease.
+    pub(crate) fn open(task: &StateDir) -> Option<Self> {
+        let dir = Path::new(ROOT).join(&task.task().ok()?.context.alloc_id);
+        let due = Lease::read(&dir)?.deadline + FALLBACK_DELAY;
+        Some(Self { dir, due })
+    }
+
+    /// Kills the task if the lease has expired. Returns the time until the next call.
+    pub(crate) fn enforce(&mut self, cgroup: &Cgroup) -> Duration {
+        let now = boot_time();
+        if self.due <= now
+            && let Some(lease) = Lease::read(&self.dir)
+        {
+            self.due = lease.deadline + FALLBACK_DELAY;
+        }
+        if now < self.due {
+            return self.due.saturating_sub(now);
+        }
+        record_expiry(&self.dir);
+        // The next call retries.
+        drop(cgroup.send_kill());
+        FALLBACK_DELAY
     }
 }
 
@@ -156,8 +194,11 @@ fn has_watchdog(dir: &Path) -> bool {
 
 /// `__shim fence`. Closes its stdout when it is in effect.
 pub(crate) fn watch(dir: &Path) -> io::Result<()> {
-    let _ = nix::sys::prctl::set_name(c"stead-fence");
     let mut lease = Lease::read(dir).ok_or(io::ErrorKind::NotFound)?;
+    // Tasks outlive `pkill -9 stead` and the OOM killer's choice of the agent, so this process must
+    // too. The score needs `CAP_SYS_RESOURCE`, which a host that is a container may lack.
+    drop(set_title(c"fence-watchdog", &[lease.alloc.as_bytes()]));
+    drop(fs::write("/proc/self/oom_score_adj", "-1000"));
     let _lock = Flock::lock(File::open(dir)?, FlockArg::LockShared).map_err(|(_, errno)| errno)?;
     nix::unistd::dup2_stdout(File::options().write(true).open("/dev/null")?)?;
     loop {

@@ -16,6 +16,7 @@ use super::state_files::{ExitNotes, ExitResult, RunRecord, StateDir, Workload};
 use super::streams::Streams;
 use crate::cgroup::Cgroup;
 use crate::container::mount_mirror::MountMirror;
+use crate::fence::Fallback;
 use crate::process::{ExitStatus, Process};
 
 /// A running task and the state needed to supervise it.
@@ -60,6 +61,7 @@ fn watch(
 ) -> Option<ExitStatus> {
     let mut deadline = supervised.state_dir.deadline().ok();
     let mut mirror = MountMirror::open(&supervised.state_dir);
+    let mut fence = Fallback::open(&supervised.state_dir);
     let mut mounts_changed = true;
     loop {
         if std::mem::take(&mut mounts_changed)
@@ -95,7 +97,9 @@ fn watch(
         fds.extend(
             supervised.streams.pumps.iter().map(|pump| PollFd::new(pump.fd(), PollFlags::POLLIN)),
         );
-        if poll(&mut fds, deadline.map_or(PollTimeout::NONE, time_until)).is_err() {
+        let lease_end = fence.as_mut().map(|it| uptime() + it.enforce(&supervised.cgroup));
+        let wake = deadline.into_iter().chain(lease_end).min();
+        if poll(&mut fds, wake.map_or(PollTimeout::NONE, time_until)).is_err() {
             continue;
         }
         let ready: Vec<bool> = fds.iter().map(|fd| fd.any().unwrap_or(true)).collect();

@@ -94,7 +94,7 @@ fn a_restart_an_election_and_a_lost_standby_stop_nothing() {
 
         cluster.cli(copy.source, "compose down").unwrap();
         eventually("the watchdogs exit", || {
-            cluster.processes(copy.source, "stead-fence").is_empty().then_some(())
+            cluster.processes(copy.source, "fence-watchdog").is_empty().then_some(())
         });
     });
 }
@@ -134,10 +134,10 @@ fn fenced_tasks_start_again_when_the_lease_returns() {
         without_quorum(site, source, || stays_down(await_kill() + FENCE_WAIT));
 
         // Replaced watchdogs kill a frozen task without the agent.
-        let old = cluster.processes(source, "stead-fence");
+        let old = cluster.processes(source, "fence-watchdog");
         cluster.sh(source, &format!("kill -9 {}", old.join(" ")));
         eventually("both watchdogs are replaced", || {
-            let all = cluster.processes(source, "stead-fence");
+            let all = cluster.processes(source, "fence-watchdog");
             (all.iter().filter(|pid| !old.contains(pid)).count() == 2).then_some(())
         });
         cluster.cli(source, "compose pause db").unwrap();
@@ -152,5 +152,27 @@ fn fenced_tasks_start_again_when_the_lease_returns() {
             cluster.host(source).reboot();
             stays_down(Instant::now() + NODE_LOSS_TIMEOUT);
         });
+    });
+}
+
+#[test]
+fn the_shim_or_the_watchdog_alone_enforces_the_deadline() {
+    with_site(|site| {
+        let (cluster, source) = (site.cluster, site.settle().0.source);
+        for name in ["fence-watchdog", "stead-shim"] {
+            without_quorum(site, source, || {
+                let start = Instant::now();
+                cluster.signal_agent(source, "STOP");
+                let pids = cluster.processes(source, name).join(" ");
+                // The shim of a health check may have exited.
+                cluster.sh(source, &format!("kill -9 {pids} || true"));
+                assert!(!pids.is_empty() && cluster.runs_database(source));
+                eventually("the database is killed", || {
+                    (!cluster.runs_database(source)).then_some(())
+                });
+                assert!(start.elapsed() < FENCE_WAIT, "without {name}");
+                cluster.signal_agent(source, "CONT");
+            });
+        }
     });
 }
