@@ -19,6 +19,8 @@ use crate::alloc::lifecycle::LifecycleHook;
 use crate::task::event::TaskEventKind;
 use crate::task::prepare::{PrepareError, TaskRef};
 
+/// The attribute of a node whose agent enforces leases.
+pub const NODE_ATTRIBUTE: &str = "stead.fencing";
 /// Remaining time that a lease needs for a start.
 const MIN_REMAINING: Duration = Duration::from_secs(5);
 /// Time after which a waiting task gets an event.

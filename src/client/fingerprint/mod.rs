@@ -188,6 +188,7 @@ fn built_in_attributes(config: &ClientConfig) -> Vec<(&'static str, String)> {
         ("stead.version", env!("CARGO_PKG_VERSION").to_owned()),
         ("stead.dns.domain", config.dns.iter().map(|dns| dns.domain.as_str()).collect()),
         (stead_model::handover::NODE_ATTRIBUTE, "1".to_owned()),
+        (crate::fence::NODE_ATTRIBUTE, "1".to_owned()),
         ("plugins.cni.version.bridge", plugin()),
         ("plugins.cni.version.firewall", plugin()),
         ("plugins.cni.version.host-local", plugin()),

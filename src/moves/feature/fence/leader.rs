@@ -4,11 +4,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use stead_client::fence::needs_lease;
+use stead_client::fence::{NODE_ATTRIBUTE, needs_lease};
 use stead_feature::{Store, catalog, decode, fail};
 use stead_http::feature_api::FeatureRequest;
 use stead_http::node_api::{NodeApiError, NodeApiResult};
-use stead_model::{Allocation, ClientStatus, JobKey, NodeId, NodeStatus};
+use stead_model::{Allocation, ClientStatus, JobKey, Node, NodeId, NodeStatus};
 use stead_operation::fencing::{Grant, Ledger, RENEWAL_INTERVAL};
 use stead_state::State;
 use stead_sys::clock::uptime;
@@ -97,12 +97,23 @@ fn allocs<'a>(state: &'a State, node: &NodeId, jobs: &[JobKey]) -> Vec<&'a Arc<A
     state.allocs_by_node(node).filter(is_own).collect()
 }
 
+/// An older agent runs a job without its lease. A removed node had a current one when it was copied.
+fn enforces_leases(node: Option<&Node>) -> bool {
+    node.is_none_or(|it| it.attributes.contains_key(NODE_ATTRIBUTE))
+}
+
+/// A node is initializing when it has just returned, and after a snapshot restore.
+fn is_down(node: Option<&Node>) -> bool {
+    node.is_none_or(|it| matches!(it.status, NodeStatus::Down | NodeStatus::Disconnected))
+}
+
 /// Returns whether every allocation of the jobs that may still run on the node needs a lease.
 pub(crate) fn is_fenced(state: &State, node: &NodeId, jobs: &[JobKey]) -> bool {
     let allocs = allocs(state, node, jobs);
     let has_exited =
         |it: &Allocation| matches!(it.client_status, ClientStatus::Complete | ClientStatus::Failed);
-    allocs.iter().any(|it| needs_lease(it))
+    enforces_leases(state.node(node).map(Arc::as_ref))
+        && allocs.iter().any(|it| needs_lease(it))
         && allocs.iter().all(|it| needs_lease(it) || has_exited(it))
 }
 
@@ -114,7 +125,27 @@ pub(crate) fn is_lost(cx: &Moves, store: &Store, node: &NodeId, jobs: &[JobKey])
     }
     // A healthy node that runs none of the jobs has no lease to renew.
     let state = store.0.state();
-    let is_missed = state.node(node).is_none_or(|it| it.status != NodeStatus::Ready)
+    let is_missed = is_down(state.node(node).map(Arc::as_ref))
         || allocs(&state, node, jobs).iter().any(|it| it.client_status == ClientStatus::Running);
     is_missed && is_fenced(&state, node, jobs)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_older_agent_does_not_count_as_fenced() {
+        let mut node = Node::default();
+        assert!(!enforces_leases(Some(&node)));
+        node.attributes.insert(NODE_ATTRIBUTE.to_owned(), "1".to_owned());
+        assert!(enforces_leases(Some(&node)));
+    }
+
+    #[test]
+    fn an_initializing_node_is_not_lost() {
+        let with = |status| is_down(Some(&Node { status, ..Node::default() }));
+        assert!(!with(NodeStatus::Initializing) && !with(NodeStatus::Ready));
+        assert!(with(NodeStatus::Down) && with(NodeStatus::Disconnected) && is_down(None));
+    }
 }
