@@ -90,6 +90,15 @@ impl Exit {
 }
 
 impl TaskEventKind {
+    /// Returns the event of a task that has ended through no fault of its own.
+    pub(crate) fn lost(reason: String) -> Self {
+        if reason == stead_driver::fence::FENCED {
+            Self::Source { source: "Fenced", message: reason }
+        } else {
+            Self::FailedRestore(reason)
+        }
+    }
+
     /// Returns Nomad's event type.
     pub fn kind(&self) -> &'static str {
         match self {

@@ -397,7 +397,7 @@ impl Lifecycle {
         if self.phase() != TaskPhase::Running {
             return Vec::new();
         }
-        let mut actions = vec![Action::Tell(TaskEventKind::FailedRestore(reason))];
+        let mut actions = vec![Action::Tell(TaskEventKind::lost(reason))];
         match self.stop_reason {
             // The stop in progress is now complete.
             StopReason::ForGood | StopReason::Inherited | StopReason::Over => {

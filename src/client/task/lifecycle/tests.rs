@@ -300,3 +300,11 @@ fn kill_signal_of_the_previous_agent_is_not_repeated() {
     let force_at = at(1).time.plus(config(0).kill_timeout);
     assert!(actions.contains(&Action::WakeAt(force_at)), "{actions:?}");
 }
+
+#[test]
+fn a_fenced_task_has_its_own_event_and_runs_again() {
+    let lost = Event::Lost(stead_driver::fence::FENCED.to_owned());
+    let actions = started(config(0)).step(lost, at(2));
+    assert_eq!(event_types(&actions), ["Fenced"]);
+    assert!(actions.contains(&Action::Prepare));
+}
