@@ -33,7 +33,8 @@ impl Tag {
     }
 
     /// Returns the tag `PURPOSE-ID` in the same repository.
-    pub(crate) fn alias(&self, purpose: &str, id: &Digest) -> Self {
+    #[must_use]
+    pub fn alias(&self, purpose: &str, id: &Digest) -> Self {
         let name = self.reference.split('@').next().unwrap_or_default();
         let tagged = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
         let reference = format!("{}:{purpose}-{:.12}", tagged.map_or(name, |it| it.0), id.hex());

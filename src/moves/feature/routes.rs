@@ -48,6 +48,8 @@ pub(super) const ALL: &[Route<Moves>] = routes! { |cx: Moves, r|
     Put "standby/discard", Management, Leader
         => respond(&super::standby::retire::discard(cx, &cx.store()?, r.param("id")).await?);
     Put "client/moves/images", Management, Node => respond(&super::standby::images::serve(cx, r.body)?);
+    Put "client/moves/layers", Management, Node
+        => node::layers::serve(cx, decode(r.body)?).await.map(FeatureResponse::Json);
     Put "client/moves/clock", Management, Node => respond(&super::standby::age::Stamp::now());
     Put "node-call/fence/renew", Management, Leader => respond(&super::fence::renew(cx, r).await?);
     Put "client/moves/replica", Management, Node => super::replica::node::serve(cx, r).await;

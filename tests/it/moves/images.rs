@@ -55,7 +55,7 @@ fn a_move_keeps_the_image_and_pins_it_only_if_the_tag_would_change_it() {
 }
 
 #[test]
-fn a_built_image_moves_once_the_destination_has_built_it() {
+fn a_built_image_moves_with_its_project() {
     let Some(mut lab) = Nodes::new(STEAD) else { return };
     let Some(buildkitd) = stead_testkit::conda_program("buildkitd") else { return };
     let Some(_registry) = start_with_registry(&mut lab) else { return };
@@ -79,10 +79,6 @@ fn a_built_image_moves_once_the_destination_has_built_it() {
         &format!("name: own\nservices: {{app: {service}}}\nvolumes: {{data: {{}}}}\n"),
     );
     server.ok(&["compose", "up", "-node", &lab.name(0)]);
-    let refused = server.cli(&["job", "move", "own", &lab.name(1)]);
-    let said = String::from_utf8([refused.stdout, refused.stderr].concat()).unwrap();
-    assert!(!refused.status.success() && said.contains("stead compose build"), "{said}");
-    server.ok(&["compose", "build", "-node", &lab.name(1)]);
     server.ok(&["job", "move", "own", &lab.name(1)]);
     only_copy(&lab, "own_data", 1);
     server.ok(&["compose", "exec", "-T", "app", "/bin/busybox", "ls", "/built"]);

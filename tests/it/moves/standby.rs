@@ -289,3 +289,44 @@ fn the_standby_keeps_the_image_of_an_update_so_a_failover_needs_no_registry() {
         (fs::read_to_string(&file).ok()? == "old\nnew\nnew\n").then_some(())
     });
 }
+
+/// Loads an image on the first node, whose `/build` has the text `build`.
+fn load_build(lab: &Nodes, tag: &str, build: &str) {
+    let files = [
+        ("bin/busybox".to_owned(), fs::read("/bin/busybox").unwrap()),
+        ("build".to_owned(), build.as_bytes().to_vec()),
+    ];
+    lab.nodes[0].load_image(&stead_testkit::lab::image_archive(&[tag], &json!({}), &files));
+}
+
+#[test]
+fn a_loaded_image_reaches_the_standby_and_replaces_the_earlier_one() {
+    let Some(lab) = start(2, 0) else { return };
+    for (tag, build) in [("early:1", "first"), ("own:1", "second"), ("own:1", "third")] {
+        load_build(&lab, tag, build);
+        let script = format!("/bin/busybox cat /build >>/data/{build}; trap");
+        run_on(&lab, 0, &app("app", ON).replace("web:1", tag).replace("trap", &script));
+        await_pass(&lab);
+    }
+    eventually("the standby has only the last build", || {
+        let images = lab.nodes[1].ok(&["image", "list"]);
+        (images.contains("own") && !images.contains("early") && !images.contains("replaced"))
+            .then_some(())
+    });
+    await_status(&lab, "current");
+    lab.server().ok(&["job", "failover", "-yes", "app"]);
+    assert_eq!(node_of(&lab, "app"), 1);
+    let file = only_copy(&lab, "rows", 1).join("third");
+    eventually("the same build runs", || fs::read(&file).ok().filter(|it| it == b"thirdthird"));
+}
+
+#[test]
+fn a_transferred_image_does_not_take_the_name_of_one_in_use() {
+    let Some(lab) = start(2, 0) else { return };
+    run_on(&lab, 1, &app("other", "").replace("rows:", "others:"));
+    load_build(&lab, "web:1", "newer");
+    run_on(&lab, 0, &app("app", ON).replace("999", "998"));
+    await_error(&lab, "another task needs a different image");
+    lab.server().ok(&["job", "stop", "-purge", "other"]);
+    await_pass(&lab);
+}

@@ -2,22 +2,27 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use futures::FutureExt as _;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use stead_backup::details::TaskImage;
+use stead_backup::images::Tag;
 use stead_backup::local::uses::owner;
 use stead_feature::{Store, fail};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
+use stead_image::{Digest, Reference};
 use stead_model::{AllocId, Allocation, Job, NodeId, Task, TaskGroup, project, update_policy};
 use stead_sys::error::ErrorKind;
 use stead_update::feature::{ImageQuery, StoredImage, pull_image};
 use stead_update::spec::{self, ImageName};
 
+use super::layers;
 use super::remote::Remote;
 use super::users::allocs_of;
 use crate::feature::Moves;
 use crate::feature::journal::Journal;
 use crate::feature::protocol::Action;
+use crate::feature::standby::record::Set;
 
 /// An image whose digest the job needs on the destination.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -34,11 +39,17 @@ pub(crate) struct Pulls<'a> {
     journal: &'a Journal,
     /// The images that were pulled or looked up on the destination. Never held across an await.
     used: Mutex<Vec<ImageQuery>>,
+    /// The images that a transfer has added to the destination. Never held across an await.
+    added: Mutex<Vec<Digest>>,
 }
 
 impl<'a> Pulls<'a> {
     pub(crate) fn new(cx: &'a Moves, store: &'a Store, journal: &'a Journal) -> Self {
-        Self { cx, store, journal, used: Mutex::default() }
+        Self { cx, store, journal, used: Mutex::default(), added: Mutex::default() }
+    }
+
+    pub(crate) fn added(&self) -> Vec<Digest> {
+        self.added.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(crate) fn into_used(self) -> Vec<ImageQuery> {
@@ -54,7 +65,7 @@ impl<'a> Pulls<'a> {
     }
 }
 
-/// Pulls the images on the destination, so that a job is not stopped for one that is unavailable.
+/// Gives the destination the images, so that a job is not stopped for one that is unavailable.
 pub(crate) async fn prepare(run: &Pulls<'_>) -> NodeApiResult<Vec<Pin>> {
     let mut pins = Vec::new();
     for key in run.journal.jobs() {
@@ -73,6 +84,10 @@ pub(crate) async fn prepare(run: &Pulls<'_>) -> NodeApiResult<Vec<Pin>> {
     Ok(pins)
 }
 
+fn is_same_name(one: &str, other: &str) -> bool {
+    one.parse::<Reference>().is_ok_and(|one| other.parse::<Reference>().is_ok_and(|it| it == one))
+}
+
 /// A container task that moves.
 struct Moved<'a> {
     run: &'a Pulls<'a>,
@@ -88,12 +103,14 @@ impl Moved<'_> {
         let is_per_node =
             ["${attr.", "${meta.", "${node."].iter().any(|it| self.image.contains(it));
         let is_written = journal.items.iter().any(|item| item.is_written);
-        if !is_per_node && (is_written || project::is_project(self.job)) {
+        let needs_writer = is_written || project::is_project(self.job);
+        if !is_per_node {
             let allocs = self.allocs().into_iter().filter(|it| it.node_id == journal.source);
             let latest = allocs.max_by_key(|it| it.create_index).map(|it| it.id.clone());
             let writer = self.stored(&journal.source, latest, self.image).await;
             let writer = if is_written { writer? } else { writer.unwrap_or_default() };
-            if writer.built_at.is_some() {
+            self.transfer(&writer, needs_writer).boxed().await?;
+            if needs_writer && writer.built_at.is_some() {
                 return self.require_build(&writer).await.map(|()| None);
             }
             if is_written && writer.is_known() && !writer.reference.contains('@') {
@@ -104,6 +121,84 @@ impl Moved<'_> {
             self.pull(self.image).await?;
         }
         Ok(None)
+    }
+
+    /// Sends `writer` to the destination if no registry has it, and the nodes allow that.
+    async fn transfer(&self, writer: &StoredImage, may_replace: bool) -> NodeApiResult<()> {
+        let id = writer.id.as_deref().and_then(|id| id.parse::<Digest>().ok());
+        let Some(id) = id.filter(|_| writer.digest.is_none()) else { return Ok(()) };
+        let (journal, name) = (self.run.journal, &writer.reference);
+        let there = self.stored(&journal.target, None, name).await?;
+        if there.is_same(writer) || (there.is_known() && !may_replace) {
+            return Ok(());
+        }
+        let (source, target) = (self.run.remote(&journal.source), self.run.remote(&journal.target));
+        let Some(record) = layers::describe(source, target, id).await? else { return Ok(()) };
+        if there.is_known() {
+            self.check_name_is_free(&there).await?;
+        }
+        let tag = Tag { reference: name.clone(), platform: self.query(None, name).platform };
+        let is_new = layers::transfer(source, target, id, record, tag).await.map_err(|error| {
+            fail(error.kind, format!("failed to transfer the image {name}: {}", error.text))
+        })?;
+        if is_new {
+            self.run.added.lock().unwrap_or_else(PoisonError::into_inner).push(id);
+        }
+        Ok(())
+    }
+
+    /// Fails if a task, or its standby copy, needs the image that has the name on the destination.
+    async fn check_name_is_free(&self, there: &StoredImage) -> NodeApiResult<()> {
+        for (node, query) in self.namesakes(&there.reference) {
+            let other: StoredImage = self.run.remote(&node).call(Action::Image(query)).await?;
+            if other.is_same(there) && is_same_name(&other.reference, &there.reference) {
+                let (name, to) = (&there.reference, &self.run.journal.view.to);
+                let text = format!(
+                    "another task needs a different image named {name} on {to}; hint: give each \
+                     image its own tag, or run all these tasks with the same image"
+                );
+                return Err(fail(ErrorKind::Conflict, text));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the tasks that may look `name` up on the destination, each with its present node.
+    fn namesakes(&self, name: &str) -> Vec<(NodeId, ImageQuery)> {
+        let (state, journal) = (self.run.store.0.state(), self.run.journal);
+        let (mut sets, mut found) = (Set::all(&state), Vec::new());
+        sets.retain(|set| set.standby() == Some(&journal.target));
+        for job in state.jobs().filter(|it| it.parent_id.is_empty() && !project::is_one_off(it)) {
+            let key = job.key();
+            let is_moved = journal.jobs().contains(&key);
+            let is_affected = |it: &Allocation| {
+                (it.node_id == journal.target && !(is_moved && it.is_client_terminal()))
+                    || (it.node_id == journal.source && is_moved)
+                    || sets.iter().any(|set| set.source == it.node_id && set.jobs.contains(&key))
+            };
+            for group in &job.task_groups {
+                for task in &group.tasks {
+                    let image = spec::image_of(task);
+                    let image = image.filter(|it| it.contains("${") || is_same_name(it, name));
+                    let Some(image) = image else { continue };
+                    let other = Moved { run: self.run, job, group, task, image };
+                    let mut allocs = other.allocs();
+                    let latest = allocs.iter().map(|it| it.create_index).max();
+                    // Its data may be on any node.
+                    if latest.is_none() && !is_moved {
+                        found.push((journal.target.clone(), other.query(None, image)));
+                    }
+                    allocs.retain(|it| {
+                        is_affected(it)
+                            && (!it.is_client_terminal() || Some(it.create_index) == latest)
+                    });
+                    for it in allocs {
+                        found.push((it.node_id.clone(), other.query(Some(it.id.clone()), image)));
+                    }
+                }
+            }
+        }
+        found
     }
 
     /// A built image cannot be pulled, and an earlier build may not read the data.

@@ -5,6 +5,7 @@ pub(super) mod constraints;
 mod copy;
 pub(super) mod images;
 pub(super) mod jobs;
+pub(super) mod layers;
 pub(super) mod plan;
 mod relay;
 pub(super) mod remote;

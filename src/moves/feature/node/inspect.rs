@@ -28,7 +28,7 @@ const IO_TIMEOUT: Duration = Duration::from_secs(10);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Space that a copy leaves free, unless that exceeds 5% of the file system.
-const RESERVE_BYTES: u64 = 256 << 20;
+pub(super) const RESERVE_BYTES: u64 = 256 << 20;
 /// A larger file of a project counts as different on each node.
 const MAX_HASHED_BYTES: u64 = 4 << 20;
 /// Trees in which a new file can run as root.

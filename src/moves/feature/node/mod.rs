@@ -6,6 +6,7 @@
 
 pub(super) mod docker;
 pub(super) mod inspect;
+pub(super) mod layers;
 pub(super) mod places;
 mod retire;
 mod trash;
@@ -44,6 +45,8 @@ const MAX_ENDED_IDS: usize = 64;
 pub(super) struct Sessions {
     /// By ID of the move. Never held across an await.
     workers: Mutex<BTreeMap<String, Arc<Worker>>>,
+    /// The transfers of images, by the ID of their worker. Never held across an await.
+    transfers: Mutex<layers::Transfers>,
     /// The IDs of the latest moves that have ended here. Held while a request changes the node.
     ended: tokio::sync::Mutex<VecDeque<String>>,
 }

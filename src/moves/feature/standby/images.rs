@@ -1,26 +1,82 @@
 //! Keeps the images of a set on its standby, so that a failover needs no registry.
 
+use stead_backup::images::Tag;
 use stead_feature::calls::{json_body, read_json};
 use stead_feature::{Store, decode};
 use stead_http::node_api::NodeApiResult;
+use stead_model::Task;
+use stead_state::State;
 use stead_update::feature::{ImageQuery, keep_images};
+use stead_update::spec::image_of;
 
+use super::record::Set;
+use super::refresh::edit;
 use crate::feature::Moves;
 use crate::feature::journal::Journal;
 use crate::feature::leader::images::{self, Pin, Pulls};
+use crate::feature::leader::layers;
 use crate::feature::leader::remote::Remote;
+use crate::feature::node::layers::Request;
 
-/// Pulls the images that the standby lacks, and protects them from garbage collection.
-pub(super) async fn provide(cx: &Moves, store: &Store, plan: &Journal) -> NodeApiResult<Vec<Pin>> {
+/// The purposes of kept images: the complete copy, and the pass that will replace it.
+const COPY: &str = "copy";
+const NEXT: &str = "next";
+
+/// Gives the standby the images of `plan`, and protects them from garbage collection, in addition to
+/// those of the present copy. Returns the pins, and the argument of [`commit`].
+pub(super) async fn provide(
+    cx: &Moves,
+    store: &Store,
+    set: &Set,
+    plan: &Journal,
+) -> NodeApiResult<(Vec<Pin>, Vec<ImageQuery>)> {
     let pulls = Pulls::new(cx, store, plan);
-    let pins = images::prepare(&pulls).await?;
-    let standby = Remote { cx, store, node: &plan.target, move_id: &plan.view.id };
-    keep(standby, pulls.into_used()).await.map(|()| pins)
+    let pins = images::prepare(&pulls).await;
+    let added: Vec<_> = pulls.added().into_iter().map(|id| (plan.target.clone(), id)).collect();
+    if !added.is_empty() {
+        edit(store, set, |it| it.images.extend(added.iter().cloned())).await?;
+    }
+    let (pins, used) = (pins?, pulls.into_used());
+    keep(Remote { cx, store, node: &plan.target, move_id: &set.id }, NEXT, &used).await?;
+    Ok((pins, used))
 }
 
-/// Replaces the images that a node keeps for a set.
-pub(super) async fn keep(node: Remote<'_>, images: Vec<ImageQuery>) -> NodeApiResult<()> {
-    let body = json_body(&(node.move_id, images));
+/// Gives up the images of earlier copies, once the standby has a copy that needs only `used`.
+pub(super) async fn commit(
+    standby: Remote<'_>,
+    set: &Set,
+    used: &[ImageQuery],
+) -> NodeApiResult<()> {
+    keep(standby, COPY, used).await?;
+    for entry in &set.images {
+        if entry.0 != *standby.node {
+            continue;
+        }
+        let request = Request::Remove(entry.1, names_in_jobs(&standby.store.0.state()));
+        if layers::call::<bool>(standby, request).await? {
+            edit(standby.store, set, |it| it.images.retain(|other| other != entry)).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Ends the protection of a set's images on a node.
+pub(super) async fn release(node: Remote<'_>) -> NodeApiResult<()> {
+    keep(node, NEXT, &[]).await?;
+    keep(node, COPY, &[]).await
+}
+
+fn names_in_jobs(state: &State) -> Vec<Tag> {
+    let tag = |task: &Task| {
+        let platform = task.config.as_ref()?.get("platform").and_then(serde_json::Value::as_str);
+        Some(Tag { reference: image_of(task)?.to_owned(), platform: platform.map(str::to_owned) })
+    };
+    state.jobs().flat_map(|job| &job.task_groups).flat_map(|it| &it.tasks).filter_map(tag).collect()
+}
+
+/// Replaces the images that a node keeps for one purpose of a set.
+async fn keep(node: Remote<'_>, purpose: &str, images: &[ImageQuery]) -> NodeApiResult<()> {
+    let body = json_body(&(format!("{}/{purpose}", node.move_id), images));
     node.watched(async { read_json(node.send("images", body).await?).await }).await
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use stead_feature::{Store, api_error, fail};
 use stead_http::node_api::NodeApiResult;
+use stead_image::Digest;
 use stead_model::standby::{self, Settings};
 use stead_model::{JobKey, NodeId};
 use stead_server::ServerError;
@@ -42,6 +43,9 @@ pub(crate) struct Set {
     pub preferred: Option<NodeId>,
     /// The nodes that may have a complete or partial copy.
     pub holders: BTreeSet<NodeId>,
+    /// The images that were transferred for the copy, and are removed once it has newer ones.
+    #[serde(default)]
+    pub images: BTreeSet<(NodeId, Digest)>,
     /// The reason why the last pass failed or was skipped.
     pub error: String,
     /// The reason why the jobs cannot start on the standby.
@@ -83,6 +87,7 @@ impl Set {
             outdated: BTreeSet::new(),
             preferred: None,
             holders: BTreeSet::new(),
+            images: BTreeSet::new(),
             error: String::new(),
             blocker: String::new(),
             is_doubtful: false,

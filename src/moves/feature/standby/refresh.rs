@@ -21,6 +21,7 @@ use crate::feature::journal::{Item, Journal};
 use crate::feature::leader::claims::Placement;
 use crate::feature::leader::jobs;
 use crate::feature::leader::plan::standby::{Fit, Source};
+use crate::feature::leader::remote::Remote;
 use crate::feature::{Moves, replica};
 
 /// Timeout of the requests that copy nothing.
@@ -97,15 +98,17 @@ pub(super) async fn refresh(
     plan.view.id.clone_from(&set.id);
     let target = plan.target.clone();
     let copied = async {
-        plan.pins = images::provide(cx, store, &plan).boxed().await?;
+        let (pins, used) = images::provide(cx, store, &set, &plan).boxed().await?;
+        plan.pins = pins;
         let plan = announce(cx, store, &set, plan).boxed().await?;
-        pass(cx, store, &set, plan, &check).boxed().await
+        pass(cx, store, &set, plan, &check).boxed().await.map(|copy| (copy, used))
     };
     let copied = copied.await;
     if copied.is_err() && check().is_ok() {
         *failures.entry(target.clone()).or_default() += 1;
     }
-    let copy = Replica { filled: source.filled(), ..copied? };
+    let (copy, used) = copied?;
+    let copy = Replica { filled: source.filled(), ..copy };
     failures.remove(&target);
     let record = |it: &mut Set| {
         (it.copy, it.next, it.is_doubtful) = (Some(copy.clone()), None, false);
@@ -113,6 +116,8 @@ pub(super) async fn refresh(
         it.preferred.take_if(|node| *node == target);
     };
     let set = edit(store, &set, record).await?;
+    let standby = Remote { cx, store, node: &target, move_id: &set.id };
+    promptly(&copy.plan.view.to, images::commit(standby, &set, &used).boxed()).await?;
     retire::clear_holders(cx, store, &set).await
 }
 

@@ -89,7 +89,7 @@ pub(super) async fn clear_holders(cx: &Moves, store: &Store, set: &Set) -> NodeA
         let remote = Remote { cx, store, node, move_id: &set.id };
         let cleared = async {
             replica::Set { cx, store, id: &set.id }.discard(node, true).await?;
-            images::keep(remote, Vec::new()).await
+            images::release(remote).await
         };
         promptly(&remote.lookup()?.name, Box::pin(cleared)).await?;
         remaining =
