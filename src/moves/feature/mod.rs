@@ -74,7 +74,11 @@ impl Feature for Moves {
         self.while_leading("moves", &self, |it, store| leader::lead(it, store).boxed());
     }
 
-    fn admit(&self, job: &mut Job, _: JobOrigin) -> Result<Vec<String>, Vec<String>> {
+    fn admit(&self, job: &mut Job, origin: JobOrigin) -> Result<Vec<String>, Vec<String>> {
+        if let Some(server) = self.server.as_ref().filter(|_| origin == JobOrigin::Reverted) {
+            let claims = server.volume_claims(&job.key());
+            leader::constraints::follow_data(&server.state(), &claims, job);
+        }
         let errors = stead_model::standby::errors(job);
         if errors.is_empty() { Ok(Vec::new()) } else { Err(errors) }
     }

@@ -139,6 +139,14 @@ pub(crate) async fn rewrite(
             }
         });
         rewritten.await?;
+        // `auto_revert` must not return to a version that requires the source.
+        let state = store.0.state();
+        for old in state.job_versions(&key) {
+            if old.stable && constraints::rewrite(old, substitutions).is_some() {
+                let unmarked = store.0.set_job_stability(&key, old.version, false).await;
+                unmarked.map_err(|error| api_error(&error))?;
+            }
+        }
     }
     Ok(())
 }

@@ -233,3 +233,27 @@ fn a_static_volume_is_backed_up_and_moved_after_a_failover() {
     server.ok(&["job", "move", "app", &lab.name(1)]);
     assert_eq!((node_of(&lab, "app"), file(1).metadata().unwrap().len()), (1, 8 << 20));
 }
+
+#[test]
+fn a_start_or_a_revert_keeps_a_constrained_job_with_its_data() {
+    let Some(lab) = Nodes::start(STEAD, 3, &format!("{NO_MESH}{CONFIG}")) else { return };
+    let (server, first) = (lab.server(), lab.name(1));
+    let tie = format!(
+        "constraint {{\nattribute = \"${{node.unique.name}}\"\nvalue = \"{first}\"\n}}\ngroup"
+    );
+    deploy(&lab, &app(EVERY_SECOND, "", WRITER).replacen("group", &tie, 1));
+    server.ok(&["job", "stop", "app"]);
+    await_copy(&lab, 2);
+    server.ok(&FAILOVER);
+    let history = server.api("/v1/job/app/versions");
+    assert!(history["Versions"].as_array().unwrap().iter().all(|it| it["Stable"] != true));
+    server.ok(&["job", "start", "app"]);
+    assert_eq!(node_of(&lab, "app"), 2);
+    server.ok(&["job", "revert", "app", "1"]);
+    assert_eq!(node_of(&lab, "app"), 2);
+
+    server.ok(&["job", "stop", "app"]);
+    server.ok(&["job", "move", "app", &first]);
+    server.ok(&["job", "start", "app"]);
+    assert_eq!(node_of(&lab, "app"), 1);
+}
