@@ -100,6 +100,27 @@ pub(crate) fn may_have_binds(state: &State, job: &Job, group: &TaskGroup, node: 
     is_here || !has_allocs || state.allocs_by_job(&key).any(|alloc| alloc.node_id == node.id)
 }
 
+/// Returns whether a backup that misses `node` may lack data of `job`. The allocations that a move
+/// or a failover has left there do not count.
+pub(crate) fn depends_on(state: &State, job: &Job, node: &NodeId) -> bool {
+    let key = job.key();
+    let left: Vec<_> = state
+        .allocs_by_job(&key)
+        .filter(|it| it.node_id == *node && it.next_allocation.is_empty())
+        .collect();
+    if left.iter().any(|alloc| !alloc.is_terminal()) {
+        return true;
+    }
+    let mut known = instances(state, &key, &Item::default());
+    known.retain(|instance, _| {
+        let count = job.group(&instance.group).and_then(|it| u64::try_from(it.count).ok());
+        count.is_some_and(|count| instance.index < count.max(1))
+    });
+    tied_node(job) == Some(node.as_str())
+        || known.values().any(|id| id == node)
+        || (known.is_empty() && !left.is_empty())
+}
+
 fn mounts(job: &Job, instance: &Instance, item: &Item) -> bool {
     let declared = job.group(&instance.group).map(|it| uses::declared(job, it, instance.index));
     declared.unwrap_or_default().iter().any(|used| match &used.source {

@@ -27,7 +27,7 @@ use crate::details::{Details, Document};
 use crate::feature::{Backups, node};
 use crate::local::uses;
 use crate::manifest::{self, Item, JobRef, Kind, Manifest, Status};
-use crate::{Label, Saved, Session, Source};
+use crate::{Label, Saved, Session, Source, placement};
 
 /// Time for which the leader's worker holds its memory and connection while the nodes upload.
 const MAX_IDLE: Duration = Duration::from_secs(10);
@@ -316,9 +316,9 @@ async fn save_node(
     let request = node::backup(cx, node, &repository, &operation.id, progress);
     repository::on_node(store, node, request).await.unwrap_or_else(|error| {
         let state = store.0.state();
-        let jobs = state.allocs_by_node(&node.id).filter(|alloc| alloc.next_allocation.is_empty());
+        let jobs = state.jobs().filter(|job| placement::depends_on(&state, job, &node.id));
         let jobs: BTreeSet<JobRef> = jobs
-            .map(|alloc| alloc.job_key())
+            .map(|job| job.key())
             .map(|key| JobRef { namespace: key.namespace.to_string(), id: key.id.to_string() })
             .collect();
         vec![Item {

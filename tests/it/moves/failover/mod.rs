@@ -257,3 +257,22 @@ fn a_start_or_a_revert_keeps_a_constrained_job_with_its_data() {
     server.ok(&["job", "start", "app"]);
     assert_eq!(node_of(&lab, "app"), 1);
 }
+
+#[test]
+fn the_newest_backup_is_restored_while_the_old_node_is_down() {
+    let Some(mut lab) = start(&app(EVERY_SECOND, "", WRITER)) else { return };
+    // This leaves an allocation without a successor on the old node.
+    lab.server().ok(&["job", "stop", "app"]);
+    lab.server().ok(&["job", "start", "app"]);
+    lab.server().ok(&["backup", "init", lab.server().dir().join("repository").to_str().unwrap()]);
+    await_copy(&lab, 2);
+    lose(&mut lab, 1);
+    lab.server().ok(&FAILOVER);
+    let file = Path::new(volume(&lab, "rows")["HostPath"].as_str().unwrap()).join("file");
+    fs::write(&file, "newest").unwrap();
+    let partial = format!("{:?}", lab.server().cli(&["backup", "run"]));
+    assert!(partial.contains("failed to save"), "{partial}");
+    fs::write(&file, "damaged").unwrap();
+    lab.server().ok(&["backup", "restore", "-yes", "-job", "app"]);
+    assert_eq!((node_of(&lab, "app"), current(&lab, "file").as_str()), (2, "newest"));
+}

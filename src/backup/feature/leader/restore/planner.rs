@@ -74,7 +74,13 @@ pub(crate) async fn plan(
     }
     let (mut parts, repository) = (group(&catalog, located, request), settings.repository());
     for part in &mut parts {
-        check_part(cx, store, &repository, part, beside).await?;
+        let is_optional = is_spare(part, request);
+        match check_part(cx, store, &repository, part, beside).await {
+            Err(error) if is_optional && error.kind == ErrorKind::Unavailable => {
+                warnings.extend(part.sources.iter().map(|it| not_reached(&it.0.item)));
+            }
+            checked => checked?,
+        }
     }
     parts.retain(|part| !part.items.is_empty());
     let (backup_id, missing) = (backup.id.clone(), missing(backup, request));
@@ -191,6 +197,21 @@ fn group(catalog: &Catalog, located: Vec<Located>, request: &Request) -> Vec<Par
     parts
 }
 
+/// Returns whether a job is restored that ran elsewhere, and that needs nothing from `part`. A node
+/// that a project has left still has its Compose files.
+fn is_spare(part: &Part, request: &Request) -> bool {
+    !request.subject.job.is_empty()
+        && request.subject.node.is_empty()
+        && part.sources.iter().all(|(wanted, users)| users.are_elsewhere(&wanted.item))
+}
+
+fn not_reached(item: &Item) -> String {
+    format!(
+        "{} is not restored: that node does not respond, and the job runs on another",
+        item.label()
+    )
+}
+
 /// Has the node check the destinations, and keeps the items that it would write.
 async fn check_part(
     cx: &Backups,
@@ -274,7 +295,9 @@ async fn describe(
     }
     for Part { node, sources, .. } in &plan.parts {
         for (wanted @ Wanted { item, .. }, _) in sources {
-            warnings.retain(|warning| *warning != selection::only_read(item));
+            for copy in backup.items.iter().filter(|it| it.name == item.name) {
+                warnings.retain(|warning| *warning != selection::only_read(copy));
+            }
             if item.kind == Kind::Dump {
                 warnings
                     .push(format!("{} is restored as a file, which you must load", item.label()));
