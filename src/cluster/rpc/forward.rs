@@ -288,8 +288,8 @@ fn no_path(node: &Node) -> String {
     let short = node.id.short();
     let hint = match node.status {
         NodeStatus::Ready | NodeStatus::Initializing => {
-            "its agent has just stopped, or connects only to other servers; hint: add this \
-             server to its `client.servers`"
+            "it is not connected; hint: check that its host is up and its agent is running, and \
+             then that it can reach this server"
         }
         NodeStatus::Down | NodeStatus::Disconnected => {
             "it has missed its heartbeats; hint: check that its agent is running"

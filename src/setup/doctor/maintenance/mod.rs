@@ -7,6 +7,7 @@ mod clocks;
 mod disks;
 mod drift;
 mod mesh;
+mod outages;
 mod standby;
 mod updates;
 
@@ -68,6 +69,10 @@ pub(super) fn findings(config: &Config) -> Vec<Finding> {
         findings.extend(evaluate(clocks::CHECK, faults, |it| clocks::findings(it)));
         let all = runtime.block_on(get(&socket, addresses::PATH));
         findings.extend(evaluate(addresses::CHECK, all, addresses::findings));
+        let health = runtime.block_on(get(&socket, outages::HEALTH_PATH));
+        findings.extend(evaluate(outages::SERVERS, health, outages::of_servers));
+        let past = runtime.block_on(get::<Vec<stead_view::Failover>>(&socket, "/v1/failovers"));
+        findings.extend(evaluate(outages::FAILOVER, past, |it| outages::of_failovers(it, now)));
     }
     findings.extend(evaluate(standby::CHECK, copies, |it| standby::findings(it)));
     findings.extend(evaluate(alerts::CHECK, alerts, alerts::findings));
@@ -120,7 +125,9 @@ pub(super) async fn get_within<T: DeserializeOwned>(
         }
         let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await;
         let body = body.map_err(|error| anyhow::anyhow!("{error}"))?.to_bytes();
-        ensure!(status.is_success(), "{}", String::from_utf8_lossy(&body).trim());
+        // That route reports an unhealthy server with this status.
+        let is_report = path == outages::HEALTH_PATH && status.as_u16() == 429;
+        ensure!(status.is_success() || is_report, "{}", String::from_utf8_lossy(&body).trim());
         anyhow::Ok(Some(serde_json::from_slice::<T>(&body)?))
     };
     let response = tokio::time::timeout(timeout, async { tokio::join!(exchange, connection).0 });
