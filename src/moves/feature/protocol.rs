@@ -88,7 +88,7 @@ pub(super) struct Data {
     pub is_empty: bool,
     /// Equal on two nodes if they share a host and this inode.
     pub identity: String,
-    /// SHA-256 of a project's file.
+    /// SHA-256 of a read-only file.
     pub digest: Option<[u8; 32]>,
 }
 

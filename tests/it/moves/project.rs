@@ -77,3 +77,45 @@ fn a_single_server_moves_to_new_hardware() {
     assert_eq!(lab.sh("server1", "cat /srv/site/files/starts"), "conf\n");
     assert_eq!(lab.sh("server9", "stead job allocs site").matches("running").count(), 1);
 }
+
+/// Deploys `file` on `server1`, with a copy on `server9`.
+fn with_standby(file: &str) -> Machines {
+    let lab = Machines::new(STEAD, &[("server1", 1), ("server9", 9)]);
+    let file = format!("x-stead-standby: true\nx-stead-standby-interval: 1s{file}");
+    fs::write(lab.home().join("web.tar"), busybox_archive(&json!({}))).unwrap();
+    fs::write(lab.home().join("compose.yaml"), file).unwrap();
+    lab.follow("start/installation", "Install the service");
+    lab.follow("guides/moving-data", "Join the new host");
+    lab.wait_for("server1", "stead node status | grep server9 | grep ready");
+    lab.sh("server9", "mkdir -p /srv; echo nine >/srv/host");
+    lab.sh(
+        "server1",
+        "stead image load web.tar; mkdir -p /srv/site/files /srv/pages; cp compose.yaml /srv/site
+        cd /srv/site; echo old | tee app.conf ../pages/index ../host; stead compose up -detach",
+    );
+    await_standby(&lab);
+    lab
+}
+
+fn await_standby(lab: &Machines) {
+    lab.wait_for("server1", "stead job deployments -latest site | grep successful");
+    lab.wait_for("server1", "stead job standby | grep -w current");
+}
+
+#[test]
+fn a_failback_brings_read_only_mounts_and_spares_those_of_the_host() {
+    if !require_root() {
+        return;
+    }
+    let mounts = r#"state:/state", "/srv/pages:/pages:ro", "/srv/host:/host:ro"#;
+    let lab = with_standby(&PROJECT.replace("state:/state", mounts));
+    let printed = lab.sh("server1", "stead job failover -yes site 2>&1");
+    assert!(printed.contains("/srv/host is not copied"), "{printed}");
+    assert_eq!(lab.sh("server9", "cat /srv/host"), "nine\n");
+    await_standby(&lab);
+    lab.sh("server1", "echo '# edited' >>/srv/site/compose.yaml");
+    lab.wait_for("server1", "stead job failover -dry-run site 2>&1 | grep 'compose.yaml differs'");
+    lab.sh("server9", "echo new | tee /srv/site/app.conf /srv/pages/index");
+    lab.sh("server1", "stead job failover -yes site");
+    assert_eq!(lab.sh("server1", "cd /srv; cat site/app.conf pages/index host"), "new\nnew\nold\n");
+}

@@ -29,7 +29,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Space that a copy leaves free, unless that exceeds 5% of the file system.
 pub(super) const RESERVE_BYTES: u64 = 256 << 20;
-/// A larger file of a project counts as different on each node.
+/// A larger read-only file counts as different on each node.
 const MAX_HASHED_BYTES: u64 = 4 << 20;
 /// Trees in which a new file can run as root.
 const PRIVILEGED_TREES: [&str; 4] = ["/etc", "/root", "/usr", "/var/spool"];
@@ -148,8 +148,8 @@ impl Inspector {
             return Ok(Found::Refused("it contains the agent's own directory".to_owned()));
         }
         let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
-        let is_hashed = item.is_project_file && meta.is_file() && meta.len() <= MAX_HASHED_BYTES;
-        let content = is_hashed.then(|| std::fs::read(&real)).transpose()?;
+        let is_hashed = !item.is_written && meta.is_file() && meta.len() <= MAX_HASHED_BYTES;
+        let content = is_hashed.then(|| std::fs::read(&real)).and_then(Result::ok);
         Ok(Found::Data(Data {
             digest: content.map(|bytes| Sha256::digest(bytes).into()),
             is_file: meta.is_file(),

@@ -1,6 +1,7 @@
 //! The replicated record of a set: the data and the jobs that a move would take from one node.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use stead_feature::{Store, api_error, fail};
@@ -39,6 +40,9 @@ pub(crate) struct Set {
     pub copy: Option<Replica>,
     /// The former sources, whose outdated data is not in the trash yet. They cannot be the standby.
     pub outdated: BTreeSet<NodeId>,
+    /// The read-only data that failovers have copied from former sources, and left in place there.
+    #[serde(default)]
+    pub left_behind: BTreeSet<(NodeId, PathBuf)>,
     /// The node that becomes the standby as soon as it can.
     pub preferred: Option<NodeId>,
     /// The nodes that may have a complete or partial copy.
@@ -85,6 +89,7 @@ impl Set {
             next: None,
             copy: None,
             outdated: BTreeSet::new(),
+            left_behind: BTreeSet::new(),
             preferred: None,
             holders: BTreeSet::new(),
             images: BTreeSet::new(),
@@ -161,6 +166,9 @@ impl Set {
             let old = std::mem::replace(&mut self.source, node.clone());
             name.clone_into(&mut self.source_name);
             self.outdated.insert(old.clone());
+            let items = self.copy.iter().flat_map(|copy| &copy.plan.items);
+            let read_only = items.filter(|item| !item.is_written);
+            self.left_behind.extend(read_only.map(|item| (old.clone(), item.path.clone())));
             (self.next, self.copy, self.preferred) = (None, None, Some(old));
             self.epoch += 1;
             self.error.clear();

@@ -2,6 +2,7 @@
 //!
 //! `source` selects the data and its users, and `target` checks that a node can take them.
 
+mod read_only;
 mod snapshots;
 mod source;
 pub(crate) mod standby;

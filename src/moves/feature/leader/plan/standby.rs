@@ -65,8 +65,7 @@ impl Source {
         store: &Store,
         node: &Arc<Node>,
     ) -> NodeApiResult<Fit> {
-        let mut plan = target::fit_data(cx, store, &self.0, node).await?;
-        plan.view.warnings = self.0.omissions.iter().cloned().collect();
+        let plan = target::fit_data(cx, store, &self.0, node).await?;
         let remote = Remote { cx, store, node: &node.id, move_id: "" };
         let checked = if node.is_ready() {
             let subnets = target::check_subnets(remote, node, &plan).await;

@@ -20,7 +20,7 @@ use stead_sys::error::ErrorKind;
 use stead_view::{Move, MoveRequest};
 
 use super::source::Selected;
-use super::{Purpose, conflict, snapshots};
+use super::{Purpose, conflict, read_only, snapshots};
 use crate::feature::Moves;
 use crate::feature::journal::{Instance, Item, Journal, Kind, Step};
 use crate::feature::leader::claims::{self, Placement};
@@ -78,10 +78,11 @@ pub(super) async fn fit_data(
     if found.len() != items.len() {
         return Err(fail(ErrorKind::Internal, format!("invalid response of node {}", node.name)));
     }
-    let mut copies = Copies::new();
+    let (state, mut copies, mut warnings) = (store.0.state(), Copies::new(), Vec::new());
     for ((index, item), there) in indexes.into_iter().zip(items).zip(found) {
         let name = item.name.clone();
-        let copy = decide(item, &selected.found[index], there, selected);
+        let follows_jobs = read_only::follows_jobs(&state, selected, node, &item);
+        let copy = decide(item, &selected.found[index], &there, selected, follows_jobs);
         let refused = |reason| {
             conflict(format!(
                 "failed to {} {name} to {}: {reason}",
@@ -89,9 +90,13 @@ pub(super) async fn fit_data(
                 node.name
             ))
         };
-        copies.extend(copy.map_err(refused)?.map(|item| (index, item)));
+        let copy = copy.map_err(refused)?;
+        warnings.extend(read_only::warning(selected, index, node, &there, copy.is_some()));
+        copies.extend(copy.map(|item| (index, item)));
     }
-    journal(&store.0.state(), selected, node, &copies)
+    let mut plan = journal(&state, selected, node, &copies)?;
+    plan.view.warnings.extend(warnings);
+    Ok(plan)
 }
 
 /// Fails if `node` would refuse the subnets or addresses of a project.
@@ -155,8 +160,9 @@ fn placed(item: &Item, node: &Node) -> NodeApiResult<Item> {
 fn decide(
     item: Item,
     here: &Found,
-    there: Found,
+    there: &Found,
     selected: &Selected,
+    follows_jobs: bool,
 ) -> Result<Option<Item>, String> {
     let Found::Data(here) = here else { return Ok(None) };
     let path = item.target_path.display();
@@ -167,19 +173,20 @@ fn decide(
         }
     };
     let can_stand_in = |there: &Data| {
-        if item.is_project_file {
+        if follows_jobs {
+            // An equal file may be edited before the last pass of this plan.
             there.identity == here.identity
-                || (here.digest.is_some() && there.digest == here.digest)
+        } else if item.is_project_file {
+            read_only::is_same(here, there)
         } else {
             !there.is_empty || here.is_empty
         }
     };
     let is_new = match there {
         Found::Missing => true,
-        Found::Refused(reason) => return Err(reason),
         Found::NotLocal(_) if !item.is_written => return Ok(None),
-        Found::NotLocal(reason) => return Err(reason),
-        Found::Data(there) if !item.is_written && can_stand_in(&there) => return Ok(None),
+        Found::Refused(reason) | Found::NotLocal(reason) => return Err(reason.clone()),
+        Found::Data(there) if !item.is_written && can_stand_in(there) => return Ok(None),
         Found::Data(there) if there.identity == here.identity => {
             return Err(format!("{path} is the same directory on both nodes"));
         }
@@ -271,8 +278,11 @@ fn journal(
         substitutions: constraints::substitutions(source, node),
         planned_index: state.index(),
     };
+    journal.view.jobs = journal.jobs().iter().map(|key| key.id.to_string()).collect();
+    if selected.purpose == Purpose::Standby {
+        return Ok(journal);
+    }
     for key in journal.jobs() {
-        journal.view.jobs.push(key.id.to_string());
         if state.job(&key).is_some_and(|job| project::is_project(job)) {
             let text = "lose their files outside volumes, and those that have exited run again";
             journal.view.warnings.push(format!("the containers of {} {text}", key.id));

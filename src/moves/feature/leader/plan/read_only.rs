@@ -1,0 +1,80 @@
+//! Decides about read-only data of which the destination has a version too.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use std::path::Path;
+
+use stead_backup::local::inventory::is_system;
+use stead_model::{JobKey, Node, project};
+use stead_state::State;
+
+use super::Purpose;
+use super::source::Selected;
+use crate::feature::journal::{Instance, Item};
+use crate::feature::leader::users;
+use crate::feature::protocol::{Data, Found};
+use crate::feature::standby::record::Set;
+
+pub(super) fn is_same(here: &Data, there: &Data) -> bool {
+    there.identity == here.identity || (here.digest.is_some() && there.digest == here.digest)
+}
+
+/// Returns whether a failover replaces the version of `item` on `node`. Other paths may belong to
+/// the host, as `/etc/passwd` does, or to another job.
+pub(super) fn follows_jobs(state: &State, selected: &Selected, node: &Node, item: &Item) -> bool {
+    if selected.purpose != Purpose::Standby || item.is_written {
+        return false;
+    }
+    let jobs: Vec<JobKey> = selected.users().map(|user| user.instance.job.clone()).collect();
+    let mut dirs = jobs.iter().filter_map(|key| project::directory(state.job(key)?)).map(Path::new);
+    let is_in_project =
+        dirs.any(|dir| dir.is_absolute() && !is_system(dir) && item.path.starts_with(dir));
+    let place = (node.id.clone(), item.target_path.clone());
+    let was_left = |set: &Set| jobs.contains(&set.owner) && set.left_behind.contains(&place);
+    let is_own = is_in_project || Set::all(state).iter().any(was_left);
+    item.is_project_file || (is_own && !has_other_user(state, node, &jobs, &item.target_path))
+}
+
+fn has_other_user(state: &State, node: &Node, own: &[JobKey], path: &Path) -> bool {
+    state.allocs_by_node_non_terminal(&node.id).any(|alloc| {
+        let key = alloc.job_key();
+        let Some(job) = state.job(&key).filter(|_| !own.contains(&key)) else { return false };
+        let instance = Instance {
+            job: job.key(),
+            group: alloc.task_group.clone(),
+            index: alloc.index().unwrap_or_default(),
+            should_run: true,
+            is_tied: false,
+        };
+        let mut items = users::dynamic_items(state, node);
+        let user = users::user(job, instance, node, &mut items);
+        user.is_some_and(|it| it.uses.iter().any(|used| items[used.item].path.starts_with(path)))
+    })
+}
+
+/// Returns a warning if the two versions of a read-only item may differ.
+pub(super) fn warning(
+    selected: &Selected,
+    index: usize,
+    node: &Node,
+    there: &Found,
+    is_copied: bool,
+) -> Option<String> {
+    let (Found::Data(here), Found::Data(there)) = (&selected.found[index], there) else {
+        return None;
+    };
+    let item = selected.survey.item(index);
+    if item.is_written || there.is_empty || is_same(here, there) {
+        return None;
+    }
+    let (name, from, to) = (&item.name, &selected.node.name, &node.name);
+    let differs = if here.digest.is_some() { "differs" } else { "may differ" };
+    Some(if is_copied {
+        format!(
+            "{name} {differs} on {to}, and the version of {from} will replace it; if you have \
+             edited it on {to}, copy it to {from} first"
+        )
+    } else {
+        format!("{name} is not copied: the job will read the version of {to}, which {differs}")
+    })
+}
