@@ -175,10 +175,10 @@ pub(super) fn interval(state: &State, set: &Set) -> Duration {
     set.settings(state).iter().map(|it| it.interval).min().unwrap_or(DEFAULT_INTERVAL).to_std()
 }
 
-/// Names the copies on `node` that cannot be made again from their source now.
+/// Names the copies on `node` for a scale-in. Even a current one counts, because its source may be
+/// lost and not marked down yet.
 pub(crate) fn copies_on(state: &State, node: &NodeId) -> Vec<String> {
     let mut sets = Set::all(state);
-    sets.retain(|set| set.standby() == Some(node));
-    sets.retain(|set| !set.error.is_empty() || !matches!(of(state, set), Duty::Refresh(_)));
+    sets.retain(|set| set.has_copy_on(node));
     sets.iter().map(|set| format!("{} (standby copy {})", set.owner.id, set.id)).collect()
 }

@@ -140,6 +140,11 @@ impl Set {
         self.copy.as_ref().map(|copy| &copy.plan.target)
     }
 
+    /// Returns whether `node` has the copy, or the data from before a failover.
+    pub(super) fn has_copy_on(&self, node: &NodeId) -> bool {
+        self.standby() == Some(node) || self.outdated.contains(node)
+    }
+
     /// Returns the plan of the revision that the standby reports. That is `next` if a leader was
     /// lost between a pass and its record.
     pub(crate) fn plan_of(&self, revision: u64) -> Option<&Journal> {
@@ -175,5 +180,32 @@ impl Set {
             self.blocker.clear();
             self.is_doubtful = false;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+    use stead_view::{Move, MoveRequest};
+
+    use super::*;
+    use crate::feature::journal::Step;
+
+    #[test]
+    fn the_standby_and_a_former_source_have_a_copy() {
+        let plan = json!({
+            "view": Move::default(), "step": Step::Queued, "request": MoveRequest::default(),
+            "source": "one", "target": "two", "items": [], "static_volumes": [], "instances": [],
+            "outline": [], "substitutions": [], "planned_index": 1,
+        });
+        let plan: Journal = from_value(plan).unwrap();
+        let (one, two) = (plan.source.clone(), plan.target.clone());
+        let mut set =
+            Set::new("id".into(), JobKey::new("default", "app"), one.clone(), "one".into());
+        set.copy =
+            Some(Replica { plan, taken: Taken::default(), sent_bytes: 0, filled: BTreeSet::new() });
+        assert!(set.has_copy_on(&two) && !set.has_copy_on(&one));
+        set.promote(&two, "two");
+        assert!(set.has_copy_on(&one) && !set.has_copy_on(&two));
     }
 }
