@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use stead_model::host_volume::HostVolumeStub;
+use stead_model::volume_claim::VolumeClaim;
 use stead_view::status::{Eligibility, NodeStatus};
 use stead_view::{Allocation, NodeStub};
 
@@ -15,6 +16,8 @@ pub(super) struct Cluster {
     volumes: Option<Vec<HostVolumeStub>>,
     /// The node that runs the project now.
     current: Option<String>,
+    /// The node to which a move or a failover has tied a project that is down.
+    tied: Option<String>,
 }
 
 impl Cluster {
@@ -34,7 +37,16 @@ impl Cluster {
             let allocs = allocs.map_err(failed_to("list the allocations"))?.unwrap_or_default();
             current = allocs.into_iter().find(Allocation::is_active).map(|alloc| alloc.node_id);
         }
-        Ok(Self { nodes, volumes, current })
+        let mut tied = None;
+        if current.is_none() {
+            let path = format!("/v1/job/{project}/volume-claims");
+            // The scheduler enforces a claim that cannot be read here.
+            let claims = api.get::<Vec<VolumeClaim>>(&path, &[], &[]).await.unwrap_or_default();
+            let is_tie =
+                |it: &&VolumeClaim| it.volume == VolumeClaim::MOVED && !it.node_id.is_empty();
+            tied = claims.iter().flatten().find(is_tie).map(|it| it.node_id.to_string());
+        }
+        Ok(Self { nodes, volumes, current, tied })
     }
 
     /// Whether a volume exists, or the token cannot find out.
@@ -86,7 +98,7 @@ impl Cluster {
                 "run `stead compose down`, move the data, and run this command again",
             ));
         }
-        if let Some(id) = request.node.as_ref().or(self.current.as_ref()) {
+        if let Some(id) = request.node.as_ref().or(self.current.as_ref()).or(self.tied.as_ref()) {
             return Ok(Some(id.clone()));
         }
         let own = self.volumes.iter().flatten().filter(|stub| volumes.contains_key(&stub.name));
@@ -131,6 +143,7 @@ mod tests {
             nodes: decode(nodes).unwrap(),
             volumes: decode(json!([{ "Name": "data", "NodeID": "a" }])).unwrap(),
             current: None,
+            tied: None,
         };
         let preferring =
             |id: &str| Request { preferred_node: Some(id.into()), ..Request::default() };

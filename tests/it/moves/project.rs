@@ -119,3 +119,21 @@ fn a_failback_brings_read_only_mounts_and_spares_those_of_the_host() {
     lab.sh("server1", "stead job failover -yes site");
     assert_eq!(lab.sh("server1", "cd /srv; cat site/app.conf pages/index host"), "new\nnew\nold\n");
 }
+
+#[test]
+fn a_project_with_only_bind_mounts_keeps_its_copy_and_its_node_while_down() {
+    if !require_root() {
+        return;
+    }
+    let file = PROJECT.replace("state:/state", "./state:/state");
+    let lab = with_standby(&file.replace("volumes:\n  state:\n", ""));
+    lab.sh("server1", "stead job failover -yes site");
+    await_standby(&lab);
+    lab.sh("server1", "cd /srv/site; stead compose down");
+    lab.wait_for("server1", "stead job standby | grep -w paused");
+    lab.sh("server1", "cd /srv/site; stead compose up -detach");
+    lab.wait_for("server9", "wc -l </srv/site/files/starts | grep -x 3");
+    await_standby(&lab);
+    let trash = lab.sh("server1", "stead trash list");
+    assert!(!trash.contains("standby copy"), "{trash}");
+}

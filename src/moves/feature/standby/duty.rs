@@ -126,13 +126,13 @@ fn lock(state: &State, set: &Set) -> Option<Lease> {
     Lease::all(state).into_iter().find(|lease| lease.overlap(&own).is_some())
 }
 
-/// Garbage collection removes a stopped job, but neither its volumes nor its project.
+/// Garbage collection removes a stopped job, but not its volumes, host paths or project.
 fn may_return(state: &State, set: &Set) -> bool {
     let mut volumes = written(set).filter(|item| item.volume().is_some()).peekable();
     let has_data = if volumes.peek().is_some() {
         volumes.any(|item| !is_deleted(state, set, item))
     } else {
-        state.variable(&project::record_key(&set.owner)).is_some()
+        written(set).next().is_some() || state.variable(&project::record_key(&set.owner)).is_some()
     };
     has_data && set.copy.is_some() && state.job(&set.owner).is_none()
 }
