@@ -330,3 +330,15 @@ fn a_transferred_image_does_not_take_the_name_of_one_in_use() {
     lab.server().ok(&["job", "stop", "-purge", "other"]);
     await_pass(&lab);
 }
+
+#[test]
+fn a_planned_failover_leaves_no_copy_on_the_third_node() {
+    let Some(lab) = start(3, 0) else { return };
+    let third = if await_status(&lab, "current")["Node"] == lab.name(1) { 2 } else { 1 };
+    lab.server().ok(&["job", "failover", "-yes", "app"]);
+    await_node(&lab, 0);
+    await_pass(&lab);
+    let trash = lab.server().api("/v1/trash");
+    let entries = trash["Entries"].as_array().unwrap();
+    assert!(entries.iter().all(|it| it["NodeName"] != lab.name(third)), "{trash}");
+}

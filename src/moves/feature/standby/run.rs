@@ -32,6 +32,8 @@ static TOPICS: [Topic; 6] = [
 /// Time for which changes of the state are batched, and the shortest pause between two passes.
 const DEBOUNCE: Duration = Duration::from_millis(250);
 const RETRY: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_mins(5));
+/// Time for which the first copy after a failover waits for the old node.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(30);
 const ID_LENGTH: usize = 8;
 const MAX_ERROR_BYTES: usize = 2048;
 
@@ -167,6 +169,15 @@ async fn tend(cx: &Moves, store: &Store, id: String) -> String {
     }
 }
 
+/// Returns whether a former source is about to become the standby, so that a copy on a third node
+/// would go to the trash at once.
+fn awaits_old_node(state: &State, id: &str) -> bool {
+    Set::find(state, id).is_some_and(|set| {
+        let is_clearing = |node: &NodeId| set.outdated.contains(node) && duty::is_up(state, node);
+        set.copy.is_none() && set.next.is_none() && set.preferred.as_ref().is_some_and(is_clearing)
+    })
+}
+
 async fn perform(
     cx: &Moves,
     store: &Store,
@@ -176,6 +187,12 @@ async fn perform(
 ) -> NodeApiResult<()> {
     match duty {
         Duty::Refresh(owner) => {
+            let is_settled = |state: &State| !awaits_old_node(state, &set.id);
+            // After the timeout, another node takes the copy.
+            tokio::select! {
+                () = until(store, &TOPICS, is_settled) => {}
+                () = tokio::time::sleep(HANDOVER_TIMEOUT) => {}
+            }
             refresh::refresh(cx, store, set.clone(), owner, failures).boxed().await
         }
         Duty::Locked { is_stuck: true, .. } if !set.is_doubtful => {
