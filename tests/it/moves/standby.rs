@@ -342,3 +342,16 @@ fn a_planned_failover_leaves_no_copy_on_the_third_node() {
     let entries = trash["Entries"].as_array().unwrap();
     assert!(entries.iter().all(|it| it["NodeName"] != lab.name(third)), "{trash}");
 }
+
+#[test]
+fn a_blocked_copy_says_why_no_other_node_takes_it() {
+    let Some(lab) = start(3, 0) else { return };
+    let standby = if await_status(&lab, "current")["Node"] == lab.name(1) { 1 } else { 2 };
+    let other = lab.name(3 - standby);
+    let rule = format!(
+        "constraint {{\nattribute = \"${{node.unique.name}}\"\noperator = \"!=\"\nvalue = \"{other}\"\n}}\ngroup"
+    );
+    run_on(&lab, 0, &app("app", ON).replacen("group", &rule, 1));
+    lab.nodes[standby].ok(&["node", "eligibility", "-disable", "-self"]);
+    await_error(&lab, &format!("draining or ineligible; job app cannot run on {other}"));
+}

@@ -81,7 +81,7 @@ pub(super) async fn choose(
     let is_deploying = is_deploying(&state, set);
     let is_named = named(&state, set)?.is_some();
     let pool = state.node(&set.source).map(|node| node.node_pool.clone()).unwrap_or_default();
-    let (mut fallback, mut reasons) = (None, Vec::new());
+    let (mut fallback, mut reasons): (Option<Fit>, Vec<String>) = (None, Vec::new());
     let nodes = match witness(&state, set, source) {
         Some(node) => vec![node],
         None => candidates(&state, set, failures)?,
@@ -89,23 +89,34 @@ pub(super) async fn choose(
     for node in nodes {
         let has_copy = set.standby() == Some(&node.id);
         match promptly(&node.name, Box::pin(source.fit(cx, store, &node))).await {
-            Ok(fit) if fit.blocker.is_empty() => return Ok(fit),
+            Ok(fit) if fit.blocker.is_empty() => {
+                if !has_copy && set.copy.is_some() {
+                    reasons.extend(fallback.map(|it| it.blocker));
+                    let (job, reason) = (&set.owner.id, reasons.join("; "));
+                    tracing::info!(%job, node = %node.name, %reason, "changing the standby");
+                }
+                return Ok(fit);
+            }
             // The scheduler holds placements back during a deployment.
             Ok(fit) if has_copy && is_deploying && node.is_ready() => {
                 return Ok(Fit { blocker: set.blocker.clone(), ..fit });
             }
-            Ok(fit) if has_copy || is_named || node.node_pool == pool => {
-                fallback.get_or_insert(fit);
+            Ok(fit) if fallback.is_none() && (has_copy || is_named || node.node_pool == pool) => {
+                fallback = Some(fit);
             }
             Ok(fit) => reasons.push(fit.blocker),
             Err(error) => reasons.push(error.text),
         }
     }
     reasons.truncate(MAX_REASONS);
+    if let Some(fit) = fallback {
+        reasons.insert(0, fit.blocker);
+        return Ok(Fit { plan: fit.plan, blocker: reasons.join("; ") });
+    }
     if reasons.is_empty() {
         reasons.push("no other node is ready; hint: see `stead node status`".to_owned());
     }
-    fallback.ok_or_else(|| fail(ErrorKind::Conflict, reasons.join("; ")))
+    Err(fail(ErrorKind::Conflict, reasons.join("; ")))
 }
 
 pub(super) fn is_deploying(state: &State, set: &Set) -> bool {
