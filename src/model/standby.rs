@@ -65,7 +65,8 @@ impl Settings {
         };
         let node = match get(STANDBY_META) {
             None | Some("false") if is_automatic => {
-                let expected = "`manual`, because no standby copy is requested";
+                let expected = "`manual`, because no standby copy is requested; `auto` needs \
+                                `stead_standby = \"true\"`, or `x-stead-standby: true` in Compose";
                 return Err(Invalid { key: FAILOVER_META, expected });
             }
             None | Some("false") => return Ok(None),

@@ -101,7 +101,7 @@ fn invalid_settings_are_refused_and_useless_ones_get_a_warning() {
     let misplaced = job("app", &format!("meta {{\n{ON}\n}}"), "", "", SCRIPT);
     for (text, is_valid, expected) in [
         (app("app", "stead_standby = \"yes\""), false, "invalid stead_standby `yes`"),
-        (app("app", "stead_failover = \"auto\""), false, "no standby copy is requested"),
+        (app("app", "stead_failover = \"auto\""), false, "`x-stead-standby: true`"),
         (misplaced, false, "move it to the job's `meta`"),
         (app("app", ON), true, "until a second node is ready"),
         (app("app", ON).replace(":/data", ":/data:ro"), true, "writes to no host volume"),
