@@ -27,8 +27,6 @@ use crate::{Drivers, ExitResult};
 /// The `err` of the exit of a task that was killed at the deadline.
 pub const FENCED: &str = "the task was killed, because the node failed to renew its fencing lease";
 pub(crate) const VERB: &str = "fence";
-/// Has a directory for each allocation, on which its watchdogs hold a shared lock.
-const ROOT: &str = "/run/stead-fence";
 const LEASE_FILE: &str = "lease.json";
 /// The time of the last kill.
 const EXPIRY_FILE: &str = "expired.json";
@@ -39,6 +37,11 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Time after the deadline at which a shim no longer waits for the watchdog.
 const FALLBACK_DELAY: Duration = Duration::from_millis(250);
 const EXIT_TIMEOUT_MS: u16 = 1000;
+
+/// Returns the directory of an allocation's lease, on which its watchdogs hold a shared lock.
+pub fn lease_dir(alloc: &str) -> PathBuf {
+    format!("/run/stead-fence-{alloc}").into()
+}
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Lease {
@@ -84,7 +87,7 @@ pub(crate) struct Fallback {
 impl Fallback {
     /// Returns `None` if the task's allocation has no lease.
     pub(crate) fn open(task: &StateDir) -> Option<Self> {
-        let dir = Path::new(ROOT).join(&task.task().ok()?.context.alloc_id);
+        let dir = lease_dir(&task.task().ok()?.context.alloc_id);
         let due = Lease::read(&dir)?.deadline + FALLBACK_DELAY;
         Some(Self { dir, due })
     }
@@ -124,7 +127,7 @@ impl Fence {
             drivers: drivers.clone(),
             alloc: alloc.to_owned(),
             cgroup_parent: cgroup_parent.to_owned(),
-            dir: Path::new(ROOT).join(alloc),
+            dir: lease_dir(alloc),
             children: Mutex::default(),
         }
     }
@@ -219,7 +222,7 @@ pub(crate) fn watch(dir: &Path) -> io::Result<()> {
 /// Fails if the allocation needs a lease and has none. A shim calls it before and after a start,
 /// because the agent may have been frozen since it decided on the start.
 pub(crate) fn check(alloc: &str) -> Result<(), String> {
-    let dir = Path::new(ROOT).join(alloc);
+    let dir = lease_dir(alloc);
     let is_valid = |lease: Lease| has_watchdog(&dir) && boot_time() < lease.deadline;
     if dir.exists() && !Lease::read(&dir).is_some_and(is_valid) {
         return Err("the node's fencing lease has expired".to_owned());
@@ -230,7 +233,7 @@ pub(crate) fn check(alloc: &str) -> Result<(), String> {
 /// Marks the failure of a task that was running when its lease expired.
 pub(crate) fn explain(alloc: &str, task: ProcessId, exit: &mut ExitResult) {
     let started = Duration::from_millis(task.start_time.saturating_add(1).saturating_mul(TICK_MS));
-    let expiry = StateDir::new(&Path::new(ROOT).join(alloc)).read::<Duration>(EXPIRY_FILE);
+    let expiry = StateDir::new(&lease_dir(alloc)).read::<Duration>(EXPIRY_FILE);
     if !exit.is_successful() && expiry.is_ok_and(|at| started <= at) {
         exit.err = Some(FENCED.to_owned());
     }

@@ -301,6 +301,8 @@ pub(super) async fn remove(
     }
     let alloc = Arc::clone(&row.alloc);
     let mut failures = tear_down(Arc::clone(&client), row, dir.clone()).await;
+    // Most allocations have no lease, and the next boot removes a remaining one.
+    drop(std::fs::remove_dir_all(stead_driver::fence::lease_dir(id.as_str())));
     if super::retain::is_marked(&client, &id) {
         let released = blocking(move || {
             dir.unmount_all().map_err(|error| error::chain(&error))?;
