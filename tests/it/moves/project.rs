@@ -52,10 +52,8 @@ fn a_single_server_moves_to_new_hardware() {
 
     lab.follow("guides/moving-data", "Join the new host");
     lab.wait_for("server1", "stead node status | grep server9 | grep ready");
-    // Without the image, the job is not stopped, and the node is not drained.
-    let error = lab.sh("server1", "! stead node drain -enable -self -move-volumes 2>&1");
-    assert!(error.contains("failed to pull web:1") && error.contains("has not started"), "{error}");
-    lab.sh("server9", &format!("stead image load web.tar; {PLUGIN}; systemctl restart stead"));
+    // The new host lacks the loaded image, so the move copies it.
+    lab.sh("server9", &format!("{PLUGIN}; systemctl restart stead"));
     lab.wait_for("server1", "stead volume move -dry-run limited server9");
     let error = lab.sh("server1", "! stead volume move -dry-run registered server9 2>&1");
     assert!(error.contains("/srv/registered does not exist"), "{error}");
