@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use stead_client::volume::host::teardown;
 use stead_config::Config;
 use stead_config::admin_socket::LOCK;
@@ -167,17 +167,42 @@ impl Former {
     }
 }
 
+/// Returns a directory that holds volumes or files of allocations.
+fn task_data(config: &Config) -> Option<String> {
+    let node = &config.client.as_ref()?.node;
+    let of_images = node.state_dir.join("image-volumes");
+    let dirs = [&node.dynamic_volumes.dir, &of_images, &node.alloc_dir];
+    let found = dirs.into_iter().find(|dir| restore::has_data(dir))?;
+    Some(found.display().to_string())
+}
+
+/// Whether the data directory is another machine's. A single server with data of tasks never counts
+/// as a copy: it may have moved here, and then no other machine has that data.
+fn is_copy(found: &InstalledState, config: &Config) -> anyhow::Result<bool> {
+    let Some(record) = MachineRecord::load(&config.data_dir) else { return Ok(false) };
+    let data = task_data(config);
+    if record.conflict().is_none() {
+        // The single server in an image starts before the first-boot script that joins.
+        let is_first_boot = found.enabled && record.adopted_in == Some(stead_driver::boot_id());
+        return Ok(is_first_boot && data.is_none() && is_solitary(config));
+    }
+    if let Some(dir) = data.filter(|_| record.refusal.is_none() && is_solitary(config)) {
+        bail!(
+            "nothing was changed, because this host has a single server from another machine, with \
+             data in {dir}\nhint: if the server has moved here, run `sudo stead node take-over`; if \
+             this is a copy, run `sudo stead setup -remove -purge`, which keeps volumes; then \
+             repeat this command"
+        );
+    }
+    Ok(true)
+}
+
 fn classify(
     found: &InstalledState,
     config: &Config,
     joins_as_server: bool,
 ) -> anyhow::Result<Option<Kind>> {
-    // The single server in an image starts before the first-boot script that joins.
-    let is_image = |record: &MachineRecord| {
-        found.enabled && record.adopted_in == Some(stead_driver::boot_id()) && is_solitary(config)
-    };
-    let record = MachineRecord::load(&config.data_dir);
-    if record.is_some_and(|record| record.conflict().is_some() || is_image(&record)) {
+    if is_copy(found, config)? {
         return Ok(Some(Kind::Copy));
     }
     let is_installed = found.config.is_some() || config.data_dir.join("server").exists();
@@ -186,6 +211,10 @@ fn classify(
         return Ok(None);
     }
     let mut data = restore::agent_data(&config.data_dir, &BTreeSet::new());
+    if data.is_empty() {
+        // The configuration may name other directories.
+        data.extend(task_data(config));
+    }
     if !is_solitary(config) {
         data.push("other nodes or servers".to_owned());
     }

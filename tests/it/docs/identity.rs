@@ -158,6 +158,24 @@ fn an_image_on_which_setup_ran_joins_as_a_new_node() {
 }
 
 #[test]
+fn a_moved_single_server_joins_with_its_volume_in_its_first_boot() {
+    let Some(lab) = cluster(&[("server9", 9), ("client1", 11)]) else { return };
+    lab.sh("server9", &format!("{SETUP}; stead operator join-token -listen 10.0.0.9 >token"));
+    let join = format!("{SETUP} -join 10.0.0.9 -token $(<token)");
+    run_database(&lab, "server1");
+    let id = lab.sh("server1", "cat /var/lib/stead/client/client-id");
+    lab.sh("server1", &format!("{POWER_OFF}; {SAVE_DISK}"));
+    lab.sh("client1", &format!(r"{LOAD_DISK}; sed -i 's/10\.0\.0\.1/&1/' /etc/stead/*.hcl"));
+    fails(&lab, "client1", &join, "stead node take-over");
+    lab.sh("client1", "systemctl start stead");
+    fails(&lab, "client1", &join, "has a cluster with data");
+
+    lab.sh("client1", &format!("systemctl stop stead; {join}"));
+    lab.wait_for("server9", &format!("stead node status -verbose | grep '{}.*ready'", id.trim()));
+    lab.sh("client1", "grep kept /var/lib/stead/host_volumes/*/row");
+}
+
+#[test]
 fn a_server_or_node_with_a_volume_is_removed_only_on_request_and_can_return() {
     let Some(lab) = cluster(&[("server2", 2)]) else { return };
     lab.sh("server2", &format!("{JOIN} -server -client"));
