@@ -368,7 +368,8 @@ pub(crate) fn upstream(
         let remote =
             RemoteUpstream::new(ServerPicker::Any(any)).with_registration(cluster.registration());
         let (raft, uses_peers) = (server.raft().clone(), watch::Sender::new(false));
-        return Ok(Arc::new(PeerFallback { raft, local, remote, addresses, uses_peers }));
+        let stored = cluster.servers.clone();
+        return Ok(Arc::new(PeerFallback { raft, local, remote, addresses, stored, uses_peers }));
     }
     let cluster =
         cluster.context("failed to connect to the servers: RPC requires TLS certificates")?;

@@ -34,21 +34,37 @@ pub(super) struct PeerFallback {
     pub remote: RemoteUpstream,
     /// The addresses that `remote` dials.
     pub addresses: ServerAddresses,
+    /// The server's stored peers, which the survivor of a forced recovery updates.
+    pub stored: ServerAddresses,
     pub uses_peers: watch::Sender<bool>,
 }
 
 impl PeerFallback {
     fn select(&self) {
         let is_out = self.raft.is_outcast() || self.raft.is_refused();
+        if is_out {
+            self.add_addresses();
+        }
         if is_out == *self.uses_peers.borrow() {
             return;
         }
         if is_out {
             tracing::warn!("this server is out of the cluster, so its node uses the other servers");
-            let others = self.raft.members().into_iter().filter(|it| it.id != self.raft.id());
-            self.addresses.set(others.map(|it| it.member.address).collect());
         }
         self.uses_peers.send_replace(is_out);
+    }
+
+    /// Adds the known peers to the addresses that heartbeats have advertised.
+    fn add_addresses(&self) {
+        let others = self.raft.members().into_iter().filter(|it| it.id != self.raft.id());
+        let others = others.map(|it| it.member.address);
+        let mut all = self.addresses.advertised();
+        for address in self.stored.advertised().into_iter().chain(others) {
+            if !all.contains(&address) {
+                all.push(address);
+            }
+        }
+        self.addresses.set(all);
     }
 
     /// Makes a call that fails when the selection changes, so that a blocking query is repeated.

@@ -3,7 +3,7 @@
 //!
 //! After a forced recovery (`recovery.rs`), the surviving server rejects the removed ones. If they
 //! return, they may form a majority of their old membership and run the same jobs in a second
-//! cluster. So the survivor fences them when they call. The fence persists until the server follows
+//! cluster. So the survivor fences them at any contact. The fence persists until the server follows
 //! a leader whose membership does not include the server that fenced it.
 //!
 //! A server whose log diverges from the leader's (`net/divergence.rs`) is also fenced, until its

@@ -17,6 +17,7 @@ use stead_sys::tasks::CancellationToken;
 use super::bootstrap_expect::{BootstrapDecision, BootstrapState, PeerHello};
 use super::keys::ClusterKeys;
 use super::local_server::LocalServer;
+use super::recovery_notice;
 use crate::RpcError;
 use crate::rpc::server_addresses::ServerAddresses;
 
@@ -37,7 +38,7 @@ pub(super) struct Bootstrapper {
     local: LocalServer,
     keys: ClusterKeys,
     /// Peer addresses, stored outside the Raft directory so that they survive its loss.
-    peer_addresses: ServerAddresses,
+    pub(super) peer_addresses: ServerAddresses,
     /// Addresses at which discovery starts. Never held across an await.
     seeds: Arc<Mutex<Vec<String>>>,
 }
@@ -104,12 +105,13 @@ impl Bootstrapper {
                  in their data directories"
             );
         }
+        let notices = Box::pin(recovery_notice::announce(&self.local, &self.peer_addresses));
         tokio::select! {
             biased;
             () = stop.cancelled() => {}
             // Cancel-safe: these loops only read and send queries.
             () = self.detect_removal() => {}
-            () = self.persist_peers() => {}
+            ((), ()) = futures::future::join(self.persist_peers(), notices) => {}
         }
     }
 
@@ -261,7 +263,8 @@ impl Bootstrapper {
             let (own, others): (Vec<_>, Vec<_>) =
                 members.borrow_and_update().iter().cloned().partition(|server| server.id == id);
             self.record_acl();
-            if !own.is_empty() {
+            // The membership of a fenced server is outdated.
+            if !own.is_empty() && !self.local.raft.is_outcast() {
                 self.peer_addresses
                     .set(others.into_iter().map(|server| server.member.address).collect());
             }

@@ -9,7 +9,7 @@
 //! - `server_health`: health reports and the leader's probes.
 //! - `connectivity`: probes of the links between servers. `links` decides which server should lead.
 //! - `resize`: changes between one and three voters.
-//! - `recovery_check`: safety checks around a forced recovery.
+//! - `recovery_check`: safety checks around a forced recovery. `recovery_notice` announces it.
 //! - `protocol`: paths and timeouts of the RPCs.
 
 mod admission;
@@ -22,6 +22,7 @@ mod local_server;
 mod protocol;
 mod reconnect;
 pub mod recovery_check;
+mod recovery_notice;
 mod resize;
 mod server_health;
 
@@ -118,6 +119,11 @@ impl Membership {
                 let addresses = serde_json::from_slice(body).map_err(invalid)?;
                 let unreached = connectivity::unreached(&self.local, &addresses).await;
                 serde_json::to_vec(&(self.local.raft.id(), unreached))
+            }
+            protocol::RECOVERED_PATH => {
+                let notice = serde_json::from_slice(body).map_err(invalid)?;
+                recovery_notice::accept(&self.local, &self.bootstrapper.peer_addresses, notice);
+                serde_json::to_vec(&())
             }
             IDENTIFY_PATH => serde_json::to_vec(&self.local.hello()),
             _ => {

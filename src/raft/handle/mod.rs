@@ -2,7 +2,7 @@
 
 pub(crate) mod open;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,7 +22,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::config::Timing;
 use super::disk_space::DiskSpace;
 use super::error::{OpenError, ProposeError, RpcError};
-use super::fencing::Fence;
+use super::fencing::{Fence, FenceReason};
 use super::leadership::Leadership;
 use super::log::{DiskState, LogStore};
 use super::members::{self, MemberChange, MemberStatus, MembershipError, Progress};
@@ -166,6 +166,18 @@ impl RaftHandle {
     /// Returns whether this server is fenced.
     pub fn is_outcast(&self) -> bool {
         self.inner.fence.reason().is_some()
+    }
+
+    /// Returns the servers that forced recoveries on this server removed, and that must be fenced.
+    pub fn removed_by_recovery(&self) -> &BTreeSet<u64> {
+        &self.inner.log.removed_peers().fenced
+    }
+
+    /// Fences this server, which a forced recovery on `survivor` removed. An earlier fence stays.
+    pub fn fence_as_removed(&self, survivor: u64) {
+        if !self.is_outcast() {
+            self.inner.fence.set(survivor, FenceReason::Recovered);
+        }
     }
 
     /// Completes when [`RaftHandle::is_lost`] becomes true.

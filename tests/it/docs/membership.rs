@@ -64,6 +64,37 @@ fn old_servers_return_without_the_server_that_they_joined() {
 }
 
 #[test]
+fn two_old_servers_are_fenced_by_a_survivor_with_a_new_address() {
+    let Some(lab) = three_servers() else { return };
+    let old = ["server2", "server3"];
+    run_sleeper(&lab, "server3");
+    for host in old {
+        lab.sh(host, "systemctl stop stead");
+    }
+    let write = "(stead var put -force probe k=v 2>&1 || true)";
+    lab.wait_for("server1", &format!("{write} | grep 'voting servers must be reachable'"));
+    lab.follow(RECOVERY, "Recover from quorum loss");
+    let change_address = r#"systemctl stop stead
+        ip -4 addr flush dev eth0; ip addr add 10.0.0.9/24 dev eth0
+        ip route replace default via 10.0.0.254
+        sed -i -E '/bind_addr|rpc/ s/"10\.0\.0\.1/"10.0.0.9/' /etc/stead/*.hcl
+        systemctl start stead"#;
+    lab.sh("server1", change_address);
+    lab.wait_for("server1", "stead job stop -detach sleeper");
+
+    for host in old {
+        lab.sh(host, "systemctl start stead");
+    }
+    for host in old {
+        lab.wait_for(host, &format!("{write} | grep 'removed by a forced recovery'"));
+    }
+    lab.wait_for("server3", "[ -z \"$(pgrep -x sleep)\" ]");
+    // The notices do not fence the new server at the same address.
+    lab.follow(RECOVERY, "Bring back an old server");
+    assert_eq!(lab.sh("server3", "stead var get -item album photos"), "1");
+}
+
+#[test]
 fn a_failed_join_names_its_cause_and_changes_nothing() {
     let Some(lab) = installed(&SERVERS) else { return };
     lab.sh("server3", "stead setup -yes; stead operator join-token >foreign");
