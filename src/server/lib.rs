@@ -17,6 +17,7 @@
 //! - `secrets/`: the keyring for variables and workload identities.
 //! - `consul/`: the built-in catalog and keys that stand in for Consul.
 //! - `lease/`: refuses changes to the jobs and volumes that an operation on data holds.
+//! - `delays.rs`: keeps the length of delays and locks across jumps of the clock and elections.
 //! - `management_token.rs`: the derived management token and its file.
 //! - `node_calls.rs`: calls about storage between the leader and the nodes.
 //! - `restore.rs`: replaces the state with a snapshot while the loops are paused.
@@ -37,6 +38,7 @@
 
 mod config;
 pub mod consul;
+pub mod delays;
 pub mod dispatch;
 mod endpoint;
 mod error;
@@ -167,6 +169,7 @@ impl Server {
         };
         let server = Self { inner: Arc::new(inner), holder: None };
         let tasks = &server.inner.tasks;
+        tasks.spawn("clock jumps", delays::follow_jumps(server.clone(), tasks.stop_token()));
         tasks.spawn(
             "leader",
             leader::watch_leadership(server.clone(), pause_requests, tasks.stop_token()),

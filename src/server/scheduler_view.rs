@@ -20,7 +20,7 @@ pub(crate) struct SchedulerView(pub(crate) Arc<State>, pub(crate) bool);
 
 impl Lookup for SchedulerView {
     fn corrected(&self, time: Timestamp) -> Timestamp {
-        Timestamp(stead_sys::cluster_clock::lead().corrected(time.0))
+        crate::delays::corrected(&stead_sys::cluster_clock::lead(), time)
     }
 
     fn node(&self, id: &NodeId) -> Option<Arc<Node>> {

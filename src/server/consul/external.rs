@@ -39,7 +39,7 @@ pub fn external_nodes(state: &State, now: Timestamp) -> (Vec<ExternalNode>, Opti
 fn corrected(mut node: ExternalNode, timeline: &Timeline) -> ExternalNode {
     if timeline.last_jump().is_some() {
         for check in node.checks.values_mut() {
-            check.reported_at = Timestamp(timeline.corrected(check.reported_at.0));
+            check.reported_at = crate::delays::corrected(timeline, check.reported_at);
         }
     }
     node

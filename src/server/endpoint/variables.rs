@@ -10,7 +10,7 @@ use stead_state::{Operation, Reply, RowTable, State};
 use stead_sys::{cluster_clock, error};
 
 use crate::secrets::{KeyringError, validate};
-use crate::{Proposed, Server, ServerError};
+use crate::{Proposed, Server, ServerError, delays};
 
 /// A request to write a variable.
 #[derive(Debug, Clone, Default)]
@@ -145,7 +145,12 @@ impl Server {
         let Some(lock) = &variable.metadata.lock else { return Ok(()) };
         let timeline = cluster_clock::lead();
         let (now, end) = (Timestamp(timeline.now()), lock.until.0);
-        let until = Timestamp(timeline.deadline(end.saturating_sub(lock.ttl.0), end));
+        // A request can arrive between the election and `delays::take_over`.
+        let until = if self.is_leading() {
+            Timestamp(delays::deadline(&timeline, end.saturating_sub(lock.ttl.0), end))
+        } else {
+            now.plus(lock.ttl)
+        };
         let is_free = VariableLock { until, ..lock.clone() }.is_free_at(now);
         let operation = if is_free && now < lock.until {
             LockOperation::Release(lock.id.clone())

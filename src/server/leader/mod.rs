@@ -109,7 +109,7 @@ pub(crate) async fn watch_leadership(
 
 fn start_loops(server: &Server, term: u64, stop: &CancellationToken) -> TaskSet {
     stead_sys::metrics::increment("nomad.raft.state.leader", &[]);
-    stead_sys::cluster_clock::take_over();
+    crate::delays::take_over(&server.state());
     let tasks = TaskSet::new("leader", stop);
     let (evals, evals_in) = event_loop::mailbox();
     let (nodes, nodes_in) = event_loop::mailbox();

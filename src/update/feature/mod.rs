@@ -103,7 +103,7 @@ impl Updates {
 
 /// Converts the time of a past event to the current clock.
 fn corrected(time: Timestamp) -> Timestamp {
-    Timestamp(stead_sys::cluster_clock::lead().corrected(time.0))
+    stead_server::delays::corrected(&stead_sys::cluster_clock::lead(), time)
 }
 
 fn now() -> Timestamp {

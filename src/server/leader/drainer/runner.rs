@@ -89,7 +89,7 @@ fn draining(node: &Node, timeline: &Timeline) -> Option<Arc<Node>> {
     let mut strategy = node.drain_strategy.clone()?;
     let end = strategy.force_deadline.0;
     let start = end.saturating_sub(strategy.deadline.0);
-    strategy.force_deadline = Timestamp(timeline.deadline(start, end));
+    strategy.force_deadline = Timestamp(crate::delays::deadline(timeline, start, end));
     Some(Arc::new(Node { drain_strategy: Some(strategy), ..node.clone() }))
 }
 

@@ -261,7 +261,8 @@ impl EvalLoop {
 /// Returns the end of an evaluation's delay, by the clock of the loop.
 fn delayed_until(eval: &Evaluation) -> Option<Timestamp> {
     (!eval.wait_until.is_never()).then(|| {
-        let end = cluster_clock::lead().deadline(eval.create_time.0, eval.wait_until.0);
+        let end =
+            crate::delays::deadline(&cluster_clock::lead(), eval.create_time.0, eval.wait_until.0);
         event_loop::to_steady(Timestamp(end).plus(DELAY_MARGIN))
     })
 }

@@ -150,6 +150,20 @@ fn drains_and_locks_keep_their_deadlines() {
 }
 
 #[test]
+fn a_lock_outlasts_a_leader_whose_clock_was_behind() {
+    let Some(lan) = lan() else { return };
+    let mut server = start(&lan, "server", SERVER, -5);
+    server.wait_for_leader();
+    assert!(acquire(&server));
+    server.kill();
+    set_clock(&server, 0);
+    server.spawn();
+    server.wait_for_leader();
+    assert!(!acquire(&server), "the lock is still held");
+    eventually("the lock expires", || acquire(&server).then_some(()));
+}
+
+#[test]
 fn a_disconnected_allocation_is_lost_on_time() {
     let Some(lan) = lan() else { return };
     let server = start(&lan, "server", SERVER, 5);
