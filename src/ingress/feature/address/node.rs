@@ -34,6 +34,8 @@ pub(crate) struct Report {
     pub problem: Option<String>,
     /// The node's own addresses.
     pub addresses: Vec<IpAddr>,
+    /// Those of `addresses` on which the proxy does not listen.
+    pub closed: Vec<IpAddr>,
     /// The floating IPs on which the proxy accepts connections.
     pub floating: Vec<IpAddr>,
 }
@@ -103,8 +105,10 @@ pub(crate) async fn report(ingress: &Ingress, mut wanted: Vec<IpAddr>) -> NodeAp
         fail(ErrorKind::Internal, format!("failed to configure its addresses: {error}"))
     })?;
     addresses.retain(|address| !wanted.contains(address));
-    wanted.retain(|ip| bound.iter().flatten().all(|at| at.is_unspecified() || at == ip));
-    Ok(Report { problem: bound.err(), addresses, floating: wanted })
+    let is_open = |ip: &IpAddr| bound.iter().flatten().all(|at| at.is_unspecified() || at == ip);
+    let closed = addresses.iter().copied().filter(|ip| !is_open(ip)).collect();
+    wanted.retain(is_open);
+    Ok(Report { problem: bound.err(), addresses, closed, floating: wanted })
 }
 
 /// Returns the addresses of the entry points for HTTP and HTTPS, or the reason why they do not work.

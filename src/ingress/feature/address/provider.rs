@@ -89,7 +89,7 @@ impl Provider {
     /// Describes a healthy node that cannot take the address.
     pub(super) fn misfit(&self) -> &'static str {
         match self.kind {
-            Kind::Dns(_) => "it has no address like that in the record",
+            Kind::Dns(_) => "its entry points have no address like that in the record",
             Kind::Floating(_) => {
                 "it is no server of the project, or its entry points have another address"
             }

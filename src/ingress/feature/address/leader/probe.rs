@@ -76,6 +76,9 @@ impl Prober {
         }
         let stated = node.meta.get(PUBLIC_ADDRESS).into_iter().flat_map(|text| text.split(','));
         let stated = stated.filter_map(|text| text.trim().parse::<IpAddr>().ok());
+        // The operator may forward a stated address to the entry points.
+        let mut closed = report.closed;
+        closed.retain(|address| !stated.clone().any(|it| it == *address));
         Peer {
             id,
             name: node.name.clone(),
@@ -87,6 +90,7 @@ impl Prober {
             problem: report.problem,
             streak: now.saturating_duration_since(history.since),
             addresses: stated.chain(history.addresses.clone()).take(MAX_NODE_ADDRESSES).collect(),
+            closed,
             floating: report.floating,
         }
     }

@@ -39,6 +39,8 @@ pub(super) struct Peer {
     pub streak: Duration,
     /// Its last known addresses, the preferred ones first.
     pub addresses: Vec<IpAddr>,
+    /// Those of `addresses` on which its proxy does not listen.
+    pub closed: Vec<IpAddr>,
     /// The floating IPs on which it accepts connections.
     pub floating: Vec<IpAddr>,
 }
@@ -122,7 +124,9 @@ impl Ownership {
 
     /// Returns the values that point to `peer`. Empty if it lacks the first family.
     pub(super) fn values_for(&self, peer: &Peer) -> Vec<IpAddr> {
-        self.samples.iter().map_while(|sample| counterpart(*sample, &peer.addresses)).collect()
+        let mut open = peer.addresses.clone();
+        open.retain(|address| !peer.closed.contains(address));
+        self.samples.iter().map_while(|sample| counterpart(*sample, &open)).collect()
     }
 
     /// Returns the changes from `found` to `wanted`. With `rewrites`, correct values are included.

@@ -63,6 +63,17 @@ fn a_replacement_is_from_the_same_kind_of_network() {
     }
 }
 
+#[test]
+fn a_name_points_only_to_an_address_of_the_entry_points() {
+    let samples = ips("203.0.113.1").into_iter().collect();
+    let ownership = Ownership { samples, ..Ownership::default() };
+    for (closed, expected) in [("203.0.113.2", "203.0.113.3"), ("203.0.113.2 203.0.113.3", "")] {
+        let addresses = ips("10.0.0.2 203.0.113.2 203.0.113.3");
+        let peer = Peer { addresses, closed: ips(closed), ..Peer::default() };
+        assert_eq!(ownership.values_for(&peer), ips(expected));
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
