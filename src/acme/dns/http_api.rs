@@ -52,13 +52,14 @@ pub(super) async fn hetzner(
     let zone = &txt.zone.name;
     let name = txt.record.strip_suffix(zone.as_str()).and_then(|name| name.strip_suffix('.'));
     let mut body = json!({"records": [{"value": quoted(txt)}]});
-    // The TTL belongs to the whole record set, and the one at the apex has other users.
-    if change == Change::Add && name.is_some() {
+    let set = format!("zones/{zone}/rrsets/{}/TXT", name.unwrap_or("@"));
+    // The TTL belongs to the whole record set, and the one at the apex has other users. Hetzner
+    // rejects a TTL that differs from that of an existing set.
+    if change == Change::Add && name.is_some() && api.call(Method::GET, &set, None).await.is_err() {
         body["ttl"] = TTL.into();
     }
     let verb = if change == Change::Add { "add_records" } else { "remove_records" };
-    let path = format!("zones/{zone}/rrsets/{}/TXT/actions/{verb}", name.unwrap_or("@"));
-    api.hetzner_action(&path, body).await
+    api.hetzner_action(&format!("{set}/actions/{verb}"), body).await
 }
 
 fn quoted(txt: &Txt<'_>) -> String {

@@ -19,6 +19,8 @@ use crate::STEAD;
 const TSIG_SECRET: &str = "dHNpZy1zZWNyZXQtb2YtdGhpcnR5LXR3by1ieXRlcyE=";
 const TOKEN: &str = "s3cret-token";
 const API: &str = "127.0.0.1:8100";
+/// A record set that another ACME client left at Hetzner.
+const LEFTOVER: &str = "_acme-challenge.old";
 const ZONES: [&str; 4] = ["example.com", "example.edu", "example.net", "example.org"];
 
 /// Starts Knot on loopback, and writes the script `update.sh`, which changes its TXT records.
@@ -65,8 +67,8 @@ struct FakeApi {
     script: PathBuf,
     /// Cloudflare's records, by ID.
     records: Mutex<BTreeMap<String, Value>>,
-    /// Hetzner's change, which takes effect when its action is polled.
-    action: Mutex<Option<(&'static str, String, Value)>>,
+    /// Hetzner's changes, which take effect when an action is polled.
+    actions: Mutex<Vec<(&'static str, String, Value)>>,
 }
 
 impl FakeApi {
@@ -103,24 +105,33 @@ impl FakeApi {
             return Some(success(json!({"id": id})));
         }
         if request == "GET /hetzner/actions/7" {
-            let (verb, name, value) = self.action.lock().unwrap().take()?;
-            self.update(verb, &name, &value);
+            let actions = std::mem::take(&mut *self.actions.lock().unwrap());
+            for (verb, name, value) in actions {
+                self.update(verb, &name, &value);
+            }
             return Some(json!({"action": {"id": 7, "status": "success", "error": null}}));
+        }
+        if request == format!("GET /hetzner/zones/example.org/rrsets/{LEFTOVER}/TXT") {
+            return Some(json!({"rrset": {"name": LEFTOVER, "type": "TXT", "ttl": 300}}));
         }
         let rest = request.strip_prefix("POST /hetzner/zones/example.org/rrsets/")?;
         let (name, verb) = match rest.split_once("/TXT/actions/")? {
+            (LEFTOVER, "add_records") if body["ttl"].as_u64().is_some_and(|ttl| ttl != 300) => {
+                return None;
+            }
+            (LEFTOVER, "add_records") => (LEFTOVER, "present"),
             (name, "add_records") if body["ttl"].as_u64() >= Some(60) => (name, "present"),
             (name, "remove_records") => (name, "cleanup"),
             _ => return None,
         };
         let value = body["records"][0]["value"].take();
-        *self.action.lock().unwrap() = Some((verb, format!("{name}.example.org"), value));
+        self.actions.lock().unwrap().push((verb, format!("{name}.example.org"), value));
         Some(json!({"action": {"id": 7, "status": "running", "error": null}}))
     }
 
     /// Serves until the returned runtime is dropped.
     fn start(script: PathBuf) -> tokio::runtime::Runtime {
-        let api = Arc::new(Self { script, records: Mutex::default(), action: Mutex::default() });
+        let api = Arc::new(Self { script, records: Mutex::default(), actions: Mutex::default() });
         let handle = |State(api): State<Arc<Self>>,
                       method: Method,
                       uri: Uri,
@@ -210,7 +221,13 @@ fn each_provider_proves_a_name_and_removes_its_record() {
             return;
         };
         configure(it, &(pebble.agent_config() + &zones_config(dir.path())));
-        let good = ["example.com", "*.example.net", "a.example.org", "delegated.example.edu"];
+        let good = [
+            "example.com",
+            "*.example.net",
+            "a.example.org",
+            "old.example.org",
+            "delegated.example.edu",
+        ];
         route(it, "good", &[&good[..], &["a.example.com", "b.example.com"]].concat());
         let bad = [
             ("a.wrong.example.com", "rejected the update"),
@@ -232,7 +249,7 @@ fn each_provider_proves_a_name_and_removes_its_record() {
         for (name, cause) in bad {
             await_failure(it, name, cause);
         }
-        assert_eq!(pebble.orders(), 8, "a and b share the wildcard");
+        assert_eq!(pebble.orders(), 9, "a and b share the wildcard");
         let shown = it.agent.api("/v1/agent/self").to_string()
             + &it.agent.ok(&["ingress", "cert", "list"])
             + &it.agent.log();
