@@ -6,8 +6,9 @@ use bytes::Bytes;
 use http::Method;
 use serde_json::{Value, json};
 use stead_backup::request::{Options, Request};
+use stead_model::volume_claim::VolumeClaim;
 use stead_sys::clock;
-use stead_view::{Failover, FailoverRequest, Move, RestoreRequest};
+use stead_view::{Allocation, Failover, FailoverRequest, Move, RestorePlan, RestoreRequest};
 
 use crate::backup::progress::Progress;
 use crate::backup::{operation, restore, time_and_age};
@@ -15,7 +16,7 @@ use crate::client::Client;
 use crate::exit::{Failure, Outcome};
 use crate::moves::{INTERRUPTED_EXIT_CODE, POLL_INTERVAL, UNHEALTHY_EXIT_CODE};
 use crate::output_format::OutputFormat;
-use crate::request::{decode, failed, put};
+use crate::request::{decode, failed, get, put};
 use crate::{format, output, resolve};
 
 const PATH: &str = "/v1/failovers";
@@ -208,17 +209,26 @@ fn result(it: &Failover) -> Outcome {
 async fn from_backup(
     args: &Args,
     client: &Client,
-    request: FailoverRequest,
+    mut request: FailoverRequest,
     offer: &Failover,
 ) -> Outcome {
     let Failover { from, from_id, error, .. } = offer;
     let (to, mut options) = (args.restore_to.as_ref().unwrap_or(&offer.to), Options::default());
+    if to.is_empty() {
+        let text = format!("Node {from} is down, {error}, and no node can receive a backup");
+        return Err(Failure::new(text).hint("another node must be ready and eligible"));
+    }
     options.to.clone_from(to);
+    request.from.clone_from(from_id);
     let (namespace, job) = (request.namespace.clone(), request.job.clone());
     // Until the node is purged, only a restore beside the original can be planned.
     let subject =
         RestoreRequest { namespace, job, beside: true, dry_run: true, ..RestoreRequest::default() };
     let mut order = Request { subject, options };
+    // The other instances have lost nothing, and must keep their data.
+    if uses_other_nodes(client, &request).await? {
+        order.subject.node.clone_from(from);
+    }
     let backup = restore::send(client, &order, false).await.map_err(|failure| {
         let text = format!(
             "Node {from} is down, {error}, and no backup can be restored\n{}",
@@ -226,15 +236,7 @@ async fn from_backup(
         );
         Failure::new(text).hint(format!("the job starts again when {from} returns"))
     })?;
-    let rows = [
-        ("Backup", backup.backup_id.clone()),
-        ("To", to.clone()),
-        ("Lost Writes", format!("all since {}", time_and_age(backup.backup_time))),
-    ];
-    output::note(format!(
-        "Node {from} is down, and {error}. The latest backup:\n{}",
-        output::pairs(&rows)
-    ));
+    print_offer(client, offer, &backup, to).await;
     if args.dry_run {
         args.format.render(&json!(offer))?.into_iter().for_each(output::line);
         return Ok(0);
@@ -257,9 +259,44 @@ async fn from_backup(
         dry_run: false,
         ..order.subject
     };
-    let started = restore::send(client, &order, false).await?;
-    for warning in &started.warnings {
+    let started = restore::send(client, &order, false).await.inspect_err(|_| {
+        output::note(format!(
+            "Node {from} was purged; it registers again with its data if it returns"
+        ));
+    })?;
+    for warning in started.warnings.iter().filter(|it| !backup.warnings.contains(it)) {
         output::note(format!("warning: {warning}"));
     }
     restore::finish(client, started, args.detach, &args.format).await
+}
+
+/// Returns whether the job has data or allocations on a node other than the ID `request.from`.
+async fn uses_other_nodes(client: &Client, request: &FailoverRequest) -> Result<bool, Failure> {
+    let job = resolve::JobRef { namespace: request.namespace.clone(), id: request.job.clone() };
+    let claims: Vec<VolumeClaim> =
+        get(client, &job.path("/volume-claims"), &job.query(), CONTEXT).await?;
+    let allocs: Vec<Allocation> =
+        get(client, &job.path("/allocations"), &job.query(), CONTEXT).await?;
+    let claimed = claims.iter().filter(|it| !it.released).map(|it| it.node_id.as_str());
+    let used = allocs.iter().filter(|it| it.is_active()).map(|it| it.node_id.as_str());
+    Ok(claimed.chain(used).any(|id| !id.is_empty() && id != request.from))
+}
+
+async fn print_offer(client: &Client, offer: &Failover, backup: &RestorePlan, to: &str) {
+    let Failover { from, from_id, error, .. } = offer;
+    let names: Vec<&str> = backup.volumes.iter().map(|it| it.name.as_str()).collect();
+    let rows = output::pairs(&[
+        ("Backup", backup.backup_id.clone()),
+        ("Data", format::or_none(&names.join(", "))),
+        ("To", to.to_owned()),
+        ("Lost Writes", format!("all since {}", time_and_age(backup.backup_time))),
+    ]);
+    output::note(format!("Node {from} is down, and {error}. The latest backup:\n{rows}"));
+    for warning in &backup.warnings {
+        output::note(format!("warning: {warning}"));
+    }
+    let nodes = crate::node::data::list(client).await;
+    if let Some(held) = nodes.iter().find(|it| it.node_id.as_str() == from_id.as_str()) {
+        output::note(format!("note: {}; only those of this job are restored", held.summary()));
+    }
 }

@@ -177,6 +177,7 @@ fn without_a_copy_the_latest_backup_is_offered() {
         offer.contains("Lost Writes = all since") && offer.contains("-allow-backup"),
         "{offer}"
     );
+    assert!(offer.contains("only those of this job are restored"), "{offer}");
     lab.server().wait_for_nodes("down", 1);
     lab.server().ok(&["job", "failover", "-yes", "-allow-backup", "app"]);
     lab.nodes[1].spawn();
@@ -275,4 +276,26 @@ fn the_newest_backup_is_restored_while_the_old_node_is_down() {
     fs::write(&file, "damaged").unwrap();
     lab.server().ok(&["backup", "restore", "-yes", "-job", "app"]);
     assert_eq!((node_of(&lab, "app"), current(&lab, "file").as_str()), (2, "newest"));
+}
+
+#[test]
+fn the_offered_backup_spares_the_data_on_other_nodes() {
+    let Some(mut lab) = start(&app("", "", WRITER)) else { return };
+    let tie = format!(
+        "constraint {{\nattribute = \"${{node.unique.name}}\"\nvalue = \"{}\"\n}}",
+        lab.name(2)
+    );
+    let other = job("app", &tie, "volumes = [\"other:/data\"]", "", WRITER);
+    let group = other.split_once('\n').unwrap().1.replace("group \"g\"", "group \"h\"");
+    let both = format!("{}{group}", app("", "", WRITER).strip_suffix('}').unwrap());
+    lab.server().ok(&["job", "run", &lab.server().job("app.hcl", &both)]);
+    lab.server().ok(&["backup", "init", lab.server().dir().join("repository").to_str().unwrap()]);
+    let file = only_copy(&lab, "other", 2).join("file");
+    fs::write(&file, "newer").unwrap();
+    lab.nodes[1].kill();
+    lab.server().wait_for_nodes("down", 1);
+    lab.server().ok(&["job", "failover", "-yes", "-allow-backup", "app"]);
+    assert_eq!(fs::read_to_string(file).unwrap(), "newer");
+    lab.nodes[1].spawn();
+    lab.server().wait_for_nodes("ready", 3);
 }
