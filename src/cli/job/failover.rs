@@ -8,7 +8,9 @@ use serde_json::{Value, json};
 use stead_backup::request::{Options, Request};
 use stead_model::volume_claim::VolumeClaim;
 use stead_sys::clock;
-use stead_view::{Allocation, Failover, FailoverRequest, Move, RestorePlan, RestoreRequest};
+use stead_view::{
+    Allocation, Failover, FailoverRequest, Move, RestorePlan, RestoreRequest, Standby,
+};
 
 use crate::backup::progress::Progress;
 use crate::backup::{operation, restore, time_and_age};
@@ -16,7 +18,7 @@ use crate::client::Client;
 use crate::exit::{Failure, Outcome};
 use crate::moves::{INTERRUPTED_EXIT_CODE, POLL_INTERVAL, UNHEALTHY_EXIT_CODE};
 use crate::output_format::OutputFormat;
-use crate::request::{decode, failed, get, put};
+use crate::request::{decode, failed, get, put, try_get};
 use crate::{format, output, resolve};
 
 const PATH: &str = "/v1/failovers";
@@ -24,6 +26,8 @@ const CONTEXT: &str = "Error starting the failover";
 const CONTINUES: &str = "the failover continues; `stead operation list` shows it";
 /// Time for an election, and for the new leader to mark a node down.
 const OUTAGE_TIMEOUT: Duration = Duration::from_mins(2);
+/// Time for the lease of a node that is down to expire, and for the leader to start the failover.
+const TRIGGER_TIMEOUT: Duration = Duration::from_secs(45);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Start a job or a project from its standby copy
@@ -143,6 +147,40 @@ async fn poll(client: &Client, id: &str) -> Result<Failover, Failure> {
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Waits for an automatic failover that is due, or that has begun since the job had the copies
+/// `before`. Returns false if there is none, and fails unless it succeeds.
+pub(crate) async fn await_automatic(
+    client: &Client,
+    job: &resolve::JobRef,
+    before: &[Standby],
+) -> Result<bool, Failure> {
+    let Some(old) = before.iter().find(|it| it.is_automatic) else { return Ok(false) };
+    let started = clock::monotonic();
+    loop {
+        let copies = super::standby::of_job(client, job).await;
+        let Some(now) = copies.iter().find(|it| it.id == old.id) else { return Ok(false) };
+        if now.source != old.source || now.status == Standby::FAILING_OVER {
+            break;
+        }
+        let is_due = now.status == Standby::SOURCE_LOST && now.age_millis.is_some();
+        if !is_due || started.elapsed() > TRIGGER_TIMEOUT {
+            return Ok(false);
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+    let all: Vec<Failover> = try_get(client, PATH, &[]).await.unwrap_or_default();
+    let own = all.iter().rfind(|it| it.namespace == old.namespace && it.jobs.contains(&job.id));
+    let Some(own) = own else { return Ok(false) };
+    output::note(format!("Waiting for the failover from {} to {}", own.from, own.to));
+    let ended = poll(client, &own.id).await?;
+    print_warnings(&ended, &[]);
+    result(&ended)?;
+    if !ended.lossless {
+        output::note(format!("warning: {} of writes are lost", lost_time(&ended)));
+    }
+    Ok(true)
 }
 
 fn lost_time(it: &Failover) -> String {

@@ -5,7 +5,7 @@ mod check;
 mod deployments;
 mod dispatch;
 mod eval;
-mod failover;
+pub(super) mod failover;
 pub(super) mod init;
 pub(super) mod inspect;
 pub(super) mod launches;

@@ -61,7 +61,7 @@ fn query(job: &JobRef) -> [(&str, &str); 2] {
 }
 
 /// Nomad's servers and earlier releases lack the route.
-async fn of_job(client: &Client, job: &JobRef) -> Vec<Standby> {
+pub(crate) async fn of_job(client: &Client, job: &JobRef) -> Vec<Standby> {
     try_get(client, PATH, &query(job)).await.unwrap_or_default()
 }
 

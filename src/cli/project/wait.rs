@@ -9,6 +9,7 @@ use stead_model::container::{Container, Health, State};
 use super::Record;
 use crate::compose::{check_routes, find_containers};
 use crate::exit::Failure;
+use crate::job::{failover, standby};
 use crate::monitor;
 
 /// Restarts during the wait that count as a crash loop. Apps exit while their database starts.
@@ -27,7 +28,11 @@ pub(super) async fn stopped(record: Record<'_>) -> Result<(), Failure> {
 pub(crate) async fn up(record: Record<'_>, applied: &Applied) -> Result<(), Failure> {
     let deployed = async {
         let id = &applied.eval_id;
-        if !id.is_empty() && monitor::evaluation(record.client, id, false).await? != 0 {
+        let copies = standby::of_job(record.client, record.job).await;
+        if !id.is_empty()
+            && monitor::evaluation(record.client, id, false).await? != 0
+            && !Box::pin(failover::await_automatic(record.client, record.job, &copies)).await?
+        {
             return Err(failure(record, "The services did not come up"));
         }
         until(record, is_up).await

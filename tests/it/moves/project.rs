@@ -135,3 +135,30 @@ fn a_project_with_only_bind_mounts_keeps_its_copy_and_its_node_while_down() {
     let trash = lab.sh("server1", "stead trash list");
     assert!(!trash.contains("standby copy"), "{trash}");
 }
+
+#[test]
+fn a_stopped_project_starts_after_a_planned_and_an_automatic_failover() {
+    if !require_root() {
+        return;
+    }
+    let lab = with_standby(&format!("\nx-stead-failover: auto{PROJECT}"));
+    lab.sh("server1", "stead project stop site");
+    lab.wait_for("server1", "stead job failover -dry-run site");
+    lab.sh("server1", "stead job failover -yes site; stead project start site");
+    assert_eq!(lab.sh("server9", "cat /srv/site/files/starts"), "old\nold\n");
+    lab.sh("server9", "cmp compose.yaml /srv/site/compose.yaml");
+    lab.sh("server1", "stead backup init -no-backup /root/backup; stead backup run");
+
+    await_standby(&lab);
+    lab.sh("server1", "stead project stop site");
+    lose_server9(&lab);
+    let printed = lab.sh("server1", "stead project start site 2>&1");
+    assert!(printed.contains("of writes are lost"), "{printed}");
+    assert_eq!(lab.sh("server1", "cat /srv/site/files/starts"), "old\nold\nold\n");
+}
+
+/// Stops the agent that has no vote.
+fn lose_server9(lab: &Machines) {
+    lab.sh("server9", "systemctl stop stead");
+    lab.wait_for("server1", "stead node status | grep server9 | grep -w down");
+}
