@@ -24,6 +24,7 @@ use super::{progress, pull, resources, summary};
 use crate::client::Client;
 use crate::connection::{self, Connection};
 use crate::exit::{Failure, Outcome};
+use crate::job::standby;
 use crate::monitor;
 use crate::output::{self, row, table};
 use crate::project::Record;
@@ -157,7 +158,11 @@ pub(super) async fn bring_up(
         // The services are up, even if the token may not read logs.
         drop(Box::pin(super::foreground::print_completed(&up, connection)).await);
     }
-    if launch.is_quiet { Ok(0) } else { summary::print(&up.client, &up.job, &up.plan).await }
+    if launch.is_quiet {
+        return Ok(0);
+    }
+    standby::print_notes(&up.client, &up.job).await;
+    summary::print(&up.client, &up.job, &up.plan).await
 }
 
 /// Submits the project. Returns `None` in a dry run. For `reruns`, see [`Choices::caller_reruns`].
@@ -195,6 +200,9 @@ pub(super) async fn submit<'a>(
     launch.check_docker_data(&client, project, &plan).await?;
     Box::pin(plan.check_subnets(&client)).await.map_err(failure)?;
     warn_about_remote_binds(project, &plan, &request, &client);
+    if request.preferred_node != plan.options.node {
+        standby::warn_about_files(&client, &job).await;
+    }
     review(launch, files, &plan)?;
     if files.is_dry_run() {
         return Ok(None);

@@ -80,6 +80,28 @@ pub(crate) async fn print_notes(client: &Client, job: &JobRef) {
     }
 }
 
+/// Warns that a project with a copy is deployed from files that are not on its node.
+pub(crate) async fn warn_about_files(client: &Client, job: &JobRef) {
+    if let Some(Standby { source, .. }) = of_job(client, job).await.first() {
+        output::note(format!(
+            "warning: this command does not change the project's files on {source}, which a failover \
+             takes along\nhint: copy your changes to {source}, or `stead compose up` there reverts them"
+        ));
+    }
+}
+
+/// Warns about the copies on a node that no longer accepts allocations.
+pub(crate) async fn warn_about_drain(client: &Client, node: &str) {
+    let all: Vec<Standby> = try_get(client, PATH, &[("namespace", "*")]).await.unwrap_or_default();
+    for copy in all.iter().filter(|it| it.node == node) {
+        output::note(format!(
+            "warning: {node} is the standby of job {}, which cannot fail over until another node has \
+             a copy; hint: see `stead job standby`",
+            copy.job
+        ));
+    }
+}
+
 fn list(copies: &[Standby]) -> String {
     if copies.is_empty() {
         return "No standby copies".to_owned();

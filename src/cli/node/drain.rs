@@ -98,6 +98,9 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         let moved = moves::evacuate(&client, &id, args.to.as_deref().unwrap_or_default()).await;
         moved.inspect_err(|_| output::note("The drain has not started"))?;
     }
+    if args.enable {
+        crate::job::standby::warn_about_drain(&client, &node.name).await;
+    }
     let path = format!("/v1/node/{}/drain", escape(&id));
     put(&client, &path, &[], &body, "Error updating drain specification").await?;
     if args.enable && super::is_last_eligible(&client, &id).await {

@@ -114,6 +114,9 @@ fn a_failback_brings_read_only_mounts_and_spares_those_of_the_host() {
     lab.sh("server1", "echo '# edited' >>/srv/site/compose.yaml");
     lab.wait_for("server1", "stead job failover -dry-run site 2>&1 | grep 'compose.yaml differs'");
     lab.sh("server9", "echo new | tee /srv/site/app.conf /srv/pages/index");
+    lab.sh("server9", "cd /srv/site; stead compose up -detach");
+    await_standby(&lab);
+    lab.wait_for("server1", "stead job failover -dry-run site");
     lab.sh("server1", "stead job failover -yes site");
     assert_eq!(lab.sh("server1", "cd /srv; cat site/app.conf pages/index host"), "new\nnew\nold\n");
 }
@@ -161,4 +164,35 @@ fn a_stopped_project_starts_after_a_planned_and_an_automatic_failover() {
 fn lose_server9(lab: &Machines) {
     lab.sh("server9", "systemctl stop stead");
     lab.wait_for("server1", "stead node status | grep server9 | grep -w down");
+}
+
+#[test]
+fn a_spare_compose_file_on_a_lost_node_does_not_block_a_restore() {
+    if !require_root() {
+        return;
+    }
+    let lab = with_standby(PROJECT);
+    let up = |host: &str| lab.sh(host, "cd /srv/site; stead compose up -detach 2>&1");
+    for host in ["server9", "server1"] {
+        lab.wait_for("server1", "stead job failover -dry-run site");
+        lab.sh("server1", "stead job failover -yes site");
+        await_standby(&lab);
+        let printed = up(host);
+        assert!(printed.contains("Standby copy: ") && !printed.contains("reverts"), "{printed}");
+    }
+    let printed = up("server9");
+    assert!(printed.contains("copy your changes to server1"), "{printed}");
+    lab.sh("server1", "echo complete >/srv/site/files/file; stead backup init /root/backup");
+    lose_server9(&lab);
+
+    let restore = |expected: &str| {
+        let script = "echo damaged >/srv/site/files/file; stead backup restore -yes -job site 2>&1";
+        let printed = lab.sh("server1", script);
+        assert_eq!(lab.sh("server1", "cat /srv/site/files/file"), expected, "{printed}");
+        printed
+    };
+    let printed = restore("complete\n");
+    assert!(printed.contains("is not restored: that node does not respond"), "{printed}");
+    lab.sh("server1", "echo partial >/srv/site/files/file; stead backup run || true");
+    restore("partial\n");
 }

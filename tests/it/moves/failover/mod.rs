@@ -107,7 +107,8 @@ fn a_healthy_source_loses_nothing_or_refuses() {
     );
     lab.server().fails(&["job", "failover", "app"], "pass -yes");
     lab.server().fails(&["job", "failover", "-from", "nowhere", "app"], "has no data on `nowhere`");
-    lab.nodes[2].ok(&["node", "eligibility", "-disable", "-self"]);
+    let drained = format!("{:?}", lab.nodes[2].cli(&["node", "drain", "-enable", "-self"]));
+    assert!(drained.contains("is the standby of job app"), "{drained}");
     lab.server().fails(&FAILOVER, "draining or ineligible");
     lab.nodes[2].ok(&["node", "eligibility", "-enable", "-self"]);
     assert_eq!(lab.server().api("/v1/failovers"), Value::Array(Vec::new()));
