@@ -7,13 +7,14 @@ use stead_alert::{Alert, Event};
 use stead_feature::{Store, api_error, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::NodeId;
+use stead_model::trash::{RETENTION_DAYS, names};
 use stead_operation::feature::Operation as _;
 use stead_operation::feature::jobs::stop_allocs;
 use stead_operation::phases::FailoverPhase;
 use stead_server::{OutdatedVolumes, ServerError};
 use stead_state::State;
 use stead_sys::error::ErrorKind;
-use stead_view::{TrashEntry, trash_notice};
+use stead_view::TrashEntry;
 
 use super::entry::{Entry, Reach};
 use super::run::Run;
@@ -153,7 +154,17 @@ async fn discard(run: &mut Run<'_>, node: &NodeId) -> NodeApiResult<()> {
 pub(super) async fn note_trash(run: &mut Run<'_>, node: NodeId) -> String {
     let entries = run.remote(&node).call::<Vec<TrashEntry>>(Action::Trashed).await;
     // `stead trash list` shows the entries of a node that does not respond now.
-    let notice = trash_notice(&entries.unwrap_or_default());
+    let entries = entries.unwrap_or_default();
+    if entries.is_empty() {
+        return String::new();
+    }
+    let Entry { view, plan, .. } = &run.entry;
+    let name = if node == plan.source { &view.from } else { &view.to };
+    let notice = format!(
+        "The previous data of {} is in the trash of {name} for {RETENTION_DAYS} days; `stead trash \
+         list` shows it",
+        names(&entries)
+    );
     run.entry.warn(notice.clone());
     notice
 }

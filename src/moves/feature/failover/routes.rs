@@ -154,6 +154,15 @@ fn without_copy(
     from: String,
 ) -> NodeApiResult<Failover> {
     let set = Set::of_job(state, &job.key()).into_iter().find(|set| set.source == *source);
+    let latest =
+        set.as_ref().and_then(|set| Entry::all(state).into_iter().rfind(|it| it.set == set.id));
+    let running = latest.filter(|it| it.step.is_active() && it.plan.target == *source);
+    if let Some(Entry { view, .. }) = running.filter(|_| is_up(state, source)) {
+        return Err(conflict(format!(
+            "failover {} to {from} is in progress; hint: see `stead operation list`",
+            view.id
+        )));
+    }
     let copy = set.and_then(|set| set.copy).filter(|it| !is_up(state, &it.plan.target));
     let error = copy.map_or_else(
         || format!("job {} has no standby copy", job.id),

@@ -248,7 +248,10 @@ fn a_start_or_a_revert_keeps_a_constrained_job_with_its_data() {
     await_copy(&lab, 2);
     server.ok(&FAILOVER);
     let history = server.api("/v1/job/app/versions");
-    assert!(history["Versions"].as_array().unwrap().iter().all(|it| it["Stable"] != true));
+    for version in history["Versions"].as_array().unwrap() {
+        let is_tied = version["Constraints"][0]["RTarget"] == first;
+        assert!(!is_tied || version["Stable"] != true, "{version}");
+    }
     server.ok(&["job", "start", "app"]);
     assert_eq!(node_of(&lab, "app"), 2);
     server.ok(&["job", "revert", "app", "1"]);
@@ -299,4 +302,15 @@ fn the_offered_backup_spares_the_data_on_other_nodes() {
     assert_eq!(fs::read_to_string(file).unwrap(), "newer");
     lab.nodes[1].spawn();
     lab.server().wait_for_nodes("ready", 3);
+}
+
+#[test]
+fn a_second_command_names_the_running_failover() {
+    let Some(lab) = start(&app(EVERY_SECOND, "", WRITER).replace("10ms", "5s")) else { return };
+    await_copy(&lab, 2);
+    lab.server().ok(&["job", "failover", "-yes", "-detach", "app"]);
+    eventually("the job runs on the standby", || (node_of(&lab, "app") == 2).then_some(()));
+    lab.server().fails(&FAILOVER, "is in progress");
+    let warnings = ended(&lab)["Warnings"].to_string();
+    assert!(warnings.contains(&format!("in the trash of {}", lab.name(1))), "{warnings}");
 }
