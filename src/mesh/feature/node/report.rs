@@ -80,7 +80,7 @@ impl Observation<'_> {
                 node_name: member.name.clone(),
                 public_key: peer.public_key.to_string(),
                 endpoint: peer.endpoint.map(|endpoint| endpoint.to_string()).unwrap_or_default(),
-                connected: peer.is_connected(),
+                connected: peer.is_connected() && !member.is_down,
                 last_handshake: age.map_or(0, |age| now.saturating_sub(age)),
                 received_bytes: peer.rx_bytes,
                 sent_bytes: peer.tx_bytes,
