@@ -36,8 +36,9 @@ async fn remove(server: &Server, id: &str, leaves_volumes: bool) -> NodeApiResul
     }
     if removal::is_server(server, &node) {
         let text = format!(
-            "node {} is also a server; hint: first stop it, and remove it with `stead operator \
-             raft remove-peer`",
+            "node {} is also a server; hint: if it votes, first replace it with `stead operator grow \
+             -to 3`, or run `stead operator shrink -to 1`; then stop it, and remove it with `stead \
+             operator raft remove-peer`",
             node.name
         );
         return Err(fail(ErrorKind::Conflict, text));
