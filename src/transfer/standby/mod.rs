@@ -62,7 +62,7 @@ pub enum Reply {
     Failed(String),
 }
 
-/// The result of a command of the sender.
+/// The result of a command.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Summary {
@@ -77,4 +77,6 @@ pub struct Summary {
     pub is_settled: bool,
     /// After `Cut`, the reason why the records do not describe one instant.
     pub conflict: Option<String>,
+    /// After `Apply`, the reason why a redo log is unusable. The copies may then mix two instants.
+    pub damage: Option<String>,
 }

@@ -193,17 +193,22 @@ fn a_record_that_cannot_be_applied_fails_before_the_commit() {
 }
 
 #[test]
-fn a_damaged_or_truncated_log_is_an_error() {
-    let mut pair = Pair::of_directories();
-    fs::write(pair.from.join("file"), "text").unwrap();
-    pair.prepare();
-    let path = pair.tree.join(stage::REDO);
-    let mut bytes = fs::read(&path).unwrap();
-    fs::write(&path, &bytes[..bytes.len() - 1]).unwrap();
-    stage::apply(&pair.tree).unwrap_err();
-    bytes[50] ^= 1;
-    fs::write(&path, bytes).unwrap();
-    assert!(stage::apply(&pair.tree).unwrap_err().to_string().contains("damaged"));
+fn a_damaged_transaction_is_reported_and_a_new_stream_repairs_the_copy() {
+    let damages: [fn(&Path); 3] = [
+        |log| open(log).unwrap().set_len(log.metadata().unwrap().len() - 1).unwrap(),
+        |log| open(log).unwrap().write_all_at(b"damage", 50).unwrap(),
+        |log| fs::remove_dir_all(log.with_file_name("inodes")).unwrap(),
+    ];
+    for damage in damages {
+        let mut pair = Pair::of_directories();
+        fs::write(pair.from.join("file"), "text").unwrap();
+        pair.prepare();
+        damage(&pair.tree.join(stage::REDO));
+        let apply = Command::Apply(vec![pair.tree.clone()]);
+        assert!(run(&mut pair.standby, apply, &mut pair.source).1.damage.is_some());
+        pair.restart();
+        pair.sync();
+    }
 }
 
 proptest! {

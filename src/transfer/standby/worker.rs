@@ -2,10 +2,11 @@
 
 use std::fs::File;
 use std::io::{self, Write as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::mpsc;
 
+use nix::errno::Errno;
 use stead_sys::fs::anonymous_file;
 use stead_sys::tree::located;
 
@@ -73,14 +74,25 @@ impl Worker {
                 self.stage = None;
             }
             (Frame::Control(Command::Apply(dirs)), None, None) => {
-                for dir in dirs {
-                    stage::apply(&dir).map_err(|error| located(&dir, &error))?;
-                }
+                summary.damage = apply(&dirs)?;
             }
             _ => return Err(io::Error::other("unexpected request")),
         }
         emit(Frame::Control(Reply::Done(summary)))
     }
+}
+
+/// Returns [`Summary::damage`].
+fn apply(dirs: &[PathBuf]) -> io::Result<Option<String>> {
+    use io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
+    for dir in dirs {
+        let Err(error) = stage::apply(dir) else { continue };
+        let is_damage = matches!(error.kind(), InvalidData | NotFound | UnexpectedEof)
+            || error.raw_os_error().map(Errno::from_raw) == Some(Errno::EIO);
+        let error = located(dir, &error);
+        return if is_damage { Ok(Some(error.to_string())) } else { Err(error) };
+    }
+    Ok(None)
 }
 
 fn forward(message: Message, emit: Emit<'_>) -> io::Result<()> {

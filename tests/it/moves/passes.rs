@@ -280,3 +280,26 @@ fn a_place_that_no_rename_can_replace_is_filled_with_a_copy() {
     let private = fs::read_dir(lab.nodes[1].dir().join("data/client/standby")).unwrap();
     assert!(private.flatten().all(|entry| !entry.path().is_dir()));
 }
+
+#[test]
+fn a_damaged_redo_log_refuses_a_failover_until_a_pass_has_rebuilt_the_copy() {
+    let Some(mut cluster) = Cluster::start(LOCKSTEP) else { return };
+    let log = cluster.await_copy("a copy exists", |a, _| Some(a.with_file_name("redo")));
+    cluster.stop_when(STANDBY, "the standby applies a commit", || {
+        cluster.manifest().is_some_and(|it| it["is_applying"] == true)
+    });
+    kill_workers(&cluster.lab, "__standby");
+    cluster.lab.nodes[STANDBY].kill();
+    let away = cluster.dir.with_extension("away");
+    fs::rename(&cluster.dir, &away).unwrap();
+    fs::write(log, "damage").unwrap();
+    cluster.restart(STANDBY);
+    let failover = |flag| cluster.lab.server().cli(&["job", "failover", "-from-copy", flag, "app"]);
+    eventually("the failover is refused", || {
+        String::from_utf8_lossy(&failover("-yes").stderr).contains("copy is damaged").then_some(())
+    });
+    assert_eq!(node_of(&cluster.lab, "app"), SOURCE);
+    fs::rename(away, &cluster.dir).unwrap();
+    cluster.assert_next_copy_is_consistent();
+    eventually("a failover is possible", || failover("-dry-run").status.success().then_some(()));
+}

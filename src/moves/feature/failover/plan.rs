@@ -65,6 +65,7 @@ pub(super) async fn prepare(
     allocs::refresh(store, &mut plan);
     check_source(store, &plan)?;
     check_target(store, &plan)?;
+    replica::Set { cx, store, id: &set.id }.check_promotion(&plan.target).await?;
     if occasion == Occasion::Planned {
         Box::pin(check_complete(cx, store, set, &plan)).await?;
     }

@@ -47,6 +47,11 @@ impl<'a> Set<'a> {
         self.peer(node, "").call(Call::Describe).await
     }
 
+    /// Fails if [`Self::promote`] is known to fail, so that no job is stopped for it.
+    pub(crate) async fn check_promotion(self, node: &NodeId) -> NodeApiResult<()> {
+        self.peer(node, "").call(Call::CheckPromotion).await
+    }
+
     /// Puts the copy into use, and returns it with the final paths of its items. The source must be
     /// fenced. It can be repeated, and cannot be undone.
     pub(crate) async fn promote(

@@ -52,6 +52,7 @@ pub(super) enum Call {
         roots: Roots,
     },
     Describe,
+    CheckPromotion,
     Promote {
         operation: String,
     },

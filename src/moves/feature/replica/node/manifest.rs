@@ -32,6 +32,9 @@ pub(super) struct Manifest {
     pub committed: Option<Committed>,
     /// Whether the copy is complete only together with the redo logs in its directories.
     pub is_applying: bool,
+    /// The reason why a redo log was not applied. `committed` then still guards the remaining data
+    /// against an empty or replaced source.
+    pub damage: Option<String>,
     pub promotion: Option<Promotion>,
 }
 

@@ -197,6 +197,7 @@ impl Local<'_> {
                 json!(self.commit(session, batches, copy, roots).await?)
             }
             Call::Describe => json!(self.describe().await?),
+            Call::CheckPromotion => json!(self.check_promotion().await?),
             Call::Promote { operation } => json!(self.promote(session, operation).await?),
             Call::Discard { keep } => json!(self.discard(session, keep).await?),
             _ => return Err(superseded()),

@@ -23,7 +23,7 @@ use crate::feature::journal::{Item, Kind};
 use crate::feature::node::{internal, places};
 use crate::feature::replica::protocol::StandbyCopy;
 
-const NO_COPY: &str = "it has no complete standby copy";
+pub(super) const NO_COPY: &str = "it has no complete standby copy";
 
 /// Renames the copy in `dir` to the empty `place`, durably. Returns false if that is not possible.
 fn rename(dir: &Path, place: &Path) -> io::Result<bool> {
@@ -73,6 +73,14 @@ impl Local<'_> {
         Ok(committed.map(|it| it.copy))
     }
 
+    pub(super) async fn check_promotion(self) -> NodeApiResult<()> {
+        let mut manifest = self.load().await?;
+        if manifest.promotion.is_some() {
+            return Ok(());
+        }
+        self.require(&mut manifest).await.map(drop)
+    }
+
     pub(super) async fn promote(
         self,
         session: &mut Session,
@@ -86,7 +94,7 @@ impl Local<'_> {
             Some(begun) => Promotion { operation, ..begun },
             None => {
                 session.end().await;
-                self.recover(&mut manifest).await?.ok_or_else(|| conflict(NO_COPY))?;
+                self.require(&mut manifest).await?;
                 Promotion { holder: operation.clone(), operation, next: Step::Create }
             }
         };
@@ -163,7 +171,8 @@ impl Local<'_> {
         if let Err(error) = self.recover(manifest).await {
             tracing::warn!(%error, "failed to apply the last changes to a discarded standby copy");
         }
-        let cause = if manifest.is_applying { "damaged standby copy" } else { "standby copy" };
+        let is_damaged = manifest.is_applying || manifest.damage.is_some();
+        let cause = if is_damaged { "damaged standby copy" } else { "standby copy" };
         let Some(Committed { copy, dirs, .. }) = manifest.committed.clone() else { return Ok(()) };
         for (item, dir) in copy.items.iter().zip(dirs) {
             self.trash_item(item, dir, cause).await?;

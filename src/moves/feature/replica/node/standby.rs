@@ -11,6 +11,7 @@ use stead_sys::tasks::blocking;
 use stead_transfer::standby::{Command, DATA};
 
 use super::manifest::{self, Committed, Manifest, Step};
+use super::promote::NO_COPY;
 use super::worker::Worker;
 use super::{Local, Session, conflict, superseded};
 use crate::feature::journal::Item;
@@ -72,7 +73,8 @@ impl Local<'_> {
         let dirs = self.directories(&items, roots).await?;
         session.enter(self.ticket, true, items, dirs).await;
         let committed = self.recover(&mut manifest).await?;
-        if committed.is_none() && manifest.committed.is_some() {
+        if committed.is_none() && manifest.committed.is_some() && manifest.intact().await?.is_none()
+        {
             session.stop().await;
         }
         let position = position(session, committed.as_ref());
@@ -108,21 +110,40 @@ impl Local<'_> {
         Ok(dirs)
     }
 
-    /// Applies a committed transaction. Returns the copy, unless a part of it is missing.
+    /// Applies a committed transaction. Returns the copy, unless a part of it is missing or damaged.
     pub(super) async fn recover(self, manifest: &mut Manifest) -> NodeApiResult<Option<Committed>> {
         let Some(committed) = manifest.intact().await? else { return Ok(None) };
         if manifest.is_applying {
-            Worker::start(Command::Apply(committed.dirs.clone())).await?;
-            manifest.is_applying = false;
+            let (_, summary) = Worker::start(Command::Apply(committed.dirs.clone())).await?;
+            if let Some(error) = &summary.damage {
+                tracing::warn!(set = self.set, %error, "standby copy is damaged");
+            }
+            // A read error may be temporary, so the logs stay until a pass replaces them.
+            manifest.is_applying = summary.damage.is_some();
+            manifest.damage = summary.damage;
             self.save(manifest).await?;
         }
-        Ok(Some(committed))
+        Ok(manifest.damage.is_none().then_some(committed))
+    }
+
+    /// Like [`Self::recover`], but fails without a copy.
+    pub(super) async fn require(self, manifest: &mut Manifest) -> NodeApiResult<Committed> {
+        let committed = self.recover(manifest).await?;
+        if let Some(cause) = &manifest.damage {
+            return Err(conflict(format!(
+                "its standby copy is damaged: {cause}; hint: the next pass rebuilds it; if the \
+                 job's node is lost, restore a backup"
+            )));
+        }
+        committed.ok_or_else(|| conflict(NO_COPY))
     }
 
     pub(super) async fn list(self, session: &mut Session, sizes: Vec<u64>) -> NodeApiResult<()> {
         session.stop().await;
         let mut manifest = self.load().await?;
-        manifest.committed = self.recover(&mut manifest).await?;
+        if self.recover(&mut manifest).await?.is_none() && manifest.damage.is_none() {
+            manifest.committed = None;
+        }
         manifest.is_applying = false;
         manifest.dirs.extend(session.paths.iter().cloned());
         self.save(&manifest).await?;
@@ -163,7 +184,7 @@ impl Local<'_> {
         let Session { worker, paths: dirs, .. } = std::mem::take(session);
         if let Some(mut worker) = worker {
             worker.call(Command::Prepare).await?;
-            manifest.is_applying = true;
+            (manifest.is_applying, manifest.damage) = (true, None);
         }
         let committed = Some(Committed { copy, dirs: dirs.clone(), roots, position });
         if manifest.is_applying || manifest.committed != committed {
@@ -173,8 +194,7 @@ impl Local<'_> {
             manifest.replaced.retain(|dir, item| item.is_written && !dirs.contains(dir));
             self.save(&manifest).await?;
         }
-        let missing = || conflict("the copy was deleted during the pass");
-        self.recover(&mut manifest).await?.ok_or_else(missing)?;
+        self.require(&mut manifest).await?;
         self.prune(&mut manifest, &dirs).await
     }
 }
