@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use stead_testkit::lab::{Nodes, WAIT_TIMEOUT, eventually};
@@ -256,6 +257,49 @@ fn the_copy_of_a_replaced_directory_goes_to_the_trash() {
     });
 }
 
+/// Adds a node for each disk, runs `app` on the first, and waits for its copy.
+fn run_on_disks(lab: &mut Nodes, disks: [&Path; 2]) {
+    for disk in disks {
+        let volume = format!("host_volume \"rows\" {{\npath = \"{}\"\n}}", disk.display());
+        lab.add(&format!("{NO_MESH}client {{\n{volume}\n}}\n")).spawn();
+    }
+    lab.await_nodes();
+    let group = "volume \"rows\" {\ntype = \"host\"\nsource = \"rows\"\n}";
+    let mount = "volume_mount {\nvolume = \"rows\"\ndestination = \"/data\"\n}";
+    let meta = "meta {\nstead_standby = \"true\"\nstead_standby_interval = \"1s\"\n}\ngroup";
+    run_on(lab, 0, &job("app", group, "", mount, WRITER).replacen("group", meta, 1));
+    eventually("a copy exists", || lab.server().api("/v1/standby")[0]["AgeMillis"].as_u64());
+}
+
+struct Mounted<'a>(&'a Path);
+
+impl Drop for Mounted<'_> {
+    fn drop(&mut self) {
+        umount2(self.0, MntFlags::MNT_DETACH).unwrap_or_default();
+    }
+}
+
+#[test]
+fn a_failover_onto_a_mount_point_needs_the_space_for_the_copy() {
+    let Some(mut lab) = Nodes::new(STEAD) else { return };
+    let disks = [0, 1].map(|_| tempfile::tempdir().unwrap());
+    let (from, to) = (disks[0].path(), Mounted(disks[1].path()));
+    let resize = |flags: MsFlags, size: &str| {
+        mount(Some("tmpfs"), to.0, Some("tmpfs"), flags, Some(size)).unwrap();
+    };
+    resize(MsFlags::empty(), "size=64m");
+    fs::write(from.join("blob"), vec![1_u8; 4 << 20]).unwrap();
+    run_on_disks(&mut lab, [from, to.0]);
+    let alloc = lab.server().alloc_with("app", "running");
+    resize(MsFlags::MS_REMOUNT, "size=2m");
+    let error = super::fails(&lab, 1, &["job", "failover", "-from-copy", "-yes", "app"]);
+    assert!(error.contains("of disk space"), "{error}");
+    assert_eq!(lab.server().alloc_with("app", "running"), alloc);
+    resize(MsFlags::MS_REMOUNT, "size=64m");
+    lab.server().ok(&["job", "failover", "-yes", "app"]);
+    assert_no_lost_row(&lab, to.0);
+}
+
 #[test]
 fn a_place_that_no_rename_can_replace_is_filled_with_a_copy() {
     let Some(mut lab) = Nodes::new(STEAD) else { return };
@@ -263,15 +307,8 @@ fn a_place_that_no_rename_can_replace_is_filled_with_a_copy() {
     for disk in &disks {
         // The root of a new file system is not empty for `rename(2)`.
         fs::create_dir(disk.path().join("lost+found")).unwrap();
-        let volume = format!("host_volume \"rows\" {{\npath = \"{}\"\n}}", disk.path().display());
-        lab.add(&format!("{NO_MESH}client {{\n{volume}\n}}\n")).spawn();
     }
-    lab.await_nodes();
-    let group = "volume \"rows\" {\ntype = \"host\"\nsource = \"rows\"\n}";
-    let mount = "volume_mount {\nvolume = \"rows\"\ndestination = \"/data\"\n}";
-    let meta = "meta {\nstead_standby = \"true\"\nstead_standby_interval = \"1s\"\n}\ngroup";
-    run_on(&lab, 0, &job("app", group, "", mount, WRITER).replacen("group", meta, 1));
-    eventually("a copy exists", || lab.server().api("/v1/standby")[0]["AgeMillis"].as_u64());
+    run_on_disks(&mut lab, [disks[0].path(), disks[1].path()]);
     let inode = || disks[1].path().metadata().unwrap().ino();
     let before = inode();
     lab.server().ok(&["job", "failover", "-yes", "app"]);

@@ -20,6 +20,7 @@ use stead_view::TrashEntry;
 use super::manifest::{Committed, Manifest, Promotion, Step};
 use super::{Local, Session, conflict};
 use crate::feature::journal::{Item, Kind};
+use crate::feature::node::inspect::{self, Inspector};
 use crate::feature::node::{internal, places};
 use crate::feature::replica::protocol::StandbyCopy;
 
@@ -62,6 +63,30 @@ async fn fill(dir: &Path, place: &Path) -> io::Result<()> {
     results.into_iter().try_for_each(|result| result.map(drop).map_err(io::Error::other))
 }
 
+/// Fails unless the empty places that no rename can replace have the space for their copies.
+fn check_space(
+    Committed { copy, dirs, .. }: &Committed,
+    real: &[Option<PathBuf>],
+) -> io::Result<()> {
+    let (mut items, mut from, mut to) = (Vec::new(), Vec::new(), Vec::new());
+    for ((item, dir), place) in copy.items.iter().zip(dirs).zip(real) {
+        let (Some(place), data) = (place, dir.join(DATA)) else { continue };
+        if stead_transfer::is_empty(place).unwrap_or_default()
+            && (!paths::can_exchange(place, &data, &[])? || place.join("lost+found").exists())
+        {
+            items.push(item.clone());
+            from.push(data);
+            to.push(place.clone());
+        }
+    }
+    inspect::check_space(&items, &to, &stead_transfer::local::measure(&from)?)
+}
+
+async fn require_space(committed: Committed, real: Vec<Option<PathBuf>>) -> NodeApiResult<()> {
+    let checked = blocking(move || check_space(&committed, &real)).await;
+    checked.map_err(|error| conflict(format!("the standby copy cannot be put in place: {error}")))
+}
+
 impl Local<'_> {
     pub(super) async fn describe(self) -> NodeApiResult<Option<StandbyCopy>> {
         let manifest = self.load().await?;
@@ -78,7 +103,17 @@ impl Local<'_> {
         if manifest.promotion.is_some() {
             return Ok(());
         }
-        self.require(&mut manifest).await.map(drop)
+        let committed = self.require(&mut manifest).await?;
+        let (inspector, mut real) = (Inspector::new(self.cx, &[]).await?, Vec::new());
+        for item in &committed.copy.items {
+            // The other places do not exist before the promotion.
+            real.push(if item.has_fixed_path() {
+                Some(inspector.resolve(&item.target_path).await?)
+            } else {
+                None
+            });
+        }
+        require_space(committed, real).await
     }
 
     pub(super) async fn promote(
@@ -131,11 +166,16 @@ impl Local<'_> {
 
     /// Returns the next step. After a failure, the node is a standby again.
     async fn create_places(self, manifest: &mut Manifest, holder: &str) -> NodeApiResult<Step> {
-        let items = &mut manifest.committed.as_mut().ok_or_else(|| conflict(NO_COPY))?.copy.items;
+        let committed = manifest.committed.as_mut().ok_or_else(|| conflict(NO_COPY))?;
         places::remove(self.cx, holder).await?;
-        match places::create(self.cx, holder, items).await {
+        let mut created = places::create(self.cx, holder, &committed.copy.items).await;
+        if let Ok((_, real)) = &created {
+            let real: Vec<_> = real.iter().cloned().map(Some).collect();
+            created = require_space(committed.clone(), real).await.and(created);
+        }
+        match created {
             Ok((spelled, real)) => {
-                for (item, path) in items.iter_mut().zip(spelled) {
+                for (item, path) in committed.copy.items.iter_mut().zip(spelled) {
                     item.target_path = path;
                 }
                 Ok(Step::Fill(real))
