@@ -355,3 +355,32 @@ fn a_blocked_copy_says_why_no_other_node_takes_it() {
     lab.nodes[standby].ok(&["node", "eligibility", "-disable", "-self"]);
     await_error(&lab, &format!("draining or ineligible; job app cannot run on {other}"));
 }
+
+#[test]
+fn a_copy_keeps_its_build_until_a_pass_has_the_data_of_the_next() {
+    let Some(lab) = start(2, 0) else { return };
+    let text = app("app", ON).replace("web:1", "own:1");
+    let text = text.replace("trap", "/bin/busybox cat /build >>/data/starts; trap");
+    load_build(&lab, "own:1", "old");
+    run_on(&lab, 0, &text);
+    let starts = only_copy(&lab, "rows", 0).join("starts");
+    eventually("the old build runs", || fs::read(&starts).ok().filter(|it| it == b"old"));
+    await_pass(&lab);
+    // No transaction can begin while a directory has the name of its log.
+    let copies = fs::read_dir(lab.nodes[1].dir().join("data/client/standby")).unwrap();
+    let copy = copies.flatten().map(|it| it.path()).find(|it| it.is_dir()).unwrap();
+    eventually("the passes are idle", || {
+        let sent = lab.server().log();
+        sent.lines().rfind(|it| it.contains("sent_bytes="))?.contains("sent_bytes=0 ").then_some(())
+    });
+    fs::create_dir(copy.join("redo")).unwrap();
+    fs::write(starts.with_file_name("file"), "later").unwrap();
+    load_build(&lab, "own:1", "new");
+    run_on(&lab, 0, &text.replace("999", "998"));
+    eventually("the standby has the new build", || {
+        lab.nodes[1].ok(&["image", "list"]).contains("standby-").then_some(())
+    });
+    lab.server().ok(&["job", "failover", "-from-copy", "-yes", "app"]);
+    let starts = Path::new(volume(&lab, "rows")["HostPath"].as_str().unwrap()).join("starts");
+    eventually("the old build runs again", || fs::read(&starts).ok().filter(|it| it == b"oldold"));
+}

@@ -171,6 +171,7 @@ impl Run<'_> {
             standby: &plan.target,
             epoch: *epoch,
             items: &plan.items,
+            builds: &[],
             label: json!(revision),
             check: &|| Ok(()),
         };

@@ -21,6 +21,7 @@ use super::remote::Remote;
 use super::users::allocs_of;
 use crate::feature::Moves;
 use crate::feature::journal::Journal;
+use crate::feature::node::layers::pending;
 use crate::feature::protocol::Action;
 use crate::feature::standby::record::Set;
 
@@ -32,6 +33,15 @@ pub(crate) struct Pin {
     pub is_pulled_at_start: bool,
 }
 
+/// An image without a registry that writes the data of a standby copy.
+#[derive(Debug, Clone)]
+pub(crate) struct Build {
+    pub tag: Tag,
+    pub id: Digest,
+    /// Finds the task's image on the source.
+    pub query: ImageQuery,
+}
+
 /// One preparation of the images of a plan.
 pub(crate) struct Pulls<'a> {
     cx: &'a Moves,
@@ -41,11 +51,23 @@ pub(crate) struct Pulls<'a> {
     used: Mutex<Vec<ImageQuery>>,
     /// The images that a transfer has added to the destination. Never held across an await.
     added: Mutex<Vec<Digest>>,
+    /// Set by [`Self::for_standby`]. Never held across an await.
+    builds: Option<Mutex<Vec<Build>>>,
 }
 
 impl<'a> Pulls<'a> {
     pub(crate) fn new(cx: &'a Moves, store: &'a Store, journal: &'a Journal) -> Self {
-        Self { cx, store, journal, used: Mutex::default(), added: Mutex::default() }
+        Self { cx, store, journal, used: Mutex::default(), added: Mutex::default(), builds: None }
+    }
+
+    /// A build then takes the tag of another one only when the standby commits its data.
+    pub(crate) fn for_standby(self) -> Self {
+        Self { builds: Some(Mutex::default()), ..self }
+    }
+
+    pub(crate) fn builds(&self) -> Vec<Build> {
+        let Some(builds) = &self.builds else { return Vec::new() };
+        builds.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(crate) fn added(&self) -> Vec<Digest> {
@@ -107,9 +129,11 @@ impl Moved<'_> {
         if !is_per_node {
             let allocs = self.allocs().into_iter().filter(|it| it.node_id == journal.source);
             let latest = allocs.max_by_key(|it| it.create_index).map(|it| it.id.clone());
-            let writer = self.stored(&journal.source, latest, self.image).await;
+            let writer = self.stored(&journal.source, latest.clone(), self.image).await;
             let writer = if is_written { writer? } else { writer.unwrap_or_default() };
-            self.transfer(&writer, needs_writer).boxed().await?;
+            if self.transfer(&writer, latest, needs_writer).boxed().await? {
+                return Ok(None);
+            }
             if needs_writer && writer.built_at.is_some() {
                 return self.require_build(&writer).await.map(|()| None);
             }
@@ -124,27 +148,42 @@ impl Moved<'_> {
     }
 
     /// Sends `writer` to the destination if no registry has it, and the nodes allow that.
-    async fn transfer(&self, writer: &StoredImage, may_replace: bool) -> NodeApiResult<()> {
+    /// Returns whether it is [`pending`] there.
+    async fn transfer(
+        &self,
+        writer: &StoredImage,
+        alloc: Option<AllocId>,
+        may_replace: bool,
+    ) -> NodeApiResult<bool> {
         let id = writer.id.as_deref().and_then(|id| id.parse::<Digest>().ok());
-        let Some(id) = id.filter(|_| writer.digest.is_none()) else { return Ok(()) };
+        let Some(id) = id.filter(|_| writer.digest.is_none()) else { return Ok(false) };
         let (journal, name) = (self.run.journal, &writer.reference);
+        let mut tag = Tag { reference: name.clone(), platform: self.query(None, name).platform };
+        if may_replace && let Some(builds) = &self.run.builds {
+            let build = Build { tag: tag.clone(), id, query: self.query(alloc, self.image) };
+            builds.lock().unwrap_or_else(PoisonError::into_inner).push(build);
+        }
         let there = self.stored(&journal.target, None, name).await?;
         if there.is_same(writer) || (there.is_known() && !may_replace) {
-            return Ok(());
+            return Ok(false);
         }
         let (source, target) = (self.run.remote(&journal.source), self.run.remote(&journal.target));
-        let Some(record) = layers::describe(source, target, id).await? else { return Ok(()) };
+        let Some(record) = layers::describe(source, target, id).await? else { return Ok(false) };
         if there.is_known() {
             self.check_name_is_free(&there).await?;
         }
-        let tag = Tag { reference: name.clone(), platform: self.query(None, name).platform };
+        let is_pending = there.is_known() && self.run.builds.is_some();
+        if is_pending {
+            tag = pending(&tag, &id);
+            self.run.note(self.query(None, &tag.reference));
+        }
         let is_new = layers::transfer(source, target, id, record, tag).await.map_err(|error| {
             fail(error.kind, format!("failed to transfer the image {name}: {}", error.text))
         })?;
         if is_new {
             self.run.added.lock().unwrap_or_else(PoisonError::into_inner).push(id);
         }
-        Ok(())
+        Ok(is_pending)
     }
 
     /// Fails if a task, or its standby copy, needs the image that has the name on the destination.

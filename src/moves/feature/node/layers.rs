@@ -102,9 +102,9 @@ async fn run(cx: &Arc<Moves>, id: &str, request: Request) -> NodeApiResult<Value
         Request::Finish(image, tag) => {
             let is_new = store.get(&Reference::Id(image)).is_none();
             let incoming = transfers(cx).get_mut(id).and_then(|it| it.incoming.take());
-            finish(store, incoming.ok_or_else(interrupted)?, &tag)
-                .await
-                .map_err(|it| failed(&it))?;
+            let incoming = incoming.ok_or_else(interrupted)?;
+            let image = store.finish_copy(incoming).await.map_err(|it| failed(&it))?;
+            set_name(store, image, &tag).await.map_err(|it| failed(&it))?;
             json!(is_new)
         }
         Request::End => json!(end(cx, id).await),
@@ -192,9 +192,26 @@ async fn receive(local: &Local<'_>, store: &Store, bytes: u64) -> NodeApiResult<
     local.start_worker()?.call(Control::Receive(real)).await.map(drop)
 }
 
+/// Returns the name of an image that waits for its data before it gets `tag`.
+pub(crate) fn pending(tag: &Tag, id: &Digest) -> Tag {
+    tag.alias("standby", id)
+}
+
+/// Gives `tag` to the image, if that is [`pending`]. It can be repeated.
+pub(crate) async fn activate(cx: &Moves, tag: &Tag, id: &Digest) -> NodeApiResult<()> {
+    let Some(store) = cx.node()?.images() else { return Ok(()) };
+    let Some(request) = pending(tag, id).request() else { return Ok(()) };
+    let Some(image) = store.find(&request).filter(|it| it.id == *id) else { return Ok(()) };
+    set_name(store, image, tag).await.map_err(|it| failed(&it))?;
+    match store.remove_for(&request).await {
+        // Another set may have the same image.
+        Ok(_) | Err(ImageError::NotPresent { .. }) => Ok(()),
+        Err(error) => Err(failed(&error)),
+    }
+}
+
 /// A loaded image that loses its name may exist nowhere else, so it gets another one.
-async fn finish(store: &Store, incoming: Incoming, tag: &Tag) -> Result<(), ImageError> {
-    let image = store.finish_copy(incoming).await?;
+async fn set_name(store: &Store, image: Image, tag: &Tag) -> Result<(), ImageError> {
     let old = tag.request().and_then(|it| store.find(&it)).filter(|it| it.id != image.id);
     if let Some(old) = old.filter(|it| store.is_loaded(&it.id) && !store.is_built(&it.id)) {
         tag.alias("replaced", &old.id).set(store, old).await?;

@@ -12,14 +12,16 @@ use stead_sys::error::ErrorKind;
 use stead_transfer::message::Frame;
 use stead_transfer::passes;
 use stead_transfer::standby::{Reply, Summary};
+use stead_update::feature::StoredImage;
 
 use super::Peer;
 use super::protocol::{Call, Roots, StandbyCopy, Standing};
 use super::roots::Root;
 use crate::feature::journal::Item;
+use crate::feature::leader::images::Build;
 use crate::feature::node::internal;
 use crate::feature::node::worker::unexpected;
-use crate::feature::protocol::read_payload;
+use crate::feature::protocol::{Action, read_payload};
 
 /// Timeout of the transfer of one batch.
 const BATCH_TIMEOUT: Duration = Duration::from_mins(2);
@@ -34,6 +36,8 @@ pub(crate) struct Pass<'a> {
     pub epoch: u64,
     /// Those of a move's plan, without snapshots.
     pub items: &'a [Item],
+    /// The pass fails if a task has another image at its end.
+    pub builds: &'a [Build],
     /// Stored atomically with the copy.
     pub label: Value,
     /// Called before and after the instant of the copy. An error keeps the previous copy.
@@ -87,6 +91,7 @@ pub(super) async fn run(
     if !roots.values().map(Root::generation).eq(initial.values().map(Root::generation)) {
         return Err(fail(ErrorKind::Conflict, "a volume was replaced during the pass"));
     }
+    Box::pin(check_builds(source, pass.builds)).await?;
     (pass.check)()?;
     let copy = StandbyCopy {
         epoch: pass.epoch,
@@ -94,6 +99,7 @@ pub(super) async fn run(
         items: pass.items.to_vec(),
         label: pass.label.clone(),
         bytes: summary.bytes,
+        images: pass.builds.iter().map(|it| (it.tag.clone(), it.id)).collect(),
     };
     standby.call::<()>(Call::Commit { batches: relay.batches, copy: copy.clone(), roots }).await?;
     let passed = Passed { copy, instant, sent_bytes: relay.bytes, pause };
@@ -105,6 +111,18 @@ pub(super) async fn run(
         "standby copy was committed"
     );
     Ok(passed)
+}
+
+/// A restarted task can get another build without a new version of its job.
+async fn check_builds(source: Peer<'_>, builds: &[Build]) -> NodeApiResult<()> {
+    for Build { tag, id, query } in builds {
+        let now: StoredImage = source.remote.call(Action::Image(query.clone())).await?;
+        if now.id != Some(id.to_string()) {
+            let text = format!("the image {} changed during the pass", tag.reference);
+            return Err(fail(ErrorKind::Conflict, text));
+        }
+    }
+    Ok(())
 }
 
 /// Forwards the batches of one worker to the other.

@@ -11,6 +11,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use stead_backup::images::Tag;
+use stead_image::Digest;
 use stead_model::NodeId;
 
 use super::roots::Root;
@@ -90,4 +92,7 @@ pub(crate) struct StandbyCopy {
     pub label: Value,
     /// Its approximate disk space.
     pub bytes: u64,
+    /// The builds that wrote it. They get their tags when the copy is applied.
+    #[serde(default)]
+    pub images: Vec<(Tag, Digest)>,
 }

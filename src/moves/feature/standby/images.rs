@@ -13,7 +13,7 @@ use super::record::Set;
 use super::refresh::edit;
 use crate::feature::Moves;
 use crate::feature::journal::Journal;
-use crate::feature::leader::images::{self, Pin, Pulls};
+use crate::feature::leader::images::{self, Build, Pin, Pulls};
 use crate::feature::leader::layers;
 use crate::feature::leader::remote::Remote;
 use crate::feature::node::layers::Request;
@@ -23,22 +23,22 @@ const COPY: &str = "copy";
 const NEXT: &str = "next";
 
 /// Gives the standby the images of `plan`, and protects them from garbage collection, in addition to
-/// those of the present copy. Returns the pins, and the argument of [`commit`].
+/// those of the present copy. Returns the pins, the builds, and the argument of [`commit`].
 pub(super) async fn provide(
     cx: &Moves,
     store: &Store,
     set: &Set,
     plan: &Journal,
-) -> NodeApiResult<(Vec<Pin>, Vec<ImageQuery>)> {
-    let pulls = Pulls::new(cx, store, plan);
+) -> NodeApiResult<(Vec<Pin>, Vec<Build>, Vec<ImageQuery>)> {
+    let pulls = Pulls::new(cx, store, plan).for_standby();
     let pins = images::prepare(&pulls).await;
     let added: Vec<_> = pulls.added().into_iter().map(|id| (plan.target.clone(), id)).collect();
     if !added.is_empty() {
         edit(store, set, |it| it.images.extend(added.iter().cloned())).await?;
     }
-    let (pins, used) = (pins?, pulls.into_used());
+    let (pins, builds, used) = (pins?, pulls.builds(), pulls.into_used());
     keep(Remote { cx, store, node: &plan.target, move_id: &set.id }, NEXT, &used).await?;
-    Ok((pins, used))
+    Ok((pins, builds, used))
 }
 
 /// Gives up the images of earlier copies, once the standby has a copy that needs only `used`.

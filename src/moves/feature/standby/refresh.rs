@@ -19,6 +19,7 @@ use super::record::{Replica, Set};
 use super::{images, retire};
 use crate::feature::journal::{Item, Journal};
 use crate::feature::leader::claims::Placement;
+use crate::feature::leader::images::Build;
 use crate::feature::leader::jobs;
 use crate::feature::leader::plan::standby::{Fit, Source};
 use crate::feature::leader::remote::Remote;
@@ -98,10 +99,10 @@ pub(super) async fn refresh(
     plan.view.id.clone_from(&set.id);
     let target = plan.target.clone();
     let copied = async {
-        let (pins, used) = images::provide(cx, store, &set, &plan).boxed().await?;
+        let (pins, builds, used) = images::provide(cx, store, &set, &plan).boxed().await?;
         plan.pins = pins;
         let plan = announce(cx, store, &set, plan).boxed().await?;
-        pass(cx, store, &set, plan, &check).boxed().await.map(|copy| (copy, used))
+        pass(cx, store, &set, plan, &builds, &check).boxed().await.map(|copy| (copy, used))
     };
     let copied = copied.await;
     if copied.is_err() && check().is_ok() {
@@ -132,7 +133,7 @@ pub(super) async fn finish(cx: &Moves, store: &Store, set: &Set) -> NodeApiResul
     };
     let is_due = set.next.is_none() && !set.is_doubtful && check().is_ok();
     let Some(old) = set.copy.clone().filter(|_| is_due) else { return Ok(()) };
-    let passed = pass(cx, store, set, old.plan, &check).boxed().await?;
+    let passed = pass(cx, store, set, old.plan, &[], &check).boxed().await?;
     let copy = Replica { filled: old.filled, ..passed };
     edit(store, set, |it| (it.copy, it.error) = (Some(copy.clone()), String::new())).await.map(drop)
 }
@@ -188,6 +189,7 @@ async fn pass(
     store: &Store,
     set: &Set,
     plan: Journal,
+    builds: &[Build],
     check: &(dyn Fn() -> NodeApiResult<()> + Sync),
 ) -> NodeApiResult<Replica> {
     let standby = promptly(&plan.view.to, Stamp::of(cx, store, &plan.target)).await?;
@@ -197,6 +199,7 @@ async fn pass(
         standby: &plan.target,
         epoch: set.epoch,
         items: &plan.items,
+        builds,
         label: json!(plan.planned_index),
         check,
     };

@@ -16,7 +16,7 @@ use super::worker::Worker;
 use super::{Local, Session, conflict, superseded};
 use crate::feature::journal::Item;
 use crate::feature::node::inspect::{self, Inspector};
-use crate::feature::node::internal;
+use crate::feature::node::{internal, layers};
 use crate::feature::replica::protocol::{Position, Roots, StandbyCopy, Standing};
 use crate::feature::replica::roots::Root;
 
@@ -122,6 +122,9 @@ impl Local<'_> {
             manifest.is_applying = summary.damage.is_some();
             manifest.damage = summary.damage;
             self.save(manifest).await?;
+        }
+        for (tag, id) in &committed.copy.images {
+            Box::pin(layers::activate(self.cx, tag, id)).await?;
         }
         Ok(manifest.damage.is_none().then_some(committed))
     }
