@@ -3,6 +3,8 @@
 use std::fs;
 use std::net::TcpListener;
 use std::path::Path;
+use std::sync::mpsc::RecvTimeoutError;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use stead_testkit::lab::{Nodes, eventually};
@@ -383,4 +385,29 @@ fn a_copy_keeps_its_build_until_a_pass_has_the_data_of_the_next() {
     lab.server().ok(&["job", "failover", "-from-copy", "-yes", "app"]);
     let starts = Path::new(volume(&lab, "rows")["HostPath"].as_str().unwrap()).join("starts");
     eventually("the old build runs again", || fs::read(&starts).ok().filter(|it| it == b"oldold"));
+}
+
+#[test]
+fn a_layer_that_differs_from_its_source_does_not_enter_the_store() {
+    let Some(lab) = start(2, 0) else { return };
+    let scratch = lab.nodes[1].dir().join("data/images/tmp");
+    let (stop, stopped) = std::sync::mpsc::channel::<()>();
+    let damager = std::thread::spawn(move || {
+        while stopped.recv_timeout(Duration::from_millis(1)) == Err(RecvTimeoutError::Timeout) {
+            for transfer in fs::read_dir(&scratch).unwrap().flatten() {
+                for layer in fs::read_dir(transfer.path()).into_iter().flatten().flatten() {
+                    drop(fs::File::create_new(layer.path().join("diff/stray")));
+                }
+            }
+        }
+    });
+    load_build(&lab, "own:1", "first");
+    run_on(&lab, 0, &app("app", ON).replace("web:1", "own:1"));
+    await_error(&lab, "the copy differs from the source");
+    let has_image = || lab.nodes[1].ok(&["image", "list"]).contains("own");
+    assert!(!has_image());
+    drop(stop);
+    damager.join().unwrap();
+    await_pass(&lab);
+    assert!(has_image());
 }
