@@ -6,7 +6,8 @@
 //!
 //! stead's figure is all user and system time of two agents and their child processes, from one commit
 //! to the next. It includes the leader's planning, its Raft write, TLS, and the agents' idle work.
-//! rsync's figure includes its sender and its receiver.
+//! rsync's figure includes its sender and its receiver, but no SSH. Both have warm caches. rsync reads the
+//! metadata of both trees, and stead only that of the source, at the cost of the worker's memory.
 
 #![expect(
     clippy::print_stdout,
@@ -77,6 +78,8 @@ fn main() {
     }
     let (used, measured) = (cluster_millis(&lab) - before, commits(&lab).split_off(first));
     assert!(measured.iter().all(|line| is_idle(line)), "{measured:?}");
+    let size = u64::from(files) * FILE_BYTES as u64;
+    assert!(measured.iter().all(|line| covered_bytes(line) >= Some(size)), "{measured:?}");
     let own = used / f64::from(u32::try_from(measured.len()).unwrap());
     let ratio = Some(own / peer);
     head(&["files", "stead, ms", "rsync -a, ms", "ratio", "budget", "worker, MB"]);
@@ -121,6 +124,10 @@ fn commits(lab: &Nodes) -> Vec<String> {
 
 fn is_idle(commit: &str) -> bool {
     commit.contains("sent_bytes=0 ")
+}
+
+fn covered_bytes(commit: &str) -> Option<u64> {
+    commit.split_once(" bytes=")?.1.split(' ').next()?.parse().ok()
 }
 
 fn next_pass(lab: &Nodes) -> String {
