@@ -99,14 +99,16 @@ fn the_volume_of_a_parameterized_job_is_copied_before_its_update() {
     site.push("db:1.0.0", "echo row1 >/data/rows");
     let settings = "type = \"batch\"\nparameterized {}\nmeta {\nstead_auto_update = \"minor\"\n}";
     agent.ok(&["job", "run", &site.job_file("db", "db:1.0.0", settings, VOLUME)]);
+    // The job has no running image, so the first update only pins the digest.
+    assert_eq!(site.await_update("db", 1)["Status"], "applied", "{}", agent.log());
     agent.ok(&["job", "dispatch", "-detach", "db"]);
     eventually("the run completes", || {
         (agent.api("/v1/allocations")[0]["ClientStatus"] == "complete").then_some(())
     });
     site.push("db:1.0.1", CORRUPT);
     site.check("db");
-    assert_eq!(site.await_update("db", 1)["Status"], "applied", "{}", agent.log());
-    assert_eq!(site.job("db")["Version"], 1, "the job is never scaled to 0");
+    assert_eq!(site.await_update("db", 2)["Status"], "applied", "{}", agent.log());
+    assert_eq!(site.job("db")["Version"], 2, "the job is never scaled to 0");
     assert_eq!(trashed_rows(&site), "row1\n");
 }
 
