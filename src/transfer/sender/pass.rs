@@ -66,8 +66,10 @@ pub(super) fn run(
     outcome.changed += suspects.len() as u64;
     let reader = Reader::new();
     let mut pass = Pass { model, output, outcome, number, now, settled_before, syncs: 0, reader };
-    for path in suspects {
-        pass.revisit(root, &path)?;
+    let is_suspect = |path: &Path| suspects.binary_search_by(|it| it.as_path().cmp(path)).is_ok();
+    // The visit of a directory covers its entries, including those that are gone.
+    for path in suspects.iter().filter(|it| !it.parent().is_some_and(is_suspect)) {
+        pass.revisit(root, path)?;
     }
     pass.finish()
 }
@@ -97,7 +99,7 @@ impl Pass<'_, '_> {
         self.model.names.get(path).is_some_and(|name| name.pass == self.number)
     }
 
-    /// Visits a result of the survey, unless the visit of its parent has covered it.
+    /// Visits a result of the survey whose parent is unchanged.
     fn revisit(&mut self, root: &Entry, path: &Path) -> io::Result<()> {
         let Some(parent) = path.parent() else { return self.visit(path, root) };
         if self.is_done(path) || !self.is_done(parent) {
