@@ -47,7 +47,10 @@ async fn expired_one_time_token_is_refused() {
 
 #[tokio::test]
 async fn idle_server_collects_expired_tokens() {
-    let config = ServerConfig { collect_every: Nanos::from_millis(20), ..ServerConfig::default() };
+    let mut config =
+        ServerConfig { collect_every: Nanos::from_millis(20), ..ServerConfig::default() };
+    // A server that has just started only trusts ages up to its uptime.
+    config.keep.token = Nanos::from_millis(20);
     let harness = Harness::with(config, RaftConfig::in_memory()).await;
     add_token(&harness, "valid", Timestamp::NEVER).await;
     harness.server.create_one_time_token("valid").await.unwrap();
