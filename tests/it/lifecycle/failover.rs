@@ -21,13 +21,14 @@ pub(super) enum Source {
     Rejected,
 }
 
-/// Waits for a copy that has the records of all earlier steps, and fails over.
+/// Waits for a copy that has the records of all earlier steps, and fails over. The copy from before
+/// a move must be gone.
 pub(super) fn perform(world: &World, model: &Model, app: App, source: Source) -> Outcome {
     let (start, to) = (Instant::now(), HOSTS[1 - model.seen.homes[app]]);
     loop {
         let (waited, all) = (start.elapsed(), world.get(&format!("standby?job={app}")));
         let age = all[0]["AgeMillis"].as_u64().map(Duration::from_millis);
-        if all[0]["Node"] == to && age.is_some_and(|age| age < waited) {
+        if all[0]["Node"] == to && all[1].is_null() && age.is_some_and(|age| age < waited) {
             break;
         }
         if waited > COPY_TIMEOUT || world.get(&format!("job/{app}")).is_null() {

@@ -22,6 +22,7 @@ use super::remote::Remote;
 use super::{copy, jobs};
 use crate::feature::journal::{Journal, Step};
 use crate::feature::protocol::Action;
+use crate::feature::standby::retire;
 use crate::feature::{Live, Moves, Progress, failover};
 
 const OUT_OF_DATE: &str = "is now out of date; delete it when you no longer need it";
@@ -266,6 +267,7 @@ impl Run<'_> {
         for item in &mut items {
             item.target_path.clone_from(&item.path);
         }
+        Box::pin(retire::superseded(self.cx, self.store, &journal.source)).await;
         // After a failure, the warnings about the outdated paths still apply.
         if self.call::<()>(&journal.source, Action::Retire(items)).await.is_ok() {
             self.journal.view.warnings.retain(|it| !it.ends_with(OUT_OF_DATE));

@@ -62,7 +62,7 @@ fn homes(state: &State, job: &Job) -> BTreeSet<NodeId> {
 
 /// Returns whether a job has left the source of `set`. A former source that returns reports its old
 /// allocations as running at first, so it does not count.
-fn has_left(state: &State, set: &Set, job: &Job) -> bool {
+pub(super) fn has_left(state: &State, set: &Set, job: &Job) -> bool {
     let nodes = homes(state, job);
     !nodes.contains(&set.source) && nodes.iter().any(|node| !set.outdated.contains(node))
 }

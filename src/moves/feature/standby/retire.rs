@@ -26,6 +26,19 @@ pub(super) async fn unwanted(cx: &Moves, store: &Store, set: &Set) -> NodeApiRes
     mark(store, set).await
 }
 
+/// Retires the sets whose jobs have left `source`. A move calls this before it clears their paths
+/// there, which would afterwards look like a loss.
+pub(crate) async fn superseded(cx: &Moves, store: &Store, source: &NodeId) {
+    let state = store.0.state();
+    for set in Set::all(&state).iter().filter(|it| it.source == *source && !it.is_retired) {
+        let mut jobs = set.jobs.iter().filter_map(|key| state.job(key));
+        if duty::is_superseded(&state, set) && jobs.all(|job| duty::has_left(&state, set, job)) {
+            // The copy is kept after a failure, and the loop of its set reports the cause.
+            drop(unwanted(cx, store, set).await);
+        }
+    }
+}
+
 /// Fails unless the source has all data of the copy, apart from volumes that were deleted or moved.
 pub(super) async fn check_redundant(cx: &Moves, store: &Store, set: &Set) -> NodeApiResult<()> {
     let (state, node) = (store.0.state(), &set.source_name);
