@@ -66,6 +66,8 @@ pub struct Engine {
     turn: Mutex<()>,
     /// Held from the admission of a lease until it is stored.
     admitting: Mutex<()>,
+    /// The leases of the urgent operations that did not wait for the holder of `turn`, by ID.
+    overtaking: Mutex<BTreeMap<String, Lease>>,
     /// By ID.
     running: watch::Sender<BTreeMap<String, Running>>,
 }
@@ -102,6 +104,7 @@ impl Engine {
             alerts,
             turn: Mutex::default(),
             admitting: Mutex::default(),
+            overtaking: Mutex::default(),
             running: watch::Sender::default(),
         }
     }

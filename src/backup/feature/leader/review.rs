@@ -19,7 +19,7 @@ use crate::details::{Document, TaskImage};
 use crate::feature::{Backups, node};
 use crate::history;
 use crate::local::uses;
-use crate::manifest::{Item, Status};
+use crate::manifest::{Item, JobRef, Kind, Status};
 use crate::pins;
 use crate::placement::Users;
 use crate::verdict::{self, Past};
@@ -83,8 +83,15 @@ pub(super) async fn review(
     verdict::accept_vacated(backup, &history, |it| {
         Users::of(&store.0.state(), it).are_elsewhere(it)
     });
-    reject_leased(&start.leases, &mut backup.manifest.items);
-    reject_leased(&Lease::all(&store.0.state()), &mut backup.manifest.items);
+    for lease in cx.engine.overtaking().await {
+        reject_overtaken(&lease, &mut backup.manifest.items);
+    }
+    // The data of a stuck operation may be partly replaced, or await a rollback.
+    for lease in start.leases.iter().chain(&Lease::all(&store.0.state())) {
+        let hint = "hint: see `stead operation list`";
+        let reason = format!("{} was stuck during the backup; {hint}", lease.holder());
+        reject_leased(lease, &reason, &mut backup.manifest.items);
+    }
     for job in start.jobs.iter().filter(|job| job.parent_id.is_empty()) {
         let missed = verdict::dumps::missed(job, Past::from(&*backup), &history);
         backup.manifest.items.extend(missed);
@@ -134,20 +141,29 @@ async fn measure_exclusions(
     }
 }
 
-/// Fails the volumes of stuck operations, whose data may be partly replaced or await a rollback.
-fn reject_leased(leases: &[Lease], items: &mut [Item]) {
-    for lease in leases {
-        for item in items.iter_mut().filter(|item| item.status == Status::Saved) {
-            if lease.volumes.iter().any(|it| it.name == item.name && it.namespace == item.namespace)
-            {
-                item.status = Status::Failed;
-                item.reason = format!(
-                    "{} was stuck during the backup; hint: see `stead operation list`",
-                    lease.holder()
-                );
-            }
+/// Fails the saved volumes of an operation.
+fn reject_leased(lease: &Lease, reason: &str, items: &mut [Item]) {
+    for item in items.iter_mut().filter(|item| item.status == Status::Saved) {
+        if lease.volumes.iter().any(|it| it.name == item.name && it.namespace == item.namespace) {
+            item.status = Status::Failed;
+            reason.clone_into(&mut item.reason);
         }
     }
+}
+
+/// Fails the data of an operation that did not wait for the backup. The backup may have no item for
+/// it, if the data left one node before its upload and reached the other after its upload.
+fn reject_overtaken(lease: &Lease, items: &mut Vec<Item>) {
+    let reason = format!("{} ran during the backup; hint: run `stead backup run`", lease.holder());
+    reject_leased(lease, &reason, items);
+    items.extend(lease.jobs.iter().map(|key| Item {
+        kind: Kind::Volume,
+        name: format!("data of job {}", key.id),
+        jobs: vec![JobRef { namespace: key.namespace.to_string(), id: key.id.to_string() }],
+        status: Status::Failed,
+        reason: reason.clone(),
+        ..Item::default()
+    }));
 }
 
 /// Adds the images of stopped tasks, and the digests of images whose tag has moved since.

@@ -41,7 +41,14 @@ impl Engine {
         while admission(&Lease::all(&store.0.state()), &Lease::default()) == Admission::Wait {
             changes.changed().await;
         }
+        self.overtaking.lock().await.clear();
         turn
+    }
+
+    /// Returns the leases of the urgent operations that have started in spite of [`Self::exclude`],
+    /// including those that have finished. Only the holder of its guard may call this.
+    pub async fn overtaking(&self) -> Vec<Lease> {
+        self.overtaking.lock().await.values().cloned().collect()
     }
 
     pub(super) async fn acquire(&self, store: &Store, wanted: Lease) -> NodeApiResult<()> {
@@ -51,7 +58,11 @@ impl Engine {
     }
 
     pub(super) async fn acquire_urgently(&self, store: &Store, wanted: Lease) -> NodeApiResult<()> {
-        self.admit(store, wanted, urgent_admission).await
+        self.admit(store, wanted.clone(), urgent_admission).await?;
+        if self.turn.try_lock().is_err() {
+            self.overtaking.lock().await.insert(wanted.id.clone(), wanted);
+        }
+        Ok(())
     }
 
     /// Adds to an operation's lease. Afterwards, no command that it forbids is in flight.

@@ -7,7 +7,7 @@ use stead_testkit::lab::{Nodes, eventually};
 use super::{CONFIG, EVERY_SECOND, app, await_copy, current, deploy, ended, lose, start};
 use crate::STEAD;
 use crate::image::fixture::push_script;
-use crate::moves::{NO_MESH, node_of, only_copy, settled, start_nodes_with_registry};
+use crate::moves::{NO_MESH, job, node_of, only_copy, settled, start_nodes_with_registry};
 use crate::operations::{await_idle, await_phase, start_restore};
 
 /// Ignores the signal to stop while the volume has the file `hold`, and removes that at its start.
@@ -51,6 +51,35 @@ fn a_restore_is_abandoned_and_its_job_starts_again() {
     lab.server().ok(&["backup", "restore", "-yes", "-volume", "rows"]);
     assert_eq!((node_of(&lab, "app"), current(&lab, "file").as_str()), (2, "saved"));
     lab.server().ok(&["backup", "run"]);
+}
+
+#[test]
+fn a_backup_that_a_failover_overtakes_is_partial() {
+    let Some(lab) = start(&app(EVERY_SECOND, TASK, SCRIPT)) else { return };
+    let server = lab.server();
+    write_and_copy(&lab, &["file"]);
+    server.ok(&["backup", "init", server.dir().join("repository").to_str().unwrap()]);
+    let dump = "meta { stead_backup_dump = \": >/d/hold; \
+        while [ -e /d/hold ]; do /bin/busybox sleep 0.1; done; echo rows\" }";
+    let script = format!("/bin/busybox ln -s busybox /bin/sh; {SCRIPT}");
+    let here = format!(
+        "constraint {{\nattribute = \"${{node.unique.name}}\"\nvalue = \"{}\"\n}}",
+        lab.name(0)
+    );
+    let slow = job("slow", &here, "volumes = [\"gate:/d\"]", dump, &script);
+    server.ok(&["node", "eligibility", "-enable", "-self"]);
+    server.ok(&["job", "run", &server.job("slow.hcl", &slow)]);
+    let hold = only_copy(&lab, "gate", 0).join("hold");
+    server.ok(&["backup", "run", "-detach"]);
+    eventually("the dump runs", || hold.exists().then_some(()));
+    server.ok(&["job", "failover", "-yes", "-from-copy", "app"]);
+    ended(&lab);
+    fs::remove_file(hold).unwrap();
+    server.watch("/v1/backup/status", "the job's data has failed", |status| {
+        status["Items"].to_string().contains("ran during the backup").then_some(())
+    });
+    server.ok(&["job", "run", &server.job("slow.hcl", &slow.replace(": >/d/hold;", ""))]);
+    server.ok(&["backup", "run"]);
 }
 
 #[test]
