@@ -102,9 +102,15 @@ impl RemoteUpstream {
         Ok((Lease { ttl: Duration::from_millis(ttl_ms), has_neighbours, term, since }, subnet))
     }
 
-    fn credentials(&self, node: &NodeId) -> NodeCredentials {
+    /// Fails with a retryable error until the registration has begun. After a reboot, a task may call
+    /// first, and a server's rejection of an empty secret would fail that task.
+    fn credentials(&self, node: &NodeId) -> Result<NodeCredentials, UpstreamError> {
         let secret = self.secret.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        NodeCredentials { node: node.clone(), secret }
+        if secret.is_empty() {
+            let reason = "the node has not registered yet".to_owned();
+            return Err(UpstreamError { kind: ErrorKind::Unavailable, reason });
+        }
+        Ok(NodeCredentials { node: node.clone(), secret })
     }
 }
 
@@ -125,7 +131,7 @@ impl Upstream for RemoteUpstream {
                 registration.check_takeover().await?;
             }
             let request = RegisterRequest { node: Node::clone(&node) };
-            self.picker.try_former_servers(&self.credentials(&node.id)).await;
+            self.picker.try_former_servers(&self.credentials(&node.id)?).await;
             self.lease("/node/register", &request).await
         }
         .boxed()
@@ -134,6 +140,7 @@ impl Upstream for RemoteUpstream {
     fn heartbeat(&self, node: &NodeId) -> BoxFuture<'_, Result<Lease, UpstreamError>> {
         let credentials = self.credentials(node);
         async move {
+            let credentials = credentials?;
             self.picker.try_former_servers(&credentials).await;
             Ok(self.lease("/node/heartbeat", &credentials).await?.0)
         }
@@ -149,7 +156,7 @@ impl Upstream for RemoteUpstream {
         async move {
             let cursor = *self.cursor.lock().unwrap_or_else(PoisonError::into_inner);
             let request =
-                GetAllocsRequest { proof: credentials, after, seen: cursor, shares_jobs: true };
+                GetAllocsRequest { proof: credentials?, after, seen: cursor, shares_jobs: true };
             let GetAllocsResponse { index, cluster, mut allocs, shared, seen: cursor, term } =
                 self.call("/node/desired", &request, BLOCKING_QUERY_TIMEOUT).await?;
             *self.cursor.lock().unwrap_or_else(PoisonError::into_inner) = cursor;
@@ -166,8 +173,9 @@ impl Upstream for RemoteUpstream {
         request: WatchQuery,
         after: Index,
     ) -> BoxFuture<'_, Result<(Index, WatchResult), UpstreamError>> {
-        let request = WatchRequest { proof: self.credentials(node), question: request, after };
-        async move { self.call("/node/learn", &request, BLOCKING_QUERY_TIMEOUT).await }.boxed()
+        let request =
+            self.credentials(node).map(|proof| WatchRequest { proof, question: request, after });
+        async move { self.call("/node/learn", &request?, BLOCKING_QUERY_TIMEOUT).await }.boxed()
     }
 
     fn peers(
@@ -175,8 +183,8 @@ impl Upstream for RemoteUpstream {
         node: &NodeId,
         known: Vec<IpAddr>,
     ) -> BoxFuture<'_, Result<Vec<IpAddr>, UpstreamError>> {
-        let request = PeersRequest { proof: self.credentials(node), known };
-        async move { self.call("/node/peers", &request, BLOCKING_QUERY_TIMEOUT).await }.boxed()
+        let request = self.credentials(node).map(|proof| PeersRequest { proof, known });
+        async move { self.call("/node/peers", &request?, BLOCKING_QUERY_TIMEOUT).await }.boxed()
     }
 
     fn network_members(
@@ -184,8 +192,8 @@ impl Upstream for RemoteUpstream {
         node: &NodeId,
         known: Option<RemoteMembers>,
     ) -> BoxFuture<'_, Result<RemoteMembers, UpstreamError>> {
-        let request = MembersRequest { proof: self.credentials(node), known };
-        async move { self.call("/node/network-members", &request, BLOCKING_QUERY_TIMEOUT).await }
+        let request = self.credentials(node).map(|proof| MembersRequest { proof, known });
+        async move { self.call("/node/network-members", &request?, BLOCKING_QUERY_TIMEOUT).await }
             .boxed()
     }
 
@@ -195,8 +203,8 @@ impl Upstream for RemoteUpstream {
         by: TaskIdentity,
         request: StoreRequest,
     ) -> BoxFuture<'_, Result<StoreReply, UpstreamError>> {
-        let request = VaultRequest { proof: self.credentials(node), by, request };
-        async move { self.call("/node/vault", &request, BLOCKING_QUERY_TIMEOUT).await }.boxed()
+        let request = self.credentials(node).map(|proof| VaultRequest { proof, by, request });
+        async move { self.call("/node/vault", &request?, BLOCKING_QUERY_TIMEOUT).await }.boxed()
     }
 
     fn volume_call(
@@ -204,9 +212,9 @@ impl Upstream for RemoteUpstream {
         node: &NodeId,
         call: ServerCall,
     ) -> BoxFuture<'_, Result<Value, UpstreamError>> {
-        let request = VolumeRequest { proof: self.credentials(node), call };
+        let request = self.credentials(node).map(|proof| VolumeRequest { proof, call });
         // A poll blocks, and other calls may wait for a storage plugin.
-        async move { self.call("/node/volume", &request, BLOCKING_QUERY_TIMEOUT).await }.boxed()
+        async move { self.call("/node/volume", &request?, BLOCKING_QUERY_TIMEOUT).await }.boxed()
     }
 
     fn drain_self(
@@ -214,8 +222,8 @@ impl Upstream for RemoteUpstream {
         node: &NodeId,
         step: stead_client::upstream::SelfDrain,
     ) -> BoxFuture<'_, Result<bool, UpstreamError>> {
-        let request = DrainRequest { proof: self.credentials(node), step };
-        async move { self.call("/node/drain", &request, RPC_TIMEOUT).await }.boxed()
+        let request = self.credentials(node).map(|proof| DrainRequest { proof, step });
+        async move { self.call("/node/drain", &request?, RPC_TIMEOUT).await }.boxed()
     }
 
     fn consul_read(
@@ -224,7 +232,7 @@ impl Upstream for RemoteUpstream {
         request: stead_model::consul::Request,
         after: Index,
     ) -> BoxFuture<'_, Result<(Index, stead_model::consul::Response), UpstreamError>> {
-        let request = ConsulRequest { proof: self.credentials(node), request, after };
+        let request = self.credentials(node).map(|proof| ConsulRequest { proof, request, after });
         let explain = |mut error: UpstreamError| {
             if UnknownRpc::of(&error.reason).is_some() {
                 "this version has no built-in Consul catalog; hint: upgrade the servers"
@@ -233,7 +241,7 @@ impl Upstream for RemoteUpstream {
             error
         };
         async move {
-            self.call("/node/consul", &request, BLOCKING_QUERY_TIMEOUT).await.map_err(explain)
+            self.call("/node/consul", &request?, BLOCKING_QUERY_TIMEOUT).await.map_err(explain)
         }
         .boxed()
     }
@@ -246,9 +254,10 @@ impl Upstream for RemoteUpstream {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Value, UpstreamError>> {
         let path = format!("/node/{method}");
-        let request =
-            super::feature_endpoint::NodeRequest { proof: self.credentials(node), request };
-        async move { self.call(&path, &request, timeout).await }.boxed()
+        let request = self
+            .credentials(node)
+            .map(|proof| super::feature_endpoint::NodeRequest { proof, request });
+        async move { self.call(&path, &request?, timeout).await }.boxed()
     }
 
     fn update(
@@ -260,7 +269,7 @@ impl Upstream for RemoteUpstream {
         async move {
             self.call(
                 "/node/update",
-                &UpdateAllocsRequest { proof: credentials, allocs },
+                &UpdateAllocsRequest { proof: credentials?, allocs },
                 RPC_TIMEOUT,
             )
             .await

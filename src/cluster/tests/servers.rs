@@ -8,6 +8,7 @@ use stead_client::Upstream as _;
 use stead_model::{Node, NodeStatus};
 use stead_raft::{Bootstrap, Leadership, Member, RaftConfig, Storage, Timing};
 use stead_server::{Server, ServerConfig};
+use stead_sys::error::ErrorKind;
 use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::net::TcpListener;
 
@@ -99,6 +100,8 @@ async fn node(
     let node =
         RemoteUpstream::new(ServerPicker::Any(FailoverPicker::new(servers, tls, tasks.clone())));
     let own = credentials(number, "own");
+    let early = node.peers(&own.node, Vec::new()).await.unwrap_err();
+    assert_eq!(early.kind, ErrorKind::Unavailable, "a call before the registration is retryable");
     let registration = Node { id: own.node, secret_id: own.secret, ..Node::default() };
     node.register(Arc::new(registration)).await.unwrap();
     node
