@@ -158,6 +158,12 @@ impl Model {
             }
             Action::Up(_) | Action::Down(_) | Action::DownWithVolumes(_) | Action::Prune => true,
             Action::Project(_, app) => self.seen.jobs[app] != JobState::Absent,
+            // A host cannot be the standby while it has a path that was put back from its trash.
+            Action::Failover(app, _)
+                if !select(&self.seen.left_behind, |it| it.app() == app).is_empty() =>
+            {
+                false
+            }
             // A directory that contains a mount point cannot move.
             Action::Move(app) | Action::Failover(app, _) => runs(app) && app != "photos",
             Action::GoodPush => self.seen.jobs[SITE] != JobState::Stopped,
