@@ -28,7 +28,7 @@ pub struct Standby {
     pub status: String,
     /// Upper bound of the copy's age. `None` without a copy.
     pub age_millis: Option<u64>,
-    /// Whether the age depends on wall clocks, because no node that timed the copy can be asked.
+    /// Whether the age depends on wall clocks, because no node that timed the copy is reachable.
     pub is_age_estimated: bool,
     /// Time between two passes.
     pub interval_millis: u64,

@@ -1,4 +1,4 @@
-//! Tells the servers that a forced recovery removed, so that they fence themselves.
+//! Notifies the servers that a forced recovery removed, so that they fence themselves.
 //!
 //! They also learn it when they call the survivor, but it may have a new address or a closed port.
 //! Two of them would then elect a leader, and run the jobs a second time.

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The leader probes the nodes itself, because a new leader waits a minute for their heartbeats, and
-//! a heartbeat says nothing about the proxy. Without an address, nothing runs.
+//! a heartbeat does not check the proxy. Without an address, nothing runs.
 
 pub(super) mod api;
 pub(super) mod leader;

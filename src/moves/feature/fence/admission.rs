@@ -25,7 +25,7 @@ pub(crate) fn refusal(server: &Server, job: &Job) -> Option<String> {
     ))
 }
 
-/// `nodes` have the server's name. Only they tell a release from a later build of the same version.
+/// `nodes` have the server's name. Only their attributes distinguish builds of one version.
 fn grants_leases(version: &str, own: &str, nodes: &[&Node]) -> bool {
     let is_newer = !matches!(version, "" | "0.1.0" | "0.2.0");
     let may_fence =

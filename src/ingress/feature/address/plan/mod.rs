@@ -104,7 +104,7 @@ impl Ownership {
             self.samples.insert(*value);
         }
         if self.samples.is_empty() {
-            // IPv4 reaches more clients, and its absence behind NAT says nothing about IPv6.
+            // IPv4 reaches more clients, and its absence behind NAT implies nothing about IPv6.
             self.samples.extend(addresses().min_by_key(|it| (it.is_ipv6(), !is_public(**it))));
         }
         self.values.extend(own);
