@@ -1,9 +1,7 @@
-import { execSync } from "node:child_process";
+import { fileURLToPath } from "node:url";
 
 import { defineConfig } from "@playwright/test";
 
-/** The headless shell has no browser window to draw, which saves much CPU time. */
-const FIND_CHROMIUM = "command -v chromium-headless-shell || command -v chromium";
 const BEFORE_DEMO = ["empty.spec.js", "install-app.spec.js", "journey.spec.js", "maintenance.spec.js", "project-data.spec.js", "upkeep.spec.js", "people.spec.js", "project.spec.js", "standby.spec.js"];
 /** The specs for cluster.sh and for hosts.sh. */
 const PROJECTS = {
@@ -34,7 +32,7 @@ export default defineConfig({
     navigationTimeout: 45_000,
     screenshot: "only-on-failure",
     launchOptions: {
-      executablePath: process.env.CHROMIUM ?? execSync(FIND_CHROMIUM, { encoding: "utf8" }).trim(),
+      executablePath: fileURLToPath(new URL("support/chromium.py", import.meta.url)),
       args: ["--disable-gpu", "--font-render-hinting=none"],
     },
   },

@@ -17,7 +17,7 @@ skip() {
   exit 0
 }
 [ "$(id -u)" = 0 ] || skip "needs root"
-for program in "${CHROMIUM:-$(command -v chromium-headless-shell || echo chromium)}" node npm busybox nginx redis-server prometheus psql; do
+for program in "${CHROMIUM:-$(command -v chromium-headless-shell || echo chromium)}" node npm python3 busybox nginx redis-server prometheus psql; do
   command -v "$program" >/dev/null || skip "needs the program \`$program\`"
 done
 node -e 'process.exit(Number(parseInt(process.versions.node) < 18))' || skip "needs Node 18 or later"

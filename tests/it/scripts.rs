@@ -9,8 +9,9 @@ const STEAD: &str = env!("CARGO_BIN_EXE_stead");
 fn run(interpreter: &str, arguments: &[&str]) {
     let mut command = Command::new(interpreter);
     let output = command.args(arguments).current_dir(env!("CARGO_MANIFEST_DIR")).output().unwrap();
-    println!("{}", String::from_utf8_lossy(&output.stdout));
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{}{stdout}", String::from_utf8_lossy(&output.stderr));
+    println!("{stdout}");
 }
 
 /// Runs the specs that `arguments` select. The script records its own skips.

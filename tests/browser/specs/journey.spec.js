@@ -1,5 +1,7 @@
 // A new user's first session, from the login link to a stopped job.
 
+import { spawn } from "node:child_process";
+
 import { api, expect, shellJob, stead, test } from "../fixtures.js";
 import { loadBusybox } from "../support/cluster.js";
 import { ready, violations } from "../support/crawl.js";
@@ -131,6 +133,14 @@ test("logs in, runs a job, uses its logs and terminal, edits, reverts and stops 
     await expect(badge).toHaveText("Stopped");
     await expect.poll(async () => (await api(`/v1/allocation/${alloc.ID}`)).ClientStatus).toBe("complete");
   });
+});
+
+test("loads pages while the host's addresses change, as when containers start", async ({ page, cleanup }) => {
+  const change = (verb) => `ip address ${verb} 198.51.100.1/32 dev eth1`;
+  const changes = spawn("sh", ["-ec", `trap 'stop=1' TERM; until [ "$stop" ]; do ${change("add")}; ${change("del")}; done`]);
+  cleanup(() => changes.kill());
+  for (let load = 0; load < 10; load += 1) expect((await page.goto("/ui/login")).status()).toBe(200);
+  expect(changes.exitCode).toBeNull();
 });
 
 /** Resizes the terminal, writes /local/note with vi, and runs top. */
