@@ -17,6 +17,7 @@ use stead_image::{Store, StoreConfig};
 use stead_network::port_owner;
 use stead_network::types::Protocol;
 use stead_raft::{Bootstrap, RaftConfig, RaftHandle, Storage};
+use stead_routes::extensions::SettingsExtensions;
 use stead_server::secrets::{KeyEncryptionKey, Keyring};
 use stead_server::{Server, ServerConfig};
 use stead_sys::fs::{listen_in, try_lock_file};
@@ -142,7 +143,16 @@ pub(crate) fn rpc_address(config: &Config) -> Option<IpAddr> {
 }
 
 /// Builds and starts an agent. On failure, nothing is left running.
-pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Result<Agent> {
+pub async fn build(config: Config, stop: &CancellationToken) -> anyhow::Result<Agent> {
+    Box::pin(build_extended(config, SettingsExtensions::default(), stop)).await
+}
+
+/// Like [`build`], with the result of [`stead_config::ingress_extensions`].
+pub async fn build_extended(
+    mut config: Config,
+    extensions: SettingsExtensions,
+    stop: &CancellationToken,
+) -> anyhow::Result<Agent> {
     let tasks = TaskSet::new("agent", stop);
     // Bind and lock first, so that a second agent on the same address or data directory fails
     // early.
@@ -161,7 +171,8 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
         start_client(preparing, server.as_ref(), cluster.as_ref(), &link, stop).await?;
     let member = cluster.as_ref().zip(server.as_ref());
     let membership = member.map(|(it, server)| it.membership(&config, server)).transpose()?;
-    let reloader = Reloader::new(&config, node.clone(), https.clone(), cluster.as_ref());
+    let reloader =
+        Reloader::new(&config, extensions, node.clone(), https.clone(), cluster.as_ref());
     let others = cluster.as_ref().map(|it| it.forwarder(server.as_ref(), membership.clone()));
     let cx = features::context(&config, server.clone(), node.clone(), others.clone(), &tasks);
     let (features, ingress, users) = features::assemble(&cx, &config, &reloader);

@@ -119,7 +119,17 @@ mod tests {
         let config = stead_config::resolve(&[], &options, &host).unwrap();
         let tasks = TaskSet::new("test", &CancellationToken::new());
         let cx = context(&config, None, None, None, &tasks);
-        let (features, ..) = assemble(&cx, &config, &Reloader::new(&config, None, None, None));
+        let (features, ..) = assemble(
+            &cx,
+            &config,
+            &Reloader::new(
+                &config,
+                stead_routes::extensions::SettingsExtensions::default(),
+                None,
+                None,
+                None,
+            ),
+        );
         let matrix = route_matrix(features.routes()).unwrap();
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/agent/routes.txt");
         stead_testkit::assert_golden(path.as_ref(), &matrix);

@@ -11,6 +11,7 @@ use stead_cluster::pki::reload::Reloading;
 use stead_cluster::pki::tls::Tls;
 use stead_config::{Config, Options, ShutdownDrain};
 use stead_http::ReloadReport;
+use stead_routes::extensions::{ExtendedSettings, SettingsExtensions};
 use stead_sys::tasks::blocking;
 use tokio::sync::{Notify, watch};
 use tokio_rustls::TlsAcceptor;
@@ -50,7 +51,7 @@ type Files = Vec<(String, String)>;
 pub(crate) struct Reloader {
     pub(super) node: Option<ClientEndpoint>,
     /// The `ingress` block. Every reload notifies the receivers.
-    pub(super) ingress: watch::Sender<Arc<stead_routes::Settings>>,
+    pub(super) ingress: watch::Sender<Arc<ExtendedSettings>>,
     /// Requests a restart of the agent in its process.
     pub(super) restart: Notify,
     https: Option<Arc<Reloading<TlsAcceptor>>>,
@@ -97,13 +98,17 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Reloader {
     pub(super) fn new(
         config: &Config,
+        extensions: SettingsExtensions,
         node: Option<ClientEndpoint>,
         https: Option<Arc<Reloading<TlsAcceptor>>>,
         cluster: Option<&Cluster>,
     ) -> Arc<Self> {
         let rpc = cluster.map(Cluster::tls).zip(config.tls.as_ref().map(|files| files.is_own));
         let current = Mutex::new(Current::of(config));
-        let ingress = watch::Sender::new(Arc::new(config.ingress.clone()));
+        let ingress = watch::Sender::new(Arc::new(ExtendedSettings {
+            base: config.ingress.clone(),
+            extensions,
+        }));
         Arc::new(Self {
             node,
             ingress,
@@ -175,6 +180,7 @@ impl Reloader {
         }
         let files = stead_config::read::read(&source.options.config)?;
         let mut config = run::resolve_config_in(&files, &source.options, source.data_dir.clone())?;
+        let extensions = stead_config::ingress_extensions(&files, &config.ingress)?;
         let mut reloaded = stead_config::changed_settings(&source.last_loaded, &files)?;
         let mut restart_required = stead_config::changed_settings(&source.started_with, &files)?;
         let has_tls = self.replace_certificates(&config)?;
@@ -185,7 +191,7 @@ impl Reloader {
             node.set_configured_meta(role.node.meta.clone());
         }
         *lock(&self.current) = Current::of(&config);
-        self.ingress.send_replace(Arc::new(config.ingress));
+        self.ingress.send_replace(Arc::new(ExtendedSettings { base: config.ingress, extensions }));
         source.last_loaded = files;
         let is_reloaded =
             |name: &String| is_among(name, &RELOADED) || (has_tls && is_among(name, &RELOADED_TLS));

@@ -12,6 +12,7 @@ use stead_client::fingerprint;
 use stead_client::volume::host::teardown;
 use stead_config::{Config, HostFacts, Options};
 use stead_driver::become_subreaper;
+use stead_routes::extensions::SettingsExtensions;
 use stead_sys::tasks::{self, CancellationToken};
 use stead_sys::{open_files, remove_tree};
 use stead_template::InterfaceAddress;
@@ -44,7 +45,11 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     } else {
         Some(resolve_config(&files, options)?)
     };
-    let Some(config) = config else { return Ok(()) };
+    let Some(mut config) = config else { return Ok(()) };
+    // Only `-end-tasks` gets here with invalid files. It must not serve unprotected routes.
+    let extensions = stead_config::ingress_extensions(&files, &config.ingress);
+    config.ingress.enabled &= extensions.is_ok();
+    let extensions = extensions.unwrap_or_default();
     if !options.end_tasks && data_disks::wait(&config, options)? {
         return run(options);
     }
@@ -75,7 +80,13 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
         }
         reloader.enable(config, options, files);
     };
-    let result = runtime.block_on(run_until_signal(config, options, options.end_tasks, on_start));
+    let result = runtime.block_on(run_until_signal(
+        config,
+        extensions,
+        options,
+        options.end_tasks,
+        on_start,
+    ));
     let result = if options.end_tasks {
         result.context("failed to stop the tasks of this node (its agent must not be running)")
     } else {
@@ -118,8 +129,10 @@ fn clean_up_dev_agents(dev_dir: &Path, options: &Options, runtime: &Runtime) -> 
         let dev_options = Options { data_dir: Some(dir.clone()), ..options.clone() };
         let stopped = load_config(&dev_options).and_then(|config| {
             // Use ephemeral ports, so that early API requests do not reach the cleanup agent.
-            let config = Config { http_port: 0, rpc_port: 0, ..config };
-            runtime.block_on(run_until_signal(config, &dev_options, true, |_, _| ()))
+            let mut config = Config { http_port: 0, rpc_port: 0, ..config };
+            config.ingress.enabled = false;
+            let extensions = SettingsExtensions::default();
+            runtime.block_on(run_until_signal(config, extensions, &dev_options, true, |_, _| ()))
         });
         match stopped.and_then(|()| Ok(remove_dev_dir(&dir)?)) {
             Err(error) if error.is::<Interrupted>() => return CleanupOutcome::Interrupted,
@@ -389,6 +402,7 @@ async fn end_tasks_without_agent(config: &Config) -> anyhow::Result<bool> {
 /// Starts the agent and runs it. `on_start` is called unless the agent only stops its tasks.
 async fn run_until_signal(
     config: Config,
+    extensions: SettingsExtensions,
     options: &Options,
     end_tasks: bool,
     on_start: impl FnOnce(&Config, &Reloader),
@@ -403,7 +417,7 @@ async fn run_until_signal(
     let is_persistent = !config.ephemeral;
     let startup = async {
         tokio::select! {
-            agent = Box::pin(build::build(config.clone(), &stop)) => {
+            agent = Box::pin(build::build_extended(config.clone(), extensions, &stop)) => {
                 agent.map(Some).map_err(|error| data_check::explain(error, &config))
             }
             _ = terminate.recv() => Ok(None),

@@ -22,6 +22,7 @@ mod hcl1_compat;
 pub mod host_volumes;
 mod ingress;
 mod ingress_acme;
+mod ingress_extensions;
 mod legacy;
 mod lenient;
 pub mod machine;
@@ -57,6 +58,7 @@ use std::path::{Path, PathBuf};
 pub use changes::changed_settings;
 pub use client::ClientRole;
 pub use error::ConfigError;
+pub use ingress_extensions::ingress_extensions;
 pub use options::Options;
 pub use process::ProcessConfig;
 pub use process::{LogFileConfig, ShutdownDrain};
@@ -293,6 +295,7 @@ impl ConfigResolver<'_> {
         };
         config.ingress.enabled = s.flag("ingress.enabled").unwrap_or(config.safe_defaults);
         config.ingress.acme = ingress_acme::resolve(s, o.dev)?;
+        ingress_extensions::resolve(s, &config.ingress)?;
         self.resolve_public_metrics(&mut config);
         if config.safe_defaults {
             legacy::translate(&mut self.settings);

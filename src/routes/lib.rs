@@ -10,6 +10,7 @@
 
 pub mod access_log;
 pub mod acme_settings;
+pub mod extensions;
 #[doc(hidden)]
 pub mod fuzz;
 pub mod host;
@@ -25,5 +26,5 @@ mod tags;
 
 pub use ipnet::IpNet;
 
-pub use self::routes::routes;
+pub use self::routes::{extended_routes, routes};
 pub use self::settings::Settings;

@@ -34,7 +34,7 @@ use stead_model::acl::INGRESS_NAMESPACE;
 use stead_model::gauge::Gauge;
 use stead_model::{Job, TaskGroup};
 use stead_proxy::Proxy;
-use stead_routes::Settings;
+use stead_routes::extensions::ExtendedSettings;
 use stead_server::Server;
 use stead_state::State;
 use stead_sys::tasks::CancellationToken;
@@ -54,7 +54,7 @@ pub const DIR: &str = "ingress";
 pub struct Ingress {
     cx: Arc<Context>,
     /// The `ingress` block, which a reload replaces.
-    settings: watch::Receiver<Arc<Settings>>,
+    settings: watch::Receiver<Arc<ExtendedSettings>>,
     proxy: Proxy,
     logins: Logins,
     addresses: Addresses,
@@ -142,7 +142,7 @@ impl Feature for Ingress {
 impl Ingress {
     pub fn new(
         cx: &Arc<Context>,
-        settings: watch::Receiver<Arc<Settings>>,
+        settings: watch::Receiver<Arc<ExtendedSettings>>,
         logins: Logins,
         alerts: &Arc<Alerts>,
     ) -> Self {
@@ -159,7 +159,7 @@ impl Ingress {
         }
     }
 
-    fn settings(&self) -> Arc<Settings> {
+    fn settings(&self) -> Arc<ExtendedSettings> {
         Arc::clone(&self.settings.borrow())
     }
 }

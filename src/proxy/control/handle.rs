@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::value::{RawValue, to_raw_value};
+use stead_routes::extensions::ExtendedTable;
 use stead_routes::table::{EntryPoint, Table};
 use stead_sys::clock;
 use stead_sys::daemon::{Daemon, Handle, RESTART_BACKOFF};
@@ -90,6 +91,11 @@ impl Proxy {
     /// On return, ports that the table lacks are free, and no new request reaches an instance that
     /// it lacks. Without any bound port, the process exits after its last request.
     pub async fn apply(&self, table: &Table) -> Result<Vec<Port>, Error> {
+        self.apply_extended(&table.clone().into()).await
+    }
+
+    /// Like [`Self::apply`], with the extensions.
+    pub async fn apply_extended(&self, table: &ExtendedTable) -> Result<Vec<Port>, Error> {
         let json = to_raw_value(table).map_err(|error| Error::Configure(error.into()))?;
         let mut state = self.state().await;
         state.table = Some(Secret(json));

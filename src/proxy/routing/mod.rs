@@ -8,9 +8,10 @@ use std::sync::Arc;
 
 use certificates::Certificates;
 use ipnet::IpNet;
+use stead_routes::extensions::{EntryOptions, ExtendedTable, RouteOptions, TableExtensions};
 use stead_routes::rule::{self, Rule};
 use stead_routes::settings::private_ranges;
-use stead_routes::table::{self, Challenge, Table, TcpTls};
+use stead_routes::table::{self, Challenge, TcpTls};
 
 use crate::middleware::Chain;
 use crate::observe::{Observer, Recorder};
@@ -47,6 +48,7 @@ pub(crate) struct Route {
     pub(crate) chain: Option<Chain>,
     pub(crate) service: Service,
     pub(crate) recorder: Recorder,
+    pub(crate) options: RouteOptions,
 }
 
 /// A TCP route.
@@ -60,6 +62,7 @@ pub(crate) struct TcpRoute {
     allow_lists: Vec<Vec<IpNet>>,
     pub(crate) service: Service,
     pub(crate) recorder: Recorder,
+    pub(crate) options: RouteOptions,
 }
 
 /// An entry point with its routes.
@@ -69,6 +72,7 @@ pub(crate) struct Entry {
     address: SocketAddr,
     is_private: bool,
     pub(crate) trusted_proxies: Vec<IpNet>,
+    pub(crate) options: EntryOptions,
     plain: Index,
     tls: Index,
     pub(crate) tcp: Vec<Arc<TcpRoute>>,
@@ -111,14 +115,17 @@ impl Router {
     /// Compiles the table that follows this one.
     pub(crate) fn next(
         &self,
-        table: Table,
+        table: ExtendedTable,
         registry: &mut Registry,
         observer: &mut Observer,
     ) -> Self {
         let mut problems = BTreeMap::new();
         let certificates = self.certificates.next(&table, &mut problems);
         let mut next = Self { problems, ..Self::with_certificates(certificates, observer) };
-        next.entries = table.entry_points.into_iter().map(Entry::new).collect();
+        let ExtendedTable { base: table, extensions } = table;
+        let options = |route: &str| extensions.routes.get(route).cloned().unwrap_or_default();
+        next.entries =
+            table.entry_points.into_iter().map(|it| Entry::new(it, &extensions)).collect();
         next.has_challenges = !table.challenges.is_empty();
         for challenge in table.challenges {
             if let Challenge::Http { token, response } = challenge {
@@ -134,6 +141,7 @@ impl Router {
                 chain: chain.ok(),
                 service: registry.service(route.service, previous.map(|route| &route.service)),
                 recorder: observer.route(&route.name),
+                options: options(&route.name),
                 rule: route.rule,
                 name: route.name,
             });
@@ -153,6 +161,7 @@ impl Router {
                 allow_lists: route.allow_lists,
                 service: registry.service(service, None),
                 recorder: observer.route(&route.name),
+                options: options(&route.name),
                 rule: route.rule,
                 name: route.name,
             });
@@ -194,8 +203,9 @@ impl Router {
 }
 
 impl Entry {
-    fn new(entry_point: table::EntryPoint) -> Self {
+    fn new(entry_point: table::EntryPoint, extensions: &TableExtensions) -> Self {
         Self {
+            options: extensions.entry_points.get(&entry_point.name).cloned().unwrap_or_default(),
             name: entry_point.name,
             address: entry_point.address,
             is_private: entry_point.private,

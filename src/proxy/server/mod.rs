@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use accept::{Connections, Listener};
-use stead_routes::table::Table;
+use stead_routes::extensions::ExtendedTable;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{Mutex, Notify, mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, spawn_local};
@@ -100,7 +100,7 @@ pub(crate) async fn run(options: Options, terminated: impl Future) -> io::Result
         _ = terminated => {}
     }
     drop(control);
-    server.install(&mut *server.state.lock().await, Table::default(), Vec::new()).await?;
+    server.install(&mut *server.state.lock().await, ExtendedTable::default(), Vec::new()).await?;
     timeout(STOP_GRACE, server.connections.emptied()).await.unwrap_or_default();
     for worker in &server.workers {
         // Joining reports a worker that has already failed.
@@ -174,7 +174,7 @@ impl Server {
         json: &str,
         listeners: Vec<(SocketAddr, OwnedFd)>,
     ) -> io::Result<()> {
-        let table: Table = serde_json::from_str(json)?;
+        let table: ExtendedTable = serde_json::from_str(json)?;
         state.observer.configure(&table);
         self.install(state, table, listeners).await
     }
@@ -183,7 +183,7 @@ impl Server {
     async fn install(
         &self,
         state: &mut State,
-        table: Table,
+        table: ExtendedTable,
         listeners: Vec<(SocketAddr, OwnedFd)>,
     ) -> io::Result<()> {
         let is_draining = listeners.is_empty();

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use stead_routes::extensions::ExtendedTable;
 use stead_routes::rule::Rule;
 use stead_routes::table::{Backend, EntryPoint, HttpRoute, Service, Table};
 use stead_sys::clock;
@@ -23,7 +24,7 @@ const PROGRAM: &str = "/proc/self/exe";
 pub(super) struct Harness {
     runtime: tokio::runtime::Runtime,
     proxy: Proxy,
-    pub(super) table: Table,
+    pub(super) table: ExtendedTable,
     pub(super) address: SocketAddr,
     _dir: tempfile::TempDir,
 }
@@ -51,7 +52,7 @@ impl Harness {
         let mut harness = Self {
             runtime: tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap(),
             proxy: Proxy::new(dir.path(), PROGRAM),
-            table: Table { entry_points: vec![web], http, ..Table::default() },
+            table: Table { entry_points: vec![web], http, ..Table::default() }.into(),
             address,
             _dir: dir,
         };
@@ -60,7 +61,7 @@ impl Harness {
     }
 
     pub(super) fn apply(&mut self) {
-        let ports = self.runtime.block_on(self.proxy.apply(&self.table)).unwrap();
+        let ports = self.runtime.block_on(self.proxy.apply_extended(&self.table)).unwrap();
         self.address = ports.first().map_or(self.address, |port| port.address);
     }
 

@@ -4,9 +4,10 @@
 
 use super::steps;
 use super::variant::{Variant, is_dialable};
+use crate::extensions::{ExtendedSettings, RouteOptions};
 use crate::middleware::Middleware;
 use crate::rule::Rule;
-use crate::settings::{EntryKind, Settings, WEB, WEBSECURE};
+use crate::settings::{EntryKind, WEB, WEBSECURE};
 use crate::table::Service;
 use crate::tags::{Kind, Priority, Router, Target, Tls, Upstream};
 
@@ -24,6 +25,7 @@ pub(super) struct Candidate<'a> {
     /// Empty with an error, as is `service`.
     pub steps: Vec<Middleware>,
     pub service: Service,
+    pub options: RouteOptions,
     pub error: Option<String>,
     pub warnings: Vec<String>,
 }
@@ -38,7 +40,7 @@ pub(super) struct Entry {
 
 impl<'a> Candidate<'a> {
     pub(super) fn new(
-        settings: &Settings,
+        settings: &ExtendedSettings,
         all: &[Variant<'_>],
         variant: &'a Variant<'a>,
         router: &'a Router,
@@ -54,6 +56,7 @@ impl<'a> Candidate<'a> {
             entry,
             steps: Vec::new(),
             service: Service::default(),
+            options: RouteOptions::default(),
             error: router.error.clone(),
             warnings,
         };
@@ -63,7 +66,7 @@ impl<'a> Candidate<'a> {
         candidate
     }
 
-    fn resolve(&mut self, settings: &Settings, all: &[Variant<'_>]) -> Result<(), String> {
+    fn resolve(&mut self, settings: &ExtendedSettings, all: &[Variant<'_>]) -> Result<(), String> {
         if self.error.is_some() {
             return Ok(());
         }
@@ -111,7 +114,7 @@ impl<'a> Candidate<'a> {
     }
 }
 
-fn entry(settings: &Settings, router: &Router, warnings: &mut Vec<String>) -> Entry {
+fn entry(settings: &ExtendedSettings, router: &Router, warnings: &mut Vec<String>) -> Entry {
     let mut names: Vec<&str> = Vec::new();
     for name in &router.entry_points {
         match settings.entry_point(name) {

@@ -31,13 +31,23 @@ pub use self::gateway::GatewaySource;
 use self::output::Output;
 pub use self::types::{Claim, Instance, Problem, RouteInfo, Routes, Source, UI_ROUTE, WantedName};
 use self::variant::Variant;
+use crate::extensions::{ExtendedRoutes, ExtendedSettings};
 use crate::settings::Settings;
 
 /// Builds the routes. `claims` is [`Routes::claims`] of an earlier call, or empty. The order of
 /// `sources` does not matter.
 pub fn routes(settings: &Settings, sources: &[Source], claims: &[Claim]) -> Routes {
+    extended_routes(&settings.clone().into(), sources, claims).base
+}
+
+/// Like [`routes`], with the extensions.
+pub fn extended_routes(
+    settings: &ExtendedSettings,
+    sources: &[Source],
+    claims: &[Claim],
+) -> ExtendedRoutes {
     if !settings.enabled {
-        return Routes { claims: claims.to_vec(), ..Routes::default() };
+        return Routes { claims: claims.to_vec(), ..Routes::default() }.into();
     }
     let mut variants = variant::group(settings, sources);
     variants.sort_by_key(|variant| variant.source.is_stopped);
@@ -66,8 +76,10 @@ pub fn routes(settings: &Settings, sources: &[Source], claims: &[Claim]) -> Rout
     }
     problems.sort();
     problems.dedup();
-    let routes = output.finish();
-    Routes { problems, claims: claims.into_list(), ..routes }
+    let mut routes = output.finish();
+    routes.problems = problems;
+    routes.claims = claims.into_list();
+    routes
 }
 
 fn problems(variants: &[Variant<'_>], candidates: &[Candidate<'_>]) -> Vec<Problem> {

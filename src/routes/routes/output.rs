@@ -9,17 +9,19 @@ use super::candidate::Candidate;
 use super::claims::Claims;
 use super::variant::Variant;
 use super::{RouteInfo, Routes, UI_ROUTE, WantedName, steps};
+use crate::extensions::{ExtendedRoutes, ExtendedSettings, RouteOptions, TableExtensions};
 use crate::middleware::Middleware;
 use crate::rule::{Rule, covers};
-use crate::settings::{Settings, UiHost, WEB, WEBSECURE};
+use crate::settings::{UiHost, WEB, WEBSECURE};
 use crate::table::{HttpRoute, Service, TcpRoute, TcpTls};
 use crate::tags::{Kind, Tls};
 
 /// Collects routes in the order of their priority.
 pub(super) struct Output<'a> {
-    settings: &'a Settings,
+    settings: &'a ExtendedSettings,
     claims: &'a Claims,
     routes: Routes,
+    extensions: TableExtensions,
     /// The routes that Traefik would not have, which yield to all others.
     fallbacks: Vec<HttpRoute>,
     certificates: BTreeMap<String, WantedName>,
@@ -27,11 +29,12 @@ pub(super) struct Output<'a> {
 }
 
 impl<'a> Output<'a> {
-    pub(super) fn new(settings: &'a Settings, claims: &'a Claims) -> Self {
+    pub(super) fn new(settings: &'a ExtendedSettings, claims: &'a Claims) -> Self {
         Self {
             settings,
             claims,
             routes: Routes::default(),
+            extensions: TableExtensions::default(),
             fallbacks: Vec::new(),
             certificates: BTreeMap::new(),
             names: BTreeSet::new(),
@@ -101,10 +104,12 @@ impl<'a> Output<'a> {
         let mut names = ["", "+http", "+redirect"].into_iter().map(|end| format!("{name}{end}"));
         for (entry_points, tls) in [(&entry.secure, true), (&entry.plain, false)] {
             if !entry_points.is_empty() {
+                let name = names.next().unwrap_or_default();
+                self.add_options(&name, route);
                 let yields = tls && only_redirects(route);
                 let list = if yields { &mut self.fallbacks } else { &mut self.routes.http };
                 list.push(HttpRoute {
-                    name: names.next().unwrap_or_default(),
+                    name,
                     entry_points: entry_points.clone(),
                     tls,
                     rule: rule.clone(),
@@ -121,6 +126,12 @@ impl<'a> Output<'a> {
             } else {
                 self.fallbacks.push(redirect);
             }
+        }
+    }
+
+    fn add_options(&mut self, name: &str, route: &Candidate<'_>) {
+        if route.options != RouteOptions::default() {
+            self.extensions.routes.insert(name.to_owned(), route.options.clone());
         }
     }
 
@@ -150,6 +161,7 @@ impl<'a> Output<'a> {
         let secure = if is_passed { TcpTls::Passthrough } else { TcpTls::Terminate };
         for (list, tls) in [(&route.entry.secure, secure), (&route.entry.plain, TcpTls::None)] {
             if !list.is_empty() {
+                self.add_options(&name, route);
                 self.routes.tcp.push(TcpRoute {
                     name: name.clone(),
                     entry_points: list.clone(),
@@ -245,8 +257,9 @@ impl<'a> Output<'a> {
         hosts.map(|host| format!("{scheme}://{host}{port}{path}")).collect()
     }
 
-    pub(super) fn finish(self) -> Routes {
-        let mut routes = self.routes;
+    pub(super) fn finish(self) -> ExtendedRoutes {
+        let (mut routes, mut extensions) = (self.routes, self.extensions);
+        extensions.entry_points.clone_from(&self.settings.extensions.entry_points);
         routes.http.extend(self.fallbacks);
         routes.info.sort_by(|a, b| a.name.cmp(&b.name));
         routes.certificates = self.certificates.into_values().collect();
@@ -263,7 +276,7 @@ impl<'a> Output<'a> {
         let all = self.settings.entry_points.iter();
         let open = all.filter(|it| used.contains(&it.name) || has_http_challenge && it.name == WEB);
         routes.entry_points = open.cloned().collect();
-        routes
+        ExtendedRoutes { base: routes, extensions }
     }
 }
 

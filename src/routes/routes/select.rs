@@ -72,6 +72,7 @@ fn of_job<'a>(
 
 fn are_equal(a: &Candidate<'_>, b: &Candidate<'_>) -> bool {
     (&a.steps, &a.entry, a.service.protocol) == (&b.steps, &b.entry, b.service.protocol)
+        && a.options == b.options
 }
 
 fn conflict(loser: &Candidate<'_>, rival: &str) -> Problem {

@@ -13,9 +13,9 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 use stead_model::{Index, NodeId};
-use stead_routes::Settings;
+use stead_routes::extensions::{ExtendedRoutes, ExtendedSettings};
 use stead_routes::middleware::Middleware;
-use stead_routes::routes::{GatewaySource, Problem, Routes, Source};
+use stead_routes::routes::{GatewaySource, Problem, Source};
 
 pub(crate) use self::claims::{CLAIMS_PREFIX, encode_claims};
 pub(crate) use self::preview::preview;
@@ -43,7 +43,7 @@ pub(crate) struct Query {
 }
 
 impl Query {
-    pub(crate) fn of(settings: &Settings) -> Self {
+    pub(crate) fn of(settings: &ExtendedSettings) -> Self {
         let auth_address = |middleware: &Middleware| match middleware {
             Middleware::ForwardAuth(auth) => Some(auth.address.clone()),
             _ => None,
@@ -95,9 +95,9 @@ impl Catalog {
     }
 
     /// Builds the routes of an agent with `settings`.
-    pub(crate) fn routes(&self, settings: &Settings) -> Routes {
+    pub(crate) fn routes(&self, settings: &ExtendedSettings) -> ExtendedRoutes {
         let claims = claims::decode(&self.variables);
-        let mut routes = stead_routes::routes(settings, &self.sources, &claims);
+        let mut routes = stead_routes::extended_routes(settings, &self.sources, &claims);
         routes.problems.extend(self.problems.iter().cloned());
         for gateway in &self.gateways {
             gateway.add_to(&mut routes, settings);

@@ -1,7 +1,7 @@
 //! Finds the faults that the routes of a job will have, before the job is registered.
 
 use stead_model::Job;
-use stead_routes::Settings;
+use stead_routes::extensions::ExtendedSettings;
 use stead_routes::routes::{Problem, Source};
 use stead_server::Server;
 use stead_state::State;
@@ -14,7 +14,7 @@ use crate::feature::variables;
 pub(crate) fn preview(
     server: &Server,
     state: &State,
-    settings: &Settings,
+    settings: &ExtendedSettings,
     job: &Job,
 ) -> Vec<Problem> {
     let mut own = Vec::new();
@@ -42,7 +42,7 @@ pub(crate) fn preview(
     catalog.problems.clear();
     catalog.sources.retain(|it| it.namespace != job.namespace || it.job != job.id);
     catalog.sources.extend(own);
-    let mut problems = catalog.routes(settings).problems;
+    let mut problems = catalog.routes(settings).base.problems;
     problems.retain(|it| it.namespace == job.namespace && it.job == job.id);
     problems
 }

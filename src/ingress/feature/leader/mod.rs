@@ -10,8 +10,7 @@ pub(super) mod tag_warnings;
 use std::sync::Arc;
 use std::time::Duration;
 
-use stead_routes::Settings;
-use stead_routes::routes::Routes;
+use stead_routes::extensions::{ExtendedRoutes, ExtendedSettings};
 use stead_server::{Server, ServerError};
 use stead_sys::{error, ids};
 use tokio::sync::watch;
@@ -27,9 +26,9 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// The routes of the cluster, with all variables of the ingress.
 #[derive(Debug)]
 pub(super) struct Snapshot {
-    pub settings: Arc<Settings>,
+    pub settings: Arc<ExtendedSettings>,
     pub catalog: Catalog,
-    pub routes: Routes,
+    pub routes: ExtendedRoutes,
 }
 
 /// Does the leader's work during one term.
@@ -44,7 +43,7 @@ pub(super) async fn lead(ingress: &Ingress, server: &Server) {
 async fn work(
     ingress: &Ingress,
     server: &Server,
-    mut settings: watch::Receiver<Arc<Settings>>,
+    mut settings: watch::Receiver<Arc<ExtendedSettings>>,
     first: Arc<Snapshot>,
 ) {
     let (sender, snapshots) = watch::channel(Arc::clone(&first));
@@ -63,7 +62,7 @@ async fn work(
 /// the agent is stopping.
 async fn next(
     server: &Server,
-    settings: &mut watch::Receiver<Arc<Settings>>,
+    settings: &mut watch::Receiver<Arc<ExtendedSettings>>,
     last: Option<&Snapshot>,
 ) -> Option<Arc<Snapshot>> {
     loop {

@@ -1,7 +1,7 @@
 //! Warnings about the tags that define ingress routes.
 
 use stead_model::{Job, Service, Task, TaskGroup};
-use stead_routes::Settings;
+use stead_routes::extensions::ExtendedSettings;
 use stead_routes::settings::{has_ingress_tag, has_traefik_tag};
 use stead_server::Server;
 use stead_state::State;
@@ -14,7 +14,7 @@ const MAX_WARNINGS: usize = 50;
 pub(crate) fn warnings(
     server: &Server,
     state: &State,
-    settings: &Settings,
+    settings: &ExtendedSettings,
     job: &Job,
 ) -> Vec<String> {
     let services = || job.task_groups.iter().flat_map(TaskGroup::all_services);

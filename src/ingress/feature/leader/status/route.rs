@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use stead_acme::status::State;
 use stead_acme::stored::Stored;
 use stead_model::NodeId;
-use stead_routes::Settings;
+use stead_routes::extensions::{ExtendedRoutes, ExtendedSettings};
 use stead_routes::middleware::Middleware;
 use stead_routes::routes::{Instance, Problem, RouteInfo, Routes, UI_ROUTE};
 use stead_routes::table::{Backend, TcpTls};
@@ -21,10 +21,10 @@ use crate::feature::report::{NodeReport, Report};
 
 /// Everything that the description of a route is derived from.
 pub(super) struct Facts<'a> {
-    pub settings: &'a Settings,
+    pub settings: &'a ExtendedSettings,
     pub has_acl: bool,
     pub catalog: &'a Catalog,
-    pub routes: &'a Routes,
+    pub routes: &'a ExtendedRoutes,
     pub stored: &'a Stored,
     /// `None` if the nodes were not queried.
     pub reports: Option<&'a [NodeReport]>,

@@ -17,8 +17,7 @@ use std::time::Duration;
 
 use stead_client::ClientEndpoint;
 use stead_model::{Index, NodeId};
-use stead_routes::Settings;
-use stead_routes::table::Table;
+use stead_routes::extensions::{ExtendedSettings, ExtendedTable};
 use stead_sys::clock;
 use tokio::sync::watch;
 
@@ -108,7 +107,7 @@ struct Controller<'a> {
     offline: Option<Catalog>,
     catalog: Option<Catalog>,
     /// The table that the proxy has, if all of its ports were bound.
-    table: Option<Table>,
+    table: Option<ExtendedTable>,
     ports: Ports,
     wake: Option<tokio::time::Instant>,
 }
@@ -119,8 +118,8 @@ impl Controller<'_> {
     async fn first_catalog(
         &mut self,
         node: &ClientEndpoint,
-        settings: &Settings,
-        changes: &mut watch::Receiver<Arc<Settings>>,
+        settings: &ExtendedSettings,
+        changes: &mut watch::Receiver<Arc<ExtendedSettings>>,
     ) -> Option<Box<Catalog>> {
         let query = Query::of(settings);
         let mut first = std::pin::pin!(source::next(self.ingress, node, &query));
@@ -171,7 +170,7 @@ impl Controller<'_> {
         }
     }
 
-    async fn on_event(&mut self, event: Event, settings: &Settings, query: &mut Query) {
+    async fn on_event(&mut self, event: Event, settings: &ExtendedSettings, query: &mut Query) {
         match event {
             Event::Refresh => {
                 query.known = None;
@@ -192,9 +191,9 @@ impl Controller<'_> {
         self.catalog = Some(catalog);
     }
 
-    async fn apply(&mut self, catalog: &Catalog, settings: &Settings) {
+    async fn apply(&mut self, catalog: &Catalog, settings: &ExtendedSettings) {
         let (mut table, expiry) = if catalog.is_empty() {
-            (Table::default(), None)
+            (ExtendedTable::default(), None)
         } else {
             table::build(self.ingress, catalog, settings, &self.node)
         };
@@ -203,7 +202,7 @@ impl Controller<'_> {
             gateways::bind(self.ingress, catalog, &self.node, &mut table, &mut listeners).await;
         let mut error = None;
         if has_new_socket || self.table.as_ref() != Some(&table) {
-            match self.ingress.proxy.apply(&table).await {
+            match self.ingress.proxy.apply_extended(&table).await {
                 Ok(bound) => self.ports.record(&bound, &mut listeners).await,
                 Err(failure) => {
                     tracing::warn!(error = %failure, "ingress: failed to apply the routes; retrying");
@@ -224,7 +223,7 @@ impl Controller<'_> {
 
     fn publish(
         &self,
-        table: &Table,
+        table: &ExtendedTable,
         index: Index,
         listeners: Vec<Listener>,
         error: Option<String>,

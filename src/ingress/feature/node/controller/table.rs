@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use stead_feature::now;
 use stead_model::NodeId;
 use stead_network::local_peer::host_addresses;
-use stead_routes::Settings;
+use stead_routes::extensions::{ExtendedSettings, ExtendedTable};
 use stead_routes::middleware::Middleware;
 use stead_routes::table::{Backend, Table};
 
@@ -18,11 +18,12 @@ use crate::feature::catalog::Catalog;
 pub(super) fn build(
     ingress: &Ingress,
     catalog: &Catalog,
-    settings: &Settings,
+    settings: &ExtendedSettings,
     node: &NodeId,
-) -> (Table, Option<i64>) {
+) -> (ExtendedTable, Option<i64>) {
     let (routes, stored, now) = (catalog.routes(settings), catalog.stored(), now());
-    let mut table = Table {
+    let (routes, extensions) = (routes.base, routes.extensions);
+    let base = Table {
         entry_points: routes.entry_points,
         http: routes.http,
         tcp: routes.tcp,
@@ -30,6 +31,7 @@ pub(super) fn build(
         challenges: stored.challenges(),
         access_log: settings.access_log,
     };
+    let mut table = ExtendedTable { base, extensions };
     ingress.complete_logins(&mut table, catalog);
     let (entry_points, addresses) = (&settings.entry_points, &host_addresses());
     localize(&mut table, catalog, &Viewpoint { node, entry_points, addresses });
@@ -39,7 +41,7 @@ pub(super) fn build(
 
 /// Replaces the registered addresses with those that lead to the instances from this node, and
 /// removes the instances that it cannot reach.
-fn localize(table: &mut Table, catalog: &Catalog, from: &Viewpoint<'_>) {
+fn localize(table: &mut ExtendedTable, catalog: &Catalog, from: &Viewpoint<'_>) {
     let reach = |backend: &Backend| from.reach(backend, catalog.allocs.get(&backend.alloc)?).ok();
     let reach_address = |address: &SocketAddr| {
         let instances = catalog.sources.iter().filter_map(|source| source.instance.as_ref());
@@ -48,7 +50,7 @@ fn localize(table: &mut Table, catalog: &Catalog, from: &Viewpoint<'_>) {
             .find_map(|it| reach(&Backend { address: it.address, alloc: it.alloc.clone() }));
         found.map(|backend| backend.address)
     };
-    for route in &mut table.http {
+    for route in &mut table.base.http {
         route.service.backends = route.service.backends.iter().filter_map(reach).collect();
         for middleware in &mut route.middlewares {
             if let Middleware::ForwardAuth(auth) = middleware
@@ -58,7 +60,7 @@ fn localize(table: &mut Table, catalog: &Catalog, from: &Viewpoint<'_>) {
             }
         }
     }
-    for route in &mut table.tcp {
+    for route in &mut table.base.tcp {
         route.backends = route.backends.iter().filter_map(reach).collect();
     }
 }

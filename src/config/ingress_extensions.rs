@@ -1,0 +1,31 @@
+//! Resolves the part of the `ingress` block that [`Config`](crate::Config) has no field for.
+//! Pure: no I/O, clock or randomness.
+
+use stead_routes::extensions::{EntryOptions, SettingsExtensions};
+
+use super::error::ConfigError;
+use super::settings::Settings;
+
+/// Returns the extensions of `ingress`, which was resolved from the same `files`.
+pub fn ingress_extensions(
+    files: &[(String, String)],
+    ingress: &stead_routes::Settings,
+) -> Result<SettingsExtensions, ConfigError> {
+    resolve(&super::changes::merge(files)?, ingress)
+}
+
+pub(super) fn resolve(
+    s: &Settings,
+    ingress: &stead_routes::Settings,
+) -> Result<SettingsExtensions, ConfigError> {
+    let mut extensions = SettingsExtensions::default();
+    let labels = s.blocks("ingress.entry_point");
+    for entry_point in &ingress.entry_points {
+        let name = &entry_point.name;
+        let label = labels.iter().find(|label| label.eq_ignore_ascii_case(name)).unwrap_or(name);
+        let block = format!("ingress.entry_point.{label}");
+        let mut options = EntryOptions::default();
+        extensions.entry_points.insert(name.clone(), options);
+    }
+    Ok(extensions)
+}

@@ -1,0 +1,83 @@
+//! The parts of the settings, the routes and the table that the released types have no field for.
+//!
+//! A proxy of an earlier release ignores them.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
+
+use serde::{Deserialize, Serialize};
+
+use crate::routes::Routes;
+use crate::settings::Settings;
+use crate::table::Table;
+
+/// A value of a released type with its extensions. Its JSON is that of `T` with one more field.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Extended<T, E> {
+    /// The released part.
+    #[serde(flatten)]
+    pub base: T,
+    /// The rest.
+    #[serde(default)]
+    pub extensions: E,
+}
+
+/// The complete `ingress` block.
+pub type ExtendedSettings = Extended<Settings, SettingsExtensions>;
+/// Everything that follows from the settings and the tags.
+pub type ExtendedRoutes = Extended<Routes, TableExtensions>;
+/// Everything that one node serves.
+pub type ExtendedTable = Extended<Table, TableExtensions>;
+
+impl<T, E: Default> From<T> for Extended<T, E> {
+    fn from(base: T) -> Self {
+        Self { base, extensions: E::default() }
+    }
+}
+
+impl<T, E> Deref for Extended<T, E> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.base
+    }
+}
+
+impl<T, E> DerefMut for Extended<T, E> {
+    fn deref_mut(&mut self) -> &mut T {
+        &mut self.base
+    }
+}
+
+/// Extends [`Settings`].
+#[derive(Debug, Clone, Default, PartialEq)]
+#[non_exhaustive]
+pub struct SettingsExtensions {
+    /// By the name of the entry point.
+    pub entry_points: BTreeMap<String, EntryOptions>,
+}
+
+/// Extends [`Routes`] and [`Table`].
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct TableExtensions {
+    /// By the name of the entry point.
+    pub entry_points: BTreeMap<String, EntryOptions>,
+    /// By the name of the HTTP or TCP route. A route with the default options is left out.
+    pub routes: BTreeMap<String, RouteOptions>,
+}
+
+/// Extends [`EntryPoint`](crate::table::EntryPoint).
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct EntryOptions {}
+
+/// Extends [`HttpRoute`](crate::table::HttpRoute) and [`TcpRoute`](crate::table::TcpRoute).
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RouteOptions {}
