@@ -71,6 +71,7 @@ pub mod regexp;
 pub mod resources;
 pub mod root_key;
 pub mod service;
+pub mod sleep;
 pub mod snapshot;
 pub mod sparse_json;
 pub mod standby;
