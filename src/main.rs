@@ -15,6 +15,8 @@ fn main() -> ExitCode {
     if cfg!(target_feature = "crt-static") {
         stead_sys::nss::use_builtin_sources();
     }
+    #[cfg(target_feature = "crt-static")]
+    stead_sys::openssl::use_linked();
     stead_sys::journal::report_panics();
     let mut words = std::env::args_os();
     match words.nth(1) {

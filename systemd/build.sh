@@ -2,7 +2,7 @@
 # Builds a binary for distribution and prints its path: build.sh [--arm64] [--static] [--profile NAME]
 #
 #   --arm64     cross-compiles for arm64; needs Debian and rustup, and root if packages are missing
-#   --static    links glibc statically, so that the binary runs on any distribution
+#   --static    links glibc and OpenSSL statically, so that the binary runs on any distribution
 #   --profile   Cargo profile; the default is release
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -24,6 +24,12 @@ if [ "$architecture" != "$(uname -m)" ]; then
   cargo_flags=(--target "$triple")
 fi
 if [ "$architecture$linkage" = aarch64-static ]; then rustc_flags+=(-C "linker=$PWD/systemd/link-static-pie.sh"); fi
+if [ -n "$linkage" ]; then
+  # A static binary cannot load the host's OpenSSL.
+  if command -v apt-get >/dev/null; then bash tests/packages.sh "static${triple:+-arm64}" >&2; fi
+  libraries=$(PKG_CONFIG_PATH=/usr/lib/$architecture-linux-gnu/pkgconfig pkg-config --static --libs-only-l libssl)
+  rustc_flags+=(-C "link-args=-Wl,-Bstatic,--start-group $libraries -lc -lgcc -Wl,--end-group")
+fi
 cargo rustc --locked --profile "$profile" --bin stead "${cargo_flags[@]}" -- "${rustc_flags[@]}"
 output=$target/stead-$architecture$linkage
 install -m 755 "$target/$triple/${profile/#dev/debug}/stead" "$output"

@@ -61,7 +61,7 @@ Architecture: $architecture
 Maintainer: $maintainer
 Installed-Size: $(du -sk "$tree" | cut -f1)
 Depends: libc6 (>= 2.36), libgcc-s1
-Recommends: ca-certificates, git, openssh-client
+Recommends: ca-certificates, git, libssl3, openssh-client
 Suggests: containernetworking-plugins
 Section: admin
 Priority: optional

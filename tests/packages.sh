@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Installs the missing Debian packages for each purpose: build, image (examples/image.sh), test (the whole suite), vm (tests/vm),
-# docker (the full tier), lint (.ci/run), arm64 (cross-compiling on x86-64), bench (the programs that the benchmarks compare with).
+# docker (the full tier), lint (.ci/run), arm64 (cross-compiling on x86-64), bench (the programs that the benchmarks compare with),
+# static and static-arm64 (systemd/build.sh --static).
 set -euo pipefail
 wanted=()
 for what in "$@"; do
@@ -15,6 +16,8 @@ for what in "$@"; do
     docker) command -v dockerd >/dev/null || wanted+=(docker.io) ;;
     lint) wanted+=(g++ git python3-venv shellcheck) ;;
     arm64) wanted+=(gcc-aarch64-linux-gnu libc6-dev-arm64-cross libseccomp-dev:arm64 libgcc-s1:arm64 qemu-user) ;;
+    static) wanted+=(libssl-dev libzstd-dev zlib1g-dev) ;;
+    static-arm64) wanted+=(libssl-dev:arm64 libzstd-dev:arm64 zlib1g-dev:arm64) ;;
     vm) wanted+=(mmdebstrap qemu-system-x86 e2fsprogs) ;;
     bench) wanted+=(busybox-static skopeo docker.io podman etcd-server curl containernetworking-plugins crun iptables iproute2 procps util-linux
       nginx-light nghttp2-client wrk wireguard-go wireguard-tools iperf3 rsync) ;;

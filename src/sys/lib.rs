@@ -19,6 +19,7 @@
 //! - `mount_table`: the mount table, and mount propagation.
 //! - `nss`: name service configuration of the static binary.
 //! - `open_files`: file descriptor counts and limits.
+//! - `openssl`: a TLS client for old servers, loaded on demand.
 //! - `proxy_env`: the proxy variables of the environment.
 //! - `quota`: size limits of directories.
 //! - `remove_tree`: recursive removal of untrusted directory trees.
@@ -50,6 +51,7 @@ pub mod mount_table;
 pub mod node_api_error;
 pub mod nss;
 pub mod open_files;
+pub mod openssl;
 pub mod proxy_env;
 pub mod quota;
 pub mod remove_tree;
