@@ -71,7 +71,6 @@ pub mod rules_standby;
 mod sysctl;
 pub mod transparent_proxy;
 pub mod types;
-mod udp;
 mod ufw;
 mod watcher;
 

@@ -10,12 +10,12 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use stead_sys::tasks::{CancellationToken, TaskSet};
+use stead_sys::udp::{DatagramAddrs, UdpListener};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
 
 use super::port_reservation::ReservedPort;
 use super::types::{BindScope, NetworkPlan, Protocol};
-use super::udp::{DatagramAddrs, UdpListener};
 
 /// Maximum concurrent connections or flows per socket. Beyond it, TCP clients wait and UDP
 /// datagrams are dropped.

@@ -27,6 +27,7 @@
 //!   token.
 //! - `text` and `text_file`: encodings, line endings and control characters of users' text.
 //! - `tree`: confined access to directory trees, and copies of them.
+//! - `udp`: a listener that replies from the address that the client dialled.
 //! - `user_namespace`: the IDs and restrictions of an unprivileged container.
 //!
 //! This crate depends on no other crate of the workspace.
@@ -62,4 +63,5 @@ pub mod text;
 pub mod text_file;
 pub mod timeline;
 pub mod tree;
+pub mod udp;
 pub mod user_namespace;

@@ -15,20 +15,20 @@ use tokio::net::UdpSocket;
 
 /// Source of a datagram, and the host address it was sent to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct DatagramAddrs {
-    pub(crate) client: SocketAddr,
+pub struct DatagramAddrs {
+    pub client: SocketAddr,
     local: IpAddr,
 }
 
 /// A UDP socket with packet info enabled. An IPv6 socket reports IPv4 addresses in mapped form.
 #[derive(Debug)]
-pub(crate) struct UdpListener {
+pub struct UdpListener {
     socket: UdpSocket,
     is_v6: bool,
 }
 
 impl UdpListener {
-    pub(crate) fn new(socket: std::net::UdpSocket) -> io::Result<Self> {
+    pub fn new(socket: std::net::UdpSocket) -> io::Result<Self> {
         let is_v6 = socket.local_addr()?.is_ipv6();
         if is_v6 {
             setsockopt(&socket, Ipv6RecvPacketInfo, &true)?;
@@ -38,19 +38,19 @@ impl UdpListener {
         Ok(Self { socket: UdpSocket::from_std(socket)?, is_v6 })
     }
 
-    pub(crate) async fn readable(&self) -> io::Result<()> {
+    pub async fn readable(&self) -> io::Result<()> {
         self.socket.readable().await
     }
 
     /// Receives a datagram without waiting.
-    pub(crate) fn try_receive(&self, buffer: &mut [u8]) -> io::Result<(usize, DatagramAddrs)> {
+    pub fn try_receive(&self, buffer: &mut [u8]) -> io::Result<(usize, DatagramAddrs)> {
         self.socket.try_io(Interest::READABLE, || {
             if self.is_v6 { self.receive_v6(buffer) } else { self.receive_v4(buffer) }
         })
     }
 
     /// Sends a reply without waiting. Fails if the socket is not writable.
-    pub(crate) fn reply(&self, datagram: &[u8], addrs: &DatagramAddrs) -> io::Result<()> {
+    pub fn reply(&self, datagram: &[u8], addrs: &DatagramAddrs) -> io::Result<()> {
         self.socket.try_io(Interest::WRITABLE, || {
             let fd = self.socket.as_raw_fd();
             let data = [IoSlice::new(datagram)];
