@@ -105,7 +105,8 @@ pub struct IngressRoute {
     pub private: bool,
     /// Names of the middlewares.
     pub middlewares: Vec<String>,
-    /// [`Self::READY`], [`Self::PENDING`], [`Self::UNAVAILABLE`] or [`Self::FAILED`].
+    /// [`Self::READY`], [`Self::SLEEPING`], [`Self::PENDING`], [`Self::UNAVAILABLE`] or
+    /// [`Self::FAILED`].
     pub status: String,
     /// The reason why the route is not ready.
     pub explanation: String,
@@ -128,6 +129,8 @@ pub struct IngressRoute {
 impl IngressRoute {
     /// The route serves requests.
     pub const READY: &str = "ready";
+    /// The route serves requests, and the next one wakes its instances.
+    pub const SLEEPING: &str = "sleeping";
     /// The route waits for its certificate or for a proxy.
     pub const PENDING: &str = "pending";
     /// The route has no healthy instance, and answers 503.
@@ -137,7 +140,7 @@ impl IngressRoute {
 
     /// Returns whether the route serves requests.
     pub fn is_ready(&self) -> bool {
-        self.status == Self::READY
+        self.status == Self::READY || self.status == Self::SLEEPING
     }
 
     /// Returns the URLs, or else the rule.
