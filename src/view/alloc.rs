@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use stead_model::reason::EventReason;
-use stead_model::{AllocMetric, AllocatedResources, fault};
+use stead_model::{AllocMetric, AllocatedResources, fault, sleep};
 
 use super::Job;
 use crate::status::{ClientStatus, DesiredStatus, TaskStatus};
@@ -78,6 +78,9 @@ impl Allocation {
     /// Returns the client status, or the state of its containers if they do not run although the
     /// allocation does.
     pub fn shown_status(&self) -> &str {
+        if self.is_sleeping() {
+            return sleep::SLEEPING;
+        }
         let summary = self.client_description.strip_prefix(stead_model::container::SUMMARY_PREFIX);
         summary.filter(|_| self.is_running()).unwrap_or(&self.client_status)
     }
@@ -86,10 +89,14 @@ impl Allocation {
         self.client_status() == ClientStatus::Running
     }
 
-    /// Whether the allocation belongs to `group`, and its task `task` is running.
+    /// Whether its tasks sleep, or are not yet ready after their sleep.
+    pub fn is_sleeping(&self) -> bool {
+        self.is_running() && self.client_description == sleep::DESCRIPTION
+    }
+
+    /// Whether the allocation belongs to `group`, and its task `task` accepts a command.
     pub fn runs(&self, group: &str, task: &str) -> bool {
-        let is_up =
-            self.task_states.get(task).is_some_and(|task| task.state() == TaskStatus::Running);
+        let is_up = self.task_states.get(task).is_some_and(TaskState::accepts_exec);
         is_up
             && self.task_group == group
             && matches!(self.client_status(), ClientStatus::Pending | ClientStatus::Running)
@@ -119,6 +126,23 @@ pub struct TaskState {
 }
 
 impl TaskState {
+    /// Whether the task has no process until its job gets a request.
+    pub fn is_sleeping(&self) -> bool {
+        let mut kinds = self.events.iter().map(|event| event.kind.as_str());
+        let last = kinds.rfind(|kind| matches!(*kind, "Sleeping" | "Waking" | "Started"));
+        self.state() == TaskStatus::Pending && last == Some("Sleeping")
+    }
+
+    /// Whether the task runs, or would wake for a command.
+    pub fn accepts_exec(&self) -> bool {
+        self.state() == TaskStatus::Running || self.is_sleeping()
+    }
+
+    /// Returns the state, or `sleeping`.
+    pub fn shown_state(&self) -> &str {
+        if self.is_sleeping() { sleep::SLEEPING } else { &self.state }
+    }
+
     /// Returns the events that indicate a failure of the task itself.
     pub fn failures(&self) -> impl Iterator<Item = &TaskEvent> {
         // Later events were caused by the sibling's failure.

@@ -30,6 +30,7 @@ pub struct JobReport {
     /// Sum of the groups' counts.
     pub desired: u64,
     /// The current allocations by client status. Replaced and stopped ones are not current.
+    /// `sleeping` counts a part of those that are `running`.
     pub counts: BTreeMap<String, u64>,
     /// Number of current allocations that run an older version.
     pub outdated: u64,

@@ -231,7 +231,7 @@ fn task(alloc: &Allocation, name: &str, state: &TaskState, used: &ResourceUsage)
     format!(
         "Task \"{name}\"{kind} is \"{}\"\nTask Resources:\n{}\n\n\
          Task Events:\n{times}\n\nRecent Events:\n{}",
-        state.state,
+        state.shown_state(),
         resources(alloc, name, used),
         table(&events)
     )
@@ -263,7 +263,7 @@ fn short(alloc: &Allocation) -> String {
     for (name, state) in &alloc.task_states {
         let (event, time) = state.events.last().map_or(("", 0), |event| (&event.kind, event.time));
         let hook = lifecycle(alloc, name).map_or("main", |lifecycle| &lifecycle.hook);
-        rows.push(row([name, &state.state, event, &format::time(time), hook]));
+        rows.push(row([name, state.shown_state(), event, &format::time(time), hook]));
     }
     format!("{header}\n\nTasks\n{}", table(&rows))
 }

@@ -186,8 +186,10 @@ fn has_log(container: &Container) -> bool {
 }
 
 fn may_write(container: &Container) -> bool {
-    matches!(container.state, State::Running | State::Paused | State::Restarting)
-        || (container.state == State::Created && container.hold.is_none())
+    matches!(
+        container.state,
+        State::Running | State::Paused | State::Restarting | State::Sleeping | State::Waking
+    ) || (container.state == State::Created && container.hold.is_none())
 }
 
 impl<'a> Printer<'a> {

@@ -19,8 +19,18 @@ use crate::exit::Outcome;
 use crate::output_format::OutputFormat;
 use crate::{format, output};
 
-const STATES: [&str; 8] =
-    ["created", "running", "paused", "restarting", "exited", "lost", "removing", "dead"];
+const STATES: [&str; 10] = [
+    "created",
+    "running",
+    "paused",
+    "restarting",
+    "exited",
+    "lost",
+    "removing",
+    "dead",
+    "sleeping",
+    "waking",
+];
 const COLUMNS: [(&str, &str); 7] = [
     ("Name", "NAME"),
     ("Image", "IMAGE"),
@@ -157,6 +167,8 @@ fn status(it: &Container, age: fn(i64, i64) -> String) -> String {
         (State::Paused, _) => format!("Up {up} (Paused)"),
         (State::Restarting, _) => format!("Restarting ({}) {down} ago", it.exit_code),
         (State::Exited | State::Removed, _) => format!("Exited ({}) {down} ago", it.exit_code),
+        (State::Sleeping, _) => format!("Sleeping {down}"),
+        (State::Waking, _) => "Waking".to_owned(),
         (State::Lost, _) => "Lost (its node is unreachable)".to_owned(),
         (State::Created, _) if it.hold.is_some() || it.message.is_empty() => "Created".to_owned(),
         (State::Created, _) => format!("Created ({})", stead_sys::text::excerpt(&it.message)),

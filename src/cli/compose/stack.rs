@@ -35,7 +35,7 @@ pub(super) struct Stack {
 
 /// Whether the container has processes, or is about to have them again.
 pub(super) fn is_up(container: &Container) -> bool {
-    matches!(container.state, State::Running | State::Paused | State::Restarting | State::Lost)
+    !matches!(container.state, State::Created | State::Exited | State::Removed)
 }
 
 /// Reads a job's containers once they are newer than `index`.

@@ -95,6 +95,9 @@ fn run(state: &State, job: &Job, now: Timestamp) -> Value {
     let mut counts = BTreeMap::<&str, usize>::new();
     for alloc in &current {
         *counts.entry(status(alloc)).or_default() += 1;
+        if status(alloc) == "running" && stead_model::sleep::is_sleeping(alloc) {
+            *counts.entry(stead_model::sleep::SLEEPING).or_default() += 1;
+        }
     }
     let nodes: BTreeSet<_> = current.iter().map(|alloc| &alloc.node_id).collect();
     let running = current.iter().filter(|alloc| alloc.client_status == ClientStatus::Running);

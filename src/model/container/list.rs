@@ -14,6 +14,7 @@ use crate::allocation::TaskPhase;
 use crate::bind_mount::items;
 use crate::project::{self, PROJECT_META};
 use crate::resources::AllocatedPort;
+use crate::sleep::{SLEEPING, WAKING, is_task_sleeping};
 use crate::{Allocation, ClientStatus, Job, Task, TaskEvent, TaskGroup, TaskState, Timestamp};
 
 /// Docker's state of a container.
@@ -35,6 +36,10 @@ pub enum State {
     Removed,
     /// Its node is unreachable.
     Lost,
+    /// It has no process until its project gets a request.
+    Sleeping,
+    /// It has slept, and is not ready yet.
+    Waking,
 }
 
 impl State {
@@ -48,6 +53,8 @@ impl State {
             Self::Exited => "exited",
             Self::Removed => "removed",
             Self::Lost => "lost",
+            Self::Sleeping => SLEEPING,
+            Self::Waking => WAKING,
         }
     }
 }
@@ -205,6 +212,7 @@ fn describe(job: &Job, alloc: &Allocation, group: &TaskGroup, task: &Task) -> Co
     let last = |kind: &str| own.events.iter().rfind(|event| event.kind == kind);
     let exit = record.exit_code.or_else(|| last("Terminated").map(exit_code));
     let exit = exit.filter(|code| *code != 0).unwrap_or_else(|| i64::from(own.failed));
+    let last_exit = own.events.iter().rfind(|it| matches!(&*it.kind, "Terminated" | "Sleeping"));
     let setting = |key: &str| task.config.as_ref().map(|it| items(it, key)).unwrap_or_default();
     let ports = alloc.allocated_resources.shared.ports.iter();
     let ports = ports.filter(|port| setting("ports").iter().any(|label| *label == port.label));
@@ -223,7 +231,7 @@ fn describe(job: &Job, alloc: &Allocation, group: &TaskGroup, task: &Task) -> Co
         state,
         hold: Hold::of(own),
         health: record.health.filter(|_| state == State::Running),
-        exit_code: if own.state == TaskPhase::Running { 0 } else { exit },
+        exit_code: if own.state == TaskPhase::Running || is_task_sleeping(own) { 0 } else { exit },
         failed: own.failed,
         restarts: own.restarts,
         is_leaving: alloc.is_server_terminal(),
@@ -238,7 +246,7 @@ fn describe(job: &Job, alloc: &Allocation, group: &TaskGroup, task: &Task) -> Co
         labels: labels(job, task, replica, setting("labels")),
         created_at: last(CREATED).map_or(alloc.create_time, |event| event.time),
         started_at: own.started_at,
-        finished_at: last("Terminated").map_or(own.finished_at, |event| event.time),
+        finished_at: last_exit.map_or(own.finished_at, |event| event.time),
         message: own.events.last().map(|it| it.display_message.clone()).unwrap_or_default(),
         events: events(own),
     }
@@ -250,6 +258,8 @@ fn state(alloc: &Allocation, task: &TaskState) -> State {
         _ if matches!(alloc.client_status, ClientStatus::Lost | ClientStatus::Unknown) => {
             State::Lost
         }
+        (TaskPhase::Pending | TaskPhase::Running, _) if task.paused == SLEEPING => State::Sleeping,
+        (TaskPhase::Pending | TaskPhase::Running, _) if task.paused == WAKING => State::Waking,
         (TaskPhase::Running, Some(Hold::Paused)) => State::Paused,
         (TaskPhase::Running, _) => State::Running,
         _ if task.started_at.is_never() => State::Created,
@@ -289,6 +299,7 @@ fn events(task: &TaskState) -> Vec<Event> {
             "Terminated" if is_restart => &["stop", "die"],
             "Terminated" => &["die"],
             "Killed" => &["stop"],
+            "Sleeping" => &["sleep"],
             PAUSED => &["pause"],
             UNPAUSED => &["unpause"],
             REMOVED => &["destroy"],
