@@ -5,9 +5,10 @@ use std::net::{Ipv6Addr, SocketAddr};
 
 use serde_json::Value;
 use stead_routes::IpNet;
+use stead_routes::front::ip_ranges;
 use stead_routes::middleware::Middleware;
 use stead_routes::middleware::parse::{self, Definition, MAX_CHAIN_DEPTH, MAX_STEPS};
-use stead_routes::options::{Options, ip_range};
+use stead_routes::options::Options;
 use stead_routes::settings::{EntryKind, Traefik, UiHost, WEB, WEBSECURE};
 use stead_routes::table::{AccessLog, EntryPoint};
 
@@ -50,9 +51,10 @@ fn traefik(s: &Settings) -> Result<Option<Traefik>, ConfigError> {
     Ok((s.flag("ingress.traefik_tags") == Some(true)).then_some(traefik))
 }
 
-fn ranges(s: &Settings, path: &str) -> Result<Option<Vec<IpNet>>, ConfigError> {
-    let range = |text: &String| ip_range(text).map_err(|reason| s.invalid(path, &reason));
-    s.get(path).map(|_| s.list(path).iter().map(range).collect()).transpose()
+pub(super) fn ranges(s: &Settings, path: &str) -> Result<Option<Vec<IpNet>>, ConfigError> {
+    let parse = |text: &String| ip_ranges(text).map_err(|reason| s.invalid(path, &reason));
+    let sets = s.list(path).iter().map(parse).collect::<Result<Vec<_>, _>>()?;
+    Ok(s.get(path).map(|_| sets.concat()))
 }
 
 /// Returns the labels of the blocks at `path`. Tags refer to them in any case.

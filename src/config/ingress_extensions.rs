@@ -25,6 +25,7 @@ pub(super) fn resolve(
         let label = labels.iter().find(|label| label.eq_ignore_ascii_case(name)).unwrap_or(name);
         let block = format!("ingress.entry_point.{label}");
         let mut options = EntryOptions::default();
+        options.front = super::ingress_front::resolve(s, &block)?;
         extensions.entry_points.insert(name.clone(), options);
     }
     Ok(extensions)

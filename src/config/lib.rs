@@ -23,6 +23,7 @@ pub mod host_volumes;
 mod ingress;
 mod ingress_acme;
 mod ingress_extensions;
+mod ingress_front;
 mod legacy;
 mod lenient;
 pub mod machine;

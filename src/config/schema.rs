@@ -238,6 +238,8 @@ const TABLE: &[(Kind, Support, &str)] = &[
     (Bool, Supported, "ingress.enabled ingress.traefik_tags ingress.ui_private ingress.access_log"),
     (Text, Supported, "ingress.traefik_default_rule ingress.ui_host"),
     (List, Supported, "ingress.trusted_proxies ingress.private_ranges ingress.ui_middlewares"),
+    (List, Supported, "ingress.proxy_protocol_from ingress.entry_point.*.proxy_protocol_from"),
+    (List, Supported, "ingress.tcp_proxies ingress.entry_point.*.tcp_proxies"),
     (Int, Supported, "ingress.access_log_max_mb"),
     (Text, Supported, "ingress.entry_point.*.address ingress.entry_point.*.protocol"),
     (Bool, Supported, "ingress.entry_point.*.private ingress.entry_point.*.redirect_to_https"),

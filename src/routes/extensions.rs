@@ -9,6 +9,7 @@ use std::ops::{Deref, DerefMut};
 
 use serde::{Deserialize, Serialize};
 
+use crate::front::{FrontOptions, ProxyProtocol};
 use crate::routes::Routes;
 use crate::settings::Settings;
 use crate::table::Table;
@@ -74,10 +75,16 @@ pub struct TableExtensions {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
-pub struct EntryOptions {}
+pub struct EntryOptions {
+    /// The TCP proxies in front.
+    pub front: FrontOptions,
+}
 
 /// Extends [`HttpRoute`](crate::table::HttpRoute) and [`TcpRoute`](crate::table::TcpRoute).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
-pub struct RouteOptions {}
+pub struct RouteOptions {
+    /// The header that starts each connection to an instance.
+    pub proxy_protocol: Option<ProxyProtocol>,
+}

@@ -11,6 +11,7 @@
 pub mod access_log;
 pub mod acme_settings;
 pub mod extensions;
+pub mod front;
 #[doc(hidden)]
 pub mod fuzz;
 pub mod host;

@@ -6,7 +6,8 @@
 use http::HeaderName;
 
 use super::{BasicAuth, Compress, ForwardAuth, Middleware, RateLimit, RateSource, headers};
-use crate::options::{OptionError, Options, Result, ip_range};
+use crate::front::ip_ranges;
+use crate::options::{OptionError, Options, Result};
 use crate::rule::Pattern;
 
 /// Maximum number of middlewares of a route, after chains are flattened.
@@ -139,7 +140,7 @@ fn ip_allow_list(o: &mut Options) -> Result<Middleware> {
                       the agent's `ingress.trusted_proxies`";
         return Err(OptionError::new("ipstrategy", reason));
     }
-    Ok(Middleware::IpAllowList(o.required_list("sourcerange", ip_range)?))
+    Ok(Middleware::IpAllowList(o.required_list("sourcerange", ip_ranges)?.concat()))
 }
 
 fn redirect_scheme(o: &mut Options) -> Result<Middleware> {

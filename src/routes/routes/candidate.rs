@@ -81,7 +81,7 @@ impl<'a> Candidate<'a> {
             return Err("a host name needs TLS; hint: add `tls=true`, or use HostSNI(`*`)".into());
         }
         self.steps = steps::of_router(settings, all, self.variant, self.router)?;
-        self.service = service(all, self.variant, &self.router.target)?;
+        self.service = service(all, self.variant, &self.router.target, &mut self.options)?;
         Ok(())
     }
 
@@ -168,14 +168,22 @@ fn entry(settings: &ExtendedSettings, router: &Router, warnings: &mut Vec<String
     entry
 }
 
-fn service(all: &[Variant<'_>], variant: &Variant<'_>, target: &Target) -> Result<Service, String> {
+fn service(
+    all: &[Variant<'_>],
+    variant: &Variant<'_>,
+    target: &Target,
+    options: &mut RouteOptions,
+) -> Result<Service, String> {
     let providers = match target {
         Target::Nothing => return Ok(Service::default()),
         Target::Own(upstream) => vec![(variant, upstream)],
         Target::Named(key) => providers(all, variant, key)?,
     };
     let Some(&(first, upstream)) = providers.first() else { return Ok(Service::default()) };
-    let alike = providers.iter().filter(|(_, other)| other.protocol == upstream.protocol);
+    options.proxy_protocol = upstream.proxy_protocol;
+    let alike = providers.iter().filter(|(_, other)| {
+        other.protocol == upstream.protocol && other.proxy_protocol == upstream.proxy_protocol
+    });
     let backends: Vec<_> = alike.flat_map(|(variant, its)| variant.backends(its.port)).collect();
     if let Some(instance) = first.instances.iter().find(|it| it.healthy && backends.is_empty()) {
         let address = instance.address.ip();

@@ -62,6 +62,7 @@ fn of_job<'a>(
             let rival = format!("service {:?}", best.variant.source.name);
             problems.push(conflict(&other, &rival));
         } else if other.service.protocol == best.service.protocol
+            && other.options.proxy_protocol == best.options.proxy_protocol
             && path_changes(&other.steps).eq(path_changes(&best.steps))
         {
             best.service.backends.extend(other.service.backends);

@@ -6,8 +6,8 @@ use std::net::IpAddr;
 
 use super::parse::join;
 use super::{Pattern, Rule};
+use crate::front::ip_ranges;
 use crate::host::is_dns_name;
-use crate::options::ip_range;
 
 type Result<T = Rule> = std::result::Result<T, String>;
 
@@ -22,7 +22,7 @@ pub(super) fn http(name: &str, arguments: &[String]) -> Result {
         "pathprefix" => any_of(arguments, |text| path(text, "", Rule::PathPrefix)),
         "pathregexp" => any_of(arguments, |text| Pattern::new(text).map(Rule::PathRegexp)),
         "method" => any_of(arguments, |text| Ok(Rule::Method(text.to_ascii_uppercase()))),
-        "clientip" => any_of(arguments, |text| ip_range(text).map(Rule::ClientIp)),
+        "clientip" => any_of(arguments, client_ip),
         "header" | "headers" => header(arguments).map(|(name, it)| Rule::Header(name, it.clone())),
         "headerregexp" | "headersregexp" => {
             let (name, value) = header(arguments)?;
@@ -49,6 +49,10 @@ pub(super) fn tcp(name: &str, arguments: &[String]) -> Result {
 fn any_of(arguments: &[String], build: impl Fn(&str) -> Result) -> Result {
     let one = |text: &String| if text.is_empty() { Err("empty value".into()) } else { build(text) };
     Ok(join(arguments.iter().map(one).collect::<Result<_>>()?, Rule::Or))
+}
+
+fn client_ip(text: &str) -> Result {
+    Ok(join(ip_ranges(text)?.into_iter().map(Rule::ClientIp).collect(), Rule::Or))
 }
 
 fn host(text: &str) -> Result {

@@ -8,6 +8,7 @@ mod traefik;
 
 use std::collections::BTreeMap;
 
+use crate::front::ProxyProtocol;
 use crate::middleware::parse::Definition;
 use crate::rule::Rule;
 use crate::settings::{Settings, has_traefik_tag, ingress_value};
@@ -111,6 +112,7 @@ pub(crate) struct Upstream {
     pub port: Option<u16>,
     pub protocol: Protocol,
     pub rewrite_host: bool,
+    pub proxy_protocol: Option<ProxyProtocol>,
     pub sticky_cookie: Option<String>,
     /// Whether tags name the service, so that other jobs can add instances to it.
     pub is_declared: bool,

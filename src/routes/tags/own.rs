@@ -3,6 +3,7 @@
 //! Pure: no I/O, clock or randomness.
 
 use super::{Guard, Router, Tags, Target, Upstream, default_cookie, priority_of, protocol};
+use crate::front::ProxyProtocol;
 use crate::host;
 use crate::options::flag;
 use crate::rule::Rule;
@@ -99,6 +100,9 @@ fn option(word: &str, path: &str, to: &mut Router, upstream: &mut Upstream) -> R
         ("strip", _) => {
             to.strip = (switch(key, value)? && !path.is_empty()).then(|| path.to_owned());
         }
+        ("proxy_protocol", _) => {
+            upstream.proxy_protocol = ProxyProtocol::parse(value.unwrap_or_default())?;
+        }
         ("sticky", _) => {
             upstream.sticky_cookie = switch(key, value)?.then(|| default_cookie(path));
         }
@@ -111,7 +115,7 @@ fn option(word: &str, path: &str, to: &mut Router, upstream: &mut Upstream) -> R
         _ => {
             return Err(format!(
                 "unknown option {word:?}: expected private, login, strip, sticky, middlewares=…, \
-                 entrypoints=… or scheme=…"
+                 proxy_protocol, entrypoints=… or scheme=…"
             ));
         }
     }

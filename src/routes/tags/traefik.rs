@@ -8,6 +8,7 @@ use super::{
     Kind, MAX_DEFINITIONS, Router, Tags, Target, Tls, Upstream, default_cookie, priority_of,
     protocol,
 };
+use crate::front::ProxyProtocol;
 use crate::host;
 use crate::middleware::parse;
 use crate::options::{OptionError, Options, Result, flag};
@@ -237,6 +238,7 @@ fn upstream(name: &str, o: &mut Options, warnings: &mut Vec<String>) -> Result<U
         port: o.number("loadbalancer.server.port")?,
         protocol: protocol.map_err(|why| OptionError::new(scheme, why))?.unwrap_or_default(),
         rewrite_host: o.optional_flag("loadbalancer.passhostheader")? == Some(false),
+        proxy_protocol: ProxyProtocol::of_service(o)?,
         sticky_cookie: sticky_cookie(name, o)?,
         is_declared: true,
     };
