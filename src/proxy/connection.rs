@@ -14,8 +14,11 @@ use tokio::time::timeout;
 use tokio_rustls::server::StartHandshake;
 
 use crate::context::Context;
+use crate::front::warnings::Warning;
+use crate::front::{UNKNOWN, proxy_protocol};
 use crate::routing::certificates::{ACME_ALPN, Alpn};
 use crate::routing::{Entry, TcpRoute};
+use crate::server::accept::Permit;
 use crate::server::worker::{View, Worker};
 use crate::stream::Stream;
 use crate::{protocol, tunnel, upstream};
@@ -35,7 +38,12 @@ const GREETING_DELAY: Duration = Duration::from_secs(2);
 pub(crate) struct Origin {
     /// The address of the entry point, as the table has it.
     pub(crate) listener: SocketAddr,
+    /// The other end, or the source in its PROXY header.
     pub(crate) peer: SocketAddr,
+    /// The address that the client connected to.
+    pub(crate) local: Option<SocketAddr>,
+    /// Whether a PROXY header reports that its sender has terminated TLS.
+    pub(crate) had_tls: bool,
 }
 
 enum Destination {
@@ -55,11 +63,27 @@ struct Tunnel {
 }
 
 /// Serves a connection until it closes.
-pub(crate) async fn serve(worker: Rc<Worker>, socket: TcpStream, origin: Origin) {
+pub(crate) async fn serve(
+    worker: Rc<Worker>,
+    mut socket: TcpStream,
+    mut origin: Origin,
+    mut permit: Permit,
+) {
     let view = worker.view();
     let Some(entry) = view.router.entry(origin.listener) else { return };
     // Boxed, so that a connection holds the memory of only one stage.
-    let classified = Box::pin(classify(&view, entry, socket, origin.peer.ip()));
+    let classified = Box::pin(async {
+        origin.local = socket.local_addr().ok();
+        if entry.front.expects_header(origin.peer.ip()) {
+            Box::pin(read_header(entry, &mut socket, &mut origin)).await?;
+            let peer = origin.peer.ip();
+            let is_known = view.router.is_private(peer) || entry.front.is_proxy(peer);
+            if !(view.router.accepts(entry, peer) && (is_known || permit.assign(peer))) {
+                return Err(io::Error::from(io::ErrorKind::ConnectionRefused));
+            }
+        }
+        classify(&view, entry, socket, origin.peer.ip()).await
+    });
     let Ok(Ok(destination)) = timeout(worker.limits.get().head, classified).await else { return };
     drop(view);
     match destination {
@@ -70,12 +94,29 @@ pub(crate) async fn serve(worker: Rc<Worker>, socket: TcpStream, origin: Origin)
     }
 }
 
+/// Applies the PROXY header to `origin`. Without a source, the peer remains the balancer, whose
+/// client is unknown.
+async fn read_header(entry: &Entry, socket: &mut TcpStream, origin: &mut Origin) -> io::Result<()> {
+    let header = proxy_protocol::read(socket).await.inspect_err(|error| {
+        // A health check may close the connection without sending anything.
+        if error.kind() == io::ErrorKind::InvalidData {
+            entry.front.warnings.record(Warning::MissingHeader, origin.peer.ip());
+        }
+    })?;
+    origin.had_tls = header.had_tls;
+    if let Some((source, destination)) = header.addresses {
+        (origin.peer, origin.local) = (source, Some(destination));
+    }
+    Ok(())
+}
+
 async fn classify(
     view: &View,
     entry: &Entry,
     mut socket: TcpStream,
-    client: IpAddr,
+    peer: IpAddr,
 ) -> io::Result<Destination> {
+    let client = entry.front.connection_client(peer);
     let plain = entry.plain_route(client);
     let mut first = [0; 8];
     let length = match plain {
@@ -96,6 +137,13 @@ async fn classify(
     Ok(match plain {
         Some(route) if !(entry.has_plain_http() && is_method(first)) => {
             Destination::Tcp(Tunnel::new(stream, route, String::new()))
+        }
+        _ if proxy_protocol::is_header(first) => {
+            // The status must not suggest trusting a stranger.
+            if entry.front.is_private(peer) || entry.front.is_proxy(peer) {
+                entry.front.warnings.record(Warning::UnexpectedHeader, peer);
+            }
+            return Err(io::ErrorKind::InvalidData.into());
         }
         _ if first.starts_with(b"PRI ") => Destination::Http2(stream),
         _ => Destination::Http1(stream),
@@ -195,9 +243,13 @@ impl Tunnel {
 async fn relay(worker: &Worker, tunnel: Tunnel, origin: Origin) -> Option<()> {
     // The table may have changed during the handshake.
     let view = worker.view();
-    let (entry, client) = (view.router.entry(origin.listener)?, origin.peer.ip());
+    let (entry, peer) = (view.router.entry(origin.listener)?, origin.peer.ip());
+    let client = entry.front.connection_client(peer);
     let route = entry.tcp.iter().find(|route| route.name == tunnel.route)?;
     if !route.allows(client) || !view.router.admits(entry, client) {
+        return None;
+    }
+    if client == UNKNOWN && !view.router.is_certain(entry, route, &tunnel.server_name, peer) {
         return None;
     }
     let context = Context {
@@ -210,11 +262,14 @@ async fn relay(worker: &Worker, tunnel: Tunnel, origin: Origin) -> Option<()> {
         backend: Cell::new(None),
         failure: Cell::new(None),
     };
+    let preamble =
+        proxy_protocol::preamble(route.options.proxy_protocol, &context, || origin.local);
     let mut exchange = route.recorder.connection(&context);
     let opened = upstream::open(&view, &route.service, &context).await;
     exchange.describe(&context);
     let (mut instance, _lease) = opened?;
     drop(view);
+    instance.write_all(&preamble).await.ok()?;
     if tunnel.needs_ssl_request {
         instance.write_all(&POSTGRES_SSL_REQUEST).await.ok()?;
         let reply = timeout(worker.limits.get().head, instance.read_u8()).await.ok()?;

@@ -6,13 +6,14 @@ use std::net::{IpAddr, SocketAddr};
 /// The origin of one request. IPv4 addresses are never in their IPv6 form.
 #[derive(Debug)]
 pub struct Context<'a> {
-    /// The other end of the connection.
+    /// The other end of the connection, or the source in its PROXY header.
     pub peer: SocketAddr,
     /// The peer, or the last address in `X-Forwarded-For` that is not a trusted proxy.
+    /// 0.0.0.0 if the client is unknown.
     pub client: IpAddr,
     /// Whether the peer is a trusted proxy, whose forwarding headers were kept.
     pub is_trusted: bool,
-    /// Whether the connection uses TLS.
+    /// Whether the client uses TLS, to this proxy or to a trusted one in front.
     pub tls: bool,
     /// Name of the entry point.
     pub entry_point: &'a str,

@@ -1,9 +1,11 @@
 //! Entry points of the fuzz targets.
 
 use http::{HeaderName, HeaderValue, Request, Uri};
+use stead_routes::front::FrontOptions;
 use stead_routes::login_message::{Session, Signed as _};
 
 use crate::body::Body;
+use crate::front::{Front, proxy_protocol};
 use crate::middleware::take_credentials;
 use crate::protocol::headers::{Peer, prepare};
 
@@ -25,8 +27,12 @@ pub fn request(bytes: &[u8]) {
         }
     }
     let peer = Peer::new(([192, 0, 2, 1], 1).into(), false);
-    drop(prepare(&mut request.clone(), &peer, &[peer.address.ip().into()]));
-    let Ok(prepared) = prepare(&mut request, &peer, &[]) else { return };
+    let trusting = Front::new(vec![peer.address.ip().into()], FrontOptions::default());
+    let forwarded = trusting.request_client(&peer, request.headers());
+    assert_ne!(forwarded.address, peer.address.ip());
+    drop(prepare(&mut request.clone(), &peer, forwarded));
+    let client = Front::default().request_client(&peer, request.headers());
+    let Ok(prepared) = prepare(&mut request, &peer, client) else { return };
     assert!(!prepared.host().contains(['/', '@', ' ']));
     assert!(
         request
@@ -42,6 +48,17 @@ pub fn request(bytes: &[u8]) {
     let mut request = request.map(|()| Body::empty());
     take_credentials(&mut request);
     assert!(!request.headers().contains_key("x-stead-user"));
+}
+
+/// Parses a PROXY header, and checks that the bytes after it have no effect.
+pub fn proxy_header(bytes: &[u8]) {
+    for start in [&b""[..], b"PROXY TCP", b"\r\n\r\n\0\r\nQUIT\n"] {
+        let bytes = [start, bytes].concat();
+        if let Ok(Some(header)) = proxy_protocol::parse(&bytes) {
+            let alone = proxy_protocol::parse(&bytes[..header.length]);
+            assert_eq!(alone.ok().flatten(), Some(header));
+        }
+    }
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ pub mod body;
 mod connection;
 pub mod context;
 mod control;
+mod front;
 #[doc(hidden)]
 pub mod fuzz;
 mod limits;

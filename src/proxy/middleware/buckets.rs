@@ -14,6 +14,7 @@ use stead_sys::clock;
 
 use crate::body::{self, Response};
 use crate::context::Context;
+use crate::front::UNKNOWN;
 
 /// At this number of buckets, the fuller half is deleted. They take 280 kB.
 const MAX_BUCKETS: usize = 14_000;
@@ -35,8 +36,10 @@ fn nanos(duration: Duration) -> u64 {
 }
 
 /// Returns the source of a client. For IPv6 this is the /64, which one host can control.
+/// Unknown clients count as their proxy.
 pub(super) fn network(context: &Context<'_>) -> IpAddr {
-    match context.client {
+    let source = if context.client == UNKNOWN { context.peer.ip() } else { context.client };
+    match source {
         IpAddr::V6(v6) => Ipv6Addr::from_bits(v6.to_bits() >> 64 << 64).into(),
         v4 @ IpAddr::V4(_) => v4,
     }

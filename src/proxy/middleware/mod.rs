@@ -8,6 +8,7 @@ mod buckets;
 mod client;
 mod compress;
 mod forward_auth;
+mod forwarded;
 mod headers;
 mod login;
 mod path;
@@ -28,6 +29,7 @@ use stead_routes::table::HttpRoute;
 pub use self::login::take_credentials;
 use crate::body::{self, Request, Response};
 use crate::context::Context;
+use crate::front::is_listed;
 use crate::observe::UserName;
 
 /// The middlewares of one route. All workers share it.
@@ -171,7 +173,7 @@ impl Step {
     ) -> Flow<'_> {
         match &self.config {
             Middleware::IpAllowList(ranges) => {
-                if ranges.iter().any(|range| range.contains(&context.client)) {
+                if is_listed(ranges, context.client) {
                     return Flow::Next;
                 }
                 refuse(StatusCode::FORBIDDEN, "the client's address is not allowed", context)

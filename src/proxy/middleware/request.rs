@@ -17,11 +17,7 @@ pub(super) struct Original {
 
 impl Original {
     pub(super) fn of(request: &Request, context: &Context<'_>) -> Self {
-        let forwarded = context.is_trusted.then(|| text(request.headers(), "x-forwarded-proto"));
-        let is_https = match forwarded {
-            None | Some("") => context.tls,
-            Some(scheme) => ["https", "wss"].iter().any(|it| it.eq_ignore_ascii_case(scheme)),
-        };
+        let is_https = context.tls;
         Self { uri: request.uri().clone(), host: request.headers().get(HOST).cloned(), is_https }
     }
 

@@ -28,6 +28,7 @@ pub use self::log::LOG_FILES;
 use self::log::{Log, Writer};
 use crate::body::{Body, Request, Response};
 use crate::context::Context;
+use crate::front::UNKNOWN;
 
 /// More workers than this share counters.
 const SHARDS: usize = 4;
@@ -147,7 +148,10 @@ impl Recorder {
         let line = (self.log.max_file_bytes.load(Relaxed) > 0).then(|| {
             let entry = Entry {
                 route: self.name.clone(),
-                client: context.client.to_string(),
+                client: match context.client {
+                    UNKNOWN => format!("unknown@{}", context.peer.ip()),
+                    client => client.to_string(),
+                },
                 tls: context.tls,
                 host: field(context.host.as_bytes(), MAX_FIELD_BYTES),
                 ..Entry::default()

@@ -18,9 +18,12 @@ use super::headers::{self, INVALID_PATH, Peer, Prepared, Rejection};
 use crate::activity::{Activity, Phase, Upload};
 use crate::body::{self, Body, BoxError, Request, Response};
 use crate::context::Context;
+use crate::front::Client;
+use crate::front::proxy_protocol::LocalAddress;
 use crate::linger::Lingering;
 use crate::observe::Exchange;
-use crate::routing::{Entry, Route, Router};
+use crate::routing::forwarded::{PRIVATE_ENTRY, Selected};
+use crate::routing::{Entry, Router};
 use crate::server::worker::Worker;
 use crate::{middleware, upstream};
 
@@ -51,8 +54,9 @@ pub(super) async fn handle(
     let view = worker.view();
     let (router, is_http2) = (&*view.router, request.version() == Version::HTTP_2);
     let entry = router.entry(connection.listener);
+    let client = identify(entry, peer, &request);
     let prepared = match entry {
-        Some(entry) => headers::prepare(&mut request, peer, &entry.trusted_proxies),
+        Some(_) => headers::prepare(&mut request, peer, client),
         None => Err(Rejection(StatusCode::SERVICE_UNAVAILABLE, "the entry point is closed")),
     };
     middleware::take_credentials(&mut request);
@@ -60,35 +64,36 @@ pub(super) async fn handle(
     let host = valid.map(Prepared::host).unwrap_or_default();
     let context = Context {
         peer: peer.address,
-        client: valid.map_or_else(|| peer.address.ip(), |prepared| prepared.client),
-        is_trusted: valid.is_some_and(|prepared| prepared.is_trusted),
-        tls: peer.tls,
+        client: client.address,
+        is_trusted: client.is_trusted,
+        tls: client.is_https,
         entry_point: entry.map_or("", |entry| &entry.name),
         host: &host,
         backend: Cell::new(None),
         failure: Cell::new(None),
     };
     let found = match (entry, &prepared) {
-        (Some(entry), Ok(prepared)) => find(router, entry, prepared, &request, &context),
+        (Some(entry), Ok(prepared)) => find(router, entry, peer, prepared, &mut request, &context),
         (_, Err(rejection)) => Err(Local::Rejected(*rejection)),
         (None, Ok(_)) => Err(NO_ROUTE),
     };
-    let recorder = found.as_ref().map_or(&router.unmatched, |route| &route.recorder);
+    let recorder = found.as_ref().map_or(&router.unmatched, |it| &it.route.recorder);
     let mut exchange = recorder.request(&request, &context);
     exchange.count_body(&mut request);
     let mut response = match found {
         Err(Local::Challenge(response)) => body::text(StatusCode::OK, response.to_owned()),
         Err(Local::Rejected(rejection)) => reject(rejection, &context),
-        Ok(route) => match &route.chain {
+        Ok(Selected { route, via }) => match &route.chain {
             None => reject(BROKEN_MIDDLEWARE, &context),
-            Some(chain) if chain.is_empty() => {
+            Some(chain) if chain.is_empty() && via.is_none() => {
                 upstream::forward(worker, &view, route, request, &context).await
             }
             Some(chain) => {
                 let next = async |request| {
                     upstream::forward(worker, &view, route, request, &context).await
                 };
-                Box::pin(chain.run(request, &context, next)).await
+                let extended = via.and_then(|plain| chain.behind(plain.chain.as_ref()?));
+                Box::pin(extended.as_ref().unwrap_or(chain).run(request, &context, next)).await
             }
         },
     };
@@ -112,6 +117,19 @@ pub(super) async fn handle(
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     Ok(response.map(|body| Outgoing { body, exchange: Some(exchange), activity }))
+}
+
+/// Decides on the client, and records a peer that the settings do not describe.
+fn identify(entry: Option<&Entry>, peer: &Peer, request: &Request) -> Client {
+    let Some(Entry { front, .. }) = entry else { return Client::direct(peer) };
+    let client = front.request_client(peer, request.headers());
+    // A balancer's health check has no client, and usually no host name.
+    if let Some(warning) = client.warning
+        && headers::names_host(request)
+    {
+        front.warnings.record(warning, peer.address.ip());
+    }
+    client
 }
 
 /// Starts the timeouts of a request.
@@ -145,17 +163,18 @@ fn reject(Rejection(status, cause): Rejection, context: &Context<'_>) -> Respons
 fn find<'a>(
     router: &'a Router,
     entry: &'a Entry,
+    peer: &Peer,
     prepared: &Prepared,
-    request: &Request,
+    request: &mut Request,
     context: &Context<'_>,
-) -> Result<&'a Route, Local<'a>> {
+) -> Result<Selected<'a>, Local<'a>> {
     let rejected = |status, cause| Err(Local::Rejected(Rejection(status, cause)));
     let path = request.uri().path();
     if let Some(response) = router.challenge(path) {
         return Err(Local::Challenge(response));
     }
     if !router.admits(entry, context.client) {
-        return rejected(StatusCode::FORBIDDEN, "the entry point is private");
+        return rejected(StatusCode::FORBIDDEN, PRIVATE_ENTRY);
     }
     let facts = rule::Request {
         host: context.host,
@@ -165,20 +184,27 @@ fn find<'a>(
         headers: request.headers(),
         client: context.client,
     };
-    let Some(route) = entry.http_route(context.tls, &facts) else {
+    let select = |facts: &rule::Request<'_>| {
+        let selected = router.select(entry, peer, context.tls, facts);
+        selected.map_err(|cause| Local::Rejected(Rejection(StatusCode::FORBIDDEN, cause)))
+    };
+    let Some(selected) = select(&facts)? else {
         // A browser reuses a connection for every name of its certificate.
-        if context.tls && entry.tls_route(context.host, context.client).is_some() {
+        if peer.tls && entry.tls_route(context.host, context.client).is_some() {
             return rejected(StatusCode::MISDIRECTED_REQUEST, "the host needs its own connection");
         }
         return Err(NO_ROUTE);
     };
     if let Some(path) = &prepared.loose_path {
-        let other = entry.http_route(context.tls, &rule::Request { path, ..facts });
-        if other.is_some_and(|other| other.rank != route.rank) {
+        let other = select(&rule::Request { path, ..facts })?;
+        if other.is_some_and(|other| other.ranks() != selected.ranks()) {
             return Err(Local::Rejected(INVALID_PATH));
         }
     }
-    Ok(route)
+    if let Some(local) = selected.route.options.proxy_protocol.and(peer.local) {
+        request.extensions_mut().insert(LocalAddress(local));
+    }
+    Ok(selected)
 }
 
 /// The body of a response, which reports its progress.

@@ -9,16 +9,15 @@ use http::header::{
     CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, TE, TRANSFER_ENCODING, UPGRADE,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version};
-use ipnet::IpNet;
 
 use super::path;
+use crate::front::{Client, UNKNOWN};
 use crate::limits::MAX_HEADERS;
-use crate::routing::contains;
 
-static FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+pub(crate) static FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 static FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 static FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
-static FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+pub(crate) static FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 static REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 
 /// The other end of a connection.
@@ -26,13 +25,17 @@ static REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 pub(crate) struct Peer {
     pub(crate) address: SocketAddr,
     pub(crate) tls: bool,
+    /// Whether a load balancer has terminated TLS, according to its PROXY header.
+    pub(crate) had_tls: bool,
+    /// The address that the peer connected to.
+    pub(crate) local: Option<SocketAddr>,
     /// The IP address, formatted once.
     text: HeaderValue,
 }
 
 impl Peer {
     pub(crate) fn new(address: SocketAddr, tls: bool) -> Self {
-        Self { address, tls, text: address_value(address.ip()) }
+        Self { address, tls, had_tls: false, local: None, text: address_value(address.ip()) }
     }
 }
 
@@ -49,8 +52,6 @@ pub(crate) const INVALID_PATH: Rejection =
 pub(crate) struct Prepared {
     authority: HeaderValue,
     name: std::ops::Range<usize>,
-    pub(crate) client: IpAddr,
-    pub(crate) is_trusted: bool,
     pub(crate) is_upgrade: bool,
     /// See [`path::Paths::loose`].
     pub(crate) loose_path: Option<String>,
@@ -70,7 +71,7 @@ impl Prepared {
 pub(crate) fn prepare<B>(
     request: &mut Request<B>,
     peer: &Peer,
-    trusted_proxies: &[IpNet],
+    client: Client,
 ) -> Result<Prepared, Rejection> {
     if request.method() == Method::CONNECT {
         return Err(Rejection(StatusCode::METHOD_NOT_ALLOWED, "CONNECT is not supported"));
@@ -81,12 +82,12 @@ pub(crate) fn prepare<B>(
     let authority = authority(request)?;
     let (name, port) = split_authority(authority.as_bytes()).ok_or(INVALID_HOST)?;
     let port = match port {
-        [] => HeaderValue::from_static(if peer.tls { "443" } else { "80" }),
+        [] => HeaderValue::from_static(if client.is_https { "443" } else { "80" }),
         port => HeaderValue::from_bytes(port).or(Err(INVALID_HOST))?,
     };
     let has_host = request.uri().authority().is_none();
     let loose_path = normalize_uri(request)?;
-    let is_trusted = contains(trusted_proxies, peer.address.ip());
+    let is_trusted = client.is_trusted;
     let is_http11 = request.version() == Version::HTTP_11;
     let headers = request.headers_mut();
     let is_unwanted = |name: &HeaderName| is_unwanted(name.as_str(), is_trusted);
@@ -98,18 +99,10 @@ pub(crate) fn prepare<B>(
     if headers.len() > headers.keys_len() {
         join(headers, &COOKIE, b"; ");
     }
-    let scheme = HeaderValue::from_static(if peer.tls { "https" } else { "http" });
-    let client = if is_trusted {
-        append_peer(headers, peer, trusted_proxies)
-    } else {
-        headers.insert(&FORWARDED_FOR, peer.text.clone());
-        headers.insert(&REAL_IP, peer.text.clone());
-        peer.address.ip()
-    };
+    set_client(headers, peer, client);
     headers.entry(&FORWARDED_HOST).or_insert_with(|| authority.clone());
     headers.entry(&FORWARDED_PORT).or_insert(port);
-    headers.entry(&FORWARDED_PROTO).or_insert(scheme);
-    Ok(Prepared { authority, name, client, is_trusted, is_upgrade, loose_path })
+    Ok(Prepared { authority, name, is_upgrade, loose_path })
 }
 
 /// Returns the requested host with its port. The URI takes precedence (RFC 9112, 3.2.2).
@@ -122,6 +115,12 @@ fn authority<B>(request: &Request<B>) -> Result<HeaderValue, Rejection> {
         _ if request.version() == Version::HTTP_10 => Ok(HeaderValue::from_static("")),
         _ => Err(INVALID_HOST),
     }
+}
+
+/// Whether a request is for a host name, and not for an address.
+pub(crate) fn names_host<B>(request: &Request<B>) -> bool {
+    let is_name = |host: &[u8]| !host.starts_with(b"[") && host.iter().any(u8::is_ascii_alphabetic);
+    authority(request).is_ok_and(|host| is_name(host.as_bytes()))
 }
 
 /// Returns the position of the name, and the digits of the port.
@@ -248,7 +247,7 @@ fn remove_all(headers: &mut HeaderMap, is_unwanted: impl Fn(&HeaderName) -> bool
 }
 
 /// Returns the elements of a comma-separated header.
-fn tokens<'a>(
+pub(crate) fn tokens<'a>(
     headers: &'a HeaderMap,
     name: &HeaderName,
 ) -> impl DoubleEndedIterator<Item = &'a [u8]> + use<'a> {
@@ -266,23 +265,27 @@ fn join(headers: &mut HeaderMap, name: &HeaderName, separator: &[u8]) {
     }
 }
 
-/// Extends the headers of a trusted proxy, and returns the nearest address that is not trusted.
-fn append_peer(headers: &mut HeaderMap, peer: &Peer, trusted_proxies: &[IpNet]) -> IpAddr {
-    let mut client = peer.address.ip();
-    for token in tokens(headers, &FORWARDED_FOR).rev() {
-        let text = std::str::from_utf8(token).unwrap_or_default();
-        let address = text.parse().or_else(|_| text.parse().map(|it: SocketAddr| it.ip()));
-        // An unknown client must not get the proxy's address, which may be private.
-        client = address.unwrap_or(IpAddr::V4(std::net::Ipv4Addr::UNSPECIFIED)).to_canonical();
-        if !contains(trusted_proxies, client) {
-            break;
-        }
+/// Writes the decision about the client into the forwarding headers.
+fn set_client(headers: &mut HeaderMap, peer: &Peer, client: Client) {
+    let scheme = if client.is_https { "https" } else { "http" };
+    headers.insert(&FORWARDED_PROTO, HeaderValue::from_static(scheme));
+    // An unlisted peer may be the client, and must not hide from an app by adding a header.
+    if !client.is_trusted && (client.address != UNKNOWN || client.warning.is_some()) {
+        headers.insert(&FORWARDED_FOR, peer.text.clone());
+        headers.insert(&REAL_IP, peer.text.clone());
+        return;
     }
-    headers.append(&FORWARDED_FOR, peer.text.clone());
-    join(headers, &FORWARDED_FOR, b", ");
+    let address = address_value(client.address);
+    if client.address == UNKNOWN || !headers.contains_key(&FORWARDED_FOR) {
+        headers.insert(&FORWARDED_FOR, address.clone());
+    }
+    // An app that reads only the last address must not take an unknown client for the proxy.
+    if client.address != UNKNOWN {
+        headers.append(&FORWARDED_FOR, peer.text.clone());
+        join(headers, &FORWARDED_FOR, b", ");
+    }
     // Most proxies pass a client's own `X-Real-Ip` through.
-    headers.insert(&REAL_IP, address_value(client));
-    client
+    headers.insert(&REAL_IP, address);
 }
 
 fn address_value(address: IpAddr) -> HeaderValue {

@@ -28,7 +28,8 @@ const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 2 << 20;
 
 fn connection(worker: Rc<Worker>, stream: &Stream, origin: Origin) -> Rc<Connection> {
-    let peer = Peer::new(origin.peer, matches!(stream, Stream::Tls(_)));
+    let mut peer = Peer::new(origin.peer, matches!(stream, Stream::Tls(_)));
+    (peer.local, peer.had_tls) = (origin.local, origin.had_tls);
     Rc::new(Connection { worker, listener: origin.listener, peer, upgrade: Cell::new(None) })
 }
 

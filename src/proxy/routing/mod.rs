@@ -1,6 +1,7 @@
 //! A table in the form that requests are matched against. All workers share it.
 
 pub(crate) mod certificates;
+pub(crate) mod forwarded;
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, SocketAddr};
@@ -13,6 +14,7 @@ use stead_routes::rule::{self, Rule};
 use stead_routes::settings::private_ranges;
 use stead_routes::table::{self, Challenge, TcpTls};
 
+use crate::front::{Front, is_listed};
 use crate::middleware::Chain;
 use crate::observe::{Observer, Recorder};
 use crate::upstream::instance::{Instance, Registry, Service};
@@ -71,7 +73,7 @@ pub(crate) struct Entry {
     pub(crate) name: String,
     address: SocketAddr,
     is_private: bool,
-    pub(crate) trusted_proxies: Vec<IpNet>,
+    pub(crate) front: Front,
     pub(crate) options: EntryOptions,
     plain: Index,
     tls: Index,
@@ -126,6 +128,7 @@ impl Router {
         let options = |route: &str| extensions.routes.get(route).cloned().unwrap_or_default();
         next.entries =
             table.entry_points.into_iter().map(|it| Entry::new(it, &extensions)).collect();
+        next.inherit_warnings(self);
         next.has_challenges = !table.challenges.is_empty();
         for challenge in table.challenges {
             if let Challenge::Http { token, response } = challenge {
@@ -193,7 +196,7 @@ impl Router {
 
     /// Returns whether a connection from `peer` can be of any use.
     pub(crate) fn accepts(&self, entry: &Entry, peer: IpAddr) -> bool {
-        self.admits(entry, peer) || self.has_challenges || contains(&entry.trusted_proxies, peer)
+        self.admits(entry, peer) || self.has_challenges || entry.front.is_proxy(peer)
     }
 
     /// Returns the response to a pending HTTP-01 challenge.
@@ -204,12 +207,13 @@ impl Router {
 
 impl Entry {
     fn new(entry_point: table::EntryPoint, extensions: &TableExtensions) -> Self {
+        let options = extensions.entry_points.get(&entry_point.name).cloned().unwrap_or_default();
         Self {
-            options: extensions.entry_points.get(&entry_point.name).cloned().unwrap_or_default(),
+            front: Front::new(entry_point.trusted_proxies, options.front.clone()),
+            options,
             name: entry_point.name,
             address: entry_point.address,
             is_private: entry_point.private,
-            trusted_proxies: entry_point.trusted_proxies,
             plain: Index::default(),
             tls: Index::default(),
             tcp: Vec::new(),
@@ -266,7 +270,7 @@ impl Entry {
 
 impl TcpRoute {
     pub(crate) fn allows(&self, client: IpAddr) -> bool {
-        self.allow_lists.iter().all(|ranges| contains(ranges, client))
+        self.allow_lists.iter().all(|ranges| is_listed(ranges, client))
     }
 }
 

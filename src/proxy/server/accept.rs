@@ -17,7 +17,7 @@ use tokio::sync::{Notify, mpsc};
 use super::worker::Message;
 use crate::connection::Origin;
 use crate::limits::MAX_CONNS_PER_CLIENT;
-use crate::routing::{Router, contains};
+use crate::routing::Router;
 
 /// Pause when no descriptor or memory is free. Connections wait in the kernel meanwhile.
 const EXHAUSTED_DELAY: Duration = Duration::from_millis(50);
@@ -38,7 +38,7 @@ struct Counts {
 
 /// Counts one connection until it is dropped.
 #[derive(Debug)]
-pub(super) struct Permit {
+pub(crate) struct Permit {
     connections: Arc<Connections>,
     worker: usize,
     client: Option<IpAddr>,
@@ -73,17 +73,38 @@ impl Connections {
         if counts.by_worker.iter().sum::<usize>() + reserved >= self.max {
             return None;
         }
-        let client = public.map(|address| match address {
-            IpAddr::V4(_) => address,
-            IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
-        });
-        if let Some(client) = client {
-            let count = counts.by_client.entry(client).or_default();
-            *count = Some(*count + 1).filter(|count| *count <= MAX_CONNS_PER_CLIENT)?;
-        }
+        let client = match public {
+            Some(address) => Some(counts.add_client(address)?),
+            None => None,
+        };
         let (worker, count) = counts.by_worker.iter_mut().enumerate().min_by_key(|(_, n)| **n)?;
         *count += 1;
         Some(Permit { connections: Arc::clone(self), worker, client })
+    }
+}
+
+impl Counts {
+    /// Counts a connection, and returns the key of its client, or `None` at the limit.
+    fn add_client(&mut self, address: IpAddr) -> Option<IpAddr> {
+        let client = match address {
+            IpAddr::V4(_) => address,
+            IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+        };
+        let count = self.by_client.entry(client).or_default();
+        *count = Some(*count + 1).filter(|count| *count <= MAX_CONNS_PER_CLIENT)?;
+        Some(client)
+    }
+}
+
+impl Permit {
+    /// Counts the connection for the public client that a PROXY header names. Returns `false` if
+    /// that exceeds a limit.
+    pub(crate) fn assign(&mut self, client: IpAddr) -> bool {
+        let (mut counts, max) = (self.connections.counts(), self.connections.max);
+        if self.client.is_none() && counts.by_worker.iter().sum::<usize>() + max / 16 <= max {
+            self.client = counts.add_client(client);
+        }
+        self.client.is_some()
     }
 }
 
@@ -138,7 +159,7 @@ impl Listener {
             let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
             let Some(permit) = self.admit(peer.ip()) else { continue };
             let worker = &self.workers[permit.worker];
-            let origin = Origin { listener: self.address, peer };
+            let origin = Origin { listener: self.address, peer, local: None, had_tls: false };
             let message = Message::Serve { socket: socket.into(), origin, permit };
             // Unlike `send`, `try_send` never yields, so an abort cannot lose the connection.
             if let Err(refused) = worker.try_send(message)
@@ -151,7 +172,7 @@ impl Listener {
 
     fn admit(&self, peer: IpAddr) -> Option<Permit> {
         let entry = self.router.entry(self.address).filter(|it| self.router.accepts(it, peer))?;
-        let is_known = self.router.is_private(peer) || contains(&entry.trusted_proxies, peer);
+        let is_known = self.router.is_private(peer) || entry.front.is_proxy(peer);
         self.connections.admit((!is_known).then_some(peer))
     }
 }

@@ -1,6 +1,6 @@
 //! The main thread of the proxy: the control socket, the listeners, and the decision to exit.
 
-mod accept;
+pub(crate) mod accept;
 pub(crate) mod process;
 pub(crate) mod worker;
 
@@ -162,7 +162,7 @@ impl Server {
             connections: self.connections.count() as u64,
             in_flight: state.registry.in_flight(),
             failed_backends: state.router.instances.iter().filter_map(|it| it.failure()).collect(),
-            problems: state.router.problems.clone(),
+            problems: state.router.problems_and_warnings(),
             statistics: state.observer.statistics(),
             ..Status::default()
         }

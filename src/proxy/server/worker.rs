@@ -80,10 +80,7 @@ impl Worker {
                 Message::Serve { socket, origin, permit } => {
                     let Ok(socket) = TcpStream::from_std(socket) else { continue };
                     let worker = Rc::clone(&self);
-                    tokio::task::spawn_local(async move {
-                        connection::serve(worker, socket, origin).await;
-                        drop(permit);
-                    });
+                    tokio::task::spawn_local(connection::serve(worker, socket, origin, permit));
                 }
                 Message::Update { router, is_draining, done } => {
                     self.update(router, is_draining);

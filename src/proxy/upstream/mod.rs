@@ -20,6 +20,7 @@ use stead_routes::table::Protocol;
 
 use crate::body::{self, Body, Request, Response};
 use crate::context::Context;
+use crate::front::proxy_protocol::{self, LocalAddress};
 use crate::protocol::headers;
 use crate::routing::Route;
 use crate::server::worker::{View, Worker};
@@ -66,7 +67,7 @@ pub(crate) async fn open(
     while tried.len() < MAX_INSTANCES {
         let pool = &view.pools[service.pick(&view.router.instances, None, &tried)?];
         let lease = pool.lease()?;
-        let connected = pool.connect(b"", connect_timeout(service, &tried)).await;
+        let connected = pool.connect(b"", b"", connect_timeout(service, &tried)).await;
         context.backend.set(Some(pool.instance.address));
         context.failure.set(connected.as_ref().err().copied());
         match connected {
@@ -97,11 +98,14 @@ pub(crate) async fn forward(
         } else {
             view.router.route(&route.name)
         };
-        let Some(Route { service, .. }) = current else { break };
+        let Some(Route { service, options, .. }) = current else { break };
         let picked = service.pick(&view.router.instances, pinned.as_deref(), &attempts.tried);
         let Some(pool) = picked.map(|position| &view.pools[position]) else { break };
         let Some(mut lease) = pool.lease() else { return failed(OVERLOADED, context) };
         context.backend.set(Some(pool.instance.address));
+        let local = || request.extensions().get::<LocalAddress>().map(|local| local.0);
+        lease.preamble = proxy_protocol::preamble(options.proxy_protocol, context, local);
+        attempts.avoids_pool |= !lease.preamble.is_empty();
         if service.rewrite_host
             && let Ok(address) = HeaderValue::try_from(pool.instance.address.to_string())
         {
@@ -156,7 +160,7 @@ impl Attempts {
         let is_pooled = pooled.is_some();
         let sender = match pooled {
             Some(sender) => sender,
-            None => match Box::pin(lease.pool.connect_http1(limit)).await {
+            None => match Box::pin(lease.pool.connect_http1(&lease.preamble, limit)).await {
                 Ok(sender) => sender,
                 Err(cause) => return Err(self.unreachable(lease, cause, request)),
             },
@@ -173,7 +177,7 @@ impl Attempts {
         let is_pooled = pooled.is_some();
         let mut sender = match pooled {
             Some(sender) => sender,
-            None => match Box::pin(lease.pool.connect_http2(limit)).await {
+            None => match Box::pin(lease.pool.connect_http2(&lease.preamble, limit)).await {
                 Ok(sender) => sender,
                 Err(cause) => return Err(self.unreachable(lease, cause, request)),
             },

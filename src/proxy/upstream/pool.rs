@@ -14,6 +14,7 @@ use socket2::{SockRef, TcpKeepalive};
 use stead_sys::clock;
 use stead_sys::insecure_tls::NoCertVerifier;
 use stead_sys::open_files::lacks_descriptors;
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
@@ -60,13 +61,15 @@ pub(crate) struct Pool {
 pub(crate) struct Lease {
     pub(crate) pool: Rc<Pool>,
     pub(crate) sender: Option<http1::SendRequest<Body>>,
+    /// A PROXY header, or empty. A connection that has one serves only this request.
+    pub(crate) preamble: Box<[u8]>,
     period: Instant,
 }
 
 impl Drop for Lease {
     fn drop(&mut self) {
         self.pool.instance.in_flight.fetch_sub(1, Relaxed);
-        let is_current = self.period == self.pool.period.get();
+        let is_current = self.period == self.pool.period.get() && self.preamble.is_empty();
         let Some(mut sender) = self.sender.take().filter(|_| is_current) else { return };
         if sender.is_ready() {
             self.pool.put(sender);
@@ -118,8 +121,13 @@ impl Pool {
             self.shared.take();
         }
         let before = self.instance.in_flight.fetch_add(1, Relaxed);
-        Some(Lease { pool: Rc::clone(self), sender: None, period: self.period.get() })
-            .filter(|_| before < MAX_IN_FLIGHT)
+        Some(Lease {
+            pool: Rc::clone(self),
+            sender: None,
+            preamble: Box::default(),
+            period: self.period.get(),
+        })
+        .filter(|_| before < MAX_IN_FLIGHT)
     }
 
     /// Takes an idle HTTP/1 connection.
@@ -166,9 +174,10 @@ impl Pool {
 
     pub(crate) async fn connect_http1(
         &self,
+        preamble: &[u8],
         limit: Duration,
     ) -> Result<http1::SendRequest<Body>, Cause> {
-        let io = TokioIo::new(self.connect(b"http/1.1", limit).await?);
+        let io = TokioIo::new(self.connect(b"http/1.1", preamble, limit).await?);
         let mut builder = http1::Builder::new();
         // Some embedded servers recognize only the usual capitalization.
         builder.title_case_headers(true).max_buf_size(MAX_BUFFER_BYTES);
@@ -180,9 +189,10 @@ impl Pool {
 
     pub(crate) async fn connect_http2(
         &self,
+        preamble: &[u8],
         limit: Duration,
     ) -> Result<http2::SendRequest<Body>, Cause> {
-        let io = TokioIo::new(self.connect(b"h2", limit).await?);
+        let io = TokioIo::new(self.connect(b"h2", preamble, limit).await?);
         let mut builder = http2::Builder::new(LocalExecutor);
         builder
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
@@ -191,15 +201,20 @@ impl Pool {
             .max_send_buf_size(MAX_BUFFER_BYTES);
         let (sender, connection) = builder.handshake(io).await.or(Err(HANDSHAKE_FAILED))?;
         spawn_local(connection);
-        if !self.is_retired.get() {
+        if !self.is_retired.get() && preamble.is_empty() {
             self.shared.replace(Some(sender.clone()));
         }
         Ok(sender)
     }
 
     /// Opens a connection, and ejects the instance if that fails.
-    pub(crate) async fn connect(&self, alpn: &[u8], limit: Duration) -> Result<Stream, Cause> {
-        let error = match timeout(limit, self.dial(alpn)).await {
+    pub(crate) async fn connect(
+        &self,
+        alpn: &[u8],
+        preamble: &[u8],
+        limit: Duration,
+    ) -> Result<Stream, Cause> {
+        let error = match timeout(limit, self.dial(alpn, preamble)).await {
             Ok(Ok(stream)) => {
                 self.instance.restore();
                 return Ok(stream);
@@ -221,10 +236,11 @@ impl Pool {
         Err(cause)
     }
 
-    async fn dial(&self, alpn: &[u8]) -> io::Result<Stream> {
-        let socket = TcpStream::connect(self.instance.address).await?;
+    async fn dial(&self, alpn: &[u8], preamble: &[u8]) -> io::Result<Stream> {
+        let mut socket = TcpStream::connect(self.instance.address).await?;
         socket.set_nodelay(true)?;
         SockRef::from(&socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_TIME))?;
+        socket.write_all(preamble).await?;
         if !self.instance.uses_tls {
             return Ok(Stream::Plain(socket));
         }
