@@ -95,6 +95,9 @@ fn problems(routes: &[IngressRoute], status: &IngressStatus) -> String {
         lines.extend(texts.map(|text| format!("{}: {text}", route.name)));
     }
     lines.extend(status.problems.iter().map(|problem| {
+        if problem.job_id.is_empty() {
+            return problem.message.clone();
+        }
         format!("service {:?} of job {:?}: {}", problem.service, problem.job_id, problem.message)
     }));
     if lines.is_empty() { String::new() } else { format!("Problems\n{}", lines.join("\n")) }

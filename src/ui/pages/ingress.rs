@@ -137,7 +137,8 @@ pub(super) fn problems(all: &IngressStatus) -> Markup {
         }
         @for problem in all.problems.iter().take(MAX_PROBLEMS) {
             @let title = format!("Service {}", cluster::name(&problem.service));
-            (notice(Tone::Warning, &title, &html! { p { (message(&problem.message)) } }))
+            @let title = if problem.job_id.is_empty() { "Another proxy" } else { title.as_str() };
+            (notice(Tone::Warning, title, &html! { p { (message(&problem.message)) } }))
         }
     }
 }

@@ -7,6 +7,7 @@ use stead_feature::{api_error, now};
 use stead_http::feature_api::FeatureRequest;
 use stead_http::node_api::NodeApiResult;
 use stead_model::acl::{Level, Permission};
+use stead_routes::front::WARNING_PREFIX;
 use stead_routes::routes::{Problem, RouteInfo};
 use stead_state::Table;
 use stead_view::{IngressEntryPoint, IngressNode, IngressProblem, IngressReport, IngressStatus};
@@ -76,9 +77,20 @@ pub(crate) async fn read(
         }
     }
     let nodes = reports.iter().flatten().filter(|_| may_read_nodes);
+    if job.is_empty() {
+        status.problems.extend(nodes.clone().flat_map(front_warnings));
+    }
     status.nodes = nodes.map(|report| describe_node(report, &can_see)).collect();
     let restrictions = listed.iter().map(|it| (it.name.clone(), route::restrictions(&routes, it)));
     Ok(IngressReport { status, restrictions: restrictions.collect() })
+}
+
+/// Returns a node's warnings about the proxies in front of it. They belong to no service.
+fn front_warnings(node: &NodeReport) -> Vec<IngressProblem> {
+    let all = node.report.iter().flat_map(|report| &report.proxy.problems);
+    let warnings = all.filter(|(key, _)| key.starts_with(WARNING_PREFIX));
+    let messages = warnings.map(|(_, text)| format!("node {}, {text}", node.node.name));
+    messages.map(|message| IngressProblem { message, ..IngressProblem::default() }).collect()
 }
 
 fn has_name(info: &RouteInfo, name: &str) -> bool {
