@@ -13,10 +13,11 @@ use stead_routes::settings::{EntryKind, Traefik, UiHost, WEB, WEBSECURE};
 use stead_routes::table::{AccessLog, EntryPoint};
 
 use super::error::ConfigError;
+use super::ingress_udp::is_udp;
 use super::lenient;
 use super::settings::Settings;
 
-const MAX_ENTRY_POINTS: usize = 32;
+pub(super) const MAX_ENTRY_POINTS: usize = 32;
 
 type Ingress = stead_routes::Settings;
 
@@ -79,7 +80,7 @@ fn entry_points(s: &Settings, ingress: &mut Ingress) -> Result<(), ConfigError> 
     for entry_point in &mut ingress.entry_points {
         entry_point.trusted_proxies.clone_from(&trusted);
     }
-    for label in labels(s, "ingress.entry_point")? {
+    for label in labels(s, "ingress.entry_point")?.into_iter().filter(|it| !is_udp(s, it)) {
         let (block, name) = (format!("ingress.entry_point.{label}"), label.to_ascii_lowercase());
         let path = |key: &str| format!("{block}.{key}");
         let built_in = ingress.entry_points.iter().position(|it| it.name == name);
@@ -119,10 +120,12 @@ fn entry_points(s: &Settings, ingress: &mut Ingress) -> Result<(), ConfigError> 
 
 fn aliases(s: &Settings, ingress: &Ingress) -> Result<BTreeMap<String, String>, ConfigError> {
     let mut aliases = BTreeMap::new();
-    for label in s.blocks("ingress.entry_point") {
+    let labels = s.blocks("ingress.entry_point");
+    for label in &labels {
         let path = format!("ingress.entry_point.{label}.aliases");
         for alias in s.list(&path).iter().map(|alias| alias.to_ascii_lowercase()) {
             if aliases.contains_key(&alias)
+                || labels.iter().any(|it| it.eq_ignore_ascii_case(&alias))
                 || ingress.entry_points.iter().any(|it| it.name == alias)
             {
                 return Err(s.invalid(&path, &format!("{alias:?} already names an entry point")));
@@ -133,14 +136,14 @@ fn aliases(s: &Settings, ingress: &Ingress) -> Result<BTreeMap<String, String>, 
     Ok(aliases)
 }
 
-fn listen_address(text: &str) -> Option<SocketAddr> {
+pub(super) fn listen_address(text: &str) -> Option<SocketAddr> {
     let text = text.strip_suffix("/tcp").unwrap_or(text);
     let port = text.strip_prefix(':').unwrap_or(text).parse::<u16>().ok();
     let address = port.map(|port| SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)));
     address.or_else(|| text.parse().ok()).filter(|address| address.port() != 0)
 }
 
-fn overlap(a: SocketAddr, b: SocketAddr) -> bool {
+pub(super) fn overlap(a: SocketAddr, b: SocketAddr) -> bool {
     let includes = |all: SocketAddr, one: SocketAddr| {
         all.ip().is_unspecified() && (all.is_ipv6() || one.is_ipv4())
     };
@@ -161,7 +164,7 @@ fn kind(s: &Settings, block: &str, name: &str, at: SocketAddr) -> Result<EntryKi
         ("https", false) => Ok(EntryKind::Https),
         ("tcp", false) => Ok(EntryKind::Tcp),
         ("https" | "tcp", true) => Err(s.invalid(&redirect, "it needs `protocol = \"http\"`")),
-        _ => Err(s.invalid(&path, "expected `http`, `https` or `tcp`")),
+        _ => Err(s.invalid(&path, "expected `http`, `https`, `tcp` or `udp`")),
     }
 }
 

@@ -28,5 +28,6 @@ pub(super) fn resolve(
         options.front = super::ingress_front::resolve(s, &block)?;
         extensions.entry_points.insert(name.clone(), options);
     }
+    extensions.udp = super::ingress_udp::resolve(s, ingress)?;
     Ok(extensions)
 }

@@ -24,6 +24,7 @@ mod ingress;
 mod ingress_acme;
 mod ingress_extensions;
 mod ingress_front;
+mod ingress_udp;
 mod legacy;
 mod lenient;
 pub mod machine;

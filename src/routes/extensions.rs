@@ -13,6 +13,7 @@ use crate::front::{FrontOptions, ProxyProtocol};
 use crate::routes::Routes;
 use crate::settings::Settings;
 use crate::table::Table;
+use crate::udp::{UdpEntryPoint, UdpRoute};
 
 /// A value of a released type with its extensions. Its JSON is that of `T` with one more field.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -52,10 +53,20 @@ impl<T, E> DerefMut for Extended<T, E> {
     }
 }
 
+impl ExtendedSettings {
+    /// Returns the TCP and UDP ports of all entry points.
+    pub fn ports(&self) -> impl Iterator<Item = u16> {
+        let udp = self.extensions.udp.iter().map(|it| &it.base);
+        self.base.entry_points.iter().chain(udp).map(|it| it.address.port())
+    }
+}
+
 /// Extends [`Settings`].
 #[derive(Debug, Clone, Default, PartialEq)]
 #[non_exhaustive]
 pub struct SettingsExtensions {
+    /// The UDP entry points, and the ports of HTTP/3.
+    pub udp: Vec<UdpEntryPoint>,
     /// By the name of the entry point.
     pub entry_points: BTreeMap<String, EntryOptions>,
 }
@@ -65,6 +76,10 @@ pub struct SettingsExtensions {
 #[serde(default)]
 #[non_exhaustive]
 pub struct TableExtensions {
+    /// The UDP ports to listen on.
+    pub udp_entry_points: Vec<UdpEntryPoint>,
+    /// The UDP routes.
+    pub udp: Vec<UdpRoute>,
     /// By the name of the entry point.
     pub entry_points: BTreeMap<String, EntryOptions>,
     /// By the name of the HTTP or TCP route. A route with the default options is left out.

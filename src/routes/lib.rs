@@ -24,6 +24,7 @@ pub mod settings;
 pub mod statistics;
 pub mod table;
 mod tags;
+pub mod udp;
 
 pub use ipnet::IpNet;
 

@@ -115,6 +115,9 @@ impl<'a> Candidate<'a> {
 }
 
 fn entry(settings: &ExtendedSettings, router: &Router, warnings: &mut Vec<String>) -> Entry {
+    if router.kind == Kind::Udp {
+        return super::udp::entry(settings, router, warnings);
+    }
     let mut names: Vec<&str> = Vec::new();
     for name in &router.entry_points {
         match settings.entry_point(name) {
@@ -131,6 +134,7 @@ fn entry(settings: &ExtendedSettings, router: &Router, warnings: &mut Vec<String
         names = match router.kind {
             Kind::Http => settings.entry_points.iter().map(|it| it.name.as_str()).collect(),
             Kind::Tcp if !has_tls => Vec::new(),
+            Kind::Udp => Vec::new(),
             Kind::Own | Kind::Tcp => vec![WEBSECURE],
         };
     }
@@ -138,7 +142,7 @@ fn entry(settings: &ExtendedSettings, router: &Router, warnings: &mut Vec<String
     for name in names {
         let list = match (router.kind, settings.kind(name)) {
             (Kind::Tcp, _) if has_tls => &mut entry.secure,
-            (Kind::Tcp, EntryKind::Tcp) => &mut entry.plain,
+            (Kind::Tcp | Kind::Udp, EntryKind::Tcp) => &mut entry.plain,
             (Kind::Own | Kind::Http, EntryKind::Tcp) => {
                 let text = format!("the entry point {name:?} serves only TCP routes");
                 warnings.extend((!is_default).then_some(text));

@@ -10,7 +10,6 @@ use super::candidate::Candidate;
 use super::variant::Variant;
 use crate::rule::{Rule, covers, join};
 use crate::settings::Settings;
-use crate::tags::Kind;
 
 /// The owners of all names. The web UI belongs to the empty namespace.
 #[derive(Debug, Default)]
@@ -20,10 +19,10 @@ pub(super) struct Claims {
     by_host: BTreeMap<String, usize>,
 }
 
-/// Returns the names that a route claims. A TCP route without TLS claims `@ENTRY_POINT`.
+/// Returns the names that a route claims. A UDP or plain TCP route claims `@ENTRY_POINT`.
 fn wanted(candidate: &Candidate<'_>) -> Vec<String> {
     let hosts = candidate.rule.iter().flat_map(Rule::named_hosts).map(str::to_owned);
-    let ports = candidate.entry.plain.iter().filter(|_| candidate.router.kind == Kind::Tcp);
+    let ports = candidate.entry.plain.iter().filter(|_| candidate.router.kind.is_transport());
     hosts.chain(ports.map(|name| format!("@{name}"))).collect()
 }
 
@@ -90,7 +89,7 @@ impl Claims {
     pub(super) fn restrict(&self, candidate: &mut Candidate<'_>) {
         let namespace = candidate.namespace();
         let mut refusals = Vec::new();
-        if candidate.router.kind == Kind::Tcp {
+        if candidate.router.kind.is_transport() {
             for list in [&mut candidate.entry.plain, &mut candidate.entry.secure] {
                 let taken = list.extract_if(.., |it| self.is_foreign(&format!("@{it}"), namespace));
                 refusals.extend(
@@ -105,7 +104,7 @@ impl Claims {
         let is_lost = hosts
             .as_ref()
             .is_some_and(|hosts| hosts.iter().all(|host| self.is_foreign(host, namespace)))
-            || candidate.router.kind == Kind::Tcp
+            || candidate.router.kind.is_transport()
                 && candidate.entry.plain.len() + candidate.entry.secure.len() == 0;
         if is_lost {
             candidate.refuse(refusals.join("; "));

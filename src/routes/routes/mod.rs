@@ -4,7 +4,7 @@
 //! 2. `candidate` resolves the names in each router, with `steps` and `auth_server`.
 //! 3. `claims` assigns the host names to namespaces.
 //! 4. `select` merges the definitions of each route, and orders the routes.
-//! 5. `server_names` divides the TLS server names between HTTPS and TCP routes.
+//! 5. `server_names` divides the TLS server names between HTTPS and TCP routes, and `udp` the ports.
 //! 6. `output` writes them for the proxy.
 //!
 //! A route with an error keeps its place but loses its backends, so that its requests get a 503
@@ -23,6 +23,7 @@ mod steps;
 #[cfg(test)]
 mod tests;
 mod types;
+mod udp;
 mod variant;
 
 use self::candidate::Candidate;
@@ -71,6 +72,7 @@ pub fn extended_routes(
     }
     let mut selected = select::select(candidates, &claims, &mut problems);
     server_names::divide(&mut selected, &claims, &mut problems);
+    udp::divide(&mut selected, &mut problems);
     for route in &selected {
         output.add(route);
     }

@@ -87,7 +87,12 @@ impl<'a> Output<'a> {
             count += 1;
             name = format!("{}#{count}", route.name());
         }
-        self.routes.info.push(self.info(route, &name));
+        let mut info = self.info(route, &name);
+        if route.router.kind == Kind::Udp {
+            self.extensions.udp.push(super::udp::route(self.settings, route, &mut info));
+            return self.routes.info.push(info);
+        }
+        self.routes.info.push(info);
         let Some(rule) = &route.rule else { return };
         if route.router.kind == Kind::Tcp {
             self.add_tcp(route, name, rule);
@@ -276,6 +281,8 @@ impl<'a> Output<'a> {
         let all = self.settings.entry_points.iter();
         let open = all.filter(|it| used.contains(&it.name) || has_http_challenge && it.name == WEB);
         routes.entry_points = open.cloned().collect();
+        extensions.udp_entry_points =
+            super::udp::entry_points(self.settings, &routes, &extensions.udp);
         ExtendedRoutes { base: routes, extensions }
     }
 }

@@ -13,7 +13,6 @@ use super::candidate::Candidate;
 use super::claims::Claims;
 use crate::middleware::Middleware;
 use crate::rule::Rule;
-use crate::tags::Kind;
 
 /// Returns one candidate for each route, highest priority first.
 pub(super) fn select<'a>(
@@ -25,7 +24,7 @@ pub(super) fn select<'a>(
     for candidate in candidates {
         let router = candidate.router;
         // TCP routers often have the same rule, and differ only in their ports.
-        let ports = (router.kind == Kind::Tcp).then_some(&router.entry_points);
+        let ports = router.kind.is_transport().then_some(&router.entry_points);
         let key = (candidate.namespace(), router.kind, &router.name, &router.text, ports);
         groups.entry(key).or_default().entry(candidate.job()).or_default().push(candidate);
     }

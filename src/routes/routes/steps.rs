@@ -33,9 +33,10 @@ pub(super) fn of_router(
         steps.insert(position, login(variant, names));
     }
     steps.extend(router.strip.clone().map(|prefix| Middleware::StripPrefix(vec![prefix])));
-    if router.kind == Kind::Tcp && !steps.iter().all(|it| matches!(it, Middleware::IpAllowList(_)))
+    if router.kind.is_transport()
+        && !steps.iter().all(|it| matches!(it, Middleware::IpAllowList(_)))
     {
-        return Err("a TCP route can have only IP allow-lists, and no login".to_owned());
+        return Err("a TCP or UDP route can have only IP allow-lists, and no login".to_owned());
     }
     Ok(steps)
 }

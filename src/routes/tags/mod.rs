@@ -23,7 +23,7 @@ const MAX_DEFINITIONS: usize = 100;
 #[derive(Debug, Default)]
 pub(crate) struct Tags {
     pub routers: Vec<Router>,
-    /// Traefik's services by lower-case name, with the prefix `tcp:` for TCP.
+    /// Traefik's services by lower-case name, with the prefix `tcp:` or `udp:` unless they are for HTTP.
     pub services: BTreeMap<String, Result<Upstream, String>>,
     /// Named like `services`.
     pub middlewares: BTreeMap<String, Result<Definition, String>>,
@@ -66,12 +66,22 @@ pub(crate) enum Kind {
     Own,
     Http,
     Tcp,
+    Udp,
 }
 
 impl Kind {
+    /// Whether the route passes on connections or datagrams, and reads no requests.
+    pub(crate) fn is_transport(self) -> bool {
+        matches!(self, Self::Tcp | Self::Udp)
+    }
+
     /// Returns the key of a service or middleware in [`Tags`].
     pub(crate) fn key(self, name: &str) -> String {
-        let prefix = if self == Self::Tcp { "tcp:" } else { "" };
+        let prefix = match self {
+            Self::Own | Self::Http => "",
+            Self::Tcp => "tcp:",
+            Self::Udp => "udp:",
+        };
         format!("{prefix}{}", name.to_ascii_lowercase())
     }
 }

@@ -1,4 +1,4 @@
-//! Traefik's tags: `traefik.{http,tcp}.{routers,services,middlewares}.NAME.OPTION=VALUE`.
+//! Traefik's tags: `traefik.{http,tcp,udp}.{routers,services,middlewares}.NAME.OPTION=VALUE`.
 //!
 //! Pure: no I/O, clock or randomness.
 
@@ -23,7 +23,6 @@ struct Sections {
     routers: Section,
     services: Section,
     middlewares: Section,
-    has_udp: bool,
     /// A tag that may have been meant to protect the routes.
     unknown: Option<String>,
 }
@@ -36,7 +35,7 @@ pub(super) fn add(traefik: &Traefik, service: &str, all: &[String], tags: &mut T
         return false;
     }
     let has = |kind| parts.iter().any(|section| section.keys().any(|key| key.0 == kind));
-    let has_http = has(Kind::Http) || !(has(Kind::Tcp) || found.has_udp);
+    let has_http = has(Kind::Http) || !(has(Kind::Tcp) || has(Kind::Udp));
     let has_http_router = found.routers.keys().any(|key| key.0 == Kind::Http);
     // The default router would publish the service without the restrictions of our own tag.
     if has_http && !has_http_router && tags.routers.is_empty() {
@@ -54,7 +53,7 @@ pub(super) fn add(traefik: &Traefik, service: &str, all: &[String], tags: &mut T
         tags.services.insert(kind.key(&name), upstream.map_err(|error| format!("{error}{note}")));
         own.entry(kind).or_default().push(name);
     }
-    for kind in [Kind::Http, Kind::Tcp] {
+    for kind in [Kind::Http, Kind::Tcp, Kind::Udp] {
         own.entry(kind).or_insert_with(|| {
             tags.services.insert(kind.key(&normalize(service)), Ok(Upstream::default()));
             vec![normalize(service)]
@@ -71,7 +70,7 @@ pub(super) fn add(traefik: &Traefik, service: &str, all: &[String], tags: &mut T
         }
         if let Some(key) = &found.unknown {
             router.refuse(format!(
-                "unknown tag {key:?}: expected traefik.http or traefik.tcp, followed by routers, \
+                "unknown tag {key:?}: expected traefik.http, .tcp or .udp, followed by routers, \
                  services or middlewares, a name and an option"
             ));
         }
@@ -97,8 +96,12 @@ fn sections(all: &[String], warnings: &mut Vec<String>) -> Sections {
         let (key, value) = (key.trim(), value.trim());
         let lower = key.to_ascii_lowercase();
         match lower.splitn(5, '.').collect::<Vec<_>>()[..] {
-            ["traefik", protocol @ ("http" | "tcp"), section, name, option] => {
-                let kind = if protocol == "tcp" { Kind::Tcp } else { Kind::Http };
+            ["traefik", protocol @ ("http" | "tcp" | "udp"), section, name, option] => {
+                let kind = match protocol {
+                    "tcp" => Kind::Tcp,
+                    "udp" => Kind::Udp,
+                    _ => Kind::Http,
+                };
                 let section = match section {
                     "routers" => &mut found.routers,
                     "services" => &mut found.services,
@@ -111,14 +114,11 @@ fn sections(all: &[String], warnings: &mut Vec<String>) -> Sections {
                 };
                 section.entry((kind, name.to_owned())).or_default().insert(option, value);
             }
-            ["traefik", "udp", ..] => {
-                found.has_udp = true;
-                let text = "UDP routers are not supported; hint: publish the port in `network`";
-                warnings.push(text.to_owned());
-            }
             ["traefik", "enable" | "tags" | "nomad" | "consulcatalog" | "docker" | "swarm", ..] => {
             }
-            ["traefik", "http" | "tcp" | "frontend", ..] => found.unknown = Some(key.to_owned()),
+            ["traefik", "http" | "tcp" | "udp" | "frontend", ..] => {
+                found.unknown = Some(key.to_owned())
+            }
             ["traefik", _, ..] if lower.contains("middleware") || lower.contains("router") => {
                 found.unknown = Some(key.to_owned());
             }
@@ -133,6 +133,12 @@ fn sections(all: &[String], warnings: &mut Vec<String>) -> Sections {
 fn read_router(router: &mut Router, o: &mut Options, own_services: &[String]) -> Result<()> {
     o.skip(&["rulesyntax", "observability"]);
     router.entry_points = o.list("entrypoints");
+    if router.kind == Kind::Udp {
+        let rule = (!router.text.is_empty()).then_some("rule");
+        if let Some(option) = o.paths().find(|path| *path != "service").or(rule) {
+            return Err(OptionError::new(option, "a UDP router has only entrypoints and service"));
+        }
+    }
     router.middlewares = o.list("middlewares");
     let priority = o.number::<i64>("priority");
     if let Ok(Some(priority)) = priority
@@ -201,6 +207,10 @@ fn read_tls(router: &mut Router, o: &mut Options) -> Result<()> {
 }
 
 fn read_rule(router: &mut Router) {
+    if router.kind == Kind::Udp {
+        router.rule = rule::parse_tcp("HostSNI(`*`)").ok();
+        return;
+    }
     let parse = if router.kind == Kind::Tcp { rule::parse_tcp } else { rule::parse_http };
     match parse(&router.text) {
         Ok(rule) => router.rule = Some(rule),

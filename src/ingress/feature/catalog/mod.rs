@@ -52,7 +52,7 @@ impl Query {
         Self {
             traefik: settings.traefik.is_some(),
             always: settings.ui.is_some(),
-            ports: settings.entry_points.iter().map(|entry| entry.address.port()).collect(),
+            ports: settings.ports().collect(),
             auth_addresses: middlewares.filter_map(auth_address).collect(),
             known: None,
         }

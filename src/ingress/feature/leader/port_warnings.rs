@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use stead_model::port_binding::Binding;
 use stead_model::{Job, NodeStatus, TaskGroup};
-use stead_routes::routes::Routes;
+use stead_routes::extensions::ExtendedRoutes;
 use stead_routes::settings::WEBSECURE;
 use stead_state::State;
 
@@ -26,12 +26,13 @@ fn requests(job: &Job, number: u16) -> bool {
 
 /// Returns the entry points' ports that `job` would take from `routes`. A job that has a port already
 /// takes nothing.
-fn taken_ports(job: &Job, catalog: &Catalog, routes: &Routes) -> BTreeSet<u16> {
+fn taken_ports(job: &Job, catalog: &Catalog, routes: &ExtendedRoutes) -> BTreeSet<u16> {
     let has = |port: u16| {
         let mut uses = catalog.ports.iter().filter(|used| used.port == port);
         uses.any(|used| used.namespace == job.namespace && used.job == job.id)
     };
-    let served = routes.entry_points.iter().map(|it| it.address.port());
+    let udp = routes.extensions.udp_entry_points.iter().map(|it| &it.base);
+    let served = routes.entry_points.iter().chain(udp).map(|it| it.address.port());
     served.filter(|port| requests(job, *port) && !has(*port)).collect()
 }
 

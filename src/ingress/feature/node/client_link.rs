@@ -37,8 +37,7 @@ impl IngressHooks for ClientLink {
         async move {
             let Some(ingress) = self.ingress().await else { return };
             let settings = ingress.settings();
-            let is_entry_point =
-                |port: u16| settings.entry_points.iter().any(|it| it.address.port() == port);
+            let is_entry_point = |port: u16| settings.ports().any(|it| it == port);
             let mut ports = alloc.allocated_resources.shared.ports.iter();
             if ports.any(|port| is_entry_point(port.value)) {
                 // Every catalog from that index on lists the allocation's ports.

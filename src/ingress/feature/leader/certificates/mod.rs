@@ -126,7 +126,9 @@ pub(super) fn listeners(reports: &[NodeReport]) -> Listeners {
         let known = known.chain(node.attributes.get("unique.network.ip-address"));
         listeners.addresses.extend(known.filter_map(|address| address.parse::<IpAddr>().ok()));
         let working = report.iter().filter(|report| report.error.is_none());
-        for held in working.flat_map(|it| &it.listeners).filter(|it| it.blocker.is_none()) {
+        for held in
+            working.flat_map(|it| &it.listeners).filter(|it| it.blocker.is_none() && !it.is_udp)
+        {
             listeners.http |= held.name == WEB || held.address.port() == 80;
             listeners.tls |= held.name == WEBSECURE || held.address.port() == 443;
             listeners.addresses.extend(Some(held.address.ip()).filter(|ip| !ip.is_unspecified()));

@@ -106,7 +106,7 @@ fn describe_node(report: &NodeReport, can_see: &dyn Fn(Option<&str>) -> bool) ->
         let problem = listener.problem(can_see).or_else(|| error.clone());
         IngressEntryPoint {
             name: listener.name.clone(),
-            address: listener.address.to_string(),
+            address: format!("{}{}", listener.address, listener.suffix()),
             listening: problem.is_none(),
             explanation: problem.unwrap_or_default(),
         }

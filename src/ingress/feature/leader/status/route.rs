@@ -12,6 +12,7 @@ use stead_routes::extensions::{ExtendedRoutes, ExtendedSettings};
 use stead_routes::middleware::Middleware;
 use stead_routes::routes::{Instance, Problem, RouteInfo, Routes, UI_ROUTE};
 use stead_routes::table::{Backend, TcpTls};
+use stead_routes::udp::HTTP3_SUFFIX;
 use stead_view::{IngressBackend, IngressCertificate, IngressRoute};
 
 use crate::feature::catalog::{Catalog, Placement};
@@ -66,8 +67,10 @@ impl Facts<'_> {
     pub(super) fn describe(&self, info: &RouteInfo) -> IngressRoute {
         let http = self.routes.http.iter().find(|route| route.name == info.name);
         let tcp = self.routes.tcp.iter().find(|route| route.name == info.name);
-        let (protocol, entry_points, backends) = match (http, tcp) {
-            (None, Some(route)) => {
+        let udp = self.routes.extensions.udp.iter().find(|route| route.name == info.name);
+        let (protocol, entry_points, backends) = match (http, tcp, udp) {
+            (_, _, Some(route)) => ("udp", route.entry_points.clone(), route.backends.as_slice()),
+            (None, Some(route), _) => {
                 let protocol = if route.tls == TcpTls::None { "tcp" } else { "tls" };
                 (protocol, route.entry_points.clone(), route.backends.as_slice())
             }
@@ -276,7 +279,9 @@ impl Facts<'_> {
         let plain = format!("{}+http", info.name);
         let plain = self.routes.http.iter().filter(|companion| companion.name == plain);
         let names = plain.flat_map(|companion| &companion.entry_points).chain(&route.entry_points);
-        let names: Vec<String> = names.cloned().collect();
+        let secure = route.entry_points.iter().filter(|_| route.protocol == "https");
+        let http3 = secure.map(|name| format!("{name}{HTTP3_SUFFIX}"));
+        let names: Vec<String> = names.cloned().chain(http3).collect();
         found.extend(self.outages(&names).iter().map(|(text, hint)| join(text, hint)));
         for backend in route.backends.iter().filter(|it| it.healthy && !it.note.is_empty()) {
             found.push(format!("backend {}: {}", backend.address, backend.note));

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use stead_model::Index;
 use stead_model::handover::MAX_DRAIN_TIMEOUT;
-use stead_routes::table::Table;
+use stead_routes::extensions::ExtendedTable;
 
 use super::Listener;
 
@@ -46,11 +46,12 @@ impl Applied {
     }
 
     /// Records that the proxy serves `table` since `now`.
-    pub(super) fn record(&mut self, table: &Table, index: Index, now: Instant) {
+    pub(super) fn record(&mut self, table: &ExtendedTable, index: Index, now: Instant) {
         let http = table.http.iter().map(|route| (&route.name, &route.service.backends));
         let tcp = table.tcp.iter().map(|route| (&route.name, &route.backends));
+        let udp = table.extensions.udp.iter().map(|route| (&route.name, &route.backends));
         let mut routes: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-        for (name, backends) in http.chain(tcp) {
+        for (name, backends) in http.chain(tcp).chain(udp) {
             for backend in backends {
                 routes.entry(backend.alloc.clone()).or_default().insert(name.clone());
             }
@@ -73,11 +74,11 @@ mod tests {
     use std::time::Duration;
 
     use stead_routes::rule::Rule;
-    use stead_routes::table::{Backend, HttpRoute, Service};
+    use stead_routes::table::{Backend, HttpRoute, Service, Table};
 
     use super::*;
 
-    fn table(allocs: &[&str]) -> Table {
+    fn table(allocs: &[&str]) -> ExtendedTable {
         let backend = |alloc: &&str| Backend {
             address: ([10, 0, 0, 1], 80).into(),
             alloc: (*alloc).to_owned(),
@@ -93,7 +94,7 @@ mod tests {
                 ..Service::default()
             },
         };
-        Table { http: vec![route], ..Table::default() }
+        Table { http: vec![route], ..Table::default() }.into()
     }
 
     #[test]

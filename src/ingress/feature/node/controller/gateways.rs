@@ -46,7 +46,7 @@ pub(super) async fn bind(
             };
             let (name, address) = (entry.name.clone(), entry.address);
             table.entry_points.extend(blocker.is_none().then_some(entry));
-            listeners.push(Listener { name, address, blocker });
+            listeners.push(Listener { name, address, blocker, is_udp: false });
         }
     }
     has_new_socket

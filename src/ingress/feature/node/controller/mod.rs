@@ -197,7 +197,7 @@ impl Controller<'_> {
         } else {
             table::build(self.ingress, catalog, settings, &self.node)
         };
-        let mut listeners = self.ports.select(&mut table.entry_points, &catalog.ports);
+        let mut listeners = self.ports.select(&mut table, &catalog.ports);
         let has_new_socket =
             gateways::bind(self.ingress, catalog, &self.node, &mut table, &mut listeners).await;
         let mut error = None;

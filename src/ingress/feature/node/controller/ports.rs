@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 use stead_network::port_owner::{self, PortOwnerInfo};
 use stead_network::types::Protocol;
 use stead_proxy::Port;
+use stead_routes::extensions::ExtendedTable;
 use stead_routes::table::EntryPoint;
+use stead_routes::udp::HTTP3_SUFFIX;
 use stead_sys::tasks::blocking;
 
 use crate::feature::catalog::JobPort;
@@ -21,6 +23,8 @@ pub(crate) struct Listener {
     pub address: SocketAddr,
     /// The reason why the proxy does not listen on it.
     pub blocker: Option<Blocker>,
+    #[serde(default)]
+    pub is_udp: bool,
 }
 
 /// The reason why a port is not bound.
@@ -35,6 +39,11 @@ pub(crate) enum Blocker {
 }
 
 impl Listener {
+    /// Returns the text that follows the port.
+    pub(crate) fn suffix(&self) -> &'static str {
+        if self.is_udp { "/udp" } else { "" }
+    }
+
     /// Returns whether only polling notices the end of the blocker.
     pub(super) fn is_retried(&self) -> bool {
         matches!(self.blocker, Some(Blocker::Program(_) | Blocker::Failure(_)))
@@ -49,10 +58,14 @@ impl Listener {
             Blocker::Program(program) if can_see(None) => program.clone(),
             Blocker::Program(_) => "another program".to_owned(),
             Blocker::Failure(error) => {
-                return Some(format!("failed to listen on {}: {error}", self.address));
+                return Some(format!(
+                    "failed to listen on {}{}: {error}",
+                    self.address,
+                    self.suffix()
+                ));
             }
         };
-        Some(format!("port {} is in use by {owner}", self.address.port()))
+        Some(format!("port {}{} is in use by {owner}", self.address.port(), self.suffix()))
     }
 
     /// Returns the fix for the blocker.
@@ -64,7 +77,10 @@ impl Listener {
             Some(Blocker::Failure(_)) | None => "",
             Some(Blocker::Job { .. } | Blocker::Program(_)) => "stop it, or ",
         };
-        format!("{first}give the entry point `{}` another address", self.name)
+        match self.name.strip_suffix(HTTP3_SUFFIX) {
+            Some(name) => format!("{first}set `http3 = false` in the entry point `{name}`"),
+            None => format!("{first}give the entry point `{}` another address", self.name),
+        }
     }
 }
 
@@ -76,44 +92,54 @@ struct Holder {
     was_absent: bool,
 }
 
-/// The ports of other programs.
+/// The ports of other programs, by address and whether they use UDP.
 #[derive(Debug, Default)]
-pub(super) struct Ports(BTreeMap<SocketAddr, Holder>);
+pub(super) struct Ports(BTreeMap<(SocketAddr, bool), Holder>);
 
 impl Ports {
     /// Removes the entry points that must not be bound, and returns the state of all.
-    pub(super) fn select(
-        &mut self,
-        entries: &mut Vec<EntryPoint>,
-        jobs: &[JobPort],
-    ) -> Vec<Listener> {
-        let job_on = |port: u16| jobs.iter().find(|job| job.port == port);
-        self.0.retain(|address, _| {
-            job_on(address.port()).is_none() && entries.iter().any(|it| it.address == *address)
-        });
-        let mut listeners = Vec::new();
-        entries.retain(|entry| {
-            let job = job_on(entry.address.port()).map(|found| Blocker::Job {
-                namespace: found.namespace.clone(),
-                job: found.job.clone(),
+    pub(super) fn select(&mut self, table: &mut ExtendedTable, jobs: &[JobPort]) -> Vec<Listener> {
+        let (mut held, mut listeners) = (std::mem::take(&mut self.0), Vec::new());
+        let mut is_free = |entry: &EntryPoint, is_udp: bool| {
+            let (name, address) = (entry.name.clone(), entry.address);
+            let job = jobs.iter().find(|job| job.port == address.port());
+            let job =
+                job.map(|it| Blocker::Job { namespace: it.namespace.clone(), job: it.job.clone() });
+            let blocker = job.or_else(|| {
+                let (key, holder) = held.remove_entry(&(address, is_udp))?;
+                Some(Blocker::Program(self.0.entry(key).or_insert(holder).name.clone()))
             });
-            let program = self.0.get(&entry.address).map(|it| Blocker::Program(it.name.clone()));
-            let blocker = job.or(program);
             let is_free = blocker.is_none();
-            listeners.push(Listener { name: entry.name.clone(), address: entry.address, blocker });
+            listeners.push(Listener { name, address, blocker, is_udp });
             is_free
+        };
+        let tcp = &mut table.base.entry_points;
+        tcp.retain(|entry| is_free(entry, false));
+        // The web server that has the TCP port may want the UDP port too.
+        table.extensions.udp_entry_points.retain(|entry| {
+            (!entry.is_http3() || tcp.iter().any(|it| it.address == entry.base.address))
+                && is_free(&entry.base, true)
         });
         listeners
     }
 
     /// Adds the failures in `bound` to `listeners`.
-    pub(super) async fn record(&mut self, bound: &[Port], listeners: &mut [Listener]) {
+    pub(super) async fn record(&mut self, bound: &[Port], listeners: &mut Vec<Listener>) {
+        // HTTP/3 is not tried after its TCP port has failed.
+        listeners.retain(|it| {
+            !it.is_udp
+                || it.blocker.is_some()
+                || bound.iter().any(|port| port.entry_point == it.name)
+        });
         for listener in listeners {
             let port = bound.iter().find(|port| port.entry_point == listener.name);
             let Some(error) = port.and_then(|port| port.error) else { continue };
             listener.blocker = Some(if error == ErrorKind::AddrInUse {
-                let name = owner(listener.address).await.to_string();
-                self.0.insert(listener.address, Holder { name: name.clone(), was_absent: false });
+                let name = owner(listener.address, listener.is_udp).await.to_string();
+                self.0.insert(
+                    (listener.address, listener.is_udp),
+                    Holder { name: name.clone(), was_absent: false },
+                );
                 Blocker::Program(name)
             } else {
                 Blocker::Failure(error.to_string())
@@ -124,18 +150,19 @@ impl Ports {
     /// Frees the ports whose program was absent at two checks in a row. A web server that only
     /// restarts therefore keeps its port.
     pub(super) async fn check_programs(&mut self) {
-        for (address, mut holder) in std::mem::take(&mut self.0) {
-            let is_absent = owner(address).await == PortOwnerInfo::Unseen;
+        for ((address, is_udp), mut holder) in std::mem::take(&mut self.0) {
+            let is_absent = owner(address, is_udp).await == PortOwnerInfo::Unseen;
             let was_absent = std::mem::replace(&mut holder.was_absent, is_absent);
             if !(is_absent && was_absent) {
-                self.0.insert(address, holder);
+                self.0.insert((address, is_udp), holder);
             }
         }
     }
 }
 
-async fn owner(address: SocketAddr) -> PortOwnerInfo {
-    let found = blocking(move || Ok(port_owner::find(Protocol::Tcp, address.ip(), address.port())));
+async fn owner(address: SocketAddr, is_udp: bool) -> PortOwnerInfo {
+    let protocol = if is_udp { Protocol::Udp } else { Protocol::Tcp };
+    let found = blocking(move || Ok(port_owner::find(protocol, address.ip(), address.port())));
     found.await.unwrap_or(PortOwnerInfo::Unseen)
 }
 
@@ -145,13 +172,14 @@ mod tests {
 
     #[test]
     fn blocked_ports_are_left_out_and_name_their_owner_only_with_permission() {
-        let mut entries = stead_routes::Settings::default().entry_points;
+        let mut table = ExtendedTable::default();
+        table.base.entry_points = stead_routes::Settings::default().entry_points;
         let holder = Holder { name: "nginx (pid 7)".to_owned(), was_absent: false };
-        let mut ports = Ports(BTreeMap::from([(entries[0].address, holder)]));
+        let mut ports = Ports(BTreeMap::from([((table.entry_points[0].address, false), holder)]));
         let (namespace, job) = ("team".to_owned(), "edge".to_owned());
         let jobs = [JobPort { node: "a".into(), port: 443, namespace, job }];
-        let listeners = ports.select(&mut entries, &jobs);
-        assert!(entries.is_empty());
+        let listeners = ports.select(&mut table, &jobs);
+        assert!(table.entry_points.is_empty());
         let problems = |can_see: bool| -> Vec<String> {
             listeners.iter().filter_map(|it| it.problem(|_| can_see)).collect()
         };

@@ -60,6 +60,12 @@ fn localize(table: &mut ExtendedTable, catalog: &Catalog, from: &Viewpoint<'_>) 
             }
         }
     }
+    let udp: Vec<_> = table.extensions.udp_entry_points.iter().map(|it| it.base.clone()).collect();
+    let over_udp = Viewpoint { entry_points: &udp, ..*from };
+    for route in &mut table.extensions.udp {
+        let reach = |it: &Backend| over_udp.reach(it, catalog.allocs.get(&it.alloc)?).ok();
+        route.backends = route.backends.iter().filter_map(reach).collect();
+    }
     for route in &mut table.base.tcp {
         route.backends = route.backends.iter().filter_map(reach).collect();
     }
