@@ -29,6 +29,7 @@ mod stream;
 mod tests;
 mod tunnel;
 mod upstream;
+mod wake;
 
 pub use control::{Error, FailedBackend, Port, Proxy, Status, VERB};
 pub use server::process::{USER_ID, main};

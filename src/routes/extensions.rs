@@ -14,6 +14,7 @@ use crate::routes::Routes;
 use crate::settings::Settings;
 use crate::table::Table;
 use crate::udp::{UdpEntryPoint, UdpRoute};
+use crate::wake::Sleepers;
 
 /// A value of a released type with its extensions. Its JSON is that of `T` with one more field.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -84,6 +85,8 @@ pub struct TableExtensions {
     pub entry_points: BTreeMap<String, EntryOptions>,
     /// By the name of the HTTP or TCP route. A route with the default options is left out.
     pub routes: BTreeMap<String, RouteOptions>,
+    /// The instances and routes of jobs that may sleep. Only a table has them.
+    pub sleepers: Sleepers,
 }
 
 /// Extends [`EntryPoint`](crate::table::EntryPoint).

@@ -25,6 +25,7 @@ pub mod statistics;
 pub mod table;
 mod tags;
 pub mod udp;
+pub mod wake;
 
 pub use ipnet::IpNet;
 

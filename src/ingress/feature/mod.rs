@@ -57,6 +57,8 @@ pub struct Ingress {
     settings: watch::Receiver<Arc<ExtendedSettings>>,
     proxy: Proxy,
     logins: Logins,
+    /// Cancelled by the first table with an instance that may sleep.
+    has_sleepers: CancellationToken,
     addresses: Addresses,
     /// The result of the controller's last table.
     applied: watch::Sender<Applied>,
@@ -151,6 +153,7 @@ impl Ingress {
             settings,
             proxy: Proxy::new(cx.config.data_dir.join(DIR), "/proc/self/exe"),
             logins,
+            has_sleepers: CancellationToken::new(),
             addresses: Addresses::new(alerts),
             applied: watch::Sender::default(),
             refresh: Notify::new(),

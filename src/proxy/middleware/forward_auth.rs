@@ -27,6 +27,7 @@ use super::request::{
 use super::{Edit, Flow, client, refuse};
 use crate::body::{Body, BoxError, Request};
 use crate::context::Context;
+use crate::wake;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Time limit for connecting to one instance of a service, before the next is tried.
@@ -127,8 +128,18 @@ impl ForwardAuth {
         original: &Original,
         context: &Context<'_>,
     ) -> Flow<'static> {
+        let backends = self.config.backends.as_deref().unwrap_or_default();
+        let may_sleep = match wake::auth_server(backends, request, context).await {
+            Ok(may_sleep) => may_sleep,
+            Err(response) => return Flow::Respond(*response),
+        };
         let headers = self.query_headers(request, original, context);
-        let Ok(Ok(mut response)) = timeout(TIMEOUT, self.query(headers)).await else {
+        let queried = timeout(TIMEOUT, self.query(headers)).await;
+        if may_sleep {
+            // An open connection would keep the server awake.
+            IDLE.with_borrow_mut(|idle| idle.retain(|(id, _)| *id != self.id));
+        }
+        let Ok(Ok(mut response)) = queried else {
             let cause = "the forward auth server failed";
             return refuse(StatusCode::INTERNAL_SERVER_ERROR, cause, context);
         };

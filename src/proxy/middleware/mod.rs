@@ -26,6 +26,7 @@ use http::{HeaderValue, StatusCode};
 use stead_routes::middleware::{Compress, Middleware};
 use stead_routes::table::HttpRoute;
 
+pub(crate) use self::login::pages::page;
 pub use self::login::take_credentials;
 use crate::body::{self, Request, Response};
 use crate::context::Context;

@@ -89,6 +89,7 @@ pub(super) async fn handle(
                 upstream::forward(worker, &view, route, request, &context).await
             }
             Some(chain) => {
+                crate::wake::mark(router, &mut request);
                 let next = async |request| {
                     upstream::forward(worker, &view, route, request, &context).await
                 };

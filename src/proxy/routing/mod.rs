@@ -18,6 +18,7 @@ use crate::front::{Front, is_listed};
 use crate::middleware::Chain;
 use crate::observe::{Observer, Recorder};
 use crate::upstream::instance::{Instance, Registry, Service};
+use crate::wake::Gates;
 
 const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
 
@@ -29,6 +30,8 @@ pub(crate) struct Router {
     routes: HashMap<String, Arc<Route>>,
     /// Services refer to these by position.
     pub(crate) instances: Vec<Arc<Instance>>,
+    /// `None` if no job may sleep.
+    pub(crate) gates: Option<Arc<Gates>>,
     pub(crate) certificates: Certificates,
     /// Responses by token.
     http_challenges: HashMap<String, String>,
@@ -105,6 +108,7 @@ impl Router {
             entries: Vec::new(),
             routes: HashMap::new(),
             instances: Vec::new(),
+            gates: None,
             certificates,
             http_challenges: HashMap::new(),
             has_challenges: false,
@@ -174,6 +178,7 @@ impl Router {
             }
         }
         next.instances = registry.finish();
+        next.gates = Gates::next(self.gates.as_deref(), &extensions.sleepers);
         next
     }
 

@@ -33,7 +33,7 @@ const MAX_REPEATS: u8 = 2;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Applies while another instance is left to try. It allows one lost SYN.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(2);
-const NO_INSTANCE: Cause = "no healthy instance";
+pub(crate) const NO_INSTANCE: Cause = "no healthy instance";
 const OVERLOADED: Cause = "too many requests in progress";
 
 /// The retry state of one request.
@@ -44,6 +44,8 @@ struct Attempts {
     repeats: u8,
     /// Set after a pooled connection has failed, since the others are probably closed too.
     avoids_pool: bool,
+    /// Set once an instance that may have fallen asleep got a second attempt.
+    has_rewoken: bool,
 }
 
 struct Failure {
@@ -63,17 +65,25 @@ pub(crate) async fn open(
     context: &Context<'_>,
 ) -> Option<(Stream, Lease)> {
     context.failure.set(Some(NO_INSTANCE));
-    let mut tried = Vec::new();
-    while tried.len() < MAX_INSTANCES {
-        let pool = &view.pools[service.pick(&view.router.instances, None, &tried)?];
-        let lease = pool.lease()?;
-        let connected = pool.connect(b"", b"", connect_timeout(service, &tried)).await;
+    let mut attempts = Attempts::default();
+    while attempts.tried.len() < MAX_INSTANCES {
+        let pool = &view.pools[service.pick(&view.router.instances, None, &attempts.tried)?];
+        let mut lease = pool.lease()?;
+        if let Some(gates) = &view.router.gates
+            && let Err(cause) = gates.admit(&mut lease, attempts.has_alternative(service)).await
+        {
+            context.failure.set(Some(cause));
+            attempts.tried.push(pool.instance.address);
+            continue;
+        }
+        let connected = pool.connect(b"", b"", connect_timeout(service, &attempts.tried)).await;
         context.backend.set(Some(pool.instance.address));
         context.failure.set(connected.as_ref().err().copied());
         match connected {
             Ok(stream) => return Some((stream, lease)),
-            Err(_) => tried.push(pool.instance.address),
+            Err(_) => attempts.tried.push(pool.instance.address),
         }
+        attempts.wake_again(view, pool.instance.address);
     }
     None
 }
@@ -102,6 +112,21 @@ pub(crate) async fn forward(
         let picked = service.pick(&view.router.instances, pinned.as_deref(), &attempts.tried);
         let Some(pool) = picked.map(|position| &view.pools[position]) else { break };
         let Some(mut lease) = pool.lease() else { return failed(OVERLOADED, context) };
+        if let Some(gates) = &view.router.gates
+            && gates.contains(pool.instance.address)
+        {
+            let has_other = attempts.has_alternative(service);
+            match Box::pin(gates.admit_request(&mut lease, &request, context, has_other)).await {
+                Ok(Some(response)) => return response,
+                Ok(None) if Rc::ptr_eq(&view, &worker.view()) => {}
+                Ok(None) => continue,
+                Err(last) => {
+                    cause = last;
+                    attempts.tried.push(pool.instance.address);
+                    continue;
+                }
+            }
+        }
         context.backend.set(Some(pool.instance.address));
         let local = || request.extensions().get::<LocalAddress>().map(|local| local.0);
         lease.preamble = proxy_protocol::preamble(options.proxy_protocol, context, local);
@@ -131,8 +156,10 @@ pub(crate) async fn forward(
             Err(Failure { cause, request: None }) => return failed(cause, context),
             Err(Failure { cause: last, request: Some(again) }) => (cause, request) = (last, *again),
         }
+        attempts.wake_again(&view, pool.instance.address);
     }
-    failed(cause, context)
+    let (plain, gates) = (failed(cause, context), first_view.router.gates.as_ref());
+    gates.and_then(|gates| gates.explain(&route.name, cause, &request)).unwrap_or(plain)
 }
 
 fn failed(cause: Cause, context: &Context<'_>) -> Response {
@@ -147,6 +174,20 @@ fn failed(cause: Cause, context: &Context<'_>) -> Response {
 type Sent = Result<http::Response<Incoming>, Failure>;
 
 impl Attempts {
+    fn has_alternative(&self, service: &Service) -> bool {
+        self.tried.len() + 1 < service.members.len().min(MAX_INSTANCES)
+    }
+
+    /// Allows another attempt at an instance that has just failed, if it may have fallen asleep.
+    fn wake_again(&mut self, view: &View, address: SocketAddr) {
+        if self.tried.last() == Some(&address)
+            && view.router.gates.as_ref().is_some_and(|gates| gates.close(address))
+            && !std::mem::replace(&mut self.has_rewoken, true)
+        {
+            self.tried.pop();
+        }
+    }
+
     async fn send_http1(
         &mut self,
         lease: &mut Lease,
@@ -202,6 +243,7 @@ impl Attempts {
             *copy.method_mut() = request.method().clone();
             *copy.uri_mut() = request.uri().clone();
             *copy.headers_mut() = request.headers().clone();
+            *copy.extensions_mut() = request.extensions().clone();
             copy
         })
     }

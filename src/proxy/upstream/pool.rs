@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::io;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -24,6 +24,7 @@ use super::instance::Instance;
 use crate::body::Body;
 use crate::limits::{MAX_BUFFER_BYTES, MAX_HEAD_BYTES, MAX_IN_FLIGHT};
 use crate::stream::Stream;
+use crate::wake::Usage;
 
 const MAX_IDLE_CONNS: usize = 1024;
 /// An idle connection is closed after one to two times this.
@@ -54,6 +55,8 @@ pub(crate) struct Pool {
     period: Cell<Instant>,
     is_retired: Cell<bool>,
     has_sweeper: Cell<bool>,
+    /// Alive while an instance that may sleep is in use.
+    pub(crate) usage: RefCell<Weak<Usage>>,
 }
 
 /// Counts one request or tunnel as in flight, and returns its connection to the pool on drop.
@@ -64,6 +67,8 @@ pub(crate) struct Lease {
     /// A PROXY header, or empty. A connection that has one serves only this request.
     pub(crate) preamble: Box<[u8]>,
     period: Instant,
+    /// Keeps the instance awake.
+    pub(crate) usage: Option<Rc<Usage>>,
 }
 
 impl Drop for Lease {
@@ -103,12 +108,17 @@ impl Pool {
             period: Cell::new(clock::monotonic()),
             is_retired: Cell::new(false),
             has_sweeper: Cell::new(false),
+            usage: RefCell::default(),
         }
     }
 
     /// Closes the idle connections now, and the others after their requests.
     pub(crate) fn retire(&self) {
         self.is_retired.set(true);
+        self.close_idle();
+    }
+
+    pub(crate) fn close_idle(&self) {
         self.idle.take();
         self.shared.take();
     }
@@ -117,8 +127,7 @@ impl Pool {
     pub(crate) fn lease(self: &Rc<Self>) -> Option<Lease> {
         if self.instance.reconnects && self.period.get().elapsed() > REUSE_PERIOD {
             self.period.set(clock::monotonic());
-            self.idle.take();
-            self.shared.take();
+            self.close_idle();
         }
         let before = self.instance.in_flight.fetch_add(1, Relaxed);
         Some(Lease {
@@ -126,6 +135,7 @@ impl Pool {
             sender: None,
             preamble: Box::default(),
             period: self.period.get(),
+            usage: None,
         })
         .filter(|_| before < MAX_IN_FLIGHT)
     }

@@ -16,6 +16,7 @@ use stead_model::{Index, NodeId};
 use stead_routes::extensions::{ExtendedRoutes, ExtendedSettings};
 use stead_routes::middleware::Middleware;
 use stead_routes::routes::{GatewaySource, Problem, Source};
+use stead_routes::wake::Sleeper;
 
 pub(crate) use self::claims::{CLAIMS_PREFIX, encode_claims};
 pub(crate) use self::preview::preview;
@@ -74,6 +75,8 @@ pub(crate) struct Catalog {
     pub gateways: Vec<GatewaySource>,
     /// The allocations of the registrations, by ID.
     pub allocs: BTreeMap<String, Placement>,
+    /// IDs of the jobs that may sleep, by namespace.
+    pub sleeping_jobs: BTreeMap<String, BTreeSet<String>>,
     /// Registrations that cannot be backends.
     pub problems: Vec<Problem>,
     /// The entry points' ports that jobs use.
@@ -133,6 +136,8 @@ pub(crate) struct Placement {
     pub predecessor: Option<String>,
     /// Whether it waits to replace another allocation, and gets no traffic until then.
     pub is_standby: bool,
+    /// Set if it may sleep, whether or not it does.
+    pub sleeper: Option<Sleeper>,
 }
 
 /// A port that is allocated on a node.

@@ -28,6 +28,7 @@ impl Catalog {
             sources: sources.cloned().collect(),
             allocs,
             ports: self.ports.clone(),
+            sleeping_jobs: self.sleeping_jobs.clone(),
             variables: self.variables.clone(),
             ..Self::default()
         }

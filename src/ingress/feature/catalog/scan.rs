@@ -15,10 +15,11 @@ use stead_model::handover::HandoverPhase;
 use stead_model::task_network::{Bridging, TaskNetwork};
 use stead_model::{
     Allocation, CheckStatus, ClientStatus, Job, JobStatus, JobType, Node, NodeId, Registration,
-    Service, Task, TaskGroup,
+    Service, Task, TaskGroup, sleep,
 };
 use stead_routes::routes::{GatewaySource, Instance, Problem, Source};
 use stead_routes::settings::{has_ingress_tag, has_traefik_tag};
+use stead_routes::wake::Sleeper;
 use stead_state::State;
 
 use super::{Catalog, HostPort, JobPort, Placement, Query};
@@ -128,6 +129,10 @@ fn add_blocks(catalog: &mut Catalog, state: &State, is_selected: impl Fn(&Servic
         let is_stopped = job.is_stopped() || (is_batch(job) && job.status == JobStatus::Dead);
         for group in &job.task_groups {
             for (task, service) in blocks(group).filter(|(_, service)| is_selected(service)) {
+                if sleep::Settings::of(job).is_some() {
+                    let jobs = catalog.sleeping_jobs.entry(job.namespace.clone()).or_default();
+                    jobs.insert(job.id.clone());
+                }
                 let name = interpolate(job, group, task, std::slice::from_ref(&service.name));
                 catalog.sources.push(Source {
                     namespace: job.namespace.clone(),
@@ -286,7 +291,18 @@ fn placement(host: Option<&Node>, alloc: &Allocation) -> Placement {
         }),
         predecessor: predecessor.map(|handover| handover.from.as_str().to_owned()),
         is_standby: phase == Some(HandoverPhase::Standby) && !is_canary(alloc),
+        sleeper: sleeper(alloc),
     }
+}
+
+/// An allocation can still be asleep for a moment after its job has lost the settings.
+fn sleeper(alloc: &Allocation) -> Option<Sleeper> {
+    let settings = alloc.job.as_deref().and_then(sleep::Settings::of);
+    let settings = settings.or_else(|| sleep::is_sleeping(alloc).then(sleep::Settings::default))?;
+    let mut sleeper = Sleeper::default();
+    (sleeper.node, sleeper.alloc) = (alloc.node_id.to_string(), alloc.id.to_string());
+    (sleeper.after, sleeper.ignore_paths) = (settings.after.to_std(), settings.ignore_paths);
+    Some(sleeper)
 }
 
 /// Returns the uses of `ports` on `node`, or on all nodes.

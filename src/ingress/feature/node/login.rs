@@ -121,7 +121,8 @@ impl Ingress {
         }
         let ingress = Arc::clone(self);
         tasks.spawn("ingress socket", async move {
-            let listening = listen_when(ingress.logins.needed.clone(), ingress.proxy.log_dir());
+            let listening =
+                listen_when(ingress.logins.needed.clone(), ingress.proxy.log_dir(), AGENT_SOCKET);
             let Some(listener) = stop.run_until_cancelled(listening).await else { return };
             let routes = stead_ui::ingress_routes(api, ui, ingress.site_key());
             let serving = Box::pin(stead_http::serve(listener, routes, stop.clone()));
@@ -138,12 +139,16 @@ impl Ingress {
     }
 }
 
-async fn listen_when(needed: CancellationToken, dir: PathBuf) -> UnixListener {
+pub(super) async fn listen_when(
+    needed: CancellationToken,
+    dir: PathBuf,
+    name: &str,
+) -> UnixListener {
     needed.cancelled().await;
     loop {
-        match listen(&dir) {
+        match listen(&dir, name) {
             Ok(listener) => return listener,
-            Err(error) => tracing::warn!(%error, "ingress: failed to create the socket for logins"),
+            Err(error) => tracing::warn!(name, %error, "ingress: failed to create a socket"),
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
@@ -151,15 +156,15 @@ async fn listen_when(needed: CancellationToken, dir: PathBuf) -> UnixListener {
 
 /// Creates the socket in the proxy's working directory. The proxy's user can put symlinks there, so
 /// the socket is prepared in the parent, which only the agent can enter.
-fn listen(dir: &Path) -> io::Result<UnixListener> {
-    const TEMPORARY: &str = "agent.new";
+fn listen(dir: &Path, name: &str) -> io::Result<UnixListener> {
+    let temporary_name = name.replace(".sock", ".new");
     fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
     let parent = dir.parent().ok_or(io::ErrorKind::NotFound)?;
-    let temporary = parent.join(TEMPORARY);
+    let temporary = parent.join(&temporary_name);
     fs::remove_file(&temporary).unwrap_or_default();
-    let listener = listen_in(File::open(parent)?, TEMPORARY)?;
+    let listener = listen_in(File::open(parent)?, &temporary_name)?;
     fs::set_permissions(&temporary, fs::Permissions::from_mode(0o666))?;
-    fs::rename(&temporary, dir.join(AGENT_SOCKET))?;
+    fs::rename(&temporary, dir.join(name))?;
     listener.set_nonblocking(true)?;
     UnixListener::from_std(listener)
 }

@@ -4,7 +4,7 @@
 //! of the URL that the user asked for.
 
 mod credentials;
-mod pages;
+pub(super) mod pages;
 mod revocation;
 mod verdicts;
 

@@ -30,7 +30,7 @@ pub(super) fn redirect(url: String) -> Response {
 }
 
 /// Returns a page. Both arguments are HTML.
-pub(super) fn page(status: StatusCode, title: &str, content: &str) -> Response {
+pub(crate) fn page(status: StatusCode, title: &str, content: &str) -> Response {
     let html = format!(
         "<!doctype html><html lang=\"en\"><meta name=\"viewport\" content=\"width=device-width\">\
          <title>{title}</title><style>{STYLE}</style><main><h1>{title}</h1>{content}</main></html>\n"

@@ -7,6 +7,7 @@ use stead_feature::{api_error, now};
 use stead_http::feature_api::FeatureRequest;
 use stead_http::node_api::NodeApiResult;
 use stead_model::acl::{Level, Permission};
+use stead_model::{AllocId, sleep};
 use stead_routes::front::WARNING_PREFIX;
 use stead_routes::routes::{Problem, RouteInfo};
 use stead_state::Table;
@@ -53,7 +54,11 @@ pub(crate) async fn read(
     };
     let can_see =
         |namespace: Option<&str>| namespace.map_or(may_read_nodes, |it| request.can_see(it));
+    let state = server.state();
+    let is_sleeping =
+        |id: &str| state.alloc(&AllocId::new(id)).is_some_and(|it| sleep::is_sleeping(it));
     let facts = Facts {
+        is_sleeping: &is_sleeping,
         settings: &settings,
         has_acl: ingress.has_acl(),
         catalog: &catalog,

@@ -31,6 +31,8 @@ pub(super) struct Facts<'a> {
     pub reports: Option<&'a [NodeReport]>,
     /// Whether the caller may see the jobs of a namespace, or with `None` the hosts' processes.
     pub can_see: &'a dyn Fn(Option<&str>) -> bool,
+    /// Whether the allocation with an ID sleeps.
+    pub is_sleeping: &'a dyn Fn(&str) -> bool,
     /// Unix seconds.
     pub now: i64,
 }
@@ -107,12 +109,24 @@ impl Facts<'_> {
             .or_else(|| self.proxy_verdict(&route))
             .or_else(|| certificate_verdict(&route, &[State::Failed, State::Expired]))
             .or_else(|| backend_verdict(&route))
-            .or_else(|| certificate_verdict(&route, &[State::Pending]));
+            .or_else(|| certificate_verdict(&route, &[State::Pending]))
+            .or_else(|| self.sleep_verdict(&route));
         let Verdict(status, explanation, hint) =
             verdict.unwrap_or_else(|| Verdict(IngressRoute::READY, String::new(), String::new()));
         let mut warnings = self.warnings(info, &route);
         warnings.retain(|warning| explanation.is_empty() || !warning.contains(&explanation));
+        for backend in route.backends.iter_mut().filter(|it| it.healthy && it.note.is_empty()) {
+            if (self.is_sleeping)(&backend.alloc_id) {
+                backend.note.push_str("sleeping until the next request");
+            }
+        }
         IngressRoute { status: status.to_owned(), explanation, hint, warnings, ..route }
+    }
+
+    fn sleep_verdict(&self, route: &IngressRoute) -> Option<Verdict> {
+        let mut serving = route.backends.iter().filter(|backend| backend.healthy).peekable();
+        let sleeps = serving.peek().is_some() && serving.all(|it| (self.is_sleeping)(&it.alloc_id));
+        sleeps.then(|| Verdict(IngressRoute::SLEEPING, String::new(), String::new()))
     }
 
     /// Returns the reports of the nodes that have the ingress enabled.
@@ -174,6 +188,7 @@ impl Facts<'_> {
         let problem_of =
             |node: &NodeReport, report: &Report| match reach(&node.node.id, &report.addresses) {
                 Err(reason) => Some(reason.to_string()),
+                Ok(_) if (self.is_sleeping)(&backend.alloc) => None,
                 Ok(dialled) => {
                     let mut failed = report.proxy.failed_backends.iter();
                     let error = &failed.find(|failed| failed.address == dialled.address)?.error;

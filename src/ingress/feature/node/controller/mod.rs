@@ -9,6 +9,7 @@ mod gateways;
 mod ports;
 pub(crate) mod reach;
 mod saved;
+mod sleepers;
 mod source;
 mod table;
 
@@ -46,6 +47,7 @@ pub(crate) async fn run(ingress: &Ingress, node: &ClientEndpoint) {
         () = follow_settings(ingress, node, &saved) => {}
         () = saved.write_changes() => {}
         () = ingress.proxy.supervise() => {}
+        () = super::wake::serve(ingress) => {}
     }
 }
 

@@ -10,6 +10,7 @@ use stead_routes::middleware::Middleware;
 use stead_routes::table::{Backend, Table};
 
 use super::reach::Viewpoint;
+use super::sleepers::sleepers;
 use crate::feature::Ingress;
 use crate::feature::catalog::Catalog;
 
@@ -34,7 +35,12 @@ pub(super) fn build(
     let mut table = ExtendedTable { base, extensions };
     ingress.complete_logins(&mut table, catalog);
     let (entry_points, addresses) = (&settings.entry_points, &host_addresses());
-    localize(&mut table, catalog, &Viewpoint { node, entry_points, addresses });
+    let from = Viewpoint { node, entry_points, addresses };
+    localize(&mut table, catalog, &from);
+    table.extensions.sleepers = sleepers(&table, &routes.info, catalog, &from);
+    if !table.extensions.sleepers.instances.is_empty() {
+        ingress.has_sleepers.cancel();
+    }
     let expiries = stored.certificates().map(|certificate| certificate.not_after);
     (table, expiries.filter(|at| *at > now).min())
 }

@@ -1,0 +1,39 @@
+//! Lists the instances and routes of a table whose jobs may sleep.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use stead_routes::extensions::ExtendedTable;
+use stead_routes::routes::RouteInfo;
+use stead_routes::table::Backend;
+use stead_routes::wake::Sleepers;
+
+use super::reach::Viewpoint;
+use crate::feature::catalog::Catalog;
+
+/// `table` already has the addresses that this node dials.
+pub(super) fn sleepers(
+    table: &ExtendedTable,
+    routes: &[RouteInfo],
+    catalog: &Catalog,
+    from: &Viewpoint<'_>,
+) -> Sleepers {
+    // A forward auth server may be at a port that no route has.
+    let instances = catalog.sources.iter().filter_map(|source| source.instance.as_ref());
+    let registered = instances.filter(|it| it.healthy).filter_map(|it| {
+        let at = catalog.allocs.get(&it.alloc).filter(|at| at.sleeper.is_some())?;
+        from.reach(&Backend { address: it.address, alloc: it.alloc.clone() }, at).ok()
+    });
+    let registered: Vec<Backend> = registered.collect();
+    let http = table.http.iter().flat_map(|route| &route.service.backends);
+    let tcp = table.tcp.iter().flat_map(|route| &route.backends);
+    let all = registered.iter().chain(http).chain(tcp);
+    let mut found = Sleepers::default();
+    found.instances.extend(all.filter_map(|backend| {
+        Some((backend.address, catalog.allocs.get(&backend.alloc)?.sleeper.clone()?))
+    }));
+    let may_sleep = |route: &&RouteInfo| {
+        catalog.sleeping_jobs.get(&route.namespace).is_some_and(|jobs| jobs.contains(&route.job))
+    };
+    found.routes.extend(routes.iter().filter(may_sleep).map(|route| route.name.clone()));
+    found
+}
