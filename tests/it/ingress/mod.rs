@@ -5,6 +5,7 @@ mod certificates;
 mod cluster;
 mod controller;
 mod dns_providers;
+mod fronts;
 pub(crate) mod harness;
 mod login;
 mod oracle;
