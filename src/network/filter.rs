@@ -61,6 +61,10 @@ pub(crate) enum Set {
     HostClosed,
     /// Ports that only the host may reach, on any other address.
     HostLoopback,
+    /// Ports that only the host, its tasks and [`Set::Nodes`] may reach. The other sets also apply.
+    Protected,
+    /// Source addresses of the cluster's nodes, including the private ones.
+    Nodes,
 }
 
 /// A set with its family, which is `None` for a set of ports.
@@ -69,10 +73,11 @@ pub(crate) struct SetId(pub(crate) Set, pub(crate) Option<Family>);
 
 impl SetId {
     pub(crate) fn all() -> impl Iterator<Item = Self> {
-        let by_address = [Set::Open, Set::Cluster, Set::Private, Set::Peers].into_iter();
+        let by_address =
+            [Set::Open, Set::Cluster, Set::Private, Set::Peers, Set::Nodes].into_iter();
         let by_address = by_address.chain([Protocol::Tcp, Protocol::Udp].map(Set::NotOpen));
         let by_address = by_address.flat_map(|set| FAMILIES.map(|family| Self(set, Some(family))));
-        let by_port = [Set::HostPrivate, Set::HostClosed, Set::HostLoopback];
+        let by_port = [Set::HostPrivate, Set::HostClosed, Set::HostLoopback, Set::Protected];
         by_address.chain(by_port.map(|set| Self(set, None)))
     }
 
@@ -87,6 +92,8 @@ impl SetId {
             Set::HostPrivate => "host_private",
             Set::HostClosed => "host_closed",
             Set::HostLoopback => "host_loopback",
+            Set::Protected => "protected",
+            Set::Nodes => "nodes",
         };
         match self.1 {
             Some(Family::V4) => format!("{name}4"),
@@ -127,7 +134,7 @@ impl Entry {
 pub(crate) enum Step {
     /// An expression that the main table also uses.
     Plain(E),
-    /// Matches the source address for [`Set::Peers`], and otherwise the destination.
+    /// Matches the source address for [`Set::Peers`] and [`Set::Nodes`], and otherwise the destination.
     In(SetId),
     /// Matches the reply direction of a connection.
     Reply,
@@ -175,6 +182,7 @@ pub(crate) fn chains(bridge: &str, links: &[HostLink], restricted: &[Family]) ->
         // After connection tracking (-200) and before DNAT (-100).
         Chain { name: "ingress", hook: Some((Hook::Prerouting, -150)), rules: ingress },
         Chain { name: "ports", hook: None, rules: ports(bridge) },
+        Chain { name: "protected", hook: None, rules: protected(bridge) },
         Chain { name: "private", hook: None, rules: private(bridge, &links) },
         Chain { name: "private_link", hook: None, rules: private_link.collect() },
         Chain { name: "forward", hook: Some((Hook::Forward, 0)), rules: forward },
@@ -183,7 +191,8 @@ pub(crate) fn chains(bridge: &str, links: &[HostLink], restricted: &[Family]) ->
 
 /// Keep in step with [`admits_anyone`].
 fn ports(bridge: &str) -> Vec<Vec<Step>> {
-    let mut rules = Vec::new();
+    let is_protected = Step::In(SetId(Set::Protected, None));
+    let mut rules = vec![vec![is_protected, Step::NotRouted, Step::Jump("protected")]];
     for family in FAMILIES {
         let (is, within) = (Plain(E::Family(family)), |set| Step::In(SetId(set, Some(family))));
         rules.push(vec![is.clone(), within(Set::Cluster), within(Set::Peers), Plain(E::Accept)]);
@@ -206,10 +215,21 @@ fn ports(bridge: &str) -> Vec<Vec<Step>> {
 
 /// Returns whether a table with `entries` lets an arbitrary client reach `port` on `address`.
 pub(crate) fn admits_anyone(entries: &BTreeSet<Entry>, address: IpAddr, port: u16) -> bool {
+    if entries.contains(&Entry::port(Set::Protected, port)) {
+        return false;
+    }
     let by_port = [Set::HostLoopback, Set::HostClosed, Set::HostPrivate];
     entries.contains(&Entry::pair(Set::Open, address, port))
         || !(entries.contains(&Entry::pair(Set::Private, address, port))
             || by_port.into_iter().any(|set| entries.contains(&Entry::port(set, port))))
+}
+
+fn protected(bridge: &str) -> Vec<Vec<Step>> {
+    let links = [bridge, mesh::LINK].map(|link| vec![from(link), Plain(E::Return)]);
+    let nodes = FAMILIES.map(|family| {
+        vec![Plain(E::Family(family)), Step::In(SetId(Set::Nodes, Some(family))), Plain(E::Return)]
+    });
+    links.into_iter().chain(nodes).chain([vec![Plain(E::Drop)]]).collect()
 }
 
 fn private(bridge: &str, links: &[&HostLink]) -> Vec<Vec<Step>> {

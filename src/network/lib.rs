@@ -65,6 +65,7 @@ pub mod port_owner;
 mod port_reservation;
 pub mod ports;
 pub mod private_filter;
+pub mod protection;
 mod proxy;
 pub mod rules;
 pub mod rules_standby;
@@ -74,7 +75,7 @@ pub mod types;
 mod ufw;
 mod watcher;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -383,6 +384,14 @@ impl Network {
         changed: Vec<AllocAccess>,
     ) -> Result<Vec<(String, NetworkError)>, NetworkError> {
         self.call(|reply| Request::UpdateAccess(changed, reply)).await
+    }
+
+    /// Applies `change`, and returns the ports that the installed filter protects.
+    pub async fn protect(
+        &self,
+        change: protection::ProtectionChange,
+    ) -> Result<BTreeSet<u16>, NetworkError> {
+        self.call(|reply| Request::Protect(change, reply)).await
     }
 
     /// Moves published ports to the node's current addresses, grouped by interface. Returns the

@@ -69,10 +69,16 @@ pub(super) fn bridged_part(alloc: &Allocation) -> Allocation {
 /// Returns the second allocation, or `None` if the host-network tasks have no ports.
 pub(crate) fn host_part(alloc: &Allocation) -> Option<Allocation> {
     let on_host = Some(alloc.group()?.host_port_labels()).filter(|labels| !labels.is_empty())?;
-    // A prefix, because link names are derived from the start of the ID.
-    let mut part = Allocation { id: format!("host-{}", alloc.id).as_str().into(), ..alloc.clone() };
+    let mut part =
+        Allocation { id: host_part_id(alloc.id.as_str()).as_str().into(), ..alloc.clone() };
     part.allocated_resources.shared.ports.retain(|port| on_host.contains(port.label.as_str()));
     Some(part)
+}
+
+/// Returns the ID of the [`host_part`] of an allocation.
+pub(crate) fn host_part_id(id: &str) -> String {
+    // A prefix, because link names are derived from the start of the ID.
+    format!("host-{id}")
 }
 
 /// Adds the plans and audiences of the second allocations of `rows`, for recovery.

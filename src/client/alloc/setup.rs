@@ -45,8 +45,11 @@ pub(super) async fn set_up_alloc(
     if has_root {
         client.drivers.expect_starts();
     }
-    if let Some(ingress) = client.ingress.as_ref().filter(|_| !is_journaled) {
-        ingress.release_ports(&row.alloc).await;
+    if let Some(ingress) = &client.ingress {
+        if !is_journaled {
+            ingress.release_ports(&row.alloc).await;
+        }
+        ingress.protect_ports(&row.alloc).await;
     }
     let (built, status) =
         tokio::join!(create_dirs(&client, dir, group, &row), set_up_network(&client, &row));

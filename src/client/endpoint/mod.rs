@@ -8,6 +8,7 @@ mod files;
 mod gauges;
 mod image_source;
 mod node_watch;
+mod protection;
 mod reconfigure;
 mod session;
 mod stats;

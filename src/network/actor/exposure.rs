@@ -19,6 +19,7 @@ use crate::error::NetworkError;
 use crate::filter::{self, Entry, Filter, Set};
 use crate::host_links::HostLink;
 use crate::plan::PlanError;
+use crate::protection::{Protection, ProtectionChange};
 use crate::rules::Family;
 use crate::sysctl::{self, Sysctls};
 use crate::types::{Attachment, BindScope, NetworkPlan, PlannedPort, PortBindings};
@@ -44,6 +45,7 @@ pub(super) struct ExposureState {
     peers: watch::Receiver<Option<Vec<IpAddr>>>,
     /// The previous agent's peers, which apply until the servers respond.
     inherited_peers: Vec<IpAddr>,
+    protection: Protection,
     /// Families for which stead enabled forwarding.
     restricted: Vec<Family>,
     /// `None` if the table is absent or its state is unknown.
@@ -63,6 +65,7 @@ impl ExposureState {
             gateways: Vec::new(),
             peers,
             inherited_peers: Vec::new(),
+            protection: Protection::default(),
             restricted: changed.map(|(family, _)| *family).collect(),
             installed: None,
             watching: None,
@@ -289,6 +292,8 @@ impl Actor {
         let previous = self.nftables.filter_entries(&table).unwrap_or_default();
         let peers = previous.iter().filter(|entry| entry.set == Set::Peers);
         self.exposure.inherited_peers = peers.filter_map(|entry| entry.address).collect();
+        let plans = self.allocs.values().map(|alloc| &alloc.plan);
+        self.exposure.protection = Protection::inherit(&previous, plans);
         if self.allocs.keys().any(|id| self.exposure.access.contains_key(id)) {
             self.watch_host()?;
             drop(self.rescope(false));
@@ -320,6 +325,21 @@ impl Actor {
         let gained = self.rescope(true);
         self.sync_filter(None)?;
         self.publish_gained(&gained)
+    }
+
+    /// See [`crate::Network::protect`].
+    pub(super) fn protect(
+        &mut self,
+        change: ProtectionChange,
+    ) -> Result<BTreeSet<u16>, NetworkError> {
+        let is_changed = self.exposure.protection.apply(change, |id| self.allocs.contains_key(id));
+        if is_changed
+            || (self.exposure.installed.is_none() && !self.exposure.protection.ports.is_empty())
+        {
+            self.sync_filter(None)?;
+        }
+        let entries = self.exposure.installed.iter().flat_map(|filter| &filter.entries);
+        Ok(entries.filter(|it| it.set == Set::Protected).filter_map(|it| it.port).collect())
     }
 
     pub(super) fn on_addresses_changed(&mut self) {
@@ -373,7 +393,10 @@ impl Actor {
         let table = self.config.filter_table();
         let failed = |action, source| NetworkError::Rules { table: table.clone(), action, source };
         let mut ids = self.allocs.keys().chain(pending.map(|plan| &plan.alloc_id));
+        let plans = self.allocs.values().map(|alloc| &alloc.plan).chain(pending);
+        let protected = self.exposure.protection.entries(plans);
         if self.exposure.restricted.is_empty()
+            && protected.is_empty()
             && !ids.any(|id| self.exposure.access.contains_key(id))
         {
             if self.exposure.installed.take().is_some() {
@@ -387,7 +410,7 @@ impl Actor {
         let mut entries: BTreeSet<Entry> = plans.flat_map(|plan| state.entries(plan)).collect();
         let peers = state.peers.borrow().clone();
         let peers = peers.as_ref().unwrap_or(&state.inherited_peers);
-        entries.extend(peers.iter().copied().map(Entry::peer));
+        entries.extend(peers.iter().copied().map(Entry::peer).chain(protected));
         let mut chains = filter::chains(&self.config.bridge, &state.links, &state.restricted);
         self.docker_bridge.guard(&mut chains, &self.config.bridge);
         let desired = Filter { chains, entries };
@@ -401,7 +424,8 @@ impl Actor {
     /// Removes the entries of an allocation whose network is gone.
     pub(super) fn forget_exposure(&mut self, alloc_id: &str) {
         self.exposure.retired.remove(alloc_id);
-        if self.exposure.access.remove(alloc_id).is_some() {
+        let was_protected = self.exposure.protection.ports.remove(alloc_id).is_some();
+        if self.exposure.access.remove(alloc_id).is_some() || was_protected {
             self.sync_filter(None).unwrap_or_else(|error| log(&error));
         }
     }

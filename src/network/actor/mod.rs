@@ -23,7 +23,7 @@ mod restore;
 mod setup;
 mod teardown;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Weak;
@@ -55,6 +55,7 @@ use super::forward_probe::Probe;
 use super::link::{Link, RouteSocket};
 use super::nftables::{ExternalChange, Nftables};
 use super::plan::Leases;
+use super::protection::ProtectionChange;
 use super::proxy::Relay;
 use super::rules::{self, ForwardingMode};
 use super::rules_standby::Standby;
@@ -90,6 +91,7 @@ pub(crate) enum Request {
     /// Audiences for the setup that follows.
     Expect(AllocAccess),
     UpdateAccess(Vec<AllocAccess>, Reply<Vec<(String, NetworkError)>>),
+    Protect(ProtectionChange, Reply<BTreeSet<u16>>),
     /// Addresses for the setup that follows.
     FixAddresses(String, FixedAddresses),
     ExpectEndpoint(String, Box<EndpointRequest>),
@@ -282,23 +284,7 @@ impl Actor {
 
     fn handle(&mut self, request: Request) {
         match request {
-            Request::SetUp(request, reply) => {
-                let status = self.set_up(&request);
-                let bridged = status.as_ref().is_ok_and(|status| status.address.is_some());
-                if let Err(unsent) = reply.send(status) {
-                    // The caller was cancelled, so nothing will use or tear down a new network. A
-                    // network that already existed has tasks in it.
-                    if let Some(status) = unsent.ok().filter(|status| status.is_new) {
-                        self.tear_down(&status.plan.alloc_id).unwrap_or_else(|error| log(&error));
-                    }
-                } else if bridged {
-                    self.probe_if_stale();
-                    self.probe_host_dns();
-                    if self.dns != DnsReachability::Reachable {
-                        self.probe_dns();
-                    }
-                }
-            }
+            Request::SetUp(request, reply) => self.on_set_up(&request, reply),
             Request::Follow(host_networks, mut published, reply) => {
                 self.exposure.keep_unfiltered(&mut published);
                 self.config.settings.host_networks = host_networks;
@@ -329,6 +315,7 @@ impl Actor {
             Request::UpdateAccess(changed, reply) => {
                 reply.send(self.refresh_exposure(changed)).unwrap_or_default();
             }
+            Request::Protect(change, reply) => reply.send(self.protect(change)).unwrap_or_default(),
             Request::FixAddresses(alloc_id, fixed) => self.fix_addresses(alloc_id, fixed),
             Request::ExpectEndpoint(id, request) => {
                 drop(self.endpoints.expected.insert(id, *request));
@@ -352,6 +339,24 @@ impl Actor {
             Request::Changed(change) => self.on_external_change(change),
             Request::DnsProbed(responded) => self.on_dns_probed(responded),
             Request::Close(_) => {}
+        }
+    }
+
+    fn on_set_up(&mut self, request: &NetworkRequest, reply: Reply<NetworkStatus>) {
+        let status = self.set_up(request);
+        let bridged = status.as_ref().is_ok_and(|status| status.address.is_some());
+        if let Err(unsent) = reply.send(status) {
+            // The caller was cancelled, so nothing will use or tear down a new network. A
+            // network that already existed has tasks in it.
+            if let Some(status) = unsent.ok().filter(|status| status.is_new) {
+                self.tear_down(&status.plan.alloc_id).unwrap_or_else(|error| log(&error));
+            }
+        } else if bridged {
+            self.probe_if_stale();
+            self.probe_host_dns();
+            if self.dns != DnsReachability::Reachable {
+                self.probe_dns();
+            }
         }
     }
 

@@ -112,8 +112,8 @@ pub(super) fn fill(table: &str, desired: &Filter) -> Vec<Message> {
 fn add_set(table: &str, set: SetId, id: u32) -> Message {
     let (key_type, key_length) = match set {
         SetId(_, None) => (encode::TYPE_SERVICE, 2),
-        SetId(Set::Peers, Some(Family::V4)) => (encode::TYPE_IPV4, 4),
-        SetId(Set::Peers, Some(Family::V6)) => (encode::TYPE_IPV6, 16),
+        SetId(Set::Peers | Set::Nodes, Some(Family::V4)) => (encode::TYPE_IPV4, 4),
+        SetId(Set::Peers | Set::Nodes, Some(Family::V6)) => (encode::TYPE_IPV6, 16),
         SetId(_, Some(Family::V4)) => (encode::TYPE_IPV4 << 6 | encode::TYPE_SERVICE, 8),
         SetId(_, Some(Family::V6)) => (encode::TYPE_IPV6 << 6 | encode::TYPE_SERVICE, 20),
     };
@@ -182,8 +182,8 @@ pub(super) fn encode_step(list: &mut Attributes, step: &Step) {
 fn load_key(list: &mut Attributes, set: SetId) {
     match set {
         SetId(_, None) => encode::destination_port(list, REG_1),
-        SetId(Set::Peers, Some(Family::V4)) => encode::payload(list, REG_1, 1, 12, 4),
-        SetId(Set::Peers, Some(Family::V6)) => encode::payload(list, REG_1, 1, 8, 16),
+        SetId(Set::Peers | Set::Nodes, Some(Family::V4)) => encode::payload(list, REG_1, 1, 12, 4),
+        SetId(Set::Peers | Set::Nodes, Some(Family::V6)) => encode::payload(list, REG_1, 1, 8, 16),
         SetId(_, Some(Family::V4)) => {
             encode::payload(list, REG_1, 1, 16, 4);
             encode::destination_port(list, encode::REG32_01);
