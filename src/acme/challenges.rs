@@ -95,6 +95,18 @@ pub(crate) fn usable(
         ChallengeKind::Http => is_served && findings.listeners.http,
         ChallengeKind::TlsAlpn => is_served && findings.listeners.tls,
     });
+    // A CDN can take the request on its own port 80, and forward it to port 443.
+    let Listeners { http, tls, addresses: own } = &findings.listeners;
+    let is_elsewhere =
+        !own.is_empty() && findings.addresses.as_ref().is_some_and(|it| it.all.is_disjoint(own));
+    if is_served
+        && is_elsewhere
+        && *tls
+        && !*http
+        && settings.challenges.contains(&ChallengeKind::Http)
+    {
+        kinds.push(ChallengeKind::Http);
+    }
     if !kinds.is_empty() {
         return Ok(kinds);
     }

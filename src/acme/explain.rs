@@ -136,6 +136,9 @@ fn invalid(name: &str, kind: ChallengeKind, problem: &Problem, findings: &Findin
         }
         _ => {}
     }
+    if let Some(failure) = crate::front::failure(&problem.detail, &retry) {
+        return failure;
+    }
     let is_closed = problem.kind == "connection" || problem.detail.starts_with("Failed to connect");
     // An address may be the cluster's if no public address of its family is known, as behind NAT.
     let may_be_own = |address: &IpAddr| {
@@ -146,10 +149,16 @@ fn invalid(name: &str, kind: ChallengeKind, problem: &Problem, findings: &Findin
     let foreign =
         list(resolved.into_iter().flatten().filter(|it| !own.contains(*it) && !may_be_own(it)));
     if !foreign.is_empty() && !own.is_empty() {
+        let through_proxy = if kind == ChallengeKind::Http {
+            "let it forward `/.well-known/acme-challenge/`"
+        } else {
+            "use `http-01`"
+        };
         Failure::new(
             format!("the name resolves to another address ({foreign})"),
             format!(
-                "point all A and AAAA records at {}, or forward port {port} from that address",
+                "point all A and AAAA records at {}, or forward port {port} from that address; if \
+                 that is a CDN or tunnel, {through_proxy}, or add a DNS provider for the zone",
                 own_address(&findings.listeners)
             ),
         )

@@ -15,6 +15,7 @@ mod client;
 mod dns;
 pub mod dns_check;
 mod explain;
+mod front;
 pub mod local_ca;
 pub mod manager;
 pub mod names;

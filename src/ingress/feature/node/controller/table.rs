@@ -28,7 +28,7 @@ pub(super) fn build(
         entry_points: routes.entry_points,
         http: routes.http,
         tcp: routes.tcp,
-        certificates: stored.key_pairs(now),
+        certificates: stored.key_pairs(now).into_iter().chain(stored.placeholders()).collect(),
         challenges: stored.challenges(),
         access_log: settings.access_log,
     };
