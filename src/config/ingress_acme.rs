@@ -112,23 +112,25 @@ fn tsig(block: &Block<'_>) -> Result<Tsig, ConfigError> {
         None => format!("{server}:{DNS_PORT}"),
     });
     let algorithm = block.text("tsig_algorithm").map(|name| names::normalize(&name));
+    let is_sha1 = algorithm.as_deref() == Some("hmac-sha1");
     let algorithm = match algorithm.as_deref() {
-        None | Some("hmac-sha256") => TsigAlgorithm::Sha256,
+        None | Some("hmac-sha256" | "hmac-sha1") => TsigAlgorithm::Sha256,
         Some("hmac-sha384") => TsigAlgorithm::Sha384,
         Some("hmac-sha512") => TsigAlgorithm::Sha512,
         Some(_) => {
-            let expected = "`hmac-sha256`, `hmac-sha384` or `hmac-sha512`";
+            let expected = "`hmac-sha1`, `hmac-sha256`, `hmac-sha384` or `hmac-sha512`";
             return Err(block.expected("tsig_algorithm", expected));
         }
     };
     let key_name = block.text("tsig_key").as_deref().and_then(domain);
     let no_secret = || block.expected("tsig_secret", "`tsig_secret` or `tsig_secret_file`");
-    Ok(Tsig {
+    let tsig = Tsig {
         server: server.ok_or_else(|| block.expected("server", "the primary name server"))?,
         key_name: key_name.ok_or_else(|| block.expected("tsig_key", "the name of the key"))?,
         algorithm,
         secret: block.secret("tsig_secret")?.ok_or_else(no_secret)?,
-    })
+    };
+    Ok(if is_sha1 { tsig.with_sha1() } else { tsig })
 }
 
 fn is_url(text: &str, schemes: &[&str]) -> bool {

@@ -137,7 +137,7 @@ pub struct ExternalAccount {
 /// A DNS zone, and the means to change it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Zone {
-    /// The zone's name at its provider, in lower case and without a final dot.
+    /// The zone's name at its provider or a name below it, in lower case and without a final dot.
     pub name: String,
     /// The service that hosts the zone.
     pub provider: Provider,
@@ -184,12 +184,31 @@ pub struct Api {
 pub struct Tsig {
     /// The primary server, as `host:port`.
     pub server: String,
-    /// Name of the key.
+    /// Name of the key, unless [`Self::sha1_key_name`] returns one.
     pub key_name: String,
     /// The key's algorithm.
     pub algorithm: TsigAlgorithm,
     /// The key, in Base64.
     pub secret: Secret,
+}
+
+impl Tsig {
+    /// The notation of `nsupdate -y`. This type and [`TsigAlgorithm`] are released, and cannot grow.
+    const SHA1_PREFIX: &str = "hmac-sha1:";
+
+    /// Selects `hmac-sha1` in place of `algorithm`.
+    #[must_use]
+    pub fn with_sha1(mut self) -> Self {
+        if self.sha1_key_name().is_none() {
+            self.key_name.insert_str(0, Self::SHA1_PREFIX);
+        }
+        self
+    }
+
+    /// Returns the name of the key if it uses `hmac-sha1`.
+    pub fn sha1_key_name(&self) -> Option<&str> {
+        self.key_name.strip_prefix(Self::SHA1_PREFIX)
+    }
 }
 
 /// The hash function of a TSIG key.

@@ -87,6 +87,7 @@ pub(super) async fn read_hetzner(
     name: &str,
 ) -> Result<Vec<IpAddr>, String> {
     let api = Client::new(http, api).await?;
+    let zone = api.hetzner_zone(zone).await?;
     let sets = list(&api, &format!("zones/{zone}/rrsets"), "rrsets", relative(name, zone)).await?;
     Ok(sets.iter().flat_map(records_of).filter_map(|it| address(&it["value"])).collect())
 }
@@ -100,6 +101,7 @@ pub(super) async fn write_hetzner(
     change: &Replacement,
 ) -> Result<(), String> {
     let api = Client::new(http, api).await?;
+    let zone = api.hetzner_zone(zone).await?;
     let (path, name) = (format!("zones/{zone}/rrsets"), relative(name, zone));
     let sets = list(&api, &path, "rrsets", name).await?;
     let set = sets.into_iter().find(|set| set["type"] == change.kind()).unwrap_or_default();

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use reqwest::Method;
 use reqwest::header::CONTENT_TYPE;
+use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 use stead_routes::acme_settings::Api;
 
-use super::{Change, TTL, Txt};
+use super::{Change, TTL, Txt, zone_candidates};
 use crate::client;
 
 const ACTION_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -49,17 +49,28 @@ pub(super) async fn hetzner(
     change: Change,
 ) -> Result<(), String> {
     let api = Client::new(http, api).await?;
-    let zone = &txt.zone.name;
-    let name = txt.record.strip_suffix(zone.as_str()).and_then(|name| name.strip_suffix('.'));
+    let zone = api.hetzner_zone(&txt.zone.name).await?;
+    let name = txt.record.strip_suffix(zone).and_then(|name| name.strip_suffix('.'));
     let mut body = json!({"records": [{"value": quoted(txt)}]});
     let set = format!("zones/{zone}/rrsets/{}/TXT", name.unwrap_or("@"));
+    let existing = api.find(&set).await?;
+    let records = existing.as_ref().and_then(|it| it["rrset"]["records"].as_array());
+    let is_present = records.is_some_and(|all| all.iter().any(|it| it["value"] == quoted(txt)));
+    // Hetzner rejects a value that the set has, and a CA can repeat the value of a failed order.
+    if is_present == (change == Change::Add) {
+        return Ok(());
+    }
     // The TTL belongs to the whole record set, and the one at the apex has other users. Hetzner
     // rejects a TTL that differs from that of an existing set.
-    if change == Change::Add && name.is_some() && api.call(Method::GET, &set, None).await.is_err() {
+    if name.is_some() && existing.is_none() {
         body["ttl"] = TTL.into();
     }
     let verb = if change == Change::Add { "add_records" } else { "remove_records" };
     api.hetzner_action(&format!("{set}/actions/{verb}"), body).await
+}
+
+fn no_zone(label: &str) -> String {
+    format!("the token has no access to a zone that contains {label}")
 }
 
 fn quoted(txt: &Txt<'_>) -> String {
@@ -81,12 +92,29 @@ impl<'a> Client<'a> {
         Ok(Self { http, endpoint: &api.endpoint, token })
     }
 
-    /// Returns the path of the records of a zone.
-    pub(super) async fn cloudflare_records(&self, zone: &str) -> Result<String, String> {
-        let zones = self.call(Method::GET, &format!("zones?name={zone}"), None).await?;
-        let id = zones["result"][0]["id"].as_str();
-        let id = id.ok_or_else(|| format!("the token has no access to a zone {zone}"))?;
-        Ok(format!("zones/{id}/dns_records"))
+    /// Returns the path of the records of the zone that contains `label`.
+    pub(super) async fn cloudflare_records(&self, label: &str) -> Result<String, String> {
+        for zone in zone_candidates(label) {
+            let zones = self.call(Method::GET, &format!("zones?name={zone}"), None).await?;
+            if let Some(id) = zones["result"][0]["id"].as_str() {
+                return Ok(format!("zones/{id}/dns_records"));
+            }
+        }
+        Err(no_zone(label))
+    }
+
+    /// Returns the name of the zone that contains `label`.
+    pub(super) async fn hetzner_zone<'z>(&self, label: &'z str) -> Result<&'z str, String> {
+        let candidates = zone_candidates(label);
+        if candidates.len() == 1 {
+            return Ok(label);
+        }
+        for zone in candidates {
+            if self.find(&format!("zones/{zone}")).await?.is_some() {
+                return Ok(zone);
+            }
+        }
+        Err(no_zone(label))
     }
 
     /// Starts an action, and waits for its end.
@@ -110,17 +138,36 @@ impl<'a> Client<'a> {
         path: &str,
         body: Option<Value>,
     ) -> Result<Value, String> {
+        let (status, body) = self.send(method, path, body).await?;
+        self.success(status, body)
+    }
+
+    /// Returns the object at `path`, or `None` if it does not exist.
+    async fn find(&self, path: &str) -> Result<Option<Value>, String> {
+        let (status, body) = self.send(Method::GET, path, None).await?;
+        (status != StatusCode::NOT_FOUND).then(|| self.success(status, body)).transpose()
+    }
+
+    async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<Value>,
+    ) -> Result<(StatusCode, Value), String> {
         let url = format!("{}/{path}", self.endpoint);
         let mut request = self.http.request(method, url).bearer_auth(&self.token);
         if let Some(body) = body {
             request = request.header(CONTENT_TYPE, "application/json").body(body.to_string());
         }
         let response = client::send(request).await?;
-        let body: Value = serde_json::from_slice(response.body()).unwrap_or_default();
-        if response.status().is_success() && body.is_object() && body["success"] != false {
+        Ok((response.status(), serde_json::from_slice(response.body()).unwrap_or_default()))
+    }
+
+    fn success(&self, status: StatusCode, body: Value) -> Result<Value, String> {
+        if status.is_success() && body.is_object() && body["success"] != false {
             return Ok(body);
         }
-        Err(format!("the API responded with {}: {}", response.status(), self.message(&body)))
+        Err(format!("the API responded with {status}: {}", self.message(&body)))
     }
 
     /// Returns the error message in a response of either API, without the token.

@@ -7,6 +7,7 @@ mod http_api;
 mod lookup;
 mod rfc2136;
 mod script;
+mod tsig_sha1;
 
 use std::time::Duration;
 
@@ -39,6 +40,14 @@ pub(crate) async fn record_name(
     }
     let target = resolver.canonical_name(&record).await;
     if names::is_valid(&target) && settings.zone_of(&target).is_some() { target } else { record }
+}
+
+/// Returns the names that the zone of a `dns` block can have at its provider, the longest first.
+fn zone_candidates(label: &str) -> Vec<&str> {
+    let all = std::iter::successors(Some(label), |name| {
+        names::parent(name).filter(|it| it.contains('.'))
+    });
+    all.collect()
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -128,7 +137,7 @@ fn hint(provider: &Provider) -> &'static str {
              the zone"
         }
         Provider::Rfc2136(_) => {
-            "check `server` and the TSIG key, and that the key may update the zone"
+            "check `server`, the TSIG key and `tsig_algorithm`, and that the key may update the zone"
         }
         Provider::Script(_) => "see the script's output in the leader's log",
     }
