@@ -14,6 +14,8 @@ use crate::Claims;
 
 /// Maximum length of a token's name. Longer names are truncated.
 const MAX_TOKEN_NAME_BYTES: usize = 256;
+/// Maximum number of claims that a hint names.
+const MAX_MISSING_CLAIMS: usize = 5;
 /// Maximum length of an expanded template.
 const MAX_EXPANDED_BYTES: usize = 64 << 10;
 
@@ -59,6 +61,25 @@ impl Identity {
             identity.list.insert(name.clone(), elements);
         }
         Ok(identity)
+    }
+
+    /// Returns a hint that names the mapped claims which the provider did not send, if there are any.
+    pub fn missing_claims_hint(&self, config: &AuthMethodConfig) -> Option<String> {
+        let values = config.claim_mappings.iter().filter(|(_, it)| !self.value.contains_key(*it));
+        let lists =
+            config.list_claim_mappings.iter().filter(|(_, it)| !self.list.contains_key(*it));
+        let missing: Vec<String> = lists
+            .chain(values)
+            .take(MAX_MISSING_CLAIMS)
+            .map(|(claim, _)| format!("\"{}\"", excerpt(claim)))
+            .collect();
+        (!missing.is_empty()).then(|| {
+            format!(
+                "the provider sent no claim {}; add the claim at the provider, or its scope to \
+                 OIDCScopes",
+                missing.join(" or ")
+            )
+        })
     }
 
     pub(crate) fn without_claims(config: &AuthMethodConfig) -> Self {

@@ -12,6 +12,8 @@
 // | no-pkce        | a b+c:d%           | Does not require PKCE                            |
 // | public         |                    | Requires PKCE                                    |
 // | es256          | stead-secret       | Requires PKCE; its ID tokens are signed in ES256 |
+// | authentik      | stead-secret       | Has `groups` in the scope `profile` only         |
+// | keycloak       | stead-secret       | Likewise, and refuses the scope `groups`         |
 //
 // The login page has a field labelled "User name" and the buttons "Sign in" and "Cancel". Any name
 // is accepted, and there is no consent page. A user's claims are `sub` and `name` (scope `profile`),
@@ -81,12 +83,14 @@ const provider = new Provider(issuer, {
     client("no-pkce", { client_secret: "a b+c:d%" }),
     client("public", { token_endpoint_auth_method: "none" }),
     client("es256", { client_secret: "stead-secret", id_token_signed_response_alg: "ES256" }),
+    client("authentik", { client_secret: "stead-secret" }),
+    client("keycloak", { client_secret: "stead-secret", scope: "openid profile email" }),
   ],
   jwks: {
     keys: [signingKey("rsa", { modulusLength: 2048 }), signingKey("ec", { namedCurve: "P-256" })],
   },
   cookies: { keys: [randomUUID()] },
-  claims: { openid: ["sub"], profile: ["name"], email: ["email"], groups: ["groups"] },
+  claims: { openid: ["sub"], profile: ["name", "groups"], email: ["email"], groups: ["groups"] },
   pkce: { required: (_context, { clientId }) => clientId !== "no-pkce" },
   ttl: { AccessToken: 600, Grant: 600, IdToken: 600, Interaction: 600, Session: 600 },
   // The built-in pages load a font from another host.
@@ -95,9 +99,14 @@ const provider = new Provider(issuer, {
     context.type = "text";
     context.body = `${error}: ${description}`;
   },
-  findAccount: (_context, sub) => ({
+  findAccount: (context, sub) => ({
     accountId: sub,
-    claims: () => ({ sub, name: sub, email: `${sub}@example.com`, groups: GROUPS.get(sub) ?? [] }),
+    claims(_use, scope) {
+      const isInProfile = ["authentik", "keycloak"].includes(context.oidc.client.clientId);
+      const hasGroups = scope.split(" ").includes(isInProfile ? "profile" : "groups");
+      const groups = hasGroups ? (GROUPS.get(sub) ?? []) : undefined;
+      return { sub, name: sub, email: `${sub}@example.com`, groups };
+    },
   }),
 });
 

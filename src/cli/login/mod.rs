@@ -122,7 +122,10 @@ async fn with_oidc(client: &Client, method: &str, address: &str) -> Result<Value
     let state = callback::field(&url, "state");
     let query = listener.wait(&state).await?;
     if let Some(reason) = callback::refusal(&query) {
-        return Err(Failure::new(format!("{CONTEXT}: the provider refused the login: {reason}")));
+        let failure = Failure::new(format!("{CONTEXT}: the provider refused the login: {reason}"));
+        let hint = "remove the scope from OIDCScopes, or add it to the client at the provider";
+        let is_scope = callback::field(&query, "error") == "invalid_scope";
+        return Err(if is_scope { failure.hint(hint) } else { failure });
     }
     request["State"] = state.into();
     request["Code"] = callback::field(&query, "code").into();

@@ -61,7 +61,11 @@ impl Server {
                 "failed to evaluate a binding rule's selector"
             );
         }
-        let unmatched = || ServerError::Invalid("no role or policy bindings matched".to_owned());
+        let unmatched = || {
+            let hint = identity.missing_claims_hint(config).filter(|_| method.kind == "OIDC");
+            let hint = hint.map(|hint| format!("; hint: {hint}")).unwrap_or_default();
+            ServerError::Invalid(format!("no role or policy bindings matched{hint}"))
+        };
         let now = now();
         Ok(AclToken {
             accessor_id: ids::uuid(),

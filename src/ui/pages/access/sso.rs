@@ -75,7 +75,7 @@ fn instructions(cx: &Context) -> Markup {
         "OIDCClientID": "stead",
         "OIDCClientSecret": "the client secret",
         "OIDCEnablePKCE": true,
-        "OIDCScopes": ["profile", "groups"],
+        "OIDCScopes": ["profile", "email"],
         "BoundAudiences": ["stead"],
         "AllowedRedirectURIs": [redirect, "http://localhost:4649/oidc/callback"],
         "ListClaimMappings": { "groups": "groups" },
@@ -87,6 +87,7 @@ fn instructions(cx: &Context) -> Markup {
         "Set up single sign-on",
         &html! {
             p.muted { "Connect an OpenID Connect provider, and let its groups decide who gets which access." }
+            p.muted { "For Authelia, Dex and Pocket ID, add the scope " code { "groups" } ". For Keycloak, give the client a Group Membership mapper." }
             ol.steps {
                 li {
                     p { "At the provider, create a client with this redirect URI." }

@@ -149,6 +149,9 @@ fn callback_body(cx: &Context) -> Markup {
             (notice(Tone::Bad, &format!("{} refused the login", pending.method), &html! {
                 p { (format::capitalize(&format::truncate(cx.query.get("error_description"), 500))) }
                 p { code { (format::truncate(error, 100)) } }
+                @if error == "invalid_scope" {
+                    p { "Remove the scope from " code { "OIDCScopes" } " of the auth method, or add it to the client at the provider." }
+                }
             }))
         }
         .stack.tight.login-retry {

@@ -99,6 +99,8 @@ fn assert_settings_are_enforced(agent: &Agent, provider: &Provider) {
         json!({ "OIDCClientID": "no-pkce", "OIDCClientSecret": "a b+c:d%", "OIDCEnablePKCE": false }),
         json!({ "OIDCClientID": "public", "OIDCClientSecret": "", "BoundAudiences": ["public"] }),
         json!({ "OIDCClientID": "es256", "SigningAlgs": ["ES256"] }),
+        json!({ "OIDCClientID": "authentik", "OIDCScopes": ["profile", "email"] }),
+        json!({ "OIDCClientID": "keycloak", "OIDCScopes": ["profile", "email"] }),
     ] {
         assert_eq!(log_in_with(accepted).json()["Name"], "sso-bob");
     }
@@ -107,6 +109,7 @@ fn assert_settings_are_enforced(agent: &Agent, provider: &Provider) {
         (json!({ "OIDCClientSecret": "wrong" }), 401, "invalid_client"),
         (json!({ "BoundAudiences": ["other"] }), 401, "invalid audience"),
         (json!({ "BoundIssuer": ["https://other.example"] }), 401, "invalid JWT issuer"),
+        (json!({ "OIDCClientID": "authentik" }), 400, "sent no claim \"groups\""),
         // Only the userinfo endpoint has the groups.
         (json!({ "OIDCDisableUserInfo": true }), 400, "no role or policy bindings matched"),
     ] {
