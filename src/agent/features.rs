@@ -42,7 +42,8 @@ pub(super) fn assemble(
     all.add(Audit::new(cx));
     all.add(Autoscaler::new(cx, &config.autoscaler));
     let alerts = all.add(Alerts::new(cx));
-    let ingress = all.add(Ingress::new(cx, reloader.ingress.subscribe(), logins, &alerts));
+    let ingress = Ingress::new(cx, reloader.ingress.subscribe(), logins, &alerts);
+    let ingress = all.add(ingress.protecting_ports(safe_defaults::includes_data_rules(config)));
     all.add(Apps::new(cx));
     all.add(Connect::new(cx));
     all.add(Mesh::new(cx, mesh_config(config)));

@@ -45,7 +45,7 @@ pub(super) fn includes_mesh(data_dir: &Path) -> bool {
     has_line(data_dir, MESH_LINE)
 }
 
-/// Returns whether the rules for canaries and volumes apply that releases after 0.2.0 have added.
+/// Returns whether the rules for canaries, volumes and ports apply that are newer than 0.2.0.
 pub(super) fn includes_data_rules(config: &stead_config::Config) -> bool {
     config.safe_defaults && has_line(&config.data_dir, CANARY_LINE)
 }

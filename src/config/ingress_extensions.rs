@@ -19,6 +19,7 @@ pub(super) fn resolve(
     ingress: &stead_routes::Settings,
 ) -> Result<SettingsExtensions, ConfigError> {
     let mut extensions = SettingsExtensions::default();
+    extensions.protect_ports = s.flag("ingress.protect_ports");
     let labels = s.blocks("ingress.entry_point");
     for entry_point in &ingress.entry_points {
         let name = &entry_point.name;

@@ -240,6 +240,7 @@ const TABLE: &[(Kind, Support, &str)] = &[
     (List, Supported, "ingress.trusted_proxies ingress.private_ranges ingress.ui_middlewares"),
     (List, Supported, "ingress.proxy_protocol_from ingress.entry_point.*.proxy_protocol_from"),
     (List, Supported, "ingress.tcp_proxies ingress.entry_point.*.tcp_proxies"),
+    (Bool, Supported, "ingress.protect_ports"),
     (Int, Supported, "ingress.access_log_max_mb"),
     (Bool, Supported, "ingress.http3 ingress.entry_point.*.http3"),
     (Int, Supported, "ingress.entry_point.*.http3_advertised_port"),

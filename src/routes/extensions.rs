@@ -68,6 +68,9 @@ impl ExtendedSettings {
 pub struct SettingsExtensions {
     /// The UDP entry points, and the ports of HTTP/3.
     pub udp: Vec<UdpEntryPoint>,
+    /// Whether only the cluster reaches the dynamic ports behind restricted routes. The default
+    /// depends on the age of the data directory.
+    pub protect_ports: Option<bool>,
     /// By the name of the entry point.
     pub entry_points: BTreeMap<String, EntryOptions>,
 }

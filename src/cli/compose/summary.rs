@@ -140,8 +140,11 @@ async fn print_ports(client: &Client, job: &JobRef, plan: &Plan) {
             let number = port.host.or_else(|| Some(only.range?.0)).unwrap_or(port.target);
             private.get_or_insert_with(|| (port.service.clone(), number));
         }
-        let reach =
-            if port.is_for_route { format!("{reach}, bypassing the ingress") } else { reach };
+        let reach = if port.is_for_route {
+            format!("{reach}, unless the route protects it")
+        } else {
+            reach
+        };
         let numbers =
             port.host.map_or_else(|| assigned(port, &allocs), |number| number.to_string());
         let at = only.address.map(|address| format!(" on {address}")).unwrap_or_default();

@@ -153,7 +153,7 @@ pub fn port_bindings(alloc: &Allocation) -> PortBindings {
 }
 
 /// Returns the name of the host network that the job requests for the port `label`.
-pub(crate) fn host_network<'a>(alloc: &'a Allocation, label: &str) -> Option<&'a str> {
+pub fn host_network<'a>(alloc: &'a Allocation, label: &str) -> Option<&'a str> {
     let requested = alloc.group().into_iter().flat_map(|group| &group.networks);
     let networks = alloc.allocated_resources.shared.networks.iter().chain(requested);
     let port = networks.flat_map(NetworkResource::ports).find(|port| port.label == label)?;

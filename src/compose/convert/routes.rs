@@ -270,11 +270,6 @@ fn tag(cx: &mut Context<'_>, label: &Label<'_>, all: &[Label<'_>]) -> Option<Str
         let hint = "if it is secret, define the middleware in the agent's `ingress` block";
         cx.warn(&label.value.location, message, hint);
     }
-    if kind == "routers" && label.lower.ends_with(".middlewares") {
-        let message = "hosts of a private network can bypass these middlewares at the route's port";
-        let hint = "if that network is not trusted, turn on the service's own login";
-        cx.warn(&label.value.location, message, hint);
-    }
     // The tags of one provider refer to each other without a suffix.
     let is_reference = matches!(label.lower.rsplit('.').next(), Some("middlewares" | "service"));
     let value = label.value.as_str();

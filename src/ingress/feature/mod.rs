@@ -10,6 +10,7 @@
 //! - `catalog` reads everything in the state that routes depend on.
 //! - `leader` runs the cluster-wide work, and `node` drives the node's proxy.
 //! - `drain` makes allocations wait for the proxies, and `report` collects the nodes' state.
+//! - `protection` closes the ports through which clients would bypass a route.
 //! - `address` keeps DNS names and floating IPs on a healthy node.
 //!
 //! While no route exists, the controller and the leader each wait for a change of jobs or services,
@@ -20,6 +21,7 @@ mod catalog;
 mod drain;
 mod leader;
 mod node;
+mod protection;
 mod report;
 mod routes;
 
@@ -60,6 +62,7 @@ pub struct Ingress {
     /// Cancelled by the first table with an instance that may sleep.
     has_sleepers: CancellationToken,
     addresses: Addresses,
+    protection: protection::Protection,
     /// The result of the controller's last table.
     applied: watch::Sender<Applied>,
     /// Makes the controller read the catalog, even if that has not changed.
@@ -155,6 +158,7 @@ impl Ingress {
             logins,
             has_sleepers: CancellationToken::new(),
             addresses: Addresses::new(alerts),
+            protection: protection::Protection::default(),
             applied: watch::Sender::default(),
             refresh: Notify::new(),
             stop: cx.tasks.stop_token().child_token(),

@@ -42,6 +42,8 @@ pub(super) struct Report {
     pub proxy: stead_proxy::Status,
     /// The addresses of the node's interfaces.
     pub addresses: Vec<IpAddr>,
+    /// `None` from a release that protects no port.
+    pub protection: Option<super::protection::Status>,
 }
 
 /// A node with its report, or with the reason why there is none.
@@ -80,10 +82,13 @@ impl Ingress {
         let is_current = self.wait_until_applied(index, APPLY_TIMEOUT).await;
         let mut proxy = self.proxy.status().await;
         proxy.failed_backends = still_failing(proxy.failed_backends).await;
+        let on_lan = self.applied.borrow().on_lan.clone();
+        proxy.failed_backends.extend(super::node::lan::probe(on_lan).await);
+        let protection = Some(self.protection_status().await);
         let applied = self.applied.borrow();
         let (listeners, error) = (applied.listeners.clone(), applied.error.clone());
         let (enabled, addresses) = (self.settings().enabled, host_addresses());
-        Report { enabled, is_current, listeners, error, proxy, addresses }
+        Report { enabled, is_current, listeners, error, proxy, addresses, protection }
     }
 
     /// Returns the reports of all nodes that are not down, sorted by name. Each node first waits

@@ -21,7 +21,7 @@ use stead_routes::wake::Sleeper;
 pub(crate) use self::claims::{CLAIMS_PREFIX, encode_claims};
 pub(crate) use self::preview::preview;
 pub(crate) use self::query::{read, watch};
-pub(crate) use self::scan::may_route;
+pub(crate) use self::scan::{blocks, interpolate_for, may_route};
 pub(crate) use stead_feature::Items;
 
 /// Variables by path.
@@ -81,6 +81,8 @@ pub(crate) struct Catalog {
     pub problems: Vec<Problem>,
     /// The entry points' ports that jobs use.
     pub ports: Vec<JobPort>,
+    /// The addresses from which the nodes' proxies connect.
+    pub nodes: BTreeSet<IpAddr>,
     /// Decrypted variables of the ingress. A node gets only those that its proxy needs.
     pub variables: Variables,
 }
@@ -127,6 +129,8 @@ pub(crate) struct Placement {
     pub bridge: Vec<IpAddr>,
     /// Its addresses in a CNI network.
     pub cni: Vec<IpAddr>,
+    /// Whether it has a macvlan or ipvlan link, whose traffic the node neither routes nor filters.
+    pub lan: Option<LanLink>,
     /// The registered addresses that do not lead to it from another node, each with that node.
     pub unusable: BTreeSet<(IpAddr, NodeId)>,
     pub ports: Vec<HostPort>,
@@ -140,6 +144,15 @@ pub(crate) struct Placement {
     pub sleeper: Option<Sleeper>,
 }
 
+/// The role of an allocation's macvlan or ipvlan link.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum LanLink {
+    /// It is the only link, as in a CNI network.
+    Only,
+    /// The allocation is also on the bridge, as in a Compose project.
+    BesideBridge,
+}
+
 /// A port that is allocated on a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HostPort {
@@ -148,6 +161,9 @@ pub(crate) struct HostPort {
     /// The allocation's port to which it is published.
     pub to: Option<u16>,
     pub is_static: bool,
+    /// The name of its host network.
+    #[serde(default)]
+    pub network: String,
 }
 
 /// A port that a job uses on a node, or will use there again.

@@ -46,7 +46,7 @@ pub(crate) async fn watch(
     node: Option<&NodeId>,
     query: &Query,
 ) -> Result<Catalog, ServerError> {
-    let tables = [Table::Jobs, Table::Services, Table::Allocs, Table::Variables];
+    let tables = [Table::Jobs, Table::Services, Table::Allocs, Table::Variables, Table::Nodes];
     // Only a job or a registration can add the first route.
     let (tables, pause) = match query.known.as_deref() {
         Some("") => (&tables[..2], Some(IDLE_PAUSE)),

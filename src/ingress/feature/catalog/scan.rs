@@ -5,12 +5,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
+use stead_client::alloc::network::host_network;
 use stead_client::task::env::{self, Dirs, EnvInputs};
 use stead_client::task::interpolate::Interpolator;
 use stead_client::workload::TaskCredentials;
 use stead_model::address_scope::{is_usable, own_addresses};
 use stead_model::cni::NetworkInfo;
 use stead_model::connect::gateway::Gateway;
+use stead_model::endpoint::Endpoint;
+use stead_model::exposure::{is_private, peer_addresses};
 use stead_model::handover::HandoverPhase;
 use stead_model::task_network::{Bridging, TaskNetwork};
 use stead_model::{
@@ -22,7 +25,7 @@ use stead_routes::settings::{has_ingress_tag, has_traefik_tag};
 use stead_routes::wake::Sleeper;
 use stead_state::State;
 
-use super::{Catalog, HostPort, JobPort, Placement, Query};
+use super::{Catalog, HostPort, JobPort, LanLink, Placement, Query};
 
 /// Returns whether tags define a route, or may once their variables are interpolated.
 pub(crate) fn may_route(tags: &[String], traefik: bool) -> bool {
@@ -53,7 +56,16 @@ pub(super) fn scan(state: &State, query: &Query, node: Option<&NodeId>) -> Optio
     add_auth_servers(&mut catalog, state, query);
     mark_unusable(&mut catalog, state, node);
     catalog.ports = job_ports(state, &query.ports, node);
+    catalog.nodes = node_addresses(state);
     Some(catalog)
+}
+
+/// A node that is down keeps its private addresses, because its proxy outlives its agent.
+fn node_addresses(state: &State) -> BTreeSet<IpAddr> {
+    let networks = state.nodes().flat_map(|node| &node.node_resources.node_networks);
+    let all = networks.flat_map(|it| &it.addresses).filter_map(|it| it.address.parse().ok());
+    let public = peer_addresses(state.nodes().map(|node| &**node));
+    all.filter(|ip: &IpAddr| is_private(*ip)).chain(public).collect()
 }
 
 fn host_of<'a>(state: &'a State, alloc: &Allocation) -> Option<&'a Node> {
@@ -148,7 +160,7 @@ fn add_blocks(catalog: &mut Catalog, state: &State, is_selected: impl Fn(&Servic
     }
 }
 
-pub(super) fn blocks(group: &TaskGroup) -> impl Iterator<Item = (Option<&Task>, &Service)> {
+pub(crate) fn blocks(group: &TaskGroup) -> impl Iterator<Item = (Option<&Task>, &Service)> {
     let of_tasks =
         group.tasks.iter().flat_map(|task| task.services.iter().map(move |it| (Some(task), it)));
     group.services.iter().map(|service| (None, service)).chain(of_tasks)
@@ -174,9 +186,22 @@ pub(super) fn interpolate(
         ..Node::default()
     };
     let (namespace, task_group) = (job.namespace.clone(), group.name.clone());
+    let alloc = Allocation { namespace, task_group, ..Allocation::default() };
+    interpolate_for(&alloc, node, job, group, task, texts)
+}
+
+/// Substitutes the variables of `alloc` on `node`.
+pub(crate) fn interpolate_for(
+    alloc: &Allocation,
+    node: &Node,
+    job: &Job,
+    group: &TaskGroup,
+    task: Option<&Task>,
+    texts: &[String],
+) -> Vec<String> {
     let (no_task, region) = (Task::default(), job.region.as_str());
     let env = env::environment(&EnvInputs {
-        alloc: &Allocation { namespace, task_group, ..Allocation::default() },
+        alloc,
         job,
         group,
         task: task.unwrap_or(&no_task),
@@ -263,6 +288,12 @@ fn placement(host: Option<&Node>, alloc: &Allocation) -> Placement {
     let bridge = if is_bridged { own_addresses(alloc) } else { Vec::new() };
     let cni = group.zip(host).and_then(|(group, host)| NetworkInfo::of(group, host));
     let maps_ports = !bridge.is_empty() || cni.as_ref().is_some_and(|cni| cni.maps_ports);
+    let has_lan =
+        |group: &TaskGroup| Endpoint::of(group).networks.values().any(|it| it.lan.is_some());
+    let lan = match &cni {
+        Some(cni) => (!cni.is_routed).then_some(LanLink::Only),
+        None => group.is_some_and(has_lan).then_some(LanLink::BesideBridge),
+    };
     let attribute = |node: &Node| node.attributes.get("unique.network.ip-address")?.parse().ok();
     let node_address: Option<IpAddr> = host.and_then(attribute);
     let on_host = group.map(TaskGroup::host_port_labels).unwrap_or_default();
@@ -273,6 +304,7 @@ fn placement(host: Option<&Node>, alloc: &Allocation) -> Placement {
             port: port.value,
             to: is_published.then_some(if port.to > 0 { port.to } else { port.value }),
             is_static: alloc.static_ports().any(|it| it == port),
+            network: host_network(alloc, &port.label).unwrap_or_default().to_owned(),
         })
     });
     let phase = alloc.handover_phase();
@@ -285,6 +317,7 @@ fn placement(host: Option<&Node>, alloc: &Allocation) -> Placement {
         ports: ports.collect(),
         bridge,
         cni: cni.map(|_| own_addresses(alloc)).unwrap_or_default(),
+        lan,
         unusable: BTreeSet::new(),
         uses_host_network: group.is_some_and(|group| {
             group.tasks.iter().any(|task| group.task_network(task) == TaskNetwork::Host)

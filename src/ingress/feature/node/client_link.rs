@@ -9,7 +9,7 @@ use stead_client::ingress::IngressHooks;
 use stead_model::Allocation;
 use tokio::sync::watch;
 
-use crate::feature::Ingress;
+use crate::feature::{Ingress, protection};
 
 /// Maximum wait for the agent to create the ingress, which follows the client's start at once.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,9 +26,12 @@ impl ClientLink {
     }
 
     async fn ingress(&self) -> Option<Arc<Ingress>> {
+        tokio::time::timeout(START_TIMEOUT, self.connected()).await.ok()?
+    }
+
+    async fn connected(&self) -> Option<Arc<Ingress>> {
         let mut receiver = self.0.subscribe();
-        let connected = async { receiver.wait_for(Option::is_some).await.ok()?.clone() };
-        tokio::time::timeout(START_TIMEOUT, connected).await.ok()??.upgrade()
+        receiver.wait_for(Option::is_some).await.ok()?.as_ref()?.upgrade()
     }
 }
 
@@ -42,6 +45,18 @@ impl IngressHooks for ClientLink {
             if ports.any(|port| is_entry_point(port.value)) {
                 // Every catalog from that index on lists the allocation's ports.
                 ingress.wait_until_applied(alloc.create_index, RELEASE_TIMEOUT).await;
+            }
+        }
+        .boxed()
+    }
+
+    fn protect_ports<'a>(&'a self, alloc: &'a Allocation) -> BoxFuture<'a, ()> {
+        async move {
+            // A timeout would start the tasks with open ports.
+            if protection::is_candidate(alloc)
+                && let Some(ingress) = self.connected().await
+            {
+                ingress.protect_new(alloc).await;
             }
         }
         .boxed()

@@ -8,6 +8,7 @@
 pub(super) mod access_log;
 pub(super) mod client_link;
 pub(super) mod controller;
+pub(super) mod lan;
 pub(super) mod login;
 pub(super) mod metrics;
 mod wake;

@@ -8,6 +8,7 @@ mod disks;
 mod drift;
 mod mesh;
 mod outages;
+mod routes;
 mod standby;
 mod updates;
 
@@ -69,6 +70,8 @@ pub(super) fn findings(config: &Config) -> Vec<Finding> {
         findings.extend(evaluate(clocks::CHECK, faults, |it| clocks::findings(it)));
         let all = runtime.block_on(get(&socket, addresses::PATH));
         findings.extend(evaluate(addresses::CHECK, all, addresses::findings));
+        let status = runtime.block_on(get(&socket, routes::PATH));
+        findings.extend(evaluate(routes::CHECK, status, routes::findings));
         let health = runtime.block_on(get(&socket, outages::HEALTH_PATH));
         findings.extend(evaluate(outages::SERVERS, health, outages::of_servers));
         let past = runtime.block_on(get::<Vec<stead_view::Failover>>(&socket, "/v1/failovers"));

@@ -16,6 +16,7 @@ use stead_view::{IngressEntryPoint, IngressNode, IngressProblem, IngressReport, 
 use self::route::Facts;
 use crate::feature::Ingress;
 use crate::feature::catalog::{self, Query};
+use crate::feature::protection::{open_ports, restricted};
 use crate::feature::report::NodeReport;
 
 /// Returns the status. With `brief=true`, the nodes are not queried.
@@ -69,6 +70,9 @@ pub(crate) async fn read(
         now: now(),
     };
     status.routes = listed.iter().map(|info| facts.describe(info)).collect();
+    let (all, nodes) =
+        (restricted(&settings, &routes.http, &routes.tcp, &routes.extensions), reports.as_deref());
+    open_ports::warn(&mut status.routes, &all, &catalog, nodes.unwrap_or_default());
     let is_unlisted = |problem: &&Problem| {
         is_selected(&problem.namespace, &problem.job)
             && (name.is_empty() || name == problem.job || name == problem.service)

@@ -15,8 +15,9 @@ use stead_routes::table::{Backend, TcpTls};
 use stead_routes::udp::HTTP3_SUFFIX;
 use stead_view::{IngressBackend, IngressCertificate, IngressRoute};
 
-use crate::feature::catalog::{Catalog, Placement};
+use crate::feature::catalog::{Catalog, LanLink, Placement};
 use crate::feature::node::controller::reach::Viewpoint;
+use crate::feature::node::lan;
 use crate::feature::node::login::{NEEDS_ACLS, needs_acls};
 use crate::feature::report::{NodeReport, Report};
 
@@ -192,7 +193,10 @@ impl Facts<'_> {
                 Ok(dialled) => {
                     let mut failed = report.proxy.failed_backends.iter();
                     let error = &failed.find(|failed| failed.address == dialled.address)?.error;
-                    let hint = if is_gateway {
+                    let on_lan = lan::hint(at, dialled.address).filter(|_| node.node.id == at.node);
+                    let hint = if let Some(hint) = &on_lan {
+                        hint.as_str()
+                    } else if is_gateway {
                         "run `stead connect status`"
                     } else if node.node.id == at.node {
                         "make the task listen on all addresses at the service's port"
@@ -203,7 +207,11 @@ impl Facts<'_> {
                 }
             };
         // A failure on the instance's own node is not caused by the network, so it affects all nodes.
-        let mut own = self.proxies().filter(|(node, _)| node.node.id == at.node);
+        // The exception is an address on the LAN, which only other nodes may reach.
+        let has_other_path = at.lan == Some(LanLink::Only)
+            && at.cni.contains(&backend.address.ip())
+            && self.proxies().any(|(node, report)| problem_of(node, report).is_none());
+        let mut own = self.proxies().filter(|(node, _)| node.node.id == at.node && !has_other_path);
         let fault = local.err().map(|reason| reason.to_string());
         let fault = fault.or_else(|| own.find_map(|(node, report)| problem_of(node, report)));
         // Only its own node serves a gateway.

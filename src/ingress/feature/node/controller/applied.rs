@@ -18,6 +18,8 @@ pub(crate) struct Applied {
     routes: BTreeMap<String, BTreeSet<String>>,
     /// The allocations that have left the table within the longest drain timeout.
     pub departures: BTreeMap<String, Departure>,
+    /// The backends that [`probe`](crate::feature::node::lan::probe) checks.
+    pub on_lan: BTreeSet<std::net::SocketAddr>,
     pub listeners: Vec<Listener>,
     /// The reason why the last table could not be applied.
     pub error: Option<String>,

@@ -69,6 +69,7 @@ async fn follow_settings(ingress: &Ingress, node: &ClientEndpoint, saved: &Saved
             (controller.catalog, controller.offline, controller.table) = (None, None, None);
             saved.put(&Catalog::default());
             ingress.proxy.stop().await;
+            ingress.protect_all(&Catalog::default(), &ExtendedTable::default()).await;
             ingress.applied.send_replace(Applied::off());
             if changes.changed().await.is_err() {
                 return;
@@ -199,6 +200,9 @@ impl Controller<'_> {
         } else {
             table::build(self.ingress, catalog, settings, &self.node)
         };
+        self.ingress.protect_all(catalog, &table).await;
+        let on_lan = super::lan::backends(&table, catalog, &self.node);
+        self.ingress.applied.send_modify(|applied| applied.on_lan = on_lan);
         let mut listeners = self.ports.select(&mut table, &catalog.ports);
         let has_new_socket =
             gateways::bind(self.ingress, catalog, &self.node, &mut table, &mut listeners).await;

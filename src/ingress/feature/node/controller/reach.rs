@@ -136,6 +136,7 @@ mod tests {
             port,
             to: Some(to),
             is_static,
+            network: String::new(),
         };
         Placement {
             node: "a".into(),

@@ -1,0 +1,28 @@
+//! Findings about routes: their warnings, and running instances that get no traffic.
+
+use stead_view::{IngressRoute, IngressStatus};
+
+use super::{Finding, warning};
+
+pub(super) const CHECK: &str = "routes";
+pub(super) const PATH: &str = "/v1/ingress/status?namespace=*";
+const MAX_FINDINGS: usize = 10;
+const SEE_STATUS: &str = "see `stead ingress status -namespace '*'`";
+
+pub(super) fn findings(status: &IngressStatus) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for route in &status.routes {
+        let is_cut_off = route.status == IngressRoute::UNAVAILABLE && !route.backends.is_empty();
+        for text in is_cut_off.then_some(&route.explanation).into_iter().chain(&route.warnings) {
+            let text = format!("{}: {text}", route.name);
+            let text = stead_sys::text::escape_controls(&text, &[]);
+            let (cause, hint) = text.split_once("; hint: ").unwrap_or((&*text, SEE_STATUS));
+            findings.push(warning(CHECK, cause, hint));
+        }
+    }
+    if findings.len() > MAX_FINDINGS {
+        let more = findings.split_off(MAX_FINDINGS).len();
+        findings.push(warning(CHECK, format!("further warnings: {more}"), SEE_STATUS));
+    }
+    findings
+}
