@@ -13,7 +13,7 @@ use crate::network::public_server::Host;
 const URL: &str = "https://app.example.com";
 const ADDRESSES: [&str; 3] = ["203.0.113.2", "203.0.113.3", "203.0.113.4"];
 
-fn start_cluster(internet: &Switch, private: &Switch, extra: &str) -> [Host; 3] {
+pub(super) fn start_cluster(internet: &Switch, private: &Switch, extra: &str) -> [Host; 3] {
     let [mut a, mut b, mut c] = [2, 3, 4].map(|number| {
         let host = Host::new(internet, number);
         private.attach(&host.namespace, "eth1", number);

@@ -29,8 +29,9 @@ fn start_knot(it: &Isolated, dir: &Path) -> Process {
     let mut config = format!(
         "server:\n  rundir: {path}\n  listen: 127.0.0.1@53\n  udp-workers: 1\n  tcp-workers: 1\n\
          database:\n  storage: {path}\n\
-         key:\n  - id: acme\n    algorithm: hmac-sha256\n    secret: {TSIG_SECRET}\n\
-         acl:\n  - id: update\n    key: acme\n    action: update\n\
+         key:\n  - id: acme\n    algorithm: hmac-sha256\n    secret: {TSIG_SECRET}\n  \
+         - id: old\n    algorithm: hmac-sha1\n    secret: {TSIG_SECRET}\n\
+         acl:\n  - id: update\n    key: [acme, old]\n    action: update\n\
          template:\n  - id: default\n    storage: {path}\n    acl: update\n    zonefile-sync: -1\n\
          zone:\n"
     );
@@ -62,11 +63,16 @@ fn dig(it: &Isolated, kind: &str, name: &str) -> String {
     it.host.sh(&format!("kdig @127.0.0.1 +short {kind} {name}")).trim().to_owned()
 }
 
+/// A TTL and records.
+type RecordSet = (Value, Vec<Value>);
+
 /// The part of both APIs that stead uses.
 struct FakeApi {
     script: PathBuf,
     /// Cloudflare's records, by ID.
     records: Mutex<BTreeMap<String, Value>>,
+    /// Hetzner's sets, by name.
+    sets: Mutex<BTreeMap<String, RecordSet>>,
     /// Hetzner's changes, which take effect when an action is polled.
     actions: Mutex<Vec<(&'static str, String, Value)>>,
 }
@@ -84,6 +90,9 @@ impl FakeApi {
         let mut records = self.records.lock().unwrap();
         if request == "GET /cloudflare/zones?name=example.net" {
             return Some(success(json!([{"id": "z1"}])));
+        }
+        if request.starts_with("GET /cloudflare/zones?name=") {
+            return Some(success(json!([])));
         }
         if let Some(name) =
             request.strip_prefix("GET /cloudflare/zones/z1/dns_records?type=TXT&name=")
@@ -104,6 +113,11 @@ impl FakeApi {
             self.update("cleanup", record["name"].as_str()?, &record["content"]);
             return Some(success(json!({"id": id})));
         }
+        self.hetzner(request, &body)
+    }
+
+    /// Rejects a TTL that differs from that of the set, a duplicate, and the removal of no record.
+    fn hetzner(&self, request: &str, body: &Value) -> Option<Value> {
         if request == "GET /hetzner/actions/7" {
             let actions = std::mem::take(&mut *self.actions.lock().unwrap());
             for (verb, name, value) in actions {
@@ -111,27 +125,43 @@ impl FakeApi {
             }
             return Some(json!({"action": {"id": 7, "status": "success", "error": null}}));
         }
-        if request == format!("GET /hetzner/zones/example.org/rrsets/{LEFTOVER}/TXT") {
-            return Some(json!({"rrset": {"name": LEFTOVER, "type": "TXT", "ttl": 300}}));
+        if request == "GET /hetzner/zones/example.org" {
+            return Some(json!({"zone": {"name": "example.org"}}));
+        }
+        let mut sets = self.sets.lock().unwrap();
+        if let Some(rest) = request.strip_prefix("GET /hetzner/zones/example.org/rrsets/") {
+            let (ttl, records) = sets.get(rest.strip_suffix("/TXT")?)?;
+            return Some(json!({"rrset": {"type": "TXT", "ttl": ttl, "records": records}}));
         }
         let rest = request.strip_prefix("POST /hetzner/zones/example.org/rrsets/")?;
-        let (name, verb) = match rest.split_once("/TXT/actions/")? {
-            (LEFTOVER, "add_records") if body["ttl"].as_u64().is_some_and(|ttl| ttl != 300) => {
-                return None;
+        let (name, action) = rest.split_once("/TXT/actions/")?;
+        let (record, wanted) = (&body["records"][0], &body["ttl"]);
+        let (ttl, records) =
+            sets.entry(name.to_owned()).or_insert_with(|| (wanted.clone(), Vec::new()));
+        let is_valid = ttl.as_u64() >= Some(60) && (wanted.is_null() || *wanted == *ttl);
+        let verb = match (action, records.iter().position(|it| it == record)) {
+            ("add_records", None) if is_valid => {
+                records.push(record.clone());
+                "present"
             }
-            (LEFTOVER, "add_records") => (LEFTOVER, "present"),
-            (name, "add_records") if body["ttl"].as_u64() >= Some(60) => (name, "present"),
-            (name, "remove_records") => (name, "cleanup"),
+            ("remove_records", Some(at)) => {
+                records.remove(at);
+                "cleanup"
+            }
             _ => return None,
         };
-        let value = body["records"][0]["value"].take();
+        sets.retain(|_, (_, records)| !records.is_empty());
+        let value = record["value"].clone();
         self.actions.lock().unwrap().push((verb, format!("{name}.example.org"), value));
         Some(json!({"action": {"id": 7, "status": "running", "error": null}}))
     }
 
     /// Serves until the returned runtime is dropped.
     fn start(script: PathBuf) -> tokio::runtime::Runtime {
-        let api = Arc::new(Self { script, records: Mutex::default(), actions: Mutex::default() });
+        let leftover = (json!(300), vec![json!({"value": "\"other\""})]);
+        let sets = Mutex::new(BTreeMap::from([(LEFTOVER.to_owned(), leftover)]));
+        let api =
+            Arc::new(Self { script, sets, records: Mutex::default(), actions: Mutex::default() });
         let handle = |State(api): State<Arc<Self>>,
                       method: Method,
                       uri: Uri,
@@ -193,6 +223,23 @@ ingress {{
       endpoint = "http://{API}/hetzner"
       token = "{TOKEN}"
     }}
+    dns "home.example.com" {{
+      provider = "rfc2136"
+      server = "127.0.0.1"
+      tsig_key = "old"
+      tsig_algorithm = "hmac-sha1."
+      tsig_secret = "{TSIG_SECRET}"
+    }}
+    dns "home.example.net" {{
+      {cloudflare}
+      token = "{TOKEN}"
+      wildcard = true
+    }}
+    dns "home.example.org" {{
+      provider = "hetzner"
+      endpoint = "http://{API}/hetzner"
+      token = "{TOKEN}"
+    }}
     dns "acme.example.edu" {{
       provider = "script"
       command = ["/bin/sh", "{dir}/update.sh"]
@@ -226,9 +273,12 @@ fn each_provider_proves_a_name_and_removes_its_record() {
             "*.example.net",
             "a.example.org",
             "old.example.org",
+            "a.home.example.com",
+            "a.home.example.org",
             "delegated.example.edu",
         ];
         route(it, "good", &[&good[..], &["a.example.com", "b.example.com"]].concat());
+        route(it, "home", &["a.home.example.net", "b.home.example.net"]);
         let bad = [
             ("a.wrong.example.com", "rejected the update"),
             ("a.wrong.example.net", "403 Forbidden: Invalid Bearer <redacted>"),
@@ -243,13 +293,13 @@ fn each_provider_proves_a_name_and_removes_its_record() {
             let record = format!("_acme-challenge.{}", name.trim_start_matches("*."));
             assert!(!dig(it, "TXT", &record).contains('"'), "{record} was not removed");
         }
-        for host in ["a.example.com", "b.example.com", "any.example.net"] {
+        for host in ["a.example.com", "b.example.com", "any.example.net", "b.home.example.net"] {
             await_trusted(it, host, &pebble.root_file());
         }
         for (name, cause) in bad {
             await_failure(it, name, cause);
         }
-        assert_eq!(pebble.orders(), 9, "a and b share the wildcard");
+        assert_eq!(pebble.orders(), 12, "a and b share the wildcards");
         let shown = it.agent.api("/v1/agent/self").to_string()
             + &it.agent.ok(&["ingress", "cert", "list"])
             + &it.agent.log();

@@ -1,6 +1,7 @@
 //! The built-in ingress, with real clients, Pebble, Knot and Traefik.
 
 mod addresses;
+mod cdn;
 mod certificates;
 mod cluster;
 mod controller;
@@ -10,4 +11,5 @@ pub(crate) mod harness;
 mod login;
 mod oracle;
 pub(crate) mod pebble;
+mod protection;
 mod proxy;

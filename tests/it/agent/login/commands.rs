@@ -127,6 +127,20 @@ fn call_back(agent: &Agent, fields: &Value) -> String {
 }
 
 #[test]
+fn login_names_the_setting_for_a_refused_scope() {
+    let Some((lan, script)) = Lan::new(STEAD).zip(provider::script()) else { return };
+    let agent = &server(&lan);
+    let provider = Provider::start(&script, agent);
+    put_method(agent, "OIDC", &provider.config(&json!({ "OIDCClientID": "keycloak" })));
+    acl(agent, "auth-method update -default sso").success();
+    let printed = log_in(agent, |url| {
+        run(agent, Command::new("curl").args(["-skL", "--noproxy", "*", "-m", "30", url]))
+            .success();
+    });
+    printed.assert_failure("remove the scope from OIDCScopes");
+}
+
+#[test]
 fn login_waits_for_the_callback_of_its_own_attempt() {
     let Some((lan, script)) = Lan::new(STEAD).zip(provider::script()) else { return };
     let agent = &server(&lan);

@@ -284,3 +284,21 @@ fn host_network_container_in_a_macvlan_group_is_filtered() {
         assert_eq!(fetch(&site.lan, "192.168.1.2:80"), None);
     });
 }
+
+#[test]
+fn a_route_to_macvlan_is_unavailable_until_the_hinted_link_exists() {
+    on_site(|site| {
+        site.define_shipped("macvlan-static");
+        let agent = site.agent("");
+        let routed = service("web", "alloc").replacen('{', "{\ntags = [\"ingress=nas.lan\"]", 1);
+        submit(&agent, &web_job(&agent, "web", "one", STATIC, &routed));
+        await_text(&agent, "/v1/ingress/status", "a link of the same type");
+        let route = agent.api("/v1/ingress/status")["Routes"][0].clone();
+        assert_eq!(route["Status"], "unavailable");
+        let commands = route["Explanation"].as_str().unwrap().rsplit('`').nth(1).unwrap();
+        site.host.sh(&commands.replace("PARENT", "eth0").replace("FREE_ADDRESS", "192.168.1.3"));
+        await_text(&agent, "/v1/ingress/status", "\"ready\"");
+        let curl = "curl -sk --noproxy '*' -m 30 --connect-to ::192.168.1.2: https://nas.lan";
+        assert_eq!(site.lan.sh(curl).trim(), "one");
+    });
+}
