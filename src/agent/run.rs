@@ -49,7 +49,8 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     // Only `-end-tasks` gets here with invalid files. It must not serve unprotected routes.
     let extensions = stead_config::ingress_extensions(&files, &config.ingress);
     config.ingress.enabled &= extensions.is_ok();
-    let extensions = extensions.unwrap_or_default();
+    let mut extensions = extensions.unwrap_or_default();
+    config.warnings.extend(stead_config::read::tls_files(&mut extensions));
     if !options.end_tasks && data_disks::wait(&config, options)? {
         return run(options);
     }

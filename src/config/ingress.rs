@@ -59,7 +59,7 @@ pub(super) fn ranges(s: &Settings, path: &str) -> Result<Option<Vec<IpNet>>, Con
 }
 
 /// Returns the labels of the blocks at `path`. Tags refer to them in any case.
-fn labels(s: &Settings, path: &str) -> Result<Vec<String>, ConfigError> {
+pub(super) fn labels(s: &Settings, path: &str) -> Result<Vec<String>, ConfigError> {
     let mut labels: Vec<String> = Vec::new();
     for label in s.blocks(path) {
         let invalid = |reason| Err(s.invalid(&format!("{path}.{label}"), reason));

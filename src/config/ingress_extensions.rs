@@ -30,5 +30,7 @@ pub(super) fn resolve(
         extensions.entry_points.insert(name.clone(), options);
     }
     extensions.udp = super::ingress_udp::resolve(s, ingress)?;
+    extensions.tls_options = super::ingress_tls::resolve(s)?;
+    extensions.services = super::ingress_services::resolve(s, ingress)?;
     Ok(extensions)
 }

@@ -3,9 +3,13 @@
 
 use std::path::{Path, PathBuf};
 
+use stead_routes::extensions::SettingsExtensions;
 use stead_sys::{text, text_file};
 
 use super::error::ConfigError;
+
+/// Maximum total size of the CAs and revocation lists, which are part of each table of the proxy.
+const MAX_TLS_BYTES: usize = 4 << 20;
 
 /// Returns the name and content of each file, in merge order.
 pub fn read(paths: &[PathBuf]) -> Result<Vec<(String, String)>, ConfigError> {
@@ -29,6 +33,29 @@ pub fn read(paths: &[PathBuf]) -> Result<Vec<(String, String)>, ConfigError> {
         }
     }
     Ok(files)
+}
+
+/// Reads the files of the ingress's TLS options. Returns a warning for each unreadable one, which
+/// closes its routes and does not keep the agent from running.
+pub fn tls_files(ingress: &mut SettingsExtensions) -> Vec<String> {
+    let (mut warnings, mut left) = (Vec::new(), MAX_TLS_BYTES);
+    for (name, options) in &mut ingress.tls_options {
+        for file in options.authorities.iter_mut().chain(&mut options.revocations) {
+            let bytes = text_file::read_pem(&file.path).map_err(|error| error.to_string());
+            file.contents = bytes.and_then(|bytes| {
+                let too_large = || format!("the files exceed {} MiB in total", MAX_TLS_BYTES >> 20);
+                left = left.checked_sub(bytes.len()).ok_or_else(too_large)?;
+                Ok(String::from_utf8_lossy(&bytes).into_owned())
+            });
+            if let Err(cause) = &file.contents {
+                warnings.push(format!(
+                    "failed to read {}: {cause}; the routes with the TLS options {name:?} are closed",
+                    file.path
+                ));
+            }
+        }
+    }
+    warnings
 }
 
 fn text(path: &Path) -> Result<(String, String), ConfigError> {

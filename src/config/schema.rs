@@ -249,6 +249,15 @@ const TABLE: &[(Kind, Support, &str)] = &[
     (Bool, Supported, "ingress.entry_point.*.private ingress.entry_point.*.redirect_to_https"),
     (List, Supported, "ingress.entry_point.*.trusted_proxies ingress.entry_point.*.aliases"),
     (Any, Supported, "ingress.middleware.*.**"),
+    (Text, Supported, "ingress.tls_options.*.client_auth ingress.tls_options.*.min_version"),
+    (
+        List,
+        Supported,
+        "ingress.tls_options.*.client_ca_files ingress.tls_options.*.client_crl_files",
+    ),
+    (Text, Supported, "ingress.service.*.url"),
+    (List, Supported, "ingress.service.*.tags"),
+    (Bool, Supported, "ingress.service.*.pass_host_header ingress.service.*.tls_verify"),
     (
         Text,
         Supported,

@@ -13,6 +13,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::server::StartHandshake;
 
+use crate::client_auth::{self, ClientCheck};
 use crate::context::Context;
 use crate::front::warnings::Warning;
 use crate::front::{UNKNOWN, proxy_protocol};
@@ -188,11 +189,21 @@ async fn classify_tls(
         Some(_) => Alpn::None,
         None => Alpn::Http,
     };
+    let config_for = |name: &str| {
+        let base = certificates.config(name, alpn)?;
+        match route {
+            Some(route) => client_auth::configure(
+                base,
+                route.client_check.iter().filter_map(ClientCheck::policy),
+            ),
+            None => client_auth::configure(base, entry.policies(name)),
+        }
+    };
     // A client that dials an address sends no name.
     let config = if name.is_empty() {
-        certificates.config(&socket.local_addr()?.ip().to_canonical().to_string(), alpn)
+        config_for(&socket.local_addr()?.ip().to_canonical().to_string())
     } else {
-        certificates.config(&name, alpn)
+        config_for(&name)
     };
     let Some(config) = config else {
         socket.write_all(&UNKNOWN_NAME_ALERT).await?;
@@ -247,6 +258,9 @@ async fn relay(worker: &Worker, tunnel: Tunnel, origin: Origin) -> Option<()> {
     let client = entry.front.connection_client(peer);
     let route = entry.tcp.iter().find(|route| route.name == tunnel.route)?;
     if !route.allows(client) || !view.router.admits(entry, client) {
+        return None;
+    }
+    if route.client_check.as_ref().is_some_and(|check| !check.admits(&tunnel.stream)) {
         return None;
     }
     if client == UNKNOWN && !view.router.is_certain(entry, route, &tunnel.server_name, peer) {

@@ -11,6 +11,7 @@
 
 mod activity;
 pub mod body;
+mod client_auth;
 mod connection;
 pub mod context;
 mod control;
@@ -33,3 +34,4 @@ mod wake;
 
 pub use control::{Error, FailedBackend, Port, Proxy, Status, VERB};
 pub use server::process::{USER_ID, main};
+pub use upstream::tls::is_handshake_failure;

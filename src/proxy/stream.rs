@@ -10,12 +10,15 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 
 use crate::activity::{Activity, Phase};
+use crate::upstream::openssl::OpensslStream;
 
 /// A connection to a client or an instance.
 #[derive(Debug)]
 pub(crate) enum Stream {
     Plain(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
+    /// Only to an instance.
+    Openssl(Box<OpensslStream>),
 }
 
 macro_rules! delegate {
@@ -23,6 +26,7 @@ macro_rules! delegate {
         match $stream {
             Stream::Plain(stream) => Pin::new(stream).$method($($argument),*),
             Stream::Tls(stream) => Pin::new(&mut **stream).$method($($argument),*),
+            Stream::Openssl(stream) => Pin::new(&mut **stream).$method($($argument),*),
         }
     };
 }

@@ -1,6 +1,6 @@
 //! The parts of the settings, the routes and the table that the released types have no field for.
 //!
-//! A proxy of an earlier release ignores them.
+//! A proxy of an earlier release ignores them: `downgrade` must list each one that restricts access.
 //!
 //! Pure: no I/O, clock or randomness.
 
@@ -9,10 +9,12 @@ use std::ops::{Deref, DerefMut};
 
 use serde::{Deserialize, Serialize};
 
+use crate::external;
 use crate::front::{FrontOptions, ProxyProtocol};
 use crate::routes::Routes;
 use crate::settings::Settings;
 use crate::table::Table;
+use crate::tls_options::TlsOptions;
 use crate::udp::{UdpEntryPoint, UdpRoute};
 use crate::wake::Sleepers;
 
@@ -73,6 +75,10 @@ pub struct SettingsExtensions {
     pub protect_ports: Option<bool>,
     /// By the name of the entry point.
     pub entry_points: BTreeMap<String, EntryOptions>,
+    /// By lower-case name.
+    pub tls_options: BTreeMap<String, TlsOptions>,
+    /// The hosts outside the cluster, by lower-case name.
+    pub services: BTreeMap<String, external::Service>,
 }
 
 /// Extends [`Routes`] and [`Table`].
@@ -90,6 +96,8 @@ pub struct TableExtensions {
     pub routes: BTreeMap<String, RouteOptions>,
     /// The instances and routes of jobs that may sleep. Only a table has them.
     pub sleepers: Sleepers,
+    /// By lower-case name.
+    pub tls_options: BTreeMap<String, TlsOptions>,
 }
 
 /// Extends [`EntryPoint`](crate::table::EntryPoint).
@@ -108,4 +116,8 @@ pub struct EntryOptions {
 pub struct RouteOptions {
     /// The header that starts each connection to an instance.
     pub proxy_protocol: Option<ProxyProtocol>,
+    /// A key of [`TableExtensions::tls_options`].
+    pub tls_options: Option<String>,
+    /// Set if the backends come from a URL.
+    pub external: Option<external::Host>,
 }

@@ -13,6 +13,9 @@ use crate::settings::{Settings, Traefik};
 /// inconsistent.
 pub fn check(text: &str) {
     drop(rule::parse_tcp(text));
+    if let Ok(server) = crate::external::Server::parse(text) {
+        assert_ne!(server.address.port(), 0);
+    }
     if let Ok(rule) = rule::parse_http(text) {
         let json = serde_json::to_string(&rule).unwrap_or_default();
         assert_eq!(serde_json::from_str::<Rule>(&json).ok(), Some(rule));

@@ -10,7 +10,9 @@
 
 pub mod access_log;
 pub mod acme_settings;
+mod downgrade;
 pub mod extensions;
+pub mod external;
 pub mod front;
 #[doc(hidden)]
 pub mod fuzz;
@@ -24,6 +26,7 @@ pub mod settings;
 pub mod statistics;
 pub mod table;
 mod tags;
+pub mod tls_options;
 pub mod udp;
 pub mod wake;
 

@@ -48,7 +48,13 @@ const CONFINED_LIBRARIES: &[(&str, &[&str])] = &[
     ("rusqlite", &["src/raft/", "src/state/disk", "src/client/journal"]),
     (
         "x509_parser",
-        &["src/acme/", "src/cluster/", "src/cli/tls_info.rs", "src/connect/identity.rs"],
+        &[
+            "src/acme/",
+            "src/cluster/",
+            "src/cli/tls_info.rs",
+            "src/connect/identity.rs",
+            "src/proxy/client_auth/",
+        ],
     ),
 ];
 

@@ -59,6 +59,7 @@ pub struct Ingress {
     settings: watch::Receiver<Arc<ExtendedSettings>>,
     proxy: Proxy,
     logins: Logins,
+    names: controller::Names,
     /// Cancelled by the first table with an instance that may sleep.
     has_sleepers: CancellationToken,
     addresses: Addresses,
@@ -156,6 +157,7 @@ impl Ingress {
             settings,
             proxy: Proxy::new(cx.config.data_dir.join(DIR), "/proc/self/exe"),
             logins,
+            names: controller::Names::default(),
             has_sleepers: CancellationToken::new(),
             addresses: Addresses::new(alerts),
             protection: protection::Protection::default(),

@@ -11,20 +11,16 @@ use stead_http::Body;
 use stead_http::middleware::forward::Destination;
 use stead_model::{Index, Node, NodeStatus};
 use stead_network::local_peer::host_addresses;
-use stead_proxy::FailedBackend;
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::Ingress;
 use super::node::controller::Listener;
+use super::node::controller::external::Selection;
 
 /// Maximum wait of a report for a table.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time that a node has to respond.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time that a backend has to accept a connection, and so clear the proxy's last failure.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
-const MAX_PROBES: usize = 64;
 const MAX_REPORT_BYTES: usize = 16 << 20;
 
 /// The response of `GET /v1/client/ingress`.
@@ -44,6 +40,10 @@ pub(super) struct Report {
     pub addresses: Vec<IpAddr>,
     /// `None` from a release that protects no port.
     pub protection: Option<super::protection::Status>,
+    /// The backends of the routes to hosts outside the cluster.
+    pub external: Selection,
+    /// The routes on which the proxy requires a client certificate.
+    pub with_client_certs: Vec<String>,
 }
 
 /// A node with its report, or with the reason why there is none.
@@ -51,18 +51,6 @@ pub(super) struct Report {
 pub(super) struct NodeReport {
     pub node: Arc<Node>,
     pub report: Result<Report, String>,
-}
-
-/// Removes the backends that accept connections again. The proxy notices that only with the next
-/// request, which a route without traffic does not get.
-async fn still_failing(backends: Vec<FailedBackend>) -> Vec<FailedBackend> {
-    let probe = |(position, backend): (usize, FailedBackend)| async move {
-        let connect = timeout(PROBE_TIMEOUT, TcpStream::connect(backend.address));
-        let accepts = position < MAX_PROBES && matches!(connect.await, Ok(Ok(_)));
-        (!accepts).then_some(backend)
-    };
-    let probes: Vec<_> = backends.into_iter().enumerate().map(probe).collect();
-    join_all(probes).await.into_iter().flatten().collect()
 }
 
 impl Ingress {
@@ -80,15 +68,25 @@ impl Ingress {
     /// Returns this node's report, after a short wait for the table of `index`.
     pub(super) async fn report(&self, index: Index) -> Report {
         let is_current = self.wait_until_applied(index, APPLY_TIMEOUT).await;
-        let mut proxy = self.proxy.status().await;
-        proxy.failed_backends = still_failing(proxy.failed_backends).await;
         let on_lan = self.applied.borrow().on_lan.clone();
-        proxy.failed_backends.extend(super::node::lan::probe(on_lan).await);
+        let ((), cut_off) = tokio::join!(self.proxy.probe(), super::node::lan::probe(on_lan));
+        let mut proxy = self.proxy.status().await;
+        proxy.failed_backends.extend(cut_off);
         let protection = Some(self.protection_status().await);
         let applied = self.applied.borrow();
         let (listeners, error) = (applied.listeners.clone(), applied.error.clone());
         let (enabled, addresses) = (self.settings().enabled, host_addresses());
-        Report { enabled, is_current, listeners, error, proxy, addresses, protection }
+        Report {
+            external: applied.external.clone(),
+            with_client_certs: applied.with_client_certs.clone(),
+            enabled,
+            is_current,
+            listeners,
+            error,
+            proxy,
+            addresses,
+            protection,
+        }
     }
 
     /// Returns the reports of all nodes that are not down, sorted by name. Each node first waits

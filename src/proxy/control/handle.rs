@@ -54,6 +54,9 @@ struct State {
     /// Listeners by the address that their entry point names.
     listeners: Vec<(SocketAddr, TcpListener)>,
     table: Option<Secret>,
+    /// The adopted processes that ignore extensions, and their table.
+    legacy: Vec<String>,
+    legacy_table: Option<Secret>,
 }
 
 /// A table as JSON, which contains private keys.
@@ -98,6 +101,9 @@ impl Proxy {
     pub async fn apply_extended(&self, table: &ExtendedTable) -> Result<Vec<Port>, Error> {
         let json = to_raw_value(table).map_err(|error| Error::Configure(error.into()))?;
         let mut state = self.state().await;
+        let downgraded = (!state.legacy.is_empty()).then(|| to_raw_value(&table.downgraded()));
+        state.legacy_table =
+            downgraded.transpose().map_err(|error| Error::Configure(error.into()))?.map(Secret);
         state.table = Some(Secret(json));
         let before = state.listeners.len();
         let entry_points = &table.entry_points;
@@ -126,6 +132,13 @@ impl Proxy {
     /// Returns whether the entry point with `address` has a socket.
     pub async fn has_socket(&self, address: SocketAddr) -> bool {
         self.state().await.listener(address).is_some()
+    }
+
+    /// Brings the failed backends of the next status up to date.
+    pub async fn probe(&self) {
+        let Some(socket) = self.state().await.serving.clone() else { return };
+        // A process of an earlier release closes the connection.
+        drop(self.call(&socket, &Request::Probe, &[]).await);
     }
 
     /// Returns the state of all processes. One that does not respond is left out.
@@ -204,7 +217,11 @@ impl Proxy {
         let mut found = State { is_adopted: true, ..State::default() };
         let build = self.0.daemon.build_id().ok();
         for socket in self.0.daemon.sockets() {
-            match self.call(&socket, &Request::Adopt, &[]).await {
+            let adopted = self.call(&socket, &Request::Adopt, &[]).await;
+            if adopted.as_ref().is_ok_and(|(reply, _)| !reply.reads_extensions) {
+                found.legacy.push(socket.clone());
+            }
+            match adopted {
                 Err(_) => self.0.daemon.discard(&socket),
                 Ok((reply, _)) if reply.is_draining => found.draining.push(socket),
                 Ok((reply, fds)) => {
@@ -235,9 +252,10 @@ impl Proxy {
         let drain = Request::Apply { table, listeners: Vec::new() };
         for socket in state.draining.clone() {
             // A process that cannot read the table must not keep serving by an older one.
-            if self.call(&socket, &drain, &[]).await.is_err() {
+            if self.send_table(state, &socket, &drain, &[]).await.is_err() {
                 self.0.daemon.discard(&socket);
                 state.draining.retain(|other| *other != socket);
+                state.legacy.retain(|other| *other != socket);
             }
         }
         served
@@ -248,7 +266,9 @@ impl Proxy {
             state.listeners.iter().map(|(address, socket)| (*address, socket.as_raw_fd())).unzip();
         let request = Request::Apply { table, listeners };
         if let Some(socket) = state.serving.clone().filter(|_| !state.is_outdated) {
-            let Err(error) = self.call(&socket, &request, &fds).await else { return Ok(()) };
+            let Err(error) = self.send_table(state, &socket, &request, &fds).await else {
+                return Ok(());
+            };
             tracing::warn!(%error, "ingress: the proxy exited or does not respond; starting another");
             self.0.daemon.discard(&socket);
             state.serving = None;
@@ -256,11 +276,26 @@ impl Proxy {
         let started = self.start(&request, &fds).await;
         if let (Err(_), Some(outdated)) = (&started, &state.serving) {
             // The caller reports the first error.
-            drop(self.call(outdated, &request, &fds).await);
+            drop(self.send_table(state, outdated, &request, &fds).await);
         }
         state.draining.extend(state.serving.replace(started?));
         state.is_outdated = false;
         Ok(())
+    }
+
+    /// Sends `Apply` to a running process, with the table that is safe for its release.
+    async fn send_table(
+        &self,
+        state: &State,
+        socket: &str,
+        request: &Request,
+        fds: &[RawFd],
+    ) -> io::Result<()> {
+        let mut downgraded = state.legacy.iter().any(|it| it == socket).then(|| request.clone());
+        if let Some(Request::Apply { table, .. }) = &mut downgraded {
+            table.clone_from(&state.legacy_table.as_ref().ok_or(io::ErrorKind::NotFound)?.0);
+        }
+        self.call(socket, downgraded.as_ref().unwrap_or(request), fds).await.map(drop)
     }
 
     async fn start(&self, request: &Request, fds: &[RawFd]) -> Result<String, Error> {

@@ -14,7 +14,7 @@ use super::Status;
 pub(crate) const MAX_LISTENERS: usize = stead_sys::daemon::wire::MAX_FDS;
 
 /// A request of the agent.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Request {
     /// Replaces the table and the listeners, whose descriptors are attached in order. Without
     /// listeners, the process drains. The reply follows once every worker uses the table.
@@ -23,6 +23,8 @@ pub(crate) enum Request {
     Adopt,
     /// Returns the status.
     Status,
+    /// Connects to the instances whose state is in doubt, and replies within a second.
+    Probe,
     /// Has no reply. The connection closes when the process exits.
     Watch,
     /// Like `Watch`, but the process exits within a second.
@@ -37,6 +39,8 @@ pub(crate) struct Reply {
     /// Identity of the process's binary.
     pub(crate) build: String,
     pub(crate) is_draining: bool,
+    /// False for a release that ignores the extensions of a table.
+    pub(crate) reads_extensions: bool,
     pub(crate) listeners: Vec<SocketAddr>,
     pub(crate) status: Status,
 }

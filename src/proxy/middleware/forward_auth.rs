@@ -2,24 +2,19 @@
 //! response goes to the client.
 
 use std::cell::RefCell;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, EXPECT, HOST, LOCATION, SET_COOKIE};
 use http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use hyper::client::conn::http1::SendRequest;
-use rustls::ClientConfig;
-use rustls::client::danger::ServerCertVerifier;
-use rustls::pki_types::ServerName;
 use stead_routes::middleware as config;
-use stead_sys::insecure_tls::NoCertVerifier;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
 
 use super::request::{
     Original, is_alias, parse_value, remove_hop_by_hop, remove_where, set, split_port, target, text,
@@ -27,6 +22,7 @@ use super::request::{
 use super::{Edit, Flow, client, refuse};
 use crate::body::{Body, BoxError, Request};
 use crate::context::Context;
+use crate::upstream::tls;
 use crate::wake;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -57,26 +53,9 @@ pub(super) struct ForwardAuth {
     host: String,
     port: u16,
     target: Uri,
-    tls: Option<Arc<ClientConfig>>,
+    tls: Option<tls::Client>,
     next_backend: AtomicUsize,
     queries: Semaphore,
-}
-
-fn tls_config(skips_verification: bool) -> Result<Arc<ClientConfig>, rustls::Error> {
-    static SYSTEM: OnceLock<Arc<dyn ServerCertVerifier>> = OnceLock::new();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let verifier: Arc<dyn ServerCertVerifier> = match SYSTEM.get() {
-        _ if skips_verification => Arc::new(NoCertVerifier(Arc::clone(&provider))),
-        Some(verifier) => Arc::clone(verifier),
-        None => {
-            let verifier = rustls_platform_verifier::Verifier::new(Arc::clone(&provider))?;
-            Arc::clone(SYSTEM.get_or_init(|| Arc::new(verifier)))
-        }
-    };
-    let builder =
-        ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let builder = builder?.dangerous().with_custom_certificate_verifier(verifier);
-    Ok(Arc::new(builder.with_no_client_auth()))
 }
 
 fn is_forwarding(name: &str) -> bool {
@@ -105,8 +84,11 @@ impl ForwardAuth {
         let (scheme, authority) = url.scheme_str().zip(url.authority()).ok_or_else(invalid)?;
         let host = authority.host().trim_matches(['[', ']']).to_owned();
         let authority = authority.as_str().rsplit('@').next().unwrap_or_default();
-        let tls = (scheme == "https").then(|| tls_config(config.insecure_skip_verify)).transpose();
-        let tls = tls.map_err(|error| format!("failed to set up TLS for forward auth: {error}"))?;
+        let tls = (scheme == "https")
+            .then(|| tls::Client::new(host.clone(), !config.insecure_skip_verify));
+        if let Some(Err(error)) = tls.as_ref().map(|tls| tls.config(b"")) {
+            return Err(format!("failed to set up TLS for forward auth: {error}"));
+        }
         let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
         Ok(Self {
             id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
@@ -259,23 +241,28 @@ impl ForwardAuth {
     }
 
     async fn connect(&self) -> Result<SendRequest<Body>, BoxError> {
+        match &self.tls {
+            None => client::handshake(self.dial().await?).await,
+            Some(tls) => client::handshake(Box::pin(tls.connect(|| self.dial(), b"")).await?).await,
+        }
+    }
+
+    async fn dial(&self) -> io::Result<TcpStream> {
         let stream = match &self.config.backends {
             Some(backends) => self.connect_instance(backends).await?,
             None => TcpStream::connect((self.host.as_str(), self.port)).await?,
         };
         stream.set_nodelay(true)?;
-        let Some(tls) = &self.tls else { return client::handshake(stream).await };
-        let name = ServerName::try_from(self.host.clone())?;
-        client::handshake(TlsConnector::from(Arc::clone(tls)).connect(name, stream).await?).await
+        Ok(stream)
     }
 
-    async fn connect_instance(&self, backends: &[SocketAddr]) -> Result<TcpStream, BoxError> {
+    async fn connect_instance(&self, backends: &[SocketAddr]) -> io::Result<TcpStream> {
         let first = self.next_backend.fetch_add(1, Ordering::Relaxed) % backends.len().max(1);
         for address in backends[first..].iter().chain(&backends[..first]) {
             if let Ok(Ok(stream)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
                 return Ok(stream);
             }
         }
-        Err("no instance accepts connections".into())
+        Err(io::Error::other("no instance accepts connections"))
     }
 }

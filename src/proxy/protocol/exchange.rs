@@ -202,6 +202,9 @@ fn find<'a>(
             return Err(Local::Rejected(INVALID_PATH));
         }
     }
+    if let Some(check) = &selected.route.client_check {
+        check.run(peer, request.headers_mut(), context).map_err(Local::Rejected)?;
+    }
     if let Some(local) = selected.route.options.proxy_protocol.and(peer.local) {
         request.extensions_mut().insert(LocalAddress(local));
     }

@@ -11,6 +11,7 @@ use http::header::{
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version};
 
 use super::path;
+use crate::client_auth::Session;
 use crate::front::{Client, UNKNOWN};
 use crate::limits::MAX_HEADERS;
 
@@ -29,13 +30,22 @@ pub(crate) struct Peer {
     pub(crate) had_tls: bool,
     /// The address that the peer connected to.
     pub(crate) local: Option<SocketAddr>,
+    /// Set for TLS over TCP, on an entry point with TLS options.
+    pub(crate) session: Option<Box<Session>>,
     /// The IP address, formatted once.
     text: HeaderValue,
 }
 
 impl Peer {
     pub(crate) fn new(address: SocketAddr, tls: bool) -> Self {
-        Self { address, tls, had_tls: false, local: None, text: address_value(address.ip()) }
+        Self {
+            address,
+            tls,
+            had_tls: false,
+            local: None,
+            session: None,
+            text: address_value(address.ip()),
+        }
     }
 }
 

@@ -16,6 +16,7 @@ use super::batch::Batched;
 use super::exchange::{Connection, Upgrade, handle, receive};
 use super::headers::Peer;
 use crate::activity::{Activity, Phase, Upload};
+use crate::client_auth::Session;
 use crate::connection::Origin;
 use crate::limits::{
     LINGER_TIMEOUT, MAX_BUFFER_BYTES, MAX_HEAD_BYTES, MAX_LINGER_BYTES, MAX_STREAMS,
@@ -30,6 +31,8 @@ const CONNECTION_WINDOW_BYTES: u32 = 2 << 20;
 fn connection(worker: Rc<Worker>, stream: &Stream, origin: Origin) -> Rc<Connection> {
     let mut peer = Peer::new(origin.peer, matches!(stream, Stream::Tls(_)));
     (peer.local, peer.had_tls) = (origin.local, origin.had_tls);
+    peer.session =
+        worker.view().router.entry(origin.listener).and_then(|it| Session::of(stream, it));
     Rc::new(Connection { worker, listener: origin.listener, peer, upgrade: Cell::new(None) })
 }
 

@@ -1,6 +1,7 @@
 //! A table in the form that requests are matched against. All workers share it.
 
 pub(crate) mod certificates;
+mod failures;
 pub(crate) mod forwarded;
 
 use std::collections::{BTreeMap, HashMap};
@@ -10,10 +11,12 @@ use std::sync::Arc;
 use certificates::Certificates;
 use ipnet::IpNet;
 use stead_routes::extensions::{EntryOptions, ExtendedTable, RouteOptions, TableExtensions};
+use stead_routes::middleware::Middleware;
 use stead_routes::rule::{self, Rule};
 use stead_routes::settings::private_ranges;
 use stead_routes::table::{self, Challenge, TcpTls};
 
+use crate::client_auth::{self, ClientCheck, Policies, Policy};
 use crate::front::{Front, is_listed};
 use crate::middleware::Chain;
 use crate::observe::{Observer, Recorder};
@@ -40,6 +43,7 @@ pub(crate) struct Router {
     /// Records the requests that no route matches.
     pub(crate) unmatched: Recorder,
     pub(crate) problems: BTreeMap<String, String>,
+    policies: Policies,
 }
 
 /// An HTTP route.
@@ -54,6 +58,7 @@ pub(crate) struct Route {
     pub(crate) service: Service,
     pub(crate) recorder: Recorder,
     pub(crate) options: RouteOptions,
+    pub(crate) client_check: Option<ClientCheck>,
 }
 
 /// A TCP route.
@@ -68,6 +73,7 @@ pub(crate) struct TcpRoute {
     pub(crate) service: Service,
     pub(crate) recorder: Recorder,
     pub(crate) options: RouteOptions,
+    pub(crate) client_check: Option<ClientCheck>,
 }
 
 /// An entry point with its routes.
@@ -81,6 +87,8 @@ pub(crate) struct Entry {
     plain: Index,
     tls: Index,
     pub(crate) tcp: Vec<Arc<TcpRoute>>,
+    /// Whether an HTTP route has TLS options.
+    pub(crate) has_tls_options: bool,
 }
 
 /// HTTP routes by the hosts that they can match, each list in the table's order.
@@ -115,6 +123,7 @@ impl Router {
             private_ranges: private_ranges(),
             unmatched: observer.route(""),
             problems: BTreeMap::new(),
+            policies: Policies::new(),
         }
     }
 
@@ -133,6 +142,7 @@ impl Router {
         next.entries =
             table.entry_points.into_iter().map(|it| Entry::new(it, &extensions)).collect();
         next.inherit_warnings(self);
+        next.policies = client_auth::compile(&extensions.tls_options, &self.policies);
         next.has_challenges = !table.challenges.is_empty();
         for challenge in table.challenges {
             if let Challenge::Http { token, response } = challenge {
@@ -143,12 +153,18 @@ impl Router {
             let previous = self.route(&route.name);
             let chain = Chain::new(&route, previous.and_then(|route| route.chain.as_ref()));
             next.problems.extend(chain.as_ref().err().map(|it| (route.name.clone(), it.clone())));
+            let options = options(&route.name);
             let compiled = Arc::new(Route {
+                client_check: next.client_check(&route.name, &options, &route.middlewares),
                 rank,
                 chain: chain.ok(),
-                service: registry.service(route.service, previous.map(|route| &route.service)),
+                service: registry.service(
+                    route.service,
+                    previous.map(|route| &route.service),
+                    &options,
+                ),
                 recorder: observer.route(&route.name),
-                options: options(&route.name),
+                options,
                 rule: route.rule,
                 name: route.name,
             });
@@ -156,19 +172,22 @@ impl Router {
             {
                 let index = if route.tls { &mut entry.tls } else { &mut entry.plain };
                 index.add(&compiled);
+                entry.has_tls_options |= compiled.options.tls_options.is_some();
             }
             next.routes.insert(compiled.name.clone(), compiled);
         }
         for route in table.tcp {
             let service = table::Service { backends: route.backends, ..Default::default() };
             let names_hosts = route.rule.hosts().is_some();
+            let options = options(&route.name);
             let compiled = Arc::new(TcpRoute {
+                client_check: next.client_check(&route.name, &options, &[]),
                 tls: route.tls,
                 names_hosts,
                 allow_lists: route.allow_lists,
-                service: registry.service(service, None),
+                service: registry.service(service, None, &options),
                 recorder: observer.route(&route.name),
-                options: options(&route.name),
+                options,
                 rule: route.rule,
                 name: route.name,
             });
@@ -180,6 +199,17 @@ impl Router {
         next.instances = registry.finish();
         next.gates = Gates::next(self.gates.as_deref(), &extensions.sleepers);
         next
+    }
+
+    fn client_check(
+        &mut self,
+        route: &str,
+        options: &RouteOptions,
+        steps: &[Middleware],
+    ) -> Option<ClientCheck> {
+        let check = ClientCheck::new(options, steps, &self.policies)?;
+        self.problems.extend(check.problem().map(|problem| (route.to_owned(), problem)));
+        Some(check)
     }
 
     pub(crate) fn entry(&self, address: SocketAddr) -> Option<&Entry> {
@@ -219,6 +249,7 @@ impl Entry {
             name: entry_point.name,
             address: entry_point.address,
             is_private: entry_point.private,
+            has_tls_options: false,
             plain: Index::default(),
             tls: Index::default(),
             tcp: Vec::new(),
@@ -235,6 +266,21 @@ impl Entry {
             best = better.find(|route| route.rule.matches(request)).map(Arc::as_ref).or(best);
         }
         best
+    }
+
+    /// Returns the TLS options of the HTTP routes that a request for `name` can reach.
+    pub(crate) fn policies(&self, name: &str) -> impl Iterator<Item = &Policy> {
+        let mut routes: Vec<&Arc<Route>> = Vec::new();
+        if self.has_tls_options {
+            routes.extend(
+                self.tls.exact(name).iter().chain(self.tls.wildcard(name)).chain(&self.tls.other),
+            );
+            routes.retain(|route| route.rule.matches_host(name) != Some(false));
+            let total = routes.iter().filter(|route| route.rule.matches_host(name) == Some(true));
+            let last = total.map(|route| route.rank).min().unwrap_or(usize::MAX);
+            routes.retain(|route| route.rank <= last);
+        }
+        routes.into_iter().filter_map(|route| route.client_check.as_ref()?.policy())
     }
 
     /// Returns the TCP route of a TLS connection. A route that names the host beats one that does

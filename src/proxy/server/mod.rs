@@ -28,6 +28,7 @@ use crate::limits::Limits;
 use crate::observe::Observer;
 use crate::routing::Router;
 use crate::upstream::instance::Registry;
+use crate::upstream::probe;
 
 const MAX_WORKERS: usize = 8;
 /// Time for the agent to send the first table.
@@ -134,8 +135,13 @@ impl Server {
             self.watchers.send_modify(|count| *count -= 1);
             return Ok(());
         }
+        if matches!(request, Request::Probe) {
+            let router = Arc::clone(&self.state.lock().await.router);
+            probe::run(&router.instances).await;
+        }
         let mut state = self.state.lock().await;
-        let mut reply = Reply { build: self.build.clone(), ..Reply::default() };
+        let mut reply =
+            Reply { build: self.build.clone(), reads_extensions: true, ..Reply::default() };
         let mut attached = Vec::new();
         match request {
             Request::Apply { table, listeners } => {
@@ -149,7 +155,7 @@ impl Server {
                     listeners.map(|it| (it.address, it.socket.as_raw_fd())).unzip();
             }
             Request::Status => reply.status = self.status(&state),
-            Request::Watch | Request::Stop => {}
+            Request::Probe | Request::Watch | Request::Stop => {}
         }
         reply.status.pid = Some(std::process::id());
         reply.is_draining = *self.stage.borrow() == Stage::Draining;
@@ -161,8 +167,13 @@ impl Server {
         Status {
             connections: self.connections.count() as u64,
             in_flight: state.registry.in_flight(),
-            failed_backends: state.router.instances.iter().filter_map(|it| it.failure()).collect(),
-            problems: state.router.problems_and_warnings(),
+            failed_backends: state.router.failed_instances(),
+            problems: state
+                .router
+                .problems_and_warnings()
+                .into_iter()
+                .chain(state.router.failed_hosts())
+                .collect(),
             statistics: state.observer.statistics(),
             ..Status::default()
         }

@@ -7,9 +7,13 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use sha2::{Digest as _, Sha256};
+use stead_routes::extensions::RouteOptions;
+use stead_routes::external::Host;
+use stead_routes::front::ProxyProtocol;
 use stead_routes::table::{self, Protocol};
 use stead_sys::clock;
 
+use super::{probe, tls};
 use crate::control::FailedBackend;
 
 /// Time for which other instances are preferred after a connection failure.
@@ -28,6 +32,10 @@ pub(crate) struct Instance {
     /// In milliseconds of uptime; 0 unless the last connection attempt failed.
     ejected_until: AtomicU64,
     error: Mutex<&'static str>,
+    pub(crate) external: Option<Host>,
+    pub(super) tls: Option<tls::Client>,
+    pub(super) proxy_protocol: Option<ProxyProtocol>,
+    pub(super) probe: probe::State,
 }
 
 fn now_ms() -> u64 {
@@ -38,7 +46,13 @@ impl Instance {
     fn new(key: &Key) -> Self {
         let digest = Sha256::digest(format!("{} {}", key.alloc, key.address));
         let token = digest.iter().take(8).fold(0, |token, byte| token << 8 | u64::from(*byte));
+        let host = key.external.clone().unwrap_or_default();
+        let name = host.name.unwrap_or_else(|| key.address.ip().to_string());
         Self {
+            external: key.external.clone(),
+            tls: key.uses_tls.then(|| tls::Client::new(name, host.is_verified)),
+            proxy_protocol: key.proxy_protocol,
+            probe: probe::State::default(),
             address: key.address,
             uses_tls: key.uses_tls,
             reconnects: key.reconnects,
@@ -48,6 +62,16 @@ impl Instance {
             ejected_until: AtomicU64::new(0),
             error: Mutex::new(""),
         }
+    }
+
+    /// Returns the value of `Host` that names the instance itself.
+    pub(super) fn authority(&self) -> String {
+        let Some(host) = &self.external else { return self.address.to_string() };
+        let text = match &host.name {
+            Some(name) => format!("{name}:{}", self.address.port()),
+            None => self.address.to_string(),
+        };
+        text.strip_suffix(if self.uses_tls { ":443" } else { ":80" }).unwrap_or(&text).to_owned()
     }
 
     pub(crate) fn eject(&self, error: &'static str) {
@@ -117,6 +141,8 @@ struct Key {
     alloc: String,
     uses_tls: bool,
     reconnects: bool,
+    external: Option<Host>,
+    proxy_protocol: Option<ProxyProtocol>,
 }
 
 /// Keeps an instance's state across tables, and after its removal while requests use it.
@@ -134,6 +160,7 @@ impl Registry {
         &mut self,
         service: table::Service,
         previous: Option<&Service>,
+        options: &RouteOptions,
     ) -> Service {
         let uses_tls = service.protocol == Protocol::Https;
         let keys = service.backends.into_iter().map(|backend| Key {
@@ -141,6 +168,8 @@ impl Registry {
             alloc: backend.alloc,
             uses_tls,
             reconnects: service.reconnects,
+            external: options.external.clone(),
+            proxy_protocol: options.proxy_protocol,
         });
         Service {
             members: keys.map(|key| self.position(key)).collect(),

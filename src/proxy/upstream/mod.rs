@@ -3,8 +3,12 @@
 //! A request that no instance has received is always retried. One that may have been received is
 //! repeated only if its method is idempotent and it has no body.
 
+mod dial;
 pub(crate) mod instance;
+pub(crate) mod openssl;
 pub(crate) mod pool;
+pub(crate) mod probe;
+pub(crate) mod tls;
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -132,7 +136,7 @@ pub(crate) async fn forward(
         lease.preamble = proxy_protocol::preamble(options.proxy_protocol, context, local);
         attempts.avoids_pool |= !lease.preamble.is_empty();
         if service.rewrite_host
-            && let Ok(address) = HeaderValue::try_from(pool.instance.address.to_string())
+            && let Ok(address) = HeaderValue::try_from(pool.instance.authority())
         {
             request.headers_mut().insert(HOST, address);
         }

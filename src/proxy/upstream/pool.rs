@@ -1,7 +1,6 @@
 //! One worker's connections to one instance.
 
 use std::cell::{Cell, RefCell};
-use std::io;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -9,16 +8,9 @@ use std::time::{Duration, Instant};
 
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::TokioIo;
-use rustls::ClientConfig;
-use socket2::{SockRef, TcpKeepalive};
 use stead_sys::clock;
-use stead_sys::insecure_tls::NoCertVerifier;
-use stead_sys::open_files::lacks_descriptors;
-use tokio::io::AsyncWriteExt as _;
-use tokio::net::TcpStream;
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
-use tokio_rustls::TlsConnector;
 
 use super::instance::Instance;
 use crate::body::Body;
@@ -34,7 +26,6 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_SAFE_IDLE_TIME: Duration = Duration::from_secs(1);
 /// Time for which the connections to an instance with `reconnects` get new requests.
 const REUSE_PERIOD: Duration = Duration::from_secs(1);
-const KEEPALIVE_TIME: Duration = Duration::from_mins(1);
 const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 /// Large enough that slow clients cannot stall the other streams of a shared connection.
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
@@ -224,47 +215,7 @@ impl Pool {
         preamble: &[u8],
         limit: Duration,
     ) -> Result<Stream, Cause> {
-        let error = match timeout(limit, self.dial(alpn, preamble)).await {
-            Ok(Ok(stream)) => {
-                self.instance.restore();
-                return Ok(stream);
-            }
-            Ok(Err(error)) => error,
-            Err(elapsed) => elapsed.into(),
-        };
-        let cause = match error.kind() {
-            _ if lacks_descriptors(&error) => return Err("the proxy has too many open files"),
-            io::ErrorKind::ConnectionRefused => "connection refused",
-            io::ErrorKind::TimedOut => TIMED_OUT,
-            io::ErrorKind::HostUnreachable | io::ErrorKind::NetworkUnreachable => {
-                "no route to host"
-            }
-            io::ErrorKind::InvalidData => "TLS handshake failed",
-            _ => "connection failed",
-        };
-        self.instance.eject(cause);
-        Err(cause)
-    }
-
-    async fn dial(&self, alpn: &[u8], preamble: &[u8]) -> io::Result<Stream> {
-        let mut socket = TcpStream::connect(self.instance.address).await?;
-        socket.set_nodelay(true)?;
-        SockRef::from(&socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_TIME))?;
-        socket.write_all(preamble).await?;
-        if !self.instance.uses_tls {
-            return Ok(Stream::Plain(socket));
-        }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let mut config = ClientConfig::builder_with_provider(Arc::clone(&provider))
-            .with_safe_default_protocol_versions()
-            .map_err(io::Error::other)?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(NoCertVerifier(provider)))
-            .with_no_client_auth();
-        config.alpn_protocols = vec![alpn.to_vec()];
-        config.resumption = rustls::client::Resumption::disabled();
-        let connector = TlsConnector::from(Arc::new(config));
-        let tls = Box::pin(connector.connect(self.instance.address.ip().into(), socket)).await?;
-        Ok(Stream::Tls(Box::new(tls.into())))
+        let dialled = timeout(limit, self.instance.dial(alpn, preamble)).await;
+        self.instance.record(dialled.unwrap_or_else(|elapsed| Err(elapsed.into())))
     }
 }

@@ -3,6 +3,7 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+pub mod client_cert;
 mod headers;
 pub mod login;
 pub mod parse;

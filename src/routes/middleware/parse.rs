@@ -20,8 +20,8 @@ const MAX_BCRYPT_COST: u32 = 14;
 const MAX_PATTERNS: usize = 16;
 
 const KINDS: &str = "addprefix, basicauth, chain, compress, forwardauth, headers, ipallowlist, \
-    ratelimit, redirectregex, redirectscheme, replacepath, replacepathregex, stripprefix or \
-    stripprefixregex";
+    passtlsclientcert, ratelimit, redirectregex, redirectscheme, replacepath, replacepathregex, \
+    stripprefix or stripprefixregex";
 
 /// A named middleware.
 #[derive(Debug, Clone, PartialEq)]
@@ -90,6 +90,7 @@ fn of_kind(kind: &str, o: &mut Options) -> Result<Definition> {
         },
         "basicauth" => Middleware::BasicAuth(basic_auth(o)?),
         "forwardauth" => Middleware::ForwardAuth(Box::new(forward_auth(o)?)),
+        "passtlsclientcert" => super::client_cert::parse(o)?,
         "compress" => Middleware::Compress(compress(o)?),
         _ => return Err(OptionError::new("", format!("unsupported type; expected {KINDS}"))),
     };

@@ -2,8 +2,8 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
-use super::steps;
 use super::variant::{Variant, is_dialable};
+use super::{client_auth, external_service, steps};
 use crate::extensions::{ExtendedSettings, RouteOptions};
 use crate::middleware::Middleware;
 use crate::rule::Rule;
@@ -21,6 +21,7 @@ pub(super) struct Candidate<'a> {
     pub priority: Priority,
     /// Whether the route yields to the live routes of its service.
     pub is_standby: bool,
+    pub needs_certificate: bool,
     pub entry: Entry,
     /// Empty with an error, as is `service`.
     pub steps: Vec<Middleware>,
@@ -53,6 +54,7 @@ impl<'a> Candidate<'a> {
             rule: router.rule.clone(),
             priority: router.priority,
             is_standby: false,
+            needs_certificate: false,
             entry,
             steps: Vec::new(),
             service: Service::default(),
@@ -80,8 +82,12 @@ impl<'a> Candidate<'a> {
             self.rule = None;
             return Err("a host name needs TLS; hint: add `tls=true`, or use HostSNI(`*`)".into());
         }
+        client_auth::resolve(settings, self)?;
         self.steps = steps::of_router(settings, all, self.variant, self.router)?;
         self.service = service(all, self.variant, &self.router.target, &mut self.options)?;
+        if self.options.external.is_some() && self.router.kind == Kind::Udp {
+            return Err("a UDP route cannot lead to a URL; hint: set a service's `address`".into());
+        }
         Ok(())
     }
 
@@ -181,14 +187,26 @@ fn service(
     let providers = match target {
         Target::Nothing => return Ok(Service::default()),
         Target::Own(upstream) => vec![(variant, upstream)],
+        Target::Agent(name) => {
+            return Err(format!(
+                "unknown service \"{}@file\"; hint: define `service {name:?} {{ url = … }}` in the \
+                 agent's `ingress` block",
+                name.escape_debug()
+            ));
+        }
         Target::Named(key) => providers(all, variant, key)?,
     };
     let Some(&(first, upstream)) = providers.first() else { return Ok(Service::default()) };
     options.proxy_protocol = upstream.proxy_protocol;
+    let host = |of: &Upstream| of.server.as_ref().map(|server| server.host.clone());
+    options.external = host(upstream);
     let alike = providers.iter().filter(|(_, other)| {
-        other.protocol == upstream.protocol && other.proxy_protocol == upstream.proxy_protocol
+        other.protocol == upstream.protocol
+            && host(other) == options.external
+            && other.proxy_protocol == upstream.proxy_protocol
     });
-    let backends: Vec<_> = alike.flat_map(|(variant, its)| variant.backends(its.port)).collect();
+    let backends: Vec<_> =
+        alike.flat_map(|(variant, its)| external_service::backends(variant, its)).collect();
     if let Some(instance) = first.instances.iter().find(|it| it.healthy && backends.is_empty()) {
         let address = instance.address.ip();
         return Err(if is_dialable(address) {

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Claim;
 use super::candidate::Candidate;
 use super::variant::Variant;
+use crate::external;
 use crate::rule::{Rule, covers, join};
 use crate::settings::Settings;
 
@@ -40,6 +41,10 @@ impl Claims {
         }
         let mut requests: Vec<_> = candidates.iter().map(|it| (it, wanted(it))).collect();
         requests.sort_by_key(|(it, _)| it.variant.oldest);
+        let configured = requests.iter().filter(|it| it.0.namespace() == external::NAMESPACE);
+        for host in configured.flat_map(|it| &it.1) {
+            claims.insert(host, external::NAMESPACE, "");
+        }
         let mut users: BTreeMap<(&str, &str), Vec<&str>> = BTreeMap::new();
         for (candidate, hosts) in &requests {
             for host in hosts {
@@ -120,6 +125,12 @@ impl Claims {
         if self.owner(host).is_some_and(|claim| claim.namespace.is_empty()) {
             return format!("the name {host:?} belongs to the web UI; hint: choose another name");
         }
+        if self.owner(host).is_some_and(|claim| claim.namespace == external::NAMESPACE) {
+            return format!(
+                "the name {host:?} belongs to a `service` in the agent's `ingress` block; hint: \
+                 choose another name"
+            );
+        }
         format!(
             "the name {host:?} belongs to another namespace; hint: choose another name, or purge \
              the job that has it"
@@ -149,7 +160,7 @@ impl Claims {
 
     /// Returns the claims of jobs, oldest first.
     pub(super) fn into_list(mut self) -> Vec<Claim> {
-        self.list.retain(|claim| !claim.namespace.is_empty());
+        self.list.retain(|claim| !["", external::NAMESPACE].contains(&claim.namespace.as_str()));
         self.list
     }
 }

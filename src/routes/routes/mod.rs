@@ -15,6 +15,8 @@
 mod auth_server;
 mod candidate;
 mod claims;
+mod client_auth;
+mod external_service;
 mod gateway;
 mod output;
 mod select;
@@ -50,7 +52,12 @@ pub fn extended_routes(
     if !settings.enabled {
         return Routes { claims: claims.to_vec(), ..Routes::default() }.into();
     }
+    let configured = crate::external::sources(&settings.extensions);
     let mut variants = variant::group(settings, sources);
+    variants.extend(variant::group(settings, &configured));
+    for variant in &mut variants {
+        external_service::complete(settings, variant);
+    }
     variants.sort_by_key(|variant| variant.source.is_stopped);
     let running = &variants[..variants.partition_point(|variant| !variant.source.is_stopped)];
     let mut candidates = Vec::new();

@@ -15,6 +15,7 @@ use crate::rule::{Rule, covers};
 use crate::settings::{UiHost, WEB, WEBSECURE};
 use crate::table::{HttpRoute, Service, TcpRoute, TcpTls};
 use crate::tags::{Kind, Tls};
+use crate::{external, tls_options};
 
 /// Collects routes in the order of their priority.
 pub(super) struct Output<'a> {
@@ -55,6 +56,10 @@ impl<'a> Output<'a> {
             }
         }
         middlewares.push(Middleware::WebUi);
+        if self.settings.extensions.tls_options.contains_key(tls_options::DEFAULT) {
+            let options = self.extensions.routes.entry(UI_ROUTE.to_owned()).or_default();
+            options.tls_options = Some(tls_options::DEFAULT.to_owned());
+        }
         let rule = Rule::Host(ui.host.clone());
         self.routes.info.push(RouteInfo {
             name: UI_ROUTE.to_owned(),
@@ -126,7 +131,11 @@ impl<'a> Output<'a> {
         if !entry.redirect.is_empty() {
             let redirect = self.redirect(names.next().unwrap_or_default(), &entry.redirect, rule);
             let guard = &route.router.guard;
-            if route.router.kind == Kind::Own || guard.private || guard.login.is_some() {
+            if route.router.kind == Kind::Own
+                || guard.private
+                || guard.login.is_some()
+                || guard.client_cert.is_some()
+            {
                 self.routes.http.push(redirect);
             } else {
                 self.fallbacks.push(redirect);
@@ -181,6 +190,7 @@ impl<'a> Output<'a> {
     }
 
     fn want(&mut self, name: &str, namespace: &str, job: &str) -> &mut WantedName {
+        let namespace = if namespace == external::NAMESPACE { "" } else { namespace };
         self.certificates.entry(name.to_owned()).or_insert_with(|| WantedName {
             name: name.to_owned(),
             namespace: namespace.to_owned(),
@@ -264,6 +274,7 @@ impl<'a> Output<'a> {
 
     pub(super) fn finish(self) -> ExtendedRoutes {
         let (mut routes, mut extensions) = (self.routes, self.extensions);
+        extensions.tls_options.clone_from(&self.settings.extensions.tls_options);
         extensions.entry_points.clone_from(&self.settings.extensions.entry_points);
         routes.http.extend(self.fallbacks);
         routes.info.sort_by(|a, b| a.name.cmp(&b.name));

@@ -36,7 +36,8 @@ pub(super) fn select<'a>(
     demote_standby(&mut routes);
     // Among equals, a refusal or a restriction must not be bypassed.
     routes.sort_by_key(|it| {
-        (Reverse(it.priority), it.is_standby, it.error.is_none(), Reverse(it.steps.len()))
+        let restrictions = (it.needs_certificate, it.steps.len());
+        (Reverse(it.priority), it.is_standby, it.error.is_none(), Reverse(restrictions))
     });
     for route in &mut routes {
         let backends = &mut route.service.backends;
@@ -61,6 +62,7 @@ fn of_job<'a>(
             let rival = format!("service {:?}", best.variant.source.name);
             problems.push(conflict(&other, &rival));
         } else if other.service.protocol == best.service.protocol
+            && other.options.external == best.options.external
             && other.options.proxy_protocol == best.options.proxy_protocol
             && path_changes(&other.steps).eq(path_changes(&best.steps))
         {

@@ -62,6 +62,26 @@ impl Rule {
         }
     }
 
+    /// Whether all requests for `host` match, or none. `None` if that depends on the request.
+    pub fn matches_host(&self, host: &str) -> Option<bool> {
+        let combine = |rules: &[Self], decisive: bool| {
+            let results: Vec<_> = rules.iter().map(|rule| rule.matches_host(host)).collect();
+            if results.contains(&Some(decisive)) {
+                return Some(decisive);
+            }
+            (!results.contains(&None)).then_some(!decisive)
+        };
+        match self {
+            Self::Any => Some(true),
+            Self::Host(name) => Some(covers(name, host)),
+            Self::HostRegexp(pattern) => Some(pattern.is_match(host)),
+            Self::Not(rule) => rule.matches_host(host).map(|matches| !matches),
+            Self::And(rules) => combine(rules, false),
+            Self::Or(rules) => combine(rules, true),
+            _ => None,
+        }
+    }
+
     /// Whether a TCP connection matches. `server_name` is in lower case, and empty without SNI.
     pub fn matches_connection(&self, server_name: &str, client: IpAddr) -> bool {
         let headers = &HeaderMap::new();

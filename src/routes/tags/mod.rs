@@ -8,6 +8,7 @@ mod traefik;
 
 use std::collections::BTreeMap;
 
+use crate::external::Server;
 use crate::front::ProxyProtocol;
 use crate::middleware::parse::Definition;
 use crate::rule::Rule;
@@ -41,6 +42,8 @@ pub(crate) struct Router {
     pub rule: Option<Rule>,
     pub priority: Priority,
     pub tls: Tls,
+    /// The name in `tls.options`, in lower case, unless it is the default.
+    pub tls_options: Option<String>,
     /// The names in `tls.domains`.
     pub domains: Vec<String>,
     /// Empty for the default.
@@ -101,6 +104,8 @@ pub(crate) struct Guard {
     pub private: bool,
     /// The policies, and the roles with the prefix `role:`.
     pub login: Option<Vec<String>>,
+    /// The name of the TLS options that have the CAs of the clients, in lower case.
+    pub client_cert: Option<String>,
 }
 
 /// The destination of a route.
@@ -113,6 +118,8 @@ pub(crate) enum Target {
     Own(Upstream),
     /// A key of [`Tags::services`] in the namespace.
     Named(String),
+    /// A `service` block of the agent, until it is found.
+    Agent(String),
 }
 
 /// The way to reach a service's instances.
@@ -126,6 +133,8 @@ pub(crate) struct Upstream {
     pub sticky_cookie: Option<String>,
     /// Whether tags name the service, so that other jobs can add instances to it.
     pub is_declared: bool,
+    /// Replaces the registered address.
+    pub server: Option<Server>,
 }
 
 impl Router {
@@ -141,7 +150,11 @@ impl Router {
     }
 
     fn is_restricted(&self) -> bool {
-        !self.middlewares.is_empty() || self.guard.private || self.guard.login.is_some()
+        !self.middlewares.is_empty()
+            || self.guard.private
+            || self.guard.login.is_some()
+            || self.guard.client_cert.is_some()
+            || self.tls_options.is_some()
     }
 }
 

@@ -1,4 +1,5 @@
-//! Our own tags: `ingress=HOST[,HOST…][/PATH] [OPTION…]`, `ingress.private` and `ingress.login`.
+//! Our own tags: `ingress=HOST[,HOST…][/PATH] [OPTION…]`, `ingress.private`, `ingress.login` and
+//! `ingress.client_cert`.
 //!
 //! Pure: no I/O, clock or randomness.
 
@@ -97,6 +98,7 @@ fn option(word: &str, path: &str, to: &mut Router, upstream: &mut Upstream) -> R
     match (key.to_ascii_lowercase().as_str(), value) {
         ("private", _) => to.guard.private |= switch(key, value)?,
         ("login", _) => to.guard.login = login(value)?,
+        ("client_cert", _) => to.guard.client_cert = Some(client_cert(value)?),
         ("strip", _) => {
             to.strip = (switch(key, value)? && !path.is_empty()).then(|| path.to_owned());
         }
@@ -115,7 +117,7 @@ fn option(word: &str, path: &str, to: &mut Router, upstream: &mut Upstream) -> R
         _ => {
             return Err(format!(
                 "unknown option {word:?}: expected private, login, strip, sticky, middlewares=…, \
-                 proxy_protocol, entrypoints=… or scheme=…"
+                 client_cert=…, proxy_protocol, entrypoints=… or scheme=…"
             ));
         }
     }
@@ -134,6 +136,11 @@ fn list(key: &str, text: &str) -> Result<Vec<String>, String> {
     Ok(items)
 }
 
+fn client_cert(value: Option<&str>) -> Result<String, String> {
+    let name = value.filter(|name| !name.is_empty()).map(str::to_ascii_lowercase);
+    name.ok_or_else(|| "`client_cert` needs the name of a `tls_options` block".to_owned())
+}
+
 fn login(value: Option<&str>) -> Result<Option<Vec<String>>, String> {
     match value {
         None | Some("true") => Ok(Some(Vec::new())),
@@ -142,7 +149,7 @@ fn login(value: Option<&str>) -> Result<Option<Vec<String>>, String> {
     }
 }
 
-/// Applies `ingress.private` and `ingress.login` to all routes of the service.
+/// Applies the tags that start with `ingress.` to all routes of the service.
 pub(super) fn guard_all(all: &[String], tags: &mut Tags) {
     let (mut guard, mut error) = (Guard::default(), None);
     for tag in all {
@@ -151,12 +158,13 @@ pub(super) fn guard_all(all: &[String], tags: &mut Tags) {
         let result = match key.trim().to_ascii_lowercase().as_str() {
             "ingress.private" => switch(key, value).map(|is_on| guard.private |= is_on),
             "ingress.login" => login(value).map(|names| guard.login = names),
+            "ingress.client_cert" => client_cert(value).map(|name| guard.client_cert = Some(name)),
             "ingress" if matches!(value, Some("private" | "login")) => {
                 Err(format!("invalid tag {tag:?}; hint: write a dot in place of `=`"))
             }
-            other if other.starts_with("ingress.") => {
-                Err(format!("unknown tag {key:?}: expected ingress.private or ingress.login"))
-            }
+            other if other.starts_with("ingress.") => Err(format!(
+                "unknown tag {key:?}: expected ingress.private, ingress.login or ingress.client_cert"
+            )),
             bare @ ("private" | "login") if value.is_none() => {
                 let hint = format!("write \"ingress.{bare}\" to restrict them");
                 tags.warnings
@@ -169,6 +177,9 @@ pub(super) fn guard_all(all: &[String], tags: &mut Tags) {
     }
     for router in &mut tags.routers {
         router.guard.private |= guard.private;
+        if router.guard.client_cert.is_none() {
+            router.guard.client_cert.clone_from(&guard.client_cert);
+        }
         if router.guard.login.as_ref().is_none_or(Vec::is_empty) && guard.login.is_some() {
             router.guard.login.clone_from(&guard.login);
         }

@@ -8,12 +8,15 @@ use super::{
     Kind, MAX_DEFINITIONS, Router, Tags, Target, Tls, Upstream, default_cookie, priority_of,
     protocol,
 };
+use crate::external::Server;
 use crate::front::ProxyProtocol;
 use crate::host;
 use crate::middleware::parse;
 use crate::options::{OptionError, Options, Result, flag};
 use crate::rule::{self, Rule};
 use crate::settings::{Traefik, normalize};
+use crate::table::Protocol;
+use crate::tls_options::DEFAULT;
 
 type Section = BTreeMap<(Kind, String), Options>;
 
@@ -162,7 +165,8 @@ fn read_router(router: &mut Router, o: &mut Options, own_services: &[String]) ->
     };
     router.target = match name.split_once('@') {
         Some(("noop", "internal")) => Target::Nothing,
-        Some((_, "internal" | "file")) => {
+        Some((name, "file")) => Target::Agent(name.to_ascii_lowercase()),
+        Some((_, "internal")) => {
             return Err(OptionError::new("service", format!("{name:?} exists only in Traefik")));
         }
         Some((name, _)) => Target::Named(router.kind.key(name)),
@@ -197,13 +201,10 @@ fn read_tls(router: &mut Router, o: &mut Options) -> Result<()> {
         router.domains.clear();
         return Err(OptionError::new("tls.domains", format!("more than {MAX_DEFINITIONS} names")));
     }
-    match o.text("tls.options").as_deref() {
-        None | Some("default" | "default@file") => Ok(()),
-        Some(_) => Err(OptionError::new(
-            "tls.options",
-            "not supported, and it may require client certificates; hint: remove it",
-        )),
-    }
+    let name = o.text("tls.options").unwrap_or_default().to_ascii_lowercase();
+    let name = name.strip_suffix("@file").unwrap_or(&name);
+    router.tls_options = (!["", DEFAULT].contains(&name)).then(|| name.to_owned());
+    Ok(())
 }
 
 fn read_rule(router: &mut Router) {
@@ -244,7 +245,10 @@ fn upstream(name: &str, o: &mut Options, warnings: &mut Vec<String>) -> Result<U
     o.skip(&["loadbalancer.terminationdelay", "loadbalancer.passivehealthcheck"]);
     let scheme = "loadbalancer.server.scheme";
     let protocol = o.text(scheme).map(|text| protocol(&text)).transpose();
-    let upstream = Upstream {
+    let url = "loadbalancer.server.url";
+    let server = o.text(url).map(|text| Server::parse(&text)).transpose();
+    let mut upstream = Upstream {
+        server: server.map_err(|why| OptionError::new(url, why))?,
         port: o.number("loadbalancer.server.port")?,
         protocol: protocol.map_err(|why| OptionError::new(scheme, why))?.unwrap_or_default(),
         rewrite_host: o.optional_flag("loadbalancer.passhostheader")? == Some(false),
@@ -252,6 +256,12 @@ fn upstream(name: &str, o: &mut Options, warnings: &mut Vec<String>) -> Result<U
         sticky_cookie: sticky_cookie(name, o)?,
         is_declared: true,
     };
+    if let Some(server) = &upstream.server {
+        if upstream.port.is_some() || upstream.protocol != Protocol::Http {
+            return Err(OptionError::new(url, "it excludes `server.port` and `server.scheme`"));
+        }
+        upstream.protocol = server.protocol;
+    }
     o.finish().map(|()| upstream)
 }
 

@@ -52,7 +52,8 @@ impl Query {
         let middlewares = settings.middlewares.values().flatten();
         Self {
             traefik: settings.traefik.is_some(),
-            always: settings.ui.is_some(),
+            always: settings.ui.is_some()
+                || settings.extensions.services.values().any(|it| !it.tags.is_empty()),
             ports: settings.ports().collect(),
             auth_addresses: middlewares.filter_map(auth_address).collect(),
             known: None,

@@ -67,7 +67,8 @@ pub(crate) fn restricted<'a>(
         if backends.is_empty() {
             return;
         }
-        let clients = clients.unwrap_or(Clients::All);
+        let certified = extensions.requires_certificate(name).then_some(Clients::Selected);
+        let clients = certified.or(clients).unwrap_or(Clients::All);
         let name = name.split_once('+').map_or(name, |(main, _)| main);
         let route = found.entry(name).or_insert(Restricted { clients, backends });
         route.clients = route.clients.max(clients);

@@ -1,6 +1,7 @@
 //! Serves `GET /v1/ingress/status`: builds the routes, queries the nodes, and filters the result by
 //! the caller's permissions.
 
+mod external;
 mod route;
 
 use stead_feature::{api_error, now};
@@ -35,8 +36,8 @@ pub(crate) async fn read(
     let may_read_nodes = request.allows(Permission::Node(Level::Read));
     let (job, name) = (request.param("job"), request.param("name"));
     let is_selected = |namespace: &str, own: &str| {
-        // The web UI's route has no namespace.
-        let is_visible = if namespace.is_empty() {
+        // The routes of the agent's configuration belong to no real namespace.
+        let is_visible = if ["", stead_routes::external::NAMESPACE].contains(&namespace) {
             may_read_nodes
         } else {
             request.includes_namespace(namespace)

@@ -10,7 +10,7 @@ use stead_acme::stored::Stored;
 use stead_model::NodeId;
 use stead_routes::extensions::{ExtendedRoutes, ExtendedSettings};
 use stead_routes::middleware::Middleware;
-use stead_routes::routes::{Instance, Problem, RouteInfo, Routes, UI_ROUTE};
+use stead_routes::routes::{Instance, Problem, RouteInfo, UI_ROUTE};
 use stead_routes::table::{Backend, TcpTls};
 use stead_routes::udp::HTTP3_SUFFIX;
 use stead_view::{IngressBackend, IngressCertificate, IngressRoute};
@@ -49,7 +49,7 @@ pub(super) fn concerns(problem: &Problem, info: &RouteInfo) -> bool {
             || problem.route.is_empty() && problem.service == info.service)
 }
 
-pub(super) fn restrictions(routes: &Routes, info: &RouteInfo) -> Vec<String> {
+pub(super) fn restrictions(routes: &ExtendedRoutes, info: &RouteInfo) -> Vec<String> {
     let http = routes.http.iter().find(|route| route.name == info.name);
     let middlewares = http.into_iter().flat_map(|route| &route.middlewares);
     let all = middlewares.filter_map(|middleware| match middleware {
@@ -63,6 +63,8 @@ pub(super) fn restrictions(routes: &Routes, info: &RouteInfo) -> Vec<String> {
         }
         _ => None,
     });
+    let certificate = routes.extensions.requires_certificate(&info.name);
+    let all = all.chain(certificate.then_some("with a client certificate"));
     all.collect::<BTreeSet<_>>().into_iter().map(str::to_owned).collect()
 }
 
@@ -148,6 +150,11 @@ impl Facts<'_> {
 
     /// Lists the instances in `served`, and the other instances of the route's service.
     fn backends(&self, info: &RouteInfo, served: &[Backend]) -> Vec<IngressBackend> {
+        let host =
+            self.routes.extensions.routes.get(&info.name).and_then(|it| it.external.as_ref());
+        if let Some(host) = host.filter(|_| !served.is_empty()) {
+            return vec![super::external::backend(&info.name, host, served, self.proxies())];
+        }
         let own = self.catalog.sources.iter().filter(|source| {
             (&source.namespace, &source.job, &source.name)
                 == (&info.namespace, &info.job, &info.service)
@@ -196,6 +203,8 @@ impl Facts<'_> {
                     let on_lan = lan::hint(at, dialled.address).filter(|_| node.node.id == at.node);
                     let hint = if let Some(hint) = &on_lan {
                         hint.as_str()
+                    } else if stead_proxy::is_handshake_failure(error) {
+                        "check that the port speaks TLS, or remove the scheme `https`"
                     } else if is_gateway {
                         "run `stead connect status`"
                     } else if node.node.id == at.node {
@@ -270,6 +279,16 @@ impl Facts<'_> {
         let mut problems = self.proxies().filter_map(|(_, it)| it.proxy.problems.get(&route.name));
         if let Some(problem) = problems.next() {
             return failed(problem.clone(), String::new());
+        }
+        let is_open = |it: &Report| {
+            it.is_current && it.error.is_none() && !it.with_client_certs.contains(&route.name)
+        };
+        if self.routes.extensions.requires_certificate(&route.name)
+            && let Some((node, _)) = self.proxies().find(|(_, report)| is_open(report))
+        {
+            let text =
+                format!("node {} does not check the route's client certificates", node.node.name);
+            return failed(text, "give all agents the same release and `tls_options`".to_owned());
         }
         let serves = |report: &Report| {
             let mut bound = report.listeners.iter().filter(|it| it.blocker.is_none());

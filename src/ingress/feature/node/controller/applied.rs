@@ -8,6 +8,7 @@ use stead_model::handover::MAX_DRAIN_TIMEOUT;
 use stead_routes::extensions::ExtendedTable;
 
 use super::Listener;
+use super::external::Selection;
 
 /// The state of a node's proxy.
 #[derive(Debug, Clone, Default)]
@@ -23,6 +24,9 @@ pub(crate) struct Applied {
     pub listeners: Vec<Listener>,
     /// The reason why the last table could not be applied.
     pub error: Option<String>,
+    pub external: Selection,
+    /// The routes that require a client certificate.
+    pub with_client_certs: Vec<String>,
 }
 
 /// The removal of an allocation from the table.

@@ -5,7 +5,9 @@
 //! the table comes from the stored catalog.
 
 mod applied;
+pub(crate) mod external;
 mod gateways;
+mod names;
 mod ports;
 pub(crate) mod reach;
 mod saved;
@@ -13,9 +15,11 @@ mod sleepers;
 mod source;
 mod table;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use stead_client::ClientEndpoint;
 use stead_model::{Index, NodeId};
 use stead_routes::extensions::{ExtendedSettings, ExtendedTable};
@@ -23,6 +27,7 @@ use stead_sys::clock;
 use tokio::sync::watch;
 
 pub(crate) use self::applied::Applied;
+pub(crate) use self::names::Names;
 pub(crate) use self::ports::Listener;
 use self::ports::Ports;
 use self::saved::Saved;
@@ -47,6 +52,7 @@ pub(crate) async fn run(ingress: &Ingress, node: &ClientEndpoint) {
         () = follow_settings(ingress, node, &saved) => {}
         () = saved.write_changes() => {}
         () = ingress.proxy.supervise() => {}
+        () = ingress.names.run() => {}
         () = super::wake::serve(ingress) => {}
     }
 }
@@ -68,6 +74,7 @@ async fn follow_settings(ingress: &Ingress, node: &ClientEndpoint, saved: &Saved
         if !settings.enabled {
             (controller.catalog, controller.offline, controller.table) = (None, None, None);
             saved.put(&Catalog::default());
+            ingress.names.follow(BTreeSet::new()).await;
             ingress.proxy.stop().await;
             ingress.protect_all(&Catalog::default(), &ExtendedTable::default()).await;
             ingress.applied.send_replace(Applied::off());
@@ -84,6 +91,9 @@ async fn follow_settings(ingress: &Ingress, node: &ClientEndpoint, saved: &Saved
             let first = controller.first_catalog(node, &settings, &mut changes);
             let Some(catalog) = Box::pin(first).await else { continue };
             Box::pin(controller.on_event(Event::Catalog(catalog), &settings, &mut query)).await;
+        } else {
+            // New settings, such as a revocation list, must take effect without a leader too.
+            controller.wake = Some(tokio::time::Instant::now() + LEADER_TIMEOUT);
         }
         loop {
             let event = tokio::select! {
@@ -142,7 +152,8 @@ impl Controller<'_> {
             delay = OFFLINE_INTERVAL;
             let allocs = node.current_allocs();
             let is_due = self.wake.take_if(|at| *at <= tokio::time::Instant::now()).is_some();
-            if is_due || served.as_ref() != Some(&allocs) {
+            let is_resolved = self.ingress.names.changed.notified().now_or_never().is_some();
+            if is_due || is_resolved || served.as_ref() != Some(&allocs) {
                 let catalog = stored.with_local(&node.node(), &allocs, &query);
                 self.ports.check_programs().await;
                 self.apply(&catalog, settings).await;
@@ -170,6 +181,7 @@ impl Controller<'_> {
             catalog = source::next(self.ingress, node, query) => Event::Catalog(Box::new(catalog)),
             () = refresh => Event::Refresh,
             () = timer => Event::Timer,
+            () = self.ingress.names.changed.notified() => Event::Timer,
         }
     }
 
@@ -195,11 +207,18 @@ impl Controller<'_> {
     }
 
     async fn apply(&mut self, catalog: &Catalog, settings: &ExtendedSettings) {
-        let (mut table, expiry) = if catalog.is_empty() {
-            (ExtendedTable::default(), None)
-        } else {
-            table::build(self.ingress, catalog, settings, &self.node)
+        let (ingress, node) = (self.ingress, &self.node);
+        let build = || {
+            if catalog.is_empty() {
+                (ExtendedTable::default(), None)
+            } else {
+                table::build(ingress, catalog, settings, node)
+            }
         };
+        let (mut table, mut expiry) = build();
+        if ingress.names.follow(external::names(&table)).await {
+            (table, expiry) = build();
+        }
         self.ingress.protect_all(catalog, &table).await;
         let on_lan = super::lan::backends(&table, catalog, &self.node);
         self.ingress.applied.send_modify(|applied| applied.on_lan = on_lan);
@@ -246,6 +265,9 @@ impl Controller<'_> {
         self.ingress.applied.send_modify(|applied| {
             if error.is_none() {
                 applied.record(table, index, clock::monotonic());
+                let names = table.extensions.routes.keys();
+                applied.with_client_certs =
+                    names.filter(|it| table.extensions.requires_certificate(it)).cloned().collect();
             }
             (applied.listeners, applied.error) = (listeners, error);
         });

@@ -9,6 +9,7 @@ use stead_routes::extensions::{ExtendedSettings, ExtendedTable};
 use stead_routes::middleware::Middleware;
 use stead_routes::table::{Backend, Table};
 
+use super::external::{self, Selector};
 use super::reach::Viewpoint;
 use super::sleepers::sleepers;
 use crate::feature::Ingress;
@@ -36,7 +37,12 @@ pub(super) fn build(
     ingress.complete_logins(&mut table, catalog);
     let (entry_points, addresses) = (&settings.entry_points, &host_addresses());
     let from = Viewpoint { node, entry_points, addresses };
+    let own = ingress.node.as_ref().map(stead_client::ClientEndpoint::node).unwrap_or_default();
+    let selection =
+        Selector { catalog, from: &from, node: &own, names: &ingress.names }.select(&table);
     localize(&mut table, catalog, &from);
+    external::install(&mut table, &selection);
+    ingress.applied.send_modify(|applied| applied.external = selection);
     table.extensions.sleepers = sleepers(&table, &routes.info, catalog, &from);
     if !table.extensions.sleepers.instances.is_empty() {
         ingress.has_sleepers.cancel();
