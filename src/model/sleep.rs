@@ -13,6 +13,12 @@ use crate::{Allocation, Job, JobType, Nanos, TaskState, duration};
 pub const AFTER_META: &str = "stead_sleep_after";
 /// Job key: the paths whose requests do not count as use, separated by commas. See [`is_ignored`].
 pub const IGNORE_PATHS_META: &str = "stead_sleep_ignore_paths";
+/// Group or task key: with `false` the group stays awake, and with `true` it sleeps although
+/// clients can reach it without the ingress.
+pub const GROUP_META: &str = "stead_sleep";
+/// The job's keys, each with its name in a Compose file.
+pub const KEYS: [(&str, &str); 2] =
+    [(AFTER_META, "x-stead-sleep-after"), (IGNORE_PATHS_META, "x-stead-sleep-ignore-paths")];
 
 /// Value of [`TaskState::paused`] from the stop signal until the next request.
 pub const SLEEPING: &str = "sleeping";

@@ -26,6 +26,7 @@ pub fn is_live_meta(key: &str) -> bool {
     [DEPENDS_ON_META, START_META, OPTIONAL_META, SKIPPED_META, DIGEST_META].contains(&key)
         || [HEALTHCHECK_META, PULL_POLICY_META].contains(&key)
         || key == super::endpoint::NAMES_META
+        || key == super::sleep::GROUP_META
         || [super::sleep::AFTER_META, super::sleep::IGNORE_PATHS_META].contains(&key)
         || container::LIVE_META.contains(&key)
 }

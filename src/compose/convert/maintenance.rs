@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value as Json;
 use stead_model::update_policy as policy;
-use stead_model::{duration, standby};
+use stead_model::{duration, sleep, standby};
 
 use super::Context;
 use super::hcl::Value;
@@ -48,6 +48,21 @@ pub(super) fn standby_meta(cx: &mut Context<'_>) -> Vec<(String, Value)> {
     meta.into_iter().map(|(key, value)| (key, value.into())).collect()
 }
 
+/// Returns the `meta` entries of the job that let it sleep.
+pub(super) fn sleep_meta(cx: &mut Context<'_>) -> Vec<(String, Value)> {
+    let (project, mut meta) = (cx.project, Vec::new());
+    for (key, name) in sleep::KEYS {
+        let Some(extension) = project.extensions.get(name) else { continue };
+        let value = text(&extension.value);
+        if let Err(expected) = check(key, &value) {
+            let hint = format!("expected {expected}");
+            cx.error(&extension.location, format!("invalid value of `{name}`"), &hint);
+        }
+        meta.push((key.to_owned(), value.into()));
+    }
+    meta
+}
+
 fn text(value: &Json) -> String {
     match value {
         Json::String(text) => text.clone(),
@@ -68,6 +83,9 @@ fn check(key: &str, value: &str) -> Result<(), &'static str> {
         "stead_backup_dump_timeout" if duration::parse(value).is_err() => {
             Err("a duration such as `1h`")
         }
+        sleep::AFTER_META => sleep::parse_after(value).map(drop),
+        sleep::IGNORE_PATHS_META => sleep::parse_paths(value).map(drop),
+        sleep::GROUP_META if !matches!(value, "true" | "false") => Err("`true` or `false`"),
         _ if key.starts_with(policy::KEY) => policy::check_value(key, value),
         _ => Ok(()),
     }

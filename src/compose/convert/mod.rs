@@ -122,6 +122,7 @@ fn job_block(cx: &mut Context<'_>) -> Block {
     let mut meta = vec![(PROJECT_META.to_owned(), project.name.as_str().into())];
     meta.extend(isolation::job_meta(project));
     meta.extend(maintenance::standby_meta(cx));
+    meta.extend(maintenance::sleep_meta(cx));
     job.push(Block::map("meta", meta));
     if let Some(node) = &options.node {
         job.comment("The services reach each other over the bridge of one node.");

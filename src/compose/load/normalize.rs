@@ -162,6 +162,9 @@ fn unknown_key(key: &str, node: &Node, parent: &str, fields: &[Field]) -> Diagno
         return error
             .with_hint("move it to the top level, because a project fails over as a whole");
     }
+    if stead_model::sleep::KEYS.iter().any(|it| it.1 == key) {
+        return error.with_hint("move it to the top level, because a project sleeps as a whole");
+    }
     let otherwise = if key.starts_with("x-") {
         "stead's extensions are `x-stead-auto-update` and `x-stead-backup` in a service, and \
          `x-stead-public` in the long form of a port"

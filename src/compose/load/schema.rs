@@ -119,6 +119,8 @@ pub(super) const PROJECT: Shape = Object(&[
     key("x-stead-failover", Text),
     key("x-stead-isolate", Bool),
     key("x-stead-login", Text),
+    key("x-stead-sleep-after", Text),
+    key("x-stead-sleep-ignore-paths", TEXT_OR_LIST),
     key("x-stead-standby", Text),
     key("x-stead-standby-interval", Text),
     refused("models", Any, MODEL),
@@ -253,6 +255,7 @@ pub(super) const SERVICE: Shape = Object(&[
     key("x-stead-backup-exclude", TEXT_OR_LIST),
     key("x-stead-image-volumes", Text),
     key("x-stead-login", Text),
+    key("x-stead-sleep", Text),
     key("x-stead-snapshot-exclude", TEXT_OR_LIST),
 ]);
 

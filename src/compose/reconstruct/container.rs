@@ -27,8 +27,13 @@ const RENAMED_KEYS: [(&str, &str); 12] = [
     ("cpuset", "cpuset_cpus"),
 ];
 /// Starts of the `meta` keys that come from `x-stead-…`.
-const EXTENSIONS: [&str; 4] =
-    ["stead_backup", "stead_auto_update", "stead_snapshot", stead_model::image_volume::META];
+const EXTENSIONS: [&str; 5] = [
+    "stead_backup",
+    "stead_auto_update",
+    "stead_snapshot",
+    stead_model::image_volume::META,
+    stead_model::sleep::GROUP_META,
+];
 
 impl Service<'_, '_> {
     pub(super) fn image(&self) -> Value {

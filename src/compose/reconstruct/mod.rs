@@ -57,7 +57,7 @@ pub fn reconstruct(job: &Job, variables: &BTreeMap<String, Items>) -> Definition
     if let Some(choice) = job.meta.get(ISOLATION_META) {
         file[isolation::KEY] = json!(choice != "false");
     }
-    for (key, name) in stead_model::standby::KEYS {
+    for (key, name) in stead_model::standby::KEYS.into_iter().chain(stead_model::sleep::KEYS) {
         if let Some(value) = job.meta.get(key) {
             file[name] = json!(value.replace('$', "$$"));
         }
