@@ -81,6 +81,8 @@ pub struct ClientContext {
     pub(crate) volume_access: crate::volume::access::VolumeAccess,
     /// The leases of jobs with automatic failover.
     pub(crate) fences: crate::fence::Fences,
+    /// The uses of the apps that may sleep.
+    pub(crate) sleep: crate::sleep::Ledger,
     /// Replaced and deleted data.
     pub(crate) trash: Arc<stead_trash::Trash>,
     /// Secrets from the built-in store or a Vault server.

@@ -75,6 +75,7 @@ mod resolver;
 pub mod restrictions;
 mod run;
 mod server_calls;
+pub mod sleep;
 pub mod status;
 pub mod task;
 pub mod template;
@@ -327,6 +328,7 @@ impl ClientEndpoint {
             docker_api: config.docker_api.clone().map(docker_api::DockerApi::new),
             host_volumes: volume::host::HostVolumes::new(&config),
             volume_access: volume::access::VolumeAccess::new(&journal),
+            sleep: sleep::Ledger::default(),
             fences: fence::Fences::default(),
             trash: stead_trash::Trash::new(&config.state_dir),
             resolver: dns.clone(),

@@ -13,6 +13,7 @@ use stead_image::Store;
 use stead_model::consul::ServiceDetails;
 use stead_model::project::HEALTHCHECK_META;
 use stead_model::reason::EventReason;
+use stead_model::sleep::is_task_sleeping;
 use stead_model::{AllocCheck, Allocation, CheckStatus, MonotonicTime, Nanos, Registration, Task};
 use stead_sys::error;
 use tokio::sync::watch;
@@ -42,7 +43,8 @@ pub(super) fn availabilities(
     let tasks = alloc.group().into_iter().flat_map(|group| &group.tasks);
     let availability = |task: &Task| {
         let snapshot = runners.get(&task.name)?.snapshot.borrow();
-        let availability = if snapshot.running && snapshot.state.paused.is_empty() {
+        let runs = snapshot.running && snapshot.state.paused.is_empty();
+        let availability = if runs || is_task_sleeping(&snapshot.state) {
             TaskAvailability::Runs
         } else if snapshot.state.is_successful() {
             TaskAvailability::Done
@@ -52,6 +54,15 @@ pub(super) fn availabilities(
         Some((task.name.clone(), (LifecycleHook::of(task), availability)))
     };
     tasks.filter_map(availability).collect()
+}
+
+/// Runs a check once, and returns its failure.
+pub(super) type Prober = Box<dyn Fn() -> BoxFuture<'static, Option<String>> + Send + Sync>;
+
+/// Whether a check of a service with this `owner` needs `task`.
+fn needs(check: &ResolvedCheck, owner: &str, task: &str) -> bool {
+    let owner = if check.task.is_empty() { owner } else { &check.task };
+    owner.is_empty() || owner == task
 }
 
 pub(super) struct Services {
@@ -212,7 +223,15 @@ impl Services {
             let is_up = registration::is_up(self.owner(&resolve.registration), tasks);
             let events: &[Event] = if is_up { &[Event::Begin, Event::Tick] } else { &[Event::End] };
             for definition in &resolve.checks {
+                let rests = runners.iter().any(|(name, task)| {
+                    is_task_sleeping(&task.snapshot.borrow().state)
+                        && needs(definition, self.owner(&resolve.registration), name)
+                });
                 let Some(check) = self.checks.get_mut(&definition.id) else { continue };
+                if is_up && rests {
+                    check.rest(now);
+                    continue;
+                }
                 for action in events.iter().flat_map(|event| check.step(*event, now)) {
                     match action {
                         Action::Ask { round } => {
@@ -229,6 +248,42 @@ impl Services {
             }
         }
         requests
+    }
+
+    /// Returns the checks that need `task`.
+    pub(super) fn checks_of<'a>(
+        &'a self,
+        task: &'a str,
+    ) -> impl Iterator<Item = &'a ResolvedCheck> {
+        self.resolved().iter().flat_map(move |service| {
+            let owner = self.owner(&service.registration);
+            service.checks.iter().filter(move |check| needs(check, owner, task))
+        })
+    }
+
+    /// Returns a prober for each check that needs `task`. Their results change no status.
+    pub(super) fn probers(
+        &self,
+        task: &str,
+        runners: &BTreeMap<String, TaskRunnerHandle>,
+    ) -> Vec<Prober> {
+        let prober = |check: &ResolvedCheck| -> Prober {
+            let (check, runners, pauses) = (check.clone(), runners.clone(), self.pauses.clone());
+            let (roots, own) = (self.roots.clone(), self.own_network.clone());
+            Box::new(move || {
+                let probe = run_check(
+                    check.clone(),
+                    0,
+                    &runners,
+                    roots.clone(),
+                    own.clone(),
+                    pauses.clone(),
+                );
+                let failure = format!("check {:?} fails", check.name);
+                Box::pin(async move { (!probe.await.outcome.well).then_some(failure) })
+            })
+        };
+        self.checks_of(task).map(prober).collect()
     }
 
     /// Waits for the next check result. Cancel safe.

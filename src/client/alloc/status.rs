@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use stead_model::allocation::TaskPhase;
-use stead_model::{Allocation, ClientStatus, Nanos, TaskState};
+use stead_model::{Allocation, ClientStatus, Nanos, TaskState, sleep};
 
 use crate::journal::AllocRow;
 
@@ -13,6 +13,8 @@ pub fn derive(tasks: &BTreeMap<String, TaskState>) -> (ClientStatus, &'static st
     let any = |expected: TaskPhase| tasks.values().any(|task| task.state == expected);
     if tasks.values().any(|task| task.state == TaskPhase::Dead && task.failed) {
         (ClientStatus::Failed, "Failed tasks")
+    } else if tasks.values().any(sleep::is_task_sleeping) {
+        (ClientStatus::Running, sleep::DESCRIPTION)
     } else if any(TaskPhase::Running) {
         (ClientStatus::Running, "Tasks are running")
     } else if any(TaskPhase::Pending) || tasks.is_empty() {

@@ -178,10 +178,17 @@ impl Check {
         }
     }
 
+    /// Suspends the probes of a sleeping task. The check passes until a later probe fails.
+    pub(crate) fn rest(&mut self, now: MonotonicTime) {
+        (self.stage, self.inherited) = (Stage::Idle, Some(CheckStatus::Success));
+        self.set(CheckStatus::Success, now);
+    }
+
     fn begin(&mut self, now: MonotonicTime) -> Vec<Action> {
         let inherited = self.inherited.take();
         self.has_passed = inherited.is_some();
-        (self.status, self.since) = (inherited.unwrap_or(self.config.initial), None);
+        self.status = inherited.unwrap_or(self.config.initial);
+        self.since = inherited.and(self.since);
         (self.started_at, self.backoff) = (now, Duration::ZERO);
         (self.good, self.bad, self.strikes) = (0, 0, 0);
         vec![self.start_probe(now)]

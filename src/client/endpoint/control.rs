@@ -32,6 +32,7 @@ impl ClientEndpoint {
         let runner = self.runner(alloc)?;
         let number =
             signal::number(name).ok_or_else(|| ClientError::UnknownSignal(name.to_owned()))?;
+        let _awake = self.wake_for_operator(alloc).await;
         let send = async |runner: &TaskRunnerHandle| {
             let name = name.to_owned();
             request(alloc, runner, |reply| TaskCommand::Signal { name, number, reply }).await
@@ -56,6 +57,7 @@ impl ClientEndpoint {
         if runner.snapshot.borrow().stopping {
             return Err(ClientError::ShouldNotRun);
         }
+        let _awake = self.wake_for_operator(alloc).await;
         let exited = exited_containers(&runner, task);
         for name in &exited {
             let started = self.control_container(alloc, &Control::new(name, Action::Restart)).await;
@@ -117,6 +119,12 @@ impl ClientEndpoint {
                 "the allocation is stopped; hint: run `stead compose up`",
             ));
         }
+        let _awake = match request.action {
+            Action::Start | Action::Restart | Action::Pause => {
+                self.wake_for_operator(alloc.id.as_str()).await
+            }
+            Action::Stop | Action::Kill | Action::Unpause | Action::Remove | Action::Create => None,
+        };
         let outcome = Box::pin(control::apply(&self.client, &alloc, task, request)).await;
         let (reply, reported) = oneshot::channel();
         runner.send(AllocOrder::Report(reply)).await;
@@ -127,6 +135,7 @@ impl ClientEndpoint {
 
     /// Stops all tasks and starts them again in lifecycle order.
     pub async fn restart_all(&self, alloc: &str) -> Result<(), ClientError> {
+        let _awake = self.wake_for_operator(alloc).await;
         let runner = self.runner(alloc)?;
         let (reply, response) = oneshot::channel();
         let reason = "User requested all tasks to restart".to_owned();

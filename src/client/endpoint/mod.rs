@@ -357,6 +357,7 @@ impl ClientEndpoint {
         task: &str,
         request: &ExecRequest,
     ) -> Result<ExecSession, ClientError> {
+        let _awake = self.wake_for_operator(alloc).await;
         let handle = self.driver_handle(alloc, task)?;
         handle.exec(request).await.map_err(ClientError::Driver)
     }

@@ -13,19 +13,21 @@ use crate::volume::guard;
 
 impl ClientEndpoint {
     /// Starts an operation on a task. Keep the second value until the session ends: it keeps a
-    /// restore from replacing the volumes during a copy.
+    /// restore from replacing the volumes during a copy, and the app from falling asleep.
     pub async fn session(
         &self,
         alloc: &str,
         task: &str,
         operation: &Operation,
     ) -> Result<(ExecSession, impl Send + use<>), ClientError> {
+        let awake = self.wake_for_operator(alloc).await;
         let is_copy = matches!(operation, Operation::Read { .. } | Operation::Write { .. });
         let handle = match self.driver_handle(alloc, task) {
             Err(ClientError::NotRunning) if is_copy => {
                 let (runner, alloc) = (self.runner(alloc)?, self.alloc(alloc)?);
                 let runner = runner.tasks.get(task).ok_or(ClientError::TaskNotFound)?;
-                return files::open(&self.client, &alloc, task, runner, operation).await;
+                let opened = files::open(&self.client, &alloc, task, runner, operation).await;
+                return opened.map(|(session, permit)| (session, (permit, awake)));
             }
             handle => handle?,
         };
@@ -34,7 +36,7 @@ impl ClientEndpoint {
         } else {
             StartPermit::default()
         };
-        Ok((handle.session(operation).await.map_err(ClientError::Driver)?, permit))
+        Ok((handle.session(operation).await.map_err(ClientError::Driver)?, (permit, awake)))
     }
 
     /// Returns the cumulative counters and the memory of a running task.

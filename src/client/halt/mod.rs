@@ -28,8 +28,7 @@ use stead_sys::tasks::CancellationToken;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use self::order::Order;
-pub(crate) use self::order::{Stage, awaiting_dependents, order_within};
+pub(crate) use self::order::{Order, Stage, awaiting_dependents, order_within};
 use crate::context::ClientContext;
 use crate::journal::{self, TaskRow};
 use crate::restrictions;

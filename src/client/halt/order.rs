@@ -104,14 +104,14 @@ pub(crate) fn awaiting_dependents<'a>(leaving: &[&'a Allocation]) -> BTreeSet<&'
 }
 
 /// Releases each task of a stage once the tasks that need it have stopped.
-pub(super) struct Order {
+pub(crate) struct Order {
     /// For each task, the indexes of the tasks that it waits for. `None` once it is released.
     waits: Vec<Option<BTreeSet<usize>>>,
     stopping: usize,
 }
 
 impl Order {
-    pub(super) fn new<'a>(tasks: impl Iterator<Item = (&'a Allocation, &'a str)>) -> Self {
+    pub(crate) fn new<'a>(tasks: impl Iterator<Item = (&'a Allocation, &'a str)>) -> Self {
         let all: Vec<Entry<'a>> = tasks.map(|(alloc, task)| Entry::new(alloc, task)).collect();
         let waits = all.iter().map(|entry| {
             let earlier = all.iter().enumerate().filter(|(_, other)| other.precedes(entry));
@@ -121,7 +121,7 @@ impl Order {
     }
 
     /// Returns the index of a task that may stop now.
-    pub(super) fn release(&mut self) -> Option<usize> {
+    pub(crate) fn release(&mut self) -> Option<usize> {
         let waiting = self.waits.iter().enumerate();
         let (count, index) =
             waiting.filter_map(|(index, waits)| Some((waits.as_ref()?.len(), index))).min()?;
@@ -135,7 +135,7 @@ impl Order {
     }
 
     /// Records that a released task has stopped.
-    pub(super) fn stopped(&mut self, index: usize) {
+    pub(crate) fn stopped(&mut self, index: usize) {
         self.stopping -= 1;
         for waits in self.waits.iter_mut().flatten() {
             waits.remove(&index);

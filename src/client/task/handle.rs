@@ -47,6 +47,8 @@ pub(crate) enum TaskCommand {
     Update(Arc<Allocation>),
     /// Change the state of a project's container.
     Control { request: Control, reply: oneshot::Sender<super::control::Outcome> },
+    /// Fall asleep or wake, and reply once the snapshot shows that.
+    Sleep { step: crate::sleep::Step, reply: oneshot::Sender<()> },
     /// Reply with the process, if there is one, and do nothing until `release` is cancelled.
     Suspend { reply: oneshot::Sender<Target>, release: CancellationToken },
 }
@@ -77,6 +79,8 @@ pub(crate) struct TaskSnapshot {
     pub image: Option<Digest>,
     /// Number of its runs that the OOM killer ended since this agent started.
     pub oom_kills: u64,
+    /// The reason why its last wake failed, until it starts again.
+    pub wake_failure: Option<String>,
 }
 
 impl TaskSnapshot {
@@ -91,6 +95,7 @@ impl TaskSnapshot {
             is_deregistering: false,
             image: None,
             oom_kills: 0,
+            wake_failure: None,
         }
     }
 }

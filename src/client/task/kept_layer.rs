@@ -2,25 +2,37 @@
 //!
 //! A stop of the job, a drain and missed heartbeats, as during a reboot, replace an allocation. Its
 //! layer passes to an unchanged replacement on the same node.
+//!
+//! Any other task keeps its layer only across a sleep.
 
+use std::net::SocketAddr;
 use std::path::Path;
 
 use stead_driver::layer;
 use stead_image::Image;
 use stead_model::container::{JOB_STOPPED, keeps_containers};
-use stead_model::{Allocation, Task, startup};
+use stead_model::{Allocation, Task, sleep, startup};
+use stead_sys::remove_tree;
+use stead_sys::tasks::blocking;
 
 use super::prepare::{PrepareError, TaskRef};
 use crate::context::ClientContext;
 
 const IMAGE_FILE: &str = "image";
+/// The addresses on which the task listened before its last sleep.
+const LISTENERS_FILE: &str = "listeners";
 /// Nomad's reason for the stop. The client status is overwritten when the node returns.
 const LOST: &str = "alloc is lost since its node is down";
 const MIGRATED: &str = "alloc is being migrated";
 
+fn may_sleep(alloc: &Allocation) -> bool {
+    alloc.job.as_ref().is_some_and(|job| job.meta.contains_key(sleep::AFTER_META))
+}
+
 /// Whether the layers of a stopped allocation must stay for its replacement.
 pub(crate) fn is_passed_on(alloc: &Allocation) -> bool {
     [LOST, MIGRATED, JOB_STOPPED].contains(&alloc.desired_description.as_str())
+        && (keeps_containers(alloc) || !may_sleep(alloc))
 }
 
 /// Whether a replacement may still take a layer of this allocation.
@@ -96,8 +108,8 @@ pub(crate) fn awaited_images(client: &ClientContext) -> Vec<Image> {
 }
 
 fn image_of(client: &ClientContext, alloc: &Allocation, task: &str) -> Option<Image> {
-    let store = client.images.as_ref().filter(|_| keeps_containers(alloc))?;
     let state = client.task_state_dir(alloc.id.as_str(), task);
+    let store = client.images.as_ref().filter(|_| keeps_containers(alloc) || has_slept(&state))?;
     let id = std::fs::read_to_string(layer::dir(&state).join(IMAGE_FILE)).ok()?;
     store.get(&id.parse().ok()?)
 }
@@ -111,4 +123,40 @@ pub(super) fn keep(state: &Path, image: Option<&Image>) -> Result<(), PrepareErr
     }
     let written = layer::keep(state).and_then(|()| std::fs::write(&path, id));
     written.map_err(|source| PrepareError::Write { path, source })
+}
+
+/// Like [`keep`], for a task that is about to sleep and listens on `addresses`.
+pub(super) fn keep_asleep(
+    state: &Path,
+    image: Option<&Image>,
+    addresses: &[SocketAddr],
+) -> Result<(), PrepareError> {
+    keep(state, image)?;
+    let path = layer::dir(state).join(LISTENERS_FILE);
+    let written = std::fs::write(&path, serde_json::json!(addresses).to_string());
+    written.map_err(|source| PrepareError::Write { path, source })
+}
+
+/// Returns the addresses of [`keep_asleep`].
+pub(crate) fn listeners(state: &Path) -> Vec<SocketAddr> {
+    let json = std::fs::read(layer::dir(state).join(LISTENERS_FILE)).unwrap_or_default();
+    serde_json::from_slice(&json).unwrap_or_default()
+}
+
+fn has_slept(state: &Path) -> bool {
+    layer::dir(state).join(LISTENERS_FILE).exists()
+}
+
+/// Gives a restarting task a new layer, as if it had never slept.
+pub(super) async fn discard_after_sleep(
+    client: &ClientContext,
+    task_ref: TaskRef<'_>,
+) -> Result<(), PrepareError> {
+    let state = client.task_state_dir(task_ref.alloc.id.as_str(), &task_ref.task.name);
+    if keeps_containers(task_ref.alloc) || !has_slept(&state) {
+        return Ok(());
+    }
+    let path = layer::dir(&state);
+    let removed = blocking(move || remove_tree::remove(&layer::dir(&state))).await;
+    removed.map_err(|source| PrepareError::Write { path, source })
 }

@@ -39,8 +39,11 @@ impl Notifier {
         tokio::time::sleep(splay.to_std()).await;
         // A starting task got its environment before the change, possibly before a long image
         // pull, so wait until it runs. An error means that its runner has exited.
-        let is_settled =
-            |task: &TaskSnapshot| task.running || task.report.stand != TaskStatus::Pending;
+        let is_settled = |task: &TaskSnapshot| {
+            task.running
+                || task.report.stand != TaskStatus::Pending
+                || task.state.paused == stead_model::sleep::SLEEPING
+        };
         drop(self.snapshot.wait_for(is_settled).await);
         if unless_started_after.is_some_and(|time| self.started_after(time)) || !self.is_running() {
             return;

@@ -30,6 +30,9 @@ use crate::template::sink::{self, FilePermissions};
 use crate::upstream::{TaskIdentity, UpstreamError, WatchQuery, WatchResult, retry_after};
 use crate::vault::task::TaskVault;
 
+/// Time for which a waking task waits for the current value of a secret.
+const WAKE_FETCH_TIMEOUT: std::time::Duration = std::time::Duration::from_millis(250);
+
 /// Manages the credentials of one task.
 #[derive(Debug)]
 pub(crate) struct CredentialsHandle {
@@ -86,6 +89,15 @@ impl CredentialsHandle {
         &self,
         notify: impl Fn(TaskEventKind),
     ) -> Result<Arc<TaskSandbox>, PrepareError> {
+        self.ready_to_start(false, notify).await
+    }
+
+    /// Like [`Self::ready`]. A waking task keeps its previous secrets if no leader responds.
+    pub(crate) async fn ready_to_start(
+        &self,
+        is_waking: bool,
+        notify: impl Fn(TaskEventKind),
+    ) -> Result<Arc<TaskSandbox>, PrepareError> {
         let task_ref = TaskRef::find(&self.alloc, &self.task)?;
         // A task that was lost in a reboot restarts immediately, and must not start before its
         // network exists.
@@ -105,7 +117,14 @@ impl CredentialsHandle {
         for secret in
             secret::secrets(task_ref.task, &self.alloc.namespace).map_err(PrepareError::Secret)?
         {
-            let variable = self.variable(task_ref.task, &secret, &notify).await?;
+            let previous = Arc::clone(&self.task_sandbox.borrow());
+            let variable = tokio::select! {
+                variable = self.variable(task_ref.task, &secret, &notify) => variable?,
+                () = tokio::time::sleep(WAKE_FETCH_TIMEOUT), if is_waking && previous.is_made => {
+                    credentials.secrets.clone_from(&previous.given.secrets);
+                    break;
+                }
+            };
             credentials.secrets.extend(secret::values(&secret, variable.items));
         }
         let (consul, by) = (&self.client.consul, self.task_identity());
@@ -178,13 +197,15 @@ impl CredentialsHandle {
         commands: mpsc::WeakSender<TaskCommand>,
     ) {
         let mut found = snapshot.clone();
+        let is_started =
+            |task: &TaskSnapshot| task.running || task.state.paused == stead_model::sleep::SLEEPING;
         tokio::join!(self.renew(snapshot, commands), async {
-            if found.borrow().running && !crate::task::built_in::is(&self.alloc, &self.task) {
+            if is_started(&found.borrow()) && !crate::task::built_in::is(&self.alloc, &self.task) {
                 tokio::select! {
                     () = self.recover() => {}
                     // Recovery is unnecessary once the task stops. An error means that its runner
                     // has exited.
-                    _ = found.wait_for(|snapshot| !snapshot.running) => {}
+                    _ = found.wait_for(|snapshot| !is_started(snapshot)) => {}
                 }
             }
         });

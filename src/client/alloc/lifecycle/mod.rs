@@ -297,6 +297,9 @@ impl Lifecycle {
             Event::NotReady(reason) => self.fail_all(&reason, &mut actions),
             Event::Report { task, report } => {
                 if let Some(entry) = self.tasks.get_mut(&task) {
+                    // A task that wakes from its sleep needs another release.
+                    entry.released &= report.stand != TaskStatus::Waiting
+                        || entry.report.stand == TaskStatus::Waiting;
                     entry.report = report;
                 }
             }

@@ -13,6 +13,7 @@ mod removal;
 mod report;
 mod requested;
 mod restart;
+mod waking;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -86,6 +87,7 @@ struct Runner {
     deregistered: BTreeMap<String, u64>,
     handover: handover::HandoverState,
     requests: requested::Requests,
+    waking: waking::Waking,
     announced: Option<project::Announced>,
     out: watch::Sender<AllocSnapshot>,
 }
@@ -121,7 +123,6 @@ enum CleanupState {
 impl Runner {
     async fn new(config: AllocRunnerConfig, tasks: &TaskSet) -> Self {
         let AllocRunnerConfig { client, updates, row, tasks: mut rows, changed } = config;
-        let is_new = rows.is_none();
         retain::unmark(&client, &row).await;
         if !row.ended {
             crate::volume::host::image::track(&client, &row.alloc);
@@ -132,10 +133,7 @@ impl Runner {
         let mut task_runners = BTreeMap::new();
         let group = row.alloc.group().cloned().unwrap_or_default();
         for task in &group.tasks {
-            let row_of_task = rows
-                .as_mut()
-                .map(|rows| rows.remove(&task.name).unwrap_or_default())
-                .filter(|_| !is_new);
+            let row_of_task = rows.as_mut().map(|rows| rows.remove(&task.name).unwrap_or_default());
             let config = task_runner::TaskRunnerConfig {
                 client: Arc::clone(&client),
                 alloc: for_tasks(&row.alloc),
@@ -185,6 +183,7 @@ impl Runner {
             deregistered: BTreeMap::new(),
             handover: handover::HandoverState::default(),
             requests: requested::Requests::default(),
+            waking: waking::Waking::default(),
             announced: None,
             out: watch::channel(snapshot).0,
         }
@@ -234,6 +233,10 @@ impl Runner {
                 () = self.tasks_changed.notified() => self.poll_tasks(),
                 result = self.handover.next() => self.on_handover_step(result),
                 Some(step) = self.requests.steps.next() => self.on_request_step(step),
+                Some(task) = self.waking.probes.next() => {
+                    self.waking.active.remove(&task);
+                    Vec::new()
+                }
                 result = self.services.next() => {
                     let requests = self.services.on_result(result, &self.row.alloc.name, context::monotonic_now());
                     self.on_check_actions(requests).await;
@@ -260,6 +263,7 @@ impl Runner {
             self.perform_all(actions).await;
             self.advance_handover();
             self.accept_requests();
+            self.probe_waking_tasks();
             self.update_health().await;
             self.deregister_restarting_tasks();
             self.publish();

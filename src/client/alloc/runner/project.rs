@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use stead_model::allocation::TaskPhase;
-use stead_model::{Allocation, container, project};
+use stead_model::{Allocation, container, project, sleep};
 
 use super::{CleanupState, Runner};
 use crate::discovery::dns::project::Rank;
@@ -29,6 +29,14 @@ impl Runner {
         match state.state {
             // After a reboot, a task seems to run until its runner finds it lost.
             _ if self.is_setting_up || self.requests.is_active(task) => Progress::Pending,
+            _ if state.paused == sleep::WAKING
+                && snapshot.running
+                && self.services.checks_of(task).next().is_some() =>
+            {
+                Progress::Running
+            }
+            // Without a check, the dependents of a waking task wait for its port.
+            _ if sleep::is_task_sleeping(state) => Progress::Pending,
             _ if !snapshot.running && self.client.projects.is_blocked(&self.row.alloc, task) => {
                 Progress::Unstarted
             }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use stead_model::{Allocation, ClientStatus, container};
+use stead_model::{Allocation, ClientStatus, container, sleep};
 
 use super::{CleanupState, Runner};
 use crate::alloc::handle::AllocSnapshot;
@@ -36,6 +36,15 @@ impl Runner {
         }
     }
 
+    /// Signals a new version of any allocation, and any change of an app that may sleep.
+    fn notify_sleep(&self, before: &AllocSnapshot) {
+        let alloc = &self.row.alloc;
+        let is_app = alloc.job.as_ref().is_some_and(|job| job.meta.contains_key(sleep::AFTER_META));
+        if !Arc::ptr_eq(&before.alloc, alloc) || (is_app && before.reported != self.last_reported) {
+            self.client.sleep.notify(is_app);
+        }
+    }
+
     pub(super) fn publish(&mut self) {
         self.update_registrations();
         self.publish_to_consul();
@@ -59,6 +68,7 @@ impl Runner {
         };
         let now = (snapshot.ended, snapshot.gone, snapshot.has_switched);
         let before = self.out.send_replace(snapshot);
+        self.notify_sleep(&before);
         if now != (before.ended, before.gone, before.has_switched) {
             self.changed.notify_one();
             self.client.crowd_changed.notify_one();

@@ -103,6 +103,15 @@ impl Lifecycle {
         vec![Action::WakeAt(deadline)]
     }
 
+    /// Stops a running task without a drain. It then waits for a release, and uses no attempt.
+    pub(crate) fn stop_and_wait(&mut self, now: StepClock) -> Vec<Action> {
+        if self.state != State::Running {
+            return Vec::new();
+        }
+        self.stop_reason = StopReason::Over;
+        self.send_signal(now)
+    }
+
     pub(super) fn restart(
         &mut self,
         reason: String,

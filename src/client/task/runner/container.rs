@@ -16,7 +16,7 @@ use crate::task::{hooks, kept_layer};
 use crate::{context, docker_api};
 
 /// Least time for the `pre_stop` hooks when the servers stop the allocation.
-const PRE_STOP_TIME: Duration = Duration::from_mins(1);
+pub(super) const PRE_STOP_TIME: Duration = Duration::from_mins(1);
 
 /// The part of a container's state that an agent restart may lose.
 #[derive(Debug, Default)]
@@ -85,6 +85,11 @@ impl Runner {
             }
             Some(Hold::Stopped) if self.lifecycle.phase() == TaskPhase::Running => {
                 self.step(Event::Kill { because: None, delay: ShutdownDelay::Skip });
+            }
+            None if self.is_sleeping() || self.is_waking() => {
+                if running.is_some() {
+                    self.run_post_start();
+                }
             }
             None | Some(Hold::Paused) => {
                 let is_paused = match running.as_ref().filter(|handle| handle.is_paused()) {

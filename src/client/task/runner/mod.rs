@@ -6,6 +6,7 @@
 
 mod container;
 mod requests;
+mod sleep;
 mod start;
 mod suspend;
 
@@ -68,6 +69,7 @@ struct Runner {
     row: TaskRow,
     /// Set for a project's container, until its allocation stops.
     kept: Option<container::Kept>,
+    sleep: sleep::Sleep,
     /// Templates that are rendered before the start and watched while the task runs.
     templates: Option<TemplateHandle>,
     prepared: Option<Box<PreparedTask>>,
@@ -162,6 +164,7 @@ impl Runner {
             lifecycle,
             row,
             templates: None,
+            sleep: sleep::Sleep::default(),
             prepared: None,
             permit: None,
             handle,
@@ -188,6 +191,7 @@ impl Runner {
     /// Resumes a stop that the previous agent began, and records a start that it did not live to
     /// record.
     fn resume(&mut self) {
+        self.stop_for_sleep();
         self.lifecycle.set_restart_drain(restart_drain(&self.alloc, &self.task));
         for action in self.lifecycle.resume(context::step_clock()) {
             self.perform(action);
@@ -213,6 +217,9 @@ impl Runner {
 
     async fn run(mut self, mut mailbox: mpsc::Receiver<TaskCommand>, stop: CancellationToken) {
         loop {
+            if self.is_sleeping() {
+                Box::pin(self.advance_sleep()).await;
+            }
             let event = tokio::select! {
                 biased;
                 // The process keeps running. The next agent reattaches.
@@ -227,6 +234,11 @@ impl Runner {
                     Some(TaskCommand::Control { request, reply }) => {
                         Box::pin(self.control(&request, reply)).await;
                         None
+                    }
+                    Some(TaskCommand::Sleep { step, reply }) => {
+                        Box::pin(self.on_sleep_step(step)).await;
+                        reply.send(()).unwrap_or_default();
+                        continue;
                     }
                     Some(command) => self.on_command(command),
                     None => return,
@@ -270,11 +282,16 @@ impl Runner {
     fn on_command(&mut self, command: TaskCommand) -> Option<Event> {
         match command {
             // The event loop handles these commands.
-            TaskCommand::Suspend { .. } | TaskCommand::Control { .. } => None,
-            TaskCommand::Release => Some(Event::Open),
+            TaskCommand::Suspend { .. }
+            | TaskCommand::Control { .. }
+            | TaskCommand::Sleep { .. } => None,
+            TaskCommand::Release => (!self.is_sleeping()).then_some(Event::Open),
             TaskCommand::Kill(delay) => self.on_kill(delay),
             TaskCommand::Fail(reason) => Some(Event::Fail(reason)),
-            TaskCommand::StartOver(reason) => Some(Event::StartOver { reason }),
+            TaskCommand::StartOver(reason) => {
+                self.end_sleep();
+                Some(Event::StartOver { reason })
+            }
             // Ignore template events, such as missing dependencies, once the task is dead.
             TaskCommand::Emit(TaskEventKind::Source { source: "Template", .. })
                 if self.row.state.state == TaskPhase::Dead =>
@@ -395,7 +412,8 @@ impl Runner {
         }
     }
 
-    fn perform_all(&mut self, actions: Vec<Action>) {
+    fn perform_all(&mut self, mut actions: Vec<Action>) {
+        self.review_for_sleep(&mut actions);
         failure::log_step(&self.alloc, &self.task, &self.row.state, &actions);
         for action in actions {
             self.perform(action);
@@ -491,6 +509,7 @@ impl Runner {
             return;
         }
         let status = match self.lifecycle.phase() {
+            _ if self.is_sleeping() => TaskStatus::Pending,
             TaskPhase::Pending if self.lifecycle.is_waiting() => TaskStatus::Waiting,
             TaskPhase::Pending => TaskStatus::Pending,
             TaskPhase::Running => TaskStatus::Running,
@@ -505,6 +524,7 @@ impl Runner {
             is_deregistering: self.lifecycle.is_deregistering(),
             image: self.image.as_ref().map(|image| image.id),
             oom_kills: self.oom_kills,
+            wake_failure: self.sleep.failure.clone(),
         };
         self.out.send_replace(snapshot);
         self.permit.take_if(|_| self.handle.is_some());

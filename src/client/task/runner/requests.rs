@@ -66,6 +66,9 @@ impl Runner {
             (Action::Pause, _) => self.set_paused(true).await,
             (Action::Unpause, Some(Hold::Paused)) => self.set_paused(false).await,
             (Action::Unpause, _) => Err(conflict("the container is not paused")),
+            (Action::Remove, _) if self.is_sleeping() || self.is_waking() => {
+                Err(conflict("the container is sleeping; hint: stop it first"))
+            }
             (Action::Remove, _) if has_process => {
                 Err(conflict("the container is running; hint: stop it first"))
             }
@@ -73,7 +76,7 @@ impl Runner {
         }
     }
 
-    fn commit(&self) -> impl Future<Output = Outcome> + Send + '_ {
+    pub(super) fn commit(&self) -> impl Future<Output = Outcome> + Send + '_ {
         let entry = Entry::Task(&self.alloc.id, &self.task, &self.row);
         let written = self.client.journal.commit(vec![entry]);
         async move { written.await.map_err(|cause| conflict(error::chain(&cause))) }
@@ -103,6 +106,9 @@ impl Runner {
 
     /// `to_kill` gets SIGKILL before the stop signal can take effect.
     async fn stop(&mut self, timeout: Option<Nanos>, to_kill: Option<TaskHandle>) -> Outcome {
+        if self.is_sleeping() && self.lifecycle.is_waiting() {
+            self.emit(&TaskEventKind::Killed(None));
+        }
         self.set_hold(Some(Hold::Stopped));
         // A full disk must not keep the operator from stopping the service that fills it.
         let committed = self.commit().await;

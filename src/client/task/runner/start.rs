@@ -24,9 +24,17 @@ async fn admit(
     ready: &mut PreparedTask,
     emit: impl Fn(TaskEventKind) + Copy,
 ) -> Result<(), PrepareError> {
+    crate::sleep::wake_for_one_off(client, task_ref.alloc).await;
     client.fences.admit(task_ref, emit).await?;
     ready.admit(client, task_ref, emit).await;
     client.fences.admit(task_ref, emit).await
+}
+
+/// With a full or closed mailbox, a progress event is lost or an artifact is downloaded again.
+fn offer(mailbox: &tokio::sync::mpsc::WeakSender<TaskCommand>, command: TaskCommand) {
+    if let Some(mailbox) = mailbox.upgrade() {
+        drop(mailbox.try_send(command));
+    }
 }
 
 impl Runner {
@@ -43,13 +51,7 @@ impl Runner {
         let (is_kept, is_held) = (self.kept.is_some(), container::is_held_down(&self.row.state));
         let is_requested = self.kept.as_ref().is_some_and(|kept| kept.is_requested);
         let needs_pre_start = Record::of(&self.row.state).needs_pre_start;
-        let send = move |command| {
-            // With a full or closed mailbox, a progress event is lost or an artifact is downloaded
-            // again.
-            if let Some(mailbox) = mailbox.upgrade() {
-                drop(mailbox.try_send(command));
-            }
-        };
+        let (send, is_waking) = (move |command| offer(&mailbox, command), self.is_waking());
         let preparation = async move {
             if let Some(old) = old
                 && let Err(error) = old.destroy().await
@@ -62,11 +64,13 @@ impl Runner {
                 return built_in::failure(cause);
             }
             let prepared = async {
-                let sandbox = credentials.ready(emit).await?;
+                let sandbox = credentials.ready_to_start(is_waking, emit).await?;
                 artifacts::fetch(&client, &alloc, &task, &sandbox, &fetched, &send).await?;
                 let task_ref = prepare::TaskRef::find(&alloc, &task)?;
                 if is_kept && !has_run {
                     kept_layer::inherit(&client, task_ref, None).await?;
+                } else if has_run && !is_kept && !is_waking {
+                    kept_layer::discard_after_sleep(&client, task_ref).await?;
                 }
                 let templates = templates.as_ref();
                 let mut ready =
@@ -78,7 +82,9 @@ impl Runner {
                 if is_held {
                     return Ok(ready);
                 }
-                if !is_requested {
+                if is_waking {
+                    client.projects.wait_to_resume(&alloc, &task, emit).await;
+                } else if !is_requested {
                     client.projects.wait_for_dependencies(&alloc, &task, has_run, emit).await;
                 }
                 Box::pin(admit(&client, task_ref, &mut ready, emit)).await?;

@@ -1,0 +1,213 @@
+//! Stops the tasks of an idle [app](stead_model::sleep) on this node, and starts them again.
+//!
+//! ```text
+//! awake ── Sleep ──▶ sleeping ── Wake ──▶ waking ── ports and checks pass ──▶ awake
+//!                                           └── exit, failed start, timeout ──▶ restart policy
+//! ```
+//!
+//! The ingress decides when an app sleeps. Each task's state is in its journal row. Only the time
+//! of the last use is not, so a new agent begins a whole idle period.
+
+mod app;
+mod ledger;
+pub(crate) mod sockets;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use stead_model::sleep::{self, SLEEPING, WAKE_TIMEOUT, WAKING};
+use stead_model::{Allocation, JobKey, project};
+use stead_sys::error::ErrorKind;
+use stead_sys::node_api_error::NodeApiError;
+use tokio::sync::oneshot;
+
+pub use self::app::{App, Changes, Usage};
+pub(crate) use self::ledger::Ledger;
+pub use self::ledger::{Awake, Epoch};
+use crate::alloc::handle::AllocHandle;
+use crate::context::ClientContext;
+use crate::task::control::conflict;
+use crate::task::handle::{TaskCommand, TaskRunnerHandle, TaskSnapshot};
+use crate::{ClientEndpoint, ClientError};
+
+/// The state of an allocation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum State {
+    /// No task sleeps.
+    Awake,
+    /// A task has no process until the next request, or is stopping for that.
+    Sleeping,
+    /// A task is not yet ready.
+    Waking,
+    /// A task has failed to wake, and does not run.
+    Failed,
+}
+
+/// A transition of a task. The task runner ignores one that does not apply.
+#[derive(Debug)]
+pub(crate) enum Step {
+    Sleep,
+    Wake,
+    /// The task is ready, or has failed for this reason.
+    Finish(Option<String>),
+}
+
+/// Sends `step`, and waits until the task's snapshot reflects it.
+pub(crate) async fn apply(task: &TaskRunnerHandle, step: Step) {
+    let (reply, done) = oneshot::channel();
+    task.send(TaskCommand::Sleep { step, reply }).await;
+    // An error means that the agent is stopping.
+    done.await.unwrap_or_default();
+}
+
+fn is_asleep(task: &TaskRunnerHandle) -> bool {
+    sleep::is_task_sleeping(&task.snapshot.borrow().state)
+}
+
+/// Returns the allocations of `job` that are not stopping.
+fn instances(client: &ClientContext, job: &JobKey) -> Vec<AllocHandle> {
+    let is_own = |handle: &&AllocHandle| {
+        let snapshot = handle.snapshot.borrow();
+        let alloc = &snapshot.alloc;
+        !snapshot.stopping && *alloc.job_id == *job.id && *alloc.namespace == *job.namespace
+    };
+    client.disks.allocs().values().filter(is_own).cloned().collect()
+}
+
+/// Begins to wake the tasks of `job`. Returns whether any of them is not ready.
+async fn begin_wake(client: &ClientContext, job: &JobKey) -> bool {
+    let is_falling_asleep = client.sleep.interrupt(job);
+    let all = instances(client, job);
+    let tasks = || all.iter().flat_map(|handle| handle.tasks.values());
+    let mut steps = Vec::new();
+    for task in tasks() {
+        if is_falling_asleep || task.snapshot.borrow().state.paused == SLEEPING {
+            steps.push(apply(task, Step::Wake));
+        }
+    }
+    if !steps.is_empty() {
+        client.drivers.expect_starts();
+    }
+    futures::future::join_all(steps).await;
+    tasks().any(is_asleep)
+}
+
+/// Wakes `job`, and waits for all its tasks. With `only`, the failures of its other allocations are
+/// not errors. The caller holds an [`Awake`].
+async fn wake(
+    client: &ClientContext,
+    job: &JobKey,
+    only: Option<&str>,
+) -> Result<(), NodeApiError> {
+    let was_asleep = begin_wake(client, job).await;
+    let deadline = tokio::time::Instant::now() + WAKE_TIMEOUT;
+    let mut tasks = Vec::new();
+    for handle in instances(client, job) {
+        let counts = only.is_none_or(|id| handle.snapshot.borrow().alloc.id.as_str() == id);
+        tasks.extend(handle.tasks.into_iter().map(|(name, task)| (name, task.snapshot, counts)));
+    }
+    tasks.sort_by_key(|(_, _, counts)| !counts);
+    for (name, mut snapshot, counts) in tasks {
+        let settled = async {
+            let task = snapshot.wait_for(|it| !sleep::is_task_sleeping(&it.state)).await.ok()?;
+            Some(task.wake_failure.clone().filter(|_| was_asleep || !task.running))
+        };
+        let failure = match tokio::time::timeout_at(deadline, settled).await {
+            Ok(Some(failure)) => failure,
+            Ok(None) => {
+                let text = "the agent is stopping".to_owned();
+                return Err(NodeApiError { kind: ErrorKind::Unavailable, text });
+            }
+            Err(_) => Some("timed out".to_owned()),
+        };
+        if let Some(cause) = failure.filter(|_| counts) {
+            return Err(conflict(format!("failed to wake task `{name}`: {cause}")));
+        }
+    }
+    Ok(())
+}
+
+/// Wakes the project beside which a container of `compose run` is about to start.
+pub(crate) async fn wake_for_one_off(client: &ClientContext, alloc: &Allocation) {
+    let job = alloc.job.as_deref().filter(|job| project::is_one_off(job));
+    if let Some(name) = job.and_then(|job| job.meta.get(project::PROJECT_META)) {
+        let key = JobKey::new(&alloc.namespace, name.as_str());
+        let _awake = client.sleep.begin_use(&key);
+        // The command may be meant to repair the service that fails.
+        drop(wake(client, &key, None).await);
+    }
+}
+
+impl ClientEndpoint {
+    /// Keeps `job` from falling asleep on any node. It neither wakes the job nor counts as a use.
+    pub fn keep_awake(&self, job: &JobKey) -> Awake {
+        self.client.sleep.hold(job)
+    }
+
+    /// Like [`Self::keep_awake`], for a limited time.
+    pub fn keep_awake_for(&self, job: &JobKey, time: Duration) {
+        self.client.sleep.hold_for(job, time);
+    }
+
+    /// Like [`Self::keep_awake`], and a new idle period begins when the result is dropped.
+    pub fn begin_use(&self, job: &JobKey) -> Awake {
+        self.client.sleep.begin_use(job)
+    }
+
+    /// Begins to wake the tasks of `job` on this node. Returns whether any of them is not ready.
+    pub async fn begin_wake(&self, job: &JobKey) -> bool {
+        begin_wake(&self.client, job).await
+    }
+
+    /// Wakes the tasks of `job` on this node, and waits until they are ready. It does not count as
+    /// a use. The tasks continue to start if the future is dropped.
+    pub async fn wake(&self, job: &JobKey) -> Result<(), NodeApiError> {
+        let _awake = self.keep_awake(job);
+        wake(&self.client, job, None).await
+    }
+
+    /// Like [`Self::wake`] for the job of `alloc`, but only a failure of `alloc` is an error.
+    pub async fn wake_alloc(&self, alloc: &Allocation) -> Result<(), NodeApiError> {
+        let job = alloc.job_key();
+        let _awake = self.keep_awake(&job);
+        wake(&self.client, &job, Some(alloc.id.as_str())).await
+    }
+
+    /// Wakes an allocation for an operator's request, which then finds a failed task as it is.
+    pub(crate) async fn wake_for_operator(&self, alloc: &str) -> Option<Awake> {
+        let alloc = self.alloc(alloc).ok().filter(|it| !it.is_terminal())?;
+        sleep::Settings::of(alloc.job.as_deref()?)?;
+        let awake = self.begin_use(&alloc.job_key());
+        drop(Box::pin(self.wake_alloc(&alloc)).await);
+        Some(awake)
+    }
+
+    /// Returns the state of an allocation that is not stopping.
+    pub fn sleep_state(&self, alloc: &str) -> Result<State, ClientError> {
+        let handle = self.handles.borrow().get(alloc).cloned();
+        let handle = handle.filter(|it| !it.snapshot.borrow().stopping);
+        let handle = handle.ok_or_else(|| ClientError::UnknownAlloc(alloc.to_owned()))?;
+        let any = |test: fn(&TaskSnapshot) -> bool| {
+            handle.tasks.values().any(|task| test(&task.snapshot.borrow()))
+        };
+        Ok(if any(|task| task.wake_failure.is_some() && !task.running) {
+            State::Failed
+        } else if any(|task| task.state.paused == WAKING) {
+            State::Waking
+        } else if any(|task| task.state.paused == SLEEPING) {
+            State::Sleeping
+        } else {
+            State::Awake
+        })
+    }
+
+    /// Returns the allocations that are not stopping.
+    pub fn active_allocs(&self) -> Vec<Arc<Allocation>> {
+        let active = |handle: &AllocHandle| {
+            let snapshot = handle.snapshot.borrow();
+            (!snapshot.stopping).then(|| Arc::clone(&snapshot.alloc))
+        };
+        self.handles.borrow().values().filter_map(active).collect()
+    }
+}

@@ -1,0 +1,161 @@
+//! The [sleep](crate::sleep) of one task. Its lifecycle waits for a release, as in a group restart,
+//! and reports that only once the task is to wake.
+
+use stead_model::allocation::TaskPhase;
+use stead_model::sleep::{SLEEPING, WAKING, is_task_sleeping};
+use stead_sys::error;
+
+use super::container::PRE_STOP_TIME;
+use super::{Action, Runner};
+use crate::context;
+use crate::sleep::{Step, sockets};
+use crate::task::event::TaskEventKind;
+use crate::task::{hooks, kept_layer};
+
+#[derive(Debug, Default)]
+pub(super) struct Sleep {
+    /// Whether the task wakes as soon as it has stopped.
+    is_wanted: bool,
+    /// The reason why the last wake failed, until the next start.
+    pub(super) failure: Option<String>,
+}
+
+/// Whether the restart policy restarts the task. A requested restart has no reason.
+fn is_retry(action: &Action) -> bool {
+    matches!(action, Action::Tell(TaskEventKind::Restarting { reason, .. }) if !reason.is_empty())
+}
+
+impl Runner {
+    pub(super) fn is_sleeping(&self) -> bool {
+        self.row.state.paused == SLEEPING
+    }
+
+    pub(super) fn is_waking(&self) -> bool {
+        self.row.state.paused == WAKING
+    }
+
+    fn note(&mut self, source: &'static str, message: impl Into<String>) {
+        self.emit(&TaskEventKind::Source { source, message: message.into() });
+        self.save();
+    }
+
+    pub(super) async fn on_sleep_step(&mut self, step: Step) {
+        match step {
+            Step::Sleep => {
+                if let Err(cause) = self.fall_asleep().await {
+                    self.end_sleep();
+                    self.note("Awake", format!("Not sleeping: {cause}"));
+                }
+            }
+            Step::Wake => {
+                self.sleep.is_wanted = self.is_sleeping();
+                self.advance_sleep().await;
+            }
+            Step::Finish(failure) if self.is_waking() => self.finish_wake(failure),
+            Step::Finish(_) => {}
+        }
+        self.publish();
+    }
+
+    async fn fall_asleep(&mut self) -> Result<(), String> {
+        let is_due = self.lifecycle.is_running() && self.row.state.paused.is_empty();
+        let Some(handle) = self.handle.clone().filter(|_| is_due) else { return Ok(()) };
+        let found = sockets::of(handle.clone()).await;
+        let found = found.map_err(|cause| format!("failed to list the task's sockets: {cause}"))?;
+        kept_layer::keep_asleep(&handle.stored().state, self.image.as_ref(), &found.listening)
+            .map_err(|cause| error::chain(&cause))?;
+        self.sleep = Sleep::default();
+        SLEEPING.clone_into(&mut self.row.state.paused);
+        self.note("Sleeping", "Stopped until the next request");
+        // Otherwise the next agent could take the exit for a crash.
+        self.commit().await.map_err(|cause| cause.text)?;
+        self.publish();
+        let commands = hooks::of(&self.alloc, &self.task).pre_stop;
+        let ran = hooks::exec_all(&handle, &self.credentials, &commands);
+        let ran = tokio::time::timeout(PRE_STOP_TIME, ran).await;
+        let failure = ran.unwrap_or_else(|_| Err("the hook timed out".to_owned())).err();
+        // A hook may shut the service down, and then dies with it.
+        if let Some(cause) = failure.filter(|_| handle.is_alive()) {
+            return Err(format!("pre_stop: {cause}"));
+        }
+        // A stop thaws the task, which a backup relies on staying frozen.
+        self.client.volume_access.resumed().await;
+        self.stop_for_sleep();
+        Ok(())
+    }
+
+    /// Stops the process of a sleeping task, which may be that of the previous agent.
+    pub(super) fn stop_for_sleep(&mut self) {
+        if self.is_sleeping() {
+            let actions = self.lifecycle.stop_and_wait(context::step_clock());
+            self.perform_all(actions);
+        }
+    }
+
+    /// Removes the remains of a sleeping task's process, and then begins a wake that is due.
+    pub(super) async fn advance_sleep(&mut self) {
+        if !self.is_sleeping() || !self.lifecycle.is_waiting() {
+            return;
+        }
+        // After a failure, the next start retries and reports it.
+        if let Some(handle) = self.handle.clone()
+            && handle.destroy().await.is_ok()
+        {
+            (self.handle, self.row.handle, self.permit) = (None, None, None);
+            self.save();
+            self.publish();
+        }
+        if std::mem::take(&mut self.sleep.is_wanted) {
+            WAKING.clone_into(&mut self.row.state.paused);
+            if self.kept.is_some() {
+                self.arm_hooks(false);
+            }
+            self.note("Waking", "Starting after its sleep");
+            self.publish();
+        }
+    }
+
+    fn finish_wake(&mut self, failure: Option<String>) {
+        self.end_sleep();
+        if let Some(cause) = &failure {
+            tracing::warn!(job = %self.alloc.job_id, task = %self.task, cause, "task failed to wake");
+            self.note("Wake Failure", format!("Failed to wake: {cause}"));
+        }
+        self.sleep.failure = failure;
+        self.save();
+    }
+
+    /// Leaves the task to its ordinary lifecycle.
+    pub(super) fn end_sleep(&mut self) {
+        if is_task_sleeping(&self.row.state) {
+            self.row.state.paused.clear();
+        }
+    }
+
+    /// Drops the actions that describe a sleep as a restart, and ends a wake that has failed.
+    pub(super) fn review_for_sleep(&mut self, actions: &mut Vec<Action>) {
+        let is_dead = self.lifecycle.phase() == TaskPhase::Dead;
+        if self.is_sleeping() && !is_dead {
+            actions.retain(|it| !matches!(it, Action::Tell(_) | Action::CountRestart));
+        }
+        match actions.first() {
+            Some(Action::Tell(TaskEventKind::Started)) => self.sleep.failure = None,
+            Some(Action::Tell(cause))
+                if self.is_waking()
+                    && (self.lifecycle.has_failed() || actions.iter().any(is_retry)) =>
+            {
+                self.finish_wake(Some(cause.sentence()));
+            }
+            _ if is_dead && self.is_waking() => {
+                self.sleep.failure = Some("the task has stopped".to_owned());
+            }
+            _ => {}
+        }
+        if is_dead {
+            if is_task_sleeping(&self.row.state) && self.kept.is_none() && self.handle.is_none() {
+                (self.image, self.row.image) = (None, None);
+            }
+            self.end_sleep();
+        }
+    }
+}
