@@ -24,6 +24,7 @@ mod context;
 mod feature;
 mod registry;
 mod route;
+mod sleep;
 mod store;
 
 use serde::Serialize;

@@ -11,6 +11,7 @@
 //! - `leader` runs the cluster-wide work, and `node` drives the node's proxy.
 //! - `drain` makes allocations wait for the proxies, and `report` collects the nodes' state.
 //! - `protection` closes the ports through which clients would bypass a route.
+//! - `sleep` stops idle apps, and wakes them for the proxies.
 //! - `address` keeps DNS names and floating IPs on a healthy node.
 //!
 //! While no route exists, the controller and the leader each wait for a change of jobs or services,
@@ -24,6 +25,7 @@ mod node;
 mod protection;
 mod report;
 mod routes;
+mod sleep;
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -32,6 +34,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use stead_alert::feature::Alerts;
 use stead_feature::{Context, Feature, NodeMethod, Route, StopPhase, Variables};
+use stead_http::feature_api::JobOrigin;
 use stead_model::acl::INGRESS_NAMESPACE;
 use stead_model::gauge::Gauge;
 use stead_model::{Job, TaskGroup};
@@ -88,12 +91,16 @@ impl Feature for Ingress {
     }
 
     fn node_methods(self: Arc<Self>) -> Vec<NodeMethod> {
-        catalog::rpc::methods(&self.cx)
+        let mut methods = catalog::rpc::methods(&self.cx);
+        methods.push(sleep::method(&self));
+        methods
     }
 
     /// Starts the controller if the agent has a client, and the leader's work if it has a server.
     fn start(self: Arc<Self>) {
         if let Some(node) = self.node.clone() {
+            let (ingress, client) = (Arc::clone(&self), node.clone());
+            self.spawn("sleep", async move { sleep::monitor::run(&ingress, &client).await });
             let ingress = Arc::clone(&self);
             self.tasks.spawn("ingress controller", async move {
                 let _running = ingress.controlling.lock().await;
@@ -123,10 +130,17 @@ impl Feature for Ingress {
         .boxed()
     }
 
+    fn admit(&self, job: &mut Job, _: JobOrigin) -> Result<Vec<String>, Vec<String>> {
+        let errors = sleep::policy::errors(job);
+        if errors.is_empty() { Ok(Vec::new()) } else { Err(errors) }
+    }
+
     fn warnings(&self, job: &Job, state: Option<&State>) -> Vec<String> {
         let Some((server, state)) = self.server.as_ref().zip(state) else { return Vec::new() };
         let mut found = self.port_warnings(job, state);
         found.extend(leader::tag_warnings::warnings(server, state, &self.settings(), job));
+        let (jobs, traefik) = (state.jobs().map(|it| &**it), self.settings().traefik.is_some());
+        found.extend(sleep::policy::warnings(job, jobs, traefik));
         found
     }
 

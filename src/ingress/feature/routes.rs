@@ -2,11 +2,13 @@
 
 use serde_json::json;
 use stead_feature::{Route, decode, respond, routes};
+use stead_model::acl::Capability::{AllocLifecycle, SubmitJob};
 use stead_model::acl::Level::{Read, Write};
 
 use super::leader::certificates::api as certificates;
 use super::leader::{dns, status};
 use super::node::access_log;
+use super::sleep::Purpose;
 use super::{Ingress, address};
 
 pub(super) const ALL: &[Route<Ingress>] = routes! { |it: Ingress, r|
@@ -32,6 +34,11 @@ pub(super) const ALL: &[Route<Ingress>] = routes! { |it: Ingress, r|
         it.drain(&decode(r.body)?).await;
         respond(&json!({}))
     };
+    Put "ingress/wake", Namespace(&[AllocLifecycle, SubmitJob]), Agent
+        => it.serve_wake(r).await.and_then(|()| respond(&json!({})));
+    Put "ingress/hold", Management, Agent
+        => it.wake_all(decode(r.body)?, Purpose::Hold).await.and_then(|()| respond(&json!({})));
+    Put "client/ingress/sleep", Management, Node => respond(&it.serve_sleep(decode(r.body)?).await?);
     Get "client/ingress", Management, Node
         => respond(&it.report(r.param("applied").parse().unwrap_or(0)).await);
     Get "client/ingress/logs", Agent(Read), Node => access_log::read(it, &r).await;

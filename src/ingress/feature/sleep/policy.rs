@@ -1,0 +1,227 @@
+//! Validates the sleep settings of a job, and selects the groups that sleep. Only a request through
+//! the ingress wakes an app, so a group with other clients stays awake.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use std::collections::BTreeSet;
+
+use stead_model::endpoint::HOST_LINKS_META;
+use stead_model::sleep::{self, AFTER_META, GROUP_META, IGNORE_PATHS_META, Settings};
+use stead_model::task_network::TaskNetwork;
+use stead_model::{Job, JobStatus, JobType, Service, TaskGroup, project};
+
+use crate::feature::catalog::may_route;
+
+pub(super) const NO_ROUTE: &str = "no route of the ingress could wake it; hint: give it a domain, \
+                                   and check `stead ingress status`";
+
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    /// The groups that sleep.
+    pub sleeping: BTreeSet<String>,
+    /// The reasons why others do not.
+    pub reasons: Vec<String>,
+}
+
+fn values<'a>(group: &'a TaskGroup, key: &'a str) -> impl Iterator<Item = &'a String> {
+    let metas = group.tasks.iter().map(|task| &task.meta).chain([&group.meta]);
+    metas.filter_map(move |meta| meta.get(key))
+}
+
+/// Returns the operator's choice for the group. `false` in any task wins.
+fn choice(group: &TaskGroup) -> Option<bool> {
+    values(group, GROUP_META).map(|value| value == "true").min()
+}
+
+/// Returns a message for each invalid setting.
+pub(crate) fn errors(job: &Job) -> Vec<String> {
+    let invalid = |key: &str, expected: &str| format!("invalid meta `{key}`: expected {expected}");
+    let mut found = Vec::new();
+    if let Some(after) = job.meta.get(AFTER_META) {
+        found.extend(sleep::parse_after(after).err().map(|it| invalid(AFTER_META, it)));
+        if job.kind != JobType::Service && !project::is_one_off(job) {
+            found.push(invalid(AFTER_META, "a job of type `service`"));
+        }
+    }
+    if let Some(paths) = job.meta.get(IGNORE_PATHS_META) {
+        found.extend(sleep::parse_paths(paths).err().map(|it| invalid(IGNORE_PATHS_META, it)));
+    }
+    if job.meta.contains_key(GROUP_META) {
+        found
+            .push(format!("move `{GROUP_META}` to a group's `meta`; the job needs `{AFTER_META}`"));
+    }
+    for group in &job.task_groups {
+        let name = &group.name;
+        for key in [AFTER_META, IGNORE_PATHS_META] {
+            if values(group, key).next().is_some() {
+                found.push(format!("group {name:?}: move `{key}` to the job's `meta`"));
+            }
+        }
+        if values(group, GROUP_META).any(|value| value != "true" && value != "false") {
+            found.push(format!("group {name:?}: {}", invalid(GROUP_META, "`true` or `false`")));
+        }
+    }
+    found
+}
+
+/// Returns the reasons why a job that has opted in stays awake, wholly or in part.
+pub(crate) fn warnings<'a>(
+    job: &Job,
+    others: impl Iterator<Item = &'a Job>,
+    traefik: bool,
+) -> Vec<String> {
+    if Settings::of(job).is_none() {
+        return Vec::new();
+    }
+    let plan = plan(job, &others.collect::<Vec<_>>(), traefik);
+    let effect = if plan.sleeping.is_empty() { "never sleeps" } else { "sleeps only in part" };
+    plan.reasons.iter().map(|reason| format!("the app {effect}: {reason}")).collect()
+}
+
+/// Whether requests to the service wake the app. Datagrams do not.
+fn wakes(service: &Service, traefik: bool) -> bool {
+    let is_udp = |tag: &String| tag.to_ascii_lowercase().starts_with("traefik.udp.");
+    may_route(&service.tags, traefik) && !service.tags.iter().any(is_udp)
+}
+
+/// Describes how clients reach the group without the ingress.
+fn direct_access(job: &Job, group: &TaskGroup, traefik: bool) -> Option<String> {
+    let is_project = project::is_project(job);
+    let is_on_host = group.tasks.iter().any(|task| group.task_network(task) == TaskNetwork::Host);
+    if (is_project && is_on_host)
+        || group.network_mode().starts_with("cni/")
+        || group.meta.contains_key(HOST_LINKS_META)
+    {
+        return Some("is in the host's network or the LAN".to_owned());
+    }
+    let is_routed =
+        |label: &str| group.all_services().any(|it| it.port_label == label && wakes(it, traefik));
+    let mut ports = group.networks.iter().flat_map(stead_model::NetworkResource::ports);
+    if let Some(port) = ports.find(|it| it.value > 0 || (is_project && !is_routed(&it.label))) {
+        return Some(format!(
+            "publishes port {}",
+            if port.value > 0 { port.value } else { port.to }
+        ));
+    }
+    let is_direct =
+        |it: &&Service| it.connect.is_some() || (!it.port_label.is_empty() && !wakes(it, traefik));
+    let service = group.all_services().find(is_direct)?;
+    Some(format!("offers the service {:?} without the ingress", service.name))
+}
+
+/// Describes how the job `other` uses the group.
+fn use_by(job: &Job, group: &TaskGroup, other: &Job) -> Option<String> {
+    let own = project::networks(job, group);
+    let mut theirs = other.task_groups.iter().flat_map(|it| project::networks(other, it));
+    if let Some(network) = theirs.find(|it| own.contains(it)) {
+        return Some(format!("shares the network {network:?} with {:?}", other.id));
+    }
+    let is_named = |service: &&Service| {
+        // The first matches the template functions `service` and `nomadService`.
+        let names = [format!("ervice \"{}\"", service.name), format!("{}.service.", service.name)];
+        other.task_groups.iter().flat_map(|it| &it.tasks).any(|task| {
+            let templates = task.templates.iter().map(|it| &it.embedded_tmpl);
+            templates.chain(task.env.values()).any(|text| names.iter().any(|it| text.contains(it)))
+        })
+    };
+    let service = group.all_services().find(is_named)?;
+    Some(format!("has the service {:?}, which job {:?} uses", service.name, other.id))
+}
+
+/// Selects the groups of `job` that sleep while the jobs `others` run.
+pub(super) fn plan(job: &Job, others: &[&Job], traefik: bool) -> Plan {
+    let is_routed = |group: &TaskGroup| group.all_services().any(|it| wakes(it, traefik));
+    let groups = || job.task_groups.iter().filter(|group| group.count > 0);
+    if !groups().any(is_routed) {
+        return Plan { reasons: vec![NO_ROUTE.to_owned()], ..Plan::default() };
+    }
+    let mut others = others.to_vec();
+    others.retain(|it| it.namespace == job.namespace && it.id != job.id);
+    others.retain(|it| !it.is_stopped() && it.status != JobStatus::Dead);
+    let mut one_offs = others.iter().filter(|it| project::is_one_off(it));
+    if one_offs.any(|it| it.meta.get(project::PROJECT_META) == Some(&job.id)) {
+        return Plan::default();
+    }
+    let (noun, setting) = if project::is_project(job) {
+        ("service", "`x-stead-sleep: true` in the service")
+    } else {
+        ("group", "`stead_sleep = \"true\"` in the group's `meta`")
+    };
+    let (mut plan, mut open) = (Plan::default(), Vec::new());
+    for group in groups().filter(|group| choice(group) != Some(true)) {
+        let (name, used) = (&group.name, || others.iter().find_map(|it| use_by(job, group, it)));
+        let reason = if choice(group).is_some() {
+            "is set to stay awake".to_owned()
+        } else if let Some(cause) = direct_access(job, group, traefik).or_else(used) {
+            format!(
+                "{cause}, and only the ingress wakes an app; hint: set {setting} to sleep anyway"
+            )
+        } else {
+            continue;
+        };
+        plan.reasons.push(format!("{noun} {name:?} {reason}"));
+        open.push(name.as_str());
+    }
+    // A group that stays awake may need any backend, even one that it does not declare.
+    if !open.is_empty() {
+        let backends = groups().filter(|group| !is_routed(group) && choice(group).is_none());
+        open.extend(backends.map(|group| group.name.as_str()));
+    }
+    let (needs, mut awake) = (project::group_dependencies(job), BTreeSet::new());
+    while let Some(name) = open.pop() {
+        if awake.insert(name) {
+            open.extend(needs.get(name).into_iter().flatten().copied());
+        }
+    }
+    let sleeping = || groups().filter(|group| !awake.contains(group.name.as_str()));
+    if sleeping().any(is_routed) {
+        plan.sleeping = sleeping().map(|group| group.name.clone()).collect();
+    }
+    plan
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn job(id: &str, web: &Value, db: &Value) -> Job {
+        let group = |name: &str, extra: &Value| {
+            let mut group = extra.clone();
+            (group["Name"], group["Count"]) = (json!(name), json!(1));
+            group
+        };
+        let mut web = group("web", web);
+        web["Services"] = json!([{"Name": id, "PortLabel": "http", "Tags": ["ingress=a.test"]}]);
+        let groups = [web, group("db", db)];
+        let job =
+            json!({"ID": id, "Type": "service", "Meta": {AFTER_META: "1m"}, "TaskGroups": groups});
+        serde_json::from_value(job).unwrap()
+    }
+
+    fn sleeping(job: &Job, others: &[&Job]) -> Vec<String> {
+        plan(job, others, false).sleeping.into_iter().collect()
+    }
+
+    #[test]
+    fn a_published_port_keeps_its_group_and_the_backends_awake() {
+        let none = json!({});
+        let mut port = json!({"Networks": [{"ReservedPorts": [{"Label": "p", "Value": 22}]}]});
+        assert_eq!(sleeping(&job("a", &none, &none), &[]), ["db", "web"]);
+        assert_eq!(sleeping(&job("a", &none, &port), &[]), ["web"]);
+        assert_eq!(sleeping(&job("a", &port, &none), &[]), [""; 0]);
+        port["Meta"] = json!({GROUP_META: "true"});
+        assert_eq!(sleeping(&job("a", &port, &none), &[]), ["db", "web"]);
+    }
+
+    #[test]
+    fn a_group_that_another_job_uses_stays_awake() {
+        let (none, shared) = (json!({}), json!({"Meta": {"stead_networks": "data"}}));
+        let app = job("a", &none, &shared);
+        assert_eq!(sleeping(&app, &[&app]), ["db", "web"]);
+        assert_eq!(sleeping(&app, &[&job("b", &shared, &none)]), ["web"]);
+        let client = json!({"Tasks": [{"Env": {"URL": "http://a.service.consul"}}]});
+        assert_eq!(sleeping(&app, &[&job("b", &client, &none)]), [""; 0]);
+    }
+}
