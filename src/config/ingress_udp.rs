@@ -8,13 +8,14 @@ use stead_routes::table::EntryPoint;
 use stead_routes::udp::{HTTP3_SUFFIX, UdpEntryPoint, Usage};
 
 use super::error::ConfigError;
-use super::ingress::{MAX_ENTRY_POINTS, listen_address, overlap};
+use super::ingress::{MAX_ENTRY_POINTS, listen_address, overlap, ranges};
 use super::settings::Settings;
 
 const BLOCKS: &str = "ingress.entry_point";
 /// Longer than the usual interval of keepalives, such as the 25 seconds of WireGuard.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
-const UDP_KEYS: [&str; 5] = ["address", "protocol", "private", "aliases", "udp_timeout"];
+const UDP_KEYS: [&str; 6] =
+    ["trusted_proxies", "address", "protocol", "private", "aliases", "udp_timeout"];
 
 /// Whether the `entry_point` block with `label` uses UDP.
 pub(super) fn is_udp(s: &Settings, label: &str) -> bool {
@@ -26,7 +27,7 @@ pub(super) fn resolve(
     s: &Settings,
     ingress: &stead_routes::Settings,
 ) -> Result<Vec<UdpEntryPoint>, ConfigError> {
-    let (labels, mut all) = (s.blocks(BLOCKS), Vec::new());
+    let (labels, mut all) = (s.blocks(BLOCKS), Vec::<UdpEntryPoint>::new());
     for entry in &ingress.entry_points {
         let label = labels.iter().find(|label| label.eq_ignore_ascii_case(&entry.name));
         let block = format!("{BLOCKS}.{}", label.unwrap_or(&entry.name));
@@ -99,7 +100,13 @@ fn entry_point(s: &Settings, label: &str) -> Result<UdpEntryPoint, ConfigError> 
         return Err(s.invalid(&path("udp_timeout"), "expected a duration from `1s` to `24h`"));
     }
     let private = s.flag(&path("private")) == Some(true);
-    let base = EntryPoint { name, address, private, trusted_proxies: Vec::new() };
+    // A datagram names no client, so every kind of proxy hides it.
+    let mut proxies = Vec::new();
+    for key in ["trusted_proxies", "proxy_protocol_from", "tcp_proxies"] {
+        proxies.append(&mut ranges(s, &format!("ingress.{key}"))?.unwrap_or_default());
+    }
+    let trusted_proxies = ranges(s, &path("trusted_proxies"))?.unwrap_or(proxies);
+    let base = EntryPoint { name, address, private, trusted_proxies };
     let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
     Ok(UdpEntryPoint::new(base, Usage::Route { timeout_ms }))
 }

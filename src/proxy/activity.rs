@@ -1,6 +1,7 @@
 //! Idle timeouts. Progress only stores a time; one timer per connection or stream checks it.
 
 use std::cell::Cell;
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use stead_sys::clock;
@@ -70,6 +71,24 @@ impl Activity {
 
     pub(crate) fn set_upload(&self, upload: Upload) {
         self.upload.set(upload);
+    }
+
+    /// Records a poll of the request's body. Unless it `may_pause`, a silent client times out.
+    pub(crate) fn track_upload<T>(
+        &self,
+        polled: &Poll<T>,
+        may_pause: bool,
+        is_error: impl Fn(&T) -> bool,
+    ) {
+        let state = match polled {
+            Poll::Pending if !may_pause => Upload::Pending,
+            Poll::Ready(result) if is_error(result) => Upload::Failed,
+            Poll::Pending | Poll::Ready(_) => Upload::Ready,
+        };
+        if polled.is_ready() || state != self.upload() {
+            self.set_upload(state);
+            self.touch();
+        }
     }
 
     fn timeout(&self, limits: &Limits) -> Duration {

@@ -10,7 +10,7 @@ use http::header::{CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderValue, StatusCode};
 use hyper::body::{Frame, Incoming, SizeHint};
 
-use crate::activity::{Activity, Upload};
+use crate::activity::Activity;
 use crate::linger::Lingering;
 use crate::upstream::pool::Lease;
 
@@ -96,15 +96,7 @@ impl hyper::body::Body for Body {
             }
             Kind::Upload { incoming, activity, may_pause } => {
                 let polled = Pin::new(incoming).poll_frame(cx);
-                let state = match &polled {
-                    Poll::Pending if !*may_pause => Upload::Pending,
-                    Poll::Ready(Some(Err(_))) => Upload::Failed,
-                    Poll::Pending | Poll::Ready(_) => Upload::Ready,
-                };
-                if polled.is_ready() || state != activity.upload() {
-                    activity.set_upload(state);
-                    activity.touch();
-                }
+                activity.track_upload(&polled, *may_pause, |frame| matches!(frame, Some(Err(_))));
                 polled.map_err(Into::into)
             }
             Kind::Download { incoming, .. } => {

@@ -61,6 +61,11 @@ pub fn proxy_header(bytes: &[u8]) {
     }
 }
 
+/// Reads the frames of an HTTP/3 stream.
+pub fn http3_frames(bytes: &[u8]) {
+    crate::protocol::http3::frames::fuzz(bytes);
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

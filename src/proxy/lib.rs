@@ -29,6 +29,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 mod tunnel;
+mod udp;
 mod upstream;
 mod wake;
 

@@ -8,8 +8,11 @@ pub(crate) const MAX_HEAD_BYTES: u32 = 64 << 10;
 pub(crate) const MAX_HEADERS: usize = 100;
 /// Buffered body data per connection or stream, in each direction.
 pub(crate) const MAX_BUFFER_BYTES: usize = 128 << 10;
-/// Concurrent requests on an HTTP/2 connection.
+/// Concurrent requests on an HTTP/2 or HTTP/3 connection.
 pub(crate) const MAX_STREAMS: u32 = 128;
+/// Flow control of an HTTP/2 or HTTP/3 client.
+pub(crate) const STREAM_WINDOW_BYTES: u32 = 1 << 20;
+pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 2 << 20;
 /// Connections from one public IPv4 address or IPv6 /64.
 pub(crate) const MAX_CONNS_PER_CLIENT: u32 = 512;
 /// Requests and tunnels in progress per instance.

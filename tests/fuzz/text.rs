@@ -11,6 +11,7 @@ pub(crate) fn run(bytes: &[u8]) {
     stead_ui::fuzz::job_texts(bytes);
     stead_ui::fuzz::terminal(bytes);
     stead_proxy::fuzz::request(bytes);
+    stead_proxy::fuzz::http3_frames(bytes);
     stead_proxy::fuzz::proxy_header(bytes);
     stead_gossip::fuzz(bytes);
     stead_mesh::fuzz(bytes);

@@ -42,6 +42,9 @@ const CONFINED_LIBRARIES: &[(&str, &[&str])] = &[
             "src/login/",
             "src/ui/session/",
             "src/account/secrets.rs",
+            // quinn takes the key of its stateless resets as a type of ring.
+            "src/proxy/udp/",
+            "src/acme/dns/tsig_sha1.rs",
             "src/backup/repository/cipher",
         ],
     ),

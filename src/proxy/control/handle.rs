@@ -1,7 +1,8 @@
 //! The handle through which an agent or a benchmark runs the proxy.
 
+use std::collections::BTreeMap;
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::{AsRawFd as _, OwnedFd, RawFd};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use stead_sys::daemon::{Daemon, Handle, RESTART_BACKOFF};
 use tokio::sync::{Mutex, MutexGuard, watch};
 use tokio::time::sleep;
 
-use super::wire::{MAX_LISTENERS, Reply, Request};
+use super::wire::{MAX_LISTENERS, Reply, Request, UdpKey};
 use super::{Error, Port, Status, VERB, listen};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -53,6 +54,7 @@ struct State {
     draining: Vec<String>,
     /// Listeners by the address that their entry point names.
     listeners: Vec<(SocketAddr, TcpListener)>,
+    udp: BTreeMap<UdpKey, UdpSocket>,
     table: Option<Secret>,
     /// The adopted processes that ignore extensions, and their table.
     legacy: Vec<String>,
@@ -105,15 +107,17 @@ impl Proxy {
         state.legacy_table =
             downgraded.transpose().map_err(|error| Error::Configure(error.into()))?.map(Secret);
         state.table = Some(Secret(json));
-        let before = state.listeners.len();
+        let before = state.socket_count();
         let entry_points = &table.entry_points;
         state.listeners.retain(|(bound, _)| entry_points.iter().any(|one| one.address == *bound));
-        let has_released = state.listeners.len() < before;
-        let mut ports = state.bind(entry_points);
+        let udp = &table.extensions.udp_entry_points;
+        state.udp.retain(|key, _| udp.iter().any(|one| UdpKey::of(one) == *key));
+        let has_released = state.socket_count() < before;
+        let mut ports = state.bind(table);
         let mut applied = self.converge(&mut state).await;
         // A new address may overlap one that the process has only now closed.
         if has_released && ports.iter().any(|port| port.error.is_some()) {
-            ports = state.bind(entry_points);
+            ports = state.bind(table);
             applied = self.converge(&mut state).await;
         }
         self.0.changed.send_replace(());
@@ -124,7 +128,7 @@ impl Proxy {
     pub async fn provide(&self, address: SocketAddr, socket: TcpListener) {
         let mut state = self.state().await;
         state.listeners.retain(|(bound, _)| *bound != address);
-        if state.listeners.len() < MAX_LISTENERS {
+        if state.socket_count() < MAX_LISTENERS {
             state.listeners.push((address, socket));
         }
     }
@@ -177,7 +181,7 @@ impl Proxy {
             changed.mark_unchanged();
             let (serving, is_needed) = {
                 let state = self.0.state.lock().await;
-                (state.serving.clone(), state.table.is_some() && !state.listeners.is_empty())
+                (state.serving.clone(), state.table.is_some() && state.socket_count() > 0)
             };
             let started = clock::monotonic();
             let exited = async {
@@ -224,9 +228,13 @@ impl Proxy {
             match adopted {
                 Err(_) => self.0.daemon.discard(&socket),
                 Ok((reply, _)) if reply.is_draining => found.draining.push(socket),
-                Ok((reply, fds)) => {
+                Ok((reply, mut fds)) => {
                     found.draining.extend(found.serving.replace(socket));
                     found.is_outdated = build.as_ref() != Some(&reply.build);
+                    let udp = fds.split_off(reply.listeners.len().min(fds.len()));
+                    found
+                        .udp
+                        .extend(reply.udp.into_iter().zip(udp.into_iter().map(UdpSocket::from)));
                     let listeners = fds.into_iter().map(TcpListener::from);
                     for (address, listener) in reply.listeners.into_iter().zip(listeners) {
                         if found.listener(address).is_none() {
@@ -243,13 +251,13 @@ impl Proxy {
     /// Sends the table to every process, and leaves one of them with the listeners.
     async fn converge(&self, state: &mut State) -> Result<(), Error> {
         let Some(table) = state.table.as_ref().map(|table| table.0.clone()) else { return Ok(()) };
-        let served = if state.listeners.is_empty() {
+        let served = if state.socket_count() == 0 {
             state.draining.extend(state.serving.take());
             Ok(())
         } else {
             self.serve(state, table.clone()).await
         };
-        let drain = Request::Apply { table, listeners: Vec::new() };
+        let drain = Request::Apply { table, listeners: Vec::new(), udp: Vec::new() };
         for socket in state.draining.clone() {
             // A process that cannot read the table must not keep serving by an older one.
             if self.send_table(state, &socket, &drain, &[]).await.is_err() {
@@ -262,9 +270,10 @@ impl Proxy {
     }
 
     async fn serve(&self, state: &mut State, table: Box<RawValue>) -> Result<(), Error> {
-        let (listeners, fds): (Vec<SocketAddr>, Vec<RawFd>) =
+        let (listeners, mut fds): (Vec<SocketAddr>, Vec<RawFd>) =
             state.listeners.iter().map(|(address, socket)| (*address, socket.as_raw_fd())).unzip();
-        let request = Request::Apply { table, listeners };
+        fds.extend(state.udp.values().map(UdpSocket::as_raw_fd));
+        let request = Request::Apply { table, listeners, udp: state.udp.keys().copied().collect() };
         if let Some(socket) = state.serving.clone().filter(|_| !state.is_outdated) {
             let Err(error) = self.send_table(state, &socket, &request, &fds).await else {
                 return Ok(());
@@ -325,23 +334,44 @@ impl State {
         self.listeners.iter().find(|(bound, _)| *bound == address).map(|(_, listener)| listener)
     }
 
-    fn bind(&mut self, entry_points: &[EntryPoint]) -> Vec<Port> {
-        let bind = |entry_point: &EntryPoint| {
-            let bound = self.bind_once(entry_point.address);
-            Port {
-                entry_point: entry_point.name.clone(),
-                address: *bound.as_ref().unwrap_or(&entry_point.address),
-                error: bound.err().map(|error| error.kind()),
-            }
+    fn socket_count(&self) -> usize {
+        self.listeners.len() + self.udp.len()
+    }
+
+    fn bind(&mut self, table: &ExtendedTable) -> Vec<Port> {
+        let port = |entry_point: &EntryPoint, bound: io::Result<SocketAddr>| Port {
+            entry_point: entry_point.name.clone(),
+            address: *bound.as_ref().unwrap_or(&entry_point.address),
+            error: bound.err().map(|error| error.kind()),
         };
-        entry_points.iter().map(bind).collect()
+        let mut ports: Vec<Port> =
+            table.entry_points.iter().map(|it| port(it, self.bind_once(it.address))).collect();
+        for entry in &table.extensions.udp_entry_points {
+            if !entry.is_http3() || self.listener(entry.base.address).is_some() {
+                ports.push(port(&entry.base, self.bind_udp_once(UdpKey::of(entry))));
+            }
+        }
+        ports
+    }
+
+    fn bind_udp_once(&mut self, key: UdpKey) -> io::Result<SocketAddr> {
+        match self.udp.get(&key) {
+            Some(socket) => socket.local_addr(),
+            None if self.socket_count() >= MAX_LISTENERS => {
+                Err(io::ErrorKind::QuotaExceeded.into())
+            }
+            None => {
+                let socket = listen::bind_udp(key.address)?;
+                self.udp.entry(key).or_insert(socket).local_addr()
+            }
+        }
     }
 
     fn bind_once(&mut self, address: SocketAddr) -> io::Result<SocketAddr> {
         if let Some(listener) = self.listener(address) {
             return listener.local_addr();
         }
-        if self.listeners.len() >= MAX_LISTENERS {
+        if self.socket_count() >= MAX_LISTENERS {
             return Err(io::ErrorKind::QuotaExceeded.into());
         }
         let listener = listen::bind(address)?;

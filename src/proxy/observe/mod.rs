@@ -20,6 +20,7 @@ use hyper::body::Body as _;
 use stead_routes::access_log::Entry;
 pub use stead_routes::statistics::Statistics;
 use stead_routes::table::Table;
+use stead_routes::udp::UdpRoute;
 use stead_sys::clock;
 use stead_sys::text::escape_controls;
 
@@ -67,9 +68,14 @@ impl Observer {
 
     /// Applies a new table. Calls of [`Self::route`] for its routes follow.
     pub fn configure(&mut self, table: &Table) {
+        self.configure_with(table, &[]);
+    }
+
+    pub(crate) fn configure_with(&mut self, table: &Table, udp: &[UdpRoute]) {
+        let udp = udp.iter().map(|route| route.name.as_str());
         let http = table.http.iter().map(|route| route.name.as_str());
         let names: HashSet<&str> =
-            http.chain(table.tcp.iter().map(|it| it.name.as_str())).collect();
+            http.chain(udp).chain(table.tcp.iter().map(|it| it.name.as_str())).collect();
         self.routes.retain(|name, _| name.is_empty() || names.contains(name.as_str()));
         if table.access_log.is_some() && self.writer.is_none() {
             // Without a thread, the lines are counted as dropped.
@@ -133,10 +139,19 @@ impl Recorder {
 
     /// Starts the record of a connection to a TCP route.
     pub fn connection(&self, context: &Context<'_>) -> Exchange {
+        self.start_transport("TCP", context)
+    }
+
+    /// Starts the record of a session of a UDP route.
+    pub(crate) fn session(&self, context: &Context<'_>) -> Exchange {
+        self.start_transport("UDP", context)
+    }
+
+    fn start_transport(&self, protocol: &str, context: &Context<'_>) -> Exchange {
         let mut exchange = self.start(context);
         exchange.counters.connections.fetch_add(1, Relaxed);
         if let Some(Line { entry, .. }) = exchange.line.as_deref_mut() {
-            "TCP".clone_into(&mut entry.protocol);
+            protocol.clone_into(&mut entry.protocol);
         }
         exchange.describe(context);
         exchange
@@ -214,6 +229,13 @@ impl Exchange {
         if let Some(Line { entry, .. }) = self.line.as_deref_mut() {
             entry.backend = context.backend.get().map(|it| it.to_string()).unwrap_or_default();
             context.failure.get().unwrap_or_default().clone_into(&mut entry.error);
+        }
+    }
+
+    /// Records the cause that ends a session.
+    pub(crate) fn fail(&mut self, cause: &str) {
+        if let Some(line) = &mut self.line {
+            cause.clone_into(&mut line.entry.error);
         }
     }
 

@@ -52,7 +52,7 @@ pub(super) async fn handle(
 ) -> Result<http::Response<Outgoing>, Infallible> {
     let (worker, peer) = (&*connection.worker, &connection.peer);
     let view = worker.view();
-    let (router, is_http2) = (&*view.router, request.version() == Version::HTTP_2);
+    let (router, is_http1) = (&*view.router, request.version() < Version::HTTP_2);
     let entry = router.entry(connection.listener);
     let client = identify(entry, peer, &request);
     let prepared = match entry {
@@ -105,6 +105,7 @@ pub(super) async fn handle(
     } else if activity.upload() == Upload::Failed && context.failure.get().is_some() {
         response = reject(INVALID_BODY, &context);
     }
+    advertise_http3(&mut response, entry, peer, &host);
     exchange.respond(&response, &context);
     activity.enter(Phase::Receiving);
     if switches {
@@ -114,7 +115,7 @@ pub(super) async fn handle(
         return Ok(response.map(|body| Outgoing { body, exchange: None, activity }));
     }
     // Unlike closing an idle connection, this cannot race with the client's next request.
-    if !is_http2 && (worker.is_draining() || prepared.is_err()) {
+    if is_http1 && (worker.is_draining() || prepared.is_err()) {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     Ok(response.map(|body| Outgoing { body, exchange: Some(exchange), activity }))
@@ -131,6 +132,17 @@ fn identify(entry: Option<&Entry>, peer: &Peer, request: &Request) -> Client {
         front.warnings.record(warning, peer.address.ip());
     }
     client
+}
+
+/// Adds `Alt-Svc`, unless the route has set it. The clients of another proxy cannot reach the port.
+fn advertise_http3(response: &mut Response, entry: Option<&Entry>, peer: &Peer, host: &str) {
+    if let Some(entry) = entry
+        && let Some(value) = entry.alt_svc(host, peer.address.ip())
+        && peer.tls
+        && !entry.front.is_proxy(peer.address.ip())
+    {
+        response.headers_mut().entry(http::header::ALT_SVC).or_insert_with(|| value.clone());
+    }
 }
 
 /// Starts the timeouts of a request.

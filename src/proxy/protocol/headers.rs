@@ -308,6 +308,6 @@ pub(crate) fn is_grpc<B>(request: &Request<B>) -> bool {
         let rest = value.as_bytes().strip_prefix(b"application/grpc");
         matches!(rest, Some([] | [b'+' | b';', ..]))
     };
-    request.version() == Version::HTTP_2
+    request.version() >= Version::HTTP_2
         && request.headers().get(CONTENT_TYPE).is_some_and(is_grpc_type)
 }

@@ -3,7 +3,8 @@
 mod batch;
 mod exchange;
 pub(crate) mod headers;
+pub(crate) mod http3;
 mod path;
 mod serve;
 
-pub(crate) use serve::{http1, http2};
+pub(crate) use serve::{http1, http2, http3};

@@ -19,14 +19,12 @@ use crate::activity::{Activity, Phase, Upload};
 use crate::client_auth::Session;
 use crate::connection::Origin;
 use crate::limits::{
-    LINGER_TIMEOUT, MAX_BUFFER_BYTES, MAX_HEAD_BYTES, MAX_LINGER_BYTES, MAX_STREAMS,
+    CONNECTION_WINDOW_BYTES, LINGER_TIMEOUT, MAX_BUFFER_BYTES, MAX_HEAD_BYTES, MAX_LINGER_BYTES,
+    MAX_STREAMS, STREAM_WINDOW_BYTES,
 };
 use crate::server::worker::Worker;
 use crate::stream::{Stream, Watched};
 use crate::tunnel;
-
-const STREAM_WINDOW_BYTES: u32 = 1 << 20;
-const CONNECTION_WINDOW_BYTES: u32 = 2 << 20;
 
 fn connection(worker: Rc<Worker>, stream: &Stream, origin: Origin) -> Rc<Connection> {
     let mut peer = Peer::new(origin.peer, matches!(stream, Stream::Tls(_)));
@@ -34,6 +32,15 @@ fn connection(worker: Rc<Worker>, stream: &Stream, origin: Origin) -> Rc<Connect
     peer.session =
         worker.view().router.entry(origin.listener).and_then(|it| Session::of(stream, it));
     Rc::new(Connection { worker, listener: origin.listener, peer, upgrade: Cell::new(None) })
+}
+
+/// Serves HTTP/3.
+pub(crate) async fn http3(worker: Rc<Worker>, quic: quinn::Connection, origin: Origin) {
+    let mut peer = Peer::new(origin.peer, true);
+    peer.local = origin.local;
+    let connection =
+        Connection { worker, listener: origin.listener, peer, upgrade: Cell::new(None) };
+    super::http3::serve(Rc::new(connection), quic).await;
 }
 
 /// Serves HTTP/1.0 and HTTP/1.1.

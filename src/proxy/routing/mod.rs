@@ -9,12 +9,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use certificates::Certificates;
+use http::HeaderValue;
 use ipnet::IpNet;
-use stead_routes::extensions::{EntryOptions, ExtendedTable, RouteOptions, TableExtensions};
+use stead_routes::extensions::{ExtendedTable, RouteOptions, TableExtensions};
 use stead_routes::middleware::Middleware;
 use stead_routes::rule::{self, Rule};
 use stead_routes::settings::private_ranges;
 use stead_routes::table::{self, Challenge, TcpTls};
+use stead_routes::udp::Usage;
 
 use crate::client_auth::{self, ClientCheck, Policies, Policy};
 use crate::front::{Front, is_listed};
@@ -83,7 +85,8 @@ pub(crate) struct Entry {
     address: SocketAddr,
     is_private: bool,
     pub(crate) front: Front,
-    pub(crate) options: EntryOptions,
+    /// Set if the entry point serves HTTP/3.
+    alt_svc: Option<HeaderValue>,
     plain: Index,
     tls: Index,
     pub(crate) tcp: Vec<Arc<TcpRoute>>,
@@ -240,16 +243,22 @@ impl Router {
     }
 }
 
+fn alt_svc(address: SocketAddr, extensions: &TableExtensions) -> Option<HeaderValue> {
+    let udp = extensions.udp_entry_points.iter().find(|it| it.base.address == address)?;
+    let Usage::Http3 { advertised_port } = udp.usage else { return None };
+    HeaderValue::try_from(format!("h3=\":{advertised_port}\"; ma=86400")).ok()
+}
+
 impl Entry {
     fn new(entry_point: table::EntryPoint, extensions: &TableExtensions) -> Self {
         let options = extensions.entry_points.get(&entry_point.name).cloned().unwrap_or_default();
         Self {
-            front: Front::new(entry_point.trusted_proxies, options.front.clone()),
-            options,
+            front: Front::new(entry_point.trusted_proxies, options.front),
             name: entry_point.name,
             address: entry_point.address,
             is_private: entry_point.private,
             has_tls_options: false,
+            alt_svc: alt_svc(entry_point.address, extensions),
             plain: Index::default(),
             tls: Index::default(),
             tcp: Vec::new(),
@@ -304,6 +313,13 @@ impl Entry {
     pub(crate) fn plain_route(&self, client: IpAddr) -> Option<&TcpRoute> {
         let mut routes = self.tcp.iter().map(Arc::as_ref);
         routes.find(|route| route.tls == TcpTls::None && route.rule.matches_connection("", client))
+    }
+
+    /// Returns the value of `Alt-Svc` if `host` is served over HTTP/3.
+    pub(crate) fn alt_svc(&self, host: &str, client: IpAddr) -> Option<&HeaderValue> {
+        self.alt_svc
+            .as_ref()
+            .filter(|_| self.tls_route(host, client).is_none() && !self.asks_for_certificate(host))
     }
 
     pub(crate) fn has_plain_http(&self) -> bool {

@@ -24,7 +24,7 @@ const EXHAUSTED_DELAY: Duration = Duration::from_millis(50);
 
 /// The open client connections.
 #[derive(Debug)]
-pub(super) struct Connections {
+pub(crate) struct Connections {
     max: usize,
     counts: Mutex<Counts>,
     emptied: Notify,
@@ -40,7 +40,7 @@ struct Counts {
 #[derive(Debug)]
 pub(crate) struct Permit {
     connections: Arc<Connections>,
-    worker: usize,
+    pub(crate) worker: usize,
     client: Option<IpAddr>,
 }
 
@@ -65,6 +65,18 @@ impl Connections {
         }
     }
 
+    /// Admits a TCP or QUIC connection to the entry point with `address`.
+    pub(crate) fn admit_at(
+        self: &Arc<Self>,
+        router: &Router,
+        address: SocketAddr,
+        peer: IpAddr,
+    ) -> Option<Permit> {
+        let entry = router.entry(address).filter(|it| router.accepts(it, peer))?;
+        let is_known = router.is_private(peer) || entry.front.is_proxy(peer);
+        self.admit((!is_known).then_some(peer))
+    }
+
     /// `public` is the peer, unless it is private or a trusted proxy. Public peers leave a sixteenth
     /// of the connections to the others, so that a flood does not lock the operator out.
     fn admit(self: &Arc<Self>, public: Option<IpAddr>) -> Option<Permit> {
@@ -83,13 +95,18 @@ impl Connections {
     }
 }
 
+/// Returns the address under which a public client is counted.
+pub(crate) fn client_key(address: IpAddr) -> IpAddr {
+    match address {
+        IpAddr::V4(_) => address,
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+    }
+}
+
 impl Counts {
     /// Counts a connection, and returns the key of its client, or `None` at the limit.
     fn add_client(&mut self, address: IpAddr) -> Option<IpAddr> {
-        let client = match address {
-            IpAddr::V4(_) => address,
-            IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
-        };
+        let client = client_key(address);
         let count = self.by_client.entry(client).or_default();
         *count = Some(*count + 1).filter(|count| *count <= MAX_CONNS_PER_CLIENT)?;
         Some(client)
@@ -157,7 +174,10 @@ impl Listener {
             };
             let Some(peer) = peer.as_socket() else { continue };
             let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-            let Some(permit) = self.admit(peer.ip()) else { continue };
+            let Some(permit) = self.connections.admit_at(&self.router, self.address, peer.ip())
+            else {
+                continue;
+            };
             let worker = &self.workers[permit.worker];
             let origin = Origin { listener: self.address, peer, local: None, had_tls: false };
             let message = Message::Serve { socket: socket.into(), origin, permit };
@@ -168,12 +188,6 @@ impl Listener {
                 return;
             }
         }
-    }
-
-    fn admit(&self, peer: IpAddr) -> Option<Permit> {
-        let entry = self.router.entry(self.address).filter(|it| self.router.accepts(it, peer))?;
-        let is_known = self.router.is_private(peer) || entry.front.is_proxy(peer);
-        self.connections.admit((!is_known).then_some(peer))
     }
 }
 

@@ -23,10 +23,11 @@ use tokio::time::{sleep, timeout};
 use worker::Message;
 
 use crate::control::Status;
-use crate::control::wire::{self, Reply, Request};
+use crate::control::wire::{self, Reply, Request, UdpKey};
 use crate::limits::Limits;
 use crate::observe::Observer;
 use crate::routing::Router;
+use crate::udp;
 use crate::upstream::instance::Registry;
 use crate::upstream::probe;
 
@@ -72,6 +73,14 @@ struct State {
     registry: Registry,
     observer: Observer,
     listeners: Vec<(Rc<Listener>, JoinHandle<()>)>,
+    udp: udp::Ports,
+}
+
+/// The sockets that come with a table.
+#[derive(Default)]
+struct Sockets {
+    tcp: Vec<(SocketAddr, OwnedFd)>,
+    udp: Vec<(UdpKey, OwnedFd)>,
 }
 
 /// Runs the proxy until it has drained, is stopped or `terminated` completes. Needs a local runtime.
@@ -83,11 +92,19 @@ pub(crate) async fn run(options: Options, terminated: impl Future) -> io::Result
     let count = std::thread::available_parallelism().map_or(1, usize::from).min(MAX_WORKERS);
     let spawned = (0..count).map(|_| worker::spawn(Arc::clone(&router), options.limits));
     let (workers, threads): (Vec<_>, Vec<_>) = spawned.collect::<io::Result<_>>()?;
-    let state = State { router, registry: Registry::default(), observer, listeners: Vec::new() };
+    let connections = Arc::new(Connections::new(count, options.limits.connections));
+    let udp = udp::Ports::new(udp::Host {
+        connections: Arc::clone(&connections),
+        workers: workers.clone(),
+        dir: options.log_dir,
+        max_sessions: options.limits.connections / 4,
+    });
+    let state =
+        State { router, registry: Registry::default(), observer, listeners: Vec::new(), udp };
     let server = Rc::new(Server {
         build: options.build,
         workers,
-        connections: Arc::new(Connections::new(count, options.limits.connections)),
+        connections,
         state: Mutex::new(state),
         stage: watch::Sender::new(Stage::Started),
         watchers: watch::Sender::new(0),
@@ -101,7 +118,9 @@ pub(crate) async fn run(options: Options, terminated: impl Future) -> io::Result
         _ = terminated => {}
     }
     drop(control);
-    server.install(&mut *server.state.lock().await, ExtendedTable::default(), Vec::new()).await?;
+    server
+        .install(&mut *server.state.lock().await, ExtendedTable::default(), Sockets::default())
+        .await?;
     timeout(STOP_GRACE, server.connections.emptied()).await.unwrap_or_default();
     for worker in &server.workers {
         // Joining reports a worker that has already failed.
@@ -144,15 +163,21 @@ impl Server {
             Reply { build: self.build.clone(), reads_extensions: true, ..Reply::default() };
         let mut attached = Vec::new();
         match request {
-            Request::Apply { table, listeners } => {
-                let listeners = listeners.into_iter().zip(fds).collect();
-                let applied = self.apply(&mut state, table.get(), listeners).await;
+            Request::Apply { table, listeners, udp } => {
+                let mut fds = fds.into_iter();
+                let tcp = listeners.into_iter().zip(&mut fds).collect();
+                let sockets = Sockets { tcp, udp: udp.into_iter().zip(fds).collect() };
+                let applied = self.apply(&mut state, table.get(), sockets).await;
                 reply.error = applied.err().map(|error| error.to_string());
             }
             Request::Adopt => {
                 let listeners = state.listeners.iter().map(|(listener, _)| listener);
                 (reply.listeners, attached) =
                     listeners.map(|it| (it.address, it.socket.as_raw_fd())).unzip();
+                for (key, fd) in state.udp.sockets() {
+                    reply.udp.push(key);
+                    attached.push(fd);
+                }
             }
             Request::Status => reply.status = self.status(&state),
             Request::Probe | Request::Watch | Request::Stop => {}
@@ -164,7 +189,7 @@ impl Server {
     }
 
     fn status(&self, state: &State) -> Status {
-        Status {
+        let mut status = Status {
             connections: self.connections.count() as u64,
             in_flight: state.registry.in_flight(),
             failed_backends: state.router.failed_instances(),
@@ -176,31 +201,33 @@ impl Server {
                 .collect(),
             statistics: state.observer.statistics(),
             ..Status::default()
-        }
+        };
+        state.udp.report(&mut status);
+        status
     }
 
-    async fn apply(
-        &self,
-        state: &mut State,
-        json: &str,
-        listeners: Vec<(SocketAddr, OwnedFd)>,
-    ) -> io::Result<()> {
+    async fn apply(&self, state: &mut State, json: &str, sockets: Sockets) -> io::Result<()> {
         let table: ExtendedTable = serde_json::from_str(json)?;
-        state.observer.configure(&table);
-        self.install(state, table, listeners).await
+        state.observer.configure_with(&table, &table.extensions.udp);
+        self.install(state, table, sockets).await
     }
 
     /// Switches the workers to `table`, and then replaces the listeners.
     async fn install(
         &self,
         state: &mut State,
-        table: ExtendedTable,
-        listeners: Vec<(SocketAddr, OwnedFd)>,
+        mut table: ExtendedTable,
+        sockets: Sockets,
     ) -> io::Result<()> {
-        let is_draining = listeners.is_empty();
+        let is_draining = sockets.tcp.is_empty() && sockets.udp.is_empty();
         if !is_draining && *self.stage.borrow() == Stage::Draining {
             return Err(io::Error::other("the process is draining"));
         }
+        // HTTP/3 is not advertised for a port that could not be bound.
+        let has_socket = |key: UdpKey| is_draining || sockets.udp.iter().any(|it| it.0 == key);
+        table.extensions.udp_entry_points.retain(|entry| has_socket(UdpKey::of(entry)));
+        let (entries, routes) =
+            (table.extensions.udp_entry_points.clone(), table.extensions.udp.clone());
         state.router = Arc::new(state.router.next(table, &mut state.registry, &mut state.observer));
         for worker in &self.workers {
             let (done, finished) = oneshot::channel();
@@ -213,7 +240,7 @@ impl Server {
             // The result is the abort. The task's share of the socket is dropped by then.
             task.await.unwrap_or_default();
         }
-        for (address, fd) in listeners {
+        for (address, fd) in sockets.tcp {
             let listener = Rc::new(Listener {
                 address,
                 socket: accept::register(fd)?,
@@ -223,6 +250,10 @@ impl Server {
             });
             state.listeners.push((Rc::clone(&listener), spawn_local(listener.run())));
         }
+        state
+            .udp
+            .install(&entries, &routes, sockets.udp, &state.router, &mut state.observer)
+            .await?;
         self.stage.send_replace(if is_draining { Stage::Draining } else { Stage::Serving });
         Ok(())
     }
@@ -234,6 +265,8 @@ impl Server {
             return;
         }
         drop(stage.wait_for(|it| *it == Stage::Draining).await);
+        let last_replies = self.state.lock().await.udp.last_replies();
+        last_replies.await;
         timeout(MAX_DRAIN_TIME, self.connections.emptied()).await.unwrap_or_default();
     }
 

@@ -16,13 +16,15 @@ use super::accept::Permit;
 use crate::connection::{self, Origin};
 use crate::limits::Limits;
 use crate::routing::Router;
+use crate::udp::quic::Attempt;
 use crate::upstream::pool::Pool;
 
 const QUEUE_LENGTH: usize = 1024;
 
 /// A message of the main thread.
 #[derive(Debug)]
-pub(super) enum Message {
+pub(crate) enum Message {
+    Quic(Box<Attempt>),
     Serve { socket: std::net::TcpStream, origin: Origin, permit: Permit },
     Update { router: Arc<Router>, is_draining: bool, done: oneshot::Sender<()> },
     Exit,
@@ -85,6 +87,9 @@ impl Worker {
                 Message::Update { router, is_draining, done } => {
                     self.update(router, is_draining);
                     done.send(()).unwrap_or_default();
+                }
+                Message::Quic(attempt) => {
+                    drop(tokio::task::spawn_local(attempt.serve(Rc::clone(&self))))
                 }
                 Message::Exit => return,
             }
