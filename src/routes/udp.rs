@@ -2,6 +2,8 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+use std::net::SocketAddr;
+
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
@@ -9,6 +11,11 @@ use crate::table::{Backend, EntryPoint};
 
 /// Appended to the name of an HTTPS entry point for its UDP port.
 pub const HTTP3_SUFFIX: &str = "/http3";
+
+/// Returns the key of an instance's failure among the proxy's problems. TCP may work at `address`.
+pub fn failure_key(address: SocketAddr) -> String {
+    format!("{address}/udp")
+}
 
 /// A UDP address to listen on. A TCP entry point may have the same one.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

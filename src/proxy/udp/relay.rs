@@ -10,12 +10,12 @@ use std::time::Duration;
 use ipnet::IpNet;
 use stead_routes::settings::is_private;
 use stead_routes::table::{Backend, EntryPoint};
-use stead_routes::udp::{UdpEntryPoint, UdpRoute, Usage};
+use stead_routes::udp::{UdpEntryPoint, UdpRoute, Usage, failure_key};
 use stead_sys::udp::{DatagramAddrs, UdpListener};
 
 use super::session::{Instance, REPLY_GRACE, Session};
 use crate::context::Context;
-use crate::control::{FailedBackend, Status};
+use crate::control::Status;
 use crate::front::{UNKNOWN, is_listed};
 use crate::limits::MAX_CONNS_PER_CLIENT;
 use crate::observe::{Observer, Recorder};
@@ -190,11 +190,8 @@ impl Relay {
             *status.in_flight.entry(session.instance.backend.alloc.clone()).or_default() += 1;
         }
         for instance in self.route.borrow().iter().flat_map(|route| &route.instances) {
-            let failed = |cause: &str| FailedBackend {
-                address: instance.backend.address,
-                error: cause.to_owned(),
-            };
-            status.failed_backends.extend(instance.failed_within(REPORT_TIME).map(failed));
+            let failed = |cause: &str| (failure_key(instance.backend.address), cause.to_owned());
+            status.problems.extend(instance.failed_within(REPORT_TIME).map(failed));
         }
     }
 }

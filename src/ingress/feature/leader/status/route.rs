@@ -12,7 +12,7 @@ use stead_routes::extensions::{ExtendedRoutes, ExtendedSettings};
 use stead_routes::middleware::Middleware;
 use stead_routes::routes::{Instance, Problem, RouteInfo, UI_ROUTE};
 use stead_routes::table::{Backend, TcpTls};
-use stead_routes::udp::HTTP3_SUFFIX;
+use stead_routes::udp::{HTTP3_SUFFIX, failure_key};
 use stead_view::{IngressBackend, IngressCertificate, IngressRoute};
 
 use crate::feature::catalog::{Catalog, LanLink, Placement};
@@ -180,14 +180,17 @@ impl Facts<'_> {
                 note,
             })
         });
+        let is_udp = self.routes.extensions.udp.iter().any(|route| route.name == info.name);
         let serving = served.iter().filter_map(|backend| {
-            Some(self.serving_backend(backend, self.catalog.allocs.get(&backend.alloc)?))
+            Some(self.serving_backend(backend, self.catalog.allocs.get(&backend.alloc)?, is_udp))
         });
         serving.chain(idle).collect()
     }
 
-    fn serving_backend(&self, backend: &Backend, at: &Placement) -> IngressBackend {
-        let entry_points = &self.settings.entry_points;
+    fn serving_backend(&self, backend: &Backend, at: &Placement, is_udp: bool) -> IngressBackend {
+        let udp: Vec<_> =
+            self.routes.extensions.udp_entry_points.iter().map(|it| it.base.clone()).collect();
+        let entry_points = if is_udp { &udp } else { &self.settings.entry_points };
         let reach = |node: &NodeId, addresses: &[IpAddr]| {
             Viewpoint { node, entry_points, addresses }.reach(backend, at)
         };
@@ -199,7 +202,11 @@ impl Facts<'_> {
                 Ok(_) if (self.is_sleeping)(&backend.alloc) => None,
                 Ok(dialled) => {
                     let mut failed = report.proxy.failed_backends.iter();
-                    let error = &failed.find(|failed| failed.address == dialled.address)?.error;
+                    let error = if is_udp {
+                        report.proxy.problems.get(&failure_key(dialled.address))?
+                    } else {
+                        &failed.find(|failed| failed.address == dialled.address)?.error
+                    };
                     let on_lan = lan::hint(at, dialled.address).filter(|_| node.node.id == at.node);
                     let hint = if let Some(hint) = &on_lan {
                         hint.as_str()
