@@ -101,6 +101,13 @@ fn default_port(cx: &mut Context<'_>, service: &Service, hint: &str) -> u16 {
     port
 }
 
+/// Returns the lowest UDP port, for a UDP router without a port.
+fn udp_port(service: &Service) -> Option<u16> {
+    let published = service.ports.iter().map(|port| (port.target, port.protocol));
+    let exposed = service.expose.iter().map(|(range, protocol)| (range.first, *protocol));
+    published.chain(exposed).filter(|it| it.1 == Protocol::Udp).map(|it| it.0).min()
+}
+
 /// Returns the routes of a service, by container port.
 pub(super) fn convert(
     cx: &mut Context<'_>,
@@ -220,9 +227,14 @@ fn add_labels(
     routes: &mut BTreeMap<u16, Route>,
 ) {
     cx.need(service, "ingress { traefik_tags = true }");
-    let targets = Targets::of(labels);
+    let mut targets = Targets::of(labels);
+    if targets.ports.keys().all(|(protocol, _)| *protocol != "udp") {
+        targets.ports.extend(udp_port(service).map(|port| (("udp", ""), port)));
+    }
     let hint = "add the label `traefik.http.services.NAME.loadbalancer.server.port`";
-    let default = targets.ports.values().chain(routes.keys()).next().copied();
+    let is_udp = labels.iter().all(|label| label.subject()[0] == "udp");
+    let alike = targets.ports.iter().filter(|((protocol, _), _)| (*protocol == "udp") == is_udp);
+    let default = alike.map(|(_, port)| port).chain(routes.keys()).next().copied();
     let default = default.unwrap_or_else(|| default_port(cx, service, hint));
     // Tags without a router get a default one, which would publish the port without middlewares.
     let routers = labels.iter().filter(|label| label.subject()[1] == "routers");
@@ -259,6 +271,8 @@ fn tag(cx: &mut Context<'_>, label: &Label<'_>, all: &[Label<'_>]) -> Option<Str
             _ if all.iter().any(is_defined) => return None,
             "http" => "passhostheader=true",
             "tcp" => "terminationdelay=100",
+            // A UDP service has no other option. The ingress maps the port.
+            "udp" => return Some(format!("{}={}", label.key, label.port()?)),
             _ => return None,
         };
         let name = label.key.split('.').nth(3).unwrap_or(name);
