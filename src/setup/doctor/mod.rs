@@ -19,7 +19,7 @@ mod unprivileged;
 mod vault;
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 pub use checks::{Finding, Severity};
@@ -39,7 +39,7 @@ pub use crate::compat::setup_doctor::*;
 pub fn examine(config: Option<&Path>) -> Vec<Finding> {
     let (path, config) = load(config);
     let facts = probe::collect(path.map(|_| &config), None);
-    findings(&facts, config.as_ref().ok())
+    findings(&facts, config.as_ref().ok(), path.map(Path::to_owned).as_slice())
 }
 
 /// Runs all checks. The test container needs this process to be the stead binary.
@@ -70,7 +70,7 @@ pub fn main() -> ExitCode {
     let printed = serde_json::from_reader(io::stdin().lock()).and_then(|agent: Request| {
         let config = run::load_config_of(&agent);
         let facts = probe::collect(Some(&config), Some(&agent));
-        let mut findings = findings(&facts, config.as_ref().ok());
+        let mut findings = findings(&facts, config.as_ref().ok(), &agent.options.config);
         findings.extend(facts.is_root.then(|| container::finding(config.as_ref().ok())));
         serde_json::to_writer(io::stdout().lock(), &findings)
     });
@@ -78,7 +78,7 @@ pub fn main() -> ExitCode {
 }
 
 /// `config` is `None` if it is invalid, which `facts` reports.
-fn findings(facts: &checks::Facts, config: Option<&Config>) -> Vec<Finding> {
+fn findings(facts: &checks::Facts, config: Option<&Config>, paths: &[PathBuf]) -> Vec<Finding> {
     let mut findings = checks::evaluate(facts);
     findings.extend(service::finding());
     findings.extend(git::finding());
@@ -87,7 +87,7 @@ fn findings(facts: &checks::Facts, config: Option<&Config>) -> Vec<Finding> {
     if facts.is_root {
         findings.extend(config.into_iter().flat_map(data_dir::findings));
         findings.extend(firewall::findings(config));
-        findings.extend(config.into_iter().flat_map(ingress::findings));
+        findings.extend(config.into_iter().flat_map(|it| ingress::findings(it, paths)));
         findings.extend(config.into_iter().flat_map(exposure::findings));
         findings.extend(config.and_then(isolation::finding));
         findings.extend(config.into_iter().flat_map(maintenance::findings));
