@@ -39,3 +39,38 @@ fn protects_route(options: &RouteOptions) -> bool {
 fn protects_entry(options: &EntryOptions) -> bool {
     !options.front.proxy_protocol_from.is_empty() || !options.front.tcp_proxies.is_empty()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::extensions::ExtendedSettings;
+    use crate::external::{self, Server};
+    use crate::tls_options::{ClientAuth, TlsOptions};
+
+    #[test]
+    fn only_what_depends_on_extensions_is_closed() {
+        let mut settings = ExtendedSettings::default();
+        let options = TlsOptions { client_auth: ClientAuth::Required, ..TlsOptions::default() };
+        settings.extensions.tls_options.insert("ca".to_owned(), options);
+        let tags =
+            ["ingress=a.test", "ingress=a.test/x client_cert=ca", "ingress=b.test proxy_protocol"];
+        let server = Server::parse("http://192.0.2.1").unwrap();
+        let service = external::Service::new(server, tags.map(str::to_owned).to_vec());
+        settings.extensions.services.insert("nas".to_owned(), service);
+        let web = settings.extensions.entry_points.entry("web".to_owned()).or_default();
+        web.front.tcp_proxies.push("10.0.0.0/8".parse().unwrap());
+        let routes = crate::extended_routes(&settings, &[], &[]);
+        let (http, entry_points) = (routes.base.http, routes.base.entry_points);
+        let base = Table { entry_points, http, ..Table::default() };
+        let table = ExtendedTable { base, extensions: routes.extensions };
+        let served = |table: &Table| -> Vec<String> {
+            let routes = table.http.iter().filter(|route| !route.service.backends.is_empty());
+            routes.map(|route| route.name.clone()).collect()
+        };
+        let old = table.downgraded();
+        assert_eq!(served(&table.base).len(), 3);
+        assert_eq!(served(&old), ["_agent/a.test"]);
+        assert_eq!(old.http.len(), table.http.len());
+        assert_eq!(old.entry_points, table.entry_points[1..]);
+    }
+}

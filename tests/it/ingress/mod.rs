@@ -13,3 +13,4 @@ mod oracle;
 pub(crate) mod pebble;
 mod protection;
 mod proxy;
+mod tls;
