@@ -52,6 +52,10 @@ pub(crate) async fn start(session: &Session) -> NodeApiResult<Applied> {
         return Box::pin(apply::save(session, &edit)).await;
     };
     if !job.stop && !containers(session, &job).iter().any(Container::needs_start) {
+        if containers(session, &job).iter().any(|it| it.state == State::Sleeping) {
+            let query = [("job", job.id.as_str())];
+            session.send(Method::Put, "ingress/wake", &query, &json!({})).await?;
+        }
         return Ok(applied(&record, ""));
     }
     let path = format!("job/{}", job.id);

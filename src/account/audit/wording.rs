@@ -166,6 +166,8 @@ pub(super) const WRITES: &[(&str, &str)] = &[
     ("acl/login", "Log in through {.AuthMethodName}"),
     ("acl/oidc/complete-auth", "Log in through {.AuthMethodName}"),
     ("ingress/addresses", "Keep address {.Name} on a healthy node"),
+    ("ingress/wake", "Wake job {?job}"),
+    ("ingress/sleep", "Put job {?job} to sleep"),
     ("ingress/certificates", "Add a certificate"),
     ("ingress/certificates/renew", "Start renewing a certificate"),
     ("connect/intentions", "Save a rule for connections between services"),

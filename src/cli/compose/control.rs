@@ -145,7 +145,10 @@ pub(super) async fn run(command: Command, outer: ProjectArgs, connection: &Conne
             Ok(apply(&stack, [chosen], &kill).await)
         }
         Command::Pause(services) => {
-            Ok(freeze(&services.open(outer, connection).await?, Action::Pause).await)
+            let stack = services.open(outer, connection).await?;
+            let chosen = stack.selected().filter(|_| !stack.files.is_dry_run());
+            crate::job::sleep::wake_for(&stack.client, &stack.job, chosen).await?;
+            Ok(freeze(&stack, Action::Pause).await)
         }
         Command::Unpause(services) => {
             Ok(freeze(&services.open(outer, connection).await?, Action::Unpause).await)

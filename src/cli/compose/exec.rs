@@ -118,7 +118,7 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
     }
     let mut stack = Stack::open(args.project.after(outer), &[service], connection).await?;
     let container = stack.running(args.index.unwrap_or(0)).await?;
-    if container.state != State::Running {
+    if container.state != State::Running && !crate::job::sleep::is_sleeping(&container) {
         let (name, state) = (&container.name, container.state.as_str());
         return Err(Failure::new(format!("Container {name} is {state}")));
     }

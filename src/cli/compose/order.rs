@@ -7,6 +7,7 @@ use stead_model::container::{Container, Health, State};
 
 use super::stack::{self, Stack};
 use crate::exit::Failure;
+use crate::job::sleep;
 use crate::output;
 
 /// Groups `containers` so that each comes after those that it depends on, also indirectly.
@@ -73,9 +74,9 @@ pub(super) async fn wait_for(
     let (mut index, mut is_met) = (0, stack.files.is_dry_run());
     while !is_met {
         is_met = true;
-        for it in
-            stack::containers(&stack.client, &stack.job, &mut index).await?.iter().filter(is_own)
-        {
+        let all = stack::containers(&stack.client, &stack.job, &mut index).await?;
+        sleep::wake_for(&stack.client, &stack.job, all.iter().filter(is_own)).await?;
+        for it in all.iter().filter(is_own) {
             is_met &= meets(it, condition)
                 .map_err(|cause| Failure::new(format!("container {} {cause}", it.name)))?;
         }
@@ -97,6 +98,7 @@ fn meets(container: &Container, condition: Condition) -> Result<bool, String> {
         }
         (State::Running, health) => Ok(health != Some(Health::Starting)),
         (State::Created, _) if container.hold.is_none() && !container.failed => Ok(false),
+        (State::Sleeping | State::Waking, _) => Ok(false),
         (state, _) => Err(format!("is {}", state.as_str())),
     }
 }

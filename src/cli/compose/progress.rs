@@ -19,6 +19,7 @@ use super::logs::last_lines;
 use crate::alloc::checks;
 use crate::client::{Client, escape};
 use crate::exit::Failure;
+use crate::job::sleep;
 use crate::request::{decode, watch};
 use crate::resolve::JobRef;
 use crate::{alloc_failures, format, monitor, output};
@@ -274,6 +275,12 @@ impl<'a> Reporter<'a> {
             }
         }
         open.retain(|(task, _)| !self.faults.ends_wait(&up.project, task));
+        // A deployment wakes the project by itself.
+        if !self.is_deploying {
+            let awaited =
+                containers.iter().filter(|it| open.iter().any(|one| *one.0 == it.service));
+            sleep::wake_for(self.client, &up.job, awaited).await?;
+        }
         Ok(open.into_iter().map(|(_, group)| group).collect())
     }
 
@@ -307,7 +314,7 @@ impl<'a> Reporter<'a> {
         let is_up = is_decided
             && (!instance.is_rerun || state.state() == TaskStatus::Dead)
             && health != Some(Health::Starting)
-            && container.is_none_or(|it| it.hook.is_none());
+            && container.is_none_or(|it| it.hook.is_none() && !sleep::is_sleeping(it));
         if is_up && !launch.choices.no_start {
             let has_exited = state.state() == TaskStatus::Dead;
             if is_changed {

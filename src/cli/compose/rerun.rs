@@ -17,6 +17,8 @@ pub(super) async fn one_shots(up: &Submitted<'_>) -> Result<bool, Failure> {
     if !targets.values().any(|target| target.is_left_to_caller) {
         return Ok(true);
     }
+    // A one-shot may need any other service.
+    crate::job::sleep::wake_for(&up.client, &up.job, &up.before).await?;
     let remover = up.remover();
     let stack = remover.stack(Some(up.project.clone())).await?;
     let is_due = |it: &&Container| {

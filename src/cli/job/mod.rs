@@ -17,6 +17,7 @@ mod promote;
 pub(super) mod restart;
 pub(super) mod run;
 mod scale;
+pub(super) mod sleep;
 pub(super) mod source;
 pub(super) mod standby;
 pub(super) mod status;
@@ -41,6 +42,10 @@ pub(super) enum Command {
     Stop(stop::Args),
     Start(versions::StartArgs),
     Restart(restart::Args),
+    /// Wake a sleeping job, and wait until it is ready
+    Wake(sleep::Args),
+    /// Put a job to sleep now, until its next request
+    Sleep(sleep::Args),
     Scale(scale::Args),
     ScalingEvents(scale::EventsArgs),
     History(versions::HistoryArgs),
@@ -77,6 +82,8 @@ pub(super) async fn perform(command: Command, connection: &Connection) -> Outcom
         Command::Stop(args) => stop::run(args, connection).await,
         Command::Start(args) => versions::start(args, connection).await,
         Command::Restart(args) => restart::run(args, connection).await,
+        Command::Wake(args) => sleep::run(args, sleep::Goal::Awake, &connection.client()).await,
+        Command::Sleep(args) => sleep::run(args, sleep::Goal::Asleep, &connection.client()).await,
         Command::Scale(args) => scale::run(args, connection).await,
         Command::ScalingEvents(args) => scale::events(args, connection).await,
         Command::History(args) => versions::history(args, connection).await,

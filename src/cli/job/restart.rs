@@ -219,7 +219,8 @@ async fn wait_until_healthy(
 ) -> Result<(), Failure> {
     let mut restarted: Vec<(&String, &TaskState)> = before.task_states.iter().collect();
     restarted.retain(|(name, old)| {
-        old.state() == TaskStatus::Running && (task.is_empty() || *name == task)
+        (old.state() == TaskStatus::Running || old.is_sleeping())
+            && (task.is_empty() || *name == task)
     });
     let mut index = 0;
     let since = loop {

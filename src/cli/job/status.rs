@@ -63,7 +63,11 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         return Ok(0);
     }
     let job: Job = target.get(&client, "", context).await?;
-    output::line(header(&job));
+    let mut status = status_text(&job.status, job.stop);
+    if job.meta.contains_key(stead_model::sleep::AFTER_META) {
+        super::sleep::mark(&client, &target, &mut status).await;
+    }
+    output::line(header(&job, status));
     if args.short {
         return Ok(0);
     }
@@ -175,7 +179,18 @@ async fn status_json(client: &Client, job: &JobRef) -> Result<Value, Failure> {
 }
 
 async fn list_jobs(client: &Client, args: &Args, connection: &Connection) -> Outcome {
-    let mut jobs: Vec<JobStub> = get(client, "/v1/jobs", &[], "Error querying jobs").await?;
+    let listed: Vec<Value> =
+        get(client, "/v1/jobs", &[("meta", "true")], "Error querying jobs").await?;
+    let mut jobs = Vec::new();
+    for json in listed {
+        let may_sleep = json["Meta"][stead_model::sleep::AFTER_META].is_string();
+        let mut job: JobStub = crate::request::decode(json)?;
+        if may_sleep {
+            let own = JobRef { namespace: job.job_summary.namespace.clone(), id: job.id.clone() };
+            super::sleep::mark(client, &own, &mut job.status).await;
+        }
+        jobs.push(job);
+    }
     if args.format.is_given() {
         let mut all = Vec::new();
         for job in jobs {
@@ -234,7 +249,7 @@ fn parameters(job: &Job) -> Option<&ParameterizedJobConfig> {
     job.parameterized_job.as_ref().filter(|_| !job.dispatched)
 }
 
-fn header(job: &Job) -> String {
+fn header(job: &Job, status: String) -> String {
     let is_parameterized = parameters(job).is_some();
     let mut rows = vec![
         ("ID", job.id.clone()),
@@ -245,7 +260,7 @@ fn header(job: &Job) -> String {
         ("Datacenters", job.datacenters.join(",")),
         ("Namespace", job.namespace.clone()),
         ("Node Pool", job.node_pool.clone()),
-        ("Status", status_text(&job.status, job.stop)),
+        ("Status", status),
         ("Periodic", job.periodic.is_some().to_string()),
         ("Parameterized", is_parameterized.to_string()),
     ];

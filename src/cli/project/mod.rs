@@ -14,6 +14,7 @@ use self::change::{Flags, Waiting};
 use crate::compose::job_of;
 use crate::connection::Connection;
 use crate::exit::Outcome;
+use crate::job::sleep::{self, Goal};
 use crate::output_format::OutputFormat;
 
 #[derive(Debug, clap::Subcommand)]
@@ -47,6 +48,18 @@ pub(super) enum Command {
     Start(Named<Waiting>),
     /// Restart a project's services
     Restart(Named<Waiting>),
+    /// Wake a sleeping project, and wait until it is ready
+    Wake {
+        /// Name of the project
+        #[arg(value_name = "project")]
+        name: String,
+    },
+    /// Put a project to sleep now, until its next request
+    Sleep {
+        /// Name of the project
+        #[arg(value_name = "project")]
+        name: String,
+    },
     /// Stop a project and delete it
     Delete(Named<change::Delete>),
 }
@@ -72,6 +85,8 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
         | Command::Stop(Named { name, .. })
         | Command::Start(Named { name, .. })
         | Command::Restart(Named { name, .. })
+        | Command::Wake { name }
+        | Command::Sleep { name }
         | Command::Delete(Named { name, .. }) => name.as_str(),
     };
     let (client, job) = (connection.client(), job_of(name, connection));
@@ -89,6 +104,8 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
         Command::Stop(it) => Box::pin(change::control(record, "stop", &it.args)).await,
         Command::Start(it) => Box::pin(change::control(record, "start", &it.args)).await,
         Command::Restart(it) => Box::pin(change::control(record, "restart", &it.args)).await,
+        Command::Wake { .. } => sleep::command(&client, &job, Goal::Awake).await,
+        Command::Sleep { .. } => sleep::command(&client, &job, Goal::Asleep).await,
         Command::Delete(it) => change::delete(record, &it.args).await,
     }
 }

@@ -19,7 +19,7 @@ const PLACEMENT_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) async fn stopped(record: Record<'_>) -> Result<(), Failure> {
     until(record, |it| match it.state {
         State::Lost => Err("may still run, because its node is unreachable".to_owned()),
-        state => Ok(!matches!(state, State::Running | State::Paused | State::Restarting)),
+        state => Ok(matches!(state, State::Created | State::Exited | State::Removed)),
     })
     .await
 }
@@ -68,7 +68,9 @@ fn is_up(container: &Container) -> Result<bool, String> {
         _ if container.failed => Err(format!("has failed: {}", container.message)),
         (State::Lost, _) => Err("is on an unreachable node".to_owned()),
         (_, Some(Health::Unhealthy)) => Err("is unhealthy".to_owned()),
-        (State::Created | State::Restarting, _) | (_, Some(Health::Starting)) => Ok(false),
+        (State::Created | State::Restarting | State::Waking, _) | (_, Some(Health::Starting)) => {
+            Ok(false)
+        }
         _ => Ok(true),
     }
 }

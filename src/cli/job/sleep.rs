@@ -1,0 +1,99 @@
+//! The `wake` and `sleep` commands of jobs and projects.
+
+use std::time::Duration;
+
+use serde_json::json;
+use stead_model::container::{Container, State};
+use stead_model::sleep::AFTER_META;
+use stead_view::{Allocation, Job};
+
+use crate::client::Client;
+use crate::exit::{Failure, Outcome};
+use crate::output;
+use crate::request::{put, watch};
+use crate::resolve::{self, JobRef};
+
+/// Time for the nodes' reports to reach the servers.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Job ID or ID prefix
+    job: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Goal {
+    Awake,
+    Asleep,
+}
+
+pub(super) async fn run(args: Args, goal: Goal, client: &Client) -> Outcome {
+    command(client, &resolve::job(client, &args.job).await?, goal).await
+}
+
+/// Brings the job into the state `goal`, and prints that.
+pub(crate) async fn command(client: &Client, job: &JobRef, goal: Goal) -> Outcome {
+    let (id, context) = (&job.id, "Error reading the job");
+    let stored: Job = job.get(client, "", context).await?;
+    if !stored.meta.contains_key(AFTER_META) {
+        return Err(Failure::new(format!("Job \"{id}\" is not set up to sleep")).hint(format!(
+            "set `{AFTER_META}` in the job's meta, or `x-stead-sleep-after` in the Compose file"
+        )));
+    }
+    let allocs: Vec<Allocation> = job.get(client, "/allocations", context).await?;
+    let is_up =
+        |it: &Allocation| it.is_active() && matches!(it.shown_status(), "running" | "sleeping");
+    if stored.stop || !allocs.iter().any(is_up) {
+        return Err(Failure::new(format!("Job \"{id}\" is neither running nor sleeping"))
+            .hint(format!("if it is stopped, run {}", super::no_change::command("start", job))));
+    }
+    change(client, job, goal).await?;
+    let state = if goal == Goal::Awake { "awake" } else { "sleeping" };
+    output::line(format!("Job \"{id}\" is {state}"));
+    Ok(0)
+}
+
+/// Wakes the project if one of `containers` sleeps, and waits until it is ready.
+pub(crate) async fn wake_for<'a>(
+    client: &Client,
+    job: &JobRef,
+    containers: impl IntoIterator<Item = &'a Container>,
+) -> Result<(), Failure> {
+    if containers.into_iter().any(|it| is_sleeping(it) && !it.is_leaving) {
+        Box::pin(change(client, job, Goal::Awake)).await?;
+    }
+    Ok(())
+}
+
+/// Whether the container sleeps, or is not yet ready after its sleep.
+pub(crate) fn is_sleeping(container: &Container) -> bool {
+    matches!(container.state, State::Sleeping | State::Waking)
+}
+
+async fn change(client: &Client, job: &JobRef, goal: Goal) -> Result<(), Failure> {
+    let (path, context) = match goal {
+        Goal::Awake => ("/v1/ingress/wake", "Error waking the job"),
+        Goal::Asleep => ("/v1/ingress/sleep", "Error putting the job to sleep"),
+    };
+    put(client, path, &[job.query()[0], ("job", job.id.as_str())], &json!({}), context).await?;
+    // The next command reads the servers' state. A request or the idle time may undo the change.
+    let (path, query, mut index) = (job.path("/allocations"), job.query(), 0);
+    let reported = async {
+        while let Ok(all) = watch::<Vec<Allocation>>(client, &path, &query, &mut index, "").await {
+            if all.iter().any(Allocation::is_sleeping) == (goal == Goal::Asleep) {
+                break;
+            }
+        }
+    };
+    tokio::time::timeout(REPORT_TIMEOUT, reported).await.unwrap_or_default();
+    Ok(())
+}
+
+/// Adds `(sleeping)` to the status of a job that has a sleeping allocation.
+pub(super) async fn mark(client: &Client, job: &JobRef, status: &mut String) {
+    let allocs: Vec<Allocation> = job.get(client, "/allocations", "").await.unwrap_or_default();
+    if allocs.iter().any(|it| it.is_active() && it.is_sleeping()) {
+        status.push_str(" (sleeping)");
+    }
+}
