@@ -51,6 +51,32 @@ test("a project from a directory shows its file read-only", async ({ page, conte
   expect(error).toContain(directory);
 });
 
+test("a project is set up to sleep, and woken", async ({ page, cleanup }) => {
+  test.slow();
+  await loadBusybox();
+  const directory = mkdtempSync(`${tmpdir()}/project-`);
+  cleanup(() => rmSync(directory, { recursive: true }));
+  writeFileSync(`${directory}/compose.yaml`, "services:\n  web: {image: 'busybox:1.35', command: httpd -f, stop_signal: SIGKILL}\n");
+  await stead(["project", "apply", "-yes", "wiki", `${directory}/compose.yaml`]);
+  cleanup(() => api("/v1/project/wiki", null, "DELETE"));
+  await stead(["project", "domain", "-yes", "wiki", "web:80=wiki.internal"]);
+  const button = (name) => page.getByRole("button", { name, exact: true });
+  const header = page.locator("#page-header");
+  await open(page, "/ui/projects/wiki@default/domains");
+  await button("Set up").click();
+  await page.getByLabel("Paths of monitors").fill("/health");
+  await check(page, "sleep-form");
+  await button("Plan").click();
+  await button("Apply").click();
+  await expect(page.locator("#sleep")).toContainText("sleeps after 15m");
+  await expect(header).toContainText("Healthy", { timeout: 60_000 });
+  await button("Sleep now").click();
+  await expect(header).toContainText("Sleeping", { timeout: 60_000 });
+  await check(page, "sleeping");
+  await button("Wake").click();
+  await expect(header).toContainText("Healthy", { timeout: 60_000 });
+});
+
 test("a project is managed in the browser", async ({ page, context, cleanup }) => {
   test.slow();
   await loadBusybox();

@@ -39,6 +39,7 @@ pub(crate) fn state(alloc: &Allocation) -> (Tone, &'static str) {
         "stopped" => return (Tone::Neutral, "Stopped"),
         "created" => return (Tone::Neutral, "Created"),
         "removed" => return (Tone::Neutral, "Removed"),
+        "sleeping" => return (Tone::Neutral, "Sleeping"),
         "paused" => return (Tone::Warning, "Paused"),
         _ => {}
     }
@@ -72,6 +73,7 @@ pub(crate) fn task_state(task: &TaskState) -> (Tone, &'static str) {
             (Tone::Neutral, "Stopped")
         }
         TaskStatus::Dead => (Tone::Neutral, "Completed"),
+        _ if task.is_sleeping() => (Tone::Neutral, "Sleeping"),
         _ if is_restarting(task) => (Tone::Warning, "Restarting"),
         _ => (Tone::Info, "Starting"),
     }
@@ -89,8 +91,9 @@ pub(crate) fn badges(alloc: &Allocation) -> Markup {
 /// Returns the latest failure of a task that has not recovered from it.
 pub(crate) fn cause(alloc: &Allocation) -> Option<Cause<'_>> {
     let is_unhealthy = alloc.deployment_status.healthy == Some(false);
-    let is_affected =
-        |task: &TaskState| task.failed || task.state() == TaskStatus::Pending || is_unhealthy;
+    let is_affected = |task: &TaskState| {
+        task.failed || (task.state() == TaskStatus::Pending && !alloc.is_sleeping()) || is_unhealthy
+    };
     let tasks = alloc.task_states.iter().filter(|(_, task)| is_affected(task));
     let causes = tasks.flat_map(|(task, state)| {
         let restart = state.events.iter().rfind(|event| event.kind == "Restart Signaled");

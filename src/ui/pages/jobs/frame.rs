@@ -159,7 +159,9 @@ async fn actions(cx: &Context, job: &Job, report: &JobReport) -> Markup {
             .destructive(format!("Stop “{name}”?"), stop_text(job))
             .allowed(cx.api.may(Method::DELETE, &api_path(cx, "")).await)
     };
+    let wake = super::sleep::wake_button(cx, report).await;
     html! {
+        (wake)
         @if is_parameterized(job) && !job.stop { (link_button(Icon::PLAY, "Dispatch", &url(cx, "/dispatch"))) }
         @if let Some(first) = first { (first) }
         @if may_edit { (link_button(Icon::EDIT, "Edit", &url(cx, "/edit"))) }

@@ -93,11 +93,12 @@ fn progress(job: &Job, allocs: &[&Allocation], wanted: usize) -> String {
     let count = |status: &str| allocs.iter().filter(|it| it.shown_status() == status).count();
     let canaries =
         allocs.iter().filter(|it| it.deployment_status.canary && it.is_running()).count();
-    let running = count("running") - canaries;
+    let running = count("running").saturating_sub(canaries);
     match (job.kind.as_str(), canaries) {
         ("batch" | "sysbatch", _) if running == 0 => {
             format!("{} of {wanted} done", count("complete"))
         }
+        _ if count("sleeping") > 0 => format!("{} of {wanted} sleeping", count("sleeping")),
         ("system", _) => format!("Running on {running} of {}", format::count(wanted, "node")),
         (_, 0) => format!("{running} of {wanted} running"),
         (_, 1) => format!("{running} of {wanted} running, and 1 canary"),

@@ -15,6 +15,7 @@ pub(crate) mod problem;
 pub(crate) mod report;
 pub(crate) mod runs;
 pub(crate) mod schedule;
+pub(crate) mod sleep;
 pub(crate) mod summary;
 mod versions;
 
@@ -40,6 +41,8 @@ pub(super) const ROUTES: &[Route] = &[
     action!("jobs/*/start", actions::start),
     action!("jobs/*/purge", actions::purge),
     action!("jobs/*/restart", actions::restart),
+    action!("jobs/*/wake", sleep::wake),
+    action!("jobs/*/sleep", sleep::sleep),
     action!("jobs/*/retry", actions::retry),
     action!("jobs/*/launch", actions::launch),
     action!("jobs/*/dispatch", dispatch::submit),

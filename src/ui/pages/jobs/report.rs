@@ -110,6 +110,9 @@ impl Assessed {
         match job.count("complete") {
             _ if job.stop || self.is_partial || expected + running == 0 => String::new(),
             complete if job.is_batch() && running == 0 => format!("{complete} of {expected} done"),
+            _ if job.count("sleeping") > 0 => {
+                format!("{} of {expected} sleeping", job.count("sleeping"))
+            }
             _ if running >= expected => format!("{running} running"),
             _ => format!("{running} of {expected} running"),
         }

@@ -20,6 +20,7 @@ use crate::{api, link};
 pub(crate) async fn buttons(cx: &Context, job: &JobReport) -> Markup {
     let (name, namespace) = (quoted(cx), target(cx).0);
     let may_stop = cx.api.may(Method::DELETE, &jobs::api_path(cx, "")).await;
+    let wake = jobs::sleep::wake_button(cx, job).await;
     let start = Action::new("Start", url(cx, "/start")).icon(Icon::PLAY).primary();
     let restart = Action::new("Restart", url(cx, "/restart"))
         .icon(Icon::RESTART)
@@ -31,7 +32,7 @@ pub(crate) async fn buttons(cx: &Context, job: &JobReport) -> Markup {
     );
     html! {
         @if job.stop || job.count("stopped") > 0 { (start.allowed(may_submit(cx, namespace))) }
-        @if !job.stop { (restart) (stop) }
+        @if !job.stop { (wake) (restart) (stop) }
         (open_dialog("delete-project", Icon::TRASH, "Delete", may_stop))
         @if may_stop { (delete_dialog(cx)) }
     }

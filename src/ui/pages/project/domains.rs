@@ -70,6 +70,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
     let status: Option<IngressStatus> = cx.api.optional(&path).await?;
     let is_disabled = status.as_ref().is_some_and(|status| !status.enabled);
     let status = status.unwrap_or_default();
+    let sleep = super::sleep::card(cx, &view).await?;
     Ok(page.refresh(REFRESH_INTERVAL).body(html! {
         @if is_disabled {
             (notice(Tone::Warning, "Domains are not served", &html! {
@@ -79,6 +80,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
         (ingress::problems(&status))
         #domains.project-domains { (domains(cx, &view, &status.routes)) }
         #public-ports { (public_ports(cx, &view)) }
+        (sleep)
         @if may_edit(cx, &view) { (dialogs(cx, &view)) (change::dialog()) }
     }))
 }

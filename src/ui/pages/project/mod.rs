@@ -12,7 +12,9 @@ mod frame;
 pub(crate) mod overview;
 mod paste;
 pub(crate) mod plan;
+mod sleep;
 pub(crate) mod standby;
+mod top_level;
 mod versions;
 
 use axum::http::StatusCode;
@@ -51,6 +53,8 @@ pub(super) const ROUTES: &[Route] = &[
     action!("projects/*/domains", domains::submit),
     action!("projects/*/domains/apply", domains::submit),
     raw!("projects/*/domains/dns", domains::dns),
+    action!("projects/*/sleep", sleep::submit),
+    action!("projects/*/sleep/apply", sleep::submit),
     action!("projects/*/standby", standby::submit),
     action!("projects/*/standby/apply", standby::submit),
     page!("projects/*/versions", versions::page),

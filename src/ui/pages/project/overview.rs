@@ -138,7 +138,7 @@ fn buttons(cx: &Context, alloc: &Allocation, name: &str, state: &TaskState) -> M
     html! {
         .buttons {
             a.button.small href=(of_task(&url(cx, "/logs"))) { (Icon::LOGS) "Logs" }
-            @if state.state == "running" {
+            @if state.accepts_exec() {
                 @if cx.allows(Permission::In(namespace, &[Capability::AllocExec])) {
                     a.button.small href=(of_task(&format!("{base}/terminal"))) { (Icon::TERMINAL) "Shell" }
                 }

@@ -1,26 +1,20 @@
 //! The standby settings on the tab "Data". They are top-level keys of the Compose file.
 
-use std::collections::BTreeMap;
-
 use maud::{Markup, html};
-use serde_json::json;
-use stead_compose::record::{Edit, View};
+use stead_compose::record::View;
 use stead_model::standby::{FAILOVER_META, INTERVAL_META, KEYS, STANDBY_META, Settings};
 use stead_view::Job;
 
-use super::change::{self, Change};
-use super::files::{main_file, require_own_files};
-use super::{may_edit, read_to_edit, url};
+use super::files::require_own_files;
+use super::top_level::{self, Meta};
+use super::{change, may_edit, read_to_edit, url};
 use crate::context::Context;
 use crate::error::{Result, UiError};
-use crate::html::diff::text_diff;
 use crate::html::{Action, Icon, card_with, dialog, field, open_dialog};
 use crate::pages::{cluster, jobs, standby};
 use crate::response::Outcome;
 
 const DIALOG: &str = "standby-settings";
-
-type Meta = BTreeMap<String, String>;
 
 /// Returns nothing if the cluster has one node, and the project requests no copy.
 pub(crate) async fn card(cx: &Context, view: &View) -> Result<Markup> {
@@ -84,30 +78,6 @@ fn form(cx: &Context, meta: &Meta, mut nodes: Vec<String>) -> Markup {
     dialog(DIALOG, standby::TITLE, &fields, &plan)
 }
 
-fn is_setting(line: &str) -> bool {
-    let name = line.split(':').next().unwrap_or_default().trim_end().trim_matches(['"', '\'']);
-    KEYS.iter().any(|it| it.1 == name)
-}
-
-/// Replaces the settings in the text of a Compose file, and keeps all other lines.
-fn with_settings(text: &str, meta: &Meta) -> String {
-    let (mut new, mut is_replaced) = (String::new(), false);
-    for line in text.split_inclusive('\n') {
-        is_replaced = is_setting(line) || (is_replaced && line.starts_with(' '));
-        if !is_replaced {
-            new.push_str(line);
-        }
-    }
-    if !new.ends_with('\n') {
-        new.push('\n');
-    }
-    for (key, name) in KEYS {
-        let value = meta.get(key).map(|value| json!(value.replace('$', "$$")));
-        new.extend(value.map(|value| format!("{name}: {value}\n")));
-    }
-    new
-}
-
 pub(super) async fn submit(cx: &Context) -> Result<Outcome> {
     let view = read_to_edit(cx).await?;
     require_own_files(&view)?;
@@ -119,33 +89,5 @@ pub(super) async fn submit(cx: &Context) -> Result<Outcome> {
     }
     Settings::parse(&meta)
         .map_err(|it| UiError::invalid(format!("Enter {}.", it.expected.replace('`', ""))))?;
-    let main = main_file(&view.definition);
-    for (path, text) in &view.definition.files.0 {
-        if path != main && text.lines().any(is_setting) {
-            return Err(
-                UiError::invalid(format!("The settings are in {path}.")).hint("Change them there.")
-            );
-        }
-    }
-    let old = change::text(&view.definition, main);
-    let new = with_settings(old, &meta);
-    let details = text_diff(old, &new);
-    let mut edit = Edit { note: "Changed the standby copy".to_owned(), ..Edit::default() };
-    edit.set_files.0.insert(main.to_owned(), new);
-    Change { project: &view.summary, edit, editors: &[], details, next: "/data" }.submit(cx).await
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_top_level_settings_are_replaced() {
-        let old =
-            "# mine\nx-stead-standby:\n  b\n'x-stead-failover': auto\nx-a:\n  x-stead-standby: 1";
-        let meta = [(STANDBY_META.to_owned(), "a\"$b".to_owned())].into();
-        let new = with_settings(old, &meta);
-        assert_eq!(new, "# mine\nx-a:\n  x-stead-standby: 1\nx-stead-standby: \"a\\\"$$b\"\n");
-        assert_eq!(with_settings(&new, &meta), new);
-    }
+    top_level::submit(cx, &view, &KEYS, &meta, "Changed the standby copy", "/data").await
 }

@@ -5,7 +5,6 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use maud::{Markup, html};
 use stead_view::Allocation;
-use stead_view::status::TaskStatus;
 
 use super::exec;
 use crate::context::Context;
@@ -27,7 +26,7 @@ const TOUCH_KEYS: [(&str, &str, &str); 7] = [
 ];
 
 fn running_tasks(alloc: &Allocation) -> impl Iterator<Item = &str> {
-    let running = alloc.task_states.iter().filter(|(_, task)| task.state() == TaskStatus::Running);
+    let running = alloc.task_states.iter().filter(|(_, task)| task.accepts_exec());
     running.map(|(name, _)| name.as_str())
 }
 

@@ -106,6 +106,8 @@ fn state(job: &JobReport, is_project: bool) -> (Tone, &'static str) {
         (Tone::Neutral, "Partly stopped")
     } else if running + resting(job, is_project) < expected(job) {
         (Tone::Info, "Starting")
+    } else if job.count("sleeping") > 0 {
+        (Tone::Neutral, "Sleeping")
     } else {
         (Tone::Good, "Healthy")
     }
