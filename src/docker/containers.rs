@@ -239,6 +239,9 @@ fn status(container: &Container, now: Timestamp) -> String {
             format!("Up {} ({})", since(container.started), health.as_str())
         }
         (State::Restarting, _) => format!("Restarting ({code}) {} ago", since(container.finished)),
+        (State::Exited, _) if container.spec.labels.contains_key(crate::SLEEPING_LABEL) => {
+            format!("Exited ({code}) {} ago (sleeping)", since(container.finished))
+        }
         (State::Exited, _) => format!("Exited ({code}) {} ago", since(container.finished)),
     }
 }

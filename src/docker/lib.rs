@@ -34,7 +34,7 @@ pub use server::serve;
 use tokio::sync::Semaphore;
 pub use types::{
     Action, Container, Event, Health, Host, Image, Interface, LogLine, LogQuery, Mount, Network,
-    Port, Spec, State, Usage,
+    Port, SLEEPING_LABEL, Spec, State, Usage,
 };
 
 /// Maximum number of blocking calls that run at once for all sockets.

@@ -5,6 +5,9 @@ use std::sync::Arc;
 
 use stead_model::Timestamp;
 
+/// Label of an exited container that the next request to its job starts again.
+pub const SLEEPING_LABEL: &str = "stead.sleeping";
+
 /// The node.
 #[derive(Debug, Clone, Default)]
 pub struct Host {

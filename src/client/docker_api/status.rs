@@ -2,24 +2,29 @@
 
 use std::sync::Arc;
 
-use stead_docker::{Action, Container, Event, Health, Spec, State};
+use stead_docker::{Action, Container, Event, Health, SLEEPING_LABEL, Spec, State};
 use stead_model::allocation::TaskPhase;
-use stead_model::{AllocCheck, CheckStatus, TaskEvent, TaskState};
+use stead_model::{AllocCheck, CheckStatus, TaskEvent, TaskState, sleep};
 
 /// `checks` are the task's own, and `pid` is that of its last process.
 pub(super) fn container<'a>(
-    spec: Arc<Spec>,
+    mut spec: Arc<Spec>,
     task: &TaskState,
     checks: impl Iterator<Item = &'a AllocCheck>,
     pid: i32,
 ) -> Container {
+    let is_sleeping = task.paused == sleep::SLEEPING;
+    if is_sleeping {
+        Arc::make_mut(&mut spec).labels.insert(SLEEPING_LABEL.to_owned(), "true".to_owned());
+    }
     let state = match task.state {
+        _ if is_sleeping => State::Exited,
         TaskPhase::Running => State::Running,
         TaskPhase::Pending => State::Restarting,
         TaskPhase::Dead => State::Exited,
     };
     let is_running = state == State::Running;
-    let exit = task.events.iter().rfind(|event| event.kind == "Terminated");
+    let exit = task.events.iter().rfind(|event| matches!(&*event.kind, "Terminated" | "Sleeping"));
     let health = |check: &AllocCheck| match check.status {
         CheckStatus::Success => Health::Healthy,
         CheckStatus::Pending => Health::Starting,
@@ -48,14 +53,16 @@ fn is_oom_kill(exit: &TaskEvent) -> bool {
 }
 
 fn events(task: &TaskState) -> Vec<Event> {
-    let mut events = Vec::new();
+    let (mut events, mut has_slept) = (Vec::new(), false);
     for event in &task.events {
+        has_slept |= event.kind == "Waking";
         let actions = match event.kind.as_str() {
-            "Started" if task.restarts == 0 => vec![Action::Create, Action::Start],
+            "Started" if task.restarts == 0 && !has_slept => vec![Action::Create, Action::Start],
             "Started" => vec![Action::Start],
             "Killing" | "Signaling" | "Restart Signaled" => vec![Action::Kill],
             "Terminated" if is_oom_kill(event) => vec![Action::Oom, Action::Die(exit_code(event))],
             "Terminated" => vec![Action::Die(exit_code(event))],
+            "Sleeping" => vec![Action::Die(0), Action::Stop],
             "Killed" => vec![Action::Stop],
             _ => continue,
         };

@@ -9,6 +9,7 @@ mod drift;
 mod mesh;
 mod outages;
 mod routes;
+mod sleep;
 mod standby;
 mod updates;
 
@@ -42,7 +43,7 @@ pub(super) fn findings(config: &Config) -> Vec<Finding> {
     let (backups, allocs, updates, copies, alerts, tunnel) = runtime.block_on(async {
         tokio::join!(
             get::<BackupOverview>(&socket, "/v1/backup/status"),
-            get(&socket, "/v1/allocations?namespace=*"),
+            get::<serde_json::Value>(&socket, "/v1/allocations?namespace=*"),
             get(&socket, "/v1/updates?namespace=*"),
             get::<Vec<stead_view::Standby>>(&socket, "/v1/standby?namespace=*"),
             get(&socket, "/v1/alerts"),
@@ -62,6 +63,7 @@ pub(super) fn findings(config: &Config) -> Vec<Finding> {
         all.extend(past.into_iter().filter(|it| is_available || it.state != Severity::Good));
         all
     });
+    findings.extend(allocs.iter().flatten().filter_map(sleep::finding));
     findings.extend(evaluate(disks::CHECK, allocs, disks::of_tasks));
     findings.extend(evaluate(updates::CHECK, updates, |it| updates::findings(it, now)));
     // Without a leader, this would only wait for another timeout.
