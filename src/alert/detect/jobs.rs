@@ -139,6 +139,7 @@ impl<'a> Scan<'a, '_> {
             for (task, outage) in outages(alloc) {
                 let (title, cause, grace) = match outage {
                     Outage::Waiting => ("does not start", "still waits to start", WAITING_GRACE),
+                    Outage::Unready => ("does not wake", "was not ready after its sleep", 0),
                     Outage::Stopped | Outage::Exited => {
                         ("has stopped", "exited with code 0, and is not restarted", 0)
                     }

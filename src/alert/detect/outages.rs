@@ -4,13 +4,15 @@
 
 use stead_model::allocation::{TaskPhase, TaskState};
 use stead_model::project::{self, Completion};
-use stead_model::{Allocation, Task, TaskGroup};
+use stead_model::{Allocation, Task, TaskGroup, sleep};
 
 /// The reason why a task does not run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outage {
     /// It waits for something, such as a dependency, a template or a disk.
     Waiting,
+    /// It was not ready in time after its sleep. It may have no check that would fail.
+    Unready,
     /// It has a port or a check, has exited with code 0, and is not restarted.
     Stopped,
     /// The same without a port or a check, so it may have been meant to run once.
@@ -22,12 +24,18 @@ pub(super) fn outages(alloc: &Allocation) -> Vec<(&str, Outage)> {
     let is_wanted = !alloc.is_server_terminal() && alloc.next_allocation.is_empty();
     let Some(group) = alloc.group().filter(|_| is_wanted) else { return Vec::new() };
     let outage = |task: &Task| match alloc.task_states.get(&task.name) {
-        Some(state) if !state.paused.is_empty() => None,
+        Some(state) if !state.paused.is_empty() && state.paused != sleep::WAKING => None,
+        Some(state) if is_unready(state) && !alloc.is_terminal() => Some(Outage::Unready),
         Some(state) if state.state != TaskPhase::Pending => exit(group, task, state),
         Some(_) | None => (!alloc.is_terminal()).then_some(Outage::Waiting),
     };
     let main = group.tasks.iter().filter(|task| task.lifecycle.is_none() && !task.is_built_in());
     main.filter_map(|task| Some((task.name.as_str(), outage(task)?))).collect()
+}
+
+fn is_unready(state: &TaskState) -> bool {
+    state.state != TaskPhase::Dead
+        && state.events.last().is_some_and(|it| it.kind == "Wake Failure")
 }
 
 fn exit(group: &TaskGroup, task: &Task, state: &TaskState) -> Option<Outage> {
@@ -71,6 +79,7 @@ mod tests {
             let end = format!("2026-01-01T00:00:0{seconds}Z");
             json!({ "State": "dead", "StartedAt": "2026-01-01T00:00:00Z", "FinishedAt": end })
         };
+        let unready = json!({ "State": "running", "Events": [{ "Type": "Wake Failure" }] });
         for (completion, services, state, expected) in [
             ("optional", &one, ran(1), Some(Outage::Stopped)),
             ("optional", &none, ran(9), Some(Outage::Exited)),
@@ -79,6 +88,9 @@ mod tests {
             ("optional", &one, json!({ "State": "dead", "Events": [{ "Type": "Killing" }] }), None),
             ("optional", &one, json!({ "State": "dead", "Paused": "stopped" }), None),
             ("", &one, json!({ "State": "running" }), None),
+            ("", &one, json!({ "State": "pending", "Paused": "sleeping" }), None),
+            ("", &one, json!({ "State": "pending", "Paused": "waking" }), Some(Outage::Waiting)),
+            ("", &none, unready, Some(Outage::Unready)),
             ("", &none, json!({ "State": "pending" }), Some(Outage::Waiting)),
         ] {
             assert_eq!(outage(completion, services, &state), expected, "{completion} {state}");
