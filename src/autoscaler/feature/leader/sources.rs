@@ -45,6 +45,7 @@ pub(crate) async fn read(
         let index = queries.iter().position(|query| Some(*query) == check.query.as_ref());
         match index.map(|index| &results[index]) {
             _ if !check.is_scheduled(now) => Reading::Skipped,
+            _ if check.query.as_ref().is_some_and(|it| sleeps(state, it)) => Reading::Skipped,
             None => Reading::Values(Vec::new()),
             Some(Ok(Ok(values))) => Reading::Values(values.clone()),
             Some(Ok(Err(error))) => Reading::Failed(error.clone()),
@@ -52,6 +53,13 @@ pub(crate) async fn read(
         }
     };
     policy.checks.iter().map(reading).collect()
+}
+
+/// Whether the query measures a sleeping group. A count of 0 would leave nothing to wake.
+fn sleeps(state: &State, query: &Query) -> bool {
+    let Query::Usage(query) = query else { return false };
+    let mut allocs = state.allocs_by_job_non_terminal(&query.of.job);
+    allocs.any(|it| it.task_group == query.of.group && stead_model::sleep::is_sleeping(it))
 }
 
 async fn run(
