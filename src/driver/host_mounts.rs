@@ -8,7 +8,7 @@ use super::context::TaskContext;
 use super::plan::{Plan, PlanKind};
 
 /// A mount of a host path, after interpolation.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub struct HostMount {
     /// Path on the host. For an anonymous volume of the image, the parent of all such volumes.

@@ -26,6 +26,7 @@ use crate::task::built_in;
 use crate::task::event::TaskEventKind;
 use crate::task::handle::{TaskCommand, TaskRunnerHandle};
 use crate::task::prepare::TaskRef;
+use crate::volume::slept;
 
 /// The allocations of a job on this node.
 #[derive(Debug)]
@@ -233,6 +234,15 @@ impl App {
     /// sleep, the stopped ones start again, and the result is false. Not cancel safe.
     pub async fn fall_asleep(&self, groups: &BTreeSet<String>, epoch: Epoch) -> bool {
         let members = self.running(groups);
+        for Member { alloc, name, runner } in &members {
+            let handle = runner.snapshot.borrow().handle.clone();
+            if let Some(handle) = handle
+                && let Err(error) = slept::record(&self.client, alloc, name, handle).await
+            {
+                self.explain(&format!("failed to record the mounts for backups: {error}"));
+                return false;
+            }
+        }
         let mut order = Order::new(members.iter().map(|it| (&*it.alloc, it.name.as_str())));
         let (mut stopping, mut continues) = (FuturesUnordered::new(), true);
         loop {

@@ -11,6 +11,7 @@ pub(crate) mod csi;
 pub mod guard;
 pub mod host;
 pub(crate) mod propagation;
+pub mod slept;
 pub(crate) mod trash;
 
 use std::collections::BTreeMap;

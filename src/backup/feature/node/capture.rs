@@ -121,7 +121,7 @@ pub async fn pause_writers<T>(
     work: impl Future<Output = NodeApiResult<T>>,
 ) -> NodeApiResult<(T, Option<Duration>)> {
     let local = Local::new(cx, watch::Sender::default()).await?;
-    let (tasks, mut paths) = (survey::running(local.client).await?, [real, aliases].concat());
+    let (tasks, mut paths) = (survey::users(local.client).await?, [real, aliases].concat());
     let classify = move || {
         let mut parents = Vec::new();
         for mount in tasks.into_iter().flat_map(|it| it.mounts).filter(|it| !it.read_only) {
@@ -155,7 +155,8 @@ async fn hold_and_freeze<T>(
     work: impl Future<Output = NodeApiResult<T>>,
 ) -> NodeApiResult<(T, Option<Duration>)> {
     let _only_pause = local.cx.volumes.pause.lock().await;
-    let held = local.client.hold_paths(HOLD_ID, paths.clone()).await;
+    // A task that starts on a parent, as a sleeping one may, could write too.
+    let held = local.client.hold_paths(HOLD_ID, [paths.as_slice(), parents].concat()).await;
     let result = match held {
         Ok(()) => Box::pin(freeze_for(local, &paths, parents, limit, work)).await,
         Err(reason) => Err(fail(ErrorKind::Internal, reason)),
@@ -179,7 +180,7 @@ async fn freeze_for<T>(
     work: impl Future<Output = NodeApiResult<T>>,
 ) -> NodeApiResult<(T, Option<Duration>)> {
     let started = async {
-        while local.client.is_starting_on(paths) {
+        while local.client.is_starting_on(paths) || local.client.is_starting_on(parents) {
             tokio::time::sleep(10 * POLL_INTERVAL).await;
         }
     };

@@ -5,11 +5,10 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
-use stead_client::volume::access::RunningTask;
 use stead_http::node_api::NodeApiResult;
 use stead_sys::file_system::FileSystem;
 
-use super::survey::with_timeout;
+use super::survey::{User, users, with_timeout};
 use super::{Local, failed};
 use crate::details::{Details, Directory, Place, TaskImage};
 use crate::local::{links, uses};
@@ -17,7 +16,7 @@ use crate::local::{links, uses};
 /// Time for a task's secrets and templates, on which the name of its image may depend.
 const IMAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Describes `host_paths`, the running tasks, and those of `defined` that do not run. Omits a path
+/// Describes `host_paths`, the running and sleeping tasks, and those of `defined` that do not run. Omits a path
 /// whose file system does not respond.
 pub(super) async fn describe(
     local: &Local<'_>,
@@ -54,7 +53,7 @@ pub(super) async fn describe(
         };
         details.places.extend(with_timeout(read).await);
     }
-    for task in local.client.running_tasks() {
+    for task in users(local.client).await? {
         let image = image(local, &task).await.filter(|image| !details.images.contains(image));
         details.images.extend(image);
     }
@@ -88,7 +87,7 @@ fn directory(path: &Path) -> Option<Directory> {
     Some(Directory { path: path.to_owned(), uid, gid, mode })
 }
 
-async fn image(local: &Local<'_>, running: &RunningTask) -> Option<TaskImage> {
+async fn image(local: &Local<'_>, running: &User) -> Option<TaskImage> {
     let (job, group) = running.alloc.job.as_deref().zip(running.alloc.group())?;
     let written = uses::image(job, group, group.task(&running.name)?)?;
     let source = local.client.image_source(running.alloc.id.as_str(), &running.name);

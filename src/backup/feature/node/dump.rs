@@ -1,17 +1,24 @@
 //! Runs a task's dump command, and stores its output in a file.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
+use stead_client::sleep::Awake;
 use stead_client::volume::access::RunningTask;
 use stead_driver::{ExecEvent, ExecRequest};
-use stead_sys::error;
+use stead_model::{Allocation, JobKey, sleep};
+use stead_sys::backoff::Backoff;
+use stead_sys::{clock, error};
 use tokio::io::{AsyncWriteExt as _, BufWriter};
 
+use super::Local;
 use super::survey::with_timeout;
 use crate::local::copier::check_space;
 use crate::local::paths;
 use crate::options::{self, DUMP_META, DUMP_TIMEOUT_META, Dump};
+use crate::verdict::dumps;
 
 /// Bytes between checks of the free space.
 const CHECK_BYTES: u64 = 8 << 20;
@@ -32,6 +39,52 @@ const EMPTY_STREAMS: [(&[u8], usize); 5] = [
 ];
 /// Exit code of [`shell_command`] if no shell can report the failures within a pipeline.
 const NO_PIPEFAIL: i32 = 213;
+/// Time in which a database that has no health check may still be starting after its sleep.
+const READY_TIMEOUT: Duration = Duration::from_mins(1);
+const READY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(10));
+
+/// Wakes the jobs that have a dump on this node. They stay awake until the result is dropped.
+pub(super) async fn wake_jobs(local: &Local<'_>) -> Vec<Awake> {
+    let allocs = local.client.sleepy_allocs();
+    let jobs: BTreeSet<JobKey> =
+        allocs.iter().filter(|it| has_dump(it)).map(|it| it.job_key()).collect();
+    let guards: Vec<Awake> = jobs.iter().map(|job| local.client.keep_awake(job)).collect();
+    for job in &jobs {
+        local.phase(format!("waking {}", job.id))(0, 0);
+        // As for a stopped job, the backup then saves the volumes instead, or fails.
+        if let Err(error) = local.cx.wake_job(job).await {
+            tracing::warn!(job = %job.id, %error, "failed to wake a job for its dump");
+        }
+    }
+    guards
+}
+
+fn has_dump(alloc: &Allocation) -> bool {
+    alloc.job.as_deref().zip(alloc.group()).is_some_and(|(job, group)| {
+        group.tasks.iter().any(|task| dumps::declared(job, group, task, 0).is_some())
+    })
+}
+
+/// Like [`run`], and retries for a task that may just have woken.
+pub(super) async fn run_when_ready(
+    task: &RunningTask,
+    dump: &Dump,
+    path: &Path,
+    on_progress: impl Fn(u64, u64) + Send + Sync,
+) -> io::Result<()> {
+    let may_have_slept = task.alloc.job.as_deref().and_then(sleep::Settings::of).is_some();
+    let (started, mut retries) = (clock::monotonic(), 0);
+    loop {
+        let result = run(task, dump, path, &on_progress).await;
+        let may_retry =
+            may_have_slept && task.handle.is_alive() && started.elapsed() < READY_TIMEOUT;
+        if result.is_ok() || !may_retry || tokio::fs::remove_file(path).await.is_err() {
+            return result;
+        }
+        tokio::time::sleep(READY_BACKOFF.delay(retries)).await;
+        retries += 1;
+    }
+}
 
 /// Returns the names and paths of the volumes that the task's dump replaces.
 pub(super) fn covered(running: &RunningTask) -> Vec<String> {
@@ -83,7 +136,7 @@ async fn is_plausible(task: &RunningTask, path: &Path, size: u64) -> io::Result<
 }
 
 /// Writes the output to `path`. The error output is discarded, because it may hold secrets.
-pub(super) async fn run(
+async fn run(
     task: &RunningTask,
     dump: &Dump,
     path: &Path,

@@ -10,7 +10,7 @@ use stead_client::ClientEndpoint;
 use stead_client::volume::access::{DynamicVolume, RunningTask, is_on_network_share};
 use stead_driver::HostMount;
 use stead_http::node_api::NodeApiResult;
-use stead_model::{JobType, image_volume};
+use stead_model::{Allocation, JobType, image_volume};
 use stead_sys::tasks::blocking;
 
 use super::{Local, dump, failed};
@@ -34,12 +34,20 @@ pub struct Mounted {
     pub mounts: Vec<HostMount>,
 }
 
+/// A task that runs or may wake, with its mounts.
+#[derive(Debug)]
+pub struct User {
+    pub alloc: Arc<Allocation>,
+    pub name: String,
+    pub mounts: Vec<HostMount>,
+}
+
 /// The data of a node.
 #[derive(Debug)]
 pub(super) struct Survey {
     pub volumes: Vec<Volume>,
     pub dumps: Vec<(Item, RunningTask, Dump)>,
-    pub running: Vec<Mounted>,
+    pub users: Vec<User>,
     /// The paths that tasks can write, apart from the operating system's.
     pub writable: Arc<Vec<PathBuf>>,
     /// The parent of new volumes.
@@ -97,6 +105,18 @@ pub async fn running(client: &ClientEndpoint) -> NodeApiResult<Vec<Mounted>> {
     blocking(read).await.map_err(failed("read the mounts of a task"))
 }
 
+/// Returns the running tasks and the sleeping ones.
+pub async fn users(client: &ClientEndpoint) -> NodeApiResult<Vec<User>> {
+    let user = |it: Mounted| User { alloc: it.task.alloc, name: it.task.name, mounts: it.mounts };
+    let mut all: Vec<User> = running(client).await?.into_iter().map(user).collect();
+    for task in client.slept_tasks().await.map_err(failed("read the mounts of a sleeping task"))? {
+        if !all.iter().any(|it| it.alloc.id == task.alloc.id && it.name == task.name) {
+            all.push(User { alloc: task.alloc, name: task.name, mounts: task.mounts });
+        }
+    }
+    Ok(all)
+}
+
 /// Combines the node's volumes, the mounts of its tasks, and the mounts in `uses`.
 pub(super) async fn survey(local: &Local<'_>, uses: Vec<Use>) -> NodeApiResult<Survey> {
     take(local, uses, Purpose::Backup).await
@@ -125,8 +145,8 @@ async fn take(local: &Local<'_>, mut uses: Vec<Use>, purpose: Purpose) -> NodeAp
         }
         volumes.push(volume);
     }
-    let running = running(local.client).await?;
-    uses.extend(running.iter().flat_map(|mounted| live_uses(local, mounted, purpose)));
+    let users = users(local.client).await?;
+    uses.extend(users.iter().flat_map(|user| live_uses(local, user, purpose)));
     inventory::assign(&mut volumes, uses);
     let is_writable = |volume: &&Volume| {
         let is_offered = !volume.item.volume_key.is_empty() && volume.item.status == Status::Saved;
@@ -141,12 +161,12 @@ async fn take(local: &Local<'_>, mut uses: Vec<Use>, purpose: Purpose) -> NodeAp
         writable.extend(with_timeout(move || paths::resolve(&path, &[])).await);
     }
     let writable = Arc::new(writable);
-    let mut dumps: Vec<_> = running.iter().filter_map(|mounted| dump_of(&mounted.task)).collect();
+    let mut dumps: Vec<_> = local.client.running_tasks().iter().filter_map(dump_of).collect();
     dumps.sort_by(|(one, ..), (other, ..)| one.name.cmp(&other.name));
     // The volumes of a paused container are saved instead, like those of a stopped one.
     dumps.retain(|(_, task, _)| purpose == Purpose::Backup && !task.handle.is_paused());
     let mut survey =
-        Survey { volumes, dumps, running, writable, volumes_dir, targets: local.targets.clone() };
+        Survey { volumes, dumps, users, writable, volumes_dir, targets: local.targets.clone() };
     // Outer volumes come first, because they pass their users on to the mounts within them.
     let mut pending: Vec<usize> = (0..survey.volumes.len()).collect();
     while let Some(index) =
@@ -284,16 +304,12 @@ fn of_dynamic(
     volume
 }
 
-/// Returns the mounts of a running task, whose paths are interpolated.
-fn live_uses(
-    local: &Local<'_>,
-    Mounted { task: running, mounts }: &Mounted,
-    purpose: Purpose,
-) -> Vec<Use> {
-    let Some((job, group)) = running.alloc.job.as_deref().zip(running.alloc.group()) else {
+/// Returns the mounts of a task, whose paths are interpolated.
+fn live_uses(local: &Local<'_>, user: &User, purpose: Purpose) -> Vec<Use> {
+    let Some((job, group)) = user.alloc.job.as_deref().zip(user.alloc.group()) else {
         return Vec::new();
     };
-    let Some(task) = group.task(&running.name) else { return Vec::new() };
+    let Some(task) = group.task(&user.name) else { return Vec::new() };
     let (settings, options) = (local.client.settings(), purpose.options(job, group, task));
     let is_scratch = matches!(job.kind, JobType::Batch | JobType::Sysbatch)
         || image_volume::choice(job, group, task) == Some(false);
@@ -325,7 +341,7 @@ fn live_uses(
             (uses::owner(job), mount.target.clone(), uses::task_key(&group.name, &task.name));
         Some(Use { job, source, target, writes: !mount.read_only, options: options.clone(), task })
     };
-    mounts.iter().filter_map(of_mount).collect()
+    user.mounts.iter().filter_map(of_mount).collect()
 }
 
 fn dump_of(running: &RunningTask) -> Option<(Item, RunningTask, Dump)> {

@@ -9,7 +9,7 @@ use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_sys::tasks::blocking;
 
 use super::journal::{self, Entry, Operation};
-use super::survey::{self, Mounted, Survey};
+use super::survey::{self, Survey, User};
 use super::{BACKUP_ID, Local, Repository, capture, dump, engine_error, failed, swap};
 use crate::local::inventory::{self, Volume};
 use crate::local::uses::Use;
@@ -64,6 +64,7 @@ pub(super) async fn backup(
     swap::discard_unfinished(local, BACKUP_ID).await;
     let options = repository.options(local.cx);
     let session = Session::open(&options).await.map_err(engine_error)?;
+    let awake = Box::pin(dump::wake_jobs(local)).await;
     let mut survey = survey::survey(local, uses).await?;
     survey.exclude_target(repository.target.directory());
     let (operation, survey) = (Operation::new(BACKUP_ID), &survey);
@@ -71,7 +72,7 @@ pub(super) async fn backup(
     let (saved, left_out): (Vec<&Volume>, Vec<&Volume>) =
         survey.volumes.iter().partition(|volume| volume.item.status == Status::Saved);
     let (live, copied): (Vec<&Volume>, Vec<&Volume>) = saved.into_iter().partition(|it| it.is_live);
-    for part in inventory::partition(copied.len(), &links(&survey.running, &copied)) {
+    for part in inventory::partition(copied.len(), &links(&survey.users, &copied)) {
         let volumes: Vec<&Volume> = part.into_iter().map(|index| copied[index]).collect();
         run.capture(&volumes).await?;
     }
@@ -81,14 +82,15 @@ pub(super) async fn backup(
         run.save(item, Ok(source)).await?;
     }
     run.dumps_and_host().await?;
+    drop(awake);
     run.items.extend(left_out.into_iter().map(|volume| volume.item.clone()));
     Ok(run.items.into_iter().map(|item| survey::on_node(local, item)).collect())
 }
 
 /// Returns the indexes of the volumes that each allocation writes.
-fn links(running: &[Mounted], volumes: &[&Volume]) -> Vec<Vec<usize>> {
-    let of_alloc = |first: &Mounted| {
-        let tasks = running.iter().filter(|other| other.task.alloc.id == first.task.alloc.id);
+fn links(users: &[User], volumes: &[&Volume]) -> Vec<Vec<usize>> {
+    let of_alloc = |first: &User| {
+        let tasks = users.iter().filter(|other| other.alloc.id == first.alloc.id);
         let written = tasks.flat_map(|task| &task.mounts).filter(|mount| !mount.read_only);
         let is_written = |index: &usize| {
             let path = volumes[*index].path();
@@ -100,7 +102,7 @@ fn links(running: &[Mounted], volumes: &[&Volume]) -> Vec<Vec<usize>> {
         };
         (0..volumes.len()).filter(is_written).collect()
     };
-    running.iter().map(of_alloc).collect()
+    users.iter().map(of_alloc).collect()
 }
 
 /// Returns the source for the data of `volume` at `path`.
@@ -201,7 +203,7 @@ impl Run<'_> {
         let path = self.operation.add(local, survey, entry).await?.staged();
         for (item, task, command) in &survey.dumps {
             let on_progress = local.phase(format!("dumping {}", item.name));
-            let dumped = dump::run(task, command, &path, on_progress).await;
+            let dumped = dump::run_when_ready(task, command, &path, on_progress).await;
             let source = dumped.map(|()| Source::File(path.clone())).map_err(|it| it.to_string());
             self.save(Item { method: "dump".to_owned(), ..item.clone() }, source).await?;
             journal::remove_dir(&path).await?;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sha2::{Digest as _, Sha256};
-use stead_backup::feature::node::running;
+use stead_backup::feature::node::{running, users};
 use stead_backup::local::{inventory, paths};
 use stead_client::ClientEndpoint;
 use stead_client::volume::access::{DynamicVolume, is_on_network_share};
@@ -54,7 +54,7 @@ pub(crate) struct Inspector {
 impl Inspector {
     pub(crate) async fn new(cx: &Moves, items: &[Item]) -> NodeApiResult<Self> {
         let client = cx.node()?;
-        let mounts = running(client).await?.into_iter().flat_map(|task| task.mounts);
+        let mounts = users(client).await?.into_iter().flat_map(|task| task.mounts);
         let mut writable: Vec<PathBuf> =
             mounts.filter(|mount| !mount.read_only).map(|mount| mount.source).collect();
         writable.extend(client.node().host_volumes.values().map(|it| PathBuf::from(&it.path)));
