@@ -2,14 +2,15 @@
 //!
 //! A version is healthy once its deployment has succeeded, all allocations run with passing
 //! checks, and no task has restarted for the observation time. It has failed if an allocation or
-//! the deployment fails, or if it is not healthy by the deadline.
+//! the deployment fails, or if it is not healthy by the deadline. Time asleep proves nothing, and
+//! does not count.
 //!
 //! Pure: no I/O, clock or randomness.
 
 use stead_model::allocation::TaskPhase;
 use stead_model::{
     AllocId, Allocation, CheckStatus, ClientStatus, Deployment, DeploymentStatus, Job, JobType,
-    MonotonicTime, Nanos, TaskGroup, container, project,
+    MonotonicTime, Nanos, TaskGroup, container, project, sleep,
 };
 
 /// The deadline of a group without an `update` block.
@@ -53,7 +54,7 @@ impl View<'_> {
         own.all(|alloc| is_up(&alloc))
     }
 
-    /// Returns whether the job runs completely, and no deployment is in progress.
+    /// Returns whether the job runs or sleeps completely, and no deployment is in progress.
     pub fn is_up(&self) -> bool {
         let has_allocs = self.wanted().any(|it| !it.is_terminal() || self.has_completed(it));
         has_allocs
@@ -101,7 +102,11 @@ fn is_running(alloc: &Allocation) -> bool {
     };
     let mut tasks = alloc.task_states.iter().filter(|(name, _)| !is_poststop(name));
     alloc.client_status == ClientStatus::Running
-        && tasks.all(|(_, state)| state.state == TaskPhase::Running || state.is_successful())
+        && tasks.all(|(_, state)| {
+            state.state == TaskPhase::Running
+                || state.is_successful()
+                || sleep::is_task_sleeping(state)
+        })
         && alloc.services.iter().all(|service| service.status == CheckStatus::Success)
 }
 
@@ -153,7 +158,8 @@ impl Observer {
         };
         let restarts: Vec<_> = view.wanted().map(restarts).collect();
         let unchanged = self.up.take().filter(|(_, before)| *before == restarts);
-        self.up = view.is_up().then(|| unchanged.unwrap_or((now, restarts)));
+        let is_awake = !view.wanted().any(sleep::is_sleeping);
+        self.up = (view.is_up() && is_awake).then(|| unchanged.unwrap_or((now, restarts)));
         match self.up.as_ref().map(|(since, _)| since.plus(self.observe)) {
             Some(proven) if now >= proven => Verdict::Healthy,
             Some(_) | None if now >= deadline => Verdict::Failed(

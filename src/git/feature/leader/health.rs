@@ -5,12 +5,12 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use http::Method;
 use stead_feature::calls::read;
-use stead_feature::{Store, fail};
+use stead_feature::{Context, Store, fail};
 use stead_http::Body;
 use stead_http::node_api::NodeApiResult;
 use stead_model::allocation::TaskPhase;
 use stead_model::fault::is_crash_loop;
-use stead_model::{ClientStatus, Index, JobKey, Nanos};
+use stead_model::{ClientStatus, Index, JobKey, Nanos, sleep};
 use stead_operation::feature::jobs::{Groups, topics};
 use stead_state::State;
 use stead_sys::error::ErrorKind;
@@ -25,15 +25,26 @@ const CRASH_LOOP_TIME: Duration = Duration::from_secs(15);
 const LOG_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_EXPLAINED_TASKS: usize = 4;
 
-pub(super) async fn await_healthy(store: &Store, key: &JobKey, since: Index) -> NodeApiResult<()> {
-    observe(store, key, since, false).await
+pub(super) async fn await_healthy(
+    cx: &Context,
+    store: &Store,
+    key: &JobKey,
+    since: Index,
+) -> NodeApiResult<()> {
+    observe(cx, store, key, since, false).await
 }
 
 /// `is_update` means that the job is a project with a previous commit to return to.
-async fn observe(store: &Store, key: &JobKey, since: Index, is_update: bool) -> NodeApiResult<()> {
+async fn observe(
+    cx: &Context,
+    store: &Store,
+    key: &JobKey,
+    since: Index,
+    is_update: bool,
+) -> NodeApiResult<()> {
     let groups = Groups::all(key);
     let healthy = tokio::select! {
-        healthy = groups.await_healthy(store, since, Some(OBSERVATION)) => healthy,
+        healthy = groups.await_healthy(cx, store, since, Some(OBSERVATION)) => healthy,
         Some(task) = crash_loop(store, key, since, is_update) => Err(fail(ErrorKind::Internal, format!("{task} keeps crashing"))),
     };
     healthy.map_err(|error| fail(error.kind, format!("{} is not healthy: {error}", key.id)))
@@ -63,7 +74,11 @@ async fn crash_loop(store: &Store, key: &JobKey, since: Index, is_update: bool) 
 fn may_await_peer(state: &State, key: &JobKey, since: Index, task: &str) -> bool {
     state.allocs_by_job_non_terminal(key).any(|alloc| {
         let has_peer = alloc.group().is_some_and(|it| it.tasks.iter().any(|it| it.name != task));
-        has_peer && (alloc.create_index > since || alloc.client_status != ClientStatus::Running)
+        let may_have_slept = alloc.job.as_deref().and_then(sleep::Settings::of).is_some();
+        has_peer
+            && (may_have_slept
+                || alloc.create_index > since
+                || alloc.client_status != ClientStatus::Running)
     })
 }
 
@@ -84,8 +99,10 @@ pub(super) async fn verify(run: &mut Run<'_>) -> NodeApiResult<()> {
     let keys: Vec<JobKey> = run.journal.jobs.keys().map(|id| run.record.job_key(id)).collect();
     run.log("Waiting until the services are healthy").await;
     let is_update = run.journal.project_version.is_some_and(|it| it > 0);
-    let waits: Vec<_> =
-        keys.iter().map(|key| observe(run.store, key, run.journal.since, is_update)).collect();
+    let waits: Vec<_> = keys
+        .iter()
+        .map(|key| observe(run.git, run.store, key, run.journal.since, is_update))
+        .collect();
     let result = try_join_all(waits).await;
     let is_leased =
         keys.iter().any(|key| stead_operation::Lease::of_job(&run.store.0.state(), key).is_some());

@@ -176,7 +176,7 @@ pub(super) async fn roll_back(run: &mut Run<'_>) -> NodeApiResult<&'static str> 
         }
     }
     for key in &restored {
-        health::await_healthy(store, key, since).await?;
+        health::await_healthy(run.git, store, key, since).await?;
     }
     Ok(if restored.is_empty() {
         "The changed jobs are stopped"

@@ -348,7 +348,7 @@ pub(super) async fn roll_back(run: &mut Run<'_>) -> NodeApiResult<&'static str> 
         stead_operation::feature::jobs::edit(run.store, &key, Some(previous), |_, _| ()).await?;
     }
     undone?;
-    health::await_healthy(run.store, &key, since).await?;
+    health::await_healthy(run.git, run.store, &key, since).await?;
     Ok("The previous commit is running")
 }
 

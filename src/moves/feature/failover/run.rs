@@ -315,7 +315,7 @@ impl Run<'_> {
         retire::note_trash(self, self.entry.plan.target.clone()).await;
         let plan = &self.entry.plan;
         jobs::await_started(self.store, plan).await?;
-        jobs::await_healthy(self.store, plan).await?;
+        jobs::await_healthy(self.cx, self.store, plan).await?;
         jobs::place(self.store, plan, Placement::Moved).await
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stead_backup::pins;
-use stead_feature::{Store, api_error, fail};
+use stead_feature::{Context, Store, api_error, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::volume_use::VolumeUse;
 use stead_model::{Allocation, ClientStatus, Index, Job, JobKey, JobStatus, JobType, project};
@@ -170,14 +170,18 @@ pub(crate) async fn await_started(store: &Store, journal: &Journal) -> NodeApiRe
 }
 
 /// Waits until the groups of the running instances are healthy.
-pub(crate) async fn await_healthy(store: &Store, journal: &Journal) -> NodeApiResult<()> {
+pub(crate) async fn await_healthy(
+    cx: &Context,
+    store: &Store,
+    journal: &Journal,
+) -> NodeApiResult<()> {
     let observe = |job: JobKey| async move {
         let own = journal.instances.iter().filter(|it| it.should_run && it.job == job);
         let groups = Groups { names: own.map(|it| it.group.clone()).collect(), job };
         if groups.names.is_empty() {
             return Ok(());
         }
-        groups.await_healthy(store, journal.planned_index, None).await.map_err(|error| {
+        groups.await_healthy(cx, store, journal.planned_index, None).await.map_err(|error| {
             let (job, node, cause) = (&groups.job.id, &journal.view.to, error.text);
             let text =
                 format!("job {job} has failed on {node}: {cause}; hint: see `stead job status`");

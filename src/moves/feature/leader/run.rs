@@ -227,7 +227,7 @@ impl Run<'_> {
             self.journal.view.downtime_millis = millis_since(stopped);
         }
         self.report("waiting until the jobs are healthy", 0);
-        jobs::await_healthy(self.store, &self.journal).await.map(|()| Step::Release)
+        jobs::await_healthy(self.cx, self.store, &self.journal).await.map(|()| Step::Release)
     }
 
     async fn release(&mut self) -> NodeApiResult<Step> {

@@ -1,15 +1,16 @@
 //! Changes, stops and observes the jobs of an operation. Every function can be repeated.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use stead_feature::{Store, api_error, fail};
+use stead_feature::{Context, Store, api_error, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::job::JobSubmission;
 use stead_model::{
     AllocId, Allocation, EvalStatus, Index, Job, JobKey, MonotonicTime, Nanos, TaskGroup,
-    Timestamp, project,
+    Timestamp, project, sleep,
 };
 use stead_server::RegisterJob;
 use stead_state::{State, Table, Topic};
@@ -20,6 +21,7 @@ use crate::health::{Observer, Verdict, View};
 
 /// Time for all tasks to exit, including their shutdown delays and kill timeouts.
 const STOP_TIMEOUT: Duration = Duration::from_mins(15);
+const WAKE_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Observation time of a group without a `min_healthy_time`.
 const DEFAULT_OBSERVATION: Nanos = Nanos::from_secs(10);
 
@@ -73,7 +75,23 @@ impl Groups {
 
     /// Waits until the groups are healthy, and promotes healthy canaries. Failures before the index
     /// `since` do not count. The observation time defaults to the groups' `min_healthy_time`.
+    /// A job that may sleep is kept awake meanwhile.
     pub async fn await_healthy(
+        &self,
+        cx: &Context,
+        store: &Store,
+        since: Index,
+        observe: Option<Nanos>,
+    ) -> NodeApiResult<()> {
+        let may_sleep =
+            store.0.state().job(&self.job).is_some_and(|job| sleep::Settings::of(job).is_some());
+        tokio::select! {
+            verdict = self.judge(store, since, observe) => verdict,
+            never = Box::pin(keep_awake(cx, &self.job)), if may_sleep => match never {},
+        }
+    }
+
+    async fn judge(
         &self,
         store: &Store,
         since: Index,
@@ -109,6 +127,17 @@ impl Groups {
             let remaining = deadline.since(steady()).to_std();
             tokio::time::timeout(remaining, changes.changed()).await.unwrap_or_default();
         }
+    }
+}
+
+/// Retries a failed wake, whose cause the job's state shows to the observer.
+#[expect(clippy::infinite_loop, reason = "the caller cancels it")]
+async fn keep_awake(cx: &Context, job: &JobKey) -> Infallible {
+    loop {
+        if let Err(error) = cx.while_awake(job, std::future::pending::<()>()).await {
+            tracing::debug!(job = %job.id, %error, "failed to wake the job of an operation");
+        }
+        tokio::time::sleep(WAKE_RETRY_DELAY).await;
     }
 }
 

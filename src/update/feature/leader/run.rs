@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use stead_alert::Event;
 use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
-use stead_model::{Job, Nanos, project};
+use stead_model::{Job, Nanos, project, sleep};
 use stead_operation::feature::jobs::{self, Groups};
 use stead_operation::feature::{Operation, Request, load};
 use stead_operation::phases::Phase as _;
@@ -120,7 +120,8 @@ pub(crate) fn is_held(store: &Store, job: &Job, group: &str, task: &str) -> bool
     let (state, key) = (store.0.state(), job.key());
     let own = state.allocs_by_job_non_terminal(&key).filter(|it| it.task_group == group);
     let tasks: Vec<_> = own.filter_map(|alloc| alloc.task_states.get(task)).collect();
-    !tasks.is_empty() && tasks.iter().all(|task| !task.paused.is_empty())
+    !tasks.is_empty()
+        && tasks.iter().all(|task| !task.paused.is_empty() && !sleep::is_task_sleeping(task))
 }
 
 /// Fails if a changed task would not run its new image.
@@ -195,7 +196,7 @@ impl Operation for Run<'_> {
             }
             Phase::Deploy => deploy(store, journal).await.map(|()| Phase::Watch)?,
             Phase::Watch => {
-                Groups::all(&key).await_healthy(store, 0, Some(journal.observe)).await?;
+                Groups::all(&key).await_healthy(cx, store, 0, Some(journal.observe)).await?;
                 // A stop that began before the lease may have ended since.
                 check_verifiable(store, journal)?;
                 self.update.journal.conclude(UpdateRun::APPLIED, "the job runs the new images")
@@ -218,7 +219,7 @@ impl Operation for Run<'_> {
             Phase::Verify => {
                 if store.0.state().job(&key).is_some_and(|job| !job.stop) {
                     let observe = Some(journal.observe.min(VERIFY_TIME));
-                    Groups::all(&key).await_healthy(store, 0, observe).await?;
+                    Groups::all(&key).await_healthy(cx, store, 0, observe).await?;
                 }
                 let text = format!("{}; {}", journal.failure, journal.describe_rollback());
                 self.update.journal.conclude(UpdateRun::ROLLED_BACK, text)

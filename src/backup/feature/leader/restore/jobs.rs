@@ -142,13 +142,18 @@ pub(super) async fn define(store: &Store, definition: &Definition) -> NodeApiRes
 }
 
 /// Starts the jobs, and waits until they are healthy. Only failures after `index` count.
-pub(super) async fn start(store: &Store, jobs: &[AffectedJob], index: Index) -> NodeApiResult<()> {
+pub(super) async fn start(
+    cx: &Backups,
+    store: &Store,
+    jobs: &[AffectedJob],
+    index: Index,
+) -> NodeApiResult<()> {
     let keys: Vec<&JobKey> = jobs.iter().filter(|job| job.will_run).map(|job| &job.key).collect();
     for key in &keys {
         edit(store, key, None, |job, _| job.stop = false).await?;
     }
     let observe = |groups: Groups| async move {
-        groups.await_healthy(store, index, None).await.map_err(|error| {
+        groups.await_healthy(cx, store, index, None).await.map_err(|error| {
             let (job, cause) = (&groups.job.id, error.text);
             fail(
                 error.kind,

@@ -170,7 +170,7 @@ impl<'a> Run<'a> {
     }
 
     async fn start(&self, store: &Store) -> NodeApiResult<()> {
-        jobs::start(store, &self.journal.jobs, self.journal.index).await?;
+        jobs::start(self.cx, store, &self.journal.jobs, self.journal.index).await?;
         // `Commit` has no lease, so a save of the project could precede it and undo the restore.
         for AffectedJob { key, .. } in &self.journal.jobs {
             prepare::commit_record(self.cx, store, key).await?;
