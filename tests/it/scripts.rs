@@ -58,9 +58,13 @@ fn data_of_release_0_2_0_is_read() {
     check_release("0.2.0");
 }
 
-fn catalog(scenario: &str) {
+fn catalog(name: &str) {
+    scenario(&format!("catalog/{name}"));
+}
+
+fn scenario(name: &str) {
     if require_root() && ["busybox", "curl", "git", "jq"].into_iter().all(require_program) {
-        run("bash", &["tests/differential/run.sh", STEAD, &format!("tests/catalog/{scenario}.sh")]);
+        run("bash", &["tests/differential/run.sh", STEAD, &format!("tests/{name}.sh")]);
     }
 }
 
@@ -86,4 +90,21 @@ fn catalog_indexes_need_a_review() {
 #[test]
 fn catalog_updates_roll_back_with_their_database() {
     catalog("rollback");
+}
+
+#[test]
+fn sleeping_apps_follow_commands() {
+    scenario("sleeping/commands");
+}
+
+#[test]
+fn sleeping_apps_are_backed_up_and_restored() {
+    if require_program("pg_ctlcluster") {
+        scenario("sleeping/backups");
+    }
+}
+
+#[test]
+fn sleeping_apps_verify_pushes_and_alert_only_if_they_cannot_wake() {
+    scenario("sleeping/pushes");
 }

@@ -61,8 +61,10 @@ pub(super) fn slow_shutdown(world: &World) {
 
 /// Boots a host without its disks. The data directory arrives first, and then the apps' disks.
 pub(super) fn late_disks(world: &World, model: &Model, index: usize) {
+    let sleeping = super::sleep::sleeping(world, &model.sleepers);
     let runs_here = |it: &Store| {
         model.seen.homes[it.app()] == index
+            && !sleeping.contains(it.service)
             && model.seen.modes.get(it.service).is_some_and(|mode| mode.has_process())
     };
     let has_tasks = !world.has_fault() && STORES.iter().any(runs_here);

@@ -27,6 +27,7 @@ mod projects;
 mod records;
 mod run;
 mod sequence;
+mod sleep;
 mod world;
 mod writers;
 
@@ -237,6 +238,36 @@ fn known_failovers_survive_operations() {
     ]);
     steps.extend([Backup, Rebuild, planned].map(Step::of));
     assert_steps("failovers", &steps);
+}
+
+#[test]
+fn known_operations_on_sleeping_apps_keep_every_record() {
+    use containers::Verb::{Start, Stop};
+    use failover::Source::{Healthy, Rejected};
+    use sequence::Action::{
+        Backup, BadUpdate, CollectGarbage, Compose, Failover, GoodUpdate, Kill, Move, Reboot,
+        Rebuild, Restore, Sleep, Wake,
+    };
+    let (notes, photos) = (Sleep("notes"), Sleep("photos"));
+    let actions = [
+        &[
+            notes,
+            photos,
+            Kill(0),
+            CollectGarbage,
+            Backup,
+            Wake("notes"),
+            notes,
+            Restore("notes", 0),
+        ][..],
+        &[GoodUpdate("cache"), notes, BadUpdate("editor"), notes, GoodUpdate("editor")],
+        &[notes, Failover("notes", Healthy), notes, Failover("notes", Rejected)],
+        &[notes, Move("notes"), notes, Compose(Stop, "editor"), Compose(Start, "editor")],
+        &[photos, Reboot(0), Wake("photos"), notes, photos],
+    ];
+    let mut steps: Vec<Step> = actions.concat().into_iter().map(Step::of).collect();
+    steps.extend([Step(vec![(Backup, 0), (Wake("notes"), 300)]), Step::of(Rebuild)]);
+    assert_steps("sleep", &steps);
 }
 
 fn assert_steps(label: &str, steps: &[Step]) {

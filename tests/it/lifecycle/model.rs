@@ -23,6 +23,8 @@ pub(super) struct Backup {
 pub(super) struct Model {
     /// The apps with a standby copy.
     pub(super) standbys: Vec<App>,
+    /// The apps that may sleep.
+    pub(super) sleepers: Vec<App>,
     /// The state after the previous step.
     pub(super) seen: Observation,
     /// The build of the image that each service ran last.
@@ -103,9 +105,14 @@ impl Model {
     pub(super) fn new(world: &World, steps: &[Step]) -> Self {
         let failovers =
             steps.iter().flat_map(|it| &it.0).filter(|it| matches!(it.0, Action::Failover(..)));
+        let sleeps = steps
+            .iter()
+            .flat_map(|it| &it.0)
+            .filter(|it| matches!(it.0, Action::Sleep(_) | Action::Wake(_)));
         let homes = BTreeMap::from(APPS.map(|app| (app, usize::from(app == "shop"))));
         Self {
             standbys: failovers.filter_map(|it| it.0.app()).collect(),
+            sleepers: sleeps.filter_map(|it| it.0.app()).collect(),
             seen: Observation::take(world, homes),
             builds: BTreeMap::new(),
             newest: Records::new(),
@@ -157,6 +164,9 @@ impl Model {
                 false
             }
             Action::Up(_) | Action::Down(_) | Action::DownWithVolumes(_) | Action::Prune => true,
+            Action::Sleep(app) | Action::Wake(app) => {
+                runs(app) && modes().all(|it| *it.1 == Mode::Running)
+            }
             Action::Project(_, app) => self.seen.jobs[app] != JobState::Absent,
             // A host cannot be the standby while it has a path that was put back from its trash.
             Action::Failover(app, _)

@@ -9,7 +9,7 @@ use super::host::Disk;
 use super::model::Model;
 use super::sequence::Action;
 use super::world::{HOSTS, World, items, text, until};
-use super::{boot, failover, git, projects};
+use super::{boot, failover, git, projects, sleep};
 
 /// The report of a success.
 pub(super) type Outcome = Result<Value, Failure>;
@@ -64,6 +64,8 @@ pub(super) fn perform(world: &World, model: &Model, action: Action) -> Outcome {
             result("succeeded", || world.get(&path)[0].clone())
         }
         Action::Failover(app, source) => failover::perform(world, model, app, source),
+        Action::Sleep(app) => sleep::perform(world, "sleep", app),
+        Action::Wake(app) => sleep::perform(world, "wake", app),
         Action::Rebuild => rebuild(world, &model.source(action).ok_or(Failure::Skipped)?.id),
         Action::Cancel => {
             let operations = world.get("operations");
@@ -106,6 +108,9 @@ fn compose(world: &World, model: &Model, app: App, command: &str) -> Outcome {
         if model.standbys.contains(&app) {
             content["x-stead-standby"] = true.into();
             content["x-stead-standby-interval"] = "1s".into();
+        }
+        if model.sleepers.contains(&app) {
+            sleep::enable(app, &mut content);
         }
         fs::write(file, content.to_string()).unwrap();
     }

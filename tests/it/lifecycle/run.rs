@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use super::apps::{DIRECTORY_APPS, SERVICES, SITE, STORES};
 use super::containers::{self, Files, Mode, Modes};
-use super::git;
 use super::host::DiskFault;
 use super::model::{Model, Trace};
 use super::network::Addresses;
@@ -17,6 +16,7 @@ use super::records::select;
 use super::sequence::{Action, Step};
 use super::world::{World, items, until};
 use super::writers::Writers;
+use super::{git, sleep};
 use crate::alerts::receiver::Receiver;
 
 /// Interval of the search for the apps' processes while actions run.
@@ -38,6 +38,7 @@ struct Run<'a> {
     writers: Writers,
     files: Files,
     addresses: Addresses,
+    sleeping: sleep::Services,
 }
 
 /// Starts all apps, takes a backup, runs `steps` and repairs all faults. Prints each outcome.
@@ -57,6 +58,7 @@ pub(super) fn run(binary: &Path, label: &str, steps: &[Step]) -> Option<Violatio
                 writers: Writers::default(),
                 files: Files::default(),
                 addresses: Addresses::default(),
+                sleeping: sleep::Services::new(),
             };
             let starts = DIRECTORY_APPS.map(Action::Up).into_iter();
             for action in starts.chain(has_site.then_some(Action::GoodPush)).chain([Action::Backup])
@@ -92,7 +94,9 @@ impl Run<'_> {
             let result = outcome.as_ref().map_or_else(|it| format!("{it:?}"), |_| "ok".into());
             eprintln!("{label}: {action:?} in {:.1?}: {result}", start.elapsed());
         }
+        let slept = self.sleeping.clone();
         let modes = until(|| self.settled(start));
+        sleep::check(&outcomes, &slept, &self.sleeping);
         let during = self.writers.take();
         self.writers.write();
         until(|| self.idle(&modes));
@@ -160,10 +164,14 @@ impl Run<'_> {
         let modes = containers::modes(world);
         self.idle(&modes)?;
         containers::check_alerts(world, &modes)?;
+        self.sleeping = sleep::sleeping(world, &self.model.sleepers);
         let may_wait = (0..2).any(|host| !world.host(host).faults.is_empty());
         for (service, _) in SERVICES {
             let (mode, count) = (modes.get(service).copied(), self.writers.count(service));
-            if count != usize::from(mode.is_some_and(Mode::has_process))
+            if count
+                != usize::from(
+                    mode.is_some_and(Mode::has_process) && !self.sleeping.contains(service),
+                )
                 && !(may_wait && count == 0)
             {
                 return Err(format!("{service} is {mode:?}, and has {count} processes"));

@@ -17,6 +17,8 @@ const FIRST_PROJECT_SEED: u64 = 2000;
 const FIRST_GIT_SEED: u64 = 3000;
 /// The first seed that has failovers, and no project from git.
 const FIRST_FAILOVER_SEED: u64 = 4000;
+/// The first seed that also puts apps to sleep.
+const FIRST_SLEEP_SEED: u64 = 5000;
 
 /// Every action is valid in every state, so that any step can be removed from a sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,6 +50,8 @@ pub(super) enum Action {
     Move(App),
     /// Starts the job from its standby copy on the other host.
     Failover(App, Source),
+    Sleep(App),
+    Wake(App),
     /// Replaces both hosts with empty ones, and restores the newest good backup.
     Rebuild,
     Cancel,
@@ -75,6 +79,8 @@ impl Action {
             | Self::DownWithVolumes(app)
             | Self::Rollback(app)
             | Self::Restore(app, _)
+            | Self::Sleep(app)
+            | Self::Wake(app)
             | Self::PutBack(app)
             | Self::Project(_, app)
             | Self::Failover(app, _)
@@ -244,6 +250,19 @@ pub(super) fn generate(seed: u64, length: usize) -> Vec<Step> {
         if rng.below(4) < remedies.len() as u64 {
             steps.push(Step::of(remedies.remove(0)));
             continue;
+        }
+        if seed >= FIRST_SLEEP_SEED && rng.below(3) == 0 {
+            // `shop` has no network for a route.
+            app = pick(rng, &["notes", "photos"]);
+            steps.push(Step::of(Action::Sleep(app)));
+            if rng.below(3) == 0 {
+                let first =
+                    pick(rng, &[Action::Backup, Action::Move(app), Action::Restore(app, 0)]);
+                steps.push(Step(vec![
+                    (first, 0),
+                    (Action::Wake(app), pick(rng, &[100, 600, 1200])),
+                ]));
+            }
         }
         if seed >= FIRST_FAILOVER_SEED && rng.below(3) == 0 {
             // A directory that contains a mount point has no copy.

@@ -88,6 +88,7 @@ bind_addr = "10.0.0.{number}"
 addresses {{ http = "127.0.0.1" }}
 acl {{ enabled = false }}
 mesh {{ enabled = false }}
+ingress {{ traefik_tags = true }}
 server {{
   enabled         = {is_server}
   heartbeat_grace = "10m"
