@@ -194,6 +194,15 @@ impl App {
         self.client.sleep.idle(&self.key, settings.after.to_std())
     }
 
+    /// Limits the idle period to `after` for the next seconds. Returns whether `groups` are without
+    /// processes.
+    pub fn hurry(&self, groups: &BTreeSet<String>, after: Duration) -> bool {
+        self.client.sleep.hurry(&self.key, after);
+        self.members().iter().filter(|it| groups.contains(&it.alloc.task_group)).all(|it| {
+            !it.is_busy() && it.runner.snapshot.borrow().state.state != TaskPhase::Running
+        })
+    }
+
     /// Returns the app's use, with the connections of `groups`.
     pub async fn usage(&self, groups: &BTreeSet<String>) -> std::io::Result<Usage> {
         // Sleep would hide a failing check.

@@ -8,6 +8,9 @@ use stead_model::JobKey;
 use stead_sys::clock;
 use tokio::sync::watch;
 
+/// Time for which [`Ledger::hurry`] applies.
+const HURRY_TIME: Duration = Duration::from_secs(3);
+
 /// A position in the history of an app. A later use or hold invalidates it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Epoch(u64);
@@ -16,6 +19,8 @@ pub struct Epoch(u64);
 struct Entry {
     used_at: Instant,
     held_until: Instant,
+    /// A shorter idle period, and the time until which it applies.
+    hurried: Option<(Duration, Instant)>,
     holds: usize,
     epoch: u64,
     /// Whether a task may have a `Sleep` in its mailbox.
@@ -56,7 +61,14 @@ impl Ledger {
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         change(entries.entry(job.clone()).or_insert_with(|| {
             let now = clock::monotonic();
-            Entry { used_at: now, held_until: now, holds: 0, epoch: 0, is_falling_asleep: false }
+            Entry {
+                used_at: now,
+                held_until: now,
+                hurried: None,
+                holds: 0,
+                epoch: 0,
+                is_falling_asleep: false,
+            }
         }))
     }
 
@@ -91,6 +103,11 @@ impl Ledger {
         self.edit(job, |it| (it.held_until, it.epoch) = (it.held_until.max(until), it.epoch + 1));
     }
 
+    pub(super) fn hurry(&self, job: &JobKey, after: Duration) {
+        self.edit(job, |entry| entry.hurried = Some((after, clock::monotonic() + HURRY_TIME)));
+        self.notify(true);
+    }
+
     /// Prevents further steps of falling asleep, and returns whether some may have been taken.
     pub(super) fn interrupt(&self, job: &JobKey) -> bool {
         self.edit(job, |entry| {
@@ -102,6 +119,8 @@ impl Ledger {
     /// Returns the epoch of an app that has been idle for `after`, or else the least time until then.
     pub(super) fn idle(&self, job: &JobKey, after: Duration) -> Result<Epoch, Duration> {
         self.edit(job, |entry| {
+            let hurried = entry.hurried.filter(|(_, until)| clock::monotonic() < *until);
+            let after = hurried.map_or(after, |(shorter, _)| shorter.min(after));
             let due = (entry.used_at + after).max(entry.held_until);
             let left = due.saturating_duration_since(clock::monotonic());
             if left.is_zero() && entry.holds == 0 { Ok(Epoch(entry.epoch)) } else { Err(left) }

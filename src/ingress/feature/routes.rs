@@ -36,6 +36,8 @@ pub(super) const ALL: &[Route<Ingress>] = routes! { |it: Ingress, r|
     };
     Put "ingress/wake", Namespace(&[AllocLifecycle, SubmitJob]), Agent
         => it.serve_wake(r).await.and_then(|()| respond(&json!({})));
+    Put "ingress/sleep", Namespace(&[AllocLifecycle, SubmitJob]), Leader
+        => it.sleep_now(r).await.and_then(|()| respond(&json!({})));
     Put "ingress/hold", Management, Agent
         => it.wake_all(decode(r.body)?, Purpose::Hold).await.and_then(|()| respond(&json!({})));
     Put "client/ingress/sleep", Management, Node => respond(&it.serve_sleep(decode(r.body)?).await?);

@@ -46,6 +46,8 @@ pub(crate) enum NodeCall {
     BeginWake(JobKey, Purpose),
     /// Returns once all tasks are ready.
     Wake(JobKey, Purpose),
+    /// Shortens the idle period to the longest lease. Returns whether these groups sleep.
+    Hurry(JobKey, BTreeSet<String>),
     /// Returns a [`Report`] on the groups that would sleep, which have these allocations.
     Report { job: JobKey, groups: BTreeSet<String>, allocs: Vec<AllocId> },
 }
@@ -55,7 +57,7 @@ impl NodeCall {
         match self {
             Self::Lease(_) | Self::Wake(..) => WAKE_TIMEOUT + CALL_TIMEOUT,
             Self::BeginWake(..) => BEGIN_TIMEOUT,
-            Self::State(_) | Self::Report { .. } => CALL_TIMEOUT,
+            Self::State(_) | Self::Hurry(..) | Self::Report { .. } => CALL_TIMEOUT,
         }
     }
 }
@@ -115,6 +117,9 @@ impl Ingress {
                 let result = node.wake(&job).await;
                 record(node, &job, purpose);
                 result.map(|()| Value::Null)
+            }
+            NodeCall::Hurry(job, groups) => {
+                Ok(Value::Bool(node.app(&job).is_none_or(|app| app.hurry(&groups, MAX_LEASE))))
             }
             NodeCall::Report { job, groups, allocs } => {
                 let usage = match node.app(&job) {

@@ -10,6 +10,7 @@
 
 mod calls;
 pub(super) mod monitor;
+mod on_request;
 pub(super) mod policy;
 mod relay;
 
@@ -48,11 +49,16 @@ impl Ingress {
 
     /// Serves `PUT /v1/ingress/wake`.
     pub(super) async fn serve_wake(&self, request: FeatureRequest<'_>) -> NodeApiResult<()> {
-        let namespace = Some(request.param("namespace")).filter(|name| !name.is_empty());
-        let job = JobKey::new(namespace.unwrap_or("default"), request.param("job"));
-        if !request.allows(Permission::In(&job.namespace, &[AllocLifecycle, SubmitJob])) {
-            return Err(fail(ErrorKind::Denied, "Permission denied"));
-        }
-        self.wake_all(job, Purpose::Use).await
+        self.wake_all(authorized_job(&request)?, Purpose::Use).await
     }
+}
+
+/// Returns the job of an operator's request.
+fn authorized_job(request: &FeatureRequest<'_>) -> NodeApiResult<JobKey> {
+    let namespace = Some(request.param("namespace")).filter(|name| !name.is_empty());
+    let job = JobKey::new(namespace.unwrap_or("default"), request.param("job"));
+    if !request.allows(Permission::In(&job.namespace, &[AllocLifecycle, SubmitJob])) {
+        return Err(fail(ErrorKind::Denied, "Permission denied"));
+    }
+    Ok(job)
 }

@@ -53,7 +53,7 @@ fn decode<T: DeserializeOwned>(value: Value) -> NodeApiResult<T> {
 }
 
 /// Returns the live nodes on which `job` may sleep.
-fn hosts(state: &State, job: &JobKey) -> Vec<Arc<Node>> {
+pub(super) fn hosts(state: &State, job: &JobKey) -> Vec<Arc<Node>> {
     let allocs = state.allocs_by_job_non_terminal(job);
     let may_sleep = |job: &Job| job.meta.contains_key(sleep::AFTER_META);
     let allocs =
@@ -110,7 +110,11 @@ impl Ingress {
         timeout(call.timeout(), sent).await.map_err(late)?
     }
 
-    async fn send_to_all(&self, nodes: &[Arc<Node>], call: NodeCall) -> Vec<NodeApiResult<Value>> {
+    pub(super) async fn send_to_all(
+        &self,
+        nodes: &[Arc<Node>],
+        call: NodeCall,
+    ) -> Vec<NodeApiResult<Value>> {
         let calls: Vec<_> = nodes.iter().map(|node| self.send_sleep_call(node, &call)).collect();
         join_all(calls).await
     }
@@ -150,7 +154,7 @@ impl Ingress {
 
     /// Queries all live nodes, because the proxy of a node that does not respond could not wake
     /// the app.
-    async fn survey(&self, state: &State, key: JobKey) -> NodeApiResult<Verdict> {
+    pub(super) async fn survey(&self, state: &State, key: JobKey) -> NodeApiResult<Verdict> {
         let is_deploying = state.latest_deployment(&key).is_some_and(|it| it.is_active());
         let Some(job) = state.job(&key).filter(|_| !is_deploying) else { return Ok(Verdict::Busy) };
         let others: Vec<&Job> = state.jobs().map(|other| &**other).collect();
