@@ -6,7 +6,7 @@ use stead_testkit::{require_program, require_root};
 
 const STEAD: &str = env!("CARGO_BIN_EXE_stead");
 
-fn run(interpreter: &str, arguments: &[&str]) {
+pub(crate) fn run(interpreter: &str, arguments: &[&str]) {
     let mut command = Command::new(interpreter);
     let output = command.args(arguments).current_dir(env!("CARGO_MANIFEST_DIR")).output().unwrap();
     let stdout = String::from_utf8_lossy(&output.stdout);

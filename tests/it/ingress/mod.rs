@@ -13,4 +13,5 @@ mod oracle;
 pub(crate) mod pebble;
 mod protection;
 mod proxy;
+mod sleep;
 mod tls;
