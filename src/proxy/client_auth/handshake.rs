@@ -14,6 +14,7 @@ use rustls::{
 };
 
 use super::Policy;
+use super::version1::Version1;
 
 /// Longest chain of a client.
 const MAX_CERTIFICATES: usize = 8;
@@ -30,7 +31,7 @@ pub(crate) fn configure<'a>(
     for policy in policies {
         needs_tls13 |= policy.options.needs_tls13;
         asks |= policy.asks();
-        for hint in policy.verifier.iter().flatten().flat_map(|it| it.root_hint_subjects()) {
+        for hint in policy.verifier.iter().flatten().flat_map(|it| it.webpki.root_hint_subjects()) {
             if hints.iter().all(|known| known.as_ref() != hint.as_ref()) {
                 hints.push(hint.clone());
             }
@@ -98,7 +99,10 @@ impl ClientCertVerifier for KeyProof {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signed, &self.algorithms)
+        match Version1::parse(certificate) {
+            Some(old) => old.verify_handshake(message, signed, &self.algorithms),
+            None => verify_tls12_signature(message, certificate, signed, &self.algorithms),
+        }
     }
 
     fn verify_tls13_signature(
@@ -107,7 +111,10 @@ impl ClientCertVerifier for KeyProof {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signed, &self.algorithms)
+        match Version1::parse(certificate) {
+            Some(old) => old.verify_handshake(message, signed, &self.algorithms),
+            None => verify_tls13_signature(message, certificate, signed, &self.algorithms),
+        }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

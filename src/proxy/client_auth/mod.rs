@@ -7,6 +7,7 @@
 mod handshake;
 mod pass;
 mod policy;
+mod version1;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
