@@ -245,7 +245,7 @@ fn expand(
     Ok(())
 }
 
-fn local_name(name: &str) -> String {
+pub(super) fn local_name(name: &str) -> String {
     name.strip_suffix("@file").unwrap_or(name).to_ascii_lowercase()
 }
 
@@ -338,6 +338,8 @@ mod tests {
             ("entry_point \"a\" {\naddress = \"10.0.0.1:443\"\n}", 3, "also listens"),
             ("entry_point \"web\" {\naliases = [\"websecure\"]\n}", 3, "already names"),
             ("middleware \"a\" {\nip_allow_list { source_range = [] }\n}", 3, "at least one"),
+            ("entry_point \"web\" {\nmiddlewares = [\"a@nomad\"]\n}", 3, "unknown middleware"),
+            ("forward_auth_servers = [\"nas:9091\"]", 2, "expected a URL"),
             ("middleware \"a\" {\n}", 2, "unsupported type"),
             ("middleware \"a\" {\nchain { middlewares = [\"a\"] }\n}", 3, "contains itself"),
             ("middleware \"a\" {\nrate_limit {\naverage = 1\nbust = 2\n}\n}", 5, "unknown"),

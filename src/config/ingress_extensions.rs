@@ -32,5 +32,6 @@ pub(super) fn resolve(
     extensions.udp = super::ingress_udp::resolve(s, ingress)?;
     extensions.tls_options = super::ingress_tls::resolve(s)?;
     extensions.services = super::ingress_services::resolve(s, ingress)?;
+    super::ingress_middlewares::resolve(s, ingress, &mut extensions)?;
     Ok(extensions)
 }

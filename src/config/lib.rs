@@ -24,6 +24,7 @@ mod ingress;
 mod ingress_acme;
 mod ingress_extensions;
 mod ingress_front;
+mod ingress_middlewares;
 mod ingress_services;
 mod ingress_tls;
 mod ingress_udp;

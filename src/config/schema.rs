@@ -248,6 +248,8 @@ const TABLE: &[(Kind, Support, &str)] = &[
     (Text, Supported, "ingress.entry_point.*.address ingress.entry_point.*.protocol"),
     (Bool, Supported, "ingress.entry_point.*.private ingress.entry_point.*.redirect_to_https"),
     (List, Supported, "ingress.entry_point.*.trusted_proxies ingress.entry_point.*.aliases"),
+    (List, Supported, "ingress.entry_point.*.middlewares ingress.forward_auth_servers"),
+    (Bool, Supported, "ingress.entry_point.*.keep_slashes"),
     (Any, Supported, "ingress.middleware.*.**"),
     (Text, Supported, "ingress.tls_options.*.client_auth ingress.tls_options.*.min_version"),
     (

@@ -68,6 +68,10 @@ impl ExtendedSettings {
 #[derive(Debug, Clone, Default, PartialEq)]
 #[non_exhaustive]
 pub struct SettingsExtensions {
+    /// By the name of the entry point. One without any is left out.
+    pub entry_defaults: BTreeMap<String, EntryDefaults>,
+    /// The origins that forward auth in a tag may use besides services.
+    pub auth_origins: Vec<String>,
     /// The UDP entry points, and the ports of HTTP/3.
     pub udp: Vec<UdpEntryPoint>,
     /// Whether only the cluster reaches the dynamic ports behind restricted routes. The default
@@ -79,6 +83,16 @@ pub struct SettingsExtensions {
     pub tls_options: BTreeMap<String, TlsOptions>,
     /// The hosts outside the cluster, by lower-case name.
     pub services: BTreeMap<String, external::Service>,
+}
+
+/// The settings that an entry point gives to all its routes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct EntryDefaults {
+    /// Names from [`Settings::middlewares`], which run before those of a route.
+    pub middlewares: Vec<String>,
+    /// See [`RouteOptions::keep_slashes`].
+    pub keep_slashes: bool,
 }
 
 /// Extends [`Routes`] and [`Table`].
@@ -114,6 +128,8 @@ pub struct EntryOptions {
 #[serde(default)]
 #[non_exhaustive]
 pub struct RouteOptions {
+    /// Whether instances get the repeated slashes within a path.
+    pub keep_slashes: bool,
     /// The header that starts each connection to an instance.
     pub proxy_protocol: Option<ProxyProtocol>,
     /// A key of [`TableExtensions::tls_options`].

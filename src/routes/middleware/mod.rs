@@ -5,6 +5,7 @@
 
 pub mod client_cert;
 mod headers;
+mod htpasswd;
 pub mod login;
 pub mod parse;
 
@@ -113,7 +114,7 @@ pub struct Cors {
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BasicAuth {
-    /// Names with their htpasswd hashes: bcrypt, `$apr1$` or `{SHA}`.
+    /// Names with their htpasswd hashes: bcrypt, `$apr1$`, `$5$`, `$6$` or `{SHA}`.
     pub users: Vec<(String, String)>,
     /// The realm of the challenge.
     pub realm: String,

@@ -5,7 +5,9 @@
 
 use http::HeaderName;
 
-use super::{BasicAuth, Compress, ForwardAuth, Middleware, RateLimit, RateSource, headers};
+use super::{
+    BasicAuth, Compress, ForwardAuth, Middleware, RateLimit, RateSource, headers, htpasswd,
+};
 use crate::front::ip_ranges;
 use crate::options::{OptionError, Options, Result};
 use crate::rule::Pattern;
@@ -14,8 +16,6 @@ use crate::rule::Pattern;
 pub const MAX_STEPS: usize = 32;
 /// Maximum nesting of chains.
 pub const MAX_CHAIN_DEPTH: usize = 8;
-/// Each further step doubles the time that any client can make the proxy spend.
-const MAX_BCRYPT_COST: u32 = 14;
 /// Maximum number of patterns in a list.
 const MAX_PATTERNS: usize = 16;
 
@@ -164,38 +164,30 @@ fn basic_auth(o: &mut Options) -> Result<BasicAuth> {
         return Err(OptionError::new("realm", "quotes and control characters are not allowed"));
     }
     Ok(BasicAuth {
-        users: o.required_list("users", user)?,
+        users: htpasswd::users(o).map_err(|why| OptionError::new("users", why))?,
         realm,
         remove_header: o.flag("removeheader")?,
         header_field: optional_header(o, "headerfield")?,
     })
 }
 
-/// The errors never quote the entry, which may be a password.
-fn user(entry: &str) -> std::result::Result<(String, String), String> {
-    let invalid = || {
-        "expected `name:hash` with a bcrypt, MD5 or SHA-1 hash; hint: run `htpasswd -nB NAME`, and \
-         do not double the `$`"
-            .to_owned()
-    };
-    let (name, hash) = entry.split_once(':').ok_or_else(invalid)?;
-    let is_valid = match hash.split('$').collect::<Vec<_>>()[..] {
-        ["", "2a" | "2b" | "2x" | "2y", cost, rest] => {
-            let cost: u32 = cost.parse().map_err(|_| invalid())?;
-            if cost > MAX_BCRYPT_COST {
-                return Err(format!("the bcrypt cost {cost} is above {MAX_BCRYPT_COST}"));
-            }
-            rest.len() == 53
-        }
-        ["", "apr1", salt, rest] => salt.len() <= 8 && rest.len() == 22,
-        _ => hash.strip_prefix("{SHA}").is_some_and(|rest| rest.len() == 28),
-    };
-    let is_valid = is_valid && hash.is_ascii() && !name.contains(char::is_control);
-    is_valid.then(|| (name.to_owned(), hash.to_owned())).ok_or_else(invalid)
+/// Returns the canonical form of an HTTP or HTTPS URL that has only a host and a port.
+pub fn origin(text: &str) -> Option<String> {
+    let url = url::Url::parse(text).ok().filter(|it| matches!(it.scheme(), "http" | "https"))?;
+    let origin = url.origin().ascii_serialization();
+    (url.as_str() == format!("{origin}/")).then_some(origin)
 }
 
 fn forward_auth(o: &mut Options) -> Result<ForwardAuth> {
     o.skip(&["maxresponsebodysize", "maxbodysize", "headerfield", "preservelocationheader"]);
+    for name in ["forwardbody", "preserverequestmethod"] {
+        if o.flag(name)? {
+            return Err(OptionError::new(
+                name,
+                "not supported: the server gets a GET without a body",
+            ));
+        }
+    }
     let is_usable = |url: &url::Url| {
         matches!(url.scheme(), "http" | "https")
             && url.username().is_empty()

@@ -2,7 +2,7 @@
 //!
 //! The proxy connects from the host's network and returns the server's refusals to the client. A
 //! job may therefore name only the services of its own namespace, or a server that proves its name
-//! with a certificate. The agent's configuration may name any address.
+//! with a certificate. The agent's configuration may name any address, and allow it for tags.
 //!
 //! Pure: no I/O, clock or randomness.
 
@@ -38,11 +38,18 @@ pub(super) fn of_job(
     auth: &mut ForwardAuth,
     owner: &Variant<'_>,
     all: &[Variant<'_>],
+    allowed_origins: &[String],
 ) -> Result<(), String> {
     let url = Url::parse(&auth.address).map_err(|error| error.to_string())?;
+    let origin = url.origin().ascii_serialization();
+    if allowed_origins.contains(&origin) {
+        return of_agent(auth, all);
+    }
     let (host, own) = (url.host_str().unwrap_or_default(), owner.source.namespace.as_str());
-    let hint = "hint: name a service of this namespace, or define the middleware in the agent's \
-                `ingress` block";
+    let hint = format!(
+        "hint: name a service of this namespace, or add {origin:?} to `forward_auth_servers` in \
+         the agent's `ingress` block"
+    );
     if let Some((name, namespace)) = service_name(host) {
         if namespace.is_some_and(|namespace| namespace != own) {
             return Err(format!("the server {host:?} is in another namespace; {hint}"));

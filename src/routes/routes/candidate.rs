@@ -83,6 +83,7 @@ impl<'a> Candidate<'a> {
             return Err("a host name needs TLS; hint: add `tls=true`, or use HostSNI(`*`)".into());
         }
         client_auth::resolve(settings, self)?;
+        self.options.keep_slashes = self.router.keep_slashes;
         self.steps = steps::of_router(settings, all, self.variant, self.router)?;
         self.service = service(all, self.variant, &self.router.target, &mut self.options)?;
         if self.options.external.is_some() && self.router.kind == Kind::Udp {

@@ -5,7 +5,7 @@
 //! 3. `claims` assigns the host names to namespaces.
 //! 4. `select` merges the definitions of each route, and orders the routes.
 //! 5. `server_names` divides the TLS server names between HTTPS and TCP routes, and `udp` the ports.
-//! 6. `output` writes them for the proxy.
+//! 6. `output` writes them for the proxy, and `entry_steps` adds the entry points' middlewares.
 //!
 //! A route with an error keeps its place but loses its backends, so that its requests get a 503
 //! and do not reach a broader route.
@@ -16,6 +16,7 @@ mod auth_server;
 mod candidate;
 mod claims;
 mod client_auth;
+mod entry_steps;
 mod external_service;
 mod gateway;
 mod output;
@@ -30,6 +31,7 @@ mod variant;
 
 use self::candidate::Candidate;
 use self::claims::Claims;
+pub use self::entry_steps::original_name;
 pub use self::gateway::GatewaySource;
 use self::output::Output;
 pub use self::types::{Claim, Instance, Problem, RouteInfo, Routes, Source, UI_ROUTE, WantedName};
@@ -87,6 +89,7 @@ pub fn extended_routes(
     problems.dedup();
     let mut routes = output.finish();
     routes.problems = problems;
+    entry_steps::apply(settings, running, &mut routes);
     routes.claims = claims.into_list();
     routes
 }

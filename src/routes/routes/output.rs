@@ -249,16 +249,11 @@ impl<'a> Output<'a> {
             urls,
             tls: !entry.secure.is_empty(),
             private: router.guard.private
-                || route.steps.iter().any(|step| self.admits_only_private(step))
+                || route.steps.iter().any(|step| steps::admits_only_private(self.settings, step))
                 || listeners.peek().is_some() && listeners.all(is_private),
             middlewares: login.into_iter().chain(router.middlewares.iter().cloned()).collect(),
             error: route.error.clone().filter(|error| !route.variant.is_unresolved(error)),
         }
-    }
-
-    fn admits_only_private(&self, step: &Middleware) -> bool {
-        let Middleware::IpAllowList(ranges) = step else { return false };
-        ranges.iter().all(|range| self.settings.private_ranges.iter().any(|it| it.contains(range)))
     }
 
     fn urls(&self, rule: &Rule, scheme: &str, entry_point: &str) -> Vec<String> {

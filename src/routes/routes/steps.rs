@@ -4,6 +4,7 @@
 
 use super::auth_server;
 use super::variant::Variant;
+use crate::extensions::ExtendedSettings;
 use crate::middleware::Middleware;
 use crate::middleware::login::{Access, Login};
 use crate::middleware::parse::{Definition, MAX_CHAIN_DEPTH, MAX_STEPS};
@@ -12,7 +13,7 @@ use crate::tags::{Kind, Router};
 
 /// Returns the middlewares of `router`, which belongs to `variant`.
 pub(super) fn of_router(
-    settings: &Settings,
+    settings: &ExtendedSettings,
     all: &[Variant<'_>],
     variant: &Variant<'_>,
     router: &Router,
@@ -62,6 +63,12 @@ pub(super) fn of_agent(
     Ok(steps)
 }
 
+/// Returns whether `step` is an allow-list of private addresses.
+pub(super) fn admits_only_private(settings: &Settings, step: &Middleware) -> bool {
+    let Middleware::IpAllowList(ranges) = step else { return false };
+    ranges.iter().all(|range| settings.private_ranges.iter().any(|it| it.contains(range)))
+}
+
 fn login(variant: &Variant<'_>, names: &[String]) -> Middleware {
     let roles = names.iter().filter_map(|name| name.strip_prefix("role:"));
     Middleware::Login(Login::new(Access {
@@ -73,7 +80,7 @@ fn login(variant: &Variant<'_>, names: &[String]) -> Middleware {
 }
 
 struct Resolver<'a> {
-    settings: &'a Settings,
+    settings: &'a ExtendedSettings,
     all: &'a [Variant<'a>],
     kind: Kind,
     steps: Vec<Middleware>,
@@ -112,7 +119,9 @@ impl<'a> Resolver<'a> {
                 self.count += 1;
                 for mut step in steps.iter().cloned() {
                     if let Middleware::ForwardAuth(auth) = &mut step {
-                        auth_server::of_job(auth, owner, self.all).map_err(|why| invalid(&why))?;
+                        let allowed = &self.settings.extensions.auth_origins;
+                        auth_server::of_job(auth, owner, self.all, allowed)
+                            .map_err(|why| invalid(&why))?;
                     }
                     self.steps.push(step);
                 }

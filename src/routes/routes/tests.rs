@@ -240,6 +240,32 @@ fn forward_auth_reaches_services_by_name() {
 }
 
 #[test]
+fn an_entry_points_middlewares_come_first_and_fail_closed() {
+    let sources = [
+        instance("a", 1, "ingress=a.test/x strip"),
+        instance("b", 2, ".r.rule=Host(`b.test`);.r.tls;ingress.keep_slashes"),
+        instance("c", 3, ".tcp.routers.t.rule=HostSNI(`c.test`);.tcp.routers.t.tls"),
+    ];
+    let with = |entry_point: &str, name: &str| {
+        let mut settings = ExtendedSettings::from(settings());
+        let defaults = settings.extensions.entry_defaults.entry(entry_point.into()).or_default();
+        defaults.middlewares.push(name.to_owned());
+        extended_routes(&settings, &sources, &[])
+    };
+    let routes = with("websecure", "lan");
+    check(&routes, &[("a.test/x", "IpAllowList StripPrefix 1"), ("b.test", "IpAllowList 2")]);
+    assert!(routes.extensions.routes[&route(&routes, "b.test").unwrap().name].keep_slashes);
+    assert_eq!(routes.tcp[0].allow_lists.len(), 1);
+    // The router of `b` is also on `web`.
+    assert!(routes.info.iter().all(|info| info.private == (info.job != "b")));
+    let redirect = ("http://a.test/x", "RedirectScheme IpAllowList");
+    check(&with("web", "lan"), &[redirect, ("b.test", "2")]);
+    let routes = with("websecure", "sso");
+    assert_eq!(route(&routes, "b.test").unwrap().middlewares, [Middleware::IpAllowList(vec![])]);
+    assert!(messages(&routes).contains("on the entry point \"websecure\""));
+}
+
+#[test]
 fn updates_and_canaries_keep_the_route() {
     let (one, two) = (".r.rule=Host(`a.test`)", ".r.rule=Host(`a.test`) || Host(`b.test`)");
     for (old, new, before, during) in [

@@ -19,7 +19,7 @@ pub(super) fn http(name: &str, arguments: &[String]) -> Result {
         "host" | "hostheader" => any_of(arguments, host),
         "hostregexp" => any_of(arguments, host_pattern),
         "path" => any_of(arguments, |text| path(text, "$", Rule::Path)),
-        "pathprefix" => any_of(arguments, |text| path(text, "", Rule::PathPrefix)),
+        "pathprefix" => any_of(arguments, path_prefix),
         "pathregexp" => any_of(arguments, |text| Pattern::new(text).map(Rule::PathRegexp)),
         "method" => any_of(arguments, |text| Ok(Rule::Method(text.to_ascii_uppercase()))),
         "clientip" => any_of(arguments, client_ip),
@@ -69,6 +69,12 @@ fn host(text: &str) -> Result {
 fn host_pattern(text: &str) -> Result {
     let source = template(text, "[^.]+").map(|source| format!("(?i)^{source}$"));
     Pattern::new(source.as_deref().unwrap_or(text)).map(Rule::HostRegexp)
+}
+
+/// Reads `api` as `/api`.
+fn path_prefix(text: &str) -> Result {
+    let slash = if text.starts_with(|c: char| c.is_alphanumeric() || c == '_') { "/" } else { "" };
+    path(&format!("{slash}{text}"), "", Rule::PathPrefix)
 }
 
 fn path(text: &str, anchor: &str, literal: fn(String) -> Rule) -> Result {

@@ -26,6 +26,7 @@ fn rules_of_both_versions_match() {
         ("Path(`/a/{id:[0-9]+}`)", "x/a/12", "x/a/12/"),
         ("PathPrefix(`/admin`)", "x/%61dmin", "x/Admin"),
         ("PathPrefix(`/a/b`)", "x/a/bc", "x/a%2fb"),
+        ("PathPrefix(`api`)", "x/api/a", "x/a/api"),
         ("Path(`/a b`)", "x/a%20b", "x/a+b"),
         ("Query(`a=1`, `b=2`)", "x/?b=2&a=1", "x/?a=1"),
         ("Query(`a`)", "x/?a", "x/?a=1"),

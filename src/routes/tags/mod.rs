@@ -51,6 +51,7 @@ pub(crate) struct Router {
     pub middlewares: Vec<String>,
     /// The path prefix to remove, after the middlewares.
     pub strip: Option<String>,
+    pub keep_slashes: bool,
     pub guard: Guard,
     pub target: Target,
     /// The reason why the route is not served.

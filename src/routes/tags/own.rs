@@ -105,6 +105,7 @@ fn option(word: &str, path: &str, to: &mut Router, upstream: &mut Upstream) -> R
         ("proxy_protocol", _) => {
             upstream.proxy_protocol = ProxyProtocol::parse(value.unwrap_or_default())?;
         }
+        ("keep_slashes", _) => to.keep_slashes = switch(key, value)?,
         ("sticky", _) => {
             upstream.sticky_cookie = switch(key, value)?.then(|| default_cookie(path));
         }
@@ -117,7 +118,7 @@ fn option(word: &str, path: &str, to: &mut Router, upstream: &mut Upstream) -> R
         _ => {
             return Err(format!(
                 "unknown option {word:?}: expected private, login, strip, sticky, middlewares=…, \
-                 client_cert=…, proxy_protocol, entrypoints=… or scheme=…"
+                 client_cert=…, proxy_protocol, keep_slashes, entrypoints=… or scheme=…"
             ));
         }
     }
@@ -151,19 +152,21 @@ fn login(value: Option<&str>) -> Result<Option<Vec<String>>, String> {
 
 /// Applies the tags that start with `ingress.` to all routes of the service.
 pub(super) fn guard_all(all: &[String], tags: &mut Tags) {
-    let (mut guard, mut error) = (Guard::default(), None);
+    let (mut guard, mut keep_slashes, mut error) = (Guard::default(), false, None);
     for tag in all {
         let pair = tag.split_once('=').map(|(key, value)| (key, Some(value.trim())));
         let (key, value) = pair.unwrap_or((tag.as_str(), None));
         let result = match key.trim().to_ascii_lowercase().as_str() {
             "ingress.private" => switch(key, value).map(|is_on| guard.private |= is_on),
+            "ingress.keep_slashes" => switch(key, value).map(|is_on| keep_slashes |= is_on),
             "ingress.login" => login(value).map(|names| guard.login = names),
             "ingress.client_cert" => client_cert(value).map(|name| guard.client_cert = Some(name)),
             "ingress" if matches!(value, Some("private" | "login")) => {
                 Err(format!("invalid tag {tag:?}; hint: write a dot in place of `=`"))
             }
             other if other.starts_with("ingress.") => Err(format!(
-                "unknown tag {key:?}: expected ingress.private, ingress.login or ingress.client_cert"
+                "unknown tag {key:?}: expected ingress.private, ingress.login, \
+                 ingress.client_cert or ingress.keep_slashes"
             )),
             bare @ ("private" | "login") if value.is_none() => {
                 let hint = format!("write \"ingress.{bare}\" to restrict them");
@@ -176,6 +179,7 @@ pub(super) fn guard_all(all: &[String], tags: &mut Tags) {
         error = error.or_else(|| result.err());
     }
     for router in &mut tags.routers {
+        router.keep_slashes |= keep_slashes;
         router.guard.private |= guard.private;
         if router.guard.client_cert.is_none() {
             router.guard.client_cert.clone_from(&guard.client_cert);

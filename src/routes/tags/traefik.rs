@@ -11,7 +11,7 @@ use super::{
 use crate::external::Server;
 use crate::front::ProxyProtocol;
 use crate::host;
-use crate::middleware::parse;
+use crate::middleware::parse::{self, Definition};
 use crate::options::{OptionError, Options, Result, flag};
 use crate::rule::{self, Rule};
 use crate::settings::{Traefik, normalize};
@@ -46,7 +46,8 @@ pub(super) fn add(traefik: &Traefik, service: &str, all: &[String], tags: &mut T
     }
     for ((kind, name), options) in found.middlewares {
         let note = variable_note(&options);
-        let definition = parse::parse(options).map_err(|error| format!("{error}{note}"));
+        let definition = middleware(&name, options, &mut tags.warnings);
+        let definition = definition.map_err(|error| format!("{error}{note}"));
         tags.middlewares.insert(kind.key(&name), definition);
     }
     let mut own: BTreeMap<Kind, Vec<String>> = BTreeMap::new();
@@ -81,6 +82,26 @@ pub(super) fn add(traefik: &Traefik, service: &str, all: &[String], tags: &mut T
         tags.routers.push(router);
     }
     true
+}
+
+/// Accepts the types that the proxy lacks and that decide nothing about access, with a warning.
+fn middleware(name: &str, options: Options, warnings: &mut Vec<String>) -> Result<Definition> {
+    for (kind, instead) in [
+        ("buffering", "bodies are streamed, and their size is not limited"),
+        (
+            "circuitbreaker",
+            "an instance is skipped while it refuses connections or fails its check",
+        ),
+        ("errors", "clients get the service's own error pages"),
+        ("inflightconn", "only the proxy's own limits apply"),
+        ("inflightreq", "only the proxy's own limits apply"),
+    ] {
+        if options.paths().all(|path| path.split('.').next() == Some(kind)) {
+            warnings.push(format!("the middleware {name:?} ({kind}) has no effect: {instead}"));
+            return Ok(Definition::Steps(Vec::new()));
+        }
+    }
+    parse::parse(options)
 }
 
 /// Names a variable in `options`, for the end of an error. An error with `${` is not reported for a
@@ -120,7 +141,7 @@ fn sections(all: &[String], warnings: &mut Vec<String>) -> Sections {
             ["traefik", "enable" | "tags" | "nomad" | "consulcatalog" | "docker" | "swarm", ..] => {
             }
             ["traefik", "http" | "tcp" | "udp" | "frontend", ..] => {
-                found.unknown = Some(key.to_owned())
+                found.unknown = Some(key.to_owned());
             }
             ["traefik", _, ..] if lower.contains("middleware") || lower.contains("router") => {
                 found.unknown = Some(key.to_owned());
@@ -243,6 +264,7 @@ fn upstream(name: &str, o: &mut Options, warnings: &mut Vec<String>) -> Result<U
     }
     o.skip(&["loadbalancer.responseforwarding", "loadbalancer.strategy"]);
     o.skip(&["loadbalancer.terminationdelay", "loadbalancer.passivehealthcheck"]);
+    o.skip(&["loadbalancer.server.preservepath"]);
     let scheme = "loadbalancer.server.scheme";
     let protocol = o.text(scheme).map(|text| protocol(&text)).transpose();
     let url = "loadbalancer.server.url";
@@ -261,6 +283,16 @@ fn upstream(name: &str, o: &mut Options, warnings: &mut Vec<String>) -> Result<U
             return Err(OptionError::new(url, "it excludes `server.port` and `server.scheme`"));
         }
         upstream.protocol = server.protocol;
+    }
+    // Unlike `middlewares` or `server.tls`, the balancer's other options restrict nothing.
+    let is_tuning = |path: &str| {
+        path.starts_with("loadbalancer.")
+            && !["server", "middleware", "tls", "port"].iter().any(|word| path.contains(word))
+    };
+    if o.paths().all(is_tuning) {
+        let warning = |path| format!("the unknown option {path:?} of {name:?} has no effect");
+        warnings.extend(o.paths().map(warning));
+        return Ok(upstream);
     }
     o.finish().map(|()| upstream)
 }

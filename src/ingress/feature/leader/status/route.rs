@@ -10,7 +10,7 @@ use stead_acme::stored::Stored;
 use stead_model::NodeId;
 use stead_routes::extensions::{ExtendedRoutes, ExtendedSettings};
 use stead_routes::middleware::Middleware;
-use stead_routes::routes::{Instance, Problem, RouteInfo, UI_ROUTE};
+use stead_routes::routes::{Instance, Problem, RouteInfo, UI_ROUTE, original_name};
 use stead_routes::table::{Backend, TcpTls};
 use stead_routes::udp::{HTTP3_SUFFIX, failure_key};
 use stead_view::{IngressBackend, IngressCertificate, IngressRoute};
@@ -104,6 +104,7 @@ impl Facts<'_> {
             certificates: hosts.filter_map(|host| self.certificate(host)).collect(),
             ..IngressRoute::default()
         };
+        route.entry_points.extend(self.entry_points_of_copies(&info.name));
         self.count_requests(&mut route);
         let lacks_acls = !self.has_acl && http.is_some_and(needs_acls);
         let error = info.error.clone().or_else(|| lacks_acls.then(|| NEEDS_ACLS.to_owned()));
@@ -138,9 +139,17 @@ impl Facts<'_> {
         reports.filter_map(|node| Some((node, node.report.as_ref().ok().filter(|it| it.enabled)?)))
     }
 
+    fn entry_points_of_copies(&self, route: &str) -> Vec<String> {
+        let http = self.routes.http.iter().map(|it| (it.name.as_str(), &it.entry_points));
+        let tcp = self.routes.tcp.iter().map(|it| (it.name.as_str(), &it.entry_points));
+        let copies = http.chain(tcp).filter(|(it, _)| *it != route && original_name(it) == route);
+        copies.flat_map(|(_, names)| names.clone()).collect()
+    }
+
     fn count_requests(&self, route: &mut IngressRoute) {
         for (_, report) in self.proxies() {
-            if let Some(counted) = report.proxy.statistics.routes.get(&route.name) {
+            let all = report.proxy.statistics.routes.iter();
+            for (_, counted) in all.filter(|(name, _)| original_name(name) == route.name) {
                 route.requests += counted.requests() + counted.connections;
                 route.server_errors += counted.server_errors();
                 route.open += counted.open;
