@@ -8,6 +8,7 @@ use crate::body::Body;
 use crate::front::{Front, proxy_protocol};
 use crate::middleware::take_credentials;
 use crate::protocol::headers::{Peer, prepare};
+use crate::protocol::lenient::{Http1, Http2, repair_all};
 
 /// Reads a request's target from the first line and a header from each other, and checks that
 /// the result has the true client address, a normalized path and no login.
@@ -66,6 +67,16 @@ pub fn http3_frames(bytes: &[u8]) {
     crate::protocol::http3::frames::fuzz(bytes);
 }
 
+/// Checks that the repair of a connection's bytes does not depend on how they arrive.
+pub fn connection(bytes: &[u8]) {
+    let bytes = &bytes[..bytes.len().min(4096)];
+    assert_eq!(repair_all::<Http1>(bytes, 7), repair_all::<Http1>(bytes, 4096));
+    let [high, low] = u16::try_from(bytes.len()).unwrap_or(0).to_be_bytes();
+    // The preface, the bytes as a header block, and the bytes as frames.
+    let frames = [&[0; 24][..], &[0, high, low, 1, 4, 0, 0, 0, 1], bytes, bytes].concat();
+    assert_eq!(repair_all::<Http2>(&frames, 97), repair_all::<Http2>(&frames, 4096));
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -76,6 +87,11 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn any_bytes_are_repaired_alike(bytes in prop::collection::vec(any::<u8>(), 0..40)) {
+            super::connection(&bytes);
+        }
+
         #[test]
         fn no_request_forges_its_origin(
             target in r"(http://A\.b(:1)?)?(/|\.|%2e|%2F|;|\?|a){0,8}",

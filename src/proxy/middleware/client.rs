@@ -5,13 +5,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
-use hyper::client::conn::http1::{self, SendRequest};
+use hyper::client::conn::http1::SendRequest;
 use hyper_util::rt::TokioIo;
 use stead_routes::login_message::AGENT_SOCKET;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 
 use crate::body::{Body, BoxError};
+use crate::protocol::lenient;
 
 /// Interval of connection attempts while the agent restarts.
 pub(super) const AGENT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -20,7 +21,7 @@ pub(super) const AGENT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) async fn handshake(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
 ) -> Result<SendRequest<Body>, BoxError> {
-    let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+    let (sender, connection) = lenient::instance::builder().handshake(TokioIo::new(stream)).await?;
     // The sender or the response body reports an error.
     drop(tokio::task::spawn_local(async move { drop(connection.with_upgrades().await) }));
     Ok(sender)

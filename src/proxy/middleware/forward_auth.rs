@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{CONTENT_LENGTH, EXPECT, HOST, LOCATION, SET_COOKIE};
+use http::header::{CONTENT_LENGTH, EXPECT, HOST, LOCATION, PROXY_AUTHORIZATION, SET_COOKIE};
 use http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use hyper::client::conn::http1::SendRequest;
 use stead_routes::middleware as config;
@@ -22,6 +22,7 @@ use super::request::{
 use super::{Edit, Flow, client, refuse};
 use crate::body::{Body, BoxError, Request};
 use crate::context::Context;
+use crate::protocol::headers::ProxyAuthorization;
 use crate::upstream::tls;
 use crate::wake;
 
@@ -149,6 +150,9 @@ impl ForwardAuth {
         remove_hop_by_hop(&mut headers);
         headers.remove(CONTENT_LENGTH);
         headers.remove(EXPECT);
+        if let Some(ProxyAuthorization(value)) = request.extensions().get::<ProxyAuthorization>() {
+            headers.insert(PROXY_AUTHORIZATION, value.clone());
+        }
         let is_listed = |name: &str| {
             let listed = &config.request_headers;
             listed.is_empty() || listed.iter().any(|it| it.eq_ignore_ascii_case(name))

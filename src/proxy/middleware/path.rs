@@ -3,20 +3,13 @@
 use std::borrow::Cow;
 
 use http::{HeaderValue, StatusCode, Uri};
-use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
+use percent_encoding::percent_decode_str;
 use stead_routes::rule::Pattern;
 
 use super::Flow;
 use super::replace::replace_all;
 use crate::body::{self, Request};
-
-/// The characters of a setting that a client would have encoded.
-const ENCODED: &AsciiSet =
-    &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'<').add(b'>').add(b'?').add(b'`');
-
-fn encode(text: &str) -> Cow<'_, str> {
-    utf8_percent_encode(text, ENCODED).into()
-}
+use crate::protocol::target::encode;
 
 pub(super) fn strip_prefix(request: &mut Request, prefixes: &[String]) -> Flow<'static> {
     let path = request.uri().path();

@@ -15,6 +15,7 @@ use hyper::upgrade::OnUpgrade;
 use stead_routes::rule;
 
 use super::headers::{self, INVALID_PATH, Peer, Prepared, Rejection};
+use super::target;
 use crate::activity::{Activity, Phase, Upload};
 use crate::body::{self, Body, BoxError, Request, Response};
 use crate::context::Context;
@@ -169,6 +170,9 @@ const UNREQUESTED_UPGRADE: Rejection =
     Rejection(StatusCode::BAD_GATEWAY, "the instance switched protocols without a request");
 
 fn reject(Rejection(status, cause): Rejection, context: &Context<'_>) -> Response {
+    if status.is_success() {
+        return Response::default();
+    }
     context.failure.set(Some(cause));
     body::text(status, format!("{status}: {cause}\n"))
 }
@@ -208,7 +212,8 @@ fn find<'a>(
         }
         return Err(NO_ROUTE);
     };
-    if let Some(path) = &prepared.loose_path {
+    let kept = selected.route.options.keep_slashes.then(|| target::with_slashes(request)).flatten();
+    for path in prepared.loose_path.iter().chain(&kept) {
         let other = select(&rule::Request { path, ..facts })?;
         if other.is_some_and(|other| other.ranks() != selected.ranks()) {
             return Err(Local::Rejected(INVALID_PATH));

@@ -6,11 +6,12 @@ use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};
 
 use http::header::{
-    CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, TE, TRANSFER_ENCODING, UPGRADE,
+    CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, PROXY_AUTHORIZATION, TE,
+    TRANSFER_ENCODING, UPGRADE,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version};
 
-use super::path;
+use super::target;
 use crate::client_auth::Session;
 use crate::front::{Client, UNKNOWN};
 use crate::limits::MAX_HEADERS;
@@ -57,13 +58,17 @@ const INVALID_HOST: Rejection = Rejection(StatusCode::BAD_REQUEST, "invalid Host
 pub(crate) const INVALID_PATH: Rejection =
     Rejection(StatusCode::BAD_REQUEST, "invalid or ambiguous path");
 
+/// The header of this name, which forward auth gets and no instance does.
+#[derive(Clone)]
+pub(crate) struct ProxyAuthorization(pub(crate) HeaderValue);
+
 /// The facts of a valid request.
 #[derive(Debug)]
 pub(crate) struct Prepared {
     authority: HeaderValue,
     name: std::ops::Range<usize>,
     pub(crate) is_upgrade: bool,
-    /// See [`path::Paths::loose`].
+    /// See [`super::path::Paths::loose`].
     pub(crate) loose_path: Option<String>,
 }
 
@@ -96,12 +101,13 @@ pub(crate) fn prepare<B>(
         port => HeaderValue::from_bytes(port).or(Err(INVALID_HOST))?,
     };
     let has_host = request.uri().authority().is_none();
-    let loose_path = normalize_uri(request)?;
+    let loose_path = target::normalize(request)?;
     let is_trusted = client.is_trusted;
     let is_http11 = request.version() == Version::HTTP_11;
     let headers = request.headers_mut();
     let is_unwanted = |name: &HeaderName| is_unwanted(name.as_str(), is_trusted);
     let needs_cleaning = headers.keys().any(is_unwanted);
+    let credentials = needs_cleaning.then(|| headers.remove(PROXY_AUTHORIZATION)).flatten();
     let is_upgrade = needs_cleaning && clean_request(headers, is_http11, is_unwanted)?;
     if needs_cleaning || !has_host {
         headers.insert(HOST, authority.clone());
@@ -112,6 +118,9 @@ pub(crate) fn prepare<B>(
     set_client(headers, peer, client);
     headers.entry(&FORWARDED_HOST).or_insert_with(|| authority.clone());
     headers.entry(&FORWARDED_PORT).or_insert(port);
+    if let Some(value) = credentials {
+        request.extensions_mut().insert(ProxyAuthorization(value));
+    }
     Ok(Prepared { authority, name, is_upgrade, loose_path })
 }
 
@@ -147,24 +156,6 @@ fn split_authority(authority: &[u8]) -> Option<(std::ops::Range<usize>, &[u8])> 
     };
     let port = if rest.is_empty() { rest } else { rest.strip_prefix(b":")? };
     (port.len() <= 5 && port.iter().all(u8::is_ascii_digit)).then_some((name, port))
-}
-
-/// Reduces the URI to a normalized path and the query, and returns the loose path.
-fn normalize_uri<B>(request: &mut Request<B>) -> Result<Option<String>, Rejection> {
-    let uri = request.uri();
-    let paths = path::examine(uri.path()).ok_or(INVALID_PATH)?;
-    let target = match (paths.normal, uri.path_and_query()) {
-        (None, _) if uri.authority().is_none() => return Ok(paths.loose),
-        // An empty path reads as `/` only while the URI has its scheme.
-        (None, Some(target)) if target.as_str().starts_with('/') && target != "/" => target.clone(),
-        (normal, _) => {
-            let mut target = normal.unwrap_or_else(|| uri.path().to_owned());
-            target.extend(uri.query().into_iter().flat_map(|query| ["?", query]));
-            target.parse().or(Err(INVALID_PATH))?
-        }
-    };
-    *request.uri_mut() = target.into();
-    Ok(paths.loose)
 }
 
 fn is_hop_by_hop(name: &str) -> bool {

@@ -51,7 +51,7 @@ pub(crate) fn examine(path: &str) -> Option<Paths> {
 }
 
 /// Returns 1 for `.`, 2 for `..`, also if encoded, and otherwise 0.
-fn dots(segment: &str) -> u8 {
+pub(super) fn dots(segment: &str) -> u8 {
     let is = |form: &str| segment.eq_ignore_ascii_case(form);
     if is(".") || is("%2e") {
         1

@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use super::batch::Batched;
 use super::exchange::{Connection, Upgrade, handle, receive};
 use super::headers::Peer;
+use super::lenient::{Http1, Http2, Lenient};
 use crate::activity::{Activity, Phase, Upload};
 use crate::client_auth::Session;
 use crate::connection::Origin;
@@ -50,7 +51,8 @@ pub(crate) async fn http1(worker: Rc<Worker>, stream: Stream, origin: Origin) {
     let service = service_fn(|request| {
         handle(Rc::clone(&connection), Rc::clone(&activity), receive(request, &activity))
     });
-    let io = TokioIo::new(Watched { stream, activity: Rc::clone(&activity) });
+    let io =
+        TokioIo::new(Lenient::<_, Http1>::new(Watched { stream, activity: Rc::clone(&activity) }));
     let mut served = conn::http1::Builder::new()
         .header_read_timeout(None)
         .max_header_size(MAX_HEAD_BYTES as usize)
@@ -69,9 +71,11 @@ pub(crate) async fn http1(worker: Rc<Worker>, stream: Stream, origin: Origin) {
         Pin::new(&mut served).graceful_shutdown();
     };
     let conn::http1::Parts { io, read_buf, .. } = served.into_parts();
-    let stream = io.into_inner().stream;
+    let (Watched { stream, .. }, unread) = io.into_inner().into_parts();
     match connection.upgrade.take() {
-        Some(upgrade) => Box::pin(switch(stream, read_buf.to_vec(), *upgrade)).await,
+        Some(upgrade) => {
+            Box::pin(switch(stream, [read_buf.to_vec(), unread].concat(), *upgrade)).await
+        }
         None => drop(timeout(LINGER_TIMEOUT, Box::pin(close(stream, last_response))).await),
     }
 }
@@ -175,7 +179,7 @@ pub(crate) async fn http2(worker: Rc<Worker>, stream: Stream, origin: Origin) {
         .max_send_buf_size(MAX_BUFFER_BYTES)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .serve_connection(TokioIo::new(batched.clone()), service);
+        .serve_connection(TokioIo::new(Lenient::<_, Http2>::new(batched.clone())), service);
     let (mut served, worker) = (Box::pin(served), &state.worker);
     let is_idle = tokio::select! {
         biased;

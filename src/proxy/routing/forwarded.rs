@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::ptr;
 
 use http::HeaderMap;
+use stead_routes::routes::original_name;
 use stead_routes::rule::{Request, Rule};
 use stead_routes::settings::{WEB, WEBSECURE};
 use stead_routes::table::TcpTls;
@@ -78,7 +79,8 @@ impl Router {
             return Ok(redirect.or(own).map(Selected::direct));
         }
         // A route that exists only for plain HTTP was made for such a proxy, and keeps the request.
-        let has_tls_twin = |route: &Route| entry.name == WEB && route.name.ends_with("+http");
+        let has_tls_twin =
+            |route: &Route| entry.name == WEB && original_name(&route.name).ends_with("+http");
         if own.is_some_and(|it| it.chain.is_none() || !(redirects(it) || has_tls_twin(it))) {
             return Ok(own.map(Selected::direct));
         }

@@ -78,6 +78,33 @@ fn routes_match_by_priority_and_no_path_evades_one() {
 }
 
 #[test]
+fn kept_slashes_evade_no_route() {
+    let app = echo("app").0;
+    let closed = |name, prefix: &str| {
+        let mut closed = route(name, Rule::PathPrefix(prefix.into()), &[&app]);
+        closed.middlewares = vec![Middleware::IpAllowList(Vec::new())];
+        closed
+    };
+    let routes =
+        vec![closed("x", "/a/admin"), closed("y", "/b//"), route("s3", Rule::Any, &[&app])];
+    let mut proxy = Harness::new(routes);
+    assert!(proxy.call("GET /a//key", "").contains("GET /a/key HTTP"));
+    proxy.table.extensions.routes.entry("s3".into()).or_default().keep_slashes = true;
+    proxy.apply();
+    for (path, expected) in [
+        ("/a//key//?q", "GET /a//key//?q HTTP"),
+        ("//host/a/admin", "GET /host/a/admin HTTP"),
+        ("/a//../admin", "GET /admin HTTP"),
+        ("/a//admin", " 403 "),
+        ("/a//%2Fadmin", " 400 "),
+        ("/b//key", " 400 "),
+    ] {
+        let response = proxy.call(&format!("GET {path}"), "");
+        assert!(response.contains(expected), "{path}: {response}");
+    }
+}
+
+#[test]
 fn malformed_and_ambiguous_requests_are_rejected() {
     let proxy = Harness::new(vec![route("a", Rule::Any, &[&echo("a").0])]);
     let post = |rest: &str| format!("POST / HTTP/1.1\r\nHost: a\r\n{rest}");

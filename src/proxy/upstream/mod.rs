@@ -25,7 +25,7 @@ use stead_routes::table::Protocol;
 use crate::body::{self, Body, Request, Response};
 use crate::context::Context;
 use crate::front::proxy_protocol::{self, LocalAddress};
-use crate::protocol::headers;
+use crate::protocol::{headers, lenient, target};
 use crate::routing::Route;
 use crate::server::worker::{View, Worker};
 use crate::stream::Stream;
@@ -101,6 +101,9 @@ pub(crate) async fn forward(
     context: &Context<'_>,
 ) -> Response {
     let (mut attempts, mut cause) = (Attempts::default(), NO_INSTANCE);
+    if route.options.keep_slashes {
+        target::restore_slashes(&mut request);
+    }
     let is_grpc = headers::is_grpc(&request);
     let is_upgrade = request.headers().contains_key(UPGRADE);
     let pinned = route.service.sticky_cookie.as_ref().and_then(|it| cookie(request.headers(), it));
@@ -200,6 +203,7 @@ impl Attempts {
     ) -> Sent {
         *request.version_mut() = Version::HTTP_11;
         set_framing(&mut request);
+        lenient::instance::adapt(&mut request);
         let copy = self.copy(&request);
         let pooled = if self.avoids_pool { None } else { lease.pool.take(copy.is_some()) };
         let is_pooled = pooled.is_some();

@@ -15,6 +15,7 @@ use tokio::time::{sleep, timeout};
 use super::instance::Instance;
 use crate::body::Body;
 use crate::limits::{MAX_BUFFER_BYTES, MAX_HEAD_BYTES, MAX_IN_FLIGHT};
+use crate::protocol::lenient;
 use crate::stream::Stream;
 use crate::wake::Usage;
 
@@ -179,9 +180,7 @@ impl Pool {
         limit: Duration,
     ) -> Result<http1::SendRequest<Body>, Cause> {
         let io = TokioIo::new(self.connect(b"http/1.1", preamble, limit).await?);
-        let mut builder = http1::Builder::new();
-        // Some embedded servers recognize only the usual capitalization.
-        builder.title_case_headers(true).max_buf_size(MAX_BUFFER_BYTES);
+        let builder = lenient::instance::builder();
         let (sender, connection) = builder.handshake(io).await.or(Err(HANDSHAKE_FAILED))?;
         // The request that an error affects receives it.
         spawn_local(connection.with_upgrades());
