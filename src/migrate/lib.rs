@@ -17,6 +17,7 @@ mod ledger;
 pub mod nomad;
 mod plan;
 pub mod report;
+pub mod traefik;
 pub mod vault;
 
 pub use api::{ApiError, MAX_RESPONSE_BYTES, Method, Reader, Reply, Transport};

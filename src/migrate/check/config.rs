@@ -23,6 +23,8 @@ pub(super) struct Needs {
     pub(super) settings: BTreeMap<Setting, usize>,
     /// Static ports that are private in stead.
     pub(super) private_ports: BTreeSet<u16>,
+    /// The lines of the comments that replace each Traefik.
+    pub(super) ingress: Vec<String>,
 }
 
 /// The lines of each block.
@@ -41,7 +43,7 @@ pub(crate) fn hcl_string(text: &str) -> String {
     Value::from(text).to_string().replace("${", "$${").replace("%{", "%%{")
 }
 
-fn block(header: &str, lines: &[String]) -> Vec<String> {
+pub(crate) fn block(header: &str, lines: &[String]) -> Vec<String> {
     if lines.is_empty() {
         return Vec::new();
     }
@@ -74,6 +76,7 @@ impl Needs {
             block("consul", &blocks.consul),
             block("plugin \"docker\"", &block("config", &blocks.docker)),
             blocks.last,
+            self.ingress.clone(),
         ];
         let sections = sections.iter().filter(|lines| !lines.is_empty());
         sections.map(|lines| lines.join("\n") + "\n").collect::<Vec<_>>().join("\n")

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 
 pub use agent::Cluster;
 pub(crate) use agent::read_nodes;
-pub(crate) use config::hcl_string;
+pub(crate) use config::{block as hcl_block, hcl_string};
 pub use reads::Reads;
 use serde::Serialize;
 use serde_json::Value;
@@ -29,6 +29,7 @@ use self::agent::Verdict;
 use self::config::Needs;
 use self::files::{JobFile, PLACEHOLDER};
 use crate::api::{self, ApiError, text};
+use crate::traefik::Traefik;
 
 /// Phrases of the warnings about something without which a job does not run.
 const FATAL_PHRASES: [&str; 6] = [
@@ -214,6 +215,11 @@ impl<'a> Checker<'a> {
         } else {
             report.steps.extend(job.task_groups.iter().flat_map(resources));
             report.add_warnings([warnings.ours.list(), &self.preflight.warnings(&job)].concat());
+        }
+        if let Some(traefik) = Traefik::of(&job) {
+            report.warnings.extend(traefik.warnings(|_| false));
+            report.warnings.extend(traefik.unread_warning());
+            self.needs.ingress.extend(traefik.commented_block().lines().map(str::to_owned));
         }
         let is_new = self.cluster.as_ref().is_some_and(|it| !it.namespaces.contains(namespace));
         if is_new && !report.reads.grants.is_empty() {

@@ -1,6 +1,7 @@
 //! Warnings about the tags that define ingress routes.
 
-use stead_model::{Job, Service, Task, TaskGroup};
+use stead_migrate::traefik::{Traefik, is_traefik};
+use stead_model::{Job, Service, TaskGroup};
 use stead_routes::extensions::ExtendedSettings;
 use stead_routes::settings::{has_ingress_tag, has_traefik_tag};
 use stead_server::Server;
@@ -61,6 +62,9 @@ pub(crate) fn warnings(
             warn(&problem.service, &problem.message);
         }
     }
+    if settings.enabled && (with(&has_traefik_tag).is_some() || runs_traefik(job)) {
+        found.extend(lost_middlewares(state, settings, job));
+    }
     found.dedup();
     found.truncate(MAX_WARNINGS);
     found
@@ -77,14 +81,23 @@ fn is_mistyped(tag: &str) -> bool {
     is_similar == Some("ingress") && !is_switch && !may_route(&[tag.to_owned()], false)
 }
 
-fn runs_traefik(job: &Job) -> bool {
-    let is_traefik = |task: &Task| {
-        let option = |key: &str| task.config.as_ref()?.get(key)?.as_str();
-        let names = [option("image"), option("command"), Some(task.name.as_str())];
-        // Images such as `traefik/whoami` are not the proxy.
-        let program = |name: &str| name.rsplit('/').next().is_some_and(|it| it.contains("traefik"));
-        names.into_iter().flatten().any(program)
+/// Warns about the middlewares that Traefik has on an entry point and the ingress lacks, once the
+/// ingress reads its tags or Traefik has stopped.
+fn lost_middlewares(state: &State, settings: &ExtendedSettings, job: &Job) -> Vec<String> {
+    let has_middlewares = |name: &str| {
+        let defaults = &settings.extensions.entry_defaults;
+        settings.entry_point(name).is_some_and(|ours| {
+            ours.private || defaults.get(&ours.name).is_some_and(|it| !it.middlewares.is_empty())
+        })
     };
+    // The submitter may not be authorized to read the jobs of other namespaces.
+    let others = state.jobs().filter(|it| it.namespace == job.namespace && it.id != job.id);
+    let all = others.map(|it| &**it).chain([job]);
+    let replaced = all.filter(|it| settings.traefik.is_some() || it.is_stopped());
+    replaced.filter_map(Traefik::of).flat_map(|it| it.warnings(has_middlewares)).collect()
+}
+
+fn runs_traefik(job: &Job) -> bool {
     job.task_groups.iter().flat_map(|group| &group.tasks).any(is_traefik)
 }
 
