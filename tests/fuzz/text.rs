@@ -11,6 +11,7 @@ pub(crate) fn run(bytes: &[u8]) {
     stead_ui::fuzz::job_texts(bytes);
     stead_ui::fuzz::terminal(bytes);
     stead_proxy::fuzz::request(bytes);
+    stead_proxy::fuzz::connection(bytes);
     stead_proxy::fuzz::http3_frames(bytes);
     stead_proxy::fuzz::proxy_header(bytes);
     stead_gossip::fuzz(bytes);
@@ -51,6 +52,7 @@ pub(crate) fn run(bytes: &[u8]) {
     stead_update::fuzz(&text);
     stead_autoscaler::fuzz(&text);
     stead_docker::fuzz::request(&text);
+    stead_migrate::traefik::fuzz(&text);
     drop((
         stead_model::consul::check_key(&text),
         stead_model::consul::ServiceAddress::parse(&text),

@@ -27,31 +27,44 @@ ingress {
     address  = "127.0.0.1:8002"
     protocol = "tcp"
   }
+  entry_point "guarded" {
+    address      = "127.0.0.1:8003"
+    middlewares  = ["sso@file", "marked"]
+    keep_slashes = true
+  }
+  middleware "sso" {
+    forward_auth { address = "http://127.0.0.1:9000/verify" }
+  }
+  forward_auth_servers = ["http://127.0.0.1:9000"]
   acme { directory = "local" }
   middleware "marked" {
     headers { custom_request_headers = { X-Test = "file" } }
   }
 }
 "#;
-/// The ports of `web`. Those of `websecure` and `db` follow.
+/// The ports of `web`. Those of `websecure`, `db` and `guarded` follow.
 const INGRESS_PORT: u16 = 8000;
 const TRAEFIK_PORT: u16 = 8010;
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// The port of the first service. Each further one has the next.
 const FIRST_PORT: u16 = 9000;
+/// The port of the backend in `sloppy.py`.
+const SLOPPY_PORT: u16 = 8999;
 
 /// The services, their tags and the requests. The file's header describes its format.
 const CASES: &str = include_str!("oracle.txt");
 
 /// The headers that the backends report.
 const REQUEST_HEADERS: &str = "host authorization x-test x-drop x-user x-auth-a x-forwarded-prefix \
-    x-replaced-path x-forwarded-proto x-forwarded-host x-forwarded-for x-real-ip";
+    x-replaced-path x-forwarded-proto x-forwarded-host x-forwarded-for x-real-ip cookie \
+    proxy-authorization remote-user remote-groups remote-name remote-email x-authentik-username \
+    x-authentik-groups x-authentik-jwt x-authentik-meta-app";
 /// The headers that are compared.
 const RESPONSE_HEADERS: &str = "x-seen x-asked location content-encoding www-authenticate x-out \
     x-remove x-frame-options x-content-type-options x-xss-protection referrer-policy \
     strict-transport-security content-security-policy access-control-allow-origin \
     access-control-allow-methods access-control-allow-credentials access-control-max-age \
-    access-control-expose-headers";
+    access-control-expose-headers proxy-authenticate";
 
 struct Process(Child);
 
@@ -91,10 +104,18 @@ fn answer(name: &str, mut stream: impl Read + Write) -> Option<()> {
             "200 OK\r\nX-Remove: 1\r\nX-Seen: {name} {line}{}",
             listed(REQUEST_HEADERS, &headers)
         )
+    } else if headers.get("proxy-authorization").is_some_and(|it| it == "Basic YTpi") {
+        "200 OK\r\nRemote-User: zoe\r\nRemote-Name: Zoë\r\nRemote-Groups: a,b\r\nRemote-Email:\r\n\
+         X-authentik-username: zoe\r\nX-authentik-groups: a|b\r\nX-authentik-jwt: a.b.c\r\n\
+         Authorization: Basic Yzpk\r\nSet-Cookie: authentik_proxy=1"
+            .to_owned()
+    } else if headers.contains_key("proxy-authorization") {
+        "407 Proxy Authentication Required\r\nProxy-Authenticate: Basic realm=\"a\"".to_owned()
     } else if headers.contains_key("x-pass") {
         "200 OK\r\nX-User: alice\r\nX-Auth-A: a\r\nX-Test: not copied".to_owned()
     } else {
-        let names = "x-forwarded-method x-forwarded-proto x-forwarded-host x-forwarded-uri";
+        let names = "x-forwarded-method x-forwarded-proto x-forwarded-host x-forwarded-uri \
+            x-forwarded-for accept x-requested-with cookie authorization";
         format!("302 Found\r\nLocation: http://login.test/\r\nX-Asked:{}", listed(names, &headers))
     };
     let body = "a".repeat(2000);
@@ -154,7 +175,7 @@ fn send(web_port: u16, request: &str) -> Option<String> {
     let (method, url) = (words.next()?, words.next()?);
     let (host, target) = url.split_at(url.find('/')?);
     let (entry_point, host) = host.split_once('=').unwrap_or(("web", host));
-    let mut ports = ["web", "websecure", "db"].into_iter().zip(web_port..);
+    let mut ports = ["web", "websecure", "db", "guarded"].into_iter().zip(web_port..);
     let (_, port) = ports.find(|(name, _)| *name == entry_point)?;
     let headers = words.flat_map(|all| all.split('|')).flat_map(|header| [header, "\r\n"]);
     let headers: String = headers.collect();
@@ -184,6 +205,7 @@ fn group() -> (String, u16) {
             services.push((name, vec!["traefik.enable=true".to_owned()]));
         } else if let Some(tag) = line.strip_prefix("  ") {
             let tag = tag.replace("FIRST", &format!("{LAN}:{FIRST_PORT}"));
+            let tag = tag.replace("SLOPPY", &SLOPPY_PORT.to_string());
             let protocol = if tag.starts_with("tcp.") { "" } else { "http." };
             services.last_mut().unwrap().1.push(format!("traefik.{protocol}{tag}"));
         }
@@ -209,7 +231,10 @@ fn start_traefik(node: &Isolated, program: &Path) -> Process {
     });
     let config = json!({
         "tls": {"stores": {"default": {"defaultCertificate": files}}},
-        "http": {"middlewares": {"marked": {"headers": {"customRequestHeaders": {"X-Test": "file"}}}}},
+        "http": {"middlewares": {
+            "marked": {"headers": {"customRequestHeaders": {"X-Test": "file"}}},
+            "sso": {"forwardAuth": {"address": "http://127.0.0.1:9000/verify"}},
+        }},
     });
     let mut command = stead_sys::command::command(program);
     command.current_dir(node.agent.dir()).env_clear().stdout(Stdio::null()).args([
@@ -222,6 +247,9 @@ fn start_traefik(node: &Isolated, program: &Path) -> Process {
         &format!("--entrypoints.web.address=127.0.0.1:{TRAEFIK_PORT}"),
         &format!("--entrypoints.websecure.address=127.0.0.1:{}", TRAEFIK_PORT + 1),
         &format!("--entrypoints.db.address=127.0.0.1:{}", TRAEFIK_PORT + 2),
+        &format!("--entrypoints.guarded.address=127.0.0.1:{}", TRAEFIK_PORT + 3),
+        "--entrypoints.guarded.http.middlewares=sso@file,marked@file",
+        "--entrypoints.guarded.http.sanitizepath=false",
         &format!("--providers.nomad.endpoint.address={}", node.agent.address()),
         &format!("--providers.file.filename={}", node.agent.job("file.yml", &config.to_string())),
     ]);
@@ -256,6 +284,42 @@ fn compare(node: &Isolated, traefik: &Path) {
         count += 1;
     }
     assert!(differences.is_empty() && count > 100, "{differences}");
+    compare_sloppy_messages(node);
+}
+
+fn compare_sloppy_messages(node: &Isolated) {
+    let script = node.agent.job("sloppy.py", include_str!("sloppy.py"));
+    let ports = [INGRESS_PORT, TRAEFIK_PORT, SLOPPY_PORT].map(|port| port.to_string());
+    let out = stead_sys::command::command("python3").arg(script).args(ports).output().unwrap();
+    let is_equal = out.status.success() && out.stdout.is_empty();
+    assert!(is_equal, "{}", String::from_utf8_lossy(&[out.stdout, out.stderr].concat()));
+}
+
+/// Checks the warning about a Traefik whose entry point has middlewares, and the printed block.
+fn check_migration(node: &Isolated) {
+    let args = json!([
+        "--entrypoints.https.address=:443",
+        "--entrypoints.https.http3",
+        "--entrypoints.https.http.middlewares=lan@file",
+        "--entrypoints.https.proxyProtocol.trustedIPs=10.0.0.2",
+        "--entrypoints.guarded.address=:8003",
+        "--entrypoints.guarded.http.middlewares=lan@file",
+        "--entrypoints.dns.address=:53/udp",
+    ]);
+    let file = "http.middlewares.lan.ipAllowList.sourceRange = ['10.0.0.0/8', '::1']";
+    let text = format!(
+        "job \"edge\" {{\ntask \"t\" {{\ndriver = \"docker\"\n\
+         config {{\nimage = \"traefik\"\nargs = {args}\n}}\n\
+         template {{\ndestination = \"local/a.toml\"\ndata = {file:?}\n}}\n}}\n}}"
+    );
+    let job = node.agent.job("edge.hcl", &text);
+    let out = node.agent.cli(&["job", "validate", &job]);
+    let text = String::from_utf8_lossy(&[out.stdout, out.stderr].concat()).into_owned();
+    assert!(text.contains("\"https\"") && !text.contains("\"guarded\""), "{text}");
+    let block = node.agent.ok(&["job", "check", "-offline", "-agent-config", &job]);
+    assert!(block.contains("middlewares = [\"lan\"]"), "{block}");
+    let config = node.agent.job("replaced.hcl", &block.replace("\n# ", "\n"));
+    node.agent.ok(&["config", "validate", &config]);
 }
 
 /// Returns the output of `job validate` for a job in `namespace` whose service has `tags`.
@@ -312,6 +376,7 @@ fn tags_mean_the_same_as_in_traefik_and_faults_are_warnings() {
     let Some(traefik) = stead_testkit::conda_program("traefik") else { return };
     with_agent(STEAD, CONFIG, move |node| {
         compare(node, &traefik);
+        check_migration(node);
         check_warnings_and_reload(node);
     });
 }
