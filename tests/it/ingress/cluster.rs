@@ -11,7 +11,7 @@ use super::pebble::Pebble;
 use crate::network::public_server::Host;
 
 const URL: &str = "https://app.example.com";
-const ADDRESSES: [&str; 3] = ["203.0.113.2", "203.0.113.3", "203.0.113.4"];
+pub(super) const ADDRESSES: [&str; 3] = ["203.0.113.2", "203.0.113.3", "203.0.113.4"];
 
 pub(super) fn start_cluster(internet: &Switch, private: &Switch, extra: &str) -> [Host; 3] {
     let [mut a, mut b, mut c] = [2, 3, 4].map(|number| {

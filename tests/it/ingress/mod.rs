@@ -15,3 +15,4 @@ mod protection;
 mod proxy;
 mod sleep;
 mod tls;
+mod wake;

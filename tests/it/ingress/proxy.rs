@@ -24,15 +24,19 @@ use super::pebble::{Process, await_listener};
 use crate::STEAD;
 
 /// Debian's interpreter, which has Debian's modules.
-const PYTHON: &str = "/usr/bin/python3";
-const APPS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/ingress/apps.py");
+pub(super) const PYTHON: &str = "/usr/bin/python3";
+pub(super) const APPS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/ingress/apps.py");
+
+pub(super) fn require_apps() -> bool {
+    let imported = Command::new(PYTHON).args(["-c", "import grpc, websockets"]).output();
+    let has_modules = imported.is_ok_and(|output| output.status.success());
+    require(has_modules, "needs python3-grpcio and python3-websockets")
+}
 
 #[test]
 fn the_proxy_serves_real_clients_and_survives_its_agents() {
-    let imported = Command::new(PYTHON).args(["-c", "import grpc, websockets"]).output();
-    let has_modules = imported.is_ok_and(|output| output.status.success());
     if !(require_root()
-        && require(has_modules, "needs python3-grpcio and python3-websockets")
+        && require_apps()
         && ["curl", "nghttp", "h2load"].into_iter().all(require_program))
     {
         return;
