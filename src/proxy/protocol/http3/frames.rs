@@ -8,8 +8,10 @@
 use bytes::Bytes;
 
 use crate::limits::MAX_HEAD_BYTES;
+use crate::protocol::lenient::qpack;
 
 const DATA: u64 = 0;
+const HEADERS: u8 = 1;
 /// Size of any other frame. A head between its own limit and this one gets a 431.
 const MAX_FRAME_BYTES: usize = 2 * MAX_HEAD_BYTES as usize;
 
@@ -44,6 +46,15 @@ fn integer(bytes: &[u8]) -> Option<(u64, &[u8])> {
     let (&first, rest) = bytes.split_first()?;
     let (more, rest) = rest.split_at_checked((1_usize << (first >> 6)) - 1)?;
     Some((more.iter().fold(u64::from(first & 0x3f), |sum, it| sum << 8 | u64::from(*it)), rest))
+}
+
+/// Returns a HEADERS frame with a target that h3 accepts, if `frame` has another.
+fn repaired(frame: &[u8]) -> Option<Vec<u8>> {
+    const FOUR_BYTES: u32 = 1 << 31;
+    let (_, rest) = integer(frame).filter(|(kind, _)| *kind == u64::from(HEADERS))?;
+    let section = qpack::repair(integer(rest)?.1).filter(|it| it.len() <= MAX_FRAME_BYTES)?;
+    let length = u32::try_from(section.len()).ok()? | FOUR_BYTES;
+    Some([vec![HEADERS], length.to_be_bytes().to_vec(), section].concat())
 }
 
 impl Frames {
@@ -82,7 +93,8 @@ impl Frames {
             _ => Part::Header,
         };
         let is_complete = !matches!(self.next, Part::OtherPayload(_));
-        Ok(is_complete.then(|| std::mem::take(&mut self.held).into()))
+        let piece = is_complete.then(|| std::mem::take(&mut self.held));
+        Ok(piece.map(|piece| repaired(&piece).unwrap_or(piece).into()))
     }
 
     /// Checks that the stream may end here.
@@ -126,6 +138,12 @@ mod tests {
         assert_eq!(filter(&stream, 1), Ok(vec![1, 1, 9, 0x40, 0, 2, 7, 8, 0x21, 0]));
         assert_eq!(filter(&stream[..9], 1), Err(InvalidFrame::Truncated));
         assert_eq!(filter(&[1, 0x80, 2, 0, 1], 1), Err(InvalidFrame::TooLarge));
+    }
+
+    #[test]
+    fn a_sloppy_target_is_encoded() {
+        let passed = filter(b"\x01\x08\0\0\xd1\x71\x02/<\xd7", 1).unwrap();
+        assert_eq!(passed, b"\x01\x80\0\0\x0a\0\0\xd1\x51\x04/%3C\xd7");
     }
 
     proptest! {
