@@ -3,6 +3,7 @@
 
 mod claims;
 mod offline;
+mod pace;
 mod preview;
 mod query;
 pub(crate) mod rpc;
@@ -19,9 +20,10 @@ use stead_routes::routes::{GatewaySource, Problem, Source};
 use stead_routes::wake::Sleeper;
 
 pub(crate) use self::claims::{CLAIMS_PREFIX, encode_claims};
+pub(crate) use self::pace::Pace;
 pub(crate) use self::preview::preview;
 pub(crate) use self::query::{read, watch};
-pub(crate) use self::scan::{blocks, interpolate_for, may_route};
+pub(crate) use self::scan::{blocks, interpolate_for, job_ports, may_route};
 pub(crate) use stead_feature::Items;
 
 /// Variables by path.

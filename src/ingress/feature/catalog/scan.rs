@@ -339,7 +339,7 @@ fn sleeper(alloc: &Allocation) -> Option<Sleeper> {
 }
 
 /// Returns the uses of `ports` on `node`, or on all nodes.
-fn job_ports(state: &State, ports: &[u16], node: Option<&NodeId>) -> Vec<JobPort> {
+pub(crate) fn job_ports(state: &State, ports: &[u16], node: Option<&NodeId>) -> Vec<JobPort> {
     let mut found = BTreeSet::new();
     let mut add = |alloc: &Allocation| {
         let allocated = alloc.allocated_resources.shared.ports.iter().map(|port| port.value);

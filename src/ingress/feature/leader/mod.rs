@@ -16,7 +16,7 @@ use stead_sys::{error, ids};
 use tokio::sync::watch;
 
 use super::Ingress;
-use super::catalog::{self, CLAIMS_PREFIX, Catalog, Items, Query, encode_claims};
+use super::catalog::{self, CLAIMS_PREFIX, Catalog, Items, Pace, Query, encode_claims};
 use crate::feature::variables;
 
 /// Path of the variable whose item `key` signs the cookies of logins.
@@ -48,9 +48,11 @@ async fn work(
 ) {
     let (sender, snapshots) = watch::channel(Arc::clone(&first));
     let follow = async move {
-        let mut last = first;
+        let (mut last, mut pace) = (first, Pace::default());
         while let Some(snapshot) = next(server, &mut settings, Some(&last)).await {
             sender.send_replace(Arc::clone(&snapshot));
+            pace.record(snapshot.catalog.sources.len());
+            pace.wait().await;
             last = snapshot;
         }
     };

@@ -64,10 +64,9 @@ impl Ingress {
             return Vec::new();
         }
         query.always = true;
-        let catalog = self.server.as_ref().and_then(|it| catalog::read(it, None, &query).ok()?);
-        let Some(catalog) = catalog else { return Vec::new() };
         let mut warnings = Vec::new();
-        if is_wanted {
+        let server = self.server.as_ref().filter(|_| is_wanted);
+        if let Some(catalog) = server.and_then(|it| catalog::read(it, None, &query).ok()?) {
             for port in taken_ports(job, &catalog, &catalog.routes(&settings)) {
                 warnings.push(format!(
                     "static port {port} is an entry point of the ingress, which stops serving its \
@@ -81,8 +80,8 @@ impl Ingress {
             let is_other = |used: &&catalog::JobPort| {
                 used.port == port && (&used.namespace, &used.job) != (&job.namespace, &job.id)
             };
-            let taken: BTreeSet<_> =
-                catalog.ports.iter().filter(is_other).map(|it| &it.node).collect();
+            let uses = catalog::job_ports(state, &[port], None);
+            let taken: BTreeSet<_> = uses.iter().filter(is_other).map(|it| &it.node).collect();
             let mut live = state.nodes().filter(|node| node.status != NodeStatus::Down);
             if !taken.is_empty() && live.all(|node| taken.contains(&node.id)) {
                 warnings.push(format!(

@@ -31,7 +31,7 @@ pub(crate) use self::names::Names;
 pub(crate) use self::ports::Listener;
 use self::ports::Ports;
 use self::saved::Saved;
-use crate::feature::catalog::{Catalog, Query};
+use crate::feature::catalog::{Catalog, Pace, Query};
 use crate::feature::{DIR, Ingress};
 use stead_feature::now;
 
@@ -66,6 +66,7 @@ async fn follow_settings(ingress: &Ingress, node: &ClientEndpoint, saved: &Saved
         offline: None,
         catalog: None,
         table: None,
+        pace: Pace::default(),
         ports: Ports::default(),
         wake: None,
     };
@@ -121,6 +122,7 @@ struct Controller<'a> {
     catalog: Option<Catalog>,
     /// The table that the proxy has, if all of its ports were bound.
     table: Option<ExtendedTable>,
+    pace: Pace,
     ports: Ports,
     wake: Option<tokio::time::Instant>,
 }
@@ -177,8 +179,14 @@ impl Controller<'_> {
             }
             self.ingress.refresh.notified().await;
         };
+        let read = async {
+            if query.known.is_some() {
+                self.pace.wait().await;
+            }
+            source::next(self.ingress, node, query).await
+        };
         tokio::select! {
-            catalog = source::next(self.ingress, node, query) => Event::Catalog(Box::new(catalog)),
+            catalog = read => Event::Catalog(Box::new(catalog)),
             () = refresh => Event::Refresh,
             () = timer => Event::Timer,
             () = self.ingress.names.changed.notified() => Event::Timer,
@@ -197,6 +205,7 @@ impl Controller<'_> {
             }
             Event::Catalog(catalog) => {
                 query.known = Some(catalog.digest.clone());
+                self.pace.record(catalog.sources.len());
                 self.saved.put(&catalog);
                 (self.catalog, self.offline) = (Some(*catalog), None);
             }
