@@ -42,6 +42,8 @@ use times::{quantile, ratio};
 
 /// Targets: the least throughput, relative to each peer.
 const MIN_THROUGHPUT: [(&str, f64); 3] = [("Caddy", 1.5), ("Traefik", 1.5), ("nginx", 0.8)];
+/// Target: the least throughput with TLS, relative to nginx.
+const MIN_TLS_THROUGHPUT: f64 = 1.2;
 /// Target: the most resident memory, relative to Caddy.
 const MAX_MEMORY: f64 = 0.25;
 
@@ -73,6 +75,8 @@ fn main() {
         "p99, ms",
         "CPU per request, µs",
         "stead's throughput",
+        "target",
+        "stead's p99",
         "target",
     ]);
     for protocol in Protocol::ALL {
@@ -106,10 +110,16 @@ fn measure(
 fn print_speed(protocol: Protocol, all: &[Proxy], samples: &[Vec<Sample>]) {
     let column = |samples: &[Sample], of: fn(&Sample) -> f64| samples.iter().map(of).collect();
     let own: Vec<f64> = column(&samples[0], |sample| sample.rate);
+    let own_p99: Vec<f64> = column(&samples[0], |sample| sample.p99_millis);
     for (proxy, samples) in all.iter().zip(samples) {
         let median = |of| show(quantile(&column(samples, of), 0.5));
         let target = MIN_THROUGHPUT.iter().find(|(name, _)| *name == proxy.name);
         let relative = target.and_then(|_| ratio(&own, &column(samples, |sample| sample.rate)));
+        let is_nginx_tls = proxy.name == "nginx" && !matches!(protocol, Protocol::Http1);
+        let target =
+            target.map(|(_, limit)| if is_nginx_tls { MIN_TLS_THROUGHPUT } else { *limit });
+        let p99 =
+            target.and_then(|_| ratio(&own_p99, &column(samples, |sample| sample.p99_millis)));
         row(&[
             protocol.name().to_owned(),
             proxy.name.to_owned(),
@@ -117,7 +127,9 @@ fn print_speed(protocol: Protocol, all: &[Proxy], samples: &[Vec<Sample>]) {
             median(|sample| sample.p99_millis),
             median(|sample| sample.cpu_micros),
             show(relative),
-            target.map(|(_, limit)| check_budget('≥', *limit, relative)).unwrap_or_default(),
+            target.map(|limit| check_budget('≥', limit, relative)).unwrap_or_default(),
+            show(p99),
+            if is_nginx_tls { check_budget('≤', 1.0, p99) } else { String::new() },
         ]);
     }
 }
