@@ -1,10 +1,12 @@
 //! Idle timeouts. Progress only stores a time; one timer per connection or stream checks it.
 
 use std::cell::Cell;
+use std::pin::{Pin, pin};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use stead_sys::clock;
+use tokio::time::{Sleep, sleep};
 
 use crate::limits::Limits;
 
@@ -104,14 +106,28 @@ impl Activity {
 
     /// Returns once the current phase has timed out.
     pub(crate) async fn stalled(&self, limits: &Cell<Limits>) {
+        self.stalled_by(pin!(self.timer(limits)), limits).await;
+    }
+
+    /// Returns a timer for [`Self::stalled_by`].
+    pub(crate) fn timer(&self, limits: &Cell<Limits>) -> Sleep {
+        let limits = limits.get();
+        // A phase that starts meanwhile cannot time out sooner than that.
+        sleep(self.left(&limits).min(limits.head))
+    }
+
+    fn left(&self, limits: &Limits) -> Duration {
+        self.timeout(limits).saturating_sub(self.since.get().elapsed())
+    }
+
+    /// Like [`Self::stalled`], with a timer that an earlier activity may have used.
+    pub(crate) async fn stalled_by(&self, mut timer: Pin<&mut Sleep>, limits: &Cell<Limits>) {
         loop {
-            let limits = limits.get();
-            let left = self.timeout(&limits).saturating_sub(self.since.get().elapsed());
-            if left.is_zero() {
+            timer.as_mut().await;
+            if self.left(&limits.get()).is_zero() {
                 return;
             }
-            // A phase that starts meanwhile cannot time out sooner than that.
-            tokio::time::sleep(left.min(limits.head)).await;
+            timer.set(self.timer(limits));
         }
     }
 }

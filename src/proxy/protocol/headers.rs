@@ -224,6 +224,15 @@ pub(crate) fn clean_response<B>(response: &mut Response<B>) {
         return;
     }
     let headers = response.headers_mut();
+    let mut hop_by_hop = headers.iter().filter(|(name, _)| is_hop_by_hop(name.as_str()));
+    match (hop_by_hop.next(), hop_by_hop.next()) {
+        (None, _) => return,
+        (Some((name, value)), None) if name == CONNECTION && value == "keep-alive" => {
+            headers.remove(CONNECTION);
+            return;
+        }
+        _ => {}
+    }
     if headers.remove(TRANSFER_ENCODING).is_some() {
         headers.remove(CONTENT_LENGTH);
     }

@@ -1,6 +1,6 @@
 //! Runs an HTTP/1 or HTTP/2 connection, with its timeouts and its graceful shutdown.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 
@@ -10,7 +10,7 @@ use hyper::server::conn;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::time::timeout;
+use tokio::time::{Sleep, timeout};
 
 use super::batch::Batched;
 use super::exchange::{Connection, Upgrade, handle, receive};
@@ -26,6 +26,9 @@ use crate::limits::{
 use crate::server::worker::Worker;
 use crate::stream::{Stream, Watched};
 use crate::tunnel;
+
+/// Number of timers that an HTTP/2 connection keeps for its next streams.
+const MAX_SPARE_TIMERS: usize = 8;
 
 fn connection(worker: Rc<Worker>, stream: &Stream, origin: Origin) -> Rc<Connection> {
     let mut peer = Peer::new(origin.peer, matches!(stream, Stream::Tls(_)));
@@ -120,6 +123,8 @@ struct StreamState {
     open: Cell<u32>,
     /// hyper calls the service and then the executor, and this joins the two.
     newest: Cell<Option<Rc<Activity>>>,
+    /// The running timers of finished streams, which cost less than new ones.
+    timers: RefCell<Vec<Pin<Box<Sleep>>>>,
 }
 
 /// Counts a stream as open.
@@ -143,15 +148,20 @@ impl<F: Future<Output = ()> + 'static> hyper::rt::Executor<F> for Streams {
         let open = OpenStream(Rc::clone(state));
         let activity = state.newest.take();
         let activity = activity.unwrap_or_else(|| Rc::new(Activity::new(Phase::Multiplexing)));
-        // The future is large, and would otherwise be copied several times.
-        let future = Box::pin(future);
+        let timer = state.timers.borrow_mut().pop();
+        let mut timer = timer.unwrap_or_else(|| Box::pin(activity.timer(&state.worker.limits)));
         tokio::task::spawn_local(async move {
             // Dropping the future resets the stream.
             tokio::select! {
                 biased;
                 () = future => {}
-                () = activity.stalled(&open.0.worker.limits) => {}
+                () = activity.stalled_by(timer.as_mut(), &open.0.worker.limits) => {}
             }
+            let mut timers = open.0.timers.borrow_mut();
+            if timers.len() < MAX_SPARE_TIMERS {
+                timers.push(timer);
+            }
+            drop(timers);
             drop(open);
         });
     }
@@ -165,12 +175,14 @@ pub(crate) async fn http2(worker: Rc<Worker>, stream: Stream, origin: Origin) {
         connection: Activity::new(Phase::Idle),
         open: Cell::new(0),
         newest: Cell::new(None),
+        timers: RefCell::default(),
     });
     let service = service_fn(|request| {
         let activity = Rc::new(Activity::new(Phase::Forwarding));
         state.newest.set(Some(Rc::clone(&activity)));
         let request = receive(request, &activity);
-        handle(Rc::clone(&connection), activity, request)
+        // The future is large, and would otherwise be copied several times.
+        Box::pin(handle(Rc::clone(&connection), activity, request))
     });
     let batched = Batched::new(stream);
     let served = conn::http2::Builder::new(Streams(Rc::clone(&state)))
