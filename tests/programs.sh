@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the programs that the tests run and Debian lacks, and prints the path of each.
 # They go to $STEAD_TEST_PROGRAMS, by default target/programs. Needs micromamba, except for Pebble and BuildKit, which need
-# Go, and for the Cargo subcommands.
+# Go, and for aioquic and the Cargo subcommands.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 declare -A packages=(
@@ -10,7 +10,7 @@ declare -A packages=(
   [caddy]=caddy=2.11.2 [consul]=consul=1.7.3 [docker]=docker-cli [docker-compose]=docker-compose=5.5.1 [nomad]=nomad=1.11.3
   [gitea]=gitea=1.25.5 [ntfy]=ntfy=2.21.0 [syncthing]=syncthing=2.0.15
   [pebble]=pebble=2.10.3 [pebble-challtestsrv]=pebble=2.10.3 [prometheus]=prometheus=2.34.0
-  [rclone]=rclone [restic]=restic=0.18.1 [traefik]=traefik=3.7.1 [vault]=vault=2.0.1
+  [python-aioquic]=aioquic=1.10.0 [rclone]=rclone [restic]=restic=0.18.1 [traefik]=traefik=3.7.1 [vault]=vault=2.0.1
 )
 root=$(realpath -m "${STEAD_TEST_PROGRAMS:-${CARGO_TARGET_DIR:-target}/programs}")
 mkdir -p "$root"
@@ -21,6 +21,12 @@ require() { command -v "$1" >/dev/null || { echo "$1 is not installed" >&2; retu
 from_conda() {
   require micromamba &&
     flock --close "$root/lock" micromamba create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge "$package"
+}
+
+# The program is a Python that has the package.
+from_pypi() {
+  python3 -m venv "$prefix" && "$prefix/bin/pip" install --quiet --disable-pip-version-check "${package/=/==}" &&
+    ln -s python3 "$prefix/bin/$program"
 }
 
 # An optimized build would take longer than all runs of the program.
@@ -39,6 +45,7 @@ build_buildkit() {
 
 install_package() {
   case $package in
+    aioquic=*) from_pypi ;;
     buildkit=*) build_buildkit ;;
     # Debian's Pebble has no renewal information (ARI), and conda-forge's package of that name is another program.
     pebble=*) require go && GOBIN=$prefix/bin go install "github.com/letsencrypt/pebble/v2/cmd/...@v${package#*=}" ;;

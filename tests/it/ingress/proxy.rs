@@ -188,7 +188,7 @@ fn has_no_privileges(pid: u32) {
 }
 
 /// Returns another file that runs stead.
-fn other_binary(dir: &Path) -> std::path::PathBuf {
+pub(super) fn other_binary(dir: &Path) -> std::path::PathBuf {
     let path = dir.join("upgraded");
     // A file that this process had open for writing could be busy in a concurrent fork.
     let script = format!("#!/bin/sh\nexec '{STEAD}' \"$@\"\n");
@@ -216,12 +216,12 @@ fn post(stream: &mut TcpStream) -> String {
     response
 }
 
-fn await_exit(pid: u32) {
+pub(super) fn await_exit(pid: u32) {
     let path = format!("/proc/{pid}/exe");
     eventually("the proxy exits", || std::fs::read_link(&path).err());
 }
 
-fn crash(pid: u32) {
+pub(super) fn crash(pid: u32) {
     kill(Pid::from_raw(pid.try_into().unwrap()), Signal::SIGKILL).unwrap();
     await_exit(pid);
 }
