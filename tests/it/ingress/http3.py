@@ -17,12 +17,13 @@ import sys
 
 from aioquic.asyncio import QuicConnectionProtocol, connect
 from aioquic.h3.connection import H3Connection
-from aioquic.h3.events import HeadersReceived
+from aioquic.h3.events import DataReceived, HeadersReceived
 from aioquic.quic.configuration import QuicConfiguration
 from aioquic.quic.events import ConnectionTerminated, StreamReset
 
 LARGE = random.Random(1).randbytes(2_500_000)
 MESSAGE_ERROR = 0x10E
+REQUEST_REJECTED = 0x10B
 TIMEOUT = 60
 
 
@@ -91,12 +92,14 @@ class Client(QuicConnectionProtocol):
 
     def quic_event_received(self, event):
         for part in self.http.handle_event(event):
+            if not isinstance(part, (DataReceived, HeadersReceived)):
+                continue
             response = self.responses[part.stream_id]
             if isinstance(part, HeadersReceived):
                 response.headers += [(name.decode(), value.decode()) for name, value in part.headers]
             else:
-                response.body += getattr(part, "data", b"")
-            response.ended |= getattr(part, "stream_ended", False)
+                response.body += part.data
+            response.ended |= part.stream_ended
         if isinstance(event, StreamReset):
             self.responses[event.stream_id].error = event.error_code
         if isinstance(event, ConnectionTerminated):
@@ -267,6 +270,9 @@ async def step(client, command):
     if command == "finish":
         client.send(client.echo, LARGE[:300_000], end=True)
         return (await client.finish(client.echo)).body == b"goa" + LARGE[:300_000]
+    if command == "move":
+        await asyncio.get_running_loop().create_datagram_endpoint(lambda: client, ("127.0.0.9", 0))
+        return (await client.fetch("GET", "app.internal/")).status == REQUEST_REJECTED
     if command == "reset":
         # aioquic does not act on a stateless reset.
         client.start("GET", "app.internal/", [("padding", "x" * 100)])

@@ -168,6 +168,10 @@ fn a_stream_survives_new_certificates_agents_and_proxies() {
         await_exit(old);
 
         step("start", "started");
+        step("move", "True");
+        step("finish", "True");
+
+        step("start", "started");
         crash(new);
         apply(&upgraded, "four.internal");
         step("reset", "reset");
