@@ -22,6 +22,14 @@ pub(super) fn resolve(
         defaults.middlewares = s.list(&path).iter().map(|name| local_name(name.trim())).collect();
         defaults.keep_slashes = s.flag(&format!("{block}.keep_slashes")) == Some(true);
         check(ingress, &name, &defaults.middlewares).map_err(|why| s.invalid(&path, &why))?;
+        let path = format!("{block}.as_default");
+        if s.flag(&path) == Some(true) {
+            let exists = ingress.entry_points.iter().any(|it| it.name == name);
+            if !exists || ingress.kind(&name) == EntryKind::Tcp {
+                return Err(s.invalid(&path, "it needs the protocol `http` or `https`"));
+            }
+            extensions.default_entry_points.push(name.clone());
+        }
         if defaults != EntryDefaults::default() {
             extensions.entry_defaults.insert(name, defaults);
         }

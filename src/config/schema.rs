@@ -249,7 +249,7 @@ const TABLE: &[(Kind, Support, &str)] = &[
     (Bool, Supported, "ingress.entry_point.*.private ingress.entry_point.*.redirect_to_https"),
     (List, Supported, "ingress.entry_point.*.trusted_proxies ingress.entry_point.*.aliases"),
     (List, Supported, "ingress.entry_point.*.middlewares ingress.forward_auth_servers"),
-    (Bool, Supported, "ingress.entry_point.*.keep_slashes"),
+    (Bool, Supported, "ingress.entry_point.*.keep_slashes ingress.entry_point.*.as_default"),
     (Any, Supported, "ingress.middleware.*.**"),
     (Text, Supported, "ingress.tls_options.*.client_auth ingress.tls_options.*.min_version"),
     (

@@ -70,6 +70,8 @@ impl ExtendedSettings {
 pub struct SettingsExtensions {
     /// By the name of the entry point. One without any is left out.
     pub entry_defaults: BTreeMap<String, EntryDefaults>,
+    /// The entry points of Traefik's HTTP routers that name none. Empty for all.
+    pub default_entry_points: Vec<String>,
     /// The origins that forward auth in a tag may use besides services.
     pub auth_origins: Vec<String>,
     /// The UDP entry points, and the ports of HTTP/3.

@@ -44,6 +44,7 @@ impl Traefik {
         for name in self.names("entrypoints.").into_iter().filter(|name| *name != "traefik") {
             lines.extend(self.entry_point(name));
         }
+        lines.extend(self.added_entry_points());
         for name in self.names("http.middlewares.") {
             lines.extend(self.middleware(name));
         }
@@ -55,14 +56,36 @@ impl Traefik {
         [title].into_iter().chain(hcl_block("ingress", &lines)).map(commented).collect()
     }
 
-    fn entry_point(&self, name: &str) -> Vec<String> {
-        let path = |option: &str| format!("entrypoints.{name}.{option}");
-        let address = self.text(&path("address")).unwrap_or_default().trim_end_matches("/tcp");
-        let label = match address.trim_start_matches("0.0.0.0").trim_start_matches("[::]") {
+    /// Returns our name for an entry point.
+    fn label<'a>(&self, name: &'a str) -> &'a str {
+        let address = self.text(&format!("entrypoints.{name}.address")).unwrap_or_default();
+        match address
+            .trim_end_matches("/tcp")
+            .trim_start_matches("0.0.0.0")
+            .trim_start_matches("[::]")
+        {
             ":80" => "web",
             ":443" => "websecure",
             _ => name,
-        };
+        }
+    }
+
+    /// Protects the built-in entry points that Traefik lacks, which routers use by default.
+    fn added_entry_points(&self) -> Vec<String> {
+        let names = self.names("entrypoints.");
+        let mut lists =
+            names.iter().map(|it| self.list(&format!("entrypoints.{it}.http.middlewares")));
+        let Some(first) = lists.find(|it| !it.is_empty()) else { return Vec::new() };
+        let lines = [format!("middlewares = {}", list(first.into_iter().map(without_provider)))];
+        let is_added = |ours: &&str| names.iter().all(|name| self.label(name) != *ours);
+        let added = ["web", "websecure"].into_iter().filter(is_added);
+        added.flat_map(|name| hcl_block(&format!("entry_point {name:?}"), &lines)).collect()
+    }
+
+    fn entry_point(&self, name: &str) -> Vec<String> {
+        let path = |option: &str| format!("entrypoints.{name}.{option}");
+        let address = self.text(&path("address")).unwrap_or_default().trim_end_matches("/tcp");
+        let label = self.label(name);
         let mut lines = vec![format!("address = {}", hcl_string(address))];
         if label != name {
             lines.push(format!("aliases = {}", list([name])));
@@ -78,6 +101,9 @@ impl Traefik {
         if !middlewares.is_empty() {
             let names = list(middlewares.into_iter().map(without_provider));
             lines.push(format!("middlewares = {names}"));
+        }
+        if self.is_on(&path("asdefault")) {
+            lines.push("as_default = true".to_owned());
         }
         for (theirs, ours) in TRUSTED {
             let ranges = self.list(&path(&format!("{theirs}.trustedips")));

@@ -25,6 +25,9 @@ fn every_form_of_the_configuration_gives_the_same_block() {
 #     aliases = ["a"]
 #     middlewares = ["lan", "sso"]
 #   }
+#   entry_point "web" {
+#     middlewares = ["lan", "sso"]
+#   }
 # }
 "#;
     for task in [

@@ -2,6 +2,7 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+use super::entry_steps::is_web_open;
 use super::variant::{Variant, is_dialable};
 use super::{client_auth, external_service, steps};
 use crate::extensions::{ExtendedSettings, RouteOptions};
@@ -83,6 +84,12 @@ impl<'a> Candidate<'a> {
             return Err("a host name needs TLS; hint: add `tls=true`, or use HostSNI(`*`)".into());
         }
         client_auth::resolve(settings, self)?;
+        let is_on_web = self.entry.plain.iter().any(|name| name == WEB);
+        if is_on_web && self.router.entry_points.is_empty() && is_web_open(settings) {
+            let text = "it is also served on `web`, without the middlewares of `websecure`; hint: \
+                        set its `entryPoints`, or give `web` `redirect_to_https` or `middlewares`";
+            self.warnings.push(text.to_owned());
+        }
         self.options.keep_slashes = self.router.keep_slashes;
         self.steps = steps::of_router(settings, all, self.variant, self.router)?;
         self.service = service(all, self.variant, &self.router.target, &mut self.options)?;
@@ -138,7 +145,9 @@ fn entry(settings: &ExtendedSettings, router: &Router, warnings: &mut Vec<String
     }
     let (is_default, has_tls) = (router.entry_points.is_empty(), router.tls != Tls::Unset);
     if is_default {
+        let chosen = &settings.extensions.default_entry_points;
         names = match router.kind {
+            Kind::Http if !chosen.is_empty() => chosen.iter().map(String::as_str).collect(),
             Kind::Http => settings.entry_points.iter().map(|it| it.name.as_str()).collect(),
             Kind::Tcp if !has_tls => Vec::new(),
             Kind::Udp => Vec::new(),

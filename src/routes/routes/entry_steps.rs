@@ -11,6 +11,7 @@ use super::variant::Variant;
 use super::{Problem, RouteInfo, Routes, steps};
 use crate::extensions::{EntryDefaults, ExtendedRoutes, ExtendedSettings, RouteOptions};
 use crate::middleware::Middleware;
+use crate::settings::{WEB, WEBSECURE};
 use crate::table::{HttpRoute, TcpRoute};
 
 /// Precedes the entry point in the name of a route's copy.
@@ -21,10 +22,29 @@ pub fn original_name(name: &str) -> &str {
     name.split_once(COPY_MARK).map_or(name, |(original, _)| original)
 }
 
+/// Returns whether middlewares restrict `websecure`, and nothing restricts `web`.
+pub(super) fn is_web_open(settings: &ExtendedSettings) -> bool {
+    let is_restricted = |entry_point: &str| {
+        let defaults = settings.extensions.entry_defaults.get(entry_point);
+        let names = defaults.into_iter().flat_map(|it| &it.middlewares);
+        names.filter_map(|name| settings.middlewares.get(name)).flatten().any(|step| {
+            matches!(
+                step,
+                Middleware::IpAllowList(_) | Middleware::BasicAuth(_) | Middleware::ForwardAuth(_)
+            )
+        })
+    };
+    is_restricted(WEBSECURE)
+        && !is_restricted(WEB)
+        && settings.entry_point(WEB).is_some_and(|web| !web.private)
+}
+
 /// The entry points of a route that treat it alike.
 struct Part<'a> {
     name: String,
     entry_points: Vec<String>,
+    /// The entry point that `defaults` belong to.
+    source: String,
     defaults: Option<&'a EntryDefaults>,
 }
 
@@ -87,10 +107,13 @@ impl Effect {
 
 impl<'a> Rewriter<'a> {
     /// Divides a route's entry points, and gives each part the route's options.
-    fn parts(&mut self, route: &str, entry_points: &[String]) -> Vec<Part<'a>> {
+    fn parts(&mut self, route: &str, entry_points: &[String], tls: bool) -> Vec<Part<'a>> {
         let (settings, mut parts) = (self.settings, Vec::<Part<'a>>::new());
         for entry_point in entry_points {
-            let defaults = settings.extensions.entry_defaults.get(entry_point);
+            // A router with `tls` is by default also on `web`, where few operators expect TLS.
+            let inherits = tls && entry_point == WEB && is_web_open(settings);
+            let source = if inherits { WEBSECURE.to_owned() } else { entry_point.clone() };
+            let defaults = settings.extensions.entry_defaults.get(&source);
             if let Some(part) = parts.iter_mut().find(|part| part.defaults == defaults) {
                 part.entry_points.push(entry_point.clone());
                 continue;
@@ -101,7 +124,7 @@ impl<'a> Rewriter<'a> {
                 let options = self.options.get(route).cloned();
                 self.options.extend(options.map(|options| (name.clone(), options)));
             }
-            parts.push(Part { name, entry_points: vec![entry_point.clone()], defaults });
+            parts.push(Part { name, entry_points: vec![entry_point.clone()], source, defaults });
         }
         parts
     }
@@ -122,8 +145,8 @@ impl<'a> Rewriter<'a> {
             && !route.tls
             && route.service.backends.is_empty();
         let mut copies = Vec::new();
-        for part in self.parts(&route.name, &route.entry_points) {
-            let first = part.entry_points[0].as_str();
+        for part in self.parts(&route.name, &route.entry_points, route.tls) {
+            let first = part.source.as_str();
             let steps = self.steps.get(first).cloned().unwrap_or_else(|| Ok(Vec::new()));
             if !only_redirects {
                 let effect = self.effect(&part, steps.as_deref().unwrap_or_default());
@@ -160,7 +183,7 @@ impl<'a> Rewriter<'a> {
     /// Of the middlewares, only allow-lists apply to connections.
     fn tcp(&mut self, route: &TcpRoute) -> Vec<TcpRoute> {
         let (settings, mut copies) = (self.settings, Vec::new());
-        for part in self.parts(&route.name, &route.entry_points) {
+        for part in self.parts(&route.name, &route.entry_points, false) {
             let names = part.defaults.iter().flat_map(|it| &it.middlewares);
             let steps: Vec<Middleware> = names
                 .filter_map(|name| settings.middlewares.get(name))

@@ -245,6 +245,7 @@ fn an_entry_points_middlewares_come_first_and_fail_closed() {
         instance("a", 1, "ingress=a.test/x strip"),
         instance("b", 2, ".r.rule=Host(`b.test`);.r.tls;ingress.keep_slashes"),
         instance("c", 3, ".tcp.routers.t.rule=HostSNI(`c.test`);.tcp.routers.t.tls"),
+        instance("d", 4, ".http.routers.d.rule=Host(`d.test`)"),
     ];
     let with = |entry_point: &str, name: &str| {
         let mut settings = ExtendedSettings::from(settings());
@@ -254,15 +255,24 @@ fn an_entry_points_middlewares_come_first_and_fail_closed() {
     };
     let routes = with("websecure", "lan");
     check(&routes, &[("a.test/x", "IpAllowList StripPrefix 1"), ("b.test", "IpAllowList 2")]);
-    assert!(routes.extensions.routes[&route(&routes, "b.test").unwrap().name].keep_slashes);
     assert_eq!(routes.tcp[0].allow_lists.len(), 1);
-    // The router of `b` is also on `web`.
-    assert!(routes.info.iter().all(|info| info.private == (info.job != "b")));
+    assert!(messages(&routes).starts_with("route \"d\": it is also served on `web`"));
+    assert!(routes.info.iter().all(|info| info.private == (info.job != "d")));
     let redirect = ("http://a.test/x", "RedirectScheme IpAllowList");
-    check(&with("web", "lan"), &[redirect, ("b.test", "2")]);
+    let routes = with("web", "lan");
+    check(&routes, &[redirect, ("b.test", "2")]);
+    assert!(routes.extensions.routes[&route(&routes, "b.test").unwrap().name].keep_slashes);
     let routes = with("websecure", "sso");
     assert_eq!(route(&routes, "b.test").unwrap().middlewares, [Middleware::IpAllowList(vec![])]);
     assert!(messages(&routes).contains("on the entry point \"websecure\""));
+}
+
+#[test]
+fn a_router_without_entry_points_uses_the_default_ones() {
+    let mut settings = ExtendedSettings::from(settings());
+    settings.extensions.default_entry_points.push("web".to_owned());
+    let routes = extended_routes(&settings, &[instance("a", 1, ".r.rule=Host(`a.test`)")], &[]);
+    check(&routes, &[("a.test", "404"), ("http://a.test", "1")]);
 }
 
 #[test]
