@@ -308,7 +308,7 @@ fn check_migration(node: &Isolated) {
     ]);
     let file = "http.middlewares.lan.ipAllowList.sourceRange = ['10.0.0.0/8', '::1']";
     let text = format!(
-        "job \"edge\" {{\ntask \"t\" {{\ndriver = \"docker\"\n\
+        "job \"edge\" {{\ndatacenters = [\"none\"]\ntask \"t\" {{\ndriver = \"docker\"\n\
          config {{\nimage = \"traefik\"\nargs = {args}\n}}\n\
          template {{\ndestination = \"local/a.toml\"\ndata = {file:?}\n}}\n}}\n}}"
     );
@@ -316,6 +316,9 @@ fn check_migration(node: &Isolated) {
     let out = node.agent.cli(&["job", "validate", &job]);
     let text = String::from_utf8_lossy(&[out.stdout, out.stderr].concat()).into_owned();
     assert!(text.contains("\"https\"") && !text.contains("\"guarded\""), "{text}");
+    node.agent.ok(&["job", "run", "-detach", &job]);
+    assert!(node.agent.ok(&["ingress", "status", "-json"]).contains("middlewares lan@file"));
+    node.agent.ok(&["job", "stop", "-purge", "-detach", "edge"]);
     let block = node.agent.ok(&["job", "check", "-offline", "-agent-config", &job]);
     assert!(block.contains("middlewares = [\"lan\"]"), "{block}");
     let config = node.agent.job("replaced.hcl", &block.replace("\n# ", "\n"));

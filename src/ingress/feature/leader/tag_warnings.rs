@@ -63,7 +63,10 @@ pub(crate) fn warnings(
         }
     }
     if settings.enabled && (with(&has_traefik_tag).is_some() || runs_traefik(job)) {
-        found.extend(lost_middlewares(state, settings, job));
+        // The submitter may not be authorized to read the jobs of other namespaces.
+        let others = state.jobs().filter(|it| it.namespace == job.namespace && it.id != job.id);
+        let all = others.map(|it| &**it).chain([job]);
+        found.extend(all.flat_map(|it| lost_middlewares(settings, it)));
     }
     found.dedup();
     found.truncate(MAX_WARNINGS);
@@ -83,18 +86,16 @@ fn is_mistyped(tag: &str) -> bool {
 
 /// Warns about the middlewares that Traefik has on an entry point and the ingress lacks, once the
 /// ingress reads its tags or Traefik has stopped.
-fn lost_middlewares(state: &State, settings: &ExtendedSettings, job: &Job) -> Vec<String> {
+pub(super) fn lost_middlewares(settings: &ExtendedSettings, job: &Job) -> Vec<String> {
     let has_middlewares = |name: &str| {
         let defaults = &settings.extensions.entry_defaults;
         settings.entry_point(name).is_some_and(|ours| {
             ours.private || defaults.get(&ours.name).is_some_and(|it| !it.middlewares.is_empty())
         })
     };
-    // The submitter may not be authorized to read the jobs of other namespaces.
-    let others = state.jobs().filter(|it| it.namespace == job.namespace && it.id != job.id);
-    let all = others.map(|it| &**it).chain([job]);
-    let replaced = all.filter(|it| settings.traefik.is_some() || it.is_stopped());
-    replaced.filter_map(Traefik::of).flat_map(|it| it.warnings(has_middlewares)).collect()
+    let is_replaced = settings.traefik.is_some() || job.is_stopped();
+    let traefik = is_replaced.then(|| Traefik::of(job)).flatten();
+    traefik.map(|it| it.warnings(has_middlewares)).unwrap_or_default()
 }
 
 fn runs_traefik(job: &Job) -> bool {

@@ -8,7 +8,8 @@ use stead_feature::{api_error, now};
 use stead_http::feature_api::FeatureRequest;
 use stead_http::node_api::NodeApiResult;
 use stead_model::acl::{Level, Permission};
-use stead_model::{AllocId, sleep};
+use stead_model::{AllocId, Job, sleep};
+use stead_routes::extensions::ExtendedSettings;
 use stead_routes::front::WARNING_PREFIX;
 use stead_routes::routes::{Problem, RouteInfo};
 use stead_state::Table;
@@ -19,6 +20,16 @@ use crate::feature::Ingress;
 use crate::feature::catalog::{self, Query};
 use crate::feature::protection::{open_ports, restricted};
 use crate::feature::report::NodeReport;
+
+fn traefik_problems(settings: &ExtendedSettings, job: &Job) -> Vec<IngressProblem> {
+    let problem = |message| IngressProblem {
+        namespace: job.namespace.clone(),
+        job_id: job.id.clone(),
+        service: "traefik".to_owned(),
+        message,
+    };
+    super::tag_warnings::lost_middlewares(settings, job).into_iter().map(problem).collect()
+}
 
 /// Returns the status. With `brief=true`, the nodes are not queried.
 pub(crate) async fn read(
@@ -74,6 +85,8 @@ pub(crate) async fn read(
     let (all, nodes) =
         (restricted(&settings, &routes.http, &routes.tcp, &routes.extensions), reports.as_deref());
     open_ports::warn(&mut status.routes, &all, &catalog, nodes.unwrap_or_default());
+    let jobs = state.jobs().filter(|it| name.is_empty() && is_selected(&it.namespace, &it.id));
+    status.problems.extend(jobs.flat_map(|it| traefik_problems(&settings, it)));
     let is_unlisted = |problem: &&Problem| {
         is_selected(&problem.namespace, &problem.job)
             && (name.is_empty() || name == problem.job || name == problem.service)
