@@ -50,9 +50,7 @@ pub(super) fn concerns(problem: &Problem, info: &RouteInfo) -> bool {
 }
 
 pub(super) fn restrictions(routes: &ExtendedRoutes, info: &RouteInfo) -> Vec<String> {
-    let http = routes.http.iter().find(|route| route.name == info.name);
-    let middlewares = http.into_iter().flat_map(|route| &route.middlewares);
-    let all = middlewares.filter_map(|middleware| match middleware {
+    let restriction = |middleware: &Middleware| match middleware {
         Middleware::Login(_) | Middleware::WebUi => Some("with a login"),
         Middleware::BasicAuth(_) => Some("with a password"),
         Middleware::ForwardAuth(_) => Some("with the approval of an authentication server"),
@@ -62,7 +60,16 @@ pub(super) fn restrictions(routes: &ExtendedRoutes, info: &RouteInfo) -> Vec<Str
             Some("with a listed address")
         }
         _ => None,
+    };
+    // Entry points can have different middlewares, and a client can choose the weakest.
+    let copies = routes.http.iter().filter(|route| {
+        let redirects = |it: &Middleware| matches!(it, Middleware::RedirectScheme { .. });
+        let serves = route.tls || !route.middlewares.iter().any(redirects);
+        route.name == info.name
+            || serves && route.name.split('+').next() == Some(info.name.as_str())
     });
+    let lists = copies.map(|route| route.middlewares.iter().filter_map(restriction));
+    let all = lists.min_by_key(|list| list.clone().count()).into_iter().flatten();
     let certificate = routes.extensions.requires_certificate(&info.name);
     let all = all.chain(certificate.then_some("with a client certificate"));
     all.collect::<BTreeSet<_>>().into_iter().map(str::to_owned).collect()
