@@ -74,7 +74,7 @@ impl Instance {
         let preamble = header.unwrap_or_default();
         // A printer can take seconds for a handshake. Without ALPN, a server of only HTTP/2 agrees too.
         if self.lacks_handshake() || self.failure().is_some() {
-            self.dial(b"", &preamble).await.map(drop)
+            super::tls::confirm(self.dial(b"", &preamble).await?).await
         } else {
             self.dial_tcp(&preamble).await.map(drop)
         }

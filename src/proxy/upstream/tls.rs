@@ -8,19 +8,23 @@ use std::io;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use rustls::ClientConfig;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::ServerName;
 use stead_sys::insecure_tls::NoCertVerifier;
 use stead_sys::openssl::Incomplete;
+use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::openssl::OpensslStream;
 use super::pool::Cause;
 use crate::stream::Stream;
 
+const ALERT_TIMEOUT: Duration = Duration::from_millis(150);
 const FAILED: Cause = "TLS handshake failed";
 const NO_OPENSSL: Cause = "TLS handshake failed, and the host has no libssl.so.3 for older ciphers";
 const UNTRUSTED: Cause = "TLS handshake failed: the certificate is not valid for the system's CAs";
@@ -38,6 +42,17 @@ pub(super) fn cause(error: &io::Error) -> Option<Cause> {
 /// Returns whether the error of a [`FailedBackend`](crate::FailedBackend) is a TLS handshake.
 pub fn is_handshake_failure(error: &str) -> bool {
     [FAILED, NO_OPENSSL, UNTRUSTED].contains(&error)
+}
+
+/// Waits briefly for an alert. With TLS 1.3, a server that wants a client certificate refuses only
+/// after the client has completed its part of the handshake.
+pub(super) async fn confirm(mut stream: Stream) -> io::Result<()> {
+    if !matches!(stream, Stream::Plain(_))
+        && let Ok(Err(_)) = timeout(ALERT_TIMEOUT, stream.read(&mut [0])).await
+    {
+        return Err(io::Error::other(HandshakeError(FAILED)));
+    }
+    Ok(())
 }
 
 /// The TLS settings for one server.

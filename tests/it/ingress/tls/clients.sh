@@ -119,7 +119,7 @@ reload
 soon 403 code -E alice https://app.test/
 prints 200 code -E guest https://app.test/
 rm ca.pem
-prints 'are closed' reload
+reload
 soon 503 code -E guest https://app.test/
 prints 000 code -E guest https://db.test/
 soon '^failed .*ca.pem' route app.test

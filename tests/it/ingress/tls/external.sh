@@ -16,6 +16,7 @@ server {
   return 200 "host=$http_host sni=$ssl_server_name $request_uri";
 }
 END
+on_lan openssl s_server -quiet -www -accept 8443 -cert nas.pem -key nas.key -Verify 1 2>/dev/null &
 echo local >index.html
 busybox httpd -p 8080
 
@@ -26,6 +27,7 @@ $(service nas https://nas.lan '')
 $(service router "http://$NAS" '/admin strip' 'pass_host_header = false')
 $(service verified https://nas.lan '' 'tls_verify = true')
 $(service impostor https://moving.lan '' 'tls_verify = true')
+$(service mutual https://nas.lan:8443 '')
 $(service local http://localhost:8080 '')
 $(service loop http://localhost '')
 $(service off "http://$NAS:81" '')
@@ -55,6 +57,7 @@ soon '^unavailable false .*certificate is not valid' route impostor.test
 soon '^unavailable false .*the ingress itself' route loop.test
 soon '^unavailable false .*failed to resolve unknown.lan' route unknown.test
 soon '^unavailable false .*connection refused' route off.test
+soon '^unavailable false .*TLS handshake failed' route mutual.test
 on_lan busybox httpd -p 81
 soon '^ready true' route off.test
 
