@@ -17,7 +17,9 @@ use tokio::net::UdpSocket;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct DatagramAddrs {
     pub client: SocketAddr,
-    local: IpAddr,
+    pub local: IpAddr,
+    /// The index of the interface that received it.
+    pub interface: u32,
 }
 
 /// A UDP socket with packet info enabled. An IPv6 socket reports IPv4 addresses in mapped form.
@@ -86,13 +88,14 @@ impl UdpListener {
         let message = recvmsg::<SockaddrIn>(fd, &mut data, Some(&mut control), MsgFlags::empty())?;
         let local = message.cmsgs()?.find_map(|info| match info {
             ControlMessageOwned::Ipv4PacketInfo(info) => {
-                Some(Ipv4Addr::from(u32::from_be(info.ipi_addr.s_addr)))
+                let address = Ipv4Addr::from(u32::from_be(info.ipi_addr.s_addr));
+                Some((address, info.ipi_ifindex.unsigned_abs()))
             }
             _ => None,
         });
         let client = message.address.map(SocketAddrV4::from);
-        let (client, local) = client.zip(local).ok_or(io::ErrorKind::InvalidData)?;
-        Ok((message.bytes, DatagramAddrs { client: client.into(), local: local.into() }))
+        let (client, (local, interface)) = client.zip(local).ok_or(io::ErrorKind::InvalidData)?;
+        Ok((message.bytes, DatagramAddrs { client: client.into(), local: local.into(), interface }))
     }
 
     fn receive_v6(&self, buffer: &mut [u8]) -> io::Result<(usize, DatagramAddrs)> {
@@ -102,12 +105,12 @@ impl UdpListener {
         let message = recvmsg::<SockaddrIn6>(fd, &mut data, Some(&mut control), MsgFlags::empty())?;
         let local = message.cmsgs()?.find_map(|info| match info {
             ControlMessageOwned::Ipv6PacketInfo(info) => {
-                Some(Ipv6Addr::from(info.ipi6_addr.s6_addr))
+                Some((Ipv6Addr::from(info.ipi6_addr.s6_addr), info.ipi6_ifindex))
             }
             _ => None,
         });
         let client = message.address.map(SocketAddrV6::from);
-        let (client, local) = client.zip(local).ok_or(io::ErrorKind::InvalidData)?;
-        Ok((message.bytes, DatagramAddrs { client: client.into(), local: local.into() }))
+        let (client, (local, interface)) = client.zip(local).ok_or(io::ErrorKind::InvalidData)?;
+        Ok((message.bytes, DatagramAddrs { client: client.into(), local: local.into(), interface }))
     }
 }

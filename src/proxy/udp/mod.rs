@@ -2,6 +2,7 @@
 //!
 //! Unlike a TCP listener, a port has the state of its clients, so it outlives a table.
 
+mod interfaces;
 pub(crate) mod quic;
 mod relay;
 mod session;
@@ -93,7 +94,7 @@ impl Ports {
         for port in &self.open {
             match (&port.service, entry(port.key)) {
                 (Service::Http3(listener), _) => {
-                    drop(listener.router.replace(Some(Arc::clone(router))))
+                    drop(listener.router.replace(Some(Arc::clone(router))));
                 }
                 (Service::Relay(relay), Some(entry)) => relay.update(entry, routes, observer),
                 (Service::Relay(_), None) => {}

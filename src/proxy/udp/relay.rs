@@ -13,6 +13,7 @@ use stead_routes::table::{Backend, EntryPoint};
 use stead_routes::udp::{UdpEntryPoint, UdpRoute, Usage, failure_key};
 use stead_sys::udp::{DatagramAddrs, UdpListener};
 
+use super::interfaces::Interfaces;
 use super::session::{Instance, REPLY_GRACE, Session};
 use crate::context::Context;
 use crate::control::Status;
@@ -36,6 +37,7 @@ pub(super) struct Relay {
     sessions: RefCell<HashMap<DatagramAddrs, Rc<Session>>>,
     /// The sessions that only relay their last replies.
     ending: RefCell<Vec<Rc<Session>>>,
+    interfaces: RefCell<Interfaces>,
     max_sessions: usize,
     turn: Cell<usize>,
 }
@@ -76,9 +78,15 @@ impl Relay {
             route: RefCell::new(None),
             sessions: RefCell::default(),
             ending: RefCell::default(),
+            interfaces: RefCell::default(),
             max_sessions,
             turn: Cell::new(0),
         })
+    }
+
+    /// Returns the sender, which is unknown if its private address may be forged.
+    fn sender(&self, addresses: &DatagramAddrs) -> IpAddr {
+        if self.interfaces.borrow_mut().is_suspect(addresses) { UNKNOWN } else { peer(addresses) }
     }
 
     /// Applies a table. A client whose instance has left it gets another with its next datagram.
@@ -105,7 +113,8 @@ impl Relay {
             recorder: observer.route(&route.name),
         });
         self.sessions.borrow_mut().retain(|addresses, session| {
-            let admitted = route.as_ref().filter(|route| route.admit(peer(addresses)).is_some());
+            let admitted =
+                route.as_ref().filter(|route| route.admit(self.sender(addresses)).is_some());
             let mut instances = admitted.into_iter().flat_map(|route| &route.instances);
             let stays = instances.any(|it| Rc::ptr_eq(it, &session.instance));
             if !stays {
@@ -133,9 +142,10 @@ impl Relay {
     fn start(self: &Rc<Self>, addresses: DatagramAddrs) -> Option<Rc<Session>> {
         let route = self.route.borrow();
         let (route, peer) = (route.as_ref()?, peer(&addresses));
-        let client = route.admit(peer)?;
+        let sender = self.sender(&addresses);
+        let client = route.admit(sender)?;
         let instance = route.pick(self.turn.replace(self.turn.get().wrapping_add(1)))?;
-        self.make_room(peer)?;
+        self.make_room(peer, is_private(sender))?;
         let socket = instance.connect().map_err(|error| instance.fail(&error)).ok()?;
         let exchange = route.recorder.session(&Context {
             peer: (peer, addresses.client.port()).into(),
@@ -155,11 +165,11 @@ impl Relay {
 
     /// At a limit, ends the least recently used session that is not established. Only a private
     /// client can displace an established one. Returns `None` if there is no room.
-    fn make_room(&self, client: IpAddr) -> Option<()> {
+    fn make_room(&self, client: IpAddr, may_displace: bool) -> Option<()> {
         let (mut sessions, per_client) =
             (self.sessions.borrow_mut(), MAX_CONNS_PER_CLIENT as usize);
         let is_own = |it: &&Rc<Session>| client_key(peer(&it.addresses)) == client_key(client);
-        let is_greedy = !is_private(client)
+        let is_greedy = !may_displace
             && sessions.len() >= per_client
             && sessions.values().filter(is_own).count() >= per_client;
         if !is_greedy && sessions.len() < self.max_sessions {
@@ -170,8 +180,7 @@ impl Relay {
             let is_kept = it.is_established();
             (is_kept, is_kept && is_private(peer(&it.addresses)), it.last_use.get())
         };
-        let weakest =
-            rivals.min_by_key(rank).filter(|it| is_private(client) || !it.is_established());
+        let weakest = rivals.min_by_key(rank).filter(|it| may_displace || !it.is_established());
         let addresses = weakest?.addresses;
         sessions.remove(&addresses)?.end_after(Duration::ZERO);
         Some(())

@@ -152,6 +152,21 @@ fn check_clients(node: &Isolated) {
     }
 }
 
+/// The host has a route back to this source, so the kernel's reverse path filter passes it.
+fn check_private_source_on_the_public_interface(node: &Isolated) {
+    node.internet.sh("ip addr add 192.168.77.1/32 dev eth0");
+    let outsider = |port: u16| {
+        let socket = node.internet.run(|| UdpSocket::bind("192.168.77.1:0").unwrap());
+        socket.connect((PUBLIC, port)).unwrap();
+        socket
+    };
+    assert_eq!(ask(&outsider(INGRESS_PORT)).0, 9000);
+    for port in [INGRESS_PORT + 4, INGRESS_PORT + 5] {
+        ask(&dial(&node.neighbour, PUBLIC, port));
+        assert_eq!(try_ask(&outsider(port), "x", SILENCE), None);
+    }
+}
+
 fn check_sessions(node: &Isolated) {
     ask(&dial(&node.internet, PUBLIC, INGRESS_PORT + 6));
     eventually("the idle session ends", || {
@@ -204,6 +219,7 @@ fn udp_routers_mean_the_same_as_in_traefik_and_follow_their_instances() {
         }
         compare(node, &traefik);
         check_clients(node);
+        check_private_source_on_the_public_interface(node);
         check_sessions(node);
         check_changes(node);
     });
