@@ -77,7 +77,7 @@ pub(crate) async fn http1(worker: Rc<Worker>, stream: Stream, origin: Origin) {
     let (Watched { stream, .. }, unread) = io.into_inner().into_parts();
     match connection.upgrade.take() {
         Some(upgrade) => {
-            Box::pin(switch(stream, [read_buf.to_vec(), unread].concat(), *upgrade)).await
+            Box::pin(switch(stream, [read_buf.to_vec(), unread].concat(), *upgrade)).await;
         }
         None => drop(timeout(LINGER_TIMEOUT, Box::pin(close(stream, last_response))).await),
     }

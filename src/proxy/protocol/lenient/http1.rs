@@ -13,6 +13,8 @@ pub(crate) struct Http1 {
     /// The bytes of a body or a chunk that precede `next`.
     data_bytes: usize,
     next: Line,
+    /// Whether a request for an upgrade has no response yet. Another protocol may follow it.
+    may_switch: bool,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -56,7 +58,8 @@ impl Scanner for Http1 {
             return Step::Pass(length);
         }
         // Another protocol gets its refusal without having to send a line.
-        if matches!(self.next, Line::Request) && !matches!(input[0], b'\r' | b'\n' | b'!'..=b'~') {
+        let is_text = matches!(input[0], b'\r' | b'\n' | b'!'..=b'~');
+        if matches!(self.next, Line::Request) && (self.may_switch || !is_text) {
             return Step::Stop;
         }
         let Some((line, length)) = first_line(input) else { return Step::Wait };
@@ -68,6 +71,13 @@ impl Scanner for Http1 {
             _ => self.chunk_line(line).map(|()| Step::Pass(length)),
         };
         step.unwrap_or(Step::Stop)
+    }
+
+    /// hyper reads nothing after a 101, so whatever it reads after the response is a request.
+    fn note_response(&mut self) {
+        if matches!(self.next, Line::Request) && self.data_bytes == 0 {
+            self.may_switch = false;
+        }
     }
 }
 
@@ -111,6 +121,7 @@ impl Http1 {
             Some(b' ' | b'\t') => unfold(line, length, rest),
             Some(_) if framing.zip(stated).is_some_and(|(old, new)| old != new) => None,
             Some(_) => {
+                self.may_switch |= value(line, b"upgrade:").is_some();
                 self.next = Line::Header(framing.or(stated));
                 Some(Step::Pass(length))
             }

@@ -46,6 +46,9 @@ pub(crate) trait Scanner: Default + Unpin {
     fn may_stop(&self) -> bool {
         true
     }
+
+    /// Records that the server is writing to the client.
+    fn note_response(&mut self) {}
 }
 
 /// A client's connection with repaired requests. Input that needs no repair is not copied, unless
@@ -70,6 +73,13 @@ impl<S, T: Scanner> Lenient<S, T> {
     /// Returns the stream, and the bytes that were read from it but not delivered.
     pub(crate) fn into_parts(self) -> (S, Vec<u8>) {
         (self.stream, [self.output, self.input].concat())
+    }
+
+    fn writer(&mut self) -> &mut S {
+        if let Some(scanner) = &mut self.scanner {
+            scanner.note_response();
+        }
+        &mut self.stream
     }
 
     /// Returns the number of bytes at the start of `new` that can be delivered in place, and
@@ -142,13 +152,13 @@ impl<S: AsyncRead + Unpin, T: Scanner> AsyncRead for Lenient<S, T> {
     }
 }
 
-impl<S: AsyncWrite + Unpin, T: Unpin> AsyncWrite for Lenient<S, T> {
+impl<S: AsyncWrite + Unpin, T: Scanner> AsyncWrite for Lenient<S, T> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         data: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, data)
+        Pin::new(self.writer()).poll_write(cx, data)
     }
 
     fn poll_write_vectored(
@@ -156,7 +166,7 @@ impl<S: AsyncWrite + Unpin, T: Unpin> AsyncWrite for Lenient<S, T> {
         cx: &mut Context<'_>,
         data: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(cx, data)
+        Pin::new(self.writer()).poll_write_vectored(cx, data)
     }
 
     fn is_write_vectored(&self) -> bool {

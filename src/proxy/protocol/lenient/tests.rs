@@ -1,8 +1,9 @@
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::hpack::{Table, Text, integer, literal, read_integer};
-use super::{Http1, Http2, escape, repair_all};
+use super::{Http1, Http2, Lenient, escape, repair_all};
 
 const SLOPPY: &str = "GET /?\" HTTP/1.1\r\nA: b\r\n\tc\r\n\r\n";
 const REPAIRED: &str = "GET /?%22 HTTP/1.1\r\nA: b c\r\n\r\n";
@@ -24,6 +25,21 @@ fn nothing_is_repaired_after_ambiguous_framing() {
         let input = format!("POST / HTTP/1.1\r\n{rest}{SLOPPY}");
         assert_eq!(repair_all::<Http1>(input.as_bytes(), 7).unwrap(), input.as_bytes(), "{rest}");
     }
+}
+
+#[tokio::test]
+async fn the_bytes_after_an_upgrade_are_repaired_only_once_it_is_declined() {
+    const HEAD: &str = "GET / HTTP/1.1\r\nConnection: upgrade\r\nUpgrade: tcp\r\n\r\n";
+    let input = [HEAD, SLOPPY].concat();
+    for size in 1..=input.len() {
+        assert_eq!(repair_all::<Http1>(input.as_bytes(), size).unwrap(), input.as_bytes());
+    }
+    let mut stream = Lenient::<_, Http1>::new(tokio::io::join(input.as_bytes(), tokio::io::sink()));
+    let (mut head, mut rest) = ([0; HEAD.len()], String::new());
+    stream.read_exact(&mut head).await.unwrap();
+    stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
+    stream.read_to_string(&mut rest).await.unwrap();
+    assert_eq!(rest, REPAIRED);
 }
 
 fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
