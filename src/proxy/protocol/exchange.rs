@@ -99,17 +99,11 @@ pub(super) async fn handle(
             }
         },
     };
-    let is_switch = response.status() == StatusCode::SWITCHING_PROTOCOLS;
-    let switches = is_switch && valid.is_some_and(|prepared| prepared.is_upgrade);
-    if is_switch && !switches {
-        response = reject(UNREQUESTED_UPGRADE, &context);
-    } else if activity.upload() == Upload::Failed && context.failure.get().is_some() {
-        response = reject(INVALID_BODY, &context);
-    }
+    check_response(&mut response, valid, &activity, &context);
     advertise_http3(&mut response, entry, peer, &host);
     exchange.respond(&response, &context);
     activity.enter(Phase::Receiving);
-    if switches {
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         let instance = hyper::upgrade::on(&mut response);
         let body = std::mem::take(response.body_mut());
         connection.upgrade.set(Some(Box::new(Upgrade { instance, exchange, body })));
@@ -120,6 +114,21 @@ pub(super) async fn handle(
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     Ok(response.map(|body| Outgoing { body, exchange: Some(exchange), activity }))
+}
+
+/// Replaces a 101 that the client did not ask for, and a failure that its body has caused.
+fn check_response(
+    response: &mut Response,
+    prepared: Option<&Prepared>,
+    activity: &Activity,
+    context: &Context<'_>,
+) {
+    let is_requested = prepared.is_some_and(|it| it.is_upgrade);
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS && !is_requested {
+        *response = reject(UNREQUESTED_UPGRADE, context);
+    } else if activity.upload() == Upload::Failed && context.failure.get().is_some() {
+        *response = reject(INVALID_BODY, context);
+    }
 }
 
 /// Decides on the client, and records a peer that the settings do not describe.
