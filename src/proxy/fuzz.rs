@@ -8,7 +8,7 @@ use crate::body::Body;
 use crate::front::{Front, proxy_protocol};
 use crate::middleware::take_credentials;
 use crate::protocol::headers::{Peer, prepare};
-use crate::protocol::lenient::{Http1, Http2, repair_all};
+use crate::protocol::lenient::{Http1, Http2, qpack, repair_all};
 
 /// Reads a request's target from the first line and a header from each other, and checks that
 /// the result has the true client address, a normalized path and no login.
@@ -62,9 +62,11 @@ pub fn proxy_header(bytes: &[u8]) {
     }
 }
 
-/// Reads the frames of an HTTP/3 stream.
-pub fn http3_frames(bytes: &[u8]) {
+/// Reads the bytes as a QUIC packet, an HTTP/3 stream and a field section.
+pub fn http3(bytes: &[u8]) {
+    crate::udp::shared::fuzz(bytes);
     crate::protocol::http3::frames::fuzz(bytes);
+    assert_eq!(qpack::repair(bytes).and_then(|once| qpack::repair(&once)), None);
 }
 
 /// Checks that the repair of a connection's bytes does not depend on how they arrive.
@@ -90,6 +92,7 @@ mod tests {
         #[test]
         fn any_bytes_are_repaired_alike(bytes in prop::collection::vec(any::<u8>(), 0..40)) {
             super::connection(&bytes);
+            super::http3(&bytes);
         }
 
         #[test]

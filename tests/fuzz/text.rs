@@ -12,7 +12,7 @@ pub(crate) fn run(bytes: &[u8]) {
     stead_ui::fuzz::terminal(bytes);
     stead_proxy::fuzz::request(bytes);
     stead_proxy::fuzz::connection(bytes);
-    stead_proxy::fuzz::http3_frames(bytes);
+    stead_proxy::fuzz::http3(bytes);
     stead_proxy::fuzz::proxy_header(bytes);
     stead_gossip::fuzz(bytes);
     stead_mesh::fuzz(bytes);

@@ -6,7 +6,7 @@ mod interfaces;
 pub(crate) mod quic;
 mod relay;
 mod session;
-mod shared;
+pub(crate) mod shared;
 
 use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd, RawFd};

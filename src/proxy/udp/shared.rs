@@ -184,6 +184,15 @@ fn open_envelope(message: &[u8]) -> Option<RecvMeta> {
     Some(RecvMeta { addr: client, len, stride: len, ecn, dst_ip: local })
 }
 
+/// Checks that no packet can change the envelope that follows it.
+pub(crate) fn fuzz(packet: &[u8]) {
+    assert!(Tag::of(packet).is_none_or(|tag| packet.len() > tag.0.len()));
+    assert!(open_envelope(packet).is_none_or(|meta| meta.len < packet.len()));
+    let envelope: &[u8] = b"\n{\"client\":\"192.0.2.1:1\",\"local\":null,\"ecn\":0}";
+    let opened = open_envelope(&[packet, envelope].concat()).map(|meta| (meta.addr, meta.len));
+    assert_eq!(opened, Some((SocketAddr::from(([192, 0, 2, 1], 1)), packet.len())));
+}
+
 /// A full send buffer drops packets, as any other queue on their path does.
 #[derive(Debug)]
 struct AlwaysWritable;

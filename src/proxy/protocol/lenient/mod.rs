@@ -8,7 +8,7 @@ mod hpack;
 mod http1;
 mod http2;
 pub(crate) mod instance;
-pub(super) mod qpack;
+pub(crate) mod qpack;
 #[cfg(test)]
 mod tests;
 
