@@ -219,6 +219,7 @@ impl<'a> Checker<'a> {
         if let Some(traefik) = Traefik::of(&job) {
             report.warnings.extend(traefik.warnings(|_| false));
             report.warnings.extend(traefik.unread_warning());
+            report.warnings.extend(traefik.client_auth_warning());
             self.needs.ingress.extend(traefik.commented_block().lines().map(str::to_owned));
         }
         let is_new = self.cluster.as_ref().is_some_and(|it| !it.namespaces.contains(namespace));

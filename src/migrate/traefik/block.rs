@@ -19,7 +19,7 @@ fn list<'a>(items: impl IntoIterator<Item = &'a str>) -> String {
     format!("[{}]", items.into_iter().map(hcl_string).collect::<Vec<_>>().join(", "))
 }
 
-fn without_provider(name: &str) -> &str {
+pub(super) fn without_provider(name: &str) -> &str {
     name.split('@').next().unwrap_or_default()
 }
 
@@ -70,13 +70,26 @@ impl Traefik {
         }
     }
 
+    fn is_on_one_address(&self, name: &str) -> bool {
+        let address = self.text(&format!("entrypoints.{name}.address")).unwrap_or_default();
+        address.rsplit_once(':').is_some_and(|(host, _)| !matches!(host, "" | "0.0.0.0" | "[::]"))
+    }
+
     /// Protects the built-in entry points that Traefik lacks, which routers use by default.
     fn added_entry_points(&self) -> Vec<String> {
         let names = self.names("entrypoints.");
         let mut lists =
             names.iter().map(|it| self.list(&format!("entrypoints.{it}.http.middlewares")));
-        let Some(first) = lists.find(|it| !it.is_empty()) else { return Vec::new() };
-        let lines = [format!("middlewares = {}", list(first.into_iter().map(without_provider)))];
+        let mut lines = Vec::new();
+        if let Some(first) = lists.find(|it| !it.is_empty()) {
+            lines.push(format!("middlewares = {}", list(first.into_iter().map(without_provider))));
+        }
+        if names.iter().all(|name| *name == "traefik" || self.is_on_one_address(name)) {
+            lines.push("private = true # Traefik did not listen on all addresses".to_owned());
+        }
+        if lines.is_empty() {
+            return lines;
+        }
         let is_added = |ours: &&str| names.iter().all(|name| self.label(name) != *ours);
         let added = ["web", "websecure"].into_iter().filter(is_added);
         added.flat_map(|name| hcl_block(&format!("entry_point {name:?}"), &lines)).collect()

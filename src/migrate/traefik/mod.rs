@@ -67,6 +67,22 @@ impl Traefik {
         self.names("entrypoints.").into_iter().filter_map(warning).collect()
     }
 
+    /// Returns a warning if Traefik requires client certificates for routers whose tags do not.
+    pub(crate) fn client_auth_warning(&self) -> Option<String> {
+        let text = "Traefik's default TLS options, or those of an entry point, may require client \
+                    certificates. Tags do not show them, so `traefik_tags` alone publishes the \
+                    routes without that check; hint: add a `tls_options` block to `ingress`, and \
+                    name it `default` or select it in each router's `tls.options`";
+        let selected = |name: &str| self.text(&format!("entrypoints.{name}.http.tls.options"));
+        let may_require = |options: &str| {
+            let name = block::without_provider(options).to_ascii_lowercase();
+            let is_unknown = name != "default" && !self.is_on(&format!("tls.options.{name}"));
+            is_unknown || self.is_on(&format!("tls.options.{name}.clientauth"))
+        };
+        let used = self.names("entrypoints.").into_iter().filter_map(selected);
+        used.chain(["default"]).any(may_require).then(|| text.to_owned())
+    }
+
     /// Returns a warning if the entry points are defined elsewhere, as in a mounted file.
     pub(crate) fn unread_warning(&self) -> Option<String> {
         let text = "Traefik's static configuration could not be read from the job; hint: before \

@@ -61,3 +61,24 @@ fn a_configuration_that_cannot_be_read_gets_a_warning() {
         assert!(traefik(task).unread_warning().is_some());
     }
 }
+
+#[test]
+fn client_certificates_that_no_tag_shows_get_a_warning() {
+    let entry = "entryPoints.a.http.tls.options = 'Own@file'\n";
+    for (first, second, expected) in [
+        ("", "tls.options.default.clientAuth.caFiles = ['ca.pem']", true),
+        ("", "tls.options.Own.clientAuth.caFiles = ['ca.pem']", false),
+        (entry, "tls.options.Own.clientAuth.caFiles = ['ca.pem']", true),
+        (entry, "tls.options.Own.minVersion = 'VersionTLS13'", false),
+        (entry, "", true),
+    ] {
+        let text = [first, second].concat();
+        assert_eq!(traefik(file(&text)).client_auth_warning().is_some(), expected, "{text}");
+    }
+}
+
+#[test]
+fn a_proxy_on_one_address_gains_no_public_entry_point() {
+    let block = traefik(file("entryPoints.websecure.address = '100.64.0.1:443'")).commented_block();
+    assert!(block.contains("entry_point \"web\" {\n#     private = true"), "{block}");
+}
