@@ -1,4 +1,4 @@
-//! Findings about routes: their warnings, and running instances that get no traffic.
+//! Findings about routes: their warnings, instances that get no traffic, and proxies in front.
 
 use stead_view::{IngressRoute, IngressStatus};
 
@@ -14,15 +14,20 @@ pub(super) fn findings(status: &IngressStatus) -> Vec<Finding> {
     for route in &status.routes {
         let is_cut_off = route.status == IngressRoute::UNAVAILABLE && !route.backends.is_empty();
         for text in is_cut_off.then_some(&route.explanation).into_iter().chain(&route.warnings) {
-            let text = format!("{}: {text}", route.name);
-            let text = stead_sys::text::escape_controls(&text, &[]);
-            let (cause, hint) = text.split_once("; hint: ").unwrap_or((&*text, SEE_STATUS));
-            findings.push(warning(CHECK, cause, hint));
+            findings.push(finding(&format!("{}: {text}", route.name)));
         }
     }
     if findings.len() > MAX_FINDINGS {
         let more = findings.split_off(MAX_FINDINGS).len();
         findings.push(warning(CHECK, format!("further warnings: {more}"), SEE_STATUS));
     }
+    let of_fronts = status.problems.iter().filter(|problem| problem.job_id.is_empty());
+    findings.extend(of_fronts.map(|problem| finding(&problem.message)));
     findings
+}
+
+fn finding(text: &str) -> Finding {
+    let text = stead_sys::text::escape_controls(text, &[]);
+    let (cause, hint) = text.split_once("; hint: ").unwrap_or((&*text, SEE_STATUS));
+    warning(CHECK, cause, hint)
 }
