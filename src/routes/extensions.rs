@@ -112,6 +112,8 @@ pub struct TableExtensions {
     pub routes: BTreeMap<String, RouteOptions>,
     /// The instances and routes of jobs that may sleep. Only a table has them.
     pub sleepers: Sleepers,
+    /// Time of the agent's last reload, in Unix nanoseconds. A new one restores the trust in proxies.
+    pub reloaded_at: Option<i64>,
     /// By lower-case name.
     pub tls_options: BTreeMap<String, TlsOptions>,
 }

@@ -7,6 +7,7 @@
 //! No other module reads an address or a scheme from a header. Rules get the result in
 //! [`Context`](crate::context::Context).
 
+pub(crate) mod distrust;
 pub(crate) mod proxy_protocol;
 #[cfg(test)]
 mod tests;
@@ -20,6 +21,7 @@ use ipnet::IpNet;
 use stead_routes::front::{FrontOptions, is_cloudflare};
 use stead_routes::settings::is_private;
 
+use self::distrust::{Distrusted, is_browser};
 use self::warnings::{Warning, Warnings};
 use crate::protocol::headers::{FORWARDED_FOR, FORWARDED_PROTO, Peer, tokens};
 use crate::routing::contains;
@@ -33,6 +35,7 @@ pub(crate) struct Front {
     trusted_proxies: Vec<IpNet>,
     options: FrontOptions,
     pub(crate) warnings: Arc<Warnings>,
+    pub(crate) distrusted: Arc<Distrusted>,
 }
 
 /// The decision for one request.
@@ -62,14 +65,20 @@ pub(crate) fn is_listed(ranges: &[IpNet], client: IpAddr) -> bool {
 
 impl Front {
     pub(crate) fn new(trusted_proxies: Vec<IpNet>, options: FrontOptions) -> Self {
-        Self { trusted_proxies, options, warnings: Arc::default() }
+        Self { trusted_proxies, options, warnings: Arc::default(), distrusted: Arc::default() }
     }
 
-    /// Keeps the warnings of the previous table, unless the settings have changed.
-    pub(crate) fn inherit(&mut self, previous: &Self) {
-        if self.trusted_proxies == previous.trusted_proxies && self.options == previous.options {
-            self.warnings = Arc::clone(&previous.warnings);
-        }
+    pub(crate) fn has_settings_of(&self, other: &Self) -> bool {
+        self.trusted_proxies == other.trusted_proxies && self.options == other.options
+    }
+
+    /// Whether a trusted address is certainly a proxy. A range can also contain clients.
+    fn is_listed_singly(&self, address: IpAddr) -> bool {
+        is_never_distrusted(address) || self.trusted_proxies.contains(&IpNet::from(address))
+    }
+
+    fn is_distrusted(&self, address: IpAddr) -> bool {
+        self.distrusted.contains(address, || self.is_listed_singly(address))
     }
 
     /// Whether connections from `peer` start with a PROXY header.
@@ -104,13 +113,7 @@ impl Front {
             return Client { address: UNKNOWN, ..direct };
         }
         if contains(&self.trusted_proxies, direct.address) {
-            let (address, hops) = self.forwarded_client(direct.address, headers);
-            return Client {
-                address,
-                is_https: forwarded_https(headers, hops).unwrap_or(direct.is_https),
-                is_trusted: true,
-                warning: (address == UNKNOWN).then_some(Warning::NoClient),
-            };
+            return self.behind_trusted(direct, headers);
         }
         if !headers.keys().any(reveals_proxy) {
             return direct;
@@ -121,13 +124,39 @@ impl Front {
         Client { warning: is_cloudflare(direct.address).then_some(Warning::Cloudflare), ..direct }
     }
 
+    fn behind_trusted(&self, direct: Client, headers: &HeaderMap) -> Client {
+        let peer = direct.address;
+        let mut is_trusted = !self.is_distrusted(peer);
+        if is_trusted
+            && !headers.contains_key(&FORWARDED_FOR)
+            && is_browser(headers)
+            && !is_never_distrusted(peer)
+        {
+            self.distrusted.insert(peer);
+            is_trusted = false;
+        }
+        let (address, hops) =
+            if is_trusted { self.forwarded_client(peer, headers) } else { (UNKNOWN, 1) };
+        Client {
+            address,
+            // Also if distrusted: a proxy that sets only the scheme would get endless redirects.
+            is_https: forwarded_https(headers, hops).unwrap_or(direct.is_https),
+            is_trusted,
+            warning: (is_trusted && address == UNKNOWN).then_some(Warning::NoClient),
+        }
+    }
+
     /// Returns the nearest address that is not a proxy, and the number of proxies after it.
+    ///
+    /// If all are trusted, the client is the nearest that is only in a range. It may have forged the
+    /// entries before it, so those can only make it public or unknown.
     fn forwarded_client(&self, mut reporter: IpAddr, headers: &HeaderMap) -> (IpAddr, usize) {
-        let mut hops = 0;
+        let (mut hops, mut is_hidden) = (0, false);
+        let mut in_range: Option<(IpAddr, usize)> = None;
         for token in tokens(headers, &FORWARDED_FOR).rev() {
             hops += 1;
             let Some(address) = parse_address(token).filter(|it| !self.is_opaque(*it)) else {
-                break;
+                return (UNKNOWN, hops);
             };
             // Anyone can run a Worker, which has an address of Cloudflare and sets any header.
             if is_cloudflare(reporter) {
@@ -136,10 +165,24 @@ impl Front {
             if !contains(&self.trusted_proxies, address) {
                 return (address, hops);
             }
+            if self.is_distrusted(address) {
+                return (UNKNOWN, hops);
+            }
+            is_hidden = address == reporter || self.is_listed_singly(address);
+            if !is_hidden
+                && in_range.is_none_or(|(it, _)| self.is_private(it) && !self.is_private(address))
+            {
+                in_range = Some((address, hops));
+            }
             reporter = address;
         }
-        (UNKNOWN, hops.max(1))
+        in_range.filter(|_| !is_hidden).unwrap_or_else(|| (UNKNOWN, hops.max(1)))
     }
+}
+
+/// The node's own browser shares loopback with a tunnel, and strangers share Cloudflare's addresses.
+fn is_never_distrusted(address: IpAddr) -> bool {
+    address.is_loopback() || is_cloudflare(address)
 }
 
 fn reveals_proxy(name: &HeaderName) -> bool {

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ptr;
+use std::sync::Arc;
 
 use http::HeaderMap;
 use stead_routes::routes::original_name;
@@ -158,11 +159,20 @@ impl Router {
         result
     }
 
-    /// Keeps the warnings that were recorded under the `previous` table.
-    pub(super) fn inherit_warnings(&mut self, previous: &Self) {
+    /// Keeps what traffic has shown under the `previous` table, until a reload or new settings.
+    pub(super) fn inherit_fronts(&mut self, previous: &Self, reloaded_at: Option<i64>) {
+        self.reloaded_at = reloaded_at.or(previous.reloaded_at);
+        let is_same = |entry: &Entry| {
+            previous.entry(entry.address).is_none_or(|old| entry.front.has_settings_of(&old.front))
+        };
+        let is_kept = self.reloaded_at == previous.reloaded_at && self.entries.iter().all(is_same);
+        if is_kept {
+            self.distrusted = Arc::clone(&previous.distrusted);
+        }
         for entry in &mut self.entries {
-            if let Some(old) = previous.entry(entry.address) {
-                entry.front.inherit(&old.front);
+            entry.front.distrusted = Arc::clone(&self.distrusted);
+            if let Some(old) = previous.entry(entry.address).filter(|_| is_kept) {
+                entry.front.warnings = Arc::clone(&old.front.warnings);
             }
         }
     }
@@ -170,6 +180,7 @@ impl Router {
     /// Returns the table's problems, and the warnings about the proxies in front.
     pub(crate) fn problems_and_warnings(&self) -> BTreeMap<String, String> {
         let mut all = self.problems.clone();
+        self.distrusted.report(&mut all);
         // The listeners of gateways, whose names end with a port, have no such settings.
         for entry in self.entries.iter().filter(|entry| !entry.name.contains(':')) {
             entry.front.warnings.report(&entry.name, &mut all);

@@ -19,6 +19,7 @@ use stead_routes::table::{self, Challenge, TcpTls};
 use stead_routes::udp::Usage;
 
 use crate::client_auth::{self, ClientCheck, Policies, Policy};
+use crate::front::distrust::Distrusted;
 use crate::front::{Front, is_listed};
 use crate::middleware::Chain;
 use crate::observe::{Observer, Recorder};
@@ -46,6 +47,8 @@ pub(crate) struct Router {
     pub(crate) unmatched: Recorder,
     pub(crate) problems: BTreeMap<String, String>,
     policies: Policies,
+    distrusted: Arc<Distrusted>,
+    reloaded_at: Option<i64>,
 }
 
 /// An HTTP route.
@@ -127,6 +130,8 @@ impl Router {
             unmatched: observer.route(""),
             problems: BTreeMap::new(),
             policies: Policies::new(),
+            distrusted: Arc::default(),
+            reloaded_at: None,
         }
     }
 
@@ -144,7 +149,7 @@ impl Router {
         let options = |route: &str| extensions.routes.get(route).cloned().unwrap_or_default();
         next.entries =
             table.entry_points.into_iter().map(|it| Entry::new(it, &extensions)).collect();
-        next.inherit_warnings(self);
+        next.inherit_fronts(self, extensions.reloaded_at);
         next.policies = client_auth::compile(&extensions.tls_options, &self.policies);
         next.has_challenges = !table.challenges.is_empty();
         for challenge in table.challenges {

@@ -69,8 +69,12 @@ async fn follow_settings(ingress: &Ingress, node: &ClientEndpoint, saved: &Saved
         pace: Pace::default(),
         ports: Ports::default(),
         wake: None,
+        reloaded_at: None,
     };
+    let mut is_reload = false;
     loop {
+        controller.reloaded_at = is_reload.then(clock::unix_nanos);
+        is_reload = true;
         let settings = Arc::clone(&changes.borrow_and_update());
         if !settings.enabled {
             (controller.catalog, controller.offline, controller.table) = (None, None, None);
@@ -125,6 +129,7 @@ struct Controller<'a> {
     pace: Pace,
     ports: Ports,
     wake: Option<tokio::time::Instant>,
+    reloaded_at: Option<i64>,
 }
 
 impl Controller<'_> {
@@ -228,6 +233,7 @@ impl Controller<'_> {
         if ingress.names.follow(external::names(&table)).await {
             (table, expiry) = build();
         }
+        table.extensions.reloaded_at = self.reloaded_at.filter(|_| !catalog.is_empty());
         self.ingress.protect_all(catalog, &table).await;
         let on_lan = super::lan::backends(&table, catalog, &self.node);
         self.ingress.applied.send_modify(|applied| applied.on_lan = on_lan);
