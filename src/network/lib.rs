@@ -150,6 +150,10 @@ impl NetworkConfig {
         self.runtime_path("endpoints.json")
     }
 
+    fn protection_file(&self) -> PathBuf {
+        self.runtime_path("protected-ports.json")
+    }
+
     /// Path of the file that records the original values of changed sysctls.
     fn sysctls_file(&self) -> PathBuf {
         self.runtime_path("sysctls.json")

@@ -1,9 +1,11 @@
 //! The ports that only the cluster may reach, because the ingress restricts their clients.
-//!
-//! Pure: no I/O, clock or randomness.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::path::Path;
+use std::{fs, io};
+
+use serde::{Deserialize, Serialize};
 
 use crate::filter::{Entry, Set};
 use crate::types::NetworkPlan;
@@ -21,7 +23,7 @@ pub struct ProtectionChange {
 }
 
 /// The protected ports of a node, and the other hosts that reach them.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Protection {
     /// By allocation ID. No set is empty.
     pub(crate) ports: BTreeMap<String, BTreeSet<u16>>,
@@ -29,20 +31,26 @@ pub(crate) struct Protection {
 }
 
 impl Protection {
-    /// Continues the previous agent's `entries`, so that a restart opens no port.
-    pub(crate) fn inherit<'a>(
-        entries: &BTreeSet<Entry>,
-        plans: impl Iterator<Item = &'a NetworkPlan>,
-    ) -> Self {
-        let nodes = entries.iter().filter(|it| it.set == Set::Nodes).filter_map(|it| it.address);
-        let mut found = Self { ports: BTreeMap::new(), nodes: nodes.collect() };
-        for plan in plans {
-            let ports = plan.ports.iter().map(|port| port.host_port);
-            for port in ports.filter(|it| entries.contains(&Entry::port(Set::Protected, *it))) {
-                found.ports.entry(plan.alloc_id.clone()).or_default().insert(port);
-            }
-        }
+    /// Continues the previous agent's protection. Its filter may have been flushed meanwhile.
+    pub(crate) fn load(file: &Path, has_network: impl Fn(&str) -> bool) -> Self {
+        let bytes = fs::read(file).unwrap_or_default();
+        let mut found: Self = serde_json::from_slice(&bytes).unwrap_or_default();
+        found.ports.retain(|id, _| has_network(id));
         found
+    }
+
+    /// Writes the file for [`Self::load`], which exists only while a port is protected.
+    pub(crate) fn save(&self, file: &Path) {
+        let write = || -> io::Result<()> {
+            file.parent().map_or(Ok(()), fs::create_dir_all)?;
+            stead_sys::fs::write_atomic(file, &serde_json::to_vec(self)?, 0o600)
+        };
+        if self.ports.is_empty() {
+            // The file may not exist.
+            fs::remove_file(file).unwrap_or_default();
+        } else if let Err(error) = write() {
+            tracing::warn!(%error, "failed to store the protected ports for the next start");
+        }
     }
 
     /// Returns whether anything has changed.

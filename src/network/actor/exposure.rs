@@ -292,8 +292,8 @@ impl Actor {
         let previous = self.nftables.filter_entries(&table).unwrap_or_default();
         let peers = previous.iter().filter(|entry| entry.set == Set::Peers);
         self.exposure.inherited_peers = peers.filter_map(|entry| entry.address).collect();
-        let plans = self.allocs.values().map(|alloc| &alloc.plan);
-        self.exposure.protection = Protection::inherit(&previous, plans);
+        let file = self.config.protection_file();
+        self.exposure.protection = Protection::load(&file, |id| self.allocs.contains_key(id));
         if self.allocs.keys().any(|id| self.exposure.access.contains_key(id)) {
             self.watch_host()?;
             drop(self.rescope(false));
@@ -333,6 +333,9 @@ impl Actor {
         change: ProtectionChange,
     ) -> Result<BTreeSet<u16>, NetworkError> {
         let is_changed = self.exposure.protection.apply(change, |id| self.allocs.contains_key(id));
+        if is_changed {
+            self.exposure.protection.save(&self.config.protection_file());
+        }
         if is_changed
             || (self.exposure.installed.is_none() && !self.exposure.protection.ports.is_empty())
         {
@@ -425,6 +428,9 @@ impl Actor {
     pub(super) fn forget_exposure(&mut self, alloc_id: &str) {
         self.exposure.retired.remove(alloc_id);
         let was_protected = self.exposure.protection.ports.remove(alloc_id).is_some();
+        if was_protected {
+            self.exposure.protection.save(&self.config.protection_file());
+        }
         if self.exposure.access.remove(alloc_id).is_some() || was_protected {
             self.sync_filter(None).unwrap_or_else(|error| log(&error));
         }
