@@ -164,6 +164,9 @@ pub(crate) struct HostPort {
     /// The allocation's port to which it is published.
     pub to: Option<u16>,
     pub is_static: bool,
+    /// Whether a Compose file lists it in `ports`.
+    #[serde(default)]
+    pub is_published: bool,
     /// The name of its host network.
     #[serde(default)]
     pub network: String,

@@ -26,6 +26,7 @@ use stead_routes::wake::Sleeper;
 use stead_state::State;
 
 use super::{Catalog, HostPort, JobPort, LanLink, Placement, Query};
+use crate::feature::protection;
 
 /// Returns whether tags define a route, or may once their variables are interpolated.
 pub(crate) fn may_route(tags: &[String], traefik: bool) -> bool {
@@ -304,6 +305,7 @@ fn placement(host: Option<&Node>, alloc: &Allocation) -> Placement {
             port: port.value,
             to: is_published.then_some(if port.to > 0 { port.to } else { port.value }),
             is_static: alloc.static_ports().any(|it| it == port),
+            is_published: protection::is_published(alloc, port),
             network: host_network(alloc, &port.label).unwrap_or_default().to_owned(),
         })
     });

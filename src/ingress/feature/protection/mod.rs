@@ -19,7 +19,7 @@ use stead_network::protection::ProtectionChange;
 use stead_routes::extensions::{ExtendedSettings, ExtendedTable};
 
 use self::restricted::{dynamic_ports, of_own_tags};
-pub(super) use self::restricted::{is_candidate, restricted};
+pub(super) use self::restricted::{is_candidate, is_published, restricted};
 use super::Ingress;
 use super::catalog::Catalog;
 

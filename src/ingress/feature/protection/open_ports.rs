@@ -86,7 +86,7 @@ fn of_instance(
 /// Returns `None` for a port that is protected.
 fn fix(port: &HostPort, report: &Report) -> Option<&'static str> {
     Some(match &report.protection {
-        _ if port.is_static => {
+        _ if port.is_static || port.is_published => {
             "remove `static` from the port, or in Compose its entry of `ports` or `network_mode: host`"
         }
         None => "upgrade the node, and set `ingress { protect_ports = true }` there",

@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use stead_model::endpoint::IpNet;
+use stead_model::port_binding::Binding;
+use stead_model::project::is_project;
 use stead_model::resources::AllocatedPort;
 use stead_model::{Allocation, Node, TaskGroup};
 use stead_routes::extensions::{ExtendedSettings, TableExtensions};
@@ -150,12 +152,19 @@ pub(super) fn of_own_tags(
     found
 }
 
+/// Whether `port` is an entry of `ports` in a Compose file. Like a static port, it stays open.
+pub(crate) fn is_published(alloc: &Allocation, port: &AllocatedPort) -> bool {
+    alloc.job.as_deref().is_some_and(is_project) && Binding::of(&port.label).is_some()
+}
+
 /// Returns the dynamic host ports of `alloc` that lead to the same socket as one of `ports`.
 pub(super) fn dynamic_ports(alloc: &Allocation, ports: &BTreeSet<u16>) -> BTreeSet<u16> {
     let all = &alloc.allocated_resources.shared.ports;
     let target = |port: &AllocatedPort| if port.to > 0 { port.to } else { port.value };
     let mut targets = ports.clone();
     targets.extend(all.iter().filter(|it| ports.contains(&it.value)).map(target));
-    let dynamic = all.iter().filter(|it| alloc.static_ports().all(|other| other != *it));
+    let dynamic = all
+        .iter()
+        .filter(|it| alloc.static_ports().all(|other| other != *it) && !is_published(alloc, it));
     dynamic.filter(|it| targets.contains(&target(it))).map(|it| it.value).collect()
 }

@@ -136,6 +136,7 @@ mod tests {
             port,
             to: Some(to),
             is_static,
+            is_published: false,
             network: String::new(),
         };
         Placement {
