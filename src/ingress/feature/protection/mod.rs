@@ -1,8 +1,8 @@
 //! Closes the dynamic ports behind restricted routes to hosts outside the cluster.
 //!
-//! The node decides from an allocation's own tags before it sets up the network, so a start or a
-//! reboot has no open interval and needs no leader. Each table then adds the routes that other
-//! services define, and the addresses of the nodes. `open_ports` reports the remaining paths.
+//! The node decides from an allocation's tags and the last catalog before it sets up the network, so
+//! a start or a reboot has no open interval and needs no leader. Each table then updates the ports
+//! and the addresses of the nodes. `open_ports` reports the remaining paths.
 
 pub(super) mod open_ports;
 mod restricted;
@@ -13,15 +13,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
 use stead_client::ClientEndpoint;
-use stead_model::{Allocation, Index};
+use stead_model::{Allocation, Index, Node};
 use stead_network::NetworkError;
 use stead_network::protection::ProtectionChange;
 use stead_routes::extensions::{ExtendedSettings, ExtendedTable};
+use stead_routes::routes::Source;
 
-use self::restricted::{dynamic_ports, of_own_tags};
+use self::restricted::{dynamic_ports, of_own_tags, once_healthy, sources};
 pub(super) use self::restricted::{is_candidate, is_published, restricted};
 use super::Ingress;
 use super::catalog::Catalog;
+use super::node::controller::stored_catalog;
 
 #[derive(Debug, Default)]
 pub(super) struct Protection {
@@ -35,8 +37,24 @@ struct Cache {
     nodes: BTreeSet<IpAddr>,
     /// The settings that `own` was computed with.
     settings: Option<Arc<ExtendedSettings>>,
-    /// The results of [`of_own_tags`], by allocation ID and the modify index of its job.
-    own: BTreeMap<(String, Index), BTreeSet<u16>>,
+    /// By allocation ID and the modify index of its job.
+    own: BTreeMap<(String, Index), Own>,
+    /// The sources of the last catalog. `None` unless ports are protected and Traefik's tags count.
+    sources: Option<Arc<[Source]>>,
+}
+
+/// The services of an allocation, and the ports that their tags restrict.
+#[derive(Debug)]
+struct Own {
+    sources: Vec<Source>,
+    ports: BTreeSet<u16>,
+}
+
+impl Own {
+    fn of(settings: &ExtendedSettings, alloc: &Allocation, node: &Node) -> Self {
+        let sources = sources(settings, alloc, node);
+        Self { ports: of_own_tags(settings, &sources), sources }
+    }
 }
 
 /// A part of a node's report.
@@ -64,12 +82,7 @@ impl Protection {
         settings: &Arc<ExtendedSettings>,
         table: &ExtendedTable,
     ) -> BTreeMap<String, BTreeSet<u16>> {
-        let mut served: BTreeMap<&str, BTreeSet<u16>> = BTreeMap::new();
-        let routes = restricted(settings, &table.http, &table.tcp, &table.extensions);
-        for backend in routes.values().flat_map(|route| route.backends) {
-            served.entry(&backend.alloc).or_default().insert(backend.address.port());
-        }
-        let (node, mut cache, mut found) = (client.node(), self.cache(), BTreeMap::new());
+        let (node, allocs, mut cache) = (client.node(), client.assigned_allocs(), self.cache());
         let mut known = std::mem::take(&mut cache.own);
         if !cache
             .settings
@@ -78,18 +91,30 @@ impl Protection {
         {
             known.clear();
         }
-        for alloc in client.assigned_allocs() {
-            let mut ports = BTreeSet::new();
-            if self.is_enabled(settings) && is_candidate(&alloc) {
-                let key =
-                    (alloc.id.to_string(), alloc.job.as_ref().map_or(0, |it| it.job_modify_index));
-                ports = known.remove(&key).unwrap_or_else(|| of_own_tags(settings, &alloc, &node));
-                cache.own.insert(key, ports.clone());
-                ports.extend(served.remove(alloc.id.as_str()).unwrap_or_default());
+        let mut found: BTreeMap<&str, BTreeSet<u16>> = BTreeMap::new();
+        for alloc in allocs.iter().filter(|it| self.is_enabled(settings) && is_candidate(it)) {
+            let key =
+                (alloc.id.to_string(), alloc.job.as_ref().map_or(0, |it| it.job_modify_index));
+            let mut own = known.remove(&key).unwrap_or_else(|| Own::of(settings, alloc, &node));
+            if alloc.is_client_terminal() {
+                own.sources.clear();
             }
-            found.insert(alloc.id.to_string(), dynamic_ports(&alloc, &ports));
+            found.insert(alloc.id.as_str(), own.ports.clone());
+            cache.own.insert(key, own);
         }
-        found
+        let own = cache.own.values().flat_map(|it| &it.sources);
+        let waiting = once_healthy(settings, cache.sources.as_deref().unwrap_or_default(), own);
+        let routes = restricted(settings, &table.http, &table.tcp, &table.extensions);
+        for backend in routes.values().flat_map(|route| route.backends).chain(&waiting) {
+            if let Some(ports) = found.get_mut(backend.alloc.as_str()) {
+                ports.insert(backend.address.port());
+            }
+        }
+        let of_alloc = |alloc: &Arc<Allocation>| {
+            let ports = found.get(alloc.id.as_str()).map(|ports| dynamic_ports(alloc, ports));
+            (alloc.id.to_string(), ports.unwrap_or_default())
+        };
+        allocs.iter().map(of_alloc).collect()
     }
 }
 
@@ -108,7 +133,16 @@ impl Ingress {
         else {
             return;
         };
-        let ports = dynamic_ports(alloc, &of_own_tags(&settings, alloc, &client.node()));
+        let mut known = self.protection.cache().sources.clone();
+        if known.is_none() && settings.traefik.is_some() {
+            known = Box::pin(stored_catalog(self, client)).await.map(|it| it.sources.into());
+        }
+        let Own { sources, mut ports } = Own::of(&settings, alloc, &client.node());
+        let all = once_healthy(&settings, known.as_deref().unwrap_or_default(), sources.iter());
+        ports.extend(
+            all.iter().filter(|it| it.alloc == alloc.id.as_str()).map(|it| it.address.port()),
+        );
+        let ports = dynamic_ports(alloc, &ports);
         if !ports.is_empty() {
             let nodes = self.protection.cache().nodes.clone();
             log_failure(client.protect_ports(alloc, ports, nodes).await);
@@ -119,8 +153,11 @@ impl Ingress {
     pub(super) async fn protect_all(&self, catalog: &Catalog, table: &ExtendedTable) {
         let Some(client) = &self.node else { return };
         self.protection.cache().nodes.clone_from(&catalog.nodes);
+        let settings = self.settings();
+        let is_needed = self.protection.is_enabled(&settings) && settings.traefik.is_some();
+        self.protection.cache().sources = is_needed.then(|| catalog.sources.as_slice().into());
         let mut change = ProtectionChange::default();
-        change.replaced = self.protection.ports(client, &self.settings(), table);
+        change.replaced = self.protection.ports(client, &settings, table);
         change.nodes.clone_from(&catalog.nodes);
         log_failure(client.change_protection(change).await);
     }

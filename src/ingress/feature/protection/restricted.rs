@@ -10,10 +10,11 @@ use stead_model::port_binding::Binding;
 use stead_model::project::is_project;
 use stead_model::resources::AllocatedPort;
 use stead_model::{Allocation, Node, TaskGroup};
-use stead_routes::extensions::{ExtendedSettings, TableExtensions};
+use stead_routes::extensions::{ExtendedRoutes, ExtendedSettings, TableExtensions};
 use stead_routes::middleware::Middleware;
 use stead_routes::routes::{Instance, Source};
 use stead_routes::rule::Rule;
+use stead_routes::settings::has_traefik_tag;
 use stead_routes::table::{Backend, HttpRoute, TcpRoute};
 
 use crate::feature::catalog::{blocks, interpolate_for, may_route};
@@ -113,14 +114,9 @@ pub(crate) fn is_candidate(alloc: &Allocation) -> bool {
         && services.any(|it| may_route(&it.tags, true) || may_route(&it.canary_tags, true))
 }
 
-/// Returns the ports, of the host or the allocation, that the group's own tags restrict. A route
-/// with an error counts, because it may lack its login, or use a middleware of another job.
-pub(super) fn of_own_tags(
-    settings: &ExtendedSettings,
-    alloc: &Allocation,
-    node: &Node,
-) -> BTreeSet<u16> {
-    let mut found = BTreeSet::new();
+/// Returns the services of `alloc` that may have a route, as if they were registered and healthy.
+pub(super) fn sources(settings: &ExtendedSettings, alloc: &Allocation, node: &Node) -> Vec<Source> {
+    let mut found = Vec::new();
     let Some((job, group)) = alloc.job.as_deref().zip(alloc.group()) else { return found };
     for (task, service) in blocks(group) {
         let fill = |texts: &[String]| interpolate_for(alloc, node, job, group, task, texts);
@@ -132,24 +128,57 @@ pub(super) fn of_own_tags(
             let own = alloc.allocated_resources.shared.ports.iter().find(|it| it.label == label);
             let port = own.map_or_else(|| label.parse().unwrap_or(0), |it| it.value);
             let address = (Ipv4Addr::LOCALHOST, port).into();
-            let source = Source {
+            found.push(Source {
                 namespace: job.namespace.clone(),
                 job: job.id.clone(),
                 name: fill(std::slice::from_ref(&service.name)).concat(),
                 tags: fill(tags),
                 instance: Some(Instance { address, alloc: alloc.id.to_string(), healthy: true }),
                 ..Source::default()
-            };
-            let routes = stead_routes::extended_routes(settings, &[source], &[]);
-            let all = restricted(settings, &routes.http, &routes.tcp, &routes.extensions);
-            let backends =
-                all.values().flat_map(|it| it.backends).filter(|it| !it.alloc.is_empty());
-            found.extend(backends.map(|it| it.address.port()));
-            let has_error = routes.info.iter().any(|it| it.job == job.id && it.error.is_some());
-            found.extend(has_error.then_some(port));
+            });
         }
     }
     found
+}
+
+/// Returns the ports, of the host or the allocation, that its `own` [`sources`] restrict. A route
+/// with an error counts, because it may lack its login, or use a middleware of another job.
+pub(super) fn of_own_tags(settings: &ExtendedSettings, own: &[Source]) -> BTreeSet<u16> {
+    let mut found = BTreeSet::new();
+    for source in own {
+        let routes = stead_routes::extended_routes(settings, std::slice::from_ref(source), &[]);
+        found.extend(restricted_backends(settings, &routes).iter().map(|it| it.address.port()));
+        if routes.info.iter().any(|it| it.job == source.job && it.error.is_some()) {
+            found.extend(source.instance.as_ref().map(|it| it.address.port()));
+        }
+    }
+    found
+}
+
+/// Returns the backends that restricted routes would have if all `own` [`sources`] were healthy, or
+/// none if they are in `known`. Only Traefik's routers lead to another service.
+pub(super) fn once_healthy<'a>(
+    settings: &ExtendedSettings,
+    known: &[Source],
+    own: impl Iterator<Item = &'a Source>,
+) -> Vec<Backend> {
+    fn key(source: &Source) -> Option<(&str, &str)> {
+        let instance = source.instance.as_ref().filter(|it| it.healthy)?;
+        Some((instance.alloc.as_str(), source.name.as_str()))
+    }
+    let healthy: BTreeSet<_> = known.iter().map(key).collect();
+    let waiting = own.filter(|it| has_traefik_tag(&it.tags) && !healthy.contains(&key(it)));
+    let mut all: Vec<Source> = waiting.cloned().collect();
+    if all.is_empty() || known.is_empty() {
+        return Vec::new();
+    }
+    all.extend_from_slice(known);
+    restricted_backends(settings, &stead_routes::extended_routes(settings, &all, &[]))
+}
+
+fn restricted_backends(settings: &ExtendedSettings, routes: &ExtendedRoutes) -> Vec<Backend> {
+    let all = restricted(settings, &routes.http, &routes.tcp, &routes.extensions);
+    all.values().flat_map(|it| it.backends).filter(|it| !it.alloc.is_empty()).cloned().collect()
 }
 
 /// Whether `port` is an entry of `ports` in a Compose file. Like a static port, it stays open.

@@ -57,6 +57,12 @@ pub(crate) async fn run(ingress: &Ingress, node: &ClientEndpoint) {
     }
 }
 
+/// Returns the catalog that the node has stored for its next boot.
+pub(crate) async fn stored_catalog(ingress: &Ingress, node: &ClientEndpoint) -> Option<Catalog> {
+    let saved = Saved::new(ingress.config.data_dir.join(DIR), &node.node());
+    saved.read().await
+}
+
 async fn follow_settings(ingress: &Ingress, node: &ClientEndpoint, saved: &Saved) {
     let mut changes = ingress.settings.clone();
     let mut controller = Controller {
