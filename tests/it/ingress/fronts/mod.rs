@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use stead_testkit::{require_program, require_root};
+use stead_testkit::{conda_program, require_program, require_root};
 
 fn run(script: &str) {
     let programs = ["busybox", "curl", "haproxy", "jq", "openssl", "python3"];
@@ -30,4 +30,12 @@ fn every_rule_uses_the_same_client_and_scheme() {
 #[test]
 fn the_settings_in_the_guides_work() {
     run("guides");
+}
+
+#[test]
+fn protected_ports_admit_only_the_cluster_unless_published() {
+    if ["nft", "prometheus"].into_iter().all(require_program) && conda_program("traefik").is_some()
+    {
+        run("ports");
+    }
 }
