@@ -1,6 +1,8 @@
 //! The [sleep](crate::sleep) of one task. Its lifecycle waits for a release, as in a group restart,
 //! and reports that only once the task is to wake.
 
+use nix::sys::signal::Signal;
+use stead_driver::TaskHandle;
 use stead_model::allocation::TaskPhase;
 use stead_model::sleep::{SLEEPING, WAKING, is_task_sleeping};
 use stead_sys::error;
@@ -10,7 +12,12 @@ use super::{Action, Runner};
 use crate::context;
 use crate::sleep::{Step, sockets};
 use crate::task::event::TaskEventKind;
+use crate::task::lifecycle::LifecycleConfig;
+use crate::task::policy::lifecycle_config;
 use crate::task::{hooks, kept_layer};
+
+const KILLED: &str = "Killed before it had shut down for its sleep; hint: check its stop signal, \
+                      or raise `kill_timeout` (in Compose, `stop_grace_period`)";
 
 #[derive(Debug, Default)]
 pub(super) struct Sleep {
@@ -23,6 +30,17 @@ pub(super) struct Sleep {
 /// Whether the restart policy restarts the task. A requested restart has no reason.
 fn is_retry(action: &Action) -> bool {
     matches!(action, Action::Tell(TaskEventKind::Restarting { reason, .. }) if !reason.is_empty())
+}
+
+/// Whether a process of the task has a handler for `signal`.
+fn catches(handle: &TaskHandle, signal: i32) -> bool {
+    let pids = handle.stats().into_iter().flat_map(|stats| stats.pids);
+    let mut bits = pids.filter_map(|pid| {
+        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+        let mask = status.lines().find_map(|line| line.strip_prefix("SigCgt:"))?;
+        u64::from_str_radix(mask.trim(), 16).ok()?.checked_shr(u32::try_from(signal - 1).ok()?)
+    });
+    bits.any(|mask| mask & 1 == 1)
 }
 
 impl Runner {
@@ -49,6 +67,11 @@ impl Runner {
             }
             Step::Wake => {
                 self.sleep.is_wanted = self.is_sleeping();
+                if self.sleep.is_wanted && self.lifecycle.phase() == TaskPhase::Running {
+                    let grace = self.lifecycle.kill_timeout();
+                    let actions = self.lifecycle.hasten(grace, context::step_clock());
+                    self.perform_all(actions);
+                }
                 self.advance_sleep().await;
             }
             Step::Finish(failure) if self.is_waking() => self.finish_wake(failure),
@@ -78,17 +101,36 @@ impl Runner {
         if let Some(cause) = failure.filter(|_| handle.is_alive()) {
             return Err(format!("pre_stop: {cause}"));
         }
+        let config = self.stop_config();
         // A stop thaws the task, which a backup relies on staying frozen.
         self.client.volume_access.resumed().await;
-        self.stop_for_sleep();
+        self.stop_with(config);
         Ok(())
     }
 
-    /// Stops the process of a sleeping task, which may be that of the previous agent.
+    /// Sleep is frequent and nobody waits for it, so a task that shuts down in an orderly way gets
+    /// all the time that the node allows.
+    fn stop_config(&self) -> LifecycleConfig {
+        let mut config = lifecycle_config(&self.client, &self.alloc, &self.task);
+        if config.kill_timeout.0 > 0
+            && self.handle.as_ref().is_some_and(|it| catches(it, self.row.kill_signal))
+        {
+            config.kill_timeout = config.kill_timeout.max(self.client.settings.max_kill_timeout);
+        }
+        config
+    }
+
+    fn stop_with(&mut self, config: LifecycleConfig) {
+        self.lifecycle.set_terms(config);
+        let actions = self.lifecycle.stop_and_wait(context::step_clock());
+        self.perform_all(actions);
+        self.lifecycle.set_terms(lifecycle_config(&self.client, &self.alloc, &self.task));
+    }
+
+    /// Continues the stop of a task that began to fall asleep under the previous agent.
     pub(super) fn stop_for_sleep(&mut self) {
         if self.is_sleeping() {
-            let actions = self.lifecycle.stop_and_wait(context::step_clock());
-            self.perform_all(actions);
+            self.stop_with(self.stop_config());
         }
     }
 
@@ -136,6 +178,13 @@ impl Runner {
     pub(super) fn review_for_sleep(&mut self, actions: &mut Vec<Action>) {
         let is_dead = self.lifecycle.phase() == TaskPhase::Dead;
         if self.is_sleeping() && !is_dead {
+            if let Some(Action::Tell(TaskEventKind::Terminated(exit))) = actions.first()
+                && exit.signal == Signal::SIGKILL as i32
+                && exit.signal != self.row.kill_signal
+            {
+                tracing::warn!(job = %self.alloc.job_id, task = %self.task, "task was killed while falling asleep");
+                self.note("Sleep Timeout", KILLED);
+            }
             actions.retain(|it| !matches!(it, Action::Tell(_) | Action::CountRestart));
         }
         match actions.first() {

@@ -32,6 +32,11 @@ fn a_service_with_other_clients_stays_awake() {
     scenario("shared");
 }
 
+#[test]
+fn a_slow_shutdown_completes_and_a_kill_is_reported() {
+    scenario("stop");
+}
+
 /// Returns a job with a web group on node `c`, and on node `b` a slow backend with a secret.
 fn spread_job() -> String {
     let on = |node: &str| {
@@ -64,7 +69,7 @@ fn a_job_on_two_nodes_wakes_as_a_whole_without_a_leader() {
     fs::write(a.path("app.hcl"), spread_job()).unwrap();
     let output = a.cli(&["job", "run", "-detach", "app.hcl"]);
     assert!(output.contains("Evaluation ID"), "{output}");
-    let client = Client { from: internet.namespace.clone(), address: "203.0.113.4" };
+    let client = Client { from: internet.namespace, address: "203.0.113.4" };
     client.await_page("https://app.internal", "v1");
     let db = eventually("both groups sleep", || {
         let allocs = a.agent.try_api_as_root("/v1/job/app/allocations")?;
