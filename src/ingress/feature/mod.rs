@@ -107,6 +107,9 @@ impl Feature for Ingress {
                 ingress.stop.run_until_cancelled(controller::run(&ingress, &node)).await;
             });
         }
+        self.while_leading("sleep leader", &self, |it, store| {
+            sleep::leader::lead(it, &store.0).boxed()
+        });
         address::node::restore(&self);
         self.while_leading("addresses", &self, |it, store| {
             address::leader::lead(it, store).boxed()

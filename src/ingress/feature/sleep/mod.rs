@@ -1,4 +1,4 @@
-//! Decides when [apps](stead_model::sleep) sleep, and wakes them. Nothing here needs a leader.
+//! Decides when [apps](stead_model::sleep) sleep, and wakes them. A request needs no leader.
 //!
 //! ```text
 //! proxy ──▶ its agent ──▶ any server ──▶ the allocation's node ──▶ the job's other nodes
@@ -9,6 +9,7 @@
 //! have expired. `policy` selects the groups that stay awake, and `calls` connects the nodes.
 
 mod calls;
+pub(super) mod leader;
 pub(super) mod monitor;
 mod on_request;
 pub(super) mod policy;

@@ -9,11 +9,12 @@ use futures::{FutureExt as _, StreamExt as _};
 use stead_client::ClientEndpoint;
 use stead_client::sleep::App;
 use stead_model::sleep::Settings;
-use stead_model::{Job, JobKey};
+use stead_model::{Job, JobKey, TaskGroup};
 
 use super::calls::{Purpose, ServerCall, Verdict, record};
 use super::policy;
 use crate::feature::Ingress;
+use crate::feature::catalog::may_route;
 
 /// Longest delay between two attempts to stop an app whose idle period has passed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
@@ -24,7 +25,9 @@ pub(crate) async fn run(ingress: &Ingress, node: &ClientEndpoint) {
     while !ingress.stop.is_cancelled() {
         for job in node.apps() {
             if known.insert(job.clone()) {
-                monitors.push(Monitor { ingress, node, job, reason: String::new() }.run().boxed());
+                let monitor =
+                    Monitor { ingress, node, job, reason: String::new(), was_served: true };
+                monitors.push(monitor.run().boxed());
             }
         }
         tokio::select! {
@@ -42,18 +45,21 @@ struct Monitor<'a> {
     job: JobKey,
     /// The last reported reason for staying awake.
     reason: String,
+    /// Whether the previous settings of this node's ingress allowed a route to the app.
+    was_served: bool,
 }
 
 impl Monitor<'_> {
     /// Returns once the node has no allocation of the job.
     async fn run(mut self) -> JobKey {
         let mut changes = self.node.app_changes();
+        let mut settings = self.ingress.settings.clone();
         while let Some(app) = self.node.app(&self.job) {
-            match self.reconcile(&app).await {
-                Some(delay) => {
-                    tokio::time::timeout(delay, changes.changed()).await.unwrap_or_default()
-                }
-                None => changes.changed().await,
+            let delay = self.reconcile(&app).await;
+            tokio::select! {
+                () = changes.changed() => {}
+                Ok(()) = settings.changed() => {}
+                () = tokio::time::sleep(delay.unwrap_or_default()), if delay.is_some() => {}
             }
         }
         self.job
@@ -71,15 +77,26 @@ impl Monitor<'_> {
         !sleeping.is_subset(&policy::plan(app.job(), &others, true).sleeping)
     }
 
+    /// Whether this node's ingress has ceased to serve the app. That wakes it once, and it sleeps
+    /// again only if another node has a route.
+    fn has_lost_ingress(&mut self, app: &App) -> bool {
+        let settings = self.ingress.settings();
+        let mut services = app.job().task_groups.iter().flat_map(TaskGroup::all_services);
+        let is_served =
+            settings.enabled && services.any(|it| may_route(&it.tags, settings.traefik.is_some()));
+        std::mem::replace(&mut self.was_served, is_served) && !is_served
+    }
+
     /// Takes the step that is due, and returns the time until the next one.
     async fn reconcile(&mut self, app: &App) -> Option<Duration> {
+        let has_lost_ingress = self.has_lost_ingress(app);
         let (node, job) = (self.node, &self.job);
         let Some(settings) = Settings::of(app.job()) else {
             node.begin_wake(job).await;
             return None;
         };
         let retry = settings.after.to_std().min(RETRY_INTERVAL);
-        let is_used = app.is_deploying() || self.is_needed(app);
+        let is_used = has_lost_ingress || app.is_deploying() || self.is_needed(app);
         if is_used {
             record(node, job, Purpose::Use);
         }

@@ -97,6 +97,25 @@ eventually asleep sidecar web
 stead alloc restart "$alloc"
 eventually prints 404 get layer
 
+echo 'A direct client wakes the app, although this node does not run it.'
+eventually asleep sidecar web
+cat >client.hcl <<'END'
+job "client" {
+  datacenters = ["elsewhere"]
+  group "client" {
+    task "client" {
+      driver = "docker"
+      config { image = "bb:1" }
+      env { URL = "http://app.service.consul" }
+    }
+  }
+}
+END
+stead job run -detach client.hcl
+eventually prints 'Not sleeping: .*job "client" uses' events
+asleep ''
+stead job stop -detach -purge client
+
 echo 'A drain stops a sleeping allocation without a start.'
 eventually asleep sidecar web
 : >shared/log

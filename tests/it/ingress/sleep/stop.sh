@@ -30,3 +30,9 @@ same hello "$(get '')"
 rm shared/linger-web
 eventually prints 'Killed before' events
 eventually asleep web
+
+echo 'An app wakes once no ingress could wake it.'
+echo 'ingress { enabled = false }' >>"$WORK/scenario.hcl"
+restart_agent TERM
+eventually prints 'Not sleeping: no route' events
+asleep ''
