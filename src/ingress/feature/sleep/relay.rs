@@ -52,6 +52,15 @@ fn decode<T: DeserializeOwned>(value: Value) -> NodeApiResult<T> {
         .map_err(|error| fail(ErrorKind::Internal, format!("invalid response: {error}")))
 }
 
+/// A forwarded call has the server's rights, so a node may only wake an app or read its state.
+fn may_forward(call: &NodeCall, exists: impl Fn(&JobKey) -> bool) -> bool {
+    match call {
+        NodeCall::Lease(_) | NodeCall::State(_) => true,
+        NodeCall::Wake(job, _) => exists(job),
+        NodeCall::BeginWake(..) | NodeCall::Hurry(..) | NodeCall::Report { .. } => false,
+    }
+}
+
 /// Returns the live nodes on which `job` may sleep.
 pub(super) fn hosts(state: &State, job: &JobKey) -> Vec<Arc<Node>> {
     let allocs = state.allocs_by_job_non_terminal(job);
@@ -123,6 +132,9 @@ impl Ingress {
         let server = self.server()?;
         match call {
             ServerCall::Forward(node, call) => {
+                if !may_forward(&call, |job| server.state().job(job).is_some()) {
+                    return Err(fail(ErrorKind::Denied, "Permission denied"));
+                }
                 let node = server.state().node(&node).cloned();
                 let node = node.ok_or_else(|| fail(ErrorKind::Unavailable, "node not found"))?;
                 self.send_sleep_call(&node, &call).await
@@ -138,6 +150,11 @@ impl Ingress {
                 let is_stopped = server.state().job(&job).is_none_or(|it| it.is_stopped());
                 if is_stopped && purpose == Purpose::Use {
                     return Err(fail(ErrorKind::NotFound, "job not found, or stopped"));
+                }
+                let runs = server.state().allocs_by_job_non_terminal(&job).next().is_some();
+                if !runs && purpose == Purpose::Use {
+                    let text = "the job runs on no node; hint: run `stead job status`";
+                    return Err(fail(ErrorKind::Conflict, text));
                 }
                 let nodes = hosts(&server.state(), &job);
                 let results = self.send_to_all(&nodes, NodeCall::Wake(job, purpose)).await;
@@ -194,5 +211,18 @@ impl Ingress {
         } else {
             Verdict::Blocked("a connection to the app is open".to_owned())
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_can_wake_the_apps_of_others_but_not_stop_them() {
+        let job = JobKey::new("default", "app");
+        let wake = NodeCall::Wake(job.clone(), Purpose::Use);
+        assert!(may_forward(&wake, |_| true) && !may_forward(&wake, |_| false));
+        assert!(!may_forward(&NodeCall::Hurry(job, BTreeSet::new()), |_| true));
     }
 }

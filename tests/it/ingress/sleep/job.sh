@@ -131,3 +131,4 @@ touch shared/break-web
 prints '^50[23]$' get '' -o /dev/null -w '%{http_code}'
 eventually prints 'web: Wake Failure: .*Exit Code: 3' events
 eventually prints '"ClientStatus": "failed"' allocs
+prints 'runs on no node' curl -s -X PUT "$STEAD_ADDR/v1/ingress/wake?job=demo"
