@@ -39,6 +39,11 @@ pub(crate) fn run(bytes: &[u8]) {
     for (key, _) in stead_model::standby::KEYS {
         drop(stead_model::standby::Settings::parse(&[(key.to_owned(), text.clone())].into()));
     }
+    assert!(!stead_model::sleep::parse_after(&text).is_ok_and(|after| after.0 <= 0));
+    if let Ok(paths) = stead_model::sleep::parse_paths(&text) {
+        assert!(paths.iter().all(|path| stead_model::sleep::is_ignored(&paths, path)));
+        assert_eq!(stead_model::sleep::parse_paths(&paths.join(",")), Ok(paths));
+    }
     stead_login::fuzz::parse(&text);
     drop(stead_acme::x509::read_own(&text, &text, 0));
     stead_migrate::vault::fuzz::policy(&text);
