@@ -13,8 +13,7 @@ use rustls::{
     SignatureScheme,
 };
 
-use super::Policy;
-use super::version1::Version1;
+use super::policy::{Policy, is_version1};
 
 /// Longest chain of a client.
 const MAX_CERTIFICATES: usize = 8;
@@ -31,7 +30,7 @@ pub(crate) fn configure<'a>(
     for policy in policies {
         needs_tls13 |= policy.options.needs_tls13;
         asks |= policy.asks();
-        for hint in policy.verifier.iter().flatten().flat_map(|it| it.webpki.root_hint_subjects()) {
+        for hint in policy.verifier.iter().flatten().flat_map(|it| it.root_hint_subjects()) {
             if hints.iter().all(|known| known.as_ref() != hint.as_ref()) {
                 hints.push(hint.clone());
             }
@@ -60,7 +59,8 @@ pub(crate) fn configure<'a>(
     Some(Arc::new(config))
 }
 
-/// Checks only that the client holds the key of its certificate.
+/// Checks only that the client holds the key of its certificate. One of version 1 passes unchecked,
+/// so that [`Policy::verify`] can refuse it with a hint.
 #[derive(Debug)]
 struct KeyProof {
     asks: bool,
@@ -99,10 +99,10 @@ impl ClientCertVerifier for KeyProof {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        match Version1::parse(certificate) {
-            Some(old) => old.verify_handshake(message, signed, &self.algorithms),
-            None => verify_tls12_signature(message, certificate, signed, &self.algorithms),
+        if is_version1(certificate) {
+            return Ok(HandshakeSignatureValid::assertion());
         }
+        verify_tls12_signature(message, certificate, signed, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -111,10 +111,10 @@ impl ClientCertVerifier for KeyProof {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        match Version1::parse(certificate) {
-            Some(old) => old.verify_handshake(message, signed, &self.algorithms),
-            None => verify_tls13_signature(message, certificate, signed, &self.algorithms),
+        if is_version1(certificate) {
+            return Ok(HandshakeSignatureValid::assertion());
         }
+        verify_tls13_signature(message, certificate, signed, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -7,7 +7,6 @@
 mod handshake;
 mod pass;
 mod policy;
-mod version1;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -10,8 +10,10 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{CertificateError, RootCertStore};
 use stead_routes::tls_options::{ClientAuth, PemFile, TlsOptions};
+use x509_parser::x509::X509Version;
 
-use super::version1::Version1;
+const VERSION1: &str = "the client certificate has X.509 version 1; hint: issue it again with the \
+                        extension `extendedKeyUsage=clientAuth`";
 
 /// The policies of a table by name.
 pub(crate) type Policies = BTreeMap<String, Arc<Policy>>;
@@ -21,15 +23,7 @@ pub(crate) type Policies = BTreeMap<String, Arc<Policy>>;
 pub(crate) struct Policy {
     pub(super) options: TlsOptions,
     /// `None` if no certificate is requested. An error closes the routes.
-    pub(super) verifier: Result<Option<Verifier>, String>,
-}
-
-/// The CAs of a policy, and their revocation lists.
-#[derive(Debug)]
-pub(super) struct Verifier {
-    pub(super) webpki: Arc<dyn ClientCertVerifier>,
-    authorities: Vec<CertificateDer<'static>>,
-    revocations: Vec<CertificateRevocationListDer<'static>>,
+    pub(super) verifier: Result<Option<Arc<dyn ClientCertVerifier>>, String>,
 }
 
 /// Compiles the blocks. An unchanged one keeps its identity, and so the verdicts of connections.
@@ -54,27 +48,28 @@ fn parse<T: PemObject>(file: &PemFile, kind: &str) -> Result<Vec<T>, String> {
     items.filter(|items| !items.is_empty()).ok_or_else(|| format!("{path} is not a PEM {kind}"))
 }
 
-fn verifier(options: &TlsOptions) -> Result<Option<Verifier>, String> {
+fn verifier(options: &TlsOptions) -> Result<Option<Arc<dyn ClientCertVerifier>>, String> {
     if options.client_auth == ClientAuth::None {
         return Ok(None);
     }
-    let (mut authorities, mut revocations) = (Vec::new(), Vec::new());
     let mut roots = RootCertStore::empty();
     for file in &options.authorities {
         for certificate in parse::<CertificateDer<'static>>(file, "certificate")? {
-            authorities.push(certificate.clone());
             roots.add(certificate).map_err(|error| format!("{}: {error}", file.path))?;
         }
     }
-    let builder =
+    let mut builder =
         WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::new(default_provider()));
     for file in &options.revocations {
-        revocations.extend(parse::<CertificateRevocationListDer<'static>>(file, "CRL")?);
+        builder = builder.with_crls(parse::<CertificateRevocationListDer<'static>>(file, "CRL")?);
     }
     // Only some of the CAs may have a list.
-    let builder = builder.with_crls(revocations.clone()).allow_unknown_revocation_status();
-    let webpki = builder.build().map_err(|error| format!("expected CRLs of version 2: {error}"))?;
-    Ok(Some(Verifier { webpki, authorities, revocations }))
+    builder.allow_unknown_revocation_status().build().map(Some).map_err(|error| error.to_string())
+}
+
+/// `openssl x509 -req` creates such certificates before OpenSSL 3.2. rustls cannot verify them.
+pub(super) fn is_version1(der: &[u8]) -> bool {
+    x509_parser::parse_x509_certificate(der).is_ok_and(|(_, it)| it.version() == X509Version::V1)
 }
 
 impl Policy {
@@ -96,13 +91,10 @@ impl Policy {
         let (Ok(Some(verifier)), [leaf, issuers @ ..]) = (&self.verifier, chain) else {
             return Err("a client certificate is required");
         };
-        let result = match Version1::parse(leaf) {
-            Some(old) => old
-                .verify(&verifier.authorities, &verifier.revocations, now)
-                .map_err(rustls::Error::from),
-            None => verifier.webpki.verify_client_cert(leaf, issuers, now).map(drop),
-        };
-        result.map_err(|error| match error {
+        if is_version1(leaf) {
+            return Err(VERSION1);
+        }
+        verifier.verify_client_cert(leaf, issuers, now).map(drop).map_err(|error| match error {
             rustls::Error::InvalidCertificate(
                 CertificateError::Expired | CertificateError::ExpiredContext { .. },
             ) => "the client certificate has expired",

@@ -15,15 +15,17 @@ issue alice family
 issue bob family
 issue server family serverAuth
 issue guest other
-# Before OpenSSL 3.2, these have X.509 version 1.
+echo extendedKeyUsage=clientAuth >usage
 issue_plain() {
   openssl req -new -nodes -newkey rsa:2048 -keyout "$1.key" -subj "/CN=$1" -out request 2>/dev/null
-  openssl x509 -req -in request -CA "$2.pem" -CAkey "$2.key" -days "$3" | cat - "$1.key" >"$1"
+  openssl x509 -req -in request -CA "$2.pem" -CAkey "$2.key" -days "${@:3}" | cat - "$1.key" >"$1"
 }
 new namesake /CN=family
-issue_plain plain family 9
-issue_plain expired family 0
-issue_plain forged namesake 9
+# Before OpenSSL 3.2, a certificate without extensions has X.509 version 1.
+issue_plain old family 9
+issue_plain plain family 9 -extfile usage
+issue_plain expired family 0 -extfile usage
+issue_plain forged namesake 9 -extfile usage
 cp family.pem ca.pem
 printf '[ca]\ndefault_ca=own\n[own]\ndatabase=revoked\ncrlnumber=number\ndefault_md=sha256\ndefault_crl_days=9\n' >ca.cnf
 touch revoked
@@ -71,6 +73,10 @@ for version in 1.2 1.3; do
   prints '403.*another CA' get --tls-max $version -E guest https://app.test/
   prints '403.*not valid' get --tls-max $version -E server https://app.test/
   prints CN%3Dplain get --tls-max $version -E plain https://app.test/
+  if prints 'Version: 1' openssl x509 -in old -noout -text; then
+    prints '403.*version 1; hint' get --tls-max $version -E old https://app.test/
+    prints 000 code --tls-max $version -E old https://db.test/
+  fi
   soon '403.*has expired' get --tls-max $version -E expired https://app.test/
   prints 403 code --tls-max $version -E forged https://app.test/
   prints 000 code --tls-max $version https://db.test/
