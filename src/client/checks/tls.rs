@@ -7,7 +7,7 @@ use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
 use rustls_platform_verifier::Verifier;
-use stead_sys::insecure_tls::NoCertVerifier;
+use stead_sys::insecure_tls::NoSignatureVerifier;
 use tokio::net::TcpStream;
 use tokio::sync::OnceCell;
 use tokio_rustls::TlsConnector;
@@ -41,7 +41,7 @@ impl RootStore {
         let failed = |error: &dyn std::fmt::Display| format!("{address}: TLS: {error}");
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifier: Arc<dyn ServerCertVerifier> = if tls.skip_verify {
-            Arc::new(NoCertVerifier(Arc::clone(&provider)))
+            Arc::new(NoSignatureVerifier(Arc::clone(&provider)))
         } else {
             self.system_verifier(&provider).await.map_err(|error| failed(&error))?
         };

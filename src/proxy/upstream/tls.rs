@@ -13,7 +13,7 @@ use std::time::Duration;
 use rustls::ClientConfig;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::ServerName;
-use stead_sys::insecure_tls::NoCertVerifier;
+use stead_sys::insecure_tls::NoSignatureVerifier;
 use stead_sys::openssl::Incomplete;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
@@ -105,7 +105,7 @@ impl Client {
         static SYSTEM: OnceLock<Arc<dyn ServerCertVerifier>> = OnceLock::new();
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifier: Arc<dyn ServerCertVerifier> = match SYSTEM.get() {
-            _ if !self.is_verified => Arc::new(NoCertVerifier(Arc::clone(&provider))),
+            _ if !self.is_verified => Arc::new(NoSignatureVerifier(Arc::clone(&provider))),
             Some(verifier) => Arc::clone(verifier),
             None => {
                 let verifier = rustls_platform_verifier::Verifier::new(Arc::clone(&provider))?;
