@@ -5,12 +5,12 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
+use stead_sys::openssl_stream::OpensslStream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 
 use crate::activity::{Activity, Phase};
-use crate::upstream::openssl::OpensslStream;
 
 /// A connection to a client or an instance.
 #[derive(Debug)]

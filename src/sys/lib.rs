@@ -20,6 +20,7 @@
 //! - `nss`: name service configuration of the static binary.
 //! - `open_files`: file descriptor counts and limits.
 //! - `openssl`: a TLS client for old servers, loaded on demand.
+//! - `openssl_stream`: the same on a Tokio socket.
 //! - `proxy_env`: the proxy variables of the environment.
 //! - `quota`: size limits of directories.
 //! - `remove_tree`: recursive removal of untrusted directory trees.
@@ -53,6 +54,7 @@ pub mod node_api_error;
 pub mod nss;
 pub mod open_files;
 pub mod openssl;
+pub mod openssl_stream;
 pub mod proxy_env;
 pub mod quota;
 pub mod remove_tree;

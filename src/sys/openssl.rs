@@ -7,7 +7,7 @@
 #![expect(unsafe_code, reason = "calls a C library")]
 
 use std::ffi::{CString, c_char, c_int, c_long, c_uint, c_void};
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, AsRawFd as _};
 use std::ptr::{null, null_mut};
 use std::sync::OnceLock;
 
@@ -112,7 +112,7 @@ pub struct Session<S> {
 // SAFETY: OpenSSL's objects may move between threads. `Session` is not `Sync`.
 unsafe impl<S: Send> Send for Session<S> {}
 
-impl<S: AsRawFd> Session<S> {
+impl<S: AsFd> Session<S> {
     /// Prepares a handshake on a connected socket. `name` and `alpn` are not sent if empty.
     #[expect(clippy::multiple_unsafe_ops_per_block, reason = "the calls have the same conditions")]
     pub fn new(socket: S, name: &str, alpn: &[u8]) -> Result<Self, Incomplete> {
@@ -145,7 +145,7 @@ impl<S: AsRawFd> Session<S> {
                 && (name.is_empty() || (library.ctrl)(ssl, CTRL_SET_TLSEXT_HOSTNAME, 0, host) == 1)
                 && (length == 0
                     || (library.set_alpn)(ssl, alpn.as_ptr(), c_uint::from(length) + 1) == 0)
-                && (library.set_fd)(ssl, session.socket.as_raw_fd()) == 1
+                && (library.set_fd)(ssl, session.socket.as_fd().as_raw_fd()) == 1
         };
         if is_ready { Ok(session) } else { Err(Incomplete::Failed) }
     }

@@ -148,10 +148,13 @@ pub(super) async fn connect(
 ) -> Result<Box<dyn Duplex>, String> {
     let stream = dialer.dial(address).await;
     let stream = stream.map_err(|error| format!("{address}: connect: {error}"))?;
-    match tls {
-        None => Ok(Box::new(stream)),
-        Some(tls) => dialer.roots.handshake(stream, address, tls).await,
-    }
+    let Some(tls) = tls else { return Ok(Box::new(stream)) };
+    let error = match dialer.roots.handshake(stream, address, tls).await {
+        Err(error) if tls.skip_verify => error,
+        result => return result,
+    };
+    let Ok(stream) = dialer.dial(address).await else { return Err(error) };
+    tls.handshake_with_openssl(stream, address).await.ok_or(error)
 }
 
 async fn http(probe: &HttpProbe, dialer: Dialer<'_>) -> Result<Outcome, String> {

@@ -1,5 +1,6 @@
 //! TLS connections and certificate verification for health checks.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use rustls::ClientConfig;
@@ -8,6 +9,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
 use rustls_platform_verifier::Verifier;
 use stead_sys::insecure_tls::NoSignatureVerifier;
+use stead_sys::openssl_stream::OpensslStream;
 use tokio::net::TcpStream;
 use tokio::sync::OnceCell;
 use tokio_rustls::TlsConnector;
@@ -23,6 +25,25 @@ pub struct Tls {
     pub name: String,
     /// ALPN protocol.
     pub protocol: &'static str,
+}
+
+impl Tls {
+    fn server_name<'a>(&'a self, address: &'a str) -> &'a str {
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        if self.name.is_empty() { host.trim_matches(['[', ']']) } else { &self.name }
+    }
+
+    /// Connects to a server with old ciphers, as the ingress does. Verifies no certificate.
+    pub(super) async fn handshake_with_openssl(
+        &self,
+        stream: TcpStream,
+        address: &str,
+    ) -> Option<Box<dyn Duplex>> {
+        let name = self.server_name(address);
+        let sni = if name.parse::<IpAddr>().is_ok() { "" } else { name };
+        let secured = OpensslStream::connect(stream, sni, self.protocol.as_bytes()).await.ok()?;
+        Some(Box::new(secured))
+    }
 }
 
 /// The host's trusted CA certificates, loaded on first use. Cheap to clone; clones share state.
@@ -52,8 +73,7 @@ impl RootStore {
             .with_custom_certificate_verifier(verifier)
             .with_no_client_auth();
         config.alpn_protocols = vec![tls.protocol.as_bytes().to_vec()];
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        let name = if tls.name.is_empty() { host.trim_matches(['[', ']']) } else { &tls.name };
+        let name = tls.server_name(address);
         let name = ServerName::try_from(name.to_owned()).map_err(|error| failed(&error))?;
         let secured = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
         Ok(Box::new(secured.map_err(|error| failed(&error))?))

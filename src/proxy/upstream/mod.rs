@@ -5,7 +5,6 @@
 
 mod dial;
 pub(crate) mod instance;
-pub(crate) mod openssl;
 pub(crate) mod pool;
 pub(crate) mod probe;
 pub(crate) mod tls;

@@ -15,12 +15,12 @@ use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::ServerName;
 use stead_sys::insecure_tls::NoSignatureVerifier;
 use stead_sys::openssl::Incomplete;
+use stead_sys::openssl_stream::OpensslStream;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use super::openssl::OpensslStream;
 use super::pool::Cause;
 use crate::stream::Stream;
 

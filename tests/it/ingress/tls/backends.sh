@@ -61,3 +61,9 @@ done
 soon '^unavailable false .*TLS handshake failed' route wrong.test
 soon 502 code https://wrong.test/
 prints '^unavailable false .*TLS handshake failed' route wrong.test
+
+# A health check reaches the server with TLS 1.0 too.
+sed -i -e 's/"80"/"7009"/' -e '/^ *tags /c tags = ["ingress=checked.test scheme=https"]\
+check {\ntype = "http"\nprotocol = "https"\npath = "/"\ntls_skip_verify = true\ninterval = "1s"\ntimeout = "9s"\n}' app.hcl
+stead job run -detach app.hcl
+soon nas get https://checked.test/

@@ -5,25 +5,25 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use stead_sys::openssl::{Incomplete, Session};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
+
+use crate::openssl::{Incomplete, Session};
 
 /// One read returns at most one TLS record.
 const MAX_RECORD_BYTES: usize = 16 << 10;
 
 /// A connection to a server that rustls cannot reach.
 #[derive(Debug)]
-pub(crate) struct OpensslStream(Session<TcpStream>);
+pub struct OpensslStream(Session<TcpStream>);
 
 impl OpensslStream {
-    pub(super) async fn connect(
-        socket: TcpStream,
-        name: &str,
-        alpn: &[u8],
-    ) -> Result<Self, Incomplete> {
-        let stream = Self(Session::new(socket, name, alpn)?);
-        poll_fn(|cx| stream.drive(cx, Session::handshake)).await?;
+    /// Completes a handshake. `name` and `alpn` are not sent if empty.
+    pub async fn connect(socket: TcpStream, name: &str, alpn: &[u8]) -> Result<Self, Incomplete> {
+        let mut stream = Self(Session::new(socket, name, alpn)?);
+        // With a shared reference, the future would not be `Send`.
+        let pending = &mut stream;
+        poll_fn(move |cx| pending.drive(cx, Session::handshake)).await?;
         Ok(stream)
     }
 
