@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::server::StartHandshake;
 
-use crate::client_auth::{self, ClientCheck};
+use crate::client_auth::{self, ClientCheck, Revocation};
 use crate::context::Context;
 use crate::front::warnings::Warning;
 use crate::front::{UNKNOWN, proxy_protocol};
@@ -86,12 +87,31 @@ pub(crate) async fn serve(
         classify(&view, entry, socket, origin.peer.ip()).await
     });
     let Ok(Ok(destination)) = timeout(worker.limits.get().head, classified).await else { return };
+    let (Destination::Http1(stream)
+    | Destination::Http2(stream)
+    | Destination::Tcp(Tunnel { stream, .. })) = &destination;
+    let revocation = Revocation::of(stream, &view.router.policies);
     drop(view);
+    let Some(mut revocation) = revocation else { return run(worker, destination, origin).await };
+    tokio::select! {
+        biased;
+        () = Box::pin(revocation.wait(&worker)) => {}
+        () = run(Rc::clone(&worker), destination, origin) => {}
+    }
+}
+
+fn run(
+    worker: Rc<Worker>,
+    destination: Destination,
+    origin: Origin,
+) -> Pin<Box<dyn Future<Output = ()>>> {
     match destination {
-        Destination::Http1(stream) => Box::pin(protocol::http1(worker, stream, origin)).await,
-        Destination::Http2(stream) => Box::pin(protocol::http2(worker, stream, origin)).await,
+        Destination::Http1(stream) => Box::pin(protocol::http1(worker, stream, origin)),
+        Destination::Http2(stream) => Box::pin(protocol::http2(worker, stream, origin)),
         // The status reports an instance that cannot be reached.
-        Destination::Tcp(tunnel) => Box::pin(relay(&worker, tunnel, origin)).await.unwrap_or(()),
+        Destination::Tcp(tunnel) => Box::pin(async move {
+            relay(&worker, tunnel, origin).await.unwrap_or(());
+        }),
     }
 }
 

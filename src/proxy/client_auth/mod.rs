@@ -7,6 +7,7 @@
 mod handshake;
 mod pass;
 mod policy;
+mod revocation;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -22,6 +23,7 @@ use tokio_rustls::TlsStream;
 
 pub(crate) use self::handshake::configure;
 pub(crate) use self::policy::{Policies, Policy, compile};
+pub(crate) use self::revocation::Revocation;
 use crate::context::Context;
 use crate::protocol::headers::{Peer, Rejection};
 use crate::routing::Entry;

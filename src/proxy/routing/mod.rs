@@ -46,7 +46,7 @@ pub(crate) struct Router {
     /// Records the requests that no route matches.
     pub(crate) unmatched: Recorder,
     pub(crate) problems: BTreeMap<String, String>,
-    policies: Policies,
+    pub(crate) policies: Policies,
     distrusted: Arc<Distrusted>,
     reloaded_at: Option<i64>,
 }

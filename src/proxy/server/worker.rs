@@ -89,7 +89,7 @@ impl Worker {
                     done.send(()).unwrap_or_default();
                 }
                 Message::Quic(attempt) => {
-                    drop(tokio::task::spawn_local(attempt.serve(Rc::clone(&self))))
+                    drop(tokio::task::spawn_local(attempt.serve(Rc::clone(&self))));
                 }
                 Message::Exit => return,
             }
@@ -124,6 +124,11 @@ impl Worker {
     /// Returns whether this process no longer accepts connections.
     pub(crate) fn is_draining(&self) -> bool {
         self.is_draining.get()
+    }
+
+    /// Returns after the next update.
+    pub(crate) async fn updated(&self) {
+        self.changed.notified().await;
     }
 
     /// Returns once the table has no entry point at `listener`.

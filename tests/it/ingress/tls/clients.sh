@@ -106,18 +106,26 @@ prints served once open.test -sess_out session
 prints Reused once open.test -sess_in session
 prints 'New, .*403' once app.test -sess_in session
 
-# A revocation applies to an open connection.
+# A revocation ends the open connections of that client only.
+request() { printf 'GET / HTTP/1.1\r\nHost: app.test\r\n\r\n'; }
+for host in app.test db.test; do
+  { request | connect $host -cert bob || true; echo ended; } >$host.log &
+  soon served cat $host.log
+done
 mkfifo requests
-connect app.test -cert bob <requests >responses &
+connect app.test -cert alice <requests >>responses &
 exec 3>requests
-again() { printf 'GET / HTTP/1.1\r\nHost: app.test\r\n\r\n' >&3 && cat responses; }
-soon CN%3Dbob again
+again() { request >&3 && cat responses; }
+soon CN%3Dalice again
 authority -revoke bob.pem
 authority -revoke plain
 authority -gencrl -out crl.pem
 reload
-soon 'is revoked' again
-prints 'is revoked' get -E plain https://app.test/
+soon 'ended$' cat app.test.log
+soon 'ended$' cat db.test.log
+: >responses
+soon CN%3Dalice again
+soon 'is revoked' get -E plain https://app.test/
 prints 200 code -E alice https://app.test/
 
 cp other.pem ca.pem
