@@ -91,7 +91,7 @@ impl Feature for Ingress {
     }
 
     fn node_methods(self: Arc<Self>) -> Vec<NodeMethod> {
-        let mut methods = catalog::rpc::methods(&self.cx);
+        let mut methods = catalog::rpc::methods(&self.cx, self.settings.clone());
         methods.push(sleep::method(&self));
         methods
     }

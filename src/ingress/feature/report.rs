@@ -14,6 +14,7 @@ use stead_network::local_peer::host_addresses;
 use tokio::time::timeout;
 
 use super::Ingress;
+use super::catalog::Guards;
 use super::node::controller::Listener;
 use super::node::controller::external::Selection;
 
@@ -44,6 +45,8 @@ pub(super) struct Report {
     pub external: Selection,
     /// The routes on which the proxy requires a client certificate.
     pub with_client_certs: Vec<String>,
+    /// `None` from a release that ignores the leader's.
+    pub guards: Option<Guards>,
 }
 
 /// A node with its report, or with the reason why there is none.
@@ -79,6 +82,7 @@ impl Ingress {
         Report {
             external: applied.external.clone(),
             with_client_certs: applied.with_client_certs.clone(),
+            guards: Some(Guards::of(&self.settings())),
             enabled,
             is_current,
             listeners,

@@ -22,20 +22,24 @@ pub fn original_name(name: &str) -> &str {
     name.split_once(COPY_MARK).map_or(name, |(original, _)| original)
 }
 
-/// Returns whether middlewares restrict `websecure`, and nothing restricts `web`.
-pub(super) fn is_web_open(settings: &ExtendedSettings) -> bool {
-    let is_restricted = |entry_point: &str| {
-        let defaults = settings.extensions.entry_defaults.get(entry_point);
+impl ExtendedSettings {
+    /// Returns whether the middlewares of an entry point restrict access.
+    pub fn restricts(&self, entry_point: &str) -> bool {
+        let defaults = self.extensions.entry_defaults.get(entry_point);
         let names = defaults.into_iter().flat_map(|it| &it.middlewares);
-        names.filter_map(|name| settings.middlewares.get(name)).flatten().any(|step| {
+        names.filter_map(|name| self.middlewares.get(name)).flatten().any(|step| {
             matches!(
                 step,
                 Middleware::IpAllowList(_) | Middleware::BasicAuth(_) | Middleware::ForwardAuth(_)
             )
         })
-    };
-    is_restricted(WEBSECURE)
-        && !is_restricted(WEB)
+    }
+}
+
+/// Returns whether middlewares restrict `websecure`, and nothing restricts `web`.
+pub(super) fn is_web_open(settings: &ExtendedSettings) -> bool {
+    settings.restricts(WEBSECURE)
+        && !settings.restricts(WEB)
         && settings.entry_point(WEB).is_some_and(|web| !web.private)
 }
 

@@ -2,6 +2,7 @@
 //! built from, and the RPCs of nodes.
 
 mod claims;
+mod guards;
 mod offline;
 mod pace;
 mod preview;
@@ -20,6 +21,7 @@ use stead_routes::routes::{GatewaySource, Problem, Source};
 use stead_routes::wake::Sleeper;
 
 pub(crate) use self::claims::{CLAIMS_PREFIX, encode_claims};
+pub(crate) use self::guards::Guards;
 pub(crate) use self::pace::Pace;
 pub(crate) use self::preview::preview;
 pub(crate) use self::query::{read, watch};
@@ -41,6 +43,8 @@ pub(crate) struct Query {
     pub ports: Vec<u16>,
     /// Addresses of the forward auth middlewares, which may name services without tags.
     pub auth_addresses: Vec<String>,
+    /// The leader replaces a node's with its own. `None` from a release that ignores them.
+    pub guards: Option<Guards>,
     /// The [`Catalog::digest`] that the caller has. `None` returns at once.
     pub known: Option<String>,
 }
@@ -58,6 +62,7 @@ impl Query {
                 || settings.extensions.services.values().any(|it| !it.tags.is_empty()),
             ports: settings.ports().collect(),
             auth_addresses: middlewares.filter_map(auth_address).collect(),
+            guards: Some(Guards::of(settings)),
             known: None,
         }
     }
@@ -86,6 +91,8 @@ pub(crate) struct Catalog {
     pub ports: Vec<JobPort>,
     /// The addresses from which the nodes' proxies connect.
     pub nodes: BTreeSet<IpAddr>,
+    /// The leader's restrictions.
+    pub guards: Guards,
     /// Decrypted variables of the ingress. A node gets only those that its proxy needs.
     pub variables: Variables,
 }
@@ -106,6 +113,7 @@ impl Catalog {
     pub(crate) fn routes(&self, settings: &ExtendedSettings) -> ExtendedRoutes {
         let claims = claims::decode(&self.variables);
         let mut routes = stead_routes::extended_routes(settings, &self.sources, &claims);
+        self.guards.close(&Guards::of(settings), &mut routes);
         routes.problems.extend(self.problems.iter().cloned());
         for gateway in &self.gateways {
             gateway.add_to(&mut routes, settings);

@@ -27,6 +27,7 @@ impl Catalog {
             digest: "stored".to_owned(),
             sources: sources.cloned().collect(),
             allocs,
+            guards: self.guards.clone(),
             nodes: self.nodes.clone(),
             ports: self.ports.clone(),
             sleeping_jobs: self.sleeping_jobs.clone(),

@@ -7,10 +7,14 @@ use stead_feature::catalog::{Blocked, block};
 use stead_feature::{Context, NodeMethod, RpcError, ServedBy};
 use stead_http::{Body, Hop};
 use stead_model::{AllocId, NodeId};
+use stead_routes::extensions::ExtendedSettings;
 use stead_server::{Server, ServerError};
 use stead_sys::error::{self, ErrorKind};
+use tokio::sync::watch;
 
-use super::{Catalog, Query};
+use super::{Catalog, Guards, Query};
+
+type Settings = watch::Receiver<Arc<ExtendedSettings>>;
 
 /// The method that takes a [`Query`]. It returns the catalog, or null if that has not changed.
 pub(crate) const CATALOG: &str = "ingress";
@@ -43,21 +47,38 @@ impl Drain {
 }
 
 /// Returns both methods. Any server can serve [`DRAIN`], since all nodes connect to it.
-pub(crate) fn methods(cx: &Arc<Context>) -> Vec<NodeMethod> {
+pub(crate) fn methods(cx: &Arc<Context>, settings: Settings) -> Vec<NodeMethod> {
     let cx = Arc::clone(cx);
     let serve_drain = move |server, node, request| drain(Arc::clone(&cx), server, node, request);
+    let serve_catalog = move |server, node, query| catalog(settings.clone(), server, node, query);
     vec![
-        NodeMethod::new(CATALOG, ServedBy::Leader, catalog),
+        NodeMethod::new(CATALOG, ServedBy::Leader, serve_catalog),
         NodeMethod::new(DRAIN, ServedBy::AnyServer, serve_drain),
     ]
 }
 
-async fn catalog(server: Server, node: NodeId, query: Query) -> Result<Option<Catalog>, RpcError> {
+async fn catalog(
+    mut settings: Settings,
+    server: Server,
+    node: NodeId,
+    mut query: Query,
+) -> Result<Option<Catalog>, RpcError> {
     let failed = |cause: ServerError| RpcError::new(cause.kind(), error::chain(&cause));
     if !server.is_followed() {
         return Err(failed(ServerError::NoLeader));
     }
-    match block(&server, super::watch(&server, Some(&node), &query)).await {
+    let guards = Guards::of(&settings.borrow_and_update());
+    let is_unprotected = query.guards.is_none() && guards.has_implicit();
+    query.guards = Some(guards);
+    let blocked = tokio::select! {
+        biased;
+        Ok(()) = settings.changed() => return Ok(None),
+        blocked = block(&server, super::watch(&server, Some(&node), &query)) => blocked,
+    };
+    match blocked {
+        Blocked::Changed(Ok(catalog)) if is_unprotected => {
+            Ok(Some(Catalog { sources: Vec::new(), ..catalog }))
+        }
         Blocked::Changed(catalog) => catalog.map(Some).map_err(failed),
         Blocked::Unchanged | Blocked::NotLeader => Ok(None),
     }

@@ -57,6 +57,7 @@ pub(super) fn scan(state: &State, query: &Query, node: Option<&NodeId>) -> Optio
     add_auth_servers(&mut catalog, state, query);
     mark_unusable(&mut catalog, state, node);
     catalog.ports = job_ports(state, &query.ports, node);
+    catalog.guards = query.guards.clone().unwrap_or_default();
     catalog.nodes = node_addresses(state);
     Some(catalog)
 }

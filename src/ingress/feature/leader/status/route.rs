@@ -76,6 +76,20 @@ pub(super) fn restrictions(routes: &ExtendedRoutes, info: &RouteInfo) -> Vec<Str
 }
 
 impl Facts<'_> {
+    /// Returns whether a node refuses the route because it cannot restrict it as the leader does.
+    fn lacks_guard(&self, report: &Report, route: &IngressRoute) -> bool {
+        let leader = &self.catalog.guards;
+        let is_weaker = match &report.guards {
+            Some(own) => route.entry_points.iter().any(|name| {
+                leader.exceeds(own, name) && report.listeners.iter().any(|it| it.name == *name)
+            }),
+            None => leader.has_implicit(),
+        };
+        let is_unchecked = self.routes.extensions.requires_certificate(&route.name)
+            && !report.with_client_certs.contains(&route.name);
+        report.is_current && report.error.is_none() && (is_weaker || is_unchecked)
+    }
+
     pub(super) fn describe(&self, info: &RouteInfo) -> IngressRoute {
         let http = self.routes.http.iter().find(|route| route.name == info.name);
         let tcp = self.routes.tcp.iter().find(|route| route.name == info.name);
@@ -303,15 +317,11 @@ impl Facts<'_> {
         if let Some(problem) = problems.next() {
             return failed(problem.clone(), String::new());
         }
-        let is_open = |it: &Report| {
-            it.is_current && it.error.is_none() && !it.with_client_certs.contains(&route.name)
-        };
-        if self.routes.extensions.requires_certificate(&route.name)
-            && let Some((node, _)) = self.proxies().find(|(_, report)| is_open(report))
-        {
-            let text =
-                format!("node {} does not check the route's client certificates", node.node.name);
-            return failed(text, "give all agents the same release and `tls_options`".to_owned());
+        if let Some((node, _)) = self.proxies().find(|(_, it)| self.lacks_guard(it, route)) {
+            let text = format!("node {} lacks the leader's access restrictions", node.node.name);
+            let hint =
+                "give all agents the same release, `tls_options` and entry point middlewares";
+            return failed(text, hint.to_owned());
         }
         let serves = |report: &Report| {
             let mut bound = report.listeners.iter().filter(|it| it.blocker.is_none());
