@@ -60,6 +60,14 @@ mod tests {
     use super::super::tests::resolved;
 
     #[test]
+    fn a_config_that_loses_its_restrictions_has_no_ingress() {
+        let text = "ingress {\ntls_options \"default\" { client_ca_files = [\"/ca.pem\"] }\n}";
+        let config = resolved(text).unwrap();
+        assert!(!config.ingress.enabled && config.warnings.concat().contains("build_extended"));
+        assert!(resolved("ingress { http3 = true }").unwrap().ingress.enabled);
+    }
+
+    #[test]
     fn options_that_would_check_no_certificate_are_refused() {
         for (line, expected) in [
             ("client_ca_files = []", "at least one CA"),

@@ -201,7 +201,7 @@ pub struct HostFacts {
 }
 
 /// Merges `files` (name and content, in order of precedence) and `options`, and validates the
-/// result.
+/// result. The ingress is disabled if it is safe only with [`ingress_extensions()`].
 pub fn resolve(
     files: &[(String, String)],
     options: &Options,
@@ -218,11 +218,18 @@ pub(crate) fn resolve_for_data_dir(
     host_facts: &HostFacts,
     is_upgraded: fn(&Path) -> bool,
 ) -> Result<Config, ConfigError> {
-    resolve_with_history(files, options, host_facts, is_upgraded, |_| Vec::new())
+    let mut config = resolve_with_history(files, options, host_facts, is_upgraded, |_| Vec::new())?;
+    if config.ingress.enabled && ingress_extensions(files, &config.ingress)?.restricts_access() {
+        config.ingress.enabled = false;
+        let text = "the ingress is off, because `Config` cannot hold its access restrictions; hint: \
+                    use `resolve_with_history`, `ingress_extensions` and `build_extended`";
+        config.warnings.push(text.to_owned());
+    }
+    Ok(config)
 }
 
 /// Like [`resolve_for_data_dir`], but an address template that matches nothing on the host is tried
-/// on the `last_used` addresses of the data directory.
+/// on the `last_used` addresses of the data directory. The caller must apply [`ingress_extensions()`].
 pub fn resolve_with_history(
     files: &[(String, String)],
     options: &Options,

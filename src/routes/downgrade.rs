@@ -3,8 +3,11 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
-use crate::extensions::{EntryOptions, ExtendedTable, RouteOptions};
+use crate::extensions::{
+    EntryOptions, ExtendedRoutes, ExtendedTable, RouteOptions, SettingsExtensions,
+};
 use crate::middleware::client_cert;
+use crate::routes::Routes;
 use crate::table::{Service, Table};
 
 impl ExtendedTable {
@@ -28,6 +31,36 @@ impl ExtendedTable {
     }
 }
 
+impl ExtendedRoutes {
+    /// Like [`ExtendedTable::downgraded`]. It also removes the hosts outside the cluster, since only
+    /// the agent checks whether a job may reach them.
+    pub(crate) fn into_downgraded(self) -> Routes {
+        let Self { base, extensions } = self;
+        let mut table = Table { http: base.http, tcp: base.tcp, ..Table::default() };
+        let is_external =
+            |name: &str| extensions.routes.get(name).is_some_and(|it| it.external.is_some());
+        for route in table.http.iter_mut().filter(|route| is_external(&route.name)) {
+            route.service.backends.clear();
+        }
+        for route in table.tcp.iter_mut().filter(|route| is_external(&route.name)) {
+            route.backends.clear();
+        }
+        let Table { http, tcp, .. } = ExtendedTable { base: table, extensions }.downgraded();
+        Routes { http, tcp, ..base }
+    }
+}
+
+impl SettingsExtensions {
+    /// Returns whether an agent that ignores these could admit more clients.
+    pub fn restricts_access(&self) -> bool {
+        self.protect_ports == Some(true)
+            || !self.tls_options.is_empty()
+            || !self.default_entry_points.is_empty()
+            || self.entry_defaults.values().any(|it| !it.middlewares.is_empty())
+            || self.entry_points.values().any(protects_entry)
+    }
+}
+
 /// Without the proxy's PROXY header, an instance would accept one from the client.
 fn protects_route(options: &RouteOptions) -> bool {
     options.tls_options.is_some()
@@ -45,7 +78,22 @@ mod tests {
     use super::*;
     use crate::extensions::ExtendedSettings;
     use crate::external::{self, Server};
+    use crate::routes::{Instance, Source};
     use crate::tls_options::{ClientAuth, TlsOptions};
+
+    #[test]
+    fn routes_without_extensions_are_closed_too() {
+        let address = "10.0.0.1:80".parse().unwrap();
+        let source = Source {
+            namespace: "default".to_owned(),
+            tags: vec!["ingress=a.test".to_owned(), "ingress=b.test proxy_protocol".to_owned()],
+            instance: Some(Instance { address, alloc: "a".to_owned(), healthy: true }),
+            ..Source::default()
+        };
+        let routes = crate::routes(&crate::Settings::default(), &[source], &[]);
+        let served = routes.http.iter().filter(|route| !route.service.backends.is_empty());
+        assert_eq!(served.map(|it| it.name.as_str()).collect::<Vec<_>>(), ["default/a.test"]);
+    }
 
     #[test]
     fn only_what_depends_on_extensions_is_closed() {

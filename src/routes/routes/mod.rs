@@ -40,9 +40,9 @@ use crate::extensions::{ExtendedRoutes, ExtendedSettings};
 use crate::settings::Settings;
 
 /// Builds the routes. `claims` is [`Routes::claims`] of an earlier call, or empty. The order of
-/// `sources` does not matter.
+/// `sources` does not matter. A route that is safe only with the extensions has no backends.
 pub fn routes(settings: &Settings, sources: &[Source], claims: &[Claim]) -> Routes {
-    extended_routes(&settings.clone().into(), sources, claims).base
+    extended_routes(&settings.clone().into(), sources, claims).into_downgraded()
 }
 
 /// Like [`routes`], with the extensions.
