@@ -181,7 +181,7 @@ impl Reloader {
         let files = stead_config::read::read(&source.options.config)?;
         let mut config = run::resolve_config_in(&files, &source.options, source.data_dir.clone())?;
         let mut extensions = stead_config::ingress_extensions(&files, &config.ingress)?;
-        config.warnings.extend(stead_config::read::tls_files(&mut extensions));
+        config.warnings.extend(run::load_tls_files(&mut extensions));
         let mut reloaded = stead_config::changed_settings(&source.last_loaded, &files)?;
         let mut restart_required = stead_config::changed_settings(&source.started_with, &files)?;
         let has_tls = self.replace_certificates(&config)?;

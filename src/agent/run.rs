@@ -50,7 +50,7 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     let extensions = stead_config::ingress_extensions(&files, &config.ingress);
     config.ingress.enabled &= extensions.is_ok();
     let mut extensions = extensions.unwrap_or_default();
-    config.warnings.extend(stead_config::read::tls_files(&mut extensions));
+    config.warnings.extend(load_tls_files(&mut extensions));
     if !options.end_tasks && data_disks::wait(&config, options)? {
         return run(options);
     }
@@ -166,7 +166,18 @@ pub struct ConfigReport {
 
 /// Validates the configuration without starting an agent.
 pub fn check(options: &Options) -> anyhow::Result<ConfigReport> {
-    check_config(&load_config(options)?)
+    let files = stead_config::read::read(&options.config)?;
+    let config = resolve_config(&files, options)?;
+    // `systemctl reload` runs this check, and shows only a failure.
+    let problems = load_tls_files(&mut stead_config::ingress_extensions(&files, &config.ingress)?);
+    anyhow::ensure!(problems.is_empty(), "{}", problems.join("\n"));
+    check_config(&config)
+}
+
+/// Reads the ingress's CAs and revocation lists, and returns their problems.
+pub(super) fn load_tls_files(extensions: &mut SettingsExtensions) -> Vec<String> {
+    stead_config::read::tls_files(extensions);
+    stead_proxy::tls_problems(&extensions.tls_options)
 }
 
 /// Checks a resolved configuration against this host.

@@ -35,11 +35,11 @@ pub fn read(paths: &[PathBuf]) -> Result<Vec<(String, String)>, ConfigError> {
     Ok(files)
 }
 
-/// Reads the files of the ingress's TLS options. Returns a warning for each unreadable one, which
-/// closes its routes and does not keep the agent from running.
-pub fn tls_files(ingress: &mut SettingsExtensions) -> Vec<String> {
-    let (mut warnings, mut left) = (Vec::new(), MAX_TLS_BYTES);
-    for (name, options) in &mut ingress.tls_options {
+/// Reads the files of the ingress's TLS options. An unreadable one closes its routes, and does not
+/// keep the agent from running.
+pub fn tls_files(ingress: &mut SettingsExtensions) {
+    let mut left = MAX_TLS_BYTES;
+    for options in ingress.tls_options.values_mut() {
         for file in options.authorities.iter_mut().chain(&mut options.revocations) {
             let bytes = text_file::read_pem(&file.path).map_err(|error| error.to_string());
             file.contents = bytes.and_then(|bytes| {
@@ -47,15 +47,8 @@ pub fn tls_files(ingress: &mut SettingsExtensions) -> Vec<String> {
                 left = left.checked_sub(bytes.len()).ok_or_else(too_large)?;
                 Ok(String::from_utf8_lossy(&bytes).into_owned())
             });
-            if let Err(cause) = &file.contents {
-                warnings.push(format!(
-                    "failed to read {}: {cause}; the routes with the TLS options {name:?} are closed",
-                    file.path
-                ));
-            }
         }
     }
-    warnings
 }
 
 fn text(path: &Path) -> Result<(String, String), ConfigError> {

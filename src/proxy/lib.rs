@@ -33,6 +33,7 @@ mod udp;
 mod upstream;
 mod wake;
 
+pub use client_auth::tls_problems;
 pub use control::{Error, FailedBackend, Port, Proxy, Status, VERB};
 pub use server::process::{USER_ID, main};
 pub use upstream::tls::is_handshake_failure;

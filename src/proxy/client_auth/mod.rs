@@ -22,6 +22,7 @@ use stead_routes::tls_options::ClientAuth;
 use tokio_rustls::TlsStream;
 
 pub(crate) use self::handshake::configure;
+pub use self::policy::tls_problems;
 pub(crate) use self::policy::{Policies, Policy, compile};
 pub(crate) use self::revocation::Revocation;
 use crate::context::Context;

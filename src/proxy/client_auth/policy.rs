@@ -41,6 +41,12 @@ pub(crate) fn compile(all: &BTreeMap<String, TlsOptions>, previous: &Policies) -
     all.iter().map(compile).collect()
 }
 
+/// Returns a message for each block whose files are unusable. The proxy closes its routes.
+pub fn tls_problems(all: &BTreeMap<String, TlsOptions>) -> Vec<String> {
+    let policies = compile(all, &Policies::new());
+    policies.values().filter_map(|policy| policy.verifier.as_ref().err().cloned()).collect()
+}
+
 fn parse<T: PemObject>(file: &PemFile, kind: &str) -> Result<Vec<T>, String> {
     let path = &file.path;
     let text = file.contents.as_ref().map_err(|cause| format!("failed to read {path}: {cause}"))?;
@@ -64,7 +70,11 @@ fn verifier(options: &TlsOptions) -> Result<Option<Arc<dyn ClientCertVerifier>>,
         builder = builder.with_crls(parse::<CertificateRevocationListDer<'static>>(file, "CRL")?);
     }
     // Only some of the CAs may have a list.
-    builder.allow_unknown_revocation_status().build().map(Some).map_err(|error| error.to_string())
+    builder
+        .allow_unknown_revocation_status()
+        .build()
+        .map(Some)
+        .map_err(|error| format!("expected CRLs of version 2: {error}"))
 }
 
 /// `openssl x509 -req` creates such certificates before OpenSSL 3.2. rustls cannot verify them.

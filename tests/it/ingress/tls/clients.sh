@@ -132,8 +132,12 @@ cp other.pem ca.pem
 reload
 soon 403 code -E alice https://app.test/
 prints 200 code -E guest https://app.test/
+echo text >ca.pem
+prints 'ca.pem is not a PEM certificate' reload
 rm ca.pem
-reload
+validate() { stead config validate "$WORK/scenario.hcl" || echo refused; }
+prints 'failed to read .*ca.pem.*refused' validate
+prints 'failed to read .*ca.pem' reload
 soon 503 code -E guest https://app.test/
 prints 000 code -E guest https://db.test/
 soon '^failed .*ca.pem' route app.test
