@@ -5,7 +5,7 @@ use super::hcl::{Block, Template, Value};
 use super::mounts::{Mounts, has_docker_socket};
 use super::network::{self, Mode};
 use super::ports::Ports;
-use super::routes::is_traefik_label;
+use super::routes::{OPTION_LABELS, is_traefik_label};
 use super::values::{Field, Values, config_text};
 use crate::project::{DeviceRequest, Project, Service, Text};
 
@@ -58,9 +58,10 @@ pub(super) fn config(
     devices(cx, service, &mut config);
     // A Traefik container of the project reads its labels through Docker's socket.
     let keeps_all = cx.project.services.iter().any(has_docker_socket);
+    let is_tag = |key: &str| is_traefik_label(key) || OPTION_LABELS.contains(&key);
     config.push(labels(
         cx,
-        service.labels.iter().filter(|(key, _)| keeps_all || !is_traefik_label(key)),
+        service.labels.iter().filter(|(key, _)| keeps_all || !is_tag(key.as_str())),
     ));
     config
 }

@@ -14,6 +14,9 @@ use crate::project::{Protocol, Service, Text};
 const HTTP_PORTS: [u16; 7] = [80, 8080, 3000, 8000, 5000, 9000, 8081];
 const HTTPS_PORTS: [u16; 3] = [443, 8443, 9443];
 const PORT_SUFFIX: &str = ".loadbalancer.server.port";
+/// Labels that become tags of all routes of their service.
+pub(super) const OPTION_LABELS: [&str; 3] =
+    ["ingress.client_cert", "ingress.keep_slashes", "ingress.private"];
 
 /// The routes to one port of a container.
 #[derive(Debug, Default)]
@@ -149,12 +152,33 @@ pub(super) fn convert(
         let hint = format!("add a router's `rule`, or `-domain {}=HOST`", service.name);
         cx.warn(&switch.location, "`traefik.enable` alone creates no route", &hint);
     }
-    if let Some(tag) = login_tag(cx, service) {
+    let mut tags = if routes.is_empty() { Vec::new() } else { option_tags(cx, service) };
+    tags.extend(login_tag(cx, service));
+    for tag in tags {
         for route in routes.values_mut() {
             route.tags.push(tag.as_str().into());
         }
     }
     routes
+}
+
+/// Returns the tags for [`OPTION_LABELS`]. Similar labels may belong to other programs, and so
+/// only get a warning.
+fn option_tags(cx: &mut Context<'_>, service: &Service) -> Vec<String> {
+    let mut tags = Vec::new();
+    for (key, text) in service.labels.iter().chain(&service.deploy.labels) {
+        if OPTION_LABELS.contains(&key.as_str()) {
+            require_plain(cx, key, text);
+            let value = if text.as_str().is_empty() { "true" } else { text.as_str() };
+            tags.push(format!("{key}={value}"));
+        } else if key.split('.').next().is_some_and(|it| it.eq_ignore_ascii_case("ingress")) {
+            let message = format!("label `{key}` has no effect on routes");
+            let hint = format!("use `{}`, or the key `{LOGIN_KEY}`", OPTION_LABELS.join("`, `"));
+            cx.warn(&text.location, message, &hint);
+        }
+    }
+    tags.sort();
+    tags
 }
 
 /// Returns the tag for the `x-stead-login` of a service, or else of its project.

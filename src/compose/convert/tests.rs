@@ -151,6 +151,21 @@ services:
 }
 
 #[test]
+fn ingress_labels_restrict_a_domain() {
+    let yaml = "
+services:
+  web:
+    image: web
+    labels: [ingress.private, ingress.client_cert=family, ingress.other=1]
+";
+    let job = admitted(&run(yaml, "", &options(&["web:80=a.example.com"], &[])).unwrap());
+    assert_eq!(
+        job.task_groups[0].services[0].tags.join(" "),
+        "ingress=a.example.com ingress.client_cert=family ingress.private=true"
+    );
+}
+
+#[test]
 fn host_features_are_converted_and_name_their_settings() {
     let yaml = "
 services:
