@@ -114,6 +114,17 @@ pub fn check_tags(settings: &Settings, service: &str, tags: &[String]) -> Result
                       \"traefik.enable=true\" and the setting `traefik_tags = true`";
         return Err(parsed.warnings.pop().unwrap_or_else(|| reason.to_owned()));
     }
+    // Nothing else reads these tags, so a stray one is probably a misplaced restriction.
+    let is_stray = |tag: &&String| {
+        let prefix = tag.split(['.', '=']).next().unwrap_or_default().trim();
+        !prefix.eq_ignore_ascii_case("ingress") && !prefix.eq_ignore_ascii_case("traefik")
+    };
+    if let Some(tag) = tags.iter().find(is_stray) {
+        return Err(format!(
+            "unknown tag {tag:?}; hint: put options in the route's tag, as in \
+             \"ingress=NAME.example.com private\""
+        ));
+    }
     parsed.routers.into_iter().find_map(|router| router.error).map_or(Ok(()), Err)
 }
 
@@ -136,6 +147,17 @@ pub(crate) fn sources(settings: &SettingsExtensions) -> Vec<Source> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_option_in_a_tag_of_its_own_is_refused() {
+        let check = |tag: &str| {
+            check_tags(&Settings::default(), "nas", &["ingress=a.test".to_owned(), tag.to_owned()])
+        };
+        assert_eq!(check("ingress.private"), Ok(()));
+        for tag in ["private", "login=family", "client_cert=family", "ingres.private"] {
+            assert!(check(tag).unwrap_err().starts_with("unknown tag"), "{tag}");
+        }
+    }
 
     #[test]
     fn urls_are_reduced_to_a_name_or_a_canonical_address() {
