@@ -1,4 +1,4 @@
-//! Findings about routes: their warnings, instances that get no traffic, and proxies in front.
+//! Findings about routes: their faults, instances that get no traffic, and proxies in front.
 
 use stead_view::{IngressRoute, IngressStatus};
 
@@ -13,7 +13,8 @@ pub(super) fn findings(status: &IngressStatus) -> Vec<Finding> {
     let mut findings = Vec::new();
     for route in &status.routes {
         let is_cut_off = route.status == IngressRoute::UNAVAILABLE && !route.backends.is_empty();
-        for text in is_cut_off.then_some(&route.explanation).into_iter().chain(&route.warnings) {
+        let is_faulty = is_cut_off || route.status == IngressRoute::FAILED;
+        for text in is_faulty.then_some(&route.explanation).into_iter().chain(&route.warnings) {
             findings.push(finding(&format!("{}: {text}", route.name)));
         }
     }
@@ -30,4 +31,18 @@ fn finding(text: &str) -> Finding {
     let text = stead_sys::text::escape_controls(text, &[]);
     let (cause, hint) = text.split_once("; hint: ").unwrap_or((&*text, SEE_STATUS));
     warning(CHECK, cause, hint)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_route_is_reported() {
+        for (state, count) in [(IngressRoute::FAILED, 1), (IngressRoute::SLEEPING, 0)] {
+            let route = IngressRoute { status: state.to_owned(), ..IngressRoute::default() };
+            let status = IngressStatus { routes: vec![route], ..IngressStatus::default() };
+            assert_eq!(findings(&status).len(), count, "{state}");
+        }
+    }
 }
