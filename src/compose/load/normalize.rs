@@ -165,9 +165,10 @@ fn unknown_key(key: &str, node: &Node, parent: &str, fields: &[Field]) -> Diagno
     if stead_model::sleep::KEYS.iter().any(|it| it.1 == key) {
         return error.with_hint("move it to the top level, because a project sleeps as a whole");
     }
-    let otherwise = if key.starts_with("x-") {
-        "stead's extensions are `x-stead-auto-update` and `x-stead-backup` in a service, and \
-         `x-stead-public` in the long form of a port"
+    let otherwise = if key == "x-stead-public" {
+        "put it in the long form of a port"
+    } else if key.starts_with("x-") {
+        "check its indentation; docs/reference/compose-reference.md lists stead's extensions"
     } else {
         "check its indentation, or start a key of your own with `x-`"
     };

@@ -12,8 +12,10 @@ use stead_model::{Job, JobStatus, JobType, Service, TaskGroup, project};
 
 use crate::feature::catalog::may_route;
 
-pub(super) const NO_ROUTE: &str = "no route of the ingress could wake it; hint: give it a domain, \
-                                   and check `stead ingress status`";
+pub(super) const NO_ROUTE: &str = "no route of the ingress could wake it; hint: it needs a domain \
+                                   and a running instance; see `stead ingress status`";
+const IGNORED_ROOT: &str = "visitors of the start page do not wake the app, because `/` is an \
+                            ignored path; hint: point the monitor at another path";
 
 #[derive(Debug, Default)]
 pub(super) struct Plan {
@@ -64,18 +66,23 @@ pub(crate) fn errors(job: &Job) -> Vec<String> {
     found
 }
 
-/// Returns the reasons why a job that has opted in stays awake, wholly or in part.
+/// Returns the reasons why a job that has opted in stays awake, wholly or in part, or does not wake.
 pub(crate) fn warnings<'a>(
     job: &Job,
     others: impl Iterator<Item = &'a Job>,
     traefik: bool,
 ) -> Vec<String> {
-    if Settings::of(job).is_none() {
-        return Vec::new();
-    }
+    let Some(settings) = Settings::of(job) else {
+        if job.task_groups.iter().all(|group| choice(group) != Some(true)) {
+            return Vec::new();
+        }
+        let key = if project::is_project(job) { "x-stead-sleep-after" } else { AFTER_META };
+        return vec![format!("the app never sleeps: it has no idle period; hint: set `{key}`")];
+    };
     let plan = plan(job, &others.collect::<Vec<_>>(), traefik);
     let effect = if plan.sleeping.is_empty() { "never sleeps" } else { "sleeps only in part" };
-    plan.reasons.iter().map(|reason| format!("the app {effect}: {reason}")).collect()
+    let root = settings.ignore_paths.iter().any(|it| it == "/").then(|| IGNORED_ROOT.to_owned());
+    plan.reasons.iter().map(|reason| format!("the app {effect}: {reason}")).chain(root).collect()
 }
 
 /// Whether requests to the service wake the app. Datagrams do not.
@@ -202,6 +209,17 @@ mod tests {
 
     fn sleeping(job: &Job, others: &[&Job]) -> Vec<String> {
         plan(job, others, false).sleeping.into_iter().collect()
+    }
+
+    #[test]
+    fn settings_that_prevent_sleeping_or_waking_get_a_warning() {
+        let found = |job: &Job| warnings(job, std::iter::empty(), false).concat();
+        let mut app = job("a", &json!({"Meta": {GROUP_META: "true"}}), &json!({}));
+        assert_eq!(found(&app), "");
+        app.meta.insert(IGNORE_PATHS_META.to_owned(), "/".to_owned());
+        assert_eq!(found(&app), IGNORED_ROOT);
+        app.meta.remove(AFTER_META);
+        assert!(found(&app).contains("no idle period"));
     }
 
     #[test]
