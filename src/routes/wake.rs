@@ -27,6 +27,8 @@ pub struct Sleepers {
     pub instances: BTreeMap<SocketAddr, Sleeper>,
     /// Names of their routes, which have no instance after a failed start.
     pub routes: BTreeSet<String>,
+    /// The routes of the jobs with a stopped service.
+    pub stopped: BTreeSet<String>,
 }
 
 /// An allocation that may sleep.
@@ -85,6 +87,8 @@ pub enum Reply {
     Awake,
     /// It sleeps.
     Sleeping,
+    /// It sleeps, and a service of its app is stopped.
+    Stopped,
     /// It is starting after its sleep.
     Waking,
     /// Its last start failed.

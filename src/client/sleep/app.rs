@@ -165,6 +165,13 @@ impl App {
         asleep.map(|it| it.alloc.task_group.clone()).collect()
     }
 
+    /// Whether a service on this node [is stopped](super::is_stopped).
+    pub fn has_stopped_service(&self) -> bool {
+        let all = self.members();
+        all.iter()
+            .any(|it| super::is_stopped(&it.alloc, &it.name, &it.runner.snapshot.borrow().state))
+    }
+
     /// Whether all tasks sleep or have exited.
     pub fn is_at_rest(&self) -> bool {
         self.members().iter().all(|it| !it.is_busy() && !it.runner.snapshot.borrow().running)

@@ -16,6 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use stead_model::allocation::TaskState;
+use stead_model::container::Hold;
 use stead_model::sleep::{self, SLEEPING, WAKE_TIMEOUT, WAKING};
 use stead_model::{Allocation, JobKey, project};
 use stead_sys::error::ErrorKind;
@@ -42,6 +44,8 @@ pub enum State {
     Waking,
     /// A task has failed to wake, and does not run.
     Failed,
+    /// It sleeps, and another service of its app [is stopped](is_stopped).
+    Stopped,
 }
 
 /// A transition of a task. The task runner ignores one that does not apply.
@@ -63,6 +67,22 @@ pub(crate) async fn apply(task: &TaskRunnerHandle, step: Step) {
 
 fn is_asleep(task: &TaskRunnerHandle) -> bool {
     sleep::is_task_sleeping(&task.snapshot.borrow().state)
+}
+
+/// Whether the operator has taken down a service, which no wake starts. One-shots do not count.
+pub fn is_stopped(alloc: &Allocation, name: &str, state: &TaskState) -> bool {
+    let (Some(hold), Some(job)) = (Hold::of(state), alloc.job.as_deref()) else { return false };
+    let mut is_needed = matches!(hold, Hold::Stopped | Hold::Paused);
+    for group in &job.task_groups {
+        for task in &group.tasks {
+            let completion = project::completion(group, task);
+            if task.name == name && completion == Some(project::Completion::Required) {
+                return false;
+            }
+            is_needed |= project::dependencies(group, task).any(|it| it.task == name);
+        }
+    }
+    is_needed
 }
 
 /// Returns the allocations of `job` that are not stopping.

@@ -25,6 +25,7 @@ use crate::upstream::pool::Cause;
 
 pub(super) const FAILED: Cause = "the app failed to start";
 pub(super) const NOT_RUNNING: Cause = "the app failed to start, or was stopped";
+pub(super) const STOPPED: Cause = "the app, or one of its services, is stopped";
 pub(super) const UNREACHABLE: Cause = "the agent that wakes the app does not respond";
 pub(super) const TIMED_OUT: Cause = "the app did not start in time";
 pub(super) const TOO_MANY: Cause = "too many requests wait for the app to start";

@@ -19,7 +19,7 @@ use http::{Method, Uri};
 use stead_routes::wake::{Reply, Sleepers, is_ignored};
 use tokio::time::timeout;
 
-use self::gate::{FAILED, Gate, NOT_RUNNING, TIMED_OUT, TOO_MANY, UNREACHABLE};
+use self::gate::{FAILED, Gate, NOT_RUNNING, STOPPED, TIMED_OUT, TOO_MANY, UNREACHABLE};
 pub(crate) use self::usage::Usage;
 use crate::body::{Request, Response};
 use crate::context::Context;
@@ -40,6 +40,7 @@ const MONITOR_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct Gates {
     by_address: HashMap<SocketAddr, Arc<Gate>>,
     routes: BTreeSet<String>,
+    stopped: BTreeSet<String>,
 }
 
 /// An extension of a request that passes middlewares.
@@ -61,7 +62,11 @@ impl Gates {
             let kept = known.filter(|gate| gate.sleeper == *sleeper).cloned();
             (*address, kept.unwrap_or_else(|| Arc::new(Gate::new(*address, sleeper.clone()))))
         });
-        Some(Arc::new(Self { by_address: by_address.collect(), routes: sleepers.routes.clone() }))
+        Some(Arc::new(Self {
+            by_address: by_address.collect(),
+            routes: sleepers.routes.clone(),
+            stopped: sleepers.stopped.clone(),
+        }))
     }
 
     pub(crate) fn contains(&self, address: SocketAddr) -> bool {
@@ -104,10 +109,13 @@ impl Gates {
 
     /// Returns the response to a request that failed because its app did not wake.
     pub(crate) fn explain(&self, route: &str, cause: Cause, request: &Request) -> Option<Response> {
-        let is_listed = || self.routes.contains(route.trim_end_matches("+http"));
+        let route = stead_routes::routes::original_name(route).trim_end_matches("+http");
         let cause = match cause {
-            NO_INSTANCE if is_listed() => "the app failed to start, or is not healthy",
-            FAILED | NOT_RUNNING | UNREACHABLE | TIMED_OUT | TOO_MANY => cause,
+            NO_INSTANCE | FAILED | NOT_RUNNING if self.stopped.contains(route) => STOPPED,
+            NO_INSTANCE if self.routes.contains(route) => {
+                "the app failed to start, or is not healthy"
+            }
+            FAILED | NOT_RUNNING | STOPPED | UNREACHABLE | TIMED_OUT | TOO_MANY => cause,
             _ => return None,
         };
         Some(pages::failure(cause, request))
@@ -135,6 +143,7 @@ fn admit_monitor(state: Reply, lease: &mut Lease) -> Result<Option<Response>, Ca
         Reply::Sleeping => "sleeping",
         Reply::Waking => "waking",
         Reply::Failed => return Err(FAILED),
+        Reply::Stopped => return Err(STOPPED),
         Reply::Unreachable => return Err(UNREACHABLE),
         _ => {
             // A connection that stayed open would keep the app awake.

@@ -85,6 +85,8 @@ pub(crate) struct Catalog {
     pub allocs: BTreeMap<String, Placement>,
     /// IDs of the jobs that may sleep, by namespace.
     pub sleeping_jobs: BTreeMap<String, BTreeSet<String>>,
+    /// Those of them that are stopped, or have a stopped service.
+    pub stopped_sleepers: BTreeMap<String, BTreeSet<String>>,
     /// Registrations that cannot be backends.
     pub problems: Vec<Problem>,
     /// The entry points' ports that jobs use.

@@ -30,6 +30,7 @@ impl Catalog {
             guards: self.guards.clone(),
             nodes: self.nodes.clone(),
             ports: self.ports.clone(),
+            stopped_sleepers: self.stopped_sleepers.clone(),
             sleeping_jobs: self.sleeping_jobs.clone(),
             variables: self.variables.clone(),
             ..Self::default()

@@ -17,8 +17,8 @@ use stead_model::exposure::{is_private, peer_addresses};
 use stead_model::handover::HandoverPhase;
 use stead_model::task_network::{Bridging, TaskNetwork};
 use stead_model::{
-    Allocation, CheckStatus, ClientStatus, Job, JobStatus, JobType, Node, NodeId, Registration,
-    Service, Task, TaskGroup, sleep,
+    Allocation, CheckStatus, ClientStatus, Job, JobKey, JobStatus, JobType, Node, NodeId,
+    Registration, Service, Task, TaskGroup, sleep,
 };
 use stead_routes::routes::{GatewaySource, Instance, Problem, Source};
 use stead_routes::settings::{has_ingress_tag, has_traefik_tag};
@@ -145,7 +145,13 @@ fn add_blocks(catalog: &mut Catalog, state: &State, is_selected: impl Fn(&Servic
             for (task, service) in blocks(group).filter(|(_, service)| is_selected(service)) {
                 if sleep::Settings::of(job).is_some() {
                     let jobs = catalog.sleeping_jobs.entry(job.namespace.clone()).or_default();
-                    jobs.insert(job.id.clone());
+                    let key = JobKey::new(&job.namespace, job.id.as_str());
+                    if jobs.insert(job.id.clone())
+                        && (is_stopped || crate::feature::sleep::has_stopped_service(state, &key))
+                    {
+                        let jobs = catalog.stopped_sleepers.entry(job.namespace.clone());
+                        jobs.or_default().insert(job.id.clone());
+                    }
                 }
                 let name = interpolate(job, group, task, std::slice::from_ref(&service.name));
                 catalog.sources.push(Source {

@@ -64,6 +64,7 @@ async fn execute(ingress: &Ingress, call: &Call) -> NodeApiResult<Reply> {
             State::Awake => return Ok(Reply::Awake),
             State::Sleeping => return Ok(Reply::Sleeping),
             State::Waking => return Ok(Reply::Waking),
+            State::Stopped => return Ok(Reply::Stopped),
             State::Failed => return Ok(Reply::Failed),
         }
     }

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use stead_client::ClientEndpoint;
-use stead_client::sleep::Usage;
+use stead_client::sleep::{State, Usage};
 use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_model::sleep::{Settings, WAKE_TIMEOUT};
@@ -72,6 +72,8 @@ pub(super) enum ServerCall {
     Wake(JobKey, Purpose),
     /// Returns the [`Verdict`] on a job.
     Survey(JobKey),
+    /// Returns whether the operator has stopped a service of the job.
+    HasStoppedService(JobKey),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -107,7 +109,7 @@ impl Ingress {
         let node = self.node()?;
         match call {
             NodeCall::Lease(alloc) => self.lease(node, &alloc).await.map(|time| json!(time)),
-            NodeCall::State(alloc) => Ok(json!(node.sleep_state(&alloc)?)),
+            NodeCall::State(alloc) => self.state_in_app(node, &alloc).await.map(|it| json!(it)),
             NodeCall::BeginWake(job, purpose) => {
                 record(node, &job, purpose);
                 Ok(Value::Bool(node.begin_wake(&job).await))
@@ -133,6 +135,23 @@ impl Ingress {
                 Ok(json!(Report { usage, has_route }))
             }
         }
+    }
+
+    /// Returns the state of an allocation. Without a server, only this node's services count.
+    async fn state_in_app(&self, node: &ClientEndpoint, id: &str) -> NodeApiResult<State> {
+        const SERVER_TIMEOUT: Duration = Duration::from_secs(1);
+        let state = node.sleep_state(id)?;
+        if !matches!(state, State::Sleeping | State::Waking) {
+            return Ok(state);
+        }
+        let job = node.alloc(id)?.job_key();
+        let Some(app) = node.app(&job) else { return Ok(state) };
+        let mut is_stopped = app.has_stopped_service();
+        if !is_stopped && !app.is_whole() {
+            let call = self.ask_server::<bool>(ServerCall::HasStoppedService(job));
+            is_stopped = matches!(tokio::time::timeout(SERVER_TIMEOUT, call).await, Ok(Ok(true)));
+        }
+        Ok(if is_stopped { State::Stopped } else { state })
     }
 
     async fn lease(&self, node: &ClientEndpoint, id: &str) -> NodeApiResult<Duration> {

@@ -28,7 +28,7 @@ use stead_sys::error::ErrorKind;
 
 pub(super) use self::calls::Purpose;
 use self::calls::{NodeCall, ServerCall};
-pub(super) use self::relay::method;
+pub(super) use self::relay::{has_stopped_service, method};
 use super::Ingress;
 
 impl Ingress {

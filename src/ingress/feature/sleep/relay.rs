@@ -72,6 +72,13 @@ pub(super) fn hosts(state: &State, job: &JobKey) -> Vec<Arc<Node>> {
     nodes.filter(|node| node.status != NodeStatus::Down).cloned().collect()
 }
 
+pub(crate) fn has_stopped_service(state: &State, job: &JobKey) -> bool {
+    state.allocs_by_job_non_terminal(job).any(|alloc| {
+        let mut tasks = alloc.task_states.iter();
+        tasks.any(|(name, task)| stead_client::sleep::is_stopped(alloc, name, task))
+    })
+}
+
 impl Ingress {
     pub(super) async fn ask_node<T: DeserializeOwned>(
         &self,
@@ -95,7 +102,7 @@ impl Ingress {
             ServerCall::Forward(_, call) => call.timeout(),
             ServerCall::BeginWake(..) => BEGIN_TIMEOUT,
             ServerCall::Wake(..) => WAKE_TIMEOUT + CALL_TIMEOUT,
-            ServerCall::Survey(_) => CALL_TIMEOUT,
+            ServerCall::Survey(_) | ServerCall::HasStoppedService(_) => CALL_TIMEOUT,
         } + BEGIN_TIMEOUT;
         // This limit passes before the RPC's, so that the connection is not taken for broken.
         let sent = timeout(limit, self.call_rpc::<Reply>(METHOD, &call, 2 * limit)).await;
@@ -161,6 +168,9 @@ impl Ingress {
                 // A node of an older release lacks the route, and its tasks never sleep.
                 let mut errors = results.into_iter().filter_map(Result::err);
                 errors.find(|it| it.kind != ErrorKind::NotFound).map_or(Ok(Value::Null), Err)
+            }
+            ServerCall::HasStoppedService(job) => {
+                Ok(Value::Bool(has_stopped_service(&server.state(), &job)))
             }
             ServerCall::Survey(job) => {
                 let state = server.state();

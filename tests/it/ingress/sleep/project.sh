@@ -4,6 +4,7 @@
 
 cat >compose.yaml <<'END'
 x-stead-sleep-after: 2s
+x-stead-sleep-ignore-paths: [/health]
 x-service: &service
   image: bb:1
   restart: unless-stopped
@@ -80,10 +81,16 @@ echo 'Commands work on a sleeping project.'
 eventually asleep db web
 same hello "$(TEXT=hello compose run --rm -T --no-deps web wget -qO- db:8080)"
 eventually asleep db web
+same sleeping "$(get health)"
+compose stop db
+eventually prints '503.*is stopped' get health
+asleep web
+compose start db
+eventually asleep db web
 compose rm -f web
 compose stop web
 prints 'web-1 exited' states
-eventually prints 503 get '' -w '%{http_code}'
+eventually prints '503.*is stopped' get ''
 asleep db
 compose start web
 eventually prints '^a$' get layer

@@ -35,5 +35,9 @@ pub(super) fn sleepers(
         catalog.sleeping_jobs.get(&route.namespace).is_some_and(|jobs| jobs.contains(&route.job))
     };
     found.routes.extend(routes.iter().filter(may_sleep).map(|route| route.name.clone()));
+    let is_stopped = |route: &&RouteInfo| {
+        catalog.stopped_sleepers.get(&route.namespace).is_some_and(|jobs| jobs.contains(&route.job))
+    };
+    found.stopped.extend(routes.iter().filter(is_stopped).map(|route| route.name.clone()));
     found
 }
