@@ -222,6 +222,16 @@ impl ClientEndpoint {
         })
     }
 
+    /// Whether a task runs, or would after a wake.
+    pub fn runs_or_sleeps(&self, alloc: &str, task: &str) -> bool {
+        let handles = self.handles.borrow();
+        let task = handles.get(alloc).and_then(|handle| handle.tasks.get(task));
+        task.is_some_and(|task| {
+            let snapshot = task.snapshot.borrow();
+            snapshot.running || sleep::is_task_sleeping(&snapshot.state)
+        })
+    }
+
     /// Returns the allocations that are not stopping.
     pub fn active_allocs(&self) -> Vec<Arc<Allocation>> {
         let active = |handle: &AllocHandle| {

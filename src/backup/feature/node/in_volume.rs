@@ -61,7 +61,7 @@ async fn is_exclusive(local: &Local<'_>, path: &Path, aliases: &[PathBuf]) -> No
     let is_private =
         |meta: fs::Metadata| meta.is_dir() && meta.uid() == 0 && meta.mode() & 0o022 == 0;
     let is_starting = local.client.is_starting_on(aliases);
-    let tasks = survey::running(local.client).await?;
+    let tasks = survey::active_users(local.client).await?;
     let mut mounts = tasks.iter().flat_map(|task| &task.mounts);
     Ok(!is_starting
         && !mounts.any(|mount| aliases.iter().any(|it| mount.source.starts_with(it)))

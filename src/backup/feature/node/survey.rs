@@ -107,10 +107,24 @@ pub async fn running(client: &ClientEndpoint) -> NodeApiResult<Vec<Mounted>> {
 
 /// Returns the running tasks and the sleeping ones.
 pub async fn users(client: &ClientEndpoint) -> NodeApiResult<Vec<User>> {
+    with_slept(client, |_, _| true).await
+}
+
+/// Like [`users`], without the tasks that have stopped since their sleep.
+pub async fn active_users(client: &ClientEndpoint) -> NodeApiResult<Vec<User>> {
+    with_slept(client, |alloc, task| client.runs_or_sleeps(alloc, task)).await
+}
+
+async fn with_slept(
+    client: &ClientEndpoint,
+    counts: impl Fn(&str, &str) -> bool + Send,
+) -> NodeApiResult<Vec<User>> {
     let user = |it: Mounted| User { alloc: it.task.alloc, name: it.task.name, mounts: it.mounts };
     let mut all: Vec<User> = running(client).await?.into_iter().map(user).collect();
     for task in client.slept_tasks().await.map_err(failed("read the mounts of a sleeping task"))? {
-        if !all.iter().any(|it| it.alloc.id == task.alloc.id && it.name == task.name) {
+        if counts(task.alloc.id.as_str(), &task.name)
+            && !all.iter().any(|it| it.alloc.id == task.alloc.id && it.name == task.name)
+        {
             all.push(User { alloc: task.alloc, name: task.name, mounts: task.mounts });
         }
     }

@@ -207,15 +207,15 @@ async fn wait_until_unused(local: &Local<'_>, paths: &[PathBuf]) -> NodeApiResul
     loop {
         // A task stops counting as starting only after it counts as running.
         let is_starting = local.client.is_starting_on(paths);
-        let user = survey::running(local.client).await?.into_iter().find(|task| {
+        let user = survey::active_users(local.client).await?.into_iter().find(|task| {
             task.mounts.iter().any(|mount| paths.iter().any(|path| mount.source.starts_with(path)))
         });
         if user.is_none() && !is_starting {
             return Ok(());
         }
         if started.elapsed() > IDLE_TIMEOUT {
-            let job = user
-                .map_or_else(|| "a job".to_owned(), |it| format!("job {:?}", it.task.alloc.job_id));
+            let job =
+                user.map_or_else(|| "a job".to_owned(), |it| format!("job {:?}", it.alloc.job_id));
             let text = format!("failed to replace the data: {job} uses it; hint: stop the job");
             return Err(fail(ErrorKind::Conflict, text));
         }

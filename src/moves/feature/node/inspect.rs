@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sha2::{Digest as _, Sha256};
-use stead_backup::feature::node::{running, users};
+use stead_backup::feature::node::{active_users, users};
 use stead_backup::local::{inventory, paths};
 use stead_client::ClientEndpoint;
 use stead_client::volume::access::{DynamicVolume, is_on_network_share};
@@ -191,7 +191,7 @@ pub(crate) async fn check_unused(client: &ClientEndpoint, held: &[PathBuf]) -> N
     loop {
         // A task stops counting as starting only after it counts as running.
         let is_starting = client.is_starting_on(held);
-        let user = running(client).await?.into_iter().find(|task| {
+        let user = active_users(client).await?.into_iter().find(|task| {
             let mut writable = task.mounts.iter().filter(|mount| !mount.read_only);
             writable.any(|mount| held.iter().any(|path| mount.source.starts_with(path)))
         });
@@ -199,8 +199,8 @@ pub(crate) async fn check_unused(client: &ClientEndpoint, held: &[PathBuf]) -> N
             return Ok(());
         }
         if started.elapsed() > IDLE_TIMEOUT {
-            let job = user
-                .map_or_else(|| "a job".to_owned(), |it| format!("job {:?}", it.task.alloc.job_id));
+            let job =
+                user.map_or_else(|| "a job".to_owned(), |it| format!("job {:?}", it.alloc.job_id));
             return Err(fail(ErrorKind::Conflict, format!("{job} uses the data; hint: stop it")));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
