@@ -165,6 +165,20 @@ impl App {
         asleep.map(|it| it.alloc.task_group.clone()).collect()
     }
 
+    /// Returns the IDs of the allocations with a sleeping task and no stopped one.
+    pub fn sleeping_allocs(&self) -> BTreeSet<String> {
+        let (mut asleep, mut stopped) = (BTreeSet::new(), BTreeSet::new());
+        for member in self.members() {
+            let (id, snapshot) = (member.alloc.id.to_string(), member.runner.snapshot.borrow());
+            if snapshot.state.paused == SLEEPING {
+                asleep.insert(id);
+            } else if super::is_stopped(&member.alloc, &member.name, &snapshot.state) {
+                stopped.insert(id);
+            }
+        }
+        &asleep - &stopped
+    }
+
     /// Whether a service on this node [is stopped](super::is_stopped).
     pub fn has_stopped_service(&self) -> bool {
         let all = self.members();

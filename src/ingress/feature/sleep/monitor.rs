@@ -25,8 +25,14 @@ pub(crate) async fn run(ingress: &Ingress, node: &ClientEndpoint) {
     while !ingress.stop.is_cancelled() {
         for job in node.apps() {
             if known.insert(job.clone()) {
-                let monitor =
-                    Monitor { ingress, node, job, reason: String::new(), was_served: true };
+                let monitor = Monitor {
+                    ingress,
+                    node,
+                    job,
+                    reason: String::new(),
+                    was_served: true,
+                    routed: BTreeSet::new(),
+                };
                 monitors.push(monitor.run().boxed());
             }
         }
@@ -47,6 +53,8 @@ struct Monitor<'a> {
     reason: String,
     /// Whether the previous settings of this node's ingress allowed a route to the app.
     was_served: bool,
+    /// The sleeping allocations to which this node's proxy last had a route.
+    routed: BTreeSet<String>,
 }
 
 impl Monitor<'_> {
@@ -54,11 +62,14 @@ impl Monitor<'_> {
     async fn run(mut self) -> JobKey {
         let mut changes = self.node.app_changes();
         let mut settings = self.ingress.settings.clone();
+        let mut applied = self.ingress.applied.subscribe();
         while let Some(app) = self.node.app(&self.job) {
             let delay = self.reconcile(&app).await;
+            let sleeps = !app.sleeping_groups().is_empty();
             tokio::select! {
                 () = changes.changed() => {}
                 Ok(()) = settings.changed() => {}
+                Ok(()) = applied.changed(), if sleeps => {}
                 () = tokio::time::sleep(delay.unwrap_or_default()), if delay.is_some() => {}
             }
         }
@@ -87,16 +98,27 @@ impl Monitor<'_> {
         std::mem::replace(&mut self.was_served, is_served) && !is_served
     }
 
+    /// Whether a sleeping allocation has lost its last route, as in a conflict over a name.
+    fn has_lost_route(&mut self, app: &App) -> bool {
+        let sleeping = app.sleeping_allocs();
+        let applied = self.ingress.applied.borrow();
+        let (routed, unrouted): (BTreeSet<String>, BTreeSet<String>) =
+            sleeping.into_iter().partition(|id| applied.routes_to(id));
+        !std::mem::replace(&mut self.routed, routed).is_disjoint(&unrouted)
+    }
+
     /// Takes the step that is due, and returns the time until the next one.
     async fn reconcile(&mut self, app: &App) -> Option<Duration> {
         let has_lost_ingress = self.has_lost_ingress(app);
+        let has_lost_route = self.has_lost_route(app);
         let (node, job) = (self.node, &self.job);
         let Some(settings) = Settings::of(app.job()) else {
             node.begin_wake(job).await;
             return None;
         };
         let retry = settings.after.to_std().min(RETRY_INTERVAL);
-        let is_used = has_lost_ingress || app.is_deploying() || self.is_needed(app);
+        let is_used =
+            has_lost_ingress || has_lost_route || app.is_deploying() || self.is_needed(app);
         if is_used {
             record(node, job, Purpose::Use);
         }
