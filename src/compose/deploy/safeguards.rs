@@ -1,4 +1,4 @@
-//! Finds the logins, dumps and automatic updates that a plan removes from services that stay.
+//! Finds the access restrictions, dumps and automatic updates that a plan removes from services.
 //!
 //! Pure: no I/O, clock or randomness.
 
@@ -14,6 +14,12 @@ use crate::{Diagnostic, Location};
 const SETTINGS: [(&str, &str); 2] = [
     ("stead_backup_dump", "dump command for backups"),
     ("stead_auto_update", "automatic update setting"),
+];
+
+/// Labels that restrict access, with their descriptions.
+const RESTRICTIONS: [(&str, &str); 2] = [
+    ("ingress.private", "restriction to private addresses"),
+    ("ingress.client_cert", "check of client certificates"),
 ];
 
 fn name(object: &Value) -> &str {
@@ -34,15 +40,22 @@ fn tags(service: &Value) -> impl Iterator<Item = &str> {
     list(service, "Tags").iter().filter_map(Value::as_str)
 }
 
-fn has_login(service: &Value) -> bool {
-    tags(service).any(|tag| tag.starts_with("ingress.login="))
+fn has_option(service: &Value, key: &str) -> bool {
+    let is_off =
+        |value: &str| matches!(value.trim().to_ascii_lowercase().as_str(), "false" | "f" | "0");
+    let mut pairs = tags(service).filter_map(|tag| tag.split_once('='));
+    pairs.any(|(name, value)| name == key && !(key == "ingress.private" && is_off(value)))
 }
 
 /// Returns the services with an open route, if the service or the route had a login.
 pub(super) fn lost_logins(job: &Value, stored: &Value) -> BTreeSet<String> {
-    let protected: Vec<_> = services(stored).filter(|it| has_login(it.1)).collect();
+    lost_option(job, stored, "ingress.login")
+}
+
+fn lost_option(job: &Value, stored: &Value, key: &str) -> BTreeSet<String> {
+    let protected: Vec<_> = services(stored).filter(|it| has_option(it.1, key)).collect();
     let mut lost = BTreeSet::new();
-    for (owner, service) in services(job).filter(|it| !has_login(it.1)) {
+    for (owner, service) in services(job).filter(|it| !has_option(it.1, key)) {
         let mut routes =
             tags(service).filter(|tag| tag.starts_with("ingress=") || tag.contains(".rule="));
         let was_protected = |route: &str| {
@@ -65,6 +78,13 @@ pub(super) fn warnings(job: &Value, stored: &Value) -> Vec<Diagnostic> {
         let hint = format!("to keep the login, set `{LOGIN_KEY}` as before");
         found.push(Diagnostic::warning(&Location::default(), message).with_hint(hint));
     }
+    for (key, restriction) in RESTRICTIONS {
+        for service in lost_option(job, stored, key) {
+            let message = format!("`{service}` loses its {restriction}");
+            let hint = format!("to keep it, set the label `{key}` as before");
+            found.push(Diagnostic::warning(&Location::default(), message).with_hint(hint));
+        }
+    }
     for old in tasks(stored) {
         let Some(new) = tasks(job).find(|task| name(task) == name(old)) else { continue };
         for (key, setting) in SETTINGS {
@@ -78,4 +98,28 @@ pub(super) fn warnings(job: &Value, stored: &Value) -> Vec<Diagnostic> {
         }
     }
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_lost_restriction_gets_a_warning() {
+        let job = |tag: &str| {
+            let service = json!({"Name": "web", "Tags": ["ingress=a.test", tag]});
+            json!({"TaskGroups": [{"Name": "web", "Services": [service]}]})
+        };
+        for (old, new, count) in [
+            ("ingress.private=true", "", 1),
+            ("ingress.private=true", "ingress.private=false", 1),
+            ("ingress.private=false", "", 0),
+            ("ingress.client_cert=a", "", 1),
+            ("ingress.client_cert=a", "ingress.client_cert=b", 0),
+        ] {
+            assert_eq!(warnings(&job(new), &job(old)).len(), count, "{old} to {new}");
+        }
+    }
 }
