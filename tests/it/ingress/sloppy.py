@@ -17,7 +17,14 @@ HOST = b"Host: sloppy.test\r\n"
 OK = b"HTTP/1.1 200 OK\r\n"
 BODY = b"Content-Length: 2\r\n\r\nok"
 CHUNKED = b"Transfer-Encoding: chunked\r\n\r\n"
+# Both proxies must refuse these.
+BROKEN = [
+    OK + b"no colon\r\n" + BODY,
+    OK + b"Content-Length 9\r\n\r\nok",
+    OK + b"Transfer-Encoding: chunked\x01\r\n\r\n2\r\nok\r\n0\r\n\r\n",
+]
 RESPONSES = [
+    *BROKEN,
     b"HTTP/1.1 200\r\n" + BODY,
     b"HTTP/1.1 200 \xe4\r\n" + BODY,
     b"HTTP/1.1 999 Odd\r\n" + BODY,
@@ -27,8 +34,6 @@ RESPONSES = [
     b"HTTP/1.1 304 Not Modified\r\n" + CHUNKED,
     OK + b"X-Test: a\r\n b\r\n" + BODY,
     OK + b"X-Other : a\r\n" + BODY,
-    OK + b"X Other: a\r\n" + BODY,
-    OK + b"no colon\r\n" + BODY,
     OK + b"X-Test: \xe4\t\xff\r\n" + BODY,
     OK + b"X-Test:\r\n" + BODY,
     OK + b"X-Test: a\r\n" * 300 + BODY,
@@ -178,6 +183,9 @@ def main(ingress_port, traefik_port, backend_port):
     socketserver.ThreadingTCPServer.daemon_threads = True
     backend = socketserver.ThreadingTCPServer(("", backend_port), Backend)
     threading.Thread(target=backend.serve_forever, daemon=True).start()
+    for index, response in enumerate(BROKEN):
+        if attempt(ingress_port, http1, [get(b"/response/%d" % index)]):
+            print(f"stead passed {response!a}")
     for protocol, cases in ((http1, CONVERSATIONS), (http2, BLOCKS)):
         passed = 0
         for case in cases:

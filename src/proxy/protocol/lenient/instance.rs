@@ -38,7 +38,7 @@ static WEBSOCKET_SPELLING: LazyLock<Extensions> = LazyLock::new(|| {
 });
 
 /// Returns the settings of a connection. The proxy frames each response anew, so a client never
-/// sees the faults that they allow.
+/// sees the faults that they allow. An invalid header is an error, as it may be the length.
 pub(crate) fn builder() -> Builder {
     let mut builder = Builder::new();
     builder
@@ -46,7 +46,6 @@ pub(crate) fn builder() -> Builder {
         .title_case_headers(true)
         .allow_spaces_after_header_name_in_responses(true)
         .allow_obsolete_multiline_headers_in_responses(true)
-        .ignore_invalid_headers_in_responses(true)
         .max_headers(MAX_RESPONSE_HEADERS)
         .max_buf_size(MAX_BUFFER_BYTES);
     builder
