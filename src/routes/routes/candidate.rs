@@ -85,8 +85,8 @@ impl<'a> Candidate<'a> {
         }
         client_auth::resolve(settings, self)?;
         let is_on_web = self.entry.plain.iter().any(|name| name == WEB);
-        if is_on_web && self.router.entry_points.is_empty() && is_web_open(settings) {
-            let text = "it is also served on `web`, without the middlewares of `websecure`; hint: \
+        if is_on_web && avoids_web(settings, self.router) {
+            let text = "`as_default` puts it on `web`, without the middlewares of `websecure`; hint: \
                         set its `entryPoints`, or give `web` `redirect_to_https` or `middlewares`";
             self.warnings.push(text.to_owned());
         }
@@ -126,6 +126,11 @@ impl<'a> Candidate<'a> {
     pub(super) fn is_serving(&self) -> bool {
         self.error.is_none() && self.is_live()
     }
+}
+
+/// Whether plain HTTP on `web`, which the router did not name, would evade `websecure`'s middlewares.
+pub(super) fn avoids_web(settings: &ExtendedSettings, router: &Router) -> bool {
+    router.entry_points.is_empty() && router.tls == Tls::Unset && is_web_open(settings)
 }
 
 fn entry(settings: &ExtendedSettings, router: &Router, warnings: &mut Vec<String>) -> Entry {
@@ -180,6 +185,9 @@ fn entry(settings: &ExtendedSettings, router: &Router, warnings: &mut Vec<String
     if router.kind != Kind::Tcp && has(&entry.secure, WEBSECURE) {
         if router.guard.login.is_some() {
             entry.redirect.append(&mut entry.plain);
+        }
+        if avoids_web(settings, router) {
+            entry.plain.retain(|name| name != WEB);
         }
         if !has(&entry.plain, WEB) && !has(&entry.redirect, WEB) {
             entry.redirect.push(WEB.to_owned());

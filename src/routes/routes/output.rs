@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
 
-use super::candidate::Candidate;
+use super::candidate::{Candidate, avoids_web};
 use super::claims::Claims;
 use super::variant::Variant;
 use super::{RouteInfo, Routes, UI_ROUTE, WantedName, steps};
@@ -135,6 +135,7 @@ impl<'a> Output<'a> {
                 || guard.private
                 || guard.login.is_some()
                 || guard.client_cert.is_some()
+                || avoids_web(self.settings, route.router)
             {
                 self.routes.http.push(redirect);
             } else {

@@ -256,8 +256,10 @@ fn an_entry_points_middlewares_come_first_and_fail_closed() {
     let routes = with("websecure", "lan");
     check(&routes, &[("a.test/x", "IpAllowList StripPrefix 1"), ("b.test", "IpAllowList 2")]);
     assert_eq!(routes.tcp[0].allow_lists.len(), 1);
-    assert!(messages(&routes).starts_with("route \"d\": it is also served on `web`"));
-    assert!(routes.info.iter().all(|info| info.private == (info.job != "d")));
+    let plain = route(&routes, "http://d.test").unwrap();
+    assert!(matches!(plain.middlewares[..], [Middleware::RedirectScheme { .. }]));
+    check(&routes, &[("d.test", "IpAllowList 4")]);
+    assert!(routes.info.iter().all(|info| info.private));
     let redirect = ("http://a.test/x", "RedirectScheme IpAllowList");
     let routes = with("web", "lan");
     check(&routes, &[redirect, ("b.test", "2")]);
