@@ -24,7 +24,34 @@ pub(super) fn resolve(s: &Settings, block: &str) -> Result<FrontOptions, ConfigE
     Ok(options)
 }
 
+/// Returns a warning for each `trusted_proxies` that covers all addresses, which 0.2.0 accepted.
+pub(super) fn warnings(s: &Settings) -> Vec<String> {
+    let reason = "every client can choose its own address, and so pass allow-lists; hint: list \
+                  only the addresses of your proxies";
+    let mut paths = vec!["ingress.trusted_proxies".to_owned()];
+    for label in s.blocks("ingress.entry_point") {
+        paths.push(format!("ingress.entry_point.{label}.trusted_proxies"));
+    }
+    paths.retain(|path| {
+        ranges(s, path).is_ok_and(|all| all.iter().flatten().any(|it| it.prefix_len() == 0))
+    });
+    paths.iter().map(|path| s.invalid(path, reason).to_string()).collect()
+}
+
 fn inherited(s: &Settings, block: &str, key: &str) -> Result<Vec<IpNet>, ConfigError> {
     let shared = ranges(s, &format!("ingress.{key}"))?;
     Ok(ranges(s, &format!("{block}.{key}"))?.or(shared).unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::resolved;
+
+    #[test]
+    fn trusting_all_addresses_gets_a_warning() {
+        for (range, warns) in [("0.0.0.0/0", true), ("::/0", true), ("10.0.0.0/8", false)] {
+            let config = resolved(&format!("ingress {{ trusted_proxies = [{range:?}] }}")).unwrap();
+            assert_eq!(config.warnings.concat().contains("its own address"), warns, "{range}");
+        }
+    }
 }

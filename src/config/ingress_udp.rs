@@ -65,7 +65,7 @@ fn http3(
     }
     let default = kind == EntryKind::Https && s.flag("ingress.http3") == Some(true);
     let is_on = s.flag(&switch).unwrap_or(default);
-    if is_on && kind == EntryKind::Tcp {
+    if is_on && kind != EntryKind::Https {
         return Err(s.invalid(&switch, "it needs `protocol = \"https\"`"));
     }
     let advertised_port = match s.number::<u16>(&port)? {
@@ -124,6 +124,7 @@ mod tests {
             (":53/udp", "http3 = true", 5, "no such setting"),
             (":53/udp", "udp_timeout = \"0s\"", 5, "from `1s`"),
             (":53/udp", "aliases = [\"A\"]", 5, "already names"),
+            (":53", "http3 = true", 5, "it needs"),
             (":53", "udp_timeout = \"3s\"", 5, "it needs"),
             (":53", "http3_advertised_port = 443", 5, "it needs"),
         ] {

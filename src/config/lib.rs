@@ -308,6 +308,7 @@ impl ConfigResolver<'_> {
         config.ingress.enabled = s.flag("ingress.enabled").unwrap_or(config.safe_defaults);
         config.ingress.acme = ingress_acme::resolve(s, o.dev)?;
         ingress_extensions::resolve(s, &config.ingress)?;
+        config.warnings.extend(ingress_front::warnings(s));
         self.resolve_public_metrics(&mut config);
         if config.safe_defaults {
             legacy::translate(&mut self.settings);

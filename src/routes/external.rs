@@ -128,6 +128,12 @@ pub fn check_tags(settings: &Settings, service: &str, tags: &[String]) -> Result
     parsed.routers.into_iter().find_map(|router| router.error).map_or(Ok(()), Err)
 }
 
+/// Returns the names of the `tls_options` blocks that a block's tags refer to.
+pub fn tls_option_names(settings: &Settings, service: &str, tags: &[String]) -> Vec<String> {
+    let routers = Tags::parse(settings, service, tags).routers;
+    routers.into_iter().filter_map(|it| it.guard.client_cert.or(it.tls_options)).collect()
+}
+
 /// Returns the `service` blocks as registrations without a job and an allocation.
 pub(crate) fn sources(settings: &SettingsExtensions) -> Vec<Source> {
     let source = |(name, service): (&String, &Service)| Source {

@@ -126,7 +126,7 @@ impl Traefik {
                 lines.push(format!("# Traefik trusted every client. List your proxies in {ours}."));
             }
         }
-        if self.is_on(&path("http3")) {
+        if self.is_on(&path("http3")) && label != "web" && !self.is_on(&path("http.redirections")) {
             lines.push("http3 = true".to_owned());
             let port = self.text(&path("http3.advertisedport")).and_then(|it| it.parse().ok());
             lines.extend(port.map(|port: u16| format!("http3_advertised_port = {port}")));
