@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use stead_compose::record::{Source, Summary, Version};
+use stead_view::JobReport;
 
 use super::Record;
 use crate::client::Client;
@@ -9,7 +10,7 @@ use crate::exit::{Failure, Outcome};
 use crate::format;
 use crate::output::{self, row, table};
 use crate::output_format::OutputFormat;
-use crate::request::get;
+use crate::request::{get, try_get};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -38,8 +39,19 @@ pub(crate) fn describe_source(source: &Source) -> String {
     }
 }
 
-fn state(summary: &Summary) -> &'static str {
-    if summary.is_stopped { "stopped" } else { "started" }
+async fn reports(client: &Client) -> Vec<JobReport> {
+    try_get(client, "/v1/jobs/health", &[]).await.unwrap_or_default()
+}
+
+fn state(summary: &Summary, jobs: &[JobReport]) -> &'static str {
+    let job = jobs.iter().find(|it| it.id == summary.name && it.namespace == summary.namespace);
+    if summary.is_stopped {
+        "stopped"
+    } else if job.is_some_and(|it| it.count("sleeping") > 0) {
+        "sleeping"
+    } else {
+        "started"
+    }
 }
 
 fn time(version: &Version) -> String {
@@ -51,12 +63,13 @@ pub(super) async fn list(client: &Client, format: &OutputFormat) -> Outcome {
     let json: Value = get(client, "/v1/projects", &[], context).await?;
     let all: Vec<Summary> =
         serde_json::from_value(json.clone()).map_err(|it| Failure::with_context(context, &it))?;
+    let jobs = reports(client).await;
     let mut rows = vec![row(["Name", "Namespace", "State", "Version", "Source"])];
     rows.extend(all.iter().map(|it| {
         row([
             &it.name,
             &it.namespace,
-            state(it),
+            state(it, &jobs),
             &it.version.number.to_string(),
             &describe_source(&it.source),
         ])
@@ -92,9 +105,10 @@ pub(super) async fn one(record: Record<'_>, args: &Args) -> Outcome {
         output::document(text.strip_suffix('\n').unwrap_or(text));
         return Ok(0);
     }
+    let jobs = reports(record.client).await;
     let text = output::pairs(&[
         ("Name", summary.name.clone()),
-        ("State", state(summary).to_owned()),
+        ("State", state(summary, &jobs).to_owned()),
         ("Source", describe_source(&definition.source)),
         ("Version", format!("{} of {}", summary.version.number, time(&summary.version))),
         ("Services", joined(view.services.keys())),

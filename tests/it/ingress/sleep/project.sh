@@ -81,6 +81,7 @@ echo 'Commands work on a sleeping project.'
 eventually asleep db web
 same hello "$(TEXT=hello compose run --rm -T --no-deps web wget -qO- db:8080)"
 eventually asleep db web
+prints 'demo .* sleeping' stead project list
 same sleeping "$(get health)"
 compose stop db
 eventually prints '503.*is stopped' get health
