@@ -46,6 +46,9 @@ const RELOADED_TLS: [&str; 5] = [
 
 type Files = Vec<(String, String)>;
 
+/// The blocks that also change with the contents of the files that they name.
+const TLS_OPTIONS: &str = "ingress.tls_options";
+
 /// The parts of an agent that a reload changes.
 #[derive(Debug)]
 pub(crate) struct Reloader {
@@ -181,8 +184,14 @@ impl Reloader {
         let files = stead_config::read::read(&source.options.config)?;
         let mut config = run::resolve_config_in(&files, &source.options, source.data_dir.clone())?;
         let mut extensions = stead_config::ingress_extensions(&files, &config.ingress)?;
-        config.warnings.extend(run::load_tls_files(&mut extensions));
+        let problems = run::load_tls_files(&mut extensions);
+        let has_new_files = !problems.is_empty()
+            || extensions.tls_options != self.ingress.borrow().extensions.tls_options;
+        config.warnings.extend(problems);
         let mut reloaded = stead_config::changed_settings(&source.last_loaded, &files)?;
+        if has_new_files && !reloaded.iter().any(|name| is_among(name, &[TLS_OPTIONS])) {
+            reloaded.push(TLS_OPTIONS.to_owned());
+        }
         let mut restart_required = stead_config::changed_settings(&source.started_with, &files)?;
         let has_tls = self.replace_certificates(&config)?;
         config.log_json = source.log_json;
