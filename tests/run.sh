@@ -21,6 +21,8 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 # Each skipped test appends "test<TAB>reason" to this file: see src/testkit/skip.rs.
 export STEAD_SKIP_LOG=$work/skips
+# The seed of the property tests that set none.
+export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1}
 touch "$STEAD_SKIP_LOG" "$work/log"
 # System tests spend about half of their time waiting for an agent.
 export NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$((2 * $(nproc)))}

@@ -124,7 +124,9 @@ mod tests {
         let target = listener.local_addr().unwrap();
         let client = std::net::TcpStream::connect(target).unwrap();
         let (_server, source) = listener.accept().unwrap();
-        let table = fs::read_to_string("/proc/thread-self/net/tcp").unwrap();
+        // A read can skip rows while other processes close sockets.
+        let read = |_| fs::read_to_string("/proc/thread-self/net/tcp").unwrap();
+        let table: String = (0..5).map(read).collect();
         let found = classify(&table, &inodes_of("self").collect());
         assert!(found.listening.contains(&target));
         assert!(found.inbound.contains(&source.port()) && found.outbound.contains(&source.port()));
