@@ -72,6 +72,16 @@ pub(super) fn hosts(state: &State, job: &JobKey) -> Vec<Arc<Node>> {
     nodes.filter(|node| node.status != NodeStatus::Down).cloned().collect()
 }
 
+/// Returns a group of `job` that has an instance without a live node.
+fn stranded_group(state: &State, job: &JobKey) -> Option<String> {
+    let is_down = |id: &NodeId| state.node(id).is_none_or(|node| node.status == NodeStatus::Down);
+    if let Some(alloc) = state.allocs_by_job_non_terminal(job).find(|it| is_down(&it.node_id)) {
+        return Some(alloc.task_group.clone());
+    }
+    let mut groups = state.job_summary(job)?.summary.iter();
+    groups.find(|(_, counts)| counts.queued > 0).map(|(name, _)| name.clone())
+}
+
 pub(crate) fn has_stopped_service(state: &State, job: &JobKey) -> bool {
     state.allocs_by_job_non_terminal(job).any(|alloc| {
         let mut tasks = alloc.task_states.iter();
@@ -164,7 +174,14 @@ impl Ingress {
                     return Err(fail(ErrorKind::Conflict, text));
                 }
                 let nodes = hosts(&server.state(), &job);
-                let results = self.send_to_all(&nodes, NodeCall::Wake(job, purpose)).await;
+                let results = self.send_to_all(&nodes, NodeCall::Wake(job.clone(), purpose)).await;
+                if purpose == Purpose::Use
+                    && let Some(group) = stranded_group(&server.state(), &job)
+                {
+                    let text =
+                        format!("group {group:?} waits for a node; hint: run `stead job status`");
+                    return Err(fail(ErrorKind::Conflict, text));
+                }
                 // A node of an older release lacks the route, and its tasks never sleep.
                 let mut errors = results.into_iter().filter_map(Result::err);
                 errors.find(|it| it.kind != ErrorKind::NotFound).map_or(Ok(Value::Null), Err)

@@ -132,3 +132,10 @@ prints '^50[23]$' get '' -o /dev/null -w '%{http_code}'
 eventually prints 'web: Wake Failure: .*Exit Code: 3' events
 eventually prints '"ClientStatus": "failed"' allocs
 prints 'runs on no node' curl -s -X PUT "$STEAD_ADDR/v1/ingress/wake?job=demo"
+
+echo 'A wake fails while a part of the job has no node.'
+rm shared/break-web
+stead var put nomad/jobs/pair text=one
+sed 's/demo\(.\?"\)/pair\1/; s/app.internal/pair.internal/; s/group "app" {/&\ncount = 2\nconstraint { distinct_hosts = true }/' demo.hcl >pair.hcl
+stead job run -detach pair.hcl
+eventually prints 'waits for a node' curl -s -X PUT "$STEAD_ADDR/v1/ingress/wake?job=pair"
