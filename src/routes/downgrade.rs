@@ -11,7 +11,7 @@ use crate::routes::Routes;
 use crate::table::{Service, Table};
 
 impl ExtendedTable {
-    /// Returns the table without what is safe only with the extensions. A closed route keeps its
+    /// Returns the table with the parts that require extensions closed. A closed route keeps its
     /// place, so that its requests get a 503 and do not reach a broader route.
     pub fn downgraded(&self) -> Table {
         let (mut table, extensions) = (self.base.clone(), &self.extensions);

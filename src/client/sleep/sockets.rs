@@ -1,5 +1,5 @@
 //! The TCP sockets of a task, from procfs. They are found by inode, so that tasks in a shared
-//! network namespace or in the host's are told apart.
+//! network namespace or in the host's are distinguished.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

@@ -116,7 +116,7 @@ pub(super) async fn handle(
     Ok(response.map(|body| Outgoing { body, exchange: Some(exchange), activity }))
 }
 
-/// Replaces a 101 that the client did not ask for, and a failure that its body has caused.
+/// Replaces an unrequested 101, and a failure caused by the request's body.
 fn check_response(
     response: &mut Response,
     prepared: Option<&Prepared>,

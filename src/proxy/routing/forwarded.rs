@@ -92,7 +92,7 @@ impl Router {
             } else if own.is_some_and(redirects) && target.http_route(true, request).is_some() {
                 secure = Some(secure.ok_or(PRIVATE_ENTRY)?);
             }
-            // The redirect's own service must not serve what the host's TLS routes leave out.
+            // The redirect's own service must not serve requests that match no TLS route.
             let has_tls_routes = !target.tls.exact(request.host).is_empty();
             if secure.is_none() && has_tls_routes && own.is_some_and(redirects) {
                 return Ok(None);
@@ -159,7 +159,7 @@ impl Router {
         result
     }
 
-    /// Keeps what traffic has shown under the `previous` table, until a reload or new settings.
+    /// Keeps the detected proxies of the `previous` table, until a reload or new settings.
     pub(super) fn inherit_fronts(&mut self, previous: &Self, reloaded_at: Option<i64>) {
         self.reloaded_at = reloaded_at.or(previous.reloaded_at);
         let is_same = |entry: &Entry| {

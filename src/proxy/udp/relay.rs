@@ -164,7 +164,7 @@ impl Relay {
     }
 
     /// At a limit, ends the least recently used session that is not established. Only a private
-    /// client can displace an established one. Returns `None` if there is no room.
+    /// client can displace an established one. Returns `None` at the session limit.
     fn make_room(&self, client: IpAddr, may_displace: bool) -> Option<()> {
         let (mut sessions, per_client) =
             (self.sessions.borrow_mut(), MAX_CONNS_PER_CLIENT as usize);
