@@ -97,6 +97,7 @@ fn build_node(
 ) -> Node {
     let mut attributes = drivers.attributes();
     attributes.extend(super::restrictions::attributes(config));
+    attributes.insert(stead_model::connect::NATIVE_ATTRIBUTE.to_owned(), "1".to_owned());
     if config.network.is_some() {
         attributes.insert(stead_model::connect::ATTRIBUTE.to_owned(), "1".to_owned());
     }

@@ -138,6 +138,12 @@ fn drivers(candidates: &mut Candidates<'_, '_>) {
             },
         );
     }
+    if connect::native_services(group).next().is_some() {
+        candidates.require(
+            |node| node.attributes.contains_key(connect::NATIVE_ATTRIBUTE),
+            |_| "no node that it may use supports Connect native; hint: upgrade a node".to_owned(),
+        );
+    }
     let tasks = group.tasks.iter().filter(|task| !task.is_built_in());
     for driver in tasks.map(|task| task.driver.as_str()) {
         if !is_built_in_driver(driver) {

@@ -117,7 +117,7 @@ const UNAVAILABLE: &str = r#"
     driver   | qemu | no driver "qemu"
     driver   | java | no driver "java"
     driver   | exec2 | no driver "exec2"
-    group    | network { mode = "bridge" };;service {;;name = "s";;port = "80";;connect {;;native = true;;};;} | connect (no node will fit
+    group    | network { mode = "bridge" };;service {;;name = "s";;port = "80";;connect {;;native = true;;};;} | supports Connect native
     task     | csi_plugin {;;id = "p";;type = "node";;} | csi_plugin
     config   | dns_servers = ["172.17.0.1"] | Docker's bridge address
     group    | network {;;dns { servers = ["${attr.driver.docker.bridge_ip}"] };;} | bridge_ip}" is set on no node

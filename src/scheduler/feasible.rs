@@ -40,15 +40,9 @@ enum CheckKind {
     Connect,
     NetworkMode(String),
     HostNetwork(String),
-    HostVolume {
-        namespace: String,
-        source: String,
-        writable: bool,
-    },
+    HostVolume { namespace: String, source: String, writable: bool },
     Device(Box<DeviceRequest>),
-    /// A feature that this version does not implement, so no node passes. Running without it would
-    /// do harm: a database without its volume would lose data.
-    Unsupported,
+    ConnectNative,
 }
 
 impl Requirements {
@@ -108,9 +102,10 @@ impl Requirements {
             let label = format!("missing devices: {}", request.block.name);
             all.push(Check { label, kind: CheckKind::Device(Box::new(request)) });
         }
-        all.extend(
-            unsupported_features(group).map(|label| Check { label, kind: CheckKind::Unsupported }),
-        );
+        if connect::native_services(group).next().is_some() {
+            let label = "missing support for Connect native".to_owned();
+            all.push(Check { label, kind: CheckKind::ConnectNative });
+        }
         let (escaped, shared) = all.into_iter().partition(Check::escapes);
         Self { shared, escaped, classes: vec![None; nodes.classes()] }
     }
@@ -171,7 +166,7 @@ impl Check {
             | CheckKind::NetworkMode(_)
             | CheckKind::HostNetwork(_)
             | CheckKind::HostVolume { .. }
-            | CheckKind::Unsupported => false,
+            | CheckKind::ConnectNative => false,
         }
     }
 
@@ -190,22 +185,15 @@ impl Check {
                 found.is_some_and(|(_, volume)| !(*writable && volume.read_only))
             }
             CheckKind::Device(request) => request.is_feasible(node, cache),
-            CheckKind::Unsupported => false,
+            CheckKind::ConnectNative => node.attributes.contains_key(connect::NATIVE_ATTRIBUTE),
         }
     }
 }
 
-/// Whether `group` needs an unsupported feature. A node that lacks it counts as a
+/// Whether `group` needs a feature that earlier releases lack. A node without it counts as a
 /// placement failure, not as one that the job excludes.
 pub(crate) fn needs_special_resources(group: &TaskGroup) -> bool {
-    unsupported_features(group).next().is_some()
-}
-
-/// Returns labels for the unsupported features that `group` needs.
-fn unsupported_features(group: &TaskGroup) -> impl Iterator<Item = String> {
-    let is_native = |block: &serde_json::Value| block["Native"] == true;
-    let native = group.all_services().filter(move |it| it.connect.as_ref().is_some_and(is_native));
-    native.map(|service| format!("missing Consul: service {} is Connect native", service.name))
+    connect::native_services(group).next().is_some()
 }
 
 /// Whether `driver` is detected and healthy on `node`.

@@ -162,7 +162,7 @@ fn task_warnings(job: &Job, group: &TaskGroup, task: &Task, warnings: &mut Multi
 }
 
 fn unsupported_in_group(group: &TaskGroup) -> Vec<&'static str> {
-    let mut used = unsupported_in_services(&group.services);
+    let mut used = Vec::new();
     let mut flag_if = |is_used: bool, name| {
         if is_used {
             used.push(name);
@@ -268,7 +268,7 @@ fn has_duplicate_target_port(group: &TaskGroup) -> bool {
 }
 
 fn unsupported_in_task(job: &Job, task: &Task) -> Vec<&'static str> {
-    let mut used = unsupported_in_services(&task.services);
+    let mut used = Vec::new();
     let mut flag_if = |is_used: bool, name| {
         if is_used {
             used.push(name);
@@ -338,12 +338,4 @@ fn has_clear_password(options: &str) -> bool {
     options.split(',').filter_map(|option| option.split_once('=')).any(|(name, value)| {
         matches!(name, "pass" | "password") && !value.is_empty() && !value.contains("${")
     })
-}
-
-fn unsupported_in_services(services: &[Service]) -> Vec<&'static str> {
-    let mut used = Vec::new();
-    if services.iter().filter_map(|it| it.connect.as_ref()).any(|it| it["Native"] == true) {
-        used.push("native connect (no node will fit; use `sidecar_service`)");
-    }
-    used
 }

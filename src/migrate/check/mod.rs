@@ -268,13 +268,6 @@ impl<'a> Checker<'a> {
             errors.extend(template_errors(task));
             report.blockers.extend(errors.iter().map(|it| format!("task {:?}: {it}", task.name)));
         }
-        let is_native = |connect: &Value| connect["Native"] == true;
-        if let Some(service) = group.all_services().find(|it| it.connect.iter().any(is_native)) {
-            report.blockers.push(format!(
-                "service {:?} is native to Consul Connect; hint: use `sidecar_service`",
-                service.name
-            ));
-        }
         needed.retain(|setting| !setting.to_string().contains(PLACEHOLDER));
 
         let default = [setting::default_node()];

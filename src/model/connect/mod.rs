@@ -20,6 +20,8 @@ use super::task::Task;
 
 /// Attribute of the nodes that can run the Connect proxy. Its value is `1`.
 pub const ATTRIBUTE: &str = "stead.connect";
+/// Attribute of the nodes that serve Connect-native tasks. Its value is `1`.
+pub const NATIVE_ATTRIBUTE: &str = "stead.connect.native";
 /// Prefix of the kind of a sidecar's task. The service's name follows.
 pub const SIDECAR_KIND: &str = "connect-proxy:";
 /// Prefix of the kind of an ingress gateway's task. The service's name follows.
@@ -122,6 +124,16 @@ pub fn proxies(group: &TaskGroup) -> Vec<Proxy<'_>> {
 /// Returns whether a service has a sidecar.
 pub fn has_sidecar(service: &Service) -> bool {
     service.connect.as_ref().is_some_and(|connect| !connect["SidecarService"].is_null())
+}
+
+/// Returns the services of `group` whose task uses mutual TLS itself.
+pub fn native_services(group: &TaskGroup) -> impl Iterator<Item = &Service> {
+    group.services.iter().filter(|it| it.connect.as_ref().is_some_and(|it| it["Native"] == true))
+}
+
+/// Returns whether `task` provides a Connect-native service of `group`.
+pub fn is_native_task(group: &TaskGroup, task: &Task) -> bool {
+    native_services(group).any(|service| service.task_name == task.name)
 }
 
 /// Returns the label of the port on which the sidecar of `service` accepts mutual TLS.
