@@ -115,11 +115,6 @@ impl Timeline {
         self.corrected(time.saturating_mul(SECOND)) / SECOND
     }
 
-    /// Converts the end of a delay that began at `start` to the current clock.
-    pub fn deadline(&self, start: i64, end: i64) -> i64 {
-        self.corrected(start).saturating_add(end.saturating_sub(start))
-    }
-
     /// Returns a lower bound of the time since a stored time, for decisions to delete.
     pub fn min_age(&self, time: i64) -> i64 {
         let apparent = self.now().saturating_sub(time);
@@ -175,7 +170,7 @@ mod tests {
         for errors in histories() {
             let (timeline, readings) = observed(errors, 20);
             for (at, wall) in readings {
-                let left = timeline.deadline(wall, wall + HOUR) - timeline.now();
+                let left = timeline.corrected(wall) + HOUR - timeline.now();
                 assert_eq!(left, at + MINUTE, "{errors:?}");
             }
         }
