@@ -374,7 +374,8 @@ impl TaskState {
     pub fn push(&mut self, event: TaskEvent) {
         self.events.push(event);
         if self.events.len() > Self::KEPT_EVENTS {
-            self.events.remove(0);
+            let dropped = self.events.remove(0);
+            crate::user_namespace::keep_status(dropped, &mut self.events);
         }
     }
 

@@ -82,6 +82,7 @@ pub mod time;
 pub mod trash;
 pub mod update_policy;
 pub mod usage;
+pub mod user_namespace;
 pub mod variable;
 pub mod vault;
 pub mod volume;
