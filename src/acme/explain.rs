@@ -5,6 +5,7 @@
 use std::net::IpAddr;
 
 use stead_routes::acme_settings::ChallengeKind;
+use stead_sys::escape::ShellQuoted;
 
 use crate::challenges::{self, Findings, is_public, list, own_address};
 use crate::status::format_time;
@@ -112,7 +113,7 @@ fn rejected(name: &str, problem: &Problem) -> Failure {
 }
 
 fn invalid(name: &str, kind: ChallengeKind, problem: &Problem, findings: &Findings) -> Failure {
-    let retry = format!("then run `stead ingress cert renew '{name}'`");
+    let retry = format!("then run `stead ingress cert renew {}`", ShellQuoted(name));
     let port = match kind {
         ChallengeKind::Dns => {
             return Failure::new(

@@ -15,6 +15,7 @@ use stead_model::acl::is_reserved_namespace;
 use stead_raft::StorageFault;
 use stead_raft::inspect::LogReader;
 use stead_state::State;
+use stead_sys::escape::ShellQuoted;
 use stead_sys::file_system::FileSystem;
 use stead_sys::fs::write_atomic;
 use stead_sys::text_file;
@@ -131,7 +132,7 @@ fn loss_hint() -> String {
 
 /// Returns the commands that move the data of a former `data_dir`, which tasks may still be using.
 fn move_hint(before: &Path, now: &Path) -> Option<String> {
-    let quote = |dir: &Path| format!("'{}'", dir.to_string_lossy().replace('\'', r"'\''"));
+    let quote = |dir: &Path| ShellQuoted(&dir.to_string_lossy()).to_string();
     let (from, to) = (quote(before), quote(now));
     (before.is_absolute() && is_used(before) && !is_used(now)).then(|| {
         format!(

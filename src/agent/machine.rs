@@ -9,6 +9,7 @@ use anyhow::Context as _;
 use stead_cluster::rpc::server_addresses::ServerAddresses;
 use stead_config::Config;
 use stead_config::machine::MachineRecord;
+use stead_sys::escape::ShellQuoted;
 
 use super::cluster::SERVERS_FILE;
 use super::{data_disks, notify};
@@ -31,7 +32,7 @@ fn remedy(data_dir: &Path) -> String {
     let flag = if data_dir == Path::new(stead_config::DATA_DIR) {
         String::new()
     } else {
-        format!(" -data-dir '{}'", data_dir.to_string_lossy().replace('\'', r"'\''"))
+        format!(" -data-dir {}", ShellQuoted(&data_dir.to_string_lossy()))
     };
     format!(
         "if this machine has the current data and the other one stays off, run `sudo stead node \

@@ -11,6 +11,7 @@ use std::fmt::Write as _;
 use reqwest::header::{CONTENT_TYPE, HeaderMap};
 use serde_json::{Value, json};
 use stead_model::Timestamp;
+use stead_sys::escape::MarkupText;
 
 use crate::config::{Invalid, invalid};
 use crate::event::{Alert, Event, Severity, line};
@@ -217,8 +218,7 @@ fn escape_form(text: &str) -> String {
 }
 
 fn escape_markup(text: &str) -> String {
-    let entities = [('&', "&amp;"), ('<', "&lt;"), ('>', "&gt;"), ('"', "&#34;"), ('\'', "&#39;")];
-    entities.iter().fold(text.to_owned(), |text, (from, to)| text.replace(*from, to))
+    MarkupText(text).to_string()
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use std::process::Command;
 
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use stead_image::{BUILT_LABEL, Digest};
+use stead_sys::escape::CsvField;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 use tokio::net::unix::pipe::Receiver;
 use tokio::process::Child;
@@ -46,7 +47,7 @@ pub(crate) fn in_memory(secret: &Secret) -> io::Result<File> {
 
 /// Quotes a field of an argument that is a CSV record.
 fn field(key: &str, value: &str) -> String {
-    format!("\"{key}={}\"", value.replace('"', "\"\""))
+    CsvField(&format!("{key}={value}")).to_string()
 }
 
 /// The arguments of `buildctl build`.

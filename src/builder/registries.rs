@@ -6,6 +6,7 @@ use std::{fs, io};
 
 use serde_json::{Map, Value, json};
 use stead_image::Store;
+use stead_sys::escape::TomlString;
 
 use crate::Secret;
 
@@ -30,7 +31,7 @@ pub(crate) fn tables(store: &Store) -> Vec<String> {
     }
     let mut lines = Vec::new();
     for (host, keys) in hosts {
-        lines.push(format!("[registry.{}]", json!(host)));
+        lines.push(format!("[registry.{}]", TomlString(&host)));
         lines.extend(keys.iter().map(|(key, value)| format!("{key} = {value}")));
     }
     lines

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use stead_model::AllocMetric;
 use stead_model::reason::{Filter, FilterKind};
+use stead_sys::escape::ShellWord;
 use stead_view::failures::{image_error, missing_variable};
 use stead_view::placement::hint;
 use stead_view::status::CheckStatus;
@@ -149,7 +150,7 @@ fn describe(event: &TaskEvent) -> String {
 
 fn line(id: &str, task: &str, description: &str) -> String {
     let hint = missing_variable(description).map_or_else(String::new, |path| {
-        format!("; create it with `stead var put {path} NAME=VALUE`")
+        format!("; create it with `stead var put {} NAME=VALUE`", ShellWord(path))
     });
     format!("Allocation \"{id}\", task \"{task}\": {description}{hint}")
 }

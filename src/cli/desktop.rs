@@ -5,6 +5,7 @@ use std::process::Stdio;
 
 use nix::unistd::{User, geteuid, gethostname, getppid};
 use stead_sys::command::command;
+use stead_sys::escape::ShellWord;
 
 use super::output;
 
@@ -46,17 +47,9 @@ impl SshTarget {
     /// Returns the command that forwards `local_port` on the user's computer to `remote`.
     pub(super) fn tunnel(&self, local_port: u16, remote: &str) -> String {
         let port = if self.port == 22 { String::new() } else { format!(" -p {}", self.port) };
-        let forward = quote(&format!("{local_port}:{remote}"));
-        format!("ssh -N -L {forward}{port} {}", quote(&format!("{}@{}", self.user, self.host)))
+        let forward = ShellWord(&format!("{local_port}:{remote}")).to_string();
+        format!("ssh -N -L {forward}{port} {}", ShellWord(&format!("{}@{}", self.user, self.host)))
     }
-}
-
-/// Quotes a word for a shell, if that is needed.
-pub(super) fn quote(word: &str) -> String {
-    if word.chars().all(|c| c.is_ascii_alphanumeric() || "@:._-/".contains(c)) {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
 }
 
 fn variable(name: &str) -> Option<String> {

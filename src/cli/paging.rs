@@ -1,6 +1,7 @@
 //! The flags that filter and paginate a list.
 
 use serde::de::DeserializeOwned;
+use stead_sys::escape::ShellWord;
 
 use super::client::Client;
 use super::exit::Outcome;
@@ -52,11 +53,7 @@ impl PagedList {
 
 /// Returns Nomad's note on how to get the page at `token`.
 pub(super) fn next_page(token: &str) -> String {
-    let quoted = |word: String| {
-        let is_plain = word.chars().all(|c| c.is_alphanumeric() || "-_=./:".contains(c));
-        if is_plain { word } else { format!("'{}'", word.replace('\'', "'\\''")) }
-    };
     let words = std::env::args().chain(["-page-token".to_owned(), token.to_owned()]);
-    let command: Vec<String> = words.map(quoted).collect();
+    let command: Vec<String> = words.map(|word| ShellWord(&word).to_string()).collect();
     format!("\nResults have been paginated. To get the next page run:\n\n{}", command.join(" "))
 }

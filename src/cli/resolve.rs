@@ -2,6 +2,7 @@
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use stead_sys::escape::ShellWord;
 use stead_view::{Allocation, Deployment, JobStub, Node, PrefixMatch, WriteResult};
 
 use super::client::{Client, escape};
@@ -235,7 +236,10 @@ async fn not_found_with_hint(client: &Client, noun: &str, word: &str) -> Failure
     };
     match job(client, word).await {
         Ok(JobRef { id, .. }) if id == word || !word.chars().all(|c| c.is_ascii_hexdigit()) => {
-            failure.hint(format!("`{id}` is a job; list its {noun}s with `stead {list} {id}`"))
+            failure.hint(format!(
+                "`{id}` is a job; list its {noun}s with `stead {list} {}`",
+                ShellWord(&id)
+            ))
         }
         Ok(_) | Err(_) => failure,
     }

@@ -23,6 +23,7 @@ use nix::unistd::Pid;
 use percent_encoding::percent_decode_str;
 use reqwest::Url;
 use stead_sys::command::command;
+use stead_sys::escape::{HeaderLine, ShellWord, SshPath};
 use stead_sys::http_client::HttpClientConfig;
 use stead_sys::tasks::{CancellationToken, TaskSet, blocking};
 use stead_sys::{ids, remove_tree};
@@ -164,10 +165,11 @@ impl Repository {
         // Trust on first use: a host's first key is recorded, and a different key is rejected
         // later.
         let known_hosts = scratch.join("known_hosts");
+        let known_hosts = format!("UserKnownHostsFile={}", SshPath(&known_hosts.to_string_lossy()));
         let ssh = format!(
             "ssh -F none -o BatchMode=yes -o IdentitiesOnly=yes -o 'IdentityFile={identity}' \
-             -o StrictHostKeyChecking=accept-new -o 'UserKnownHostsFile={}'",
-            known_hosts.display()
+             -o StrictHostKeyChecking=accept-new -o {}",
+            ShellWord(&known_hosts)
         );
         let is_secret = matches!(options.url.scheme(), "http" | "https");
         let user = Some(options.url.username()).filter(|_| is_secret);
@@ -325,10 +327,10 @@ fn settings(options: &CloneOptions, repository: &Path) -> io::Result<Vec<(String
     settings
         .extend(http_config.proxy_for(url.scheme()).map(|proxy| setting("http.proxy", &proxy.url)));
     settings.extend(options.insecure.then(|| setting("http.sslVerify", "false")));
-    let header = |(name, value): (&String, &String)| {
-        setting("http.extraHeader", &format!("{name}: {value}"))
-    };
-    settings.extend(options.headers.iter().map(header));
+    for (name, value) in &options.headers {
+        let line = HeaderLine::new(name, value).map_err(io::Error::other)?;
+        settings.push(setting("http.extraHeader", &line.to_string()));
+    }
     settings.extend(authorization.map(|text| setting("http.extraHeader", &text)));
     if !http_config.ca_certificates.is_empty() {
         let mut all = std::fs::read(SYSTEM_CA_BUNDLE).unwrap_or_default();

@@ -40,7 +40,8 @@ pub(super) fn rewrite(text: &str) -> RewrittenSource {
                 && rest[..length].ends_with('"') =>
             {
                 rewrite.replace_range(at..at + length, &placeholder(names.len(), length));
-                names.insert(at, rest[1..length - 1].to_owned());
+                let name = serde_json::from_str::<String>(&rest[..length]);
+                names.insert(at, name.unwrap_or_else(|_| rest[1..length - 1].to_owned()));
                 at_line_start = false;
             }
             '{' => {

@@ -13,6 +13,7 @@ use stead_builder::Request;
 use stead_compose::Project;
 use stead_compose::project::{Mount, MountKind};
 use stead_model::project::{GIT_DATA_SUFFIX, GIT_FILES_SUFFIX};
+use stead_sys::escape::ComposeText;
 
 use crate::fetch::Checkout;
 use crate::files::{COMMITS, Tree, WORKING_COPY, join};
@@ -183,7 +184,7 @@ impl Layout {
 
     /// Returns the override file, in which every value is literal.
     pub(crate) fn text(&self) -> String {
-        format!("{:#}\n", self.document).replace('$', "$$")
+        ComposeText(&format!("{:#}\n", self.document)).to_string()
     }
 }
 

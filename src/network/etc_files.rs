@@ -4,6 +4,8 @@
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr};
 
+use stead_sys::escape::EtcField;
+
 use super::types::{Attachment, NetworkPlan};
 
 /// Quad9 and Cloudflare, used when no host resolver is reachable from a namespace. Docker falls
@@ -43,7 +45,7 @@ pub fn texts(
     TaskFiles {
         hosts: hosts(plan, extra_hosts),
         resolv_conf: resolv_conf(plan, host_resolv_confs, service_domains),
-        hostname: format!("{}\n", if is_name(&plan.hostname) { &plan.hostname } else { "" }),
+        hostname: format!("{}\n", EtcField::new(&plan.hostname).map_or("", EtcField::as_str)),
     }
 }
 
@@ -120,7 +122,7 @@ pub fn hosts_of(hostname: &str, own: IpAddr, extra: &[(String, IpAddr)]) -> Stri
          ff02::2\tip6-allrouters\n",
     );
     let mut line = |address: IpAddr, name: &str| {
-        if is_name(name) {
+        if let Some(name) = EtcField::new(name) {
             // Writing to a `String` cannot fail.
             writeln!(text, "{address}\t{name}").unwrap_or_default();
         }
@@ -188,7 +190,7 @@ fn override_or<'a>(overrides: &'a [String], host: Vec<&'a str>) -> Vec<&'a str> 
     if overrides.is_empty() {
         return host;
     }
-    overrides.iter().map(String::as_str).filter(|word| is_single_word(word)).collect()
+    overrides.iter().filter_map(|word| EtcField::new(word)).map(EtcField::as_str).collect()
 }
 
 fn parse(text: &str) -> Resolver<'_> {
@@ -214,15 +216,6 @@ fn reachable(server: &str) -> bool {
         IpAddr::V4(v4) => !v4.is_loopback() && !v4.is_unspecified(),
         IpAddr::V6(v6) => !v6.is_loopback() && !v6.is_unspecified() && !v6.is_unicast_link_local(),
     })
-}
-
-fn is_single_word(word: &str) -> bool {
-    !word.is_empty() && !word.chars().any(|c| c.is_whitespace() || c.is_control())
-}
-
-/// Returns whether `name` fits in a hosts file without starting another line or a comment.
-fn is_name(name: &str) -> bool {
-    is_single_word(name) && !name.contains('#')
 }
 
 fn format_resolv_conf(servers: &[&str], searches: &[&str], options: &[&str]) -> String {

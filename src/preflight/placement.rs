@@ -12,6 +12,7 @@ use stead_scheduler::NodeSet;
 use stead_scheduler::constraint::{self, ConstraintCache};
 use stead_scheduler::feasible::{Requirements, has_driver};
 use stead_scheduler::input::may_host;
+use stead_sys::escape::HclString;
 
 use super::requirements::{AgentSetting, is_socket_volume};
 
@@ -232,17 +233,18 @@ fn volumes(candidates: &mut Candidates<'_, '_>, namespace: &str) {
                          set `read_only = true` in the job's `volume` block"
                     );
                 }
+                let label = HclString(&name);
                 if is_socket_volume(&name) {
                     return format!(
                         "host volume {name:?} is on no node that it may use; hint: add `client {{ \
-                         host_volume {name:?} {{ path = \"/var/run/docker.sock\" }} }}` and `{}` \
+                         host_volume {label} {{ path = \"/var/run/docker.sock\" }} }}` and `{}` \
                          to the agent's configuration",
                         AgentSetting::DockerApi.hcl()
                     );
                 }
                 format!(
                     "host volume {name:?} is on no node that it may use; hint: create the \
-                     directory, add `client {{ host_volume {name:?} {{ path = … }} }}` to the \
+                     directory, add `client {{ host_volume {label} {{ path = … }} }}` to the \
                      agent's configuration and restart the agent, or run `stead volume create`"
                 )
             },

@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 
+use stead_sys::escape::HclString;
+
 #[doc(hidden)]
 pub use crate::compat::setup_plan::*;
 
@@ -89,7 +91,8 @@ impl Join {
 
     /// Returns the default configuration with the role blocks replaced for joining.
     fn config(&self) -> String {
-        let join = format!("\n\n  server_join {{\n    retry_join = [{:?}]\n  }}\n", self.server);
+        let join =
+            format!("\n\n  server_join {{\n    retry_join = [{}]\n  }}\n", HclString(&self.server));
         let (server, client) =
             ("server {\n  enabled = true\n}\n\n", "client {\n  enabled = true\n");
         let (new_server, mut new_client) = match self.own_address {
@@ -216,7 +219,8 @@ pub(crate) fn admin_user_step(user: &str, current: Option<&str>) -> Option<Step>
     }
     let text = format!(
         "# This user runs stead commands without a token, and so can gain root access.\n\
-         acl {{\n  admin_user = {user:?}\n}}\n"
+         acl {{\n  admin_user = {}\n}}\n",
+        HclString(user)
     );
     let is_set = current.is_some_and(|current| same_settings(current, &text));
     (!is_set).then(|| Step::Write { path: ADMIN_USER_CONFIG, text: text.into(), mode: CONFIG_MODE })

@@ -1,5 +1,7 @@
 //! The configuration that `setup -ui-host` writes.
 
+use stead_sys::escape::HclString;
+
 use super::install;
 use super::plan::{CONFIG_DIR, CONFIG_MODE, Step};
 
@@ -13,7 +15,8 @@ pub(crate) fn step(host: &str) -> Result<Option<Step>, String> {
     };
     let mut text = format!(
         "# The ingress serves the web UI at this name, and gets its certificate.\n\
-         ingress {{\n  ui_host = {host:?}\n}}\n"
+         ingress {{\n  ui_host = {}\n}}\n",
+        HclString(host)
     );
     if let Some(config) = install::config() {
         let blocks = [

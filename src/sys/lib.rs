@@ -8,6 +8,7 @@
 //! - `crash`: attribution of panics and aborts to the work that caused them.
 //! - `daemon`: processes that outlive the agent, and their control sockets.
 //! - `error`: error classes and cause chain formatting.
+//! - `escape`: users' text in generated files, headers and commands.
 //! - `file_system`: the identity of the file system that holds a path.
 //! - `fs`: atomic writes, and opening untrusted paths.
 //! - `http_client`: the outbound HTTP client.
@@ -41,6 +42,7 @@ pub mod command;
 pub mod crash;
 pub mod daemon;
 pub mod error;
+pub mod escape;
 pub mod file_system;
 pub mod fs;
 pub mod http_client;

@@ -4,6 +4,7 @@
 
 use stead_model::reason::{Filter, FilterKind};
 use stead_model::task::is_built_in_driver;
+use stead_sys::escape::{HclString, ShellWord};
 
 /// Start of the reason for a host volume whose data the job has on another node.
 pub const CLAIMED_VOLUME: &str = Filter::CLAIMED_VOLUME;
@@ -81,7 +82,11 @@ pub fn hint(reason: &str) -> Option<String> {
             return Some(unmatched_hint(kind, name).to_owned());
         }
         FilterKind::MissingHostVolume if !name.contains(' ') => {
-            format!("client {{ host_volume \"{name}\" {{ path = \"/srv/{name}\" }} }}")
+            format!(
+                "client {{ host_volume {} {{ path = {} }} }}",
+                HclString(name),
+                HclString(&format!("/srv/{name}"))
+            )
         }
         FilterKind::MissingHostVolume => return unusable_host_volume(name),
         FilterKind::MissingDriver if name == "raw_exec" => {
@@ -117,5 +122,6 @@ fn csi(reason: &str) -> Option<&'static str> {
 /// Returns the hint for a host volume that exists and cannot be used, given as `name (cause)`.
 fn unusable_host_volume(detail: &str) -> Option<String> {
     let (name, _) = detail.split_once(" (")?;
+    let name = ShellWord(name);
     Some(format!("`stead volume status {name}` shows the volume's state, capabilities and users"))
 }

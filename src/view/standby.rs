@@ -4,6 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 use stead_model::{Nanos, duration};
+use stead_sys::escape::ShellWord;
 
 /// The standby copy of the data that one or more jobs have on one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,6 +79,7 @@ impl Standby {
     /// Returns the next step for a copy that has a problem.
     pub fn hint(&self) -> String {
         let Self { id, job, source, namespace, .. } = self;
+        let job = ShellWord(job);
         let flag =
             if namespace == "default" { String::new() } else { format!("-namespace {namespace} ") };
         match self.status.as_str() {

@@ -8,6 +8,7 @@ use std::path::Path;
 use anyhow::{Context as _, bail};
 use stead_client::fingerprint;
 use stead_config::{Config, Options};
+use stead_sys::escape::HclString;
 use stead_template::InterfaceAddress;
 
 use super::host::Host;
@@ -73,19 +74,15 @@ pub(crate) fn adapt(dir: &Path, host: &Host, placement: Placement<'_>) -> anyhow
         config = resolve(&text)?;
     }
     if config.name != host.name {
-        text = format!("name = {}\n{text}", quoted(&host.name));
+        text = format!("name = {}\n{text}", HclString(&host.name));
         config = resolve(&text)?;
     }
     let file = (!text.is_empty()).then(|| (name.clone(), format!("{HEADER}{text}")));
     Ok(Adapted { config, file, changes })
 }
 
-fn quoted(text: &str) -> String {
-    serde_json::Value::from(text).to_string()
-}
-
 fn join(server: &str, host: &Host) -> String {
-    let list = format!("  server_join {{\n    retry_join = [{}]\n  }}\n", quoted(server));
+    let list = format!("  server_join {{\n    retry_join = [{}]\n  }}\n", HclString(server));
     if host.is_server {
         format!("server {{\n  bootstrap_expect = 0\n{list}}}\n")
     } else {
@@ -94,7 +91,7 @@ fn join(server: &str, host: &Host) -> String {
 }
 
 fn setting(block: &str, name: &str, value: &str) -> String {
-    format!("{block} {{\n  {name} = \"{value}\"\n}}\n")
+    format!("{block} {{\n  {name} = {}\n}}\n", HclString(value))
 }
 
 /// Returns settings that override every address.

@@ -4,6 +4,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
+use stead_sys::escape::ShellQuoted;
 
 use super::target::{Agent, Binary, Template};
 
@@ -65,9 +66,9 @@ fn script(agent: &Agent, name: &str, join: Join<'_>) -> String {
          mkdir -p /etc/stead\n\
          printf '%s\\n' {} >/etc/stead/autoscaler.json\n\
          STEAD_JOIN_TOKEN={} \"$stead\" setup -yes -join {}\n",
-        quote(&config.to_string()),
-        quote(join.token),
-        quote(agent.join_address.as_deref().unwrap_or(join.address)),
+        ShellQuoted(&config.to_string()),
+        ShellQuoted(join.token),
+        ShellQuoted(agent.join_address.as_deref().unwrap_or(join.address)),
     )
 }
 
@@ -79,14 +80,9 @@ fn download(binary: &Binary) -> String {
          for _ in $(seq 30); do curl -fsSL -o \"$stead\" {} && break; sleep 5; done\n\
          echo {}\"  $stead\" | sha256sum -c -\n\
          chmod 755 \"$stead\"\n",
-        quote(&binary.url),
-        quote(&binary.sha256),
+        ShellQuoted(&binary.url),
+        ShellQuoted(&binary.sha256),
     )
-}
-
-/// Quotes a word for the shell.
-fn quote(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 /// Returns a MIME document with both parts.

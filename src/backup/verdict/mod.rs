@@ -10,6 +10,8 @@ pub(crate) mod retired;
 
 use std::path::Path;
 
+use stead_sys::escape::ShellWord;
+
 use crate::details::{Details, Document, Place};
 use crate::local::subset::Subset;
 use crate::manifest::{self, ABSENT, Item, Kind, Manifest, NOT_COVERED, Status};
@@ -265,10 +267,7 @@ fn fail(item: &Item, problem: &str) -> Item {
 
 /// Returns the command that accepts `item`, quoted for a shell.
 fn accept_command(Item { name, .. }: &Item) -> String {
-    if name.chars().all(|it| it.is_ascii_alphanumeric() || "@:._-/".contains(it)) {
-        return format!("`stead backup accept {name}`");
-    }
-    format!("`stead backup accept '{}'`", name.replace('\'', r"'\''"))
+    format!("`stead backup accept {}`", ShellWord(name))
 }
 
 fn uncovered(item: &Item) -> Item {

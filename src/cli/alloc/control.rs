@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use http::Method;
 use serde_json::json;
+use stead_sys::escape::ShellWord;
 use stead_view::WriteResult;
 use stead_view::status::ClientStatus;
 
@@ -98,7 +99,10 @@ pub(crate) async fn stop(args: StopArgs, connection: &Connection) -> Outcome {
         ClientStatus::Pending | ClientStatus::Running | ClientStatus::Disconnected
     ) {
         output::note(format!("The allocation is already {}", alloc.client_status));
-        output::note(format!("hint: `stead job allocs {}` lists the others", alloc.job_id));
+        output::note(format!(
+            "hint: `stead job allocs {}` lists the others",
+            ShellWord(&alloc.job_id)
+        ));
     }
     let path = format!("/v1/allocation/{}/stop", escape(&alloc.id));
     let query: &[(&str, &str)] =

@@ -1,5 +1,7 @@
 //! The `alloc exec` and `exec` commands.
 
+use stead_sys::escape::ShellWord;
+
 use super::{named, select_alloc, select_task, session};
 use crate::client::{Client, Query, escape};
 use crate::connection::Connection;
@@ -84,7 +86,7 @@ pub(crate) async fn run_named(
     connection: &Connection,
 ) -> Outcome {
     let client = connection.client();
-    let words = args.command.iter().map(|word| crate::desktop::quote(word));
+    let words = args.command.iter().map(|word| ShellWord(word).to_string());
     let rest = words.fold(String::new(), |all, word| format!("{all} {word}"));
     if !args.job
         && let Some(found) =

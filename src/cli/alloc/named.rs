@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 use stead_model::project::PROJECT_META;
+use stead_sys::escape::ShellWord;
 
 use crate::client::Client;
 use crate::exit::Failure;
@@ -58,7 +59,7 @@ pub(super) async fn find(
         tasks.retain(|task| Some(task.group.as_str()) == group);
     } else if let Some(group) = group {
         return Err(Failure::new(format!("Job \"{}\" has no group \"{group}\"", job.id))
-            .hint(format!("`stead status {}` lists its groups", job.id)));
+            .hint(format!("`stead status {}` lists its groups", ShellWord(&job.id))));
     }
     Ok(Some(NamedJob {
         job,
@@ -76,6 +77,7 @@ async fn service_hint(client: &Client, name: &str, command: &str, rest: &str) ->
         let job = alloc["JobID"].as_str()?;
         let mut tasks = alloc["TaskStates"].as_object()?.keys();
         let task = tasks.find(|task| *task == name || format!("{job}-{task}-") == container)?;
+        let (task, job) = (ShellWord(task), ShellWord(job));
         Some(format!("name its job or project, as in `stead {command} -task {task} {job}{rest}`"))
     })
 }
@@ -93,6 +95,7 @@ impl NamedJob {
         };
         let choices = self.tasks.iter().map(|TaskName { group, name, .. }| {
             let is_unique = self.tasks.iter().filter(|other| other.name == *name).count() == 1;
+            let (group, name, id) = (ShellWord(group), ShellWord(name), ShellWord(id));
             let group = if is_unique { String::new() } else { format!(" -group {group}") };
             format!("  stead {command}{group} -task {name} {id}{}", self.rest)
         });

@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 
 use nix::sys::termios::{self, LocalFlags, SetArg, SpecialCharacterIndices};
 use stead_backup::target::{self, Access, Target};
+use stead_sys::escape::ShellWord;
 use stead_sys::tasks::blocking;
 
 use crate::connection::variable;
 use crate::exit::Failure;
-use crate::{desktop, input, output};
+use crate::{input, output};
 
 const KEY_VARIABLE: &str = "STEAD_BACKUP_KEY";
 /// The byte that Ctrl+C sends.
@@ -49,7 +50,7 @@ impl AccessFlags {
             ("ssh-host-key", self.ssh_host_key.clone()),
         ];
         let flag = |(name, value): (&str, Option<String>)| {
-            value.map(|value| format!("-{name} {} ", desktop::quote(&value)))
+            value.map(|value| format!("-{name} {} ", ShellWord(&value)))
         };
         flags.into_iter().filter_map(flag).collect()
     }

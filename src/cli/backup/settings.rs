@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use http::Method;
 use serde_json::{Value, json};
+use stead_sys::escape::ShellWord;
 use stead_view::{BackupConfig, BackupConfigRequest, BackupConfigured, BackupKey};
 
 use super::secrets::{self, AccessFlags};
@@ -12,9 +13,9 @@ use super::{operation, time_and_age};
 use crate::client::Client;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
+use crate::output;
 use crate::output_format::OutputFormat;
 use crate::request::{decode, failed, get, put};
-use crate::{desktop, output};
 
 const PATH: &str = "/v1/backup/config";
 const READ_CONTEXT: &str = "Error reading the backup settings";
@@ -264,7 +265,7 @@ fn describe(configured: &BackupConfigured) -> String {
 
 /// Returns the text to keep for a restore. `credentials` are the flags of a target that has any.
 fn recovery_sheet(configured: &BackupConfigured, credentials: Option<String>) -> String {
-    let (key, target) = (&configured.key, desktop::quote(&configured.config.target));
+    let (key, target) = (&configured.key, ShellWord(&configured.config.target));
     let reminder = match credentials {
         Some(_) => "\nKeep the target's credentials with them.",
         None => "",

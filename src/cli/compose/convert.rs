@@ -9,12 +9,12 @@ use std::time::Duration;
 use serde_json::json;
 use stead_compose::convert::{Conversion, Domain, PublicPort};
 use stead_compose::deploy::{self, Exposure};
+use stead_sys::escape::ShellWord;
 
 use super::api::failure;
 use super::deployed;
 use super::project::{self, ProjectArgs};
 use crate::connection::Connection;
-use crate::desktop::quote;
 use crate::exit::{Failure, Outcome};
 use crate::{format, output};
 
@@ -107,10 +107,10 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
     }
     output::line("\nRun the job with:");
     for file in files.iter().filter(|file| file.is_secret) {
-        let path = quote(&file.path);
+        let path = ShellWord(&file.path);
         output::line(format!("  stead var put -force -out none @{path} && rm {path}"));
     }
-    output::line(format!("  stead job run {}", quote(&path)));
+    output::line(format!("  stead job run {}", ShellWord(&path)));
     Ok(0)
 }
 

@@ -6,6 +6,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 use stead_compose::project::{MountKind, Service, Source, Text, Variable, Volume};
 use stead_compose::{Files, LoadOptions, Location, Project};
+use stead_sys::escape::ComposeText;
 
 use super::exec::ProcessArgs;
 use super::project::{Disk, ProjectArgs, rejected};
@@ -70,7 +71,7 @@ impl Overrides {
             project_directory: None,
             ..files.options()?
         };
-        let loaded = stead_compose::load(&WithFlags(text.replace('$', "$$")), &options);
+        let loaded = stead_compose::load(&WithFlags(ComposeText(&text).to_string()), &options);
         let mut loaded = loaded.map_err(|diagnostics| rejected(&diagnostics))?;
         let service = loaded.project.services.pop().filter(|_| !loaded.has_errors());
         service.ok_or_else(|| rejected(&loaded.diagnostics))

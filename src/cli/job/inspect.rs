@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use stead_model::job::JobSubmission;
+use stead_sys::escape::HclValue;
 use stead_view::{Job, JobVersions};
 
 use crate::connection::Connection;
@@ -67,8 +68,10 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
 
 /// Formats a submission's variables in `-var-file` syntax.
 fn variables(submission: &JobSubmission) -> String {
-    let flags =
-        submission.variable_flags.iter().map(|(name, value)| format!("{name} = {}", json!(value)));
+    let flags = submission
+        .variable_flags
+        .iter()
+        .map(|(name, value)| format!("{name} = {}", HclValue(&json!(value))));
     let file = Some(submission.variables.trim_end().to_owned()).filter(|file| !file.is_empty());
     flags.chain(file).collect::<Vec<_>>().join("\n")
 }

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use stead_model::plan::DesiredUpdates;
+use stead_sys::escape::ShellWord;
 use stead_view::status::{ClientStatus, DeploymentStatus, DesiredStatus, EvalStatus};
 use stead_view::{Allocation, Deployment, Evaluation, Job};
 
@@ -20,8 +21,8 @@ const EVAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Returns the command line that runs `stead job <words>` on `job`, in backquotes.
 pub(crate) fn command(words: &str, job: &JobRef) -> String {
     match job.namespace.as_str() {
-        "default" | "" => format!("`stead job {words} {}`", job.id),
-        namespace => format!("`stead job {words} -namespace {namespace} {}`", job.id),
+        "default" | "" => format!("`stead job {words} {}`", ShellWord(&job.id)),
+        namespace => format!("`stead job {words} -namespace {namespace} {}`", ShellWord(&job.id)),
     }
 }
 

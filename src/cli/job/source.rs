@@ -3,6 +3,7 @@
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
+use stead_sys::escape::ShellWord;
 use stead_sys::http_client::HttpClientConfig;
 use stead_sys::text;
 use stead_view::JobValidation;
@@ -45,15 +46,10 @@ impl SourceArgs {
     /// Returns the parsing flags, shell-quoted and each followed by a space, for a suggested
     /// command line.
     pub(crate) fn flags(&self) -> String {
-        let quoted = |text: &String| {
-            let is_plain = |c: char| c.is_ascii_alphanumeric() || "=_-./:,@%+".contains(c);
-            let plain = !text.is_empty() && text.chars().all(is_plain);
-            if plain { text.clone() } else { format!("'{}'", text.replace('\'', r"'\''")) }
-        };
         let json = self.json.then(|| "-json ".to_owned());
         let lax = (self.hcl2_strict == Some(false)).then(|| "-hcl2-strict=false ".to_owned());
-        let vars = self.var.iter().map(|var| format!("-var {} ", quoted(var)));
-        let files = self.var_file.iter().map(|file| format!("-var-file {} ", quoted(file)));
+        let vars = self.var.iter().map(|var| format!("-var {} ", ShellWord(var)));
+        let files = self.var_file.iter().map(|file| format!("-var-file {} ", ShellWord(file)));
         json.into_iter().chain(lax).chain(vars).chain(files).collect()
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use stead_model::container::{Container, State};
 use stead_sys::clock;
+use stead_sys::escape::ShellWord;
 use stead_update::record::SHARED_OMITTED;
 use stead_view::{ImageUpdates, UpdateRun, short_image};
 
@@ -119,7 +120,10 @@ async fn report_restarts(client: &Client, run: &UpdateRun, reported: &mut BTreeS
             output::note(format!(
                 "warning: {} exited with {}, and is restarting\nhint: `stead alloc logs {:.8} {}` \
                  shows its output",
-                it.name, it.exit_code, it.alloc_id, it.service
+                it.name,
+                it.exit_code,
+                it.alloc_id,
+                ShellWord(&it.service)
             ));
         }
     }

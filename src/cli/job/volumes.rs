@@ -2,6 +2,7 @@
 
 use http::Method;
 use stead_model::volume_claim::VolumeClaim;
+use stead_sys::escape::ShellWord;
 
 use crate::client::{Client, escape};
 use crate::connection::Connection;
@@ -37,8 +38,9 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     if released.is_empty() {
         return Err(Failure::new(format!(
             "Job \"{0}\" has no matching host volume claims, so nothing was released\n\
-             hint: `stead job status {0}` lists the claims",
-            args.job
+             hint: `stead job status {1}` lists the claims",
+            args.job,
+            ShellWord(&args.job)
         )));
     }
     output::line(format!("Released host volume claims\n{}", claims_table(&released, false)));

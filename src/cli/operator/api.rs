@@ -6,6 +6,7 @@ use std::io::Read as _;
 use bytes::Bytes;
 use http::Method;
 use nix::sys::stat::{SFlag, fstat};
+use stead_sys::escape::ShellQuoted;
 
 use crate::client::{Client, ClientConfig, ClientError};
 use crate::connection::Connection;
@@ -91,7 +92,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
 
 /// Returns an equivalent curl command line. The token is referenced by variable, never printed.
 fn curl(client: &Client, method: &Method, path: &str, args: &Args) -> String {
-    let quoted = |text: &str| format!("'{}'", text.replace('\'', "'\\''"));
+    let quoted = |text: &str| ShellQuoted(text).to_string();
     let mut words = vec!["curl".to_owned(), "-X".to_owned(), method.to_string()];
     let ClientConfig { address, token, .. } = client.config();
     let base = match address.strip_prefix("unix://") {

@@ -3,6 +3,7 @@
 
 use serde_json::json;
 use stead_api::variable::Variable;
+use stead_sys::escape::{HclKey, HclString, HclValue};
 
 use crate::exit::Failure;
 use crate::format::time;
@@ -44,8 +45,11 @@ fn table(variable: &Variable) -> String {
 }
 
 fn hcl(variable: &Variable) -> String {
-    let items: Vec<(String, String)> =
-        items(variable).map(|(name, value)| (name_in_hcl(name), quoted(value))).collect();
+    let items: Vec<(String, String)> = items(variable)
+        .map(|(name, value)| {
+            (HclKey(name).to_string(), HclValue(&serde_json::json!(value)).to_string())
+        })
+        .collect();
     let width = items.iter().map(|(name, _)| name.len()).max().unwrap_or(0).min(1024);
     let lines = items.iter().map(|(name, value)| format!("  {name:width$} = {value}"));
     let items = lines.collect::<Vec<_>>().join("\n");
@@ -55,20 +59,9 @@ fn hcl(variable: &Variable) -> String {
          modify_index = {modify_index}  # Set by server; consulted for check-and-set\n\
          create_time  = {create_time}   # Set by server\nmodify_time  = {modify_time}   # Set by server\n\n\
          items = {{\n{items}\n}}\n",
-        quoted(&variable.namespace),
-        quoted(&variable.path),
+        HclString(&variable.namespace),
+        HclString(&variable.path),
     )
-}
-
-fn name_in_hcl(name: &str) -> String {
-    let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
-    let has_valid_start = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
-    if has_valid_start && name.chars().all(is_word) { name.to_owned() } else { quoted(name) }
-}
-
-/// Quotes an HCL string: JSON escaping, plus escaping of the template markers `${` and `%{`.
-fn quoted(text: &str) -> String {
-    serde_json::json!(text).to_string().replace("${", "$${").replace("%{", "%%{")
 }
 
 #[cfg(test)]

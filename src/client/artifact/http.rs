@@ -38,7 +38,7 @@ pub(super) async fn download(
     }
 }
 
-fn headers(configured: &BTreeMap<String, String>) -> Result<HeaderMap, FetchFailure> {
+pub(super) fn headers(configured: &BTreeMap<String, String>) -> Result<HeaderMap, FetchFailure> {
     let header = |(name, value): (&String, &String)| {
         let invalid = || FetchFailure::Header(name.clone());
         let key: HeaderName = name.parse().map_err(|_| invalid())?;

@@ -282,6 +282,7 @@ impl ArtifactFetcher {
                 Ok(false)
             }
             Getter::Git { reference, key } => {
+                http::headers(&artifact.getter_headers)?;
                 let options = git::CloneOptions {
                     url: source.url.clone(),
                     reference: reference.clone(),

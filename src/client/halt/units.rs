@@ -25,6 +25,7 @@ use std::time::Duration;
 use stead_driver::service;
 use stead_model::Nanos;
 use stead_sys::command::command;
+use stead_sys::escape::SystemdEnvValue;
 use stead_sys::file_system::FileSystems;
 use stead_sys::fs::write_atomic;
 use stead_sys::tasks::{TaskSet, blocking};
@@ -111,11 +112,10 @@ impl Units {
     async fn start_halt_unit(&self) -> io::Result<()> {
         let unit = format!("{}.service", self.prefix);
         let program = std::env::current_exe()?.display().to_string();
-        let quote = |text: &str| text.replace('\\', r"\\").replace('"', "\\\"");
         let variables = format!(
-            "PROGRAM=\"{}\"\nSTATE=\"{}\"\nLIMIT={}\n",
-            quote(program.trim_end_matches(" (deleted)")),
-            quote(&std::path::absolute(&self.state_dir)?.to_string_lossy()),
+            "PROGRAM={}\nSTATE={}\nLIMIT={}\n",
+            SystemdEnvValue(program.trim_end_matches(" (deleted)")),
+            SystemdEnvValue(&std::path::absolute(&self.state_dir)?.to_string_lossy()),
             self.max_kill_timeout.0
         );
         // systemd reads the file at the stop, so the unit of an earlier agent remains valid.

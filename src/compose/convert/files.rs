@@ -1,5 +1,7 @@
 //! Converts secrets and configs to templates that are mounted at their targets.
 
+use stead_sys::escape::{GoString, GoText};
+
 use super::Context;
 use super::hcl::{Block, Value};
 use super::mounts::Mounts;
@@ -28,12 +30,12 @@ pub(super) fn convert(
             || matches!(&object.content, FileContent::Text(text) if text.has_variables());
         let data = if is_secret || matches!(object.content, FileContent::File { .. }) {
             let key = values.store(&format!("{kind}_{}", reference.source), content);
-            let path = &values.path;
-            format!("{{{{ with nomadVar \"{path}\" }}}}{{{{ .{key} }}}}{{{{ end }}}}").into()
+            let path = GoString(&values.path);
+            format!("{{{{ with nomadVar {path} }}}}{{{{ .{key} }}}}{{{{ end }}}}").into()
         } else if content.is_empty() {
             "{{ \"\" }}".into()
         } else {
-            Value::document(&escape_template(content))
+            Value::document(&GoText(content).to_string())
         };
         let name = reference.source.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
         let destination =
@@ -48,18 +50,6 @@ pub(super) fn convert(
         templates.push(template);
     }
     templates
-}
-
-/// Returns a template whose output is `text`.
-fn escape_template(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    let mut rest = text;
-    // A whole run of braces is quoted, so that none is left beside a delimiter.
-    while let Some((before, after)) = rest.split_once("{{") {
-        rest = after.trim_start_matches('{');
-        escaped.extend([before, "{{ \"{{", &"{".repeat(after.len() - rest.len()), "\" }}"]);
-    }
-    escaped + rest
 }
 
 /// Returns the text of a file. A file that a variable cannot hold is mounted from the host.

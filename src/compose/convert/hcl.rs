@@ -3,6 +3,7 @@
 //! `hcl-rs` writes the values. Its syntax tree has no comments, so blocks are laid out here.
 
 use hcl::expr::{Expression, Heredoc, TemplateExpr};
+use stead_sys::escape::Comment;
 
 /// Length above which a list has one element per line.
 const MAX_INLINE_LIST: usize = 72;
@@ -245,6 +246,6 @@ fn write_aligned(run: &[(&str, String)], indent: &str, out: &mut String) {
 
 /// Returns `text` as one comment line.
 pub(super) fn comment(indent: &str, text: &str) -> String {
-    let line = format!("{indent}# {}", text.replace(char::is_control, " "));
+    let line = format!("{indent}{}", Comment(&text.replace(char::is_control, " ")));
     format!("{}\n", line.trim_end())
 }

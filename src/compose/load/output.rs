@@ -4,6 +4,7 @@
 use std::convert::Infallible;
 
 use serde_json::Value as Json;
+use stead_sys::escape::ComposeText;
 use stead_yaml::{Dialect, Shape};
 
 use super::node::{Node, Value};
@@ -65,7 +66,7 @@ pub(super) fn json(node: &Node) -> Json {
 
 pub(super) fn escape_dollars(value: &mut Json) {
     match value {
-        Json::String(text) => *text = text.replace('$', "$$"),
+        Json::String(text) => *text = ComposeText(text).to_string(),
         Json::Array(items) => items.iter_mut().for_each(escape_dollars),
         Json::Object(map) => map.values_mut().for_each(escape_dollars),
         _ => {}

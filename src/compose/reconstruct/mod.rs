@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use stead_model::container::{FILES_META, UNDERSCORES_META};
 use stead_model::isolation::ISOLATION_META;
 use stead_model::{Items, Job, project};
+use stead_sys::escape::ComposeText;
 
 use crate::convert::{Options, isolation};
 use crate::record::{Definition, MAIN_FILE, Settings, Source};
@@ -59,7 +60,7 @@ pub fn reconstruct(job: &Job, variables: &BTreeMap<String, Items>) -> Definition
     }
     for (key, name) in stead_model::standby::KEYS.into_iter().chain(stead_model::sleep::KEYS) {
         if let Some(value) = job.meta.get(key) {
-            file[name] = json!(value.replace('$', "$$"));
+            file[name] = json!(literal(value));
         }
     }
     let yaml = crate::load::to_raw_yaml(&file);
@@ -166,5 +167,5 @@ fn words(list: &str) -> impl Iterator<Item = &str> {
 
 /// Escapes text for Compose's interpolation.
 fn literal(text: &str) -> String {
-    text.replace('$', "$$")
+    ComposeText(text).to_string()
 }

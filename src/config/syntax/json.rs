@@ -9,7 +9,7 @@ use std::borrow::Cow;
 use std::fmt::Write as _;
 
 use serde::de::IgnoredAny;
-use stead_sys::text;
+use stead_sys::escape::HclString;
 
 /// Rewrites valid JSON. Other text is returned unchanged, for the HCL parser to accept or reject.
 pub(super) fn to_hcl(json: &str) -> Cow<'_, str> {
@@ -25,8 +25,10 @@ pub(super) fn to_hcl(json: &str) -> Cow<'_, str> {
                 let mut strings = serde_json::Deserializer::from_str(rest).into_iter::<String>();
                 let Some(Ok(string)) = strings.next() else { return json.into() };
                 length = strings.byte_offset();
+                // As in version 0.1.0, `$${` and `%%{` mean `${` and `%{`.
+                let plain = string.replace("$${", "${").replace("%%{", "%{");
                 // Writing to a `String` cannot fail.
-                write!(hcl, "\"{}\"", escape(&string)).unwrap_or_default();
+                write!(hcl, "{}", HclString(&plain)).unwrap_or_default();
                 allows_newline = false;
             }
             '\n' if !allows_newline => deferred_newlines += 1,
@@ -45,13 +47,6 @@ pub(super) fn to_hcl(json: &str) -> Cow<'_, str> {
         rest = &rest[length..];
     }
     hcl.into()
-}
-
-/// Escapes the content of an HCL string. As in version 0.1.0, `$${` and `%%{` mean `${` and `%{`.
-fn escape(string: &str) -> String {
-    let plain = string.replace("$${", "${").replace("%%{", "%{");
-    let quoted = plain.replace('\\', "\\\\").replace('"', "\\\"");
-    text::escape_controls(&quoted, &[]).replace("${", "\\u0024{").replace("%{", "\\u0025{")
 }
 
 #[cfg(test)]

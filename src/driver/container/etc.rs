@@ -4,6 +4,8 @@
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr};
 
+use stead_sys::escape::EtcField;
+
 use super::plan::{ContainerFlag, ContainerPlan, Dns, Network};
 
 /// Docker's placeholder for the host's address as seen from the container.
@@ -29,7 +31,10 @@ pub(super) fn invalid_text(plan: &ContainerPlan) -> Option<(&'static str, String
 /// Splits user text into the words that are safe in a generated file.
 fn words(values: &[String]) -> Vec<&str> {
     let single_lines = values.iter().filter(|value| !value.trim().contains(char::is_control));
-    single_lines.flat_map(|value| value.split_whitespace()).collect()
+    single_lines
+        .flat_map(|value| value.split_whitespace().map_while(EtcField::new))
+        .map(EtcField::as_str)
+        .collect()
 }
 
 /// Returns the address of `name` in a hosts file.
@@ -115,8 +120,8 @@ pub(super) fn hostname(
 ) -> String {
     let is_hosts = plan.network == Network::Host || plan.has(ContainerFlag::HostUts);
     let given = plan.hostname.as_deref().or_else(|| host.filter(|_| is_hosts)).or(group);
-    let is_allowed = |c: &char| !c.is_whitespace() && !c.is_control() && *c != '#';
-    let name: String = given.unwrap_or_default().chars().filter(is_allowed).take(64).collect();
+    let name: String =
+        given.unwrap_or_default().chars().filter(|c| EtcField::allows(*c)).take(64).collect();
     if name.is_empty() {
         return alloc_id.chars().filter(char::is_ascii_alphanumeric).take(12).collect();
     }

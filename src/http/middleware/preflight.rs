@@ -9,6 +9,7 @@
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
+use stead_sys::escape::MarkupText;
 
 use crate::error::HttpError;
 
@@ -119,12 +120,7 @@ fn redirect(target: &str, query: Option<&str>) -> Response {
     let Ok(location) = HeaderValue::from_str(&target) else {
         return HttpError::unknown_path().into_response();
     };
-    let escaped = target
-        .replace('&', "&amp;")
-        .replace('<', "&lt;")
-        .replace('>', "&gt;")
-        .replace('"', "&#34;")
-        .replace('\'', "&#39;");
+    let escaped = MarkupText(&target);
     let page = format!("<a href=\"{escaped}\">Temporary Redirect</a>.\n\n");
     let headers =
         [(header::LOCATION, location), (header::CONTENT_TYPE, HeaderValue::from_static(HTML))];

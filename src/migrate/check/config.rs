@@ -7,11 +7,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::Value;
 use stead_driver::{DEFAULT_CAPS, Settings};
 use stead_model::exposure::{DEFAULT_PUBLIC_PORTS, PREDEFINED_NETWORKS};
 use stead_model::{Node, duration};
 use stead_scheduler::constraint::resolve;
+use stead_sys::escape::{Comment, HclString};
 
 use super::setting::{Property, Setting, capability, default_node, setting_of};
 use crate::report::one_line;
@@ -40,7 +40,7 @@ struct Blocks {
 
 /// Returns `text` as an HCL string without interpolations.
 pub(crate) fn hcl_string(text: &str) -> String {
-    Value::from(text).to_string().replace("${", "$${").replace("%{", "%%{")
+    HclString(text).to_string()
 }
 
 pub(crate) fn block(header: &str, lines: &[String]) -> Vec<String> {
@@ -184,7 +184,7 @@ impl Blocks {
                 let settings = ["enabled = true", "address = \"https://vault.example.org:8200\""];
                 let lines = block("vault", &settings.map(str::to_owned));
                 self.last.push("# Some jobs need a real Vault, which then serves all jobs.".into());
-                self.last.extend(lines.iter().map(|line| format!("# {line}")));
+                self.last.extend(lines.iter().map(|line| Comment(line).to_string()));
             }
             Setting::Property(_)
             | Setting::Capability(_)

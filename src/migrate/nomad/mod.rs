@@ -8,6 +8,7 @@ use stead_model::acl::ANONYMOUS;
 use stead_model::acl::rules::{NamespaceRule, VariableCapability};
 use stead_model::glob;
 use stead_model::vault::{SECRET_PREFIX, acl_name};
+use stead_sys::escape::HclString;
 
 use crate::api::{self, ApiError, Reader, Transport, segment, text};
 use crate::check::{self, Checker, Cluster, Preflight};
@@ -149,8 +150,9 @@ fn secrets_fence(policy: &Value, namespace: &str) -> Value {
         "Description": format!("Excludes Vault's secrets from the wildcards of the policy {name}"),
         "JobACL": policy["JobACL"],
         "Rules": format!(
-            "namespace {namespace:?} {{\n  variables {{\n    path \"{SECRET_PREFIX}*\" {{\n      \
-             capabilities = [\"deny\"]\n    }}\n  }}\n}}\n"
+            "namespace {} {{\n  variables {{\n    path \"{SECRET_PREFIX}*\" {{\n      \
+             capabilities = [\"deny\"]\n    }}\n  }}\n}}\n",
+            HclString(namespace)
         ),
     })
 }

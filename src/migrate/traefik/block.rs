@@ -7,9 +7,10 @@
 
 use std::collections::BTreeMap;
 
+use stead_sys::escape::Comment;
+
 use super::Traefik;
 use crate::check::{hcl_block, hcl_string};
-use crate::report::one_line;
 
 /// Traefik's lists of trusted addresses, and ours.
 const TRUSTED: [(&str, &str); 2] =
@@ -49,10 +50,7 @@ impl Traefik {
             lines.extend(self.middleware(name));
         }
         let title = format!("# To replace Traefik (job {:?}), review and uncomment:", self.job);
-        let commented = |line: String| {
-            let indent = line.len() - line.trim_start().len();
-            format!("# {}{}\n", &line[..indent], one_line(&line[indent..]))
-        };
+        let commented = |line: String| format!("{}\n", Comment(line.trim_end()));
         [title].into_iter().chain(hcl_block("ingress", &lines)).map(commented).collect()
     }
 

@@ -4,8 +4,8 @@
 use std::fmt::Write as _;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use sha2::Digest as _;
+use stead_sys::escape::{HclString, ShellWord};
 
 use super::SECRET_PREFIX;
 
@@ -68,21 +68,17 @@ pub fn job_acl_name(name: &str, namespace: &str, job_id: &str) -> String {
 pub fn read_policy<'a>(paths: impl IntoIterator<Item = &'a str>) -> String {
     let mut rules = "namespace \"default\" {\n  variables {\n".to_owned();
     for path in paths {
-        let path = Value::from(format!("{SECRET_PREFIX}{}", path.trim_matches('/')));
+        let path = format!("{SECRET_PREFIX}{}", path.trim_matches('/'));
         let block = "{\n      capabilities = [\"read\", \"list\"]\n    }";
         // Writing to a `String` cannot fail.
-        writeln!(rules, "    path {path} {block}").unwrap_or_default();
+        writeln!(rules, "    path {} {block}", HclString(&path)).unwrap_or_default();
     }
     rules + "  }\n}\n"
 }
 
 /// Quotes `word` for a POSIX shell if necessary, for a command in a hint.
 pub fn shell_word(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:@".contains(c);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', "'\\''"))
+    ShellWord(word).to_string()
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use http::{HeaderName, HeaderValue, StatusCode};
 use sha1::{Digest as _, Sha1};
 use stead_routes::login_message::derive;
 use stead_routes::middleware as config;
+use stead_sys::escape::HeaderParameter;
 use stead_sys::ids;
 use stead_sys::tasks::blocking;
 use tokio::sync::Semaphore;
@@ -67,10 +68,10 @@ fn credentials(header: &str) -> Option<(String, String)> {
 
 impl BasicAuth {
     pub(super) fn new(config: &config::BasicAuth) -> Result<Self, String> {
-        let realm = config.realm.replace('\\', "\\\\").replace('"', "\\\"");
+        let realm = HeaderParameter(&config.realm);
         Ok(Self {
             config: config.clone(),
-            challenge: parse_value(&format!("Basic realm=\"{realm}\""))?,
+            challenge: parse_value(&format!("Basic realm={realm}"))?,
             header_field: config.header_field.as_deref().map(parse_name).transpose()?,
             key: ids::uuid(),
             verified: Mutex::default(),

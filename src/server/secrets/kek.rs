@@ -11,6 +11,7 @@ use ring::hmac;
 use sha2::Digest as _;
 use stead_model::acl::Secret;
 use stead_model::{KeyId, RootKey};
+use stead_sys::escape::ShellWord;
 use stead_sys::fs::write_atomic;
 
 use super::cipher::{KEY_LEN, Key};
@@ -44,7 +45,7 @@ pub enum FileError {
     #[error(
         "key-encryption key `{}` is accessible to other users; hint: run `chmod 600 {}`",
         path.display(),
-        path.display()
+        ShellWord(&path.to_string_lossy())
     )]
     Open {
         /// Path of the key file.

@@ -173,8 +173,3 @@ pub(super) fn step(number: usize, current: usize, title: &str, body: &Markup) ->
         }
     }
 }
-
-/// Quotes text as a string of a job file.
-pub(super) fn hcl_string(text: &str) -> String {
-    Value::from(text).to_string().replace("${", "$${").replace("%{", "%%{")
-}

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
+use stead_sys::escape::GoString;
 use stead_view::status::CheckStatus;
 use stead_view::{Allocation, CheckResults, Node, ServiceInstance, host_port};
 
@@ -227,7 +228,7 @@ fn discovery(instance: &ServiceInstance, node: Option<&Node>) -> Markup {
         .map_or("stead", String::as_str);
     let template = format!(
         "{{{{ range nomadService {} }}}}\n{{{{ .Address }}}}:{{{{ .Port }}}}\n{{{{ end }}}}",
-        serde_json::Value::from(name.as_str())
+        GoString(name)
     );
     let body = html! {
         @if !domain.is_empty() {

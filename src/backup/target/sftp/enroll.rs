@@ -4,6 +4,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use stead_sys::command::command;
+use stead_sys::escape::{ShellQuoted, ShellWord};
 
 use super::ssh::{self, LOGIN_REJECTED, MemoryFile};
 use super::{Credentials, Sftp, is_public_key};
@@ -73,9 +74,10 @@ fn unauthorized(at: &SftpLocation, key: &Path) -> TargetError {
     }
     // A Storage Box has no shell, so the key is installed through SFTP.
     let mode = if is_storage_box(host) { " -s" } else { "" };
-    let key = key.display().to_string().replace('\'', "'\\''");
+    let (key, login) = (key.to_string_lossy(), format!("{user}@{host}"));
+    let (key, login) = (ShellQuoted(&key), ShellWord(&login));
     rejected(at).with_hint(format!(
-        "run `ssh-copy-id{mode} -p {port} -i '{key}' {user}@{host}` and repeat this command, or \
+        "run `ssh-copy-id{mode} -p {port} -i {key} {login}` and repeat this command, or \
          pass -ssh-key or -ssh-password-file"
     ))
 }

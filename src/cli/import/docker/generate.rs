@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use stead_sys::escape::DotenvValue;
 
 use super::container::{Container, entries, environment, is_anonymous, items, text};
 use super::survey::Inventory;
@@ -110,8 +111,7 @@ fn env_file(container: &Container, service: &mut Value) -> String {
         if name.contains(|c: char| !c.is_ascii_alphanumeric() && !"_.-".contains(c)) {
             service["environment"][name] = value.into();
         } else {
-            let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace('$', "$$");
-            file.extend([name, "=\"", &value.replace('\n', "\\n").replace('\r', "\\r"), "\"\n"]);
+            file.extend([name, "=", &DotenvValue(value).to_string(), "\n"]);
         }
     }
     file

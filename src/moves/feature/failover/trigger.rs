@@ -13,6 +13,7 @@ use stead_operation::Lease;
 use stead_state::records::RECORD_TOPIC;
 use stead_state::{State, Table, Topic};
 use stead_sys::error::ErrorKind;
+use stead_sys::escape::ShellWord;
 
 use super::entry::Entry;
 use super::plan::{self, Occasion};
@@ -72,7 +73,10 @@ async fn attempt(cx: &Moves, store: &Store, set: Set) -> String {
         Err(error) => {
             tracing::warn!(%job, %error, "automatic failover was refused");
             let title = format!("Job {job} cannot fail over from {}", set.source_name);
-            let detail = format!("Run `stead job failover {job}` for the cause and the options.");
+            let detail = format!(
+                "Run `stead job failover {}` for the cause and the options.",
+                ShellWord(job)
+            );
             let alert =
                 Alert::new(Event::NodeLost, &format!("standby {}", set.id), &title, &detail);
             let outage = store.0.state().node(&set.source).map(|it| it.last_alloc_update_index);

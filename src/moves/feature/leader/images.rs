@@ -13,6 +13,7 @@ use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_image::{Digest, Reference};
 use stead_model::{AllocId, Allocation, Job, NodeId, Task, TaskGroup, project, update_policy};
 use stead_sys::error::ErrorKind;
+use stead_sys::escape::ShellWord;
 use stead_update::feature::{ImageQuery, StoredImage, pull_image};
 use stead_update::spec::{self, ImageName};
 
@@ -246,7 +247,7 @@ impl Moved<'_> {
         if there.is_same(writer) || there.built_at > writer.built_at {
             return Ok(());
         }
-        let (image, to) = (self.image, &self.run.journal.view.to);
+        let (image, to) = (self.image, ShellWord(&self.run.journal.view.to));
         let text = format!(
             "{to} has no current build of the image {image}; hint: run `stead compose build \
              -no-cache -node {to}` in the project's directory, or `stead git deploy -build-on {to}` \
@@ -316,7 +317,7 @@ impl Moved<'_> {
     }
 
     fn refusal(&self, cause: &str) -> NodeApiError {
-        let (task, job, to) = (&self.task.name, &self.job.id, &self.run.journal.view.to);
+        let (task, job, to) = (&self.task.name, ShellWord(&self.job.id), &self.run.journal.view.to);
         let (image, cause) = (self.image, cause.split("; hint").next().unwrap_or(cause));
         let text = format!(
             "task {task} of job {job} would not run the image that wrote its data on {to}: {cause}; \

@@ -3,16 +3,13 @@
 
 use http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, SET_COOKIE};
 use http::{HeaderValue, StatusCode};
+use stead_sys::escape::MarkupText;
 
 use crate::body::{self, Response};
 use crate::middleware::redirect;
 
 const STYLE: &str = "html{color-scheme:light dark;font:16px/1.5 system-ui,sans-serif}\
     main{max-width:36em;margin:15vh auto;padding:0 1em}code{overflow-wrap:anywhere;user-select:all}";
-
-pub(super) fn escape(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
-}
 
 fn uncached(mut response: Response) -> Response {
     let headers = response.headers_mut();
@@ -45,7 +42,7 @@ pub(crate) fn page(status: StatusCode, title: &str, content: &str) -> Response {
 
 /// Returns a paragraph with a link.
 pub(super) fn link(url: &str, label: &str) -> String {
-    format!("<p><a href=\"{}\">{label}</a></p>", escape(url))
+    format!("<p><a href=\"{}\">{label}</a></p>", MarkupText(url))
 }
 
 /// Adds a cookie. A lifetime of 0 deletes it.

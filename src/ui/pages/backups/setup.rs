@@ -3,6 +3,7 @@
 
 use maud::{Markup, html};
 use serde_json::json;
+use stead_sys::escape::ShellQuoted;
 use stead_view::{
     BackupConfig, BackupConfigRequest, BackupConfigured, BackupSetup, BackupSetupRequest,
     BackupSetupTest, BackupTargetForm,
@@ -221,8 +222,8 @@ pub(super) async fn test(cx: &Context) -> Result<Outcome> {
 fn recovery_key(key: &str, url: &str) -> Markup {
     let sheet = format!(
         "Recovery key of your stead backups:\n\n{key}\n\nThis command rebuilds a lost server on a new host. \
-         It also needs the target's login, if it has one.\n\nstead backup restore -all '{}'\n",
-        url.replace('\'', r"'\''")
+         It also needs the target's login, if it has one.\n\nstead backup restore -all {}\n",
+        ShellQuoted(url)
     );
     let download = format!("data:text/plain;charset=utf-8,{}", link::escape(&sheet));
     html! {

@@ -7,6 +7,7 @@ use std::fmt::Write as _;
 
 use serde_json::{Map, Value};
 use stead_model::job::JobSubmission;
+use stead_sys::escape::HclValue;
 
 use super::outline::{is_name_char, outline};
 
@@ -17,7 +18,7 @@ pub(super) fn as_file(submission: &JobSubmission) -> String {
     // Writing to a `String` cannot fail.
     if let Ok(values) = serde_json::from_str::<Map<String, Value>>(&submission.variables) {
         for (name, value) in &values {
-            writeln!(text, "{name} = {}", literal(value)).unwrap_or_default();
+            writeln!(text, "{name} = {}", HclValue(value)).unwrap_or_default();
         }
     } else if !submission.variables.trim().is_empty() {
         writeln!(text, "{}", submission.variables.trim_end()).unwrap_or_default();
@@ -26,17 +27,12 @@ pub(super) fn as_file(submission: &JobSubmission) -> String {
     for (name, value) in &submission.variable_flags {
         // A flag is an expression, except for these types.
         let value = match types.get(name.as_str()).copied() {
-            None | Some("string" | "number") => literal(&value.as_str().into()),
+            None | Some("string" | "number") => HclValue(&value.as_str().into()).to_string(),
             Some(_) => value.clone(),
         };
         writeln!(text, "{name} = {value}").unwrap_or_default();
     }
     without_overridden(&text)
-}
-
-/// Formats a value as HCL, in which `${` and `%{` would start a template.
-fn literal(value: &Value) -> String {
-    value.to_string().replace("${", "$${").replace("%{", "%%{")
 }
 
 /// Returns the first word of the `type` of each variable that has one.

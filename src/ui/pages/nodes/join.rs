@@ -4,6 +4,7 @@ use axum::http::Method;
 use maud::{Markup, html};
 use serde_json::{Value, json};
 use stead_model::reason::Refusal;
+use stead_sys::escape::ShellWord;
 use stead_view::status::NodeStatus;
 use stead_view::{JoinAddress, JoinBinary, JoinListener, JoinToken};
 
@@ -142,7 +143,7 @@ pub(super) async fn create_token(cx: &Context) -> Result<Outcome> {
     let script = install_script(&binary, &token.address, &arguments);
     Ok(Outcome::show(html! {
         p { @if is_server { "Run this on both new hosts:" } @else { "Run this on the new host:" } }
-        (command(&format!("sudo sh -ec {}", shell_word(&script))))
+        (command(&format!("sudo sh -ec {}", ShellWord(&script))))
         // A host's containers may read its user data, and a server's token yields all keys.
         @if !is_server {
             details {
@@ -167,24 +168,18 @@ pub(super) async fn create_token(cx: &Context) -> Result<Outcome> {
 
 /// Returns a script that runs the downloaded program only if it has the server's checksum.
 fn install_script(binary: &JoinBinary, address: &str, arguments: &str) -> String {
-    let url = shell_word(&format!("https://{address}{}", binary.path));
+    let url = ShellWord(&format!("https://{address}{}", binary.path)).to_string();
     format!(
         "f=$(mktemp -p /usr/local/bin); trap \"rm -f $f\" EXIT; \
          curl -fsSgk --retry 5 --retry-all-errors --connect-timeout 10 -o $f {url}; \
          echo {} $f | sha256sum -c; chmod 755 $f; $f setup -yes {arguments}",
-        shell_word(&binary.checksum)
+        ShellWord(&binary.checksum)
     )
 }
 
 fn setup_arguments(is_server: bool, token: &JoinToken) -> String {
     let roles = if is_server { "-server -client" } else { "-client" };
-    format!("{roles} -join {} -token {}", shell_word(&token.address), shell_word(&token.token))
-}
-
-fn shell_word(text: &str) -> String {
-    let is_plain =
-        text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:/".contains(&byte));
-    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', "'\\''")) }
+    format!("{roles} -join {} -token {}", ShellWord(&token.address), ShellWord(&token.token))
 }
 
 #[cfg(test)]
@@ -206,6 +201,5 @@ mod tests {
             setup_arguments(true, &token("[fd00::1]:4647"))
                 .contains("-server -client -join '[fd00::1]:4647' ")
         );
-        assert_eq!(shell_word("a';b"), "'a'\\'';b'");
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 use stead_compose::record::{Edit, View};
+use stead_sys::escape::ComposeText;
 
 use super::change::{self, Change};
 use super::files::main_file;
@@ -35,7 +36,7 @@ fn with_settings(keys: &Keys, text: &str, meta: &Meta) -> String {
         new.push('\n');
     }
     for &(key, name) in keys {
-        let value = meta.get(key).map(|value| json!(value.replace('$', "$$")));
+        let value = meta.get(key).map(|value| json!(ComposeText(value).to_string()));
         new.extend(value.map(|value| format!("{name}: {value}\n")));
     }
     new

@@ -4,6 +4,7 @@ use axum::http::Method;
 use maud::{Markup, html};
 use serde_json::Value;
 use stead_api::variable::Variable;
+use stead_sys::escape::HclString;
 
 use super::{api_path, edit, hide_conflict, managed, readers};
 use crate::context::Context;
@@ -149,7 +150,7 @@ fn how_to_read(variable: &Variable) -> Markup {
             && key.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
     };
     let key = managed::shown_keys(variable).map(|(_, key)| key).find(is_name);
-    let (key, path) = (key.map_or("key", String::as_str), cluster::hcl_string(&variable.path));
+    let (key, path) = (key.map_or("key", String::as_str), HclString(&variable.path));
     let text = format!(
         "# In the task\nsecret \"app\" {{\n  provider = \"nomad\"\n  path     = {path}\n}}\n\n\
          env {{\n  {} = \"${{secret.app.{key}}}\"\n}}",

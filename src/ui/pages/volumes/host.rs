@@ -10,6 +10,7 @@ use serde_json::Value;
 use stead_model::host_volume::{
     HostVolume, MKDIR_PLUGIN, NAMED_PLUGIN, VolumeState, VolumeUsage, WRITER,
 };
+use stead_sys::escape::HclString;
 use stead_view::status::NodeStatus;
 use stead_view::{Allocation, NodeStub};
 
@@ -115,7 +116,7 @@ pub(super) async fn dynamic(cx: &Context) -> Result<Page> {
 
 fn how_to_mount(volume: &HostVolume) -> Markup {
     if volume.is_named() {
-        let source = cluster::hcl_string(&volume.name);
+        let source = HclString(&volume.name);
         let text = format!(
             "# In a container's config\nmount {{\n  type   = \"volume\"\n  source = {source}\n  target = \"/data\"\n}}"
         );
@@ -124,8 +125,7 @@ fn how_to_mount(volume: &HostVolume) -> Markup {
     let modes = &volume.requested_capabilities;
     let required = modes.first().filter(|_| modes.iter().all(|it| it.access_mode != WRITER));
     let settings = required.map(|it| {
-        let (access, attachment) =
-            (cluster::hcl_string(&it.access_mode), cluster::hcl_string(&it.attachment_mode));
+        let (access, attachment) = (HclString(&it.access_mode), HclString(&it.attachment_mode));
         format!("\n  access_mode     = {access}\n  attachment_mode = {attachment}\n")
     });
     mount_card("host", &volume.name, &settings.unwrap_or_default())

@@ -8,6 +8,7 @@ mod trash;
 mod users;
 
 use maud::{Markup, html};
+use stead_sys::escape::HclString;
 use stead_view::Allocation;
 
 use super::allocations::{self, Within};
@@ -77,7 +78,7 @@ fn users_card(cx: &Context, allocs: &[Allocation]) -> Markup {
 
 /// Returns the blocks that mount a volume in a job. `settings` are further lines of the first.
 fn mount_card(kind: &str, source: &str, settings: &str) -> Markup {
-    let source = cluster::hcl_string(source);
+    let source = HclString(source);
     let text = format!(
         "# In the group\nvolume \"data\" {{\n  type   = \"{kind}\"\n  source = {source}\n{settings}}}\n\n\
          # In the task\nvolume_mount {{\n  volume      = \"data\"\n  destination = \"/data\"\n}}"

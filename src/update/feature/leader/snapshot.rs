@@ -11,6 +11,7 @@ use stead_feature::{Store, fail};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::{JobKey, Node, NodeId, NodeStatus, project};
 use stead_sys::error::ErrorKind;
+use stead_sys::escape::ShellWord;
 use stead_view::TrashEntry;
 
 use crate::feature::{RECORDS, Updates};
@@ -113,7 +114,7 @@ fn used_by_one_off(volume: &str, job: &JobRef) -> NodeApiError {
     let text = format!(
         "a container of `compose run` uses {volume}, so a rollback could not restore it; hint: \
          wait until it exits, or run `stead job stop {}`",
-        job.id
+        ShellWord(&job.id)
     );
     fail(ErrorKind::Conflict, text)
 }

@@ -13,6 +13,7 @@ use stead_routes::middleware::Middleware;
 use stead_routes::routes::{Instance, Problem, RouteInfo, UI_ROUTE, original_name};
 use stead_routes::table::{Backend, TcpTls};
 use stead_routes::udp::{HTTP3_SUFFIX, failure_key};
+use stead_sys::escape::ShellWord;
 use stead_view::{IngressBackend, IngressCertificate, IngressRoute};
 
 use crate::feature::catalog::{Catalog, LanLink, Placement};
@@ -409,7 +410,11 @@ fn backend_verdict(route: &IngressRoute) -> Option<Verdict> {
         Some(backend) => format!("no instance gets traffic: {}", backend.note),
         None => format!("service {:?} has no running instance", route.service),
     };
-    let hint = format!("run `stead job status -namespace {} {}`", route.namespace, route.job_id);
+    let hint = format!(
+        "run `stead job status -namespace {} {}`",
+        route.namespace,
+        ShellWord(&route.job_id)
+    );
     let hint = if text.contains("; hint: ") { String::new() } else { hint };
     Some(Verdict(IngressRoute::UNAVAILABLE, text, hint))
 }
