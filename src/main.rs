@@ -11,6 +11,9 @@ use stead_client::{dns_standby, halt};
 use stead_network::isolation::keeper;
 use stead_network::rules_standby;
 
+#[global_allocator]
+static ALLOCATOR: stead_sys::allocator::Counting = stead_sys::allocator::Counting;
+
 fn main() -> ExitCode {
     if cfg!(target_feature = "crt-static") {
         stead_sys::nss::use_builtin_sources();

@@ -29,6 +29,11 @@ pub fn boot_time() -> Duration {
     ClockId::CLOCK_BOOTTIME.now().map(Duration::from).unwrap_or_default()
 }
 
+/// Returns the CPU time of the current thread.
+pub fn thread_cpu_time() -> Duration {
+    ClockId::CLOCK_THREAD_CPUTIME_ID.now().map(Duration::from).unwrap_or_default()
+}
+
 /// Returns Unix nanoseconds that advance with the monotonic clock from the first call, and so
 /// ignore later wall clock changes.
 pub fn steady_nanos() -> i64 {

@@ -1,6 +1,7 @@
 //! Operating system wrappers shared by the other crates.
 //!
 //! - `address`: server address parsing.
+//! - `allocator`: memory counters for each thread.
 //! - `backoff`: the delays between retries.
 //! - `clock`: the only code that reads clocks.
 //! - `cluster_clock`, `timeline`: the leader's time on every agent, and its jumps.
@@ -31,10 +32,12 @@
 //! - `tree`: confined access to directory trees, and copies of them.
 //! - `udp`: a listener that replies from the address that the client dialled.
 //! - `user_namespace`: the IDs and restrictions of an unprivileged container.
+//! - `watchdog`: limits on the CPU time and memory of an evaluation, and its cancellation.
 //!
 //! This crate depends on no other crate of the workspace.
 
 pub mod address;
+pub mod allocator;
 pub mod backoff;
 pub mod clock;
 pub mod cluster_clock;
@@ -69,3 +72,4 @@ pub mod timeline;
 pub mod tree;
 pub mod udp;
 pub mod user_namespace;
+pub mod watchdog;
