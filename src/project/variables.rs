@@ -35,7 +35,7 @@ pub(crate) async fn set(record: &Record, path: &str, items: Option<&Items>) -> N
     let is_done = match items.cloned() {
         Some(items) => {
             let put = PutVariable { key, items, ..PutVariable::default() };
-            server.put_variable(put).await.map(|result| result.is_ok())
+            server.restore_variable(put).await.map(|result| result.is_ok())
         }
         None => server.delete_variable(&key, None).await.map(|result| result.is_ok()),
     };

@@ -41,6 +41,8 @@ pub struct State {
     rows: [Rows; RowTable::COUNT],
     pub(crate) root_keys: OrdMap<KeyId, Arc<RootKey>>,
     pub(crate) variables: OrdMap<VariableKey, Arc<SealedVariable>>,
+    /// Total length of the ciphertexts in `variables`.
+    pub(crate) variable_bytes: usize,
     pub(crate) acl: AclTables,
     /// Chunks of the restore in progress. Chunk 0 holds only the restore's ID.
     pub(crate) restore_chunks: OrdMap<u32, Arc<RestoreChunk>>,
@@ -85,6 +87,7 @@ impl State {
             rows: Default::default(),
             root_keys: OrdMap::new(),
             variables: OrdMap::new(),
+            variable_bytes: 0,
             acl: AclTables::default(),
             restore_chunks: OrdMap::new(),
             children: MultiIndex::default(),
@@ -249,7 +252,9 @@ impl State {
 
     pub(crate) fn insert_variable(&mut self, variable: SealedVariable) -> Arc<SealedVariable> {
         let variable = Arc::new(variable);
-        self.variables.insert(variable.metadata.key.clone(), Arc::clone(&variable));
+        let old = self.variables.insert(variable.metadata.key.clone(), Arc::clone(&variable));
+        self.variable_bytes += variable.sealed.data.len();
+        self.variable_bytes -= old.map_or(0, |old| old.sealed.data.len());
         variable
     }
 }

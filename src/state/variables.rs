@@ -32,6 +32,16 @@ impl State {
         self.variables.values()
     }
 
+    /// Returns the number of all variables.
+    pub fn variable_count(&self) -> usize {
+        self.variables.len()
+    }
+
+    /// Returns the stored size of the items of all variables.
+    pub fn variable_bytes(&self) -> usize {
+        self.variable_bytes
+    }
+
     /// Returns the variables of a namespace whose path starts with `prefix`.
     pub fn variables_by_prefix<'a>(
         &'a self,

@@ -25,6 +25,7 @@ mod root_keys;
 mod rsa_keys;
 mod services;
 pub(crate) mod simulation;
+mod variable_totals;
 pub(crate) mod variables;
 pub mod vault;
 mod volume_claims;

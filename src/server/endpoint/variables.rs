@@ -73,6 +73,15 @@ impl Server {
         &self,
         put: PutVariable,
     ) -> Result<Result<Variable, VariableConflict>, ServerError> {
+        self.check_totals(&put.key, &put.items)?;
+        self.restore_variable(put).await
+    }
+
+    /// Writes a variable from a backup or a stored project, whatever the total of all variables.
+    pub async fn restore_variable(
+        &self,
+        put: PutVariable,
+    ) -> Result<Result<Variable, VariableConflict>, ServerError> {
         let PutVariable { key, items, check_index, lock_id } = put;
         let _ticket = self.check_variable_lease(&key)?;
         self.check(&key, &items)?;
@@ -111,6 +120,7 @@ impl Server {
         (ttl, lock_delay): (Nanos, Nanos),
     ) -> Result<Result<Variable, VariableConflict>, ServerError> {
         self.check(key, &items)?;
+        self.check_totals(key, &items)?;
         let errors = validate::check_lock(ttl, lock_delay);
         if !errors.is_empty() {
             return Err(ServerError::Invalid(error::multierror(&errors)));

@@ -247,6 +247,7 @@ impl<'a> Transaction<'a> {
 
     pub(super) fn remove_variable(&mut self, key: &VariableKey) {
         if let Some(variable) = self.state.variables.remove(key) {
+            self.state.variable_bytes -= variable.sealed.data.len();
             self.record_removal(RowKey::Variable(key.clone()), Object::Variable(variable));
         }
     }

@@ -131,7 +131,7 @@ async fn put_variable(store: &Store, key: VariableKey, items: Items) -> NodeApiR
         store.0.delete_variable(&key, None).await.map(|it| it.is_ok())
     } else {
         let put = PutVariable { key, items, ..PutVariable::default() };
-        store.0.put_variable(put).await.map(|it| it.is_ok())
+        store.0.restore_variable(put).await.map(|it| it.is_ok())
     };
     is_written.map_err(|it| api_error(&it))?.then_some(()).ok_or(locked)
 }
