@@ -272,7 +272,6 @@ fn options_without_effect_get_a_warning() {
         config | healthchecks { disable = true } | `healthchecks` has no effect
         config | container_exists_attempts = 3 | `container_exists_attempts` has no effect
         config | runtime = "runc" | `runtime` has no effect
-        config | userns_mode = "host" | `userns_mode` has no effect
         config | cpu_cfs_period = 1000 | `cpu_cfs_period` has no effect
         config | volumes = ["local:/l:ro,Z"] | `Z` has no effect
     "#;

@@ -214,11 +214,6 @@ fn of_container(task: &Task) -> Vec<Row<'static>> {
         ),
         (is("runtime", "runc"), "`runtime`", "the runtime is built in; hint: remove it"),
         (
-            is("userns_mode", "host"),
-            "`userns_mode`",
-            "containers always use the host's user namespace; hint: remove it",
-        ),
-        (
             is("ipc_mode", "shareable"),
             "`ipc_mode = \"shareable\"`",
             "containers cannot join each other's IPC namespace; hint: remove it",

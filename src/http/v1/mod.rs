@@ -34,6 +34,7 @@ pub(crate) mod job_scale;
 pub(crate) mod job_statuses;
 pub(crate) mod job_submission;
 mod job_templates;
+mod job_user_namespace;
 mod job_vault;
 pub(crate) mod job_versions;
 pub(crate) mod job_write;

@@ -71,10 +71,14 @@ pub(crate) fn forbidden(state: &State, job: &Job) -> Vec<String> {
     forbidden.into_iter().map(message).collect()
 }
 
-/// Checks the job's isolation and applies that of its namespace. Returns warnings.
+/// Checks the job's isolation and user namespace, and applies the isolation of its namespace.
+/// Returns warnings.
 pub(crate) fn isolate(state: &State, job: &mut Job) -> Result<Vec<String>, String> {
     let row = state.row(ROWS, &job.namespace);
-    isolation::admit(job, row.and_then(|row| row.value["Meta"][ISOLATION_META].as_str()))
+    let mut warnings =
+        isolation::admit(job, row.and_then(|row| row.value["Meta"][ISOLATION_META].as_str()))?;
+    warnings.extend(super::job_user_namespace::admit(job)?);
+    Ok(warnings)
 }
 
 /// An empty `enabled` list allows everything that is not disabled.
