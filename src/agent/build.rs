@@ -339,13 +339,17 @@ fn prepare(
     let lock = data_dir_lock.try_clone().context("failed to duplicate the data directory lock")?;
     let images = config.data_dir.join("images");
     let is_relaxed = safe_defaults::predates_data_rules(&config.data_dir);
+    let default = safe_defaults::includes_data_rules(config)
+        .then(|| (stead_project::user_namespace::DEFAULT_ATTRIBUTE.to_owned(), "true".to_owned()));
     let work = move || {
         let _lock = lock;
         let store = StoreConfig { registry: role.registry, ..StoreConfig::default() };
         let images = Some(Store::open_with(&images, store, role.registry_sources)?);
         let parts = ClientDeps { drivers: Drivers::new(role.drivers), images };
         let client = InitializedClient::new(role.node, parts)?.with_relaxed_disks(is_relaxed);
-        Ok(client.with_attributes(claim.map(|it| (takeover::CLAIM.to_owned(), it))))
+        Ok(client
+            .with_attributes(default)
+            .with_attributes(claim.map(|it| (takeover::CLAIM.to_owned(), it))))
     };
     Ok(Some(tokio::task::spawn_blocking(work)))
 }

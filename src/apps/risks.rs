@@ -239,6 +239,10 @@ impl Findings {
                 FileContent::File { .. } | FileContent::Text(_) => {}
             }
         }
+        let setting = &document["x-stead-user-namespace"];
+        if *setting == false || matches!(setting.as_str(), Some("off" | "false")) {
+            self.add(Kind::Privilege, "", "the project has no user namespace");
+        }
         if document["x-stead-isolate"] == false {
             self.add(Kind::SharedNetwork, "", "the project is not isolated from other jobs");
         }

@@ -4,6 +4,7 @@
 //! | route after `/v1/` | request | response |
 //! |---|---|---|
 //! | `GET projects` | | A list of [`Summary`] |
+//! | `GET projects/user-namespaces[?node=ID]` | | [`UserNamespaces`] |
 //! | `GET project/NAME[?version=N][&reveal=true][&deleted=true]` | | [`View`] |
 //! | `GET project/NAME/versions` | | A list of [`Version`], newest first |
 //! | `PUT project/NAME/plan` | [`Edit`] | [`Preview`] |
@@ -130,6 +131,16 @@ pub struct Summary {
     pub version: Version,
     /// Whether the job is stopped, or does not exist.
     pub is_stopped: bool,
+}
+
+/// The support for user namespaces.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct UserNamespaces {
+    /// Whether a new project gets one without a key in its file.
+    pub is_default: bool,
+    /// The reason why the node cannot provide one.
+    pub obstacle: Option<String>,
 }
 
 /// One version of a project.

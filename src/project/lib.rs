@@ -25,6 +25,7 @@ mod read;
 pub mod restore;
 mod session;
 mod store;
+pub mod user_namespace;
 mod variables;
 mod volumes;
 

@@ -1,11 +1,12 @@
 //! The end of the output of `up`: the published ports and the URLs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use stead_compose::convert::{Access, PublishedPort};
 use stead_compose::deploy::Plan;
 use stead_model::exposure::Reach;
+use stead_model::user_namespace::Status;
 use stead_view::{Allocation, IngressRoute, IngressStatus, Node};
 use tokio::time::Instant;
 
@@ -26,6 +27,7 @@ const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) async fn print(client: &Client, job: &JobRef, plan: &Plan) -> Outcome {
     let status = settled_routes(client, job).await;
     output::line(format!("Project \"{}\" is up", job.id));
+    warn_about_host_users(client, job).await;
     print_ports(client, job, plan).await;
     let routes = status.as_ref().map(|status| status.routes.as_slice()).unwrap_or_default();
     let mut is_broken = false;
@@ -66,6 +68,24 @@ pub(super) async fn print(client: &Client, job: &JobRef, plan: &Plan) -> Outcome
         is_broken = true;
     }
     Ok(u8::from(is_broken))
+}
+
+/// Names the services whose user namespace the node has left out, such as for a file system.
+async fn warn_about_host_users(client: &Client, job: &JobRef) {
+    let allocs: Vec<serde_json::Value> =
+        try_get(client, &job.path("/allocations"), &job.query()).await.unwrap_or_default();
+    let mut services: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
+    let current = allocs.iter().filter(|alloc| alloc["DesiredStatus"] == "run");
+    for (name, state) in current.filter_map(|alloc| alloc["TaskStates"].as_object()).flatten() {
+        let state = stead_api::decode::from_value::<stead_model::TaskState>(state.clone());
+        if let Some(Status::Unavailable { reason }) = state.ok().as_ref().and_then(Status::of) {
+            services.entry(reason).or_default().insert(name.as_str());
+        }
+    }
+    for (reason, names) in services {
+        let names = Vec::from_iter(names).join("`, `");
+        output::note(format!("warning: `{names}` started without a user namespace: {reason}"));
+    }
 }
 
 /// Prints the URLs of a job once its routes have settled. Fails if a route needs a fix.

@@ -224,10 +224,7 @@ fn namespaces(cx: &mut Context<'_>, service: &Service, config: &mut Block) {
             }
         }
     }
-    if given(service.userns_mode.as_ref()).is_some_and(|mode| mode != "host") {
-        let message = "`userns_mode` is ignored: there are no user namespaces";
-        cx.warn(service.location_of("userns_mode"), message, "set `user`");
-    }
+    config.set_some("userns_mode", super::user_namespace::mode(cx, service));
     match given(service.runtime.as_ref()) {
         None | Some("runc" | "crun") => {}
         Some("nvidia") => {

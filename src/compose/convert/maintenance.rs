@@ -63,7 +63,7 @@ pub(super) fn sleep_meta(cx: &mut Context<'_>) -> Vec<(String, Value)> {
     meta
 }
 
-fn text(value: &Json) -> String {
+pub(super) fn text(value: &Json) -> String {
     match value {
         Json::String(text) => text.clone(),
         Json::Array(items) => items.iter().map(text).collect::<Vec<_>>().join(","),

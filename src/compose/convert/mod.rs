@@ -24,6 +24,7 @@ mod ports;
 mod routes;
 mod services;
 mod task;
+pub(crate) mod user_namespace;
 mod values;
 
 use std::time::Duration;
@@ -121,6 +122,7 @@ fn job_block(cx: &mut Context<'_>) -> Block {
     job.comment("Keeps the names of the services within the project, and applies `memory_max`.");
     let mut meta = vec![(PROJECT_META.to_owned(), project.name.as_str().into())];
     meta.extend(isolation::job_meta(project));
+    meta.extend(user_namespace::job_meta(cx));
     meta.extend(maintenance::standby_meta(cx));
     meta.extend(maintenance::sleep_meta(cx));
     job.push(Block::map("meta", meta));

@@ -23,6 +23,7 @@ mod remembered;
 mod routes;
 mod safeguards;
 mod starts;
+mod user_namespace;
 mod variables;
 mod withdraw;
 

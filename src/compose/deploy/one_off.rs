@@ -15,7 +15,7 @@ use stead_model::project::{
 
 use super::api::{Namespace, failed_to};
 use super::node::Cluster;
-use super::{Api, Error, Method, Plan, Request, isolation, remove_variables};
+use super::{Api, Error, Method, Plan, Request, isolation, remove_variables, user_namespace};
 use crate::convert::network::{self, Mode};
 use crate::convert::{Options, anonymous_volumes, mounts};
 use crate::project::{Deploy, MountKind, Service, Text, Volume};
@@ -75,6 +75,12 @@ pub async fn plan<A: Api>(
         own.network_mode = Some(Text::literal(mode, &service.location));
         own.hostname.clone_from(&owner.hostname);
         own.domainname.clone_from(&owner.domainname);
+    }
+    user_namespace::inherit(&mut derived.project, &stored);
+    if let Some(own) = derived.project.services.first_mut()
+        && user_namespace::has_exempt_peer(&stored, &service.name)
+    {
+        own.userns_mode = Some(Text::literal("host", &service.location));
     }
     let mut plan = super::plan(api, &derived, request).await?;
     finish(plan.job_mut(), name, one_off);

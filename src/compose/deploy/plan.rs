@@ -13,7 +13,10 @@ use super::node::Cluster;
 use super::remembered::{options_of, record_directory};
 use super::starts::{Starts, Target};
 use super::variables::{self, Stored, Write};
-use super::{Api, ApiError, Change, Choices, Error, Method, Request, groups, routes, safeguards};
+use super::{
+    Api, ApiError, Change, Choices, Error, Method, Request, groups, routes, safeguards,
+    user_namespace,
+};
 use crate::convert::{Conversion, Domain, Options, variable_prefix};
 use crate::{Diagnostic, Loaded, Location, Project, convert};
 
@@ -95,22 +98,24 @@ pub async fn plan_with<A: Api>(
     let volumes = converted(loaded, project, &options)?.volumes;
     options.node = cluster.select(request, &volumes)?;
     let has_files = request.directory.is_some();
-    let (completed, notes) =
+    let (mut completed, notes) =
         super::images::complete(&api, project, &stored, &options, &cluster, has_files).await;
     if notes.iter().any(Diagnostic::is_error) {
         return Err(Error::Invalid(notes));
     }
+    let support = user_namespace::read(&api, options.node.as_deref()).await?;
+    user_namespace::resolve(&mut completed, &stored, support.as_ref());
     let project = &completed;
     let mut conversion = converted(loaded, project, &options)?;
     conversion.diagnostics.extend(notes);
+    user_namespace::check_scope(project, &stored, request, choices)?;
 
     let mut job = parse(&api, &conversion).await?;
     let untouched = groups::merge(&mut job, &stored, project, request, choices)?;
     super::isolation::constrain(&mut job, project);
+    let exemptions = user_namespace::review(project, &job, &stored, support.as_ref())?;
     record_directory(&mut job, &stored, request.directory.as_deref());
-    for (key, value) in &choices.meta {
-        job["Meta"][key] = json!(value);
-    }
+    record_meta(&mut job, choices);
     let mut writes = writes(&conversion, variables, &untouched);
     if choices.adopts_variables {
         variables::keep_unsalted(&mut writes, &mut job);
@@ -123,7 +128,7 @@ pub async fn plan_with<A: Api>(
 
     let found = std::mem::take(&mut conversion.diagnostics);
     conversion.diagnostics =
-        [loaded.diagnostics.clone(), found, warnings(&job, &stored, &options)].concat();
+        [loaded.diagnostics.clone(), found, exemptions, warnings(&job, &stored, &options)].concat();
     let mut changes = groups::changes(&job, &stored, &dry_run);
     let allocs = api.get::<Vec<Value>>(&format!("{path}/allocations"), &[], &[404]).await;
     let allocs = &allocs.map_err(failed_to("list the allocations"))?.unwrap_or_default();
@@ -144,6 +149,12 @@ pub async fn plan_with<A: Api>(
         is_merged: !untouched.is_empty(),
         writes,
     })
+}
+
+fn record_meta(job: &mut Value, choices: &Choices) {
+    for (key, value) in &choices.meta {
+        job["Meta"][key] = json!(value);
+    }
 }
 
 /// Converts `project`. An error also has the diagnostics of its files.

@@ -123,6 +123,7 @@ pub(super) const PROJECT: Shape = Object(&[
     key("x-stead-sleep-ignore-paths", TEXT_OR_LIST),
     key("x-stead-standby", Text),
     key("x-stead-standby-interval", Text),
+    key("x-stead-user-namespace", Text),
     refused("models", Any, MODEL),
 ]);
 

@@ -10,7 +10,7 @@ const FROM_META: &str = "stead_auto_update_from";
 /// The keys that the driver's `config` has under the same name.
 const SAME_KEYS: &str = "platform entrypoint group_add init tty hostname domainname extra_hosts \
     mac_address privileged cap_add cap_drop security_opt runtime shm_size pids_limit oom_score_adj \
-    memswap_limit mem_swappiness device_cgroup_rules";
+    memswap_limit mem_swappiness device_cgroup_rules userns_mode";
 /// Keys of a service, each with its name in `config`.
 const RENAMED_KEYS: [(&str, &str); 12] = [
     ("command", "args"),

@@ -19,7 +19,7 @@ use stead_model::isolation::ISOLATION_META;
 use stead_model::{Items, Job, project};
 use stead_sys::escape::ComposeText;
 
-use crate::convert::{Options, isolation};
+use crate::convert::{Options, isolation, user_namespace};
 use crate::record::{Definition, MAIN_FILE, Settings, Source};
 
 const HEADER: &str = "# Reconstructed from the project's job. The original file was not stored.";
@@ -57,6 +57,10 @@ pub fn reconstruct(job: &Job, variables: &BTreeMap<String, Items>) -> Definition
     }
     if let Some(choice) = job.meta.get(ISOLATION_META) {
         file[isolation::KEY] = json!(choice != "false");
+    }
+    let setting = job.meta.get(stead_model::user_namespace::META);
+    if setting.is_some() && setting != job.meta.get(user_namespace::DEFAULT_META) {
+        file[user_namespace::KEY] = json!(setting);
     }
     for (key, name) in stead_model::standby::KEYS.into_iter().chain(stead_model::sleep::KEYS) {
         if let Some(value) = job.meta.get(key) {

@@ -14,11 +14,13 @@ use stead_model::acl::Permission;
 use stead_sys::error::ErrorKind;
 
 use crate::session::Session;
-use crate::{Projects, apply, control, delete, plan, read};
+use crate::{Projects, apply, control, delete, plan, read, user_namespace};
 
 pub(crate) const ALL: &[Route<Projects>] = routes! { |cx: Projects, r|
     Get "projects", Namespace(&[ListJobs, ReadJob]), State
         => respond(&read::list(&cx.cx.store()?, &r)?);
+    Get "projects/user-namespaces", Namespace(&[ReadJob]), State
+        => respond(&user_namespace::support(&cx.cx.store()?.0.state(), r.param("node")));
     Get "project/*/versions", Namespace(&[ReadJob]), State
         => respond(&read::versions(&Session::new(cx, &r)?)?);
     Put "project/*/plan", Namespace(&[SubmitJob, PlanJob]), Leader => {
