@@ -134,5 +134,6 @@ pub(super) fn compose_file(app: App, registry: &str) -> Value {
         service["volumes"] = mounts.into();
         file["services"][name] = service;
     }
+    super::user_namespaces::configure(app, &mut file);
     file
 }

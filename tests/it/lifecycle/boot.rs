@@ -41,7 +41,7 @@ pub(super) fn slow_shutdown(world: &World) {
     };
     let apps: Vec<_> = entries(&table).filter(is_app).map(|it| it.join("root/dev")).collect();
     for app in &apps {
-        fs::write(app.join("linger"), "").unwrap();
+        super::user_namespaces::create_file(app, "linger");
     }
     let agent = world.host(0).begin_shutdown();
     let wait = |state: &str, is_over: &dyn Fn() -> bool| {

@@ -1,7 +1,6 @@
 //! The commands for one service, and the invariants of its container's state and files.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 
 use super::apps::{APPS, SERVICES, app_of};
 use super::model::Trace;
@@ -195,7 +194,7 @@ impl Files {
             let (is_kept, is_new) = (!self.marked.insert(service), self.removed.remove(service));
             assert!(!is_kept || file.exists(), "a container has lost its files: {service}");
             assert!(!is_new || !file.exists(), "a new container has old files: {service}");
-            fs::write(file, "").unwrap();
+            super::user_namespaces::create_file(&process.join("root"), "marker");
         }
     }
 }

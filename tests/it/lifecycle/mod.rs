@@ -28,6 +28,7 @@ mod records;
 mod run;
 mod sequence;
 mod sleep;
+mod user_namespaces;
 mod world;
 mod writers;
 
@@ -270,6 +271,25 @@ fn known_operations_on_sleeping_apps_keep_every_record() {
     assert_steps("sleep", &steps);
 }
 
+#[test]
+fn known_toggles_of_user_namespaces_keep_every_record() {
+    use containers::Verb::{Run, Stop};
+    use projects::Change::{Revert, ToggleNamespace};
+    use sequence::Action::{
+        Backup, BadUpdate, Compose, Kill, Move, Project, Reboot, Rebuild, Restore,
+    };
+    let [notes, photos, shop] = apps::DIRECTORY_APPS.map(|app| Project(ToggleNamespace, app));
+    let actions = [
+        &[notes, photos, shop, Backup, notes, Compose(Run, "editor"), Restore("notes", 0)][..],
+        &[notes, BadUpdate("editor"), Move("notes"), notes, Project(Revert, "notes")],
+        &[Compose(Stop, "db"), shop, Reboot(0), Restore("photos", 0)],
+    ];
+    let mut steps: Vec<Step> = actions.concat().into_iter().map(Step::of).collect();
+    steps.extend([Step(vec![(photos, 0), (Kill(0), 600)]), Step(vec![(Backup, 0), (notes, 300)])]);
+    steps.push(Step::of(Rebuild));
+    assert_steps("namespaces", &steps);
+}
+
 fn assert_steps(label: &str, steps: &[Step]) {
     if is_supported()
         && let Some(violation) = run::run(&binary(), label, steps)
@@ -280,6 +300,6 @@ fn assert_steps(label: &str, steps: &[Step]) {
 
 #[test]
 fn campaign() {
-    let seeds = numbers("SEEDS").unwrap_or_else(|| vec![1, 2, 1001, 1002, 2001, 4001]);
+    let seeds = numbers("SEEDS").unwrap_or_else(|| vec![1, 2, 1001, 1002, 2001, 4001, 6001]);
     assert_seeds(&seeds, setting("STEPS").unwrap_or(50));
 }

@@ -7,6 +7,7 @@ use super::containers::{Mode, Modes};
 use super::model::Trace;
 use super::perform::{Failure, Outcome, request};
 use super::sequence::Action;
+use super::user_namespaces;
 use super::world::{World, items, text};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,6 +15,8 @@ pub(super) enum Change {
     /// Saves a new text on behalf of the project's source, as the deployment of a commit does.
     SaveText,
     SetValue,
+    /// Turns the user namespace off or on.
+    ToggleNamespace,
     /// Returns to the previous version.
     Revert,
     Stop,
@@ -40,6 +43,7 @@ pub(super) fn perform(world: &World, change: Change, app: App) -> Outcome {
             format!("apply {app}")
         }
         Change::SetValue => format!("env {app} MARK={version}"),
+        Change::ToggleNamespace => format!("env {app} {}", user_namespaces::toggle(world, app)),
         Change::Revert => {
             let versions = world.get(&format!("project/{app}/versions"));
             format!("revert -yes {app} {}", versions[1]["Number"].as_u64().unwrap_or(version))

@@ -16,7 +16,7 @@ use super::records::select;
 use super::sequence::{Action, Step};
 use super::world::{World, items, until};
 use super::writers::Writers;
-use super::{git, sleep};
+use super::{git, sleep, user_namespaces};
 use crate::alerts::receiver::Receiver;
 
 /// Interval of the search for the apps' processes while actions run.
@@ -115,6 +115,7 @@ impl Run<'_> {
         let trace = Trace { outcomes, during, after, builds, had_fault, was_full };
         self.model.check(world, &trace);
         git::check(world, &trace, &self.writers);
+        user_namespaces::check(world, &trace, &self.writers);
         self.files.check(&trace, &self.writers);
         self.addresses.check(&trace, &self.writers, &self.model.seen.homes);
     }

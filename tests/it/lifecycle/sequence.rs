@@ -19,6 +19,8 @@ const FIRST_GIT_SEED: u64 = 3000;
 const FIRST_FAILOVER_SEED: u64 = 4000;
 /// The first seed that also puts apps to sleep.
 const FIRST_SLEEP_SEED: u64 = 5000;
+/// The first seed that also turns user namespaces off and on.
+const FIRST_TOGGLE_SEED: u64 = 6000;
 
 /// Every action is valid in every state, so that any step can be removed from a sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -250,6 +252,9 @@ pub(super) fn generate(seed: u64, length: usize) -> Vec<Step> {
         if rng.below(4) < remedies.len() as u64 {
             steps.push(Step::of(remedies.remove(0)));
             continue;
+        }
+        if seed >= FIRST_TOGGLE_SEED && rng.below(3) == 0 {
+            steps.push(Step::of(Action::Project(Change::ToggleNamespace, app)));
         }
         if seed >= FIRST_SLEEP_SEED && rng.below(3) == 0 {
             // `shop` has no network for a route.
