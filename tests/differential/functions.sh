@@ -22,7 +22,8 @@ prints() { grep -qE -- "$1" <<<"$("${@:2}")"; }
 
 states() { compose "$@" ps --all --format json | jq -r '[.Name, .State, .Health, .ExitCode] | join(" ")' | sort; }
 
-image() {
+# Like `image`, but only writes $ARCHIVE.
+image_archive() {
   local dir id extra=${2:-'{}'}
   dir=$(mktemp -d)
   mkdir -p "$dir"/root/{bin,etc,tmp,root}
@@ -41,6 +42,10 @@ image() {
   printf '[{"Config":"%s","RepoTags":["%s"],"Layers":["layer.tar"]}]' "$id" "$1" >"$dir/manifest.json"
   tar -C "$dir" -cf "$ARCHIVE" "$id" layer.tar manifest.json
   rm -r "$dir"
+}
+
+image() {
+  image_archive "$@"
   if [ "$ENGINE" = docker ]; then docker load --input "$ARCHIVE"; else stead image load "$ARCHIVE"; fi >&2
 }
 

@@ -7,7 +7,7 @@ scenario=$2
 [[ $scenario == */* ]] || scenario=$here/scenarios/$scenario.sh
 work=$(mktemp -d /tmp/stead-diff-XXXXXX)
 clean_up() {
-  find /sys/fs/cgroup -maxdepth 2 -name "${work##*/}" -print0 2>/dev/null |
+  find /sys/fs/cgroup -maxdepth 2 -name "${work##*/}*" -print0 2>/dev/null |
     xargs -0 -I{} find {} -depth -type d -delete || true
   rm -rf --one-file-system "$work"
 }

@@ -93,6 +93,23 @@ fn catalog_updates_roll_back_with_their_database() {
 }
 
 #[test]
+fn user_namespaces_keep_the_data_of_real_apps() {
+    if ["pg_ctlcluster", "nginx", "s6-svscan"].into_iter().all(require_program) {
+        scenario("user-namespaces/apps");
+    }
+}
+
+#[test]
+fn user_namespaces_are_the_default_only_for_new_projects() {
+    scenario("user-namespaces/defaults");
+}
+
+#[test]
+fn user_namespaces_have_the_exemptions_of_the_plan() {
+    scenario("user-namespaces/exemptions");
+}
+
+#[test]
 fn sleeping_apps_follow_commands() {
     scenario("sleeping/commands");
 }

@@ -8,7 +8,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 . tests/vm/machine.sh
 parts=("${@:2}")
-if [ ${#parts[@]} = 0 ]; then parts=(host containers compose ingress backup fencing mesh manual orders shutdown); fi
+if [ ${#parts[@]} = 0 ]; then parts=(host containers compose ingress backup fencing mesh manual orders shutdown user-namespaces); fi
 
 machine_begin "${1:-}"
 for part in "${parts[@]}"; do
@@ -38,10 +38,17 @@ for part in "${parts[@]}"; do
       machine_disk tests/vm/shutdown.sh
       for _ in 1 2 3; do machine_run; done
       ;;
+    user-namespaces)
+      bash tests/packages.sh test
+      bash tests/user-namespaces/images.sh "$work/apps/srv/images"
+      cp tests/user-namespaces/acceptance.sh "$work/apps/srv"
+      overlay=$work/apps machine_disk tests/vm/user-namespaces.sh
+      machine_run
+      ;;
     ingress | backup | fencing | mesh | orders)
       machine_disk "tests/vm/$part.sh"
       machine_run
       ;;
-    *) echo "invalid part $part: expected host, containers, compose, ingress, backup, fencing, mesh, manual, orders or shutdown" >&2; exit 2 ;;
+    *) echo "invalid part $part: expected host, containers, compose, ingress, backup, fencing, mesh, manual, orders, shutdown or user-namespaces" >&2; exit 2 ;;
   esac
 done
