@@ -3,6 +3,11 @@ name       = "atlas"
 datacenter = "fsn1"
 
 client {
+  # Independent of how full the host's disk is.
+  disk_total_mb           = 50000
+  disk_free_mb            = 50000
+  gc_disk_usage_threshold = 100
+
   # The registry of support/registry.js.
   insecure_registries = ["http://127.0.0.1:5055"]
 

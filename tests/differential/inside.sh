@@ -36,6 +36,10 @@ client {
   enabled           = true
   cgroup_parent     = "${work##*/}"
   cpu_total_compute = 20000
+
+  disk_total_mb           = 50000
+  disk_free_mb            = 50000
+  gc_disk_usage_threshold = 100
 }
 plugin "docker" {
   config {

@@ -15,6 +15,9 @@ use super::{Namespace, eventually};
 
 pub(super) const DEFAULT_HTTP_PORT: u16 = 4646;
 pub(super) const ACL_DISABLED: &str = "acl {\n  enabled = false\n}\n";
+/// Makes placement and the retention of logs independent of how full the host's disk is.
+const FIXED_DISK: &str =
+    "  disk_total_mb = 50000\n  disk_free_mb = 50000\n  gc_disk_usage_threshold = 100\n";
 
 /// An agent on its own host. Dropping it stops the agent and its tasks.
 ///
@@ -73,7 +76,8 @@ impl Agent {
     }
 
     pub(super) fn set_defaults(&self, more: &str) {
-        let text = format!("client {{\n  cgroup_parent = {:?}\n}}\n{more}", self.cgroup_parent());
+        let parent = self.cgroup_parent();
+        let text = format!("client {{\n  cgroup_parent = {parent:?}\n{FIXED_DISK}}}\n{more}");
         self.job("defaults.hcl", &text);
     }
 

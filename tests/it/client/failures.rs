@@ -43,7 +43,7 @@ async fn restart_deregisters_and_waits_before_the_signal() {
 #[tokio::test]
 async fn failed_run_outlives_later_successful_ones() {
     let (dir, servers) = (NodeDir::new(), Servers::new());
-    let config = ClientConfig { gc_max_allocs: 2, gc_disk_usage: 100, ..dir.config() };
+    let config = ClientConfig { gc_max_allocs: 2, ..dir.config() };
     let node = NodeUnderTest::start_with(config, &servers).await;
     servers.place(alloc(&id(9), JobType::Service, vec![mock("main", json!({}))]));
     for (number, code) in [(0, 1), (1, 0), (2, 0), (3, 0)] {

@@ -254,6 +254,8 @@ impl NodeDir {
     pub(super) fn config(&self) -> ClientConfig {
         ClientConfig {
             cgroup_parent: self.cgroup_parent.clone(),
+            // Tests read the files of terminal allocations, however full the host's disk is.
+            gc_disk_usage: 100,
             ..ClientConfig::new(self.path().join("client"), self.path().join("alloc"))
         }
     }
