@@ -194,8 +194,8 @@ fn may_read_keys(job: &Job) -> bool {
 }
 
 fn of_task(task: &Task) -> Option<&'static str> {
-    if task.driver == "raw_exec" {
-        Some("the `raw_exec` driver")
+    if task.is_unconfined() {
+        Some(if task.driver == "qemu" { "the `qemu` driver" } else { "the `raw_exec` driver" })
     } else if host_image::written(task).is_some() {
         Some("an image at a host path")
     } else if Hooks::of(task).is_none_or(|it| {
@@ -237,6 +237,7 @@ fn of_config(config: &Map<String, Value>) -> Option<&'static str> {
             "an unconfined profile",
             only(&["security_opt", "apparmor_profile"], |it| !it.contains("unconfined")),
         ),
+        ("`seccomp_profile`", only(&["seccomp_profile"], str::is_empty)),
         ("a device", has_no_device && only(&["device_cgroup_rules"], |_| false)),
         ("a host path", has_no_path),
         ("the driver options of a volume", driver_options(config).into_iter().all(is_tmpfs)),
@@ -276,6 +277,8 @@ mod tests {
         for config in [
             json!({ "privileged": "true" }),
             json!({ "pid_mode": "host" }),
+            json!({ "seccomp": true, "seccomp_profile": "/opt/all.json" }),
+            json!({ "mounts": [{ "source": "/", "target": "/host", "options": ["rbind"] }] }),
             json!({ "apparmor_profile": "unconfined" }),
             json!({ "cap_add": ["sys_admin"] }),
             json!({ "devices": [{ "host_path": "/dev/sda" }] }),

@@ -14,7 +14,8 @@ pub struct BindMount<'a> {
     pub creates_source: bool,
 }
 
-/// Returns the bind mounts in `volumes`, `mount` and `mounts`. Malformed entries are skipped.
+/// Returns the bind mounts in `volumes`, `mount` and `mounts`, and the disks of a virtual machine.
+/// Malformed entries are skipped.
 pub fn bind_mounts(config: &Map<String, Value>) -> Vec<BindMount<'_>> {
     let volumes = items(config, "volumes").iter().filter_map(|volume| {
         let (source, rest) = volume.as_str()?.split_once(':')?;
@@ -23,11 +24,38 @@ pub fn bind_mounts(config: &Map<String, Value>) -> Vec<BindMount<'_>> {
         Some(BindMount { source, read_only, creates_source: true })
     });
     let blocks = items(config, "mount").iter().chain(items(config, "mounts"));
-    let blocks = blocks.filter(|block| block["type"] == "bind").filter_map(|block| {
-        let (source, read_only) = (block["source"].as_str()?, block["readonly"] == true);
+    let blocks = blocks.filter(|block| mount_type(block) == "bind").filter_map(|block| {
+        let (source, read_only) = (block["source"].as_str()?, is_read_only(block));
         Some(BindMount { source, read_only, creates_source: false })
     });
-    volumes.chain(blocks).collect()
+    volumes.chain(blocks).chain(super::vm_disk::host_disks(config)).collect()
+}
+
+/// Returns the type of a `mount` or `mounts` block, which defaults to `volume`. Only containerd's
+/// blocks have `options`, and its volumes are bind mounts.
+pub fn mount_type(block: &Value) -> &str {
+    match block["type"].as_str().unwrap_or_default() {
+        "" | "volume" if fstab_options(block).next().is_some() => "bind",
+        "" => "volume",
+        other => other,
+    }
+}
+
+/// Whether a `mount` or `mounts` block is read-only, however it is interpolated.
+pub fn is_read_only(block: &Value) -> bool {
+    let last = fstab_options(block).rfind(|it| matches!(*it, "ro" | "rw") || it.contains("${"));
+    is_true(&block["readonly"]) || last == Some("ro")
+}
+
+/// Returns the `options` of one of containerd's `mounts`. An item may have several, as in fstab.
+pub fn fstab_options(block: &Value) -> impl DoubleEndedIterator<Item = &str> {
+    let options = block.as_object().map(|block| items(block, "options")).unwrap_or_default();
+    options.iter().filter_map(Value::as_str).flat_map(|it| it.split(',')).map(str::trim)
+}
+
+/// Whether a driver reads `value` as the boolean `true`.
+pub fn is_true(value: &Value) -> bool {
+    *value == true || matches!(value.as_str(), Some("true" | "1"))
 }
 
 /// Returns the host paths in `devices`: Docker's blocks, or Podman's `host[:container][:mode]`.
@@ -53,6 +81,22 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_volume_of_containerd_is_a_bind_mount_and_its_last_option_decides() {
+        for (options, read_only) in [
+            (json!(["rbind", "ro"]), true),
+            (json!("rbind, ro"), true),
+            (json!(["ro", "rw"]), false),
+            (json!(["ro", "${MODE}"]), false),
+        ] {
+            let config = json!({"mounts": [{"source": "/a", "target": "/b", "options": options}]});
+            let config = config.as_object().unwrap();
+            let expected = BindMount { source: "/a", read_only, creates_source: false };
+            assert_eq!(bind_mounts(config), [expected], "{options}");
+            assert!(crate::named_volume::named_mounts(config).is_empty());
+        }
+    }
 
     #[test]
     fn bind_mounts_come_from_volumes_and_blocks() {

@@ -7,7 +7,7 @@ use std::path::{Component, Path, PathBuf};
 use serde_json::{Map, Value};
 
 use crate::Node;
-use crate::bind_mount::items;
+use crate::bind_mount::{items, mount_type};
 
 /// Node attribute that is `true` if `client.docker_api` is enabled.
 pub const NODE_ATTRIBUTE: &str = "stead.docker_api";
@@ -43,7 +43,7 @@ pub fn take_mounts(
                 let mut parts = text.split(':');
                 (parts.next()?, parts.next()?)
             }
-            None if entry["type"] == "bind" => {
+            None if mount_type(entry) == "bind" => {
                 (entry["source"].as_str()?, entry["target"].as_str()?)
             }
             None => return None,

@@ -34,7 +34,7 @@ pub fn writable_paths(group: &TaskGroup) -> impl Iterator<Item = &str> {
 
 /// Whether a task has no file system isolation, and can therefore write any host path.
 pub fn is_unconfined(group: &TaskGroup) -> bool {
-    group.tasks.iter().any(|task| task.driver == "raw_exec")
+    group.tasks.iter().any(Task::is_unconfined)
 }
 
 /// Whether a task is given a host device, which may not support two users.

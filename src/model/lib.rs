@@ -85,6 +85,7 @@ pub mod usage;
 pub mod user_namespace;
 pub mod variable;
 pub mod vault;
+pub mod vm_disk;
 pub mod volume;
 pub mod volume_call;
 pub mod volume_claim;

@@ -7,11 +7,11 @@
 
 use serde_json::{Map, Value};
 
-use super::bind_mount::items;
+use super::bind_mount::{is_read_only, items, mount_type};
 use super::group::TaskGroup;
 use super::host_volume::MAX_NAME_BYTES;
 use super::job::Job;
-use super::task::{CONTAINER_DRIVERS, Task};
+use super::task::Task;
 
 /// File system types whose data is on a server.
 const NETWORK_TYPES: [&str; 7] = ["nfs", "nfs3", "nfs4", "cifs", "smb3", "ceph", "glusterfs"];
@@ -53,7 +53,7 @@ pub struct NamedMount<'a> {
 
 /// Returns the named volumes of a task, which only the container drivers have.
 pub fn of_task(task: &Task) -> Vec<NamedMount<'_>> {
-    let config = task.config.as_ref().filter(|_| CONTAINER_DRIVERS.contains(&task.driver.as_str()));
+    let config = task.config.as_ref().filter(|_| task.is_container());
     config.map(named_mounts).unwrap_or_default()
 }
 
@@ -70,14 +70,12 @@ pub fn named_mounts(config: &Map<String, Value>) -> Vec<NamedMount<'_>> {
         (!name.contains('/')).then_some(mount)
     });
     let blocks = items(config, "mount").iter().chain(items(config, "mounts"));
-    // As in Nomad, a mount without a type is a volume.
-    let blocks =
-        blocks.filter(|block| matches!(block["type"].as_str(), None | Some("" | "volume")));
+    let blocks = blocks.filter(|block| mount_type(block) == "volume");
     let blocks = blocks.filter_map(|block| {
         Some(NamedMount {
             name: block["source"].as_str()?,
             target: block["target"].as_str()?,
-            read_only: block["readonly"] == true || block["readonly"] == "true",
+            read_only: is_read_only(block),
             backing: backing(block),
         })
     });

@@ -15,12 +15,20 @@ use super::task_network::NetworkMode;
 use super::time::Nanos;
 use super::volume::VolumeMount;
 
-/// The built-in drivers other than `podman`. Use [`is_built_in_driver`] to test a name.
+/// The drivers of 0.1.0. Use [`is_built_in_driver`] to test a name.
 pub const DRIVERS: [&str; 5] = ["container", "docker", "exec", "raw_exec", "mock_driver"];
 
-/// The names of the container driver. `docker` and `podman` exist for Nomad jobs, and `podman` has
-/// its own option names.
+/// The names of the container driver other than [`CONTAINERD`]. Use [`is_container_driver`] to test
+/// a name.
 pub const CONTAINER_DRIVERS: [&str; 3] = ["container", "docker", "podman"];
+
+/// The name under which the container driver takes the options of `nomad-driver-containerd`.
+pub const CONTAINERD: &str = "containerd-driver";
+
+/// The drivers that are not in [`DRIVERS`], each with the driver whose access to the host it has. A
+/// rule that denies the second also denies the first.
+pub const DERIVED_DRIVERS: [(&str, &str); 4] =
+    [("podman", "docker"), (CONTAINERD, "docker"), ("java", "exec"), ("qemu", "raw_exec")];
 
 /// A workload that a driver runs.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -114,11 +122,26 @@ impl Task {
         is_container_driver(&self.driver)
     }
 
+    /// Whether the task runs a program of the host in a root of read-only host directories.
+    pub fn is_chrooted(&self) -> bool {
+        base_driver(&self.driver) == "exec"
+    }
+
+    /// Whether the task is a process of the host without isolation.
+    pub fn is_unconfined(&self) -> bool {
+        base_driver(&self.driver) == "raw_exec"
+    }
+
+    /// Whether the driver uses the paths that [`crate::bind_mount::bind_mounts`] finds.
+    pub fn has_bind_mounts(&self) -> bool {
+        self.is_container() || self.driver == "qemu"
+    }
+
     /// Whether the task gets its own bridged network in a group with network `mode`. As in Nomad, a
     /// `docker` task is bridged even in a host-mode group unless it sets another `network_mode`.
     pub fn is_bridged(&self, mode: &str) -> bool {
-        let may_bridge = match self.driver.as_str() {
-            "docker" | "podman" => matches!(mode, "" | "host"),
+        let may_bridge = match base_driver(&self.driver) {
+            "docker" => matches!(mode, "" | "host"),
             "container" => mode.is_empty(),
             _ => false,
         };
@@ -158,14 +181,24 @@ pub fn canonical_driver(name: &str) -> &str {
     if is_container_driver(name) { "container" } else { name }
 }
 
-/// Whether `name` is one of [`CONTAINER_DRIVERS`].
+/// Returns the base of a driver in [`DERIVED_DRIVERS`], or else `name`.
+pub fn base_driver(name: &str) -> &str {
+    DERIVED_DRIVERS.into_iter().find(|(derived, _)| *derived == name).map_or(name, |(_, base)| base)
+}
+
+/// Returns the `config` keys that name what a task runs, in order of precedence.
+pub fn program_keys() -> impl Iterator<Item = &'static str> {
+    ["image", "command", "jar_path", "class", "image_path"].into_iter()
+}
+
+/// Whether `name` is a name of the container driver.
 pub fn is_container_driver(name: &str) -> bool {
-    CONTAINER_DRIVERS.contains(&name)
+    CONTAINER_DRIVERS.contains(&base_driver(name))
 }
 
 /// Whether stead has a driver with this name.
 pub fn is_built_in_driver(name: &str) -> bool {
-    DRIVERS.contains(&name) || is_container_driver(name)
+    DRIVERS.contains(&base_driver(name))
 }
 
 /// A task's `lifecycle` block.

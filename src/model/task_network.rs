@@ -10,12 +10,12 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::bind_mount::items;
+use super::bind_mount::{is_true, items};
 use super::exposure::{Filtering, PortPolicy};
 use super::fixed_address;
 use super::group::TaskGroup;
 use super::network::NetworkResource;
-use super::task::Task;
+use super::task::{CONTAINERD, Task};
 
 /// Nomad names a container `<task>-<allocation ID>`.
 const CONTAINER_NAME_SUFFIX: &str = "-${NOMAD_ALLOC_ID}";
@@ -63,8 +63,17 @@ impl<'a> NetworkMode<'a> {
 
     /// Returns the mode that `task` sets.
     pub fn of(task: &'a Task) -> Self {
-        let written = task.config.as_ref().and_then(|config| config.get("network_mode"));
-        Self::parse(written.and_then(Value::as_str).unwrap_or_default())
+        let written = |key: &str| task.config.as_ref().and_then(|config| config.get(key));
+        if task.driver != CONTAINERD {
+            return Self::parse(
+                written("network_mode").and_then(Value::as_str).unwrap_or_default(),
+            );
+        }
+        match written("host_network") {
+            Some(flag) if is_true(flag) => Self::Host,
+            Some(Value::String(text)) if text.contains("${") => Self::Interpolated,
+            Some(_) | None => Self::Bridge,
+        }
     }
 }
 
@@ -118,10 +127,11 @@ pub fn start_error(group: &TaskGroup, task: &Task) -> Option<String> {
 }
 
 impl TaskGroup {
-    /// Returns the `network_mode` that applies to `task`. Podman's driver ignores it in a group
-    /// that has a namespace.
+    /// Returns the `network_mode` that applies to `task`. The drivers of Podman and containerd
+    /// ignore it in a group that has a namespace.
     pub fn mode_of<'a>(&self, task: &'a Task) -> NetworkMode<'a> {
-        let is_ignored = task.driver == "podman" && !matches!(self.network_mode(), "" | "host");
+        let is_ignored = matches!(task.driver.as_str(), "podman" | CONTAINERD)
+            && !matches!(self.network_mode(), "" | "host");
         if is_ignored { NetworkMode::Bridge } else { NetworkMode::of(task) }
     }
 

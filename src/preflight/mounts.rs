@@ -114,7 +114,7 @@ fn has_earlier_host_task(subject: Subject<'_>) -> bool {
             .and_then(|config| config.get("privileged"))
             .is_some_and(|flag| *flag == true)
     };
-    other_tasks(subject).any(|other| other.driver == "raw_exec" || is_privileged(other))
+    other_tasks(subject).any(|other| other.is_unconfined() || is_privileged(other))
 }
 
 /// Returns whether another task of the group may create `source`.

@@ -261,8 +261,8 @@ fn overlap_obstacle(job: &Job, group: &TaskGroup) -> Option<String> {
     if let Some(path) = host_data::writable_paths(group).next() {
         return Some(format!("the group writes to host path `{path}`"));
     }
-    if host_data::is_unconfined(group) {
-        return Some("a `raw_exec` task can write to any host path".to_owned());
+    if let Some(task) = group.tasks.iter().find(|task| task.is_unconfined()) {
+        return Some(format!("a `{}` task can write to any host path", task.driver));
     }
     host_data::uses_devices(group).then(|| "the group uses a host device".to_owned())
 }

@@ -89,8 +89,11 @@ pub fn hint(reason: &str) -> Option<String> {
             )
         }
         FilterKind::MissingHostVolume => return unusable_host_volume(name),
-        FilterKind::MissingDriver if name == "raw_exec" => {
-            "plugin \"raw_exec\" { config { enabled = true } }".to_owned()
+        FilterKind::MissingDriver if matches!(name, "raw_exec" | "qemu") => {
+            format!("plugin \"{name}\" {{ config {{ enabled = true }} }}")
+        }
+        FilterKind::MissingDriver if name == "java" => {
+            return Some("install a Java runtime on a node and restart its agent".to_owned());
         }
         _ => return None,
     };

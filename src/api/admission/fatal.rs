@@ -16,8 +16,9 @@ pub fn start_errors(group: &TaskGroup, task: &Task) -> Vec<String> {
     if !is_built_in_driver(&task.driver) {
         errors.push(format!("stead has no driver {:?}", task.driver));
     }
+    let mount = format!("`volume_mount` in {}", task.driver);
     let unavailable = [
-        (task.driver == "raw_exec" && !task.volume_mounts.is_empty(), "`volume_mount` in raw_exec"),
+        (task.is_unconfined() && !task.volume_mounts.is_empty(), mount.as_str()),
         (has_unsupported_getter(task), "an artifact from gcs or hg"),
     ];
     let used = unavailable.into_iter().filter(|(is_used, _)| *is_used);

@@ -110,9 +110,9 @@ fn of_network(group: &TaskGroup, network: &NetworkResource) -> Vec<Row<'static>>
             "the group uses the host network; hint: set `mode = \"bridge\"`",
         ),
         (
-            network.dns.is_some() && group.tasks.iter().all(|task| task.driver == "raw_exec"),
+            network.dns.is_some() && group.tasks.iter().all(Task::is_unconfined),
             "the network's `dns` block",
-            "raw_exec tasks read the host's /etc/resolv.conf; hint: use the `exec` driver",
+            "qemu and raw_exec tasks read the host's /etc/resolv.conf; hint: use the `exec` driver",
         ),
         (
             network.cni.is_some() && !mode.starts_with("cni/"),
@@ -212,6 +212,11 @@ fn of_container(task: &Task) -> Vec<Row<'static>> {
             "`auth.email`",
             "registries do not use it; hint: remove it",
         ),
+        (
+            config.get("seccomp").is_some_and(|flag| *flag == false) && !has("privileged"),
+            "`seccomp = false`",
+            "the default filter applies; hint: remove it, or set a `seccomp_profile`",
+        ),
         (is("runtime", "runc"), "`runtime`", "the runtime is built in; hint: remove it"),
         (
             is("ipc_mode", "shareable"),
@@ -267,7 +272,9 @@ fn of_mounts(task: &Task) -> Vec<Row<'static>> {
     };
     let has_key = |kind: &str, key: &str| {
         let mut mounts = items(config, "mount").iter().chain(items(config, "mounts"));
-        mounts.any(|mount| mount["type"] == kind && !mount[key].is_null() && mount[key] != "")
+        mounts.any(|mount| {
+            mount["type"] == kind && !mount[key].is_null() && mount[key] != "" && mount[key] != kind
+        })
     };
     let other_type = "it belongs to another mount type; hint: check the mount's `type`";
     vec![
@@ -289,7 +296,7 @@ fn of_propagation(task: &Task) -> Vec<Row<'static>> {
     let is_admin = |name: &str| {
         matches!(name.to_ascii_lowercase().trim_start_matches("cap_"), "sys_admin" | "all")
     };
-    let can_mount = task.driver == "raw_exec"
+    let can_mount = task.is_unconfined()
         || list("privileged").iter().any(|flag| *flag != false)
         || list("cap_add").iter().filter_map(Value::as_str).any(is_admin);
     if can_mount {

@@ -6,6 +6,7 @@
 
 use jiff::tz::TimeZone;
 use serde_json::Value;
+use stead_model::bind_mount::mount_type;
 use stead_model::cron::Cron;
 use stead_model::named_volume::{mount_options, mount_options_mut};
 use stead_model::network::NetworkResource;
@@ -131,7 +132,7 @@ fn task_warnings(job: &Job, group: &TaskGroup, task: &Task, warnings: &mut Multi
             task.name
         ));
     }
-    let remedy = if task.driver == "podman" {
+    let remedy = if matches!(task.driver.as_str(), "podman" | stead_model::task::CONTAINERD) {
         "for data that persists, use a `volume` block and `volume_mount`"
     } else {
         "for a named volume that persists, use `volumes` with `volume_driver = \"local\"`"
@@ -237,7 +238,8 @@ fn named_volumes(task: &Task) -> impl Iterator<Item = &str> {
         Value::Array(mounts) => mounts.iter().collect(),
         one => vec![one],
     });
-    let bound = mounts.filter(|mount| mount["type"] == "bind").filter_map(|m| m["source"].as_str());
+    let bound =
+        mounts.filter(|mount| mount_type(mount) == "bind").filter_map(|m| m["source"].as_str());
     // A directory that exists in every allocation is assumed to be intended.
     sources.chain(bound).filter(|source| {
         let first = source.trim_start_matches("./").split('/').next().unwrap_or_default();
@@ -280,6 +282,11 @@ fn unsupported_in_task(job: &Job, task: &Task) -> Vec<&'static str> {
         task.driver == "raw_exec" && !task.volume_mounts.is_empty(),
         "volume_mount of a raw_exec task (it will not start: raw_exec has no mount namespace, \
          so use the volume's host path)",
+    );
+    flag_if(
+        task.driver == "qemu" && !task.volume_mounts.is_empty(),
+        "volume_mount of a qemu task (it will not start: use the volume's host path in \
+         `image_path` or `args`)",
     );
     flag_if(!task.scaling_policies.is_empty(), "scaling");
     let is_unsupported =

@@ -166,7 +166,7 @@ fn mounts<'a>(
             mounts.push((Source::Named(used.name), target, !used.read_only));
         }
     }
-    let config = task.config.as_ref().filter(|_| task.is_container());
+    let config = task.config.as_ref().filter(|_| task.has_bind_mounts());
     for bind in config.map(bind_mounts).unwrap_or_default() {
         let target = config.and_then(|it| bind_target(it, bind.source)).unwrap_or_default();
         if bind.source.contains("${") || written.iter().any(|it| it.name == bind.source) {

@@ -111,7 +111,7 @@ impl AllocDir {
         let name = self.root.file_name().unwrap_or_default();
         // Containers get their mounts through file descriptors, so other users of the host need no
         // access.
-        let is_unisolated = |task: &Task| !task.is_container() && task.driver != "exec";
+        let is_unisolated = |task: &Task| !task.is_container() && !task.is_chrooted();
         let mode = if group.tasks.iter().any(is_unisolated) { 0o755 } else { 0o700 };
         let root =
             ensure_dir(&parent, Path::new(name), mode).map_err(failed("create the directory"))?;

@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 use stead_docker::{Image, Mount, Network, Port, Spec};
 use stead_image::{Digest, ImageConfig, Reference, Store};
 use stead_model::allocation::AllocNetworkStatus;
-use stead_model::bind_mount::items;
+use stead_model::bind_mount::{is_read_only, items, mount_type};
 use stead_model::task_network::{NetworkMode, TaskNetwork};
 use stead_model::{Allocation, Node, Task, Timestamp};
 
@@ -52,7 +52,8 @@ pub(super) fn spec(
     let limited = resources.filter(|it| it.memory.memory_max_mb >= 0);
     let memory_mb = limited.map_or(0, |it| it.memory.memory_max_mb.max(it.memory.memory_mb));
     let user = Some(interpolator.fill(&task.user)).filter(|user| !user.is_empty());
-    let work_dir = text(&config, "work_dir").or_else(|| text(&config, "working_dir"));
+    let work_dir =
+        ["work_dir", "working_dir", "cwd"].into_iter().find_map(|key| text(&config, key));
     Some(Spec {
         id: Digest::of(format!("{}/{name}", alloc.id).as_bytes()).hex(),
         name: format!("{name}-{}", alloc.id),
@@ -97,7 +98,7 @@ fn public_env(
         region: &client.settings.region,
         network,
         given: &TaskCredentials::default(),
-        dirs: if task.driver == "raw_exec" { on_host } else { Dirs::isolated() },
+        dirs: if task.is_unconfined() { on_host } else { Dirs::isolated() },
         host: &BTreeMap::new(),
     })
 }
@@ -269,8 +270,7 @@ fn mounts(task_ref: TaskRef<'_>, config: &Config, interpolator: Interpolator<'_>
     for block in items(config, "mount").iter().chain(items(config, "mounts")) {
         let field = |name: &str| block[name].as_str();
         let (source, target) = (field("source").unwrap_or(""), field("target").unwrap_or(""));
-        let read_only = block["readonly"] == true;
-        mounts.push(mount(field("type").unwrap_or("volume"), source, target, read_only));
+        mounts.push(mount(mount_type(block), source, target, is_read_only(block)));
     }
     for one in &task_ref.task.volume_mounts {
         let Some(request) = task_ref.group.volumes.get(&one.volume) else { continue };

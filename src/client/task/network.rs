@@ -4,6 +4,7 @@ use serde_json::{Map, Value};
 use stead_driver::TaskContext;
 use stead_model::endpoint::HOST_LINKS_META;
 use stead_model::project::{self, NETWORK_OF_META};
+use stead_model::task::CONTAINERD;
 use stead_model::task_network::{self, Bridging, NetworkMode, TaskNetwork};
 
 use super::interpolate::Interpolator;
@@ -39,7 +40,15 @@ pub(super) fn resolve_mode(
             config.entry(key).or_insert_with(|| interpolator.fill_value(value));
         }
     }
-    if owner.name != task.name || group.mode_of(task) != NetworkMode::of(task) {
+    if task.driver == CONTAINERD {
+        // The group's namespace and `dns` block take precedence.
+        if group.mode_of(task) != NetworkMode::of(task) {
+            config.remove("host_network");
+        }
+        if group.networks.iter().any(|network| network.dns.is_some()) {
+            config.remove("host_dns");
+        }
+    } else if owner.name != task.name || group.mode_of(task) != NetworkMode::of(task) {
         let is_on_host = group.task_network(task) == TaskNetwork::Host;
         config.insert("network_mode".to_owned(), if is_on_host { "host" } else { "" }.into());
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use serde_json::Value;
+use stead_model::bind_mount::{is_read_only, mount_type};
 use stead_model::trash::{TrashEntry, trash_notice};
 use stead_model::{AllocId, Allocation, JobType, Task};
 use stead_trash::{Record, Trash};
@@ -104,7 +105,7 @@ fn written_sources(task: &Task) -> Vec<&str> {
     let volumes = items("volumes").filter_map(Value::as_str).filter(|it| !it.ends_with(":ro"));
     let volumes = volumes.filter_map(|it| it.split(':').next());
     let binds = items("mount").chain(items("mounts"));
-    let binds = binds.filter(|it| it["type"] == "bind" && it["readonly"] != true);
+    let binds = binds.filter(|it| mount_type(it) == "bind" && !is_read_only(it));
     let is_generated = |source: &str| {
         let templates = task.templates.iter().map(|it| &it.dest_path);
         let mut all = templates.chain(task.artifacts.iter().map(|it| &it.relative_dest));

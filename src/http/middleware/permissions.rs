@@ -273,5 +273,5 @@ fn is_isolated(state: &State, alloc: &str, task: &str) -> bool {
     let alloc = state.alloc(&alloc.into());
     let Some(group) = alloc.and_then(|alloc| alloc.group()) else { return true };
     let mut selected = group.tasks.iter().filter(|one| task.is_empty() || one.name == task);
-    selected.all(|task| task.driver != "raw_exec")
+    selected.all(|task| !task.is_unconfined())
 }

@@ -88,7 +88,7 @@ impl Matches {
 /// Returns the context and the name of the program that a task runs.
 fn program(task: &Task) -> Option<(&'static str, &str)> {
     let (context, key) = match task.driver.as_str() {
-        "docker" | "podman" | "container" => ("images", "image"),
+        _ if task.is_container() => ("images", "image"),
         "exec" | "raw_exec" => ("commands", "command"),
         "java" => ("classes", "class"),
         _ => return None,

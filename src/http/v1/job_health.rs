@@ -155,7 +155,7 @@ fn image(job: &Job) -> Option<&str> {
     let tasks = job.task_groups.iter().flat_map(|group| &group.tasks);
     let task = tasks.min_by_key(|task| (!task.leader, !task.is_main(), task.name != job.name))?;
     let config = task.config.as_ref()?;
-    config.get("image").or_else(|| config.get("command"))?.as_str()
+    stead_model::task::program_keys().find_map(|key| config.get(key))?.as_str()
 }
 
 /// Returns Traefik's router tags: interpolated if the services are registered, else as submitted.

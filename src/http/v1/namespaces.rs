@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use stead_model::Job;
 use stead_model::isolation::{self, ISOLATION_META};
-use stead_model::task::canonical_driver;
+use stead_model::task::{base_driver, canonical_driver};
 use stead_state::command::RowTable;
 use stead_state::{State, Table};
 use stead_sys::error::ErrorKind;
@@ -86,9 +86,13 @@ fn is_allowed(name: &str, enabled: &[String], disabled: &[String]) -> bool {
     let has = |names: &[String]| {
         // A rule for containers covers `podman` tasks, but one for `podman` covers only those.
         let is_alias = |other: &str| canonical_driver(other) == canonical_driver(name);
-        names.iter().any(|other| other == name || (other != "podman" && is_alias(other)))
+        names
+            .iter()
+            .any(|other| other == name || (base_driver(other) == other.as_str() && is_alias(other)))
     };
-    (enabled.is_empty() || has(enabled)) && !has(disabled)
+    // `java` and `qemu` can do all that their base can, so they need to be enabled by name then.
+    let is_base_disabled = disabled.iter().any(|other| other == base_driver(name));
+    (has(enabled) || (enabled.is_empty() && !is_base_disabled)) && !has(disabled)
 }
 
 pub(crate) async fn list(cx: &Context, query: &Query) -> HandlerResult {

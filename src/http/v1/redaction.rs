@@ -126,7 +126,7 @@ fn mask_config(key: &str, value: &mut Value, is_inside: bool) {
     // `o` has the options of a network share.
     let is_secret = is_inside
         || COMMAND_KEYS.contains(&key)
-        || matches!(key, "labels" | "logging" | "o" | "auth");
+        || matches!(key, "labels" | "logging" | "o" | "auth" | "jvm_options");
     match value {
         Value::String(text) if is_secret => mask(text),
         Value::Array(items) => items.iter_mut().for_each(|it| mask_config(key, it, is_secret)),

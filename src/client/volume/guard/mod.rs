@@ -197,7 +197,10 @@ fn needs_nested_mounts(task: &Task) -> bool {
     let is_mode = |word: &str| matches!(word, "shared" | "rshared" | "slave" | "rslave");
     let propagates = |mount: &Value| match mount.as_str() {
         Some(entry) => entry.split([':', ',']).skip(2).any(is_mode),
-        None => mount["bind_options"].to_string().split('"').any(is_mode),
+        None => {
+            mount["bind_options"].to_string().split('"').any(is_mode)
+                || stead_model::bind_mount::fstab_options(mount).any(is_mode)
+        }
     };
     let keys = ["volumes", "mount", "mounts"];
     let mut mounts = task.config.iter().flat_map(|it| keys.map(|key| items(it, key))).flatten();

@@ -150,8 +150,8 @@ pub(crate) fn user(
         };
         uses.extend(items.iter().position(is_it).map(|item| Use { item, writes: true }));
     }
-    let containers = group.tasks.iter().filter(|task| task.is_container());
-    for bind in containers.filter_map(|task| task.config.as_ref()).flat_map(bind_mounts) {
+    let tasks = group.tasks.iter().filter(|task| task.has_bind_mounts());
+    for bind in tasks.filter_map(|task| task.config.as_ref()).flat_map(bind_mounts) {
         // Nomad's variables at the start of a path name the allocation's directories.
         let may_be_absolute = bind.source.starts_with('/')
             || (bind.source.starts_with("${") && !bind.source.starts_with("${NOMAD_"))

@@ -70,7 +70,7 @@ fn role(task: &Task) -> Option<String> {
 
 fn summary(cx: &Context, task: &Task, state: &TaskState) -> Markup {
     let setting = |name: &str| task.config.as_ref()?.get(name)?.as_str();
-    let program = setting("image").or_else(|| setting("command")).unwrap_or(&task.driver);
+    let program = stead_model::task::program_keys().find_map(setting).unwrap_or(&task.driver);
     let [started, finished] = [&state.started_at, &state.finished_at].map(|at| format::nanos(at));
     html! {
         p.subtitle {

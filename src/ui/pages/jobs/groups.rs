@@ -108,7 +108,7 @@ fn progress(job: &Job, allocs: &[&Allocation], wanted: usize) -> String {
 
 fn task(task: &Task) -> Markup {
     let setting = |name: &str| task.config.get(name).and_then(Value::as_str);
-    let program = setting("image").or_else(|| setting("command")).unwrap_or(&task.driver);
+    let program = stead_model::task::program_keys().find_map(setting).unwrap_or(&task.driver);
     let resources = &task.resources;
     html! {
         .job-task {
