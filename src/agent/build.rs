@@ -17,7 +17,6 @@ use stead_image::{Store, StoreConfig};
 use stead_network::port_owner;
 use stead_network::types::Protocol;
 use stead_raft::{Bootstrap, RaftConfig, RaftHandle, Storage};
-use stead_routes::extensions::SettingsExtensions;
 use stead_server::secrets::{KeyEncryptionKey, Keyring};
 use stead_server::{Server, ServerConfig};
 use stead_sys::fs::{listen_in, try_lock_file};
@@ -144,13 +143,13 @@ pub(crate) fn rpc_address(config: &Config) -> Option<IpAddr> {
 
 /// Builds and starts an agent. On failure, nothing is left running.
 pub async fn build(config: Config, stop: &CancellationToken) -> anyhow::Result<Agent> {
-    Box::pin(build_extended(config, SettingsExtensions::default(), stop)).await
+    Box::pin(build_extended(config, stead_config::Extensions::default(), stop)).await
 }
 
-/// Like [`build`], with the result of [`stead_config::ingress_extensions`].
+/// Like [`build`], with the settings that [`Config`] has no field for.
 pub async fn build_extended(
     mut config: Config,
-    extensions: SettingsExtensions,
+    extensions: stead_config::Extensions,
     stop: &CancellationToken,
 ) -> anyhow::Result<Agent> {
     let tasks = TaskSet::new("agent", stop);
@@ -163,7 +162,7 @@ pub async fn build_extended(
     let https = https::acceptor(&config)?;
     let cluster = open_cluster(&config, &tasks)?;
     Box::pin(stead_mesh::feature::restore(&features::mesh_config(&config))).await;
-    let preparing = prepare(&config, claim, &data_dir_lock, &tasks)?;
+    let preparing = prepare(&config, &extensions, claim, &data_dir_lock, &tasks)?;
     let server = config.server.as_ref().map(|it| start_server(&config, it, cluster.as_ref(), stop));
     let server = OptionFuture::from(server).await.transpose()?;
     let link = Arc::new(ClientLink::default());
@@ -172,7 +171,7 @@ pub async fn build_extended(
     let member = cluster.as_ref().zip(server.as_ref());
     let membership = member.map(|(it, server)| it.membership(&config, server)).transpose()?;
     let reloader =
-        Reloader::new(&config, extensions, node.clone(), https.clone(), cluster.as_ref());
+        Reloader::new(&config, extensions.ingress, node.clone(), https.clone(), cluster.as_ref());
     let others = cluster.as_ref().map(|it| it.forwarder(server.as_ref(), membership.clone()));
     let cx = features::context(&config, server.clone(), node.clone(), others.clone(), &tasks);
     let (features, ingress, users) = features::assemble(&cx, &config, &reloader);
@@ -330,6 +329,7 @@ type ClientInit = JoinHandle<anyhow::Result<InitializedClient>>;
 /// data directory lock, so the next agent waits for it too.
 fn prepare(
     config: &Config,
+    extensions: &stead_config::Extensions,
     claim: Option<String>,
     data_dir_lock: &File,
     tasks: &TaskSet,
@@ -341,6 +341,7 @@ fn prepare(
     let is_relaxed = safe_defaults::predates_data_rules(&config.data_dir);
     let default = safe_defaults::includes_data_rules(config)
         .then(|| (stead_project::user_namespace::DEFAULT_ATTRIBUTE.to_owned(), "true".to_owned()));
+    let filters_ports = extensions.filter_undeclared_ports.unwrap_or(!is_relaxed);
     let work = move || {
         let _lock = lock;
         let store = StoreConfig { registry: role.registry, ..StoreConfig::default() };
@@ -348,6 +349,7 @@ fn prepare(
         let parts = ClientDeps { drivers: Drivers::new(role.drivers), images };
         let client = InitializedClient::new(role.node, parts)?.with_relaxed_disks(is_relaxed);
         Ok(client
+            .filtering_undeclared_ports(filters_ports)
             .with_attributes(default)
             .with_attributes(claim.map(|it| (takeover::CLAIM.to_owned(), it))))
     };

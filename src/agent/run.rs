@@ -51,6 +51,7 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     config.ingress.enabled &= extensions.is_ok();
     let mut extensions = extensions.unwrap_or_default();
     config.warnings.extend(load_tls_files(&mut extensions));
+    let extensions = stead_config::Extensions::new(&files, extensions);
     if !options.end_tasks && data_disks::wait(&config, options)? {
         return run(options);
     }
@@ -132,7 +133,7 @@ fn clean_up_dev_agents(dev_dir: &Path, options: &Options, runtime: &Runtime) -> 
             // Use ephemeral ports, so that early API requests do not reach the cleanup agent.
             let mut config = Config { http_port: 0, rpc_port: 0, ..config };
             config.ingress.enabled = false;
-            let extensions = SettingsExtensions::default();
+            let extensions = stead_config::Extensions::default();
             runtime.block_on(run_until_signal(config, extensions, &dev_options, true, |_, _| ()))
         });
         match stopped.and_then(|()| Ok(remove_dev_dir(&dir)?)) {
@@ -414,7 +415,7 @@ async fn end_tasks_without_agent(config: &Config) -> anyhow::Result<bool> {
 /// Starts the agent and runs it. `on_start` is called unless the agent only stops its tasks.
 async fn run_until_signal(
     config: Config,
-    extensions: SettingsExtensions,
+    extensions: stead_config::Extensions,
     options: &Options,
     end_tasks: bool,
     on_start: impl FnOnce(&Config, &Reloader),

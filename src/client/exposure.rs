@@ -95,6 +95,7 @@ async fn follow_node(client: &ClientContext, allocs: &watch::Receiver<AllocHandl
             })
             .collect();
         client.networks.update_access(current).await;
+        super::undeclared_ports::follow(client, &node).await;
     }
 }
 

@@ -79,6 +79,7 @@ pub mod sleep;
 pub mod status;
 pub mod task;
 pub mod template;
+pub mod undeclared_ports;
 pub mod upstream;
 mod vault;
 pub mod volume;
@@ -455,6 +456,7 @@ fn networks(
     let mut access = allocs.map(|alloc| exposure::access(&alloc, node)).collect();
     alloc::mixed::add_host_parts(&rows, node, &mut plans, &mut access);
     let network = LazyNetwork::new(network_config, stop).with_members(&rows);
+    let network = network.with_host_tasks(undeclared_ports::recovered(node, recovered));
     (network.with_exposure(config.safe_defaults, access), plans)
 }
 

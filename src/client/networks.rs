@@ -14,6 +14,7 @@ use stead_network::endpoint::{self, Assignment};
 use stead_network::firewall::FirewallEffect;
 use stead_network::ipam::{Subnet4, Subnet6};
 use stead_network::types::PortBindings;
+use stead_network::undeclared::HostTasks;
 use stead_network::{Exposure, Network, NetworkConfig, NetworkError, NetworkPlan};
 use stead_sys::error;
 use stead_sys::tasks::{CancellationToken, blocking};
@@ -38,6 +39,8 @@ pub struct LazyNetwork {
     peers: watch::Sender<Option<Vec<IpAddr>>>,
     /// The networks of the recovered allocations.
     members: Arc<BTreeMap<String, Membership>>,
+    /// The recovered allocations whose undeclared ports are filtered.
+    host_tasks: Arc<HostTasks>,
     is_open: watch::Sender<bool>,
     /// See [`Network::report_faults`].
     pub(crate) faults: watch::Sender<String>,
@@ -62,6 +65,7 @@ impl LazyNetwork {
             exposure,
             peers,
             members: Arc::default(),
+            host_tasks: Arc::default(),
             is_open: watch::channel(false).0,
             faults,
             stop: stop.clone(),
@@ -102,6 +106,10 @@ impl LazyNetwork {
         self
     }
 
+    pub(crate) fn with_host_tasks(self, tasks: HostTasks) -> Self {
+        Self { host_tasks: Arc::new(tasks), ..self }
+    }
+
     /// Waits until an allocation or the recovery has opened the network.
     pub(crate) async fn once_open(&self) -> Option<&Network> {
         drop(self.is_open.subscribe().wait_for(|is_open| *is_open).await);
@@ -137,6 +145,13 @@ impl LazyNetwork {
             && (config.is_left() || !plans.is_empty())
         {
             self.inner.get_or_try_init(|| open(self.settle(config), plans, self)).await?;
+        }
+        // The tasks keep running on a kernel that cannot filter their ports.
+        if let Some(config) = self.config.as_ref().filter(|_| !self.host_tasks.allocs.is_empty())
+            && let Err(error) =
+                self.inner.get_or_try_init(|| open(self.settle(config), Vec::new(), self)).await
+        {
+            tracing::warn!(error = %error::chain(&error), "failed to filter undeclared ports");
         }
         self.recovered.send_replace(true);
         Ok(())
@@ -217,8 +232,9 @@ async fn open(
     plans: Vec<NetworkPlan>,
     lazy: &LazyNetwork,
 ) -> Result<Network, NetworkError> {
+    let (exposure, tasks) = (Exposure::clone(&lazy.exposure), HostTasks::clone(&lazy.host_tasks));
     let (network, restored) =
-        Network::open_with(config, plans, Exposure::clone(&lazy.exposure), &lazy.stop).await?;
+        Network::open_with_host_tasks(config, plans, exposure, tasks, &lazy.stop).await?;
     network.report_faults(lazy.faults.clone())?;
     network.recover_members(BTreeMap::clone(&lazy.members))?;
     lazy.is_open.send_replace(true);

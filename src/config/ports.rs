@@ -14,6 +14,7 @@ use super::settings::Settings;
 
 const WILDCARD: &str = "client.bind_wildcard_default_host_network";
 const PUBLIC_PORTS: &str = "client.public_ports";
+pub(super) const UNDECLARED: &str = "client.filter_undeclared_ports";
 /// Maximum number of ports in `public_ports`.
 const MAX_PUBLIC_PORTS: usize = 1024;
 
@@ -42,6 +43,11 @@ pub(super) fn resolve(
     } else if listed.is_some() && !node.safe_defaults {
         warnings
             .push(format!("`{PUBLIC_PORTS}` has no effect until `safe_defaults = true` is set"));
+    }
+    if s.flag(UNDECLARED) == Some(true) && is_wildcard {
+        warnings.push(format!("`{UNDECLARED}` has no effect: `{WILDCARD}` opens every port"));
+    } else if s.flag(UNDECLARED) == Some(true) && !node.safe_defaults {
+        warnings.push(format!("`{UNDECLARED}` has no effect until `safe_defaults = true` is set"));
     }
     // An operator who names the interface expects no port on any other.
     let implied = if has_interface { Vec::new() } else { DEFAULT_PUBLIC_PORTS.to_vec() };

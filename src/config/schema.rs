@@ -171,6 +171,7 @@ const TABLE: &[(Kind, Support, &str)] = &[
     (Bool, Supported, "client.dns.enabled client.list_unhealthy_services"),
     (Bool, Supported, "client.bind_wildcard_default_host_network"),
     (Any, Supported, "client.public_ports"),
+    (Bool, Supported, "client.filter_undeclared_ports"),
     (Text, Supported, "client.dns.domain"),
     (Int, Supported, "client.dns.port"),
     (Bool, Supported, "client.docker_api.enabled"),

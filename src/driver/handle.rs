@@ -302,7 +302,11 @@ pub(crate) async fn start(
     let state_dir = StateDir::new(&stored.state);
     let name = stored.task.clone();
     let written = create_state_dir(&stored.state)
-        .and_then(|()| state_dir.write_task(&Task { context, workload }))
+        .and_then(|()| {
+            let task = Task { context, workload };
+            state_dir.write_task(&task)?;
+            crate::port_filter::request(&state_dir, &task, program.dropped_tag.get().copied())
+        })
         .and_then(|()| filter.map_or(Ok(()), |program| state_dir.write_filter(&program)));
     if let Err(source) = written {
         let path = stored.state.clone();
@@ -351,7 +355,11 @@ pub(crate) async fn recover(program: &Program, stored: StoredHandle) -> TaskHand
     }
     // A missing file and one left empty by a power failure both mean that nothing is running.
     let running = retry_on_fd_exhaustion(|| state_dir.running()).await.ok();
-    TaskHandle(Inner::Shim(Arc::new(attach(program, stored, running).await)))
+    let task = attach(program, stored, running).await;
+    if let Some(tag) = program.dropped_tag.get().filter(|_| task.process.is_some()) {
+        crate::port_filter::adopt(&task.stored, *tag);
+    }
+    TaskHandle(Inner::Shim(Arc::new(task)))
 }
 
 async fn attach(program: &Program, stored: StoredHandle, running: Option<RunRecord>) -> ShimTask {

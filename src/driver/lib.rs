@@ -36,6 +36,7 @@ mod notices;
 mod operation;
 pub mod pause;
 mod plan;
+pub mod port_filter;
 mod process;
 mod raw_exec;
 pub mod service;

@@ -13,7 +13,7 @@ use super::host_links::HostLink;
 use super::nftables::Nftables;
 use super::rules::{self, Family};
 use super::types::Protocol;
-use super::{NetworkConfig, cni, filter, iptables, port_owner};
+use super::{NetworkConfig, cni, filter, iptables, port_owner, undeclared};
 
 /// A port that any client can reach.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -37,6 +37,26 @@ pub fn public_ports(
     config: &NetworkConfig,
     public: &[IpAddr],
 ) -> io::Result<BTreeMap<u16, PublicPort>> {
+    Ok(survey(config, public, &BTreeSet::new())?.ports)
+}
+
+/// The result of [`survey`].
+#[derive(Debug)]
+pub struct Survey {
+    /// The public ports by number.
+    pub ports: BTreeMap<u16, PublicPort>,
+    /// Port and inode number of the host's sockets among them.
+    pub sockets: BTreeSet<(u16, u64)>,
+    /// Whether the rules of [`undeclared`] are installed.
+    pub tags_packets: bool,
+}
+
+/// Like [`public_ports`]. `filtered` has the inode numbers of the sockets that drop tagged packets.
+pub fn survey(
+    config: &NetworkConfig,
+    public: &[IpAddr],
+    filtered: &BTreeSet<u64>,
+) -> io::Result<Survey> {
     let mut nftables = Nftables::open(rules::table_name(&config.bridge))?;
     let entries = nftables.filter_entries(&config.filter_table())?;
     let mut found: BTreeMap<u16, PublicPort> = BTreeMap::new();
@@ -62,17 +82,24 @@ pub fn public_ports(
             add(mapping.protocol, *address, mapping.host_port, true);
         }
     }
+    let (tags_packets, mut sockets) = (entries.contains(&undeclared::INSTALLED), BTreeSet::new());
     for protocol in [Protocol::Tcp, Protocol::Udp] {
-        for (bound, port) in port_owner::listeners(protocol) {
+        for port_owner::Row { address: bound, port, inode, .. } in port_owner::listeners(protocol) {
+            let is_declared = entries.contains(&filter::Entry::port(filter::Set::Declared, port));
+            if tags_packets && !is_declared && filtered.contains(&inode) {
+                continue;
+            }
             let covers = |ip: &&IpAddr| {
                 bound == **ip || (bound.is_unspecified() && (bound.is_ipv6() || ip.is_ipv4()))
             };
             for address in public.iter().filter(covers) {
                 add(protocol, *address, port, false);
+                sockets.insert((port, inode));
             }
         }
     }
-    Ok(found)
+    sockets.retain(|(port, _)| found.contains_key(port));
+    Ok(Survey { ports: found, sockets, tags_packets })
 }
 
 /// Returns the filter tables of all iptables backends, in the format of `iptables -S`.

@@ -20,7 +20,7 @@ use stead_model::exposure::is_private;
 
 use super::host_links::{HostLink, LinkKind};
 use super::mesh;
-use super::rules::{Expression as E, Family, Hook};
+use super::rules::{Expression as E, Family};
 use super::types::Protocol;
 
 const FAMILIES: [Family; 2] = [Family::V4, Family::V6];
@@ -65,6 +65,8 @@ pub(crate) enum Set {
     Protected,
     /// Source addresses of the cluster's nodes, including the private ones.
     Nodes,
+    /// Ports to which the rules of [`crate::undeclared`] do not apply.
+    Declared,
 }
 
 /// A set with its family, which is `None` for a set of ports.
@@ -77,7 +79,8 @@ impl SetId {
             [Set::Open, Set::Cluster, Set::Private, Set::Peers, Set::Nodes].into_iter();
         let by_address = by_address.chain([Protocol::Tcp, Protocol::Udp].map(Set::NotOpen));
         let by_address = by_address.flat_map(|set| FAMILIES.map(|family| Self(set, Some(family))));
-        let by_port = [Set::HostPrivate, Set::HostClosed, Set::HostLoopback, Set::Protected];
+        let by_port =
+            [Set::HostPrivate, Set::HostClosed, Set::HostLoopback, Set::Protected, Set::Declared];
         by_address.chain(by_port.map(|set| Self(set, None)))
     }
 
@@ -94,6 +97,7 @@ impl SetId {
             Set::HostLoopback => "host_loopback",
             Set::Protected => "protected",
             Set::Nodes => "nodes",
+            Set::Declared => "declared",
         };
         match self.1 {
             Some(Family::V4) => format!("{name}4"),
@@ -142,17 +146,25 @@ pub(crate) enum Step {
     NotRouted,
     /// Matches the kind of the input link.
     FromKind(&'static str),
+    /// Matches a broadcast or multicast destination, in the input hook.
+    ToGroup,
+    /// Matches the TCP segment that opens a connection.
+    Syn,
+    /// Matches the packet's priority.
+    HasPriority(u32),
+    /// Sets the packet's priority.
+    SetPriority(u32),
     /// Evaluates a chain, and continues here unless it has a verdict.
     Jump(&'static str),
 }
 
 use Step::Plain;
 
-/// A chain, with its hook and priority if it is a base chain.
+/// A chain, with its hook (`NF_INET_*`) and priority if it is a base chain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Chain {
     pub(crate) name: &'static str,
-    pub(crate) hook: Option<(Hook, i32)>,
+    pub(crate) hook: Option<(i32, i32)>,
     pub(crate) rules: Vec<Vec<Step>>,
 }
 
@@ -180,12 +192,12 @@ pub(crate) fn chains(bridge: &str, links: &[HostLink], restricted: &[Family]) ->
     let forward = forward(bridge, &links, restricted);
     vec![
         // After connection tracking (-200) and before DNAT (-100).
-        Chain { name: "ingress", hook: Some((Hook::Prerouting, -150)), rules: ingress },
+        Chain { name: "ingress", hook: Some((libc::NF_INET_PRE_ROUTING, -150)), rules: ingress },
         Chain { name: "ports", hook: None, rules: ports(bridge) },
         Chain { name: "protected", hook: None, rules: protected(bridge) },
-        Chain { name: "private", hook: None, rules: private(bridge, &links) },
+        Chain { name: "private", hook: None, rules: private(bridge, &links, Plain(E::Drop)) },
         Chain { name: "private_link", hook: None, rules: private_link.collect() },
-        Chain { name: "forward", hook: Some((Hook::Forward, 0)), rules: forward },
+        Chain { name: "forward", hook: Some((libc::NF_INET_FORWARD, 0)), rules: forward },
     ]
 }
 
@@ -232,7 +244,8 @@ fn protected(bridge: &str) -> Vec<Vec<Step>> {
     links.into_iter().chain(nodes).chain([vec![Plain(E::Drop)]]).collect()
 }
 
-fn private(bridge: &str, links: &[&HostLink]) -> Vec<Vec<Step>> {
+/// Accepts the packets of private networks, and applies `otherwise` to the rest.
+pub(crate) fn private(bridge: &str, links: &[&HostLink], otherwise: Step) -> Vec<Vec<Step>> {
     let mut rules = [bridge, mesh::LINK].map(|link| vec![from(link), Plain(E::Accept)]).to_vec();
     for link in links {
         if link.is_private() {
@@ -252,7 +265,7 @@ fn private(bridge: &str, links: &[&HostLink]) -> Vec<Vec<Step>> {
             ]);
         }
     }
-    rules.push(vec![Plain(E::Drop)]);
+    rules.push(vec![otherwise]);
     rules
 }
 
@@ -280,11 +293,11 @@ fn forward(bridge: &str, links: &[&HostLink], restricted: &[Family]) -> Vec<Vec<
     rules
 }
 
-fn from(link: &str) -> Step {
+pub(crate) fn from(link: &str) -> Step {
     Plain(E::From(link.to_owned()))
 }
 
-fn family(address: IpAddr) -> Family {
+pub(crate) fn family(address: IpAddr) -> Family {
     if address.is_ipv4() { Family::V4 } else { Family::V6 }
 }
 

@@ -73,6 +73,7 @@ mod sysctl;
 pub mod transparent_proxy;
 pub mod types;
 mod ufw;
+pub mod undeclared;
 mod watcher;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -94,6 +95,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use types::PortBindings;
 pub use types::{Mode, NetworkPlan, NetworkRequest, PortRequest, Protocols};
+use undeclared::HostTasks;
 
 /// Capacity of the actor's request queue. Each request takes a few milliseconds.
 const MAILBOX_CAPACITY: usize = 1024;
@@ -137,7 +139,15 @@ impl NetworkConfig {
     /// Returns whether a previous agent left network state on this host. Cleanup removes the
     /// checked paths last.
     pub fn is_left(&self) -> bool {
-        self.netns_dir().is_dir() || self.sysctls_file().exists() || self.standby_file().exists()
+        self.netns_dir().is_dir()
+            || self.sysctls_file().exists()
+            || self.standby_file().exists()
+            || self.host_tasks_file().exists()
+    }
+
+    /// Path of the file that exists while the rules of [`undeclared`] do.
+    fn host_tasks_file(&self) -> PathBuf {
+        self.runtime_path("host-tasks")
     }
 
     /// Path of the file whose deletion stops the process of [`rules_standby`].
@@ -295,6 +305,17 @@ impl Network {
         exposure: Exposure,
         stop: &CancellationToken,
     ) -> Result<(Self, Restored), NetworkError> {
+        Self::open_with_host_tasks(config, plans, exposure, HostTasks::default(), stop).await
+    }
+
+    /// Like [`Self::open_with`], and continues [`Self::filter_undeclared`] for recovered `tasks`.
+    pub async fn open_with_host_tasks(
+        config: NetworkConfig,
+        plans: Vec<NetworkPlan>,
+        exposure: Exposure,
+        tasks: HostTasks,
+        stop: &CancellationToken,
+    ) -> Result<(Self, Restored), NetworkError> {
         let (requests, mailbox) = sync_channel(MAILBOX_CAPACITY);
         let requests = Arc::new(requests);
         let (reach_tx, reach) = watch::channel(ForwardingMode::Forwarded);
@@ -304,7 +325,7 @@ impl Network {
             // Registering sockets and spawning tasks need a runtime context.
             let _entered = runtime.enter();
             let opened = Actor::open(config, exposure, runtime.clone(), stop, weak, reach_tx);
-            serve(opened, plans, ready, &mailbox);
+            serve(opened.map(|actor| actor.with_host_tasks(tasks)), plans, ready, &mailbox);
         };
         let thread = std::thread::Builder::new().name("network".to_owned()).spawn(work);
         drop(thread.map_err(|source| NetworkError::Open { action: "start a thread", source })?);
@@ -388,6 +409,12 @@ impl Network {
         changed: Vec<AllocAccess>,
     ) -> Result<Vec<(String, NetworkError)>, NetworkError> {
         self.call(|reply| Request::UpdateAccess(changed, reply)).await
+    }
+
+    /// Installs the rules of [`undeclared`] with the exceptions in `tasks`. They stay until the
+    /// teardown of all allocations of this and earlier calls.
+    pub async fn filter_undeclared(&self, tasks: HostTasks) -> Result<(), NetworkError> {
+        self.call(|reply| Request::FilterUndeclared(tasks, reply)).await
     }
 
     /// Applies `change`, and returns the ports that the installed filter protects.

@@ -69,8 +69,8 @@ pub fn find(protocol: Protocol, address: IpAddr, port: u16) -> PortOwnerInfo {
     found.map_or(PortOwnerInfo::Unseen, PortOwnerInfo::Process)
 }
 
-/// Returns the address and port of each listening TCP socket or unconnected UDP socket.
-pub(crate) fn listeners(protocol: Protocol) -> Vec<(IpAddr, u16)> {
+/// Returns each listening TCP socket or unconnected UDP socket.
+pub(crate) fn listeners(protocol: Protocol) -> Vec<Row> {
     let state = match protocol {
         Protocol::Tcp => "0A",
         Protocol::Udp => "07",
@@ -80,7 +80,7 @@ pub(crate) fn listeners(protocol: Protocol) -> Vec<(IpAddr, u16)> {
         let path = format!("/proc/thread-self/net/{protocol}{family}");
         let text = std::fs::read_to_string(path).unwrap_or_default();
         let lines = text.lines().filter(|line| line.split_whitespace().nth(3) == Some(state));
-        found.extend(lines.filter_map(Row::parse).map(|row| (row.address, row.port)));
+        found.extend(lines.filter_map(Row::parse));
     }
     found
 }
@@ -91,7 +91,7 @@ pub(crate) struct Row {
     pub(crate) address: IpAddr,
     pub(crate) port: u16,
     pub(crate) listens: bool,
-    inode: u64,
+    pub(crate) inode: u64,
 }
 
 impl Row {

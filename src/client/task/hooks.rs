@@ -136,7 +136,7 @@ pub(super) async fn pre_start(
         let failed = |cause: String| {
             PrepareError::Secret(format!("service {name:?} pre_start[{position}] {cause}"))
         };
-        let started = driver.start(plan, context).await;
+        let started = crate::undeclared_ports::start_task(client, &driver, plan, context).await;
         let handle =
             started.map_err(|cause| failed(format!("failed: {}", error::chain(&cause))))?;
         let exit = tokio::time::timeout(TIMEOUT, handle.wait()).await;

@@ -1,4 +1,4 @@
-//! Loads the device filter program and attaches it to a cgroup with bpf(2).
+//! Loads filter programs and attaches them to a cgroup with bpf(2).
 
 use std::io;
 use std::os::fd::{AsRawFd as _, BorrowedFd, FromRawFd as _, OwnedFd};
@@ -7,10 +7,20 @@ use super::devices::Instruction;
 
 const PROG_LOAD: libc::c_int = 5;
 const PROG_ATTACH: libc::c_int = 8;
-const TYPE_CGROUP_DEVICE: u32 = 15;
-const ATTACH_CGROUP_DEVICE: u32 = 6;
+const PROG_QUERY: libc::c_int = 16;
 /// `BPF_F_ALLOW_MULTI`: the programs of ancestor cgroups also apply.
 const ALLOW_MULTI: u32 = 2;
+
+/// The events that a program filters.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Hook {
+    program_type: u32,
+    attach_type: u32,
+}
+
+const DEVICE: Hook = Hook { program_type: 15, attach_type: 6 };
+/// Packets for the cgroup's sockets.
+pub(crate) const INGRESS: Hook = Hook { program_type: 8, attach_type: 0 };
 
 /// The prefix of `union bpf_attr` used by `BPF_PROG_LOAD`.
 #[repr(C)]
@@ -41,11 +51,26 @@ struct Attach {
     replaced: u32,
 }
 
+/// `union bpf_attr` for `BPF_PROG_QUERY`.
+#[repr(C)]
+#[derive(Default)]
+struct Query {
+    target: i32,
+    kind: u32,
+    flags: [u32; 2],
+    ids: u64,
+    count: u32,
+    /// Later fields, which some kernels write whatever size the caller passes.
+    rest: [u32; 25],
+}
+
 #[expect(unsafe_code, reason = "bpf(2) has no safe wrapper")]
-fn bpf<T>(command: libc::c_int, attributes: &T) -> io::Result<i32> {
-    // SAFETY: the kernel reads a struct of the given size, whose pointers refer to slices that
-    // outlive the call.
-    let result = unsafe { libc::syscall(libc::SYS_bpf, command, attributes, size_of::<T>()) };
+fn bpf<T>(command: libc::c_int, attributes: &mut T) -> io::Result<i32> {
+    // SAFETY: the kernel reads and writes a struct of the given size, whose pointers refer to
+    // slices that outlive the call.
+    let result = unsafe {
+        libc::syscall(libc::SYS_bpf, command, std::ptr::from_mut(attributes), size_of::<T>())
+    };
     if result < 0 {
         return Err(io::Error::last_os_error());
     }
@@ -54,29 +79,48 @@ fn bpf<T>(command: libc::c_int, attributes: &T) -> io::Result<i32> {
 
 /// Filters every device open and mknod in the cgroup through `program`, until the cgroup is
 /// removed.
-#[expect(unsafe_code, reason = "takes ownership of a descriptor returned by bpf(2)")]
 pub(super) fn attach(cgroup: BorrowedFd<'_>, program: &[Instruction]) -> io::Result<()> {
+    attach_loaded(cgroup, DEVICE, &load(DEVICE, program)?)
+}
+
+/// Returns the number of programs that are attached to the cgroup itself.
+pub(crate) fn count(cgroup: BorrowedFd<'_>, hook: Hook) -> io::Result<u32> {
+    let mut query =
+        Query { target: cgroup.as_raw_fd(), kind: hook.attach_type, ..Query::default() };
+    bpf(PROG_QUERY, &mut query)?;
+    Ok(query.count)
+}
+
+#[expect(unsafe_code, reason = "takes ownership of a descriptor returned by bpf(2)")]
+pub(crate) fn load(hook: Hook, program: &[Instruction]) -> io::Result<OwnedFd> {
     let loaded = bpf(
         PROG_LOAD,
-        &Load {
-            prog_type: TYPE_CGROUP_DEVICE,
+        &mut Load {
+            prog_type: hook.program_type,
             instruction_count: u32::try_from(program.len()).map_err(io::Error::other)?,
             instructions: program.as_ptr().addr() as u64,
             license: c"Apache-2.0".as_ptr().addr() as u64,
-            expected_attach_type: ATTACH_CGROUP_DEVICE,
+            expected_attach_type: hook.attach_type,
             ..Load::default()
         },
     )?;
     // SAFETY: the descriptor was just created and has no other owner.
-    let loaded = unsafe { OwnedFd::from_raw_fd(loaded) };
-    let attach = Attach {
+    Ok(unsafe { OwnedFd::from_raw_fd(loaded) })
+}
+
+pub(crate) fn attach_loaded(
+    cgroup: BorrowedFd<'_>,
+    hook: Hook,
+    loaded: &OwnedFd,
+) -> io::Result<()> {
+    let mut attach = Attach {
         target: cgroup.as_raw_fd(),
         program: loaded.as_raw_fd(),
-        kind: ATTACH_CGROUP_DEVICE,
+        kind: hook.attach_type,
         flags: ALLOW_MULTI,
         ..Attach::default()
     };
-    bpf(PROG_ATTACH, &attach).map(|_| ())
+    bpf(PROG_ATTACH, &mut attach).map(|_| ())
 }
 
 #[cfg(test)]

@@ -108,7 +108,7 @@ pub(crate) const STANDARD: [Rule; 12] = [
 /// An eBPF instruction (`struct bpf_insn` in linux/bpf.h).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[repr(C)]
-pub(super) struct Instruction {
+pub(crate) struct Instruction {
     pub code: u8,
     /// Destination register in the low four bits, source register in the high four.
     pub registers: u8,
@@ -116,16 +116,16 @@ pub(super) struct Instruction {
     pub immediate: i32,
 }
 
-const LOAD_WORD: u8 = 0x61;
+pub(crate) const LOAD_WORD: u8 = 0x61;
 const AND: u8 = 0x54;
 const SHIFT_RIGHT: u8 = 0x74;
 const COPY: u8 = 0xbc;
-const JUMP_UNLESS_EQUAL: u8 = 0x55;
+pub(crate) const JUMP_UNLESS_EQUAL: u8 = 0x55;
 const JUMP_UNLESS_SAME: u8 = 0x5d;
-const SET: u8 = 0xb7;
-const EXIT: u8 = 0x95;
+pub(crate) const SET: u8 = 0xb7;
+pub(crate) const EXIT: u8 = 0x95;
 
-const fn op(code: u8, to: u8, from: u8, offset: i16, immediate: i32) -> Instruction {
+pub(crate) const fn op(code: u8, to: u8, from: u8, offset: i16, immediate: i32) -> Instruction {
     Instruction { code, registers: to | (from << 4), offset, immediate }
 }
 

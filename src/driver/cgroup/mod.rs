@@ -7,7 +7,7 @@
 //! that applies limits.
 
 pub(crate) mod block_io;
-mod bpf;
+pub(crate) mod bpf;
 pub(crate) mod devices;
 mod kill;
 pub(crate) mod limits;
@@ -155,6 +155,11 @@ impl Cgroup {
         self.layout.mount_of(controller).map(|mount| mount.join(&self.path))
     }
 
+    /// Returns the directory in the v2 hierarchy, whether or not it exists.
+    pub(crate) fn unified_dir(&self) -> io::Result<PathBuf> {
+        Ok(unified_mount()?.join(&self.path))
+    }
+
     fn dirs(&self) -> Vec<PathBuf> {
         self.layout.mounts().into_iter().map(|mount| mount.join(&self.path)).collect()
     }
@@ -269,6 +274,14 @@ impl Cgroup {
     }
 }
 
+/// Returns the mount point of the v2 hierarchy, also on a hybrid host.
+pub(crate) fn unified_mount() -> io::Result<&'static Path> {
+    let mut mounts = [CGROUP_ROOT, "/sys/fs/cgroup/unified"].into_iter().map(Path::new);
+    mounts
+        .find(|path| statfs(*path).is_ok_and(|it| it.filesystem_type() == CGROUP2_SUPER_MAGIC))
+        .ok_or_else(|| io::Error::other("no cgroup v2 hierarchy is mounted under /sys/fs/cgroup"))
+}
+
 /// Returns the [`DEFAULT_CONTROLLERS`] that the kernel does not provide.
 pub(crate) fn missing_controllers() -> Vec<&'static str> {
     let Ok(layout) = Layout::detect() else { return Vec::new() };
@@ -307,7 +320,7 @@ pub(crate) fn warm_up_migration() {
 
 /// Finds the cgroup path for `controller` in the contents of `/proc/<pid>/cgroup`. Pass an empty
 /// controller for v2.
-fn cgroup_path_in<'a>(lines: &'a str, controller: &str) -> Option<&'a str> {
+pub(crate) fn cgroup_path_in<'a>(lines: &'a str, controller: &str) -> Option<&'a str> {
     lines.lines().find_map(|line| {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
         controllers.split(',').any(|name| name == controller).then(|| path.trim_start_matches('/'))

@@ -127,16 +127,22 @@ fn start(
     if request.command.iter().any(|word| word.contains('\0')) {
         return Err("a command argument contains a NUL byte".to_owned());
     }
-    match &task.workload {
-        Workload::Process(plan) => exec_on_host(task, plan, request),
+    let cgroup = run::cgroup_of(task).map_err(failed_to("locate the cgroup"))?;
+    crate::port_filter::inherit(&StateDir::new(dir), &cgroup, || match &task.workload {
+        Workload::Process(plan) => exec_on_host(task, plan, &cgroup, request),
         Workload::Container(plan) => {
             let overrides = Overrides::resolve(options, plan, &task.context, pid)?;
             exec_in_container(dir, plan, request, &overrides, options.detach)
         }
-    }
+    })
 }
 
-fn exec_on_host(task: &Task, plan: &ProcessPlan, request: &ExecRequest) -> Result<Command, String> {
+fn exec_on_host(
+    task: &Task,
+    plan: &ProcessPlan,
+    cgroup: &Cgroup,
+    request: &ExecRequest,
+) -> Result<Command, String> {
     let (program, args) = request.command.split_first().ok_or("no command specified")?;
     let plan = ProcessPlan { command: program.clone(), args: args.to_vec(), ..plan.clone() };
     let mut context = task.context.clone();
@@ -144,8 +150,6 @@ fn exec_on_host(task: &Task, plan: &ProcessPlan, request: &ExecRequest) -> Resul
     if request.tty {
         context.env.entry("TERM".to_owned()).or_insert_with(|| "xterm".to_owned());
     }
-    let cgroup = Cgroup::new(&context.cgroup_parent, &context.alloc_id, &context.task)
-        .map_err(|error| format!("failed to locate the cgroup: {error}"))?;
     let (stdio, helper_ends) = if request.tty { terminal(request.size) } else { pipes() }
         .map_err(failed_to("open the standard streams"))?;
     if request.tty
@@ -156,7 +160,7 @@ fn exec_on_host(task: &Task, plan: &ProcessPlan, request: &ExecRequest) -> Resul
             .map_err(|errno| failed_to("change the owner of the terminal")(errno.into()))?;
     }
     // The caller's error message already has this prefix.
-    let pid = spawn::spawn(&plan, &context, &cgroup, stdio)
+    let pid = spawn::spawn(&plan, &context, cgroup, stdio)
         .map_err(|reason| reason.trim_start_matches("failed to execute ").to_owned())?;
     Ok(Command { pid, ..helper_ends })
 }

@@ -7,7 +7,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
@@ -26,6 +26,8 @@ pub struct Program {
     path: PathBuf,
     sealed: Option<Arc<OwnedFd>>,
     spawner: Arc<Spawner>,
+    /// The tag that the shims give to [`crate::port_filter`].
+    pub(crate) dropped_tag: Arc<OnceLock<u32>>,
 }
 
 impl Program {
@@ -39,7 +41,12 @@ impl Program {
                 None
             }
         };
-        Self { path: path.to_path_buf(), sealed, spawner: Arc::default() }
+        Self {
+            path: path.to_path_buf(),
+            sealed,
+            spawner: Arc::default(),
+            dropped_tag: Arc::default(),
+        }
     }
 
     fn executable(&self) -> PathBuf {

@@ -22,8 +22,8 @@ use crate::container::runtime::{self, Stdio};
 use crate::container::setup;
 use crate::context::TaskContext;
 use crate::error::failed_to;
-use crate::fence;
 use crate::process::{Process, ProcessId, become_subreaper, boot_id};
+use crate::{fence, port_filter};
 
 /// `__shim run`. A start failure is reported to the agent, not returned as an error.
 pub(super) fn run(dir: &Path) -> io::Result<()> {
@@ -100,14 +100,15 @@ fn start_in(
 ) -> Result<(RunRecord, Streams), String> {
     let context = &task.context;
     cgroup.create(&limits(task)).map_err(failed_to("create the cgroup"))?;
+    port_filter::install(state_dir, cgroup).map_err(failed_to("filter the task's ports"))?;
     let mut streams = Streams::create(context).map_err(failed_to("open the output FIFOs"))?;
     fence::check(&context.alloc_id)?;
-    let pid = match &task.workload {
+    let pid = port_filter::inherit(state_dir, cgroup, || match &task.workload {
         Workload::Process(plan) => {
-            spawn::spawn(plan, context, cgroup, streams.take_output()?.into())?
+            spawn::spawn(plan, context, cgroup, streams.take_output()?.into())
         }
-        Workload::Container(plan) => start_container(plan, context, cgroup, &mut streams)?,
-    };
+        Workload::Container(plan) => start_container(plan, context, cgroup, &mut streams),
+    })?;
     fence::check(&context.alloc_id)?;
     let running = RunRecord {
         task: ProcessId::from_pid(pid).map_err(failed_to("read the task's start time"))?,

@@ -2,7 +2,8 @@
 //! the filter table current.
 //!
 //! The filter is updated before a port is published on an address. Nothing is watched or installed
-//! until a port has an audience or stead enables forwarding.
+//! until a port has an audience, a task is in the host's network or stead enables
+//! forwarding.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -303,6 +304,7 @@ impl Actor {
             // Best effort: the kernel may lack nftables, and then has no such table.
             self.nftables.delete(&table).unwrap_or_default();
         }
+        self.record_host_tasks();
         Ok(())
     }
 
@@ -400,6 +402,7 @@ impl Actor {
         let protected = self.exposure.protection.entries(plans);
         if self.exposure.restricted.is_empty()
             && protected.is_empty()
+            && self.host_tasks.allocs.is_empty()
             && !ids.any(|id| self.exposure.access.contains_key(id))
         {
             if self.exposure.installed.take().is_some() {
@@ -416,6 +419,13 @@ impl Actor {
         entries.extend(peers.iter().copied().map(Entry::peer).chain(protected));
         let mut chains = filter::chains(&self.config.bridge, &state.links, &state.restricted);
         self.docker_bridge.guard(&mut chains, &self.config.bridge);
+        if !self.host_tasks.allocs.is_empty() {
+            let plans = self.allocs.values().map(|alloc| &alloc.plan).chain(pending);
+            let on_host = plans.filter(|plan| plan.attachment == Attachment::Host);
+            let declared = on_host.filter_map(|plan| state.access.get(&plan.alloc_id)).flatten();
+            entries.extend(self.host_tasks.entries(declared.map(|port| port.host_port)));
+            chains.extend(self.host_tasks.chains(&self.config.bridge, &state.links));
+        }
         let desired = Filter { chains, entries };
         let current = self.exposure.installed.take();
         let put = self.nftables.put_filter(&table, current.as_ref(), &desired);

@@ -22,6 +22,7 @@ mod repair;
 mod restore;
 mod setup;
 mod teardown;
+mod undeclared;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -61,6 +62,7 @@ use super::rules::{self, ForwardingMode};
 use super::rules_standby::Standby;
 use super::sysctl::{self, Sysctls};
 use super::types::{NetworkPlan, NetworkRequest, PortBindings};
+use super::undeclared::HostTasks;
 use super::{Exposure, NetworkConfig, NetworkStatus, netns};
 
 /// Interface name inside a namespace, as in Nomad.
@@ -92,6 +94,7 @@ pub(crate) enum Request {
     Expect(AllocAccess),
     UpdateAccess(Vec<AllocAccess>, Reply<Vec<(String, NetworkError)>>),
     Protect(ProtectionChange, Reply<BTreeSet<u16>>),
+    FilterUndeclared(HostTasks, Reply<()>),
     /// Addresses for the setup that follows.
     FixAddresses(String, FixedAddresses),
     ExpectEndpoint(String, Box<EndpointRequest>),
@@ -158,6 +161,7 @@ pub(crate) struct Actor {
     dns_probe: ProbeState,
     ipv4_only: Ipv4Only,
     exposure: ExposureState,
+    host_tasks: HostTasks,
     firewall: FirewallState,
     isolation: IsolationState,
     /// Requested addresses by allocation ID.
@@ -189,6 +193,7 @@ impl Actor {
         Ok(Self {
             firewall: FirewallState::new(exposure.firewall.clone()),
             exposure: ExposureState::new(exposure, &sysctls),
+            host_tasks: HostTasks::default(),
             isolation: IsolationState::open().map_err(failed("open an nfnetlink socket"))?,
             leases: Leases::new(&config.settings),
             runtime,
@@ -316,6 +321,9 @@ impl Actor {
                 reply.send(self.refresh_exposure(changed)).unwrap_or_default();
             }
             Request::Protect(change, reply) => reply.send(self.protect(change)).unwrap_or_default(),
+            Request::FilterUndeclared(tasks, reply) => {
+                reply.send(self.filter_undeclared(tasks)).unwrap_or_default();
+            }
             Request::FixAddresses(alloc_id, fixed) => self.fix_addresses(alloc_id, fixed),
             Request::ExpectEndpoint(id, request) => {
                 drop(self.endpoints.expected.insert(id, *request));

@@ -39,6 +39,7 @@ impl Actor {
         self.sync_pool(released.map(|it| it.node.kept));
         if failures.is_empty() {
             self.forget_exposure(alloc_id);
+            self.forget_host_tasks(alloc_id);
             self.leave_networks(alloc_id);
             return Ok(());
         }
@@ -103,6 +104,7 @@ impl Actor {
     /// With `will_restart`, forwarding that stays on for other programs also stays restricted.
     pub(super) fn remove_all(&mut self, will_restart: bool) -> Result<(), NetworkError> {
         let users = self.allocs.len().max(self.docker_bridge.host_users.len());
+        let users = users.max(self.host_tasks.allocs.len());
         if users > 0 {
             return Err(NetworkError::InUse(users));
         }

@@ -183,6 +183,17 @@ pub(super) fn add_base_chain(
         Hook::Output => libc::NF_INET_LOCAL_OUT,
         Hook::Postrouting => libc::NF_INET_POST_ROUTING,
     };
+    add_chain_at(table, name, hook, priority, kind)
+}
+
+/// Like [`add_base_chain`], for any `NF_INET_*` hook.
+pub(super) fn add_chain_at(
+    table: &str,
+    name: &str,
+    hook: i32,
+    priority: i32,
+    kind: &str,
+) -> Message {
     object(table, libc::NFT_MSG_NEWCHAIN, CREATE, |a| {
         a.text(3, name).nested(4, |h| {
             h.be32(1, hook.cast_unsigned()).be32(2, priority.cast_unsigned());

@@ -9,7 +9,7 @@ use super::encode::{self, APPEND, CREATE, REG_1, TableLifetime, add_expression, 
 use super::{Nftables, decode};
 use crate::filter::{Chain, Entry, Filter, Set, SetId, Step};
 use crate::nfnetlink::wire::{Attributes, Message, attributes, text};
-use crate::rules::{self, Element, Family, Map};
+use crate::rules::{Element, Family, Map};
 
 /// `NFT_META_IIFKIND`, since Linux 5.1.
 const META_INPUT_KIND: i32 = 26;
@@ -125,10 +125,7 @@ fn add_set(table: &str, set: SetId, id: u32) -> Message {
 fn add_chain(table: &str, chain: &Chain) -> Message {
     let name = chain.name;
     match chain.hook {
-        Some((hook, priority)) => {
-            let base = rules::Chain { name, hook, priority, nat: false, rules: Vec::new() };
-            encode::add_chain(table, &base)
-        }
+        Some((hook, priority)) => encode::add_chain_at(table, name, hook, priority, "filter"),
         None => object(table, libc::NFT_MSG_NEWCHAIN, CREATE, |a| {
             a.text(3, name);
         }),
@@ -160,12 +157,27 @@ pub(super) fn encode_step(list: &mut Attributes, step: &Step) {
             });
             encode::compare(list, libc::NFT_CMP_EQ, &[1]);
         }
-        Step::NotRouted => {
-            // The address type of the destination is not `RTN_UNICAST`.
-            add_expression(list, "fib", |d| {
-                d.be32(1, REG_1).be32(2, 3).be32(3, 2);
+        Step::NotRouted => destination_is_not(list, libc::RTN_UNICAST),
+        Step::ToGroup => destination_is_not(list, libc::RTN_LOCAL),
+        Step::Syn => {
+            // Of the flags SYN and ACK, only SYN is set.
+            encode::payload(list, REG_1, 2, 13, 1);
+            encode::mask(list, &[0x12]);
+            encode::compare(list, libc::NFT_CMP_EQ, &[0x02]);
+        }
+        Step::HasPriority(priority) => {
+            encode::meta(list, libc::NFT_META_PRIORITY);
+            encode::compare(list, libc::NFT_CMP_EQ, &priority.to_ne_bytes());
+        }
+        Step::SetPriority(priority) => {
+            add_expression(list, "immediate", |d| {
+                d.be32(1, REG_1).nested(2, |data| {
+                    data.bytes(1, &priority.to_ne_bytes());
+                });
             });
-            encode::compare(list, libc::NFT_CMP_NEQ, &1_u32.to_ne_bytes());
+            add_expression(list, "meta", |d| {
+                d.be32(2, libc::NFT_META_PRIORITY.cast_unsigned()).be32(3, REG_1);
+            });
         }
         Step::FromKind(kind) => encode::compare_link(list, META_INPUT_KIND, kind, libc::NFT_CMP_EQ),
         Step::Jump(chain) => add_expression(list, "immediate", |d| {
@@ -176,6 +188,13 @@ pub(super) fn encode_step(list: &mut Attributes, step: &Step) {
             });
         }),
     }
+}
+
+fn destination_is_not(list: &mut Attributes, address_type: u8) {
+    add_expression(list, "fib", |d| {
+        d.be32(1, REG_1).be32(2, 3).be32(3, 2);
+    });
+    encode::compare(list, libc::NFT_CMP_NEQ, &u32::from(address_type).to_ne_bytes());
 }
 
 /// Loads the packet fields that form the key of `set`.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use stead_client::journal;
+use stead_client::{journal, undeclared_ports};
 use stead_config::Config;
 use stead_model::exposure::is_public;
 use stead_network::audit::{self, PublicPort};
@@ -27,8 +27,8 @@ pub(super) fn findings(config: &Config) -> Vec<Finding> {
     let node = config.client.as_ref().map(|client| &client.node);
     let network = node.and_then(|node| node.network.clone());
     let network = network.unwrap_or_else(|| stead_network::NetworkConfig::new("/run/stead".into()));
-    let mut ports = match audit::public_ports(&network, &public) {
-        Ok(ports) => ports,
+    let (mut ports, undeclared) = match undeclared_ports::public_ports(node, &network, &public) {
+        Ok(ports) => (ports.all, ports.undeclared),
         Err(error) => {
             let found = format!("failed to list the public ports: {error}");
             return vec![warning(found, "run `sudo stead doctor` on a kernel with nftables")];
@@ -40,11 +40,15 @@ pub(super) fn findings(config: &Config) -> Vec<Finding> {
     let mut findings: Vec<Finding> = Vec::new();
     for (number, port) in &ports {
         let (text, owner) = (describe(*number, port), own.get(number).or_else(|| jobs.get(number)));
+        let task = undeclared.get(number);
+        let owner = task.map(|task| &task.owner).or(owner);
         let owner = owner.cloned().unwrap_or_else(|| other_owner(config, *number, port));
         let found = format!("{text} is public: {owner}");
         let is_api = *number == config.http_port && own.contains_key(number);
         findings.push(if is_api && (config.acl.is_none() || config.https.is_none()) {
             warning(found, "set `addresses { http = \"127.0.0.1\" }`, or enable ACLs and HTTPS")
+        } else if let Some(hint) = task.and_then(|task| task.hint.as_deref()) {
+            warning(found, hint)
         } else if jobs.contains_key(number) && !config.safe_defaults {
             warning(
                 found,

@@ -15,6 +15,7 @@ use crate::task::event::TaskEventKind;
 use crate::task::handle::TaskCommand;
 use crate::task::prepare::{self, PrepareError, PreparedTask};
 use crate::task::{artifacts, built_in, hooks, kept_layer};
+use crate::undeclared_ports;
 
 /// Waits for the task's data and its fencing lease. The lease comes first, so that a fenced task
 /// does not count as starting on the data, and last, because it can expire meanwhile.
@@ -153,8 +154,9 @@ impl Runner {
             }
         };
         self.row.handle = Some(driver.handle_of(&context));
+        let client = Arc::clone(&self.client);
         self.background.push(Box::pin(async move {
-            match driver.start(plan, context).await {
+            match undeclared_ports::start_task(&client, &driver, plan, context).await {
                 Ok(handle) => Completion::Started(handle),
                 Err(error) => Completion::NotStarted {
                     fatal: !error.is_recoverable(),

@@ -1,0 +1,23 @@
+//! The settings that [`Config`](crate::Config) has no field for.
+//! Pure: no I/O, clock or randomness.
+
+use stead_routes::extensions::SettingsExtensions;
+
+/// The settings that an agent needs beside its [`Config`](crate::Config).
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Extensions {
+    /// The result of [`ingress_extensions()`](crate::ingress_extensions()).
+    pub ingress: SettingsExtensions,
+    /// `client.filter_undeclared_ports`. Its default depends on the data directory.
+    pub filter_undeclared_ports: Option<bool>,
+}
+
+impl Extensions {
+    /// Adds the other settings of `files` to `ingress`. Invalid files have none.
+    pub fn new(files: &[(String, String)], ingress: SettingsExtensions) -> Self {
+        let settings = super::changes::merge(files).ok();
+        let filter_undeclared_ports = settings.and_then(|it| it.flag(super::ports::UNDECLARED));
+        Self { ingress, filter_undeclared_ports }
+    }
+}
