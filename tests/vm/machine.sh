@@ -87,7 +87,7 @@ machine_disk() {
   install -m 755 "$stead" "$root/srv/stead"
   cp "$work"/stead_*.deb "$root/srv/stead.deb"
   install -m 755 "$1" "$root/usr/local/bin/inside.sh"
-  install -m 644 tests/vm/{checks.sh,owner.sh,containers.hcl,jobs.hcl} "$root/srv/"
+  install -m 644 tests/vm/{checks.sh,host-ports.sh,owner.sh,containers.hcl,jobs.hcl} "$root/srv/"
   install -D -m 644 tests/vm/agent.hcl "$root/etc/stead/tests.hcl"
   install -m 644 tests/vm/inside.service "$root/etc/systemd/system/"
   echo "RuntimeMaxSec=$((boot_seconds - 60))" >>"$root/etc/systemd/system/inside.service"

@@ -20,5 +20,7 @@ tls { rpc = true }
 mesh { enabled = false }
 END
 ok "stead setup" /srv/stead setup -yes
+. /srv/host-ports.sh
+fail_early="" check_host_ports
 . /srv/acceptance.sh
 finish

@@ -15,3 +15,4 @@ mod reachability;
 mod repair;
 mod restart;
 mod teardown;
+mod undeclared;
