@@ -54,6 +54,7 @@ pub(super) fn assemble(
     let updates = all.add(Updates::new(cx, &alerts, &backups));
     all.add(Moves::new(cx, &backups, &updates));
     all.add(stead_git::feature::Git::new(cx, &alerts, &engine));
+    all.add(stead_reach::feature::Reach::new(cx, config.acl.is_some()));
     all.add(NodeRemoval(Arc::clone(cx)));
     all.add(RegionRenaming(Arc::clone(cx)));
     all.add(Joining::new(cx, config, reloader));

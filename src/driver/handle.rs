@@ -124,6 +124,13 @@ impl TaskHandle {
         Ok(host_mounts::of_container(&plan, &context))
     }
 
+    /// Returns the access to the host that the running task has. Blocks.
+    pub fn access(&self) -> Option<crate::reach::Access> {
+        let Inner::Shim(task) = &self.0 else { return None };
+        let (task, pid) = (task.state_dir.task().ok()?, self.process()?.pid);
+        crate::reach::Access::of_running(&task, pid, self.freezer().as_deref())
+    }
+
     /// Returns whether the task has a main process that has not exited.
     pub fn is_alive(&self) -> bool {
         let Inner::Shim(task) = &self.0 else { return false };

@@ -63,6 +63,7 @@ pub use self::container::injection::{DeviceEdits, is_cdi_name};
 pub use self::container::mount_options::MountOptions;
 pub use self::container::named_volumes::NamedVolume;
 use self::container::plan::ContainerPlan;
+pub use self::container::reach;
 use self::container::seccomp_bpf::FilterCache;
 pub use self::context::{
     Device, EtcFiles, ImageRoot, LogPolicy, Mount, Resources, TaskContext, TaskDirs,

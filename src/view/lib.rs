@@ -40,6 +40,7 @@ mod node;
 mod operation;
 pub mod placement;
 mod port;
+pub mod reach;
 mod scaling;
 mod scheduling;
 mod standby;

@@ -50,7 +50,7 @@ pub struct DeviceEdits {
 #[serde(default)]
 pub(crate) struct Injection {
     has_nvidia_runtime: bool,
-    cdi_names: Vec<String>,
+    pub(super) cdi_names: Vec<String>,
     links: Vec<(PathBuf, PathBuf)>,
     libraries: Vec<(String, PathBuf)>,
 }

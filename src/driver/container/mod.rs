@@ -52,6 +52,7 @@ pub(crate) mod offline;
 mod peers;
 pub(crate) mod plan;
 pub(crate) mod podman;
+pub mod reach;
 pub(crate) mod remount;
 pub(crate) mod rootfs;
 pub(crate) mod runtime;

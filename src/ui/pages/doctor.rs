@@ -11,7 +11,7 @@ use super::cluster;
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::editor::with_code;
-use crate::html::{Icon, Page, Section, Tone, card, format, notice};
+use crate::html::{Icon, Page, Section, Tone, card, format, link_button, notice};
 use crate::link;
 use crate::route::{Route, page, raw};
 
@@ -51,6 +51,7 @@ async fn doctor(cx: &Context) -> Result<Page> {
         .subtitle(html! { span { "Kernel, disk, network, firewall, configuration and backups of " (cluster::name(name)) } })
         .actions(html! {
             @if options.len() > 1 { form data-filter { (cluster::node_select(&options, id)) } }
+            (link_button(Icon::JOBS, "Reach of apps", "/ui/reach"))
             button.button type="button" data-reload="findings" { (Icon::RESTART) "Run again" }
         })
         .body(cluster::lazy("findings", &url, &placeholder)))
@@ -59,7 +60,11 @@ async fn doctor(cx: &Context) -> Result<Page> {
 async fn findings(cx: Context, _: Parts) -> Result<Response> {
     let path = link::with_query(API_PATH, &[("node_id", cx.query.get("node"))]);
     Ok(cluster::fragment(match cx.api.get::<Vec<Finding>>(&path).await {
-        Ok(findings) => report(&findings, cx.now),
+        Ok(mut findings) => {
+            // These are not checks that passed, and have a page of their own.
+            findings.retain(|it| it.check != "reach" || tone(it) != Tone::Good);
+            report(&findings, cx.now)
+        }
         Err(error) => {
             let body = html! {
                 p { (prose(&format::capitalize(&error.message))) }

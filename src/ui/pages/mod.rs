@@ -21,6 +21,7 @@ mod nodes;
 mod overview;
 mod people;
 pub(crate) mod project;
+mod reach;
 mod scaling;
 mod search;
 mod servers;
@@ -53,6 +54,7 @@ const AREAS: &[&[Route]] = &[
     nodes::ROUTES,
     servers::ROUTES,
     doctor::ROUTES,
+    reach::ROUTES,
     audit::ROUTES,
     services::ROUTES,
     ingress::ROUTES,

@@ -22,6 +22,7 @@ use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use stead_config::Config;
+use stead_reach::summary as reach;
 use stead_sys::clock;
 use stead_view::BackupOverview;
 use tokio::net::UnixStream;
@@ -67,7 +68,8 @@ pub(super) fn findings(config: &Config) -> Vec<Finding> {
     findings.extend(evaluate(disks::CHECK, allocs, disks::of_tasks));
     findings.extend(evaluate(updates::CHECK, updates, |it| updates::findings(it, now)));
     // Without a leader, this would only wait for another timeout.
-    if alerts.is_ok() {
+    let has_leader = alerts.is_ok();
+    if has_leader {
         let faults = runtime.block_on(get::<Vec<String>>(&socket, "/v1/alerts/clocks"));
         findings.extend(evaluate(clocks::CHECK, faults, |it| clocks::findings(it)));
         let all = runtime.block_on(get(&socket, addresses::PATH));
@@ -85,6 +87,12 @@ pub(super) fn findings(config: &Config) -> Vec<Finding> {
     if config.client.is_some() {
         let faults = runtime.block_on(get::<Vec<String>>(&socket, "/v1/client/alerts/network"));
         findings.extend(evaluate(drift::CHECK, faults, |it| drift::findings(it)));
+    }
+    if has_leader {
+        let apps = runtime.block_on(get_within::<Vec<_>>(&socket, reach::PATH, reach::TIMEOUT));
+        findings.extend(evaluate("reach", apps, |it| {
+            reach::lines(it).into_iter().map(|line| good("reach", line)).collect()
+        }));
     }
     // The check of a target may still be blocked.
     runtime.shutdown_background();

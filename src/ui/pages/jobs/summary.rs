@@ -195,6 +195,7 @@ fn details(job: &Job) -> Markup {
         @if job.stable { " " span.tag { "Stable" } }
         @if let Some(tag) = tag { " " span.tag { (tag) } }
     };
+    let app = if job.parent_id.is_empty() { &job.id } else { &job.parent_id };
     let general = facts(&[
         ("Run of", parent),
         ("Name", if job.name == job.id { Markup::default() } else { text(&job.name) }),
@@ -204,6 +205,7 @@ fn details(job: &Job) -> Markup {
         ("Datacenters", text(if datacenters == "*" { "Any" } else { &datacenters })),
         ("Node pool", text(&job.node_pool)),
         ("Priority", html! { (job.priority) }),
+        ("Reach", crate::pages::reach::app_link(&job.namespace, app)),
     ]);
     let keys: Vec<String> =
         job.meta.keys().take(MAX_META).map(|key| format::truncate(key, 60)).collect();

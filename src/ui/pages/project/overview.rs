@@ -160,6 +160,7 @@ fn details(cx: &Context, view: &View, has_job: bool, allocs: &[Allocation]) -> M
             "Node",
             html! { @if let Some(alloc) = newest { (format::truncate(&alloc.node_name, 60)) } },
         ),
+        ("Reach", crate::pages::reach::app_link(&summary.namespace, &summary.name)),
         (
             "Advanced",
             html! { @if has_job { a href={ (job) "/allocations" } { "Allocations and events" } } },
