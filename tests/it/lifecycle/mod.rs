@@ -300,6 +300,6 @@ fn assert_steps(label: &str, steps: &[Step]) {
 
 #[test]
 fn campaign() {
-    let seeds = numbers("SEEDS").unwrap_or_else(|| vec![1, 2, 1001, 1002, 2001, 4001, 6001]);
+    let seeds = numbers("SEEDS").unwrap_or_else(|| vec![1, 2, 1001, 1002, 2001, 4001, 5001, 6001]);
     assert_seeds(&seeds, setting("STEPS").unwrap_or(50));
 }

@@ -55,7 +55,14 @@ pub(super) fn perform(world: &World, model: &Model, action: Action) -> Outcome {
         }
         Action::PutBack(app) => {
             let id = &model.seen.newest_in_trash(app).ok_or(Failure::Skipped)?.id;
-            follow(world, &request(world, "PUT", &format!("trash/restore?id={id}"), none)?)
+            let restore = |id: &str| request(world, "PUT", &format!("trash/restore?id={id}"), none);
+            let started = restore(id).or_else(|failure| match &failure {
+                Failure::Reported(text) if text.contains("is a standby copy") => {
+                    restore(&text.split_once("trash restore ").unwrap().1[..8])
+                }
+                _ => Err(failure),
+            });
+            follow(world, &started?)
         }
         Action::Move(app) => {
             let to = HOSTS[1 - model.seen.homes[app]];

@@ -65,11 +65,34 @@ pub(crate) async fn find(
     store: &Store,
     ids: &str,
 ) -> NodeApiResult<(Arc<Node>, Vec<TrashEntry>)> {
-    let entries = select(list(cx, store).await, ids)?;
+    let all = list(cx, store).await;
+    let entries = select(all.clone(), ids)?;
+    for entry in &entries {
+        check_not_outdated(&store.0.state(), entry, &all.entries)?;
+    }
     let has_all = |node: &&Arc<Node>| entries.iter().all(|it| it.node_id == node.id.as_str());
     let node = store.0.state().nodes().find(has_all).cloned();
     let text = "the entries are on several nodes; hint: put them back one by one";
     Ok((node.ok_or_else(|| fail(ErrorKind::Invalid, text))?, entries))
+}
+
+/// Refuses to create a deleted volume from its standby copy while the trash has the original. The
+/// volume would lack the last writes, and be on a node where its jobs cannot run.
+fn check_not_outdated(state: &State, entry: &TrashEntry, all: &[TrashEntry]) -> NodeApiResult<()> {
+    let exists = state.nodes().any(|node| node.host_volumes.contains_key(&entry.volume_key));
+    if exists || entry.volume_key.is_empty() || !entry.operation.starts_with("standby-") {
+        return Ok(());
+    }
+    let is_original = |it: &&TrashEntry| {
+        it.cause == "deletion" && it.volume_key == entry.volume_key && it.node_id != entry.node_id
+    };
+    let Some(original) = all.iter().rfind(is_original) else { return Ok(()) };
+    let text = format!(
+        "entry {} is a standby copy of {}, whose original is in the trash of {}; hint: run `stead \
+         trash restore {}`; after that, the copy is restored as a volume of its own",
+        entry.id, entry.name, original.node_name, original.id
+    );
+    Err(fail(ErrorKind::Conflict, text))
 }
 
 /// Returns whether the jobs that mount the host volume or path of an entry are all on other nodes.
