@@ -184,6 +184,12 @@ impl NetworkConfig {
         netns::path(&self.netns_dir(), alloc_id)
     }
 
+    /// Returns the directory of the jobs' user namespaces. If an entry has an allocation's ID as
+    /// its name, that user namespace becomes the owner of the allocation's network namespace.
+    pub fn user_namespace_dir(&self) -> PathBuf {
+        self.runtime_path("userns")
+    }
+
     fn netns_dir(&self) -> PathBuf {
         self.runtime_path("netns")
     }

@@ -37,14 +37,16 @@ pub(crate) struct NewNetns {
     pub(crate) links: RouteSocket,
 }
 
-/// Creates a namespace at `path` with its loopback up. Cleans up on failure.
-pub(crate) fn create(path: &Path) -> io::Result<NewNetns> {
+/// Creates a namespace at `path` with its loopback up. It belongs to the user namespace `owner`, or
+/// else to the agent's. Cleans up on failure.
+pub(crate) fn create(path: &Path, owner: Option<&File>) -> io::Result<NewNetns> {
+    let owned = owner.map(stead_sys::new_namespace::network).transpose()?;
     if let Some(parent) = path.parent() {
         std::fs::create_dir_all(parent)?;
     }
     File::create_new(path)?;
     let target = path.to_owned();
-    let created = in_new_namespace(move || {
+    let configure = move || -> io::Result<NewNetns> {
         // As in Docker, `ping` needs no raw socket.
         let groups = stead_sys::user_namespace::ping_group_range();
         let ping = ("net/ipv4/ping_group_range", groups.as_str());
@@ -57,7 +59,11 @@ pub(crate) fn create(path: &Path) -> io::Result<NewNetns> {
         let current = Path::new("/proc/thread-self/ns/net");
         mount(Some(current), &target, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
         Ok(NewNetns { namespace: File::open(current)?, links })
-    });
+    };
+    let created = match owned {
+        Some(namespace) => inside(namespace, configure),
+        None => in_new_namespace(configure),
+    };
     if created.is_err() {
         delete(path).unwrap_or_default();
     }

@@ -19,6 +19,7 @@
 //! - `journal`: diagnostics on stderr, with priorities for the systemd journal.
 //! - `metrics`: counters and samples.
 //! - `mount_table`: the mount table, and mount propagation.
+//! - `new_namespace`: user namespaces, and network namespaces that they own.
 //! - `nss`: name service configuration of the static binary.
 //! - `open_files`: file descriptor counts and limits.
 //! - `openssl`: a TLS client for old servers, loaded on demand.
@@ -55,6 +56,7 @@ pub mod insecure_tls;
 pub mod journal;
 pub mod metrics;
 pub mod mount_table;
+pub mod new_namespace;
 pub mod node_api_error;
 pub mod nss;
 pub mod open_files;

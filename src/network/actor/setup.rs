@@ -148,10 +148,12 @@ impl Actor {
         let path = self.netns_path(name);
         let failed =
             |source| NetworkError::Namespace { name: name.to_owned(), action: "create", source };
-        match netns::create(&path) {
+        let owner = netns::open(&self.config.user_namespace_dir().join(name)).ok();
+        let create = || netns::create(&path, owner.as_ref());
+        match create() {
             // Left by an agent that stopped before persisting the plan. No task runs in it.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                netns::delete(&path).and_then(|()| netns::create(&path)).map_err(failed)
+                netns::delete(&path).and_then(|()| create()).map_err(failed)
             }
             created => created.map_err(failed),
         }

@@ -46,8 +46,9 @@ impl Runtime {
         on_result: impl Fn(&Attachment) + Send + Sync,
     ) -> Result<(), CniError> {
         let path = self.netns(&attachment.alloc_id);
-        let created =
-            blocking(move || netns::delete(&path).and_then(|()| netns::create(&path).map(drop)));
+        let created = blocking(move || {
+            netns::delete(&path).and_then(|()| netns::create(&path, None).map(drop))
+        });
         created.await.map_err(|source| CniError::Namespace { action: "create", source })?;
         attachment.result = None;
         for plugin in attachment.config.plugins.clone() {
