@@ -40,6 +40,8 @@ impl InitializedClient {
         let subnet_attributes = bridge_subnet::restore(&mut config, &journal.2);
         let mut found = fingerprint::detect_with_late_volumes(&config, &KnownDisks::of(&journal.0));
         found.attributes.extend(subnet_attributes);
+        let is_journaled = |id: &str| journal.2.allocs.keys().any(|it| it.as_str() == id);
+        found.attributes.extend(super::user_namespace::restore(&config, is_journaled));
         let node = build_node(&config, &identity, &found, &deps.drivers);
         Ok(Self { config, deps, identity, meta, journal, node, ingress: None })
     }

@@ -81,6 +81,7 @@ pub mod task;
 pub mod template;
 pub mod undeclared_ports;
 pub mod upstream;
+mod user_namespace;
 mod vault;
 pub mod volume;
 pub mod workload;

@@ -42,6 +42,7 @@ mod raw_exec;
 pub mod service;
 mod session;
 pub mod shim;
+pub mod user_namespace;
 mod users;
 
 use std::collections::{BTreeMap, BTreeSet};

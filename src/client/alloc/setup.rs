@@ -124,6 +124,7 @@ async fn set_up_network(
     if crate::cni::network_name(&row.alloc).is_some() {
         return Ok(None);
     }
+    crate::user_namespace::set_up(client, &row.alloc).await;
     let node = Arc::clone(&client.node.borrow());
     let region = &client.settings.region;
     let job = row.alloc.job.as_ref();
@@ -284,6 +285,7 @@ pub(super) async fn tear_down(
     let (network, unmounted) = tokio::join!(network, unmounted);
     let mut failures = unmounted.unwrap_or_else(|failure| vec![failure]);
     failures.extend(unshared);
+    failures.extend(crate::user_namespace::release(&client, &row.alloc).await);
     failures.extend(not_kept);
     failures.extend(network.err().map(|error| error::chain(&error)));
     failures

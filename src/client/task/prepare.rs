@@ -305,6 +305,7 @@ pub(super) async fn prepare(
         cgroup_parent: client.settings.cgroup_parent.clone(),
     };
     super::network::leave_namespace(task_ref, &mut context);
+    crate::user_namespace::request(client, task_ref, &mut plan, &mut context).await?;
     crate::logs::record_times(&context.dirs.logs);
     docker_api::mount(client, alloc, sockets, &mut context)?;
     super::attach::attach(client, task_ref, &mut plan, &mut context, &emit).await?;

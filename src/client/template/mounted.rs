@@ -14,6 +14,7 @@ use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, OFlag, fallocate, open};
 use nix::sys::stat::{Mode, fchmod};
 use nix::unistd::{Gid, Uid, fchown};
+use stead_driver::user_namespace::file_owner;
 use stead_model::bind_mount::bind_mounts;
 use stead_model::{Allocation, Task};
 use stead_sys::fs::{open_beneath, reopen_regular_file};
@@ -95,7 +96,8 @@ fn overwrite(file: &File, bytes: &[u8], permissions: FilePermissions) -> io::Res
     {
         return Err(errno.into());
     }
-    fchown(file, permissions.uid.map(Uid::from_raw), permissions.gid.map(Gid::from_raw))?;
+    let [uid, gid] = file_owner(file, [permissions.uid, permissions.gid])?;
+    fchown(file, uid.map(Uid::from_raw), gid.map(Gid::from_raw))?;
     fchmod(file, Mode::from_bits_truncate(permissions.mode))?;
     file.write_all_at(bytes, 0)?;
     file.set_len(bytes.len() as u64)

@@ -13,6 +13,7 @@ use std::time::{Duration, SystemTime};
 use nix::fcntl::{OFlag, RenameFlags, open, openat, renameat, renameat2};
 use nix::sys::stat::{Mode, fchmod};
 use nix::unistd::{Gid, Uid, UnlinkatFlags, fchown, unlinkat};
+use stead_driver::user_namespace::file_owner;
 use stead_model::Timestamp;
 use stead_sys::fs::{Resolve, explain_escape, make_dirs, open_beneath, reopen_regular_file};
 
@@ -86,7 +87,8 @@ fn write_new(
     let secret = Mode::from_bits_truncate(0o600);
     let mut file = File::from(openat(parent, name, flags | OFlag::O_CLOEXEC, secret)?);
     file.write_all(bytes)?;
-    fchown(&file, permissions.uid.map(Uid::from_raw), permissions.gid.map(Gid::from_raw))?;
+    let [uid, gid] = file_owner(parent, [permissions.uid, permissions.gid])?;
+    fchown(&file, uid.map(Uid::from_raw), gid.map(Gid::from_raw))?;
     fchmod(&file, Mode::from_bits_truncate(permissions.mode))?;
     Ok(())
 }

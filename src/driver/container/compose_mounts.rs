@@ -1,14 +1,12 @@
 //! Opens the sources of a container's image mounts and shared namespaces. Runs in the shim.
 
+use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
-use std::{fs, io};
 
 use nix::fcntl::OFlag;
-use nix::mount::{MsFlags, mount};
 use nix::sys::stat::Mode;
 use stead_sys::fs::open_in_root;
-use stead_sys::mount_table::fd_path;
 
 use super::compose_options::{ComposeOptions, ImageMount};
 use super::peers;
@@ -44,16 +42,7 @@ pub(super) fn open<'a>(
 }
 
 fn open_image(image: &ImageMount, mount_point: &Path) -> io::Result<OwnedFd> {
-    // An overlay without a writable layer needs two lower ones.
-    let empty = mount_point.with_extension("empty");
-    fs::create_dir(mount_point).and_then(|()| fs::create_dir(&empty))?;
-    let layers = image.layers.iter().rev().chain([&empty]).map(|layer| rootfs::open_dir(layer));
-    let layers = layers.collect::<io::Result<Vec<_>>>()?;
-    let names: Vec<String> = layers.iter().map(|fd| fd_path(fd).display().to_string()).collect();
-    let options =
-        format!("lowerdir={}{}", names.join(":"), stead_sys::user_namespace::overlay_options());
-    let flags = MsFlags::MS_RDONLY | MsFlags::MS_NODEV;
-    mount(Some("overlay"), mount_point, Some("overlay"), flags, Some(options.as_str()))?;
+    rootfs::read_only_overlay(&image.layers, mount_point)?;
     let path = Path::new(".").join(&image.subpath);
     open_in_root(rootfs::open_dir(mount_point)?, &path, OFlag::O_PATH, Mode::empty())
 }

@@ -250,12 +250,6 @@ fn flags(
     }
     flags.extend((!security.no_new_privileges).then_some(ContainerFlag::NewPrivileges));
     flags.extend((!security.seccomp).then_some(ContainerFlag::Unconfined));
-    if let Some(mode) =
-        keys.text("userns_mode")?.filter(|mode| !matches!(mode.as_str(), "" | "host"))
-    {
-        return Err(keys
-            .invalid("userns_mode", format!("invalid value `{mode}`: only `host` is supported")));
-    }
     // Each of these exposes the host, regardless of capabilities.
     let privileged_option = flags.iter().find_map(|flag| match flag {
         ContainerFlag::Privileged => Some("privileged"),

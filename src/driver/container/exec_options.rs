@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use oci_spec::runtime::{LinuxCapabilities, Process, User};
 
 use super::plan::{ContainerFlag, ContainerPlan};
+use super::userns::Namespace;
 use super::{caps, host_limits, rootfs, spec};
 use crate::error::failed_to;
 use crate::users::{self, UserIds};
@@ -81,14 +82,20 @@ impl Overrides {
         Ok(overrides)
     }
 
-    pub(super) fn apply(&self, process: &mut Process) {
+    pub(super) fn apply(
+        &self,
+        process: &mut Process,
+        namespace: Option<&Namespace>,
+    ) -> Result<(), String> {
         if let Some(UserIds { uid, gid, groups, .. }) = &self.identity {
             let mut user = User::default();
             user.set_uid(*uid).set_gid(*gid).set_additional_gids(Some(groups.clone()));
             process.set_user(user);
+            namespace.map_or(Ok(()), |namespace| namespace.shift_user(process))?;
         }
         if self.capabilities.is_some() {
             process.set_capabilities(self.capabilities.clone());
         }
+        Ok(())
     }
 }

@@ -21,6 +21,7 @@ use stead_sys::fs::{Resolve, make_dirs, open_in_root};
 use super::dev_mount::DevMount;
 use super::plan::Root;
 use super::shared_mounts::SharedMount;
+use super::userns::Namespace;
 use super::{entrypoint, init, rootfs, seccomp_bpf, stdio};
 use crate::error::failed_to;
 use crate::shim::wire::TerminalSize;
@@ -51,6 +52,7 @@ pub(super) struct ContainerExecutor {
     pub filter: Option<Vec<u8>>,
     pub dev_mount: Option<Rc<DevMount>>,
     pub shared: Rc<[SharedMount]>,
+    pub user_namespace: Option<Rc<Namespace>>,
     /// Replaces the container's working directory, and is not created.
     pub work_dir: Option<PathBuf>,
 }
@@ -102,6 +104,9 @@ impl ContainerExecutor {
         if let Some(dir) = self.work_dir.as_deref().or_else(|| work_dir.map(Path::new)) {
             enter_work_dir(dir, self.work_dir.is_none())
                 .map_err(failed_to(format!("use {} as the working directory", dir.display())))?;
+        }
+        if let Some(namespace) = &self.user_namespace {
+            namespace.enter().map_err(failed_to("enter the user namespace"))?;
         }
         if let Some(filter) = &self.filter {
             seccomp_bpf::load(filter).map_err(failed_to("load the seccomp filter"))?;

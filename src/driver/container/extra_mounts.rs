@@ -34,7 +34,7 @@ pub(super) fn mount_tmpfs<'a>(
     let (mut sources, mut copied) = (Vec::new(), 0_u64);
     let memory = context.resources.memory_limit();
     for (number, tmpfs) in extras.tmpfs.iter().enumerate() {
-        let dir = context.dirs.state.join(format!("tmpfs{number}"));
+        let dir = tmpfs_dir(&context.dirs.state, number);
         let failed = || failed_to(format!("mount a tmpfs at {}", tmpfs.target.display()));
         let source = create(tmpfs, &dir, root, memory).map_err(failed())?;
         copied += used_bytes(&dir).map_err(failed())?;
@@ -46,6 +46,11 @@ pub(super) fn mount_tmpfs<'a>(
         sources.push((source, tmpfs.target.as_path(), access));
     }
     Ok(sources)
+}
+
+/// Returns the mount point of a tmpfs in the shim's namespace.
+pub(super) fn tmpfs_dir(state: &Path, number: usize) -> PathBuf {
+    state.join(format!("tmpfs{number}"))
 }
 
 fn used_bytes(mount_point: &Path) -> io::Result<u64> {

@@ -7,10 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use stead_model::user_namespace::Mode;
+use stead_sys::text::excerpt;
 
 use super::compose_options::ComposeOptions;
 use crate::cgroup::limits::Limits;
 use crate::config::Keys;
+use crate::user_namespace::Request;
 use crate::{DriverError, Settings};
 
 /// The kernel's default. With 0, a cgroup of v1 would not use the swap that it is allowed.
@@ -54,6 +57,11 @@ pub(crate) struct Extras {
     /// Restrictions of the binds and of `tmpfs`, by target.
     pub restrictions: BTreeMap<PathBuf, BTreeSet<Restriction>>,
     pub compose: ComposeOptions,
+    /// The container's own choice. Only the agent reads it.
+    #[serde(skip)]
+    pub user_namespace_mode: Mode,
+    /// The client sets it.
+    pub user_namespace: Option<Request>,
 }
 
 impl Extras {
@@ -75,13 +83,14 @@ impl Extras {
             memory_and_swap: total.map(|bytes| u64::try_from(bytes).unwrap_or(u64::MAX)),
             swappiness: swappiness.or_else(|| total.map(|_| DEFAULT_SWAPPINESS)),
             compose: ComposeOptions::parse(keys, settings)?,
+            user_namespace_mode: user_namespace_mode(keys, "userns_mode")?,
             ..Self::default()
         })
     }
 
     /// Whether nothing needs to be stored for the shim.
     pub(crate) fn is_unset(&self) -> bool {
-        Self { archive: None, ..self.clone() } == Self::default()
+        Self { archive: None, user_namespace_mode: Mode::Unset, ..self.clone() } == Self::default()
     }
 
     /// Applies the memory options. `reserved` is the task's `memory` in bytes, which the scheduler
@@ -91,6 +100,13 @@ impl Extras {
         limits.reservation = reservation.or(limits.reservation);
         (limits.memory_and_swap, limits.swappiness) = (self.memory_and_swap, self.swappiness);
     }
+}
+
+pub(super) fn user_namespace_mode(keys: &Keys<'_>, key: &str) -> Result<Mode, DriverError> {
+    let text = keys.text(key)?.unwrap_or_default();
+    Mode::parse(&text).map_err(|problem| {
+        keys.invalid(key, format!("invalid value `{}`: {problem}", excerpt(&text)))
+    })
 }
 
 /// Normalizes a path that is relative to the task directory. Returns `None` if it leaves it.

@@ -6,6 +6,7 @@
 //! podman/                Podman's options → Docker's                 (agent, pure)
 //! seccomp_bpf.rs         seccomp.rs rules → BPF program              (agent)
 //! rootfs.rs              private mount namespace, root, bind mounts  (shim)
+//! userns/                idmapped mounts, the job's user namespace   (shim)
 //! spec/                  plan, context, user → OCI spec              (shim, pure)
 //! runtime.rs             libcontainer: create, start, exec           (shim)
 //! executor.rs            working directory, seccomp, exec            (container)
@@ -63,6 +64,7 @@ pub(crate) mod setup;
 mod shared_mounts;
 mod spec;
 mod stdio;
+pub(crate) mod userns;
 mod volume_fill;
 mod volume_mount;
 
@@ -115,17 +117,18 @@ fn unmet_requirement() -> Option<String> {
             return Some(format!("the kernel does not support {namespace} namespaces"));
         }
     }
-    let release = nix::sys::utsname::uname().ok().map(|name| name.release().to_owned());
-    if release
-        .and_then(|release| kernel_version(release.to_str()?))
-        .is_none_or(|version| version < (5, 12))
-    {
+    if running_kernel() < Some((5, 12)) {
         return Some("the driver needs Linux 5.12 or newer".to_owned());
     }
     if let Err(error) = rootfs::probe_overlay() {
         return Some(format!("the kernel does not support overlayfs: {error}"));
     }
     Layout::detect().err().map(|error| error.to_string())
+}
+
+/// Returns the major and minor version of the running kernel.
+pub(crate) fn running_kernel() -> Option<(u32, u32)> {
+    kernel_version(nix::sys::utsname::uname().ok()?.release().to_str()?)
 }
 
 /// Parses the major and minor version of a kernel release.

@@ -15,6 +15,7 @@ use nix::sched::{CloneFlags, unshare};
 use nix::sys::stat::Mode;
 use nix::unistd::{UnlinkatFlags, unlinkat};
 use stead_sys::fs::{Resolve, make_dirs, open_beneath, open_in_root, reopen_regular_file};
+use stead_sys::mount_table::fd_path;
 
 use super::plan::{MissingSourcePolicy, MountPropagation};
 
@@ -27,11 +28,12 @@ pub(super) fn unshare_mounts() -> io::Result<()> {
     Ok(())
 }
 
-/// Mounts `layers` (base layer first) as an overlay at `root`, with writes going to `upper`.
+/// Mounts `layers` (base layer first) as an overlay at `root`, with writes going to `upper` in
+/// `writable`.
 pub(super) fn overlay(
     layers: &[PathBuf],
-    upper: &Path,
-    work: &Path,
+    writable: &Path,
+    is_kept: bool,
     root: &Path,
     flags: MsFlags,
 ) -> io::Result<()> {
@@ -42,8 +44,7 @@ pub(super) fn overlay(
     // Mount options must fit in one page. Descriptor paths are short and need no escaping.
     let name = |fd: &OwnedFd| format!("/proc/self/fd/{}", fd.as_raw_fd());
     let lower: Vec<String> = opened.iter().rev().map(name).collect();
-    let is_kept = upper.ancestors().nth(2).is_some_and(|dir| dir.ends_with(crate::layer::LAYERS));
-    let (upper, work) = (open_dir(upper)?, open_dir(work)?);
+    let (upper, work) = (open_dir(&writable.join("upper"))?, open_dir(&writable.join("work"))?);
     let options =
         format!("lowerdir={},upperdir={},workdir={}", lower.join(":"), name(&upper), name(&work))
             + stead_sys::user_namespace::overlay_options();
@@ -56,6 +57,20 @@ pub(super) fn overlay(
         result => result?,
     }
     Ok(())
+}
+
+/// Mounts `layers` (base layer first) at the new directory `mount_point`.
+pub(super) fn read_only_overlay(layers: &[PathBuf], mount_point: &Path) -> io::Result<()> {
+    // An overlay without a writable layer needs two lower ones.
+    let empty = mount_point.with_extension("empty");
+    fs::create_dir(mount_point).and_then(|()| fs::create_dir(&empty))?;
+    let layers = layers.iter().rev().chain([&empty]).map(|layer| open_dir(layer));
+    let layers = layers.collect::<io::Result<Vec<_>>>()?;
+    let names: Vec<String> = layers.iter().map(|fd| fd_path(fd).display().to_string()).collect();
+    let options =
+        format!("lowerdir={}{}", names.join(":"), stead_sys::user_namespace::overlay_options());
+    let flags = MsFlags::MS_RDONLY | MsFlags::MS_NODEV;
+    Ok(mount(Some("overlay"), mount_point, Some("overlay"), flags, Some(options.as_str()))?)
 }
 
 /// Checks that the kernel supports overlayfs, loading the module if necessary.
@@ -72,7 +87,7 @@ pub(super) fn probe_overlay() -> io::Result<()> {
     Ok(())
 }
 
-pub(super) fn open_dir(path: &Path) -> io::Result<OwnedFd> {
+pub(crate) fn open_dir(path: &Path) -> io::Result<OwnedFd> {
     let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
     open(path, flags, Mode::empty()).map_err(|errno| {
         io::Error::new(io::Error::from(errno).kind(), format!("{}: {errno}", path.display()))
@@ -310,7 +325,7 @@ pub(super) fn clone_tree(source: BorrowedFd<'_>) -> io::Result<OwnedFd> {
 }
 
 #[expect(unsafe_code, reason = "open_tree(2) has no safe wrapper")]
-fn open_tree(source: BorrowedFd<'_>, at_flags: libc::c_int) -> io::Result<OwnedFd> {
+pub(crate) fn open_tree(source: BorrowedFd<'_>, at_flags: libc::c_int) -> io::Result<OwnedFd> {
     let at = (libc::AT_EMPTY_PATH | at_flags).cast_unsigned();
     let flags = libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC | at;
     // SAFETY: reads a C string and returns a descriptor or -1.
@@ -324,9 +339,12 @@ fn open_tree(source: BorrowedFd<'_>, at_flags: libc::c_int) -> io::Result<OwnedF
 }
 
 /// Sets mount attributes recursively.
-#[expect(unsafe_code, reason = "mount_setattr(2) has no safe wrapper")]
 pub(super) fn set_attributes(tree: &OwnedFd, attr_set: u64, propagation: u64) -> io::Result<()> {
-    let attributes = libc::mount_attr { attr_set, attr_clr: 0, propagation, userns_fd: 0 };
+    mount_setattr(tree, libc::mount_attr { attr_set, attr_clr: 0, propagation, userns_fd: 0 })
+}
+
+#[expect(unsafe_code, reason = "mount_setattr(2) has no safe wrapper")]
+pub(crate) fn mount_setattr(tree: &OwnedFd, attributes: libc::mount_attr) -> io::Result<()> {
     // SAFETY: reads a C string and a struct of the given size.
     let result = unsafe {
         libc::syscall(

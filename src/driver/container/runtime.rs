@@ -23,6 +23,7 @@ use super::exec_options::Overrides;
 use super::executor::{self, ContainerExecutor, Role};
 use super::plan::{ContainerFlag, ContainerPlan};
 use super::setup::Bundle;
+use super::userns::{self, Namespace};
 use crate::error::error_chain;
 use crate::shim::state_files::{MEMORY_DIR, SECCOMP_FILTER_FILE, write_private};
 use crate::shim::wire::TerminalSize;
@@ -150,21 +151,21 @@ fn receive(listener: &UnixListener) -> io::Result<OwnedFd> {
 /// Creates and starts the container.
 pub(crate) fn start(bundle: Bundle, plan: &ContainerPlan, stdio: Stdio) -> Result<Started, String> {
     let dir = bundle.dir.as_path();
+    let user_namespace = bundle.user_namespace.map(Rc::new);
     let executor = ContainerExecutor {
         root: plan.root,
         role: if plan.has(ContainerFlag::Init) { Role::Init } else { Role::Main },
         filter: filter(dir, plan)?,
         dev_mount: bundle.dev_mount.map(Rc::new),
         shared: bundle.shared.into(),
+        user_namespace: user_namespace.clone(),
         work_dir: None,
     };
     let (builder, listener) = builder(dir, dir.join("oci"), stdio, executor)?;
-    let mut container = builder
-        .as_init(dir.join(MEMORY_DIR))
-        .with_systemd(false)
-        .with_detach(true)
-        .build()
-        .map_err(|error| with_sysctls(describe_error(&error), plan))?;
+    let builder = builder.as_init(dir.join(MEMORY_DIR)).with_systemd(false).with_detach(true);
+    let mut container = userns::as_file_owner(user_namespace.as_deref(), || {
+        builder.build().map_err(|error| with_sysctls(describe_error(&error), plan))
+    })?;
     let terminal = terminal(dir, listener)?;
     container.start().map_err(|error| describe_error(&error))?;
     let pid = container.pid().ok_or("the task has no process")?.as_raw();
@@ -191,7 +192,8 @@ pub(crate) fn exec(
 ) -> Result<Started, String> {
     let failed = |error: io::Error| format!("failed to prepare the exec process: {error}");
     let mut main_process = read_main_process(dir).map_err(failed)?;
-    overrides.apply(&mut main_process);
+    let user_namespace = Namespace::of_running(plan, dir)?;
+    overrides.apply(&mut main_process, user_namespace.as_ref())?;
     let process = dir.join(MEMORY_DIR).join(format!("process-{}.json", std::process::id()));
     let size = match stdio {
         Stdio::Terminal(size) => size,
@@ -203,6 +205,7 @@ pub(crate) fn exec(
         filter: filter(dir, plan)?,
         dev_mount: None,
         shared: Vec::new().into(),
+        user_namespace: user_namespace.map(Rc::new),
         work_dir: overrides.work_dir.clone(),
     };
     let process_spec = exec_process(main_process, args, env, matches!(stdio, Stdio::Terminal(_)));

@@ -19,6 +19,7 @@ use super::plan::{ContainerPlan, MissingSourcePolicy, MountPropagation, Root, So
 use super::rootfs::{self, Access, MountpointKind};
 use super::shared_mounts::{self, SharedMount};
 use super::spec::{self, Bind, DeviceEnforcement, DeviceNode, Input};
+use super::userns::{self, Namespace};
 use super::{
     caps, devices, etc_sources, extra_mounts, host_limits, image_volumes, runtime, volume_mount,
 };
@@ -40,6 +41,7 @@ pub(crate) struct Bundle {
     pub dir: PathBuf,
     pub dev_mount: Option<DevMount>,
     pub shared: Vec<SharedMount>,
+    pub user_namespace: Option<Namespace>,
 }
 
 /// Returns the container's cgroup limits.
@@ -84,45 +86,42 @@ pub(crate) fn prepare(
     cgroup.limit_io(&plan.extras.compose.io).map_err(failed_to("limit the block I/O"))?;
     let devices = devices::planned(plan, context)?;
     let device_enforcement = devices::enforce(plan, cgroup, &devices);
-    let root = mount_root(plan, context, device_enforcement)?;
-    let identity = identity(plan, context, &root)?;
-    let work_dir = spec::work_dir(plan, context.image.as_ref());
-    if plan.root == Root::Image {
-        // The root may be read-only later. The container process tries again after the mounts, and
-        // reports a failure.
-        drop(create_work_dir(&root, Path::new(&work_dir)));
-        rootfs::create_marker_file(&root).map_err(failed_to("create /.dockerenv"))?;
-    }
-    super::injection::apply(plan, &root)?;
+    let root_flags = match device_enforcement {
+        DeviceEnforcement::Cgroup => MsFlags::empty(),
+        DeviceEnforcement::NoMknod => MsFlags::MS_NODEV,
+    };
+    let (root, mut binds) = (private_dir(state, "rootfs")?, Stage::new(state)?);
+    let files = if plan.extras.user_namespace.is_some() {
+        userns::mount_preview(context, &binds.dir)?
+    } else {
+        mount_root(plan, context, &root, root_flags)?;
+        root.clone()
+    };
+    let identity = identity(plan, context, &files)?;
     let hostname = etc_sources::hostname(plan, context);
-    let mut binds = Stage::new(state)?;
     binds.task_dirs(plan, context)?;
-    binds.etc_files(plan, context, &root, &hostname)?;
-    binds.volumes(plan, context, &root)?;
-    binds.extras(plan, context, &root)?;
-    binds.named_volumes(plan, &root)?;
+    binds.etc_files(plan, context, &files, &hostname)?;
+    binds.volumes(plan, context, &files)?;
+    binds.extras(plan, context, &files)?;
+    binds.named_volumes(plan, &files)?;
     binds.renamed_devices(&devices)?;
-    if binds.dev.is_some() && !plan.has(ContainerFlag::Privileged) {
-        return Err(
-            "only a privileged container can mount over /dev; hint: use `devices` to add devices"
-                .to_owned(),
-        );
-    }
-    binds.prepare_targets(plan, &root)?;
-    let is_mounted = |dir: &Path| binds.binds.iter().any(|bind| dir.starts_with(&bind.target));
-    // For an image root, a missing working directory was created above.
-    let exists = || root.join(work_dir.trim_start_matches('/')).is_dir();
-    if plan.root == Root::Host && !is_mounted(Path::new(&work_dir)) && !exists() {
-        return Err(format!("work_dir `{work_dir}` does not exist in the task"));
-    }
+    binds.check(plan, context, &files)?;
     let targets = binds.targets(plan);
-    let image_volumes = match &plan.image_volumes {
-        Some(volumes) => image_volumes::prepare(volumes, &targets, &root, &identity)?,
+    let mut image_volumes = match &plan.image_volumes {
+        Some(volumes) => image_volumes::prepare(volumes, &targets, &files, &identity)?,
         None => Vec::new(),
     };
+    let mut namespace = None;
+    if let Some(request) = &plan.extras.user_namespace {
+        let (identity, dir, root) = (&identity, binds.dir.as_path(), root.as_path());
+        let binds = binds.binds.iter_mut().chain(&mut image_volumes).collect();
+        let staged = userns::Staged { plan, context, identity, dir, root, root_flags, binds };
+        namespace = userns::apply(request, staged)?;
+    }
+    userns::as_file_owner(namespace.as_ref(), || binds.prepare_targets(plan, &root))?;
     mount_mirror::save(binds.mirrored, &targets, &root, state)
         .map_err(failed_to("record the read-only `rslave` mounts"))?;
-    let config = spec::spec(&Input {
+    let mut config = spec::spec(&Input {
         plan,
         context,
         identity: &identity,
@@ -136,10 +135,11 @@ pub(crate) fn prepare(
         hostname: &hostname,
         mapped_ping_groups: user_namespace::is_active().then(user_namespace::ping_group_range),
     })?;
+    namespace.iter().try_for_each(|namespace| namespace.shift_spec(&mut config, plan))?;
     runtime::write_config(state, config).map_err(failed_to("write config.json"))?;
     let nested = targets.into_iter().filter(|target| target.starts_with(DEV)).collect();
     let dev_mount = binds.dev.map(|tree| DevMount { tree, nested });
-    Ok(Bundle { dir: state.clone(), dev_mount, shared })
+    Ok(Bundle { dir: state.clone(), dev_mount, shared, user_namespace: namespace })
 }
 
 /// The source and target of a volume.
@@ -153,9 +153,9 @@ pub(super) fn stage_files(
 ) -> Result<(PathBuf, Vec<StagedVolume>), String> {
     rootfs::unshare_mounts().map_err(failed_to("create a mount namespace"))?;
     let image = context.image.as_ref().ok_or("no image was prepared")?;
-    let (upper, work) = (private_dir(layer, "upper")?, private_dir(layer, "work")?);
+    private_dir(layer, "upper").and_then(|_| private_dir(layer, "work"))?;
     let root = private_dir(layer, "rootfs")?;
-    rootfs::overlay(&image.layers, &upper, &work, &root, MsFlags::MS_NODEV)
+    rootfs::overlay(&image.layers, layer, true, &root, MsFlags::MS_NODEV)
         .map_err(failed_to("mount the image"))?;
     let mut binds = Stage::new(layer)?;
     binds.task_dirs(plan, context)?;
@@ -218,40 +218,65 @@ fn private_dir(state: &Path, name: &str) -> Result<PathBuf, String> {
     }
 }
 
-fn mount_root(
+/// Returns the directory with `upper` and `work`: the kept layer, or else `state`.
+pub(super) fn writable_layer(state: &Path) -> Result<PathBuf, String> {
+    let kept = crate::layer::dir(state);
+    drop(kept.is_dir().then(|| super::offline::lock(&kept)).transpose()?);
+    let layer = if kept.is_dir() { kept } else { state.to_owned() };
+    private_dir(&layer, "upper").and_then(|_| private_dir(&layer, "work"))?;
+    Ok(layer)
+}
+
+/// Mounts and completes the root of a container with the host's users.
+pub(super) fn mount_root(
     plan: &ContainerPlan,
     context: &TaskContext,
-    device_enforcement: DeviceEnforcement,
-) -> Result<PathBuf, String> {
-    let state = &context.dirs.state;
-    let root = private_dir(state, "rootfs")?;
+    root: &Path,
+    flags: MsFlags,
+) -> Result<(), String> {
     match plan.root {
         Root::Host if !plan.chroot_env.is_empty() => {
-            super::chroot_env::mount(&root, &plan.chroot_env)?;
+            super::chroot_env::mount(root, &plan.chroot_env)?;
         }
         Root::Host => {
-            rootfs::host_root(&root, &HOST_DIRS)
-                .map_err(failed_to("create the root filesystem"))?;
+            rootfs::host_root(root, &HOST_DIRS).map_err(failed_to("create the root filesystem"))?;
         }
         Root::Image => {
             let image = context.image.as_ref().ok_or("no image was prepared")?;
-            let kept = crate::layer::dir(state);
-            drop(kept.is_dir().then(|| super::offline::lock(&kept)).transpose()?);
-            let layer = if kept.is_dir() { &kept } else { state };
-            let (upper, work) = (private_dir(layer, "upper")?, private_dir(layer, "work")?);
-            let flags = match device_enforcement {
-                DeviceEnforcement::Cgroup => MsFlags::empty(),
-                DeviceEnforcement::NoMknod => MsFlags::MS_NODEV,
-            };
-            rootfs::overlay(&image.layers, &upper, &work, &root, flags)
+            let layer = writable_layer(&context.dirs.state)?;
+            rootfs::overlay(&image.layers, &layer, layer != context.dirs.state, root, flags)
                 .map_err(failed_to("mount the image"))?;
         }
     }
-    Ok(root)
+    complete_root(plan, context, root)
+}
+
+/// Creates the files that the runtime adds to a mounted root.
+pub(super) fn complete_root(
+    plan: &ContainerPlan,
+    context: &TaskContext,
+    root: &Path,
+) -> Result<(), String> {
+    if plan.root == Root::Image {
+        // The root may be read-only later. The container process tries again after the mounts, and
+        // reports a failure.
+        drop(create_work_dir(root, Path::new(&spec::work_dir(plan, context.image.as_ref()))));
+        rootfs::create_marker_file(root).map_err(failed_to("create /.dockerenv"))?;
+        for name in ["hostname", "hosts", "resolv.conf"] {
+            // For example, `resolv.conf` in an image built with systemd-resolved.
+            rootfs::unlink_dangling(root, name)
+                .map_err(failed_to(format!("replace the image's /etc/{name}")))?;
+        }
+    }
+    super::injection::apply(plan, root)
 }
 
 /// Resolves the task's user. As in Nomad, `exec` tasks default to `nobody`.
-fn identity(plan: &ContainerPlan, context: &TaskContext, root: &Path) -> Result<UserIds, String> {
+pub(super) fn identity(
+    plan: &ContainerPlan,
+    context: &TaskContext,
+    root: &Path,
+) -> Result<UserIds, String> {
     // The users of `exec` tasks are the host's, whichever files the task sees.
     let root = if plan.chroot_env.is_empty() { root } else { Path::new("/") };
     let given = context.user.as_deref().filter(|user| !user.is_empty());
@@ -304,6 +329,26 @@ impl Stage {
         let mountpoint = self.dir.join(self.binds.len().to_string());
         rootfs::stage(source, &mountpoint, access, propagation)?;
         self.binds.push(Bind { source: mountpoint, target: target.to_path_buf(), propagation });
+        Ok(())
+    }
+
+    fn check(
+        &self,
+        plan: &ContainerPlan,
+        context: &TaskContext,
+        root: &Path,
+    ) -> Result<(), String> {
+        if self.dev.is_some() && !plan.has(ContainerFlag::Privileged) {
+            let hint = "hint: use `devices` to add devices";
+            return Err(format!("only a privileged container can mount over /dev; {hint}"));
+        }
+        let work_dir = spec::work_dir(plan, context.image.as_ref());
+        let is_mounted = |dir: &Path| self.binds.iter().any(|bind| dir.starts_with(&bind.target));
+        // In an image root, a missing working directory is created.
+        let exists = || root.join(work_dir.trim_start_matches('/')).is_dir();
+        if plan.root == Root::Host && !is_mounted(Path::new(&work_dir)) && !exists() {
+            return Err(format!("work_dir `{work_dir}` does not exist in the task"));
+        }
         Ok(())
     }
 
@@ -392,11 +437,6 @@ impl Stage {
             let target = Path::new("/etc").join(name);
             if plan.root == Root::Host && !etc_sources::ensure_mount_point(root, &target) {
                 continue;
-            }
-            if plan.root == Root::Image {
-                // For example, `resolv.conf` in an image built with systemd-resolved.
-                rootfs::unlink_dangling(root, name)
-                    .map_err(failed_to(format!("replace the image's /etc/{name}")))?;
             }
             etc_sources::write(plan, context, name, &text, path)
                 .and_then(|path| rootfs::open_host_source(&path, MissingSourcePolicy::Fail))

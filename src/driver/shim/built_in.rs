@@ -12,12 +12,28 @@ use super::state_files::{Task, Workload};
 use super::wire::{FrameHeader, FrameType};
 use super::{processes, run};
 use crate::Operation;
+use crate::container::userns::Namespace;
 use crate::container::{exec_options, rootfs};
 use crate::copy::{self, Destination, Ownership};
+use crate::error::failed_to;
 
 /// Limits the memory that the names in an archive can take.
 const MAX_HEAP_BYTES: u64 = 256 << 20;
 const CHUNK_BYTES: usize = 64 << 10;
+
+/// Opens the root of the container whose main process is `pid`. For a copy, this process enters the
+/// container's user namespace, where files have the owners that the container sees.
+pub(super) fn open_running(task: &Task, pid: i32, operation: &Operation) -> Result<File, String> {
+    let root =
+        File::open(format!("/proc/{pid}/root")).map_err(failed_to("open the task's root"))?;
+    if let Workload::Container(plan) = &task.workload
+        && !matches!(operation, Operation::Processes)
+        && let Some(namespace) = Namespace::of_running(plan, &task.context.dirs.state)?
+    {
+        namespace.become_root().map_err(failed_to("enter the user namespace"))?;
+    }
+    Ok(root)
+}
 
 /// Performs `operation` on the container whose files are at `root`. An error goes to stderr.
 pub(super) fn serve(

@@ -12,6 +12,7 @@ use std::process::Stdio;
 
 use nix::pty::{OpenptyResult, openpty};
 use nix::unistd::{Uid, fchown};
+use stead_sys::mount_table::fd_path;
 
 use super::relay::{Command, Relay, kill_children, reap_all_children, relay, winsize};
 use super::state_files::{StateDir, Task, Workload};
@@ -50,7 +51,10 @@ pub(super) fn exec(dir: &Path) -> io::Result<()> {
         Err(reason) => return refuse(socket, &reason),
     };
     let Operation::Exec(request, options) = &operation else {
-        return built_in::serve(&socket, &task, format!("/proc/{pid}/root").as_ref(), &operation);
+        return match built_in::open_running(&task, pid, &operation) {
+            Ok(root) => built_in::serve(&socket, &task, &fd_path(&root), &operation),
+            Err(reason) => refuse(socket, &reason),
+        };
     };
     match start(dir, &task, pid, request, options) {
         Ok(_) if options.detach => leave_running(socket),

@@ -200,7 +200,7 @@ impl Runner {
         let started = running.and_then(TaskHandle::started_at).map(Timestamp);
         if let Some(at) = started.filter(|_| self.row.state.state == TaskPhase::Pending) {
             let at = context::to_cluster_time(at);
-            push_event(&mut self.row.state, TaskEventKind::Started.at(at));
+            self.record(&TaskEventKind::Started, at);
             self.row.state.started_at = at;
             self.row.state.state = TaskPhase::Running;
             self.save();
@@ -493,7 +493,16 @@ impl Runner {
         }
         failure::log_event(&self.alloc, &self.task, &self.row.state, task_event);
         let ended = self.ended_at.filter(|_| matches!(task_event, TaskEventKind::Terminated(_)));
-        push_event(&mut self.row.state, task_event.at(ended.unwrap_or_else(context::cluster_now)));
+        self.record(task_event, ended.unwrap_or_else(context::cluster_now));
+    }
+
+    fn record(&mut self, kind: &TaskEventKind, time: Timestamp) {
+        let mut event = kind.at(time);
+        let started = self.handle.as_ref().filter(|_| matches!(kind, TaskEventKind::Started));
+        if let Some(status) = started.and_then(|handle| handle.stored().user_namespace()) {
+            status.record(&mut event);
+        }
+        push_event(&mut self.row.state, event);
     }
 
     fn save(&self) {

@@ -13,7 +13,7 @@ mod values;
 use serde_json::{Map, Value, json};
 
 use super::etc::HOST_GATEWAY;
-use super::extras::{Extras, in_task_dir};
+use super::extras::{Extras, in_task_dir, user_namespace_mode};
 use super::plan::{MissingSourcePolicy, Network};
 use super::{config, network_options};
 use crate::config::{Keys, Schema};
@@ -124,8 +124,8 @@ const HOST_NAMES: [&str; 2] = ["host.containers.internal", "host.docker.internal
 pub(crate) fn plan(config: &Map<String, Value>, settings: &Settings) -> Result<Plan, DriverError> {
     let keys = Keys::check(&SCHEMA, config)?;
     network_options::network(&keys)?;
-    check_user_namespace(&keys)?;
     let mut extras = memory(&keys)?;
+    extras.user_namespace_mode = user_namespace_mode(&keys, "userns")?;
     let same = SAME.into_iter().map(|key| (key, key)).chain(RENAMED);
     let mut docker: Map<String, Value> = same
         .filter_map(|(own, docker)| Some((docker.to_owned(), config.get(own)?.clone())))
@@ -175,19 +175,6 @@ fn translate(mut error: DriverError) -> DriverError {
         *driver = DRIVER;
     }
     error
-}
-
-fn check_user_namespace(keys: &Keys<'_>) -> Result<(), DriverError> {
-    match keys.text("userns")?.as_deref() {
-        None | Some("" | "host") => Ok(()),
-        Some(mode) => {
-            let reason = format!(
-                "invalid value {mode:?}: containers always use the host's user namespace; hint: \
-                 remove it, and set the task's `user` to the owner of its files"
-            );
-            Err(keys.invalid("userns", reason))
-        }
-    }
 }
 
 fn memory(keys: &Keys<'_>) -> Result<Extras, DriverError> {

@@ -70,7 +70,7 @@ fn errors_name_podmans_options() {
         ("apparmor_profile", json!("a\nb")),
         ("shm_size", json!("99999999999999g")),
         ("memory_swappiness", json!(101)),
-        ("userns", json!("keep-id")),
+        ("userns", json!("ns:/run/other")),
         ("network_mode", json!("ns:/run/netns/a")),
         ("ipc_mode", json!("task:a")),
         ("security_opt", json!(["unmask=ALL"])),
