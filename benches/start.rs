@@ -64,6 +64,8 @@ enum Method<'a> {
     Volume(&'a str, VolumeUse),
     /// The container of this image, in an isolated network of its own.
     Isolated(&'a str),
+    /// The container of this image, in a new user namespace.
+    UserNamespace(&'a str),
     Cli(Kind),
     DockerApi,
 }
@@ -145,6 +147,7 @@ fn series(image: &str) -> Vec<Series<'_>> {
             [None; 3],
         ),
         one("stead, container, isolated", Method::Isolated(image), [None; 3]),
+        one("stead, container, user namespace", Method::UserNamespace(image), [None; 3]),
         one("docker, command line", Method::Cli(Kind::Docker), [None; 3]),
         one("docker, API", Method::DockerApi, [None; 3]),
         one("podman, command line", Method::Cli(Kind::Podman), [None; 3]),
@@ -180,9 +183,9 @@ fn print(all: &[Series<'_>]) {
                 let to_plain = ratio(own, &all[1].measured[at]);
                 budget.push(format!("to no volume {}", check_budget('≤', 1.2, to_plain)));
             }
-            if at != 1 && matches!(one.method, Method::Isolated(_)) {
+            if at != 1 && matches!(one.method, Method::Isolated(_) | Method::UserNamespace(_)) {
                 let to_open = ratio(own, &all[usize::from(at == 0)].measured[at]);
-                budget.push(format!("to not isolated {}", check_budget('≤', 1.2, to_open)));
+                budget.push(format!("to plain {}", check_budget('≤', 1.2, to_open)));
             }
             row(&[
                 format!("{phase}: {}", one.name),
@@ -220,6 +223,9 @@ impl Runtimes {
                 }))
             }
             Method::Isolated(image) => Some(self.own(Workload::Container { image }, 1, isolate)),
+            Method::UserNamespace(image) => {
+                Some(self.own(Workload::Container { image }, 1, map_users))
+            }
             Method::Cli(kind) => self.peer(kind).map(by_command_line),
             Method::DockerApi => self.peer(Kind::Docker).map(by_api),
         }
@@ -231,6 +237,9 @@ impl Runtimes {
             Method::Stead(work) => Some(self.own(work, BURST_SIZE, |_| ()).0),
             Method::Isolated(image) => {
                 Some(self.own(Workload::Container { image }, BURST_SIZE, isolate).0)
+            }
+            Method::UserNamespace(image) => {
+                Some(self.own(Workload::Container { image }, BURST_SIZE, map_users).0)
             }
             Method::Cli(kind) => self.peer(kind).map(burst_by_command_line),
             Method::Volume(..) | Method::DockerApi => None,
@@ -262,6 +271,10 @@ impl Runtimes {
 
 fn isolate(job: &mut Value) {
     job["Meta"] = json!({ "stead_isolation": "true" });
+}
+
+fn map_users(job: &mut Value) {
+    job["Meta"] = json!({ "stead_user_namespace": "required" });
 }
 
 /// Gives a newly started task time to install its signal handler.
