@@ -22,6 +22,7 @@ mod docker_import;
 mod docs;
 mod driver;
 mod e2e;
+mod escape;
 mod git;
 mod golden;
 mod image;

@@ -22,6 +22,7 @@ const CONFINED_LIBRARIES: &[(&str, &[&str])] = &[
         "reqwest",
         &[
             "src/sys/http_client",
+            "src/sys/escape.rs",
             "src/image/registry/",
             "src/backup/target/s3/",
             "src/client/artifact/",

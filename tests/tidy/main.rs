@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "an unreadable source tree fails the test")]
 
 mod dependencies;
+mod escaping;
 mod hints;
 mod layering;
 mod layout;
