@@ -2,7 +2,7 @@ import { fileURLToPath } from "node:url";
 
 import { defineConfig } from "@playwright/test";
 
-const BEFORE_DEMO = ["empty.spec.js", "install-app.spec.js", "journey.spec.js", "maintenance.spec.js", "project-data.spec.js", "upkeep.spec.js", "people.spec.js", "project.spec.js", "standby.spec.js"];
+const BEFORE_DEMO = ["empty.spec.js", "install-app.spec.js", "journey.spec.js", "maintenance.spec.js", "project-data.spec.js", "upkeep.spec.js", "people.spec.js", "project.spec.js", "reach.spec.js", "standby.spec.js"];
 /** The specs for cluster.sh and for hosts.sh. */
 const PROJECTS = {
   // The first test that needs the demo's data seeds the cluster, so these run in order.

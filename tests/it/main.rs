@@ -34,6 +34,7 @@ mod moves;
 mod network;
 mod operations;
 mod projects;
+mod reach;
 mod regions;
 mod scripts;
 mod updates;
