@@ -110,6 +110,16 @@ fn user_namespaces_have_the_exemptions_of_the_plan() {
 }
 
 #[test]
+fn user_namespaces_do_not_change_what_a_container_sees() {
+    scenario("user-namespaces/parity");
+}
+
+#[test]
+fn user_namespaces_have_one_range_for_each_job() {
+    scenario("user-namespaces/ranges");
+}
+
+#[test]
 fn sleeping_apps_follow_commands() {
     scenario("sleeping/commands");
 }
