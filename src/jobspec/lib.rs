@@ -16,7 +16,7 @@
 //!
 //! This crate does not validate jobs: admission decides whether a priority is allowed or a driver
 //! exists. It never panics, and it limits nesting depth, input length, evaluation steps, value size
-//! and the number of blocks.
+//! and the number of blocks. `stead_sys::watchdog` stops work that the steps underestimate.
 //!
 //! The CLI calls [`parse`] with [`LocalHost`]; the HTTP server calls it with [`NoFiles`].
 //!
@@ -50,6 +50,8 @@ use error::Diagnostics;
 pub use error::{Diagnostic, ParseError, format_error};
 pub use eval::traversal::closest as similar_name;
 use eval::{Evaluator, Scope};
+#[doc(hidden)]
+pub use function::names as function_names;
 pub use hcl1_compat::spread;
 pub use host::{Entry, Host, LocalHost, NoFiles, ReadError, read_source};
 pub use init::{EXAMPLE, SHORT_EXAMPLE};
@@ -58,6 +60,7 @@ use schema::{JOB, Object};
 use source::SourceMap;
 pub use source::{Position, Source, SourceLocation};
 use stead_sys::text::{self, EncodingError};
+use stead_sys::watchdog::Guard;
 use syntax::{Block, Body, Input};
 use value::Value;
 use variable::Variables;
@@ -118,6 +121,7 @@ pub fn parse_plain(source: &Source, host: &dyn Host) -> Result<serde_json::Value
     let mut sources = SourceMap::default();
     let mut evaluator = Evaluator::new(host, Diagnostics::default());
     let body = read(source, Content::File, &mut sources, &mut evaluator.diagnostics);
+    let _limits = Guard::default();
     let object = body
         .map(|body| Decoder::new(&mut evaluator, &sources).schemaless(&body, &Scope::default()));
     match object {
@@ -218,6 +222,7 @@ fn file(
     sources: &mut SourceMap,
     evaluator: &mut Evaluator<'_>,
 ) -> Option<Object> {
+    let _limits = Guard::default();
     check_top_level(body, &mut evaluator.diagnostics);
     if !evaluator.diagnostics.is_empty() {
         return None;

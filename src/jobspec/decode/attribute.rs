@@ -22,7 +22,7 @@ impl Decoder<'_, '_> {
         scope: &Scope<'_>,
     ) -> Option<Out> {
         let value = self.evaluator.evaluate(expression, scope).ok()?;
-        self.evaluator.spend(value.nodes(), expression.span).ok()?;
+        self.evaluator.spend(value.reading_cost(1, 64), expression.span).ok()?;
         match to_json(field.kind, &value) {
             Ok(json) => Some(json),
             Err(reason) => {

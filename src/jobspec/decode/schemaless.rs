@@ -28,7 +28,7 @@ impl Decoder<'_, '_> {
         for attribute in &body.attributes {
             let Ok(value) = self.evaluator.evaluate(&attribute.value, scope) else { continue };
             let span = attribute.value.span;
-            if self.evaluator.spend(value.nodes(), span).is_err() {
+            if self.evaluator.spend(value.reading_cost(1, 64), span).is_err() {
                 continue;
             }
             let mut json = value_to_json(&value);

@@ -1,12 +1,9 @@
 //! Evaluates function calls: checks and converts arguments, and implements `can`, `convert` and
 //! `try`. Pure: no I/O, clock or randomness.
 
-use std::cell::Cell;
-
-use super::traversal::did_you_mean;
 use super::{ErrorReported, Evaluator, Scope, UnknownNamePolicy};
 use crate::error::RawDiagnostic;
-use crate::function::{self, Call, CallError, Function};
+use crate::function::{self, Call, CallError, Function, cost};
 use crate::source::Span;
 use crate::syntax::{Expression, Name};
 use crate::type_expression::read_type;
@@ -55,7 +52,7 @@ impl Evaluator<'_> {
         }
         let mut detail = format!("There is no function named \"{}\".", name.text);
         let known = function::names().chain(SPECIAL);
-        detail += &did_you_mean(&name.text, known);
+        detail += &self.hint(&name.text, function::names().count(), known);
         self.fail(name.span, SUMMARY, detail)
     }
 
@@ -82,6 +79,7 @@ impl Evaluator<'_> {
             let detail = format!("Function \"{name}\" expects only {expected} argument(s).");
             return self.fail(extra, "Too many function arguments", detail);
         }
+        self.spend(cost::of_call(name, &given), call_expr.span)?;
         let mut values = Vec::with_capacity(given.len());
         for (index, (value, span)) in given.iter().enumerate() {
             self.spend(value.nodes(), *span)?;
@@ -90,12 +88,10 @@ impl Evaluator<'_> {
                 Err(reason) => return self.bad_argument(function, index, *span, &reason),
             }
         }
-        let fuel = Cell::new(0);
-        let call = Call { arguments: &values, host: self.host, fuel: &fuel };
-        self.spend((function.cost)(&call), call_expr.span)?;
-        fuel.set(self.fuel);
-        let result = (function.run)(&call);
-        self.fuel = fuel.get();
+        let steps = (function.cost)(&self.context(&values));
+        let in_loops = if cost::is_slow(name) { steps.saturating_mul(self.repeats) } else { steps };
+        self.spend(if self.fuel.covers(in_loops) { steps } else { in_loops }, call_expr.span)?;
+        let result = (function.run)(&self.context(&values));
         // Fails if the function has used up the fuel.
         self.spend(1, call_expr.span)?;
         match result {
@@ -112,6 +108,10 @@ impl Evaluator<'_> {
                 self.fail(call_expr.start(), CALL_ERROR, detail)
             }
         }
+    }
+
+    fn context<'a>(&'a self, arguments: &'a [Value]) -> Call<'a> {
+        Call { arguments, host: self.host, fuel: &self.fuel }
     }
 
     fn bad_argument(
@@ -146,6 +146,7 @@ impl Evaluator<'_> {
                 let detail = "The expanding argument (indicated by ...) must not be null.";
                 return self.fail(argument.span, SUMMARY, detail);
             } else if let Some(items) = value.items() {
+                self.spend(items.len(), argument.span)?;
                 given.extend(items.iter().map(|item| (item.clone(), argument.span)));
             } else {
                 let detail = "The expanding argument (indicated by ...) must be of a tuple, list, or set type.";
@@ -194,8 +195,9 @@ impl Evaluator<'_> {
             return self.fail(call_expr.start(), CALL_ERROR, detail);
         }
         let mut reasons = String::new();
-        for expression in arguments.list {
-            match self.attempt(expression, scope)? {
+        for (index, expression) in arguments.list.iter().enumerate() {
+            let repeats = if index == 0 { self.repeats } else { 1 };
+            match self.repeating(repeats, |this| this.attempt(expression, scope))? {
                 Ok(value) => return Ok(value),
                 Err(diagnostics) => {
                     for diagnostic in diagnostics {
@@ -224,7 +226,7 @@ impl Evaluator<'_> {
         };
         let kind = read_type(kind, true, &mut self.diagnostics).ok_or(ErrorReported)?;
         let value = self.evaluate(expression, scope)?;
-        self.spend(value.nodes(), call_expr.span)?;
+        self.spend(value.nodes() + value.reading_cost(2, 16), call_expr.span)?;
         convert(&value, &kind).or_else(|reason| {
             let detail = format!("Invalid value for \"value\" parameter: {reason}.");
             self.fail(expression.start(), "Invalid function argument", detail)

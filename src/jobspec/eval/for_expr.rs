@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::rc::Rc;
 
-use super::{ErrorReported, Evaluator, Scope};
+use super::{ErrorReported, Evaluator, OBJECT_STEPS, Scope};
 use crate::source::Span;
 use crate::syntax::Expression;
 use crate::syntax::ast::For;
@@ -27,6 +27,7 @@ impl Evaluator<'_> {
             );
         }
         if let Some(pairs) = value.pairs() {
+            self.spend(pairs.len(), collection.span)?;
             Ok(pairs)
         } else {
             let detail = format!(
@@ -46,14 +47,17 @@ impl Evaluator<'_> {
         let pairs = self.collection(&parts.collection, scope)?;
         let mut built = Built::default();
         let mut failed = false;
-        for (key, value) in pairs {
-            self.spend(1, span)?;
+        for (left, (key, value)) in (1..=pairs.len()).rev().zip(pairs) {
+            // The iterations are paid for, but must stop once the fuel is exhausted.
+            self.spend(0, span)?;
             let mut inner = scope.child();
             if let Some(name) = &parts.key {
                 inner.set(Rc::clone(&name.text), key);
             }
             inner.set(Rc::clone(&parts.value.text), value);
-            failed |= self.for_one(parts, &inner, &mut built).is_err();
+            let repeats = if parts.condition.is_some() { 1 } else { left };
+            let done = self.repeating(repeats, |this| this.for_one(parts, &inner, &mut built));
+            failed |= done.is_err();
         }
         if failed {
             return Err(ErrorReported);
@@ -61,6 +65,7 @@ impl Evaluator<'_> {
         if parts.result_key.is_none() {
             return self.sized(Value::tuple(built.items), span);
         }
+        self.spend(OBJECT_STEPS, span)?;
         let mut entries = built.entries;
         for (name, items) in built.groups {
             let items = self.sized(Value::tuple(items), span)?;
@@ -130,7 +135,7 @@ impl Evaluator<'_> {
     fn for_key(&mut self, key: &Expression, scope: &Scope<'_>) -> Result<Rc<str>, ErrorReported> {
         const SUMMARY: &str = "Invalid object key";
         let value = self.evaluate(key, scope)?;
-        self.spend(value.nodes(), key.span)?;
+        self.spend(1 + value.conversion_cost(&Type::String), key.span)?;
         match convert(&value, &Type::String) {
             Ok(Value::String(name)) => Ok(name),
             Ok(_) => {

@@ -11,6 +11,7 @@
 
 mod call;
 mod for_expr;
+mod fuel;
 mod operation;
 pub(crate) mod scope;
 mod template;
@@ -19,6 +20,7 @@ pub(crate) mod traversal;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+pub(crate) use fuel::Fuel;
 pub(crate) use scope::Scope;
 pub(crate) use traversal::did_you_mean;
 
@@ -30,8 +32,12 @@ use super::value::convert::convert;
 use super::value::types::unify;
 use super::value::{TooLarge, Type, Value};
 
-/// Maximum number of evaluation steps for one job file.
-const FUEL: usize = 3_000_000;
+/// Maximum number of names that the hints of one file compare.
+const MAX_HINT_NAMES: usize = 10_000;
+/// Steps of a diagnostic, without its text.
+const ERROR_STEPS: usize = 2;
+/// Steps of an object, whose smallest allocation has space for 11 entries.
+const OBJECT_STEPS: usize = 10;
 
 /// Evaluation failed, and a diagnostic has been reported.
 #[derive(Debug, Clone, Copy)]
@@ -42,7 +48,11 @@ pub(crate) struct Evaluator<'h> {
     /// Source of files and randomness.
     pub host: &'h dyn Host,
     pub diagnostics: Diagnostics,
-    fuel: usize,
+    fuel: Fuel,
+    /// The rest of [`MAX_HINT_NAMES`].
+    hint_names: usize,
+    /// Lower bound of the remaining evaluations of the current expression.
+    repeats: usize,
     out_of_fuel: bool,
     name_policy: UnknownNamePolicy,
 }
@@ -67,7 +77,9 @@ impl<'h> Evaluator<'h> {
         Self {
             host,
             diagnostics,
-            fuel: FUEL,
+            fuel: Fuel::full(),
+            hint_names: MAX_HINT_NAMES,
+            repeats: 1,
             out_of_fuel: false,
             name_policy: UnknownNamePolicy::Defer,
         }
@@ -135,26 +147,41 @@ impl<'h> Evaluator<'h> {
         summary: &str,
         detail: impl Into<String>,
     ) -> Result<T, ErrorReported> {
+        let detail = detail.into();
+        self.spend(ERROR_STEPS + detail.len() / 16, span)?;
         self.diagnostics.add(span, summary, detail);
         Err(ErrorReported)
     }
 
     /// Consumes fuel, and fails once it is exhausted.
     pub(crate) fn spend(&mut self, steps: usize, span: Span) -> Result<(), ErrorReported> {
-        if let Some(rest) = self.fuel.checked_sub(steps) {
-            self.fuel = rest;
-            Ok(())
-        } else {
-            self.fuel = 0;
+        self.fuel.spend(steps).map_err(|reason| {
             if !std::mem::replace(&mut self.out_of_fuel, true) {
-                let detail = format!(
-                    "Evaluating this file takes more than {FUEL} steps. Reduce the size of \
-                     its loops."
-                );
-                self.diagnostics.add(span, "Evaluation takes too long", detail);
+                self.diagnostics.add(span, "Evaluation takes too long", reason.to_string());
             }
-            Err(ErrorReported)
-        }
+            ErrorReported
+        })
+    }
+
+    /// Like [`did_you_mean`] for `count` names. Errors may be discarded, as by `try`, so hints have
+    /// a budget of their own and are omitted beyond it.
+    fn hint<'a>(
+        &mut self,
+        name: &str,
+        count: usize,
+        known: impl IntoIterator<Item = &'a str>,
+    ) -> String {
+        let Some(left) = self.hint_names.checked_sub(count) else { return String::new() };
+        self.hint_names = left;
+        did_you_mean(name, known)
+    }
+
+    /// Runs `work`, which the enclosing loops are certain to run `repeats` times from now on.
+    fn repeating<T>(&mut self, repeats: usize, work: impl FnOnce(&mut Self) -> T) -> T {
+        let outer = std::mem::replace(&mut self.repeats, repeats);
+        let result = work(self);
+        self.repeats = outer;
+        result
     }
 
     /// Turns a size limit error into a diagnostic.
@@ -175,6 +202,7 @@ impl<'h> Evaluator<'h> {
         span: Span,
         scope: &Scope<'_>,
     ) -> Result<Value, ErrorReported> {
+        self.spend(OBJECT_STEPS + items.len(), span)?;
         let mut entries = BTreeMap::new();
         let mut failed = false;
         for (key, value) in items {
@@ -209,6 +237,7 @@ impl<'h> Evaluator<'h> {
                     // As in Nomad, the error points at the value and not at the key.
                     return self.fail(value, "Null value as key", "Can't use a null value as a key.");
                 }
+                self.spend(name.conversion_cost(&Type::String), expression.span)?;
                 match convert(&name, &Type::String) {
                     Ok(Value::String(text)) => Ok(text),
                     Ok(_) => Err(ErrorReported),
@@ -248,6 +277,7 @@ impl<'h> Evaluator<'h> {
         if taken_type == other_type {
             return Ok(taken);
         }
+        self.spend(taken.reading_cost(1, 64), condition.span)?;
         let common = if other.is_null() && other_type == Type::Any {
             Some(taken_type)
         } else {

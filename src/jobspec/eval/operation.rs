@@ -40,6 +40,7 @@ impl Evaluator<'_> {
         side: &str,
         span: Span,
     ) -> Result<Value, ErrorReported> {
+        self.spend(value.conversion_cost(kind), span)?;
         convert(value, kind).or_else(|reason| {
             let detail = format!("Unsuitable value for {side} operand: {reason}.");
             self.fail(span, "Invalid operand", detail)

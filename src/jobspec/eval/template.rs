@@ -50,9 +50,13 @@ impl Evaluator<'_> {
                 Part::Value(value, text) => {
                     self.part(value, text, parts.get(index + 1), out, scope)
                 }
-                Part::If { condition, yes, no } => self
-                    .condition(condition, scope)
-                    .and_then(|flag| self.parts(if flag { yes } else { no }, out, scope)),
+                Part::If { condition, yes, no } => {
+                    self.condition(condition, scope).and_then(|flag| {
+                        self.repeating(1, |this| {
+                            this.parts(if flag { yes } else { no }, out, scope)
+                        })
+                    })
+                }
                 Part::For { key, value, collection, body } => {
                     self.template_for((key.as_ref(), value), collection, body, out, scope)
                 }
@@ -79,7 +83,7 @@ impl Evaluator<'_> {
             out.push_str(text);
             out.push('}');
             out.push_str(doubled_brace(next));
-            return Ok(());
+            return self.spend(1 + text.len() / 64, expression.span);
         }
         let value = self.evaluate(expression, scope)?;
         if value.is_null() {
@@ -87,7 +91,7 @@ impl Evaluator<'_> {
                 "The expression result is null. Cannot include a null value in a string template.";
             return self.fail(expression.span, SUMMARY, detail);
         }
-        self.spend(value.nodes(), expression.span)?;
+        self.spend(1 + value.conversion_cost(&Type::String), expression.span)?;
         match convert(&value, &Type::String) {
             Ok(Value::String(text)) => {
                 out.push_str(&text);
@@ -111,14 +115,13 @@ impl Evaluator<'_> {
         scope: &Scope<'_>,
     ) -> Result<(), ErrorReported> {
         let pairs = self.collection(collection, scope)?;
-        for (k, v) in pairs {
-            self.spend(1, collection.span)?;
+        for (left, (k, v)) in (1..=pairs.len()).rev().zip(pairs) {
             let mut inner = scope.child();
             if let Some(key) = key {
                 inner.set(Rc::clone(&key.text), k);
             }
             inner.set(Rc::clone(&value.text), v);
-            self.parts(body, out, &inner)?;
+            self.repeating(left, |this| this.parts(body, out, &inner))?;
         }
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! Evaluates variable references, attribute access, indexing and splats.
 //! Pure: no I/O, clock or randomness.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::{ErrorReported, Evaluator, Scope, UnknownNamePolicy};
@@ -21,6 +22,7 @@ impl Evaluator<'_> {
             let detail = "Variables may not be used here.";
             return self.fail(root.span, "Variables not allowed", detail);
         }
+        self.spend(text.len() / 64, root.span)?;
         match scope.get(&root.text) {
             Some(value) => self.walk(value.clone(), steps),
             // As in Nomad, an undeclared name is left for the client to interpolate.
@@ -77,7 +79,7 @@ impl Evaluator<'_> {
                 let mut detail =
                     format!("This object does not have an attribute named \"{}\".", name.text);
                 let known = value.entries().into_iter().flatten().map(|(name, _)| name.as_ref());
-                detail += &did_you_mean(&name.text, known);
+                detail += &self.hint(&name.text, value.entries().map_or(0, BTreeMap::len), known);
                 self.fail(name.span, UNSUPPORTED, detail)
             }
         }
@@ -89,6 +91,8 @@ impl Evaluator<'_> {
         key: &Value,
         span: Span,
     ) -> Result<Value, ErrorReported> {
+        let kind = if value.entries().is_some() { Type::String } else { Type::Number };
+        self.spend(key.conversion_cost(&kind), span)?;
         match lookup(value, key) {
             Ok(found) => Ok(found),
             Err(detail) => self.fail(span, "Invalid index", detail),

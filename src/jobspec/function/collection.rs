@@ -274,6 +274,7 @@ fn range(call: &Call<'_>) -> Outcome {
     let mut at = start;
     while if down { at > end } else { at < end } {
         if items.len() >= MAX_RANGE {
+            call.spend(2 * MAX_RANGE)?;
             return Err(CallError::Other(format!(
                 "more than {MAX_RANGE} values were generated; either decrease the difference between start and \
                  end or use a smaller step"

@@ -7,19 +7,21 @@ use std::rc::Rc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
+use super::cost::of_document;
 use super::{Call, CallError, Function, Outcome, fixed, json, nullable, string_result, text, yaml};
 use crate::value::{TooLarge, Type, Value};
 
 pub(super) const FUNCTIONS: &[Function] = &[
     fixed("base64decode", &[text("str")], base64_decode),
     fixed("base64encode", &[text("str")], |call| string_result(STANDARD.encode(call.text(0)))),
-    fixed("csvdecode", &[text("str")], csv_decode).with_cost(|call| call.text(0).len() / 8),
+    fixed("csvdecode", &[text("str")], csv_decode)
+        .with_cost(|call| of_document(call.text(0), b",\n\r")),
     fixed("jsondecode", &[text("str")], |call| json::decode(document(call)))
-        .with_cost(|call| call.text(0).len() / 8),
+        .with_cost(|call| of_document(call.text(0), b",:[{")),
     fixed("jsonencode", &[nullable("val")], |call| string_result(json::encode(call.value(0))?)),
     fixed("urlencode", &[text("str")], |call| string_result(url_encode(call.text(0)))),
-    fixed("yamldecode", &[text("src")], |call| yaml::decode(document(call)))
-        .with_cost(|call| call.text(0).len() / 8),
+    fixed("yamldecode", &[text("src")], yaml_decode)
+        .with_cost(|call| 20 + of_document(call.text(0), b",:[{\n")),
     fixed("yamlencode", &[nullable("value")], |call| string_result(yaml::encode(call.value(0))?)),
 ];
 
@@ -29,6 +31,15 @@ const MAX_CELLS: usize = 300_000;
 /// Returns the first argument without the byte order mark that `file` may have read.
 fn document<'a>(call: &'a Call<'_>) -> &'a str {
     call.text(0).trim_start_matches(stead_sys::text::BOM)
+}
+
+fn yaml_decode(call: &Call<'_>) -> Outcome {
+    let decoded = yaml::decode(document(call));
+    // Aliases may have been expanded up to the size limit.
+    if decoded.is_err() && call.text(0).contains('&') && call.text(0).contains('*') {
+        call.spend(MAX_CELLS)?;
+    }
+    decoded
 }
 
 fn base64_decode(call: &Call<'_>) -> Outcome {

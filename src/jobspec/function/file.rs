@@ -79,7 +79,10 @@ fn expand(call: &Call<'_>, path: &str) -> Result<String, CallError> {
 fn read(call: &Call<'_>) -> Result<Vec<u8>, CallError> {
     allowed(call)?;
     let path = clean(&expand(call, call.text(0))?);
-    let bytes = call.host.read(&path).map_err(|error| {
+    let bytes = call.host.read(&path);
+    let read_in_vain = if bytes == Err(ReadError::TooLarge) { super::MAX_STRING_BYTES } else { 0 };
+    call.spend(20 + bytes.as_ref().map_or(read_in_vain, Vec::len) / 256)?;
+    let bytes = bytes.map_err(|error| {
         CallError::Other(match error {
             ReadError::Missing => format!("no file exists at {path}"),
             ReadError::TooLarge => format!("{path} exceeds the 4 MiB limit for included files"),
@@ -113,6 +116,7 @@ fn file_set(call: &Call<'_>) -> Outcome {
         check_pattern(pattern).map_err(bad)?;
     }
     let files = call.host.walk(&clean(&folder)).map_err(|reason| bad(&reason))?;
+    call.spend(files.len() * (8 + patterns.iter().map(|it| 1 + it.len() / 16).sum::<usize>()))?;
     let found: Vec<Value> = files
         .into_iter()
         .filter(|path| {

@@ -103,7 +103,7 @@ fn format(call: &Call<'_>, arguments: &[Value]) -> Result<String, CallError> {
             )));
         };
         // With explicit indexes, one argument can be formatted any number of times.
-        call.spend(argument.nodes())?;
+        call.spend(verb.cost(argument))?;
         let piece = format_value(&verb, argument)?;
         out.push_str(&piece);
         if out.len() > MAX_STRING_BYTES {
@@ -222,6 +222,18 @@ fn shortened(verb: &Verb, text: &str) -> String {
 }
 
 impl Verb {
+    /// Returns the steps of formatting `argument`. A width or precision counts grapheme clusters.
+    fn cost(&self, argument: &Value) -> usize {
+        let length = self.width + self.precision.unwrap_or(0);
+        let is_copy = length == 0 && self.letter == 's';
+        4 + length / 4 + argument.reading_cost(1, if is_copy { 64 } else { 4 })
+    }
+
+    /// Returns the number of characters that pad `text` to the width.
+    fn fill(&self, text: &str) -> usize {
+        self.width - text.graphemes(true).take(self.width).count()
+    }
+
     fn has(&self, flag: u8) -> bool {
         self.flags.contains(&flag)
     }
@@ -229,14 +241,14 @@ impl Verb {
 
 fn pad(verb: &Verb, text: &str) -> String {
     if verb.has(b'0') && !verb.has(b'-') {
-        let fill = verb.width.saturating_sub(text.graphemes(true).count());
+        let fill = verb.fill(text);
         return format!("{}{text}", "0".repeat(fill));
     }
     pad_with_spaces(verb, text)
 }
 
 fn pad_with_spaces(verb: &Verb, text: &str) -> String {
-    let fill = verb.width.saturating_sub(text.graphemes(true).count());
+    let fill = verb.fill(text);
     if verb.has(b'-') {
         format!("{text}{}", " ".repeat(fill))
     } else {

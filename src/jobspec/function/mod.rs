@@ -7,6 +7,7 @@
 //! Pure: no I/O, clock or randomness.
 
 mod collection;
+pub(crate) mod cost;
 mod crypto;
 mod date;
 mod encoding;
@@ -19,9 +20,9 @@ mod set;
 mod string;
 mod yaml;
 
-use std::cell::Cell;
 use std::rc::Rc;
 
+use super::eval::Fuel;
 use super::host::Host;
 use super::value::convert::convert;
 use super::value::{Number, TooLarge, Type, Value};
@@ -59,7 +60,7 @@ pub(crate) struct Call<'a> {
     /// Source of files, randomness and paths.
     pub host: &'a dyn Host,
     /// Remaining evaluation steps of the job file.
-    pub fuel: &'a Cell<usize>,
+    pub fuel: &'a Fuel,
 }
 
 impl std::fmt::Debug for Call<'_> {
@@ -71,9 +72,7 @@ impl std::fmt::Debug for Call<'_> {
 impl Call<'_> {
     /// Charges work that depends on more than the size of the arguments.
     fn spend(&self, steps: usize) -> Result<(), CallError> {
-        let left = self.fuel.get().checked_sub(steps);
-        self.fuel.set(left.unwrap_or(0));
-        left.map(drop).ok_or_else(|| CallError::other("the step limit is exceeded"))
+        self.fuel.spend(steps).map_err(|_| CallError::other("the step limit is exceeded"))
     }
 
     fn value(&self, index: usize) -> &Value {
@@ -170,7 +169,7 @@ pub(crate) struct Function {
     /// Variadic parameter, if any.
     pub rest: Option<Parameter>,
     pub run: fn(&Call<'_>) -> Outcome,
-    /// Fuel cost in addition to the size of the arguments and the result.
+    /// Fuel cost in addition to [`cost::of_call`] and the size of the result.
     pub cost: fn(&Call<'_>) -> usize,
 }
 
@@ -179,7 +178,7 @@ const fn fixed(
     parameters: &'static [Parameter],
     run: fn(&Call<'_>) -> Outcome,
 ) -> Function {
-    Function { name, parameters, rest: None, run, cost: |_| 1 }
+    Function { name, parameters, rest: None, run, cost: |_| 0 }
 }
 
 const fn variadic(
@@ -188,7 +187,7 @@ const fn variadic(
     rest: Parameter,
     run: fn(&Call<'_>) -> Outcome,
 ) -> Function {
-    Function { name, parameters, rest: Some(rest), run, cost: |_| 1 }
+    Function { name, parameters, rest: Some(rest), run, cost: |_| 0 }
 }
 
 impl Function {
@@ -244,7 +243,7 @@ pub(crate) fn find(name: &str) -> Option<&'static Function> {
 }
 
 /// Returns the names of all functions.
-pub(crate) fn names() -> impl Iterator<Item = &'static str> {
+pub fn names() -> impl Iterator<Item = &'static str> {
     TABLES.iter().flat_map(|table| table.iter()).map(|function| function.name)
 }
 

@@ -22,7 +22,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         string_result(map_chars(call.text(0), |c| c.to_lowercase().next().unwrap_or(c)))
     }),
     fixed("regex_replace", &[text("str"), text("pattern"), text("replace")], regex_replace)
-        .with_cost(|call| 1000 + parse_cost(call.text(1))),
+        .with_cost(|call| 750 + parse_cost(call.text(1))),
     fixed("replace", &[text("str"), text("substr"), text("replace")], replace),
     fixed("reverse", &[text("str")], reverse),
     fixed("split", &[text("separator"), text("str")], split),
@@ -68,6 +68,7 @@ fn indent(call: &Call<'_>) -> Outcome {
     let text = call.text(1);
     let lines = text.matches('\n').count().max(1);
     check_length(lines.saturating_mul(spaces).saturating_add(text.len()))?;
+    call.spend(spaces / 64)?;
     string_result(text.replace('\n', &format!("\n{}", " ".repeat(spaces))))
 }
 
@@ -95,12 +96,14 @@ fn join(call: &Call<'_>) -> Outcome {
 const MAX_PATTERN_SIZE: usize = 1 << 20;
 
 fn regex_replace(call: &Call<'_>) -> Outcome {
-    let pattern = Pattern::new(call.text(1), MAX_PATTERN_SIZE).map_err(|error| {
+    let pattern = Pattern::new(call.text(1), MAX_PATTERN_SIZE);
+    call.spend(pattern.as_ref().map_or(MAX_PATTERN_SIZE, Pattern::size) / 32)?;
+    let pattern = pattern.map_err(|error| {
         let last = error.to_string().lines().last().unwrap_or_default().trim().to_owned();
         CallError::Other(format!("error parsing regexp: {last}: `{}`", call.text(1)))
     })?;
     let input = call.text(0);
-    call.spend(pattern.size() / 64 + pattern.search_cost(input.len()))?;
+    call.spend(pattern.search_cost(input.len()))?;
     string_result(pattern.replace_all(input, call.text(2), |length, steps| {
         call.spend(steps)?;
         check_length(length)
@@ -111,6 +114,7 @@ fn replace(call: &Call<'_>) -> Outcome {
     let (text, from, to) = (call.text(0), call.text(1), call.text(2));
     let found = text.matches(from).count();
     check_length(found.saturating_mul(to.len()).saturating_add(text.len()))?;
+    call.spend(found / 2)?;
     string_result(text.replace(from, to))
 }
 

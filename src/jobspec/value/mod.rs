@@ -38,6 +38,8 @@ struct Size {
     nodes: usize,
     bytes: usize,
     depth: usize,
+    /// Steps of printing the numbers.
+    printing: usize,
 }
 
 impl Size {
@@ -47,6 +49,7 @@ impl Size {
             let inner = value.size();
             size.nodes += inner.nodes;
             size.bytes += inner.bytes;
+            size.printing += inner.printing;
             size.depth = size.depth.max(inner.depth);
         }
         size.nodes += 1;
@@ -232,12 +235,30 @@ impl Value {
         size.nodes + size.bytes / 64
     }
 
+    /// Returns the fuel cost of processing all elements and all text, including numbers as text.
+    pub(crate) fn reading_cost(&self, per_element: usize, bytes_per_step: usize) -> usize {
+        let size = self.size();
+        size.nodes * per_element + size.bytes / bytes_per_step + size.printing
+    }
+
+    /// Returns the fuel cost of using the value as the primitive type `to`.
+    pub(crate) fn conversion_cost(&self, to: &Type) -> usize {
+        match (self, to) {
+            (Self::Number(number), Type::String) => number.printing_cost(),
+            (Self::String(text), Type::Number) => 8 + text.len() / 4,
+            (Self::String(text), _) => text.len() / 64,
+            _ => 0,
+        }
+    }
+
     fn size(&self) -> Size {
         match self {
             Self::List(_, items) | Self::Set(_, items) | Self::Tuple(items) => items.size,
             Self::Map(_, table) | Self::Object(table) => table.size,
-            Self::String(text) => Size { nodes: 1, bytes: text.len(), depth: 0 },
-            Self::Number(number) => Size { nodes: number.weight(), ..Size::default() },
+            Self::String(text) => Size { nodes: 1, bytes: text.len(), ..Size::default() },
+            Self::Number(number) => {
+                Size { nodes: number.weight(), printing: number.printing_cost(), ..Size::default() }
+            }
             Self::Null(_) | Self::Bool(_) => Size { nodes: 1, ..Size::default() },
         }
     }

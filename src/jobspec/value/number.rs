@@ -365,7 +365,18 @@ impl Number {
         }
     }
 
-    /// Returns the cost of printing the number, relative to an ordinary one.
+    /// Returns whether the number is an integer whose exact digits are also the shortest.
+    fn is_small_integer(&self) -> bool {
+        matches!(self, Finite { mantissa, exponent, precision, .. }
+            if u64::try_from(*exponent).is_ok_and(|it| mantissa.bits() + it < (*precision).min(64)))
+    }
+
+    /// Returns the steps of converting the number to text.
+    pub(crate) fn printing_cost(&self) -> usize {
+        if self.is_small_integer() { 1 } else { 48 + 8 * self.weight() }
+    }
+
+    /// Returns the cost of arithmetic on the number, relative to an ordinary one.
     pub(crate) fn weight(&self) -> usize {
         match self {
             Finite { exponent, .. } => {
@@ -440,7 +451,7 @@ impl std::fmt::Display for Number {
         if !self.is_finite() {
             return f.write_str("Inf");
         }
-        let (digits, point) = self.shortest();
+        let (digits, point) = if self.is_small_integer() { self.exact() } else { self.shortest() };
         f.write_str(&place_point(&digits, point))
     }
 }
