@@ -30,6 +30,8 @@ pub use external::{ExternalCall, ExternalData, ExternalDependency, ExternalQuery
 use function::Functions;
 pub use function::availability::{called_functions, unavailable_function};
 pub use function::consul_vault::external_calls;
+#[doc(hidden)]
+pub use function::signatures;
 use go::{Fuel, Library, Limits, MissingKey, Options, Signature, Template, TemplateError, Value};
 use stead_model::time::Timestamp;
 

@@ -10,6 +10,7 @@ use stead_model::reason::EventReason;
 use stead_model::task::Template;
 use stead_model::{Allocation, Timestamp};
 use stead_sys::text::{self, EncodingError};
+use stead_sys::watchdog;
 use stead_template::{
     DataResult, DataSource as _, Dependency, ExternalQuery, Rendering, Settings, SideFile,
     render_metered,
@@ -150,6 +151,7 @@ impl RenderPass {
     ) -> Self {
         let mut pass = Self::default();
         let mut steps = 0;
+        let _limits = watchdog::Guard::new(3 * watchdog::CPU_TIME, 2 * watchdog::MEMORY);
         for (number, template) in templates {
             pass.add(number, template, context, &mut steps);
             let bytes: usize = pass.files.iter().map(|file| file.bytes.len()).sum();

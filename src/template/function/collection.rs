@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{Call, Function, Outcome, fixed};
 use crate::go::Type::{self, Any};
-use crate::go::{Fuel, Key, List, Map, Value};
+use crate::go::{Fuel, Key, List, MAP_STEPS, Map, Value};
 
 pub(super) const FUNCTIONS: &[Function] = &[
     fixed(&["in"], &[Any, Any], |call| {
@@ -114,6 +114,7 @@ pub(super) fn explode_paths(
                 Some(Value::Map(inner)) => inner,
                 Some(_) => return Err("a path component is not a map".to_owned()),
                 None => {
+                    fuel.spend(MAP_STEPS)?;
                     let inner = Map::new(&Type::Text, &Any);
                     map.set(key, Value::Map(inner.clone()))?;
                     inner

@@ -24,11 +24,9 @@ pub(super) const FUNCTIONS: &[Function] = &[
         parsed(call, number, Value::Uint64, "a non-negative integer")
     }),
     fixed(&["parseJSON"], &[Text], |call| {
-        call.fuel.spend(call.bytes(0).len())?;
         if call.bytes(0).is_empty() { Ok(empty_map()) } else { json::decode(call.bytes(0)) }
     }),
     fixed(&["parseYAML"], &[Text], |call| {
-        call.fuel.spend(call.bytes(0).len())?;
         if call.bytes(0).is_empty() {
             Ok(empty_map())
         } else {

@@ -94,6 +94,16 @@ fn find(name: &str) -> Option<&'static Function> {
     tables.iter().copied().flatten().find(|function| function.names.contains(&name))
 }
 
+/// Returns the name and signature of every function, without aliases.
+pub fn signatures() -> Vec<(String, Signature)> {
+    let mut all: Vec<_> = crate::go::builtin_signatures().collect();
+    for (prefix, tables) in [("", TABLES), ("sprig_", sprig::TABLES)] {
+        let functions = tables.iter().copied().flatten();
+        all.extend(functions.map(|it| (format!("{prefix}{}", it.names[0]), it.signature)));
+    }
+    all
+}
+
 /// The function library for one render, with its dependencies and scratch state.
 pub(crate) struct Functions<'k> {
     settings: &'k Settings,

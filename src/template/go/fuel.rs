@@ -1,5 +1,7 @@
 //! Resource limits of template execution. Pure: no I/O, clock or randomness.
 
+use stead_sys::watchdog;
+
 /// Maximum length of a string that a function may produce, in bytes.
 pub const MAX_TEXT: usize = 16 << 20;
 
@@ -34,10 +36,13 @@ impl Fuel {
         self.0
     }
 
-    /// Charges `steps`, or fails if the budget is exhausted.
+    /// Charges `steps`, or fails if the budget is exhausted or the watchdog stops the execution.
     pub fn spend(&mut self, steps: usize) -> Result<(), String> {
         let left = self.0.checked_sub(steps as u64);
-        self.0 = left.unwrap_or(0);
-        left.map(|_| ()).ok_or_else(|| "template takes too long: step limit exceeded".to_owned())
+        self.0 = 0;
+        let left = left.ok_or("template takes too long: step limit exceeded")?;
+        watchdog::check(steps).map_err(|reason| format!("template takes too long: {reason}"))?;
+        self.0 = left;
+        Ok(())
     }
 }

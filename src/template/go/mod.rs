@@ -25,8 +25,10 @@ mod parse;
 mod print;
 mod value;
 
+pub(crate) use builtin::signatures as builtin_signatures;
 pub(crate) use calls::{Argument, CallSite};
 pub use error::{Stage, TemplateError};
+pub(crate) use exec::cost::MAP as MAP_STEPS;
 pub use exec::{Library, Signature};
 pub use fuel::{Fuel, Limits, MAX_TEXT};
 pub use number::{format_float, parse_float, parse_int, parse_uint};

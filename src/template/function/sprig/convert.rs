@@ -46,6 +46,7 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
             _ => return checked_text(""),
         };
         let numbers = steps(from, to.saturating_add(toward(from, to)), step)?;
+        call.fuel.spend(2 * numbers.len())?;
         checked_join(&texts(&Value::List(numbers), call.fuel)?, b" ")
     }),
 ];

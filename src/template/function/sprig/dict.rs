@@ -65,14 +65,8 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
         Value::Absent | Value::Nil => Err("cannot copy nil".to_owned()),
         value => copy(call, value),
     }),
-    fixed(&["fromJson"], &[Text], |call| {
-        call.fuel.spend(call.bytes(0).len())?;
-        Ok(json::decode(call.bytes(0)).unwrap_or(Value::Nil))
-    }),
-    fixed(&["mustFromJson"], &[Text], |call| {
-        call.fuel.spend(call.bytes(0).len())?;
-        json::decode(call.bytes(0))
-    }),
+    fixed(&["fromJson"], &[Text], |call| Ok(json::decode(call.bytes(0)).unwrap_or(Value::Nil))),
+    fixed(&["mustFromJson"], &[Text], |call| json::decode(call.bytes(0))),
     fixed(&["toJson", "mustToJson"], &[Any], |call| {
         checked_text(json::encode(call.value(0), Style::ESCAPED)?)
     }),

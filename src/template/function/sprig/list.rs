@@ -4,7 +4,7 @@
 use super::super::{Call, Function, Outcome, checked_join, fixed, variadic};
 use super::{check_items, items, list, texts};
 use crate::go::Type::{self, Any, Int, Text};
-use crate::go::{List, Value, same};
+use crate::go::{List, MAP_STEPS, Value, same};
 
 const ONE: &[Type] = &[Any];
 const TWO: &[Type] = &[Any, Any];
@@ -117,6 +117,7 @@ pub(super) fn copy(call: &mut Call<'_, '_>, value: &Value) -> Outcome {
             Ok(Value::List(List::new(all.item(), copies?)?))
         }
         Value::Map(map) if map.methods().is_none() => {
+            call.fuel.spend(MAP_STEPS + map.len())?;
             let copied = crate::go::Map::new(map.key(), map.item());
             for (key, item) in map.entries() {
                 copied.set(key, copy(call, &item)?)?;

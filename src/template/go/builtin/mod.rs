@@ -56,6 +56,11 @@ pub(super) fn signature(name: &str) -> Option<Signature> {
     find(name).map(|(_, signature, _)| *signature)
 }
 
+/// Returns the name and signature of every built-in.
+pub(crate) fn signatures() -> impl Iterator<Item = (String, Signature)> {
+    BUILTINS.iter().map(|(name, signature, _)| ((*name).to_owned(), *signature))
+}
+
 /// Calls a built-in.
 pub(super) fn call(name: &str, values: &[Value], fuel: &mut Fuel) -> Result<Value, String> {
     match find(name) {

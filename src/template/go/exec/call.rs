@@ -6,6 +6,7 @@ use super::super::error::{Span, TemplateError};
 use super::super::parse::tree::Operand;
 use super::super::value::{Type, Value};
 use super::argument::convert;
+use super::cost::{elements, of_call};
 use super::{Run, Signature};
 
 /// Returns the fuel cost of passing or returning `value`.
@@ -21,11 +22,6 @@ pub(super) fn weight(value: &Value) -> usize {
 /// Returns the fuel cost of the elements of a list or map that a function has created. Each is an
 /// allocation, so this bounds the memory of a render.
 fn growth(arguments: &[Value], result: &Value) -> usize {
-    let elements = |value: &Value| match value {
-        Value::List(list) => list.len(),
-        Value::Map(map) => map.len(),
-        _ => 0,
-    };
     // A lookup in a container returns elements that already exist.
     if arguments.iter().any(|argument| elements(argument) > 0) { 0 } else { 2 * elements(result) }
 }
@@ -68,7 +64,7 @@ impl<'t> Run<'t> {
                 .push(convert(piped, expected).map_err(|cause| self.error(spans.name, cause))?);
         }
         let cost: usize = arguments.iter().map(weight).sum();
-        self.spend(spans.call, cost)?;
+        self.spend(spans.call, cost + arguments.len() / 4 + of_call(name, &arguments))?;
         let result = match (own, name) {
             (Some(_), "executeTemplate") => return self.execute(spans.call, &arguments),
             (Some(_), _) => builtin::call(name, &arguments, &mut self.fuel),

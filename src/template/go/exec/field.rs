@@ -23,6 +23,8 @@ impl Run<'_> {
                 Value::Map(map) => map.methods().is_some(),
                 other => matches!(other, Value::Object(_)),
             };
+            // A lookup copies the name, whether or not it exists.
+            self.spend(span, name.len() / 64)?;
             value = self.field(&value, name, arguments).map_err(|cause| self.error(span, cause))?;
             // Methods copy their keys and results, except for the values in `scratch`.
             let result = if is_method && name != "Get" { weight(&value) } else { 0 };

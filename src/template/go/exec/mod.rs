@@ -2,6 +2,7 @@
 
 mod argument;
 mod call;
+pub(super) mod cost;
 mod field;
 mod pipeline;
 mod range;
@@ -67,6 +68,7 @@ impl Template {
         options: Options,
         steps: &mut u64,
     ) -> Result<Vec<u8>, TemplateError> {
+        let _limits = stead_sys::watchdog::Guard::default();
         let mut run = Run {
             template: self,
             library,
