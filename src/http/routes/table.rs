@@ -41,7 +41,7 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
     Put "jobs", Any(Job, &[SubmitJob, RegisterJob]), To::State
         => job_write::register(r.cx, r.query, r.body(), None).await;
     Put "jobs/parse", Any(Request, &[ParseJob, SubmitJob]), To::Agent
-        => jobs::parse(r.query, r.body());
+        => jobs::parse(r.query, r.body()).await;
     Any "jobs/statuses", Any(Request, &[ReadJob]), To::State
         => job_statuses::statuses(r.cx, r.request.method(), r.query, r.body()).await;
     Get "jobs/health", Any(Request, &[ReadJob]), To::State => job_health::list(r.cx, r.query).await;

@@ -13,6 +13,8 @@ use stead_model::acl::{Acl, AclPolicy, AclRole, Permission};
 use stead_server::ServerError;
 use stead_state::{AclChange, RowKey, State, Table, Topic};
 use stead_sys::error::ErrorKind;
+use stead_sys::watchdog;
+use tokio::sync::Semaphore;
 
 use super::{crud, view};
 use crate::context::Context;
@@ -102,11 +104,14 @@ fn policy_view(policy: &AclPolicy) -> Value {
 }
 
 pub(crate) async fn put_policy(cx: &Context, name: &str, body: &Bytes) -> HandlerResult {
+    static SLOTS: Semaphore = Semaphore::const_new(1);
     let request: PolicyRequest = body::decode(body)?;
     if request.name != crate::query::unescape(name) {
         return Err(HttpError::bad_request("ACL policy name does not match request path"));
     }
-    let parsed = stead_jobspec::parse_policy(&request.rules);
+    let rules = request.rules.clone();
+    let parsed = watchdog::cancellable(&SLOTS, move || stead_jobspec::parse_policy(&rules)).await;
+    let parsed = parsed.map_err(|error| HttpError::from_error(ErrorKind::Internal, &error))?;
     let parsed = parsed.map_err(|error| stead_jobspec::format_error(&error).trim_end().to_owned());
     let mut policy = acl::policy(request, parsed).map_err(HttpError::bad_request)?;
     policy.hash = crud::hash(&view::value(&policy));

@@ -8,6 +8,9 @@ use serde_json::{Value, json};
 use stead_jobspec::{Inputs, NoFiles, Source};
 use stead_model::{Index, Job, JobKey};
 use stead_state::{RowKey, State, Table, Topic};
+use stead_sys::error::ErrorKind;
+use stead_sys::watchdog;
+use tokio::sync::Semaphore;
 
 use super::job_submission::SubmittedJob;
 use super::redaction;
@@ -164,7 +167,9 @@ pub(crate) async fn submission(cx: &Context, query: &Query, key: &JobKey) -> Han
 }
 
 /// `PUT /v1/jobs/parse`.
-pub(crate) fn parse(query: &Query, body: &Bytes) -> HandlerResult {
+pub(crate) async fn parse(query: &Query, body: &Bytes) -> HandlerResult {
+    /// Each evaluation may take seconds and hundreds of megabytes.
+    static SLOTS: Semaphore = Semaphore::const_new(2);
     let request: ParseRequest = body::decode(body)?;
     if request.job_hcl.is_empty() {
         return Err(HttpError::bad_request("Job spec is empty"));
@@ -178,8 +183,9 @@ pub(crate) fn parse(query: &Query, body: &Bytes) -> HandlerResult {
     };
     let inputs = Inputs { var_files, strict: false, ..Inputs::default() };
     let file = source("input.hcl", request.job_hcl);
-    // Evaluation may take seconds, during which this worker must not hold up other requests.
-    let job = stead_sys::tasks::cpu_bound(|| stead_jobspec::parse(&file, &inputs, &NoFiles))
+    let job = watchdog::cancellable(&SLOTS, move || stead_jobspec::parse(&file, &inputs, &NoFiles))
+        .await
+        .map_err(|error| HttpError::from_error(ErrorKind::Internal, &error))?
         .map_err(|error| {
             let text = stead_jobspec::format_error(&error);
             HttpError::bad_request(format!("Failed to parse job: {text}"))
