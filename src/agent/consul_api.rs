@@ -115,16 +115,29 @@ impl Listener for PrivateSocket {
     }
 }
 
-impl Backend for AgentBackend {
-    fn read(&self, request: consul::Request, after: Index) -> BoxFuture<'_, ReadResult> {
+impl AgentBackend {
+    fn query(
+        &self,
+        request: consul::Request,
+        after: Index,
+        keys_only: bool,
+    ) -> BoxFuture<'_, ReadResult> {
         let read = async move {
             let node = self.client.as_ref().map_or_else(NodeId::default, |it| it.node().id.clone());
             match (&self.server, &self.client) {
+                (Some(server), _) if keys_only => server
+                    .consul_keys(&node, &request, after)
+                    .await
+                    .map_err(|error| (error.kind(), error::chain(&error))),
                 (Some(server), _) => consul_endpoint::read(server, &node, &request, after)
                     .await
                     .map_err(|error| (error.kind(), error::chain(&error))),
                 (None, Some(client)) => {
-                    let result = client.upstream().consul_read(&node, request, after).await;
+                    let result = if keys_only {
+                        client.upstream().consul_keys(&node, request, after).await
+                    } else {
+                        client.upstream().consul_read(&node, request, after).await
+                    };
                     result.map_err(|error| (error.kind, error.reason))
                 }
                 (None, None) => Err((ErrorKind::Unavailable, "this agent has no role".to_owned())),
@@ -133,6 +146,16 @@ impl Backend for AgentBackend {
         let Some(stop) = &self.stop else { return read.boxed() };
         let stopping = || Err((ErrorKind::Unavailable, "the agent is shutting down".to_owned()));
         stop.run_until_cancelled(read).map(move |result| result.unwrap_or_else(stopping)).boxed()
+    }
+}
+
+impl Backend for AgentBackend {
+    fn read(&self, request: consul::Request, after: Index) -> BoxFuture<'_, ReadResult> {
+        self.query(request, after, false)
+    }
+
+    fn read_keys(&self, request: consul::Request, after: Index) -> BoxFuture<'_, ReadResult> {
+        self.query(request, after, true)
     }
 
     fn send(&self, request: Request<Body>) -> BoxFuture<'_, Response<Body>> {

@@ -156,6 +156,15 @@ impl Upstream for PeerFallback {
         self.route(|to| to.consul_read(node, request, after))
     }
 
+    fn consul_keys(
+        &self,
+        node: &NodeId,
+        request: consul::Request,
+        after: Index,
+    ) -> Call<'_, (Index, consul::Response)> {
+        self.route(|to| to.consul_keys(node, request, after))
+    }
+
     fn ingress_call(
         &self,
         node: &NodeId,

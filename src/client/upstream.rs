@@ -123,6 +123,16 @@ pub trait Upstream: Debug + Send + Sync {
         Box::pin(std::future::ready(Err(UpstreamError { kind: ErrorKind::NotFound, reason })))
     }
 
+    /// Like [`Self::consul_read`], but may omit the values of keys.
+    fn consul_keys(
+        &self,
+        node: &NodeId,
+        request: stead_model::consul::Request,
+        after: Index,
+    ) -> BoxFuture<'_, Result<(Index, stead_model::consul::Response), UpstreamError>> {
+        self.consul_read(node, request, after)
+    }
+
     /// Makes the RPC `method` of the built-in ingress to another agent. By default, there is none.
     fn ingress_call(
         &self,

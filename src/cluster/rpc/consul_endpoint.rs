@@ -17,6 +17,9 @@ pub(crate) struct ConsulRequest {
     pub proof: NodeCredentials,
     pub request: Request,
     pub after: Index,
+    /// A server of an earlier release ignores this, and sends the values.
+    #[serde(default)]
+    pub keys_only: bool,
 }
 
 /// Answers a query for `node`, which is empty for an agent without a client.

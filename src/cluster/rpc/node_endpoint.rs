@@ -233,8 +233,11 @@ async fn drain(server: &Server, request: DrainRequest) -> Result<Bytes, RpcError
 
 async fn read_consul(server: &Server, query: ConsulRequest) -> Result<Bytes, RpcError> {
     authenticate(server, &query.proof)?;
-    let result =
-        consul_endpoint::read(server, &query.proof.node, &query.request, query.after).await;
+    let result = if query.keys_only {
+        server.consul_keys(&query.proof.node, &query.request, query.after).await
+    } else {
+        consul_endpoint::read(server, &query.proof.node, &query.request, query.after).await
+    };
     encode(&result.map_err(|error| rpc_error(&error))?)
 }
 

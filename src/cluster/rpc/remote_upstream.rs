@@ -232,7 +232,12 @@ impl Upstream for RemoteUpstream {
         request: stead_model::consul::Request,
         after: Index,
     ) -> BoxFuture<'_, Result<(Index, stead_model::consul::Response), UpstreamError>> {
-        let request = self.credentials(node).map(|proof| ConsulRequest { proof, request, after });
+        let request = self.credentials(node).map(|proof| ConsulRequest {
+            proof,
+            request,
+            after,
+            keys_only: false,
+        });
         let explain = |mut error: UpstreamError| {
             if UnknownRpc::of(&error.reason).is_some() {
                 "this version has no built-in Consul catalog; hint: upgrade the servers"
@@ -244,6 +249,21 @@ impl Upstream for RemoteUpstream {
             self.call("/node/consul", &request?, BLOCKING_QUERY_TIMEOUT).await.map_err(explain)
         }
         .boxed()
+    }
+
+    fn consul_keys(
+        &self,
+        node: &NodeId,
+        request: stead_model::consul::Request,
+        after: Index,
+    ) -> BoxFuture<'_, Result<(Index, stead_model::consul::Response), UpstreamError>> {
+        let request = self.credentials(node).map(|proof| ConsulRequest {
+            proof,
+            request,
+            after,
+            keys_only: true,
+        });
+        async move { self.call("/node/consul", &request?, BLOCKING_QUERY_TIMEOUT).await }.boxed()
     }
 
     fn ingress_call(

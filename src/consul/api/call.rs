@@ -85,7 +85,12 @@ impl<'a> Call<'a> {
         after: Index,
     ) -> Result<(Index, consul::Response), Failure> {
         let request = consul::Request { query, datacenter: self.text("dc").map(str::to_owned) };
-        self.api.backend.read(request, after).await.map_err(|(kind, text)| {
+        let read = if matches!(request.query, Query::Tree(_)) && self.has("keys") {
+            self.api.backend.read_keys(request, after)
+        } else {
+            self.api.backend.read(request, after)
+        };
+        read.await.map_err(|(kind, text)| {
             // A 404 would mean that a key does not exist.
             if kind == ErrorKind::Invalid {
                 Failure::bad_request(text)

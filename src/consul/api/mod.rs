@@ -44,6 +44,10 @@ pub type ReadResult = Result<(Index, consul::Response), (ErrorKind, String)>;
 pub trait Backend: Send + Sync {
     /// Runs a blocking query. Must be cancel-safe.
     fn read(&self, request: consul::Request, after: Index) -> BoxFuture<'_, ReadResult>;
+    /// Like [`Self::read`], but may omit the values of keys.
+    fn read_keys(&self, request: consul::Request, after: Index) -> BoxFuture<'_, ReadResult> {
+        self.read(request, after)
+    }
     /// Sends a request to stead's own API. Later reads must see its effect.
     fn send(&self, request: Request<Body>) -> BoxFuture<'_, Response>;
     /// Whether the cluster enforces ACLs.

@@ -56,6 +56,27 @@ impl Server {
         request: &Request,
         after: Index,
     ) -> Result<(Index, Response), ServerError> {
+        self.watch_outline(caller, request, after, |state, it| self.with_values(state, it)).await
+    }
+
+    /// Like [`Self::consul_read`] for keys without their values, whose size then does not matter.
+    pub async fn consul_keys(
+        &self,
+        node: &NodeId,
+        request: &Request,
+        after: Index,
+    ) -> Result<(Index, Response), ServerError> {
+        let caller = Caller { node, is_on_bridge: &|_| false };
+        self.watch_outline(caller, request, after, |_, outline| Ok(outline)).await
+    }
+
+    async fn watch_outline(
+        &self,
+        caller: Caller<'_>,
+        request: &Request,
+        after: Index,
+        complete: impl FnOnce(&State, Response) -> Result<Response, ServerError> + Send,
+    ) -> Result<(Index, Response), ServerError> {
         let query = &request.query;
         let (tables, topics) = sources(query);
         let guard = self.watch().wait_for(&topics);
@@ -72,7 +93,7 @@ impl Server {
             // The digest decides if `after` is from a server that is ahead of this one.
             if index > after || *first.get_or_insert(digest) != digest || Instant::now() >= deadline
             {
-                return Ok((index, self.with_values(&state, response)?));
+                return Ok((index, complete(&state, response)?));
             }
             // A waiter must not pin an old snapshot.
             drop((state, response));
