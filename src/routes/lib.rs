@@ -10,6 +10,7 @@
 
 pub mod access_log;
 pub mod acme_settings;
+mod allowance;
 mod downgrade;
 pub mod extensions;
 pub mod external;

@@ -133,8 +133,11 @@ impl Feature for Ingress {
         .boxed()
     }
 
-    fn admit(&self, job: &mut Job, _: JobOrigin) -> Result<Vec<String>, Vec<String>> {
-        let errors = sleep::policy::errors(job);
+    fn admit(&self, job: &mut Job, origin: JobOrigin) -> Result<Vec<String>, Vec<String>> {
+        let mut errors = sleep::policy::errors(job);
+        if let Some(server) = self.server.as_ref().filter(|_| origin == JobOrigin::Submitted) {
+            errors.extend(catalog::excess(&server.state(), &self.settings(), job));
+        }
         if errors.is_empty() { Ok(Vec::new()) } else { Err(errors) }
     }
 

@@ -2,15 +2,21 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+use super::claims::Claims;
 use super::entry_steps::is_web_open;
+use super::share::{EXCEEDED, Mode};
 use super::variant::{Variant, is_dialable};
 use super::{client_auth, external_service, steps};
+use crate::allowance::{charge, charge_copy};
 use crate::extensions::{ExtendedSettings, RouteOptions};
 use crate::middleware::Middleware;
 use crate::rule::Rule;
 use crate::settings::{EntryKind, WEB, WEBSECURE};
 use crate::table::Service;
 use crate::tags::{Kind, Priority, Router, Target, Tls, Upstream};
+
+/// Cost of the fixed fields of a route in the table.
+const COPY_COST: usize = 1024;
 
 /// One variant's definition of a route.
 #[derive(Debug, Clone)]
@@ -41,9 +47,9 @@ pub(super) struct Entry {
 }
 
 impl<'a> Candidate<'a> {
+    /// Places the route on its entry points, which decides the names that it claims.
     pub(super) fn new(
         settings: &ExtendedSettings,
-        all: &[Variant<'_>],
         variant: &'a Variant<'a>,
         router: &'a Router,
     ) -> Self {
@@ -63,13 +69,54 @@ impl<'a> Candidate<'a> {
             error: router.error.clone(),
             warnings,
         };
-        if let Err(reason) = candidate.resolve(settings, all) {
+        if let Err(reason) = candidate.place(settings) {
             candidate.refuse(reason);
         }
         candidate
     }
 
-    fn resolve(&mut self, settings: &ExtendedSettings, all: &[Variant<'_>]) -> Result<(), String> {
+    /// Returns the route with its middlewares and backends, or `None` once the job's allowance is
+    /// spent.
+    pub(super) fn complete(
+        &self,
+        settings: &ExtendedSettings,
+        all: &[Variant<'_>],
+        claims: &Claims,
+        mode: Mode,
+    ) -> Option<Self> {
+        let mut route = self.clone();
+        if mode == Mode::Refuse {
+            route.refuse(EXCEEDED.to_owned());
+        } else if route.error.is_none()
+            && let Err(reason) = route.resolve(settings, all)
+        {
+            route.refuse(reason);
+        }
+        claims.restrict(&mut route)?;
+        route.charge_copies(settings)?;
+        Some(route)
+    }
+
+    /// Charges the copies of the route in the table: one for each kind of entry point, and one for
+    /// each entry point with middlewares of its own.
+    fn charge_copies(&self, settings: &ExtendedSettings) -> Option<()> {
+        let Entry { secure, plain, redirect } = &self.entry;
+        charge_copy(&(&self.error, &self.warnings))?;
+        for (names, is_served) in [(secure, true), (plain, true), (redirect, false)] {
+            let own = names.iter().filter_map(|it| settings.extensions.entry_defaults.get(it));
+            for name in own.clone().flat_map(|it| &it.middlewares) {
+                charge_copy(&settings.middlewares.get(name))?;
+            }
+            for _ in 0..names.len().min(1 + own.count()) {
+                charge(COPY_COST)?;
+                let served = is_served.then_some((&self.steps, &self.service, &self.options));
+                charge_copy(&(self.name(), names, &self.rule, served))?;
+            }
+        }
+        Some(())
+    }
+
+    fn place(&mut self, settings: &ExtendedSettings) -> Result<(), String> {
         if self.error.is_some() {
             return Ok(());
         }
@@ -91,6 +138,10 @@ impl<'a> Candidate<'a> {
             self.warnings.push(text.to_owned());
         }
         self.options.keep_slashes = self.router.keep_slashes;
+        Ok(())
+    }
+
+    fn resolve(&mut self, settings: &ExtendedSettings, all: &[Variant<'_>]) -> Result<(), String> {
         self.steps = steps::of_router(settings, all, self.variant, self.router)?;
         self.service = service(all, self.variant, &self.router.target, &mut self.options)?;
         if self.options.external.is_some() && self.router.kind == Kind::Udp {
@@ -248,6 +299,7 @@ fn providers<'a>(
     user: &'a Variant<'a>,
     key: &str,
 ) -> Result<Vec<(&'a Variant<'a>, &'a Upstream)>, String> {
+    charge(all.len()).ok_or(EXCEEDED)?;
     let own = user.tags.services.get(key);
     let invalid = |reason: &String| format!("invalid service {key:?}: {reason}");
     let own = own.map(Result::as_ref).transpose().map_err(invalid)?;

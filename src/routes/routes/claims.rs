@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Claim;
 use super::candidate::Candidate;
 use super::variant::Variant;
+use crate::allowance::charge;
 use crate::external;
 use crate::rule::{Rule, covers, join};
 use crate::settings::Settings;
@@ -90,8 +91,9 @@ impl Claims {
         self.owner(host).is_some_and(|claim| claim.namespace != namespace)
     }
 
-    /// Removes from a route everything that belongs to another namespace.
-    pub(super) fn restrict(&self, candidate: &mut Candidate<'_>) {
+    /// Removes from a route everything that belongs to another namespace. Returns `None` once the
+    /// job's allowance is spent.
+    pub(super) fn restrict(&self, candidate: &mut Candidate<'_>) -> Option<()> {
         let namespace = candidate.namespace();
         let mut refusals = Vec::new();
         if candidate.router.kind.is_transport() {
@@ -102,7 +104,7 @@ impl Claims {
                 );
             }
         }
-        let Some(rule) = candidate.rule.take() else { return };
+        let Some(rule) = candidate.rule.take() else { return Some(()) };
         let foreign = rule.named_hosts().into_iter().filter(|it| self.is_foreign(it, namespace));
         refusals.extend(foreign.map(|host| self.refusal(host)));
         let hosts = rule.hosts();
@@ -113,11 +115,12 @@ impl Claims {
                 && candidate.entry.plain.len() + candidate.entry.secure.len() == 0;
         if is_lost {
             candidate.refuse(refusals.join("; "));
-            return;
+            return Some(());
         }
         candidate.warnings.append(&mut refusals);
-        let excluded = self.excluded(hosts.as_ref(), namespace);
+        let excluded = self.excluded(hosts.as_ref(), namespace)?;
         candidate.rule = Some(without(rule, excluded));
+        Some(())
     }
 
     /// The text does not name the owner, whose namespace the reader may not be allowed to see.
@@ -138,11 +141,12 @@ impl Claims {
     }
 
     /// Returns rules for the names of other namespaces that overlap `hosts`, which `None` all do.
-    fn excluded(&self, hosts: Option<&BTreeSet<&str>>, namespace: &str) -> Vec<Rule> {
+    fn excluded(&self, hosts: Option<&BTreeSet<&str>>, namespace: &str) -> Option<Vec<Rule>> {
         let is_own = |host: &&str| !host.starts_with('*') && !self.is_foreign(host, namespace);
         if hosts.is_some_and(|hosts| hosts.iter().all(is_own)) {
-            return Vec::new();
+            return Some(Vec::new());
         }
+        charge(self.list.len() * hosts.map_or(1, BTreeSet::len))?;
         let (own, foreign): (Vec<&Claim>, Vec<&Claim>) = (self.list.iter())
             .filter(|claim| !claim.host.starts_with('@'))
             .partition(|claim| claim.namespace == namespace);
@@ -151,9 +155,11 @@ impl Claims {
             hosts.is_none_or(|hosts| hosts.iter().any(overlap))
         };
         let rule = |claim: &Claim| {
+            let own = if claim.host.starts_with('*') { own.as_slice() } else { &[] };
+            charge(own.len())?;
             let inside = own.iter().filter(|it| covers(&claim.host, &it.host));
             let inside = inside.map(|it| Rule::Host(it.host.clone())).collect();
-            without(Rule::Host(claim.host.clone()), inside)
+            Some(without(Rule::Host(claim.host.clone()), inside))
         };
         foreign.into_iter().filter(overlaps).map(rule).collect()
     }
@@ -165,7 +171,7 @@ impl Claims {
     }
 }
 
-/// Whether the claim's job has a service without instances whose names are not known yet.
+/// Whether the claim's job has a service whose names are unknown, as before it has instances.
 fn may_still_use(claim: &Claim, variants: &[Variant<'_>]) -> bool {
     let of_job = || {
         variants
@@ -173,8 +179,9 @@ fn may_still_use(claim: &Claim, variants: &[Variant<'_>]) -> bool {
             .filter(|it| it.source.namespace == claim.namespace && it.source.job == claim.job)
     };
     of_job().any(|block| {
-        block.source.tags.iter().any(|tag| block.is_unresolved(tag))
-            && !of_job().any(|it| it.is_same_service(block) && !it.instances.is_empty())
+        block.is_omitted
+            || block.source.tags.iter().any(|tag| block.is_unresolved(tag))
+                && !of_job().any(|it| it.is_same_service(block) && !it.instances.is_empty())
     })
 }
 

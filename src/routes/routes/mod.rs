@@ -7,6 +7,8 @@
 //! 5. `server_names` divides the TLS server names between HTTPS and TCP routes, and `udp` the ports.
 //! 6. `output` writes them for the proxy, and `entry_steps` adds the entry points' middlewares.
 //!
+//! `share` limits the cost of each job in the first three steps.
+//!
 //! A route with an error keeps its place but loses its backends, so that its requests get a 503
 //! and do not reach a broader route.
 //!
@@ -22,6 +24,7 @@ mod gateway;
 mod output;
 mod select;
 mod server_names;
+mod share;
 mod steps;
 #[cfg(test)]
 mod tests;
@@ -34,6 +37,7 @@ use self::claims::Claims;
 pub use self::entry_steps::original_name;
 pub use self::gateway::GatewaySource;
 use self::output::Output;
+pub use self::share::{Costs, MAX_JOB_COST, MAX_TOTAL_COST};
 pub use self::types::{Claim, Instance, Problem, RouteInfo, Routes, Source, UI_ROUTE, WantedName};
 use self::variant::Variant;
 use crate::extensions::{ExtendedRoutes, ExtendedSettings};
@@ -51,12 +55,28 @@ pub fn extended_routes(
     sources: &[Source],
     claims: &[Claim],
 ) -> ExtendedRoutes {
+    build(settings, sources, claims, &mut Costs::default())
+}
+
+/// Returns the costs of the routes of `sources`.
+pub fn costs(settings: &ExtendedSettings, sources: &[Source]) -> Costs {
+    let mut costs = Costs::default();
+    build(settings, sources, &[], &mut costs);
+    costs
+}
+
+fn build(
+    settings: &ExtendedSettings,
+    sources: &[Source],
+    claims: &[Claim],
+    costs: &mut Costs,
+) -> ExtendedRoutes {
     if !settings.enabled {
         return Routes { claims: claims.to_vec(), ..Routes::default() }.into();
     }
     let configured = crate::external::sources(&settings.extensions);
-    let mut variants = variant::group(settings, sources);
-    variants.extend(variant::group(settings, &configured));
+    let mut variants = variant::group(settings, sources, costs);
+    variants.extend(variant::group(settings, &configured, costs));
     for variant in &mut variants {
         external_service::complete(settings, variant);
     }
@@ -67,14 +87,21 @@ pub fn extended_routes(
         let routers = variant.tags.routers.iter().filter(|router| {
             ![&router.name, &router.text].iter().any(|text| variant.is_unresolved(text))
         });
-        candidates.extend(routers.map(|it| Candidate::new(settings, running, variant, it)));
+        candidates.extend(routers.map(|it| Candidate::new(settings, variant, it)));
     }
     let claims = Claims::settle(settings, claims, &candidates, &variants);
     candidates.retain(|candidate| !candidate.variant.source.is_stopped);
-    for candidate in &mut candidates {
-        claims.restrict(candidate);
-    }
+    let jobs = costs.divide(
+        &candidates,
+        |it| it.variant.source,
+        |it, mode| it.complete(settings, running, &claims, mode),
+    );
+    let omitted: Vec<_> =
+        jobs.iter().filter(|it| it.1.is_none()).map(|it| it.0[0].variant).collect();
+    let candidates: Vec<_> = jobs.into_iter().filter_map(|it| it.1).flatten().collect();
     let mut problems = problems(running, &candidates);
+    let message = || format!("the tags publish nothing: {}", share::EXCEEDED);
+    problems.extend(omitted.iter().map(|it| it.problem("", message())));
     let mut output = Output::new(settings, &claims);
     if let Some(ui) = &settings.ui {
         output.add_ui(ui, running);

@@ -26,7 +26,8 @@ pub(super) struct Output<'a> {
     /// The routes that Traefik would not have, which yield to all others.
     fallbacks: Vec<HttpRoute>,
     certificates: BTreeMap<String, WantedName>,
-    names: BTreeSet<String>,
+    /// The names in use, each with the last number that was appended to it.
+    names: BTreeMap<String, usize>,
 }
 
 impl<'a> Output<'a> {
@@ -38,7 +39,7 @@ impl<'a> Output<'a> {
             extensions: TableExtensions::default(),
             fallbacks: Vec::new(),
             certificates: BTreeMap::new(),
-            names: BTreeSet::new(),
+            names: BTreeMap::new(),
         }
     }
 
@@ -87,11 +88,13 @@ impl<'a> Output<'a> {
 
     pub(super) fn add(&mut self, route: &Candidate<'_>) {
         // Two jobs, or two versions of one, can give one name to different rules.
-        let (mut name, mut count) = (route.name(), 1);
-        while !self.names.insert(name.clone()) {
+        let mut name = route.name();
+        let mut count = self.names.get(&name).copied().unwrap_or(1);
+        while self.names.contains_key(&name) {
             count += 1;
             name = format!("{}#{count}", route.name());
         }
+        self.names.extend([(name.clone(), 1), (route.name(), count)]);
         let mut info = self.info(route, &name);
         if route.router.kind == Kind::Udp {
             self.extensions.udp.push(super::udp::route(self.settings, route, &mut info));

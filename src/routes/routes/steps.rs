@@ -3,7 +3,9 @@
 //! Pure: no I/O, clock or randomness.
 
 use super::auth_server;
+use super::share::EXCEEDED;
 use super::variant::Variant;
+use crate::allowance::charge;
 use crate::extensions::ExtendedSettings;
 use crate::middleware::Middleware;
 use crate::middleware::login::{Access, Login};
@@ -135,6 +137,7 @@ impl<'a> Resolver<'a> {
         if user.tags.middlewares.contains_key(key) {
             return Ok(Some(user));
         }
+        charge(self.all.len()).ok_or(EXCEEDED)?;
         let mut found: Vec<&Variant<'_>> = self.all.iter().collect();
         found.retain(|it| {
             it.source.namespace == user.source.namespace && it.tags.middlewares.contains_key(key)

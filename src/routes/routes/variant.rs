@@ -5,10 +5,17 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
+use super::share::{Costs, EXCEEDED, Mode};
 use super::{Instance, Problem, Source};
+use crate::allowance::{charge, within};
 use crate::settings::Settings;
 use crate::table::Backend;
 use crate::tags::Tags;
+
+/// Costs of a byte of the tags, of a router, and of a host name with its claim and certificate.
+const TAG_BYTE_COST: usize = 4;
+const ROUTER_COST: usize = 1024;
+const NAME_COST: usize = 2048;
 
 /// One service of one job, with one set of tags. An update or a canary adds a second variant.
 #[derive(Debug)]
@@ -16,6 +23,8 @@ pub(super) struct Variant<'a> {
     /// Any of its sources.
     pub source: &'a Source,
     pub tags: Tags,
+    /// Whether the tags were not parsed, because they exceed the job's share.
+    pub is_omitted: bool,
     /// The lowest and highest [`Source::index`].
     pub oldest: u64,
     pub newest: u64,
@@ -23,13 +32,18 @@ pub(super) struct Variant<'a> {
 }
 
 /// Returns the variants, sorted by namespace, job, service and tags.
-pub(super) fn group<'a>(settings: &Settings, sources: &'a [Source]) -> Vec<Variant<'a>> {
+pub(super) fn group<'a>(
+    settings: &Settings,
+    sources: &'a [Source],
+    costs: &mut Costs,
+) -> Vec<Variant<'a>> {
     let mut variants = BTreeMap::new();
     for source in sources {
         let key = (&source.namespace, &source.job, &source.name, &source.tags, source.is_stopped);
         let variant = variants.entry(key).or_insert_with(|| Variant {
             source,
-            tags: Tags::parse(settings, &source.name, &source.tags),
+            tags: Tags::default(),
+            is_omitted: false,
             oldest: u64::MAX,
             newest: 0,
             instances: Vec::new(),
@@ -38,7 +52,35 @@ pub(super) fn group<'a>(settings: &Settings, sources: &'a [Source]) -> Vec<Varia
         variant.newest = variant.newest.max(source.index);
         variant.instances.extend(&source.instance);
     }
-    variants.into_values().collect()
+    let mut variants: Vec<Variant<'a>> = variants.into_values().collect();
+    let mut parsed = Vec::new();
+    let stage = |it: &Variant<'a>, mode| parse(settings, it.source, mode);
+    for (of_job, tags) in costs.divide(&variants, |it| it.source, stage) {
+        let end = parsed.len() + of_job.len();
+        parsed.extend(tags.into_iter().flatten().map(Some));
+        parsed.resize_with(end, || None);
+    }
+    for (variant, tags) in variants.iter_mut().zip(parsed) {
+        variant.is_omitted = tags.is_none();
+        variant.tags = tags.unwrap_or_else(|| Tags::ignored(EXCEEDED));
+    }
+    variants
+}
+
+/// Returns `None` once the job's allowance is spent.
+fn parse(settings: &Settings, source: &Source, mode: Mode) -> Option<Tags> {
+    charge(TAG_BYTE_COST * source.tags.iter().map(String::len).sum::<usize>())?;
+    let read = || Tags::parse(settings, &source.name, &source.tags);
+    // Without an allowance, no regular expression is compiled.
+    let mut tags = if mode == Mode::Serve { read() } else { within(0, read).0 };
+    for router in &mut tags.routers {
+        let hosts = router.rule.as_ref().map_or(0, |rule| rule.named_hosts().len());
+        charge(ROUTER_COST + NAME_COST * (hosts + router.domains.len()))?;
+        if mode == Mode::Refuse {
+            router.error = Some(EXCEEDED.to_owned());
+        }
+    }
+    Some(tags)
 }
 
 /// Whether a job may direct the proxy to `address`. Link-local addresses include the metadata

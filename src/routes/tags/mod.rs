@@ -186,7 +186,7 @@ impl Tags {
         parsed
     }
 
-    fn ignored(reason: &str) -> Self {
+    pub(crate) fn ignored(reason: &str) -> Self {
         Self { warnings: vec![format!("the tags publish nothing: {reason}")], ..Self::default() }
     }
 }

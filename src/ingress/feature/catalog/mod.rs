@@ -1,6 +1,8 @@
 //! The servers' side of the built-in ingress: the blocking query for everything that routes are
 //! built from, and the RPCs of nodes.
 
+mod admission;
+mod blocks;
 mod claims;
 mod guards;
 mod offline;
@@ -19,7 +21,9 @@ use stead_routes::extensions::{ExtendedRoutes, ExtendedSettings};
 use stead_routes::middleware::Middleware;
 use stead_routes::routes::{GatewaySource, Problem, Source};
 use stead_routes::wake::Sleeper;
+use stead_sys::tasks::cpu_bound;
 
+pub(crate) use self::admission::excess;
 pub(crate) use self::claims::{CLAIMS_PREFIX, encode_claims};
 pub(crate) use self::guards::Guards;
 pub(crate) use self::pace::Pace;
@@ -27,6 +31,9 @@ pub(crate) use self::preview::preview;
 pub(crate) use self::query::{read, watch};
 pub(crate) use self::scan::{blocks, interpolate_for, job_ports, may_route};
 pub(crate) use stead_feature::Items;
+
+/// Total length of the tags up to which a table is built on the runtime's worker.
+const SMALL_TAG_BYTES: usize = 2048;
 
 /// Variables by path.
 pub(crate) type Variables = BTreeMap<String, Items>;
@@ -114,7 +121,10 @@ impl Catalog {
     /// Builds the routes of an agent with `settings`.
     pub(crate) fn routes(&self, settings: &ExtendedSettings) -> ExtendedRoutes {
         let claims = claims::decode(&self.variables);
-        let mut routes = stead_routes::extended_routes(settings, &self.sources, &claims);
+        let build = || stead_routes::extended_routes(settings, &self.sources, &claims);
+        // A large table takes up to seconds. A small one is not worth another thread.
+        let bytes: usize = self.sources.iter().flat_map(|it| &it.tags).map(String::len).sum();
+        let mut routes = if bytes > SMALL_TAG_BYTES { cpu_bound(build) } else { build() };
         self.guards.close(&Guards::of(settings), &mut routes);
         routes.problems.extend(self.problems.iter().cloned());
         for gateway in &self.gateways {

@@ -6,7 +6,8 @@ use stead_routes::routes::{Problem, Source};
 use stead_server::Server;
 use stead_state::State;
 
-use super::scan::{blocks, interpolate, scan};
+use super::blocks::Blocks;
+use super::scan::scan;
 use super::{CLAIMS_PREFIX, Query};
 use crate::feature::variables;
 
@@ -17,21 +18,7 @@ pub(crate) fn preview(
     settings: &ExtendedSettings,
     job: &Job,
 ) -> Vec<Problem> {
-    let mut own = Vec::new();
-    for group in &job.task_groups {
-        for (task, service) in blocks(group) {
-            let fill = |texts: &[String]| interpolate(job, group, task, texts);
-            let canary = Some(&service.canary_tags).filter(|tags| !tags.is_empty());
-            own.extend([&service.tags].into_iter().chain(canary).map(|tags| Source {
-                namespace: job.namespace.clone(),
-                job: job.id.clone(),
-                name: fill(std::slice::from_ref(&service.name)).concat(),
-                tags: fill(tags),
-                index: u64::MAX,
-                ..Source::default()
-            }));
-        }
-    }
+    let own = Blocks::with_canaries(job, |_| true).sources;
     let mut query = Query { always: true, ports: Vec::new(), ..Query::of(settings) };
     let tags = own.iter().flat_map(|source| &source.tags);
     query.auth_addresses.extend(tags.filter(|tag| tag.contains("://")).cloned());
@@ -41,7 +28,7 @@ pub(crate) fn preview(
         variables(server).select(state, CLAIMS_PREFIX, |_| true).unwrap_or_default();
     catalog.problems.clear();
     catalog.sources.retain(|it| it.namespace != job.namespace || it.job != job.id);
-    catalog.sources.extend(own);
+    catalog.sources.extend(own.into_iter().map(|it| Source { index: u64::MAX, ..it }));
     let mut problems = catalog.routes(settings).base.problems;
     problems.retain(|it| it.namespace == job.namespace && it.job == job.id);
     problems

@@ -25,6 +25,7 @@ use stead_routes::settings::{has_ingress_tag, has_traefik_tag};
 use stead_routes::wake::Sleeper;
 use stead_state::State;
 
+use super::blocks::Blocks;
 use super::{Catalog, HostPort, JobPort, LanLink, Placement, Query};
 use crate::feature::protection;
 
@@ -141,30 +142,20 @@ fn is_batch(job: &Job) -> bool {
 fn add_blocks(catalog: &mut Catalog, state: &State, is_selected: impl Fn(&Service) -> bool) {
     for job in state.jobs().filter(|job| !job.is_parent()) {
         let is_stopped = job.is_stopped() || (is_batch(job) && job.status == JobStatus::Dead);
-        for group in &job.task_groups {
-            for (task, service) in blocks(group).filter(|(_, service)| is_selected(service)) {
-                if sleep::Settings::of(job).is_some() {
-                    let jobs = catalog.sleeping_jobs.entry(job.namespace.clone()).or_default();
-                    let key = JobKey::new(&job.namespace, job.id.as_str());
-                    if jobs.insert(job.id.clone())
-                        && (is_stopped || crate::feature::sleep::has_stopped_service(state, &key))
-                    {
-                        let jobs = catalog.stopped_sleepers.entry(job.namespace.clone());
-                        jobs.or_default().insert(job.id.clone());
-                    }
-                }
-                let name = interpolate(job, group, task, std::slice::from_ref(&service.name));
-                catalog.sources.push(Source {
-                    namespace: job.namespace.clone(),
-                    job: job.id.clone(),
-                    name: name.concat(),
-                    tags: interpolate(job, group, task, &service.tags),
-                    index: job.job_modify_index,
-                    is_stopped,
-                    instance: None,
-                });
+        let found = Blocks::of(job, |it| is_selected(it).then_some(&it.tags).into_iter().collect());
+        // The registrations of a job beyond the limit still define its routes.
+        let has_blocks = !found.is_complete || !found.sources.is_empty();
+        if has_blocks && sleep::Settings::of(job).is_some() {
+            let jobs = catalog.sleeping_jobs.entry(job.namespace.clone()).or_default();
+            let key = JobKey::new(&job.namespace, job.id.as_str());
+            if jobs.insert(job.id.clone())
+                && (is_stopped || crate::feature::sleep::has_stopped_service(state, &key))
+            {
+                let jobs = catalog.stopped_sleepers.entry(job.namespace.clone());
+                jobs.or_default().insert(job.id.clone());
             }
         }
+        catalog.sources.extend(found.sources.into_iter().map(|it| Source { is_stopped, ..it }));
     }
 }
 
@@ -174,15 +165,22 @@ pub(crate) fn blocks(group: &TaskGroup) -> impl Iterator<Item = (Option<&Task>, 
     group.services.iter().map(|service| (None, service)).chain(of_tasks)
 }
 
-/// Substitutes the variables that are equal for all allocations of a group.
-pub(super) fn interpolate(
+/// Substitutes the variables that are equal for all allocations of a group. Subtracts the size of
+/// the work from `left`, and returns `None` if that is too small.
+pub(super) fn interpolate_within(
     job: &Job,
     group: &TaskGroup,
     task: Option<&Task>,
     texts: &[String],
-) -> Vec<String> {
+    left: &mut usize,
+) -> Option<Vec<String>> {
+    let mut charge = |bytes: usize| {
+        *left = left.saturating_sub(bytes);
+        (*left > 0).then_some(())
+    };
+    charge(texts.iter().map(String::len).sum())?;
     if !texts.iter().any(|text| text.contains("${")) {
-        return texts.to_vec();
+        return Some(texts.to_vec());
     }
     // The node is unknown, so its variables stand for themselves.
     let node = &Node {
@@ -195,7 +193,14 @@ pub(super) fn interpolate(
     };
     let (namespace, task_group) = (job.namespace.clone(), group.name.clone());
     let alloc = Allocation { namespace, task_group, ..Allocation::default() };
-    interpolate_for(&alloc, node, job, group, task, texts)
+    let env = environment(&alloc, node, job, group, task);
+    charge(env.iter().map(|(name, value)| 4 + (name.len() + value.len()) / 16).sum())?;
+    let interpolator = Interpolator { node, region: &job.region, env: &env };
+    let fill = |text: &String| {
+        let filled = interpolator.fill(text);
+        charge(filled.len().saturating_sub(text.len())).map(|()| filled)
+    };
+    texts.iter().map(fill).collect()
 }
 
 /// Substitutes the variables of `alloc` on `node`.
@@ -207,8 +212,20 @@ pub(crate) fn interpolate_for(
     task: Option<&Task>,
     texts: &[String],
 ) -> Vec<String> {
+    let env = environment(alloc, node, job, group, task);
+    let interpolator = Interpolator { node, region: &job.region, env: &env };
+    texts.iter().map(|text| interpolator.fill(text)).collect()
+}
+
+fn environment(
+    alloc: &Allocation,
+    node: &Node,
+    job: &Job,
+    group: &TaskGroup,
+    task: Option<&Task>,
+) -> BTreeMap<String, String> {
     let (no_task, region) = (Task::default(), job.region.as_str());
-    let env = env::environment(&EnvInputs {
+    env::environment(&EnvInputs {
         alloc,
         job,
         group,
@@ -219,9 +236,7 @@ pub(crate) fn interpolate_for(
         given: &TaskCredentials::default(),
         dirs: Dirs::isolated(),
         host: &BTreeMap::new(),
-    });
-    let interpolator = Interpolator { node, region, env: &env };
-    texts.iter().map(|text| interpolator.fill(text)).collect()
+    })
 }
 
 fn registrations(state: &State) -> impl Iterator<Item = (&Allocation, &Registration)> {
@@ -244,14 +259,16 @@ fn promoted_tags(
     is_routed: impl Fn(&[String]) -> bool,
 ) -> Option<Vec<String>> {
     let (job, group) = (alloc.job.as_deref().filter(|_| !is_canary(alloc))?, alloc.group()?);
+    let mut left = super::blocks::MAX_BYTES;
     let (task, service) = blocks(group).find(|(task, service)| {
-        let fill = |texts: &[String]| interpolate(job, group, *task, texts);
+        let mut fill = |texts: &[String]| interpolate_within(job, group, *task, texts, &mut left);
         !service.canary_tags.is_empty()
             && is_routed(&service.tags)
-            && fill(&service.canary_tags) == registration.tags
-            && fill(std::slice::from_ref(&service.name)).concat() == registration.name
+            && fill(&service.canary_tags).is_some_and(|it| it == registration.tags)
+            && fill(std::slice::from_ref(&service.name))
+                .is_some_and(|it| it.concat() == registration.name)
     })?;
-    let tags = interpolate(job, group, task, &service.tags);
+    let tags = interpolate_within(job, group, task, &service.tags, &mut left)?;
     tags.iter().all(|tag| !tag.contains("${")).then_some(tags)
 }
 

@@ -144,6 +144,9 @@ pub(super) fn sources(settings: &ExtendedSettings, alloc: &Allocation, node: &No
 /// Returns the ports, of the host or the allocation, that its `own` [`sources`] restrict. A route
 /// with an error counts, because it may lack its login, or use a middleware of another job.
 pub(super) fn of_own_tags(settings: &ExtendedSettings, own: &[Source]) -> BTreeSet<u16> {
+    if stead_routes::routes::costs(settings, own).highest() == usize::MAX {
+        return own.iter().filter_map(|it| Some(it.instance.as_ref()?.address.port())).collect();
+    }
     let mut found = BTreeSet::new();
     for source in own {
         let routes = stead_routes::extended_routes(settings, std::slice::from_ref(source), &[]);
