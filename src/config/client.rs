@@ -245,6 +245,7 @@ pub(super) fn unknown_options(s: &Settings) -> Vec<String> {
 
 fn meta(s: &Settings, options: &Options) -> Result<BTreeMap<String, String>, ConfigError> {
     let mut meta = s.strings_below("client.meta");
+    meta.extend(crate::vault::paths(s)?);
     for pair in &options.meta {
         let Some((key, value)) = pair.split_once('=') else {
             return Err(ConfigError::Settled(format!("invalid -meta {pair}: expected key=value")));

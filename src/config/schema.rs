@@ -341,6 +341,7 @@ const TABLE: &[(Kind, Support, &str)] = &[
          vault.default_identity.aud vault.default_identity.ttl vault.default_identity.env \
          vault.default_identity.file vault.default_identity.extra_claims.*",
     ),
+    (Any, Supported, "vault.paths"),
     (Any, Ignored, "vault.token vault.task_token_ttl vault.allow_unauthenticated"),
     (Any, Unimplemented, "consul.** vault.**"),
     (Any, Supported, "plugin.*.config.**"),

@@ -1,20 +1,23 @@
 //! Resolves the `vault` block. An invalid value is only a warning, because 0.1.0 accepted any value
-//! in the block. Pure: no I/O, clock or randomness.
+//! for Nomad's settings. Pure: no I/O, clock or randomness.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use stead_model::Nanos;
 use stead_model::task::WorkloadIdentity;
-use stead_model::vault::{ServerSettings, implicit_identity};
+use stead_model::vault::{PATHS_ATTRIBUTE, ServerSettings, clean_path, implicit_identity};
 use stead_sys::http_client::ApiTls;
 use stead_vault::{Connection, NodeSettings};
 
+use super::ConfigError;
 use super::block::Block;
 use super::settings::Settings;
 
 /// Lease of a secret that has none, as in consul-template.
 const DEFAULT_LEASE: Duration = Duration::from_mins(5);
+/// Maximum total length of the entries of `paths`.
+const MAX_PATHS_BYTES: usize = 4096;
 
 /// The `vault` block.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -49,6 +52,26 @@ pub(super) fn resolve(settings: &Settings, warnings: &mut Vec<String>) -> VaultC
         extra_claims: settings.strings_below("vault.default_identity.extra_claims"),
     };
     VaultConfig { node, server }
+}
+
+/// Returns `paths` as an entry of the client's metadata. An invalid value is an error, because
+/// ignoring it would give tasks the secrets of the wrong store.
+pub(super) fn paths(settings: &Settings) -> Result<Option<(String, String)>, ConfigError> {
+    let Some(value) = settings.get("vault.paths") else { return Ok(None) };
+    let entry = |item: &serde_json::Value| {
+        clean_path(item.as_str()?).ok().filter(|path| !path.contains([',', '*', '+', '?']))
+    };
+    let entries: Option<Vec<_>> = value.as_array().and_then(|all| all.iter().map(entry).collect());
+    let list = entries.unwrap_or_default().join(",");
+    if list.is_empty() || list.len() > MAX_PATHS_BYTES {
+        let text = "expected a list of mounts or paths without wildcards, such as [\"pki\", \
+                    \"database\"], of at most 4 KiB";
+        return Err(settings.invalid("vault.paths", text));
+    }
+    if settings.get("vault.address").is_none() {
+        return Err(settings.invalid("vault.paths", "it needs `vault.address`"));
+    }
+    Ok(Some((PATHS_ATTRIBUTE.to_owned(), list)))
 }
 
 fn connection(block: &mut Block<'_>) -> Option<Connection> {
@@ -118,6 +141,19 @@ mod tests {
         assert_eq!(node.connection.tls.server_name.as_deref(), Some("vault"));
         assert_eq!(config.vault.server.default_identity.unwrap().audience, ["lab"]);
         assert_eq!(config.vault.server.extra_claims["where"], "${node.id}");
+    }
+
+    #[test]
+    fn paths_are_validated() {
+        let with = |paths: &str| {
+            resolved(&format!("vault {{\naddress = \"http://vault.test\"\npaths = {paths}\n}}"))
+        };
+        let client = with(r#"["/pki/", "team/db"]"#).unwrap().client.unwrap();
+        assert_eq!(client.node.meta[super::PATHS_ATTRIBUTE], "pki,team/db");
+        for paths in ["[]", "[1]", r#""pki""#, r#"["pki/*"]"#, r#"["a,b"]"#, r#"["a", ".."]"#] {
+            assert!(with(paths).is_err(), "{paths}");
+        }
+        assert!(resolved("vault {\npaths = [\"pki\"]\n}").is_err());
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Vault for the tasks of this node: the servers' built-in store, or a Vault server.
+//! Vault for the tasks of this node: the servers' built-in store, a Vault server, or both.
 //!
 //! ```text
 //!  templates, `secret` blocks ──read──▶ Vault ──▶ servers (built-in store)
@@ -21,7 +21,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 pub(crate) use monitor::{attributes, spawn};
-use stead_model::vault::{Block, Query, Response, StoreReply, StoreRequest};
+use stead_model::vault::{
+    Block, PATHS_ATTRIBUTE, Query, Response, ServerPaths, StoreReply, StoreRequest,
+};
 use stead_model::{AllocId, Index, NodeId};
 use stead_sys::error::{self, ErrorKind};
 use stead_vault::{Client, NodeSettings};
@@ -41,6 +43,7 @@ type TaskKey = (AllocId, String);
 pub(crate) struct Remote {
     pub client: Client,
     pub settings: NodeSettings,
+    pub paths: ServerPaths,
     /// Notified when a request finds the server unavailable.
     pub failed: Notify,
 }
@@ -59,7 +62,8 @@ impl Vault {
     pub(crate) fn new(config: &ClientConfig, upstream: &Arc<dyn Upstream>, node: &NodeId) -> Self {
         let remote = config.vault.clone().map(|settings| {
             let client = Client::new(settings.connection.clone());
-            Arc::new(Remote { client, settings, failed: Notify::new() })
+            let paths = ServerPaths::new(config.meta.get(PATHS_ATTRIBUTE));
+            Arc::new(Remote { client, settings, paths, failed: Notify::new() })
         });
         Self { upstream: Arc::clone(upstream), node: node.clone(), remote, tasks: Mutex::default() }
     }
@@ -99,7 +103,9 @@ impl Vault {
                 format!("task `{}` has no `vault` block; hint: add `vault {{}}`", task.task);
             return Err(UpstreamError { kind: ErrorKind::Denied, reason });
         };
-        let result = if let Some(session) = &registered.session {
+        let session = registered.session.as_ref().filter(|it| it.paths().contains(query.path()));
+        let result = if let Some(session) = session {
+            registered.needs_token.send_replace(true);
             let result = session.read(query, after).await;
             registered.note_availability(result.as_ref().err());
             result.map_err(|error| upstream_error(&error))

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use stead_model::vault::BACKEND_ATTRIBUTE;
+use stead_model::vault::{BACKEND_ATTRIBUTE, PATHS_ATTRIBUTE};
 use stead_sys::error;
 use stead_sys::tasks::TaskSet;
 use stead_vault::Health;
@@ -22,14 +22,17 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const ASSUMED_VERSION: &str = "1.0.0";
 
 /// Returns the attributes that a node starts with.
-pub(crate) fn attributes(config: &ClientConfig) -> [(&'static str, String); 4] {
+pub(crate) fn attributes(config: &ClientConfig) -> Vec<(&'static str, String)> {
     let is_external = config.vault.is_some();
-    [
+    let mut all = vec![
         (BACKEND_ATTRIBUTE, if is_external { "external" } else { "builtin" }.to_owned()),
         ("vault.accessible", (!is_external).to_string()),
         ("vault.version", ASSUMED_VERSION.to_owned()),
         ("plugins.secrets.vault.version", ASSUMED_VERSION.to_owned()),
-    ]
+    ];
+    let paths = config.meta.get(PATHS_ATTRIBUTE).filter(|_| is_external);
+    all.extend(paths.map(|paths| (PATHS_ATTRIBUTE, paths.clone())));
+    all
 }
 
 /// Starts the monitor, if the node has a Vault server.

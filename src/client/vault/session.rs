@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use stead_model::vault::{Block, Query, Response};
+use stead_model::vault::{Block, Query, Response, ServerPaths};
 use stead_model::{Index, Nanos, Timestamp};
 use stead_sys::clock::ClockSample;
 use stead_sys::ids;
@@ -69,6 +69,11 @@ impl Session {
             rejected: Notify::new(),
             clock: watch::Sender::new(ClockSample::now()),
         }
+    }
+
+    /// Returns the paths that the server serves.
+    pub(crate) fn paths(&self) -> &ServerPaths {
+        &self.remote.paths
     }
 
     /// Returns the role, which is empty for the default of the auth method.

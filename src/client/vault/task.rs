@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
-use stead_model::vault::{Block, Query};
+use stead_model::Task;
+use stead_model::vault::{Block, Query, ServerPaths};
 use stead_sys::error::{self, ErrorKind};
 use tokio::sync::{mpsc, watch};
 
@@ -23,12 +24,30 @@ pub(crate) enum Problem {
     Refresh(Query),
 }
 
+/// Returns whether the text of `task` shows that it needs a token of the server. Any other task
+/// logs in at its first query of one of `paths`.
+pub(crate) fn uses_server(task: &Task, paths: &ServerPaths) -> bool {
+    let mut blocks = task.secrets.iter().filter_map(Query::of_secret_block);
+    let mut calls = task.templates.iter().flat_map(|it| {
+        stead_template::external_calls(&it.embedded_tmpl, (&it.left_delim, &it.right_delim))
+    });
+    let text =
+        serde_json::json!([task.env, task.config, task.templates]).to_string().to_lowercase();
+    paths.is_all()
+        || ["vault_token", "vault_addr"].into_iter().any(|word| text.contains(word))
+        || blocks.any(|query| paths.contains(query.path()))
+        || calls.any(|it| it.is_vault() && !it.is_conditional && paths.contains(&it.path_prefix))
+}
+
 /// A task with a `vault` block.
 #[derive(Debug)]
 pub(crate) struct TaskVault {
     pub block: Block,
     /// `None` with the built-in store.
     pub session: Option<Session>,
+    /// Whether the task logs in to the server. With `vault.paths`, a task that reads only the
+    /// built-in store does not, so that it starts while Vault is sealed.
+    pub needs_token: watch::Sender<bool>,
     /// Mailbox of the task runner, once that runs.
     pub commands: OnceLock<mpsc::WeakSender<TaskCommand>>,
     /// Whether `change_mode` is due, because the process has not been given the current token.
@@ -40,7 +59,9 @@ pub(crate) struct TaskVault {
 impl TaskVault {
     pub(super) fn new(block: Block, session: Option<Session>) -> Self {
         let (commands, is_outdated) = (OnceLock::new(), watch::Sender::new(false));
-        Self { block, session, commands, is_outdated, problems: Mutex::default() }
+        let logs_in = |session: &Session| session.paths().is_all() || session.token().is_some();
+        let needs_token = watch::Sender::new(session.as_ref().is_some_and(logs_in));
+        Self { block, session, needs_token, commands, is_outdated, problems: Mutex::default() }
     }
 
     /// Emits `message` if the problem is new. `None` ends the problem.

@@ -25,7 +25,7 @@ use crate::task::signal;
 use crate::template::sink::FilePermissions;
 use crate::upstream::{UpstreamError, WatchQuery, WatchResult, retry_after};
 use crate::vault::session::{Renewed, Session};
-use crate::vault::task::{Problem, TaskVault};
+use crate::vault::task::{Problem, TaskVault, uses_server};
 
 /// The token of a task that uses the built-in store. It grants nothing, and exists for start
 /// scripts that expect a token.
@@ -55,7 +55,11 @@ impl CredentialsHandle {
         credentials: &mut TaskCredentials,
         notify: &impl Fn(TaskEventKind),
     ) -> Result<(), PrepareError> {
-        let token = match &vault.session {
+        if vault.session.as_ref().is_some_and(|session| uses_server(task, session.paths())) {
+            vault.needs_token.send_replace(true);
+        }
+        let needs_token = *vault.needs_token.borrow();
+        let token = match vault.session.as_ref().filter(|_| needs_token) {
             Some(session) => self.initial_token(vault, session).await?,
             None => Token::from(PLACEHOLDER_TOKEN.to_owned()),
         };
@@ -188,7 +192,16 @@ impl CredentialsHandle {
             let (for_changes, for_grants) = (snapshot.clone(), snapshot.clone());
             let upkeep = async {
                 match &vault.session {
-                    Some(session) => self.renew_vault(vault, session).await,
+                    Some(session) if session.paths().is_all() => {
+                        self.renew_vault(vault, session).await;
+                    }
+                    Some(session) => {
+                        let token = async {
+                            Box::pin(self.log_in_on_demand(vault, session)).await;
+                            self.renew_vault(vault, session).await;
+                        };
+                        tokio::join!(token, self.watch_grants(vault, for_grants));
+                    }
                     None => self.watch_grants(vault, for_grants).await,
                 }
                 std::future::pending::<()>().await;
@@ -210,13 +223,31 @@ impl CredentialsHandle {
         }
     }
 
+    /// Logs in once a computed path turns out to be the server's. Returns at once for a task that
+    /// logs in before it starts.
+    async fn log_in_on_demand(&self, vault: &TaskVault, session: &Session) {
+        if TaskRef::find(&self.alloc, &self.task)
+            .is_ok_and(|it| uses_server(it.task, session.paths()))
+        {
+            return;
+        }
+        let (mut needs_token, mut failures) = (vault.needs_token.subscribe(), FIRST_RETRY);
+        drop(needs_token.wait_for(|is_needed| *is_needed).await);
+        while session.token().is_none() && !self.replace_vault_token(vault, session, None).await {
+            failures += 1;
+            tokio::time::sleep(retry_after(failures)).await;
+        }
+    }
+
     #[expect(clippy::infinite_loop, reason = "cancelled when the task is dead")]
     async fn renew_vault(&self, vault: &TaskVault, session: &Session) {
         let mut failures = FIRST_RETRY;
         loop {
             let result = session.renew().await;
             let is_done = match &result {
-                Ok(Renewed::NeedsLogin) => self.replace_vault_token(vault, session).await,
+                Ok(Renewed::NeedsLogin) => {
+                    self.replace_vault_token(vault, session, session.token()).await
+                }
                 Ok(Renewed::Done) | Err(_) => {
                     vault.note_availability(result.as_ref().err());
                     result.is_ok()
@@ -229,11 +260,16 @@ impl CredentialsHandle {
         }
     }
 
-    /// Logs in again, and hands the token to the task. Returns whether the login succeeded.
-    async fn replace_vault_token(&self, vault: &TaskVault, session: &Session) -> bool {
+    /// Gets a token in place of `old`, and hands it to the task. Returns whether the login succeeded.
+    async fn replace_vault_token(
+        &self,
+        vault: &TaskVault,
+        session: &Session,
+        old: Option<Token>,
+    ) -> bool {
         let result = match self.vault_jwt().await {
             Ok(jwt) => {
-                let result = session.log_in(&jwt, session.token().as_ref()).await;
+                let result = session.log_in(&jwt, old.as_ref()).await;
                 result.map_err(|error| error::chain(&error))
             }
             Err(error) => Err(error::chain(&error)),
@@ -253,7 +289,9 @@ impl CredentialsHandle {
                 tokens.insert("VAULT_TOKEN".to_owned(), token.expose().to_owned()).is_some()
             });
         }
-        vault.is_outdated.send_replace(true);
+        if old.is_some() {
+            vault.is_outdated.send_replace(true);
+        }
         true
     }
 
@@ -325,7 +363,7 @@ async fn apply_changes(vault: &TaskVault, mut snapshot: watch::Receiver<TaskSnap
         let (reply, _) = oneshot::channel();
         let command = match (block.change_mode.as_str(), signal::number(&block.change_signal)) {
             ("restart", _) => {
-                let cause = if vault.session.is_some() {
+                let cause = if *vault.needs_token.borrow() {
                     "new Vault token acquired"
                 } else {
                     "new policy granted"

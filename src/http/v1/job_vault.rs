@@ -6,7 +6,7 @@
 use stead_api::admission::MultiError;
 use stead_model::acl::rules::VariableCapability;
 use stead_model::acl::{Capability, Permission};
-use stead_model::vault::{Block, IDENTITY, Query as VaultQuery, View, shell_word};
+use stead_model::vault::{Block, IDENTITY, Query as VaultQuery, ServerPaths, View, shell_word};
 use stead_model::{Job, Task};
 use stead_server::Server;
 use stead_server::vault::{Target, TaskAccess, variable_key};
@@ -50,7 +50,8 @@ pub(super) fn check(
         return;
     }
     let (state, mut remaining) = (server.state(), MAX_CHECKED);
-    let is_external = server.has_external_vault(&state);
+    let served = server_paths(server, &state);
+    let is_external = served.iter().any(ServerPaths::is_all);
     let capabilities = [Capability::SubmitJob, Capability::RegisterJob, Capability::PlanJob];
     let sees_grants =
         server.has_acl() && query.allows(Permission::In(&job.namespace, &capabilities));
@@ -71,6 +72,7 @@ pub(super) fn check(
             continue;
         }
         let mut uses = uses(cx, task);
+        uses.retain(|(found, _)| !served.iter().any(|paths| may_serve(paths, found)));
         uses.truncate(remaining);
         remaining -= uses.len();
         let access = (sees_grants && !uses.is_empty())
@@ -96,6 +98,25 @@ pub(super) fn check(
     }
     for text in warned {
         warnings.push(text);
+    }
+}
+
+/// Returns the paths of each node's Vault server. A server's own setting stands for nodes to come.
+fn server_paths(server: &Server, state: &State) -> Vec<ServerPaths> {
+    let all: Vec<_> = state.nodes().filter_map(|node| ServerPaths::of(node)).collect();
+    if all.is_empty() && server.has_external_vault(state) {
+        vec![ServerPaths::default()]
+    } else {
+        all
+    }
+}
+
+fn may_serve(paths: &ServerPaths, found: &VaultUse) -> bool {
+    let path = found.query.path();
+    if found.is_computed {
+        paths.may_contain(path.strip_suffix('*').unwrap_or_default())
+    } else {
+        paths.contains(path)
     }
 }
 

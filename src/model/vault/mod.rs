@@ -9,6 +9,7 @@ mod block;
 mod call;
 mod grant;
 mod mount;
+mod paths;
 mod query;
 mod stored;
 
@@ -19,6 +20,7 @@ pub use block::{
 pub use call::{StoreReply, StoreRequest};
 pub use grant::{Grant, StoreConfig, acl_name, job_acl_name, read_policy, shell_word};
 pub use mount::{Location, Mount, View, clean_path};
+pub use paths::{PATHS_ATTRIBUTE, ServerPaths};
 pub use query::{Query, Response, Secret, SecretAuth};
 pub use stored::{KvSecret, text_items};
 

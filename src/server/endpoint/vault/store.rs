@@ -52,8 +52,10 @@ impl Target {
         };
         Err(ServerError::Invalid(format!(
             "{query} {}: {cause}, and the built-in store only reads KV secrets; \
-             hint: set `vault {{ address = \"https://…\" }}` in the agent configuration",
-            Refusal::NeedsVault
+             hint: set `vault {{ address = \"https://…\" }}` in the agent configuration, and add {:?} \
+             to its `paths` to use Vault for those paths only",
+            Refusal::NeedsVault,
+            mount.path
         )))
     }
 
