@@ -17,7 +17,7 @@ use stead_cluster::rpc::server_addresses::ServerAddresses;
 use stead_model::isolation::RemoteMembers;
 use stead_model::vault::{StoreReply, StoreRequest};
 use stead_model::volume_call::ServerCall;
-use stead_model::{Allocation, Index, Node, NodeId, consul};
+use stead_model::{AllocId, Allocation, Index, Node, NodeId, Registration, consul};
 use stead_raft::RaftHandle;
 use stead_sys::error::ErrorKind;
 use tokio::sync::watch;
@@ -128,6 +128,15 @@ impl Upstream for PeerFallback {
         known: Option<RemoteMembers>,
     ) -> Call<'_, RemoteMembers> {
         self.route(|to| to.network_members(node, known))
+    }
+
+    fn dependent_services(
+        &self,
+        node: &NodeId,
+        alloc: AllocId,
+        known: Option<Vec<Registration>>,
+    ) -> Call<'_, Vec<Registration>> {
+        self.route(|to| to.dependent_services(node, alloc, known))
     }
 
     fn vault_call(

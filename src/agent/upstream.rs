@@ -14,11 +14,11 @@ use stead_cluster::bridge_subnets;
 use stead_cluster::rpc::consul_endpoint;
 use stead_cluster::rpc::remote_upstream::RemoteUpstream;
 use stead_cluster::rpc::vault_endpoint;
-use stead_cluster::rpc::watch_endpoint::{network_members, peers, watch};
+use stead_cluster::rpc::watch_endpoint::{dependent_services, network_members, peers, watch};
 use stead_model::isolation::RemoteMembers;
 use stead_model::vault::{StoreReply, StoreRequest};
 use stead_model::volume_call::ServerCall;
-use stead_model::{Allocation, Index, Node, NodeId};
+use stead_model::{AllocId, Allocation, Index, Node, NodeId, Registration};
 use stead_server::{AllocCursor, NodeAllocs, Server, ServerError};
 use stead_sys::error;
 
@@ -134,6 +134,16 @@ impl Upstream for LocalUpstream {
     ) -> BoxFuture<'_, Result<RemoteMembers, UpstreamError>> {
         let node = node.clone();
         async move { Ok(network_members(&self.server, &node, known.as_ref()).await) }.boxed()
+    }
+
+    fn dependent_services(
+        &self,
+        node: &NodeId,
+        alloc: AllocId,
+        known: Option<Vec<Registration>>,
+    ) -> BoxFuture<'_, Result<Vec<Registration>, UpstreamError>> {
+        let node = node.clone();
+        async move { Ok(dependent_services(&self.server, &node, &alloc, known).await) }.boxed()
     }
 
     fn vault_call(

@@ -15,8 +15,8 @@ pub use stead_model::lease::Lease;
 use stead_model::vault::{StoreReply, StoreRequest};
 use stead_model::volume_call::ServerCall;
 use stead_model::{
-    AllocId, Allocation, Index, Node, NodeId, ServiceKey, ServiceRegistration, Variable,
-    VariableKey, VariableMetadata,
+    AllocId, Allocation, Index, Node, NodeId, Registration, ServiceKey, ServiceRegistration,
+    Variable, VariableKey, VariableMetadata,
 };
 use stead_sys::error::ErrorKind;
 
@@ -76,6 +76,17 @@ pub trait Upstream: Debug + Send + Sync {
         _known: Option<RemoteMembers>,
     ) -> BoxFuture<'_, Result<RemoteMembers, UpstreamError>> {
         Box::pin(std::future::pending())
+    }
+
+    /// Returns the services that a restart in an allocation can interrupt. Blocks for up to several
+    /// minutes until they differ from `known`. By default, there are none.
+    fn dependent_services(
+        &self,
+        _node: &NodeId,
+        _alloc: AllocId,
+        _known: Option<Vec<Registration>>,
+    ) -> BoxFuture<'_, Result<Vec<Registration>, UpstreamError>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
     }
 
     /// Queries the built-in Vault store for a task. Blocks for up to several minutes. By default,

@@ -28,7 +28,7 @@ pub use data_source::{DataResult, DataSource, InterfaceAddress};
 pub use dependency::{Dependencies, Dependency, DependencyStatus, VariablePath};
 pub use external::{ExternalCall, ExternalData, ExternalDependency, ExternalQuery};
 use function::Functions;
-pub use function::availability::{called_functions, unavailable_function};
+pub use function::availability::{called_functions, listed_services, unavailable_function};
 pub use function::consul_vault::external_calls;
 #[doc(hidden)]
 pub use function::signatures;

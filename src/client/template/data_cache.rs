@@ -15,6 +15,7 @@ use stead_template::{
 
 use super::config::TemplateConfig;
 use super::external_cache::ExternalCache;
+use super::held::HeldServices;
 use super::paths::ConfinedPath;
 use super::{host_file, sink};
 use crate::fingerprint;
@@ -53,6 +54,11 @@ impl DataCache {
     /// Returns whether there is a result, even an error.
     pub(super) fn contains(&self, dependency: &Dependency) -> bool {
         self.results.contains_key(dependency)
+    }
+
+    /// Returns the dependencies that have a value.
+    pub(super) fn known(&self) -> impl Iterator<Item = (&Dependency, &WatchResult)> {
+        self.results.iter().filter_map(|(key, result)| Some((key, result.as_ref().ok()?)))
     }
 
     /// Returns the allocations behind all cached service instances.
@@ -124,6 +130,8 @@ pub(super) fn query_for(
 #[derive(Debug, Clone, Copy)]
 pub(super) struct TaskDataSource<'a> {
     pub cache: &'a DataCache,
+    /// Replaces the services in `cache`.
+    pub held: Option<&'a HeldServices>,
     pub environment: &'a BTreeMap<String, String>,
     pub dirs: &'a TaskDirs,
     pub region: &'a str,
@@ -135,6 +143,15 @@ impl TaskDataSource<'_> {
     /// Locates a file that a template reads.
     pub(super) fn locate(&self, path: &str) -> ConfinedPath {
         host_file::resolve(path, self.dirs, self.settings)
+    }
+
+    fn listing<T>(
+        &self,
+        dependency: &Dependency,
+        pick: impl Fn(&WatchResult) -> Option<T>,
+    ) -> DataResult<T> {
+        let held = self.held.and_then(|held| pick(held.native.get(dependency)?));
+        held.map_or_else(|| self.cache.result(dependency, pick), DataResult::Known)
     }
 
     fn foreign_region_error<T>(&self, region: &str) -> Option<DataResult<T>> {
@@ -174,7 +191,7 @@ impl DataSource for TaskDataSource<'_> {
         };
         region
             .and_then(|region| self.foreign_region_error(region))
-            .unwrap_or_else(|| self.cache.result(&dependency, pick))
+            .unwrap_or_else(|| self.listing(&dependency, pick))
     }
 
     fn services(&self, region: Option<&str>) -> DataResult<BTreeMap<String, BTreeSet<String>>> {
@@ -188,7 +205,7 @@ impl DataSource for TaskDataSource<'_> {
         };
         region
             .and_then(|region| self.foreign_region_error(region))
-            .unwrap_or_else(|| self.cache.result(&dependency, pick))
+            .unwrap_or_else(|| self.listing(&dependency, pick))
     }
 
     fn variable(&self, location: &VariablePath) -> DataResult<Option<Variable>> {
@@ -217,7 +234,10 @@ impl DataSource for TaskDataSource<'_> {
 
     /// A failed query counts as pending, and `missing` reports its cause.
     fn external(&self, query: &ExternalQuery) -> DataResult<Arc<ExternalData>> {
-        self.cache.external.data(query).cloned().map_or(DataResult::NotYet, DataResult::Known)
+        let held = self.held.and_then(|held| held.external.get(query));
+        held.or_else(|| self.cache.external.data(query))
+            .cloned()
+            .map_or(DataResult::NotYet, DataResult::Known)
     }
 }
 

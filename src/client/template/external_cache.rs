@@ -154,22 +154,27 @@ impl ExternalCache {
         }
     }
 
-    /// Returns the allocations behind the service instances in the result of `query`.
-    pub(super) fn instances(&self, query: &ExternalQuery) -> Vec<AllocId> {
-        let alloc = |service: &consul::AgentService| {
-            let rest = service.id.strip_prefix(SERVICE_ID_PREFIX)?;
-            rest.get(..ALLOC_ID_LENGTH).map(AllocId::from)
-        };
-        let Some(ExternalData::Consul(response)) = self.data(query).map(Arc::as_ref) else {
-            return Vec::new();
-        };
-        if let consul::Response::Service(entries) = response {
-            entries.iter().filter_map(|entry| alloc(&entry.service)).collect()
-        } else if let consul::Response::Node(Some(node)) = response {
-            node.services.values().filter_map(alloc).collect()
-        } else {
-            Vec::new()
-        }
+    /// Returns the queries that have a result.
+    pub(super) fn known(&self) -> impl Iterator<Item = (&ExternalQuery, &Arc<ExternalData>)> {
+        self.0.keys().filter_map(|query| Some((query, self.data(query)?)))
+    }
+}
+
+/// Returns the allocations behind the service instances in a result.
+pub(super) fn instances(data: &ExternalData) -> Vec<AllocId> {
+    let alloc = |service: &consul::AgentService| {
+        let rest = service.id.strip_prefix(SERVICE_ID_PREFIX)?;
+        rest.get(..ALLOC_ID_LENGTH).map(AllocId::from)
+    };
+    let ExternalData::Consul(response) = data else {
+        return Vec::new();
+    };
+    if let consul::Response::Service(entries) = response {
+        entries.iter().filter_map(|entry| alloc(&entry.service)).collect()
+    } else if let consul::Response::Node(Some(node)) = response {
+        node.services.values().filter_map(alloc).collect()
+    } else {
+        Vec::new()
     }
 }
 

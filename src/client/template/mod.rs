@@ -11,6 +11,7 @@
 //! The `wait` block debounces changes. `file_watch` watches the files that templates read.
 //! `alloc_refs` delays stopping an allocation until no template on this node references it.
 //! `external_cache` and `external_query` serve the functions of Consul and Vault.
+//! `held` and `cycle` keep a restart from causing another one.
 //! `mounted` overwrites the files that a container has mounted by themselves.
 //!
 //! The digests of the rendered files are journaled after the task has been notified. A restarted
@@ -19,12 +20,14 @@
 pub mod alloc_refs;
 pub mod change_mode;
 pub mod config;
+pub mod cycle;
 mod data_cache;
 mod env_file;
 mod external_cache;
 mod external_query;
 mod file_watch;
 pub(crate) mod handle;
+mod held;
 mod host_file;
 mod missing;
 pub(crate) mod mounted;

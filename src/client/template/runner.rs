@@ -9,8 +9,8 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
-use stead_model::Allocation;
 use stead_model::allocation::TaskPhase;
+use stead_model::{AllocId, Allocation, Registration};
 use stead_sys::error::{self, ErrorKind};
 use stead_sys::ids;
 use stead_sys::tasks::{CancellationToken, TaskSet, cpu_bound};
@@ -22,10 +22,12 @@ use super::external_cache::{ExternalRequest, ExternalResult};
 use super::external_query;
 use super::file_watch::FileWatcher;
 use super::handle::{RenderResult, TemplateHandle, TemplateStatus};
+use super::held::OwnServices;
 use super::mounted::MountSources;
 use super::notify::Notifier;
 use super::render::{RenderContext, RenderPass, RenderedFile};
 use super::state::{self, Action, Event, Inputs, Query, QueryResult, State, WriteResult};
+use crate::alloc::registration::RegistrationContext;
 use crate::context::{self, ClientContext};
 use crate::task::event::TaskEventKind;
 use crate::task::handle::{TaskCommand, TaskSnapshot};
@@ -56,6 +58,7 @@ struct Runner {
     references: AllocRefGuard,
     queries: FuturesUnordered<BoxFuture<'static, QueryResult>>,
     external_queries: FuturesUnordered<BoxFuture<'static, ExternalResult>>,
+    dependent_query: FuturesUnordered<BoxFuture<'static, Vec<Registration>>>,
     deliveries: FuturesUnordered<BoxFuture<'static, ()>>,
     cancel_notifications: CancellationToken,
     /// Reply channel of a task that is waiting to start.
@@ -92,6 +95,7 @@ pub(crate) fn run(config: TemplateRunnerConfig, tasks: &TaskSet) -> Option<Templ
         references,
         queries: FuturesUnordered::new(),
         external_queries: FuturesUnordered::new(),
+        dependent_query: FuturesUnordered::new(),
         deliveries: FuturesUnordered::new(),
         cancel_notifications: CancellationToken::new(),
         reply: None,
@@ -126,6 +130,7 @@ impl Runner {
                     let ready = std::iter::from_fn(|| self.external_queries.next().now_or_never()?);
                     Event::ExternalResults(std::iter::once(first).chain(ready).collect())
                 }
+                Some(services) = self.dependent_query.next() => Event::Dependent(services),
                 Ok(()) = self.sandbox.changed(), if self.state.is_recovering() => {
                     Event::SandboxReady
                 }
@@ -143,6 +148,9 @@ impl Runner {
 
     /// Applies `event`, and then the events that its actions produce immediately.
     async fn process(&mut self, event: Event) {
+        if matches!(event, Event::StartRequested | Event::SandboxReady | Event::AllocUpdated(_)) {
+            self.resolve_own_services();
+        }
         let mut events = VecDeque::from([event]);
         while let Some(event) = events.pop_front() {
             let inputs = self.inputs();
@@ -150,6 +158,15 @@ impl Runner {
                 events.extend(self.perform(action).await);
             }
         }
+    }
+
+    fn resolve_own_services(&mut self) {
+        let alloc = Arc::clone(&self.alloc_updates.borrow());
+        let node = Arc::clone(&self.client.node.borrow());
+        let sandbox = Arc::clone(&self.sandbox.borrow());
+        let (region, inside) = (self.client.settings.region.as_str(), sandbox.status.as_ref());
+        let context = RegistrationContext { alloc: &alloc, node: &node, region, inside };
+        self.state.set_own_services(OwnServices::of(context, self.state.task()));
     }
 
     fn inputs(&self) -> Inputs {
@@ -178,6 +195,10 @@ impl Runner {
                 self.queries.push(Box::pin(run_query(Arc::clone(&self.client), query)));
             }
             Action::QueryExternal(request) => self.query_external(request),
+            Action::QueryDependent(known) => {
+                let (client, alloc) = (Arc::clone(&self.client), self.state.alloc().id.clone());
+                self.dependent_query.push(Box::pin(query_dependent(client, alloc, known)));
+            }
             Action::Reply(result) => {
                 // The start may have been cancelled.
                 drop(self.reply.take().map(|reply| reply.send(result)));
@@ -223,6 +244,7 @@ impl Runner {
         let context = RenderContext {
             source: TaskDataSource {
                 cache: state.cache(),
+                held: Some(state.held()),
                 environment: &environment,
                 dirs: &dirs,
                 region: &client.settings.region,
@@ -312,5 +334,23 @@ async fn run_query(client: Arc<ClientContext>, query: Query) -> QueryResult {
             Err(error) => (after, Err(error.reason)),
         };
         return QueryResult { dependency, request, index, result };
+    }
+}
+
+/// Queries the services that a restart in `alloc` can interrupt. If the first query fails, as with
+/// servers of an earlier release, the templates follow the live catalog.
+async fn query_dependent(
+    client: Arc<ClientContext>,
+    alloc: AllocId,
+    known: Option<Vec<Registration>>,
+) -> Vec<Registration> {
+    let node = client.node.borrow().id.clone();
+    let result = client.upstream.dependent_services(&node, alloc, known.clone()).await;
+    match (result, known) {
+        (Err(error), Some(known)) if error.kind != ErrorKind::NotFound => {
+            tokio::time::sleep(crate::upstream::retry_after(usize::MAX)).await;
+            known
+        }
+        (result, _) => result.unwrap_or_default(),
     }
 }

@@ -10,14 +10,14 @@ use stead_client::upstream::WatchQuery;
 use stead_model::isolation::RemoteMembers;
 use stead_model::reason::UnknownRpc;
 use stead_model::volume_call::ServerCall;
-use stead_model::{Allocation, Index, Node, NodeId};
+use stead_model::{AllocId, Allocation, Index, Node, NodeId, Registration};
 use stead_server::{AllocCursor, LeaderEpoch, NodeAllocs, NodeLease, Server, ServerError};
 use stead_sys::error::{self, ErrorKind};
 
 use super::consul_endpoint::{self, ConsulRequest};
 use super::shared_jobs::{self, SharedJob};
 use super::vault_endpoint::{self, VaultRequest};
-use super::watch_endpoint::{network_members, peers, watch};
+use super::watch_endpoint::{dependent_services, network_members, peers, watch};
 use crate::{RpcError, bridge_subnets};
 
 /// Size limit of a registration. A typical node needs a few tens of kilobytes.
@@ -120,6 +120,14 @@ pub(crate) struct MembersRequest {
     pub known: Option<RemoteMembers>,
 }
 
+/// Blocking query for the services that a restart in an allocation can interrupt.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct DependentRequest {
+    pub proof: NodeCredentials,
+    pub alloc: AllocId,
+    pub known: Option<Vec<Registration>>,
+}
+
 /// A call about storage.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct VolumeRequest {
@@ -158,6 +166,11 @@ pub(super) fn encode<T: Serialize>(value: &T) -> Result<Bytes, RpcError> {
 async fn members(server: &Server, request: MembersRequest) -> Result<Bytes, RpcError> {
     authenticate(server, &request.proof)?;
     encode(&network_members(server, &request.proof.node, request.known.as_ref()).await)
+}
+
+async fn dependent(server: &Server, request: DependentRequest) -> Result<Bytes, RpcError> {
+    authenticate(server, &request.proof)?;
+    encode(&dependent_services(server, &request.proof.node, &request.alloc, request.known).await)
 }
 
 /// Handles the RPC at `/node/{method}`.
@@ -210,6 +223,7 @@ pub(crate) async fn handle(server: &Server, method: &str, body: &Bytes) -> Resul
             authenticate(server, &credentials)?;
             encode(&peers(server, &known).await)
         }
+        "dependent-services" => dependent(server, decode(body)?).await,
         "network-members" => members(server, decode(body)?).await,
         "volume" => {
             let VolumeRequest { proof: credentials, call } = decode(body)?;

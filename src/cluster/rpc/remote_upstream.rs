@@ -16,16 +16,16 @@ use stead_model::isolation::RemoteMembers;
 use stead_model::reason::UnknownRpc;
 use stead_model::vault::{StoreReply, StoreRequest};
 use stead_model::volume_call::ServerCall;
-use stead_model::{Allocation, Index, Node, NodeId};
+use stead_model::{AllocId, Allocation, Index, Node, NodeId, Registration};
 use stead_server::{AllocCursor, LeaderEpoch};
 use stead_sys::error::ErrorKind;
 use stead_sys::{clock, cluster_clock};
 
 use super::consul_endpoint::ConsulRequest;
 use super::node_endpoint::{
-    DrainRequest, GetAllocsRequest, GetAllocsResponse, HeartbeatResponse, MembersRequest,
-    NodeCredentials, PeersRequest, RegisterRequest, UpdateAllocsRequest, VolumeRequest,
-    WatchRequest,
+    DependentRequest, DrainRequest, GetAllocsRequest, GetAllocsResponse, HeartbeatResponse,
+    MembersRequest, NodeCredentials, PeersRequest, RegisterRequest, UpdateAllocsRequest,
+    VolumeRequest, WatchRequest,
 };
 use super::registration_status::RegistrationStatus;
 use super::server_picker::ServerPicker;
@@ -195,6 +195,17 @@ impl Upstream for RemoteUpstream {
         let request = self.credentials(node).map(|proof| MembersRequest { proof, known });
         async move { self.call("/node/network-members", &request?, BLOCKING_QUERY_TIMEOUT).await }
             .boxed()
+    }
+
+    fn dependent_services(
+        &self,
+        node: &NodeId,
+        alloc: AllocId,
+        known: Option<Vec<Registration>>,
+    ) -> BoxFuture<'_, Result<Vec<Registration>, UpstreamError>> {
+        let timeout = if known.is_some() { BLOCKING_QUERY_TIMEOUT } else { RPC_TIMEOUT };
+        let request = self.credentials(node).map(|proof| DependentRequest { proof, alloc, known });
+        async move { self.call("/node/dependent-services", &request?, timeout).await }.boxed()
     }
 
     fn vault_call(

@@ -5,11 +5,12 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use stead_client::discovery::catalog;
+use stead_client::template::cycle;
 use stead_client::upstream::{TaskIdentity, WatchQuery, WatchResult};
 use stead_model::address_scope::is_usable;
 use stead_model::exposure::peer_addresses;
 use stead_model::isolation::{RemoteMembers, is_isolated};
-use stead_model::{Index, NodeId, Variable, VariableMetadata};
+use stead_model::{AllocId, ClientStatus, Index, NodeId, Registration, Variable, VariableMetadata};
 use stead_server::{Server, ServerError, Workload};
 use stead_state::{RowKey, State, Table, Topic};
 
@@ -108,6 +109,26 @@ pub async fn network_members(
     };
     let topics = [Table::Allocs, Table::Nodes].map(Topic::Table);
     server.watch().block(&topics, 1, MAX_WAIT, read).await.2
+}
+
+/// Returns the services that a restart in `alloc` can interrupt, once they differ from `known` or
+/// after `MAX_WAIT`.
+pub async fn dependent_services(
+    server: &Server,
+    node: &NodeId,
+    alloc: &AllocId,
+    known: Option<Vec<Registration>>,
+) -> Vec<Registration> {
+    let read = |state: &State| {
+        let live = state
+            .allocs()
+            .filter(|it| !it.is_terminal() && it.client_status != ClientStatus::Unknown);
+        let live = live.filter_map(|it| Some((&**it, &**state.node(&it.node_id)?)));
+        let reader = state.alloc(alloc).filter(|it| it.node_id == *node);
+        let found = reader.map(|it| cycle::dependent_services(it, live)).unwrap_or_default();
+        (if known.as_ref() == Some(&found) { 1 } else { 2 }, found)
+    };
+    server.watch().block(&[Topic::Table(Table::Allocs)], 1, MAX_WAIT, read).await.2
 }
 
 /// Blocks until `topic` changes past `after`, then evaluates `read` on the state.

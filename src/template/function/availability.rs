@@ -6,7 +6,7 @@ use stead_model::Timestamp;
 use super::{Functions, consul_vault, find};
 use crate::Settings;
 use crate::data_source::EmptyDataSource;
-use crate::go::Template;
+use crate::go::{Argument, Template};
 
 /// Returns the functions that a render of `text` calls and that a node can deny. Returns nothing if
 /// the template has a syntax error. Empty delimiters mean `{{` and `}}`.
@@ -16,6 +16,30 @@ pub fn called_functions(text: &str, delimiters: (&str, &str)) -> Vec<String> {
     let Ok(template) = Template::parse("", text, delimiters, &functions) else { return Vec::new() };
     let is_deniable = |name: &&str| *name == "executeTemplate" || find(name).is_some();
     template.called_functions().into_iter().filter(is_deniable).map(str::to_owned).collect()
+}
+
+/// Returns the names of the services that `text` can list, in lower case. `*` stands for any name.
+pub fn listed_services(text: &str, delimiters: (&str, &str)) -> Vec<String> {
+    let settings = Settings::new(Timestamp(0), [0; 32]);
+    let functions = Functions::new(&settings, &EmptyDataSource);
+    let Ok(template) = Template::parse("", text, delimiters, &functions) else { return Vec::new() };
+    let mut names = Vec::new();
+    for call in template.calls() {
+        let query = match call.function {
+            "service" | "connect" => call.arguments.first(),
+            "nomadService" => call.arguments.last(),
+            "services" | "nomadServices" => None,
+            "node" if text.contains("Services") => None,
+            _ => continue,
+        };
+        let query = match query {
+            Some(Argument::Literal(query)) => String::from_utf8_lossy(query).to_lowercase(),
+            Some(Argument::Computed(_)) | None => "*".to_owned(),
+        };
+        let tagged = query.split(['@', '~', '|', '?']).next().unwrap_or_default();
+        names.extend(tagged.rsplit('.').next().map(str::to_owned));
+    }
+    names
 }
 
 /// Returns the cause and the alternative if `function` fails on every node.
@@ -65,6 +89,13 @@ mod tests {
             assert_eq!(called_functions(text, ("", "")).join(" "), expected, "{text}");
         }
         assert_eq!(called_functions(r#"{{ key "a" }}[[ env "b" ]]"#, ("[[", "]]")), ["env"]);
+    }
+
+    #[test]
+    fn listed_services_have_no_tags_or_filters() {
+        let text = r#"{{ service "v1.2.Web@dc|any" }}{{ nomadService 1 "k" "db" }}{{ key "a" }}
+            {{ service (env "A") }}"#;
+        assert_eq!(listed_services(text, ("", "")), ["web", "db", "*"]);
     }
 
     #[test]

@@ -7,7 +7,8 @@ use stead_model::AllocId;
 use stead_template::ExternalQuery;
 
 use super::{Action, Inputs, State};
-use crate::template::external_cache::ExternalResult;
+use crate::template::external_cache::{self, ExternalResult};
+use crate::template::held::{self, Cause};
 
 impl State {
     /// Stores the results and renews their queries. Results that arrive together cause one refresh.
@@ -29,6 +30,10 @@ impl State {
             let retry = self.settings.retry_of(query);
             let (next, is_new) =
                 self.cache.external.insert(response, |failures| retry.is_exhausted(failures));
+            let data = self.cache.external.data(&next.query);
+            if is_new && data.and_then(|data| held::listing(data)).is_none() {
+                self.restarts.cause = Cause::Other;
+            }
             out.push(Action::QueryExternal(next));
             has_changed |= is_new;
         }
@@ -48,9 +53,10 @@ impl State {
     /// Returns the allocations behind all service instances that the templates read.
     pub(super) fn instances(&self) -> BTreeSet<AllocId> {
         let mut all = self.cache.instances();
-        all.extend(
-            self.external_reads.keys().flat_map(|query| self.cache.external.instances(query)),
-        );
+        let external =
+            self.external_reads.keys().filter_map(|query| self.cache.external.data(query));
+        all.extend(external.flat_map(|data| external_cache::instances(data)));
+        all.extend(self.held().undecided());
         all
     }
 }

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use stead_model::task::ChangeScript;
-use stead_model::{Allocation, Index, MonotonicTime, Nanos, Timestamp};
+use stead_model::{Allocation, Index, MonotonicTime, Nanos, Registration, Timestamp};
 use stead_template::Dependency;
 
 use super::{Digests, Environment};
@@ -39,6 +39,8 @@ pub(in crate::template) enum Event {
     QueryResults(Vec<QueryResult>),
     /// Queries of Consul and Vault that returned together.
     ExternalResults(Vec<ExternalResult>),
+    /// Result of [`Action::QueryDependent`].
+    Dependent(Vec<Registration>),
     /// The servers updated the allocation in place.
     AllocUpdated(Arc<Allocation>),
     /// The task's status changed.
@@ -77,6 +79,8 @@ pub(in crate::template) enum Action {
     Query(Query),
     /// Start a blocking query of Consul or Vault.
     QueryExternal(ExternalRequest),
+    /// Query the services that a restart can interrupt, until they differ from these.
+    QueryDependent(Option<Vec<Registration>>),
     /// Let the task start, or fail its start.
     Reply(RenderResult),
     /// Warm up the driver, because a change script is likely to run soon.
