@@ -20,10 +20,17 @@ use crate::report::one_line;
 pub fn is_traefik(task: &Task) -> bool {
     let option = |key: &str| task.config.as_ref()?.get(key)?.as_str();
     let names = [option("image"), option("command"), Some(task.name.as_str())];
-    // Images such as `traefik/whoami` are not the proxy.
-    let program = |name: &str| name.rsplit('/').next().is_some_and(|it| it.contains("traefik"));
+    // Images such as `traefik/whoami` and `traefik-forward-auth` are not the proxy.
+    let program = |name: &str| {
+        let name = name.rsplit('/').next().unwrap_or_default();
+        let companions = ["auth", "bouncer", "dumper", "companion", "whoami", "logrotate"];
+        name.contains("traefik") && !companions.iter().any(|word| name.contains(word))
+    };
     names.into_iter().flatten().any(program)
 }
+
+/// Part of the warning about tags that nothing in the cluster serves.
+pub const NO_TRAEFIK: &str = "no job runs Traefik";
 
 /// The settings in the arguments, variables, templates and tags of a job that runs Traefik.
 #[derive(Debug, Default)]

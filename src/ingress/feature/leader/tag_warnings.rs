@@ -1,6 +1,6 @@
 //! Warnings about the tags that define ingress routes.
 
-use stead_migrate::traefik::{Traefik, is_traefik};
+use stead_migrate::traefik::{NO_TRAEFIK, Traefik, is_traefik};
 use stead_model::{Job, Service, TaskGroup};
 use stead_routes::extensions::ExtendedSettings;
 use stead_routes::settings::{has_ingress_tag, has_traefik_tag};
@@ -31,15 +31,21 @@ pub(crate) fn warnings(
     }
     // With the ingress disabled, as on an upgraded node, the tags are meant for another proxy.
     let ignores_traefik = settings.enabled && settings.traefik.is_none();
-    if let Some(service) = with(&has_traefik_tag).filter(|_| ignores_traefik)
-        && !has_ingress_tag(&service.tags)
+    let is_unserved = |tags: &[String]| has_traefik_tag(tags) && !has_ingress_tag(tags);
+    if let Some(service) = with(&is_unserved).filter(|_| ignores_traefik)
+        && !state.services().any(|(key, _)| &*key.name == "traefik")
         && !runs_traefik(job)
-        && !state.jobs().any(|other| !other.is_stopped() && runs_traefik(other))
+        && !state
+            .jobs()
+            .any(|other| other.key() != job.key() && !other.is_stopped() && runs_traefik(other))
     {
-        let text = "it has Traefik's tags, but no job runs Traefik; hint: set \
-                    `ingress { traefik_tags = true }` in the agent's configuration to serve them \
-                    with the built-in ingress";
-        warn(&service.name, text);
+        let text = format!(
+            "the built-in ingress ignores its Traefik tags, and {NO_TRAEFIK}, so only a \
+                    Traefik outside the cluster can serve its routes; hint: run your Traefik job, or \
+                    copy the middlewares of its entry points and set `ingress {{ traefik_tags = true }}` \
+                    in the agent's configuration"
+        );
+        warn(&service.name, &text);
     }
     for service in services().filter(|_| settings.enabled) {
         for tag in service.tags.iter().chain(&service.canary_tags).filter(|tag| is_mistyped(tag)) {
