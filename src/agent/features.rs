@@ -19,6 +19,7 @@ use stead_ingress::feature::{Ingress, Logins};
 use stead_mesh::feature::Mesh;
 use stead_moves::feature::Moves;
 use stead_operation::feature::Engine;
+use stead_preflight::feature::StartCheck;
 use stead_server::Server;
 use stead_sys::tasks::TaskSet;
 use stead_update::feature::Updates;
@@ -56,6 +57,8 @@ pub(super) fn assemble(
     all.add(stead_git::feature::Git::new(cx, &alerts, &engine));
     all.add(stead_reach::feature::Reach::new(cx, config.acl.is_some()));
     all.add(NodeRemoval(Arc::clone(cx)));
+    let limits = config.server.as_ref().map(|role| role.job_limits).unwrap_or_default();
+    all.add(StartCheck(Arc::clone(cx), limits));
     all.add(RegionRenaming(Arc::clone(cx)));
     all.add(Joining::new(cx, config, reloader));
     if safe_defaults::includes_data_rules(config) {

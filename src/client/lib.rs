@@ -43,6 +43,7 @@ pub mod device;
 pub mod discovery;
 pub mod dns_standby;
 mod docker_api;
+pub mod dry_run;
 pub mod endpoint;
 mod error;
 mod exposure;

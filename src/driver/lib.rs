@@ -23,6 +23,7 @@ mod container;
 mod context;
 pub mod copy;
 mod denied_ids;
+pub mod dry_run;
 mod error;
 pub mod fence;
 mod handle;

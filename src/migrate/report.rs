@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use stead_sys::text;
 
-use crate::check::{JobReport, JobsReport, Status};
+use crate::check::{JobReport, JobsReport, Status, UNVERIFIED};
 use crate::plan::{Action, Change, Plan};
 
 /// Maximum number of objects of one kind that are listed for one action.
@@ -78,10 +78,11 @@ pub fn details(plan: &Plan) -> Vec<String> {
 pub fn jobs(report: &JobsReport) -> String {
     let count = |status| report.jobs.iter().filter(|job| job.status == status).count();
     let mut sections: Vec<String> = report.jobs.iter().map(job).collect();
+    let unverified = report.jobs.iter().filter(|job| is_only_unverified(job)).count();
     sections.push(format!(
-        "Jobs: {} ready, {} with setup needed, {} blocked",
+        "Jobs: {} ready, {} with setup needed, {} blocked, {unverified} not verified",
         count(Status::Ready),
-        count(Status::NeedsSetup),
+        count(Status::NeedsSetup) - unverified,
         count(Status::Blocked)
     ));
     if !report.agent_config.is_empty() {
@@ -91,9 +92,16 @@ pub fn jobs(report: &JobsReport) -> String {
     sections.join("\n\n")
 }
 
+fn is_only_unverified(job: &JobReport) -> bool {
+    job.status == Status::NeedsSetup
+        && job.settings.is_empty()
+        && job.steps.iter().all(|step| step.starts_with(UNVERIFIED))
+}
+
 fn job(job: &JobReport) -> String {
     let status = match job.status {
         Status::Ready => "runs as it is",
+        Status::NeedsSetup if is_only_unverified(job) => "not verified",
         Status::NeedsSetup => "needs setup",
         Status::Blocked => "blocked",
     };

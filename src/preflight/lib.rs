@@ -17,7 +17,8 @@
 //! - `csi`: CSI volumes that are missing or that the group cannot share.
 //! - `canary`: canaries that would write the running version's data.
 //! - `job_check`: these checks for `stead job check` and `stead import`.
-//! - `host`: the only part with I/O. It looks up resources on this node.
+//! - `feature`: the dry run of a job's start, for the same commands.
+//! - `host`: looks up resources on this node.
 //!
 //! The admission code of `stead_api` warns about options without effect.
 
@@ -27,6 +28,7 @@ mod consul;
 mod csi;
 mod devices;
 mod docker_socket;
+pub mod feature;
 pub mod host;
 pub mod job_check;
 mod mounts;

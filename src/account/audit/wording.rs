@@ -12,6 +12,8 @@ pub(super) const UNRECORDED: &[&str] = &[
     "jobs/parse",
     "operator/join-binary",
     "validate/job",
+    "validate/start",
+    "client/start-check",
     "job/**/plan",
     "search",
     "search/fuzzy",

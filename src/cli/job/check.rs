@@ -15,8 +15,8 @@ use crate::{format, output};
 /// Report what job files need in order to run
 ///
 /// Says for each job whether it runs as it is, which agent settings it needs, or what blocks it,
-/// and prints the agent configuration for all of them. Needs no agent, and uses one if it is
-/// reachable. Submits nothing. Exits with 2 if a job is blocked.
+/// and prints the agent configuration for all of them. Needs no agent. A reachable one does a dry
+/// run of each task's start. Submits nothing. Exits with 2 if a job is blocked.
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(crate) struct Args {
@@ -61,6 +61,11 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     }
     let client = connection.in_namespace("").client();
     let cluster = if args.offline { None } else { cluster(&client).await };
+    if cluster.is_none() && !args.agent_config {
+        output::note(
+            "Without an agent, images, programs and free capacity are assumed to exist.\n",
+        );
+    }
     let mut checker = Checker::new(&AgentPreflight, cluster);
     for file in found {
         let added = checker.add_file(file).await;

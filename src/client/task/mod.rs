@@ -20,6 +20,7 @@ mod attach;
 mod background;
 pub(crate) mod built_in;
 pub(crate) mod control;
+pub(crate) mod dry_run;
 pub mod env;
 pub mod event;
 mod failure;

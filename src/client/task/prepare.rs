@@ -260,21 +260,13 @@ pub(super) async fn prepare(
         environment.extend(templates.render().await.map_err(PrepareError::Template)?);
     }
     let devices = device::wait_for_assigned(client, task_ref, &mut environment, &emit).await?;
-    env::check(&environment).map_err(PrepareError::Secret)?;
     let interpolator =
         Interpolator { node: &node, region: &client.settings.region, env: &environment };
-    let mut config = config(task_ref.task, interpolator, &sandbox.given)?;
-    super::network::resolve_mode(task_ref, interpolator, &mut config)?;
-    super::project::complete_config(task_ref, interpolator, &sandbox.given, &mut config)?;
+    let mut config = full_config(task_ref, interpolator, sandbox)?;
     let sockets = docker_api::take_mounts(client, task_ref, &mut config);
-    let mut plan = driver_plan(client, &driver, task_ref.task, &TaskConfig { config })?;
-    let known = &alloc.allocated_resources.shared.ports;
-    if let Some(label) = plan.ports.iter().find(|label| known.iter().all(|p| p.label != **label)) {
-        return Err(PrepareError::NoSuchPort(label.clone()));
-    }
+    let mut plan = checked_plan(client, &driver, task_ref, config)?;
     let mounts =
         Box::pin(mounts(client, task_ref, interpolator, driver.isolation(), &emit)).await?;
-    let user = interpolator.fill(&task_ref.task.user);
     let mut image = match super::kept_layer::image(client, task_ref) {
         Some(image) => Some(image),
         None => image::of_plan(client, task_ref, &plan, &dirs.task, &emit).await?,
@@ -288,22 +280,8 @@ pub(super) async fn prepare(
     let root = image.as_ref().map(image::root);
     let of_image = root.as_ref().and_then(|root| root.stop_signal.as_deref());
     let kill_signal = kill_signal(task_ref, of_image.unwrap_or_else(|| driver.stop_signal()))?;
-    let mut context = TaskContext {
-        alloc_id: alloc.id.to_string(),
-        task: task.to_owned(),
-        user: Some(user).filter(|user| !user.is_empty()),
-        env: environment,
-        dirs,
-        logs: log_policy(task_ref.task),
-        resources: resources(task_ref, &node),
-        netns: sandbox.netns.clone(),
-        hostname: sandbox.hostname.clone(),
-        etc: sandbox.etc.clone(),
-        mounts,
-        devices: Vec::new(),
-        image: root,
-        cgroup_parent: client.settings.cgroup_parent.clone(),
-    };
+    let base = context(client, task_ref, sandbox, environment, dirs);
+    let mut context = TaskContext { mounts, image: root, ..base };
     super::network::leave_namespace(task_ref, &mut context);
     crate::user_namespace::request(client, task_ref, &mut plan, &mut context).await?;
     crate::logs::record_times(&context.dirs.logs);
@@ -317,7 +295,65 @@ pub(super) async fn prepare(
     Ok(PreparedTask { driver, plan, context, kill_signal, image, permit })
 }
 
-fn kill_signal(task_ref: TaskRef<'_>, default: &str) -> Result<i32, PrepareError> {
+/// Checks the environment, and returns the interpolated `config` with its network mode.
+pub(super) fn full_config(
+    task_ref: TaskRef<'_>,
+    interpolator: Interpolator<'_>,
+    sandbox: &TaskSandbox,
+) -> Result<Map<String, Value>, PrepareError> {
+    env::check(interpolator.env).map_err(PrepareError::Secret)?;
+    let mut config = config(task_ref.task, interpolator, &sandbox.given)?;
+    super::network::resolve_mode(task_ref, interpolator, &mut config)?;
+    super::project::complete_config(task_ref, interpolator, &sandbox.given, &mut config)?;
+    Ok(config)
+}
+
+/// Returns the driver's plan, if the allocation has the ports that it publishes.
+pub(super) fn checked_plan(
+    client: &ClientContext,
+    driver: &stead_driver::Driver,
+    task_ref: TaskRef<'_>,
+    config: Map<String, Value>,
+) -> Result<Plan, PrepareError> {
+    let plan = driver_plan(client, driver, task_ref.task, &TaskConfig { config })?;
+    let known = &task_ref.alloc.allocated_resources.shared.ports;
+    if let Some(label) = plan.ports.iter().find(|label| known.iter().all(|p| p.label != **label)) {
+        return Err(PrepareError::NoSuchPort(label.clone()));
+    }
+    Ok(plan)
+}
+
+/// Returns the driver's context, without the image and the mounts.
+pub(super) fn context(
+    client: &ClientContext,
+    task_ref: TaskRef<'_>,
+    sandbox: &TaskSandbox,
+    environment: BTreeMap<String, String>,
+    dirs: TaskDirs,
+) -> TaskContext {
+    let node = Arc::clone(&client.node.borrow());
+    let interpolator =
+        Interpolator { node: &node, region: &client.settings.region, env: &environment };
+    let user = interpolator.fill(&task_ref.task.user);
+    TaskContext {
+        alloc_id: task_ref.alloc.id.to_string(),
+        task: task_ref.task.name.clone(),
+        user: Some(user).filter(|user| !user.is_empty()),
+        env: environment,
+        dirs,
+        logs: log_policy(task_ref.task),
+        resources: resources(task_ref, &node),
+        netns: sandbox.netns.clone(),
+        hostname: sandbox.hostname.clone(),
+        etc: sandbox.etc.clone(),
+        mounts: Vec::new(),
+        devices: Vec::new(),
+        image: None,
+        cgroup_parent: client.settings.cgroup_parent.clone(),
+    }
+}
+
+pub(super) fn kill_signal(task_ref: TaskRef<'_>, default: &str) -> Result<i32, PrepareError> {
     let own = &task_ref.task.kill_signal;
     let name = if own.is_empty() { default } else { own };
     signal::number(name).ok_or_else(|| PrepareError::UnknownSignal(name.to_owned()))
@@ -416,6 +452,17 @@ async fn mounts(
     isolation: Isolation,
     emit: &impl Fn(TaskEventKind),
 ) -> Result<Vec<Mount>, PrepareError> {
+    let requested = requested_mounts(task_ref, interpolator, isolation)?;
+    let (requests, offered) = volume::host::resolve_requests(client, task_ref, emit).await?;
+    Ok(driver_mounts(volume::binds(&requested, &requests, &offered)?))
+}
+
+/// Returns the task's mounts of host volumes, after interpolation.
+pub(super) fn requested_mounts(
+    task_ref: TaskRef<'_>,
+    interpolator: Interpolator<'_>,
+    isolation: Isolation,
+) -> Result<Vec<VolumeMount>, PrepareError> {
     let requested = &task_ref.task.volume_mounts;
     if isolation == Isolation::None && !requested.is_empty() {
         return Err(PrepareError::NoMounts(task_ref.task.driver.clone()));
@@ -425,16 +472,17 @@ async fn mounts(
         ..mount.clone()
     };
     let on_host = requested.iter().filter(|mount| !super::attach::is_csi(task_ref.group, mount));
-    let requested: Vec<VolumeMount> = on_host.map(fill).collect();
-    let (requests, offered) = volume::host::resolve_requests(client, task_ref, emit).await?;
-    let binds = volume::binds(&requested, &requests, &offered)?;
+    Ok(on_host.map(fill).collect())
+}
+
+pub(super) fn driver_mounts(binds: Vec<volume::Bind>) -> Vec<Mount> {
     let mount = |bind: volume::Bind| Mount {
         source: bind.source,
         target: bind.target,
         read_only: bind.read_only,
         follows_host: bind.follows_host,
     };
-    Ok(binds.into_iter().map(mount).collect())
+    binds.into_iter().map(mount).collect()
 }
 
 fn environment(

@@ -22,6 +22,7 @@ pub mod change_mode;
 pub mod config;
 pub mod cycle;
 mod data_cache;
+pub(crate) mod dry_run;
 mod env_file;
 mod external_cache;
 mod external_query;

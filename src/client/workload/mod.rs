@@ -13,6 +13,7 @@
 //! Secret values are read at every task start.
 
 mod consul;
+pub(crate) mod dry_run;
 pub mod identity;
 pub(crate) mod runner;
 pub mod secret;

@@ -25,6 +25,17 @@ pub async fn watch(
     query: &WatchQuery,
     after: Index,
 ) -> Result<(Index, WatchResult), ServerError> {
+    watch_as(server, node, query, after, |by| caller(server, node, by)).await
+}
+
+/// Like [`watch`], for the task that `caller` resolves.
+pub async fn watch_as(
+    server: &Server,
+    node: &NodeId,
+    query: &WatchQuery,
+    after: Index,
+    caller: impl Fn(&TaskIdentity) -> Result<Workload, ServerError> + Send + Sync,
+) -> Result<(Index, WatchResult), ServerError> {
     match query {
         WatchQuery::Service(key) => {
             let read = |state: &State| {
@@ -50,7 +61,7 @@ pub async fn watch(
                 .await
         }
         WatchQuery::Variable { by, key } => {
-            caller(server, node, by)?.check_read(key)?;
+            caller(by)?.check_read(key)?;
             let read = |state: &State| {
                 let decrypted =
                     state.variable(key).map(|encrypted| server.open_variable(state, encrypted));
@@ -62,7 +73,7 @@ pub async fn watch(
             block_on_topic(server, row, Table::Variables, after, read).await
         }
         WatchQuery::Variables { by, namespace, prefix } => {
-            let caller = caller(server, node, by)?;
+            let caller = caller(by)?;
             let is_visible = |found: &&VariableMetadata| {
                 (namespace == "*" || *found.key.namespace == **namespace)
                     && found.key.path.starts_with(prefix.as_str())
@@ -77,7 +88,7 @@ pub async fn watch(
         }
         // Tokens are signed on demand, so this query never blocks.
         WatchQuery::Identity { by, name } => {
-            let token = server.sign_identity(&caller(server, node, by)?, name).await?;
+            let token = server.sign_identity(&caller(by)?, name).await?;
             Ok((after.max(1), WatchResult::Identity(token)))
         }
     }

@@ -32,9 +32,19 @@ pub(crate) fn identity(
             .map_err(failed_to(format!("read /{path} in the root filesystem")))
     };
     let (passwd, group) = (read("etc/passwd")?, read("etc/group")?);
-    let mut identity = users::resolve(user, &passwd, &group)?;
+    identity_in(&passwd, &group, plan, user)
+}
+
+/// Like [`identity`], with the contents of the container's files.
+pub(super) fn identity_in(
+    passwd: &str,
+    group: &str,
+    plan: &ContainerPlan,
+    user: &str,
+) -> Result<UserIds, String> {
+    let mut identity = users::resolve(user, passwd, group)?;
     for name in &plan.group_add {
-        identity.groups.push(users::resolve_gid(name, &group)?);
+        identity.groups.push(users::resolve_gid(name, group)?);
     }
     host_limits::check_ids(&identity)?;
     Ok(identity)

@@ -32,6 +32,7 @@ pub(crate) mod compose_options;
 pub(crate) mod config;
 mod dev_mount;
 mod devices;
+pub(crate) mod dry_run;
 mod entrypoint;
 mod etc;
 mod etc_sources;

@@ -173,7 +173,10 @@ pub(super) fn stage_files(
 
 /// Adapts the plan to this process's capabilities and limits, which are reduced when the agent runs
 /// in a container.
-fn fit_to_host(plan: &ContainerPlan, context: &TaskContext) -> Result<ContainerPlan, String> {
+pub(super) fn fit_to_host(
+    plan: &ContainerPlan,
+    context: &TaskContext,
+) -> Result<ContainerPlan, String> {
     let mut plan =
         if plan.root == Root::Host { resolve_local_program(plan, context) } else { plan.clone() };
     let status =
@@ -279,12 +282,16 @@ pub(super) fn identity(
 ) -> Result<UserIds, String> {
     // The users of `exec` tasks are the host's, whichever files the task sees.
     let root = if plan.chroot_env.is_empty() { root } else { Path::new("/") };
+    super::exec_options::identity(root, plan, requested_user(plan, context))
+}
+
+pub(super) fn requested_user<'a>(plan: &'a ContainerPlan, context: &'a TaskContext) -> &'a str {
     let given = context.user.as_deref().filter(|user| !user.is_empty());
     let requested = match plan.root {
         Root::Image => given.or_else(|| context.image.as_ref().map(|image| image.user.as_str())),
         Root::Host => given.or(Some("nobody")),
     };
-    super::exec_options::identity(root, plan, requested.unwrap_or_default())
+    requested.unwrap_or_default()
 }
 
 /// Creates a missing working directory, as Docker does.

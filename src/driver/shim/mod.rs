@@ -42,7 +42,7 @@ pub(crate) mod orphans;
 mod processes;
 mod relay;
 mod run;
-mod spawn;
+pub(crate) mod spawn;
 mod spawner;
 pub(crate) mod state_files;
 pub(crate) mod streams;

@@ -98,7 +98,7 @@ fn set_controlling_terminal() -> io::Result<()> {
 }
 
 /// Resolves the task's user on this host. `None` means the agent's user.
-pub(super) fn host_identity(context: &TaskContext) -> Result<Option<UserIds>, String> {
+pub(crate) fn host_identity(context: &TaskContext) -> Result<Option<UserIds>, String> {
     let Some(user) = context.user.as_deref().filter(|user| !user.is_empty()) else {
         return Ok(None);
     };
@@ -157,7 +157,7 @@ fn set_pre_exec(command: &mut std::process::Command, pre_exec: PreExec) {
 }
 
 /// Searches the task's `local` directory, the task directory and then PATH, as Nomad does.
-fn find_program(command: &str, context: &TaskContext) -> Result<PathBuf, String> {
+pub(crate) fn find_program(command: &str, context: &TaskContext) -> Result<PathBuf, String> {
     let path = Path::new(command);
     if path.is_absolute() {
         return Ok(path.to_path_buf());
@@ -176,9 +176,10 @@ fn find_program(command: &str, context: &TaskContext) -> Result<PathBuf, String>
         })
 }
 
-const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+pub(crate) const DEFAULT_PATH: &str =
+    "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-fn is_executable(path: &Path) -> bool {
+pub(crate) fn is_executable(path: &Path) -> bool {
     use std::os::unix::fs::PermissionsExt as _;
     fs::metadata(path).is_ok_and(|meta| meta.is_file() && meta.permissions().mode() & 0o111 != 0)
 }

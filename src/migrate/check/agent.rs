@@ -6,6 +6,7 @@ use serde::Deserialize as _;
 use serde_json::{Map, Value, json};
 use stead_model::Node;
 
+use super::UNVERIFIED;
 use crate::api::{self, ApiError, Method, Reader, Transport, segment, text};
 
 /// Maximum number of nodes that are read.
@@ -88,6 +89,26 @@ impl<'a> Cluster<'a> {
         }
         let warnings = warnings.split("\n* ").skip(1).map(str::to_owned).collect();
         Ok(Verdict { errors: api::strings(&result["ValidationErrors"]), warnings })
+    }
+
+    /// Has the cluster plan `job` and do a dry run of its start. Returns the steps for the report.
+    pub(super) async fn dry_run(&self, job: &Value) -> Result<Vec<String>, ApiError> {
+        let body = job.to_string().into_bytes();
+        let reply = api::write(self.stead, Method::Put, "/v1/validate/start", body).await;
+        let cause = match api::reached(reply.and_then(|reply| api::json(&reply)))? {
+            Ok(report) if report["Problems"].is_array() => {
+                let unverified = api::strings(&report["Unverified"]);
+                let unverified = unverified.iter().map(|text| format!("{UNVERIFIED}{text}"));
+                return Ok(api::strings(&report["Problems"])
+                    .into_iter()
+                    .chain(unverified)
+                    .collect());
+            }
+            Err(ApiError::Status { status: 403, .. }) => "it needs a management token".to_owned(),
+            Ok(_) | Err(ApiError::Status { status: 404, .. }) => "the agent is too old".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        Ok(vec![format!("{UNVERIFIED}failed to do a dry run of its start: {cause}")])
     }
 }
 

@@ -23,6 +23,8 @@ pub(super) struct Needs {
     pub(super) settings: BTreeMap<Setting, usize>,
     /// Static ports that are private in stead.
     pub(super) private_ports: BTreeSet<u16>,
+    /// The paths that only a Vault server can serve.
+    pub(super) vault_paths: BTreeSet<String>,
     /// The lines of the comments that replace each Traefik.
     pub(super) ingress: Vec<String>,
 }
@@ -76,10 +78,30 @@ impl Needs {
             block("consul", &blocks.consul),
             block("plugin \"docker\"", &block("config", &blocks.docker)),
             blocks.last,
+            self.vault(),
             self.ingress.clone(),
         ];
         let sections = sections.iter().filter(|lines| !lines.is_empty());
         sections.map(|lines| lines.join("\n") + "\n").collect::<Vec<_>>().join("\n")
+    }
+
+    /// Returns the commented `vault` block, if a job needs a Vault server.
+    fn vault(&self) -> Vec<String> {
+        if !self.settings.contains_key(&Setting::Vault) {
+            return Vec::new();
+        }
+        let mut settings = vec!["address = \"https://vault.example.org:8200\"".to_owned()];
+        let title = if self.vault_paths.is_empty() {
+            "Some jobs need a real Vault. Without `paths`, it serves all secrets."
+        } else {
+            settings.push(format!(
+                "paths   = {}",
+                list(self.vault_paths.iter().map(|it| hcl_string(it)))
+            ));
+            "Keep Vault for these paths only; stead serves the others. See docs/guides/migration.md."
+        };
+        let lines = [title.to_owned()].into_iter().chain(block("vault", &settings));
+        lines.map(|line| Comment(&line).to_string()).collect()
     }
 
     /// Gives each property the value that most jobs accept.
@@ -180,13 +202,8 @@ impl Blocks {
             Setting::ConsulApi => self.consul.extend(enabled("builtin_api")),
             Setting::ConsulDns => self.consul.extend(enabled("builtin_dns")),
             Setting::DockerApi => self.client.extend(enabled("docker_api")),
-            Setting::Vault => {
-                let settings = ["enabled = true", "address = \"https://vault.example.org:8200\""];
-                let lines = block("vault", &settings.map(str::to_owned));
-                self.last.push("# Some jobs need a real Vault, which then serves all jobs.".into());
-                self.last.extend(lines.iter().map(|line| Comment(line).to_string()));
-            }
-            Setting::Property(_)
+            Setting::Vault
+            | Setting::Property(_)
             | Setting::Capability(_)
             | Setting::KillTimeout(_)
             | Setting::TemplateFunction(_) => {}

@@ -2,11 +2,13 @@
 //!
 //! Without an agent, a job is judged for one node with the default configuration. With one, it is
 //! judged for that cluster's nodes, and the agent's own warnings name the missing keys, secrets,
-//! grants, volumes and devices.
+//! grants, volumes and devices. A job without such findings is ready only if a dry run of its start
+//! has none either.
 
 mod agent;
 mod config;
 pub mod files;
+mod offline;
 mod reads;
 mod setting;
 
@@ -29,10 +31,12 @@ use self::agent::Verdict;
 use self::config::Needs;
 use self::files::{JobFile, PLACEHOLDER};
 use crate::api::{self, ApiError, text};
-use crate::traefik::Traefik;
+use crate::traefik::{NO_TRAEFIK, Traefik, is_traefik};
 
 /// Phrases of the warnings about something without which a job does not run.
-const FATAL_PHRASES: [&str; 6] = [
+const FATAL_PHRASES: [&str; 8] = [
+    "cannot start",
+    "will get an empty directory",
     "cannot be placed",
     "permission denied",
     "waits for it",
@@ -50,6 +54,9 @@ const SETTING_PHRASES: [&str; 7] = [
     "`user.denylist`",
     "docker.sock",
 ];
+
+/// Start of a step that names something that could not be checked.
+pub(crate) const UNVERIFIED: &str = "not verified: ";
 
 const IMPORT_VAULT: &str = "it lacks secrets or grants; hint: run `stead import vault`";
 
@@ -72,7 +79,7 @@ pub enum Status {
     /// It runs as it is.
     #[default]
     Ready,
-    /// It runs unchanged after its settings and steps.
+    /// It runs unchanged after its settings and steps, or a step names what was not verified.
     NeedsSetup,
     /// It must be changed.
     Blocked,
@@ -136,6 +143,7 @@ pub struct Checker<'a> {
     /// The nodes of the cluster that the jobs come from. Empty if they come from files.
     pub(crate) source_nodes: Vec<Node>,
     needs: Needs,
+    has_traefik: bool,
     jobs: Vec<JobReport>,
 }
 
@@ -143,14 +151,14 @@ impl<'a> Checker<'a> {
     /// Creates a checker for `cluster`, or for a default agent.
     pub fn new(preflight: &'a dyn Preflight, cluster: Option<Cluster<'a>>) -> Self {
         let (source_nodes, jobs) = (Vec::new(), Vec::new());
-        Self { preflight, cluster, source_nodes, needs: Needs::default(), jobs }
+        Self { preflight, cluster, source_nodes, needs: Needs::default(), has_traefik: false, jobs }
     }
 
     /// Judges the job in a file.
     pub async fn add_file(&mut self, file: JobFile) -> Result<(), ApiError> {
         let JobFile { name, job, unset } = file;
         let mut report = match job {
-            Ok(job) => self.judge(&job).await?,
+            Ok(job) => self.judge(&job, unset.is_empty()).await?,
             Err(refusals) => JobReport { refusals, ..JobReport::default() },
         };
         let (namespace, known) = (&report.namespace, self.cluster.as_ref());
@@ -173,7 +181,10 @@ impl<'a> Checker<'a> {
 
     /// Judges a job in API JSON, and returns the errors with which its submission is refused.
     pub(crate) async fn add_job(&mut self, job: &Value) -> Result<Vec<String>, ApiError> {
-        let mut report = self.judge(job).await?;
+        // The import moves the job to stead's region.
+        let mut job = job.as_object().cloned().unwrap_or_default();
+        job.remove("Region");
+        let mut report = self.judge(&Value::Object(job), true).await?;
         let is_about_secret =
             |step: &String| step.contains("permission denied") || step.contains("for the secret");
         if report.steps.iter().any(is_about_secret) {
@@ -187,12 +198,17 @@ impl<'a> Checker<'a> {
     }
 
     /// Returns the report.
-    pub fn finish(self) -> JobsReport {
+    pub fn finish(mut self) -> JobsReport {
+        // The agent judges each job alone, and the Traefik among them will serve the tags.
+        for job in self.jobs.iter_mut().filter(|_| self.has_traefik) {
+            job.warnings.retain(|warning| !warning.contains(NO_TRAEFIK));
+        }
         let own = self.cluster.map(|cluster| cluster.nodes).unwrap_or_default();
         JobsReport { agent_config: self.needs.hcl(&own, &self.source_nodes), jobs: self.jobs }
     }
 
-    async fn judge(&mut self, json: &Value) -> Result<JobReport, ApiError> {
+    /// `is_complete` is false for a job with stand-ins for its variables.
+    async fn judge(&mut self, json: &Value, is_complete: bool) -> Result<JobReport, ApiError> {
         let namespace = Some(text(&json["Namespace"])).filter(|name| !name.is_empty());
         let (id, namespace) = (text(&json["ID"]).to_owned(), namespace.unwrap_or("default"));
         let mut report = JobReport { id, namespace: namespace.to_owned(), ..JobReport::default() };
@@ -202,14 +218,18 @@ impl<'a> Checker<'a> {
         };
         let verdict = self.verdict(json, namespace, warnings.nomad.list()).await?;
         let mut needed = BTreeSet::new();
+        let is_validated = verdict.is_some();
         for group in &job.task_groups {
             needed.extend(self.judge_group(&job, group, verdict.as_ref(), &mut report));
+            self.has_traefik |= group.tasks.iter().any(is_traefik);
             self.needs.private_ports.extend(setting::private_ports(group));
         }
         for setting in needed {
             *self.needs.settings.entry(setting).or_default() += 1;
         }
         if let Some(Verdict { errors, warnings }) = verdict {
+            let dynamic = errors.iter().filter(|error| needs_real_vault(error));
+            report.steps.extend(dynamic.cloned());
             report.refusals = errors;
             report.add_warnings(warnings);
         } else {
@@ -225,6 +245,19 @@ impl<'a> Checker<'a> {
         let is_new = self.cluster.as_ref().is_some_and(|it| !it.namespaces.contains(namespace));
         if is_new && !report.reads.grants.is_empty() {
             report.steps.push(IMPORT_VAULT.to_owned());
+        }
+        let findings = [&report.blockers, &report.refusals, &report.settings, &report.steps];
+        let is_clear = is_complete && findings.iter().all(|list| list.is_empty());
+        match &self.cluster {
+            None => report.steps.extend(offline::unverified(&job)),
+            Some(_) if !is_validated => report.steps.push(format!(
+                "{UNVERIFIED}the agent refused to validate it; hint: use a management token"
+            )),
+            Some(_) if !is_clear => {}
+            Some(_) if is_new => report
+                .steps
+                .push(format!("{UNVERIFIED}its start can be checked once its namespace exists")),
+            Some(cluster) => report.steps.extend(cluster.dry_run(json).await?),
         }
         Ok(report)
     }
@@ -250,7 +283,7 @@ impl<'a> Checker<'a> {
 
     /// Adds the findings about a group, and returns all settings that it depends on.
     fn judge_group(
-        &self,
+        &mut self,
         job: &Job,
         group: &TaskGroup,
         verdict: Option<&Verdict>,
@@ -259,8 +292,9 @@ impl<'a> Checker<'a> {
         let mut needed = setting::of_group(job, group);
         let is_refused = |it: &Verdict| it.errors.iter().any(|error| needs_real_vault(error));
         for task in group.tasks.iter().filter(|task| !is_generated(task)) {
-            let is_dynamic = report.reads.add(task);
-            let is_dynamic = verdict.map_or(is_dynamic, is_refused);
+            let paths = report.reads.add(task);
+            let is_dynamic = verdict.map_or(!paths.is_empty(), is_refused);
+            self.needs.vault_paths.extend(paths);
             needed.extend(is_dynamic.then_some(Setting::Vault));
             needed.extend(self.preflight.settings(job, group, task));
             let mut errors = self.preflight.start_errors(task);
@@ -285,14 +319,22 @@ impl<'a> Checker<'a> {
         for one in others.filter(|one| one.left != "${attr.os.signals}") {
             let text = constraint::text(one);
             if self.cluster.is_none() {
-                let warning = format!("it runs only on a node with {text}");
-                report.warnings.extend(one.left.contains("unique.").then_some(warning));
+                let step = format!("{UNVERIFIED}it runs only on a node with {text}");
+                report.steps.extend((!is_met_by_default(one)).then_some(step));
             } else if !nodes.iter().any(|node| ConstraintCache::default().meets(node, one)) {
                 report.steps.push(format!("no node meets the constraint {text}"));
             }
         }
         needed
     }
+}
+
+/// Returns whether any node meets a constraint: Linux, or one that admission adds for a feature.
+fn is_met_by_default(one: &stead_model::Constraint) -> bool {
+    let name = one.left.trim_start_matches("${attr.");
+    ["consul.", "nomad.", "plugins.", "vault."].iter().any(|start| name.starts_with(start))
+        || (name == "kernel.name}"
+            && ConstraintCache::default().holds(&one.operator, Some("linux"), Some(&one.right)))
 }
 
 /// Returns whether admission has added the task for Connect.

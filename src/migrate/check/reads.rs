@@ -21,8 +21,8 @@ pub struct Reads {
 }
 
 impl Reads {
-    /// Adds the reads of `task`. Returns whether one of them appears to need a real Vault.
-    pub(super) fn add(&mut self, task: &Task) -> bool {
+    /// Adds the reads of `task`. Returns the paths that appear to need a real Vault.
+    pub(super) fn add(&mut self, task: &Task) -> Vec<String> {
         let blocks = task.secrets.iter().filter_map(vault::Query::of_secret_block);
         let mut queries: Vec<vault::Query> = blocks.collect();
         self.secrets.extend(queries.iter().map(|query| query.path().to_owned()));
@@ -39,11 +39,16 @@ impl Reads {
             self.grants.extend(block.policies.is_empty().then(|| format!("role {role}")));
             self.grants.extend(block.policies.iter().map(|name| format!("policy {name}")));
         }
-        queries.iter().any(|query| {
-            let path = vault::clean_path(query.path()).unwrap_or_default();
-            matches!(query, vault::Query::Write { .. })
-                || !Mount::infer(query, &path, false).is_kv()
-        })
+        let dynamic = |query: &vault::Query| {
+            let path = vault::clean_path(query.path()).ok()?;
+            let mount = Mount::infer(query, &path, false);
+            if mount.is_kv() {
+                matches!(query, vault::Query::Write { .. }).then_some(path)
+            } else {
+                Some(mount.path)
+            }
+        };
+        queries.iter().filter_map(dynamic).collect()
     }
 
     /// Adds a call, and returns its query of Vault if it always runs.

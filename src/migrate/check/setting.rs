@@ -173,9 +173,9 @@ impl fmt::Display for Setting {
             Self::ConsulApi => f.write_str("consul.builtin_api"),
             Self::ConsulDns => f.write_str("consul.builtin_dns"),
             Self::DockerApi => f.write_str("client.docker_api (which refuses writes)"),
-            Self::Vault => {
-                f.write_str("vault.address (a real Vault, for its API or dynamic secrets)")
-            }
+            Self::Vault => f.write_str(
+                "vault.address and vault.paths (a real Vault, for its API or dynamic secrets)",
+            ),
         }
     }
 }

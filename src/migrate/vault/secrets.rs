@@ -41,7 +41,7 @@ pub(super) async fn plan(
         } else {
             plan.notes.push(format!(
                 "the {} engine at {:?} cannot be copied; if a job uses it, keep Vault and set \
-                 `vault {{ address }}` in the agent's configuration",
+                 `vault {{ address, paths }}` in the agent's configuration to use it for that path only",
                 mount.engine, mount.path
             ));
         }

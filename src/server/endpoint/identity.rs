@@ -131,13 +131,22 @@ impl Server {
     /// Without ACLs these are unrestricted, because the job's submitter can read everything.
     /// Requests that the task itself sends stay restricted.
     pub fn workload_of_job(&self, alloc: &AllocId, task: &str) -> Result<Workload, ServerError> {
-        let workload = self.workload(alloc, task)?;
-        let is_unrestricted = !self.has_acl();
-        Ok(if is_unrestricted {
-            Workload { access: Acl::Everything, ..workload }
-        } else {
-            workload
-        })
+        Ok(self.for_job(self.workload(alloc, task)?))
+    }
+
+    /// Returns a task of an allocation that was only planned.
+    pub fn planned_workload(
+        &self,
+        alloc: &Arc<Allocation>,
+        task: &str,
+        is_from_job: bool,
+    ) -> Workload {
+        let workload = Workload::new(&self.state(), Arc::clone(alloc), task);
+        if is_from_job { self.for_job(workload) } else { workload }
+    }
+
+    fn for_job(&self, workload: Workload) -> Workload {
+        if self.has_acl() { workload } else { Workload { access: Acl::Everything, ..workload } }
     }
 
     /// Signs a new token for the task's identity `name`.

@@ -137,6 +137,14 @@ impl Server {
 
     /// Plans the registration of `job` without changing the state.
     pub fn plan_job(&self, job: Job) -> Result<DryRun, ServerError> {
+        self.plan_with_allocs(job).map(|(run, _)| run)
+    }
+
+    /// Like [`Self::plan_job`], and also returns the allocations that would be placed or updated.
+    pub fn plan_with_allocs(
+        &self,
+        job: Job,
+    ) -> Result<(DryRun, Vec<stead_model::Allocation>), ServerError> {
         let state = self.state();
         admit(&state, &job)?;
         let key = job.key();
@@ -166,7 +174,8 @@ impl Server {
         let job = Some(Arc::clone(&after));
         let input = snapshot.input(&eval, job, &config, &self.inner.node_sets);
         let outcome = set_aside::schedule(&input, now()).map_err(ServerError::Invalid)?;
-        Ok(DryRun {
+        let placed = outcome.plan.node_allocation.into_values().flatten().collect();
+        let run = DryRun {
             job_modify_index: before.as_ref().map_or(0, |job| job.job_modify_index),
             next_launch: after.periodic.as_ref().and_then(|periodic| periodic.next_launch(now())),
             before,
@@ -174,7 +183,8 @@ impl Server {
             annotations: outcome.plan.annotations,
             failed: outcome.failed,
             created_evals: outcome.follow_ups.into_iter().chain(outcome.blocked).collect(),
-        })
+        };
+        Ok((run, placed))
     }
 
     /// Stops a job, or purges it with all its versions. As in Nomad, a missing job is not an error

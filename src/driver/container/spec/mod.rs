@@ -157,7 +157,10 @@ fn capabilities(input: &Input<'_>) -> Vec<String> {
 
 /// Follows Docker: the job's `entrypoint` discards the image's `cmd`, and the job's `command` or
 /// `args` replace it.
-fn command_line(plan: &ContainerPlan, image: Option<&ImageRoot>) -> Result<Vec<String>, String> {
+pub(super) fn command_line(
+    plan: &ContainerPlan,
+    image: Option<&ImageRoot>,
+) -> Result<Vec<String>, String> {
     let job_args: Vec<String> = plan.command.iter().chain(&plan.args).cloned().collect();
     let from_image =
         |part: fn(&ImageRoot) -> &Vec<String>| image.map(part).cloned().unwrap_or_default();

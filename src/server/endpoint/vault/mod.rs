@@ -14,7 +14,7 @@ pub use access::{TaskAccess, policies_of_role};
 use stead_model::vault::{
     Block, KvSecret, Query, Response, ServerSettings, StoreReply, StoreRequest, is_external,
 };
-use stead_model::{AllocId, Index, Job, NodeId};
+use stead_model::{AllocId, Allocation, Index, Job, NodeId};
 use stead_state::records::RECORD_TOPIC;
 use stead_state::{State, Table, Topic};
 pub use store::{Target, variable_key};
@@ -72,7 +72,10 @@ impl Server {
         match request {
             StoreRequest::Read { query, after } => {
                 topics.push(Topic::Table(Table::Variables));
-                let read = |state: &State| match self.authorized(state, caller, query) {
+                let read = |state: &State| match self
+                    .caller_access(state, caller)
+                    .and_then(|access| authorized(state, access, query))
+                {
                     Ok(found) => (result_index(state, query, &found.0), Ok(found)),
                     Err(error) => (Index::MAX, Err(error)),
                 };
@@ -100,8 +103,32 @@ impl Server {
         state: &State,
         caller: VaultCaller<'_>,
     ) -> Result<Option<TaskAccess>, ServerError> {
+        self.access_in(state, state.alloc(caller.alloc).map(|alloc| &**alloc), caller)
+    }
+
+    /// Answers `query` for a task of an allocation that was only planned.
+    pub fn planned_vault_read(
+        &self,
+        alloc: &Allocation,
+        task: &str,
+        query: &Query,
+        is_from_job: bool,
+    ) -> Result<Response, ServerError> {
+        let state = self.state();
+        let caller = VaultCaller { node: &alloc.node_id, alloc: &alloc.id, task, is_from_job };
+        let (target, access) =
+            authorized(&state, self.access_in(&state, Some(alloc), caller)?, query)?;
+        self.respond(&state, query, &target, access.as_ref())
+    }
+
+    fn access_in(
+        &self,
+        state: &State,
+        alloc: Option<&Allocation>,
+        caller: VaultCaller<'_>,
+    ) -> Result<Option<TaskAccess>, ServerError> {
         let VaultCaller { node, alloc: id, task: name, is_from_job } = caller;
-        let alloc = state.alloc(id).filter(|alloc| alloc.node_id == *node);
+        let alloc = alloc.filter(|alloc| alloc.node_id == *node);
         let found = alloc
             .and_then(|alloc| Some((alloc, alloc.job.as_deref()?, alloc.group()?.task(name)?)));
         let Some((alloc, job, task)) = found else {
@@ -126,20 +153,6 @@ impl Server {
         ))
     }
 
-    fn authorized(
-        &self,
-        state: &State,
-        caller: VaultCaller<'_>,
-        query: &Query,
-    ) -> Result<(Target, Option<TaskAccess>), ServerError> {
-        let access = self.caller_access(state, caller)?;
-        let target = Target::of(state, query)?;
-        if let Some(access) = &access {
-            target.authorize(state, query, access)?;
-        }
-        Ok((target, access))
-    }
-
     fn respond(
         &self,
         state: &State,
@@ -158,7 +171,7 @@ impl Server {
         if requested.is_some_and(|it| it != "0" && *it != secret.version.to_string()) {
             return Err(ServerError::Invalid(format!(
                 "{query}: the built-in store has only the current version, {}; hint: remove \
-                 `?version=` from the path",
+                 `?version=` from the path, or keep the secret in Vault with `vault.paths`",
                 secret.version
             )));
         }
@@ -204,6 +217,18 @@ impl Server {
         }
         Err(ServerError::Conflict(format!("secret `{path}` is being written by another caller")))
     }
+}
+
+fn authorized(
+    state: &State,
+    access: Option<TaskAccess>,
+    query: &Query,
+) -> Result<(Target, Option<TaskAccess>), ServerError> {
+    let target = Target::of(state, query)?;
+    if let Some(access) = &access {
+        target.authorize(state, query, access)?;
+    }
+    Ok((target, access))
 }
 
 /// Returns the index of the last change to the result of `query`.
