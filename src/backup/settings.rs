@@ -61,6 +61,20 @@ pub fn apply(
     check_schedule("schedule", &config.schedule, &zone, now)?;
     check_schedule("check schedule", &config.check_schedule, &zone, now)?;
     check_schedule("prune schedule", &config.prune_schedule, &zone, now)?;
+    for (name, new, old) in [
+        ("schedule", &config.schedule, &current.schedule),
+        ("check schedule", &config.check_schedule, &current.check_schedule),
+        ("prune schedule", &config.prune_schedule, &current.prune_schedule),
+    ] {
+        // An earlier release may have stored such a schedule.
+        if new != old && repeats_within_a_minute(new, now) {
+            return Err(format!(
+                "invalid {name} `{}`: it runs more than once a minute; hint: the first of seven \
+                 fields is the second, so use five, as in `15 4 * * *`",
+                excerpt(new)
+            ));
+        }
+    }
     check_range("number of last backups", config.keep_last, &(1..=MAX_KEPT))?;
     check_range("number of daily backups", config.keep_daily, &(0..=MAX_KEPT))?;
     check_range("number of weekly backups", config.keep_weekly, &(0..=MAX_KEPT))?;
@@ -106,6 +120,15 @@ fn check_schedule(name: &str, text: &str, zone: &TimeZone, now: Timestamp) -> Re
     ))
 }
 
+fn repeats_within_a_minute(text: &str, now: Timestamp) -> bool {
+    const MINUTE: i64 = 60_000_000_000;
+    let Ok(cron) = Cron::parse(text) else { return false };
+    // Every matching minute has the same seconds, but `now` may be just before the last of them.
+    let times = std::iter::successors(Some(now), |time| cron.next(*time, &TimeZone::UTC));
+    let times: Vec<Timestamp> = times.skip(1).take(3).collect();
+    times.windows(2).any(|pair| pair[1].0 - pair[0].0 < MINUTE)
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
@@ -124,12 +147,21 @@ mod tests {
     }
 
     #[test]
+    fn a_stored_schedule_of_every_second_does_not_block_other_changes() {
+        let stored = BackupConfig { schedule: "* * * * * * *".into(), ..defaults("UTC") };
+        let request = serde_json::from_value(json!({"CheckSchedule": "* * * * *"})).unwrap();
+        assert_eq!(apply(&stored, &request, Timestamp(0)).unwrap().schedule, stored.schedule);
+    }
+
+    #[test]
     fn an_invalid_value_is_named() {
         for (request, expected) in [
             (json!({"Schedule": "nightly"}), "invalid schedule `nightly`"),
             (json!({"PruneSchedule": "0 0 30 2 *"}), "no future time matches"),
             (json!({"CheckSchedule": "*".repeat(300)}), "longer than 256 bytes"),
             (json!({"TimeZone": "Mars/Olympus"}), "invalid time zone `Mars/Olympus`"),
+            (json!({"Schedule": "* * * * * * *"}), "more than once a minute"),
+            (json!({"CheckSchedule": "0,1 0 0 * * * *"}), "more than once a minute"),
             (json!({"KeepLast": 0}), "expected 1 to 1000"),
             (json!({"CheckPercent": 101}), "expected 0 to 100"),
             (json!({"MemoryMB": 1}), "invalid memory limit"),

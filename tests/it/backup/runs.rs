@@ -293,7 +293,9 @@ fn the_schedule_reports_an_unreachable_target_and_its_recovery() {
     let cancelled = put(server, "run", &json!({}));
     put(server, "cancel", &json!({}));
     ends(server, &cancelled, "cancelled");
-    put(server, "config", &json!({"Schedule": "* * * * * * *"}));
+    assert!(configure(&json!({"Schedule": "* * * * * * *"})).contains("more than once a minute"));
+    let soon = (stead_sys::clock::unix_nanos() / 1_000_000_000 + 3) % 60;
+    put(server, "config", &json!({"Schedule": format!("{soon} * * * * * *")}));
     receiver.wait_for("backup-failed", "firing");
     receiver.wait_for("backup-missing", "firing");
     let status = eventually("a failure is recorded", || {
@@ -304,6 +306,10 @@ fn the_schedule_reports_an_unreachable_target_and_its_recovery() {
     assert!(!status.to_string().contains(servers::S3_SECRET));
 
     server.on(|| s3.restart());
+    eventually("a backup starts", || {
+        let started = server.cli(&["operator", "api", "-X", "PUT", "/v1/backup/run", "{}"]);
+        started.status.success().then_some(())
+    });
     receiver.wait_for("backup-failed", "resolved");
     put(server, "config", &json!({"Schedule": "off"}));
     receiver.wait_for("backup-missing", "resolved");
