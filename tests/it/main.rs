@@ -28,6 +28,7 @@ mod golden;
 mod image;
 mod ingress;
 mod lifecycle;
+mod limits;
 mod mesh;
 mod migrate;
 mod moves;

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 use stead_model::consul::MAX_VALUE_BYTES;
-use stead_testkit::lab::{Agent, with_agent};
+use stead_testkit::lab::{Agent, Lan, client_of, with_agent};
 
 use super::{ENABLED, get, send};
 use crate::STEAD;
@@ -121,4 +121,25 @@ fn check_blocking(agent: &Agent) {
         checks = get(&format!("health/checks/fabio?wait=50s&index={}", checks.index));
     }
     assert_eq!(checks.json()[0]["Output"], "TTL expired");
+}
+
+#[test]
+fn keys_are_listed_when_their_values_exceed_one_read() {
+    let Some(lan) = Lan::new(STEAD) else { return };
+    let mut server = lan.agent("server", &format!("server {{\nenabled = true\n}}\n{ENABLED}"));
+    server.spawn();
+    server.wait_for_leader();
+    let mut client = lan.agent("client", &format!("{}\n{ENABLED}", client_of(&server.ip)));
+    client.spawn();
+    server.wait_for_nodes("ready", 1);
+    let file = server.dir().join("value");
+    std::fs::write(&file, "a".repeat(MAX_VALUE_BYTES)).unwrap();
+    let keys: Vec<String> = (10..60).map(|number| format!("big/{number}")).collect();
+    for key in &keys {
+        server.ok(&["consul", "kv", "put", key, &format!("@{}", file.display())]);
+    }
+    for agent in [&server, &client] {
+        assert!(agent.on(|| get("kv/big/?recurse")).body.contains("the limit of one read"));
+        assert_eq!(agent.on(|| get("kv/big/?keys")).json(), json!(keys));
+    }
 }
