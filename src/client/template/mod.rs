@@ -40,3 +40,4 @@ mod script;
 mod secrets;
 pub(crate) mod sink;
 mod state;
+mod turns;

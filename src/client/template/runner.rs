@@ -61,6 +61,7 @@ struct Runner {
     dependent_query: FuturesUnordered<BoxFuture<'static, Vec<Registration>>>,
     deliveries: FuturesUnordered<BoxFuture<'static, ()>>,
     cancel_notifications: CancellationToken,
+    stop: CancellationToken,
     /// Reply channel of a task that is waiting to start.
     reply: Option<oneshot::Sender<RenderResult>>,
     status: watch::Sender<TemplateStatus>,
@@ -98,25 +99,22 @@ pub(crate) fn run(config: TemplateRunnerConfig, tasks: &TaskSet) -> Option<Templ
         dependent_query: FuturesUnordered::new(),
         deliveries: FuturesUnordered::new(),
         cancel_notifications: CancellationToken::new(),
+        stop: tasks.stop_token(),
         reply: None,
         status,
         status_changed: changed,
     };
-    tasks.spawn(&name, runner.run(mailbox, tasks.stop_token()));
+    tasks.spawn(&name, runner.run(mailbox));
     Some(TemplateHandle { requests, alloc, health })
 }
 
 impl Runner {
-    async fn run(
-        mut self,
-        mut requests: mpsc::Receiver<oneshot::Sender<RenderResult>>,
-        stop: CancellationToken,
-    ) {
+    async fn run(mut self, mut requests: mpsc::Receiver<oneshot::Sender<RenderResult>>) {
         loop {
             // Every branch is cancel safe.
             let event = tokio::select! {
                 biased;
-                () = stop.cancelled() => return,
+                () = self.stop.cancelled() => return,
                 request = requests.recv() => {
                     let Some(reply) = request else { return };
                     self.reply = Some(reply);
@@ -183,6 +181,8 @@ impl Runner {
     async fn perform(&mut self, action: Action) -> Option<Event> {
         match action {
             Action::Render { templates, with_fallback } => {
+                let job = self.state.alloc().job_key();
+                let _turn = self.stop.run_until_cancelled(super::turns::TURNS.take(job)).await?;
                 return Some(self.render(&templates, with_fallback));
             }
             Action::WriteInitial(files) => {
