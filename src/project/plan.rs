@@ -64,6 +64,10 @@ pub(crate) fn check_target(record: &Record, edit: &Edit) -> NodeApiResult<()> {
             "the project `{name}` exists, and its definition is not stored yet; hint: try again, \
              or choose another name"
         ),
+        _ if !has_job && number == 0 => {
+            let capacity = record.store.0.check_variable_capacity();
+            return capacity.map_err(|text| fail(ErrorKind::Invalid, text));
+        }
         _ => return Ok(()),
     };
     Err(fail(ErrorKind::Conflict, text))

@@ -20,6 +20,12 @@ enum Growth {
 }
 
 impl Server {
+    /// Fails with the reason if no variable may be added.
+    pub fn check_variable_capacity(&self) -> Result<(), String> {
+        let state = self.state();
+        check(state.variable_count(), state.variable_bytes(), || Growth::Count)
+    }
+
     /// Refuses a write that adds to a total that has reached its limit.
     pub(super) fn check_totals(&self, key: &VariableKey, items: &Items) -> Result<(), ServerError> {
         let state = self.state();
