@@ -188,6 +188,7 @@ fn every_procedure_has_a_test() {
         include_str!("../image/commands.rs"),
         include_str!("../backup/lost_server.rs"),
         include_str!("../moves/project.rs"),
+        include_str!("../vault/engines.rs"),
     ]
     .concat();
     let has_commands = |section: &&Section| section.steps.iter().any(|s| !s.blocks.is_empty());

@@ -51,6 +51,7 @@ mod s3_artifacts;
 mod services;
 mod setup;
 mod snapshots;
+mod template_cycles;
 mod template_stores;
 mod templates;
 mod traffic;

@@ -87,7 +87,7 @@ fn a_directory_is_judged_without_an_agent() {
     let jobs = report["Jobs"].as_array().unwrap();
     let verdicts: Value = jobs.iter().map(|job| json!([job["ID"], job["Status"]])).collect();
     let expected = json!([
-        ["plain", "ready"],
+        ["plain", "needs-setup"],
         ["api", "needs-setup"],
         ["", "blocked"],
         ["dynamic", "needs-setup"],
@@ -98,6 +98,7 @@ fn a_directory_is_judged_without_an_agent() {
     let reads = json!([jobs[0]["Keys"], jobs[0]["Secrets"], jobs[0]["Grants"]]);
     assert_eq!(reads, json!([["b/*"], ["kv/data/a"], ["role nomad-workloads"]]));
     for (at, field, text) in [
+        (0, "Steps", "only an agent can check its templates"),
         (1, "Settings", "raw_exec"),
         (2, "Blockers", "broken.nomad:2,"),
         (3, "Settings", "vault.address"),

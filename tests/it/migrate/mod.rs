@@ -2,3 +2,4 @@
 
 mod guide;
 mod job_check;
+mod start_check;

@@ -20,13 +20,13 @@ const NOBODY: u32 = 65534;
 const READ_USER: &str = r#"{{ with secret "database/creds/app" }}{{ .Data.username }}{{ end }}"#;
 
 /// A `postgres` server in the current network namespace.
-struct Postgres {
+pub(super) struct Postgres {
     child: Child,
     _dir: TempDir,
 }
 
 impl Postgres {
-    fn start() -> Option<Self> {
+    pub(super) fn start() -> Option<Self> {
         let versions = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
         let bin: Option<PathBuf> = versions.map(|entry| entry.path().join("bin")).max();
         let bin =
@@ -67,7 +67,7 @@ fn put_secrets(vault: &Vault, password: &str, count: usize) {
     }
 }
 
-fn set_up(vault: &Vault, agent: &Agent) {
+pub(super) fn set_up(vault: &Vault, agent_url: &str) {
     for (path, engine) in [("old", "kv"), ("database", "database"), ("pki", "pki")] {
         vault.put(&format!("sys/mounts/{path}"), &json!({ "type": engine }));
     }
@@ -91,7 +91,7 @@ fn set_up(vault: &Vault, agent: &Agent) {
     };
     vault.policy("kv", &["secret/*", "old/*"].map(rule).concat());
     vault.policy("dynamic", &["database/creds/app", "pki/issue/web"].map(rule).concat());
-    vault.trust(agent.address());
+    vault.trust(agent_url);
     vault.role("my_app", &["kv"], "1h");
     vault.role("nomad-workloads", &["kv", "dynamic"], "10s");
 }
@@ -112,7 +112,7 @@ fn tasks_use_a_real_vault_and_survive_its_outage() {
          vault_default_lease_duration = \"1s\"\nvault_retry {{\nmax_backoff = \"250ms\"\n}}\n}}\n}}"
         ),
     );
-    set_up(&vault, &agent);
+    set_up(&vault, agent.address());
     let issue = r#"{{ with secret "pki/issue/web" "common_name=a.test" }}{{ .Data.serial_number }}{{ end }}"#;
     let dynamic = [
         template("user", READ_USER),
@@ -136,7 +136,7 @@ fn tasks_use_a_real_vault_and_survive_its_outage() {
     an_outage_stops_no_task(&agent, &vault, &app);
 }
 
-fn leases(vault: &Vault) -> Vec<Value> {
+pub(super) fn leases(vault: &Vault) -> Vec<Value> {
     let (_, body) = vault.request("LIST", "sys/leases/lookup/database/creds/app", &Value::Null);
     body["data"]["keys"].as_array().cloned().unwrap_or_default()
 }
