@@ -342,11 +342,12 @@ fn prepare(
     let default = safe_defaults::includes_data_rules(config)
         .then(|| (stead_project::user_namespace::DEFAULT_ATTRIBUTE.to_owned(), "true".to_owned()));
     let filters_ports = extensions.filter_undeclared_ports.unwrap_or(!is_relaxed);
+    let plugins = extensions.plugins.clone();
     let work = move || {
         let _lock = lock;
         let store = StoreConfig { registry: role.registry, ..StoreConfig::default() };
         let images = Some(Store::open_with(&images, store, role.registry_sources)?);
-        let parts = ClientDeps { drivers: Drivers::new(role.drivers), images };
+        let parts = ClientDeps { drivers: Drivers::with_plugins(role.drivers, plugins), images };
         let client = InitializedClient::new(role.node, parts)?.with_relaxed_disks(is_relaxed);
         Ok(client
             .filtering_undeclared_ports(filters_ports)

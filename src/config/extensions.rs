@@ -1,6 +1,7 @@
 //! The settings that [`Config`](crate::Config) has no field for.
 //! Pure: no I/O, clock or randomness.
 
+use stead_driver::plugins::PluginSettings;
 use stead_routes::extensions::SettingsExtensions;
 
 /// The settings that an agent needs beside its [`Config`](crate::Config).
@@ -11,13 +12,16 @@ pub struct Extensions {
     pub ingress: SettingsExtensions,
     /// `client.filter_undeclared_ports`. Its default depends on the data directory.
     pub filter_undeclared_ports: Option<bool>,
+    /// The blocks of the `java`, `qemu` and `containerd-driver` plugins.
+    pub plugins: PluginSettings,
 }
 
 impl Extensions {
     /// Adds the other settings of `files` to `ingress`. Invalid files have none.
     pub fn new(files: &[(String, String)], ingress: SettingsExtensions) -> Self {
         let settings = super::changes::merge(files).ok();
+        let plugins = settings.as_ref().map(super::plugin_settings::read).unwrap_or_default();
         let filter_undeclared_ports = settings.and_then(|it| it.flag(super::ports::UNDECLARED));
-        Self { ingress, filter_undeclared_ports }
+        Self { ingress, filter_undeclared_ports, plugins }
     }
 }

@@ -19,6 +19,7 @@ pub(super) fn resolve(config: &mut Config, settings: &Settings, options: &Option
     config.tracked_versions = process::tracked_versions(s).unwrap_or(config.tracked_versions);
     if let Some(client) = &mut config.client {
         task_limits::resolve(client, s);
+        super::plugin_settings::resolve(s, &mut client.drivers.hidden);
         super::template::resolve(&mut client.node, s);
     }
     let origin = http::header::ACCESS_CONTROL_ALLOW_ORIGIN;

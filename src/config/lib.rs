@@ -35,6 +35,7 @@ pub mod machine;
 mod mesh;
 mod options;
 mod plugin;
+mod plugin_settings;
 mod ports;
 mod process;
 pub mod read;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 use stead_api::duration;
-use stead_model::task::DRIVERS;
+use stead_model::task::{CONTAINERD, DERIVED_DRIVERS, DRIVERS};
 
 use super::error::ConfigError;
 use super::lenient;
@@ -94,13 +94,25 @@ impl<'a> Plugins<'a> {
             named.map(str::to_owned).collect()
         };
         let (mut hidden, allowed) = (list("denylist"), list("allowlist"));
-        // Denying containers also denies them under Podman's name, unless the operator wants that.
-        let wants_podman = allowed.iter().any(|name| name == "podman")
-            || PODMAN_PLUGINS.iter().any(|name| self.by_name.contains_key(*name));
-        if !wants_podman && hidden.iter().any(|name| name == "docker") {
-            hidden.push("podman".to_owned());
-        }
-        let all = DRIVERS.into_iter().chain(["podman"]).map(str::to_owned);
+        let is_off = |name: &str| {
+            hidden.iter().any(|it| it == name)
+                || (!allowed.is_empty() && allowed.iter().all(|it| it != name))
+        };
+        // A driver is off with its base, unless the operator wants it. Earlier releases ignored the
+        // newer drivers in the allowlist, so that is not enough for those.
+        let is_wanted = |name: &str| match name {
+            "podman" => {
+                allowed.iter().any(|it| it == name)
+                    || PODMAN_PLUGINS.iter().any(|it| self.by_name.contains_key(*it))
+            }
+            CONTAINERD => false,
+            _ => self.get(name, "enabled").and_then(lenient::flag) == Some(true),
+        };
+        let derived =
+            DERIVED_DRIVERS.map(|(name, base)| (is_off(base) && !is_wanted(name)).then_some(name));
+        hidden.extend(derived.into_iter().flatten().map(str::to_owned));
+        let all =
+            DRIVERS.into_iter().chain(DERIVED_DRIVERS.map(|(name, _)| name)).map(str::to_owned);
         let others = all.filter(|name| !allowed.is_empty() && !allowed.contains(name));
         hidden.extend(others);
         hidden
@@ -124,6 +136,11 @@ impl<'a> Plugins<'a> {
             "nomad-driver-podman" | "podman" => &["auth", "volumes"],
             "exec" => &["allow_caps", "denied_host_gids", "denied_host_uids"],
             "raw_exec" => &["denied_host_gids", "denied_host_uids", "enabled"],
+            CONTAINERD | "nomad-driver-containerd" => {
+                &["allow_privileged", "containerd_runtime", "enabled"]
+            }
+            "java" => &["allow_caps", "default_ipc_mode", "default_pid_mode", "enabled"],
+            "qemu" => &["args_allowlist", "emulators_allowlist", "enabled", "image_paths"],
             "mock_driver" => &["enabled"],
             _ => super::devices::known_keys(name),
         };
@@ -134,8 +151,8 @@ impl<'a> Plugins<'a> {
         unrecognized.collect()
     }
 
-    /// Returns `user.denylist` if `user.checked_drivers` includes `exec`, the only checked driver
-    /// that stead has.
+    /// Returns `user.denylist` if `user.checked_drivers` includes `exec`. `java` tasks follow that
+    /// driver.
     fn denied_users(&self) -> Vec<String> {
         let list = |name: &str, default: &str| -> Vec<String> {
             let text = self.settings.text(&format!("client.options.{name}"));

@@ -75,9 +75,14 @@ impl<'a> Keys<'a> {
         self.value(key).map(|value| self.as_string(key, value)).transpose()
     }
 
+    /// Reads a string. An empty one counts as unset.
+    pub(crate) fn non_empty(&self, key: &str) -> Result<Option<String>, DriverError> {
+        Ok(self.text(key)?.filter(|text| !text.is_empty()))
+    }
+
     /// Reads a required, non-empty string.
     pub(crate) fn required(&self, key: &str) -> Result<String, DriverError> {
-        self.text(key)?.filter(|text| !text.is_empty()).ok_or_else(|| DriverError::MissingKey {
+        self.non_empty(key)?.ok_or_else(|| DriverError::MissingKey {
             driver: self.driver,
             key: format!("{}{key}", self.prefix),
         })

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use crate::plan::{Plan, PlanKind};
 use crate::shim::spawn;
-use crate::{Driver, TaskContext, container};
+use crate::{Driver, Kind, TaskContext, container, qemu};
 
 /// A file that a task needs and that does not exist yet.
 #[derive(Debug)]
@@ -29,10 +29,16 @@ impl Driver {
             PlanKind::Container(plan) => {
                 self.check_host_access(plan, context).map_err(|error| error.to_string())?;
                 self.shared.confine(&mut plan.clone())?;
+                if self.kind == Kind::Java {
+                    return container::java::examine(plan, context);
+                }
                 container::dry_run::examine(plan, context)
             }
             PlanKind::Process(plan) => {
                 spawn::host_identity(context)?;
+                if let Some(machine) = &plan.machine {
+                    return qemu::examine(plan, machine, context, &self.shared.plugins.qemu);
+                }
                 let error = match spawn::find_program(&plan.command, context) {
                     Ok(path) if spawn::is_executable(&path) => return Ok(Vec::new()),
                     Ok(path) => format!("`{}` is not an executable file", path.display()),

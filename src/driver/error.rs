@@ -100,8 +100,8 @@ pub enum DriverError {
 fn plugin_name<'a>(driver: &'a str, setting: &str) -> &'a str {
     match driver {
         "podman" if setting.starts_with("volumes") => "nomad-driver-podman",
-        "podman" => "docker",
-        "exec" if setting == "allow_privileged" => "docker",
+        "podman" | stead_model::task::CONTAINERD => "docker",
+        "exec" | "java" if setting == "allow_privileged" => "docker",
         _ => driver,
     }
 }
@@ -111,6 +111,25 @@ fn remedy(setting: &str) -> &'static str {
 }
 
 impl DriverError {
+    /// Rewrites an error about translated options for the driver `name`. `renamed` has that
+    /// driver's option names, each with its translation.
+    pub(crate) fn translate(mut self, name: &'static str, renamed: &[(&str, &str)]) -> Self {
+        if let Self::InvalidValue { key, .. } = &mut self {
+            let option = key.split('.').next().unwrap_or_default();
+            let renamed = renamed.iter().find(|(_, translated)| *translated == option);
+            *key = renamed.map_or(option, |(own, _)| *own).to_owned();
+        }
+        if let Self::InvalidValue { driver, .. }
+        | Self::MissingKey { driver, .. }
+        | Self::UnknownKey { driver, .. }
+        | Self::Unsupported { driver, .. }
+        | Self::NotAllowed { driver, .. } = &mut self
+        {
+            *driver = name;
+        }
+        self
+    }
+
     /// Returns the error class to report to the caller.
     pub fn kind(&self) -> ErrorKind {
         match self {

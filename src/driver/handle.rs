@@ -29,6 +29,7 @@ use super::error::error_chain;
 use super::host_mounts::{self, HostMount};
 use super::notices::Notices;
 use super::process::{Process, ProcessId, is_another_boot};
+use super::qemu::monitor::Monitor;
 use super::session::{self, ExecSession};
 use super::shim::launch::Program;
 use super::shim::state_files::{
@@ -68,6 +69,7 @@ struct ShimTask {
     shim: tokio::sync::Mutex<Option<Process>>,
     /// Cached exit status. Remains available after the state files are removed.
     exit: OnceCell<ExitResult>,
+    monitor: Monitor,
 }
 
 impl TaskHandle {
@@ -118,10 +120,11 @@ impl TaskHandle {
     /// Returns the host paths that the task mounts. Blocks.
     pub fn host_mounts(&self) -> io::Result<Vec<HostMount>> {
         let Inner::Shim(task) = &self.0 else { return Ok(Vec::new()) };
-        let Task { context, workload: Workload::Container(plan) } = task.state_dir.task()? else {
-            return Ok(Vec::new());
-        };
-        Ok(host_mounts::of_container(&plan, &context))
+        let Task { context, workload } = task.state_dir.task()?;
+        Ok(match workload {
+            Workload::Container(plan) => host_mounts::of_container(&plan, &context),
+            Workload::Process(plan) => host_mounts::of_process(&plan),
+        })
     }
 
     /// Returns the access to the host that the running task has. Blocks.
@@ -197,6 +200,15 @@ impl TaskHandle {
         match &self.0 {
             Inner::Shim(task) => task.signal(signal),
             Inner::Mock(task) => task.signal(signal),
+        }
+    }
+
+    /// Sends the task its kill signal, or presses the power button of a virtual machine with
+    /// `graceful_shutdown`.
+    pub fn request_stop(&self, signal: i32) -> Result<(), DriverError> {
+        match &self.0 {
+            Inner::Shim(task) if self.is_alive() && task.monitor.power_down(&task.stored) => Ok(()),
+            Inner::Shim(_) | Inner::Mock(_) => self.signal(signal),
         }
     }
 
@@ -334,6 +346,7 @@ pub(crate) async fn start(
                 output,
                 shim,
                 exit: OnceCell::new(),
+                monitor: Monitor::default(),
             };
             Ok(TaskHandle(Inner::Shim(Arc::new(task))))
         }
@@ -382,6 +395,7 @@ async fn attach(program: &Program, stored: StoredHandle, running: Option<RunReco
         output: streams::hold(&stored.state),
         shim: tokio::sync::Mutex::new(shim),
         exit: OnceCell::new(),
+        monitor: Monitor::default(),
         running,
         stored,
     }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use super::container::plan::{ContainerPlan, Source};
 use super::context::TaskContext;
-use super::plan::{Plan, PlanKind};
+use super::plan::{Plan, PlanKind, ProcessPlan};
 
 /// A mount of a host path, after interpolation.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -23,9 +23,15 @@ impl Plan {
     pub fn host_mounts(&self, context: &TaskContext) -> Vec<HostMount> {
         match &self.work {
             PlanKind::Container(plan) => of_container(plan, context),
-            PlanKind::Process(_) | PlanKind::Mock(_) => Vec::new(),
+            PlanKind::Process(plan) => of_process(plan),
+            PlanKind::Mock(_) => Vec::new(),
         }
     }
+}
+
+/// Returns the disks of a virtual machine.
+pub(crate) fn of_process(plan: &ProcessPlan) -> Vec<HostMount> {
+    plan.machine.iter().flat_map(|machine| &machine.disks).cloned().collect()
 }
 
 pub(crate) fn of_container(plan: &ContainerPlan, context: &TaskContext) -> Vec<HostMount> {

@@ -6,9 +6,11 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
+use stead_model::Task;
 use stead_model::bind_mount::items;
 
-use super::{DriverError, Drivers, Kind, Settings};
+use super::plugins::PluginSettings;
+use super::{DriverError, Drivers, Kind, Settings, qemu};
 
 /// Maximum number of errors reported for one config.
 const MAX_ERRORS: usize = 10;
@@ -38,11 +40,43 @@ pub fn config_errors(
     config: &Map<String, Value>,
     settings: &Settings,
 ) -> Vec<DriverError> {
+    errors_with(driver, config, settings, &PluginSettings::default())
+}
+
+/// Like [`config_errors`], with the limits that a node's `plugins` set.
+pub fn node_errors(
+    driver: &str,
+    config: &Map<String, Value>,
+    settings: &Settings,
+    plugins: &PluginSettings,
+) -> Vec<DriverError> {
+    let mut errors = errors_with(driver, config, settings, plugins);
+    if driver == qemu::config::DRIVER {
+        errors.extend(qemu::config::image_error(config, &plugins.qemu));
+    }
+    errors
+}
+
+/// Returns the error of a task whose driver cannot work with its `resources`.
+pub fn resource_error(task: &Task) -> Option<DriverError> {
+    let memory = u64::try_from(task.resources.memory_mb).ok();
+    memory.filter(|_| task.driver == qemu::config::DRIVER).and_then(qemu::config::memory_error)
+}
+
+fn errors_with(
+    driver: &str,
+    config: &Map<String, Value>,
+    settings: &Settings,
+    plugins: &PluginSettings,
+) -> Vec<DriverError> {
     let Some(kind) = Kind::from_name(driver) else { return Vec::new() };
-    let Err(first) = kind.plan(config, settings) else { return Vec::new() };
+    let Err(first) = kind.plan(config, settings, plugins) else { return Vec::new() };
     let required = match kind {
         Kind::Container(_) => Some("image"),
         Kind::Exec | Kind::RawExec => Some("command"),
+        Kind::Java if config.get("class").is_some_and(|class| class != "") => Some("class"),
+        Kind::Java => Some("jar_path"),
+        Kind::Qemu => Some("image_path"),
         Kind::Mock => None,
     };
     let check = |key: &str, value: Value| {
@@ -50,7 +84,7 @@ pub fn config_errors(
         let mut alone: Map<String, Value> =
             required.map(|key| (key.to_owned(), "x".into())).into_iter().collect();
         alone.insert(key.to_owned(), value);
-        let error = kind.plan(&alone, settings).err()?;
+        let error = kind.plan(&alone, settings, plugins).err()?;
         (!is_interpolated || !matches!(error, DriverError::InvalidValue { .. })).then_some(error)
     };
     // A privileged container gets all capabilities, whatever it lists.
@@ -77,7 +111,12 @@ pub fn config_errors(
 impl Drivers {
     /// Returns the node attributes that publish the restrictions on tasks.
     pub fn attributes(&self) -> BTreeMap<String, String> {
-        self.shared.settings.attributes()
+        self.shared
+            .settings
+            .attributes()
+            .into_iter()
+            .chain(self.shared.plugins.attribute())
+            .collect()
     }
 }
 

@@ -1,4 +1,5 @@
-//! Task drivers: `container` (also `docker` and `podman`), `exec`, `raw_exec` and `mock_driver`.
+//! Task drivers: `container` (also `docker`, `podman` and `containerd-driver`), `exec`, `java`,
+//! `raw_exec`, `qemu` and `mock_driver`.
 //!
 //! ```text
 //!            plan                  start                        wait, signal, kill, exec, stats
@@ -28,7 +29,9 @@ mod error;
 pub mod fence;
 mod handle;
 mod host_mounts;
+mod host_program;
 pub mod inspect;
+mod kind;
 pub mod layer;
 pub mod ld_cache;
 pub mod logs;
@@ -37,8 +40,10 @@ mod notices;
 mod operation;
 pub mod pause;
 mod plan;
+pub mod plugins;
 pub mod port_filter;
 mod process;
+mod qemu;
 mod raw_exec;
 pub mod service;
 mod session;
@@ -52,6 +57,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use stead_model::task::{CONTAINERD, base_driver};
 use stead_sys::fs::Owner;
 
 use self::cgroup::scope::Scope;
@@ -74,8 +80,10 @@ pub use self::denied_ids::DeniedIds;
 pub use self::error::DriverError;
 pub use self::handle::TaskHandle;
 pub use self::host_mounts::HostMount;
+use self::kind::Kind;
 pub use self::operation::{ExecOptions, Operation};
 pub use self::plan::{ImageRequirement, NetworkRequirement, Plan, RegistryAuth, TaskConfig};
+use self::plugins::PluginSettings;
 pub use self::process::{ProcessId, become_subreaper, boot_id};
 pub use self::session::{ExecEvent, ExecInput, ExecOutput, ExecSession};
 use self::shim::launch::Program;
@@ -158,8 +166,8 @@ impl Settings {
     /// Returns a warning for each protection that this host supports but containers do not get.
     pub fn host_warnings(&self) -> Vec<String> {
         let is_enabled = |name: &str| self.hidden.iter().all(|hidden| hidden != name);
-        let runs_containers =
-            nix::unistd::geteuid().is_root() && (is_enabled("docker") || is_enabled("podman"));
+        let runs_containers = nix::unistd::geteuid().is_root()
+            && ["docker", "podman", CONTAINERD].into_iter().any(is_enabled);
         apparmor::warning(self.apparmor).filter(|_| runs_containers).into_iter().collect()
     }
 }
@@ -214,40 +222,6 @@ pub enum Isolation {
     Image,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
-    /// Holds the driver name: `container`, or `docker` or `podman` for Nomad compatibility. Only
-    /// the options of `podman` differ.
-    Container(&'static str),
-    Exec,
-    RawExec,
-    Mock,
-}
-
-impl Kind {
-    fn from_name(name: &str) -> Option<Self> {
-        Some(match name {
-            "container" => Self::Container("container"),
-            "docker" => Self::Container("docker"),
-            "podman" => Self::Container("podman"),
-            "exec" => Self::Exec,
-            "raw_exec" => Self::RawExec,
-            "mock_driver" => Self::Mock,
-            _ => return None,
-        })
-    }
-
-    fn plan(self, config: &Map<String, Value>, settings: &Settings) -> Result<Plan, DriverError> {
-        match self {
-            Self::Container("podman") => container::podman::plan(config, settings),
-            Self::Container(_) => container::config::plan(config, settings),
-            Self::Exec => container::chroot::plan(config, settings),
-            Self::RawExec => raw_exec::plan(config),
-            Self::Mock => mock::plan(config),
-        }
-    }
-}
-
 /// Validates `config` under the most permissive node settings. Returns an error only if no node
 /// could run the task.
 pub fn static_config_error(driver: &str, config: &Map<String, Value>) -> Option<DriverError> {
@@ -263,6 +237,9 @@ pub struct Drivers {
 #[derive(Debug)]
 struct Shared {
     settings: Settings,
+    plugins: PluginSettings,
+    /// Whether the host had a Java runtime when the agent started.
+    has_java: bool,
     program: Program,
     filters: FilterCache,
     profiles: Profiles,
@@ -275,6 +252,10 @@ impl Shared {
     fn confine(&self, plan: &mut ContainerPlan) -> Result<Option<Arc<[u8]>>, String> {
         if let Some(profile) = plan.apparmor.take() {
             plan.apparmor = self.profiles.select(profile)?;
+        }
+        if let Some(path) = &plan.extras.seccomp_profile {
+            let filter = container::seccomp_profile::compile(path, &plan.capabilities)?;
+            return Ok(Some(filter.into()));
         }
         let filter = plan.has_seccomp().then(|| self.filters.program(&plan.capabilities));
         filter.transpose().map_err(|error| format!("failed to compile the seccomp filter: {error}"))
@@ -292,6 +273,12 @@ impl Drivers {
     /// Creates the drivers that `settings` enables. Missing host features are reported by the
     /// fingerprint, so this cannot fail.
     pub fn new(settings: Settings) -> Self {
+        Self::with_plugins(settings, PluginSettings::default())
+    }
+
+    /// Like [`Self::new`], with the settings of the other plugins.
+    pub fn with_plugins(settings: Settings, plugins: PluginSettings) -> Self {
+        let has_java = host_program::find(container::java::DRIVER).is_some();
         let program = Program::open(&settings.program);
         let missing = cgroup::missing_controllers();
         if !missing.is_empty() {
@@ -306,12 +293,16 @@ impl Drivers {
         }
         let scope = settings.systemd_scope.then(Scope::detect).flatten();
         let (filters, profiles) = (FilterCache::default(), Profiles::default());
-        Self { shared: Arc::new(Shared { settings, program, filters, profiles, scope }) }
+        let shared = Shared { settings, plugins, has_java, program, filters, profiles, scope };
+        Self { shared: Arc::new(shared) }
     }
 
     /// Returns the names of the enabled drivers, in the order the node reports them.
     pub fn names(&self) -> Vec<&'static str> {
-        let mut names = vec!["container", "docker", "exec", "podman"];
+        let mut names = vec!["container", CONTAINERD, "docker", "exec", "podman"];
+        let plugins = &self.shared.plugins;
+        names.extend((self.shared.has_java || plugins.java.is_explicit).then_some("java"));
+        names.extend(plugins.qemu.enabled.then_some("qemu"));
         if self.shared.settings.raw_exec {
             names.push("raw_exec");
         }
@@ -393,50 +384,6 @@ impl Drivers {
 }
 
 impl Driver {
-    /// Returns the driver name used in node attributes and stored handles.
-    pub fn name(&self) -> &'static str {
-        match self.kind {
-            Kind::Container(name) => name,
-            Kind::Exec => "exec",
-            Kind::RawExec => "raw_exec",
-            Kind::Mock => "mock_driver",
-        }
-    }
-
-    /// Returns the filesystem isolation of this driver's tasks.
-    pub fn isolation(&self) -> Isolation {
-        match self.kind {
-            Kind::Container(_) => Isolation::Image,
-            Kind::Exec => Isolation::Chroot,
-            Kind::RawExec | Kind::Mock => Isolation::None,
-        }
-    }
-
-    /// Returns the stop signal to use when neither the job nor the image sets one.
-    pub fn stop_signal(&self) -> &'static str {
-        match self.kind {
-            Kind::Container(_) => "SIGTERM",
-            // Nomad's exec drivers default to SIGINT.
-            Kind::Exec | Kind::RawExec | Kind::Mock => "SIGINT",
-        }
-    }
-
-    /// Returns the driver's attributes and health on this node.
-    pub fn fingerprint(&self) -> Fingerprint {
-        match self.kind {
-            Kind::Container(_) | Kind::Exec => {
-                let mut fingerprint = container::fingerprint(self.name());
-                if fingerprint.detected && self.shared.settings.volumes && self.kind != Kind::Exec {
-                    let attribute = stead_model::host_image::HOST_PATHS_ATTRIBUTE.to_owned();
-                    fingerprint.attributes.insert(attribute, "true".to_owned());
-                }
-                fingerprint
-            }
-            Kind::RawExec => raw_exec::fingerprint(),
-            Kind::Mock => mock::fingerprint(),
-        }
-    }
-
     /// Validates the task's `config`: key names, value types and this node's restrictions.
     pub fn plan(&self, config: &TaskConfig) -> Result<Plan, DriverError> {
         self.plan_with(config, &self.shared.settings)
@@ -453,7 +400,7 @@ impl Driver {
     }
 
     fn plan_with(&self, config: &TaskConfig, settings: &Settings) -> Result<Plan, DriverError> {
-        let mut plan = self.kind.plan(&config.config, settings)?;
+        let mut plan = self.kind.plan(&config.config, settings, &self.shared.plugins)?;
         if let Some(image) = &mut plan.image {
             image.pull_timeout = image.pull_timeout.or(self.shared.settings.pull_timeout);
         }
@@ -488,11 +435,19 @@ impl Driver {
             (Kind::Mock, plan::PlanKind::Mock(work)) => {
                 mock::start(work, stored, &context).await.map(TaskHandle::from_mock)
             }
-            (Kind::RawExec, plan::PlanKind::Process(work)) => {
+            (Kind::RawExec | Kind::Qemu, plan::PlanKind::Process(mut work)) => {
+                if self.kind == Kind::Qemu {
+                    qemu::prepare(&mut work, &mut context, &self.shared.plugins.qemu)?;
+                }
                 let work = shim::state_files::Workload::Process(work);
                 handle::start(&self.shared.program, stored, context, work, None).await
             }
-            (Kind::Container(_) | Kind::Exec, plan::PlanKind::Container(work)) => {
+            (Kind::Container(_) | Kind::Exec | Kind::Java, plan::PlanKind::Container(mut work)) => {
+                if self.kind == Kind::Java {
+                    container::java::prepare(&mut work, &context).map_err(|reason| {
+                        DriverError::Start { task: context.task.clone(), reason }
+                    })?;
+                }
                 self.check_host_access(&work, &context)?;
                 let (work, filter) = self.confine(&context.task, work).await?;
                 let work = shim::state_files::Workload::Container(work);
@@ -528,7 +483,8 @@ impl Driver {
         let matches_user = |denied: &String| user == denied || (id.is_some() && uid(denied) == id);
         // Choosing an arbitrary group can grant as much access as a denied user.
         let sets_group = user.contains(':') && !denied.is_empty();
-        if self.kind == Kind::Exec && (sets_group || denied.iter().any(matches_user)) {
+        if self.isolation() == Isolation::Chroot && (sets_group || denied.iter().any(matches_user))
+        {
             return Err(DriverError::DeniedUser { driver: self.name(), user: user.to_owned() });
         }
         self.check_ids(user)
@@ -536,17 +492,17 @@ impl Driver {
 
     /// Enforces `denied_host_uids` and `denied_host_gids`.
     fn check_ids(&self, user: &str) -> Result<(), DriverError> {
-        let denied = self.shared.settings.denied_ids.get(self.name());
+        let denied = self.shared.settings.denied_ids.get(base_driver(self.name()));
         let Some(denied) = denied.filter(|denied| !denied.is_empty()) else { return Ok(()) };
         let user = match user {
-            "" if self.kind == Kind::Exec => "nobody".to_owned(),
+            "" if self.isolation() == Isolation::Chroot => "nobody".to_owned(),
             "" => nix::unistd::geteuid().to_string(),
             user => user.to_owned(),
         };
         let known = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
         // An unknown user fails the start later, with a better message.
         let ids = users::resolve(&user, &known("/etc/passwd"), &known("/etc/group"));
-        ids.map_or(Ok(()), |ids| denied.check(self.name(), &ids))
+        ids.map_or(Ok(()), |ids| denied.check(base_driver(self.name()), &ids))
     }
 
     /// Runs [`Shared::confine`] on a blocking thread.
@@ -577,7 +533,7 @@ impl Driver {
     pub async fn recover(&self, stored: StoredHandle) -> TaskHandle {
         match self.kind {
             Kind::Mock => TaskHandle::from_mock(mock::recover(stored)),
-            Kind::Container(_) | Kind::Exec | Kind::RawExec => {
+            Kind::Container(_) | Kind::Exec | Kind::Java | Kind::RawExec | Kind::Qemu => {
                 let parent = stored.cgroup_parent.clone();
                 let handle = handle::recover(&self.shared.program, stored).await;
                 if let Some(pid) = handle.shim_pid()

@@ -9,6 +9,7 @@ use serde_json::{Map, Value};
 use super::container::compose_options::{ImageMount, Peer};
 use super::container::named_volumes::NamedVolume;
 use super::container::plan::{ContainerPlan, ImageVolumes};
+use super::qemu::config::Machine;
 
 /// The task's interpolated `config` block, in the API's JSON form.
 #[derive(Debug, Clone, Default)]
@@ -155,7 +156,7 @@ pub(crate) enum PlanKind {
     Mock(MockPlan),
 }
 
-/// Validated config of a `raw_exec` task.
+/// Validated config of a `raw_exec` or `qemu` task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ProcessPlan {
     pub command: String,
@@ -164,6 +165,8 @@ pub(crate) struct ProcessPlan {
     pub oom_score_adj: Option<i64>,
     /// Patterns of environment variables to remove. `*` is a wildcard at either end.
     pub denied_env: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub machine: Option<Box<Machine>>,
 }
 
 /// Validated config of a mock task.

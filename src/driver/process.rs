@@ -175,7 +175,7 @@ fn children() -> Vec<i32> {
 }
 
 #[expect(unsafe_code, reason = "pidfd_open(2) has no safe wrapper")]
-fn pidfd_open(pid: i32) -> io::Result<OwnedFd> {
+pub(crate) fn pidfd_open(pid: i32) -> io::Result<OwnedFd> {
     // SAFETY: takes two integers and returns a descriptor or -1.
     let fd = unsafe { libc::syscall(libc::SYS_pidfd_open, pid, 0) };
     let fd = i32::try_from(fd).map_err(io::Error::other)?;

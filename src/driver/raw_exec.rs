@@ -38,6 +38,7 @@ pub(crate) fn plan(config: &Map<String, Value>) -> Result<Plan, DriverError> {
         work_dir,
         oom_score_adj,
         denied_env: keys.strings("denied_envvars")?,
+        machine: None,
     };
     Ok(Plan::new(PlanKind::Process(work)))
 }

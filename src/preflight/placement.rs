@@ -149,11 +149,10 @@ fn drivers(candidates: &mut Candidates<'_, '_>) {
     for driver in tasks.map(|task| task.driver.as_str()) {
         if !is_built_in_driver(driver) {
             let hint = match driver {
-                "containerd-driver" | "containerd" | "nerdctl" => {
+                "containerd" | "nerdctl" => {
                     "use `driver = \"docker\"`, which runs OCI images without a daemon"
                 }
-                "exec2" | "java" => "run the program with `driver = \"exec\"`",
-                "qemu" => "run QEMU with `driver = \"raw_exec\"`",
+                "exec2" => "run the program with `driver = \"exec\"`",
                 _ => "use `docker`, `exec` or `raw_exec`",
             };
             candidates.warn(&format!("stead has no driver {driver:?}; hint: {hint}"));
@@ -164,7 +163,11 @@ fn drivers(candidates: &mut Candidates<'_, '_>) {
             |nodes| {
                 let hint = match nodes.iter().find_map(|node| node.drivers.get(driver)) {
                     Some(info) => format!("{}; run `stead doctor` there", info.health_description),
-                    None if matches!(driver, "raw_exec" | "mock_driver") => format!(
+                    None if driver == "java" => {
+                        "install a Java runtime, allow `exec` tasks, and restart the agent"
+                            .to_owned()
+                    }
+                    None if matches!(driver, "raw_exec" | "qemu" | "mock_driver") => format!(
                         "add `plugin \"{driver}\" {{ config {{ enabled = true }} }}` to the \
                          agent's configuration"
                     ),

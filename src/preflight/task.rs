@@ -3,7 +3,8 @@
 
 use serde_json::{Map, Value};
 use stead_client::restrictions::Restrictions;
-use stead_driver::inspect::config_errors;
+use stead_driver::inspect::{config_errors, node_errors, resource_error};
+use stead_driver::plugins::PluginSettings;
 use stead_driver::{DriverError, Settings};
 use stead_image::Reference;
 use stead_model::bind_mount::items;
@@ -29,6 +30,7 @@ pub(super) fn check(subject: Subject<'_>, warnings: &mut Vec<String>) {
 pub fn start_errors(task: &Task) -> Vec<String> {
     let mut errors = driver_errors(task, &Settings::permissive());
     errors.extend(image(task));
+    errors.extend(resource_error(task).as_ref().map(describe));
     for template in &task.templates {
         let delimiters = (template.left_delim.as_str(), template.right_delim.as_str());
         for function in called_functions(&template.embedded_tmpl, delimiters) {
@@ -73,14 +75,16 @@ fn config(subject: Subject<'_>) -> Vec<String> {
     if subject.task.is_container() {
         docker_socket::take_mounts(&mut config, |path| docker_socket::is_socket_path(path));
     }
-    let errors = |settings: &Settings| -> Vec<String> {
-        config_errors(&subject.task.driver, &config, settings).iter().map(describe).collect()
-    };
-    let mut anywhere = errors(&Settings::permissive());
+    let driver = &subject.task.driver;
+    let mut anywhere = config_errors(driver, &config, &Settings::permissive());
+    anywhere.extend(resource_error(subject.task));
+    let mut anywhere: Vec<String> = anywhere.iter().map(describe).collect();
     let forbidden = |node: &Node| {
         let mut settings = Settings::from_attributes(&node.attributes)?;
         settings.volumes |= stead_model::project::may_mount_host_paths(subject.task);
-        let mut errors = errors(&settings);
+        let plugins = PluginSettings::from_attributes(&node.attributes);
+        let mut errors: Vec<String> =
+            node_errors(driver, &config, &settings, &plugins).iter().map(describe).collect();
         errors.retain(|error| !anywhere.contains(error));
         (!errors.is_empty()).then_some(errors)
     };
@@ -101,10 +105,11 @@ fn user(subject: Subject<'_>) -> Option<String> {
         // An explicit group is denied whenever any user is.
         denied.into_iter().flatten().any(|name| matches(&name) || user.contains(':'))
     };
-    (subject.task.driver == "exec" && subject.on_all_nodes(is_denied)).then(|| {
+    (subject.task.is_chrooted() && subject.on_all_nodes(is_denied)).then(|| {
         format!(
-            "driver `exec`: user {user:?} is not allowed on the nodes that it may use; hint: use \
-             another user without a group, or change the agent's `user.denylist` option"
+            "driver `{}`: user {user:?} is not allowed on the nodes that it may use; hint: use \
+             another user without a group, or change the agent's `user.denylist` option",
+            subject.task.driver
         )
     })
 }

@@ -113,9 +113,7 @@ const UNAVAILABLE: &str = r#"
     template | {{ key "exists?ns=team" }} | unsupported option
     task     | env { A = "db.query.consul" } | no prepared queries
     template | {{ sprig_genPrivateKey "rsa" }} | generating keys
-    driver   | containerd-driver | no driver "containerd-driver"
-    driver   | qemu | no driver "qemu"
-    driver   | java | no driver "java"
+    driver   | nerdctl | no driver "nerdctl"
     driver   | exec2 | no driver "exec2"
     group    | network { mode = "bridge" };;service {;;name = "s";;port = "80";;connect {;;native = true;;};;} | supports Connect native
     task     | csi_plugin {;;id = "p";;type = "node";;} | csi_plugin

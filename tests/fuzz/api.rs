@@ -41,7 +41,7 @@ pub(crate) fn run(body: &[u8]) {
         drop(stead_connect::plan::Plan::of(&alloc, &str::to_owned));
         for task in &group.tasks {
             let config = task.config.clone().unwrap_or_default();
-            for driver in ["docker", "podman"] {
+            for driver in ["docker", "podman", "containerd-driver", "java", "qemu"] {
                 drop(stead_driver::static_config_error(driver, &config));
             }
         }

@@ -112,7 +112,7 @@ async fn stop(client: &ClientContext, alloc: &Allocation, spec: &Task, row: &Tas
         .filter(|number| *number != 0)
         .or_else(|| signal::number(&spec.kill_signal))
         .or_else(|| signal::number(client.drivers.any(&spec.driver).ok()?.stop_signal()));
-    if number.is_some_and(|number| handle.signal(number).is_ok()) {
+    if number.is_some_and(|number| handle.request_stop(number).is_ok()) {
         let timeout = spec.kill_timeout.to_std().min(MAX_KILL_TIMEOUT);
         drop(tokio::time::timeout(timeout, handle.wait()).await);
     }

@@ -78,7 +78,7 @@ impl Target {
             tracing::info!(alloc = %alloc.id, task, ?grace, "stopping task for shutdown");
             drop(std::fs::write(marker(handle), ""));
         }
-        let is_signaled = signal.is_some_and(|signal| handle.signal(signal).is_ok());
+        let is_signaled = signal.is_some_and(|signal| handle.request_stop(signal).is_ok());
         if is_signaled {
             // Needed only if this process is killed before the task exits.
             drop(handle.kill_after(*grace));

@@ -315,11 +315,12 @@ pub(super) fn checked_plan(
     task_ref: TaskRef<'_>,
     config: Map<String, Value>,
 ) -> Result<Plan, PrepareError> {
-    let plan = driver_plan(client, driver, task_ref.task, &TaskConfig { config })?;
+    let mut plan = driver_plan(client, driver, task_ref.task, &TaskConfig { config })?;
     let known = &task_ref.alloc.allocated_resources.shared.ports;
     if let Some(label) = plan.ports.iter().find(|label| known.iter().all(|p| p.label != **label)) {
         return Err(PrepareError::NoSuchPort(label.clone()));
     }
+    plan.set_ports(known);
     Ok(plan)
 }
 

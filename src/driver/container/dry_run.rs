@@ -80,7 +80,7 @@ fn program(
 }
 
 /// Returns the host path behind `path`, if that is in a mount.
-fn mounted(plan: &ContainerPlan, context: &TaskContext, path: &Path) -> Option<PathBuf> {
+pub(super) fn mounted(plan: &ContainerPlan, context: &TaskContext, path: &Path) -> Option<PathBuf> {
     let dirs = &context.dirs;
     let own = [("/alloc", &dirs.shared), ("/local", &dirs.local), ("/secrets", &dirs.secrets)];
     let mut all: Vec<(&Path, PathBuf)> =

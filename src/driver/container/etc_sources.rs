@@ -24,7 +24,7 @@ pub(super) fn files(
     plan: &ContainerPlan,
     context: &TaskContext,
     hostname: &str,
-) -> [(&'static str, String); 3] {
+) -> Vec<(&'static str, String)> {
     let (group, gateway) = (&context.etc, context.etc.gateway);
     let is_on_host = match plan.network {
         Network::Group => context.netns.is_none(),
@@ -46,11 +46,13 @@ pub(super) fn files(
     let resolv_conf =
         for_host.or_else(|| group.resolv_conf.as_ref().and_then(read).filter(is_usable));
     let resolv_conf = resolv_conf.or_else(|| read("/etc/resolv.conf")).unwrap_or_default();
-    [
+    let mut files = vec![
         ("hosts", etc::hosts(hosts.as_deref(), plan, hostname, group_name, gateway)),
         ("resolv.conf", etc::resolv_conf(&resolv_conf, &plan.dns)),
         ("hostname", format!("{hostname}\n")),
-    ]
+    ];
+    files.retain(|(name, _)| *name != "resolv.conf" || !plan.extras.keeps_resolv_conf);
+    files
 }
 
 fn shared(plan: &ContainerPlan, context: &TaskContext, name: &str) -> Option<PathBuf> {

@@ -56,6 +56,10 @@ pub(crate) struct Extras {
     pub tmpfs: Vec<Tmpfs>,
     /// Restrictions of the binds and of `tmpfs`, by target.
     pub restrictions: BTreeMap<PathBuf, BTreeSet<Restriction>>,
+    /// Leaves the image's `/etc/resolv.conf` in place.
+    pub keeps_resolv_conf: bool,
+    /// Host path of the profile that replaces the default seccomp filter.
+    pub seccomp_profile: Option<PathBuf>,
     pub compose: ComposeOptions,
     /// The container's own choice. Only the agent reads it.
     #[serde(skip)]

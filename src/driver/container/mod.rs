@@ -3,7 +3,8 @@
 //!
 //! ```text
 //! config.rs, chroot.rs   config map → ContainerPlan                  (agent, pure)
-//! podman/                Podman's options → Docker's                 (agent, pure)
+//! java.rs                Java's options → those of `exec`            (agent)
+//! podman/, containerd/   their options → Docker's                    (agent, pure)
 //! seccomp_bpf.rs         seccomp.rs rules → BPF program              (agent)
 //! rootfs.rs              private mount namespace, root, bind mounts  (shim)
 //! userns/                idmapped mounts, the job's user namespace   (shim)
@@ -30,6 +31,7 @@ mod chroot_env;
 mod compose_mounts;
 pub(crate) mod compose_options;
 pub(crate) mod config;
+pub(crate) mod containerd;
 mod dev_mount;
 mod devices;
 pub(crate) mod dry_run;
@@ -45,6 +47,7 @@ mod host_limits;
 mod image_volumes;
 mod init;
 pub(crate) mod injection;
+pub(crate) mod java;
 pub(crate) mod mount_mirror;
 pub(crate) mod mount_options;
 pub(crate) mod mounts;
@@ -60,6 +63,7 @@ pub(crate) mod rootfs;
 pub(crate) mod runtime;
 mod seccomp;
 pub(crate) mod seccomp_bpf;
+pub(crate) mod seccomp_profile;
 mod security_opt;
 pub(crate) mod setup;
 mod shared_mounts;
@@ -84,6 +88,10 @@ pub(crate) fn fingerprint(name: &str) -> Fingerprint {
             attributes
                 .insert("driver.docker.version".to_owned(), env!("CARGO_PKG_VERSION").to_owned());
         }
+        if name == stead_model::task::CONTAINERD {
+            let version = env!("CARGO_PKG_VERSION").to_owned();
+            attributes.insert("driver.containerd.containerd_version".to_owned(), version);
+        }
         if name == podman::DRIVER {
             attributes.extend(podman_attributes());
         }
@@ -98,14 +106,17 @@ pub(crate) fn fingerprint(name: &str) -> Fingerprint {
 
 /// Returns the attributes of Podman's driver that jobs use in constraints.
 fn podman_attributes() -> [(String, String); 4] {
-    let is_v2 = std::path::Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
     [
         ("driver.podman", "true"),
         ("driver.podman.version", env!("CARGO_PKG_VERSION")),
         ("driver.podman.rootless", "false"),
-        ("driver.podman.cgroupVersion", if is_v2 { "v2" } else { "v1" }),
+        ("driver.podman.cgroupVersion", if has_cgroup_v2() { "v2" } else { "v1" }),
     ]
     .map(|(name, value)| (name.to_owned(), value.to_owned()))
+}
+
+fn has_cgroup_v2() -> bool {
+    std::path::Path::new("/sys/fs/cgroup/cgroup.controllers").exists()
 }
 
 /// Returns the first unmet requirement for running containers.

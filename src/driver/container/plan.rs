@@ -207,7 +207,8 @@ impl ContainerPlan {
     }
 
     pub(crate) fn has_seccomp(&self) -> bool {
-        !self.has(ContainerFlag::Privileged) && !self.has(ContainerFlag::Unconfined)
+        self.extras.seccomp_profile.is_some()
+            || (!self.has(ContainerFlag::Privileged) && !self.has(ContainerFlag::Unconfined))
     }
 
     /// Returns a plan with the given root and defaults for everything else.

@@ -87,8 +87,10 @@ impl Access {
     /// values that have variables.
     pub fn of_config(driver: &str, config: &Map<String, Value>) -> Option<Self> {
         let (kind, settings) = (Kind::from_name(driver)?, Settings::permissive());
-        let plan = kind.plan(config, &settings);
-        let plan = plan.or_else(|_| kind.plan(&without_variables(config), &settings)).ok()?;
+        let plugins = crate::plugins::PluginSettings::default();
+        let plan = kind.plan(config, &settings, &plugins);
+        let plan =
+            plan.or_else(|_| kind.plan(&without_variables(config), &settings, &plugins)).ok()?;
         Some(match &plan.work {
             PlanKind::Container(plan) => Self::of_container(plan),
             PlanKind::Process(_) => Self::of_process(),
@@ -140,6 +142,8 @@ impl Access {
             let added = plan.capabilities.iter().filter(|it| !caps::DEFAULT.contains(&it.as_str()));
             grants.extend(added.cloned().map(Grant::Capability));
         }
+        // The profile may allow every syscall.
+        grants.extend(plan.extras.seccomp_profile.as_ref().map(|_| Grant::NoSeccomp));
         grants.extend(plan.devices.iter().map(|it| device(&it.host_path)));
         grants.extend(plan.injection.cdi_names.iter().cloned().map(Grant::Device));
         for rule in &plan.extras.compose.device_rules {
@@ -194,7 +198,7 @@ fn without_variables(config: &Map<String, Value>) -> Map<String, Value> {
         if let Value::Array(items) = value {
             items.retain(is_fixed);
         }
-        is_fixed(value) || matches!(key.as_str(), "image" | "command" | "jar_path" | "image_path")
+        is_fixed(value) || stead_model::task::program_keys().any(|it| it == key.as_str())
     });
     fixed
 }

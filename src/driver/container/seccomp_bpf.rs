@@ -69,10 +69,6 @@ impl FilterCache {
 
 fn compile(capabilities: &[String]) -> io::Result<Vec<u8>> {
     let filter = build_filter(capabilities).map_err(io::Error::other)?;
-    // libseccomp can export only to a file descriptor.
-    let mut file = File::from(memfd_create(c"seccomp", MFdFlags::MFD_CLOEXEC)?);
-    filter.export_bpf(&file).map_err(io::Error::other)?;
-    file.rewind()?;
     let mut program = Vec::new();
     for (code, if_true, if_false, operand) in enosys_prefix(NUMBERING, newest_syscall(capabilities))
     {
@@ -80,6 +76,16 @@ fn compile(capabilities: &[String]) -> io::Result<Vec<u8>> {
         program.extend([if_true, if_false]);
         program.extend(operand.to_ne_bytes());
     }
+    program.extend(export(&filter)?);
+    Ok(program)
+}
+
+pub(super) fn export(filter: &ScmpFilterContext) -> io::Result<Vec<u8>> {
+    // libseccomp can export only to a file descriptor.
+    let mut file = File::from(memfd_create(c"seccomp", MFdFlags::MFD_CLOEXEC)?);
+    filter.export_bpf(&file).map_err(io::Error::other)?;
+    file.rewind()?;
+    let mut program = Vec::new();
     file.read_to_end(&mut program)?;
     Ok(program)
 }

@@ -157,6 +157,9 @@ impl fmt::Display for Setting {
                     _ => write!(f, "{name} {operator} {operand:?}"),
                 }
             }
+            Self::Driver(name) if name == "java" => {
+                f.write_str("a Java runtime in the agent's PATH")
+            }
             Self::Driver(name) => write!(f, "plugin {name:?}: enabled"),
             Self::Privileged => f.write_str("plugin \"docker\": allow_privileged"),
             Self::HostPaths => f.write_str("plugin \"docker\": volumes.enabled"),
@@ -255,10 +258,10 @@ pub(super) fn of_group(job: &Job, group: &TaskGroup) -> BTreeSet<Setting> {
 
 fn of_task(task: &Task) -> Vec<Setting> {
     let mut all = Vec::new();
-    if matches!(task.driver.as_str(), "raw_exec" | "mock_driver") {
+    if matches!(task.driver.as_str(), "raw_exec" | "java" | "qemu" | "mock_driver") {
         all.push(Setting::Driver(task.driver.clone()));
     }
-    if task.driver == "exec" && (matches!(&*task.user, "root" | "0") || task.user.contains(':')) {
+    if task.is_chrooted() && (matches!(&*task.user, "root" | "0") || task.user.contains(':')) {
         all.push(Setting::RootUser);
     }
     if task.kill_timeout > MAX_KILL_TIMEOUT {

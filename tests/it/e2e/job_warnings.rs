@@ -60,11 +60,11 @@ fn validate_plan_and_run_print_the_warnings() {
 fn validation_without_an_agent_warns_too() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("app.hcl");
-    std::fs::write(&file, job("service", "qemu", "", "")).unwrap();
+    std::fs::write(&file, job("service", "lxc", "", "")).unwrap();
     let mut command = Command::new(STEAD);
     command.env_clear().env("STEAD_ADDR", format!("unix://{}/none.sock", dir.path().display()));
     let text = printed(&command.args(["job", "validate"]).arg(file).output().unwrap());
-    assert!(text.contains("stead has no driver \"qemu\""), "{text}");
+    assert!(text.contains("stead has no driver \"lxc\""), "{text}");
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn certain_faults_do_not_replace_a_running_version() {
     for (broken, cause) in [
         (text("docker", "image = \"x\"\nports = [\"htp\"]", ""), "port \"htp\""),
         (text("docker", "image = \"BB:1 \"", ""), "image reference"),
-        (text("qemu", "image = \"x\"", ""), "no driver"),
+        (text("lxc", "image = \"x\"", ""), "no driver"),
         (text("mock_driver", "run_for = \"1h\"", template), "cannot call `caLeaf`"),
         (unchecked.clone(), "checks would not run"),
     ] {

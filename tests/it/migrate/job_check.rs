@@ -74,10 +74,10 @@ fn a_directory_is_judged_without_an_agent() {
             simple("dynamic", "docker", &template(r#""{{ secret \"database/creds/a\" }}""#)),
         ),
         ("vars.job", with_variable),
-        ("vm.NOMAD", simple("vm", "qemu", "")),
+        ("vm.NOMAD", simple("vm", "lxc", "")),
         ("agent.hcl", "client {\n  enabled = true\n}".to_owned()),
         ("dashboard.json", r#"{"job": "node"}"#.to_owned()),
-        (".git/old.nomad", simple("old", "qemu", "")),
+        (".git/old.nomad", simple("old", "lxc", "")),
     ] {
         let path = dir.path().join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();

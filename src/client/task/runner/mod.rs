@@ -449,8 +449,9 @@ impl Runner {
     fn send_kill_signal(&mut self) {
         let Some(handle) = &self.handle else { return };
         let limit = self.lifecycle.kill_timeout().to_std();
-        let signaled =
-            handle.signal(self.row.kill_signal).inspect(|()| self.row.asked_at = context::now());
+        let signaled = handle
+            .request_stop(self.row.kill_signal)
+            .inspect(|()| self.row.asked_at = context::now());
         // The task has just exited or is unreachable. The runner's own timer sends SIGKILL if
         // needed.
         if let Err(error) = signaled.and_then(|()| handle.kill_after(limit)) {

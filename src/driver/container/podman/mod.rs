@@ -8,7 +8,7 @@
 
 #[cfg(test)]
 mod tests;
-mod values;
+pub(super) mod values;
 
 use serde_json::{Map, Value, json};
 
@@ -143,8 +143,8 @@ pub(crate) fn plan(config: &Map<String, Value>, settings: &Settings) -> Result<P
     }
     values::tmpfs(&keys, &mut extras)?;
     let volumes = settings.podman_volumes.unwrap_or(settings.volumes);
-    let mut plan =
-        config::plan(&docker, &Settings { volumes, ..settings.clone() }).map_err(translate)?;
+    let mut plan = config::plan(&docker, &Settings { volumes, ..settings.clone() })
+        .map_err(|error| error.translate(DRIVER, &RENAMED))?;
     if let PlanKind::Container(container) = &mut plan.work {
         container.extras = Extras { compose: container.extras.compose.clone(), ..extras };
         for mount in &mut container.mounts {
@@ -158,23 +158,6 @@ pub(crate) fn plan(config: &Map<String, Value>, settings: &Settings) -> Result<P
         }
     }
     Ok(plan)
-}
-
-/// Rewrites an error about Docker's options for Podman's.
-fn translate(mut error: DriverError) -> DriverError {
-    if let DriverError::InvalidValue { key, .. } = &mut error {
-        let option = key.split('.').next().unwrap_or_default();
-        let renamed = RENAMED.into_iter().find(|(_, docker)| *docker == option);
-        *key = renamed.map_or(option, |(own, _)| own).to_owned();
-    }
-    if let DriverError::InvalidValue { driver, .. }
-    | DriverError::MissingKey { driver, .. }
-    | DriverError::Unsupported { driver, .. }
-    | DriverError::NotAllowed { driver, .. } = &mut error
-    {
-        *driver = DRIVER;
-    }
-    error
 }
 
 fn memory(keys: &Keys<'_>) -> Result<Extras, DriverError> {

@@ -15,14 +15,14 @@ use crate::container::named_volumes::parse_size;
 const MAX_TMPFS: usize = 64;
 
 /// Reads a size such as `128m`, in bytes.
-pub(super) fn size(keys: &Keys<'_>, key: &str) -> Result<Option<u64>, DriverError> {
+pub(crate) fn size(keys: &Keys<'_>, key: &str) -> Result<Option<u64>, DriverError> {
     let Some(text) = keys.text(key)?.filter(|text| !text.is_empty()) else { return Ok(None) };
     let reason = format!("invalid size {text:?}: expected a number and `b`, `k`, `m` or `g`");
     parse_size(&text).map(Some).ok_or_else(|| keys.invalid(key, reason))
 }
 
 /// Translates `host[:container][:permissions]` to Docker's blocks.
-pub(super) fn devices(keys: &Keys<'_>) -> Result<Vec<Value>, DriverError> {
+pub(crate) fn devices(keys: &Keys<'_>) -> Result<Vec<Value>, DriverError> {
     let device = |entry: &String| {
         let (host, container, permissions) = match entry.split(':').collect::<Vec<_>>()[..] {
             _ if crate::is_cdi_name(entry) => (entry.as_str(), "", ""),
@@ -44,7 +44,7 @@ pub(super) fn devices(keys: &Keys<'_>) -> Result<Vec<Value>, DriverError> {
 }
 
 /// Applies an option such as `noexec` or `exec`. Returns `false` for any other option.
-fn restrict(restrictions: &mut BTreeSet<Restriction>, option: &str) -> bool {
+pub(crate) fn restrict(restrictions: &mut BTreeSet<Restriction>, option: &str) -> bool {
     let negated = option.strip_prefix("no");
     let restriction = match negated.unwrap_or(option) {
         "exec" => Restriction::Exec,
@@ -91,37 +91,44 @@ pub(super) fn volumes(keys: &Keys<'_>, extras: &mut Extras) -> Result<Vec<String
 
 /// Parses the entries `target[:option,…]` into `extras`.
 pub(super) fn tmpfs(keys: &Keys<'_>, extras: &mut Extras) -> Result<(), DriverError> {
-    let entries = keys.strings("tmpfs")?;
-    if entries.len() > MAX_TMPFS {
-        return Err(keys.invalid("tmpfs", format!("must have at most {MAX_TMPFS} entries")));
-    }
-    for entry in entries {
-        let invalid = |reason: &str| keys.invalid("tmpfs", format!("{entry:?}: {reason}"));
+    for entry in keys.strings("tmpfs")? {
         let (target, options) = entry.split_once(':').unwrap_or((&entry, ""));
-        let target = parse_target(target).filter(|target| target != std::path::Path::new("/dev"));
-        let mut tmpfs = Tmpfs {
-            target: target.ok_or_else(|| invalid("expected an absolute path other than /dev"))?,
-            size_options: Vec::new(),
-            mode: None,
-            uid: None,
-            gid: None,
-            read_only: false,
-            copies_image: true,
-        };
-        let mut restrictions = BTreeSet::from([Restriction::Suid]);
-        for option in options.split(',').filter(|option| !restrict(&mut restrictions, option)) {
-            tmpfs_option(&mut tmpfs, option).ok_or_else(|| {
-                invalid(
-                    "invalid option: expected `size=`, `nr_inodes=`, `mode=`, `uid=`, `gid=`, \
-                     `ro`, `noexec`, `suid` or `notmpcopyup`",
-                )
-            })?;
-        }
-        // Some hosts cannot restrict devices by cgroup, so `dev` is ignored.
-        restrictions.insert(Restriction::Dev);
-        extras.restrictions.insert(tmpfs.target.clone(), restrictions);
-        extras.tmpfs.push(tmpfs);
+        add_tmpfs(extras, target, options.split(','))
+            .map_err(|reason| keys.invalid("tmpfs", format!("{entry:?}: {reason}")))?;
     }
+    Ok(())
+}
+
+/// Adds one tmpfs mount to `extras`.
+pub(crate) fn add_tmpfs<'a>(
+    extras: &mut Extras,
+    target: &str,
+    options: impl Iterator<Item = &'a str>,
+) -> Result<(), String> {
+    if extras.tmpfs.len() >= MAX_TMPFS {
+        return Err(format!("a task must have at most {MAX_TMPFS} entries for tmpfs"));
+    }
+    let target = parse_target(target).filter(|target| target != std::path::Path::new("/dev"));
+    let mut tmpfs = Tmpfs {
+        target: target.ok_or("expected an absolute path other than /dev")?,
+        size_options: Vec::new(),
+        mode: None,
+        uid: None,
+        gid: None,
+        read_only: false,
+        copies_image: true,
+    };
+    let mut restrictions = BTreeSet::from([Restriction::Suid]);
+    for option in options.filter(|option| !restrict(&mut restrictions, option)) {
+        tmpfs_option(&mut tmpfs, option).ok_or(
+            "invalid option: expected `size=`, `nr_inodes=`, `mode=`, `uid=`, `gid=`, \
+             `ro`, `noexec`, `suid` or `notmpcopyup`",
+        )?;
+    }
+    // Some hosts cannot restrict devices by cgroup, so `dev` is ignored.
+    restrictions.insert(Restriction::Dev);
+    extras.restrictions.insert(tmpfs.target.clone(), restrictions);
+    extras.tmpfs.push(tmpfs);
     Ok(())
 }
 
