@@ -135,7 +135,6 @@ fn missing(kind: &str, config: &AuthMethodConfig) -> Vec<String> {
     let checks = [
         (is_oidc && config.oidc_discovery_url.is_empty(), "missing OIDCDiscoveryURL"),
         (is_oidc && config.oidc_client_id.is_empty(), "missing OIDCClientID"),
-        (is_oidc && config.allowed_redirect_uris.is_empty(), "missing AllowedRedirectURIs"),
         (
             kind == AuthMethod::JWT && has_no_keys,
             "missing JWTValidationPubKeys, JWKSURL or OIDCDiscoveryURL",
@@ -241,7 +240,6 @@ mod tests {
             ("OIDCClientAssertion", json!({ "KeySource": "nomad" }), "not supported"),
             ("OIDCDiscoveryURL", json!("id.example.com"), "expected an https or http URL"),
             ("OIDCDiscoveryURL", json!(format!("https://a{DISCOVERY_PATH}")), "URL without /.well"),
-            ("AllowedRedirectURIs", json!([]), "missing AllowedRedirectURIs"),
             ("AllowedRedirectURIs", json!(["localhost:4649/oidc"]), "expected an absolute URL"),
             ("SigningAlgs", json!(["HS256"]), "unsupported signing algorithm \"HS256\""),
             ("SigningAlgs", json!(["none"]), "unsupported signing algorithm \"none\""),
