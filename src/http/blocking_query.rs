@@ -35,7 +35,7 @@ pub(crate) async fn typed_rows<N, S: Serialize>(
     let (state, index, rows) = cx.watch()?.block(topics, after, wait, |state| read(state)).await;
     let page = list::page(query, rows, filter_view)?;
     let rows: Vec<S> = page.rows.into_iter().map(|row| render(&state, row)).collect();
-    let response = response::indexed(query, index.max(1), &rows);
+    let response = response::indexed(query, index, &rows);
     response::with_next_token(response, page.next.as_deref())
 }
 
@@ -51,7 +51,7 @@ pub(crate) async fn object(
     let (after, wait) = query.wait()?;
     let (_, index, found) = cx.watch()?.block(topics, after, wait, |state| read(state)).await;
     match found {
-        Some(value) => response::indexed(query, index.max(1), &value),
+        Some(value) => response::indexed(query, index, &value),
         None => Ok(response::not_found(index, missing)),
     }
 }
@@ -66,5 +66,5 @@ pub(crate) async fn value(
     query.validate()?;
     let (after, wait) = query.wait()?;
     let (_, index, found) = cx.watch()?.block(topics, after, wait, |state| read(state)).await;
-    response::indexed(query, index.max(1), &found)
+    response::indexed(query, index, &found)
 }

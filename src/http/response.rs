@@ -28,10 +28,11 @@ pub(crate) fn plain<T: Serialize>(query: &Query, value: &T) -> HandlerResult {
     Ok(response)
 }
 
-/// Builds a JSON response with the index for the client's next blocking query.
+/// Builds a JSON response with the index for the client's next blocking query. The index is at
+/// least 1, because a query with 0 does not block.
 pub(crate) fn indexed<T: Serialize>(query: &Query, index: Index, value: &T) -> HandlerResult {
     let mut response = plain(query, value)?;
-    state_headers(response.headers_mut(), index);
+    state_headers(response.headers_mut(), index.max(1));
     Ok(response)
 }
 
