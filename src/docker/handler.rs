@@ -67,6 +67,7 @@ async fn dispatch(backend: Shared, route: Route, query: Query) -> Result<Respons
             let host = backend.host();
             document(from, move |all| Ok(system::info(&host, all, now()))).await
         }
+        Route::DiskUsage => document(from, |all| resources::disk_usage(all, now().0)).await,
         Route::Containers => {
             document(from, move |all| containers::list(all, &query, now().0)).await
         }

@@ -175,3 +175,22 @@ pub(crate) fn volume(all: &[Container], name: &str) -> Result<Value, ApiError> {
     let found = volume_names(all).contains(name).then(|| describe_volume(name));
     found.ok_or_else(|| ApiError::NoSuch("volume", name.to_owned()))
 }
+
+/// `GET /system/df`. Volumes and writable layers are not measured.
+pub(crate) fn disk_usage(all: &[Container], now: i64) -> Result<Value, ApiError> {
+    let query = Query::parse("all=1");
+    let volume = |name: &str| {
+        let users =
+            all.iter().filter(|one| volume_names(std::slice::from_ref(*one)).contains(name));
+        let mut volume = describe_volume(name);
+        volume["UsageData"] = json!({ "Size": -1, "RefCount": users.count() });
+        volume
+    };
+    Ok(json!({
+        "LayersSize": used_images(all).iter().map(|(image, _)| image.size_bytes).sum::<u64>(),
+        "Images": images(all, &query)?,
+        "Containers": crate::containers::list(all, &query, now)?,
+        "Volumes": volume_names(all).into_iter().map(volume).collect::<Vec<_>>(),
+        "BuildCache": [],
+    }))
+}

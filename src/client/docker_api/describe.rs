@@ -45,7 +45,8 @@ pub(super) fn spec(
     };
     let stored = client.images.as_ref().zip(image);
     let stored = stored.and_then(|(store, id)| stored_image(store, id, &image_name));
-    let (image, defaults) = stored.map(|(image, config)| (Some(image), config)).unwrap_or_default();
+    let (image, defaults) =
+        stored.unwrap_or_else(|| (empty_image(&image_name, alloc), Arc::default()));
     let (entrypoint, command) = command_line(&config, &defaults);
     let network = network(task_ref, &node, sandbox.status.as_ref());
     let resources = alloc.allocated_resources.tasks.get(name);
@@ -61,7 +62,7 @@ pub(super) fn spec(
         task: name.to_owned(),
         created: alloc.create_time,
         image_name,
-        image,
+        image: Some(image),
         entrypoint,
         command,
         user: user.unwrap_or_else(|| defaults.user.clone()),
@@ -118,6 +119,20 @@ fn strings(config: &Config, key: &str) -> Vec<String> {
 /// Returns the entries of a map, which a job may write as several blocks.
 fn entries<'a>(config: &'a Config, key: &str) -> Vec<(&'a String, &'a Value)> {
     items(config, key).iter().filter_map(Value::as_object).flatten().collect()
+}
+
+/// Describes the image of a task that has none in the store. Clients expect one for each container.
+fn empty_image(name: &str, alloc: &Allocation) -> Image {
+    let has_version = name.rsplit('/').next().is_some_and(|last| last.contains(':'));
+    Image {
+        id: format!("sha256:{}", Digest::of(name.as_bytes()).hex()),
+        tags: vec![if has_version { name.to_owned() } else { format!("{name}:latest") }],
+        digests: Vec::new(),
+        stored: alloc.create_time,
+        size_bytes: 0,
+        architecture: String::new(),
+        labels: BTreeMap::new(),
+    }
 }
 
 /// The image has only the name that this task uses. Its others may belong to other namespaces.
