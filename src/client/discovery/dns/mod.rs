@@ -29,6 +29,7 @@ pub mod peer;
 pub(crate) mod private_port;
 pub mod project;
 pub mod question;
+mod reverse;
 mod server;
 mod virtual_name;
 

@@ -31,6 +31,9 @@ impl Responder {
                 return response.or_else(|| answer::encode(&failure, u16::MAX));
             }
             Disposition::Foreign(mut refusal) => {
+                if let Some(response) = Box::pin(self.answer_reverse(packet, transport)).await {
+                    return Some(response);
+                }
                 refusal.metadata.response_code = ResponseCode::Refused;
                 return answer::encode(&refusal, u16::MAX);
             }

@@ -52,7 +52,7 @@ pub struct Member {
 }
 
 /// Returns the question in `packet`, and its name in lowercase without the final dot.
-fn read(packet: &[u8]) -> Option<(Question, String)> {
+pub(super) fn read(packet: &[u8]) -> Option<(Question, String)> {
     let message = Message::from_vec(packet).ok()?;
     let [query] = message.queries.as_slice() else { return None };
     if (message.metadata.message_type, message.metadata.op_code)
