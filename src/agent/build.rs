@@ -174,7 +174,7 @@ pub async fn build_extended(
         Reloader::new(&config, extensions.ingress, node.clone(), https.clone(), cluster.as_ref());
     let others = cluster.as_ref().map(|it| it.forwarder(server.as_ref(), membership.clone()));
     let cx = features::context(&config, server.clone(), node.clone(), others.clone(), &tasks);
-    let (features, ingress, users) = features::assemble(&cx, &config, &reloader);
+    let (features, ingress, users, connect) = features::assemble(&cx, &config, &reloader);
     link.connect(&ingress);
     let facts = AgentInfo::new(config.clone(), server.as_ref(), &reloader, &features);
     let routes = stead_http::router(Context {
@@ -200,8 +200,8 @@ pub async fn build_extended(
     server.iter().for_each(Server::resume_node_expiry);
     serve_task_sockets(client.as_mut(), &routes, &tasks);
     let listener = stop.child_token();
-    let backend = AgentBackend::new(server.clone(), node, others, routes.clone());
-    backend.serve_if_enabled(&config, &tasks, &listener);
+    let backend = AgentBackend::new(server.clone(), node, others, routes.clone(), connect);
+    backend.serve(&config, &tasks, &listener);
     super::consul_advertise::spawn(&config, &tasks, &listener);
     let public = super::ui::mount(routes.clone(), &config, &ingress, users, &tasks, &listener);
     let public = stead_http::with_headers(public, &config.process.response_headers);

@@ -11,6 +11,8 @@ use http::{Extensions, Request, Response};
 use stead_client::ClientEndpoint;
 use stead_cluster::rpc::consul_endpoint;
 use stead_config::Config;
+use stead_connect::feature::Connect;
+use stead_consul::api::connect::Session;
 use stead_consul::api::{self, AgentIdentity, Backend, Peer, ReadResult};
 use stead_http::{Body, Forwarder, Hop, Listener, Router};
 use stead_model::{Index, NodeId, consul};
@@ -27,11 +29,13 @@ use super::private_socket::{PrivateSocket, addresses};
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The parts of the agent that the API uses.
+#[derive(Clone)]
 pub(super) struct AgentBackend {
     server: Option<Server>,
     client: Option<ClientEndpoint>,
     others: Option<Arc<dyn Forwarder>>,
     routes: Router,
+    connect: Arc<Connect>,
     /// Ends the blocking queries, which would otherwise delay the shutdown. Set while serving.
     stop: Option<CancellationToken>,
 }
@@ -42,20 +46,40 @@ impl AgentBackend {
         client: Option<ClientEndpoint>,
         others: Option<Arc<dyn Forwarder>>,
         routes: Router,
+        connect: Arc<Connect>,
     ) -> Self {
-        Self { server, client, others, routes, stop: None }
+        Self { server, client, others, routes, connect, stop: None }
     }
 
-    /// Serves the API until `stop` is cancelled, if the configuration enables it.
-    pub(super) fn serve_if_enabled(
-        self,
-        config: &Config,
-        tasks: &TaskSet,
-        stop: &CancellationToken,
-    ) {
-        if let Some(port) = config.consul.builtin_api {
-            start(port, config, Self { stop: Some(stop.clone()), ..self }, tasks, stop);
+    /// Serves the API until `stop` is cancelled: to Connect-native tasks, and on a port if the
+    /// configuration enables that.
+    pub(super) fn serve(mut self, config: &Config, tasks: &TaskSet, stop: &CancellationToken) {
+        self.stop = Some(stop.clone());
+        if let Some(client) = self.client.clone() {
+            let serves_keys = config.consul.builtin_api.is_some();
+            let router = api::task_router(Box::new(self.clone()), identity(config), serves_keys);
+            let (sockets, stop) = (tasks.clone(), stop.clone());
+            tasks.spawn("consul sockets", async move {
+                while let Some(opened) = stop.run_until_cancelled(client.native_sockets()).await {
+                    for socket in opened {
+                        let served =
+                            stead_http::serve(socket.listener, router.clone(), socket.stop);
+                        sockets.spawn("consul socket", served);
+                    }
+                }
+            });
         }
+        if let Some(port) = config.consul.builtin_api {
+            start(port, config, self, tasks, stop);
+        }
+    }
+}
+
+fn identity(config: &Config) -> AgentIdentity {
+    AgentIdentity {
+        name: config.name.clone(),
+        datacenter: config.datacenter.clone(),
+        is_server: config.server.is_some(),
     }
 }
 
@@ -85,12 +109,7 @@ fn start(
             return;
         }
     };
-    let identity = AgentIdentity {
-        name: config.name.clone(),
-        datacenter: config.datacenter.clone(),
-        is_server: config.server.is_some(),
-    };
-    let router = api::router(Box::new(backend), identity);
+    let router = api::router(Box::new(backend), identity(config));
     tasks.spawn("consul api", stead_http::serve(socket, router, stop.clone()));
     tracing::info!(port, "the Consul-compatible API is listening for private peers");
 }
@@ -172,6 +191,10 @@ impl Backend for AgentBackend {
             response
         }
         .boxed()
+    }
+
+    fn session(&self, token: &str) -> Option<Box<dyn Session>> {
+        self.connect.session(token)
     }
 
     fn has_acl(&self) -> bool {

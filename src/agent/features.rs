@@ -32,12 +32,11 @@ use super::region_name::RegionRenaming;
 use super::reload::Reloader;
 use super::safe_defaults;
 
-/// Creates the features. Also returns those that the client and the web UI call.
-pub(super) fn assemble(
-    cx: &Arc<Context>,
-    config: &Config,
-    reloader: &Arc<Reloader>,
-) -> (Arc<Features>, Arc<Ingress>, Arc<Accounts>) {
+/// All features, and those that the client, the web UI and Consul's API call.
+type Assembled = (Arc<Features>, Arc<Ingress>, Arc<Accounts>, Arc<Connect>);
+
+/// Creates the features.
+pub(super) fn assemble(cx: &Arc<Context>, config: &Config, reloader: &Arc<Reloader>) -> Assembled {
     let logins = Logins::new(config.ui.enabled.then(|| config.http_url()), config.acl.is_some());
     let mut all = Features::default();
     all.add(Audit::new(cx));
@@ -46,7 +45,7 @@ pub(super) fn assemble(
     let ingress = Ingress::new(cx, reloader.ingress.subscribe(), logins, &alerts);
     let ingress = all.add(ingress.protecting_ports(safe_defaults::includes_data_rules(config)));
     all.add(Apps::new(cx));
-    all.add(Connect::new(cx));
+    let connect = all.add(Connect::new(cx));
     all.add(Mesh::new(cx, mesh_config(config)));
     let engine = all.add(Engine::new(cx, &alerts));
     let projects = all.add(stead_project::Projects::new(cx));
@@ -65,7 +64,7 @@ pub(super) fn assemble(
         all.add(StrictCanaries(Arc::clone(cx)));
     }
     let accounts = all.add(Accounts::new(cx));
-    (Arc::new(all), ingress, accounts)
+    (Arc::new(all), ingress, accounts, connect)
 }
 
 pub(super) fn context(

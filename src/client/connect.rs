@@ -42,6 +42,31 @@ pub struct Member {
 }
 
 impl Member {
+    /// Returns `None` if the allocation's job is lost.
+    pub(crate) fn new(
+        client: &ClientContext,
+        alloc: Arc<Allocation>,
+        sandbox: &TaskSandbox,
+    ) -> Option<Self> {
+        let (job, group) = (alloc.job.as_deref()?, alloc.group()?);
+        let (node, region) = (Arc::clone(&client.node.borrow()), client.settings.region.clone());
+        let env = env::environment(&EnvInputs {
+            alloc: &alloc,
+            job,
+            group,
+            task: &Task::default(),
+            node: &node,
+            region: &region,
+            network: sandbox.status.as_ref(),
+            given: &TaskCredentials::default(),
+            dirs: Dirs::isolated(),
+            host: &BTreeMap::new(),
+        });
+        let shared_dir = AllocDir::new(&client.settings.alloc_dir, &alloc.id).shared();
+        let netns = sandbox.netns.clone();
+        Some(Self { alloc, netns, shared_dir, node, region, env })
+    }
+
     /// Interpolates a string of the job, as in a `service` block of the group.
     pub fn fill(&self, text: &str) -> String {
         Interpolator { node: &self.node, region: &self.region, env: &self.env }.fill(text)
@@ -64,6 +89,7 @@ pub enum Readiness {
 pub(crate) struct Sidecars {
     members: watch::Sender<Members>,
     states: watch::Sender<BTreeMap<AllocId, Readiness>>,
+    pub(crate) native: crate::connect_native::Registry,
 }
 
 impl Sidecars {
@@ -76,6 +102,7 @@ impl Sidecars {
 
     pub(crate) fn remove(&self, alloc: &AllocId) {
         self.members.send_if_modified(|members| members.remove(alloc).is_some());
+        self.native.remove(alloc);
     }
 
     /// Waits until the proxy serves the allocation of `task`, if that is a member. A poststop task
@@ -115,28 +142,11 @@ impl Sidecars {
 
 /// Describes a member after the setup of its network, or after an update.
 pub(crate) fn update(client: &ClientContext, alloc: Arc<Allocation>, sandbox: &TaskSandbox) {
+    client.sidecars.native.update(&alloc.id, || Member::new(client, Arc::clone(&alloc), sandbox));
     client.sidecars.members.send_if_modified(|members| {
-        let (Some(entry), Some(job), Some(group)) =
-            (members.get_mut(&alloc.id), alloc.job.as_deref(), alloc.group())
-        else {
-            return false;
-        };
-        let (node, region) = (Arc::clone(&client.node.borrow()), client.settings.region.clone());
-        let env = env::environment(&EnvInputs {
-            alloc: &alloc,
-            job,
-            group,
-            task: &Task::default(),
-            node: &node,
-            region: &region,
-            network: sandbox.status.as_ref(),
-            given: &TaskCredentials::default(),
-            dirs: Dirs::isolated(),
-            host: &BTreeMap::new(),
-        });
-        let shared_dir = AllocDir::new(&client.settings.alloc_dir, &alloc.id).shared();
-        let netns = sandbox.netns.clone();
-        *entry = Some(Arc::new(Member { alloc, netns, shared_dir, node, region, env }));
+        let Some(entry) = members.get_mut(&alloc.id) else { return false };
+        let Some(member) = Member::new(client, alloc, sandbox) else { return false };
+        *entry = Some(Arc::new(member));
         true
     });
 }

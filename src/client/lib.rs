@@ -34,6 +34,7 @@ pub mod checks;
 mod cni;
 pub mod config;
 pub mod connect;
+pub mod connect_native;
 pub mod consul;
 pub mod context;
 mod cores;

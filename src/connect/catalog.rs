@@ -1,5 +1,6 @@
 //! The messages between a node and the leader. Pure: no I/O, clock or randomness.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
@@ -16,7 +17,7 @@ pub struct Catalog {
     pub trust_domain: String,
     /// The trusted root certificates, as PEM. A change makes the nodes renew their certificates.
     pub roots: Vec<String>,
-    /// All services that have a sidecar, including those without a healthy instance.
+    /// All services that accept connections, including those without a healthy instance.
     pub services: Vec<Destination>,
     /// All intentions.
     pub intentions: Vec<Intention>,
@@ -36,7 +37,7 @@ pub struct Destination {
 pub struct Instance {
     /// The allocation that provides it.
     pub alloc_id: AllocId,
-    /// The published port of its sidecar.
+    /// The published port of its sidecar, or of its native task.
     pub address: SocketAddr,
 }
 
@@ -58,4 +59,23 @@ pub struct SignResponse {
     pub certificate: String,
     /// Its expiry, in Unix seconds.
     pub not_after: i64,
+}
+
+/// A [`Catalog`] with the additions that a node of an earlier release ignores.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct FullCatalog {
+    #[serde(flatten)]
+    pub base: Catalog,
+    /// The addresses of the instances without a sidecar.
+    #[serde(default)]
+    pub native: BTreeSet<SocketAddr>,
+}
+
+/// A [`SignResponse`] with the additions that a node of an earlier release ignores.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct FullSignResponse {
+    #[serde(flatten)]
+    pub base: SignResponse,
+    /// The certificate for the same key in Consul's form. A leader of an earlier release has none.
+    pub consul_certificate: Option<String>,
 }

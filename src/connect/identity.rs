@@ -3,6 +3,10 @@
 //! An identity is the SPIFFE URI `spiffe://<trust domain>/ns/<namespace>/svc/<service>`, the only
 //! subject alternative name of a leaf certificate. The CA is separate from the one that
 //! authenticates agents, so a service's certificate never opens RPC.
+//!
+//! Consul's libraries accept only `/ns/default/dc/<datacenter>/svc/<service>`, and the proxies of
+//! earlier releases only the form above. A service therefore has a second certificate in Consul's
+//! form, whose datacenter stands for the namespace.
 
 use std::fmt;
 use std::time::Duration;
@@ -18,6 +22,8 @@ use x509_parser::extensions::GeneralName;
 pub const LEAF_LIFETIME: Duration = Duration::from_hours(72);
 const MAX_REQUEST_BYTES: usize = 8 << 10;
 const MAX_NAME_BYTES: usize = 128;
+const DEFAULT_NAMESPACE: &str = "default";
+const DEFAULT_DATACENTER: &str = "dc1";
 
 /// The identity of a service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -59,10 +65,29 @@ pub fn uri(trust_domain: &str, id: &ServiceId) -> String {
     format!("spiffe://{trust_domain}/ns/{}/svc/{}", id.namespace, id.name)
 }
 
+/// Returns the datacenter that stands for `namespace` in Consul's form of a URI.
+pub(crate) fn datacenter(namespace: &str) -> String {
+    if namespace == DEFAULT_NAMESPACE {
+        DEFAULT_DATACENTER.to_owned()
+    } else {
+        format!("ns-{namespace}")
+    }
+}
+
+/// Returns the SPIFFE URI of a service in Consul's form.
+pub(crate) fn consul_uri(trust_domain: &str, id: &ServiceId) -> String {
+    format!("spiffe://{trust_domain}/ns/default/dc/{}/svc/{}", datacenter(&id.namespace), id.name)
+}
+
 /// Returns the service that a SPIFFE URI of `trust_domain` names.
 pub fn of_uri(uri: &str, trust_domain: &str) -> Option<ServiceId> {
     let path = uri.strip_prefix("spiffe://")?.strip_prefix(trust_domain)?.strip_prefix("/ns/")?;
     let (namespace, name) = path.split_once("/svc/")?;
+    let namespace = match namespace.strip_prefix("default/dc/") {
+        Some(DEFAULT_DATACENTER) => DEFAULT_NAMESPACE,
+        Some(datacenter) => datacenter.strip_prefix("ns-")?,
+        None => namespace,
+    };
     (is_name(namespace) && is_name(name))
         .then(|| ServiceId { namespace: namespace.to_owned(), name: name.to_owned() })
 }
@@ -125,6 +150,17 @@ impl Authority {
         id: &ServiceId,
         now: i64,
     ) -> Result<(String, i64), IdentityError> {
+        self.sign_as(uri, request, id, now)
+    }
+
+    /// Like [`Self::sign`], with the URI that `form` returns.
+    pub(crate) fn sign_as(
+        &self,
+        form: fn(&str, &ServiceId) -> String,
+        request: &str,
+        id: &ServiceId,
+        now: i64,
+    ) -> Result<(String, i64), IdentityError> {
         if let Some(name) = [&id.namespace, &id.name].into_iter().find(|name| !is_name(name)) {
             return Err(IdentityError::Name(name.clone()));
         }
@@ -134,7 +170,7 @@ impl Authority {
         let not_after = Duration::from_secs(now.max(0).unsigned_abs()) + LEAF_LIFETIME;
         let mut params = CertificateParams::default();
         params.distinguished_name = subject("Connect service");
-        params.subject_alt_names = vec![SanType::URI(uri(&self.trust_domain, id).try_into()?)];
+        params.subject_alt_names = vec![SanType::URI(form(&self.trust_domain, id).try_into()?)];
         params.serial_number = Some(stead_sys::ids::random_u64().into());
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -181,6 +217,17 @@ mod tests {
             assert!(!x509_parser::parse_x509_certificate(&der).unwrap().1.is_ca());
             assert_eq!(not_after, NOW + 72 * 3600);
         }
+    }
+
+    #[test]
+    fn both_forms_of_a_uri_keep_the_namespace() {
+        for namespace in ["default", "apps", "dc1", "ns-default", "svc", "dc"] {
+            let id = id(namespace, "svc");
+            for text in [uri("a.stead", &id), consul_uri("a.stead", &id)] {
+                assert_eq!(of_uri(&text, "a.stead").as_ref(), Some(&id), "{text}");
+            }
+        }
+        assert_eq!(of_uri("spiffe://a.stead/ns/apps/dc/dc1/svc/b", "a.stead"), None);
     }
 
     #[test]

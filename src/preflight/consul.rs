@@ -32,6 +32,7 @@ pub(super) fn check(subject: Subject<'_>, cluster: &Cluster<'_>, warnings: &mut 
     for template in &task.templates {
         warnings.extend(queries(subject, cluster, template));
     }
+    warnings.extend(native_problem(subject));
     if !subject.on_all_nodes(|node| !is_external(node)) {
         return;
     }
@@ -50,6 +51,32 @@ pub(super) fn check(subject: Subject<'_>, cluster: &Cluster<'_>, warnings: &mut 
             service.name
         )
     }));
+}
+
+/// Reports a Connect-native task that would not use its own token, or would send it to a real Consul.
+fn native_problem(subject: Subject<'_>) -> Option<String> {
+    const TOKEN: &str = "CONSUL_HTTP_TOKEN";
+    let task = subject.task;
+    if !stead_model::connect::is_native_task(subject.group, task) {
+        return None;
+    }
+    let values = values(subject);
+    let lines = lines(subject, &values);
+    let sets_token = |line: &&str| {
+        let line = line.to_ascii_uppercase();
+        let value = line.trim_start().strip_prefix(TOKEN).filter(|it| it.starts_with(['=', ' ']));
+        let value = value.or_else(|| Some(line.split_once("CONSULCATALOG.ENDPOINT.TOKEN=")?.1));
+        value.is_some_and(|value| !value.contains("CONSUL_"))
+    };
+    let has_own = task.env.get(TOKEN).is_some_and(|value| !value.contains("CONSUL_"));
+    let problem = if has_own || lines.iter().any(sets_token) {
+        "it replaces the token that identifies its service; hint: remove its token for Consul"
+    } else if subject.on_all_nodes(is_external) && lines.iter().any(|it| it.contains(":8500")) {
+        "a real Consul has no part in stead's service mesh; hint: use `${CONSUL_HTTP_ADDR}`"
+    } else {
+        return None;
+    };
+    Some(format!("task {:?}: Connect native will not work: {problem}", task.name))
 }
 
 /// Reports the invalid queries of a template, and the keys that it will wait for.

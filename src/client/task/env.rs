@@ -14,6 +14,7 @@ use stead_model::{Allocation, Job, Node, Task, TaskGroup, connect, cpuset};
 use stead_sys::text::excerpt;
 
 use super::interpolate::Interpolator;
+use crate::connect_native::{SOCKET_DIR, SOCKET_NAME};
 use crate::workload::TaskCredentials;
 
 /// Maximum length of one `NAME=value` that Linux passes to a program, in bytes.
@@ -195,6 +196,10 @@ fn add_dirs_and_limits(inputs: &EnvInputs<'_>, env: &mut BTreeMap<String, String
     put("NOMAD_SECRETS_DIR", inputs.dirs.secrets.display().to_string());
     if inputs.given.tokens.contains_key("NOMAD_TOKEN") {
         put("NOMAD_UNIX_ADDR", format!("unix://{}/api.sock", inputs.dirs.secrets.display()));
+    }
+    if connect::is_native_task(inputs.group, inputs.task) {
+        let socket = inputs.dirs.alloc.join(SOCKET_DIR).join(SOCKET_NAME);
+        put("CONSUL_HTTP_ADDR", format!("unix://{}", socket.display()));
     }
     let Some(resources) = inputs.alloc.allocated_resources.tasks.get(&inputs.task.name) else {
         return;

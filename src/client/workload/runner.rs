@@ -107,6 +107,19 @@ impl CredentialsHandle {
             std::future::pending::<()>().await;
         }
         self.listen();
+        // This needs no server, so it comes first.
+        let admit = || {
+            let sandbox = Arc::clone(&self.shared.borrow());
+            crate::connect_native::admit(
+                &self.client,
+                &self.alloc,
+                &self.task,
+                &sandbox,
+                &self.stop,
+            )
+        };
+        let is_native = stead_model::connect::is_native_task(task_ref.group, task_ref.task);
+        let native_token = is_native.then(admit).transpose()?;
         let mut credentials = TaskCredentials::default();
         for identity in task_ref.task.shown_identities() {
             let token = self.provide_token(task_ref.task, identity).await?;
@@ -129,7 +142,8 @@ impl CredentialsHandle {
         }
         let (consul, by) = (&self.client.consul, self.task_identity());
         let token = super::consul::token(consul, task_ref.group, task_ref.task, &by, &notify);
-        if let Some(token) = Box::pin(token).await {
+        let token = if native_token.is_some() { native_token } else { Box::pin(token).await };
+        if let Some(token) = token {
             let uid = self.uid(task_ref.task);
             let mode = if uid.is_some() { 0o600 } else { 0o644 };
             self.write(super::consul::FILE, &token, FilePermissions { mode, uid, gid: None })?;

@@ -17,18 +17,23 @@ const SOCKET_NAME: &str = "api.sock";
 
 /// Binds the socket in the secrets directory under `task_dir`, replacing any stale one.
 pub(super) fn listen(task_dir: &Path) -> io::Result<UnixListener> {
-    let base = open(task_dir, OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty())?;
-    let dir = open_beneath(&base, Path::new("secrets"), OFlag::O_DIRECTORY, Mode::empty())?;
-    match unlinkat(&dir, SOCKET_NAME, UnlinkatFlags::NoRemoveDir) {
+    listen_at(task_dir, "secrets", SOCKET_NAME)
+}
+
+/// Binds the socket `name` in `dir` beneath `base`, replacing any stale one.
+pub(crate) fn listen_at(base: &Path, dir: &str, name: &str) -> io::Result<UnixListener> {
+    let base = open(base, OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty())?;
+    let dir = open_beneath(&base, Path::new(dir), OFlag::O_DIRECTORY, Mode::empty())?;
+    match unlinkat(&dir, name, UnlinkatFlags::NoRemoveDir) {
         Ok(()) | Err(nix::errno::Errno::ENOENT) => {}
         Err(errno) => return Err(errno.into()),
     }
-    let listener = listen_in(&dir, SOCKET_NAME)?;
+    let listener = listen_in(&dir, name)?;
     listener.set_nonblocking(true)?;
     // The task may already have replaced the file. Open it first, and change the mode only if it is
     // a socket.
     let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW;
-    let socket = open_beneath(&dir, Path::new(SOCKET_NAME), flags, Mode::empty())?;
+    let socket = open_beneath(&dir, Path::new(name), flags, Mode::empty())?;
     let path = format!("/proc/self/fd/{}", socket.as_raw_fd());
     if !std::fs::metadata(&path)?.file_type().is_socket() {
         return Err(io::Error::other("the socket was replaced by another file"));

@@ -51,4 +51,9 @@ impl Connect {
     pub fn new(cx: &Arc<Context>) -> Self {
         Self { cx: Arc::clone(cx), node: node::Node::new(cx), writer: Semaphore::new(1) }
     }
+
+    /// Returns the access of the native task of this node that has `token`.
+    pub fn session(&self, token: &str) -> Option<Box<dyn stead_consul::api::connect::Session>> {
+        self.node.session(token)
+    }
 }

@@ -149,9 +149,13 @@ impl Allocation {
 
 fn identities(workload: &Workload) -> Result<BTreeMap<String, Arc<Identity>>, String> {
     let mut identities = BTreeMap::new();
-    for (name, credentials) in &workload.credentials {
+    for (name, credentials) in
+        workload.credentials.iter().filter(|(name, _)| !name.starts_with(super::CONSUL_PREFIX))
+    {
+        let for_consul = workload.credentials.get(&format!("{}{name}", super::CONSUL_PREFIX));
         let id = ServiceId { namespace: workload.namespace.clone(), name: name.clone() };
-        let identity = Identity::new(id, credentials, &workload.trust_domain, &workload.roots);
+        let identity =
+            Identity::new(id, credentials, for_consul, &workload.trust_domain, &workload.roots);
         let identity =
             identity.map_err(|error| format!("invalid certificate of {name:?}: {error}"));
         identities.insert(name.clone(), Arc::new(identity?));

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io;
+use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
@@ -76,6 +77,15 @@ impl Proxy {
     /// Starts, configures and replaces processes as needed. Call it again after an error. Calls
     /// must not overlap.
     pub async fn apply(&self, desired: &Desired<'_>) -> io::Result<Applied> {
+        self.apply_with(desired, &BTreeSet::new()).await
+    }
+
+    /// Like [`Self::apply`], for a catalog whose `native` instances have no sidecar.
+    pub(crate) async fn apply_with(
+        &self,
+        desired: &Desired<'_>,
+        native: &BTreeSet<SocketAddr>,
+    ) -> io::Result<Applied> {
         let mut sessions = self.sessions().await?;
         let mut applied = Applied::default();
         let ready = desired.allocations.iter().filter_map(|(id, it)| Some((id, it.as_ref()?)));
@@ -83,7 +93,7 @@ impl Proxy {
         let current = if ready.is_empty() { None } else { Some(self.current(&mut sessions).await) };
         // These must reach the older processes even if no new one starts.
         for session in &mut sessions {
-            session.update(desired).await?;
+            session.update(desired, native).await?;
         }
         if let Some(current) = current.transpose()? {
             for (id, (sandbox, workload)) in ready {
@@ -189,11 +199,16 @@ impl Session {
     }
 
     /// Sends the catalog, and removes the allocations that have stopped.
-    async fn update(&mut self, desired: &Desired<'_>) -> io::Result<()> {
+    async fn update(
+        &mut self,
+        desired: &Desired<'_>,
+        native: &BTreeSet<SocketAddr>,
+    ) -> io::Result<()> {
         if let Some(catalog) = desired.catalog {
-            let digest = digest(catalog)?;
+            let digest = digest(&(catalog, native))?;
             if self.report.catalog != Some(digest) {
-                self.call(&Request::Catalog { catalog: catalog.clone(), digest }, &[]).await?;
+                let (catalog, native) = (catalog.clone(), native.clone());
+                self.call(&Request::Catalog { catalog, digest, native }, &[]).await?;
             }
         }
         let known = std::mem::take(&mut self.report.allocations).into_keys();

@@ -37,6 +37,7 @@ use stead_model::AllocId;
 
 pub use self::handle::{Applied, Desired, Proxy, Sandbox};
 pub use self::process::{USER_ID, main};
+pub(crate) use self::protocol::CONSUL_PREFIX;
 pub use self::protocol::{Credentials, Workload};
 
 /// First argument that makes the binary run the proxy.

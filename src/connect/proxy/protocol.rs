@@ -2,8 +2,9 @@
 //!
 //! The two ends may be of different releases, so every new field needs a default.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 use stead_model::AllocId;
@@ -11,6 +12,9 @@ use stead_model::AllocId;
 use super::AllocStatus;
 use crate::catalog::Catalog;
 use crate::plan::Listener;
+
+/// Prefix of the names in [`Workload::credentials`] whose certificates have Consul's form.
+pub(crate) const CONSUL_PREFIX: &str = "consul:";
 
 /// The certificate of a service and its key, as PEM.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,7 +51,13 @@ pub struct Workload {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Request {
     /// Replaces the instances and the intentions.
-    Catalog { catalog: Catalog, digest: u64 },
+    Catalog {
+        catalog: Catalog,
+        digest: u64,
+        /// The instances without a sidecar.
+        #[serde(default)]
+        native: BTreeSet<SocketAddr>,
+    },
     /// Serves an allocation, or replaces its configuration. The descriptors are its Unix listeners
     /// in order, and then its network namespace unless that is the proxy's own.
     Put { alloc: AllocId, workload: Workload, digest: u64 },

@@ -2,11 +2,12 @@
 //!
 //! After the handshake, the destination checks the intentions, connects to its task, and sends one
 //! byte with the result. The source reads nothing from its own task before that byte, so it can try
-//! another instance without losing or repeating data.
+//! another instance without losing or repeating data. A native task neither sends nor gets the byte.
 
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::pki_types::ServerName;
@@ -18,9 +19,10 @@ use tokio::io::{
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::client::TlsStream;
+use tokio_rustls::{LazyConfigAcceptor, server};
 
 use super::allocation::Endpoint;
-use super::tls::Identity;
+use super::tls::{ALPN, Identity};
 use crate::catalog::ServiceId;
 use crate::intentions;
 use crate::plan::Target;
@@ -29,6 +31,7 @@ const ACCEPTED: u8 = 1;
 const DENIED: u8 = 2;
 /// The destination's task does not accept connections.
 const UNAVAILABLE: u8 = 3;
+const DENIAL: &str = "an intention denies the connection";
 
 /// Allows for one lost SYN.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(2500);
@@ -49,10 +52,21 @@ pub(super) fn set_options(socket: &Socket) -> io::Result<()> {
     socket.set_tcp_keepalive(&keepalive)
 }
 
-/// Serves a connection of another proxy to the task at `local`.
+/// Completes the handshake with the certificate that the kind of the client needs.
+async fn accept(
+    identity: &Identity,
+    stream: TcpStream,
+) -> io::Result<server::TlsStream<TcpStream>> {
+    let start = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
+    let is_proxy = start.client_hello().alpn().is_some_and(|mut all| all.any(|it| it == ALPN));
+    let settings = identity.native.as_ref().filter(|_| !is_proxy).unwrap_or(&identity.proxied);
+    start.into_stream(Arc::clone(&settings.server)).await
+}
+
+/// Serves a connection of another proxy or a native task to the task at `local`.
 pub(super) async fn inbound(endpoint: &Endpoint, stream: TcpStream, local: Option<SocketAddr>) {
     let (scope, identity) = (&endpoint.scope, &endpoint.identity);
-    let handshake = timeout(HANDSHAKE_TIMEOUT, identity.acceptor.accept(stream));
+    let handshake = timeout(HANDSHAKE_TIMEOUT, Box::pin(accept(identity, stream)));
     let Ok(Ok(mut remote)) = handshake.await else { return };
     let Some(source) = identity.of_peer(remote.get_ref().1) else { return };
     let mut rules = scope.shared.intentions.subscribe();
@@ -64,7 +78,9 @@ pub(super) async fn inbound(endpoint: &Endpoint, stream: TcpStream, local: Optio
     };
     scope.status().denied += u64::from(!is_allowed);
     let result = task.as_ref().err().copied().unwrap_or(ACCEPTED);
-    let is_sent = remote.write_u8(result).await.is_ok() && remote.flush().await.is_ok();
+    let is_native = remote.get_ref().1.alpn_protocol().is_none();
+    let is_sent =
+        is_native || (remote.write_u8(result).await.is_ok() && remote.flush().await.is_ok());
     let (true, Ok(mut task)) = (is_sent, task) else { return };
     let denied = async {
         drop(rules.wait_for(|rules| !intentions::allows(rules, &source, &identity.id)).await);
@@ -115,9 +131,15 @@ async fn dial(endpoint: &Endpoint, target: &Target) -> Result<TlsStream<TcpStrea
     let mut cause = "the service has no healthy instance".to_owned();
     for instance in service.candidates(clock::steady_nanos()).into_iter().take(MAX_ATTEMPTS) {
         let address = instance.address;
-        cause = match attempt(identity, address, &service.id).await {
+        let is_native = routes.native.contains(&address);
+        // A native task reports no result, and might not check the intentions.
+        let rules = &endpoint.scope.shared.intentions;
+        if is_native && !intentions::allows(&rules.borrow(), &identity.id, &service.id) {
+            return Err(DENIAL.to_owned());
+        }
+        cause = match attempt(identity, address, &service.id, is_native).await {
             Ok((remote, ACCEPTED)) => return Ok(remote),
-            Ok((_, DENIED)) => return Err("an intention denies the connection".to_owned()),
+            Ok((_, DENIED)) => return Err(DENIAL.to_owned()),
             Ok(_) => format!("the task behind {address} does not accept connections"),
             Err(error) => format!("failed to connect to {address}: {error}"),
         };
@@ -131,20 +153,22 @@ async fn attempt(
     identity: &Identity,
     address: SocketAddr,
     expected: &ServiceId,
+    is_native: bool,
 ) -> io::Result<(TlsStream<TcpStream>, u8)> {
+    let settings = identity.native.as_ref().filter(|_| is_native).unwrap_or(&identity.proxied);
     let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
     set_options(&SockRef::from(&stream))?;
     let handshake = async {
         // An address is not sent in the handshake, unlike a name.
         let name = ServerName::IpAddress(address.ip().into());
-        let mut remote = identity.connector.connect(name, stream).await?;
+        let mut remote = settings.connector.connect(name, stream).await?;
         let is_expected = identity.of_peer(remote.get_ref().1).is_some_and(|peer| {
             peer.namespace == expected.namespace && peer.name.eq_ignore_ascii_case(&expected.name)
         });
         if !is_expected {
             return Err(io::Error::other("the certificate is that of another service"));
         }
-        let result = remote.read_u8().await?;
+        let result = if is_native { ACCEPTED } else { remote.read_u8().await? };
         Ok((remote, result))
     };
     timeout(HANDSHAKE_TIMEOUT, handshake).await?

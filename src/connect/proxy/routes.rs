@@ -1,6 +1,6 @@
 //! Finds the service that an upstream names, and orders its instances for a connection.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
@@ -21,6 +21,8 @@ pub(super) struct Routes {
     services: BTreeMap<String, Vec<Service>>,
     /// `None` if two names have the same address.
     virtual_addresses: BTreeMap<Ipv4Addr, Option<Target>>,
+    /// The instances without a sidecar.
+    pub(super) native: BTreeSet<SocketAddr>,
 }
 
 /// A service with its healthy instances.
@@ -101,8 +103,6 @@ impl Instance {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
     use crate::catalog;
 

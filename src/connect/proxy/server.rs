@@ -152,11 +152,13 @@ impl Server {
     async fn respond(&self, request: Request, fds: Vec<OwnedFd>) -> Reply {
         let (mut state, mut reply) = (self.state.lock().await, Reply::default());
         match request {
-            Request::Catalog { catalog, digest } => {
+            Request::Catalog { catalog, digest, native } => {
                 if *self.shared.intentions.borrow() != catalog.intentions {
                     self.shared.intentions.send_replace(catalog.intentions);
                 }
-                self.shared.routes.send_replace(Arc::new(Routes::new(catalog.services)));
+                let mut routes = Routes::new(catalog.services);
+                routes.native = native;
+                self.shared.routes.send_replace(Arc::new(routes));
                 state.catalog = Some(digest);
                 self.has_catalog.notify_one();
             }

@@ -16,29 +16,36 @@ use rustls::{
     ClientConfig, CommonState, DigitallySignedStruct, Error, PeerIncompatible, RootCertStore,
     ServerConfig, SignatureScheme,
 };
-use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tokio_rustls::TlsConnector;
 
 use super::protocol::Credentials;
 use crate::catalog::ServiceId;
 use crate::identity;
 
 /// Names the protocol of `relay`, so that a later release can offer another.
-const ALPN: &[u8] = b"stead-connect/1";
+pub(super) const ALPN: &[u8] = b"stead-connect/1";
 
 /// A service of this node, with its certificate.
 pub(super) struct Identity {
     pub(super) id: ServiceId,
-    pub(super) acceptor: TlsAcceptor,
-    pub(super) connector: TlsConnector,
+    /// The settings for other proxies.
+    pub(super) proxied: Settings,
+    /// The settings for native tasks: the certificate in Consul's form, and no protocol name.
+    pub(super) native: Option<Settings>,
     trust_domain: String,
 }
 
-impl Identity {
-    pub(super) fn new(
-        id: ServiceId,
+/// Both sides of TLS with one certificate.
+pub(super) struct Settings {
+    pub(super) server: Arc<ServerConfig>,
+    pub(super) connector: TlsConnector,
+}
+
+impl Settings {
+    fn new(
         credentials: &Credentials,
-        trust_domain: &str,
         roots: &[String],
+        alpn: Option<&[u8]>,
     ) -> Result<Self, Error> {
         // The parser's message could quote the key.
         let invalid = |_| Error::General("invalid PEM".to_owned());
@@ -61,7 +68,7 @@ impl Identity {
             .with_single_cert(chain.clone(), key.clone_key())?;
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
-        server.alpn_protocols = vec![ALPN.to_vec()];
+        server.alpn_protocols.extend(alpn.map(<[u8]>::to_vec));
 
         let algorithms = provider.signature_verification_algorithms;
         let mut client = ClientConfig::builder_with_provider(provider)
@@ -70,12 +77,24 @@ impl Identity {
             .with_custom_certificate_verifier(Arc::new(ChainVerifier { roots, algorithms }))
             .with_client_auth_cert(chain, key)?;
         client.resumption = Resumption::disabled();
-        client.alpn_protocols = vec![ALPN.to_vec()];
+        client.alpn_protocols.extend(alpn.map(<[u8]>::to_vec));
 
+        Ok(Self { server: Arc::new(server), connector: Arc::new(client).into() })
+    }
+}
+
+impl Identity {
+    pub(super) fn new(
+        id: ServiceId,
+        credentials: &Credentials,
+        for_consul: Option<&Credentials>,
+        trust_domain: &str,
+        roots: &[String],
+    ) -> Result<Self, Error> {
         Ok(Self {
             id,
-            acceptor: Arc::new(server).into(),
-            connector: Arc::new(client).into(),
+            proxied: Settings::new(credentials, roots, Some(ALPN))?,
+            native: for_consul.map(|it| Settings::new(it, roots, None)).transpose()?,
             trust_domain: trust_domain.to_owned(),
         })
     }

@@ -66,17 +66,24 @@ impl<'a> Call<'a> {
 
     /// Runs `query`, and blocks as the parameters `index` and `wait` request.
     pub(super) async fn watch(&self, query: Query) -> Result<(Index, consul::Response), Failure> {
+        self.block(|after| self.read(query.clone(), after)).await
+    }
+
+    /// Like [`Self::watch`], for a `read` that blocks while its result has the given index.
+    pub(super) async fn block<T, F: Future<Output = Result<T, Failure>>>(
+        &self,
+        read: impl Fn(Index) -> F,
+    ) -> Result<T, Failure> {
         let after = self.number("index")?.unwrap_or_default();
         let wait = self.text("wait").map(duration::parse).transpose();
         let wait = wait.map_err(|_| Failure::bad_request("Invalid wait time"))?;
         let wait = wait.filter(|wait| *wait > Nanos::ZERO).map_or(MAX_WAIT, Nanos::to_std);
         if after > 0
-            && let Ok(result) =
-                tokio::time::timeout(wait.min(MAX_WAIT), self.read(query.clone(), after)).await
+            && let Ok(result) = tokio::time::timeout(wait.min(MAX_WAIT), read(after)).await
         {
             return result;
         }
-        self.read(query, 0).await
+        read(0).await
     }
 
     pub(super) async fn read(
@@ -142,7 +149,7 @@ impl<'a> Call<'a> {
         Ok(response)
     }
 
-    fn token(&self) -> Option<&str> {
+    pub(super) fn token(&self) -> Option<&str> {
         let text = |name: &str| self.head.headers.get(name)?.to_str().ok();
         let bearer = text("authorization").and_then(|text| text.split_once(' '));
         let bearer = bearer.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));

@@ -105,7 +105,7 @@ pub(super) async fn health(call: &Call<'_>, name: &str) -> Reply {
     call.indexed(index, &call.filter(entries, view)?)
 }
 
-/// Lists the instances in the service mesh. There is no mesh, so the list is empty.
+/// Responds with an empty list, for gateways and for callers outside the service mesh.
 pub(super) async fn mesh_instances(call: &Call<'_>) -> Reply {
     call.indexed(call.watch(Query::Datacenters).await?.0, &json!([]))
 }
@@ -129,7 +129,10 @@ pub(super) async fn checks(
 }
 
 /// Returns the instances that have every `tag` and `node-meta` of the request.
-async fn watch_service(call: &Call<'_>, name: &str) -> Result<(Index, Vec<ServiceEntry>), Failure> {
+pub(super) async fn watch_service(
+    call: &Call<'_>,
+    name: &str,
+) -> Result<(Index, Vec<ServiceEntry>), Failure> {
     let (index, Response::Service(mut entries)) =
         call.watch(Query::Service(name.to_owned())).await?
     else {
@@ -164,7 +167,7 @@ fn flat_filter_view(entry: &ServiceEntry) -> Value {
 }
 
 /// Returns an instance in the form of `/v1/catalog/service/`.
-fn flat(ServiceEntry { node, service, .. }: &ServiceEntry) -> Value {
+pub(super) fn flat(ServiceEntry { node, service, .. }: &ServiceEntry) -> Value {
     let mut flat = json!({
         "ID": node.id,
         "Node": node.node,

@@ -24,10 +24,17 @@ const LARGE_RESPONSE_BYTES: usize = 16 << 10;
 /// Maximum total size of the large responses that their peers have not received yet.
 const MAX_UNSENT_BYTES: usize = 64 << 20;
 
+/// The holder of a share of the requests.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) enum Caller {
+    Address(IpAddr),
+    Alloc(stead_model::AllocId),
+}
+
 #[derive(Debug)]
 pub(super) struct Limits {
     /// Requests in progress by peer. Never held across an await.
-    requests: Mutex<HashMap<IpAddr, usize>>,
+    requests: Mutex<HashMap<Caller, usize>>,
     bodies: Semaphore,
     unsent: Arc<Semaphore>,
 }
@@ -35,7 +42,7 @@ pub(super) struct Limits {
 /// A request in progress.
 pub(super) struct Slot<'a> {
     limits: &'a Limits,
-    peer: IpAddr,
+    peer: Caller,
 }
 
 /// A response body that returns its share of the budget once it is sent.
@@ -61,17 +68,17 @@ impl Default for Limits {
 }
 
 impl Limits {
-    fn requests(&self) -> MutexGuard<'_, HashMap<IpAddr, usize>> {
+    fn requests(&self) -> MutexGuard<'_, HashMap<Caller, usize>> {
         self.requests.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn admit(&self, peer: IpAddr) -> Result<Slot<'_>, Failure> {
+    pub(super) fn admit(&self, peer: Caller) -> Result<Slot<'_>, Failure> {
         let mut requests = self.requests();
         let own = requests.get(&peer).copied().unwrap_or_default();
         if own >= MAX_REQUESTS_PER_IP || requests.values().sum::<usize>() >= MAX_REQUESTS {
             return Err(busy("requests are in progress"));
         }
-        requests.insert(peer, own + 1);
+        requests.insert(peer.clone(), own + 1);
         Ok(Slot { limits: self, peer })
     }
 
@@ -102,7 +109,7 @@ impl Drop for Slot<'_> {
     fn drop(&mut self) {
         let mut requests = self.limits.requests();
         if let Some(count) = requests.remove(&self.peer).filter(|count| *count > 1) {
-            requests.insert(self.peer, count - 1);
+            requests.insert(self.peer.clone(), count - 1);
         }
     }
 }
@@ -117,7 +124,8 @@ mod tests {
 
     #[test]
     fn one_peer_cannot_take_all_slots() {
-        let (limits, peer) = (Limits::default(), |last: u8| IpAddr::from([10, 0, 0, last]));
+        let (limits, peer) =
+            (Limits::default(), |last: u8| Caller::Address([10, 0, 0, last].into()));
         let slots: Vec<_> = std::iter::from_fn(|| limits.admit(peer(1)).ok()).collect();
         assert_eq!(slots.len(), MAX_REQUESTS_PER_IP);
         assert!(limits.admit(peer(2)).is_ok());

@@ -12,6 +12,7 @@
 mod agent;
 mod call;
 mod catalog;
+pub mod connect;
 mod guard;
 mod kv;
 mod limits;
@@ -34,7 +35,7 @@ use stead_model::{Index, consul};
 use stead_sys::error::ErrorKind;
 
 use self::call::Call;
-use self::limits::Limits;
+use self::limits::{Caller, Limits};
 use self::reply::Reply;
 
 /// A result with its index, or the class and text of an error.
@@ -52,6 +53,10 @@ pub trait Backend: Send + Sync {
     fn send(&self, request: Request<Body>) -> BoxFuture<'_, Response>;
     /// Whether the cluster enforces ACLs.
     fn has_acl(&self) -> bool;
+    /// Returns the access of the Connect-native task that has this token.
+    fn session(&self, _token: &str) -> Option<Box<dyn connect::Session>> {
+        None
+    }
 }
 
 /// Identity of the agent.
@@ -78,11 +83,22 @@ struct Api {
     backend: Box<dyn Backend>,
     agent: AgentIdentity,
     limits: Limits,
+    /// Whether this is the socket of an allocation, where every request needs a task's token.
+    is_for_tasks: bool,
+    serves_keys: bool,
 }
 
 /// Builds the router.
 pub fn router(backend: Box<dyn Backend>, agent: AgentIdentity) -> Router {
-    let api = Api { backend, agent, limits: Limits::default() };
+    let api =
+        Api { backend, agent, limits: Limits::default(), is_for_tasks: false, serves_keys: true };
+    Router::new().fallback(handle).with_state(Arc::new(api))
+}
+
+/// Builds the router for the Unix sockets of Connect-native tasks. With `serves_keys`, they can
+/// read all keys.
+pub fn task_router(backend: Box<dyn Backend>, agent: AgentIdentity, serves_keys: bool) -> Router {
+    let api = Api { backend, agent, limits: Limits::default(), is_for_tasks: true, serves_keys };
     Router::new().fallback(handle).with_state(Arc::new(api))
 }
 
@@ -97,7 +113,14 @@ async fn handle(State(api): State<Arc<Api>>, request: Request<Body>) -> Response
 
 async fn process(api: &Api, request: Request<Body>) -> Reply {
     let (head, body) = request.into_parts();
+    if api.is_for_tasks {
+        let peer = Peer { address: IpAddr::from([127, 0, 0, 1]), is_host: false };
+        let call = Call::new(api, &head, peer);
+        let caller = Caller::Alloc(connect::session(&call)?.alloc().clone());
+        let _slot = api.limits.admit(caller)?;
+        return Box::pin(routes::dispatch(&call, body)).await;
+    }
     let peer = guard::check(&head, &api.agent.name)?;
-    let _slot = api.limits.admit(peer.address)?;
+    let _slot = api.limits.admit(Caller::Address(peer.address))?;
     routes::dispatch(&Call::new(api, &head, peer), body).await
 }

@@ -84,7 +84,7 @@ impl ServiceBody {
         let is_set = |value: &Value| !matches!(value, Value::Null | Value::Bool(false));
         let has_mesh = self.connect.as_object().is_some_and(|it| it.values().any(is_set));
         if !self.kind.is_empty() || has_mesh {
-            return Err(Failure::unsupported("there is no service mesh"));
+            return Err(Failure::unsupported("only jobs can join the service mesh"));
         }
         let name = if self.service.is_empty() { self.name } else { self.service };
         let service = AgentService {
@@ -152,7 +152,7 @@ fn parse_duration(field: &str, value: &Value) -> Result<Nanos, Failure> {
 }
 
 /// Decodes a body as Go does: keys are case-insensitive, and `null` is the zero value.
-async fn decode<T: DeserializeOwned>(call: &Call<'_>, body: Body) -> Result<T, Failure> {
+pub(super) async fn decode<T: DeserializeOwned>(call: &Call<'_>, body: Body) -> Result<T, Failure> {
     stead_api::decode::from_slice(&call.api.limits.receive(body).await?)
         .map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))
 }

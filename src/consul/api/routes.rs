@@ -6,9 +6,10 @@ use percent_encoding::percent_decode_str;
 
 use super::call::Call;
 use super::reply::{Failure, Reply};
-use super::{agent, catalog, kv, register};
+use super::{agent, catalog, connect, kv, register};
 
-const CONNECT: &str = "there is no service mesh";
+const CONNECT: &str = "the service mesh has only the routes for native tasks; hint: use `agent/connect/authorize` or \
+     `stead connect`";
 const NO_MAINTENANCE: &str = "there is no maintenance mode; hint: use `stead node drain`";
 
 /// Path prefixes of Consul's other features, each with the reason why it is missing.
@@ -38,6 +39,9 @@ pub(super) async fn dispatch(call: &Call<'_>, body: Body) -> Reply {
             "this is stead's Consul-compatible API, which has no UI; its routes are below /v1/";
         return Err(Failure::new(StatusCode::NOT_FOUND, text));
     };
+    if let Some(route) = connect::Route::parse(&call.head.method, path) {
+        return Box::pin(route.serve(call, body)).await;
+    }
     if let Some((_, reason)) = UNSUPPORTED.iter().find(|(prefix, _)| path.starts_with(prefix)) {
         return Err(Failure::unsupported(reason));
     }
@@ -67,6 +71,11 @@ fn key(path: &str) -> Option<&str> {
 
 async fn read(call: &Call<'_>, path: &str) -> Reply {
     if let Some(key) = key(path) {
+        if !call.api.serves_keys {
+            return Err(Failure::denied(
+                "keys are not served on this node; hint: use a template, or set `consul.builtin_api`",
+            ));
+        }
         return kv::read(call, key).await;
     }
     match split(path) {
@@ -82,7 +91,9 @@ async fn read(call: &Call<'_>, path: &str) -> Reply {
         ("catalog", "node-services", name) => catalog::node_services(call, name).await,
         ("catalog", "services", "") => catalog::services(call).await,
         ("catalog", "service", name) => catalog::service(call, name).await,
-        ("catalog" | "health", "connect" | "ingress" | "gateway-services", _) => {
+        ("catalog", "connect", name) => connect::catalog(call, name).await,
+        ("health", "connect", name) => connect::health(call, name).await,
+        ("catalog" | "health", "ingress" | "gateway-services", _) => {
             catalog::mesh_instances(call).await
         }
         ("health", "service", name) => catalog::health(call, name).await,

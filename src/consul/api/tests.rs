@@ -13,6 +13,7 @@ use super::*;
 #[derive(Default)]
 struct Fake {
     has_acl: bool,
+    hides_keys: bool,
     sent: Arc<Mutex<Vec<(String, String)>>>,
 }
 
@@ -56,7 +57,8 @@ async fn call(fake: Fake, line: &str, headers: &[(&str, &str)], body: &str) -> (
         request = request.header(*name, *value);
     }
     let agent = AgentIdentity { name: "box".to_owned(), ..AgentIdentity::default() };
-    let api = Api { backend: Box::new(fake), agent, limits: Limits::default() };
+    let (limits, serves_keys) = (Limits::default(), !fake.hides_keys);
+    let api = Api { backend: Box::new(fake), agent, limits, is_for_tasks: false, serves_keys };
     let response =
         handle(State(Arc::new(api)), request.body(body.to_owned().into()).unwrap()).await;
     (response.status().as_u16(), text(response.into_body()).await)
@@ -72,6 +74,14 @@ async fn keys_are_listed_up_to_the_separator() {
     assert_eq!(list("GET /v1/kv/a/?keys&separator=/").await, (200, r#"["a/b","a/c/"]"#.to_owned()));
     assert_eq!(list("GET /v1/kv/?keys&separator=/").await.1, r#"["a/","f"]"#);
     assert_eq!(list("GET /v1/kv/x?keys").await, (404, String::new()));
+}
+
+#[tokio::test]
+async fn hidden_keys_are_refused() {
+    for line in ["GET /v1/kv/f", "GET /v1/kv?recurse", "GET /v1/%6bv/?keys"] {
+        let fake = Fake { hides_keys: true, ..Fake::default() };
+        assert_eq!(call(fake, line, &[], "").await.0, 403, "{line}");
+    }
 }
 
 #[tokio::test]

@@ -4,15 +4,19 @@ pub(super) mod intentions;
 mod scan;
 pub(super) mod status;
 
+use std::collections::BTreeMap;
+
 use stead_feature::{Store, catalog, decode, fail, now, respond};
 use stead_http::feature_api::{FeatureRequest, FeatureResponse};
 use stead_http::node_api::NodeApiResult;
 use stead_model::AllocId;
-use stead_state::{State, Table};
+use stead_state::Table;
 use stead_sys::error::{self, ErrorKind};
 
-use crate::catalog::{Catalog, Destination, Instance, SignRequest, SignResponse};
-use crate::identity::{Authority, IdentityError, ServiceId};
+use crate::catalog::{
+    Catalog, Destination, FullCatalog, FullSignResponse, Instance, SignRequest, SignResponse,
+};
+use crate::identity::{self, Authority, IdentityError, ServiceId};
 
 pub(super) const AUTHORITY_PATH: &str = "connect/authority";
 
@@ -37,19 +41,26 @@ pub(super) async fn catalog(
         // A restored snapshot may have another CA, or none.
         let stored: Option<Authority> = store.get(AUTHORITY_PATH)?;
         let ca = stored.ok_or_else(|| fail(ErrorKind::Unavailable, "the Connect CA is missing"))?;
-        Ok(Catalog {
+        let services = scan::services(&store.0.state());
+        let instances = services.values().flat_map(|service| service.instances.values());
+        let native = instances
+            .filter(|it| it.is_native && it.is_healthy)
+            .filter_map(|it| it.address)
+            .collect();
+        let base = Catalog {
             trust_domain: ca.trust_domain,
             roots: vec![ca.certificate],
-            services: destinations(&store.0.state()),
+            services: destinations(services),
             intentions: intentions::stored(store)?,
-        })
+        };
+        Ok(FullCatalog { base, native })
     };
     authority(store).await?;
     let tables = [Table::Jobs, Table::Services, Table::Allocs, Table::Variables];
     catalog::serve(store, request, &tables, read).await
 }
 
-fn destinations(state: &State) -> Vec<Destination> {
+fn destinations(services: BTreeMap<ServiceId, scan::Service>) -> Vec<Destination> {
     let instance = |(alloc_id, instance): (AllocId, scan::Instance)| {
         let address = instance.address.filter(|_| instance.is_healthy)?;
         Some(Instance { alloc_id, address })
@@ -58,7 +69,7 @@ fn destinations(state: &State) -> Vec<Destination> {
         id,
         instances: service.instances.into_iter().filter_map(instance).collect(),
     };
-    scan::services(state).into_iter().filter(|(_, it)| it.has_sidecar).map(destination).collect()
+    services.into_iter().filter(|(_, it)| it.accepts()).map(destination).collect()
 }
 
 /// Issues a certificate, if the calling node runs the service.
@@ -77,13 +88,16 @@ pub(super) async fn sign(
         let denied = || fail(ErrorKind::Denied, "the node does not run this Connect service");
         ServiceId { namespace: alloc.ok_or_else(denied)?.namespace.clone(), name: service }
     };
-    let signed = authority(store).await?.sign(&csr, &id, now());
-    let (certificate, not_after) = signed.map_err(|cause| {
+    let (ca, time) = (authority(store).await?, now());
+    let failed = |cause: IdentityError| {
         let is_internal = matches!(cause, IdentityError::Generate(_));
         fail(
             if is_internal { ErrorKind::Internal } else { ErrorKind::Invalid },
             error::chain(&cause),
         )
-    })?;
-    respond(&SignResponse { certificate, not_after })
+    };
+    let (certificate, not_after) = ca.sign(&csr, &id, time).map_err(failed)?;
+    let (for_consul, _) = ca.sign_as(identity::consul_uri, &csr, &id, time).map_err(failed)?;
+    let base = SignResponse { certificate, not_after };
+    respond(&FullSignResponse { base, consul_certificate: Some(for_consul) })
 }

@@ -15,13 +15,13 @@ use stead_state::State;
 
 use crate::identity::ServiceId;
 
-/// A service with a sidecar, or an ingress gateway.
+/// A service with a sidecar or a native task, or an ingress gateway.
 #[derive(Debug, Default)]
 pub(crate) struct Service {
     /// A job that defines it.
     pub job: String,
-    /// Whether it accepts connections, which a gateway does not.
     pub has_sidecar: bool,
+    pub is_native: bool,
     /// The destinations as written: a namespace, which may be empty, and a name.
     pub upstreams: BTreeSet<(String, String)>,
     pub instances: BTreeMap<AllocId, Instance>,
@@ -30,12 +30,31 @@ pub(crate) struct Service {
 /// A registered instance.
 #[derive(Debug)]
 pub(crate) struct Instance {
-    /// The published port of its sidecar.
+    /// The published port of its sidecar or its native task.
     pub address: Option<SocketAddr>,
     pub is_healthy: bool,
+    pub is_native: bool,
 }
 
 impl Service {
+    /// Returns whether it accepts connections, which a gateway does not.
+    pub(super) fn accepts(&self) -> bool {
+        self.has_sidecar || self.is_native
+    }
+
+    pub(super) fn kind(&self) -> &'static str {
+        match (self.has_sidecar, self.is_native) {
+            (true, _) => "sidecar",
+            (false, true) => "native",
+            (false, false) => "gateway",
+        }
+    }
+
+    fn define_native(&mut self, job: &str) {
+        job.clone_into(&mut self.job);
+        self.is_native = true;
+    }
+
     fn define(&mut self, job: &str, proxy: &Proxy<'_>, fill: impl Fn(&str) -> String) {
         job.clone_into(&mut self.job);
         self.has_sidecar |= proxy.inbound_label.is_some();
@@ -58,6 +77,11 @@ pub(crate) fn services(state: &State) -> BTreeMap<ServiceId, Service> {
             let service = found.entry(ServiceId { namespace, name }).or_default();
             service.define(&job.id, &proxy, str::to_owned);
         }
+        let native = job.task_groups.iter().flat_map(connect::native_services);
+        for service in native.filter(|service| !service.name.contains("${")) {
+            let id = ServiceId { namespace: job.namespace.clone(), name: service.name.clone() };
+            found.entry(id).or_default().define_native(&job.id);
+        }
     }
     for (key, alloc) in state.services().filter(|(_, alloc)| !alloc.is_client_terminal()) {
         for proxy in alloc.group().map(connect::proxies).unwrap_or_default() {
@@ -70,6 +94,13 @@ pub(crate) fn services(state: &State) -> BTreeMap<ServiceId, Service> {
             let service = found.entry(id).or_default();
             service.define(&alloc.job_id, &proxy, |text| interpolate(state, alloc, text));
             service.instances.insert(alloc.id.clone(), instance);
+        }
+        if has_native(state, alloc, &key.name) {
+            let name: &str = &key.name;
+            let id = ServiceId { namespace: alloc.namespace.clone(), name: name.to_owned() };
+            let service = found.entry(id).or_default();
+            service.define_native(&alloc.job_id);
+            service.instances.insert(alloc.id.clone(), native_instance(alloc, name));
         }
     }
     found
@@ -84,18 +115,33 @@ fn instance(state: &State, alloc: &Allocation, proxy: &Proxy<'_>, name: &str) ->
     let address = port.and_then(|port| {
         Some(SocketAddr::new(port.host_ip.parse().ok().or_else(of_node)?, port.value))
     });
+    Instance { address, is_healthy: is_healthy(alloc, name), is_native: false }
+}
+
+fn native_instance(alloc: &Allocation, name: &str) -> Instance {
+    let own = alloc.services.iter().find(|it| it.name == name && it.task.is_empty() && it.port > 0);
+    let address = own.and_then(|it| Some(SocketAddr::new(it.address.parse().ok()?, it.port)));
+    Instance { address, is_healthy: is_healthy(alloc, name), is_native: true }
+}
+
+fn is_healthy(alloc: &Allocation, name: &str) -> bool {
     let is_canary = alloc.deployment_status.as_ref().is_some_and(|status| status.canary);
     let is_standby = alloc.handover_phase() == Some(HandoverPhase::Standby) && !is_canary;
     let mut own = alloc.services.iter().filter(|it| it.name == name && it.task.is_empty());
     let is_passing = own.any(|it| !it.withdrawn && it.status == CheckStatus::Success);
-    let is_healthy = is_passing && !is_standby && alloc.client_status != ClientStatus::Unknown;
-    Instance { address, is_healthy }
+    is_passing && !is_standby && alloc.client_status != ClientStatus::Unknown
 }
 
-/// Returns whether `alloc` has a sidecar or a gateway for the service `name`.
+fn has_native(state: &State, alloc: &Allocation, name: &str) -> bool {
+    let mut services = alloc.group().into_iter().flat_map(connect::native_services);
+    services.any(|service| interpolate(state, alloc, &service.name) == name)
+}
+
+/// Returns whether `alloc` has a sidecar, a gateway or a native task for the service `name`.
 pub(crate) fn runs(state: &State, alloc: &Allocation, name: &str) -> bool {
     let proxies = alloc.group().map(connect::proxies).unwrap_or_default();
     proxies.iter().any(|proxy| interpolate(state, alloc, &proxy.service.name) == name)
+        || has_native(state, alloc, name)
 }
 
 /// Returns whether a node's proxy serves `alloc`.
@@ -112,7 +158,7 @@ pub(super) fn resolve<'a>(
     (namespace, name): &(String, String),
 ) -> Option<(&'a ServiceId, &'a Service)> {
     let named =
-        services.iter().filter(|(id, it)| it.has_sidecar && id.name.eq_ignore_ascii_case(name));
+        services.iter().filter(|(id, it)| it.accepts() && id.name.eq_ignore_ascii_case(name));
     let selected = named.filter(|(id, _)| namespace.is_empty() || id.namespace == *namespace);
     selected.min_by_key(|(id, _)| (id.namespace != source.namespace, id.namespace != "default"))
 }

@@ -39,7 +39,7 @@ pub(crate) async fn read(
             namespace: id.namespace.clone(),
             name: id.name.clone(),
             job_id: service.job.clone(),
-            kind: if service.has_sidecar { "sidecar" } else { "gateway" }.to_owned(),
+            kind: service.kind().to_owned(),
             instances: service.instances.len(),
             healthy: healthy(service),
             upstreams: upstreams.collect(),
@@ -70,7 +70,7 @@ fn upstream(
         return ConnectUpstream {
             destination: format!("{namespace}/{}", written.1),
             status: "missing".to_owned(),
-            explanation: "no job has this service with a `sidecar_service`".to_owned(),
+            explanation: "no job has this service with a `sidecar_service` or `native`".to_owned(),
         };
     };
     let (status, explanation) = match intentions::decide(rules, source, id) {

@@ -13,9 +13,9 @@ use tokio::time::sleep;
 
 use super::Node;
 use super::leaf::Leaf;
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, FullCatalog};
 use crate::plan::Plan;
-use crate::proxy::{Applied, Desired, Sandbox, Workload};
+use crate::proxy::{Applied, CONSUL_PREFIX, Desired, Sandbox, Workload};
 
 /// The causes of the waits that every start has.
 const NO_CATALOG: &str = "the leader has not sent the services yet";
@@ -69,9 +69,11 @@ impl Controller<'_> {
     async fn apply(
         &mut self,
         members: &Members,
-        catalog: Option<&Catalog>,
+        full: Option<&FullCatalog>,
         client: &ClientEndpoint,
     ) -> (Applied, bool) {
+        let catalog = full.map(|full| &full.base);
+        let native = full.map(|full| full.native.clone()).unwrap_or_default();
         self.update_plans(members).await;
         if let Some(catalog) = catalog {
             self.request_certificates(catalog);
@@ -86,7 +88,7 @@ impl Controller<'_> {
             });
             desired.allocations.insert(id.clone(), prepared);
         }
-        let applied = self.node.proxy.apply(&desired).await;
+        let applied = self.node.proxy.apply_with(&desired, &native).await;
         let mut has_failed = applied.is_err();
         let applied = applied.unwrap_or_else(|error| {
             let waiting = Readiness::Waiting(format!("failed to configure the proxy: {error}"));
@@ -163,6 +165,8 @@ impl Entry {
         let mut credentials = BTreeMap::new();
         for (service, leaf) in &self.leaves {
             let state = leaf.state();
+            credentials
+                .extend(state.for_consul.map(|it| (format!("{CONSUL_PREFIX}{service}"), it)));
             let cause = state.error.unwrap_or_else(|| NO_CERTIFICATE.to_owned());
             credentials
                 .insert(service.clone(), state.credentials.ok_or(Readiness::Waiting(cause))?);

@@ -1,5 +1,5 @@
 //! Obtains and renews the certificate of one service of an allocation. Its key is generated here,
-//! and exists only in the memory of the agent and the proxy.
+//! and exists only in the memory of the agent and the proxy or native task.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use tokio_util::sync::DropGuard;
 
 use super::Node;
-use crate::catalog::{SignRequest, SignResponse};
+use crate::catalog::{FullSignResponse, SignRequest};
 use crate::identity;
 use crate::proxy::Credentials;
 
@@ -26,15 +26,20 @@ const MIN_RENEWAL_SECONDS: i64 = 60;
 const MAX_SLEEP: Duration = Duration::from_hours(1);
 
 /// A certificate that is renewed until this is dropped.
+#[derive(Debug)]
 pub(super) struct Leaf {
     state: watch::Receiver<State>,
     _renewal: DropGuard,
 }
 
-#[derive(Clone, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct State {
     /// The last certificate.
     pub(super) credentials: Option<Credentials>,
+    /// The same in Consul's form.
+    pub(super) for_consul: Option<Credentials>,
+    /// Their expiry, in Unix seconds.
+    pub(super) not_after: i64,
     /// The cause, if the last request failed.
     pub(super) error: Option<String>,
 }
@@ -51,6 +56,10 @@ impl Leaf {
         leaf
     }
 
+    pub(super) fn subscribe(&self) -> watch::Receiver<State> {
+        self.state.clone()
+    }
+
     pub(super) fn state(&self) -> State {
         self.state.borrow().clone()
     }
@@ -60,8 +69,10 @@ async fn renew(node: Arc<Node>, alloc: AllocId, service: String, out: watch::Sen
     let mut delays = RETRY_BACKOFF.start();
     while !out.is_closed() {
         match sign(&node, &alloc, &service).await {
-            Ok((credentials, not_after)) => {
-                out.send_replace(State { credentials: Some(credentials), error: None });
+            Ok(state) => {
+                // A leader of an earlier release is about to be upgraded.
+                let not_after = if state.for_consul.is_some() { state.not_after } else { 0 };
+                out.send_replace(state);
                 node.signed.notify_one();
                 delays.reset();
                 let half = not_after.saturating_sub(now()) / 2;
@@ -84,11 +95,17 @@ async fn renew(node: Arc<Node>, alloc: AllocId, service: String, out: watch::Sen
     }
 }
 
-/// Returns a new key with its certificate, and their expiry in Unix seconds.
-async fn sign(node: &Node, alloc: &AllocId, service: &str) -> Result<(Credentials, i64), String> {
+/// Returns a new key with its certificates.
+async fn sign(node: &Node, alloc: &AllocId, service: &str) -> Result<State, String> {
     let (key, csr) = identity::new_request().map_err(|cause| error::chain(&cause))?;
     let request = SignRequest { alloc_id: alloc.clone(), service: service.to_owned(), csr };
     let signed = node.cx.call_leader("connect/sign", &request, SIGN_TIMEOUT).await;
-    let SignResponse { certificate, not_after } = signed.map_err(|cause| cause.text)?;
-    Ok((Credentials { certificate, key }, not_after))
+    let FullSignResponse { base, consul_certificate } = signed.map_err(|cause| cause.text)?;
+    let with_key = |certificate| Credentials { certificate, key: key.clone() };
+    Ok(State {
+        credentials: Some(with_key(base.certificate)),
+        for_consul: consul_certificate.map(with_key),
+        not_after: base.not_after,
+        error: None,
+    })
 }

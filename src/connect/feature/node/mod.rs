@@ -6,24 +6,25 @@
 //!                  catalog ──┘ └── `leaf`: one certificate per service and allocation
 //! ```
 //!
-//! Without members, nothing runs and the leader is not queried. While the servers are unreachable,
-//! the proxy keeps the configuration that it has, even that of an earlier agent.
+//! Without members or `native` tasks, nothing runs and the leader is not queried. While the servers
+//! are unreachable, the proxy keeps the configuration that it has, even that of an earlier agent.
 
 mod controller;
 mod leaf;
+mod native;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use stead_client::connect::Members;
+use stead_client::ClientEndpoint;
 use stead_feature::Context;
 use stead_model::AllocId;
 use stead_sys::tasks::TaskSet;
 use stead_view::ConnectNode;
 use tokio::sync::{Notify, watch};
 
-use crate::catalog::Catalog;
+use crate::catalog::FullCatalog;
 use crate::proxy::Proxy;
 
 /// The proxy's directory in the data directory.
@@ -36,12 +37,13 @@ pub(super) struct Node {
     cx: Arc<Context>,
     proxy: Proxy,
     tasks: TaskSet,
-    /// The leader's last catalog, while the node has members.
-    catalog: watch::Sender<Option<Arc<Catalog>>>,
+    /// The leader's last catalog, while the node has members or native tasks.
+    catalog: watch::Sender<Option<Arc<FullCatalog>>>,
     /// Notified when a certificate request has succeeded or failed.
     signed: Notify,
     /// The causes for which members lack their current configuration.
     problems: watch::Sender<BTreeMap<AllocId, String>>,
+    native_leaves: native::Leaves,
 }
 
 impl Node {
@@ -53,6 +55,7 @@ impl Node {
             catalog: watch::Sender::default(),
             signed: Notify::new(),
             problems: watch::Sender::default(),
+            native_leaves: native::Leaves::default(),
         })
     }
 
@@ -63,7 +66,7 @@ impl Node {
         self.tasks.spawn("controller", async move {
             tokio::select! {
                 () = stop.cancelled() => {}
-                () = node.follow_catalog(client.connect_members()) => {}
+                () = node.follow_catalog(&client) => {}
                 () = Box::pin(controller::run(&node, &client)) => {}
             }
         });
@@ -96,18 +99,42 @@ impl Node {
         }
     }
 
-    async fn follow_catalog(&self, mut members: watch::Receiver<Members>) {
+    async fn follow_catalog(&self, client: &ClientEndpoint) {
         let mut known: Option<String> = None;
-        while members.wait_for(|members| !members.is_empty()).await.is_ok() {
-            let emptied = async { drop(members.wait_for(Members::is_empty).await) };
+        while self.wait_for_use(client, true).await {
             let next = tokio::select! {
-                next = self.cx.next_catalog::<Catalog>("connect/catalog", known.as_deref()) => {
+                next = self.cx.next_catalog::<FullCatalog>("connect/catalog", known.as_deref()) => {
                     Some(next)
                 }
-                () = emptied => None,
+                _ = self.wait_for_use(client, false) => None,
             };
             known = next.as_ref().map(|next| next.digest.clone());
-            self.catalog.send_replace(next.map(|next| Arc::new(next.value)));
+            let next = next.map(|next| Arc::new(next.value));
+            let previous = self.catalog.send_replace(next.clone());
+            if previous.zip(next).is_some_and(|(old, new)| old.base.roots != new.base.roots) {
+                self.native_leaves.retain(|_| false);
+            }
+        }
+    }
+
+    /// Waits until Connect is used on the node, or is not, and meanwhile drops the certificates of
+    /// native tasks that have stopped. Returns false if the client has stopped.
+    async fn wait_for_use(&self, client: &ClientEndpoint, is_used: bool) -> bool {
+        let (mut members, mut native) = (client.connect_members(), client.native_allocs());
+        loop {
+            self.native_leaves.retain(|alloc| native.borrow().contains_key(alloc));
+            let has_members = !members.borrow().is_empty();
+            let has_native = !native.borrow().is_empty();
+            if (has_members || has_native) == is_used {
+                return true;
+            }
+            let changed = tokio::select! {
+                changed = members.changed() => changed,
+                changed = native.changed() => changed,
+            };
+            if changed.is_err() {
+                return false;
+            }
         }
     }
 }
