@@ -354,7 +354,7 @@ pub(crate) fn linked_policies(role: &Value) -> BTreeSet<String> {
 }
 
 /// Returns whether two objects are equal, if null, empty and absent fields count as the same.
-fn is_same(a: &Value, b: &Value) -> bool {
+pub(crate) fn is_same(a: &Value, b: &Value) -> bool {
     let is_empty = |value: &Value| match value {
         Value::Null => true,
         Value::String(text) => text.is_empty(),

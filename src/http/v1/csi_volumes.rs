@@ -179,10 +179,18 @@ async fn put(
         query.require(Permission::In(&volume.namespace, WRITE))?;
     }
     let (server, is_operator) = (cx.server()?, query.allows(Permission::Management));
+    let is_import = !create && query.flag("import", false)?;
+    if is_import {
+        query.require(Permission::Management)?;
+    }
     let mut written = Vec::new();
     for volume in volumes {
-        let request = PutCsiVolume { volume, create, is_operator };
-        written.push(server.put_csi_volume(request).await.map_err(HttpError::from_server)?);
+        let result = if is_import {
+            Box::pin(server.import_csi_volume(volume)).await
+        } else {
+            server.put_csi_volume(PutCsiVolume { volume, create, is_operator }).await
+        };
+        written.push(result.map_err(HttpError::from_server)?);
     }
     Ok((server.state().records_index(), written))
 }

@@ -1,7 +1,9 @@
-//! Plans the import from Nomad: namespaces, node pools, ACL policies and roles, variables and jobs.
+//! Plans the import from Nomad: namespaces, node pools, ACL policies and roles, variables, CSI
+//! volumes and jobs.
 
 mod job;
 mod remainder;
+pub(crate) mod volumes;
 
 use serde_json::{Value, json};
 use stead_model::acl::ANONYMOUS;
@@ -46,6 +48,7 @@ pub async fn plan(
         roles(servers, &mut plan).await?;
     }
     variables(servers, &mut plan).await?;
+    volumes::plan(servers, &mut plan).await?;
     let mut checker = Checker::new(preflight, Cluster::read(destination).await?);
     checker.source_nodes = api::reached(check::read_nodes(nomad).await)?.unwrap_or_default();
     jobs(servers, &mut checker, &mut plan).await?;

@@ -99,6 +99,46 @@ impl Server {
         self.inner.tasks.persist("CSI volume", work).await
     }
 
+    /// Registers a volume as another cluster has stored it. The plugin need not run, so the storage
+    /// provider is not queried. Only an operator may call this.
+    pub async fn import_csi_volume(&self, source: Volume) -> Result<Volume, ServerError> {
+        check_size("volume specification", &source)?;
+        let (mut volume, _) = spec::split(source.clone(), &Credentials::default());
+        if volume.has_secrets {
+            let text = "an imported volume cannot have secrets or mount flags; hint: register it";
+            return Err(ServerError::Invalid(text.to_owned()));
+        }
+        self.check_csi_spec(&volume)?;
+        self.check_csi_count()?;
+        (volume.topologies, volume.capacity) = (source.topologies, source.capacity);
+        volume.controller_required = source.controller_required;
+        (volume.create_time, volume.modify_time) = (now(), now());
+        let key = volume.key();
+        let _lock = self.lock_csi_volume(&key).await;
+        let index = self.put_record(&key, &volume, Some(0)).await?;
+        self.retry_csi_placements(index).await;
+        Ok(Volume { create_index: index, modify_index: index, ..volume })
+    }
+
+    fn check_csi_spec(&self, volume: &Volume) -> Result<(), ServerError> {
+        let Volume { namespace, id, .. } = volume;
+        spec::validate(volume).map_err(ServerError::Invalid)?;
+        if self.state().row(RowTable::Namespaces, namespace).is_none() {
+            let text = format!("volume {id} is in nonexistent namespace {namespace}");
+            return Err(ServerError::Invalid(text));
+        }
+        Ok(())
+    }
+
+    fn check_csi_count(&self) -> Result<(), ServerError> {
+        if self.state().csi_volumes().count() >= MAX_VOLUMES {
+            return Err(ServerError::Conflict(format!(
+                "the cluster has reached its limit of {MAX_VOLUMES} CSI volumes"
+            )));
+        }
+        Ok(())
+    }
+
     async fn put_locked(&self, request: &PutCsiVolume) -> Result<Volume, ServerError> {
         let Volume { namespace, id, .. } = &request.volume;
         check_size("volume specification", &request.volume)?;
@@ -109,11 +149,7 @@ impl Server {
             stored => stored.and_then(Result::ok).unwrap_or_default(),
         };
         let (volume, credentials) = spec::split(request.volume.clone(), &stored);
-        spec::validate(&volume).map_err(ServerError::Invalid)?;
-        if self.state().row(RowTable::Namespaces, namespace).is_none() {
-            let text = format!("volume {id} is in nonexistent namespace {namespace}");
-            return Err(ServerError::Invalid(text));
-        }
+        self.check_csi_spec(&volume)?;
         let plugin = self.state().csi_plugin(&volume.plugin_id).ok_or_else(|| {
             let text = format!("{}: {} could be found", Refusal::UnknownPlugin, volume.plugin_id);
             ServerError::NotFound(text)
@@ -131,11 +167,7 @@ impl Server {
         plugin: &Plugin,
         credentials: &Credentials,
     ) -> Result<Volume, ServerError> {
-        if self.state().csi_volumes().count() >= MAX_VOLUMES {
-            return Err(ServerError::Conflict(format!(
-                "the cluster has reached its limit of {MAX_VOLUMES} CSI volumes"
-            )));
-        }
+        self.check_csi_count()?;
         volume.provider.clone_from(&plugin.provider);
         volume.provider_version.clone_from(&plugin.version);
         volume.controller_required = plugin.controller_required;
