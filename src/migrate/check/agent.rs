@@ -29,7 +29,7 @@ pub(super) struct Verdict {
 
 /// Reads the nodes of a Nomad or stead cluster, with the fields that describe their configuration.
 pub(crate) async fn read_nodes(server: Reader<'_>) -> Result<Vec<Node>, ApiError> {
-    const FIELDS: [&str; 11] = [
+    const FIELDS: [&str; 12] = [
         "Attributes",
         "Datacenter",
         "Drivers",
@@ -40,11 +40,15 @@ pub(crate) async fn read_nodes(server: Reader<'_>) -> Result<Vec<Node>, ApiError
         "Name",
         "NodeClass",
         "NodePool",
+        "ReservedResources",
         "Status",
     ];
     let mut nodes = Vec::new();
     for stub in server.list("/v1/nodes").await?.iter().take(MAX_NODES) {
         let node = server.get(&format!("/v1/node/{}", segment(text(&stub["ID"])))).await?;
+        if node.is_null() {
+            continue;
+        }
         // Go writes an empty map as null.
         let fields = FIELDS.into_iter().filter(|field| !node[*field].is_null());
         let mut selected: Value = fields.map(|field| (field, node[field].clone())).collect();
@@ -52,7 +56,8 @@ pub(crate) async fn read_nodes(server: Reader<'_>) -> Result<Vec<Node>, ApiError
         for driver in drivers.into_iter().flat_map(Map::values_mut) {
             *driver = json!({ "Detected": driver["Detected"], "Healthy": driver["Healthy"] });
         }
-        nodes.extend(Node::deserialize(&selected).ok());
+        let invalid = |error| ApiError::Invalid(format!("invalid node {}: {error}", stub["Name"]));
+        nodes.push(Node::deserialize(&selected).map_err(invalid)?);
     }
     Ok(nodes)
 }

@@ -13,6 +13,7 @@ use stead_model::{Node, duration};
 use stead_scheduler::constraint::resolve;
 use stead_sys::escape::{Comment, HclString};
 
+use super::predecessor;
 use super::setting::{Property, Setting, capability, default_node, setting_of};
 use crate::report::one_line;
 
@@ -66,7 +67,18 @@ impl Needs {
     /// from stead's `own` nodes, or else from the nodes of the `source`.
     pub(super) fn hcl(&self, own: &[Node], source: &[Node]) -> String {
         let mut blocks = Blocks::default();
+        let replaced = predecessor::find(own, source);
+        let mut source = source.to_vec();
+        let is_other = |node: &Node| replaced.is_none_or(|it| it.id != node.id);
+        // Its paths and interfaces take precedence.
+        source.sort_by_key(is_other);
+        let source = &source[..];
         self.properties(&mut blocks, own, source);
+        if let Some(node) = replaced {
+            blocks
+                .client
+                .extend(predecessor::client_lines(node, |it| self.settings.contains_key(it)));
+        }
         self.lists(&mut blocks, own);
         for setting in self.settings.keys() {
             blocks.add(setting, own, source);
@@ -80,6 +92,7 @@ impl Needs {
             blocks.last,
             self.vault(),
             self.ingress.clone(),
+            source.iter().filter(|it| is_other(it)).flat_map(predecessor::describe).collect(),
         ];
         let sections = sections.iter().filter(|lines| !lines.is_empty());
         sections.map(|lines| lines.join("\n") + "\n").collect::<Vec<_>>().join("\n")
@@ -104,9 +117,12 @@ impl Needs {
         lines.map(|line| Comment(&line).to_string()).collect()
     }
 
-    /// Gives each property the value that most jobs accept.
+    /// Gives each property the value that most jobs accept, preferably that of the replaced node.
     fn properties(&self, blocks: &mut Blocks, own: &[Node], source: &[Node]) {
-        let mut by_target: BTreeMap<&str, Vec<(&Property, usize)>> = BTreeMap::new();
+        let replaced = predecessor::find(own, source);
+        let inherited = replaced.map(predecessor::targets).unwrap_or_default();
+        let mut by_target: BTreeMap<&str, Vec<(&Property, usize)>> =
+            inherited.iter().map(|target| (target.as_str(), Vec::new())).collect();
         for (setting, jobs) in &self.settings {
             if let Setting::Property(property) = setting {
                 by_target.entry(&property.target).or_default().push((property, *jobs));
@@ -121,7 +137,10 @@ impl Needs {
                 .filter_map(|node| resolve(target, node))
                 .map(str::to_owned);
             let derived = conditions.iter().flat_map(|(property, _)| property.candidates());
-            let values = [default.clone()].into_iter().chain(known.chain(derived).map(Some));
+            let before = replaced.and_then(|node| resolve(target, node)).map(str::to_owned);
+            let values = [before.or_else(|| default.clone()), default.clone()]
+                .into_iter()
+                .chain(known.chain(derived).map(Some));
             let rejections = |value: &Option<String>| -> usize {
                 let failed = conditions.iter().filter(|(it, _)| !it.accepts(value.as_deref()));
                 failed.map(|(_, jobs)| *jobs).sum()

@@ -9,6 +9,7 @@ mod agent;
 mod config;
 pub mod files;
 mod offline;
+mod predecessor;
 mod reads;
 mod setting;
 

@@ -1,6 +1,7 @@
 //! Plans the import from Nomad: namespaces, node pools, ACL policies and roles, variables, CSI
 //! volumes and jobs.
 
+mod agent_config;
 mod job;
 mod remainder;
 pub(crate) mod volumes;
@@ -50,9 +51,10 @@ pub async fn plan(
     variables(servers, &mut plan).await?;
     volumes::plan(servers, &mut plan).await?;
     let mut checker = Checker::new(preflight, Cluster::read(destination).await?);
-    checker.source_nodes = api::reached(check::read_nodes(nomad).await)?.unwrap_or_default();
+    checker.source_nodes = plan.listed("node", check::read_nodes(nomad).await)?;
     jobs(servers, &mut checker, &mut plan).await?;
     plan.jobs = checker.finish();
+    plan.jobs.agent_config += &agent_config::remarks(nomad).await?;
     remainder::describe(nomad, stead, &mut plan).await?;
     Ok(plan)
 }
