@@ -1,4 +1,4 @@
-//! Plans the import from Consul: keys, and the services that Nomad did not register.
+//! Plans the import from Consul: keys, nodes, and the services that Nomad did not register.
 
 use std::collections::BTreeSet;
 
@@ -12,6 +12,7 @@ use crate::api::{self, ApiError, Reader, items, segment, text};
 use crate::plan::{Conflicts, Current, Object, Plan, Write};
 
 const KEY: &str = "key";
+const NODE: &str = "external node";
 const SERVICE: &str = "external service";
 
 /// Compares Consul with stead.
@@ -40,11 +41,6 @@ async fn check_token(consul: Reader<'_>, plan: &mut Plan) -> Result<(), ApiError
                       with a management token in CONSUL_HTTP_TOKEN or -from-token-file";
         plan.fail("hidden object", "*".to_owned(), reason.to_owned());
     }
-    plan.notes.push(
-        "Consul's ACL tokens and policies are not copied: every task can read every key; move a \
-         secret to a variable of its job with `stead var put`"
-            .to_owned(),
-    );
     Ok(())
 }
 
@@ -56,10 +52,6 @@ async fn keys(consul: Reader<'_>, stead: Reader<'_>, plan: &mut Plan) -> Result<
     let mut names = plan.listed(KEY, listed)?;
     for prefix in vault_storage(&names) {
         names.retain(|name| !name.starts_with(&prefix));
-        plan.notes.push(format!(
-            "the keys below {prefix:?} are Vault's encrypted storage, and are left out; run `stead \
-             import vault` for its secrets"
-        ));
     }
     let objects = api::concurrently(names.iter().map(|name| key(consul, stead, name))).await?;
     for (name, object) in names.into_iter().zip(objects) {
@@ -69,7 +61,7 @@ async fn keys(consul: Reader<'_>, stead: Reader<'_>, plan: &mut Plan) -> Result<
 }
 
 /// Returns the prefixes below which a Vault stores its data.
-fn vault_storage(keys: &[String]) -> Vec<String> {
+pub(crate) fn vault_storage(keys: &[String]) -> Vec<String> {
     let all: BTreeSet<&str> = keys.iter().map(String::as_str).collect();
     let roots = keys.iter().filter_map(|key| key.strip_suffix("core/keyring"));
     let roots = roots.filter(|root| all.contains(format!("{root}core/mounts").as_str()));
@@ -106,8 +98,8 @@ async fn key(
 async fn services(consul: Reader<'_>, stead: Reader<'_>, plan: &mut Plan) -> Result<(), ApiError> {
     let existing = stead.get("/v1/consul/external").await?;
     let existing = Vec::<ExternalNode>::deserialize(&existing).unwrap_or_default();
-    let (nodes, before) = (consul.get("/v1/catalog/nodes").await, plan.changes.len());
-    let nodes = plan.listed(SERVICE, nodes)?;
+    let nodes = plan.listed(SERVICE, consul.get("/v1/catalog/nodes").await)?;
+    let (own, mut has_vault) = (stead.list("/v1/nodes").await?, false);
     for name in items(&nodes).iter().map(|node| text(&node["Node"])) {
         let read = consul.get(&format!("/v1/catalog/node/{}", segment(name))).await;
         let mut found = plan.listed(SERVICE, read)?;
@@ -120,38 +112,56 @@ async fn services(consul: Reader<'_>, stead: Reader<'_>, plan: &mut Plan) -> Res
             continue;
         };
         let current = existing.iter().find(|current| current.node.node == node.node);
+        if services.is_empty() && !is_listed(&own, name) {
+            plan.add(NODE, name.to_owned(), Ok(Some(bare_node(&node, current))));
+        }
         for (id, service) in services {
+            has_vault |= service.service == "vault";
             let object = registration(&node, service, current);
             plan.add(SERVICE, format!("{name}/{id}"), Ok(Some(object)));
         }
     }
-    if plan.changes.len() > before {
+    if has_vault {
         plan.notes.push(
-            "external services are copied without their checks, which stead does not run, so they \
-             count as healthy"
+            "the service `vault` keeps Vault's present address and tags; when you stop Vault, remove \
+             it with `stead consul services deregister`"
                 .to_owned(),
         );
     }
     Ok(())
 }
 
-/// Returns whether a service stays when Nomad, Consul and Vault are gone.
+/// Returns whether one of stead's `nodes` takes the place of Consul's node `name`.
+pub(crate) fn is_listed(nodes: &[Value], name: &str) -> bool {
+    nodes.iter().any(|node| text(&node["Name"]).eq_ignore_ascii_case(name))
+}
+
+/// Returns whether stead registers the service with this ID itself, for an agent or a task.
+pub(crate) fn is_replaced(id: &str) -> bool {
+    id == "consul" || id.starts_with("_nomad-")
+}
+
 fn is_external(service: &Value) -> bool {
-    let id = text(&service["ID"]);
-    text(&service["Kind"]).is_empty()
-        && id != "consul"
-        && !id.starts_with("_nomad-")
-        && !id.starts_with("vault:")
-        && !matches!(text(&service["Meta"]["external-source"]), "nomad" | "vault")
+    text(&service["Kind"]).is_empty() && !is_replaced(text(&service["ID"]))
+}
+
+fn plain_node(node: &CatalogNode) -> CatalogNode {
+    CatalogNode { datacenter: String::new(), create_index: 0, modify_index: 0, ..node.clone() }
+}
+
+fn register(body: &ExternalRegistration, current: Option<Current>) -> Object {
+    let writes = vec![Write::json("/v1/consul/external/register".to_owned(), &json!(body))];
+    Object { current, writes, ..Object::default() }
+}
+
+fn bare_node(node: &CatalogNode, found: Option<&ExternalNode>) -> Object {
+    let node = plain_node(node);
+    let current = found
+        .map(|it| Current { index: it.node.modify_index, is_equal: plain_node(&it.node) == node });
+    register(&ExternalRegistration { node, ..ExternalRegistration::default() }, current)
 }
 
 fn registration(node: &CatalogNode, service: AgentService, found: Option<&ExternalNode>) -> Object {
-    let plain_node = |node: &CatalogNode| CatalogNode {
-        datacenter: String::new(),
-        create_index: 0,
-        modify_index: 0,
-        ..node.clone()
-    };
     let plain =
         |service: AgentService| AgentService { create_index: 0, modify_index: 0, ..service };
     let (node, service) = (plain_node(node), plain(service));
@@ -167,8 +177,7 @@ fn registration(node: &CatalogNode, service: AgentService, found: Option<&Extern
         service: Some(service),
         ..ExternalRegistration::default()
     };
-    let writes = vec![Write::json("/v1/consul/external/register".to_owned(), &json!(body))];
-    Object { current, writes, ..Object::default() }
+    register(&body, current)
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ pub mod consul;
 pub mod identify;
 mod ledger;
 pub mod nomad;
+pub mod omitted;
 mod plan;
 pub mod report;
 pub mod traefik;

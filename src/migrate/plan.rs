@@ -208,7 +208,7 @@ impl Plan {
     }
 
     /// Returns whether a list of the source could not be read in full.
-    pub(crate) fn has_gaps(&self) -> bool {
+    pub fn has_gaps(&self) -> bool {
         self.changes
             .iter()
             .any(|change| change.action == Action::Fail && change.name.ends_with('*'))

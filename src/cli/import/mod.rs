@@ -4,6 +4,7 @@ pub(crate) mod docker;
 mod source;
 
 use serde_json::json;
+use stead_migrate::omitted::{self, Omitted};
 use stead_migrate::{Action, ApiError, Conflicts, Plan, Reader, identify, report};
 use stead_preflight::job_check::AgentPreflight;
 
@@ -30,11 +31,11 @@ pub(super) enum Server {
     Vault(VaultArgs),
 }
 
-/// Copy namespaces, node pools, ACL policies and roles, variables and jobs from Nomad
+/// Copy namespaces, node pools, ACL policies and roles, variables, CSI volumes and jobs from Nomad
 ///
 /// Prints a report, and copies after a confirmation. Jobs arrive stopped, and nothing changes in
 /// Nomad. The `NOMAD_` variables select the source here, and only -address, -token and the `STEAD_`
-/// variables select stead. Exits with 2 if an object is left out.
+/// variables select stead. Exits with 2 if one of these is left out.
 #[derive(Debug, clap::Args)]
 pub(super) struct NomadArgs {
     #[command(flatten)]
@@ -44,10 +45,10 @@ pub(super) struct NomadArgs {
     agent_config: bool,
 }
 
-/// Copy keys and external services from Consul
+/// Copy keys, nodes and external services from Consul
 ///
 /// Prints a report, and copies after a confirmation. Nothing changes in Consul. Only -address,
-/// -token and the `STEAD_` variables select stead. Exits with 2 if an object is left out.
+/// -token and the `STEAD_` variables select stead. Exits with 2 if one of these is left out.
 #[derive(Debug, clap::Args)]
 pub(super) struct ConsulArgs {
     #[command(flatten)]
@@ -57,8 +58,8 @@ pub(super) struct ConsulArgs {
 /// Copy KV secrets, policies and roles from Vault, and grant the imported jobs their secrets
 ///
 /// Prints a report, and copies after a confirmation. Nothing changes in Vault. Run it after `import
-/// nomad`. Only -address, -token and the `STEAD_` variables select stead. Exits with 2 if an object
-/// is left out.
+/// nomad`. Only -address, -token and the `STEAD_` variables select stead. Exits with 2 if one of
+/// these is left out.
 #[derive(Debug, clap::Args)]
 pub(super) struct VaultArgs {
     #[command(flatten)]
@@ -98,6 +99,33 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
     }
 }
 
+/// Returns the changes to stead, and the objects that stay at the source.
+async fn compare(
+    command: &Server,
+    source: &Client,
+    stead: &Client,
+    conflicts: Conflicts,
+) -> Result<(Plan, Omitted), ApiError> {
+    let (from, to) = (Reader::new(source), Reader::new(stead));
+    Ok(match command {
+        Server::Nomad(_) => (
+            stead_migrate::nomad::plan(from, stead, conflicts, &AgentPreflight).await?,
+            omitted::of_nomad(from, to).await?,
+        ),
+        Server::Consul(_) => (
+            stead_migrate::consul::plan(from, to, conflicts).await?,
+            omitted::of_consul(from, to).await?,
+        ),
+        Server::Vault(VaultArgs { auth_path, all_jobs, .. }) => {
+            let grants_all_jobs = *all_jobs;
+            let options = stead_migrate::vault::Options { conflicts, auth_path, grants_all_jobs };
+            let plan = stead_migrate::vault::plan(from, to, options).await?;
+            let omitted = omitted::of_vault(from, auth_path, &plan).await?;
+            (plan, omitted)
+        }
+    })
+}
+
 async fn copy(command: Server, connection: &Connection) -> Outcome {
     let (kind, args) = match &command {
         Server::Nomad(args) => (Kind::Nomad, &args.common),
@@ -108,25 +136,19 @@ async fn copy(command: Server, connection: &Connection) -> Outcome {
     check_destination(&stead).await?;
     check_source(kind, &source.anonymous(), &stead.anonymous()).await?;
     let conflicts = if args.overwrite { Conflicts::Overwrite } else { Conflicts::Keep };
-    let (from, to) = (Reader::new(&source), Reader::new(&stead));
-    let planned = match &command {
-        Server::Nomad(_) => {
-            stead_migrate::nomad::plan(from, &stead, conflicts, &AgentPreflight).await
-        }
-        Server::Consul(_) => stead_migrate::consul::plan(from, to, conflicts).await,
-        Server::Vault(VaultArgs { auth_path, all_jobs, .. }) => {
-            let grants_all_jobs = *all_jobs;
-            let options = stead_migrate::vault::Options { conflicts, auth_path, grants_all_jobs };
-            stead_migrate::vault::plan(from, to, options).await
-        }
-    };
-    let mut plan = planned.map_err(|error| {
+    let planned = Box::pin(compare(&command, &source, &stead, conflicts)).await;
+    let (mut plan, omitted) = planned.map_err(|error| {
         Failure::new(format!("failed to compare {} with stead: {error}", kind.name()))
             .hint(format!("nothing was copied; check {}", kind.variable("TOKEN")))
     })?;
     if matches!(command, Server::Nomad(NomadArgs { agent_config: true, .. })) {
         output::line(plan.jobs.agent_config.trim_end());
-        return Ok(0);
+        if !plan.has_gaps() {
+            return Ok(0);
+        }
+        let failures = report::changes(&plan, &[Action::Fail]).join("\n");
+        output::note(format!("warning: the configuration may be incomplete\n{failures}"));
+        return Ok(INCOMPLETE);
     }
     let (from, to) = (&source.config().address, &stead.config().address);
     if args.json {
@@ -134,6 +156,7 @@ async fn copy(command: Server, connection: &Connection) -> Outcome {
         let result = if is_applied { plan.apply(&stead).await } else { Ok(()) };
         let mut report = json!(plan);
         (report["Source"], report["Destination"]) = (json!(from), json!(to));
+        report["NotCopied"] = json!(omitted);
         report["Applied"] = is_applied.into();
         output::line(format::json(&report));
         result.map_err(|error| interrupted(&error))?;
@@ -142,8 +165,9 @@ async fn copy(command: Server, connection: &Connection) -> Outcome {
             [("From", format!("{} at {from}", kind.name())), ("To", format!("stead at {to}"))];
         let mut sections = vec![output::pairs(&sides), output::table(&report::counts(&plan))];
         sections.extend(report::details(&plan));
+        sections.extend(omitted.section());
         output::line(sections.join("\n\n") + "\n");
-        confirm_and_apply(args, &mut plan, &stead).await?;
+        confirm_and_apply(args, &mut plan, &omitted, &stead).await?;
     }
     Ok(if plan.count(&[Action::Keep, Action::Fail]) == 0 { 0 } else { INCOMPLETE })
 }
@@ -151,6 +175,7 @@ async fn copy(command: Server, connection: &Connection) -> Outcome {
 async fn confirm_and_apply(
     args: &CommonArgs,
     plan: &mut Plan,
+    omitted: &Omitted,
     stead: &Client,
 ) -> Result<(), Failure> {
     let writes = plan.count(&Action::WRITES);
@@ -166,12 +191,7 @@ async fn confirm_and_apply(
     for line in report::changes(plan, &[Action::Fail]).iter().filter(|it| !known.contains(it)) {
         output::line(line);
     }
-    output::line(format!(
-        "Objects: {} written, {} unchanged, {} left out",
-        plan.count(&Action::WRITES),
-        plan.count(&[Action::Unchanged]),
-        plan.count(&[Action::Keep, Action::Fail])
-    ));
+    output::line(omitted.summary(plan));
     Ok(())
 }
 

@@ -100,10 +100,6 @@ async fn policies(servers: Servers<'_>, plan: &mut Plan) -> Result<(), ApiError>
     for stub in plan.listed(POLICY, servers.nomad.list("/v1/acl/policies").await)? {
         let name = text(&stub["Name"]);
         if name == ANONYMOUS {
-            plan.notes.push(format!(
-                "ACL policy {name:?} is not copied, because it applies to every caller without a \
-                 token; if stead needs it, write it with `stead acl policy apply`"
-            ));
             continue;
         }
         let read = servers.nomad.get(&format!("/v1/acl/policy/{}", segment(name))).await;

@@ -4,7 +4,7 @@
 mod grants;
 mod login;
 mod rules;
-mod secrets;
+pub(crate) mod secrets;
 mod translate;
 
 use std::collections::BTreeSet;

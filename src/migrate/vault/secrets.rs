@@ -10,7 +10,8 @@ use crate::plan::{Current, Object, Plan, Write};
 
 const SECRET: &str = "secret";
 /// Types of the mounts that every Vault has.
-const BUILT_IN_ENGINES: [&str; 4] = ["agent_registry", "cubbyhole", "identity", "system"];
+pub(crate) const BUILT_IN_ENGINES: [&str; 4] =
+    ["agent_registry", "cubbyhole", "identity", "system"];
 
 /// Adds `mounts`, which is Vault's table of secrets engines, and their secrets.
 pub(super) async fn plan(
@@ -60,13 +61,17 @@ pub(super) async fn plan(
 }
 
 /// Returns the names in a folder of Vault's API.
-pub(super) async fn list(vault: Reader<'_>, folder: &str) -> Result<Vec<String>, ApiError> {
+pub(crate) async fn list(vault: Reader<'_>, folder: &str) -> Result<Vec<String>, ApiError> {
     let found = vault.get(&format!("/v1/{}?list=true", api::path(folder))).await?;
     Ok(api::strings(&found["data"]["keys"]))
 }
 
 /// Returns the sorted paths of the secrets below `root`.
-async fn walk(vault: Reader<'_>, root: &str, plan: &mut Plan) -> Result<Vec<String>, ApiError> {
+pub(crate) async fn walk(
+    vault: Reader<'_>,
+    root: &str,
+    plan: &mut Plan,
+) -> Result<Vec<String>, ApiError> {
     /// Bounds the depth of the folders.
     const MAX_PATH_BYTES: usize = 1024;
     let (mut paths, mut folders, mut seen) = (Vec::new(), vec![String::new()], 0);

@@ -154,6 +154,8 @@ pub(super) async fn run(args: &Args, connection: &Connection) -> Outcome {
             Err(failure) => code = print(failure),
         }
     }
+    let copies = ready.iter().flat_map(|(_, plan)| &plan.volumes);
+    let copied: Vec<String> = copies.map(|copy| copy.from.clone()).collect();
     if args.dry_run {
         output::line("Nothing was changed, because of -dry-run");
     } else if !ready.is_empty() {
@@ -169,6 +171,9 @@ pub(super) async fn run(args: &Args, connection: &Connection) -> Outcome {
                 Err(failure) => code = print(failure),
             }
         }
+    }
+    if args.projects.is_empty() {
+        report::unselected(&inventory, &finished, &copied);
     }
     Ok(code)
 }

@@ -43,6 +43,22 @@ pub(super) fn list(docker: &Inventory) {
     output::note("hint: `stead import docker -dry-run PROJECT` shows the plan for a project");
 }
 
+/// Names the projects and volumes that an import of all running projects does not include.
+pub(super) fn unselected(docker: &Inventory, finished: &[String], copied: &[String]) {
+    let mut stopped = container::projects(&docker.containers);
+    stopped.retain(|name, all| !finished.contains(name) && !all.iter().any(Container::is_running));
+    let volumes = docker.volumes().iter().map(|volume| text(&volume["Name"]).to_owned());
+    let unused =
+        volumes.filter(|name| !copied.contains(name) && docker.users(name).next().is_none());
+    let lists: [(&str, Vec<String>); 2] = [
+        ("stopped projects", stopped.into_keys().collect()),
+        ("volumes without a container", unused.collect()),
+    ];
+    for (kind, names) in lists.iter().filter(|(_, names)| !names.is_empty()) {
+        output::note(format!("warning: this import leaves out the {kind}: {}", names.join(", ")));
+    }
+}
+
 pub(super) fn plan(plan: &Plan, args: &Args) {
     let mut rows = Vec::new();
     for source in &plan.sources {
