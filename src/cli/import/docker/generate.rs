@@ -47,6 +47,10 @@ const HOST_KEYS: &[(&str, &str)] = &[
     ("UsernsMode", "userns_mode"),
     ("DeviceCgroupRules", "device_cgroup_rules"),
 ];
+/// Fields of `HostConfig` that are empty by default, and that the project does not get.
+const DROPPED_FIELDS: &str = "Annotations BlkioDeviceReadBps BlkioDeviceReadIOps \
+    BlkioDeviceWriteBps BlkioDeviceWriteIOps BlkioWeight BlkioWeightDevice CgroupParent \
+    CpuRealtimePeriod CpuRealtimeRuntime CpusetMems MemorySwappiness OomKillDisable StorageOpt";
 const DEFAULT_SHM_BYTES: u64 = 64 << 20;
 
 /// Sets a key, unless the value is empty, false or 0.
@@ -54,6 +58,20 @@ fn set(object: &mut Value, key: &str, value: Value) {
     if ![json!(null), json!(false), json!(0), json!(""), json!([]), json!({})].contains(&value) {
         object[key] = value;
     }
+}
+
+/// Returns the container's settings that [`files`] leaves out.
+pub(super) fn dropped(container: &Container) -> Vec<String> {
+    let mut found = json!({});
+    for field in DROPPED_FIELDS.split(' ') {
+        set(&mut found, field, container.host(field).clone());
+    }
+    // Docker's default is twice the memory, or -1 on a host that cannot limit swap.
+    let (memory, swap) = (container.host("Memory").as_u64(), container.host("MemorySwap").as_u64());
+    if swap != memory.map(|bytes| bytes.saturating_mul(2)) {
+        set(&mut found, "MemorySwap", json!(swap));
+    }
+    entries(&found).map(|(field, _)| field.clone()).collect()
 }
 
 /// Returns the project's files by name. Variables go to env files, which keeps them out of the job.

@@ -164,6 +164,11 @@ impl Plan {
             let hint = "connect the containers to a network instead";
             self.add(Level::Risk, format!("{name} would lose its --link options"), hint);
         }
+        let dropped = super::generate::dropped(container).join(", ");
+        if !source.generated.is_empty() && !dropped.is_empty() {
+            let problem = format!("these settings of {name} are left out: {dropped}");
+            self.add(Level::Warning, problem, "add those that it needs to the written file");
+        }
         let hint =
             "restore the files and shell variables of Docker's last `up`, or pass -from-containers";
         let Some(service) = project.service(container.service()) else {
