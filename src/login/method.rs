@@ -215,6 +215,12 @@ mod tests {
     }
 
     #[test]
+    fn redirect_uris_can_be_added_later() {
+        let config = json!({ "OIDCDiscoveryURL": "https://id.example", "OIDCClientID": "a" });
+        assert!(missing(AuthMethod::OIDC, &serde_json::from_value(config).unwrap()).is_empty());
+    }
+
+    #[test]
     fn client_secret_is_in_neither_the_method_nor_its_hash() {
         let with = |secret: &str| submit(oidc("OIDCClientSecret", secret.into()), None).unwrap();
         let (one, other) = (with("hunter2"), with("hunter3"));

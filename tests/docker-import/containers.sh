@@ -28,6 +28,8 @@ docker-compose --project-name gone --file gone.yaml up --detach
 docker exec gone-one-2 sh -c 'echo second >/own/file'
 rm gone.yaml
 docker run --detach --rm --name brief app:1
+docker create --name idle --cpuset-mems 0 app:1
+docker volume create orphan
 
 exits 1 'error: demo-peer-1 stays in Docker, with the old copy of volume pages' stead import docker -yes -force My.Web
 said 'loses its peers on network front'
@@ -35,10 +37,13 @@ said 'port My.Web:8080 becomes private'
 exits 1 'no container or volume of "typo"' stead import docker -yes typo
 exits 0 'container_name: My.Web' stead import docker -dry-run My.Web demo
 [ ! -e my-web-compose ]
+exits 0 'settings of idle are left out: CpusetMems$' stead import docker -dry-run idle
 
 exits 1 'brief runs with --rm' stead import docker -all -yes -keep-public-ports
 said 'Imported demo, my-web'
 said 'Imported gone'
+said 'leaves out the stopped projects: idle$'
+said 'leaves out the volumes without a container: orphan$'
 said '8080.*public'
 same brief "$(docker ps --format '{{.Names}}')"
 same page "$(on_lan curl -s 192.168.77.2:8080)"

@@ -62,7 +62,7 @@ fn catalog(name: &str) {
     scenario(&format!("catalog/{name}"));
 }
 
-fn scenario(name: &str) {
+pub(crate) fn scenario(name: &str) {
     if require_root() && ["busybox", "curl", "git", "jq"].into_iter().all(require_program) {
         run("bash", &["tests/differential/run.sh", STEAD, &format!("tests/{name}.sh")]);
     }

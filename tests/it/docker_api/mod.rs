@@ -102,7 +102,11 @@ fn check_descriptions(cli: &Cli<'_>, web: &str, name: &str) {
     let everything = format!("{inspected} {}", cli.docker("ps --no-trunc --format json"));
     assert!(!everything.contains(SECRET) && !everything.contains("ORIGIN"), "{everything}");
     assert_eq!(cli.json("image inspect web:1")["Id"], inspected["Image"]);
-    assert_eq!(cli.docker("images --format '{{.Repository}}:{{.Tag}}'"), "web:1");
+    assert_eq!(
+        cli.docker("images --format '{{.Repository}}:{{.Tag}}' | sort"),
+        "localhost/exec:latest\nweb:1"
+    );
+    assert!(cli.docker("system df --format '{{.Type}} {{.TotalCount}}'").contains("Containers 2"));
     assert_eq!(cli.docker("network ls --format '{{.Name}}'"), "bridge\nhost\nnone");
 
     let stats = cli.json(&format!("stats --no-stream {name}"));

@@ -128,8 +128,14 @@ fn unchanged_jobs_render_the_same_files_after_the_move() {
     let _cgroups = NomadCgroups::new();
     let Some(lab) = require_root().then(start_sources).flatten() else { return };
     let before = take_rendered_files(&lab);
-    for expected in ["hello blue default", "YQD/Cg==", "10.0.0.50:445", "value-db", "[admin films]"]
-    {
+    for expected in [
+        "attic-box storage up",
+        "hello blue default",
+        "YQD/Cg==",
+        "10.0.0.50:445",
+        "value-db",
+        "[admin films]",
+    ] {
         assert!(before.contains(expected), "{before}");
     }
     let offline = lab.sh(HOST, "stead job check source/jobs");
@@ -167,15 +173,25 @@ fn check_report(report: &str) {
         "it lacks secrets or grants; hint: run `stead import vault`",
         "setting  client.meta.rack = \"a\"",
         "Create grant vault-media-apps-",
-        "the keys below \"vault/\" are Vault's encrypted storage",
+        "key prefixes (1): \"vault/\"",
+        "versions of secrets (2): \"kv/default/web/db\", \"kv/default/web/deleted\"",
+        "data of other engines (1): \"pki\"",
+        "launches of jobs (1)",
         "the pki engine at \"pki\" cannot be copied",
-        "ACL tokens are not copied",
+        "ACL tokens (2)",
     ] {
         assert!(report.contains(expected), "{expected} is not in:\n{report}");
     }
-    for unexpected in
-        ["value-", "\u{1b}", "backup/periodic-", "key vault/", "web/deleted", "is ignored"]
-    {
+    for unexpected in [
+        "value-",
+        "\u{1b}",
+        "job default/backup/periodic-",
+        "key vault/",
+        "secret kv/default/web/deleted",
+        " 0 left out",
+        "number unknown",
+        "is ignored",
+    ] {
         assert!(!report.contains(unexpected), "{unexpected:?} is in:\n{report}");
     }
 }
@@ -199,11 +215,15 @@ fn check_copies(lab: &Machines) {
     let keys =
         r#"["app/binary","app/config/color","app/config/size","app/folder/","app/odd name?%"]"#;
     assert_eq!(api("consul/tree/app", "map(.Key)"), keys);
-    assert_eq!(api("consul/external", "map(.Services | keys)"), r#"[["nas-smb"]]"#);
+    assert_eq!(api("consul/external", "map(.Services[].Service)"), r#"["smb","vault"]"#);
     // The job's wildcard policy must not reach the secrets, which are variables now.
     assert_eq!(api("acl/policy/no-vault-shared", ".JobACL.JobID"), "\"web\"");
     let config = lab.sh(HOST, "cat /etc/stead/jobs.hcl");
     assert!(config.contains("path = \"/root/volume\"") && config.contains("\"home\""), "{config}");
+    assert!(
+        config.contains("memory = 64") && config.contains("No job uses client.host_volume"),
+        "{config}"
+    );
 }
 
 fn check_sides_stay_apart(lab: &Machines) {
@@ -304,5 +324,8 @@ fn check_repetition(lab: &Machines) {
     assert_eq!(lab.sh(HOST, started), "[false,20]\n");
 
     let partial = import(lab, 2, "nomad -from-token-file <(echo $VIEWER_TOKEN)");
-    assert_actions(&partial, &[("hidden object *", "fail")]);
+    assert_actions(&partial, &[("hidden object *", "fail"), ("node *", "fail")]);
+    let viewer = "stead import nomad -from-token-file <(echo $VIEWER_TOKEN)";
+    assert!(exits_with(lab, 2, &format!("{viewer} -yes")).contains("an unknown number left out"));
+    assert!(exits_with(lab, 2, &format!("{viewer} -agent-config")).contains("may be incomplete"));
 }

@@ -2,4 +2,5 @@
 
 mod guide;
 mod job_check;
+mod scenarios;
 mod start_check;

@@ -173,3 +173,28 @@ fn a_raw_exec_plugin_needs_neither_staging_nor_a_controller() {
     lab.wait_until_released("data");
     assert_eq!(lab.steps(), ["NodePublishVolume", "NodeUnpublishVolume"]);
 }
+
+#[test]
+fn an_imported_volume_is_mounted_once_its_plugin_runs() {
+    let Some(lab) = Lab::new() else { return };
+    let body = serde_json::json!({ "Volumes": [{
+        "ID": "data", "ExternalID": "old", "PluginID": PLUGIN, "ControllerRequired": true,
+        "RequestedCapabilities": [{ "AccessMode": "single-node-writer", "AttachmentMode": "file-system" }],
+    }] });
+    let body = lab.agent.job("volume.json", &body.to_string());
+    let import = || {
+        let mut put =
+            lab.agent.command(&["operator", "api", "-X", "PUT", "/v1/volume/csi/data?import=true"]);
+        put.stdin(std::fs::File::open(&body).unwrap());
+        String::from_utf8(lab.agent.on(|| put.output().unwrap()).stdout).unwrap()
+    };
+    assert!(import().contains("ExternalID"));
+    assert!(!import().contains("ExternalID"), "a volume must not be replaced");
+    lab.run_plugin("monolith", &["-volumes=old"]);
+    lab.volume("register", &volume_spec("data", "mount_options { mount_flags = [\"noatime\"] }"));
+    let alloc = lab.run(User::new("app", "data"));
+    assert!(lab.sh(&alloc, "grep ' /data ' /proc/mounts").contains("noatime"));
+    assert!(lab.backend.calls("CreateVolume").is_empty());
+    lab.stop("app");
+    lab.wait_until_released("data");
+}

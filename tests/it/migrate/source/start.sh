@@ -57,13 +57,17 @@ END
 # A client in the server's process would register before the server has a signing key, and retry only after 15 s.
 cat >nomad-client.hcl <<END
 data_dir = "$HOME/state/nomad-client"
+name = "attic-box"
 ports { http = 4746 }
 client {
   enabled = true
   servers = ["127.0.0.1:4647"]
   network_interface = "eth0"
   cpu_total_compute = 2000
-  meta { rack = "a" }
+  node_class = "storage"
+  reserved { memory = 64 }
+  meta { rack = "a", floor = "up" }
+  host_volume "unused" { path = "$HOME/units" }
   host_volume "photos" { path = "$HOME/volume" }
   options {
     "driver.allowlist" = "raw_exec"

@@ -36,6 +36,7 @@ job "web" {
         destination = "local/page"
         data        = <<-EOT
           ${var.greeting} {{ key "app/config/color" }} {{ keyOrDefault "app/none" "default" }}
+          {{ env "node.unique.name" }} {{ env "node.class" }} {{ env "meta.floor" }}
           {{ range ls "app/config" }}{{ .Key }}={{ .Value }} {{ end }}
           {{ key "app/binary" | base64Encode }} {{ key "large" | sha256Hex }}
           {{ range service "files.smb" }}{{ .Node }} {{ .Address }}:{{ .Port }} {{ .ServiceMeta.share }}{{ end }}
