@@ -129,13 +129,17 @@ impl<'a> Keys<'a> {
             .transpose()
     }
 
-    /// Reads a duration in milliseconds. Accepts Go syntax with a single unit (`1h`, `5m`, `10s`,
-    /// `250ms`) or an integer number of nanoseconds.
+    /// Reads a duration in milliseconds. Accepts Go syntax, such as `1m30s`, or an integer
+    /// number of nanoseconds.
     pub(crate) fn duration_ms(&self, key: &str) -> Result<Option<u64>, DriverError> {
         let Some(text) = self.text(key)? else { return Ok(None) };
         if let Ok(nanos) = text.parse::<u64>() {
             return Ok(Some(nanos / 1_000_000));
         }
+        if let Ok(Ok(nanos)) = stead_model::duration::parse(&text).map(|it| u64::try_from(it.0)) {
+            return Ok(Some(nanos / 1_000_000));
+        }
+        // Earlier releases also accepted any float with one unit, such as `1e3s`.
         let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
         let seconds = match &text[digits.len()..] {
             "ms" => 1e-3,
