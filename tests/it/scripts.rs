@@ -120,6 +120,25 @@ fn user_namespaces_have_one_range_for_each_job() {
 }
 
 #[test]
+fn drivers_containerd() {
+    scenario("drivers/containerd");
+}
+
+#[test]
+fn drivers_java() {
+    if require_program("javac") {
+        scenario("drivers/java");
+    }
+}
+
+#[test]
+fn drivers_qemu() {
+    if ["qemu-system-x86_64", "x86_64-linux-gnu-as"].into_iter().all(require_program) {
+        scenario("drivers/qemu");
+    }
+}
+
+#[test]
 fn sleeping_apps_follow_commands() {
     scenario("sleeping/commands");
 }

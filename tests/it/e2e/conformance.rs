@@ -114,6 +114,9 @@ const AS_RECORDED: &str = r#"
 client {
   network_interface = "lo"
   cgroup_parent     = "stead.slice"
+
+  # The first depends on the host, and the recording does not have the second.
+  options { "driver.denylist" = "java,containerd-driver" }
 }
 "#;
 
