@@ -124,9 +124,11 @@ fn connect(
     match ports.mode {
         Mode::Host => {
             config.set("network_mode", "host");
-            let message = "in the host's network, the internet reaches every port that the service \
-                           opens and `ports` does not list";
-            cx.warn(owner.location_of("network_mode"), message, "list them in `ports`");
+            let message = "in the host's network, ports that `ports` does not list are private only \
+                           with `client.filter_undeclared_ports`, the default of new installations";
+            let hint = "`stead doctor` lists the public ports; to open one, list it in `ports` and \
+                        pass `-public PORT`";
+            cx.warn(owner.location_of("network_mode"), message, hint);
         }
         Mode::Bridge if owner.name != service.name => {
             let container = Template::default().text(&format!("container:{}-", owner.name));
