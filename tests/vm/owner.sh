@@ -97,7 +97,7 @@ END
 write_data() {
   local kind pid
   pid=$(web_pid) || return
-  for kind in named bind image; do echo "$kind data" >"/proc/$pid/root/$kind/marker" || return; done
+  for kind in named bind image; do nsenter --all --target "$pid" /bin/sh -c "echo $kind data >/$kind/marker" || return; done
 }
 serves_data() { [ "$(fetch '{named,bind,image}/marker')" = $'named data\nbind data\nimage data' ]; }
 stores_data() {

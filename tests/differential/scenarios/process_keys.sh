@@ -77,7 +77,7 @@ cgroup_setting "$pid" pids pids.max pids.max
 cgroup_setting "$pid" blkio blkio.throttle.write_bps_device io.max | grep -o 52428800
 inside limited 'head -c 3 /dev/renamed | wc -c; test "$(pidof sleep)" != 1 && echo init'
 for service in limited plain; do
-  inside $service 'mknod /dev/serial c 188 250; cat /dev/serial 2>&1 | grep -c "not permitted"'
+  inside $service '(mknod /dev/serial c 188 250 && cat /dev/serial) 2>&1 | grep -c "not permitted"'
 done
 
 echo '# namespaces'
