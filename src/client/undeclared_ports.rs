@@ -8,7 +8,7 @@ use std::io;
 use std::net::IpAddr;
 
 use stead_driver::{Driver, DriverError, Plan, TaskContext, TaskHandle, port_filter};
-use stead_model::exposure::{DefaultScope, Filtering, NodeExposure, Reach};
+use stead_model::exposure::{DEFAULT_PUBLIC_PORTS, DefaultScope, Filtering, NodeExposure, Reach};
 use stead_model::task_network::{Bridging, NetworkMode, TaskNetwork};
 use stead_model::{Node, TaskGroup};
 use stead_network::NetworkConfig;
@@ -46,10 +46,15 @@ fn host_tasks(node: &Node, allocs: impl IntoIterator<Item = String>) -> Option<H
         let exposure = NodeExposure::of(node);
         HostTasks {
             allocs: allocs.into_iter().collect(),
-            public_ports: exposure.policy().public_ports.clone(),
+            public_ports: open_without_declaration(&exposure.policy().public_ports),
             admits_peers: exposure.reach("", None, false) == Reach::Cluster,
         }
     })
+}
+
+/// Ports 80 and 443 are listed for web servers, but many apps also serve their admin page there.
+fn open_without_declaration(listed: &[u16]) -> Vec<u16> {
+    listed.iter().copied().filter(|port| !DEFAULT_PUBLIC_PORTS.contains(port)).collect()
 }
 
 fn may_use_host_network(group: &TaskGroup) -> bool {
@@ -162,14 +167,15 @@ pub fn public_ports(
         let (task, job) = (task.escape_debug(), alloc.job_id.as_str().escape_debug());
         let owner = format!("an undeclared port of task `{task}` of job `{job}`");
         let is_wanted = config.ports.default_scope == DefaultScope::Wildcard
-            || config.ports.public.contains(&number);
-        let hint = (!is_wanted).then(|| hint(config, survey.tags_packets, alloc.id.as_str()));
+            || open_without_declaration(&config.ports.public).contains(&number);
+        let hint =
+            (!is_wanted).then(|| hint(config, number, survey.tags_packets, alloc.id.as_str()));
         undeclared.insert(number, TaskPort { owner, hint });
     }
     Ok(PublicPorts { all: survey.ports, undeclared })
 }
 
-fn hint(config: &ClientConfig, tags_packets: bool, alloc_id: &str) -> String {
+fn hint(config: &ClientConfig, port: u16, tags_packets: bool, alloc_id: &str) -> String {
     let close = match port_filter::check_support() {
         Err(cause) => format!("declare it in the job, as this host cannot filter others ({cause})"),
         Ok(()) if tags_packets => format!("run `stead alloc restart {alloc_id}`"),
@@ -178,5 +184,10 @@ fn hint(config: &ClientConfig, tags_packets: bool, alloc_id: &str) -> String {
         }
     };
     let first = if config.safe_defaults { "" } else { "set `safe_defaults = true`, " };
-    format!("to close it, {first}{close}; to keep it public, add it to `client.public_ports`")
+    let keep = if DEFAULT_PUBLIC_PORTS.contains(&port) {
+        "declare it as a public port of the job"
+    } else {
+        "add it to `client.public_ports`"
+    };
+    format!("to close it, {first}{close}; to keep it public, {keep}")
 }

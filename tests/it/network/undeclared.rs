@@ -119,12 +119,15 @@ fn containers_and_late_ports_are_private_until_they_are_made_public() {
     write("");
     host.cli(&["compose", "up"]);
     host.cli(&["compose", "exec", "-d", "app", "/bin/busybox", "httpd", "-f", "-p", "7002"]);
-    for port in 7000..=7002 {
+    host.cli(&["compose", "exec", "-d", "app", "/bin/busybox", "httpd", "-f", "-p", "80"]);
+    for port in [80, 7000, 7001, 7002] {
         assert_private(&internet, &private, port);
     }
-    write("7001");
+    write("7001, '80:80'");
     host.cli(&["compose", "up", "-public", "app:7001"]);
+    host.cli(&["compose", "exec", "-d", "app", "/bin/busybox", "httpd", "-f", "-p", "80"]);
     for ip in PUBLIC {
+        reaches(&internet.namespace, &format!("{ip}:80"));
         reaches(&internet.namespace, &format!("{ip}:7001"));
     }
 }
