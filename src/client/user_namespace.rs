@@ -1,6 +1,7 @@
 //! Gives the containers of a job its user namespace, for as long as it has an allocation here.
 
 use std::collections::BTreeMap;
+use std::io;
 
 use stead_driver::user_namespace::{JobNamespace, Registry, probe};
 use stead_driver::{Plan, TaskContext};
@@ -48,15 +49,17 @@ async fn acquire(
     client: &ClientContext,
     alloc: &Allocation,
     job: &Job,
-) -> Result<JobNamespace, String> {
+) -> io::Result<JobNamespace> {
+    let unsupported = |reason: &str| io::Error::new(io::ErrorKind::Unsupported, reason);
     let reason = client.node.borrow().attributes.get(REASON_ATTRIBUTE).cloned();
-    let registry = registry(client.networks.config.as_ref()).ok_or(NO_NETWORK)?;
+    let registry =
+        registry(client.networks.config.as_ref()).ok_or_else(|| unsupported(NO_NETWORK))?;
     match (registry.held_by(alloc.id.as_str()), reason) {
         (Some(held), _) => Ok(held),
-        (None, Some(reason)) => Err(reason),
+        (None, Some(reason)) => Err(unsupported(&reason)),
         (None, None) => {
             let (id, key) = (alloc.id.to_string(), key(job));
-            blocking(move || registry.acquire(&id, &key)).await.map_err(|error| error.to_string())
+            blocking(move || registry.acquire(&id, &key)).await
         }
     }
 }
@@ -100,7 +103,12 @@ pub(crate) async fn request(
         }
     };
     if decision.is_requested() {
-        plan.set_user_namespace(acquire(client, alloc, job).await, decision == Decision::Required);
+        let namespace = acquire(client, alloc, job).await;
+        // A task can use up PIDs or space, and must not get the host's users that way.
+        let has_failed =
+            namespace.as_ref().is_err_and(|it| it.kind() != io::ErrorKind::Unsupported);
+        let is_required = has_failed || decision == Decision::Required;
+        plan.set_user_namespace(namespace.map_err(|error| error.to_string()), is_required);
     }
     Ok(())
 }

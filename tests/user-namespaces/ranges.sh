@@ -42,6 +42,7 @@ project '' 'a: user: root'
 up --wait
 [ "$(in_job cat /proc/self/uid_map)" != "$(compose exec -T a cat /proc/self/uid_map)" ]
 has_ranges 2
+registry=$(awk '$5 ~ "/userns/ranges/" { sub("/ranges/.*", "", $5); print $5; exit }' /proc/self/mountinfo)
 
 restart_agent KILL
 stead var put -force nomad/jobs/kept word=second
@@ -67,3 +68,9 @@ compose exec -T a chown 1 /authored
 compose down
 stead job stop -detach kept
 eventually has_ranges 0
+
+# An I/O error fails the start, also with `auto`.
+eventually test ! -e "$registry"
+touch "$registry"
+refused 'requires a user namespace' compose up -d --wait
+rm "$registry"

@@ -87,11 +87,17 @@ pub fn probe(dirs: &[&Path]) -> Result<(), String> {
 
 fn create(first_id: u32) -> io::Result<File> {
     new_namespace::user(first_id, ID_COUNT).map_err(|error| {
-        io::Error::other(match error.raw_os_error() {
-            Some(libc::ENOSPC) => "the sysctl user.max_user_namespaces is too low".to_owned(),
-            _ => format!("failed to create a user namespace: {error}"),
-        })
+        let reason = format!("failed to create a user namespace: {error}");
+        match error.raw_os_error() {
+            Some(libc::ENOSPC) => unsupported("the sysctl user.max_user_namespaces is too low"),
+            Some(libc::EPERM | libc::EACCES) => unsupported(&reason),
+            _ => io::Error::other(reason),
+        }
     })
+}
+
+fn unsupported(reason: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::Unsupported, reason)
 }
 
 /// Makes the owners on a detached `tree` of mounts the users of `namespace`.

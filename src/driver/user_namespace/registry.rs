@@ -1,8 +1,8 @@
 //! Keeps one user namespace for each job that has an allocation on the node.
 //!
 //! ```text
-//!  <dir>/ranges/<first ID>/namespace   the mounted namespace
-//!  <dir>/ranges/<first ID>/job         its job, written last
+//!  <dir>/ranges/<first ID>/namespace   the namespace, mounted last
+//!  <dir>/ranges/<first ID>/job         its job
 //!  <dir>/<allocation ID>               a symlink to the job's `namespace`
 //! ```
 //!
@@ -47,6 +47,7 @@ impl Registry {
     }
 
     /// Returns the namespace of `job`, which exists at least until `alloc` releases it. Idempotent.
+    /// The error is [`io::ErrorKind::Unsupported`] if the host's configuration allows no further one.
     pub fn acquire(&self, alloc: &str, job: &str) -> io::Result<JobNamespace> {
         let _turn = CHANGES.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(held) = self.held_by(alloc) {
@@ -74,7 +75,7 @@ impl Registry {
             taken.extend(ranges::subordinate(&read(subordinate)));
         }
         let first_id = ranges::choose((&self.dir, job), &taken).ok_or_else(|| {
-            io::Error::other(format!(
+            super::unsupported(&format!(
                 "other jobs, /etc/subuid and /etc/subgid use all {} ID ranges from {}",
                 ranges::RANGES,
                 ranges::FIRST_ID
@@ -85,9 +86,13 @@ impl Registry {
         fs::create_dir_all(&self.dir)?;
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
         let (path, none) = (dir.join(NAMESPACE), None::<&str>);
-        File::create(&path)?;
-        mount(Some(&fd_path(&namespace)), &path, none, MsFlags::MS_BIND, none)?;
-        fs::write(dir.join(JOB), job)?;
+        let store = || -> io::Result<()> {
+            fs::write(dir.join(JOB), job)?;
+            File::create(&path)?;
+            Ok(mount(Some(&fd_path(&namespace)), &path, none, MsFlags::MS_BIND, none)?)
+        };
+        // Otherwise each attempt would use up a range.
+        store().inspect_err(|_| fs::remove_dir_all(&dir).unwrap_or_default())?;
         Ok(JobNamespace { path, first_id })
     }
 

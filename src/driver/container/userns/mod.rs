@@ -93,9 +93,14 @@ pub(super) fn apply(
     mut staged: Staged<'_>,
 ) -> Result<Option<Namespace>, String> {
     let Staged { plan, context, root, root_flags, .. } = staged;
-    obstacles::refuse_changed_user(&staged)?;
-    let mapped = request.namespace.clone().and_then(|namespace| {
-        let namespace = Namespace::open(&namespace)?;
+    let opened = match &request.namespace {
+        Ok(namespace) => {
+            obstacles::refuse_changed_user(&staged)?;
+            Ok(Namespace::open(namespace)?)
+        }
+        Err(reason) => Err(reason.clone()),
+    };
+    let mapped = opened.and_then(|namespace| {
         obstacles::check(&staged, &namespace)?;
         if !request.is_required {
             obstacles::check_image(context)?;
