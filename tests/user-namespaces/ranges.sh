@@ -59,6 +59,13 @@ refused 'changed its user' compose restart a
 compose down
 eventually has_ranges 1
 
+mkdir other
+project '' 'a: volumes: [./data/inner:/inner, ./data:/data]'
+up --wait
+compose exec -T a sh -c 'mv /data/inner /data/old && ln -s ../other /data/inner'
+refused 'which the container can write' compose restart a
+compose down
+
 install -D -o 718322462 /dev/null files/authored
 image bb:1 '{}' files
 project '' a:

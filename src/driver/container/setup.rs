@@ -525,7 +525,7 @@ impl Stage {
             let missing = if is_file { MissingSourcePolicy::Fail } else { mount.missing };
             let (opened, source) = match &mount.source {
                 Source::Tmpfs { .. } => continue,
-                Source::Host(path) => (rootfs::open_host_source(path, missing), path),
+                Source::Host(path) => (userns::open_source(plan, path, missing), path),
                 Source::Task(path) => {
                     (rootfs::open_source(&context.dirs.task, path, missing), path)
                 }
