@@ -1,10 +1,12 @@
 //! Gives the containers of a job its user namespace, for as long as it has an allocation here.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::path::PathBuf;
 
 use stead_driver::user_namespace::{JobNamespace, Registry, probe};
 use stead_driver::{Plan, TaskContext};
+use stead_model::bind_mount::bind_mounts;
 use stead_model::user_namespace::{Decision, Mode, NODE_ATTRIBUTE, REASON_ATTRIBUTE, decide};
 use stead_model::{Allocation, Job, project};
 use stead_network::NetworkConfig;
@@ -12,8 +14,11 @@ use stead_sys::tasks::blocking;
 
 use crate::config::ClientConfig;
 use crate::context::ClientContext;
+use crate::task::interpolate::Interpolator;
 use crate::task::prepare::{PrepareError, TaskRef};
 
+/// Kind of the journal records with a project's writable sources, for its one-off containers.
+const WRITABLE: &str = "writable-sources";
 const NO_NETWORK: &str = "the agent cannot create namespaces";
 
 fn registry(network: Option<&NetworkConfig>) -> Option<Registry> {
@@ -110,7 +115,42 @@ pub(crate) async fn request(
         let is_required = has_failed || decision == Decision::Required;
         plan.set_user_namespace(namespace.map_err(|error| error.to_string()), is_required);
     }
+    let mut writable = writable_sources(client, job, &context.env);
+    if decision.is_requested() {
+        let own = plan.host_mounts(context).into_iter().filter(|mount| !mount.read_only);
+        writable.extend(own.map(|mount| mount.source));
+    }
+    plan.confine_sources(writable);
     Ok(())
+}
+
+/// Returns the sources of a job's writable bind mounts, if any of its tasks requests the namespace.
+fn writable_sources(
+    client: &ClientContext,
+    job: &Job,
+    env: &BTreeMap<String, String>,
+) -> BTreeSet<PathBuf> {
+    let mut sources = BTreeSet::new();
+    let mut groups = job.task_groups.iter();
+    if groups.any(|group| group.tasks.iter().any(|task| decide(job, group, task).is_requested())) {
+        let node = client.node.borrow();
+        let interpolator = Interpolator { node: &node, region: &client.settings.region, env };
+        let tasks = job.task_groups.iter().flat_map(|group| &group.tasks);
+        let mounts = tasks.filter_map(|task| task.config.as_ref()).flat_map(bind_mounts);
+        let paths = mounts.filter(|it| !it.read_only).map(|it| interpolator.fill(it.source));
+        sources.extend(paths.map(PathBuf::from).filter(|path| path.is_absolute()));
+    }
+    let name = key(job);
+    let recorded: BTreeSet<PathBuf> = client.journal.record(WRITABLE, &name).unwrap_or_default();
+    if project::is_one_off(job) {
+        sources.extend(recorded);
+    } else if project::is_project(job)
+        && recorded != sources
+        && let Err(error) = client.journal.note_record(WRITABLE, &name, &sources)
+    {
+        tracing::warn!(%error, "failed to record the project's writable mounts");
+    }
+    sources
 }
 
 /// Releases the namespace of an allocation without processes. Returns the error, if any. Idempotent.

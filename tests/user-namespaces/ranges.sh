@@ -60,10 +60,12 @@ compose down
 eventually has_ranges 1
 
 mkdir other
-project '' 'a: volumes: [./data/inner:/inner, ./data:/data]'
+project '' 'a: volumes: [./data/inner:/inner, ./data:/data]' 'b: volumes: [./data/inner:/inner], userns_mode: host'
 up --wait
 compose exec -T a sh -c 'mv /data/inner /data/old && ln -s ../other /data/inner'
-refused 'which the container can write' compose restart a
+refused 'a container of this job can write' compose restart a
+refused 'a container of this job can write' compose restart b
+refused 'a container of this job can write' compose run --rm -T b true
 compose down
 
 install -D -o 718322462 /dev/null files/authored

@@ -66,6 +66,9 @@ pub(crate) struct Extras {
     pub user_namespace_mode: Mode,
     /// The client sets it.
     pub user_namespace: Option<Request>,
+    /// Host directories in which the job's containers can create symlinks. The client sets them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub writable_sources: BTreeSet<PathBuf>,
 }
 
 impl Extras {

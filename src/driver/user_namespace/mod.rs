@@ -4,6 +4,7 @@
 mod ranges;
 mod registry;
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd as _};
@@ -56,6 +57,13 @@ impl Plan {
     ) {
         if let PlanKind::Container(plan) = &mut self.work {
             plan.extras.user_namespace = Some(Request { namespace, is_required });
+        }
+    }
+
+    /// Keeps the source of a bind mount from following a symlink out of one of these directories.
+    pub fn confine_sources(&mut self, writable: BTreeSet<PathBuf>) {
+        if let PlanKind::Container(plan) = &mut self.work {
+            plan.extras.writable_sources = writable;
         }
     }
 }
