@@ -126,8 +126,7 @@ fn connect(
             config.set("network_mode", "host");
             let message = "in the host's network, ports that `ports` does not list are private only \
                            with `client.filter_undeclared_ports`, the default of new installations";
-            let hint = "`stead doctor` lists the public ports; to open one, list it in `ports` and \
-                        pass `-public PORT`";
+            let hint = "`stead doctor` lists the public ports; `-public SERVICE:PORT` opens one";
             cx.warn(owner.location_of("network_mode"), message, hint);
         }
         Mode::Bridge if owner.name != service.name => {

@@ -125,9 +125,24 @@ impl Ports {
                 self.add(cx, service, port, host);
             }
         }
+        if Mode::of(service) == Mode::Host {
+            self.add_unlisted(cx, service);
+        }
         if self.entries.len() >= MAX_PORTS || service.ports.len() >= MAX_PORTS {
             let message = format!("a service must publish fewer than {MAX_PORTS} ports");
             cx.error(service.location_of("ports"), message, "use `network_mode: host`");
+        }
+    }
+
+    /// In the host's network, `-public SERVICE:PORT` needs no entry in `ports`. A range does.
+    fn add_unlisted(&mut self, cx: &mut Context<'_>, service: &Service) {
+        let options = cx.options;
+        let named = options.public.iter().filter(|it| it.service.as_ref() == Some(&service.name));
+        let numbers = named.filter(|it| it.first == it.last).map(|it| it.first);
+        let is_unlisted = |number: &u16| service.ports.iter().all(|port| port.target != *number);
+        for target in numbers.filter(is_unlisted).take(MAX_PORTS) {
+            let port = Port { location: service.location.clone(), target, ..Port::default() };
+            self.add(cx, service, &port, Some(target));
         }
     }
 

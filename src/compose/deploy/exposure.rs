@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use super::Error;
 use crate::Project;
+use crate::convert::network::Mode;
 use crate::convert::{Domain, Options, PublicPort};
 use crate::project::Service;
 
@@ -54,9 +55,9 @@ impl Exposure {
         named.extend(self.domains.iter().map(|domain| domain.service.clone()));
         options.domains.extend(self.domains.iter().cloned());
 
-        options
-            .public
-            .retain(|old| !self.removed_public.iter().any(|removed| overlap(old, removed)));
+        let is_removed =
+            |old: &mut PublicPort| self.removed_public.iter().any(|removed| overlap(old, removed));
+        named.extend(options.public.extract_if(.., is_removed).filter_map(|old| old.service));
         options.public.extend(self.public.iter().cloned());
         let ports = self.public.iter().chain(&self.removed_public);
         named.extend(ports.flat_map(|ports| owners(project, ports)).map(|it| it.name.clone()));
@@ -100,8 +101,11 @@ fn owners<'a>(project: &'a Project, ports: &'a PublicPort) -> impl Iterator<Item
     project.services.iter().filter(|service| {
         let numbers = service.ports.iter();
         let mut numbers = numbers.map(|port| port.published.map_or(port.target, |it| it.first));
+        let needs_no_entry =
+            ports.service.is_some() && ports.first == ports.last && Mode::of(service) == Mode::Host;
         ports.service.as_ref().is_none_or(|name| *name == service.name)
-            && numbers.any(|number| (ports.first..=ports.last).contains(&number))
+            && (needs_no_entry
+                || numbers.any(|number| (ports.first..=ports.last).contains(&number)))
     })
 }
 
