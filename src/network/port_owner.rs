@@ -1,5 +1,6 @@
 //! Finds the process that has bound a port, using the socket tables in `/proc`.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
@@ -67,6 +68,15 @@ pub fn find(protocol: Protocol, address: IpAddr, port: u16) -> PortOwnerInfo {
     inodes.sort_by_key(|row| !row.listens);
     let found = inodes.iter().find_map(|row| process_with(row.inode));
     found.map_or(PortOwnerInfo::Unseen, PortOwnerInfo::Process)
+}
+
+/// Returns the addresses and ports on which these processes listen in this thread's network namespace.
+pub fn listening(protocol: Protocol, pids: &[u32]) -> Vec<(IpAddr, u16)> {
+    let dirs = pids.iter().filter_map(|pid| std::fs::read_dir(format!("/proc/{pid}/fd")).ok());
+    let open: BTreeSet<_> =
+        dirs.flatten().flatten().filter_map(|file| std::fs::read_link(file.path()).ok()).collect();
+    let is_open = |row: &Row| open.contains(Path::new(&format!("socket:[{}]", row.inode)));
+    listeners(protocol).into_iter().filter(is_open).map(|row| (row.address, row.port)).collect()
 }
 
 /// Returns each listening TCP socket or unconnected UDP socket.

@@ -54,3 +54,15 @@ same page "$(compose exec -T side wget -qO- 127.0.0.1)"
 same $'anonymous\nbound' "$(compose exec -T My.Web cat /link/data/file /bound/file)"
 same "$value" "$(compose exec -T My.Web sh -c "printf %s \"\$ODD\"")"
 exits 0 'My.Web +unchanged' compose up
+
+cd ..
+docker run --detach --name direct --network host web:1 sh -c 'httpd -p 127.0.0.1:8124; httpd -p 8123; sleep 9999'
+eventually prints ':8123 ' ss -Hltn
+exits 0 'port direct:8123 becomes private' stead import docker -dry-run direct
+stead import docker -yes -keep-public-ports direct
+public_ports() { stead job inspect direct | jq '.. | objects | select(.HostNetwork == "public").Value'; }
+same 8123 "$(public_ports)"
+cd direct-compose
+exits 0 'direct +unchanged' compose up
+compose up -no-public 8123
+same '' "$(public_ports)"

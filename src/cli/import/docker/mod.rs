@@ -13,6 +13,7 @@ mod drift;
 mod engine;
 mod files;
 mod generate;
+mod host_ports;
 mod journal;
 mod layers;
 mod report;

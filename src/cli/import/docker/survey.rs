@@ -14,7 +14,7 @@ use super::container::{Container, entries, items, text};
 use super::engine::Docker;
 use super::files::{Source, rejected};
 use super::volumes::{self, VolumeCopy};
-use super::{Context, drift, layers};
+use super::{Context, drift, host_ports, layers};
 use crate::exit::Failure;
 use crate::format;
 use crate::request::get;
@@ -311,17 +311,32 @@ impl Plan {
         for found in &plan.conversion.diagnostics {
             crate::output::note(found.to_string());
         }
+        let listening = host_ports::find(cx, source, self).await;
+        let (mut private, mut decided) = (BTreeSet::new(), BTreeSet::new());
         let ports =
             plan.conversion.ports.iter().filter(|it| request.services.contains(&it.service));
-        for port in ports.filter(|it| it.access == Access::Private && !it.is_for_route) {
+        for port in ports.filter(|it| !it.is_for_route) {
+            let key = (port.service.clone(), port.host.unwrap_or(port.target));
+            if port.access != Access::Private {
+                decided.insert(key);
+                continue;
+            }
             let containers = source.containers.iter().filter(|it| it.service() == port.service);
             let bindings = containers.flat_map(|it| entries(it.host("PortBindings")));
             let host = port.host.map(|host| host.to_string()).unwrap_or_default();
             let was_public = bindings.flat_map(|(_, all)| items(all)).any(|it| {
                 it["HostPort"] == host && matches!(text(&it["HostIp"]), "" | "0.0.0.0" | "::")
             });
-            let named = format!("{}:{}", port.service, port.host.unwrap_or(port.target));
-            if was_public && cx.args.keep_public_ports {
+            let is_kept = cx.args.keep_public_ports && (was_public || listening.contains(&key));
+            decided.insert(key.clone());
+            private.insert((key, is_kept));
+        }
+        for key in listening.difference(&decided) {
+            private.insert((key.clone(), cx.args.keep_public_ports || matches!(key.1, 80 | 443)));
+        }
+        for ((service, port), is_kept) in private {
+            let named = format!("{service}:{port}");
+            if is_kept {
                 request.exposure.public.extend(named.parse::<PublicPort>().ok());
                 self.public.entry(name.to_owned()).or_default().push(format!("--public={named}"));
             } else {
