@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use stead_client::fingerprint;
 use stead_client::volume::host::teardown;
+use stead_config::last_config::{self, Fallback};
 use stead_config::{Config, HostFacts, Options};
 use stead_driver::become_subreaper;
 use stead_routes::extensions::SettingsExtensions;
@@ -22,7 +23,6 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use super::build::{self, ShutdownMode};
 use super::cluster::SERVERS_FILE;
 use super::data_check::{self, FileProblem};
-use super::last_config::{self, Fallback};
 use super::late_address::{self, LateAddresses};
 use super::reload::Reloader;
 use super::{

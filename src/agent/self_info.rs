@@ -358,6 +358,6 @@ impl AgentInfoSource for AgentInfo {
     }
 
     fn host(&self) -> Value {
-        super::host_info::collect(&self.config.data_dir)
+        stead_client::host_info::collect(&self.config.data_dir)
     }
 }

@@ -56,6 +56,8 @@ pub mod halt;
 mod heartbeat_stop;
 pub mod history;
 mod host_dns;
+#[doc(hidden)]
+pub mod host_info;
 pub mod identity;
 mod image_gc;
 pub mod ingress;

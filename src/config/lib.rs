@@ -2,8 +2,8 @@
 //!
 //! Files use Nomad's blocks, in HCL or JSON (detected from the content). Later files override
 //! earlier ones setting by setting, and flags override files. An unknown setting is an error with
-//! its location; a known but unimplemented one is a warning. Only `read`, which loads the files, and
-//! `admin_socket` do I/O.
+//! its location; a known but unimplemented one is a warning. Only `read`, which loads the files,
+//! `last_config` and `admin_socket` do I/O.
 //!
 //! Pure: no I/O, clock or randomness.
 
@@ -29,6 +29,8 @@ mod ingress_middlewares;
 mod ingress_services;
 mod ingress_tls;
 mod ingress_udp;
+#[doc(hidden)]
+pub mod last_config;
 mod legacy;
 mod lenient;
 pub mod machine;

@@ -6,8 +6,9 @@ use std::io::Read as _;
 use std::path::Path;
 
 use serde_json::{Map, Value, json};
-use stead_client::fingerprint;
 use stead_template::InterfaceAddress;
+
+use crate::fingerprint;
 
 /// Longest part of a host file that is returned.
 const MAX_FILE_BYTES: u64 = 64 << 10;
@@ -29,7 +30,7 @@ const PUBLIC_VARIABLES: [&str; 12] = [
 ];
 
 /// Returns Nomad's `HostData`. Blocks.
-pub(super) fn collect(data_dir: &Path) -> Value {
+pub fn collect(data_dir: &Path) -> Value {
     let kernel = ["ostype", "hostname", "osrelease", "version"]
         .map(|name| read(&format!("/proc/sys/kernel/{name}")).trim().to_owned());
     let network: Vec<Value> = fingerprint::addresses().iter().map(interface).collect();

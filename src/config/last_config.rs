@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
-use stead_config::admin_socket::LOCK;
-use stead_config::{DATA_DIR, Options};
 use stead_sys::fs::write_atomic;
+
+use crate::admin_socket::LOCK;
+use crate::{DATA_DIR, Options};
 
 /// Name of the copy in the data directory.
 const FILE: &str = "last-config.json";
@@ -24,7 +25,7 @@ struct LastConfig {
 
 /// Substitute for invalid configuration files.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Fallback {
+pub enum Fallback {
     /// The files that the agent last started with.
     Files(Vec<(String, String)>),
     /// No agent has used the data directory, so it has no tasks.
@@ -34,11 +35,7 @@ pub(super) enum Fallback {
 }
 
 /// Stores the copy, unless it is unchanged.
-pub(super) fn save(
-    data_dir: &Path,
-    options: &Options,
-    files: &[(String, String)],
-) -> io::Result<()> {
+pub fn save(data_dir: &Path, options: &Options, files: &[(String, String)]) -> io::Result<()> {
     let copy =
         serde_json::to_vec(&LastConfig { paths: options.config.clone(), files: files.to_vec() })?;
     let path = data_dir.join(FILE);
@@ -49,7 +46,7 @@ pub(super) fn save(
 }
 
 /// Finds a substitute for the invalid `files`.
-pub(super) fn fallback(options: &Options, files: &[(String, String)]) -> Fallback {
+pub fn fallback(options: &Options, files: &[(String, String)]) -> Fallback {
     let named = files.iter().rev().find_map(|(_, text)| scan_data_dir(text));
     let data_dir = options.data_dir.clone().or(named).unwrap_or_else(|| DATA_DIR.into());
     if !data_dir.is_absolute() {
