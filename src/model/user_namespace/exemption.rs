@@ -7,7 +7,7 @@ use std::path::Path;
 use serde_json::{Map, Value};
 
 use super::{Mode, option};
-use crate::bind_mount::{bind_mounts, items};
+use crate::bind_mount::{bind_mounts, fstab_options, items};
 use crate::task_network::TaskNetwork;
 use crate::{Job, Task, TaskGroup, docker_socket};
 
@@ -156,5 +156,6 @@ fn has_propagation(config: &Map<String, Value>) -> bool {
     short
         .flat_map(|list| list.split(','))
         .chain(options.filter_map(|it| it["propagation"].as_str()))
+        .chain(items(config, "mounts").iter().flat_map(fstab_options))
         .any(|word| matches!(word, "shared" | "rshared" | "slave" | "rslave"))
 }

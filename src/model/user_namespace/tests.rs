@@ -24,6 +24,7 @@ fn a_task_that_needs_the_hosts_users_is_exempt() {
         (json!({"sysctl": [{"net.ipv4.vs.conntrack": "1"}]}), Exemption::Sysctl("net.ipv4.vs.")),
         (json!({"volumes": ["/sys/class:/a:ro"]}), Exemption::SystemPath("/sys")),
         (json!({"volumes": ["/mnt:/a:ro,rslave"]}), Exemption::MountPropagation),
+        (json!({"mounts": [{"options": ["rbind", "rslave"]}]}), Exemption::MountPropagation),
     ] {
         assert_eq!(decision("required", &[config]), Decision::Exempt(expected));
     }
