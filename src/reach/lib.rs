@@ -8,6 +8,7 @@
 //! - `report`: the response.
 //! - `summary`: its short form.
 
+mod control;
 pub mod feature;
 mod own;
 mod report;

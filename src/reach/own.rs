@@ -13,24 +13,13 @@ use stead_server::secrets::implicit_acl;
 use stead_state::State;
 use stead_view::reach::Kind;
 
+use crate::control;
 use crate::report::{Found, code, verb};
 use crate::subject::Subject;
 
 /// Capabilities with a known way out of a container that has the host's users.
 const ESCAPES: [&str; 4] =
     ["CAP_SYS_ADMIN", "CAP_SYS_MODULE", "CAP_SYS_RAWIO", "CAP_DAC_READ_SEARCH"];
-/// Sockets whose servers run any command as root.
-const ROOT_SOCKETS: [&str; 4] = ["docker.sock", "podman.sock", "containerd.sock", "libvirt-sock"];
-/// Directories whose content the host runs as root.
-const SYSTEM_DIRS: [&str; 7] = [
-    "/boot",
-    "/etc/cron.d",
-    "/etc/stead",
-    "/etc/systemd/system",
-    "/root/.ssh",
-    "/usr/bin",
-    "/usr/local/bin",
-];
 
 pub(crate) fn items_of(subject: &Subject, state: &State) -> Vec<Found> {
     let grants = subject.facts.access.grants.iter();
@@ -85,7 +74,9 @@ fn of_grant(subject: &Subject, grant: &Grant) -> Option<Found> {
             privilege(format!("has {} within its user namespace", code(name)))
         }
         Grant::Capability(name) => {
-            privilege(format!("has {}", code(name))).controlling(ESCAPES.contains(&name.as_str()))
+            let traces_host = name == "CAP_SYS_PTRACE" && subject.has(&Grant::HostPid);
+            privilege(format!("has {}", code(name)))
+                .controlling(traces_host || ESCAPES.contains(&name.as_str()))
         }
         Grant::Device(name) => privilege(format!("has the device {}", code(name))),
         Grant::UserNamespace => return None,
@@ -99,14 +90,16 @@ fn is_isolated(subject: &Subject) -> bool {
 }
 
 /// A read-only mount does not restrict a socket.
-fn socket(path: &Path) -> Found {
+fn socket(subject: &Subject, path: &Path) -> Found {
+    let obeys = subject.has(&Grant::HostRoot)
+        && control::obeys_root(path, subject.facts.data_dir.as_deref());
     Found::new(Kind::Socket, format!("has the socket {}", code(&path.to_string_lossy())))
-        .controlling(ROOT_SOCKETS.iter().any(|name| path.ends_with(name)))
+        .controlling(obeys || control::is_root_socket(path))
 }
 
 fn add_storage(subject: &Subject, found: &mut Vec<Found>) {
     let facts = &subject.facts;
-    found.extend(facts.sockets.iter().map(|path| socket(path)));
+    found.extend(facts.sockets.iter().map(|path| socket(subject, path)));
     for storage in facts.access.storage.iter().filter(|it| it.volume.is_none()) {
         let verb = verb(storage);
         if let Some(name) = &storage.file_system {
@@ -116,19 +109,15 @@ fn add_storage(subject: &Subject, found: &mut Vec<Found>) {
             continue;
         };
         let text = format!("{verb} {}", code(&path.to_string_lossy()));
-        let has_keys = |dir: &Path| {
-            ["server", "client", "tls"].iter().any(|it| dir.join(it).starts_with(path))
-        };
         found.push(if docker_socket::is_socket_path(path) {
             // Only the node can rule out that the host has a real socket there.
             let is_absent = facts.data_dir.is_some() && facts.has_started && !facts.is_observed;
             let is_served = subject.node.as_deref().is_some_and(docker_socket::is_served_by);
-            if is_absent && is_served { docker_api() } else { socket(path) }
-        } else if facts.data_dir.as_deref().is_some_and(has_keys) {
+            if is_absent && is_served { docker_api() } else { socket(subject, path) }
+        } else if facts.data_dir.as_deref().is_some_and(|dir| control::has_keys(path, dir)) {
             Found::new(Kind::Path, text + ", which has stead's keys").controlling(true)
         } else {
-            let is_system = SYSTEM_DIRS.iter().any(|dir| Path::new(dir).starts_with(path));
-            Found::new(Kind::Path, text).controlling(is_system && !storage.read_only)
+            Found::new(Kind::Path, text).controlling(control::is_system(path) && !storage.read_only)
         });
     }
 }

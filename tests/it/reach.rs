@@ -78,7 +78,11 @@ fn the_definitions_of_all_drivers_are_read() {
             "image = \"a\"\nhost_network = true\nmounts = [{ type = \"bind\", source = \"/srv\", target = \"/s\", options = [\"rbind\", \"ro\"] }]",
             &["host's network", "reads `/srv`", "ACLs are disabled"],
         ),
-        ("exec", "command = \"a\"\ncap_add = [\"sys_admin\"]", &["!has `CAP_SYS_ADMIN`"]),
+        (
+            "exec",
+            "command = \"a\"\npid_mode = \"host\"\ncap_add = [\"sys_admin\", \"sys_ptrace\"]",
+            &["!has `CAP_SYS_ADMIN`", "!has `CAP_SYS_PTRACE`"],
+        ),
         ("java", "jar_path = \"a.jar\"\npid_mode = \"host\"", &["system dir", "host's processes"]),
         ("raw_exec", "command = \"a\"", &["!runs on the host"]),
         ("qemu", "image_path = \"local/a.img\"", &["!runs on the host"]),
