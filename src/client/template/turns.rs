@@ -12,7 +12,8 @@ const MAX_RENDERS: usize = 4;
 /// The turns of this process.
 pub(super) static TURNS: Turns = Turns::new();
 
-/// A job renders one task at a time, so that its queue does not delay other jobs.
+/// A job renders one task at a time, so that its queue does not delay other jobs. Its dispatched
+/// and periodic runs share that queue.
 pub(super) struct Turns {
     all: Semaphore,
     /// Never held across an await.
@@ -26,7 +27,7 @@ impl Turns {
 
     /// Waits for a turn, which lasts until the result is dropped.
     pub(super) async fn take(&self, job: JobKey) -> impl Send {
-        let own = self.queue_of(job).acquire_owned().await;
+        let own = self.queue_of(parent_of(job)).acquire_owned().await;
         (own, self.all.acquire().await)
     }
 
@@ -38,6 +39,12 @@ impl Turns {
         jobs.insert(job, Arc::downgrade(&queue));
         queue
     }
+}
+
+fn parent_of(job: JobKey) -> JobKey {
+    let run = ["/dispatch-", "/periodic-"].into_iter().find_map(|it| job.id.split_once(it));
+    let parent = run.map(|(id, _)| JobKey::new(&job.namespace, id));
+    parent.unwrap_or(job)
 }
 
 #[cfg(test)]
@@ -54,5 +61,13 @@ mod tests {
         assert_eq!(held.each_ref().map(Option::is_some), [true, false, true, true, true, false]);
         drop(held);
         assert!(take("a").is_some());
+    }
+
+    #[test]
+    fn the_runs_of_one_job_share_its_turn() {
+        let turns = Turns::new();
+        let take = |job: &str| turns.take(JobKey::new("default", job)).now_or_never();
+        let held = ["a/dispatch-1", "a/dispatch-2", "a/periodic-3", "a/b"].map(take);
+        assert_eq!(held.each_ref().map(Option::is_some), [true, false, false, true]);
     }
 }
