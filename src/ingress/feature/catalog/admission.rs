@@ -8,7 +8,7 @@ use stead_routes::routes::{MAX_JOB_COST, MAX_TOTAL_COST, costs};
 use stead_state::State;
 
 use super::blocks::{Blocks, MAX_BYTES};
-use super::{Query, may_route, scan};
+use super::{Query, building, may_route, scan};
 
 /// Returns the reason to refuse `job`. One that costs no more than its stored version is accepted.
 pub(crate) fn excess(state: &State, settings: &ExtendedSettings, job: &Job) -> Option<String> {
@@ -18,7 +18,9 @@ pub(crate) fn excess(state: &State, settings: &ExtendedSettings, job: &Job) -> O
         let cost = match (blocks.is_complete, blocks.sources.is_empty()) {
             (false, _) => usize::MAX,
             (true, true) => 0,
-            (true, false) => costs(settings, &blocks.sources).highest(),
+            (true, false) => {
+                building(&blocks.sources, || costs(settings, &blocks.sources)).highest()
+            }
         };
         // Beyond a job's share, only the tags' length can show that the job has shrunk.
         (cost, if cost == usize::MAX { tag_bytes(job) } else { 0 })
@@ -39,7 +41,7 @@ pub(crate) fn excess(state: &State, settings: &ExtendedSettings, job: &Job) -> O
     let query = Query { ports: Vec::new(), ..Query::of(settings) };
     let mut others = scan::scan(state, &query, None)?.sources;
     others.retain(|it| it.namespace != job.namespace || it.job != job.id);
-    (costs(settings, &others).total() + new.0 > MAX_TOTAL_COST).then(|| {
+    (building(&others, || costs(settings, &others)).total() + new.0 > MAX_TOTAL_COST).then(|| {
         format!(
             "the ingress routes of all jobs would exceed the limit of {} MiB of memory; hint: purge \
              unused jobs, or remove routes that `stead ingress status` lists",

@@ -35,6 +35,12 @@ pub(crate) use stead_feature::Items;
 /// Total length of the tags up to which a table is built on the runtime's worker.
 const SMALL_TAG_BYTES: usize = 2048;
 
+/// Runs `build`. A large table takes up to seconds. A small one is not worth another thread.
+fn building<T>(sources: &[Source], build: impl FnOnce() -> T) -> T {
+    let bytes: usize = sources.iter().flat_map(|it| &it.tags).map(String::len).sum();
+    if bytes > SMALL_TAG_BYTES { cpu_bound(build) } else { build() }
+}
+
 /// Variables by path.
 pub(crate) type Variables = BTreeMap<String, Items>;
 
@@ -122,9 +128,7 @@ impl Catalog {
     pub(crate) fn routes(&self, settings: &ExtendedSettings) -> ExtendedRoutes {
         let claims = claims::decode(&self.variables);
         let build = || stead_routes::extended_routes(settings, &self.sources, &claims);
-        // A large table takes up to seconds. A small one is not worth another thread.
-        let bytes: usize = self.sources.iter().flat_map(|it| &it.tags).map(String::len).sum();
-        let mut routes = if bytes > SMALL_TAG_BYTES { cpu_bound(build) } else { build() };
+        let mut routes = building(&self.sources, build);
         self.guards.close(&Guards::of(settings), &mut routes);
         routes.problems.extend(self.problems.iter().cloned());
         for gateway in &self.gateways {
