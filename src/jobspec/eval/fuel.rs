@@ -5,7 +5,7 @@ use std::cell::Cell;
 use stead_sys::watchdog::{self, Interrupt};
 
 /// Maximum number of evaluation steps for one job file.
-const MAX_STEPS: usize = 3_000_000;
+const MAX_STEPS: usize = 6_000_000;
 
 /// The reason why evaluation cannot continue.
 #[derive(Debug, Clone, Copy, thiserror::Error)]

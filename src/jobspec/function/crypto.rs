@@ -18,7 +18,7 @@ use super::{Call, CallError, Function, Outcome, fixed, number, string_result, te
 pub(super) const FUNCTIONS: &[Function] = &[
     variadic("bcrypt", &[text("str")], number("cost"), bcrypt).with_cost(|call| {
         let doublings = call.number(1).to_usize().unwrap_or(10).clamp(10, 16);
-        32 << doublings
+        64 << doublings
     }),
     fixed("md5", &[text("str")], |call| string_result(hex(&Md5::digest(call.text(0))))),
     fixed("rsadecrypt", &[text("ciphertext"), text("privatekey")], rsa_decrypt)

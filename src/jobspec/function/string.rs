@@ -124,7 +124,7 @@ fn reverse(call: &Call<'_>) -> Outcome {
 
 fn split(call: &Call<'_>) -> Outcome {
     let (separator, text) = (call.text(0), call.text(1));
-    call.spend(text.matches(separator).count())?;
+    call.spend(2 * text.matches(separator).count())?;
     let parts: Vec<Value> = if separator.is_empty() {
         text.chars().map(|c| Value::string(c.to_string())).collect()
     } else {

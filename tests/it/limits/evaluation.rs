@@ -53,6 +53,20 @@ fn slow_text_functions_pay_for_each_character() {
 }
 
 #[test]
+fn a_blocklist_of_50_000_lines_is_within_the_limits() {
+    let list = format!("\"{}\"", "host12345.example.com,".repeat(50_000));
+    let lines = r##"[for h in split(",", local.v) : format("0.0.0.0 %s", lower(trimspace(h)))
+        if h != "" && substr(h, 0, 1) != "#"]"##;
+    assert_eq!(hcl(&list, &format!("md5(join(\",\", {lines}))")).error, "");
+}
+
+#[test]
+fn decoding_a_short_line_has_no_extra_cost() {
+    let steps = |name: &str| template(&format!("{{{{{name} `host12345.example.com`}}}}")).steps;
+    assert_eq!(steps("toLower"), steps("trimSpace"));
+}
+
+#[test]
 fn chunks_are_charged_before_they_are_built() {
     let usage = template("{{sprig_chunk 1 (sprig_until 1000000)}}");
     assert!(usage.error.contains("step limit") && usage.bytes < 100 << 20, "{usage:?}");

@@ -111,7 +111,7 @@ fn oversized_arguments_name_the_limit() {
     let (text, references) = ("x".repeat(100_000), "$1".repeat(400));
     let replace = format!("regex_replace(\"{text}\", \"(.+)\", \"{references}\")");
     assert_rejected(&meta(&replace), "longer than");
-    assert_rejected(&meta(&format!("setproduct({})", "[1],".repeat(3_000))), "takes too long");
+    assert_rejected(&meta(&format!("setproduct({})", "[1],".repeat(4_000))), "takes too long");
     assert_rejected(&meta(&format!("split(\"\", \"{}\")", "x".repeat(3 << 20))), "takes too long");
     assert_rejected(&meta("bcrypt(\"a\", 31)"), "outside the allowed range");
     assert_rejected(&meta("1e999999999"), "too large an exponent");

@@ -7,6 +7,8 @@
 
 use super::super::value::Value;
 
+/// Bytes of text that the steps of any call cover, such as a line of a long list.
+const SHORT_TEXT: usize = 64;
 /// Steps of a list: two allocations.
 const LIST: usize = 4;
 /// Steps of a map, whose smallest allocation has space for 11 entries.
@@ -44,7 +46,7 @@ pub(super) fn of_call(name: &str, arguments: &[Value]) -> usize {
         "camelcase" | "kebabcase" | "semver" | "semverCompare" | "shuffle" | "snakecase"
         | "splitToMap" | "swapcase" | "timestamp" | "title" | "toTitle" | "untitle" | "wrap"
         | "wrapWith" => bytes,
-        _ => 1 + bytes / 8 + items / 2,
+        _ => bytes.saturating_sub(SHORT_TEXT) / 8 + items / 2,
     }
 }
 
