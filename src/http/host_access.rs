@@ -148,7 +148,10 @@ fn has_host_sysctl(config: &Map<String, Value>, has_network: bool) -> bool {
         let mut values = items(config, key).iter().map(Value::to_string);
         values.any(|value| value.contains(text) || value.contains("${") || value.contains("%{"))
     };
-    may_contain("sysctl", "net") && (!has_network || may_contain("network_mode", "\"host\""))
+    let is_off = |flag: &Value| flag.as_bool() == Some(false) || flag.as_str() == Some("false");
+    let may_use_host = may_contain("network_mode", "\"host\"")
+        || !items(config, "host_network").iter().all(is_off);
+    may_contain("sysctl", "net") && (!has_network || may_use_host)
 }
 
 /// Authorizes a change of a variable that tasks may read.
@@ -265,6 +268,14 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn host_network_takes_sysctls_out_of_the_groups_network() {
+        for (flag, is_host) in [(json!(true), true), (json!("${A}"), true), (json!(false), false)] {
+            let config = json!({ "host_network": flag, "sysctl": { "net.ipv4.ip_forward": "0" } });
+            assert_eq!(has_host_sysctl(config.as_object().unwrap(), true), is_host, "{config}");
+        }
+    }
 
     #[test]
     fn only_confined_options_pass() {
