@@ -165,6 +165,12 @@ impl ClientEndpoint {
         if report.lookups.is_empty() {
             self.check_static_ports(&request.alloc, &mut report);
         }
+        // The driver's messages quote the interpolated configuration.
+        let secrets = template::secrets::Secrets::of_dry_run(&request.found);
+        let job = serde_json::to_string(&request.alloc.job.as_deref()).unwrap_or_default();
+        for texts in [&mut report.problems, &mut report.unverified] {
+            *texts = texts.iter().map(|text| secrets.redact(text, &job)).collect();
+        }
         report
     }
 

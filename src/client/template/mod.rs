@@ -37,7 +37,7 @@ pub mod paths;
 mod render;
 pub(crate) mod runner;
 mod script;
-mod secrets;
+pub(crate) mod secrets;
 pub(crate) mod sink;
 mod state;
 mod turns;

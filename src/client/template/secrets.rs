@@ -9,12 +9,14 @@ use stead_template::{DataResult, DataSource as _, Dependencies, Dependency, Exte
 
 use super::external_cache;
 use super::render::RenderContext;
+use crate::dry_run::{Found, Lookup};
+use crate::upstream::WatchResult;
 
 /// Minimum length of a secret that is redacted, in bytes. A shorter one matches by chance.
 const MIN_REDACTED_BYTES: usize = 4;
 
 /// Secret values, longest first. Not `Debug`, so that it cannot be logged.
-pub(super) struct Secrets(Vec<String>);
+pub(crate) struct Secrets(Vec<String>);
 
 impl Secrets {
     /// Collects the task's credentials and the values of the variables, keys and secrets in `reads`.
@@ -40,6 +42,28 @@ impl Secrets {
         Self(values)
     }
 
+    /// Collects the values that a dry run has read, also in the form in which errors quote them.
+    pub(crate) fn of_dry_run(results: &[(Lookup, Found)]) -> Self {
+        let mut values: Vec<String> = Vec::new();
+        for (_, found) in results {
+            match found.clone() {
+                Found::Native(result) => {
+                    if let WatchResult::Variable(Some(variable)) = &*result {
+                        values.extend(variable.items.0.values().cloned());
+                    }
+                }
+                Found::Consul(keys) => add_external(&ExternalData::Consul(*keys), &mut values),
+                Found::Vault(secret) => add_external(&ExternalData::Vault(secret), &mut values),
+                Found::Refused(_) => {}
+            }
+        }
+        let quote = |value: &String| value.trim().escape_debug().to_string().replace("\\'", "'");
+        let mut quoted: Vec<String> = values.iter().map(quote).collect();
+        values.append(&mut quoted);
+        values.sort_by_key(|value| std::cmp::Reverse(value.len()));
+        Self(values)
+    }
+
     /// Returns the secrets in `text` that are not part of the template's `source`.
     pub(super) fn inserted_in(&self, text: &str, source: &str) -> Vec<&str> {
         // Bounds the work for a template that reads very many items.
@@ -49,7 +73,7 @@ impl Secrets {
     }
 
     /// Replaces the secrets in a message about the template `source`.
-    pub(super) fn redact(&self, message: &str, source: &str) -> String {
+    pub(crate) fn redact(&self, message: &str, source: &str) -> String {
         let found = self.inserted_in(message, source).into_iter().map(str::trim);
         let found = found.filter(|value| value.len() >= MIN_REDACTED_BYTES);
         found.fold(message.to_owned(), |message, value| message.replace(value, "<redacted>"))

@@ -120,6 +120,18 @@ fn only_a_fully_checked_job_is_ready() {
 }
 
 #[test]
+fn the_report_hides_interpolated_secrets() {
+    with_agent(STEAD, "", |lab| {
+        store_secrets(&lab.agent);
+        let data = r#"A={{ (nomadVar "nomad/jobs").v }}"#;
+        let body =
+            format!("template {{\ndestination = \"local/a\"\nenv = true\ndata = {data:?}\n}}");
+        let group = container("", &body).replace("/bin/busybox", "/bin/login $${A}");
+        check(&lab.agent, "j", &group, "/bin/login <redacted>");
+    });
+}
+
+#[test]
 fn the_check_has_the_permissions_of_the_task() {
     let agent = Agent::with(STEAD, "acl { enabled = true }");
     eventually("the node is ready", || {
