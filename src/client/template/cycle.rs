@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use stead_model::task::Template;
-use stead_model::{Allocation, Node, Registration};
+use stead_model::{Allocation, Node, Registration, Task};
 
 use super::change_mode::ChangeAction;
 use crate::alloc::registration::{RegistrationContext, resolve_services};
@@ -18,9 +18,25 @@ pub(super) fn restarts(template: &Template) -> bool {
     !template.once && ChangeAction::of([template]) == ChangeAction::Restart
 }
 
-/// Returns the services of an allocation, whether or not they are registered.
+/// Returns whether a restart that the catalog causes can interrupt the services of `task`. The health
+/// of a sidecar may depend on the task that it accompanies.
+fn is_interruptible(task: &Task) -> bool {
+    let may_list = |it: &Template| {
+        let delimiters = (it.left_delim.as_str(), it.right_delim.as_str());
+        !it.source_path.is_empty()
+            || !stead_template::listed_services(&it.embedded_tmpl, delimiters).is_empty()
+    };
+    task.lifecycle.is_some() || task.templates.iter().any(|it| restarts(it) && may_list(it))
+}
+
+/// Returns the services of an allocation that such a restart can interrupt, registered or not.
 pub(super) fn declared(context: RegistrationContext<'_>) -> Vec<Registration> {
-    resolve_services(context).0.into_iter().map(|service| service.registration).collect()
+    let shared = context.alloc.group().filter(|group| group.tasks.len() > 1);
+    let tasks = shared.into_iter().flat_map(|group| &group.tasks);
+    let independent: Vec<&Task> =
+        tasks.filter(|task| !task.services.is_empty() && !is_interruptible(task)).collect();
+    let all = resolve_services(context).0.into_iter().map(|service| service.registration);
+    all.filter(|it| independent.iter().all(|task| task.name != it.task)).collect()
 }
 
 /// The allocations of one task group.

@@ -127,7 +127,7 @@ fn hold_consul(live: &Response, old: &Response, kept: Selection<'_>) -> Response
                 let (id, node) = (&entry.service.id, &entry.node.node);
                 match all.iter_mut().find(|it| it.service.id == *id && it.node.node == *node) {
                     Some(new) if new.status() > entry.status() => {
-                        new.checks.clone_from(&entry.checks)
+                        new.checks.clone_from(&entry.checks);
                     }
                     Some(_) => {}
                     None => all.push(entry.clone()),

@@ -143,3 +143,17 @@ fn only_tasks_that_list_each_other_ignore_health() {
         }
     }
 }
+
+#[test]
+fn a_load_balancer_drops_an_unhealthy_backend_of_its_own_group() {
+    for [provider, instances, _] in PROVIDERS {
+        let agent = Agent::start(STEAD);
+        let text = format!(r#"{{{{ len ({instances} "b") }}}}"#);
+        let backend = member("b", &service(provider, "b"), "fixed");
+        submit(&agent, "j", &(member("a", &service(provider, "a"), &text) + &backend));
+        let (a, b) = (Member::of(&agent, "j", 0, "a"), Member::of(&agent, "j", 0, "b"));
+        a.await_line("starts", "1");
+        std::fs::remove_file(b.0.join("index.html")).unwrap();
+        a.await_line("starts", "0");
+    }
+}
