@@ -55,6 +55,7 @@ pub(super) async fn put(call: &Call<'_>, key: &str, body: Body) -> Reply {
         return Err(Failure::unsupported("there are no locks; hint: use `stead var lock`"));
     }
     if !usize::try_from(body.size_hint().lower()).is_ok_and(|size| size <= MAX_VALUE_BYTES) {
+        call.api.limits.discard(body).await;
         let text = format!("Value exceeds {MAX_VALUE_BYTES} byte limit");
         return Err(Failure::new(StatusCode::PAYLOAD_TOO_LARGE, text));
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::http::StatusCode;
+use futures::StreamExt as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::reply::Failure;
@@ -91,6 +92,15 @@ impl Limits {
             let text = format!("request body is incomplete or exceeds {MAX_BODY_BYTES} bytes");
             Failure::new(StatusCode::PAYLOAD_TOO_LARGE, text)
         })
+    }
+
+    /// Reads and drops a refused body. Unread data would reset the connection, and the peer could
+    /// lose the response.
+    pub(super) async fn discard(&self, body: Body) {
+        let Ok(_permit) = self.bodies.try_acquire() else { return };
+        let mut chunks = body.into_data_stream();
+        let drained = async { while let Some(Ok(_)) = chunks.next().await {} };
+        tokio::time::timeout(BODY_TIMEOUT, drained).await.unwrap_or_default();
     }
 
     /// Turns `bytes` into a response body, within the budget.
