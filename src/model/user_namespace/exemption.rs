@@ -69,6 +69,8 @@ pub enum Exemption {
     SystemPath(&'static str),
     /// Later mounts of the host propagate to it, and those are not idmapped.
     MountPropagation,
+    /// It has `device_cgroup_rules`, for device nodes that only the host's root can create.
+    DeviceRules,
     /// It shares a PID or IPC namespace with this exempt task.
     Peer(String),
 }
@@ -84,6 +86,7 @@ impl fmt::Display for Exemption {
             Self::Sysctl(prefix) => write!(f, "it sets a sysctl {prefix}*"),
             Self::SystemPath(path) => write!(f, "it mounts from the host's {path}"),
             Self::MountPropagation => f.write_str("it uses mount propagation"),
+            Self::DeviceRules => f.write_str("it has `device_cgroup_rules`"),
             Self::Peer(task) => write!(f, "it shares a namespace with {task:?}, which is exempt"),
         }
     }
@@ -116,6 +119,9 @@ fn own(group: &TaskGroup, task: &Task) -> Option<Exemption> {
     }
     if group.task_network(task) == TaskNetwork::Host {
         return Some(Exemption::HostNamespace("network"));
+    }
+    if !items(config, "device_cgroup_rules").is_empty() {
+        return Some(Exemption::DeviceRules);
     }
     let shared = NAMESPACES.into_iter().find(|(key, _)| option(task, key) == Some("host"));
     shared

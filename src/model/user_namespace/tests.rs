@@ -19,6 +19,7 @@ fn a_task_that_needs_the_hosts_users_is_exempt() {
     for (config, expected) in [
         (json!({"privileged": true}), Exemption::Privileged),
         (json!({"userns_mode": "host"}), Exemption::OptedOut),
+        (json!({"device_cgroup_rules": ["c 188:* rmw"]}), Exemption::DeviceRules),
         (json!({"network_mode": "host"}), Exemption::HostNamespace("network")),
         (json!({"cap_add": ["net_admin", "cap_sys_time"]}), Exemption::Capability("SYS_TIME")),
         (json!({"sysctl": [{"net.ipv4.vs.conntrack": "1"}]}), Exemption::Sysctl("net.ipv4.vs.")),
