@@ -51,7 +51,7 @@ fn options_have_podmans_names_and_meanings() {
         let copies = task("t", "podman", &format!("tmpfs = {:?}", ["/bin"; 64]), "", "true");
         let events = node.batch("copies", &copies).unwrap_err();
         assert!(events.contains("exceed the task's memory limit"), "{events}");
-        let refused = task("t", "podman", "userns = \"keep-id\"", "", "true");
+        let refused = task("t", "podman", "userns = \"ns:/run/userns\"", "", "true");
         let warning = node.submit("refused", "batch", &refused);
         assert!(warning.contains("driver `podman`: config key `userns`"), "{warning}");
 
