@@ -41,5 +41,8 @@ mod scripts;
 mod updates;
 mod vault;
 
-/// The binary under test.
-const STEAD: &str = env!("CARGO_BIN_EXE_stead");
+/// The binary under test. Cargo compiles the tests again when the variable changes.
+const STEAD: &str = match option_env!("STEAD_TEST_BINARY") {
+    Some(path) => path,
+    None => env!("CARGO_BIN_EXE_stead"),
+};

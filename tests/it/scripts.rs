@@ -4,7 +4,7 @@ use std::process::Command;
 
 use stead_testkit::{require_program, require_root};
 
-const STEAD: &str = env!("CARGO_BIN_EXE_stead");
+use crate::STEAD;
 
 pub(crate) fn run(interpreter: &str, arguments: &[&str]) {
     let mut command = Command::new(interpreter);

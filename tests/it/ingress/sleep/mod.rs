@@ -12,7 +12,7 @@ use super::harness::{Client, app, local_dir};
 fn scenario(name: &str) {
     if require_root() && ["busybox", "curl", "jq"].into_iter().all(require_program) {
         let script = format!("tests/it/ingress/sleep/{name}.sh");
-        let arguments = ["tests/differential/run.sh", env!("CARGO_BIN_EXE_stead"), &script];
+        let arguments = ["tests/differential/run.sh", crate::STEAD, &script];
         crate::scripts::run("bash", &arguments);
     }
 }
