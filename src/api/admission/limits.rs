@@ -6,6 +6,7 @@
 //! Pure: no I/O, clock or randomness.
 
 use serde_json::{Map, Value};
+use stead_model::sparse_json;
 use stead_sys::text::excerpt;
 
 use super::MultiError;
@@ -79,7 +80,7 @@ const MAX_ERRORS: usize = 20;
 
 /// Returns the violations of a submitted job.
 pub(super) fn check(job: &Job) -> MultiError {
-    let json = serde_json::to_value(job);
+    let json = without_unset_fields(job);
     let mut walk = Walk::default();
     match &json {
         Ok(json) => walk.value("", json),
@@ -91,6 +92,14 @@ pub(super) fn check(job: &Job) -> MultiError {
         }
     }
     walk.errors
+}
+
+/// Returns the job's JSON without most of its unset fields. They exceed no limit, and would be most
+/// of the work.
+fn without_unset_fields(job: &Job) -> serde_json::Result<Value> {
+    // Only the parser limits the depth.
+    serde_json::from_slice(sparse_json::text(job)?.as_bytes())
+        .or_else(|_| serde_json::to_value(job))
 }
 
 /// Bounds the canaries of a job with its defaults applied. Each canary is one more allocation.
