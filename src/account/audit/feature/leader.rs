@@ -16,7 +16,7 @@ const PAGE_BYTES: usize = 16 * 1024;
 const MAX_ACTION_CHARS: usize = 300;
 const MAX_NAME_CHARS: usize = 80;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Ring {
     Changes,
     /// Reads, and the writes of programs through the Consul API.
@@ -59,6 +59,9 @@ impl Ring {
 /// Shortens the texts of an entry, and escapes their control characters.
 pub(super) fn bounded(mut entry: Entry) -> Entry {
     let limit = |text: &mut String, max: usize| {
+        if text.len() <= max && text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+            return;
+        }
         let start: String = text.chars().take(max).collect();
         *text = escape_controls(&start, &[]).chars().take(max).collect();
     };

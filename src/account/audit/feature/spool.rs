@@ -2,6 +2,7 @@
 //!
 //! The file is not fsynced, so it survives a crash of the agent, but maybe not one of the host.
 
+use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -22,6 +23,8 @@ pub(super) struct Spool {
     entries: Vec<Entry>,
     /// Number of leading entries that the leader may have, and that must not change.
     sent: usize,
+    /// Number of `entries` for each ring.
+    waiting: BTreeMap<Ring, usize>,
     recent_reads: Vec<(i64, Event)>,
 }
 
@@ -31,7 +34,13 @@ impl Spool {
         let bytes = fs::read(&path).unwrap_or_default();
         let lines = bytes.split(|byte| *byte == b'\n');
         let entries: Vec<Entry> = lines.filter_map(|it| serde_json::from_slice(it).ok()).collect();
-        Self { path, sent: entries.len(), entries, recent_reads: Vec::new() }
+        Self {
+            path,
+            sent: entries.len(),
+            waiting: count_by_ring(&entries),
+            entries,
+            recent_reads: Vec::new(),
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -48,7 +57,7 @@ impl Spool {
             return;
         }
         let ring = Ring::of(&entry.event);
-        let waiting = self.entries.iter().filter(|it| Ring::of(&it.event) == ring).count();
+        let waiting = self.waiting.get(&ring).copied().unwrap_or_default();
         if waiting >= ring.max_waiting() {
             let is_own =
                 |it: &&mut Entry| it.event.action == OVERFLOW && it.event.user == entry.event.user;
@@ -63,6 +72,7 @@ impl Spool {
         }
         warn(append(&self.path, std::slice::from_ref(&entry)));
         self.entries.push(entry);
+        self.waiting.insert(ring, waiting + 1);
     }
 
     fn is_repeated_read(&mut self, entry: &Entry) -> bool {
@@ -83,6 +93,7 @@ impl Spool {
     /// Deletes the entries of the last batch.
     pub(super) fn acknowledge(&mut self) {
         self.entries = self.entries.split_off(std::mem::take(&mut self.sent));
+        self.waiting = count_by_ring(&self.entries);
         let next = self.path.with_extension("new");
         warn(if self.entries.is_empty() {
             fs::remove_file(&self.path)
@@ -90,6 +101,14 @@ impl Spool {
             append(&next, &self.entries).and_then(|()| fs::rename(&next, &self.path))
         });
     }
+}
+
+fn count_by_ring(entries: &[Entry]) -> BTreeMap<Ring, usize> {
+    let mut counts = BTreeMap::new();
+    for entry in entries {
+        *counts.entry(Ring::of(&entry.event)).or_insert(0) += 1;
+    }
+    counts
 }
 
 fn append(path: &Path, entries: &[Entry]) -> io::Result<()> {
@@ -143,5 +162,8 @@ mod tests {
         assert_eq!(batch.len(), Ring::Rejected.max_waiting() + 2);
         assert_eq!(batch.iter().map(|it| it.count).sum::<u64>(), 5001);
         assert_eq!(batch.last(), Some(&entry("anna", "a")));
+        spool.acknowledge();
+        spool.push(entry("", "b"));
+        assert_eq!(spool.batch(), [entry("", "b")]);
     }
 }
