@@ -94,11 +94,16 @@ pub async fn watch<T, E>(
             return Ok(value);
         }
         if !std::mem::take(&mut is_first) {
-            let usual = (started.elapsed() * PAUSE_PER_SCAN).min(MAX_PAUSE);
+            let usual = pause_after(started.elapsed());
             tokio::time::sleep(pause.unwrap_or(usual)).await;
         }
         guard.changed().await;
     }
+}
+
+/// Returns the pause that a loop makes after a scan of the state that took `scan`.
+pub fn pause_after(scan: Duration) -> Duration {
+    (scan * PAUSE_PER_SCAN).min(MAX_PAUSE)
 }
 
 /// The end of a node's blocking query.

@@ -14,6 +14,7 @@ use stead_model::{
 use super::acl::AclTables;
 use super::command::RowTable;
 use super::index::MultiIndex;
+use super::job_class::JobsByClass;
 use super::key::{Table, VersionKey};
 use super::restore::RestoreChunk;
 use super::row::Row;
@@ -46,6 +47,7 @@ pub struct State {
     pub(crate) acl: AclTables,
     /// Chunks of the restore in progress. Chunk 0 holds only the restore's ID.
     pub(crate) restore_chunks: OrdMap<u32, Arc<RestoreChunk>>,
+    pub(crate) jobs_by_class: JobsByClass,
     pub(crate) children: MultiIndex<JobKey, Arc<str>>,
     pub(crate) evals_of_job: MultiIndex<JobKey, EvalId>,
     pub(crate) deployments_of_job: MultiIndex<JobKey, DeploymentId>,
@@ -90,6 +92,7 @@ impl State {
             variable_bytes: 0,
             acl: AclTables::default(),
             restore_chunks: OrdMap::new(),
+            jobs_by_class: JobsByClass::default(),
             children: MultiIndex::default(),
             evals_of_job: MultiIndex::default(),
             deployments_of_job: MultiIndex::default(),
@@ -131,6 +134,7 @@ impl State {
             self.children.insert(parent, Arc::clone(&key.id));
         }
         self.versions.insert(version_key(&job), Arc::clone(&job));
+        self.jobs_by_class.set(&key, Some(&job));
         self.jobs.insert(key, Arc::clone(&job));
         job
     }
@@ -138,6 +142,7 @@ impl State {
     /// Removes the job, but not its versions.
     pub(crate) fn remove_job(&mut self, key: &JobKey) -> Option<Arc<Job>> {
         let job = self.jobs.remove(key)?;
+        self.jobs_by_class.set(key, None);
         if let Some(parent) = parent_key(&job) {
             self.children.remove(parent, Arc::clone(&key.id));
         }

@@ -88,6 +88,7 @@ impl Feature for Moves {
         let voters = self
             .server
             .as_ref()
+            .filter(|_| stead_model::standby::is_automatic(job))
             .map(|it| it.servers_health().iter().filter(|it| it.is_voter).count());
         standby::warnings::of(job, state, voters)
     }

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stead_feature::Store;
+use stead_feature::catalog::pause_after;
 use stead_model::JobKey;
-use stead_state::{RowTable, Table, Topic};
+use stead_state::{JobClass, RowTable, Table, Topic};
 use stead_sys::backoff::Backoff;
+use stead_sys::clock;
 use stead_sys::error::ErrorKind;
 
 use crate::adopt::{can_have_record, catch_up};
@@ -24,8 +26,10 @@ pub(super) async fn follow(projects: &Arc<Projects>, store: &Store) {
     let (changes, stop) = (store.0.watch().wait_for(&topics), projects.cx.tasks.stop_token());
     let (mut settled, mut delays) = (BTreeMap::<JobKey, (u64, u64)>::new(), RETRY.start());
     while !stop.is_cancelled() {
+        let started = clock::monotonic();
         let (all, mut has_failed) = (store::keys(&store.0.state()), false);
         settled.retain(|key, _| all.contains_key(key));
+        let pause = pause_after(started.elapsed());
         for (key, index) in all {
             let indexes = (index, store.0.state().job(&key).map_or(0, |it| it.job_modify_index));
             let has_namespace = store.0.state().row(RowTable::Namespaces, &key.namespace).is_some();
@@ -49,6 +53,7 @@ pub(super) async fn follow(projects: &Arc<Projects>, store: &Store) {
             drop(tokio::time::timeout(delays.advance(), changes.changed()).await);
         } else {
             delays.reset();
+            tokio::time::sleep(pause).await;
             changes.changed().await;
         }
     }
@@ -60,10 +65,12 @@ pub(super) async fn adopt(projects: &Arc<Projects>, store: &Store) {
     let (stop, mut checked) = (projects.cx.tasks.stop_token(), BTreeMap::<JobKey, u64>::new());
     let mut delay = Duration::ZERO;
     while !stop.is_cancelled() {
+        let started = clock::monotonic();
         let mut open = jobs(store);
         checked.retain(|key, index| open.get(key) == Some(&*index));
         open.retain(|key, _| !checked.contains_key(key));
         if open.is_empty() {
+            tokio::time::sleep(pause_after(started.elapsed())).await;
             changes.changed().await;
         } else {
             tokio::time::sleep(delay).await;
@@ -91,7 +98,7 @@ pub(super) async fn adopt(projects: &Arc<Projects>, store: &Store) {
 fn jobs(store: &Store) -> BTreeMap<JobKey, u64> {
     let state = store.0.state();
     state
-        .jobs()
+        .jobs_of_class(JobClass::Project)
         .filter(|job| can_have_record(job))
         .map(|job| (job.key(), job.job_modify_index))
         .collect()

@@ -11,7 +11,7 @@ use stead_client::workload::TaskCredentials;
 use stead_model::connect::{self, Proxy};
 use stead_model::handover::HandoverPhase;
 use stead_model::{AllocId, Allocation, CheckStatus, ClientStatus, JobStatus, Task, TaskGroup};
-use stead_state::State;
+use stead_state::{JobClass, State};
 
 use crate::identity::ServiceId;
 
@@ -69,7 +69,9 @@ impl Service {
 /// Returns the services of the jobs that are not stopped, and those that are still registered.
 pub(crate) fn services(state: &State) -> BTreeMap<ServiceId, Service> {
     let mut found: BTreeMap<ServiceId, Service> = BTreeMap::new();
-    let jobs = state.jobs().filter(|job| !job.is_stopped() && job.status != JobStatus::Dead);
+    let jobs = state
+        .jobs_of_class(JobClass::WithServices)
+        .filter(|job| !job.is_stopped() && job.status != JobStatus::Dead);
     for job in jobs {
         let proxies = job.task_groups.iter().flat_map(connect::proxies);
         for proxy in proxies.filter(|proxy| !proxy.service.name.contains("${")) {

@@ -23,7 +23,7 @@ use stead_model::{
 use stead_routes::routes::{GatewaySource, Instance, Problem, Source};
 use stead_routes::settings::{has_ingress_tag, has_traefik_tag};
 use stead_routes::wake::Sleeper;
-use stead_state::State;
+use stead_state::{JobClass, State};
 
 use super::blocks::Blocks;
 use super::{Catalog, HostPort, JobPort, LanLink, Placement, Query};
@@ -140,7 +140,7 @@ fn is_batch(job: &Job) -> bool {
 
 /// Adds the selected `service` blocks of all jobs. A stopped job keeps its names.
 fn add_blocks(catalog: &mut Catalog, state: &State, is_selected: impl Fn(&Service) -> bool) {
-    for job in state.jobs().filter(|job| !job.is_parent()) {
+    for job in state.jobs_of_class(JobClass::WithServices).filter(|job| !job.is_parent()) {
         let is_stopped = job.is_stopped() || (is_batch(job) && job.status == JobStatus::Dead);
         let found = Blocks::of(job, |it| is_selected(it).then_some(&it.tags).into_iter().collect());
         // The registrations of a job beyond the limit still define its routes.

@@ -1,15 +1,16 @@
 //! Wakes the sleeping groups that another job begins to use directly. Their own node sees such a
 //! job only if it runs there too.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
 use stead_feature::catalog::watch;
-use stead_model::sleep::{self, Settings};
+use stead_model::sleep;
 use stead_model::{Job, JobKey};
 use stead_server::Server;
-use stead_state::{State, Table};
+use stead_state::{JobClass, State, Table};
 
 use super::calls::{NodeCall, Purpose};
 use super::policy;
@@ -20,8 +21,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the groups of each app that stay awake only because of other jobs.
 fn used_groups(state: &State) -> Vec<(JobKey, BTreeSet<String>)> {
-    let jobs: Vec<&Job> = state.jobs().map(|job| &**job).collect();
-    let apps = jobs.iter().filter(|job| !job.is_stopped() && Settings::of(job).is_some());
+    let jobs = LazyCell::new(|| state.jobs().map(|job| &**job).collect::<Vec<&Job>>());
+    let apps = state.jobs_of_class(JobClass::WithSleep).filter(|job| !job.is_stopped());
     let used = apps.filter_map(|job| {
         // The server that allowed the sleep may read Traefik's tags although this one does not.
         let alone = policy::plan(job, &[], true).sleeping;

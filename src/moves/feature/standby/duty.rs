@@ -9,7 +9,7 @@ use std::time::Duration;
 use stead_model::standby::{DEFAULT_INTERVAL, Settings};
 use stead_model::{ClientStatus, Job, JobKey, Node, NodeId, NodeStatus, project};
 use stead_operation::{Lease, LeasedVolume};
-use stead_state::State;
+use stead_state::{JobClass, State};
 
 use super::record::Set;
 use crate::feature::journal::Item;
@@ -81,7 +81,7 @@ pub(super) fn is_outdated(sets: &[Set], job: &JobKey, node: &NodeId) -> bool {
 /// Returns the jobs that request a copy of their data on a node, and have no set for it.
 pub(super) fn uncovered(state: &State, sets: &[Set]) -> Vec<(JobKey, Arc<Node>)> {
     let mut found = Vec::new();
-    for job in state.jobs().filter(|job| Settings::of(job).is_some()) {
+    for job in state.jobs_of_class(JobClass::WithStandby) {
         let key = job.key();
         let own = || sets.iter().filter(|set| !set.is_retired && set.jobs.contains(&key));
         // The volumes of a new job are created when it starts.

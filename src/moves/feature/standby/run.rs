@@ -7,10 +7,9 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
-use stead_model::standby::Settings;
 use stead_model::{AllocId, ClientStatus, Index, NodeId, NodeStatus};
 use stead_state::records::RECORD_TOPIC;
-use stead_state::{State, Table, Topic};
+use stead_state::{JobClass, State, Table, Topic};
 use stead_sys::backoff::Backoff;
 use stead_sys::clock;
 
@@ -51,7 +50,8 @@ pub(crate) async fn lead(cx: &Moves, store: &Store) {
 }
 
 fn is_used(state: &State) -> bool {
-    state.records::<Set>("").next().is_some() || state.jobs().any(|job| Settings::of(job).is_some())
+    state.records::<Set>("").next().is_some()
+        || state.jobs_of_class(JobClass::WithStandby).next().is_some()
 }
 
 pub(super) async fn until(store: &Store, topics: &[Topic], is_met: impl Fn(&State) -> bool + Send) {
