@@ -463,6 +463,7 @@ async fn run_until_signal(
     let (data_dir, registration) = (config.data_dir.clone(), agent.registration.clone());
     drop(config);
     notify::spawn_watchdog(&agent.tasks);
+    stead_sys::heap::spawn_trimmer(&agent.tasks);
     let reloader = Arc::clone(&agent.reloader);
     let reason = loop {
         tokio::select! {

@@ -12,6 +12,7 @@
 //! - `escape`: users' text in generated files, headers and commands.
 //! - `file_system`: the identity of the file system that holds a path.
 //! - `fs`: atomic writes, and opening untrusted paths.
+//! - `heap`: release of free memory after a burst of work.
 //! - `http_client`: the outbound HTTP client.
 //! - `ids`: random identifiers.
 //! - `inotify`: file change notification.
@@ -49,6 +50,7 @@ pub mod error;
 pub mod escape;
 pub mod file_system;
 pub mod fs;
+pub mod heap;
 pub mod http_client;
 pub mod ids;
 pub mod inotify;

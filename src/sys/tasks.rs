@@ -66,6 +66,7 @@ pub fn runtime() -> io::Result<Runtime> {
     let runtime = builder
         .worker_threads(workers)
         .thread_keep_alive(BLOCKING_KEEP_ALIVE)
+        .on_thread_park(crate::heap::report_activity)
         .enable_all()
         .build()?;
     drop(runtime.spawn_blocking(|| ()));
