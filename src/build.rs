@@ -12,7 +12,11 @@ fn main() -> io::Result<()> {
         println!("cargo:rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
     }
     if env::var("PROFILE").is_ok_and(|profile| profile == "release") && uses_default_linker() {
-        group_hot_functions()?;
+        // A linker script that groups the functions which the agent, the shims and the proxy run.
+        // The kernel maps code in blocks of 64 kB or more, so scattered functions keep most of the
+        // binary resident. An outdated script only costs memory.
+        let root = PathBuf::from(env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default());
+        println!("cargo:rustc-link-arg-bins=-T{}", root.join("src/hot-functions.txt").display());
     }
     prefer_static_libseccomp()
 }
@@ -20,7 +24,8 @@ fn main() -> io::Result<()> {
 /// Whether the linker is LLD or GNU ld. Others, such as mold, lack the `INSERT` command.
 fn uses_default_linker() -> bool {
     let flags = env::var("CARGO_ENCODED_RUSTFLAGS").unwrap_or_default();
-    env::var_os("RUSTC_LINKER").is_none() && !flags.contains("link")
+    let is_gcc = env::var("RUSTC_LINKER").ok().is_none_or(|linker| linker.ends_with("gcc"));
+    is_gcc && !flags.contains("link")
 }
 
 /// Returns the target's glibc version, or `None` in a cross build.
@@ -33,26 +38,6 @@ fn glibc_version() -> Option<(u32, u32)> {
     let text = String::from_utf8(output.stdout).ok()?;
     let mut numbers = text.trim().strip_prefix("glibc ")?.split('.');
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
-}
-
-/// Places the functions that the agent, the shims and the proxy run in one section, group by group.
-/// The kernel maps code in blocks of 64 kB or more, so scattered functions keep most of the binary
-/// resident. An outdated list only costs memory.
-fn group_hot_functions() -> io::Result<()> {
-    let input = |group: &str| {
-        let patterns = group.lines().filter(|line| !line.starts_with('#'));
-        let sections: Vec<_> =
-            patterns.map(|name| format!(".text.{name} .text.unlikely.{name}")).collect();
-        (!sections.is_empty()).then(|| format!("*({})", sections.join("\n")))
-    };
-    let groups: Vec<_> =
-        include_str!("hot-functions.txt").split("\n\n").filter_map(input).collect();
-    let script =
-        format!("SECTIONS {{ .text.hot : {{ {} }} }} INSERT BEFORE .text;", groups.join("\n"));
-    let path = PathBuf::from(env::var_os("OUT_DIR").unwrap_or_default()).join("layout.ld");
-    fs::write(&path, script)?;
-    println!("cargo:rustc-link-arg-bins=-T{}", path.display());
-    Ok(())
 }
 
 /// Puts `libseccomp.a` alone in a directory that the linker searches first, so that the binary

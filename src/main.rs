@@ -11,6 +11,10 @@ use stead_client::{dns_standby, halt};
 use stead_network::isolation::keeper;
 use stead_network::rules_standby;
 
+// Relinks the binary when its linker script changes. Tracking the file in `build.rs` would also
+// recompile the library.
+const _: &[u8] = include_bytes!("hot-functions.txt");
+
 #[global_allocator]
 static ALLOCATOR: stead_sys::allocator::Counting = stead_sys::allocator::Counting;
 
