@@ -9,8 +9,9 @@
 //! on the same disk. Clients share the CPUs with the agent. Many disks throttle sustained writes,
 //! so runs are short, interleaved and separated by pauses.
 //!
-//! If `NOMAD_BINARY` is set, Nomad runs the same workload in each round. Otherwise previously
-//! recorded Nomad figures are shown.
+//! Nomad runs the same workload in each round. `tests/programs.sh` installs it, unless
+//! `NOMAD_BINARY` is set. Both agents keep their jobs, so the last round shows whether a write gets
+//! slower as the state grows.
 
 #![expect(
     clippy::print_stdout,
@@ -22,6 +23,8 @@
 mod agent;
 #[path = "common/http_client.rs"]
 mod http_client;
+#[path = "common/programs.rs"]
+mod programs;
 #[path = "common/table.rs"]
 mod table;
 #[path = "common/times.rs"]
@@ -47,11 +50,10 @@ const PAUSE: Duration = Duration::from_millis(500);
 struct Series {
     name: &'static str,
     work: Workload,
-    /// Nomad's previously recorded rate per second on comparable hardware.
-    nomad: Option<f64>,
     /// Nomad's rate in each round of this run, if it was measured.
     nomad_rates: Vec<f64>,
-    min_rate: Option<f64>,
+    /// The lowest acceptable ratio to Nomad.
+    min_ratio: Option<f64>,
     rates: Vec<f64>,
     ms: Vec<f64>,
     /// Agent CPU time per operation, in microseconds. Largely unaffected by other load on the host.
@@ -68,13 +70,20 @@ enum Workload {
     Read(&'static str, usize),
 }
 
+/// The measurements of one workload in one round.
+struct Run {
+    rate: f64,
+    ms: Vec<f64>,
+    cpu_us: f64,
+}
+
 fn main() {
     let mut arguments = std::env::args().skip(1).filter(|argument| argument != "--bench");
     let parent = PathBuf::from(arguments.next().unwrap_or_else(|| ".".to_owned()));
     let rounds: usize = arguments.next().and_then(|text| text.parse().ok()).unwrap_or(3);
     let dir = tempfile::Builder::new().prefix("stead-bench-").tempdir_in(&parent).unwrap();
     let agent = Agent::start(&parent);
-    let nomad = std::env::var_os("NOMAD_BINARY").map(|nomad| Agent::start_program(&nomad, &parent));
+    let nomad = start_nomad(&parent);
     let mut all = series();
     let mut serial = 0;
     table::load("before");
@@ -82,31 +91,21 @@ fn main() {
         for one in &mut all {
             pause(PAUSE);
             serial += 1;
-            let run = |agent| match one.work {
-                Workload::RawSqlite => raw_sqlite(&dir.path().join(format!("raw-{round}.db"))),
-                Workload::Register(clients) => register(agent, clients, serial),
-                Workload::RegisterAndWait => register_and_wait(agent, serial),
-                Workload::Read(path, clients) => read(agent, path, clients),
-            };
-            let before = cpu_us(&agent);
-            let (rate, ms) = run(&agent);
+            let file = dir.path().join(format!("raw-{round}.db"));
+            let run = measure(&agent, one.work, serial, &file);
             if !matches!(one.work, Workload::RawSqlite) {
-                one.cpu_us.push((cpu_us(&agent) - before) / as_f64(ms.len()));
+                one.cpu_us.push(run.cpu_us);
                 if let Some(nomad) = &nomad {
                     pause(PAUSE);
-                    one.nomad_rates.push(run(nomad).0);
+                    one.nomad_rates.push(measure(nomad, one.work, serial, &file).rate);
                 }
             }
-            one.rates.push(rate);
-            one.ms.extend(ms);
+            one.rates.push(run.rate);
+            one.ms.extend(run.ms);
         }
     }
     table::load("after");
     print(&all);
-    println!(
-        "Nomad was measured {}.",
-        if nomad.is_some() { "in this run" } else { "in an earlier run" }
-    );
     if let Some(commits) = quantile(&all[0].rates, 0.5) {
         println!(
             "A single client commits sequentially, so on this disk no server that syncs can \
@@ -115,30 +114,64 @@ fn main() {
     }
 }
 
+fn measure(agent: &Agent, work: Workload, serial: usize, sqlite_file: &Path) -> Run {
+    let (start, cpu_before) = (monotonic(), cpu_us(agent));
+    let ms = match work {
+        Workload::RawSqlite => raw_sqlite(sqlite_file),
+        Workload::Register(clients) => register(agent, clients, serial),
+        Workload::RegisterAndWait => register_and_wait(agent, serial),
+        Workload::Read(path, clients) => read(agent, path, clients),
+    };
+    let (mut elapsed, cpu) = (start.elapsed(), cpu_us(agent) - cpu_before);
+    if matches!(work, Workload::Register(_)) {
+        // Each client's last job is evaluated. The wait for any other evaluation counts too, but
+        // not the query that finds none, which reads them all.
+        let mut wire = agent.wire();
+        eventually("all evaluations are complete", || {
+            let open = wire.get("/v1/evaluations?per_page=1&filter=Status!=%22complete%22").json();
+            let is_done = open.as_array().is_none_or(Vec::is_empty);
+            if !is_done {
+                elapsed = start.elapsed();
+            }
+            is_done.then_some(())
+        });
+    }
+    let count = as_f64(ms.len());
+    Run { rate: count / elapsed.as_secs_f64(), ms, cpu_us: cpu / count }
+}
+
+/// Starts Nomad without its probes of cloud metadata, Consul, Vault and Docker.
+fn start_nomad(parent: &Path) -> Option<Agent> {
+    let program = std::env::var_os("NOMAD_BINARY")
+        .or_else(|| programs::install("nomad").map(PathBuf::into_os_string))?;
+    let options = json!({
+        "driver.allowlist": "raw_exec",
+        "fingerprint.denylist": "consul,env_aws,env_azure,env_digitalocean,env_gce,vault",
+    });
+    let consul =
+        json!({ "auto_advertise": false, "client_auto_join": false, "server_auto_join": false });
+    let client = json!({ "enabled": true, "network_interface": "lo", "options": options });
+    let blocks = [("client", client), ("consul", consul)];
+    Some(Agent::start_with(&program, parent, &blocks))
+}
+
 fn series() -> Vec<Series> {
-    let one = |name, work, nomad, min_rate| Series {
+    let one = |name, work, min_ratio| Series {
         name,
         work,
-        nomad,
         nomad_rates: Vec::new(),
-        min_rate,
+        min_ratio,
         rates: Vec::new(),
         ms: Vec::new(),
         cpu_us: Vec::new(),
     };
-    let (own, nodes) = ("/v1/agent/self", "/v1/nodes");
     vec![
-        one("raw SQLite FULL, one job per commit", Workload::RawSqlite, None, None),
-        one("register and evaluate, 1 client", Workload::Register(1), Some(360.0), Some(2000.0)),
-        one("register and evaluate, 16 clients", Workload::Register(16), Some(538.0), Some(5000.0)),
-        one("register, wait for its evaluation, 1 client", Workload::RegisterAndWait, None, None),
-        one(
-            "GET /v1/agent/self, 1 client",
-            Workload::Read(own, 1),
-            Some(1564.0),
-            Some(5.0 * 1564.0),
-        ),
-        one("GET /v1/nodes, 8 clients", Workload::Read(nodes, 8), Some(3471.0), Some(5.0 * 3471.0)),
+        one("raw SQLite FULL, one job per commit", Workload::RawSqlite, None),
+        one("register and evaluate, 1 client", Workload::Register(1), Some(5.0)),
+        one("register and evaluate, 16 clients", Workload::Register(16), Some(8.0)),
+        one("register, wait for its evaluation, 1 client", Workload::RegisterAndWait, None),
+        one("GET /v1/agent/self, 1 client", Workload::Read("/v1/agent/self", 1), Some(5.0)),
+        one("GET /v1/nodes, 8 clients", Workload::Read("/v1/nodes", 8), Some(5.0)),
     ]
 }
 
@@ -149,14 +182,15 @@ fn print(all: &[Series]) {
         "p50 ms",
         "p99 ms",
         "agent CPU, µs each",
+        "the same, last round to first",
         "ratio to raw SQLite, same round",
         "Nomad, per second",
-        "ratio to Nomad",
+        "ratio to Nomad, same round",
         "budget",
     ]);
     for one in all {
         let rate = quantile(&one.rates, 0.5);
-        let nomad = quantile(&one.nomad_rates, 0.5).or(one.nomad);
+        let to_nomad = ratio(&one.rates, &one.nomad_rates);
         let to_raw = match one.work {
             Workload::Read(..) => None,
             Workload::RawSqlite | Workload::Register(_) | Workload::RegisterAndWait => {
@@ -169,10 +203,11 @@ fn print(all: &[Series]) {
             show(quantile(&one.ms, 0.5)),
             show(quantile(&one.ms, 0.99)),
             show(quantile(&one.cpu_us, 0.5)),
+            show(one.cpu_us.last().zip(one.cpu_us.first()).map(|(last, first)| last / first)),
             show(to_raw),
-            show(nomad),
-            show(rate.zip(nomad).map(|(own, nomad)| own / nomad)),
-            one.min_rate.map(|min_rate| check_budget('≥', min_rate, rate)).unwrap_or_default(),
+            show(quantile(&one.nomad_rates, 0.5)),
+            show(to_nomad),
+            one.min_ratio.map(|min| check_budget('≥', min, to_nomad)).unwrap_or_default(),
         ]);
     }
 }
@@ -194,10 +229,6 @@ fn as_f64(count: usize) -> f64 {
     count as f64
 }
 
-fn per_second(count: usize, elapsed: Duration) -> f64 {
-    as_f64(count) / elapsed.as_secs_f64()
-}
-
 /// Returns the agent's total CPU time in microseconds (proc(5), fields 14 and 15 of `stat`).
 fn cpu_us(agent: &Agent) -> f64 {
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", agent.child.id())).unwrap();
@@ -206,7 +237,7 @@ fn cpu_us(agent: &Agent) -> f64 {
     ticks.map(|field| field.parse::<f64>().unwrap() * 1e6 / 100.0).sum()
 }
 
-fn raw_sqlite(path: &Path) -> (f64, Vec<f64>) {
+fn raw_sqlite(path: &Path) -> Vec<f64> {
     let file = rusqlite::Connection::open(path).unwrap();
     file.execute_batch(
         "PRAGMA journal_mode=WAL; PRAGMA synchronous=FULL;
@@ -221,12 +252,12 @@ fn raw_sqlite(path: &Path) -> (f64, Vec<f64>) {
         insert.execute([&body]).unwrap();
         ms.push(millis(one.elapsed()));
     }
-    (per_second(ms.len(), start.elapsed()), ms)
+    ms
 }
 
-fn register(agent: &Agent, clients: usize, serial: usize) -> (f64, Vec<f64>) {
+fn register(agent: &Agent, clients: usize, serial: usize) -> Vec<f64> {
     let start = monotonic();
-    let ms = run_concurrently(clients, |client| {
+    run_concurrently(clients, |client| {
         let (mut wire, mut ms, mut last) = (agent.wire(), Vec::new(), String::new());
         // Serialize the job only once, because the clients compete with the agent for CPU.
         let pattern = job(&format!("bench-{serial}-{client}-#"));
@@ -238,19 +269,7 @@ fn register(agent: &Agent, clients: usize, serial: usize) -> (f64, Vec<f64>) {
         }
         wait_for(&mut wire, &last);
         ms
-    });
-    let mut elapsed = start.elapsed();
-    // Each client's last job is evaluated. Time spent waiting for any other evaluation counts too.
-    let mut wire = agent.wire();
-    eventually("all evaluations are complete", || {
-        let open = wire.get("/v1/evaluations?per_page=1&filter=Status!=%22complete%22").json();
-        let is_done = open.as_array().is_none_or(Vec::is_empty);
-        if !is_done {
-            elapsed = start.elapsed();
-        }
-        is_done.then_some(())
-    });
-    (per_second(ms.len(), elapsed), ms)
+    })
 }
 
 /// Registers a job and returns its evaluation ID.
@@ -270,7 +289,7 @@ fn wait_for(wire: &mut HttpClient<TcpStream>, eval: &str) {
     }
 }
 
-fn register_and_wait(agent: &Agent, serial: usize) -> (f64, Vec<f64>) {
+fn register_and_wait(agent: &Agent, serial: usize) -> Vec<f64> {
     let (mut wire, mut ms) = (agent.wire(), Vec::new());
     let start = monotonic();
     while start.elapsed() < RUN_DURATION {
@@ -280,12 +299,12 @@ fn register_and_wait(agent: &Agent, serial: usize) -> (f64, Vec<f64>) {
         wait_for(&mut wire, &eval);
         ms.push(millis(one.elapsed()));
     }
-    (per_second(ms.len(), start.elapsed()), ms)
+    ms
 }
 
-fn read(agent: &Agent, path: &str, clients: usize) -> (f64, Vec<f64>) {
+fn read(agent: &Agent, path: &str, clients: usize) -> Vec<f64> {
     let start = monotonic();
-    let ms = run_concurrently(clients, |_| {
+    run_concurrently(clients, |_| {
         let (mut wire, mut ms) = (agent.wire(), Vec::new());
         while start.elapsed() < RUN_DURATION {
             let one = monotonic();
@@ -293,8 +312,7 @@ fn read(agent: &Agent, path: &str, clients: usize) -> (f64, Vec<f64>) {
             ms.push(millis(one.elapsed()));
         }
         ms
-    });
-    (per_second(ms.len(), start.elapsed()), ms)
+    })
 }
 
 /// Runs `work` on `clients` threads and concatenates their measurements.

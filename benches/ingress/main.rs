@@ -24,6 +24,8 @@ mod load;
 #[path = "../common/proc.rs"]
 #[expect(dead_code, reason = "other benchmarks remove cgroups")]
 mod proc;
+#[path = "../common/programs.rs"]
+mod programs;
 mod proxies;
 #[path = "../common/table.rs"]
 mod table;
@@ -53,7 +55,7 @@ fn main() {
     let seconds = arguments.next().and_then(|text| text.parse().ok()).unwrap_or(4);
     let rounds = arguments.next().and_then(|text| text.parse().ok()).unwrap_or(3);
     // Installing them needs the host's network.
-    let (caddy, traefik) = (proxies::install("caddy"), proxies::install("traefik"));
+    let (caddy, traefik) = (programs::install("caddy"), programs::install("traefik"));
     unshare(CloneFlags::CLONE_NEWNET).unwrap();
     assert!(command("ip").args(["link", "set", "lo", "up"]).status().unwrap().success());
 

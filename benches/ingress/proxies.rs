@@ -1,7 +1,7 @@
 //! Starts the backend and the compared proxies, each with one route to it.
 
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command};
 
 use nix::sys::signal::{Signal, kill};
@@ -175,17 +175,6 @@ fn read(pid: u32, file: &str) -> String {
 /// Returns a field of `proc_pid_stat(5)`, by its number there.
 fn stat(pid: u32, field: usize) -> Option<u32> {
     read(pid, "stat").rsplit(") ").next()?.split(' ').nth(field - 3)?.parse().ok()
-}
-
-/// Returns the path of a program from conda-forge, or `None` if it cannot be installed.
-pub(crate) fn install(program: &str) -> Option<PathBuf> {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/programs.sh");
-    let output = command("bash").arg(script).arg(program).output().unwrap();
-    if !output.status.success() {
-        println!("skipped {program}: {}", String::from_utf8_lossy(&output.stderr).trim());
-        return None;
-    }
-    Some(String::from_utf8_lossy(&output.stdout).trim().into())
 }
 
 /// Writes the peers' `cert.pem` and `key.pem`.
