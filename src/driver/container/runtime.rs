@@ -1,9 +1,9 @@
 //! Calls libcontainer to start a container or run an additional process in it. Must be called from
 //! a single-threaded process.
 //!
-//! libcontainer's state is in `oci/` under the task's state directory, and the bundle's
-//! `config.json` is in `memory/`. Its `delete` is never called: the driver removes the cgroup and
-//! the directory, and the mounts disappear with the processes.
+//! libcontainer's state and the bundle's `config.json` are in `memory/` under the task's state
+//! directory. Its `delete` is never called: the driver removes the cgroup and the directory, and
+//! the mounts disappear with the processes.
 
 use std::error::Error;
 use std::fs;
@@ -24,7 +24,7 @@ use super::executor::{self, ContainerExecutor, Role};
 use super::plan::{ContainerFlag, ContainerPlan};
 use super::setup::Bundle;
 use super::userns::{self, Namespace};
-use crate::error::error_chain;
+use crate::error::{error_chain, failed_to};
 use crate::shim::state_files::{MEMORY_DIR, SECCOMP_FILTER_FILE, write_private};
 use crate::shim::wire::TerminalSize;
 
@@ -61,6 +61,8 @@ fn with_sysctls(reason: String, plan: &ContainerPlan) -> String {
 
 /// Container ID. It can be constant because each task has its own libcontainer root.
 const ID: &str = "task";
+/// libcontainer's root in the state directory: a symlink, or a directory up to 0.2.0.
+const ROOT: &str = "oci";
 /// libcontainer's state file, in `<root>/<id>/`.
 const STATE_FILE: &str = "state.json";
 
@@ -148,6 +150,20 @@ fn receive(listener: &UnixListener) -> io::Result<OwnedFd> {
     Err(io::Error::new(io::ErrorKind::InvalidData, "the message carried no descriptor"))
 }
 
+/// Creates an empty root for libcontainer in memory. It truncates and rewrites its state file during
+/// a start, which on ext4 waits for the disk each time.
+fn create_root(dir: &Path) -> io::Result<PathBuf> {
+    let target = Path::new(MEMORY_DIR).join(ROOT);
+    let root = dir.join(&target);
+    // This fails if the state directory already has a container.
+    std::os::unix::fs::symlink(target, dir.join(ROOT))?;
+    // The tmpfs outlives the state directory of the previous run.
+    if root.exists() {
+        fs::remove_dir_all(&root)?;
+    }
+    fs::create_dir(&root).map(|()| root)
+}
+
 /// Creates and starts the container.
 pub(crate) fn start(bundle: Bundle, plan: &ContainerPlan, stdio: Stdio) -> Result<Started, String> {
     let dir = bundle.dir.as_path();
@@ -161,7 +177,8 @@ pub(crate) fn start(bundle: Bundle, plan: &ContainerPlan, stdio: Stdio) -> Resul
         user_namespace: user_namespace.clone(),
         work_dir: None,
     };
-    let (builder, listener) = builder(dir, dir.join("oci"), stdio, executor)?;
+    let root = create_root(dir).map_err(failed_to("create the container's state"))?;
+    let (builder, listener) = builder(dir, root, stdio, executor)?;
     let builder = builder.as_init(dir.join(MEMORY_DIR)).with_systemd(false).with_detach(true);
     let mut container = userns::as_file_owner(user_namespace.as_deref(), || {
         builder.build().map_err(|error| with_sysctls(describe_error(&error), plan))
@@ -213,9 +230,9 @@ pub(crate) fn exec(
     write_private(&process, &json).map_err(failed)?;
     // Use a temporary root. libcontainer leaves a socket behind for each command, and a script
     // check would accumulate millions.
-    let root = dir.join(format!("exec-{}", std::process::id()));
+    let root = dir.join(MEMORY_DIR).join(format!("exec-{}", std::process::id()));
     let copied = fs::create_dir_all(root.join(ID)).and_then(|()| {
-        fs::copy(dir.join("oci").join(ID).join(STATE_FILE), root.join(ID).join(STATE_FILE))
+        fs::copy(dir.join(ROOT).join(ID).join(STATE_FILE), root.join(ID).join(STATE_FILE))
     });
     copied.map_err(failed)?;
     let (builder, listener) = builder(dir, root.clone(), stdio, executor)?;

@@ -319,7 +319,8 @@ async fn exec_is_killed_if_the_agent_disconnects_during_start() {
         drop(timed_out.await);
     }
     until("the exec commands to exit", || task.stats().unwrap().pids.len() == 1).await;
-    let left = fs::read_dir(task.stored().state).unwrap().map(|entry| entry.unwrap().file_name());
+    let memory = task.stored().state.join("memory");
+    let left = fs::read_dir(memory).unwrap().map(|entry| entry.unwrap().file_name());
     let left: Vec<_> = left.filter(|name| name.to_str().unwrap().starts_with("exec-")).collect();
     assert!(left.is_empty(), "{left:?}");
     task.signal(libc::SIGKILL).unwrap();
