@@ -142,13 +142,19 @@ impl RouteSocket {
     /// Creates a veth pair whose host end is up and attached to the bridge. The kernel cannot bring
     /// the peer up in the same request.
     pub(crate) fn add_veth(&mut self, veth: &Veth<'_>) -> io::Result<()> {
+        // By default, the kernel creates queues for each CPU, and then waits for an RCU grace
+        // period to disable all but one.
         let peer = LinkUnspec::new_with_name(veth.peer)
+            .append_extra_attribute(LinkAttribute::NumTxQueues(1))
+            .append_extra_attribute(LinkAttribute::NumRxQueues(1))
             .mtu(veth.mtu)
             .setns_by_fd(veth.namespace.as_raw_fd())
             .address(veth.mac.to_vec())
             .build();
         let pair = LinkVeth::new(veth.name, veth.peer)
             .set_info_data(InfoData::Veth(InfoVeth::Peer(peer)))
+            .append_extra_attribute(LinkAttribute::NumTxQueues(1))
+            .append_extra_attribute(LinkAttribute::NumRxQueues(1))
             .mtu(veth.mtu)
             .controller(veth.bridge)
             .up();
