@@ -274,9 +274,12 @@ fn exclusive_volumes(args: &Args, stored: Option<&Job>) -> BTreeSet<String> {
 
 /// Frees the layers that a stopped job keeps. After a failure, garbage collection does.
 async fn discard_files(client: &Client, containers: &[Container]) {
+    const PARALLEL_DISCARDS: usize = 8;
     let reachable = containers.iter().filter(|it| it.state != State::Lost);
-    for id in reachable.map(|it| &it.alloc_id).collect::<BTreeSet<_>>() {
-        drop(client.get(&format!("/v1/client/allocation/{id}/gc"), &[]).await);
+    let paths = reachable.map(|it| format!("/v1/client/allocation/{}/gc", it.alloc_id));
+    let paths = Vec::from_iter(paths.collect::<BTreeSet<_>>());
+    for batch in paths.chunks(PARALLEL_DISCARDS) {
+        drop(futures::future::join_all(batch.iter().map(|path| client.get(path, &[]))).await);
     }
 }
 
