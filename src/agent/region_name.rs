@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stead_feature::{Context, Feature, Route, Store};
+use stead_server::gate::Gate;
 use stead_state::region_name::RegionName;
 use stead_state::{Table, Topic};
 
@@ -28,17 +29,11 @@ async fn lead(cx: &Context, store: &Store) {
     let region = RegionName { name: cx.config.region.clone() };
     while !stop.is_cancelled() {
         let is_outdated = server.state().jobs().any(|job| job.region != region.name);
-        // An older server would ignore the record, so its state would diverge.
-        let is_upgraded = server
-            .raft()
-            .members()
-            .windows(2)
-            .all(|it| it[0].member.version == it[1].member.version);
-        if is_outdated
-            && is_upgraded
-            && let Err(error) = server.put_record(RegionName::KEY, &region, None).await
-        {
-            tracing::warn!(%error, "failed to update the region of the jobs");
+        if is_outdated {
+            server.wait_until_open(Gate::REGION_RENAMING).await;
+            if let Err(error) = server.put_record(RegionName::KEY, &region, None).await {
+                tracing::warn!(%error, "failed to update the region of the jobs");
+            }
         }
         tokio::time::sleep(DEBOUNCE).await;
         if !is_outdated {

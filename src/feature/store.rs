@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::VariableKey;
 use stead_model::acl::MAINTENANCE_NAMESPACE;
+use stead_server::gate::Gate;
 use stead_server::{Server, ServerError};
 use stead_state::watch::WatchGuard;
 use stead_state::{State, Table, Topic};
@@ -88,6 +89,11 @@ impl<'a> Variables<'a> {
 pub struct Store(pub Server);
 
 impl Store {
+    /// Fails unless every server implements `gate`.
+    pub fn require(&self, gate: Gate) -> NodeApiResult<()> {
+        self.0.require(gate).map_err(|it| api_error(&it))
+    }
+
     /// Returns whether a variable exists, without decrypting it.
     pub fn contains(&self, path: &str) -> bool {
         self.0.state().variable(&self.variables().key(path)).is_some()

@@ -15,6 +15,7 @@ use stead_model::{Constraint, Job, Node, TaskGroup, connect, host_volume};
 use super::constraint::{ConstraintCache, DISTINCT_HOSTS, DISTINCT_PROPERTY, escapes_class, text};
 use super::device::DeviceRequest;
 use super::input::NodeSet;
+use super::release::{Release, required_of_nodes};
 use super::volume_claims::MISSING_VOLUME;
 
 /// The feasibility checks of one task group.
@@ -43,12 +44,17 @@ enum CheckKind {
     HostVolume { namespace: String, source: String, writable: bool },
     Device(Box<DeviceRequest>),
     ConnectNative,
+    Release(Release),
 }
 
 impl Requirements {
     /// Collects the checks for `group` of `job`.
     pub fn of(job: &Job, group: &TaskGroup, nodes: &NodeSet) -> Self {
-        let mut all = Vec::new();
+        let mut all =
+            Vec::from_iter(required_of_nodes(job, group).map(|(release, setting)| Check {
+                label: format!("missing stead {release} or later, for {setting}"),
+                kind: CheckKind::Release(release),
+            }));
         let tasks = group.tasks.iter().filter(|task| !task.is_built_in());
         let drivers: BTreeSet<String> = tasks.map(|task| task.driver.clone()).collect();
         for driver in drivers {
@@ -166,6 +172,7 @@ impl Check {
             | CheckKind::NetworkMode(_)
             | CheckKind::HostNetwork(_)
             | CheckKind::HostVolume { .. }
+            | CheckKind::Release(_)
             | CheckKind::ConnectNative => false,
         }
     }
@@ -185,6 +192,7 @@ impl Check {
                 found.is_some_and(|(_, volume)| !(*writable && volume.read_only))
             }
             CheckKind::Device(request) => request.is_feasible(node, cache),
+            CheckKind::Release(release) => !release.is_after_node(node),
             CheckKind::ConnectNative => node.attributes.contains_key(connect::NATIVE_ATTRIBUTE),
         }
     }

@@ -112,6 +112,10 @@ pub trait Lookup: fmt::Debug {
     fn pins_image_volumes(&self) -> bool {
         false
     }
+    /// Whether every server could continue a handover as the leader.
+    fn allows_handovers(&self) -> bool {
+        true
+    }
     /// Whether a dynamic host volume exists.
     fn has_host_volume(&self, namespace: &str, id: &str) -> bool {
         self.host_volumes(namespace).iter().any(|volume| volume.id == id)

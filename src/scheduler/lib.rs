@@ -40,6 +40,7 @@ pub mod placer;
 pub mod preempt;
 pub mod rank;
 pub mod reconcile;
+pub mod release;
 mod replace;
 pub mod reschedule;
 pub mod rng;

@@ -77,7 +77,8 @@ impl PlanBuilder<'_> {
             let note = format!("{shortage}, to run beside the previous allocation");
             placed.metrics.dimension_exhausted.insert(note, 1);
         }
-        if may_wait && supports_handover(&placed.node) && needs_pull(group, old, &placed.node) {
+        if may_wait && self.supports_handover(&placed.node) && needs_pull(group, old, &placed.node)
+        {
             // On the same node, the successor takes over the resources.
             if placed.node.id != old.node_id {
                 self.placer.stay(old);
@@ -103,7 +104,7 @@ impl PlanBuilder<'_> {
             return Some(successor(placed, old, HandoverPhase::Standby));
         }
         let node = self.input.nodes.node(at);
-        if !supports_handover(node) || !needs_pull(group, old, node) {
+        if !self.supports_handover(node) || !needs_pull(group, old, node) {
             return None;
         }
         self.placer.leave(old);
@@ -157,11 +158,17 @@ impl PlanBuilder<'_> {
         updates.push(Allocation { modify_time: self.now, ..old.detached() });
     }
 
+    fn supports_handover(&self, node: &Node) -> bool {
+        self.input.lookup.allows_handovers()
+            && node.attributes.contains_key(handover::NODE_ATTRIBUTE)
+    }
+
     /// Returns the reason why the group cannot run beside `old`, if any.
     fn obstacle(&self, job: &Job, group: &TaskGroup, old: &Allocation) -> Option<String> {
-        let Some(node) = self.input.lookup.node(&old.node_id).filter(|it| supports_handover(it))
+        let Some(node) =
+            self.input.lookup.node(&old.node_id).filter(|it| self.supports_handover(it))
         else {
-            return Some("its node runs an older release".to_owned());
+            return Some("a server or its node runs an older release".to_owned());
         };
         // Some nodes run all tasks of a mixed group in the host's network, as 0.1.0 did.
         let is_mixed = |group: &TaskGroup| group.bridging() == Bridging::Mixed;
@@ -228,10 +235,6 @@ fn is_serving(old: &Allocation) -> bool {
 
 fn successor(placed: Placement, old: &Allocation, phase: HandoverPhase) -> Successor {
     Successor { placed, handover: Some(Handover { from: old.id.clone(), phase }) }
-}
-
-fn supports_handover(node: &Node) -> bool {
-    node.attributes.contains_key(handover::NODE_ATTRIBUTE)
 }
 
 /// Returns the reason why two instances of the group must not run on one node at once, if any.

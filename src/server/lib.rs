@@ -17,6 +17,7 @@
 //! - `secrets/`: the keyring for variables and workload identities.
 //! - `consul/`: the built-in catalog and keys that stand in for Consul.
 //! - `lease/`: refuses changes to the jobs and volumes that an operation on data holds.
+//! - `gate/`: refuses a feature until every server runs a release that has it.
 //! - `delays.rs`: keeps the length of delays and locks across jumps of the clock and elections.
 //! - `management_token.rs`: the derived management token and its file.
 //! - `node_calls.rs`: calls about storage between the leader and the nodes.
@@ -42,6 +43,7 @@ pub mod delays;
 pub mod dispatch;
 mod endpoint;
 mod error;
+pub mod gate;
 pub mod leader;
 pub mod lease;
 mod management_token;

@@ -35,6 +35,7 @@ impl Server {
     /// Proposes an operation, waits until it is applied and notifies the affected loops. A
     /// rejection by the state machine is returned as an error.
     pub async fn propose(&self, mut intent: Operation) -> Result<Proposed, ServerError> {
+        self.check_gates(&intent)?;
         let ticket = self.check_command(&mut intent)?;
         let server = self.clone();
         let proposal = async move {

@@ -64,6 +64,7 @@ impl Server {
             let read = state.restore_row(table, &key, value.get());
             read.map_err(|error| ServerError::Invalid(stead_sys::error::chain(&error)))?;
         }
+        self.check_snapshot_gates(&state)?;
         let keyring = self.keyring();
         let mut decrypted = Vec::new();
         let has_secrets = state.acl_tokens().next().is_some() || state.nodes().next().is_some();

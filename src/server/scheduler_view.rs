@@ -13,10 +13,19 @@ use stead_model::{AllocId, Allocation, Evaluation, Index, Job, JobKey, Node, Nod
 use stead_scheduler::{Config, Input, Lookup, NodeSet};
 use stead_state::{State, Table};
 
-/// A state snapshot that implements the scheduler's lookups, and whether the volumes of images tie
-/// jobs to nodes by default.
+use crate::Server;
+use crate::gate::Gate;
+
+/// A state snapshot that implements the scheduler's lookups.
 #[derive(Debug, Clone)]
-pub(crate) struct SchedulerView(pub(crate) Arc<State>, pub(crate) bool);
+pub(crate) struct SchedulerView(pub(crate) Arc<State>, Rules);
+
+/// The results of the lookups that are not in the state.
+#[derive(Debug, Clone, Copy)]
+struct Rules {
+    pins_image_volumes: bool,
+    allows_handovers: bool,
+}
 
 impl Lookup for SchedulerView {
     fn corrected(&self, time: Timestamp) -> Timestamp {
@@ -48,7 +57,11 @@ impl Lookup for SchedulerView {
     }
 
     fn pins_image_volumes(&self) -> bool {
-        self.1
+        self.1.pins_image_volumes
+    }
+
+    fn allows_handovers(&self) -> bool {
+        self.1.allows_handovers
     }
 
     fn host_volumes(&self, namespace: &str) -> Vec<HostVolume> {
@@ -77,6 +90,11 @@ impl Lookup for SchedulerView {
 }
 
 impl SchedulerView {
+    pub(crate) fn new(state: Arc<State>, server: &Server) -> Self {
+        let allows_handovers = server.is_open(Gate::HANDOVERS);
+        Self(state, Rules { pins_image_volumes: server.has_strict_volumes(), allows_handovers })
+    }
+
     /// Whether the job, or any evaluation or allocation of it, exists.
     pub(crate) fn has_job(&self, key: &JobKey) -> bool {
         self.0.job(key).is_some()

@@ -80,7 +80,7 @@ async fn process(server: &Server, eval: &Arc<Evaluation>) -> Result<(), ServerEr
             // The evaluation was cancelled or garbage-collected in the meantime.
             return Ok(());
         };
-        let snapshot = SchedulerView(state, server.has_strict_volumes());
+        let snapshot = SchedulerView::new(state, server);
         let outcome = match decide_stored(server, &snapshot, &current) {
             Ok(outcome) => outcome,
             Err(cause) => return finish_set_aside(server, &snapshot, &current, &cause).await,
@@ -274,7 +274,7 @@ impl Server {
     /// Returns `None` if the job already has state, or if the outcome needs follow-ups or
     /// preemption. A worker then processes the evaluation.
     pub(crate) fn plan_ahead(&self, job: &Arc<Job>, eval: &Evaluation) -> Option<FirstPlan> {
-        let snapshot = SchedulerView(self.state(), self.has_strict_volumes());
+        let snapshot = SchedulerView::new(self.state(), self);
         let is_paused = scheduler_config(&snapshot.0).pause_eval_broker;
         if !self.is_leading() || is_paused || snapshot.has_job(&job.key()) {
             return None;

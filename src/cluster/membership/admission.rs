@@ -1,7 +1,9 @@
 //! Handles the hello of another server. The leader adds a new server as a learner and records a
-//! member's new address. Clones, duplicate names and removed servers are rejected.
+//! member's new address. Clones, duplicate names and removed servers are rejected, and so is a new
+//! server whose release lacks a feature in use. A downgraded member stays, since it may be a voter.
 
 use stead_raft::{Member, MemberChange, MemberStatus};
+use stead_server::gate::check_member;
 use stead_sys::error::ErrorKind;
 
 use super::bootstrap_expect::{BootstrapState, PeerHello};
@@ -35,10 +37,15 @@ async fn admit(local: &LocalServer, keys: &ClusterKeys, other: &PeerHello) -> Re
     let done = match (known, other.state) {
         (Some(known), _) if known.member == *member => return Ok(()),
         (Some(_), _) => {
+            if let Err(reason) = check_member(&local.raft.state(), member) {
+                tracing::error!(%reason, "server was downgraded");
+            }
             local.raft.change_members(MemberChange::Update(other.id, member.clone())).await
         }
         (None, BootstrapState::Expecting { .. } | BootstrapState::Joining) => {
             check_name(local, member)?;
+            check_member(&local.raft.state(), member)
+                .map_err(|text| RpcError::new(ErrorKind::Conflict, text))?;
             keys.share_with(local, &member.address).await?;
             tracing::info!(server = %member.name, address = %member.address, "adding server as a learner");
             local.raft.change_members(MemberChange::TakeIn(other.id, member.clone())).await

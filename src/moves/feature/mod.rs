@@ -79,8 +79,7 @@ impl Feature for Moves {
             let claims = server.volume_claims(&job.key());
             leader::constraints::follow_data(&server.state(), &claims, job);
         }
-        let mut errors = stead_model::standby::errors(job);
-        errors.extend(self.server.as_ref().and_then(|server| fence::refusal(server, job)));
+        let errors = stead_model::standby::errors(job);
         if errors.is_empty() { Ok(Vec::new()) } else { Err(errors) }
     }
 

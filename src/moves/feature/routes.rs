@@ -9,6 +9,7 @@ use stead_model::acl::Capability::{PlanJob, SubmitJob};
 use stead_model::acl::Level::Read;
 use stead_operation::Lease;
 use stead_operation::phases::Phase as _;
+use stead_server::gate::Gate;
 use stead_sys::error::ErrorKind;
 use stead_sys::text::excerpt;
 use stead_view::{Move, MoveRequest};
@@ -153,6 +154,7 @@ async fn start(cx: &Moves, store: &Store, http: FeatureRequest<'_>) -> NodeApiRe
         return Err(busy(other));
     }
     let Some(mut journal) = plan::plan(cx, store, request).await? else { return Ok(None) };
+    store.require(Gate::DATA_OPERATIONS)?;
     if let Some(other) = active.iter().find(|other| other.overlaps(&journal)) {
         return Err(busy(other));
     }

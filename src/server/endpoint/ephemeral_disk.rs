@@ -8,6 +8,7 @@ use stead_model::bind_mount::bind_mounts;
 use stead_model::ephemeral_disk::{ServerCall, Source, is_sticky, predecessors};
 use stead_model::volume_call::encode;
 use stead_model::{AllocId, Allocation, NodeId, NodeStatus, Task};
+use stead_scheduler::release::Release;
 use stead_state::State;
 
 use crate::{Server, ServerError};
@@ -52,9 +53,8 @@ impl Server {
         };
         let source = |previous: &Allocation| {
             let is_reachable = state.node(&previous.node_id).is_some_and(|node| {
-                let version = node.attributes.get("stead.version");
                 !matches!(node.status, NodeStatus::Down | NodeStatus::Disconnected)
-                    && !version.is_some_and(|version| version.starts_with("0.1."))
+                    && !Release::V0_2.is_after_node(node)
             });
             Source {
                 alloc: previous.id.clone(),

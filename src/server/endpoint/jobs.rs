@@ -113,6 +113,7 @@ impl Server {
             preserve(&mut job, existing, request.kept);
         }
         admit(&state, &job)?;
+        self.check_job_gates(&state, &job)?;
         let preparation = preparation(&state, &job, enforce_index);
         // Holding the snapshot during the proposal would pin every row that is replaced meanwhile.
         drop(state);
@@ -147,6 +148,7 @@ impl Server {
     ) -> Result<(DryRun, Vec<stead_model::Allocation>), ServerError> {
         let state = self.state();
         admit(&state, &job)?;
+        self.check_job_gates(&state, &job)?;
         let key = job.key();
         let before = state.job(&key).cloned();
         let mut eval = new_eval(&job, EvalTrigger::JobRegister, now());
@@ -169,7 +171,7 @@ impl Server {
             return Err(error.into());
         }
         let after = would_be.job(&key).cloned().ok_or_else(ServerError::job_not_found)?;
-        let snapshot = SchedulerView(Arc::new(would_be), self.has_strict_volumes());
+        let snapshot = SchedulerView::new(Arc::new(would_be), self);
         let config = scheduler_config(&state);
         let job = Some(Arc::clone(&after));
         let input = snapshot.input(&eval, job, &config, &self.inner.node_sets);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use stead_model::Timestamp;
 use stead_raft::{Leadership, MemberChange, MemberStatus, Progress, Role};
 
-use crate::{Server, ServerError};
+use crate::{Server, ServerError, gate};
 
 /// Timeout for the target of a transfer to become leader.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -121,7 +121,7 @@ impl Server {
 
     /// Transfers leadership to the most up-to-date voter before shutdown, which avoids an election
     /// timeout. Does nothing if this server is not the leader, or if `may_lead` accepts no other
-    /// voter's ID.
+    /// voter's ID. An upgraded server is preferred.
     pub async fn retire(&self, may_lead: impl Fn(u64) -> bool) {
         let reached = self.raft().progress();
         let last_index =
@@ -130,8 +130,10 @@ impl Server {
         let others = others.filter(|member| {
             member.role == Role::Voter && !member.is_leader && may_lead(member.id)
         });
-        let next = others.filter_map(|member| Some((last_index(&member)?, member.id))).max();
-        let Some((_, next)) = next.filter(|_| self.is_leading()) else { return };
+        let next = others
+            .filter_map(|it| Some((gate::is_current(&it.member.version), last_index(&it)?, it.id)))
+            .max();
+        let Some((.., next)) = next.filter(|_| self.is_leading()) else { return };
         if let Err(error) = self.hand_over(&next.to_string()).await {
             tracing::info!(%error, "failed to transfer leadership before shutdown");
         }
@@ -148,6 +150,7 @@ impl Server {
         if voters.len() != 1 || !voters.insert(server.id) {
             return Ok(());
         }
+        gate::check_member(&self.state(), &server.member).map_err(ServerError::Conflict)?;
         let last = self.raft().stats().last_log_index;
         let is_current = |progress: &Progress| {
             is_responsive(progress)
@@ -178,6 +181,7 @@ impl Server {
             );
             return Err(ServerError::Conflict(text));
         }
+        gate::check_member(&self.state(), &server.member).map_err(ServerError::Conflict)?;
         // The leader steps down immediately, even if the target is unreachable, so check first.
         if self.is_leading() && !self.raft().progress().get(&server.id).is_some_and(is_responsive) {
             let text = format!(

@@ -8,17 +8,10 @@ use stead_model::{Index, KeyId, RootKey, audit};
 use stead_state::Operation;
 use stead_state::command::RekeyedVariable;
 
+use crate::gate::Gate;
 use crate::{Server, ServerError, now};
 
-/// The only release that derives RSA keys and cannot use stored ones.
-const LEGACY_VERSION: &str = "0.1.0";
-
 impl Server {
-    /// Whether another server runs a release that cannot use generated RSA keys.
-    pub(crate) fn has_legacy_peer(&self) -> bool {
-        self.raft().has_other(|member| member.version == LEGACY_VERSION)
-    }
-
     /// Generates a root key and activates it according to `rotation`. Returns the key as it was
     /// proposed.
     pub async fn rotate_root_key(
@@ -26,7 +19,7 @@ impl Server {
         rotation: Rotation,
     ) -> Result<(Index, RootKey), ServerError> {
         // During a rolling upgrade, all servers must still publish the same RSA key.
-        let key = if self.has_legacy_peer() {
+        let key = if !self.is_open(Gate::RSA_KEYS) {
             self.keyring().make(now())
         } else {
             self.keyring().generate_root_key(now())

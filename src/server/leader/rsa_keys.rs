@@ -6,7 +6,6 @@ use stead_state::{Table, Topic};
 use stead_sys::tasks::CancellationToken;
 
 use super::event_loop::{sleep_until, steady_now};
-use crate::secrets::has_generated_rsa_key;
 use crate::{Server, ServerError};
 
 /// Delay after a failure.
@@ -34,13 +33,6 @@ pub(super) async fn run(server: Server, stop: CancellationToken) {
 }
 
 async fn reconcile(server: &Server) -> Result<(), ServerError> {
-    let has_generated_key = server.state().root_keys().any(|key| has_generated_rsa_key(&key.id));
-    if has_generated_key && server.has_legacy_peer() {
-        tracing::warn!(
-            "a server runs stead 0.1.0 and will reject this cluster's RS256 workload identities; \
-             hint: upgrade that server"
-        );
-    }
     server.delete_orphaned_rsa_keys().await?;
     if server.raft().has_other(|_| true) {
         server.generate_missing_rsa_keys().await?;

@@ -5,6 +5,7 @@ use stead_sys::tasks::TaskSet;
 
 use super::event_loop::retry;
 use crate::Server;
+use crate::gate::Gate;
 
 /// Writes this server's setting in the background, if the state has another.
 pub(super) fn publish(server: &Server, tasks: &TaskSet) {
@@ -12,18 +13,11 @@ pub(super) fn publish(server: &Server, tasks: &TaskSet) {
     if server.state().tracked_versions() == limit.versions {
         return;
     }
-    // Such a server ignores the record, so its state would diverge.
-    let has_old_server =
-        server.raft().members().iter().any(|status| status.member.version.starts_with("0.1."));
-    if has_old_server && server.raft().members().len() > 1 {
-        tracing::warn!(
-            "`job_tracked_versions` has no effect while a server runs stead 0.1.0; hint: restart \
-             the leader after upgrading all servers"
-        );
-        return;
-    }
     let (server, stop) = (server.clone(), tasks.stop_token());
     tasks.spawn("version limit", async move {
+        if stop.run_until_cancelled(server.wait_until_open(Gate::VERSION_LIMIT)).await.is_none() {
+            return;
+        }
         let write = || server.put_record(VersionLimit::KEY, &limit, None);
         if let Err(error) = retry(&stop, write).await {
             tracing::warn!(%error, "failed to apply `job_tracked_versions`");

@@ -6,6 +6,7 @@ use jiff::tz::TimeZone;
 use stead_feature::{Store, fail, now};
 use stead_http::node_api::NodeApiResult;
 use stead_model::Timestamp;
+use stead_server::gate::Gate;
 use stead_sys::clock;
 use stead_sys::error::ErrorKind;
 use stead_sys::text::excerpt;
@@ -103,6 +104,9 @@ pub(crate) async fn apply(
     let mut settings = if request.target.is_some() || request.key.is_some() {
         idle = Some(wait_until_idle(cx).await?);
         let repository = change.repository(&request)?;
+        if name != MAIN || repository.target.is_append_only() {
+            store.require(Gate::BACKUP_TARGETS)?;
+        }
         let mut settings = open(cx, name, repository, config, &request, &mut response).await?;
         change.check_unused(&settings.repository_id)?;
         probe_nodes(cx, store, &mut settings, &mut response).await;

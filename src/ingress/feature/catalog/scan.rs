@@ -64,7 +64,7 @@ pub(super) fn scan(state: &State, query: &Query, node: Option<&NodeId>) -> Optio
 }
 
 /// A node that is down keeps its private addresses, because its proxy outlives its agent.
-fn node_addresses(state: &State) -> BTreeSet<IpAddr> {
+pub(crate) fn node_addresses(state: &State) -> BTreeSet<IpAddr> {
     let networks = state.nodes().flat_map(|node| &node.node_resources.node_networks);
     let all = networks.flat_map(|it| &it.addresses).filter_map(|it| it.address.parse().ok());
     let public = peer_addresses(state.nodes().map(|node| &**node));

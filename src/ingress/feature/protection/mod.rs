@@ -22,7 +22,7 @@ use stead_routes::routes::Source;
 use self::restricted::{dynamic_ports, of_own_tags, once_healthy, sources};
 pub(super) use self::restricted::{is_candidate, is_published, restricted};
 use super::Ingress;
-use super::catalog::Catalog;
+use super::catalog::{Catalog, node_addresses};
 use super::node::controller::stored_catalog;
 
 #[derive(Debug, Default)]
@@ -152,13 +152,17 @@ impl Ingress {
     /// Updates the protection of all allocations for the node's next `table`.
     pub(super) async fn protect_all(&self, catalog: &Catalog, table: &ExtendedTable) {
         let Some(client) = &self.node else { return };
-        self.protection.cache().nodes.clone_from(&catalog.nodes);
+        // A leader of version 0.2.0 lists no nodes, which would lock their proxies out.
+        let local =
+            self.server.as_ref().filter(|_| catalog.nodes.is_empty() && !catalog.is_empty());
+        let nodes = local.map_or_else(|| catalog.nodes.clone(), |it| node_addresses(&it.state()));
+        self.protection.cache().nodes.clone_from(&nodes);
         let settings = self.settings();
         let is_needed = self.protection.is_enabled(&settings) && settings.traefik.is_some();
         self.protection.cache().sources = is_needed.then(|| catalog.sources.as_slice().into());
         let mut change = ProtectionChange::default();
         change.replaced = self.protection.ports(client, &settings, table);
-        change.nodes.clone_from(&catalog.nodes);
+        change.nodes = nodes;
         log_failure(client.change_protection(change).await);
     }
 

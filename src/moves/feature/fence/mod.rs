@@ -3,14 +3,12 @@
 //! [`stead_operation::fencing`] has the rules, and [`stead_client::fence`] applies the deadlines.
 //! Renewals write nothing to the replicated state. Only a revocation does.
 
-mod admission;
 mod leader;
 mod node;
 
 use serde::{Deserialize, Serialize};
 use stead_model::{AllocId, Allocation, JobKey, project};
 
-pub(crate) use self::admission::refusal;
 pub(crate) use self::leader::{Grantor, is_fenced, is_lost, reinstate, renew, revoke_and_wait};
 pub(crate) use self::node::keep_leases;
 

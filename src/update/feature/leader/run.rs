@@ -11,6 +11,7 @@ use stead_operation::feature::jobs::{self, Groups};
 use stead_operation::feature::{Operation, Request, load};
 use stead_operation::phases::Phase as _;
 use stead_operation::{Cause, Lease, LeasedVolume};
+use stead_server::gate::Gate;
 use stead_sys::error::ErrorKind;
 use stead_sys::ids;
 use stead_sys::tasks::CancellationToken;
@@ -144,6 +145,12 @@ pub(crate) fn check_verifiable(store: &Store, journal: &Journal) -> NodeApiResul
 pub(crate) async fn start(cx: &Updates, store: &Store, update: &Update) -> NodeApiResult<()> {
     let _starting = cx.starting.lock().await;
     check_idle(store)?;
+    let takes_snapshot = store.0.state().job(&update.journal.key()).is_some_and(|job| {
+        changed(job, &update.journal.run.changes).iter().any(|(it, _)| it.policy.takes_snapshot)
+    });
+    if takes_snapshot || update.is_undo {
+        store.require(Gate::DATA_OPERATIONS)?;
+    }
     let stored = store.put(JOURNAL, update).await;
     cx.requested.notify_one();
     stored

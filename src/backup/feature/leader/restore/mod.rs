@@ -18,6 +18,7 @@ use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_operation::feature::{Operation as _, drive_all, load};
 use stead_operation::phases::{Phase as _, RestorePhase};
+use stead_server::gate::Gate;
 use stead_sys::error::ErrorKind;
 use stead_view::BackupOperation;
 
@@ -37,6 +38,9 @@ pub(crate) async fn execute(
     source: &Source,
     progress: &Operation,
 ) -> NodeApiResult<String> {
+    if !matches!(source, Source::Backup { plan, .. } if plan.beside) {
+        store.require(Gate::DATA_OPERATIONS)?;
+    }
     let journal = Journal {
         id: progress.id.clone(),
         nodes: source.nodes().iter().map(|node| node.id.clone()).collect(),
