@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs the missing Debian packages for each purpose: build, image (examples/image.sh), test (the whole suite), vm (tests/vm),
+# Installs the missing Debian packages for each purpose: build, image (examples/image.sh), test (the whole suite), vm and vm-arm64 (tests/vm),
 # docker (the full tier), lint (.ci/run), arm64 (cross-compiling on x86-64), bench (the programs that the benchmarks compare with),
 # static and static-arm64 (systemd/build.sh --static), release (systemd/release), repository (only its signing step).
 set -euo pipefail
@@ -21,7 +21,8 @@ for what in "$@"; do
     static-arm64) wanted+=(libssl-dev:arm64 libzstd-dev:arm64 zlib1g-dev:arm64) ;;
     repository) wanted+=(apt-utils gpg gpg-agent gpgv) ;;
     release) wanted+=(binutils git pngquant python3 xz-utils) ;;
-    vm) wanted+=(mmdebstrap qemu-system-x86 e2fsprogs) ;;
+    vm) wanted+=(mmdebstrap qemu-system-x86 e2fsprogs cpio kmod zstd) ;;
+    vm-arm64) wanted+=(qemu-system-arm) ;;
     bench) wanted+=(busybox-static skopeo docker.io podman etcd-server curl containernetworking-plugins crun iptables iproute2 procps util-linux
       nginx-light nghttp2-client wrk wireguard-go wireguard-tools iperf3 rsync) ;;
     *) echo "packages.sh: unknown purpose $what" >&2; exit 2 ;;
