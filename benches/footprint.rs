@@ -5,7 +5,7 @@
 //! among the arguments, it measures only the cost of the usage history, which takes six minutes.
 //!
 //! Memory is PSS from `/proc/<pid>/smaps_rollup`, so shared pages count once. It covers the agent
-//! with its spawner and shims for stead; dockerd, containerd, its shims and docker-proxy for Docker;
+//! with all of its helpers for stead; dockerd, containerd, its shims and docker-proxy for Docker;
 //! and conmon for Podman. The tasks themselves are excluded. Containers use the bridge with one
 //! published port.
 
@@ -23,6 +23,8 @@ mod http_client;
 mod image;
 #[path = "common/jobs.rs"]
 mod jobs;
+#[path = "common/memory.rs"]
+mod memory;
 #[path = "common/peers.rs"]
 mod peers;
 #[path = "common/proc.rs"]
@@ -36,11 +38,9 @@ use std::time::Duration;
 
 use agent::{Agent, pause};
 use jobs::{Workload, job, submit, wait_until};
+use memory::{Memory, cmdline};
 use peers::{Kind, Peer};
 use table::{check_budget, row, show};
-
-/// Memory in megabytes, by program name.
-type Memory = BTreeMap<String, f64>;
 
 /// Memory by number of running tasks.
 type MemoryByCount = BTreeMap<usize, Memory>;
@@ -79,30 +79,22 @@ fn main() {
     print("stead, raw_exec", Some(&raw_exec), &counts, Some(0.6));
     print("docker, the same container", docker.as_ref(), &counts, None);
     print("podman, the same container", podman.as_ref(), &counts, None);
+    let idle = docker.map(|docker| container[&0].total() / docker[&0].total());
+    println!("\nidle, relative to Docker: {} ({})", show(idle), check_budget('≤', 0.18, idle));
 }
 
 fn print(name: &str, found: Option<&MemoryByCount>, counts: &[usize], each: Option<f64>) {
     let Some(found) = found else { return };
-    let total = |count: &usize| {
-        found.get(count).map(|memory| memory.values().fold(0.0, |sum, size| sum + size))
-    };
+    let total = |count: &usize| found.get(count).map(Memory::total);
     let per_task = found.last_key_value().and_then(|(max_tasks, _)| {
         #[expect(clippy::cast_precision_loss, reason = "a small count")]
         (*max_tasks > 0).then_some((total(max_tasks)? - total(&0)?) / *max_tasks as f64)
     });
-    let parts = found.last_key_value().into_iter().flat_map(|(_, memory)| memory);
-    let parts: Vec<String> =
-        parts.map(|(program, size)| format!("{program} {}", show(Some(*size)))).collect();
-    let budget = each.map(|each| {
-        format!(
-            "idle {}, each {}",
-            check_budget('≤', 30.0, total(&0)),
-            check_budget('≤', each, per_task)
-        )
-    });
+    let parts = found.values().next_back().map(Memory::breakdown).unwrap_or_default();
+    let budget = each.map(|each| check_budget('≤', each, per_task));
     let mut cells = vec![name.to_owned()];
     cells.extend(counts.iter().map(|count| show(total(count))));
-    cells.extend([show(per_task), parts.join(", "), budget.unwrap_or_default()]);
+    cells.extend([show(per_task), parts, budget.unwrap_or_default()]);
     row(&cells);
 }
 
@@ -118,11 +110,8 @@ fn measure_stead(parent: &Path, work: Workload<'_>, counts: &[usize]) -> MemoryB
             wait_until(&mut wire, "bench", "running", *count);
         }
         settle();
-        let shims = shims(agent.dir.path());
-        assert_eq!(shims.len(), *count, "one shim for each task");
-        let spawner = spawner(agent.child.id());
-        let pids = shims.into_iter().chain(spawner).chain([agent.child.id()]);
-        found.insert(*count, pids.filter_map(memory).fold(Memory::new(), add));
+        assert_eq!(shims(agent.dir.path()).len(), *count, "one shim for each task");
+        found.insert(*count, Memory::of_stead(agent.child.id()));
     }
     found
 }
@@ -142,7 +131,7 @@ fn measure_history(parent: &Path, work: Workload<'_>) {
         let (pid, before) = (agent.child.id(), cpu_time(agent.child.id()));
         pause(IDLE_TIME);
         let share = cpu_time(pid).saturating_sub(before).div_duration_f64(IDLE_TIME) * 100.0;
-        let size = memory(pid).unwrap().1;
+        let size = Memory::of([pid]).total();
         for (added, figure) in added.iter_mut().zip([size, share]) {
             *added += if is_enabled { figure / 2.0 } else { -figure / 2.0 };
         }
@@ -186,8 +175,7 @@ fn measure_peer(peer: &Peer, counts: &[usize]) -> MemoryByCount {
             running += 1;
         }
         settle();
-        let pids = peer.processes().into_iter();
-        found.insert(*count, pids.filter_map(memory).fold(Memory::new(), add));
+        found.insert(*count, Memory::of(peer.processes()));
     }
     found
 }
@@ -195,21 +183,6 @@ fn measure_peer(peer: &Peer, counts: &[usize]) -> MemoryByCount {
 /// Waits for start-up processes and allocations to go away.
 fn settle() {
     pause(Duration::from_secs(3));
-}
-
-fn add(mut sum: Memory, (program, size): (String, f64)) -> Memory {
-    *sum.entry(program).or_default() += size;
-    sum
-}
-
-/// Returns a process's program name and PSS in megabytes, or `None` if it has exited.
-fn memory(pid: u32) -> Option<(String, f64)> {
-    let rollup = std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).ok()?;
-    let line = rollup.lines().find_map(|line| line.strip_prefix("Pss:"))?;
-    let kib: f64 = line.trim().trim_end_matches(" kB").parse().ok()?;
-    let first = cmdline(pid).into_iter().next()?;
-    let program = Path::new(&first).file_name()?.to_string_lossy().into_owned();
-    Some((program, kib * 1024.0 / 1e6))
 }
 
 /// Returns the PIDs of the shims whose task is below `dir`.
@@ -221,18 +194,4 @@ fn shims(dir: &Path) -> Vec<u32> {
             && cmdline.iter().any(|word| Path::new(word).starts_with(&dir))
     };
     proc::all().into_iter().filter(is_ours).collect()
-}
-
-/// Returns the PID of the process from which the shims of `agent` are forked.
-fn spawner(agent: u32) -> Option<u32> {
-    proc::all().into_iter().find(|pid| {
-        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-        status.starts_with("Name:\tstead-spawner\n")
-            && status.contains(&format!("PPid:\t{agent}\n"))
-    })
-}
-
-fn cmdline(pid: u32) -> Vec<String> {
-    let text = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-    text.split('\0').map(str::to_owned).collect()
 }

@@ -1,0 +1,22 @@
+#!/usr/bin/env bash
+# Orders the release binary by use, so that little of it is resident. Run as root on x86-64.
+#
+# Traces the binary, rewrites src/hot-functions.txt, and relinks with a linker script that is exact for this build's
+# libraries. Prints that script's path, for further links of the same libraries: -C link-arg=-T<path>.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+if [ "$(id -u) $(uname -m)" != '0 x86_64' ]; then
+  echo "run.sh: tracing needs root on x86-64" >&2
+  exit 2
+fi
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+mkdir -p "$target/layout"
+# Cargo links again only if an argument changes, so the map has a new name in each run.
+map=$(mktemp "$target/layout/XXXXXX.map")
+trap 'rm -f "$map"' EXIT
+link() { cargo rustc --locked --release --bin stead -- -C "link-arg=$1"; }
+
+link "-Wl,--no-demangle,-Map=$map"
+python3 -B benches/layout/main.py "$target/release/stead" "$map" "$target/layout/exact.ld" src/hot-functions.txt >&2
+link "-T$target/layout/exact.ld"
+echo "$target/layout/exact.ld"
