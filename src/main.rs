@@ -47,6 +47,7 @@ fn main() -> ExitCode {
         }
         Some(word) if word == doctor::VERB => return doctor::main(),
         Some(word) if word == scratch::VERB => return scratch::main(),
+        Some(word) if word == stead_upgrade::VERB => return stead::setup::upgrade::main(),
         Some(_) | None => {}
     }
     stead::cli::run(std::env::args_os().map(|word| word.to_string_lossy().into_owned()))

@@ -70,6 +70,7 @@ Description: orchestrator for containers and services on one machine, or a few
  discovery, templates and secrets in one program.
 END
 install -m 755 -t "$tree/DEBIAN" systemd/debian/{preinst,postinst,prerm,postrm}
+sed -i -e '/^@ROLLBACK@$/{r systemd/rollback.sh' -e 'd}' "$tree/DEBIAN/preinst"
 sed -i "s/@DEFAULT_SUM@/$(sha256sum <systemd/stead.hcl | cut -d' ' -f1)/" "$tree/DEBIAN/postrm"
 (cd "$tree" && find usr -type f -print0 | sort -z | xargs -0 md5sum >DEBIAN/md5sums)
 dpkg-deb --root-owner-group --build "$tree" "$out/stead_${version}_$architecture.deb"

@@ -12,7 +12,7 @@ use crate::agent;
 use crate::setup::former::Former;
 use crate::setup::plan::{self, Goal, InstalledState, Join, Step};
 use crate::setup::purge::{self, Volumes};
-use crate::setup::{git, install, join, package, ui_host};
+use crate::setup::{git, install, join, package, ui_host, upgrade};
 
 const NEXT_STEPS: &str = "stead is running. Next:
   stead compose up -domain web=app.example.com  Serve the compose file in this directory on HTTPS
@@ -190,7 +190,11 @@ pub(super) fn run(args: &Args) -> Outcome {
     }
     let failed = |error: anyhow::Error| Failure::new(format!("{error:#}"));
     let goal = goal(args).map_err(failed)?;
+    let is_effective = !args.dry_run && nix::unistd::geteuid().is_root();
+    let _lock = is_effective.then(stead_upgrade::files::lock).transpose().map_err(failed)?;
     let mut installed = install::inspect(&goal).map_err(failed)?;
+    // An interrupted upgrade has not verified its binary.
+    installed.same_binary &= installed.is_packaged || !stead_upgrade::files::is_pending();
     let user = admin_user(args, &installed).map_err(failed)?;
     let former = Former::find(&mut installed, &goal).map_err(failed)?;
     let steps = steps(&installed, &goal, user.as_deref()).map_err(Failure::new)?;
@@ -200,14 +204,8 @@ pub(super) fn run(args: &Args) -> Outcome {
         );
     }
     if steps.is_empty() {
-        return finish(
-            args,
-            if args.remove {
-                "stead is not installed"
-            } else {
-                "stead is already installed and running"
-            },
-        );
+        let state = if args.remove { "not installed" } else { "already installed and running" };
+        return finish(args, &format!("stead is {state}"));
     }
     install::check_writable(&steps).map_err(failed)?;
     if args.purge {
@@ -226,11 +224,18 @@ pub(super) fn run(args: &Args) -> Outcome {
         ));
     }
     print_plan(args, &steps, user.as_deref()).map_err(failed)?;
+    let is_upgrade = former.is_none() && upgrade::is_upgrade(&installed, &steps);
+    if is_upgrade {
+        line("A server saves a snapshot first. If the new version fails, the upgrade is undone.");
+    }
     if args.dry_run {
         return Ok(0);
     }
     authorize(args)?;
     join::check(&installed, &goal, &steps)?;
+    if !is_upgrade && (args.remove || steps.contains(&Step::Copy(plan::BINARY))) {
+        stead_upgrade::files::commit().map_err(failed)?;
+    }
     if args.remove {
         return remove(args, &steps).map(|()| 0).map_err(failed);
     }
@@ -242,7 +247,15 @@ pub(super) fn run(args: &Args) -> Outcome {
     {
         note(format!("warning: deployments from git will not work: {error:#}"));
     }
-    steps.iter().try_for_each(install::execute).map_err(failed)?;
+    if is_upgrade {
+        upgrade::execute(plan::BINARY, &steps)?;
+    } else {
+        steps.iter().try_for_each(install::execute).map_err(failed)?;
+    }
+    conclude(args, &installed, &steps)
+}
+
+fn conclude(args: &Args, installed: &InstalledState, steps: &[Step]) -> Outcome {
     line(if installed.is_masked() {
         "The service is masked, so the agent was not restarted."
     } else if installed.active || steps.contains(&Step::Systemctl(&["start", "stead"])) {

@@ -19,3 +19,5 @@ pub mod plan;
 pub(crate) mod purge;
 pub(crate) mod restore;
 pub(crate) mod ui_host;
+#[doc(hidden)]
+pub mod upgrade;

@@ -81,6 +81,8 @@ pub fn main() -> ExitCode {
 fn findings(facts: &checks::Facts, config: Option<&Config>, paths: &[PathBuf]) -> Vec<Finding> {
     let mut findings = checks::evaluate(facts);
     findings.extend(service::finding());
+    let upgrade = stead_upgrade::files::problem();
+    findings.extend(upgrade.map(|(found, hint)| checks::warning("upgrade", found, &hint)));
     findings.extend(git::finding());
     findings.extend(config.and_then(consul::finding));
     findings.extend(config.and_then(vault::finding));

@@ -17,9 +17,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::ensure;
-use bytes::Bytes;
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use stead_config::Config;
 use stead_reach::summary as reach;
@@ -125,26 +122,15 @@ pub(super) async fn get_within<T: DeserializeOwned>(
     timeout: Duration,
 ) -> anyhow::Result<Option<T>> {
     let Ok(stream) = UnixStream::connect(socket).await else { return Ok(None) };
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let request =
-        http::Request::get(path).header("Host", "localhost").body(Empty::<Bytes>::new())?;
-    // Dropping the sender closes the connection.
-    let exchange = async move {
-        let response = sender.send_request(request).await?;
-        let status = response.status();
-        if matches!(status.as_u16(), 403 | 404) {
-            return Ok(None);
-        }
-        let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await;
-        let body = body.map_err(|error| anyhow::anyhow!("{error}"))?.to_bytes();
-        // That route reports an unhealthy server with this status.
-        let is_report = path == outages::HEALTH_PATH && status.as_u16() == 429;
-        ensure!(status.is_success() || is_report, "{}", String::from_utf8_lossy(&body).trim());
-        anyhow::Ok(Some(serde_json::from_slice::<T>(&body)?))
-    };
-    let response = tokio::time::timeout(timeout, async { tokio::join!(exchange, connection).0 });
-    response.await.map_err(|_| anyhow::anyhow!("no response in {} s", timeout.as_secs()))?
+    let (status, body) =
+        stead_upgrade::socket::get(stream, path, MAX_RESPONSE_BYTES, timeout).await?;
+    if matches!(status.as_u16(), 403 | 404) {
+        return Ok(None);
+    }
+    // That route reports an unhealthy server with this status.
+    let is_report = path == outages::HEALTH_PATH && status.as_u16() == 429;
+    ensure!(status.is_success() || is_report, "{}", String::from_utf8_lossy(&body).trim());
+    Ok(Some(serde_json::from_slice::<T>(&body)?))
 }
 
 fn good(check: &'static str, found: impl Into<String>) -> Finding {

@@ -1,0 +1,119 @@
+//! Queries the local agent, which may be of any release. A route that it lacks reads as null.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::ensure;
+use bytes::Bytes;
+use serde_json::Value;
+use stead_model::duration;
+use stead_view::IngressStatus;
+use tokio::net::UnixStream;
+
+use crate::health::{Health, Proxy};
+use crate::socket;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
+const MAX_SNAPSHOT_BYTES: usize = 1 << 30;
+
+#[derive(Debug)]
+pub(crate) struct Agent {
+    pub(crate) socket: PathBuf,
+}
+
+impl Agent {
+    /// Ignores the status, because an unhealthy agent describes itself with a 500.
+    async fn get(&self, path: &str) -> Value {
+        let Ok(stream) = UnixStream::connect(&self.socket).await else { return Value::Null };
+        let response = socket::get(stream, path, MAX_RESPONSE_BYTES, TIMEOUT).await;
+        let value = response.ok().and_then(|(_, body)| serde_json::from_slice::<Value>(&body).ok());
+        value.unwrap_or_default()
+    }
+
+    /// Observes the agent, whose process is `pid`.
+    pub(crate) async fn health(&self, pid: Option<i32>) -> Health {
+        let roles = self.get("/v1/agent/health").await;
+        if !roles.is_object() {
+            return Health::default();
+        }
+        let mut health = Health { responds: true, ..Health::default() };
+        if roles["server"].is_null() {
+            health.is_connected = has_heartbeat(&self.get("/v1/agent/self").await);
+        } else if roles["server"]["ok"] == true {
+            health.is_connected = true;
+            let status = self.get("/v1/ingress/status?namespace=*").await;
+            for route in serde_json::from_value::<IngressStatus>(status).unwrap_or_default().routes
+            {
+                let is_ready = route.is_ready();
+                health.routes.insert(route.name, (!is_ready).then_some(route.explanation));
+            }
+        }
+        let ingress = self.get("/v1/client/ingress").await;
+        for listener in items(&ingress["Listeners"]).filter(|it| it["Blocker"].is_null()) {
+            let protocol = if listener["IsUdp"] == true { "udp" } else { "tcp" };
+            health.ports.insert(format!("{}/{protocol}", text(&listener["Address"])));
+        }
+        health.proxy = ingress["Proxy"]["pid"].as_u64().map(|proxy| Proxy {
+            pid: proxy,
+            is_outdated: pid.and_then(binary).zip(binary(proxy)).is_some_and(|(a, b)| a != b),
+            error: ingress["Error"].as_str().map(str::to_owned),
+            problems: serde_json::from_value(ingress["Proxy"]["problems"].clone())
+                .unwrap_or_default(),
+        });
+        health
+    }
+
+    /// Names a running operation on data. One that is stuck may need the upgrade, and is ignored.
+    pub(crate) async fn operation(&self) -> Option<String> {
+        let name = |kind: &str, one: &Value| format!("{kind} {}", text(&one["ID"]));
+        let is_running = |one: &&Value| one["Status"] == "running";
+        let leases = self.get("/v1/operations").await;
+        if let Some(one) = items(&leases).find(|one| one["Stuck"] != true) {
+            return Some(name(text(&one["Kind"]), one));
+        }
+        let backup = self.get("/v1/backup/operation").await;
+        if is_running(&&backup) && !items(&leases).any(|one| one["ID"] == backup["ID"]) {
+            return Some(name(text(&backup["Kind"]), &backup));
+        }
+        if leases.is_array() {
+            return None;
+        }
+        // Version 0.2.0 has no common list.
+        let moves = self.get("/v1/moves").await;
+        if let Some(one) = items(&moves).find(is_running) {
+            return Some(name("move", one));
+        }
+        let updates = self.get("/v1/updates?namespace=*").await;
+        items(&updates["History"]).find(is_running).map(|one| name("image update", one))
+    }
+
+    /// Returns a snapshot of this server's own state, which needs no leader.
+    pub(crate) async fn snapshot(&self, timeout: Duration) -> anyhow::Result<Bytes> {
+        let stream = UnixStream::connect(&self.socket).await?;
+        let path = "/v1/operator/snapshot?stale=true";
+        let (status, body) = socket::get(stream, path, MAX_SNAPSHOT_BYTES, timeout).await?;
+        ensure!(status.is_success(), "{}", String::from_utf8_lossy(&body).trim());
+        Ok(body)
+    }
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+fn has_heartbeat(agent: &Value) -> bool {
+    let time = |name: &str| duration::parse(text(&agent["stats"]["client"][name])).ok();
+    time("last_heartbeat").zip(time("heartbeat_ttl")).is_some_and(|(age, ttl)| age < ttl)
+}
+
+/// Returns the device and the inode of a process's executable.
+fn binary(pid: impl std::fmt::Display) -> Option<(u64, u64)> {
+    fs::metadata(format!("/proc/{pid}/exe")).ok().map(|file| (file.dev(), file.ino()))
+}
