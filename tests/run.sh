@@ -40,7 +40,7 @@ summarize_skips() {
 
 # Prints the skips that CI does not accept.
 unexpected_skips() {
-  local expected='needs a non-root user|STEAD_TEST_BEFORE|needs the released commit'
+  local expected='needs a non-root user|needs the released commit'
   # These files are not in the repository.
   [ -d ../shared/conformance ] || expected+='|STEAD_CONFORMANCE'
   [ -d ../shared/compose ] || expected+='|STEAD_COMPOSE_CORPUS'
@@ -79,6 +79,11 @@ cat "$work/prepare"
 if [ ${#failed[@]} != 0 ]; then echo "failed: ${failed[*]}" >&2; exit 1; fi
 echo "built after $SECONDS s"
 if [ "$1" = build ]; then exit 0; fi
+
+# Each release takes a whole build, once.
+if [[ $* == full || "$* " == 'full'*' released '* ]]; then
+  for version in 0.2.0 0.1.0; do bash tests/released.sh $version || [ $? = 69 ] || failed+=("release $version"); done
+fi
 
 python3 tests/tiers.py checks "$@" >"$work/checks"
 bash tests/leftovers.sh | sort >"$work/before"

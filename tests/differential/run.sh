@@ -22,6 +22,7 @@ else
   engine=stead
   compose="stead compose"
   ln -s "$(realpath "$1")" "$work/bin/stead"
+  if [ -n "${STEAD_TEST_BEFORE:-}" ]; then ln -s "$(realpath "$STEAD_TEST_BEFORE")" "$work/bin/stead-before"; fi
 fi
 printf '#!/bin/sh\nexec %s "$@"\n' "$compose" >"$work/bin/compose"
 chmod +x "$work/bin/compose"

@@ -37,6 +37,7 @@ mod operations;
 mod projects;
 mod reach;
 mod regions;
+mod released;
 mod scripts;
 mod updates;
 mod vault;

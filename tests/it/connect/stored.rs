@@ -1,7 +1,6 @@
 //! A job that a release without Connect stored and could not place.
 
 use stead_testkit::lab::{Nodes, eventually};
-use stead_testkit::skip;
 
 use super::await_healthy;
 use crate::STEAD;
@@ -37,12 +36,10 @@ job "echo" {
 
 #[test]
 fn a_job_of_the_previous_release_starts_after_the_upgrade() {
-    let Some(before) = std::env::var_os("STEAD_TEST_BEFORE") else {
-        return skip("STEAD_TEST_BEFORE is not set");
-    };
+    let Some(before) = crate::released::binary("0.1.0") else { return };
     let Some(mut lab) = Nodes::new(STEAD) else { return };
     let node = lab.add("");
-    let current = std::mem::replace(&mut node.program, before.into());
+    let current = std::mem::replace(&mut node.program, before);
     node.spawn();
     node.wait_for_nodes("ready", 1);
     node.run_job("echo.hcl", JOB);

@@ -1,9 +1,5 @@
 //! Upgrades and downgrades the agent in place, and checks that tasks, state and files are
 //! unaffected.
-//!
-//! Set `STEAD_TEST_BEFORE=/path/to/stead` to an older binary. Without it the test is skipped.
-
-use std::path::PathBuf;
 
 use stead_testkit::lab::Agent;
 use stead_testkit::require_root;
@@ -76,10 +72,7 @@ fn observed(agent: &Agent) -> Vec<String> {
 
 #[test]
 fn upgrade_and_downgrade_preserve_tasks_and_state() {
-    let Some(before) = std::env::var_os("STEAD_TEST_BEFORE").map(PathBuf::from) else {
-        stead_testkit::skip("needs an older stead binary (STEAD_TEST_BEFORE)");
-        return;
-    };
+    let Some(before) = crate::released::binary("0.2.0") else { return };
     if !require_root() {
         return;
     }

@@ -1,11 +1,7 @@
 //! Upgrades three servers with tasks one at a time under load, and then turns the mesh on.
-//!
-//! Set `STEAD_TEST_BEFORE` to a binary of 0.1.0. Without it the test is skipped.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
-use std::path::PathBuf;
-use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -107,16 +103,8 @@ fn namespace_of(lab: &Nodes, app: &App) -> Namespace {
 
 #[test]
 fn a_cluster_upgrades_and_turns_the_mesh_on_without_a_failed_request() {
-    let Some(before) = std::env::var_os("STEAD_TEST_BEFORE").map(PathBuf::from) else {
-        stead_testkit::skip("needs an older stead binary (STEAD_TEST_BEFORE)");
-        return;
-    };
-    let has_mesh = Command::new(&before).args(["mesh", "-help"]).output().unwrap().status.success();
-    let is_ready = || {
-        stead_testkit::require(!has_mesh, "needs a binary without the mesh (STEAD_TEST_BEFORE)")
-            && require_program("tcpdump")
-    };
-    let Some(mut lab) = Nodes::new(STEAD).filter(|_| is_ready()) else { return };
+    let Some(before) = crate::released::binary("0.1.0") else { return };
+    let Some(mut lab) = Nodes::new(STEAD).filter(|_| require_program("tcpdump")) else { return };
     start_old_cluster(&mut lab, &before);
     let apps = App::on_each_node(&lab);
     run_echo(&lab);

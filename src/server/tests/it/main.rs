@@ -4,6 +4,7 @@
 
 mod csi;
 mod failures;
+mod gates;
 mod harness;
 mod lifecycle;
 mod nodes;
