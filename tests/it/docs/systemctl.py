@@ -5,8 +5,10 @@ Manages stead.service, with Type=notify and Restart=always. Any other unit is a 
 selects the units that start with it and a dash, so that `nomad` can stand for a server and a client.
 """
 
+import contextlib
 import os
 import select
+import shlex
 import signal
 import socket
 import subprocess
@@ -17,6 +19,8 @@ from types import FrameType
 
 UNIT = Path("/etc/systemd/system/stead.service")
 PACKAGED_UNIT = Path("/usr/lib/systemd/system/stead.service")
+DROP_INS = Path("/etc/systemd/system/stead.service.d")
+MAIN_PID = Path("/run/main.pid")
 ENABLED = Path("/etc/stead.enabled")
 SUPERVISOR_PID = Path("/run/supervisor.pid")
 NOTIFY_SOCKET = Path("/run/notify.sock")
@@ -25,10 +29,15 @@ OTHER_UNITS = Path("/root/units")
 TIMEOUT_SECONDS = 90
 
 
+def commands(key: str) -> list[list[str]]:
+    """Returns the values of a setting in the unit and its drop-ins."""
+    files = [UNIT if UNIT.exists() else PACKAGED_UNIT, *sorted(DROP_INS.glob("*.conf"))]
+    settings = [line.partition("=") for file in files for line in file.read_text().splitlines()]
+    return [shlex.split(value) for name, _, value in settings if name == key]
+
+
 def supervise() -> None:
     """Runs ExecStart again whenever it exits, until SIGTERM."""
-    unit = UNIT if UNIT.exists() else PACKAGED_UNIT
-    command = unit.read_text().split("ExecStart=")[1].splitlines()[0].split()
     environment = {"PATH": os.environ["PATH"], "NOTIFY_SOCKET": str(NOTIFY_SOCKET)}
     agent = None
 
@@ -38,13 +47,23 @@ def supervise() -> None:
     signal.signal(signal.SIGTERM, terminate)
     try:
         while True:
-            agent = subprocess.Popen(command, env=environment, cwd="/")
-            agent.wait()
+            try:
+                for command in commands("ExecStartPre"):
+                    subprocess.run(command, env=environment, cwd="/", check=True)
+                agent = subprocess.Popen(commands("ExecStart")[-1], env=environment, cwd="/")
+                MAIN_PID.write_text(str(agent.pid))
+                agent.wait()
+            except (OSError, subprocess.CalledProcessError) as error:
+                print(error, flush=True)
+            MAIN_PID.write_text("0")
+            with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notify, contextlib.suppress(OSError):
+                notify.sendto(b"EXITED", str(NOTIFY_SOCKET))
             time.sleep(1)  # RestartSec
     finally:
         if agent:
             agent.terminate()
             agent.wait()
+        MAIN_PID.write_text("0")
 
 
 def start() -> None:
@@ -58,8 +77,9 @@ def start() -> None:
             [__file__, "supervise"], stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
         )
         SUPERVISOR_PID.write_text(str(supervisor.pid))
-        while b"READY=1" not in notify.recv(4096):
-            pass
+        while b"READY=1" not in (message := notify.recv(4096)):
+            if message == b"EXITED":
+                sys.exit("Job for stead.service failed.")
 
 
 def stop(pid_file: Path = SUPERVISOR_PID) -> None:
@@ -111,6 +131,8 @@ def main() -> None:
         case [("enable" | "disable") as verb, "--now", *names]:
             for name in names:
                 control_other(verb, name)
+        case ["show", "-p", "MainPID", "--value", "stead"]:
+            print(MAIN_PID.read_text() if MAIN_PID.exists() else 0)
         case ["is-system-running"]:
             print("running")
         case ["daemon-reload"] | ["stop", "stead-shutdown*.service"]:
