@@ -9,9 +9,12 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use stead_cluster::pki::ca::token_ca_hash;
 use stead_config::admin_socket;
+use stead_remote::Destination;
+use stead_remote::destination::SCHEME as SSH_SCHEME;
 
 use super::client::tls::TlsConfig;
 use super::client::{Client, ClientConfig};
+use super::exit::Failure;
 use super::output;
 
 /// Global flags that select the agent. Each falls back to a `STEAD_…` or `NOMAD_…` environment
@@ -25,7 +28,8 @@ pub(super) struct Connection {
         long,
         global = true,
         value_name = "ADDR",
-        help = "Agent address: http://host:port, https://host:port or unix:///path [env: STEAD_ADDR] \
+        help = "Agent address: http://host:port, https://host:port, ssh://[user@]host[:port] or \
+         unix:///path [env: STEAD_ADDR] \
          [default: the local agent's Unix socket, else http://127.0.0.1:4646]"
     )]
     address: Option<String>,
@@ -82,14 +86,38 @@ pub(super) fn variable(name: &str) -> Option<String> {
     (!value.is_empty()).then(|| value.to_owned())
 }
 
+/// Returns the address of this host's agent: its admin socket, if the caller can open that.
+pub(super) fn local_address() -> String {
+    admin_socket::admin_address().unwrap_or_else(|| DEFAULT_ADDRESSES[0].to_owned())
+}
+
 impl Connection {
+    /// Returns the host of an `ssh://` address.
+    pub(super) fn ssh_host(&self) -> Result<Option<Destination>, Failure> {
+        let address = self.address.clone().or_else(|| env("ADDR"));
+        let Some(address) = address.filter(|it| it.starts_with(SSH_SCHEME)) else {
+            return Ok(None);
+        };
+        let host = address.parse::<Destination>();
+        host.map(Some)
+            .map_err(|cause| Failure::new(format!("invalid address `{address}`: {cause}")))
+    }
+
+    /// Refuses `command`, which changes this host, while the address selects another one.
+    pub(super) fn require_local(&self, command: &str) -> Result<(), Failure> {
+        let Some(host) = self.ssh_host()? else { return Ok(()) };
+        let text =
+            format!("`stead {command}` changes this computer, but the address selects {host}");
+        Err(Failure::new(text).hint("run it on that host, or unset STEAD_ADDR"))
+    }
+
     /// Warns if `secret` is about to be sent over the network without TLS.
     pub(super) fn warn_if_unencrypted(&self, context: &str) {
         let address = self.client().config().address.clone();
         if !is_private(&address) {
             output::note(format!(
                 "warning: {context} is sent to {address} unencrypted\n\
-                 hint: run this command on the agent's host, or use HTTPS or an `ssh -L` tunnel"
+                 hint: run this command on the agent's host, or use HTTPS or an ssh:// address"
             ));
         }
     }
@@ -146,8 +174,7 @@ impl Connection {
         let has_no_token = self.token.is_none() && env("TOKEN").is_none();
         let mut address = pick(&self.address, "ADDR");
         if address.is_empty() {
-            address =
-                admin_socket::admin_address().unwrap_or_else(|| DEFAULT_ADDRESSES[0].to_owned());
+            address = local_address();
         } else if has_no_token && DEFAULT_ADDRESSES.contains(&address.trim_end_matches('/')) {
             // Nomad users often export the default address. Prefer the admin socket of the agent on
             // that port, where the agent's user needs no token.
@@ -218,7 +245,7 @@ pub(super) fn basic_auth(user: Option<String>) -> String {
 
 /// Whether traffic to `address` is encrypted or stays on this host.
 pub(super) fn is_private(address: &str) -> bool {
-    if address.starts_with("unix://") || address.starts_with("https://") {
+    if ["unix://", "https://", SSH_SCHEME].iter().any(|scheme| address.starts_with(scheme)) {
         return true;
     }
     let uri = address.parse::<http::Uri>();

@@ -26,6 +26,7 @@ pub(super) enum Browser {
 /// The arguments with which the user reaches this host through SSH.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct SshTarget {
+    /// Empty if the SSH configuration selects the user.
     pub user: String,
     /// The address that the SSH client connected to, or else the hostname.
     pub host: String,
@@ -48,7 +49,8 @@ impl SshTarget {
     pub(super) fn tunnel(&self, local_port: u16, remote: &str) -> String {
         let port = if self.port == 22 { String::new() } else { format!(" -p {}", self.port) };
         let forward = ShellWord(&format!("{local_port}:{remote}")).to_string();
-        format!("ssh -N -L {forward}{port} {}", ShellWord(&format!("{}@{}", self.user, self.host)))
+        let login = format!("{}@{}", self.user, self.host);
+        format!("ssh -N -L {forward}{port} {}", ShellWord(login.trim_start_matches('@')))
     }
 }
 

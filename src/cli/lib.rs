@@ -65,6 +65,7 @@ mod project;
 #[cfg(test)]
 mod reference;
 pub mod registry_auth;
+mod remote;
 mod request;
 mod resolve;
 mod scaling;
@@ -271,6 +272,9 @@ fn program() -> clap::Command {
 /// Runs the command line `args` (program name first) and returns its exit code.
 pub fn run_with(host: &Host, args: impl IntoIterator<Item = String>) -> ExitCode {
     let args: Vec<String> = args.into_iter().collect();
+    if args.get(1).is_some_and(|word| word == stead_remote::relay::VERB) {
+        return remote::relay();
+    }
     let is_plan = args.iter().skip(1).take(2).any(|word| word == "plan");
     let code = run_command(args, host);
     let Err(failure) = output::finish() else { return code };
@@ -391,9 +395,14 @@ fn dispatch(cli: Cli, page: Option<&ui::flag::Request>, host: &Host) -> Outcome 
         Command::Completion(args) => return completion::run(&args),
         Command::ManPages(args) => return man::run(&args),
         Command::Config(command) => return config::run(command, host),
-        Command::Doctor(args) => return (host.doctor)(&args),
+        Command::Doctor(args) => {
+            return match connection.ssh_host()? {
+                Some(other) => remote::run_doctor(&other, &args),
+                None => (host.doctor)(&args),
+            };
+        }
         Command::Fmt(args) => return fmt::run(&args),
-        Command::Setup(command) => return command.run(host),
+        Command::Setup(command) => return command.run(host, &connection),
         Command::Tls(command) => return tls::run(command, connection.region()),
         Command::Version => {
             print_version();

@@ -3,11 +3,14 @@
 //! `context` is always the prefix of the error message, such as `Error querying jobs`.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use http::Method;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use stead_remote::RemoteError;
+use stead_remote::destination::SCHEME as SSH_SCHEME;
 use stead_sys::error::chain;
 
 use super::client::{Client, ClientError, Query};
@@ -111,6 +114,12 @@ pub(super) fn failed(context: &str) -> impl Fn(ClientError) -> Failure + '_ {
                     is_rejection(status, &body) && !compat::prints_status_code(context, status);
                 let text = if is_plain { format!("{context}: {body}") } else { failure.text };
                 Failure { text, hint: reason, ..failure }
+            }
+            ClientError::Connect { source, url, .. } if url.starts_with(SSH_SCHEME) => {
+                let hint = source.downcast_ref::<Arc<RemoteError>>().and_then(|it| it.hint());
+                failure.hint(
+                    hint.unwrap_or("check the agent with `systemctl status stead` on that host"),
+                )
             }
             ClientError::Connect { source, url, .. } => {
                 failure.hint(connect_hint(&chain(&*source), &url))

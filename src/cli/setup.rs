@@ -1,12 +1,17 @@
 //! The arguments of the `setup` command.
 
-use std::path::Path;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
+
+use stead_remote::Destination;
 
 use crate::Host;
 use crate::client::{Client, ClientConfig};
+use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::operator::new_server;
+use crate::remote::{cluster, install, join};
 use crate::user::first_login;
 
 /// The value of `-ui-host`. [`Args`] and [`Host`] are released, and cannot gain a field for it.
@@ -22,17 +27,78 @@ pub(crate) struct Command {
     /// With -server, promote the new servers to voters if the cluster now has three
     #[arg(long, requires = "server")]
     grow: bool,
+    /// Set up this host through SSH instead, as `[user@]host[:port]`; with -cluster, a comma-separated list
+    #[arg(long, value_name = "HOST", value_delimiter = ',')]
+    pub(crate) host: Vec<Destination>,
+    /// With -host, the binary or Debian package to install; repeatable for hosts that differ
+    /// [default: this binary]
+    #[arg(long, value_name = "FILE", requires = "host")]
+    pub(crate) binary: Vec<PathBuf>,
+    /// Upgrade the hosts of -host one at a time: followers, the leader, then clients
+    #[arg(long, requires = "host", conflicts_with_all = ["join", "remove", "check", "ui_host", "admin_user"])]
+    cluster: bool,
+    /// With `-join ssh://…`, the IP address on which that server starts to accept other hosts
+    /// [default: its only private one]
+    #[arg(long, value_name = "IP", requires = "join")]
+    pub(crate) listen: Option<IpAddr>,
     #[command(flatten)]
-    args: Args,
+    pub(crate) args: Args,
 }
 
 impl Command {
-    pub(crate) fn run(self, host: &Host) -> Outcome {
+    pub(crate) fn run(mut self, host: &Host, connection: &Connection) -> Outcome {
+        if join::server(&self.args)?.is_none() && self.listen.is_some() {
+            return Err(Failure::new("-listen requires `-join ssh://…`"));
+        }
+        if self.cluster {
+            return cluster::run(&self);
+        }
+        if let Some(other) = self.host.pop() {
+            if !self.host.is_empty() {
+                return Err(Failure::new("-host names several hosts")
+                    .hint("set up one host at a time, or pass -cluster to upgrade them"));
+            }
+            return install::run(&other, self);
+        }
+        // The package's scripts run -check in the caller's environment.
+        if !self.args.check {
+            let hint = "pass -host to set up that host, or unset STEAD_ADDR";
+            connection.require_local("setup").map_err(|failure| failure.hint(hint))?;
+        }
+        if !join::resolve(&mut self.args, self.listen)? {
+            return Ok(0);
+        }
         if let Some(name) = self.ui_host {
             UI_HOST.get_or_init(|| name);
         }
         GROW.get_or_init(|| self.grow);
         (host.setup)(&self.args)
+    }
+
+    /// Whether the command changes the configuration, and not only the binary.
+    pub(crate) fn configures(&self) -> bool {
+        self.ui_host.is_some() || self.args.join.is_some() || self.args.admin_user.is_some()
+    }
+
+    /// Returns the flags for `setup` on a remote host, except for the token, `-yes`, `-dry-run` and
+    /// `-check`.
+    pub(crate) fn forwarded_flags(&self) -> Vec<String> {
+        let args = &self.args;
+        let values =
+            [("join", &args.join), ("admin-user", &args.admin_user), ("ui-host", &self.ui_host)];
+        let switches = [
+            ("server", args.server),
+            ("client", args.client),
+            ("grow", self.grow),
+            ("remove", args.remove),
+            ("purge", args.purge),
+            ("delete-volumes", args.delete_volumes),
+        ];
+        let values = values
+            .into_iter()
+            .filter_map(|(name, value)| Some(format!("-{name}={}", value.as_ref()?)));
+        let switches = switches.into_iter().filter(|(_, is_set)| *is_set);
+        values.chain(switches.map(|(name, _)| format!("-{name}"))).collect()
     }
 }
 
@@ -75,11 +141,14 @@ fn connect(socket: &Path) -> Result<(tokio::runtime::Runtime, Client), Failure> 
 /// a service that starts at boot and restarts on failure. To upgrade, run the command again with
 /// the new binary; running tasks are not interrupted. With the Debian package, the command only
 /// configures and starts the service.
+///
+/// With -host, sends this binary to another host with your `ssh` program, and runs there as root.
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub struct Args {
-    /// Address of a server whose cluster to join, as host or host:port
-    #[arg(long, value_name = "ADDR", requires = "token", conflicts_with = "remove")]
+    /// Address of a server whose cluster to join, as host or host:port; or its SSH address, as
+    /// `ssh://[user@]host[:port]`, which needs no -token
+    #[arg(long, value_name = "ADDR", conflicts_with = "remove")]
     pub join: Option<String>,
     /// Join token from `stead operator join-token`
     #[arg(long, env = "STEAD_JOIN_TOKEN", hide_env_values = true, allow_hyphen_values = true)]
@@ -112,4 +181,31 @@ pub struct Args {
     /// Only check that this binary accepts /etc/stead on this host
     #[arg(long, conflicts_with_all = ["remove", "join", "admin_user"])]
     pub check: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args as _, FromArgMatches as _};
+
+    use super::Command;
+
+    #[test]
+    fn every_flag_reaches_a_remote_host() {
+        let program = Command::augment_args(clap::Command::new("setup"));
+        let mut forwarded = Vec::new();
+        for line in [
+            "setup --join=a --admin-user=b --ui-host=c.example --server --client --grow",
+            "setup --remove --purge --delete-volumes",
+        ] {
+            let matches = program.clone().try_get_matches_from(line.split(' ')).unwrap();
+            let flags = Command::from_arg_matches(&matches).unwrap().forwarded_flags();
+            assert_eq!(format!("setup -{}", flags.join(" -")), line);
+            forwarded.extend(flags);
+        }
+        let handled = ["host", "binary", "cluster", "listen", "token", "yes", "dry-run", "check"];
+        for name in program.get_arguments().filter_map(clap::Arg::get_long) {
+            let is_forwarded = forwarded.iter().any(|it| it[1..].split('=').next() == Some(name));
+            assert!(is_forwarded || handled.contains(&name), "-{name}");
+        }
+    }
 }

@@ -54,6 +54,7 @@ pub(crate) fn run(bytes: &[u8]) {
         let text = stead_connect::intentions::format(&id);
         assert_eq!(stead_connect::intentions::parse(&text, "other"), Ok(id));
     }
+    stead_remote::destination::fuzz(&text);
     stead_update::fuzz(&text);
     stead_autoscaler::fuzz(&text);
     stead_docker::fuzz::request(&text);

@@ -62,7 +62,10 @@ pub(super) async fn run(command: Command, connection: &Connection, host: &Host) 
         Command::Ls(args) => ls::run(args, connection).await,
         Command::Prune(args) => prune::run(&args, &client).await,
         Command::Repair(args) => repair::run(&args, &client).await,
-        Command::Restore(args) if args.all => (host.restore_all)(&args).await,
+        Command::Restore(args) if args.all => {
+            connection.require_local("backup restore -all")?;
+            (host.restore_all)(&args).await
+        }
         Command::Restore(args) => restore::run(&args, connection).await,
         Command::Run(args) => operation::run(&args, &client).await,
         Command::Status(args) => status::run(&args, &client).await,

@@ -111,7 +111,7 @@ fn one_line(text: &str) -> Result<String, Failure> {
 
 /// Reads a line without echo. Ctrl+C ends the line instead of the process, so that the echo is
 /// always restored.
-fn read_hidden(prompt: &str) -> io::Result<String> {
+pub(crate) fn read_hidden(prompt: &str) -> io::Result<String> {
     let before = termios::tcgetattr(io::stdin())?;
     let mut hidden = before.clone();
     hidden.local_flags.remove(LocalFlags::ECHO | LocalFlags::ISIG);

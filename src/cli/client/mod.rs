@@ -18,6 +18,8 @@ use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use stead_model::reason::Refusal;
+use stead_remote::destination::SCHEME as SSH_SCHEME;
+use stead_remote::{Destination, tunnel};
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -31,7 +33,7 @@ use self::tls::TlsConfig;
 /// Agent address, credentials and request defaults.
 #[derive(Clone, Default)]
 pub struct ClientConfig {
-    /// `http://host:port`, `https://host:port` or `unix:///path`.
+    /// `http://host:port`, `https://host:port`, `ssh://[user@]host[:port]` or `unix:///path`.
     pub address: String,
     /// ACL token, sent as `X-Nomad-Token` unless empty.
     pub token: String,
@@ -61,8 +63,8 @@ impl std::fmt::Debug for ClientConfig {
 pub enum ClientError {
     /// The configured address is malformed.
     #[error(
-        "invalid address `{address}`: expected http://host:port, https://host:port or \
-         unix:///path"
+        "invalid address `{address}`: expected http://host:port, https://host:port, \
+         ssh://[user@]host[:port] or unix:///path"
     )]
     Address {
         /// The configured address.
@@ -174,7 +176,7 @@ pub struct Client {
 /// A WebSocket connection to the agent.
 pub type Socket = WebSocketStream<Box<dyn Duplex>>;
 
-/// A bidirectional byte stream: TCP, TLS or a Unix socket.
+/// A bidirectional byte stream: TCP, TLS, SSH or a Unix socket.
 pub trait Duplex: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Duplex for T {}
 
@@ -371,11 +373,22 @@ impl Client {
         Ok((response, url))
     }
 
-    async fn connect(
+    /// Returns the host of a valid `ssh://` address.
+    pub(crate) fn ssh_host(&self) -> Option<Destination> {
+        Some(&self.config.address).filter(|it| it.starts_with(SSH_SCHEME))?.parse().ok()
+    }
+
+    pub(crate) async fn connect(
         &self,
         method: &'static str,
         url: &str,
     ) -> Result<Box<dyn Duplex>, ClientError> {
+        if let Some(host) = self.ssh_host() {
+            let stream = Box::pin(tunnel::connect(&host)).await.map_err(|source| {
+                ClientError::Connect { method, url: url.to_owned(), source: Box::new(source) }
+            })?;
+            return Ok(Box::new(stream));
+        }
         if let Some(path) = self.config.address.strip_prefix("unix://") {
             let stream =
                 UnixStream::connect(path).await.map_err(|source| ClientError::Connect {

@@ -38,6 +38,7 @@ pub(super) fn candidates(
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
         return Vec::new();
     };
+    stead_remote::never_prompt();
     let listed = runtime.block_on(async {
         tokio::time::timeout(TIMEOUT, list(&connection.client(), subject)).await
     });

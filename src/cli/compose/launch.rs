@@ -274,6 +274,8 @@ fn review(launch: &Launch, files: &ProjectArgs, plan: &Plan) -> Result<(), Failu
 
 /// Has backups include the project's files.
 async fn record_files(client: &Client, job: &JobRef, project: &Project, paths: &BTreeSet<String>) {
+    // The node lacks this computer's files. The stored project has their text.
+    let paths = if client.ssh_host().is_some() { &BTreeSet::new() } else { paths };
     let body = serde_json::json!({
         "Job": { "Namespace": job.namespace, "ID": job.id },
         "Directory": project.directory.display().to_string(),
@@ -420,7 +422,8 @@ async fn node_id(client: &Client, name: &str) -> Result<String, Failure> {
 
 fn warn_about_remote_binds(project: &Project, plan: &Plan, request: &Request, client: &Client) {
     let address = &client.config().address;
-    let is_local_agent = connection::is_private(&address.replacen("https://", "http://", 1));
+    let is_local_agent = client.ssh_host().is_none()
+        && connection::is_private(&address.replacen("https://", "http://", 1));
     let is_other_node =
         request.preferred_node.is_some() && request.preferred_node != plan.options.node;
     let mut mounts = project.services.iter().flat_map(|service| &service.volumes);

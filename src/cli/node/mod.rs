@@ -40,7 +40,9 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
         Command::Eligibility(args) => eligibility::run(args, connection).await,
         Command::Drain(args) => drain::run(args, connection).await,
         Command::Remove(args) => remove::run(args, connection).await,
-        Command::TakeOver(args) => take_over::run(&args),
+        Command::TakeOver(args) => {
+            connection.require_local("node take-over").and_then(|()| take_over::run(&args))
+        }
         Command::Meta(command) => meta::run(command, connection).await,
         Command::Pool(command) => pool::run(command, connection).await,
         Command::Config(args) => meta::config(args, connection).await,

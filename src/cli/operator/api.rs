@@ -68,6 +68,10 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let path = if path.starts_with('/') { path } else { format!("/v1/{path}") };
     let mut client = connection.client();
     if args.dryrun {
+        if client.ssh_host().is_some() {
+            return Err(Failure::new("curl cannot use an ssh:// address")
+                .hint("run the command with -dryrun on that host"));
+        }
         output::line(curl(&client, &method, &path, &args));
         return Ok(0);
     }

@@ -60,6 +60,9 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
     };
     let origin = &route.origin;
     if args.show_url {
+        if let Some(tunnel) = &route.tunnel {
+            output::note(format!("The URL needs a tunnel: {tunnel}"));
+        }
         let query = secret.map(|secret| format!("?ott={secret}")).unwrap_or_default();
         output::line(format!("URL for web UI: {origin}{page}{query}"));
         return Ok(0);
@@ -72,7 +75,8 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
         (None, page) => format!("{origin}{page}"),
     };
     let action = if let Some(tunnel) = &route.tunnel {
-        output::note(format!("On your computer, open a tunnel to this host:\n\n    {tunnel}\n"));
+        let host = if client.ssh_host().is_some() { "the agent's" } else { "this" };
+        output::note(format!("On your computer, open a tunnel to {host} host:\n\n    {tunnel}\n"));
         "Then open this link there"
     } else if browser.open(&url) {
         "Opening this link in your browser"
@@ -99,6 +103,15 @@ async fn find_route(client: &Client, browser: &Browser) -> Result<Route, Failure
             .hint("set `ui { enabled = true }` in its configuration and restart it; stead 0.1.0 has no UI")
     };
     let address = &client.config().address;
+    if let Some(host) = client.ssh_host() {
+        // Without the admin socket, the relay uses the default port.
+        let agent: Option<AgentSelf> = try_get(&client.anonymous(), "/v1/agent/self", &[]).await;
+        if agent.as_ref().is_some_and(|it| !it.config.ui.enabled) {
+            return Err(disabled());
+        }
+        client.get("/v1/status/leader", &[]).await.map_err(failed(CONTEXT))?;
+        return Ok(Route::through_ssh(&agent.unwrap_or_default().config.stead.http, &host));
+    }
     if !address.starts_with("unix://") {
         // The token may not be allowed to read the agent's configuration.
         return match client.get("/ui/login", &[]).await {

@@ -9,6 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use http::Uri;
 use stead_config::HTTP_PORT;
+use stead_remote::Destination;
 use stead_view::AgentHttp;
 
 use crate::desktop::{Browser, SshTarget};
@@ -74,6 +75,17 @@ impl Route {
             };
             Self::tunnelled(scheme, &host, nearest.port(), ssh)
         })
+    }
+
+    /// Returns the route to the agent of an `ssh://` address.
+    pub(super) fn through_ssh(http: &AgentHttp, host: &Destination) -> Self {
+        let ssh = SshTarget {
+            user: host.user().unwrap_or_default().to_owned(),
+            host: host.host().to_owned(),
+            port: host.port().unwrap_or(22),
+        };
+        Self::to_listeners(http, &Browser::Remote(ssh.clone()))
+            .unwrap_or_else(|| Self::tunnelled("http", "127.0.0.1", HTTP_PORT, &ssh))
     }
 
     fn tunnelled(scheme: &str, host: &str, port: u16, ssh: &SshTarget) -> Self {

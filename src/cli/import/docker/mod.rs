@@ -127,6 +127,7 @@ pub(super) async fn run(args: &Args, connection: &Connection) -> Outcome {
     if args.projects.len() != 1 && !(args.file.is_empty() && args.env_file.is_empty()) {
         return Err(Failure::new("-f and -env-file need the name of one project"));
     }
+    connection.require_local("import docker")?;
     let docker = Docker::new()?;
     if args.projects.is_empty() && !(args.all || args.undo || args.dry_run) {
         report::list(&Inventory::read(&docker).await?);

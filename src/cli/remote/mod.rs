@@ -1,0 +1,66 @@
+//! The commands that work through SSH: `setup -host`, and the parts of an `ssh://` address that are
+//! not API requests.
+
+pub(crate) mod cluster;
+pub(crate) mod install;
+pub(crate) mod join;
+
+use std::io::{self, IsTerminal as _};
+use std::process::ExitCode;
+
+use futures::future::BoxFuture;
+use stead_remote::shell::Shell;
+use stead_remote::{Destination, RemoteError};
+use stead_sys::escape::ShellWord;
+
+use crate::backup::secrets::read_hidden;
+use crate::client::{Client, ClientConfig, Duplex};
+use crate::exit::{Failure, Outcome};
+use crate::{connection, doctor, output};
+
+/// Returns a function that converts an error on `host` to a failure.
+fn failed(host: &Destination) -> impl Fn(RemoteError) -> Failure + '_ {
+    move |error| Failure {
+        hint: error.hint().map(str::to_owned),
+        ..Failure::with_context(&host.to_string(), &error)
+    }
+}
+
+fn root_shell(host: &Destination) -> Result<Shell, Failure> {
+    let password = || {
+        if !io::stdin().is_terminal() {
+            return Err(io::Error::other("sudo needs a password, and stdin is not a terminal"));
+        }
+        read_hidden(&format!("Password for sudo on {host}: "))
+    };
+    Shell::open(host, &password).map_err(failed(host))
+}
+
+/// Whether to prompt before a change. As in a local `setup`, a script needs no `-yes`.
+fn prompts(yes: bool) -> bool {
+    !yes && io::stdin().is_terminal()
+}
+
+fn confirm() -> Result<(), Failure> {
+    if output::confirm("Proceed? [y/N]")? { Ok(()) } else { Err(Failure::new("setup cancelled")) }
+}
+
+/// Runs `doctor` on `host`, as root.
+pub(crate) fn run_doctor(host: &Destination, args: &doctor::Args) -> Outcome {
+    let mut words = vec!["stead doctor".to_owned()];
+    words.extend(args.json.then(|| "-json".to_owned()));
+    if let Some(path) = &args.config {
+        words.push(format!("-config={}", ShellWord(&path.to_string_lossy())));
+    }
+    root_shell(host)?.run(&words.join(" "), &mut |line| output::line(line)).map_err(failed(host))
+}
+
+/// Runs the host's end of an `ssh://` address.
+pub(crate) fn relay() -> ExitCode {
+    fn dial() -> BoxFuture<'static, Option<Box<dyn Duplex>>> {
+        let config =
+            ClientConfig { address: connection::local_address(), ..ClientConfig::default() };
+        Box::pin(async move { Client::new(config).connect("Get", "").await.ok() })
+    }
+    stead_remote::relay::serve(dial).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+}
