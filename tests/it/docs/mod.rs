@@ -10,3 +10,4 @@ mod packages;
 mod pages;
 mod people;
 mod procedures;
+mod upgrades;

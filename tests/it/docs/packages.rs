@@ -57,7 +57,7 @@ fn build_package(dir: &Path, compressor: &str) {
     succeed(&mut script);
 }
 
-fn lab(hosts: &[(&str, u8)]) -> Option<Machines> {
+pub(super) fn lab(hosts: &[(&str, u8)]) -> Option<Machines> {
     let lab = require_root().then(|| Machines::new(STEAD, hosts))?;
     build_package(&lab.home(), "none");
     fs::write(lab.home().join("app.tar"), busybox_archive(&json!({"Volumes": {"/db": {}}})))
