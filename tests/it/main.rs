@@ -38,6 +38,7 @@ mod projects;
 mod reach;
 mod regions;
 mod released;
+mod remote;
 mod scripts;
 mod updates;
 mod vault;

@@ -1,0 +1,37 @@
+//! `setup -host`, `setup -cluster` and `ssh://` addresses. The scenarios are in `tests/remote`.
+
+use std::path::Path;
+
+use stead_testkit::{require_program, require_root};
+
+use crate::{STEAD, released, scripts};
+
+fn scenario(name: &str, before: Option<&Path>) {
+    let programs = ["busybox", "jq", "openssl", "ssh", "sshd", "strip", "sudo"];
+    if require_root() && programs.into_iter().all(require_program) {
+        let before = format!("STEAD_TEST_BEFORE={}", before.and_then(Path::to_str).unwrap_or(""));
+        scripts::run("env", &[before.as_str(), "bash", "tests/remote/run.sh", STEAD, name]);
+    }
+}
+
+#[test]
+fn a_workstation_builds_and_upgrades_a_cluster() {
+    scenario("cluster", None);
+}
+
+#[test]
+fn commands_work_through_a_jump_host() {
+    scenario("address", None);
+}
+
+#[test]
+fn setup_handles_sudo_packages_and_unsuitable_binaries() {
+    scenario("hosts", None);
+}
+
+#[test]
+fn upgrade_from_0_2_0_loses_no_write() {
+    if let Some(before) = released::binary("0.2.0") {
+        scenario("released", Some(&before));
+    }
+}
