@@ -8,4 +8,5 @@ for argument; do
     *) arguments+=("$argument") ;;
   esac
 done
-exec "${CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER:-cc}" -static-pie "${arguments[@]}"
+# The cross compiler's own copy of glibc gets no security updates, so -B and -L select that of libc6-dev:arm64.
+exec "${CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER:-cc}" -B/usr/lib/aarch64-linux-gnu -L/usr/lib/aarch64-linux-gnu -static-pie "${arguments[@]}"
