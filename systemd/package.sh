@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds a Debian package of stead: package.sh [BINARY] [OUTPUT_DIRECTORY]
+# Builds a Debian package of stead: package.sh [BINARY] [OUTPUT_DIRECTORY] [LICENCE_LIST]
 #
 # Without a binary `cargo build --release` builds one. Needs dpkg-deb, and qemu-user for a binary from
 # `build.sh --arm64`. The package starts the service, restarts it on upgrade (tasks keep running), stops all tasks on
@@ -37,6 +37,7 @@ install -D -m 644 systemd/modules.conf "$tree/usr/lib/modules-load.d/stead.conf"
 install -D -m 644 -t "$tree/usr/share/stead" systemd/stead.hcl
 install -D -m 644 -t "$tree/usr/share/stead/cni" cni/* systemd/cni-dhcp.service
 install -D -m 644 -t "$tree/usr/share/doc/stead" systemd/debian/copyright
+if [ -n "${3:-}" ]; then gzip -9n <"$3" >"$tree/usr/share/doc/stead/LICENSES.txt.gz"; fi
 gzip -9n <CHANGELOG.md >"$tree/usr/share/doc/stead/NEWS.gz"
 gzip -9n >"$tree/usr/share/doc/stead/changelog.gz" <<END
 stead ($version) unstable; urgency=medium

@@ -11,7 +11,7 @@ for what in "$@"; do
     test) wanted+=(busybox-static containernetworking-plugins docker-registry skopeo umoci apache2-utils iproute2 iptables nftables haproxy nginx-light redis-server prometheus
       curl git jq procps psmisc python3 python3-venv strace tar gzip zstd xz-utils zsh fish sqlite3 btrfs-progs postgresql e2fsprogs xfsprogs
       openssh-client openssh-server openssh-sftp-server sudo python3-aiosmtpd wireguard-go wireguard-tools tcpdump hcloud-cli python3-jsonschema attr lintian
-      default-jdk-headless qemu-system-x86 binutils-x86-64-linux-gnu apt-utils gpg gpg-agent gpgv sqv wget libssl-dev
+      default-jdk-headless qemu-system-x86 binutils-x86-64-linux-gnu apt-utils gpg gpg-agent gpgv sqv wget libssl-dev libzstd-dev zlib1g-dev pngquant
       knot knot-dnsutils s6 nghttp2-client python3-docker python3-grpcio python3-websockets chromium-headless-shell python3-psycopg2 python3-redis fonts-inter fonts-jetbrains-mono) ;;
     # Debian's package conflicts with Docker's own.
     docker) command -v dockerd >/dev/null || wanted+=(docker.io) ;;
@@ -19,7 +19,7 @@ for what in "$@"; do
     lint) wanted+=(g++ git python3-venv shellcheck) ;;
     arm64) wanted+=(gcc-aarch64-linux-gnu libc6-dev-arm64-cross libseccomp-dev:arm64 libgcc-s1:arm64 qemu-user) ;;
     static) wanted+=(libssl-dev libzstd-dev zlib1g-dev) ;;
-    static-arm64) wanted+=(libssl-dev:arm64 libzstd-dev:arm64 zlib1g-dev:arm64) ;;
+    static-arm64) wanted+=(libc6-dev:arm64 libssl-dev:arm64 libzstd-dev:arm64 zlib1g-dev:arm64) ;;
     repository) wanted+=(apt-utils gpg gpg-agent gpgv) ;;
     release) wanted+=(binutils git pngquant python3 xz-utils) ;;
     vm) wanted+=(mmdebstrap qemu-system-x86 e2fsprogs cpio kmod zstd) ;;
