@@ -154,3 +154,27 @@ fn sleeping_apps_are_backed_up_and_restored() {
 fn sleeping_apps_verify_pushes_and_alert_only_if_they_cannot_wake() {
     scenario("sleeping/pushes");
 }
+
+fn release(name: &str, programs: &[&str]) {
+    if ["apt-ftparchive", "gpg", "python3"].iter().chain(programs).copied().all(require_program) {
+        run("bash", &[&format!("tests/release/{name}.sh")]);
+    }
+}
+
+#[test]
+fn release_install_script_runs_only_verified_binaries() {
+    release("install", &["busybox", "curl", "sqv", "wget"]);
+}
+
+#[test]
+fn release_repository_is_verified_by_apt() {
+    release("apt", &[]);
+}
+
+#[test]
+#[cfg(target_arch = "x86_64")]
+fn release_is_built_from_a_clean_checkout() {
+    if require_root() {
+        release("steps", &["curl", "git", "micromamba"]);
+    }
+}
