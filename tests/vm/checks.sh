@@ -1,14 +1,17 @@
 # Sourced by the scripts that run.sh runs in the VM.
 # shellcheck shell=bash
+# The binary moves when the package replaces an installation by `setup`.
+shopt -s checkhash
 failed=0
 say() { printf '== %s\n' "$*"; }
+not() { ! "$@"; }
 report_failure() { # DESCRIPTION : with $fail_early, also ends the script
   say "FAILED: $1"
   cat /run/out
   failed=1
   if [ -n "${fail_early:-}" ]; then finish; fi
 }
-uptime_seconds() { cut -d. -f1 /proc/uptime; }
+uptime_seconds() { local up; read -r up _ </proc/uptime; echo "${up%.*}"; }
 ok() { # DESCRIPTION COMMAND…
   if "${@:2}" >/run/out 2>&1; then say "ok: $1"; else report_failure "$1"; fi
 }
@@ -16,7 +19,7 @@ until_ok() { # DESCRIPTION COMMAND… : retries until it succeeds, for up to thr
   local end=$(($(uptime_seconds) + 180))
   until "${@:2}" >/run/out 2>&1; do
     if [ "$(uptime_seconds)" -ge "$end" ]; then report_failure "$1"; return; fi
-    read -rt 0.2 <> <(:)
+    read -rt 0.5 <> <(:)
   done
   say "ok: $1"
 }

@@ -5,7 +5,6 @@
 set -uo pipefail
 . /srv/checks.sh
 
-not() { ! "$@"; }
 compose() { stead compose -f /srv/demo/compose.yaml "$@" </dev/null; }
 inside() { compose exec -T "$1" busybox "${@:2}"; }                 # SERVICE COMMAND…
 matches() { "${@:2}" 2>&1 | tee /run/printed; grep -qE -- "$1" /run/printed; } # PATTERN COMMAND…

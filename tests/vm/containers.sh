@@ -6,7 +6,6 @@ set -uo pipefail
 . /srv/checks.sh
 scope=/sys/fs/cgroup/stead.slice/stead-tasks.scope
 
-not() { ! "$@"; }
 logged() { grep -x "$2" /var/lib/stead/alloc/*/alloc/logs/"$1".stdout.0; } # TASK LINE
 agent_logged() { journalctl -b -u stead --no-pager | grep "$1"; }
 is_in() { [ "$(dirname "$(cgroup_of "$1")")" = "$2" ]; } # PID PARENT_CGROUP

@@ -4,7 +4,6 @@
 set -uo pipefail
 . /srv/checks.sh
 
-not() { ! "$@"; }
 proxies() { pgrep -x stead-ingress; }
 serves() { curl -sf -m 20 -H 'Host: app.internal' http://127.0.0.1/ | grep "served inside the machine"; }
 is_only() { [ "$(proxies)" = "$1" ]; } # PID

@@ -9,10 +9,9 @@ clone=/home/owner/stead
 page=docs/start/installation.md
 
 prepare_host() {
-  rm -rf /etc/stead /etc/apt/sources.list.d/*
-  echo 'deb [trusted=yes] copy:/srv/mirror ./' >/etc/apt/sources.list
+  rm -rf /etc/stead
+  use_mirror
   create_owner
-  echo '127.0.0.1 photos.example.com' >>/etc/hosts
   mv /srv/clone $clone
   install -D /dev/stdin /home/owner/.cargo/bin/cargo <<'END'
 #!/bin/sh
@@ -41,10 +40,6 @@ documented_commands() (
     fence ~ /^```(sh|bash)$/ && NF && $0 != "bash tests/run.sh" { print FILENAME "|" heading "|" $0 }' README.md $page
 )
 
-enter() { # DIRECTORY COMMAND_LINE : confirms a prompt
-  as_owner "cd $1 && echo y | timeout 900 script --quiet --return --command ${2@Q} /dev/null"
-}
-
 follow() { # FILE HEADING [DIRECTORY]
   local lines line
   mapfile -t lines < <(documented_commands | grep -F "$1|$2|")
@@ -56,7 +51,6 @@ follow() { # FILE HEADING [DIRECTORY]
 }
 
 inline() { grep -F "\`$2\`" "$clone/$1" && enter $clone "$2"; } # FILE COMMAND_LINE : a command in the running text
-serves_https() { curl -sSfk -m 10 https://photos.example.com/named/marker | grep 'named data'; }
 # The VM has no name server.
 doctor_passes() { inline $page 'stead doctor' >/run/doctor; grep 'test container' /run/doctor && ! grep ERROR /run/doctor | grep -v ' names '; }
 

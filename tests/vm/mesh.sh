@@ -6,7 +6,6 @@
 set -uo pipefail
 . /srv/checks.sh
 
-not() { ! "$@"; }
 inside() { nsenter "--net=/run/netns/box$1" "${@:2}"; } # NUMBER COMMAND…
 has_nodes() { [ "$(stead node status | grep -c ready)" = "$1" ]; }
 is_connected() { stead mesh status | tee /dev/stderr | grep -c ' ready ' | grep -x "$1"; } # NODES

@@ -5,6 +5,7 @@
 # shellcheck disable=SC2034 # read by checks.sh
 fail_early=1
 project=/home/owner/photos
+domain=photos.example.com
 data_dir=/var/lib/stead
 bind_dir=$project/files
 
@@ -21,10 +22,16 @@ prints() { # STATUS PATTERN COMMAND_LINE
   [ "$status" = "$1" ] && grep -q -- "$2" /run/printed
 }
 
+enter() { # DIRECTORY COMMAND_LINE : on a terminal; confirms a prompt
+  as_owner "cd $1 && echo y | timeout 900 script --quiet --return --command ${2@Q} /dev/null"
+}
+
+use_mirror() { echo 'deb [trusted=yes] copy:/srv/mirror ./' >/etc/apt/sources.list; }
+
 create_owner() {
   useradd --create-home --shell /bin/bash owner
   echo 'owner ALL=(ALL:ALL) NOPASSWD: ALL' >/etc/sudoers.d/owner
-  echo "127.0.0.1 localhost $HOSTNAME" >/etc/hosts
+  echo "127.0.0.1 localhost $HOSTNAME $domain" >/etc/hosts
 }
 
 # Writes /srv/photos.tar, which is /srv/image with `VOLUME /image`, in the format of `docker save`.
@@ -105,8 +112,12 @@ stores_data() {
     $'bind data\nimage data\nnamed data' ]
 }
 
-start_project() {
-  ok "the project starts" as_owner "cd $project && sudo stead compose up"
+serves_https() { # verifies the certificate against the local CA
+  stead ingress ca >/run/ca.pem && curl -sSf -m 30 --cacert /run/ca.pem "https://$domain/named/marker" | grep 'named data'
+}
+
+start_project() { # [FLAG…]
+  ok "the project starts" as_owner "cd $project && sudo stead compose up $*"
   until_ok "data is written to a named volume, a bind mount and an image's VOLUME" write_data
 }
 

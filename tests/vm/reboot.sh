@@ -7,7 +7,7 @@
 # The time runs from the start of the agent, or of the first unit, until the last container's program has started. It is
 # also reported from the start of the kernel, because modules are loaded earlier. Each side has the CPU weight that its
 # units set. Emulation is slow, so compare only results of the same run. Debian 12's Podman has no quadlets, so the
-# equivalent units come from `podman generate systemd`. STEAD_VM_DEBIAN=13 uses quadlets.
+# equivalent units come from `podman generate systemd`. Debian 13 uses quadlets.
 #
 # With `instructions`, the VM has one CPU and its clock advances one nanosecond per instruction (QEMU's -icount). That
 # excludes the emulator's overhead, but also the stalls of a real CPU and disk.

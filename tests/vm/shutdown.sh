@@ -12,7 +12,6 @@ create_disk() { # NAME MOUNT_OPTIONS
     echo "LABEL=$1 /mnt/$1 ext4 $2 0 0" >>/etc/fstab
 }
 attach() { losetup --find "/srv/$1.img"; }
-not() { ! "$@"; }
 is_empty() { ! find "$@" -mindepth 1 | grep .; }
 logged() { journalctl -q "${@:2}" | grep -E "$1"; } # PATTERN JOURNALCTL_ARG…
 api_has() { as_owner stead operator api "$1" | grep -o "$2"; } # PATH PATTERN

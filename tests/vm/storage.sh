@@ -35,7 +35,7 @@ for part in "${parts[@]}"; do
       cp examples/loop-volume.sh "$overlay/srv/"
       ;;
     csi) csi_image "$overlay/srv/csi-image" ;;
-    cni) ;;
+    cni) machine_package "$overlay/srv" ;;
     quotas | shares) boots=1 ;;
     *) echo "invalid part $part: expected postgres, csi, cni, quotas or shares" >&2; exit 2 ;;
   esac

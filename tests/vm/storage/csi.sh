@@ -5,7 +5,6 @@
 set -uo pipefail
 . /srv/checks.sh
 
-not() { ! "$@"; }
 in_app() { stead alloc exec -i=false -job app sh -c "$1"; }
 has_file() { in_app "cat /data/file" | grep -x kept; }
 has_volume_mount() { grep '^/dev/loop' /proc/mounts; }

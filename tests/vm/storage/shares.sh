@@ -7,7 +7,6 @@
 set -uo pipefail
 . /srv/checks.sh
 
-not() { ! "$@"; }
 has_event() { stead operator api "/v1/job/$1/allocations" | grep -F "$2"; } # JOB TEXT
 is_complete() { has_event "$1" '"ClientStatus":"complete"'; }
 has_client_mount() { grep -E ' (nfs4?|cifs) ' /proc/[0-9]*/mounts; }
