@@ -1,15 +1,31 @@
 //! Sends allocation status updates to the servers. An update goes out immediately if no request is
-//! in flight, and is coalesced with others otherwise.
+//! in flight, and is coalesced with others otherwise. Only the progress before an allocation's
+//! first start is debounced, so that a quick start causes one Raft commit instead of three.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use stead_model::{AllocId, Allocation, NodeId};
+use stead_model::allocation::TaskPhase;
+use stead_model::{AllocId, Allocation, NodeId, TaskState};
 use stead_sys::error::{self, ErrorKind};
 use stead_sys::tasks::CancellationToken;
 use tokio::sync::{Notify, watch};
 
 use super::upstream::{self, Upstream};
+
+/// Maximum delay of an update that only reports the preparation of tasks.
+const PREPARATION_DEBOUNCE: Duration = Duration::from_millis(100);
+
+/// Whether no task has started yet, and the update has nothing that the servers act on.
+fn is_preparing(alloc: &Allocation) -> bool {
+    let is_new = |task: &TaskState| task.state == TaskPhase::Pending && task.started_at.is_never();
+    !alloc.task_states.is_empty()
+        && alloc.task_states.values().all(is_new)
+        && alloc.deployment_status.is_none()
+        && alloc.handover.is_none()
+        && alloc.services.is_empty()
+}
 
 /// The latest status of each allocation that the servers have not acknowledged.
 #[derive(Debug, Default)]
@@ -82,6 +98,23 @@ impl PendingUpdates {
         }
     }
 
+    /// Whether updates are queued, and all of them can be debounced.
+    fn has_only_preparations(&self) -> bool {
+        let unsent = self.lock();
+        !unsent.allocs.is_empty() && unsent.allocs.values().all(is_preparing)
+    }
+
+    /// Waits until the queued updates are due. No request may be in flight.
+    async fn debounce(&self) {
+        self.lock().sending.clear();
+        let urgent = async {
+            while self.has_only_preparations() {
+                self.wake.notified().await;
+            }
+        };
+        tokio::time::timeout(PREPARATION_DEBOUNCE, urgent).await.unwrap_or_default();
+    }
+
     /// Sends updates until stopped.
     pub async fn run(
         self: Arc<Self>,
@@ -91,6 +124,7 @@ impl PendingUpdates {
     ) {
         let mut failures = 0;
         loop {
+            self.debounce().await;
             let (allocs, sequence) = self.take();
             if allocs.is_empty() {
                 tokio::select! {
@@ -124,6 +158,39 @@ impl PendingUpdates {
                 () = stop.cancelled() => return,
                 () = tokio::time::sleep(upstream::retry_after(failures)) => {}
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    fn update(id: &str, state: TaskPhase) -> Allocation {
+        let task_states = [("web".to_owned(), TaskState { state, ..TaskState::default() })].into();
+        Allocation { id: id.into(), task_states, ..Allocation::default() }
+    }
+
+    #[tokio::test]
+    async fn preparation_is_sent_after_a_delay() {
+        let updates = PendingUpdates::default();
+        updates.put(update("a", TaskPhase::Pending));
+        assert!(updates.debounce().now_or_never().is_none());
+        updates.debounce().await;
+        assert_eq!(updates.take().0.len(), 1);
+    }
+
+    #[tokio::test]
+    async fn any_start_or_exit_ends_the_delay() {
+        for (id, state) in [("a", TaskPhase::Running), ("b", TaskPhase::Dead)] {
+            let updates = PendingUpdates::default();
+            updates.put(update("a", TaskPhase::Pending));
+            let mut due = std::pin::pin!(updates.debounce());
+            assert!(due.as_mut().now_or_never().is_none());
+            updates.put(update(id, state));
+            assert!(due.now_or_never().is_some());
         }
     }
 }
