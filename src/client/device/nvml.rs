@@ -49,13 +49,19 @@ pub(super) fn scan(loaded: &mut Option<Nvml>, settings: &DeviceSettings) -> Scan
 /// Returns `None` if the driver is not installed.
 fn load(root: &HostRoot) -> Result<Option<Nvml>, String> {
     let Some(library) = nvidia_files::management_library(root) else { return Ok(None) };
-    if cfg!(target_feature = "crt-static") {
+    if is_statically_linked() {
         return Err("a statically linked stead cannot load the NVIDIA driver's library; hint: \
                     install a dynamically linked build"
             .to_owned());
     }
     let path = root.join(library);
     Nvml::builder().lib_path(path.as_os_str()).init().map(Some).map_err(|error| describe(&error))
+}
+
+/// Whether the process has no dynamic loader. The static binary shares this crate's build with the
+/// dynamic one, so `cfg!` cannot distinguish them.
+fn is_statically_linked() -> bool {
+    std::fs::read_to_string("/proc/self/maps").is_ok_and(|maps| !maps.contains("/ld-"))
 }
 
 fn describe(error: &NvmlError) -> String {
