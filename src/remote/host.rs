@@ -11,6 +11,8 @@ use crate::shell::Shell;
 const PACKAGED_UNIT: &str = "/usr/lib/systemd/system/stead.service";
 const PACKAGED_BINARY: &str = "/usr/bin/stead";
 const BINARY: &str = "/usr/local/bin/stead";
+/// Exists until an upgrade is committed. The service's next start would undo that upgrade.
+const UPGRADE_JOURNAL: &str = "/var/lib/stead-upgrade/files";
 const UNPACK: &str = "cd \"$dir\" && dpkg-deb -x stead.deb tree && mv tree/usr/bin/stead stead";
 const INSTALL_PACKAGE: &str = "DEBIAN_FRONTEND=noninteractive apt-get install -qq --reinstall \
     --no-remove -o DPkg::Lock::Timeout=300 -o Dpkg::Use-Pty=0 -o APT::Sandbox::User=root \
@@ -32,7 +34,7 @@ impl Staged {
     /// Sends the first of `payloads` that suits the host. Changes nothing else.
     pub fn new(mut shell: Shell, payloads: &[Payload]) -> Result<Self, RemoteError> {
         let machine = shell.output("identify the host", "uname -m")?;
-        let is_packaged = shell.run(&format!("test -e {PACKAGED_UNIT}"), &mut |_| {})? == 0;
+        let is_packaged = exists(&mut shell, PACKAGED_UNIT)?;
         shell.create_dir()?;
         let mut payloads: Vec<&Payload> = payloads.iter().collect();
         payloads.sort_by_key(|payload| payload.is_package() != is_packaged);
@@ -58,7 +60,13 @@ impl Staged {
 
     /// Whether the host's package must be installed or replaced for it to have the new binary.
     pub fn needs_package(&mut self) -> Result<bool, RemoteError> {
-        Ok(self.is_packaged && checksum(&mut self.shell, PACKAGED_BINARY)? != self.sha256)
+        Ok(self.is_packaged && !self.is_installed()?)
+    }
+
+    fn is_installed(&mut self) -> Result<bool, RemoteError> {
+        let path = if self.is_packaged { PACKAGED_BINARY } else { BINARY };
+        Ok(!exists(&mut self.shell, UPGRADE_JOURNAL)?
+            && checksum(&mut self.shell, path)? == self.sha256)
     }
 
     /// Installs the package that was sent, and returns the exit code of `apt-get`.
@@ -83,8 +91,7 @@ impl Staged {
     /// Whether the new binary is installed, and the agent runs it or is turned off. The package's
     /// scripts succeed even if they leave the previous agent running.
     pub fn is_current(&mut self) -> Result<bool, RemoteError> {
-        let path = if self.is_packaged { PACKAGED_BINARY } else { BINARY };
-        if checksum(&mut self.shell, path)? != self.sha256 {
+        if !self.is_installed()? {
             return Ok(false);
         }
         let pid = self.shell.output("find the agent", "systemctl show -p MainPID --value stead")?;
@@ -134,6 +141,10 @@ fn send(
         None if output.is_empty() => Err(RemoteError::Incompatible("it is not stead".to_owned())),
         None => Err(RemoteError::Incompatible(output.replace('\n', "; "))),
     }
+}
+
+fn exists(shell: &mut Shell, path: &str) -> Result<bool, RemoteError> {
+    Ok(shell.run(&format!("test -e {path}"), &mut |_| {})? == 0)
 }
 
 /// Returns the SHA-256 of a file, or an empty string if it is missing. The shell expands `path`.

@@ -36,7 +36,7 @@ cmp sent received
 exits 7 failing stead compose exec -T web sh -c 'echo failing >&2; exit 7'
 
 # Ctrl+C reaches ssh too, and the command still stops the project.
-exits 0 'exit code 130' on laptop python3 "$WORK/terminal.py" tick $'\x03' -- stead compose up
+exits 0 'exit code 130' on laptop python3 "$WORK/terminal.py" tick $'\x03' -- stead compose up --abort-on-container-exit
 exits 0 exited stead compose ps -a --format json
 
 exits 0 'ssh -N -L 4646:127.0.0.1:4646 -p 2222 root@server1' stead ui
