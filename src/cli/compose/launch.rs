@@ -199,7 +199,7 @@ pub(super) async fn submit<'a>(
     }
     launch.check_docker_data(&client, project, &plan).await?;
     Box::pin(plan.check_subnets(&client)).await.map_err(failure)?;
-    warn_about_remote_binds(project, &plan, &request, &client);
+    check_remote_binds(project, &plan, &request, &client, last.as_ref())?;
     if request.preferred_node != plan.options.node {
         standby::warn_about_files(&client, &job).await;
     }
@@ -420,22 +420,43 @@ async fn node_id(client: &Client, name: &str) -> Result<String, Failure> {
     }
 }
 
-fn warn_about_remote_binds(project: &Project, plan: &Plan, request: &Request, client: &Client) {
+/// Warns about relative bind mounts on another host. Fails if a writable one would leave its data
+/// behind, because the `last` deployment had another directory.
+fn check_remote_binds(
+    project: &Project,
+    plan: &Plan,
+    request: &Request,
+    client: &Client,
+    last: Option<&stead_compose::convert::Options>,
+) -> Result<(), Failure> {
     let address = &client.config().address;
     let is_local_agent = client.ssh_host().is_none()
         && connection::is_private(&address.replacen("https://", "http://", 1));
     let is_other_node =
         request.preferred_node.is_some() && request.preferred_node != plan.options.node;
-    let mut mounts = project.services.iter().flat_map(|service| &service.volumes);
-    if (!is_local_agent || is_other_node)
-        && mounts.any(|mount| matches!(mount.kind, MountKind::Bind { is_relative: true, .. }))
-    {
-        output::note(format!(
-            "warning: relative bind mounts refer to {} on the project's node, and no file is \
-             copied there\nhint: run this command on that node, or use volumes and `configs`",
-            project.directory.display()
-        ));
+    let mounts = project.services.iter().flat_map(|service| &service.volumes);
+    let relative: Vec<_> =
+        mounts.filter(|it| matches!(it.kind, MountKind::Bind { is_relative: true, .. })).collect();
+    if (is_local_agent && !is_other_node) || relative.is_empty() {
+        return Ok(());
     }
+    let own = project.directory.to_string_lossy();
+    if let Some(previous) = last.and_then(|it| it.directory.as_ref())
+        && previous.to_string_lossy() != own
+        && relative.iter().any(|mount| !mount.read_only)
+    {
+        return Err(Failure::new(format!(
+            "Relative bind mounts would refer to {own} on the project's node, without the data in \
+             {}\nNothing was changed",
+            previous.display()
+        ))
+        .hint("run this command on that node, or give the bind mounts absolute paths"));
+    }
+    output::note(format!(
+        "warning: relative bind mounts refer to {own} on the project's node, and no file is \
+         copied there\nhint: run this command on that node, or use volumes and `configs`"
+    ));
+    Ok(())
 }
 
 fn print_changes(plan: &Plan) {

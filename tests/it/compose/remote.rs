@@ -63,12 +63,23 @@ fn check_one_offs(server: &Agent) {
     });
 }
 
+fn check_relative_binds_do_not_move(server: &Agent) {
+    let other = server.dir().join("other");
+    fs::create_dir(&other).unwrap();
+    fs::write(other.join("compose.yaml"), format!("{FILE}    volumes: ['./data:/data']\n"))
+        .unwrap();
+    let out = server.as_root(&["compose", "-p", "far", "-f", "other/compose.yaml", "up"]);
+    let is_refused = String::from_utf8_lossy(&out.stderr).contains("without the data in");
+    assert!(is_refused && !out.status.success() && !other.join("data").exists(), "{out:?}");
+}
+
 #[test]
 fn commands_are_forwarded_only_with_their_capabilities() {
     let Some(mut lab) = Nodes::start(STEAD, 2, CONFIG) else { return };
     lab.server().job("compose.yaml", FILE);
     lab.server().ok(&["compose", "up", "-node", &lab.name(1)]);
     check_one_offs(lab.server());
+    check_relative_binds_do_not_move(lab.server());
     for agent in &mut lab.nodes {
         let file = agent.dir().join("agent.hcl");
         let text = fs::read_to_string(&file).unwrap();
