@@ -7,6 +7,9 @@
 #   commit                        deletes the previous files
 #   undo REASON                   restores the previous files, without restarting the service
 #   abort REASON                  like undo, and restarts the service if the upgrade had got that far
+#   defer REASON                  like abort, and keeps the new files
+#   resume                        installs the files of a deferred upgrade again
+#   expire                        commits an upgrade whose agent has stayed in use
 #   differs                       succeeds if the content of a file has changed
 #   guard                         undoes an upgrade whose process is gone
 #
@@ -20,6 +23,7 @@ staged=/run/stead-upgrade.staged
 drop_in=/etc/systemd/system/stead.service.d/zz-stead-upgrade.conf
 
 previous() { echo "${1%/*}/.${1##*/}.previous"; }
+next() { echo "${1%/*}/.${1##*/}.next"; }
 
 is_unchanged() { [ "$(stat -c %i "$1" 2>&1)" = "$(stat -c %i "$(previous "$1")" 2>&1)" ]; }
 
@@ -99,6 +103,28 @@ abort() {
   fi
 }
 
+keep_new() {
+  while read -r _ file; do
+    if [ -e "$file" ] && ! is_unchanged "$file"; then ln -f "$file" "$(next "$file")" || return; fi
+  done <$list
+  ln -f $list $state/deferred
+}
+
+delete_new() {
+  [ -e $state/deferred ] || return 0
+  while read -r _ file; do rm -f "$(next "$file")"; done <$state/deferred
+  rm $state/deferred
+}
+
+resume() {
+  while read -r _ file; do set -- "$@" "$file"; done <$state/deferred
+  keep "$@"
+  for file; do
+    if [ -e "$(next "$file")" ]; then ln -f "$(next "$file")" "$file"; fi
+  done
+  delete_new
+}
+
 differs() {
   while read -r _ file; do cmp -s "$file" "$(previous "$file")" || return 0; done <$list
   return 1
@@ -119,6 +145,8 @@ guard() {
     sh "$0" commit || true
   else
     echo "the upgrade of stead was interrupted; restoring the previous version" >&2
+    # dpkg does not unpack the package again before it configures it.
+    if [ "$binary" = /usr/bin/stead ]; then keep_new || true; fi
     sh "$0" undo "the upgrade was interrupted before the new version was verified" || true
   fi
 }
@@ -126,13 +154,20 @@ guard() {
 verb=$1
 shift
 case $verb in
-  keep) keep "$@" ;;
+  keep)
+    delete_new
+    keep "$@"
+    ;;
+  defer) if [ -e $list ]; then keep_new || true; abort "$1"; fi ;;
+  resume) resume ;;
+  expire) if has_outlived_trial; then sh "$0" commit; fi ;;
   begin) begin "$@" ;;
   undo) if [ -e $list ]; then undo "$1"; else finish; fi ;;
   abort) if [ -e $list ]; then abort "$1"; fi ;;
   differs) differs ;;
   guard) guard ;;
   commit)
+    delete_new
     finish
     rm -rf $state
     ;;

@@ -9,10 +9,10 @@ use anyhow::ensure;
 use bytes::Bytes;
 use serde_json::Value;
 use stead_model::duration;
-use stead_view::IngressStatus;
+use stead_view::{IngressRoute, IngressStatus};
 use tokio::net::UnixStream;
 
-use crate::health::{Health, Proxy};
+use crate::health::{Health, Proxy, Route};
 use crate::socket;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -22,6 +22,8 @@ const MAX_SNAPSHOT_BYTES: usize = 1 << 30;
 #[derive(Debug)]
 pub(crate) struct Agent {
     pub(crate) socket: PathBuf,
+    /// Name of its node.
+    pub(crate) name: String,
 }
 
 impl Agent {
@@ -42,16 +44,51 @@ impl Agent {
         let mut health = Health { responds: true, ..Health::default() };
         if roles["server"].is_null() {
             health.is_connected = has_heartbeat(&self.get("/v1/agent/self").await);
-        } else if roles["server"]["ok"] == true {
-            health.is_connected = true;
-            let status = self.get("/v1/ingress/status?namespace=*").await;
-            for route in serde_json::from_value::<IngressStatus>(status).unwrap_or_default().routes
-            {
-                let is_ready = route.is_ready();
-                health.routes.insert(route.name, (!is_ready).then_some(route.explanation));
-            }
+        } else {
+            health.is_connected = roles["server"]["ok"] == true;
         }
-        let ingress = self.get("/v1/client/ingress").await;
+        let mut result = Ok(());
+        if !roles["client"].is_null() {
+            result = self.read_proxy(&mut health, pid).await;
+        }
+        if roles["server"]["ok"] == true {
+            result = result.and(self.read_routes(&mut health).await);
+        }
+        health.query_error =
+            result.err().map(|error| format!("failed to query the ingress: {error:#}"));
+        health
+    }
+
+    /// Like [`Self::get`], but fails on a timeout or a server error.
+    async fn try_get(&self, path: &str) -> anyhow::Result<Value> {
+        let stream = UnixStream::connect(&self.socket).await?;
+        let (status, body) = socket::get(stream, path, MAX_RESPONSE_BYTES, TIMEOUT).await?;
+        let has_failed = status.is_server_error() && status != http::StatusCode::NOT_IMPLEMENTED;
+        ensure!(!has_failed, "{}", String::from_utf8_lossy(&body).trim());
+        Ok(serde_json::from_slice::<Value>(&body).unwrap_or_default())
+    }
+
+    async fn read_routes(&self, health: &mut Health) -> anyhow::Result<()> {
+        let status = self.try_get("/v1/ingress/status?namespace=*").await?;
+        for route in serde_json::from_value::<IngressStatus>(status).unwrap_or_default().routes {
+            let observed = Route {
+                job: (!route.namespace.is_empty())
+                    .then(|| format!("{}/{}", route.namespace, route.job_id)),
+                fault: (!route.is_ready()).then(|| route.explanation.clone()),
+                is_unavailable: route.status == IngressRoute::UNAVAILABLE,
+                is_remote: route.backends.iter().all(|it| it.node_name != self.name),
+            };
+            health.routes.insert(route.name, observed);
+        }
+        let jobs = self.get("/v1/jobs?namespace=*").await;
+        let wanted = items(&jobs).filter(|job| job["Stop"] != true);
+        let keys = wanted.map(|job| format!("{}/{}", text(&job["Namespace"]), text(&job["ID"])));
+        health.jobs = jobs.is_array().then(|| keys.collect());
+        Ok(())
+    }
+
+    async fn read_proxy(&self, health: &mut Health, pid: Option<i32>) -> anyhow::Result<()> {
+        let ingress = self.try_get("/v1/client/ingress").await?;
         for listener in items(&ingress["Listeners"]).filter(|it| it["Blocker"].is_null()) {
             let protocol = if listener["IsUdp"] == true { "udp" } else { "tcp" };
             health.ports.insert(format!("{}/{protocol}", text(&listener["Address"])));
@@ -63,7 +100,7 @@ impl Agent {
             problems: serde_json::from_value(ingress["Proxy"]["problems"].clone())
                 .unwrap_or_default(),
         });
-        health
+        Ok(())
     }
 
     /// Names a running operation on data. One that is stuck may need the upgrade, and is ignored.

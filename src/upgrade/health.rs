@@ -17,8 +17,25 @@ pub(crate) struct Health {
     pub(crate) proxy: Option<Proxy>,
     /// The addresses of the entry points that listen.
     pub(crate) ports: BTreeSet<String>,
-    /// Each route, with the reason if it serves no requests. Only servers report routes.
-    pub(crate) routes: BTreeMap<String, Option<String>>,
+    /// The cluster's routes by name. Only servers report routes.
+    pub(crate) routes: BTreeMap<String, Route>,
+    /// The jobs that are not stopped, as `namespace/id`, if they are known.
+    pub(crate) jobs: Option<BTreeSet<String>>,
+    /// The error of a query about the ingress.
+    pub(crate) query_error: Option<String>,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Route {
+    /// `None` for the web UI.
+    pub(crate) job: Option<String>,
+    /// The reason why it serves no requests.
+    pub(crate) fault: Option<String>,
+    /// Whether that reason is the lack of a healthy instance.
+    pub(crate) is_unavailable: bool,
+    /// Whether all of its instances are on other nodes.
+    pub(crate) is_remote: bool,
 }
 
 /// The ingress proxy that accepts connections.
@@ -43,7 +60,13 @@ impl Health {
         if before.is_connected && !self.is_connected {
             return Some("the agent reaches no leader, or cannot write to its disk".to_owned());
         }
-        if before.proxy.is_some() && self.proxy.is_none() {
+        if before.is_connected && before.query_error.is_none() && self.query_error.is_some() {
+            return self.query_error.clone();
+        }
+        // A port closes with its last route, and the proxy exits with its last port.
+        let has_fewer_jobs = before.routes.values().any(|route| self.is_stopped(route));
+        let is_idle = has_fewer_jobs && self.routes.is_empty();
+        if before.proxy.is_some() && self.proxy.is_none() && !is_idle {
             return Some("the ingress proxy does not run".to_owned());
         }
         // Without a leader, an agent leaves the proxy of its predecessor alone.
@@ -54,14 +77,25 @@ impl Health {
         if let Some(fault) = proxies.and_then(|(new, old)| new.regression(old)) {
             return Some(fault);
         }
-        if let Some(address) = before.ports.difference(&self.ports).next() {
+        if let Some(address) =
+            before.ports.difference(&self.ports).next().filter(|_| !has_fewer_jobs)
+        {
             return Some(format!("the ingress does not listen on {address}"));
         }
-        let mut served = before.routes.iter().filter(|(_, fault)| fault.is_none());
-        served.find_map(|(name, _)| {
-            let fault = self.routes.get(name).map_or(Some("it is missing"), Option::as_deref)?;
+        let mut served =
+            before.routes.iter().filter(|(_, old)| old.fault.is_none() && !self.is_stopped(old));
+        served.find_map(|(name, old)| {
+            let fault = match self.routes.get(name) {
+                Some(new) if new.is_unavailable && old.is_remote => return None,
+                Some(new) => new.fault.as_deref()?,
+                None => "it is missing",
+            };
             Some(format!("route {name} is not served: {fault}"))
         })
+    }
+
+    fn is_stopped(&self, route: &Route) -> bool {
+        self.jobs.as_ref().zip(route.job.as_ref()).is_some_and(|(jobs, job)| !jobs.contains(job))
     }
 }
 
@@ -91,8 +125,25 @@ mod tests {
             is_connected: true,
             proxy: Some(Proxy::default()),
             ports: ["[::]:443".to_owned()].into(),
-            routes: [("web".to_owned(), None)].into(),
+            routes: routes(None, false),
+            jobs: Some(["default/web".to_owned()].into()),
+            query_error: None,
         }
+    }
+
+    fn routes(fault: Option<&str>, is_remote: bool) -> BTreeMap<String, Route> {
+        let (job, is_unavailable) = (Some("default/web".to_owned()), fault.is_some());
+        let route = Route { job, fault: fault.map(str::to_owned), is_unavailable, is_remote };
+        [("web".to_owned(), route)].into()
+    }
+
+    #[test]
+    fn a_stopped_job_and_an_app_on_another_node_do_not_count() {
+        let jobs = Some(BTreeSet::new());
+        let idle = Health { responds: true, is_connected: true, jobs, ..Health::default() };
+        assert_eq!(idle.regression(&healthy()), None);
+        let remote = |fault| Health { routes: routes(fault, true), ..healthy() };
+        assert_eq!(remote(Some("down")).regression(&remote(None)), None);
     }
 
     fn with_proxy(proxy: Proxy) -> Health {
@@ -107,7 +158,7 @@ mod tests {
             Health { proxy: None, ..healthy() },
             Health { ports: BTreeSet::new(), ..healthy() },
             Health { routes: BTreeMap::new(), ..healthy() },
-            Health { routes: [("web".to_owned(), Some("down".to_owned()))].into(), ..healthy() },
+            Health { routes: routes(Some("down"), false), ..healthy() },
             with_proxy(Proxy { error: Some("exited".to_owned()), ..Proxy::default() }),
             with_proxy(Proxy { problems, ..Proxy::default() }),
         ] {

@@ -57,7 +57,10 @@ impl Upgrade<'_> {
         let mut attempt = Attempt {
             upgrade: self,
             options: Options::read().map_err(|error| refused(&error))?,
-            agent: Agent { socket: self.config.data_dir.join(SOCKET) },
+            agent: Agent {
+                socket: self.config.data_dir.join(SOCKET),
+                name: self.config.name.clone(),
+            },
             previous: "unknown".to_owned(),
             before: Health::default(),
             snapshot: None,
@@ -114,11 +117,21 @@ impl Attempt<'_> {
 
     /// Performs the steps that leave the installation unchanged.
     async fn prepare(&mut self) -> anyhow::Result<()> {
+        if files::is_pending() {
+            files::run("expire", &[])?;
+        }
         self.check_version().await?;
         self.is_wanted = service::is_wanted().await;
         self.before = self.agent.health(None).await;
         if self.before.is_connected && self.is_wanted && self.wait_for_operations().await? {
             self.before = self.agent.health(None).await;
+        }
+        if self.before.query_error.is_some() {
+            sleep(POLL_INTERVAL).await;
+            self.before = self.agent.health(None).await;
+        }
+        if let Some(error) = self.before.query_error.as_ref().filter(|_| self.before.is_connected) {
+            self.refuse_unless_forced(error, "repeat the upgrade")?;
         }
         if self.before.responds && self.upgrade.config.server.is_some() {
             match self.agent.snapshot(self.options.timeout).await {
@@ -200,7 +213,7 @@ impl Attempt<'_> {
         self.report("Restarting and verifying the agent. An interrupt does not cancel this.");
         self.is_disturbed = true;
         service::control("restart", stop, self.options.start_timeout).await?;
-        self.verify().await
+        self.verify(self.options.start_timeout).await
     }
 
     /// Saves the state of a server that returned no snapshot.
@@ -227,7 +240,7 @@ impl Attempt<'_> {
     }
 
     /// Waits until the same agent and the same proxy have been healthy for the stable time.
-    async fn verify(&self) -> anyhow::Result<()> {
+    async fn verify(&self, silence_limit: Duration) -> anyhow::Result<()> {
         let (pid, started) = (service::main_pid().await, clock::monotonic());
         let (mut healthy_since, mut proxy) = (None::<Instant>, None::<u64>);
         let mut responded = started;
@@ -240,12 +253,13 @@ impl Attempt<'_> {
             let current = health.proxy.as_ref().map(|it| it.pid);
             let has_restarted = proxy.is_some() && proxy != current;
             proxy = current;
-            if health.responds {
+            // An agent without a leader renews no fencing lease.
+            if health.responds && (health.is_connected || !self.before.is_connected) {
                 responded = clock::monotonic();
             }
             let restart = || has_restarted.then(|| "the ingress proxy keeps exiting".to_owned());
             if let Some(fault) = health.regression(&self.before).or_else(restart) {
-                let is_hung = responded.elapsed() > self.options.start_timeout;
+                let is_hung = responded.elapsed() > silence_limit;
                 if is_hung || started.elapsed() > self.options.timeout {
                     return Err(anyhow!(fault));
                 }
@@ -289,6 +303,6 @@ impl Attempt<'_> {
     async fn restart_previous(&self) -> anyhow::Result<()> {
         service::control("restart", Stop::Kill, self.options.timeout).await?;
         self.report(format!("The upgrade failed. Verifying version {}.", self.previous));
-        self.verify().await
+        self.verify(self.options.timeout).await
     }
 }

@@ -158,6 +158,7 @@ scenario_hangs() {
 
 scenario_interruptions() {
   install_old
+  start_app
   start_upgrade
   kill -KILL "$setup"
   { $new doctor || true; } | grep 'was interrupted'
@@ -169,6 +170,8 @@ scenario_interruptions() {
   start_upgrade
   kill -KILL "$setup"
   start_upgrade
+  # Its route and the proxy disappear, which is no fault of the new version.
+  stead job stop -detach web
   expect 1 'another setup' upgrade
   for signal in HUP INT TERM; do kill -$signal -- "-$setup"; done
   wait "$setup"
@@ -262,17 +265,23 @@ scenario_package() {
   rm /etc/stead/typo.hcl
   [ "$(agent)" = "$before" ]
   inject 'exit 1'
-  expect 1 'runs again' dpkg -i new.deb
+  expect 1 'runs again' dpkg --configure -a
   runs old
 
   # The new agent does not start before the snapshot.
   inject :
   dpkg --unpack new.deb
   expect 1 failed systemctl restart stead
+  # A reboot empties /run.
+  systemctl stop stead
+  rm /run/stead-upgrade.staged
+  systemctl start stead
+  runs old
   expect 0 Saved dpkg --configure -a
   runs $new
   check_load
   dpkg -P stead
+  [ -z "$(find /usr/bin -name '.stead*')" ]
   [ ! -e /var/lib/stead-upgrade ]
 }
 

@@ -16,7 +16,17 @@ fn run(lab: &Machines, host: &str, scenario: &str) {
     if let Some(before) = std::env::var_os("STEAD_TEST_UPGRADE_FROM") {
         fs::copy(before, lab.home().join("before")).unwrap();
     }
-    println!("{}", lab.sh(host, &format!("bash upgrade.sh {scenario}")));
+    // On a busy machine, a scenario outlasts the time limit of one script.
+    lab.sh(
+        host,
+        &format!(
+            "exec 9>running; flock 9; (bash upgrade.sh {scenario} 9>&-; touch passed) >log 2>&1 &"
+        ),
+    );
+    for _ in 0..3 {
+        lab.sh(host, "flock -w 170 running true || true");
+    }
+    println!("{}", lab.sh(host, "cat log; [ -e passed ]"));
 }
 
 fn on_one_host(scenario: &str) {
