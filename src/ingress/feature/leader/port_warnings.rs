@@ -56,14 +56,14 @@ impl Ingress {
     /// Returns the warnings for a submitted job. They name no other job.
     pub(crate) fn port_warnings(&self, job: &Job, state: &State) -> Vec<String> {
         let settings = self.settings();
-        let mut query = Query::of(&settings);
-        let is_wanted = query.ports.iter().any(|port| requests(job, *port));
+        let traefik = settings.traefik.is_some();
+        let is_wanted = settings.ports().any(|port| requests(job, port));
         let mut services = job.task_groups.iter().flat_map(TaskGroup::all_services);
-        let is_routed = services.any(|service| may_route(&service.tags, query.traefik));
+        let is_routed = services.any(|service| may_route(&service.tags, traefik));
         if !settings.enabled || job.stop || (!is_wanted && !is_routed) {
             return Vec::new();
         }
-        query.always = true;
+        let query = Query { always: true, ..Query::of(&settings) };
         let mut warnings = Vec::new();
         let server = self.server.as_ref().filter(|_| is_wanted);
         if let Some(catalog) = server.and_then(|it| catalog::read(it, None, &query).ok()?) {
