@@ -14,7 +14,11 @@ const BINARY: &str = "/usr/local/bin/stead";
 /// Exists until an upgrade is committed. The service's next start would undo that upgrade.
 const UPGRADE_JOURNAL: &str = "/var/lib/stead-upgrade/files";
 const UNPACK: &str = "cd \"$dir\" && dpkg-deb -x stead.deb tree && mv tree/usr/bin/stead stead";
-const INSTALL_PACKAGE: &str = "DEBIAN_FRONTEND=noninteractive apt-get install -qq --reinstall \
+/// An upgrade that was undone leaves the package half-configured, and apt cannot reinstall that.
+/// Configuring it may complete the upgrade.
+const INSTALL_PACKAGE: &str = "dpkg -s stead 2>/dev/null | grep -q '^Status:.*half-configured' && \
+    dpkg --configure stead && cmp -s /usr/bin/stead \"$dir/stead\" || \
+    DEBIAN_FRONTEND=noninteractive apt-get install -qq --reinstall \
     --no-remove -o DPkg::Lock::Timeout=300 -o Dpkg::Use-Pty=0 -o APT::Sandbox::User=root \
     -o Dpkg::Options::=--force-confold \"$dir/stead.deb\"";
 
