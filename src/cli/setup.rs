@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
+use stead_config::Options;
 use stead_remote::Destination;
 
 use crate::Host;
@@ -65,7 +66,7 @@ impl Command {
             let hint = "pass -host to set up that host, or unset STEAD_ADDR";
             connection.require_local("setup").map_err(|failure| failure.hint(hint))?;
         }
-        if !join::resolve(&mut self.args, self.listen)? {
+        if !join::resolve(&mut self.args, self.listen, || check_own_host(host))? {
             return Ok(0);
         }
         if let Some(name) = self.ui_host {
@@ -100,6 +101,18 @@ impl Command {
         let switches = switches.into_iter().filter(|(_, is_set)| *is_set);
         values.chain(switches.map(|(name, _)| format!("-{name}"))).collect()
     }
+}
+
+/// Fails if `setup` would refuse this user, or this host's configuration.
+fn check_own_host(host: &Host) -> Result<(), Failure> {
+    if !nix::unistd::geteuid().is_root() {
+        return Err(Failure::new("setup must be run as root").hint("use sudo, or pass -host"));
+    }
+    let dir = PathBuf::from("/etc/stead");
+    if dir.join("stead.hcl").exists() {
+        (host.check_config)(&Options { config: vec![dir], ..Options::default() })?;
+    }
+    Ok(())
 }
 
 fn parse_host(text: &str) -> Result<String, String> {

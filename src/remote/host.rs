@@ -13,6 +13,9 @@ const PACKAGED_BINARY: &str = "/usr/bin/stead";
 const BINARY: &str = "/usr/local/bin/stead";
 /// Exists until an upgrade is committed. The service's next start would undo that upgrade.
 const UPGRADE_JOURNAL: &str = "/var/lib/stead-upgrade/files";
+/// The condition under which the package refuses its installation.
+const HAS_OTHER_UNIT: &str = "unit=/etc/systemd/system/stead.service; \
+    [ -s $unit ] && ! grep -q '^ExecStart=/usr/bin/stead ' $unit";
 const UNPACK: &str = "cd \"$dir\" && dpkg-deb -x stead.deb tree && mv tree/usr/bin/stead stead";
 /// An upgrade that was undone leaves the package half-configured, and apt cannot reinstall that.
 /// Configuring it may complete the upgrade.
@@ -71,6 +74,11 @@ impl Staged {
         let path = if self.is_packaged { PACKAGED_BINARY } else { BINARY };
         Ok(!exists(&mut self.shell, UPGRADE_JOURNAL)?
             && checksum(&mut self.shell, path)? == self.sha256)
+    }
+
+    /// Whether the service has a unit that is not the package's, such as that of `setup`.
+    pub fn has_other_unit(&mut self) -> Result<bool, RemoteError> {
+        Ok(self.shell.run(HAS_OTHER_UNIT, &mut |_| {})? == 0)
     }
 
     /// Installs the package that was sent, and returns the exit code of `apt-get`.

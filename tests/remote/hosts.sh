@@ -50,6 +50,11 @@ dpkg-deb -R stead_*.deb tree
 cp next tree/usr/bin/stead
 dpkg-deb -b tree next.deb
 
+exits 1 'installed without the package' stead setup -cluster -host server1 -binary "$WORK/next.deb"
+on client1 rmdir /run/systemd/system
+exits 1 'requires systemd' stead setup -host client1 -join ssh://server1
+[ ! -e server1/etc/stead/00-accept-nodes.hcl ]
+on client1 mkdir /run/systemd/system
 exits 0 'client1 has stead' stead setup -host ada@client1 -binary "$WORK"/stead_*.deb -join ssh://server1
 eventually prints 'client1 .* ready' stead node status -address ssh://server1
 exits 1 'not upgraded, because it is a Debian package' stead setup -host client1 -binary "$WORK/next"

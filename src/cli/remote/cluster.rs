@@ -297,7 +297,8 @@ impl Cluster {
             let Some((index, agent)) = pending.min_by_key(|(_, agent)| agent.role(&health)) else {
                 return Ok(None);
             };
-            agent.check_quorum(&health).map(|()| Some((index, health)))
+            agent.check_quorum(&health)?;
+            self.check_idle().map(|()| Some((index, health)))
         })
     }
 
@@ -319,18 +320,29 @@ impl Cluster {
         })
     }
 
-    /// Fails during an operation on data. A server's `setup` checks this itself, but a client's has
-    /// no token for it.
+    /// Fails during an operation on data, unless that is stuck. The host's `setup` checks this too,
+    /// but only on a server, and only after the leader has stepped down.
     fn check_idle(&mut self) -> Result<(), Failure> {
-        let operations: Vec<DataOperation> = self.get("/v1/operations")?;
+        if variable(FORCE_VARIABLE).as_deref() == Some("1") {
+            return Ok(());
+        }
+        let is_running = |it: &Value| it["Status"] == "running";
         let backup: Value = self.get("/v1/backup/operation").unwrap_or_default();
-        let kind = match operations.iter().find(|it| !it.stuck) {
-            Some(operation) => operation.kind.as_str(),
-            None if operations.is_empty() && backup["Status"] == "running" => "backup",
-            None => return Ok(()),
+        let is_busy = if let Ok(all) = self.get::<Vec<DataOperation>>("/v1/operations") {
+            all.iter().any(|it| !it.stuck)
+                || (is_running(&backup) && all.iter().all(|it| backup["ID"] != it.id.as_str()))
+        } else {
+            // Version 0.2.0 has no common list, and 0.1.0 has no operations.
+            let moves: Vec<Value> = self.get("/v1/moves").unwrap_or_default();
+            let updates: Value = self.get("/v1/updates?namespace=*").unwrap_or_default();
+            let updates = updates["History"].as_array().into_iter().flatten();
+            moves.iter().chain(updates).chain([&backup]).any(is_running)
         };
-        Err(Failure::new(format!("an operation is still running: {kind}"))
-            .hint(format!("run the command again later, or with {FORCE_VARIABLE}=1")))
+        if is_busy {
+            return Err(Failure::new("a backup, restore, move or image update is still running")
+                .hint(format!("run the command again later, or with {FORCE_VARIABLE}=1")));
+        }
+        Ok(())
     }
 
     fn upgrade(&mut self, command: &Command) -> Result<(), Failure> {
@@ -340,8 +352,6 @@ impl Cluster {
             output::line(format!("==> Upgrading {host} ({})", role.as_str()));
             if role == Role::Leader {
                 self.step_down(index, &health)?;
-            } else if role == Role::Client && variable(FORCE_VARIABLE).as_deref() != Some("1") {
-                wait(HEALTH_TIMEOUT, Duration::ZERO, || self.check_idle())?;
             }
             self.agents[index].target.install(command, &mut |line| output::line(line))?;
             self.agents[index].is_current = true;

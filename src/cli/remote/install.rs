@@ -51,6 +51,10 @@ impl Target {
         }
         output::line(format!("==> Sending stead to {host}"));
         let mut staged = Staged::new(shell, payloads).map_err(failed(host))?;
+        if staged.has_package() && staged.has_other_unit().map_err(failed(host))? {
+            return Err(Failure::new(format!("{host}: stead is installed without the package"))
+                .hint("pass -binary with a plain binary for this host"));
+        }
         let needs_package = staged.needs_package().map_err(failed(host))?;
         Ok(Self { host: host.clone(), staged, needs_package })
     }
@@ -106,6 +110,17 @@ impl Target {
         Ok(())
     }
 
+    /// Fails if `setup` would refuse this host even without a join.
+    fn check_host(&mut self) -> Result<(), Failure> {
+        let mut lines = Vec::new();
+        let flags = ["-dry-run".to_owned()];
+        let code = self.staged.setup(&flags, None, &mut |line| lines.push(line.to_owned()));
+        if code.map_err(failed(&self.host))? == 0 {
+            return Ok(());
+        }
+        Err(Failure::new(format!("{}: {}", self.host, lines.join("\n"))))
+    }
+
     fn verify(&mut self) -> Result<(), Failure> {
         if self.keeps_binary() || self.staged.is_current().map_err(failed(&self.host))? {
             return Ok(());
@@ -134,7 +149,7 @@ pub(crate) fn run(host: &Destination, mut command: Command) -> Outcome {
     if !args.remove && !command.configures() {
         target.check_upgradable()?;
     }
-    if !join::resolve(&mut command.args, command.listen)? {
+    if !join::resolve(&mut command.args, command.listen, || target.check_host())? {
         return Ok(0);
     }
     let args = &command.args;

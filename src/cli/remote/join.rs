@@ -28,8 +28,13 @@ pub(crate) fn server(args: &Args) -> Result<Option<Destination>, Failure> {
 }
 
 /// Replaces an SSH address in `args` with the server's RPC address and a token. Returns false if a
-/// dry run cannot continue, because the server accepts no other hosts yet.
-pub(crate) fn resolve(args: &mut Args, listen: Option<IpAddr>) -> Result<bool, Failure> {
+/// dry run cannot continue, because the server accepts no other hosts yet. `check_host` checks the
+/// new host before the server is changed.
+pub(crate) fn resolve(
+    args: &mut Args,
+    listen: Option<IpAddr>,
+    check_host: impl FnOnce() -> Result<(), Failure>,
+) -> Result<bool, Failure> {
     let Some(host) = server(args)? else { return Ok(true) };
     let mut shell = root_shell(&host)?;
     let role = if args.server { "server" } else { "client" };
@@ -49,6 +54,7 @@ pub(crate) fn resolve(args: &mut Args, listen: Option<IpAddr>) -> Result<bool, F
             output::line("- install stead on the new host, and join that server");
             return Ok(false);
         }
+        check_host()?;
         if prompts(args.yes) {
             confirm()?;
         }
