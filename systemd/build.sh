@@ -4,7 +4,7 @@
 #   --arm64     cross-compiles for arm64; needs Debian and rustup, and root if packages are missing
 #   --static    links glibc and OpenSSL statically, so that the binary runs on any distribution
 #   --profile   Cargo profile; the default is release
-#   --layout    linker script that benches/layout/run.sh wrote for this build
+#   --layout    file of linker options that benches/layout/run.sh wrote for this build
 set -euo pipefail
 cd "$(dirname "$0")/.."
 target=${CARGO_TARGET_DIR:-target}
@@ -15,7 +15,7 @@ while [ $# -gt 0 ]; do
     --arm64) architecture=aarch64 ;;
     --static) linkage=-static rustc_flags+=(-C target-feature=+crt-static) ;;
     --profile) profile=${2:?--profile needs a name} && shift ;;
-    --layout) rustc_flags+=(-C "link-arg=-T${2:?--layout needs a file}") && shift ;;
+    --layout) rustc_flags+=(-C "link-arg=@${2:?--layout needs a file}") && shift ;;
     *) echo "build.sh: unknown option $1; expected --arm64, --static, --profile NAME or --layout FILE" >&2 && exit 2 ;;
   esac
   shift

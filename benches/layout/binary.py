@@ -11,7 +11,7 @@ from typing import NamedTuple
 MAP_LINE = re.compile(r" *(\w+) +\w+ +(\w+) +\d+ +(/.*):\((\.(?:text|rodata|data)\..+)\)$")
 ARCHIVE = re.compile(r"/(lib\w+[-.])[^/]*\(")
 # The ModR/M byte of an operand that is relative to the instruction pointer. A false match only costs memory.
-RELATIVE_OPERAND = re.compile(rb"[\x05\x0d\x15\x1d\x25\x2d\x35\x3d](?=(...[\x00-\x07\xf8-\xff]))", re.DOTALL)
+RELATIVE_OPERAND = re.compile(rb"[\x05\x0d\x15\x1d\x25\x2d\x35\x3d](?=(...[\x00-\x1f\xe0-\xff]))", re.DOTALL)
 # Larger constants are tables, of which a process reads little or nothing.
 MAX_CONSTANT_BYTES = 32 << 10
 PT_LOAD = 1

@@ -1,4 +1,4 @@
-"""Traces a binary and writes its linker scripts: main.py BINARY MAP EXACT_SCRIPT PORTABLE_SCRIPT
+"""Traces a binary and writes its link order: main.py BINARY MAP OPTIONS_FILE PORTABLE_SCRIPT
 
 Called by run.sh. A Cargo benchmark would compile every crate again, with the features that the tests need.
 """
@@ -14,7 +14,7 @@ from tracer import Group, Tracer
 NAMESPACES = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child"]
 
 
-def main(program: Path, link_map: Path, exact: Path, portable: Path) -> None:
+def main(program: Path, link_map: Path, options: Path, portable: Path) -> None:
     binary = Binary(program, link_map)
     with tempfile.TemporaryDirectory(prefix="stead-layout-", dir="/var/tmp") as work:
         workload = ["bash", str(Path(__file__).with_name("workload.sh")), str(program), work]
@@ -26,8 +26,16 @@ def main(program: Path, link_map: Path, exact: Path, portable: Path) -> None:
         if not functions:
             sys.exit(f"the workload ran no function of the group {group.name}")
         print(f"{group.name}: {len(functions)} functions, {sum(functions) // 1000} kB; data {sum(constants) // 1000} kB")
-    exact.write_text(linker_script.exact(binary, code, data))
+    write_exact(options, binary, code, data)
     portable.write_text(linker_script.portable(binary, code))
+
+
+def write_exact(options: Path, binary: Binary, code: dict[int, int], data: dict[int, int]) -> None:
+    """Writes a response file for the C compiler, and beside it the files that it names."""
+    script, order = options.with_suffix(".ld"), options.with_suffix(".order")
+    script.write_text(linker_script.exact(binary, data))
+    order.write_text(linker_script.symbol_order(binary, code))
+    options.write_text(f'"-T{script}"\n"-Wl,--no-warn-symbol-ordering,--symbol-ordering-file={order}"\n')
 
 
 if __name__ == "__main__":

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Orders the release binary by use, so that little of it is resident. Run as root on x86-64.
 #
-# Traces the binary, rewrites src/hot-functions.txt, and relinks with a linker script that is exact for this build's
-# libraries. Prints that script's path, for further links of the same libraries: -C link-arg=-T<path>.
+# Traces the binary, rewrites src/hot-functions.txt, and relinks in an order that is exact for this build's
+# libraries. Prints the path of its linker options, for further links of those libraries: -C link-arg=@<path>.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 if [ "$(id -u) $(uname -m)" != '0 x86_64' ]; then
@@ -17,6 +17,6 @@ trap 'rm -f "$map"' EXIT
 link() { cargo rustc --locked --release --bin stead -- -C "link-arg=$1"; }
 
 link "-Wl,--no-demangle,-Map=$map"
-python3 -B benches/layout/main.py "$target/release/stead" "$map" "$target/layout/exact.ld" src/hot-functions.txt >&2
-link "-T$target/layout/exact.ld"
-echo "$target/layout/exact.ld"
+python3 -B benches/layout/main.py "$target/release/stead" "$map" "$target/layout/exact.args" src/hot-functions.txt >&2
+link "@$target/layout/exact.args"
+echo "$target/layout/exact.args"
