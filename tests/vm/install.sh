@@ -46,6 +46,8 @@ ok "the release's binary is installed" cmp /srv/stead /usr/local/bin/stead
 ok "git and ssh are installed" hash git ssh
 ok "the download is deleted" not compgen -G '/var/tmp/stead.*'
 check_project setup
+ok "the shutdown unit stops after a reload of systemd" sh -c 'systemctl daemon-reload && systemctl stop stead-shutdown && journalctl --sync'
+ok "  its command logs no error" not sh -c 'journalctl -q -u stead-shutdown -t stead | grep .'
 ok "stead and its data are removed" /srv/stead setup -remove -purge -delete-volumes -yes
 rm -r "$project"
 until_ok "  the host is empty" is_empty_host

@@ -88,6 +88,7 @@ second_boot() {
   check_shutdown
 
   echo 10 >$bind_dir/delay
+  ok "systemd reloads, which parses the transient units again" systemctl daemon-reload
   ok "the agent stops" systemctl stop stead
   ok "nftables restarts, which flushes all rules" systemctl restart nftables
   until_ok "the published port works without the agent" serves_data

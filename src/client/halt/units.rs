@@ -121,13 +121,17 @@ impl Units {
         // systemd reads the file at the stop, so the unit of an earlier agent remains valid.
         let file = format!("/run/{}.env", self.prefix);
         write_atomic(Path::new(&file), variables.as_bytes(), 0o600)?;
+        // After a reload, recent systemd expands no variable in a transient unit's command.
+        let script = format!("/run/{}.sh", self.prefix);
+        let text = format!("exec \"$PROGRAM\" {VERB} \"$STATE\" \"$LIMIT\"\n");
+        write_atomic(Path::new(&script), text.as_bytes(), 0o600)?;
         if systemctl(&["start", "--no-block", &unit]).await?.status.success() {
             return Ok(());
         }
         let properties = [
             format!("EnvironmentFile={file}"),
             // The binary may have been uninstalled by then.
-            format!("ExecStop=-/usr/bin/env ${{PROGRAM}} {VERB} ${{STATE}} ${{LIMIT}}"),
+            format!("ExecStop=-/bin/sh {script}"),
             format!("Before={}", self.service),
             format!("After={NETWORK_UNITS}"),
             "TimeoutStopSec=infinity".to_owned(),
