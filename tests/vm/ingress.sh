@@ -64,6 +64,13 @@ wait
 ok "no request failed" not grep . /run/failures
 
 second=$(proxies)
+kill -STOP "$second"
+ok "the agent restarts while the proxy is stalled" systemctl restart --no-block stead
+until_ok "its first call times out" sh -c 'journalctl -u stead | grep "previous agent does not respond"'
+kill -CONT "$second"
+until_ok "the agent reports the route again" is_ready
+ok "the agent has adopted the slow proxy" is_only "$second"
+
 kill -KILL "$second"
 until_ok "the agent restarts a killed proxy" is_replaced "$second"
 ok "the route is served again" serves

@@ -20,6 +20,7 @@ use super::wire::{MAX_LISTENERS, Reply, Request, UdpKey};
 use super::{Error, Port, Status, VERB, listen};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+const ADOPT_ATTEMPTS: usize = 3;
 /// hyper allocates a read buffer for each message. By default, glibc would return that memory to the
 /// kernel after each burst of requests, and would cache only 7 small blocks of a size per thread.
 const MALLOC_TUNABLES: &str = "glibc.malloc.trim_threshold=2097152:\
@@ -221,7 +222,7 @@ impl Proxy {
         let mut found = State { is_adopted: true, ..State::default() };
         let build = self.0.daemon.build_id().ok();
         for socket in self.0.daemon.sockets() {
-            let adopted = self.call(&socket, &Request::Adopt, &[]).await;
+            let adopted = self.adopt(&socket).await;
             if adopted.as_ref().is_ok_and(|(reply, _)| !reply.reads_extensions) {
                 found.legacy.push(socket.clone());
             }
@@ -246,6 +247,20 @@ impl Proxy {
         }
         *state = found;
         state
+    }
+
+    /// Retries after a timeout, which an overloaded host can cause. The process has the only copy of
+    /// the listeners, so discarding it closes the ports.
+    async fn adopt(&self, socket: &str) -> io::Result<(Reply, Vec<OwnedFd>)> {
+        for _ in 0..ADOPT_ATTEMPTS {
+            match self.call(socket, &Request::Adopt, &[]).await {
+                Err(error) if error.kind() == io::ErrorKind::TimedOut => {
+                    tracing::warn!("ingress: the proxy of the previous agent does not respond");
+                }
+                result => return result,
+            }
+        }
+        Err(io::ErrorKind::TimedOut.into())
     }
 
     /// Sends the table to every process, and leaves one of them with the listeners.
