@@ -20,6 +20,9 @@ while [ $# -gt 0 ]; do
   esac
   shift
 done
+# The compiler needs over 3 GB for the largest crate.
+memory_jobs=$(awk '$1 == "MemTotal:" { print int($2 / 3500000) }' /proc/meminfo)
+if [ "$memory_jobs" -lt "$(nproc)" ]; then export CARGO_BUILD_JOBS=${CARGO_BUILD_JOBS:-$((memory_jobs > 1 ? memory_jobs : 1))}; fi
 triple=
 if [ "$architecture" != "$(uname -m)" ]; then
   . systemd/cross-arm64.sh
