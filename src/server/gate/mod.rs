@@ -2,7 +2,7 @@
 //!
 //! Each server's version is in the Raft membership, so it is known while that server is down and
 //! after every restart, and a gate has no state. Learners count, because they apply the log and
-//! serve reads. A gate refuses only a new use: what is stored keeps working after a downgrade.
+//! serve reads. A gate refuses only a new use, and leaves stored jobs and records unchanged.
 //!
 //! The checks precede the proposal. Without an older server, each is one pass over the members.
 //!
