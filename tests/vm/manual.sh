@@ -7,11 +7,13 @@ set -uo pipefail
 . /srv/owner.sh
 clone=/home/owner/stead
 page=docs/start/installation.md
+ui_host=stead.example.com
 
 prepare_host() {
   rm -rf /etc/stead
   use_mirror
   create_owner
+  echo "127.0.0.1 $ui_host" >>/etc/hosts
   mv /srv/clone $clone
   install -D /dev/stdin /home/owner/.cargo/bin/cargo <<'END'
 #!/bin/sh
@@ -53,6 +55,7 @@ follow() { # FILE HEADING [DIRECTORY]
 inline() { grep -F "\`$2\`" "$clone/$1" && enter $clone "$2"; } # FILE COMMAND_LINE : a command in the running text
 # The VM has no name server.
 doctor_passes() { inline $page 'stead doctor' >/run/doctor; grep 'test container' /run/doctor && ! grep ERROR /run/doctor | grep -v ' names '; }
+serves_ui() { stead ingress ca >/run/ca.pem && curl -sSf -m 30 --cacert /run/ca.pem "https://$ui_host/ui/login" | grep -o 'Log in'; }
 
 configure_project() {
   create_project
@@ -88,6 +91,8 @@ follow $page Build
 follow $page 'Install the service'
 check_reinstallation setup
 ok "stead doctor" doctor_passes
+follow $page 'Log in from a browser'
+until_ok "the web UI is on HTTPS" serves_ui
 ok "shell completion" inline $page 'source <(stead completion bash)'
 ok "only root is allowed" inline $page 'sudo stead setup -admin-user root'
 ok "the user then needs a token" prints 1 token 'stead job status'
