@@ -59,6 +59,7 @@ check_limits() { # NAME
   ok "$1: a job that raises the limit is submitted" write_20_mib "$1-grown" "$1-a" 32M
   until_ok "$1: the data now fits" is_complete "$1-grown"
   until_ok "$1: the usage shows the new limit" has_limit "$1-a" 32
+  ok "$1: the jobs that mount the volume are purged" stead job stop -purge -detach "$1-full" "$1-grown"
   until_ok "$1: the volume is deleted" deletes "$1-a"
 }
 
