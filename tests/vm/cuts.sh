@@ -18,8 +18,8 @@ for cut in $(seq 0 "$cuts"); do
   how=write
   if [ "$cut" = "$cuts" ]; then how=reboot; fi
   machine_boot "stead.acknowledged=$acknowledged" "stead.then=$how"
-  said=$(timeout 300 tail -n +1 --pid="$qemu" -f "$work/console" | grep -m1 -aoE '== (checked|FAILED).*' || true)
-  printf 'boot %s: %s\n' "$((cut + 1))" "${said:-no result within five minutes}" | tr -d '\r'
+  said=$(timeout "${boot_seconds:?}" tail -n +1 --pid="$qemu" -f "$work/console" | grep -m1 -aoE '== (checked|FAILED).*' || true)
+  printf 'boot %s: %s\n' "$((cut + 1))" "${said:-no result within $boot_seconds seconds}" | tr -d '\r'
   case $said in *checked*) ;; *) tail -n 60 "$work/console" >&2; exit 1 ;; esac
   if [ $how = reboot ]; then break; fi
   moment=$((RANDOM % 8000))
@@ -33,7 +33,7 @@ for cut in $(seq 0 "$cuts"); do
 done
 timeout 120 tail --pid="$qemu" -f /dev/null
 machine_boot "stead.acknowledged=$acknowledged" "stead.then=end"
-timeout 300 tail --pid="$qemu" -f /dev/null
+timeout "$boot_seconds" tail --pid="$qemu" -f /dev/null
 grep -aoE '== .*' "$work/console" | tr -d '\r'
 grep -qa '== checked' "$work/console" || { tail -n 60 "$work/console" >&2; exit 1; }
 echo "passed (SEED=$SEED)"

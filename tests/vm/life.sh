@@ -10,7 +10,7 @@ machine_begin "$@"
 machine_disk tests/vm/lived.sh
 for boot in first second; do
   machine_boot "stead.boot=$boot"
-  timeout 600 tail --pid="$qemu" -f /dev/null || { echo "the VM did not power off within ten minutes" >&2; exit 1; }
+  timeout "${boot_seconds:?}" tail --pid="$qemu" -f /dev/null || { echo "the VM did not power off within $boot_seconds seconds" >&2; exit 1; }
   tr -d '\r' <"$work/console" | sed -n '/== first boot$\|== after the reboot$/,$p'
   grep -qa '== done' "$work/console" || exit 1
 done

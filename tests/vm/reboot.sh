@@ -21,7 +21,7 @@ machine_begin "${1:-}"
 machine_disk tests/vm/rebooted.sh
 for then in prepare look peer; do
   machine_boot "stead.containers=${2:-20}" "stead.then=$then"
-  timeout 900 tail --pid="$qemu" -f /dev/null || { echo "the VM did not power off within 15 minutes" >&2; exit 1; }
+  timeout "${boot_seconds:?}" tail --pid="$qemu" -f /dev/null || { echo "the VM did not power off within $boot_seconds seconds" >&2; exit 1; }
   grep -aoE '== .*' "$work/console" | tr -d '\r' || true
   grep -qa '== done' "$work/console" || { tail -n 60 "$work/console" >&2; exit 1; }
   if [ "$clock" = instructions ]; then processors=(-smp 1 -icount 'shift=0,sleep=off'); fi
