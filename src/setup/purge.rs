@@ -16,11 +16,13 @@ use super::install;
 use super::plan::{CONFIG_DIR, DATA};
 
 /// The agent's state and caches, relative to the data directory, except those in `client`.
-const STATE: [&str; 18] = [
+const STATE: [&str; 20] = [
     LOCK,
     SOCKET,
     stead_config::machine::FILE,
     "addresses.json",
+    "audit-spool.jsonl",
+    "audit-spool.new",
     "backup/cache",
     "connect",
     "images",
@@ -254,5 +256,19 @@ fn delete_except(path: &Path, kept: &[PathBuf]) -> io::Result<()> {
         remove_tree::remove(path)
     } else {
         fs::remove_file(path)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unsent_audit_entries_do_not_reach_the_next_cluster() {
+        let dir = tempfile::tempdir().unwrap();
+        for name in ["audit-spool.jsonl", "audit-spool.new", "notes.txt"] {
+            fs::write(dir.path().join(name), "x").unwrap();
+        }
+        assert_eq!(data_in(dir.path()).unwrap(), [dir.path().join("notes.txt")]);
     }
 }
