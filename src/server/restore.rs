@@ -85,6 +85,9 @@ impl Server {
         }
         decrypted.sort_unstable_by(|a, b| row_key(a).cmp(&row_key(b)));
         let is_own = self.state().cluster_id() == Some(manifest.cluster_id.as_str());
+        if is_own {
+            self.check_snapshot_claims(&state)?;
+        }
         let unseen = if is_own { 0 } else { written_since(manifest.created, super::now()) };
         Ok(Restorable { index: manifest.index + unseen, decrypted })
     }

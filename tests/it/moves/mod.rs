@@ -9,6 +9,7 @@ mod passes;
 mod postgres;
 mod project;
 mod rollback;
+mod snapshots;
 mod standby;
 mod volumes;
 
