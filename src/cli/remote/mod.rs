@@ -7,6 +7,7 @@ pub(crate) mod join;
 
 use std::io::{self, IsTerminal as _};
 use std::process::ExitCode;
+use std::sync::LazyLock;
 
 use futures::future::BoxFuture;
 use stead_remote::shell::Shell;
@@ -58,8 +59,9 @@ pub(crate) fn run_doctor(host: &Destination, args: &doctor::Args) -> Outcome {
 /// Runs the host's end of an `ssh://` address.
 pub(crate) fn relay() -> ExitCode {
     fn dial() -> BoxFuture<'static, Option<Box<dyn Duplex>>> {
-        let config =
-            ClientConfig { address: connection::local_address(), ..ClientConfig::default() };
+        // Selected once: while the agent restarts, the choice would be TCP, which needs a token.
+        static ADDRESS: LazyLock<String> = LazyLock::new(connection::local_address);
+        let config = ClientConfig { address: ADDRESS.clone(), ..ClientConfig::default() };
         Box::pin(async move { Client::new(config).connect("Get", "").await.ok() })
     }
     stead_remote::relay::serve(dial).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
