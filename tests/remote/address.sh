@@ -27,6 +27,11 @@ services:
     stop_signal: SIGKILL
     volumes: [./data:/data]
 END
+echo secret >laptop/home/auth.conf
+for source in ./auth.conf '"~"' .; do
+  echo "services: {web: {volumes: [{type: bind, source: $source, target: /auth, bind: {}}]}}" >laptop/home/local.yaml
+  exits 1 'is not copied to the node' stead compose -f compose.yaml -f local.yaml up -d
+done
 before=$(logins)
 exits 0 'no file is copied there' stead compose up -d
 [ "$(logins)" = $((before + 1)) ]
@@ -47,6 +52,27 @@ checks() { { "$@" doctor -json || true; } | jq -ec 'map(.Check) | unique'; }
 found=$(checks stead)
 [ "$found" = "$(STEAD_ADDR='' checks on server1 stead)" ]
 stead compose down
+
+# A command keeps its rights while the agent restarts.
+cat >laptop/home/slow.hcl <<'END'
+job "slow" {
+  task "t" {
+    driver = "docker"
+    meta { stead_backup_dump = "sleep 601" }
+    config {
+      image   = "bb:1"
+      command = "sleep"
+      args    = ["999"]
+    }
+  }
+}
+END
+stead job run slow.hcl
+stead backup init -no-backup /srv/backups
+(eventually pgrep -f '^sleep 601' && on server1 systemctl restart stead) &
+exits 1 'interrupted by a restart' stead backup run
+wait $!
+
 on server1 systemctl stop stead
 exits 1 'systemctl status stead` on that host' stead status
 has_no_session() { ! pgrep -f 'stead __relay'; }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use stead_compose::deploy::{self, Change, Choices, Exposure, Orphans, Plan, Request};
-use stead_compose::project::{MountKind, Service};
+use stead_compose::project::Service;
 use stead_compose::record::Definition;
 use stead_compose::{Loaded, Project, Step, stored};
 use stead_model::container::{Container, UNDERSCORES_META};
@@ -22,7 +22,7 @@ use super::project::{self, ProjectArgs};
 use super::removal::Remover;
 use super::{progress, pull, resources, summary};
 use crate::client::Client;
-use crate::connection::{self, Connection};
+use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::job::standby;
 use crate::monitor;
@@ -199,7 +199,7 @@ pub(super) async fn submit<'a>(
     }
     launch.check_docker_data(&client, project, &plan).await?;
     Box::pin(plan.check_subnets(&client)).await.map_err(failure)?;
-    check_remote_binds(project, &plan, &request, &client, last.as_ref())?;
+    super::remote_binds::check(project, &plan, &request, &client, last.as_ref())?;
     if request.preferred_node != plan.options.node {
         standby::warn_about_files(&client, &job).await;
     }
@@ -418,45 +418,6 @@ async fn node_id(client: &Client, name: &str) -> Result<String, Failure> {
         Some(node) => Ok(node.id),
         None => Ok(resolve::node(client, name).await?.id),
     }
-}
-
-/// Warns about relative bind mounts on another host. Fails if a writable one would leave its data
-/// behind, because the `last` deployment had another directory.
-fn check_remote_binds(
-    project: &Project,
-    plan: &Plan,
-    request: &Request,
-    client: &Client,
-    last: Option<&stead_compose::convert::Options>,
-) -> Result<(), Failure> {
-    let address = &client.config().address;
-    let is_local_agent = client.ssh_host().is_none()
-        && connection::is_private(&address.replacen("https://", "http://", 1));
-    let is_other_node =
-        request.preferred_node.is_some() && request.preferred_node != plan.options.node;
-    let mounts = project.services.iter().flat_map(|service| &service.volumes);
-    let relative: Vec<_> =
-        mounts.filter(|it| matches!(it.kind, MountKind::Bind { is_relative: true, .. })).collect();
-    if (is_local_agent && !is_other_node) || relative.is_empty() {
-        return Ok(());
-    }
-    let own = project.directory.to_string_lossy();
-    if let Some(previous) = last.and_then(|it| it.directory.as_ref())
-        && previous.to_string_lossy() != own
-        && relative.iter().any(|mount| !mount.read_only)
-    {
-        return Err(Failure::new(format!(
-            "Relative bind mounts would refer to {own} on the project's node, without the data in \
-             {}\nNothing was changed",
-            previous.display()
-        ))
-        .hint("run this command on that node, or give the bind mounts absolute paths"));
-    }
-    output::note(format!(
-        "warning: relative bind mounts refer to {own} on the project's node, and no file is \
-         copied there\nhint: run this command on that node, or use volumes and `configs`"
-    ));
-    Ok(())
 }
 
 fn print_changes(plan: &Plan) {

@@ -30,6 +30,7 @@ mod project;
 mod ps;
 mod pull;
 mod record;
+mod remote_binds;
 mod removal;
 mod render;
 mod rerun;
