@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use bytes::Bytes;
 use serde_json::Value;
+use stead_model::container::Hold;
 use stead_model::duration;
 use stead_view::{IngressRoute, IngressStatus};
 use tokio::net::UnixStream;
@@ -71,7 +72,9 @@ impl Agent {
     async fn read_routes(&self, health: &mut Health) -> anyhow::Result<()> {
         let status = self.try_get("/v1/ingress/status?namespace=*").await?;
         for route in serde_json::from_value::<IngressStatus>(status).unwrap_or_default().routes {
+            let healthy = route.backends.iter().filter(|it| it.healthy);
             let observed = Route {
+                allocs: healthy.map(|it| it.alloc_id.clone()).collect(),
                 job: (!route.namespace.is_empty())
                     .then(|| format!("{}/{}", route.namespace, route.job_id)),
                 fault: (!route.is_ready()).then(|| route.explanation.clone()),
@@ -84,6 +87,11 @@ impl Agent {
         let wanted = items(&jobs).filter(|job| job["Stop"] != true);
         let keys = wanted.map(|job| format!("{}/{}", text(&job["Namespace"]), text(&job["ID"])));
         health.jobs = jobs.is_array().then(|| keys.collect());
+        if health.routes.values().any(|route| route.is_unavailable) {
+            let allocs = self.get("/v1/allocations?namespace=*").await;
+            let held = items(&allocs).filter(|alloc| is_held(alloc));
+            health.held = held.map(|alloc| text(&alloc["ID"]).to_owned()).collect();
+        }
         Ok(())
     }
 
@@ -143,6 +151,12 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
 
 fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
+}
+
+fn is_held(alloc: &Value) -> bool {
+    let holds = [Hold::Stopped, Hold::Removed, Hold::Paused].map(Hold::as_str);
+    let mut tasks = alloc["TaskStates"].as_object().into_iter().flatten();
+    tasks.any(|(_, state)| holds.contains(&text(&state["Paused"])))
 }
 
 fn has_heartbeat(agent: &Value) -> bool {

@@ -21,6 +21,8 @@ pub(crate) struct Health {
     pub(crate) routes: BTreeMap<String, Route>,
     /// The jobs that are not stopped, as `namespace/id`, if they are known.
     pub(crate) jobs: Option<BTreeSet<String>>,
+    /// The allocations with a container that a user has stopped or paused.
+    pub(crate) held: BTreeSet<String>,
     /// The error of a query about the ingress.
     pub(crate) query_error: Option<String>,
 }
@@ -30,6 +32,8 @@ pub(crate) struct Health {
 pub(crate) struct Route {
     /// `None` for the web UI.
     pub(crate) job: Option<String>,
+    /// The allocations of its healthy instances.
+    pub(crate) allocs: BTreeSet<String>,
     /// The reason why it serves no requests.
     pub(crate) fault: Option<String>,
     /// Whether that reason is the lack of a healthy instance.
@@ -96,6 +100,7 @@ impl Health {
 
     fn is_stopped(&self, route: &Route) -> bool {
         self.jobs.as_ref().zip(route.job.as_ref()).is_some_and(|(jobs, job)| !jobs.contains(job))
+            || (!route.allocs.is_empty() && route.allocs.is_subset(&self.held))
     }
 }
 
@@ -127,13 +132,16 @@ mod tests {
             ports: ["[::]:443".to_owned()].into(),
             routes: routes(None, false),
             jobs: Some(["default/web".to_owned()].into()),
+            held: BTreeSet::new(),
             query_error: None,
         }
     }
 
     fn routes(fault: Option<&str>, is_remote: bool) -> BTreeMap<String, Route> {
         let (job, is_unavailable) = (Some("default/web".to_owned()), fault.is_some());
-        let route = Route { job, fault: fault.map(str::to_owned), is_unavailable, is_remote };
+        let allocs = ["a".to_owned()].into();
+        let route =
+            Route { job, allocs, fault: fault.map(str::to_owned), is_unavailable, is_remote };
         [("web".to_owned(), route)].into()
     }
 
@@ -144,6 +152,14 @@ mod tests {
         assert_eq!(idle.regression(&healthy()), None);
         let remote = |fault| Health { routes: routes(fault, true), ..healthy() };
         assert_eq!(remote(Some("down")).regression(&remote(None)), None);
+    }
+
+    #[test]
+    fn a_stopped_service_excuses_only_its_own_route() {
+        let down = Health { routes: routes(Some("down"), false), ..healthy() };
+        let with_held = |id: &str| Health { held: [id.to_owned()].into(), ..down.clone() };
+        assert_eq!(with_held("a").regression(&healthy()), None);
+        assert!(with_held("b").regression(&healthy()).is_some());
     }
 
     fn with_proxy(proxy: Proxy) -> Health {
