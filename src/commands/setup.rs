@@ -259,7 +259,8 @@ fn conclude(args: &Args, installed: &InstalledState, steps: &[Step]) -> Outcome 
     line(if installed.is_masked() {
         "The service is masked, so the agent was not restarted."
     } else if installed.active || steps.contains(&Step::Systemctl(&["start", "stead"])) {
-        return finish(args, NEXT_STEPS);
+        let is_upgrade = installed.active && !installed.is_packaged;
+        return finish(args, if is_upgrade { "stead is running." } else { NEXT_STEPS });
     } else {
         "The service stays disabled. To start it, run `sudo systemctl enable --now stead`."
     });
