@@ -32,17 +32,20 @@ status compose down
 
 echo "in the foreground"
 cat >compose.yaml <<'END'
-x-base: &base {image: "bb:1", init: true}
+x-base: &base {image: "bb:1", init: true, volumes: ["./sync:/sync"]}
 services:
   server: {<<: *base, command: sh -c 'echo serving; exec sleep 999'}
-  quick: {<<: *base, command: sh -c 'sleep 1; echo finished'}
-  test: {<<: *base, command: sh -c 'sleep 3; echo tested; exit 7', depends_on: [server]}
+  quick: {<<: *base, command: sh -c 'sleep 1; echo finished; touch /sync/go'}
+  test: {<<: *base, command: sh -c 'until rm /sync/go 2>/dev/null; do sleep 0.2; done; sleep 2; echo tested; exit 7', depends_on: [server]}
 END
+mkdir sync
+touch sync/go
 status compose up --exit-code-from test test
 status compose up --abort-on-container-failure
 states
 status compose up --abort-on-container-exit server quick
 status compose up --exit-code-from server server quick
+rm sync/go
 compose up --abort-on-container-failure --no-attach quick --no-log-prefix | grep -E '^(serving|finished|tested)$' | sort
 compose up --attach quick quick | grep -c '| finished'
 status compose up -d --abort-on-container-exit
