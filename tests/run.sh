@@ -85,6 +85,9 @@ if [[ $* == full || "$* " == 'full'*' released '* ]]; then
   for version in 0.2.0 0.1.0; do bash tests/released.sh $version || [ $? = 69 ] || failed+=("release $version"); done
 fi
 
+# BuildKit's build would use up the timeout of the first test that needs it. Without Go, those tests are skipped.
+if [[ $* == full || "$* " =~ ^full.*\ (builds|differential|git)\  ]]; then bash tests/programs.sh buildkitd >/dev/null || true; fi
+
 python3 tests/tiers.py checks "$@" >"$work/checks"
 bash tests/leftovers.sh | sort >"$work/before"
 run_tests "$@" || failed+=(tests)
