@@ -132,7 +132,7 @@ differs() {
 
 # Fails only to delay the start.
 guard() {
-  read -r _ binary <$list
+  IFS=' ' read -r _ binary <$list
   if is_unchanged "$binary"; then return; fi
   if [ -n "$(find $staged -mmin -5 2>/dev/null)" ]; then
     echo "stead starts when the upgrade has saved a snapshot; if dpkg was interrupted, run 'dpkg --configure -a'" >&2
