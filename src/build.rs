@@ -7,6 +7,8 @@ use std::{env, fs, io};
 
 fn main() -> io::Result<()> {
     println!("cargo:rerun-if-changed=src/build.rs");
+    // Keeps full RELRO despite the `relro-level` in `.cargo/config.toml`.
+    println!("cargo:rustc-link-arg-bins=-Wl,-z,now");
     if uses_default_linker() && glibc_version().is_some_and(|version| version >= (2, 36)) {
         // Shrinks the relocation table, which every process reads at its start, by over 1 MB.
         println!("cargo:rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");

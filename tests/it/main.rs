@@ -48,3 +48,15 @@ const STEAD: &str = match option_env!("STEAD_TEST_BINARY") {
     Some(path) => path,
     None => env!("CARGO_BIN_EXE_stead"),
 };
+
+/// Returns the program headers and the dynamic section of [`STEAD`], as text.
+fn elf_headers() -> String {
+    let mut readelf = std::process::Command::new("readelf");
+    let output = readelf.args(["--program-headers", "--dynamic", STEAD]).output().unwrap();
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Records a skip if [`STEAD`] is static, and so loads no library.
+fn require_dynamic_binary() -> bool {
+    stead_testkit::require(elf_headers().contains("INTERP"), "needs a dynamically linked binary")
+}

@@ -49,6 +49,12 @@ fn descriptors(pid: i32) -> Vec<PathBuf> {
 }
 
 #[test]
+fn the_binary_has_full_relro() {
+    let headers = crate::elf_headers();
+    assert!(headers.contains("GNU_RELRO") && headers.contains("BIND_NOW"), "{headers}");
+}
+
+#[test]
 fn the_binary_is_position_independent() {
     let mut header = [0; 18];
     std::io::Read::read_exact(&mut fs::File::open(STEAD).unwrap(), &mut header).unwrap();

@@ -8,7 +8,7 @@ use std::process::Command;
 use serde_json::Value;
 use stead_sys::clock;
 use stead_testkit::lab::{Agent, Lan, client_of, eventually, succeed, task};
-use stead_testkit::{require, require_program};
+use stead_testkit::require_program;
 
 use super::alerts::{URL, await_alert, receiver_on};
 use super::resize::{JOINS, leader};
@@ -22,13 +22,7 @@ exec unshare --mount sh -c 'mount -t overlay -o lowerdir=DIR/etc:/etc none /etc 
 "#;
 
 fn lan() -> Option<Lan> {
-    let is_dynamic = || {
-        let headers = Command::new("readelf").args(["--program-headers", STEAD]).output().unwrap();
-        String::from_utf8_lossy(&headers.stdout).contains("INTERP")
-    };
-    Lan::new(STEAD).filter(|_| {
-        require_program("cc") && require(is_dynamic(), "needs a dynamically linked binary")
-    })
+    Lan::new(STEAD).filter(|_| require_program("cc") && crate::require_dynamic_binary())
 }
 
 /// Starts an agent whose clock is `hours` ahead.
