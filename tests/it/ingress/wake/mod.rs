@@ -184,9 +184,11 @@ fn a_websocket_wakes_an_app_and_keeps_it_awake() {
     }
     with_agent(STEAD, "", |host| {
         let script = format!("exec {PYTHON} {APPS} serve");
+        // Python's start can outlast the idle time. The check keeps it awake until it listens.
         let group = format!(
             "meta {{\nstead_sleep = \"true\"\n}}\nnetwork {{\nport \"ws\" {{\nstatic = 9002\n}}\n}}\n\
              service {{\nname = \"app\"\nprovider = \"nomad\"\nport = \"ws\"\n\
+             check {{\ntype = \"tcp\"\ninterval = \"1s\"\ntimeout = \"1s\"\n}}\n\
              address = \"127.0.0.1\"\ntags = [\"ingress=app.internal entrypoints=web\"]\n}}\n{}",
             task("t", "raw_exec", "", "", &script).replace("memory = 32", "memory = 256")
         );
