@@ -90,7 +90,7 @@ test("the agent refuses every action", async ({ context, jobs }) => {
   // The fields of all forms, so that no action fails for its input.
   const form = {
     ...{ name: volume.Name, namespace: "default", node: alloc.NodeID, source, planned, index: "0", version: "0", current: blog.Version },
-    ...{ opened: "1", volumes: "keep", url: "http://127.0.0.1:5055" },
+    ...{ opened: "1", volumes: "keep", url: "http://127.0.0.1:5055", from: alloc.NodeID },
     ...{ group: "web", count: "1", signal: "SIGHUP", deadline: "1h", eligibility: "ineligible", role: "client" },
     ...{ type: "management", policy: "deploy", rules: 'node { policy = "read" }', plugin: "mkdir" },
     ...{ image: "localhost/none", reference: "busybox:1.35", path: "shared/smtp", item: "0", key: "a", value: "b", hidden: "" },
