@@ -214,11 +214,12 @@ fn a_packaged_host_joins_a_cluster_unless_it_has_data() {
 #[test]
 fn lintian_reports_no_error() {
     // The test packages are installed only for root.
-    if !require_root() {
+    if !require_root() || !crate::require_dynamic_binary() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
     build_package(dir.path(), "gzip");
-    let lintian = "lintian --allow-root --fail-on error stead_*.deb >&2";
+    // The spelling check reads every string of the binary, and reports no errors.
+    let lintian = "lintian --allow-root -X binaries/spelling --fail-on error stead_*.deb >&2";
     succeed(Command::new("sh").args(["-c", lintian]).current_dir(dir.path()));
 }

@@ -34,7 +34,7 @@ impl Host {
 
     /// Returns a host with two NVIDIA GPUs and a driver, of which an old version has left a file.
     pub(super) fn with_nvidia() -> Option<Self> {
-        let host = Self::new()?;
+        let host = Self::new().filter(|_| crate::require_dynamic_binary())?;
         host.pci("0000:01:00.0", "0x10de");
         let library = format!("{LIBRARIES}/libnvidia-ml.so.550.54.14");
         let state = format!("-DSTATE=\"{}\"", host.0.path().display());

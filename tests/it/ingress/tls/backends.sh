@@ -49,7 +49,8 @@ while read -r name theirs _; do
   soon '^ready true' route "$name.test"
 done <<<"$servers"
 soon nas get https://auth.test/
-prints '^[1-9]' has_openssl
+# A static binary contains OpenSSL.
+if grep -q 'libc\.so' "/proc/$(pgrep -x stead-ingress)/maps"; then prints '^[1-9]' has_openssl; fi
 
 head -c 20M /dev/urandom >large
 for version in --http1.1 --http2; do
