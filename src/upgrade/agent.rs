@@ -87,10 +87,9 @@ impl Agent {
         let wanted = items(&jobs).filter(|job| job["Stop"] != true);
         let keys = wanted.map(|job| format!("{}/{}", text(&job["Namespace"]), text(&job["ID"])));
         health.jobs = jobs.is_array().then(|| keys.collect());
-        if health.routes.values().any(|route| route.is_unavailable) {
+        if !health.routes.is_empty() {
             let allocs = self.get("/v1/allocations?namespace=*").await;
-            let held = items(&allocs).filter(|alloc| is_held(alloc));
-            health.held = held.map(|alloc| text(&alloc["ID"]).to_owned()).collect();
+            health.held = allocs.is_array().then(|| items(&allocs).flat_map(held_tasks).collect());
         }
         Ok(())
     }
@@ -153,10 +152,11 @@ fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-fn is_held(alloc: &Value) -> bool {
+fn held_tasks(alloc: &Value) -> impl Iterator<Item = (String, String)> {
     let holds = [Hold::Stopped, Hold::Removed, Hold::Paused].map(Hold::as_str);
-    let mut tasks = alloc["TaskStates"].as_object().into_iter().flatten();
-    tasks.any(|(_, state)| holds.contains(&text(&state["Paused"])))
+    let tasks = alloc["TaskStates"].as_object().into_iter().flatten();
+    let held = tasks.filter(move |(_, state)| holds.contains(&text(&state["Paused"])));
+    held.map(|(name, _)| (text(&alloc["ID"]).to_owned(), name.clone()))
 }
 
 fn has_heartbeat(agent: &Value) -> bool {

@@ -21,8 +21,8 @@ pub(crate) struct Health {
     pub(crate) routes: BTreeMap<String, Route>,
     /// The jobs that are not stopped, as `namespace/id`, if they are known.
     pub(crate) jobs: Option<BTreeSet<String>>,
-    /// The allocations with a container that a user has stopped or paused.
-    pub(crate) held: BTreeSet<String>,
+    /// The allocation and task of each container that a user has stopped or paused, if known.
+    pub(crate) held: Option<BTreeSet<(String, String)>>,
     /// The error of a query about the ingress.
     pub(crate) query_error: Option<String>,
 }
@@ -90,7 +90,11 @@ impl Health {
             before.routes.iter().filter(|(_, old)| old.fault.is_none() && !self.is_stopped(old));
         served.find_map(|(name, old)| {
             let fault = match self.routes.get(name) {
-                Some(new) if new.is_unavailable && old.is_remote => return None,
+                Some(new)
+                    if new.is_unavailable && (old.is_remote || self.is_newly_held(old, before)) =>
+                {
+                    return None;
+                }
                 Some(new) => new.fault.as_deref()?,
                 None => "it is missing",
             };
@@ -100,7 +104,13 @@ impl Health {
 
     fn is_stopped(&self, route: &Route) -> bool {
         self.jobs.as_ref().zip(route.job.as_ref()).is_some_and(|(jobs, job)| !jobs.contains(job))
-            || (!route.allocs.is_empty() && route.allocs.is_subset(&self.held))
+    }
+
+    /// Whether a user has stopped a container in each allocation of `route` since `before`.
+    fn is_newly_held(&self, route: &Route, before: &Self) -> bool {
+        let Some((now, then)) = self.held.as_ref().zip(before.held.as_ref()) else { return false };
+        let has_new_hold = |id| now.difference(then).any(|(alloc, _)| alloc == id);
+        !route.allocs.is_empty() && route.allocs.iter().all(has_new_hold)
     }
 }
 
@@ -132,7 +142,7 @@ mod tests {
             ports: ["[::]:443".to_owned()].into(),
             routes: routes(None, false),
             jobs: Some(["default/web".to_owned()].into()),
-            held: BTreeSet::new(),
+            held: Some(BTreeSet::new()),
             query_error: None,
         }
     }
@@ -157,9 +167,15 @@ mod tests {
     #[test]
     fn a_stopped_service_excuses_only_its_own_route() {
         let down = Health { routes: routes(Some("down"), false), ..healthy() };
-        let with_held = |id: &str| Health { held: [id.to_owned()].into(), ..down.clone() };
+        let with_held = |id: &str| Health {
+            held: Some([(id.to_owned(), "side".to_owned())].into()),
+            ..down.clone()
+        };
         assert_eq!(with_held("a").regression(&healthy()), None);
         assert!(with_held("b").regression(&healthy()).is_some());
+        for held in [with_held("a").held, None] {
+            assert!(with_held("a").regression(&Health { held, ..healthy() }).is_some());
+        }
     }
 
     fn with_proxy(proxy: Proxy) -> Health {
