@@ -4,7 +4,7 @@
 //! measures disk latency.
 
 use std::fs::{self, File};
-use std::io::Write as _;
+use std::io::{ErrorKind, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -47,7 +47,9 @@ pub(super) fn collect(config: Option<&anyhow::Result<Config>>, running: Option<&
         (ports.unwrap_or_default(), OpenFiles::of(agent.pid).ok())
     } else {
         let ports = good.map_or(DEFAULT_PORTS, |good| good.ports);
-        let known = ports.iter().filter_map(|port| Some((*port, port_use(*port, is_root)?)));
+        let rpc = resolved.and_then(agent::build::rpc_address).unwrap_or(LOCAL);
+        let known = [LOCAL, rpc].into_iter().zip(ports);
+        let known = known.filter_map(|(ip, port)| Some((port, port_use(ip, port, is_root)?)));
         (known.collect(), open_files(ports))
     };
     Facts {
@@ -96,19 +98,18 @@ fn controllers() -> Vec<String> {
 }
 
 /// Returns `None` if only root could see whether the port's owner is the agent.
-fn port_use(port: u16, is_root: bool) -> Option<PortUse> {
-    if TcpListener::bind((LOCAL, port)).is_ok() {
-        return Some(PortUse::Free);
+fn port_use(address: IpAddr, port: u16, is_root: bool) -> Option<PortUse> {
+    match TcpListener::bind((address, port)) {
+        Ok(_) => return Some(PortUse::Free),
+        // The address may belong to an interface that is not up yet.
+        Err(error) if error.kind() == ErrorKind::AddrNotAvailable => return None,
+        Err(_) => {}
     }
-    match port_owner(port) {
+    match port_owner::find(Protocol::Tcp, address, port) {
         PortOwnerInfo::Process(process) if process.name == AGENT_PROCESS_NAME => Some(PortUse::Own),
         PortOwnerInfo::Unseen if !is_root => None,
         owner => Some(PortUse::Taken(owner.to_string())),
     }
-}
-
-fn port_owner(port: u16) -> PortOwnerInfo {
-    port_owner::find(Protocol::Tcp, LOCAL, port)
 }
 
 /// Returns the status of the fixed ports that the agent `pid` is configured to listen on.
@@ -126,7 +127,7 @@ fn listeners(config: &Config, pid: i32) -> Vec<(u16, PortUse)> {
 
 /// Returns the open files of the agent that listens on one of `ports`.
 fn open_files(ports: [u16; 2]) -> Option<OpenFiles> {
-    ports.into_iter().find_map(|port| match port_owner(port) {
+    ports.into_iter().find_map(|port| match port_owner::find(Protocol::Tcp, LOCAL, port) {
         PortOwnerInfo::Process(process) if process.name == AGENT_PROCESS_NAME => {
             OpenFiles::of(process.pid).ok()
         }
@@ -224,4 +225,17 @@ fn report(config: &anyhow::Result<Config>) -> Result<agent::ConfigReport, String
 /// Returns the configuration's warnings, or an error if the agent could not start on this host.
 fn warnings(report: agent::ConfigReport) -> Result<Vec<String>, String> {
     if report.obstacles.is_empty() { Ok(report.warnings) } else { Err(report.obstacles.join("; ")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_is_checked_on_its_own_address() {
+        let address = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
+        let listener = TcpListener::bind((address, 0)).unwrap();
+        let port = listener.local_addr().unwrap().port();
+        assert!(matches!(port_use(address, port, true), Some(PortUse::Taken(_) | PortUse::Own)));
+    }
 }
