@@ -32,6 +32,10 @@ for source in ./auth.conf '"~"' .; do
   echo "services: {web: {volumes: [{type: bind, source: $source, target: /auth, bind: {}}]}}" >laptop/home/local.yaml
   exits 1 'is not copied to the node' stead compose -f compose.yaml -f local.yaml up -d
 done
+on laptop mkdir -p /srv/app
+on laptop sh -c 'echo secret >/srv/app/auth.conf'
+on laptop sh -c 'echo "services: {web: {image: \"bb:1\", volumes: [\"/srv/app/auth.conf:/auth\"]}}" >/srv/app/compose.yaml'
+exits 1 'is not copied to the node' stead compose -f /srv/app/compose.yaml up -d
 before=$(logins)
 exits 0 'no file is copied there' stead compose up -d
 [ "$(logins)" = $((before + 1)) ]

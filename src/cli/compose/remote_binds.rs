@@ -1,6 +1,6 @@
 //! Checks the bind mounts of a project whose node is not this computer.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use stead_compose::Project;
 use stead_compose::deploy::{Plan, Request};
@@ -54,12 +54,14 @@ pub(super) fn check(
 
 /// Fails if the node could mount an empty directory in place of the user's files on this computer.
 fn check_local_files(project: &Project) -> Result<(), Failure> {
-    let home = connection::variable("HOME").filter(|home| home != "/");
-    let is_in_home = |path: &Path| home.as_ref().is_some_and(|home| path.starts_with(home));
+    let home = connection::variable("HOME").map(PathBuf::from);
+    let own = [home.as_deref(), Some(project.directory.as_path())];
+    let own = own.into_iter().flatten().filter(|directory| directory.parent().is_some());
+    let is_own = |path: &Path| own.clone().any(|directory| path.starts_with(directory));
     for service in &project.services {
         for mount in &service.volumes {
             if let MountKind::Bind { source, is_relative, create_host_path: true, .. } = &mount.kind
-                && (*is_relative || is_in_home(source))
+                && (*is_relative || is_own(source))
                 && (source.is_file() || source.read_dir().is_ok_and(|mut it| it.next().is_some()))
             {
                 return Err(Failure::new(format!(
