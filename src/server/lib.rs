@@ -48,6 +48,7 @@ pub mod leader;
 pub mod lease;
 mod management_token;
 mod metrics;
+mod moved_data;
 mod node_calls;
 mod propose;
 mod purge;

@@ -14,7 +14,7 @@ use stead_state::{Operation, RestoreStep, State, Table};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Server, ServerError};
-use crate::secrets;
+use crate::{moved_data, secrets};
 
 /// Timeout for the loops to resume after a restore.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(10);
@@ -86,7 +86,7 @@ impl Server {
         decrypted.sort_unstable_by(|a, b| row_key(a).cmp(&row_key(b)));
         let is_own = self.state().cluster_id() == Some(manifest.cluster_id.as_str());
         if is_own {
-            self.check_snapshot_claims(&state)?;
+            moved_data::check(self, &state)?;
         }
         let unseen = if is_own { 0 } else { written_since(manifest.created, super::now()) };
         Ok(Restorable { index: manifest.index + unseen, decrypted })

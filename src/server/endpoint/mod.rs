@@ -28,7 +28,7 @@ pub(crate) mod simulation;
 mod variable_totals;
 pub(crate) mod variables;
 pub mod vault;
-mod volume_claims;
+pub(crate) mod volume_claims;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

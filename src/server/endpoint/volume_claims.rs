@@ -1,4 +1,4 @@
-//! Lists and releases the host volume claims of a job, and checks a snapshot against them.
+//! Lists and releases the host volume claims of a job.
 
 use stead_model::volume_claim::{VolumeClaim, VolumeClaims};
 use stead_model::{EvalTrigger, Index, JobKey};
@@ -10,7 +10,7 @@ use crate::{Server, ServerError, now};
 
 /// Returns the job that owns the claims of `key`, the claims as the scheduler sees them, and the
 /// index of their row. The job may have been purged.
-fn current(state: &State, key: &JobKey) -> (JobKey, VolumeClaims, Index) {
+pub(crate) fn current(state: &State, key: &JobKey) -> (JobKey, VolumeClaims, Index) {
     let owner = state.job(key).map_or_else(|| key.clone(), |job| VolumeClaims::owner(job));
     let (mut claims, index) = state.volume_claims(&owner);
     let children = state.children(&owner).flat_map(|child| state.allocs_by_job(&child.key()));
@@ -27,47 +27,7 @@ fn is_binding(state: &State, job: &JobKey, claim: &VolumeClaim) -> bool {
     claim.is_binding(state.node(&claim.node_id).map(AsRef::as_ref), exists)
 }
 
-/// Whether `snapshot` has the instance of `claim` on another node.
-fn is_elsewhere(snapshot: &State, job: &JobKey, claim: &VolumeClaim) -> bool {
-    let (_, VolumeClaims { claims }, _) = current(snapshot, job);
-    let claimed = claims.iter().filter(|it| {
-        (&it.volume, &it.group, it.instance) == (&claim.volume, &claim.group, claim.instance)
-            && !it.released
-    });
-    // Data in a bind mount has no claim before its first move.
-    let placed = snapshot.allocs_by_job_non_terminal(job).filter(|it| {
-        claim.volume == VolumeClaim::MOVED
-            && it.task_group == claim.group
-            && it.index() == Some(claim.instance)
-    });
-    let mut nodes = claimed.map(|it| &it.node_id).chain(placed.map(|it| &it.node_id));
-    nodes.any(|node| *node != claim.node_id)
-}
-
 impl Server {
-    /// Refuses a snapshot that would return a job to a node which its data has left.
-    pub(crate) fn check_snapshot_claims(&self, snapshot: &State) -> Result<(), ServerError> {
-        let mut moved = Vec::new();
-        for job in snapshot.jobs().filter(|job| job.parent_id.is_empty()) {
-            let key = job.key();
-            let mut claims = self.volume_claims(&key).into_iter();
-            if let Some(claim) =
-                claims.find(|it| !it.node_id.is_empty() && is_elsewhere(snapshot, &key, it))
-            {
-                moved.push(format!("{key} (now on {})", claim.node_name));
-            }
-        }
-        if moved.is_empty() {
-            return Ok(());
-        }
-        Err(ServerError::Conflict(format!(
-            "nothing was restored, because these jobs would return to a node that their data has \
-             left: {}; hint: use a newer snapshot, or first move them back with `stead job move`; \
-             to restore without their current data, first run `stead job release-volumes` for each",
-            moved.join(", ")
-        )))
-    }
-
     /// Returns the claims that restrict the placement of a job.
     pub fn volume_claims(&self, key: &JobKey) -> Vec<VolumeClaim> {
         let state = self.state();

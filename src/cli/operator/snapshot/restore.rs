@@ -21,8 +21,8 @@ const CHUNK_BYTES: usize = 256 * 1024;
 /// Replace the cluster state with a snapshot
 ///
 /// The current state is discarded on every server. Running allocations that are in the snapshot
-/// keep running, others are stopped, and missing ones are started. If the snapshot is corrupt or
-/// its keys cannot be decrypted, nothing changes.
+/// keep running, others are stopped, and missing ones are started. Nothing changes if the snapshot
+/// is corrupt, its keys cannot be decrypted, or it would separate a job from data that has moved.
 ///
 /// Example:
 ///
