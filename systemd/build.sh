@@ -36,6 +36,10 @@ if [ -n "$linkage" ]; then
   rustc_flags+=(-C "link-args=-Wl,-Bstatic,--start-group $libraries -lc -lgcc -Wl,--end-group")
 fi
 cargo rustc --locked --profile "$profile" --bin stead "${cargo_flags[@]}" -- "${rustc_flags[@]}"
-output=$target/stead-$architecture$linkage
-install -m 755 "$target/$triple/${profile/#dev/debug}/stead" "$output"
+built=$target/$triple/${profile/#dev/debug}/stead output=$target/stead-$architecture$linkage
+if [ -n "$linkage" ] && readelf --dynamic "$built" | grep NEEDED >&2; then
+  echo "build.sh: failed to link statically: the binary needs these shared libraries, and cannot start" >&2
+  exit 1
+fi
+install -m 755 "$built" "$output"
 echo "$output"

@@ -4,6 +4,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 triple=
 . systemd/cross-arm64.sh
+bash tests/release/static-arm64.sh
 version=$(qemu-aarch64 --version | sed -nE '1s/.* version ([0-9]+).*/\1/p')
 if [ "$version" -lt 10 ]; then
   echo "qemu-aarch64 $version lacks openat2; hint: install qemu-user 10, on Debian 12 from bookworm-backports" >&2
