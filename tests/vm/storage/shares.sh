@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs as root in the VM, once. Mounts Docker volumes from NFS and Samba servers on loopback, and from one that never responds.
+# Runs as root in the VM, once. Mounts Docker volumes from NFS and Samba servers on loopback, and from ones that hang.
 #
 # Debian packages: nfs-kernel-server, samba
 # Kernel modules: nfsd, nfs, nfsv3, nfsv4, cifs, and the ciphers that cifs loads
@@ -77,7 +77,12 @@ for job in nfs4 nfs3 cifs; do until_ok "$job completes" is_complete $job; done
 for file in /srv/export/nfs4/nfs4 /srv/export/nfs3/nfs3 /srv/share/cifs; do
   ok "$file has the image's content" grep "served inside the machine" $file
 done
-until_ok "the silent server gives an event" has_event silent "failed to mount nfs :/a: timed out after 20 s"
+until_ok "the silent server gives an event" has_event silent "on port 2050: no response in 20 s"
+
+ok "a server that responds only once starts" \
+  systemd-run --unit once busybox nc -ll -p 2051 -e sh -c 'mkdir /run/responded 2>/dev/null && echo; sleep 600'
+until_ok "a job for it is submitted" run_job once nfs :/a addr=127.0.0.1,port=2051,nfsvers=4
+until_ok "its mount times out" has_event once "failed to mount nfs :/a: timed out after 20 s"
 
 ok "a job with a wrong password is submitted" run_job denied cifs //127.0.0.1/share username=root,password=wrong
 until_ok "it gives an event" has_event denied "check the credentials"

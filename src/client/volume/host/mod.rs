@@ -14,6 +14,7 @@
 //! Operations on one volume are serialized. Those on different volumes never wait for each other.
 
 mod calls;
+mod file_server;
 pub(crate) mod image;
 mod maintenance;
 mod mkdir;

@@ -1,7 +1,6 @@
 //! Provides the host volumes and Docker volumes that a starting task mounts.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
@@ -14,8 +13,8 @@ use stead_model::volume::VolumeRequest;
 use stead_model::{Allocation, project};
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks::blocking;
-use tokio::net::{TcpStream, lookup_host};
 
+use super::file_server::locate_server;
 use super::record::{Record, create_volumes_dir};
 use super::{Entry, IO_TIMEOUT, Stage, Status, calls, provision, set_entry};
 use crate::context::ClientContext;
@@ -26,8 +25,6 @@ use crate::volume::guard;
 
 /// Time that a task waits for the servers' records of a volume that the node does not know.
 const SYNC_WAIT: Duration = Duration::from_secs(10);
-/// Timeout of resolving and connecting to an NFS or CIFS server.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Failed calls to the leader after which the task gets an event.
 const QUIET_ATTEMPTS: usize = 3;
 
@@ -333,38 +330,4 @@ async fn apply_options(
         }
     }
     Ok(())
-}
-
-/// Sets the address of an NFS or CIFS server that accepts connections. The kernel would retry for
-/// minutes, and report no cause.
-async fn locate_server(mount: &mut MountOptions) -> Result<(), String> {
-    let Some(server) = mount.server().map(str::to_owned) else { return Ok(()) };
-    let ports = mount.ports();
-    let seconds = CONNECT_TIMEOUT.as_secs();
-    let resolved = tokio::time::timeout(CONNECT_TIMEOUT, lookup_host((server.as_str(), 0))).await;
-    let resolved = resolved.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
-    let resolved = resolved.map_err(|error| format!("failed to resolve {server:?}: {error}"))?;
-    let mut addresses: Vec<IpAddr> = resolved.map(|address| address.ip()).take(8).collect();
-    // Docker prefers IPv4, so exports are usually written for it.
-    addresses.sort_by_key(IpAddr::is_ipv6);
-    let mut cause = "it has no address".to_owned();
-    for address in addresses {
-        let connect = |port: &u16| Box::pin(TcpStream::connect(SocketAddr::new(address, *port)));
-        if !ports.is_empty() {
-            let attempts =
-                futures::future::select_ok(ports.iter().map(connect).collect::<Vec<_>>());
-            let failure = match tokio::time::timeout(CONNECT_TIMEOUT, attempts).await {
-                Ok(connected) => connected.err().map(|error| error.to_string()),
-                Err(_) => Some(format!("no response in {seconds} s")),
-            };
-            if let Some(failure) = failure {
-                cause = failure;
-                continue;
-            }
-        }
-        mount.set_address(address);
-        return Ok(());
-    }
-    let port = ports.first().map(|port| format!(" on port {port}")).unwrap_or_default();
-    Err(format!("the server {server:?} is unreachable{port}: {cause}"))
 }
