@@ -149,9 +149,12 @@ impl MountOptions {
     pub fn ports(&self) -> Vec<u16> {
         let is_tcp = self.value(&["proto"]).is_none_or(|protocol| protocol.starts_with("tcp"))
             && !self.words().any(|word| matches!(word, "udp" | "rdma"));
+        let is_nfs4 = self.kind == "nfs4"
+            || self.value(&["vers", "nfsvers"]).is_some_and(|version| version.starts_with('4'));
         match self.value(&["port"]).and_then(|port| port.parse().ok()) {
             _ if !is_tcp => Vec::new(),
             Some(port @ 1..) => vec![port],
+            _ if self.is_nfs() && is_nfs4 => vec![2049],
             // NFS 3 finds its port through rpcbind.
             _ if self.is_nfs() => vec![2049, 111],
             _ => vec![445, 139],
@@ -208,6 +211,15 @@ mod tests {
         }
         assert!(mount("nfs", ":/a", "rw").unwrap_err().contains("addr=SERVER"));
         assert!(mount("cifs", "nas:/a", "").unwrap_err().contains("//server/share"));
+    }
+
+    #[test]
+    fn only_nfs_3_can_use_rpcbind() {
+        let ports = |kind, options| mount(kind, "nas:/a", options).unwrap().ports();
+        for (kind, options) in [("nfs4", ""), ("nfs", "vers=4.2"), ("nfs", "nfsvers=4")] {
+            assert_eq!(ports(kind, options), [2049]);
+        }
+        assert_eq!(ports("nfs", "nfsvers=3"), [2049, 111]);
     }
 
     #[test]
