@@ -59,7 +59,9 @@ for service in plain set; do
     grep -E "^(CapBnd|CapEff|NoNewPrivs|Seccomp):" /proc/1/status; readlink /proc/1/fd/0; touch /tmp/a; echo "write $?"
     hostname; tr "\0" "\n" </proc/1/environ | grep -v ^NOMAD_ | sort' | sed -E 's/\b[0-9a-f]{12}$/ID/'
 done
-inside set 'hostname -f; cd /proc/sys; cat kernel/domainname kernel/msgmax net/core/somaxconn ../1/oom_score_adj; ulimit -n; ulimit -Hn'
+inside set 'hostname -f; cd /proc/sys; cat kernel/domainname kernel/msgmax net/core/somaxconn ../1/oom_score_adj'
+# In an exec, runc sometimes raises the soft limit to the hard one.
+inside set 'awk "/^Max open files/ { print \$4 }" /proc/1/limits; ulimit -Hn'
 compose ps --format json set | jq -r .Labels | tr , '\n' | grep -E '^(own|from)=' | sort
 status compose exec -T plain ping -c 1 set
 for service in args entry; do
