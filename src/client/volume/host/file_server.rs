@@ -1,4 +1,4 @@
-//! Finds the NFS or CIFS server of a Docker volume, and checks it before the kernel is asked to mount.
+//! Resolves and probes the NFS or CIFS server of a Docker volume before mount(2).
 //!
 //! The kernel would retry for minutes, and report no cause. Meanwhile, it holds up the NFS mounts of
 //! all other tasks, even from other servers.
@@ -58,7 +58,7 @@ async fn check(address: IpAddr, ports: &[u16], is_nfs: bool) -> io::Result<()> {
     failure.map_or(Ok(()), Err)
 }
 
-/// Waits for any response. The kernel reports what is wrong with a server that responds.
+/// Sends an RPC NULL call. Any reply passes, because mount(2) reports protocol errors.
 async fn ping(mut stream: TcpStream) -> io::Result<()> {
     stream.write_all(NULL_CALL.map(u32::to_be_bytes).as_flattened()).await?;
     // Unread data would reset the connection, which some servers log.
