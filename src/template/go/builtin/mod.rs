@@ -41,7 +41,7 @@ const BUILTINS: &[(&str, Signature, Option<Builtin>)] = &[
     ("not", takes(ONE), Some(|values, _| Ok(Value::Bool(!values.iter().any(Value::is_true))))),
     ("or", many(ONE), None),
     ("print", many(&[]), Some(|values, _| print(values).map(Value::text))),
-    ("printf", many(&[Type::Text]), Some(|values, _| printf(values).map(Value::text))),
+    ("printf", many(&[Type::Text]), Some(|values, fuel| printf(values, fuel).map(Value::text))),
     ("println", many(&[]), Some(|values, _| println(values).map(Value::text))),
     ("slice", many(ONE), Some(index::slice)),
     ("urlquery", many(&[]), Some(escape::url_query)),

@@ -9,13 +9,15 @@ use pad::Flags;
 pub(super) use quote::is_printable;
 pub use quote::quote;
 
-use super::fuel::MAX_TEXT;
+use super::fuel::{Fuel, MAX_TEXT};
 use super::value::Value;
 
 /// The output buffer and the flags of the current directive.
 #[derive(Debug, Default)]
 struct Printer {
     out: Vec<u8>,
+    /// Bytes of the strings and digits that were formatted, including those that were then omitted.
+    read: usize,
     flags: Flags,
     width: Option<usize>,
     precision: Option<usize>,
@@ -26,7 +28,7 @@ struct Printer {
 impl Printer {
     /// Whether the output already exceeds the limit, so further writes can be skipped.
     fn is_full(&self) -> bool {
-        self.out.len() > MAX_TEXT
+        self.out.len().max(self.read) > MAX_TEXT
     }
 
     fn write(&mut self, text: impl AsRef<[u8]>) {
@@ -68,11 +70,13 @@ pub(super) fn println(values: &[Value]) -> Result<Vec<u8>, String> {
     printer.finish()
 }
 
-/// Implements `printf`. The first value is the format string.
-pub(super) fn printf(values: &[Value]) -> Result<Vec<u8>, String> {
+/// Implements `printf`. The first value is the format string. Every call is charged for its output,
+/// and this one also for the text that it omits.
+pub(super) fn printf(values: &[Value], fuel: &mut Fuel) -> Result<Vec<u8>, String> {
     let mut printer = Printer::default();
     if let [Value::Text(format), values @ ..] = values {
         printer.format(format, values);
     }
+    fuel.spend(printer.read.saturating_sub(printer.out.len()) / 16)?;
     printer.finish()
 }

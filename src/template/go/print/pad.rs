@@ -89,6 +89,7 @@ impl Printer {
 
     /// Formats a string for `%v`, `%s`, `%q`, `%x` or `%X`. Returns `false` for any other verb.
     pub(super) fn text(&mut self, text: &[u8], verb: char) -> bool {
+        self.read += text.len();
         match verb {
             'v' if self.flags.has(Flags::SOURCE) => self.quoted(text),
             'v' | 's' => self.pad(self.cut(text)),
@@ -213,6 +214,7 @@ impl Printer {
             _ => return false,
         };
         let precision = self.precision.or(precision);
+        self.read += precision.unwrap_or(0);
         let text = format_float(value, format, precision);
         let body = text.trim_start_matches(['+', '-']);
         let sign = self.sign(text.starts_with('-'));

@@ -177,6 +177,18 @@ fn endless_work_runs_out_of_steps() {
 }
 
 #[test]
+fn text_that_a_precision_omits_is_charged() {
+    for container in ["sprig_list $s", "sprig_dict `a` $s", "sprig_dict $s 1"] {
+        for format in ["%.0v", "%.0q", "%.0x", "%.0d", "%.1s%[1].1s"] {
+            let start = format!("{{{{$s := sprig_repeat 100000 `é`}}}}{{{{$c := {container}}}}}");
+            let call = format!("{{{{$_ := printf `{format}` $c}}}}");
+            assert_eq!(run(&format!("{start}{call}")), Ok(String::new()));
+            assert_rejected(&format!("{start}{{{{range 100}}}}{call}{{{{end}}}}"), "step limit");
+        }
+    }
+}
+
+#[test]
 fn sizes_are_bounded() {
     assert_rejected(
         "{{$s := `aaaaaaaa`}}{{range 60}}{{$s = printf `%s%s` $s $s}}{{end}}",
