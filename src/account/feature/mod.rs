@@ -91,6 +91,10 @@ impl Accounts {
         call: &SessionCall,
         timeout: Duration,
     ) -> NodeApiResult<SessionReply> {
+        // The leader's refusal would look like a failure of the request.
+        if serde_json::to_vec(call).is_ok_and(|body| body.len() > routes::MAX_BODY_BYTES) {
+            return Err(fail(ErrorKind::Invalid, "the name, password, code or token is too long"));
+        }
         let sent = async {
             if self.cx.server.is_none() {
                 return self

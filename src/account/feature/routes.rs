@@ -12,7 +12,7 @@ use stead_sys::error::ErrorKind;
 use super::Accounts;
 use super::leader::{login, people, profile};
 
-const MAX_BODY_BYTES: usize = 16 * 1024;
+pub(super) const MAX_BODY_BYTES: usize = 16 * 1024;
 
 pub(super) const ROUTES: &[Route<Accounts>] = routes! { |it: Accounts, r|
     Get "users", Management, State => respond(&people::list(&it.cx.store()?)?);
