@@ -82,6 +82,11 @@ impl HttpError {
         Self { reason, ..Self::nomad(ErrorKind::Denied, "Permission denied") }
     }
 
+    /// A refusal by `control`. Nomad has none, so the text can have the reason.
+    pub(crate) fn reserved(Denied(reason): Denied) -> Self {
+        Self::nomad(ErrorKind::Denied, format!("Permission denied: {reason}"))
+    }
+
     /// Relays an error response from another agent.
     pub(crate) fn relayed(status: StatusCode, headers: &HeaderMap, text: String) -> Self {
         let reason = headers.get(REASON).and_then(|reason| reason.to_str().ok());

@@ -14,6 +14,7 @@ use stead_model::{Job, TaskGroup};
 use stead_sys::error::ErrorKind;
 
 use crate::context::Context;
+pub use crate::control::Resource;
 use crate::node_api::{NodeApiError, NodeApiResult};
 use crate::query::Query;
 pub use crate::routes::matrix::route_matrix;
@@ -150,6 +151,18 @@ impl<'a> FeatureRequest<'a> {
         let checked = job_submission::check_registration_enabled(self.cx, self.query)
             .and_then(|()| job_submission::readmit(self.cx, self.query, &mut job.clone()));
         checked.err().map(|error| error.text().to_owned())
+    }
+
+    /// Fails unless the caller may control these jobs and volumes. Servers only. The router has
+    /// checked a job in the path or in `?job=`, unless the route is open to Viewers.
+    pub fn require_control(
+        &self,
+        namespace: &str,
+        resources: impl IntoIterator<Item = Resource>,
+    ) -> NodeApiResult<()> {
+        let check = |it| self.query.require_control(&*self.cx.state()?, namespace, &it);
+        let checked = resources.into_iter().try_for_each(check);
+        checked.map_err(|it| NodeApiError { kind: ErrorKind::Denied, text: it.text().to_owned() })
     }
 
     /// Returns whether the caller may see rows in `namespace`.

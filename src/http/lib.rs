@@ -5,6 +5,7 @@
 //! | `routes` | The route table: method, path, permission, forwarding target and handler. |
 //! | `router` | The request pipeline: resolves the route, runs the middleware, calls the handler. |
 //! | `middleware` | Limits, authentication, authorization and forwarding. Never imports a handler. |
+//! | `control` | Who may control a job, its volumes and its variables. |
 //! | `v1` | Handlers. They read a state snapshot or call the server, and respond in Nomad's JSON. |
 //!
 //! Decisions about jobs and nodes belong to `stead_api`, `stead_server` and the scheduler.
@@ -20,11 +21,11 @@ mod blocking_query;
 mod body;
 mod body_limits;
 mod context;
+mod control;
 mod error;
 mod extra_headers;
 pub mod feature_api;
 mod forwarder;
-mod host_access;
 pub mod image_api;
 mod list;
 pub mod middleware;

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use stead_api::duration;
 use stead_model::acl::Permission;
+use stead_state::State;
 
+use super::control::{Reserved, Resource};
 use super::error::HttpError;
 use super::principal::Principal;
 
@@ -46,6 +48,17 @@ impl Query {
     /// Fails with a 403 unless the caller has a permission.
     pub(crate) fn require(&self, permission: Permission<'_>) -> Result<(), HttpError> {
         self.principal.acl.check(permission).map_err(|denied| HttpError::denied(&denied))
+    }
+
+    /// Fails with a 403 unless the caller may control a job or volume.
+    pub(crate) fn require_control(
+        &self,
+        state: &State,
+        namespace: &str,
+        resource: &Resource,
+    ) -> Result<(), HttpError> {
+        let reserved = Reserved::new(&self.principal.acl, state, namespace);
+        reserved.check(resource).map_err(HttpError::reserved)
     }
 
     /// Returns whether the caller may see rows in `namespace`.

@@ -8,9 +8,10 @@
 use axum::body::Bytes;
 use serde::Deserialize;
 use stead_api::variable::Variable;
-use stead_model::VariableKey;
 use stead_model::node::MetaChange;
 use stead_model::variable::trim_path;
+use stead_model::{JobKey, VariableKey, job_alias};
+use stead_state::State;
 
 use crate::body;
 use crate::query::{self, Query};
@@ -25,6 +26,24 @@ pub(crate) struct MetadataRequest {
     /// Keys to set or delete.
     #[serde(deserialize_with = "stead_model::go_json::deserialize")]
     pub(crate) meta: MetaChange,
+}
+
+/// Decodes an ID in a path, in which `+` is not a space.
+pub(crate) fn path_id(text: &str) -> String {
+    query::unescape(&text.replace('+', "%2B"))
+}
+
+/// Returns the job that a path names by ID or, if the ID is overlong, by alias.
+pub(crate) fn job_key(state: &State, query: &Query, id: &str) -> JobKey {
+    let key = JobKey::new(query.namespace(), query::unescape(id).as_str());
+    if !key.id.starts_with(job_alias::PREFIX) || state.job(&key).is_some() {
+        return key;
+    }
+    let aliased = state.jobs().find(|job| {
+        job.namespace == *key.namespace
+            && job_alias::alias(job.id.as_bytes()).is_some_and(|alias| alias == *key.id)
+    });
+    aliased.map_or(key, |job| job.key())
 }
 
 /// Returns the key for the path after `/v1/var/`.

@@ -7,7 +7,7 @@ use stead_compose::convert::variable_prefix;
 use stead_compose::deploy::{Api, ApiError, Method};
 use stead_compose::record::Edit;
 use stead_feature::{Caller, Store, fail};
-use stead_http::feature_api::FeatureRequest;
+use stead_http::feature_api::{FeatureRequest, Resource};
 use stead_http::node_api::NodeApiResult;
 use stead_model::acl::Permission;
 use stead_model::acl::rules::VariableCapability;
@@ -117,6 +117,10 @@ fn may_read_secrets(
 ) -> NodeApiResult<bool> {
     if request.allows(Permission::Management) {
         return Ok(true);
+    }
+    match request.require_control(&key.namespace, [Resource::Job(key.id.to_string())]) {
+        Err(_) if request.param("reveal") != "true" => return Ok(false),
+        checked => checked?,
     }
     let may_read = |path: &String| {
         let key = VariableKey::new(&*key.namespace, path.as_str());

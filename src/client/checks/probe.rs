@@ -162,7 +162,12 @@ async fn http(probe: &HttpProbe, dialer: Dialer<'_>) -> Result<Outcome, String> 
         format!("{} {}{}: {}", probe.method, probe.address, probe.path, error::chain(error))
     };
     let method = Method::from_bytes(probe.method.as_bytes()).map_err(|error| failed(&error))?;
-    let mut request = Request::builder().method(method).uri(&probe.path);
+    let mut request = Request::builder().uri(&probe.path);
+    if !method.is_safe() {
+        // Without ACLs, the agent's APIs would let the host's own address change anything.
+        request = request.header("x-stead-task", "1");
+    }
+    request = request.method(method);
     let has = |name: &str| probe.headers.iter().any(|(known, _)| known.eq_ignore_ascii_case(name));
     for (name, value) in [
         ("Host", probe.address.as_str()),

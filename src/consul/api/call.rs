@@ -160,11 +160,12 @@ impl<'a> Call<'a> {
     /// Rejects a write that cannot be authorized, before its body is read. Without ACLs there are
     /// no tokens, so only the host itself may write, as with stead's API on its default address.
     pub(super) fn check_writer(&self) -> Result<(), Failure> {
+        let is_for_task = self.head.headers.contains_key("x-stead-task");
         match (self.api.backend.has_acl(), self.token()) {
             (true, None) => Err(Failure::denied(
                 "a write needs a stead ACL token; hint: set CONSUL_HTTP_TOKEN to one",
             )),
-            (false, _) if !self.peer.is_host => Err(Failure::denied(
+            (false, _) if !self.peer.is_host || is_for_task => Err(Failure::denied(
                 "ACLs are disabled, so only programs in the host's network can write; hint: enable \
                  ACLs, and set CONSUL_HTTP_TOKEN",
             )),

@@ -2,7 +2,7 @@
 
 use stead_compose::record::{Source, Summary};
 use stead_feature::{Caller, Grant, Route, fail, respond, routes};
-use stead_http::feature_api::{FeatureRequest, FeatureResponse};
+use stead_http::feature_api::{FeatureRequest, FeatureResponse, Resource};
 use stead_http::node_api::NodeApiResult;
 use stead_model::Timestamp;
 use stead_model::acl::Capability::{ReadJob, ReadLogs, SubmitJob};
@@ -18,7 +18,7 @@ use super::{Git, invalid, node, settings};
 
 pub(super) const ALL: &[Route<Git>] = routes! { |git: Git, r|
     Get "git/repositories", Namespace(&[ReadJob]), Leader => list(git, r).await;
-    Get "git/repository/*", Namespace(&[ReadJob]), Leader => show(git, r, find(git, r)?).await;
+    Get "git/repository/*", Namespace(&[ReadJob]), Leader => show(git, r, read(git, r)?).await;
     Put "git/repository/*", Namespace(&[SubmitJob]), Leader
         => show(git, r, Box::pin(settings::put(git, r)).await?).await;
     Delete "git/repository/*", Namespace(&[SubmitJob]), Leader => respond(&remove(git, r).await?);
@@ -39,7 +39,19 @@ pub(super) fn namespace(request: FeatureRequest<'_>) -> &str {
     Some(request.param("namespace")).filter(|it| !it.is_empty()).unwrap_or("default")
 }
 
+/// Returns the repository of the request, if the caller may control its jobs.
 pub(super) fn find(git: &Git, request: FeatureRequest<'_>) -> NodeApiResult<Record> {
+    let record = read(git, request)?;
+    require_control(git, request, &record).map(|()| record)
+}
+
+fn require_control(git: &Git, request: FeatureRequest<'_>, record: &Record) -> NodeApiResult<()> {
+    let deployed = record.digests.keys().chain([&record.name]).cloned();
+    let jobs = deployed.chain(record.jobs(&git.store()?));
+    request.require_control(&record.namespace, jobs.map(Resource::Job))
+}
+
+fn read(git: &Git, request: FeatureRequest<'_>) -> NodeApiResult<Record> {
     let (name, mut all) = (request.id(), record::all(&git.store()?)?.into_iter());
     let found = all.find(|it| it.name == name && it.namespace == namespace(request));
     found.ok_or_else(|| fail(ErrorKind::NotFound, format!("repository {name:?} not found")))
@@ -77,10 +89,11 @@ fn describe(
     let commit = project.and_then(|it| {
         if let Source::Git { commit, .. } = &it.source { Some(commit.clone()) } else { None }
     });
-    if !request.allows(Permission::In(&record.namespace, &[SubmitJob])) {
+    let is_reserved = require_control(git, request, &record).is_err();
+    if is_reserved || !request.allows(Permission::In(&record.namespace, &[SubmitJob])) {
         record.webhook_secret = Secret::default();
     }
-    if !request.allows(Permission::In(&record.namespace, &[ReadLogs])) {
+    if is_reserved || !request.allows(Permission::In(&record.namespace, &[ReadLogs])) {
         // An error can quote a file or a value.
         for deployment in &mut record.history {
             deployment.message.clear();
@@ -185,7 +198,7 @@ async fn resume(git: &Git, request: FeatureRequest<'_>) -> NodeApiResult<Record>
 
 async fn webhook(git: &Git, request: FeatureRequest<'_>) -> NodeApiResult<()> {
     let is_signed = |it: &Record| crate::webhook::is_authentic(&it.webhook_secret, request.body);
-    let record = find(git, request).ok().filter(is_signed);
+    let record = read(git, request).ok().filter(is_signed);
     let record =
         record.ok_or_else(|| fail(ErrorKind::Denied, "wrong secret, or unknown repository"))?;
     if !record.is_paused {

@@ -7,8 +7,8 @@
 //!        ──▶ server ──▶ node: already authorized
 //! ```
 //!
-//! `permissions` makes the decision. Requests on a task's API socket are restricted to the task's
-//! own resources even if ACLs are disabled.
+//! `permissions` and then `control` decide. Requests on a task's API socket are restricted to the
+//! task's own resources even if ACLs are disabled.
 
 use axum::body::{Body, Bytes};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header};
@@ -17,9 +17,10 @@ use stead_model::{Timestamp, host_image};
 use stead_sys::cluster_clock;
 use stead_sys::error::ErrorKind;
 
-use super::peer_cred::ConnAddrs;
+use super::peer_cred::{ConnAddrs, is_relayed};
 use super::permissions::{self, RequestParts, Requirement, RouteAuth};
 use crate::context::Context;
+use crate::control;
 use crate::error::HttpError;
 use crate::forwarder::{Destination, Hop};
 use crate::image_api::PullRequest;
@@ -238,6 +239,7 @@ async fn check_request<T: Sync>(
         };
         deny(method, path, &Denied(format!("{reason}{hint}")))
     })?;
+    control::routes::check(&acl, &watch.state(), &parts).map_err(HttpError::reserved)?;
     let token = token.unwrap_or_default().to_owned().into();
     Ok(query.with_principal(Principal { acl, row_filter, token }))
 }
@@ -245,7 +247,7 @@ async fn check_request<T: Sync>(
 /// Returns whether the caller is root on this host. Nomad lets any caller bootstrap ACLs; stead
 /// requires root, so that an arbitrary program cannot claim the first token.
 fn is_root<T>(request: &Request<T>) -> bool {
-    request.extensions().get::<ConnAddrs>().is_some_and(ConnAddrs::is_root)
+    !is_relayed(request) && request.extensions().get::<ConnAddrs>().is_some_and(ConnAddrs::is_root)
 }
 
 fn deny(method: &Method, path: &str, denied: &Denied) -> HttpError {

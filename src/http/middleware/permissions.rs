@@ -15,10 +15,10 @@ use stead_model::acl::{Acl, Capability, Denied, Level, Permission};
 use stead_model::consul;
 use stead_state::{RowTable, State};
 
+use crate::body;
 use crate::principal::RowFilter;
 use crate::query::{Query, unescape};
 use crate::request::{variable_key, written_variable_key};
-use crate::{body, host_access};
 
 /// The source of the namespace that a capability is checked in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -150,16 +150,10 @@ pub(crate) fn check(
                 Method::GET | Method::DELETE => variable_key(query, name),
                 _ => written_variable_key(query, name, request.body),
             };
-            if *request.method != Method::GET {
-                host_access::check_variable(acl, state, &key)?;
-            }
             acl.check(Permission::Variable(&key, capability))
         }
         Requirement::ConsulKey(capability) => {
             let key = consul::variable_key(&unescape(name));
-            if *request.method != Method::GET {
-                host_access::check_variable(acl, state, &key)?;
-            }
             acl.check(Permission::Variable(&key, capability))
         }
         Requirement::AnyInNamespace => acl.check(Permission::Anything(name)),
@@ -189,9 +183,6 @@ fn check_exec(
 ) -> Result<(), Denied> {
     let namespace = namespace(Alloc, alloc, state, request);
     acl.check(Permission::In(&namespace, &[AllocExec]))?;
-    if let Some(job) = state.alloc(&alloc.into()).and_then(|alloc| alloc.job.as_ref()) {
-        host_access::check_job(acl, state, job)?;
-    }
     // A command with all capabilities can leave its container.
     let is_privileged = request.query.non_empty("privileged").is_some();
     if !is_privileged && is_isolated(state, alloc, request.query.text("task")) {

@@ -3,14 +3,14 @@
 use axum::body::{Body, Bytes};
 use axum::http::Request;
 use futures::future::BoxFuture;
-use stead_model::{JobKey, VariableKey, job_alias};
+use stead_model::{JobKey, VariableKey};
 
 use super::pattern::Params;
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::middleware::permissions::RouteAuth;
-use crate::query::{Query, unescape};
-use crate::request::variable_key;
+use crate::query::Query;
+use crate::request::{job_key, variable_key};
 use crate::response::HandlerResult;
 use crate::v1::features;
 
@@ -87,18 +87,10 @@ impl<'a> Call<'a> {
         Some(self.id()).filter(|rest| !rest.is_empty()).ok_or_else(HttpError::unknown_path)
     }
 
-    /// Returns the job in the path, which names it by ID or, if the ID is overlong, by alias.
+    /// Returns the job in the path.
     pub(super) fn job(&self) -> Result<JobKey, HttpError> {
-        let key = JobKey::new(self.query.namespace(), unescape(self.rest()?).as_str());
-        if !key.id.starts_with(job_alias::PREFIX) {
-            return Ok(key);
-        }
-        let state = self.cx.state()?;
-        let aliased = state.jobs().find(|job| {
-            job.namespace == *key.namespace
-                && job_alias::alias(job.id.as_bytes()).is_some_and(|alias| alias == *key.id)
-        });
-        Ok(aliased.filter(|_| state.job(&key).is_none()).map_or(key, |job| job.key()))
+        let id = self.rest()?;
+        Ok(job_key(&*self.cx.state()?, self.query, id))
     }
 
     /// Returns the variable in the path.

@@ -7,12 +7,13 @@ use stead_model::{Allocation, Task};
 use stead_state::State;
 use stead_sys::error::ErrorKind;
 
-use super::csi_volumes::{path_id, status_index, topics};
+use super::csi_volumes::{status_index, topics};
 use super::view::{self, AllocStubOptions};
 use crate::blocking_query;
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::query::Query;
+use crate::request::path_id;
 use crate::response::{self, HandlerResult};
 
 /// `GET /v1/plugins`. As in Nomad, the list is empty without a `type`.

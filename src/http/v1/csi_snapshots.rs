@@ -7,7 +7,7 @@ use stead_model::acl::{Level, Permission};
 use stead_model::csi::{Snapshot, SnapshotList};
 use stead_server::CsiPage;
 
-use super::csi_volumes::{MAX_BATCH, header_secrets};
+use super::csi_volumes::{MAX_BATCH, check_control, header_secrets};
 use crate::body;
 use crate::context::Context;
 use crate::error::HttpError;
@@ -54,6 +54,8 @@ pub(crate) async fn create(cx: &Context, query: &Query, body: &Bytes) -> Handler
     let mut created = SnapshotList::default();
     for snapshot in snapshots {
         body::check_name("snapshot name", &snapshot.name)?;
+        let source = &snapshot.source_volume_id;
+        check_control(cx, query, |it| it.namespace == query.namespace() && it.id == *source)?;
         let done = cx.server()?.create_csi_snapshot(query.namespace(), snapshot).await;
         created.snapshots.push(done.map_err(HttpError::from_server)?);
     }
@@ -64,6 +66,8 @@ pub(crate) async fn create(cx: &Context, query: &Query, body: &Bytes) -> Handler
 pub(crate) async fn delete(cx: &Context, query: &Query, headers: &HeaderMap) -> HandlerResult {
     query.require(Permission::Plugin(Level::Read))?;
     let (plugin, id) = (query.text("plugin_id"), query.text("snapshot_id"));
+    // Only the provider knows the volume of a snapshot.
+    check_control(cx, query, |it| it.plugin_id == plugin)?;
     let secrets = header_secrets(headers)?;
     cx.server()?.delete_csi_snapshot(plugin, id, secrets).await.map_err(HttpError::from_server)?;
     Ok(response::empty(cx.state()?.index()))

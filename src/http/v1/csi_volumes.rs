@@ -18,8 +18,10 @@ use stead_state::{State, Table, Topic};
 use super::host_volumes;
 use super::view::{self, AllocStubOptions};
 use crate::context::Context;
+use crate::control::Resource;
 use crate::error::HttpError;
-use crate::query::{Query, unescape};
+use crate::query::Query;
+use crate::request::path_id;
 use crate::response::{self, HandlerResult};
 use crate::{blocking_query, body};
 
@@ -58,11 +60,6 @@ pub(super) fn status_index(state: &State) -> Index {
 fn volumes_index(state: &State) -> Index {
     let has_volumes = state.csi_volumes().next().is_some();
     state.records_index().max(if has_volumes { status_index(state) } else { 0 })
-}
-
-/// Decodes an ID in a path, in which `+` is not a space.
-pub(super) fn path_id(text: &str) -> String {
-    unescape(&text.replace('+', "%2B"))
 }
 
 /// Parses `X-Nomad-CSI-Secrets`: `key=value` pairs, separated by commas.
@@ -156,6 +153,19 @@ pub(crate) async fn read(cx: &Context, query: &Query, id: &str) -> HandlerResult
     .await
 }
 
+/// Authorizes control of the selected volumes, in all namespaces.
+pub(super) fn check_control(
+    cx: &Context,
+    query: &Query,
+    is_selected: impl Fn(&Volume) -> bool,
+) -> Result<(), HttpError> {
+    let state = cx.state()?;
+    let mut selected = state.csi_volumes().filter(is_selected);
+    selected.try_for_each(|it| {
+        query.require_control(&state, &it.namespace, &Resource::CsiVolume(it.id))
+    })
+}
+
 /// Creates or registers the volumes in `body`, in order, and stops at the first failure.
 async fn put(
     cx: &Context,
@@ -177,6 +187,16 @@ async fn put(
             query.namespace().clone_into(&mut volume.namespace);
         }
         query.require(Permission::In(&volume.namespace, WRITE))?;
+        // Only the provider knows the volume of a snapshot.
+        let is_source = |other: &Volume| {
+            !volume.snapshot_id.is_empty()
+                || other.remote_id() == volume.remote_id()
+                || other.remote_id() == volume.clone_id
+        };
+        let is_affected = |other: &Volume| {
+            other.key() == volume.key() || (other.plugin_id == volume.plugin_id && is_source(other))
+        };
+        check_control(cx, query, is_affected)?;
     }
     let (server, is_operator) = (cx.server()?, query.allows(Permission::Management));
     let is_import = !create && query.flag("import", false)?;

@@ -14,6 +14,7 @@ use stead_sys::error::ErrorKind;
 use super::csi_volumes;
 use super::view::{self, AllocStubOptions};
 use crate::context::Context;
+use crate::control::Resource;
 use crate::error::HttpError;
 use crate::query::Query;
 use crate::response::{self, HandlerResult};
@@ -145,6 +146,10 @@ async fn write(
         query.namespace().clone_into(&mut volume.namespace);
     }
     query.require(Permission::In(&volume.namespace, needed))?;
+    let state = cx.state()?;
+    for affected in state.host_volume(&volume.namespace, &volume.id).iter().chain([&volume]) {
+        query.require_control(&state, &volume.namespace, &Resource::of_volume(affected))?;
+    }
     let done =
         cx.server()?.put_host_volume(action, volume).await.map_err(HttpError::from_server)?;
     let result = json!({ "Index": done.index, "Volume": done.volume, "Warnings": done.warning });

@@ -69,14 +69,6 @@ pub(crate) async fn dispatch_payload(
     run_dispatch(cx, query, key, Dispatch { payload: body.to_vec(), ..Dispatch::default() }).await
 }
 
-/// The payload and the metadata of a dispatch control its tasks.
-fn check_control(cx: &Context, query: &Query, key: &JobKey) -> Result<(), HttpError> {
-    let state = cx.state()?;
-    let Some(job) = state.job(key) else { return Ok(()) };
-    crate::host_access::check_job(&query.principal().acl, &state, job)
-        .map_err(|denied| HttpError::denied(&denied))
-}
-
 async fn run_dispatch(
     cx: &Context,
     query: &Query,
@@ -84,7 +76,6 @@ async fn run_dispatch(
     options: Dispatch,
 ) -> HandlerResult {
     job_submission::check_registration_enabled(cx, query)?;
-    check_control(cx, query, key)?;
     let token = query.text("idempotency_token").to_owned();
     body::check_name("idempotency token", &token)?;
     body::check_name("ID prefix", &options.id_prefix)?;

@@ -9,17 +9,16 @@ use stead_api::admission::{
 use stead_model::Job;
 use stead_model::acl::Permission;
 use stead_model::acl::rules::HostVolumeCapability;
-use stead_state::State;
 use stead_state::command::RowTable;
 use stead_sys::error::ErrorKind;
 
 use super::job_ownership::{self, Lineage, Submitter};
 use super::{job_preflight, job_templates, job_vault, namespaces};
-use crate::body;
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::feature_api::JobOrigin;
 use crate::query::Query;
+use crate::{body, control};
 
 /// Collects the limits, region, namespaces and node pools that a job is validated against.
 fn admission_context(cx: &Context) -> Result<AdmissionContext, HttpError> {
@@ -124,9 +123,8 @@ fn validate(
         for problem in job_ownership::restrict(&state, &mut job, submitter, &mut warnings.ours) {
             errors.push(problem);
         }
-        for forbidden in namespaces::forbidden(&state, &job)
-            .into_iter()
-            .chain(caller_refusal(cx, &state, query, &job))
+        for forbidden in
+            namespaces::forbidden(&state, &job).into_iter().chain(caller_refusal(cx, query, &job))
         {
             errors.push(forbidden);
         }
@@ -160,11 +158,8 @@ fn omit_shutdown_delay_warnings(cx: &Context, job: &Job, warnings: &mut MultiErr
     }
 }
 
-/// Returns the reason why the caller may not give `job` host access or a port of the ingress.
-fn caller_refusal(cx: &Context, state: &State, query: &Query, job: &Job) -> Option<String> {
-    if let Err(denied) = crate::host_access::check_job(&query.principal().acl, state, job) {
-        return Some(denied.0);
-    }
+/// Returns the reason why the caller may not give `job` a port of the ingress.
+fn caller_refusal(cx: &Context, query: &Query, job: &Job) -> Option<String> {
     cx.facts.ingress().filter(|_| !query.allows(Permission::Management))?.refusal(job)
 }
 
@@ -179,6 +174,7 @@ pub(crate) async fn admit(
         Ok((job, mut warnings)) => {
             // Authorize against the job's final namespace, which may differ from the request's.
             query.require(query.principal().row_filter.permission(&job.namespace))?;
+            check_control(cx, query, &job)?;
             check_volumes(query, &job)?;
             job_preflight::add_warnings(cx, query, &job, true, &mut warnings).await;
             Ok((job, warnings.text()))
@@ -194,13 +190,14 @@ pub(crate) async fn admit(
 /// Re-checks a stored job version before a revert. The namespace's rules may have changed, and this
 /// caller may have fewer permissions.
 pub(crate) fn readmit(cx: &Context, query: &Query, job: &mut Job) -> Result<(), HttpError> {
+    check_control(cx, query, job)?;
     check_volumes(query, job)?;
     let (state, mut errors) = (cx.state()?, MultiError::default());
     if let Err(problem) = namespaces::isolate(&state, job) {
         errors.push(problem);
     }
     for forbidden in
-        namespaces::forbidden(&state, job).into_iter().chain(caller_refusal(cx, &state, query, job))
+        namespaces::forbidden(&state, job).into_iter().chain(caller_refusal(cx, query, job))
     {
         errors.push(forbidden);
     }
@@ -209,6 +206,10 @@ pub(crate) fn readmit(cx: &Context, query: &Query, job: &mut Job) -> Result<(), 
     }
     let invalid = AdmissionError::Rules(errors);
     Err(HttpError::from_error(invalid.kind(), &invalid))
+}
+
+fn check_control(cx: &Context, query: &Query, job: &Job) -> Result<(), HttpError> {
+    control::check_version(&query.principal().acl, &*cx.state()?, job).map_err(HttpError::reserved)
 }
 
 /// Requires permission to mount each volume that the job uses, and to run its CSI plugins.
@@ -243,6 +244,10 @@ pub(crate) async fn check(
     submitted: SubmittedJob,
 ) -> Result<ValidationResult, HttpError> {
     Ok(match validate(cx, query, submitted)? {
+        Ok((job, _)) if let Err(refusal) = check_control(cx, query, &job) => {
+            let text = refusal.text().to_owned();
+            ValidationResult { errors: vec![text.clone()], text, warnings: String::new() }
+        }
         Ok((job, mut warnings)) => {
             let may_mount = check_volumes(query, &job).is_ok();
             job_preflight::add_warnings(cx, query, &job, may_mount, &mut warnings).await;

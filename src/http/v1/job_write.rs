@@ -3,6 +3,7 @@
 use axum::body::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use stead_model::acl::user::OPERATOR_POLICY;
 use stead_model::job::JobSubmission;
 use stead_model::plan::PlanAnnotations;
 use stead_model::{EvalId, Index, Job, JobKey, Timestamp};
@@ -11,6 +12,7 @@ use stead_server::{DeregisterJob, ForceReschedule, JobChanged, Preserve, Registe
 use super::{job_preflight, job_submission};
 use crate::body;
 use crate::context::Context;
+use crate::control::{self, Remains};
 use crate::error::HttpError;
 use crate::query::Query;
 use crate::response::{self, HandlerResult};
@@ -130,6 +132,16 @@ pub(crate) async fn deregister(cx: &Context, query: &Query, key: &JobKey) -> Han
         no_shutdown_delay: flag("no_shutdown_delay")?,
         eval_priority: query.number("eval_priority")?.filter(|p| *p > 0),
     };
+    match record_remains(cx, query, key).await {
+        Err(error) if options.purge && cx.state()?.acl_policy(OPERATOR_POLICY).is_some() => {
+            return Err(error);
+        }
+        // A full disk must not prevent the stop that frees space.
+        Err(error) => {
+            tracing::warn!(error = error.text(), "failed to reserve a job's data for Admins");
+        }
+        Ok(()) => {}
+    }
     let done = cx.server()?.deregister_job(key, options).await.map_err(HttpError::from_server)?;
     response::indexed(
         query,
@@ -146,6 +158,20 @@ pub(crate) async fn deregister(cx: &Context, query: &Query, key: &JobKey) -> Han
             "NextToken": "",
         }),
     )
+}
+
+/// Keeps the data of an Admin's job from Operators once the job is purged or garbage-collected.
+async fn record_remains(cx: &Context, query: &Query, key: &JobKey) -> Result<(), HttpError> {
+    let (server, state, row) = (cx.server()?, cx.state()?, format!("{}/{}", key.namespace, key.id));
+    let Some(job) = state.job(key) else { return Ok(()) };
+    let remains =
+        Remains::of(&state, job).filter(|_| !control::is_operator(&query.principal().acl));
+    let written = match remains {
+        _ if remains == state.record(&row).map(|stored| stored.value) => return Ok(()),
+        Some(remains) => server.put_record(&row, &remains, None).await,
+        None => server.delete_record::<Remains>(&row).await,
+    };
+    written.map(drop).map_err(HttpError::from_server)
 }
 
 /// `PUT /v1/job/<id>/evaluate`.

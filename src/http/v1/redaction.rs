@@ -18,7 +18,7 @@ use stead_model::container::HOOKS_META;
 use stead_model::project::{COMMAND_KEYS, is_project};
 use stead_model::{Allocation, Job, Service, ServiceRegistration, Task};
 
-use crate::host_access::has_policy;
+use crate::control::has_policy;
 use crate::query::Query;
 
 const MASK: &str = "<redacted>";

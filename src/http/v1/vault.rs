@@ -22,6 +22,7 @@ use stead_sys::error::ErrorKind;
 use super::acl::acl_error;
 use crate::body;
 use crate::context::Context;
+use crate::control::variables::check_change;
 use crate::error::HttpError;
 use crate::query::{Query, unescape};
 use crate::response::{self, HandlerResult};
@@ -33,12 +34,17 @@ fn path_of(escaped: &str) -> Result<String, HttpError> {
 
 /// Decodes the path of a secret, and requires `capability` on its variable.
 fn authorized_path(
+    cx: &Context,
     query: &Query,
     escaped: &str,
     capability: VariableCapability,
 ) -> Result<String, HttpError> {
     let path = path_of(escaped)?;
-    query.require(Permission::Variable(&variable_key(&path), capability))?;
+    let key = variable_key(&path);
+    query.require(Permission::Variable(&key, capability))?;
+    if capability != VariableCapability::Read {
+        check_change(&query.principal().acl, &*cx.state()?, &key).map_err(HttpError::reserved)?;
+    }
     if !path.contains('/') {
         let text = format!("invalid secret path {path:?}: expected `<mount>/<path>`");
         return Err(HttpError::bad_request(text));
@@ -59,7 +65,7 @@ pub(crate) fn list_secrets(cx: &Context, query: &Query) -> HandlerResult {
 }
 
 pub(crate) fn read_secret(cx: &Context, query: &Query, path: &str) -> HandlerResult {
-    let key = variable_key(&authorized_path(query, path, VariableCapability::Read)?);
+    let key = variable_key(&authorized_path(cx, query, path, VariableCapability::Read)?);
     let found = cx.server()?.variable(&key.namespace, &key.path).map_err(HttpError::from_server)?;
     let variable = found.ok_or_else(|| HttpError::not_found("secret not found"))?;
     response::indexed(query, variable.metadata.modify_index, &KvSecret::from_items(variable.items))
@@ -71,7 +77,7 @@ pub(crate) async fn put_secret(
     path: &str,
     body: &Bytes,
 ) -> HandlerResult {
-    let path = authorized_path(query, path, VariableCapability::Write)?;
+    let path = authorized_path(cx, query, path, VariableCapability::Write)?;
     let json = body::parse(body)?;
     // The error of a decoder would quote a value.
     let secret = json["Data"].is_object().then(|| serde_json::from_value::<KvSecret>(json).ok());
@@ -83,7 +89,7 @@ pub(crate) async fn put_secret(
 }
 
 pub(crate) async fn delete_secret(cx: &Context, query: &Query, path: &str) -> HandlerResult {
-    let key = variable_key(&authorized_path(query, path, VariableCapability::Destroy)?);
+    let key = variable_key(&authorized_path(cx, query, path, VariableCapability::Destroy)?);
     let deleted = cx.server()?.delete_variable(&key, None).await.map_err(HttpError::from_server)?;
     let locked =
         |_| HttpError::standard(ErrorKind::Conflict, format!("variable `{key}` is locked"));

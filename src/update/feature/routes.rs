@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use stead_feature::{Route, Store, decode_or_default, fail, respond, routes};
-use stead_http::feature_api::{FeatureRequest, FeatureResponse};
+use stead_http::feature_api::{FeatureRequest, FeatureResponse, Resource};
 use stead_http::node_api::NodeApiResult;
 use stead_model::acl::Capability::{ReadJob, SubmitJob};
 use stead_model::acl::Permission;
@@ -39,6 +39,10 @@ async fn serve_check(cx: &Updates, request: FeatureRequest<'_>) -> NodeApiResult
     let jobs = selected(&store, request, &body.job_id);
     let mut subjects = Vec::new();
     for job in &jobs {
+        match request.require_control(&job.namespace, [Resource::Job(job.id.clone())]) {
+            Err(_) if body.job_id.is_empty() => continue,
+            checked => checked?,
+        }
         subjects.extend(Subject::all(job).into_iter().map(|subject| (&**job, subject)));
     }
     check::run(cx, &store, &subjects).await;

@@ -165,7 +165,10 @@ operators_have_no_host_access() {
   soon "${shell[@]}"
   attach shell 'node { policy = "write" }'
   expect "needs the role Admin" "${shell[@]}"
-  stead job stop -purge -detach shell
+  stead var put nomad/jobs/shell a=b
+  for name in shell keys; do stead job stop -purge -detach $name; done
+  expect "need the role Admin" stead var get -token "$token" nomad/jobs/shell
+  sed s/plain/keys/ plain.hcl | "${run[@]}" -
 }
 
 viewers_see_no_passwords() {

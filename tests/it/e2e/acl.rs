@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::Output;
 
 use serde_json::{Value, json};
-use stead_testkit::lab::{Agent, eventually};
+use stead_testkit::lab::{Agent, Namespace, eventually, job, task};
 use stead_testkit::require_root;
 use tokio_tungstenite::tungstenite::{self, Message};
 
@@ -133,6 +133,54 @@ job "intruder" {{
     });
     assert!(text.starts_with("HTTP/1.1 403 ") && !text.contains("SecretID"), "{text}");
     assert!(success_output(&agent.cli(&["acl", "bootstrap"])).contains("Bootstrap Token"));
+}
+
+/// Runs a job whose check sends a PUT request to a port of its host, and returns the status.
+fn status_of_check(agent: &Agent, name: &str, port: &str, path: &str) -> u64 {
+    let group = format!(
+        "service {{\nname = {name:?}\naddress = \"127.0.0.1\"\nport = {port:?}\ncheck {{\n\
+         type = \"http\"\nmethod = \"PUT\"\npath = {path:?}\ninterval = \"1s\"\ntimeout = \"20s\"\n}}\n}}\n{}",
+        task("t", "raw_exec", "", "", "exec sleep 999")
+    );
+    let file = agent.job("check.hcl", &job(name, "service", &group));
+    success_output(&agent.as_root(&["job", "run", "-detach", &file]));
+    eventually("the check has a response", || {
+        let allocs = agent.try_api_as_root(&format!("/v1/job/{name}/allocations"))?;
+        let path = format!("/v1/allocation/{}/checks", allocs[0]["ID"].as_str()?);
+        let checks = agent.try_api_as_root(&path)?;
+        checks.as_object()?.values().next()?["StatusCode"].as_u64().filter(|code| *code != 0)
+    })
+}
+
+#[test]
+fn no_request_for_a_job_or_another_caller_counts_as_roots() {
+    if !require_root() {
+        return;
+    }
+    let agent = Agent::with(STEAD, ACL);
+    let port = agent.address().rsplit(':').next().unwrap();
+    assert_eq!(status_of_check(&agent, "check", port, "/v1/acl/bootstrap"), 401);
+    let curl = format!("curl -s --noproxy '*' -X PUT {}/v1/acl/bootstrap", agent.address());
+    let out = agent.dir().join("response");
+    let child = task("t", "raw_exec", "", "", &format!("{curl} -o {}", out.display()));
+    let file = agent.job("child.hcl", &job("child", "batch", &child));
+    success_output(&agent.as_root(&["job", "run", "-detach", &file]));
+    let response = || std::fs::read_to_string(&out).ok().filter(|text| !text.is_empty());
+    assert_eq!(eventually("the task has a response", response), "Permission denied");
+    let host = Namespace::current();
+    assert_eq!(host.sh(&format!("{curl} -H 'X-Forwarded-For: 192.0.2.1'")), "Permission denied");
+    assert!(host.sh(&curl).contains("Bootstrap Token"));
+}
+
+#[test]
+fn a_check_changes_nothing_while_acls_are_disabled() {
+    if !require_root() {
+        return;
+    }
+    let agent = Agent::with(STEAD, "consul {\nbuiltin_api {\nenabled = true\n}\n}");
+    let port = agent.address().rsplit(':').next().unwrap();
+    assert_eq!(status_of_check(&agent, "api", port, "/v1/system/gc"), 401);
+    assert_eq!(status_of_check(&agent, "keys", "8500", "/v1/kv/a"), 403);
 }
 
 /// Runs `exec` as a browser does, sending the token in the first WebSocket message instead of a

@@ -5,3 +5,4 @@ mod api;
 mod edits;
 mod failover;
 mod removal;
+mod roles;

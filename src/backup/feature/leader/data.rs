@@ -12,7 +12,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use serde::de::DeserializeOwned;
 use stead_feature::calls::read_json;
 use stead_feature::{Store, fail};
-use stead_http::feature_api::{FeatureRequest, FeatureResponse};
+use stead_http::feature_api::{FeatureRequest, FeatureResponse, Resource};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::acl::rules::HostVolumeCapability::{MountReadonly, MountReadwrite};
 use stead_model::acl::{Capability, Permission};
@@ -43,14 +43,20 @@ fn namespace<'a>(request: &FeatureRequest<'a>) -> &'a str {
     Some(request.param("namespace")).filter(|it| !it.is_empty()).unwrap_or("default")
 }
 
-/// Returns whether the caller could also get the item's files by running a job. A host path needs a
+/// Fails unless the caller could also get the item's files by running a job. A host path needs a
 /// management token, because the agent reads it as root.
-fn may_read(request: &FeatureRequest<'_>, item: &Item) -> bool {
+fn check_reader(request: &FeatureRequest<'_>, item: &Item) -> NodeApiResult<()> {
     let namespace = namespace(request);
+    let mut owners = Vec::new();
     let has = |capability| request.allows(Permission::In(namespace, &[capability]));
     let may_mount = if item.volume_key.is_empty() {
+        owners.extend(item.jobs.iter().map(|job| Resource::Job(job.id.clone())));
         item.kind == Kind::Dump
     } else if item.volume_key == named_key(namespace, &item.name) {
+        owners.push(Resource::NamedVolume(item.name.clone()));
+        // A copy outlasts its volume.
+        let writers = item.jobs.iter().filter(|job| !item.readers.contains(job));
+        owners.extend(writers.map(|job| Resource::Job(job.id.clone())));
         // A named volume without a definition is bound to a host path.
         !item.definition.is_null()
     } else {
@@ -59,8 +65,14 @@ fn may_read(request: &FeatureRequest<'_>, item: &Item) -> bool {
             .any(|it| request.allows(Permission::HostVolume(&item.name, it)))
     };
     let is_visible = item.namespace.is_empty() || item.namespace == namespace;
-    request.allows(Permission::Management)
+    if request.allows(Permission::Management)
         || (is_visible && may_mount && has(Capability::ReadFs) && has(Capability::SubmitJob))
+    {
+        return request.require_control(namespace, owners);
+    }
+    let text = "Permission denied; hint: reading a volume needs read-fs, submit-job and the right to \
+                mount it, and a host path needs a management token";
+    Err(fail(ErrorKind::Denied, text))
 }
 
 fn is_data(item: &Item) -> bool {
@@ -84,11 +96,7 @@ fn select(request: &FeatureRequest<'_>, items: &[Item]) -> NodeApiResult<Item> {
         |it: &Item| [it.node_id.as_str(), it.node_name.as_str()].contains(&request.param("node"));
     let item = items.iter().find(|it| is_named(request, it) && is_on_node(it));
     let item = item.ok_or_else(|| not_found(request, "volume"))?;
-    if !may_read(request, item) {
-        let text = "Permission denied; hint: reading a volume needs read-fs, submit-job and the \
-                    right to mount it, and a host path needs a management token";
-        return Err(fail(ErrorKind::Denied, text));
-    }
+    check_reader(request, item)?;
     Ok(item.clone())
 }
 
@@ -186,7 +194,7 @@ pub(crate) async fn volumes(cx: &Backups, request: &FeatureRequest<'_>) -> NodeA
             let good = backup.copy_of(&item, &current).filter(|it| it.status == Status::Saved)?;
             Some(copy(target, backup, good))
         }),
-        may_read: may_read(request, &item),
+        may_read: check_reader(request, &item).is_ok(),
         kind: item.kind.as_str().to_owned(),
         name: item.name,
         namespace: item.namespace,
@@ -203,12 +211,14 @@ pub(crate) async fn copies(
     cx: &Backups,
     request: &FeatureRequest<'_>,
 ) -> NodeApiResult<DataCopies> {
+    let volume = Resource::NamedVolume(request.param("volume").to_owned());
+    request.require_control(namespace(request), [volume])?;
     let store = &cx.store()?;
     let (backups, target_errors) = read_backups(cx, store).await?;
     let mut copies = Vec::new();
     for (target, backup) in backups.iter().filter(|(_, it)| may_open(request, store, it)) {
         let held = backup.items.iter().filter(|it| !it.snapshot.is_empty());
-        let named = held.filter(|it| is_named(request, it) && may_read(request, it));
+        let named = held.filter(|it| is_named(request, it) && check_reader(request, it).is_ok());
         copies.extend(named.map(|item| copy(target, backup, item)));
     }
     Ok(DataCopies { copies, target_errors })

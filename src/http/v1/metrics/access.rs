@@ -5,13 +5,8 @@ use stead_model::acl::Denied;
 
 use crate::context::Context;
 use crate::error::HttpError;
-use crate::forwarder::Hop;
 use crate::middleware::auth;
-use crate::middleware::peer_cred::ConnAddrs;
-
-/// Headers by which a reverse proxy on this host shows that it relays another caller's request.
-const PROXY_HEADERS: [&str; 5] =
-    ["forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-real-ip"];
+use crate::middleware::peer_cred::{ConnAddrs, is_relayed};
 
 /// Fails if the request has no token and comes from another host, unless metrics are public.
 /// Authorization has already rejected an invalid token.
@@ -26,9 +21,8 @@ pub(super) fn check<T>(cx: &Context, request: &Request<T>) -> Result<(), HttpErr
 }
 
 fn is_local<T>(cx: &Context, request: &Request<T>) -> bool {
-    let is_forwarded = request.extensions().get::<Hop>().is_some_and(|hop| *hop > Hop::First)
-        || PROXY_HEADERS.iter().any(|name| request.headers().contains_key(*name));
     // A request without addresses arrived on a unix socket.
     let peer = request.extensions().get::<ConnAddrs>().map(|it| it.address().to_canonical());
-    !is_forwarded && peer.is_none_or(|peer| peer.is_loopback() || cx.facts.is_local_peer(peer))
+    !is_relayed(request)
+        && peer.is_none_or(|peer| peer.is_loopback() || cx.facts.is_local_peer(peer))
 }

@@ -1,10 +1,8 @@
-//! Keeps users with the role Operator from the tasks that expose their host. A node that allows
-//! such tasks allows them for every submitter, and a shell or a variable controls one too. The
-//! same holds for a task with a policy, because its identity is not confined.
+//! Finds the options with which a task exposes its host. A node that allows them does so for every
+//! submitter. A task with a policy counts too, because its identity is not confined.
 //!
 //! Pure: no I/O, clock or randomness.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde_json::{Map, Value};
@@ -12,11 +10,10 @@ use stead_model::acl::rules::HostVolumeCapability::{MountReadonly, MountReadwrit
 use stead_model::acl::rules::{
     NamespaceRule, NodePoolCapability, OperatorCapability, VariableCapability,
 };
-use stead_model::acl::user::OPERATOR_POLICY;
-use stead_model::acl::{Acl, AclPolicy, Capability, Denied, Level, Permission, Rules};
+use stead_model::acl::{Acl, AclPolicy, Capability, Level, Permission, Rules};
 use stead_model::bind_mount::{bind_mounts, device_paths, items};
 use stead_model::container::hooks::Hooks;
-use stead_model::{Job, Task, TaskGroup, VariableKey, consul, host_image, named_volume};
+use stead_model::{Job, Task, TaskGroup, VariableKey, host_image};
 use stead_server::secrets::implicit_acl;
 use stead_state::State;
 
@@ -25,51 +22,33 @@ const DEFAULT_CAPABILITIES: &str = "audit_write chown dac_override fowner fsetid
     net_bind_service setfcap setgid setpcap setuid sys_chroot";
 const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
 const HARMLESS_DEVICES: [&str; 3] = ["/dev/dri", "/dev/dri/renderD128", "/dev/net/tun"];
-const KEY_FUNCTIONS: [&str; 6] = ["key", "keyOrDefault", "ls", "safeLs", "tree", "safeTree"];
-/// The capabilities that this module restricts.
-const CONTROLLING: [Capability; 5] = [
-    Capability::SubmitJob,
-    Capability::RegisterJob,
-    Capability::RevertJob,
-    Capability::DispatchJob,
-    Capability::AllocExec,
+/// The capabilities that give a task no control of another job.
+const VIEWING: [Capability; 9] = [
+    Capability::ListJobs,
+    Capability::ParseJob,
+    Capability::ReadJob,
+    Capability::CsiListVolume,
+    Capability::CsiReadVolume,
+    Capability::HostVolumeRead,
+    Capability::ReadJobScaling,
+    Capability::ListScalingPolicies,
+    Capability::ReadScalingPolicy,
 ];
 
-pub(crate) fn has_policy(acl: &Acl, name: &str) -> bool {
-    matches!(acl, Acl::Limited { policies, .. } if policies.iter().any(|it| it.name == name))
-}
-
-/// Authorizes control of a job. That also affects its stored version, and each job that mounts one
-/// of its named volumes.
-pub(crate) fn check_job(acl: &Acl, state: &State, job: &Job) -> Result<(), Denied> {
-    if !has_policy(acl, OPERATOR_POLICY) {
-        return Ok(());
-    }
-    let own = named_volumes(job);
-    let is_affected = |other: &&Job| {
-        other.namespace == job.namespace
-            && (other.id == job.id || !own.is_disjoint(&named_volumes(other)))
-    };
-    for other in std::iter::once(job).chain(state.jobs().map(|it| &**it).filter(is_affected)) {
-        let access = other.task_groups.iter().find_map(|group| of_group(acl, group));
-        let found = access.map(|what| format!("access to the host through {what}")).or_else(|| {
-            let policy = policies(state, other).find(|it| !adds_nothing(acl, &it.rules))?;
-            Some(format!("the permissions of the ACL policy {:?}", policy.name))
-        });
-        if let Some(what) = found {
-            let relation =
-                if other.id == job.id { "" } else { " shares a volume with this one, and" };
-            return Err(Denied(format!(
-                "{:?}{relation} has {what}, which needs the role Admin",
-                other.id
-            )));
-        }
-    }
-    Ok(())
+/// Describes the access that `job` has beyond that of the Operator `acl`.
+pub(super) fn of_job(acl: &Acl, state: &State, job: &Job) -> Option<String> {
+    let access = job.task_groups.iter().find_map(|group| of_group(acl, group));
+    access.map(|what| format!("access to the host through {what}")).or_else(|| {
+        let policy = policies(state, job).find(|it| !adds_nothing(acl, &it.rules))?;
+        Some(format!("the permissions of the ACL policy {:?}", policy.name))
+    })
 }
 
 /// Returns the policies that are attached or granted to any task that the job could have.
-fn policies<'a>(state: &'a State, job: &'a Job) -> impl Iterator<Item = &'a Arc<AclPolicy>> {
+pub(super) fn policies<'a>(
+    state: &'a State,
+    job: &'a Job,
+) -> impl Iterator<Item = &'a Arc<AclPolicy>> {
     let id = implicit_acl::owner(job);
     state.acl_policies().filter(move |policy| {
         policy
@@ -107,24 +86,24 @@ fn adds_nothing(acl: &Acl, rules: &Rules) -> bool {
 fn adds_nothing_in_namespace(acl: &Acl, rule: &NamespaceRule) -> bool {
     let holds = |it: &Capability| {
         *it == Capability::Deny
-            || (!CONTROLLING.contains(it) && acl.allows(Permission::In(&rule.name, &[*it])))
+            || (VIEWING.contains(it) && acl.allows(Permission::In(&rule.name, &[*it])))
     };
     rule.capabilities.iter().all(holds)
         && rule.variables.iter().flat_map(|it| &it.paths).all(|path| {
             let key = VariableKey::new(rule.name.as_str(), path.path_spec.as_str());
+            let covers_all_jobs = path
+                .path_spec
+                .split_once('*')
+                .is_some_and(|(start, _)| "nomad/jobs/".starts_with(start));
             path.capabilities.iter().all(|it| match it {
                 VariableCapability::Deny => true,
+                VariableCapability::Read if covers_all_jobs => false,
                 VariableCapability::List | VariableCapability::Read => {
                     acl.allows(Permission::Variable(&key, *it))
                 }
                 VariableCapability::Write | VariableCapability::Destroy => false,
             })
         })
-}
-
-fn named_volumes(job: &Job) -> BTreeSet<&str> {
-    let tasks = job.task_groups.iter().flat_map(|group| &group.tasks);
-    tasks.flat_map(named_volume::of_task).map(|mount| mount.name).collect()
 }
 
 fn of_group(acl: &Acl, group: &TaskGroup) -> Option<&'static str> {
@@ -152,48 +131,6 @@ fn has_host_sysctl(config: &Map<String, Value>, has_network: bool) -> bool {
     let may_use_host = may_contain("network_mode", "\"host\"")
         || !items(config, "host_network").iter().all(is_off);
     may_contain("sysctl", "net") && (!has_network || may_use_host)
-}
-
-/// Authorizes a change of a variable that tasks may read.
-pub(crate) fn check_variable(acl: &Acl, state: &State, key: &VariableKey) -> Result<(), Denied> {
-    if !has_policy(acl, OPERATOR_POLICY) {
-        return Ok(());
-    }
-    let (namespace, path): (&str, &str) = (&key.namespace, &key.path);
-    let is_consul_key = path.starts_with(consul::KV_PREFIX);
-    let is_granted = |policy: &Arc<AclPolicy>| {
-        let alone = Acl::Limited { policies: vec![Arc::clone(policy)], own: None };
-        alone.allows(Permission::Variable(key, VariableCapability::Read))
-    };
-    for job in state.jobs() {
-        let mut own = job.task_groups.iter().flat_map(|group| {
-            group
-                .tasks
-                .iter()
-                .flat_map(move |task| implicit_acl::paths(job, &group.name, &task.name))
-        });
-        if (job.namespace == namespace && own.any(|it| it == path))
-            || (is_consul_key && may_read_keys(job))
-            || policies(state, job).any(is_granted)
-        {
-            check_job(acl, state, job).map_err(|Denied(cause)| {
-                Denied(format!("the job {:?} can read this variable, and {cause}", job.id))
-            })?;
-        }
-    }
-    Ok(())
-}
-
-/// Whether a template may read the Consul-compatible store, which needs no policy.
-fn may_read_keys(job: &Job) -> bool {
-    let tasks = job.task_groups.iter().flat_map(|group| &group.tasks);
-    tasks.flat_map(|task| &task.templates).any(|template| {
-        let actions = template.embedded_tmpl.split(template.left_delim.as_str()).skip(1);
-        let actions = actions.filter_map(|it| it.split(template.right_delim.as_str()).next());
-        let mut words =
-            actions.flat_map(|it| it.split(|c: char| !c.is_alphanumeric() && !"$._".contains(c)));
-        !template.source_path.is_empty() || words.any(|word| KEY_FUNCTIONS.contains(&word))
-    })
 }
 
 fn of_task(task: &Task) -> Option<&'static str> {
