@@ -8,6 +8,8 @@
 use std::time::Duration;
 
 use serde::Serialize;
+use stead_model::acl::MAINTENANCE_NAMESPACE;
+use stead_model::acl::user::SESSIONS_PREFIX;
 use stead_model::{Index, Manifest, StoredRow, Timestamp};
 use stead_state::restore::RestoreChunk;
 use stead_state::{Operation, RestoreStep, State, Table};
@@ -132,13 +134,22 @@ impl Server {
                 let found = snapshot.decrypted.binary_search_by_key(&row_key(&row), row_key);
                 found.map_or(row, |at| snapshot.decrypted[at].clone())
             };
-            let rows = chunk?.into_iter().map(own).collect();
+            let rows = chunk?.into_iter().filter(|row| !is_session(row)).map(own).collect();
             let part = RestoreChunk { id: id.to_owned(), number, rows };
             self.propose(Operation::Restore(RestoreStep::Rows(part))).await?;
         }
         let end = RestoreStep::End { id: id.to_owned(), parts: number as usize + 1 };
         self.propose(Operation::Restore(end)).await.map(|proposed| proposed.index)
     }
+}
+
+/// Returns whether a row is a session of the web UI. None is restored, because a snapshot cannot
+/// show a later logout, removal or change of role.
+fn is_session(StoredRow(table, key, _): &StoredRow) -> bool {
+    table == Table::Variables.name()
+        && key.split_once('/').is_some_and(|(namespace, path)| {
+            namespace == MAINTENANCE_NAMESPACE && path.starts_with(SESSIONS_PREFIX)
+        })
 }
 
 /// Returns an upper bound on the number of changes between two times.

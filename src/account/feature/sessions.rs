@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 use stead_feature::{Store, now};
 use stead_http::node_api::NodeApiResult;
 use stead_model::acl::Secret;
+use stead_model::acl::user::SESSIONS_PREFIX;
 use stead_view::account::SESSION_SECS;
 
 use crate::secrets;
 
-const PREFIX: &str = "account/sessions/";
 /// Maximum number of sessions. Another login ends the oldest of the token that has the most.
 const MAX_SESSIONS: usize = 512;
 /// Maximum number of expired sessions that one login deletes.
@@ -28,7 +28,7 @@ struct Session {
 }
 
 fn path(key: &Secret) -> String {
-    format!("{PREFIX}{}", secrets::digest(key.reveal()))
+    format!("{SESSIONS_PREFIX}{}", secrets::digest(key.reveal()))
 }
 
 /// Returns the token of a session.
@@ -42,7 +42,7 @@ pub(super) async fn start(
     owner: &str,
     token: &Secret,
 ) -> NodeApiResult<()> {
-    for path in surplus(&store.list(PREFIX)?, now()) {
+    for path in surplus(&store.list(SESSIONS_PREFIX)?, now()) {
         store.delete(&path).await?;
     }
     let session =
@@ -63,7 +63,7 @@ pub(super) async fn end_all(
     kept: Option<&Secret>,
 ) -> NodeApiResult<()> {
     let kept = kept.map(path);
-    for (path, session) in store.list::<Session>(PREFIX)? {
+    for (path, session) in store.list::<Session>(SESSIONS_PREFIX)? {
         if session.owner == owner && Some(&path) != kept.as_ref() {
             store.delete(&path).await?;
         }

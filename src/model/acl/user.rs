@@ -10,6 +10,8 @@ pub const VIEWER_POLICY: &str = "stead-viewer";
 pub const OPERATOR_POLICY: &str = "stead-operator";
 /// Starts the secret of a user's token. The API accepts only UUIDs as chosen secrets.
 pub const SECRET_PREFIX: &str = "user-";
+/// Start of the paths of the web UI's sessions, in the variables of `_maintenance`.
+pub const SESSIONS_PREFIX: &str = "account/sessions/";
 
 impl AclToken {
     /// Whether the token belongs to a user. Only agents may learn its secret, which would bypass

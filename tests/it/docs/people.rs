@@ -37,7 +37,7 @@ fn setup_leads_to_a_login_that_survives_the_loss_of_the_server() {
     on("server1", "stead backup init /root/backup; stead backup key >key; systemctl stop stead");
     let report = on("server2", "stead backup restore -all -yes -key-file key /root/backup");
     assert!(report.contains("can log in again"), "{report}");
-    on("server2", "soon is_in owner; expect 'logged in' log_in anna anna");
+    on("server2", "soon is_out owner; expect 'logged in' log_in anna anna");
 }
 
 #[test]
@@ -76,9 +76,7 @@ fn roles_have_no_further_permissions() {
     let Some(lab) = machines(&[("server1", 1)]) else { return };
     lab.sh("server1", ". ./people.sh; stead setup; operators_have_no_host_access");
     lab.sh("server1", ". ./people.sh; viewers_see_no_passwords");
-    let restore = "export STEAD_SNAPSHOT_PASSPHRASE=$PASSWORD; stead operator snapshot save a; \
-                   expect 'stead user list' stead operator snapshot restore a";
-    lab.sh("server1", &format!(". ./people.sh; {restore}"));
+    lab.sh("server1", ". ./people.sh; a_restore_revives_no_session");
 }
 
 #[test]

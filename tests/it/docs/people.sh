@@ -97,6 +97,19 @@ changes_by_hand() {
   expect "logged in" accept anna "$(stead user reset anna | secret)"
 }
 
+a_restore_revives_no_session() {
+  local UI=http://127.0.0.1:4646
+  export STEAD_SNAPSHOT_PASSPHRASE=$PASSWORD
+  for name in owner deputy; do add $name admin; done
+  is_in deputy
+  stead operator snapshot save before.snap
+  stead user delete deputy
+  expect "stead user list" stead operator snapshot restore before.snap
+  is_out deputy
+  expect "is too long" log_in owner "$(printf '%050000d' 0)"
+  expect "logged in" log_in owner owner
+}
+
 a_full_disk_allows_logins() {
   local UI=http://127.0.0.1:4646 data=/var/lib/stead
   mkdir -p $data
@@ -148,13 +161,17 @@ operators_have_no_host_access() {
 
   attach plain 'namespace "*" { policy = "read" }\nnode { policy = "read" }'
   "${run[@]}" plain.hcl
-  for options in 'node { policy = "write" }' 'namespace "default" { capabilities = ["submit-job"] }'; do
+  for options in 'node { policy = "write" }' 'namespace "default" { capabilities = ["'{submit-job,read-fs}'"] }' \
+    'namespace "default" {\nvariables {\npath "*" { capabilities = ["read"] }\n}\n}'; do
     attach plain "$options"
     expect 'ACL policy "attached"' "${run[@]}" plain.hcl
   done
   attach monitor 'namespace "default" {\nvariables {\npath "common/*" { capabilities = ["read"] }\n}\n}'
   expect "can read this variable" stead var put -token "$token" common/script a=b
   stead var put -token "$token" unrelated a=b
+  stead vault allow -job monitor monitor secret/script
+  expect "can read this variable" stead vault kv put -token "$token" secret/script a=b
+  stead vault kv put -token "$token" secret/unrelated a=b
   stead consul kv put -token "$token" script a
   job keys "$container"'privileged = true\n}\ntemplate {\ndestination = "local/a"\ndata = "{{ key \\"script\\" }}"\n}' 'count = 0' |
     stead job run -detach -
