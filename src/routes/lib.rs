@@ -24,6 +24,7 @@ pub mod options;
 pub mod routes;
 pub mod rule;
 pub mod settings;
+pub mod spelling;
 pub mod statistics;
 pub mod table;
 mod tags;

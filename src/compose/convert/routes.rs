@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use stead_routes::spelling::resembles_restriction;
+
 use super::hcl::Value;
 use super::network::Mode;
 use super::ports::Ports;
@@ -15,8 +17,13 @@ const HTTP_PORTS: [u16; 7] = [80, 8080, 3000, 8000, 5000, 9000, 8081];
 const HTTPS_PORTS: [u16; 3] = [443, 8443, 9443];
 const PORT_SUFFIX: &str = ".loadbalancer.server.port";
 /// Labels that become tags of all routes of their service.
-pub(super) const OPTION_LABELS: [&str; 3] =
-    ["ingress.client_cert", "ingress.keep_slashes", "ingress.private"];
+pub(super) const OPTION_LABELS: [&str; 5] = [
+    "ingress.client_cert",
+    "ingress.keep_slashes",
+    "ingress.login",
+    "ingress.private",
+    "ingress.public",
+];
 
 /// The routes to one port of a container.
 #[derive(Debug, Default)]
@@ -55,13 +62,16 @@ impl Label<'_> {
     }
 }
 
+fn all_traefik_labels(service: &Service) -> Vec<Label<'_>> {
+    let all = service.labels.iter().chain(&service.deploy.labels);
+    all.filter(|(key, _)| is_traefik_label(key))
+        .map(|(key, value)| Label { key, lower: key.to_ascii_lowercase(), value })
+        .collect()
+}
+
 /// Returns the labels that define routes, or none if the service is disabled for Traefik.
 fn traefik_labels(service: &Service) -> Vec<Label<'_>> {
-    let all = service.labels.iter().chain(&service.deploy.labels);
-    let mut labels: Vec<Label<'_>> = all
-        .filter(|(key, _)| is_traefik_label(key))
-        .map(|(key, value)| Label { key, lower: key.to_ascii_lowercase(), value })
-        .collect();
+    let mut labels = all_traefik_labels(service);
     let disables = |label: &Label<'_>| {
         label.lower == "traefik.enable" && !label.value.as_str().eq_ignore_ascii_case("true")
     };
@@ -146,11 +156,15 @@ pub(super) fn convert(
         cx.out.urls.push((service.name.clone(), format!("https://{}", domain.host)));
     }
     let switch = service.labels.get("traefik.enable").filter(|text| text.as_str() == "true");
+    let mut labelled = BTreeSet::new();
     if !labels.is_empty() {
-        add_labels(cx, service, &labels, ports, &mut routes);
+        labelled.extend(add_labels(cx, service, &labels, ports, &mut routes));
     } else if let Some(switch) = switch.filter(|_| routes.is_empty()) {
         let hint = format!("add a router's `rule`, or `-domain {}=HOST`", service.name);
         cx.warn(&switch.location, "`traefik.enable` alone creates no route", &hint);
+    }
+    for (_, route) in routes.iter_mut().filter(|(port, _)| !labelled.contains(*port)) {
+        route.tags.extend(disabled_tags(cx, service).into_iter().map(Value::from));
     }
     let mut tags = if routes.is_empty() { Vec::new() } else { option_tags(cx, service) };
     tags.extend(login_tag(cx, service));
@@ -162,18 +176,41 @@ pub(super) fn convert(
     routes
 }
 
-/// Returns the tags for [`OPTION_LABELS`]. Similar labels may belong to other programs, and so
-/// only get a warning.
+/// Returns Traefik's labels for a domain whose port has no router, if they may restrict access. They
+/// define no route there, but the ingress gives the domain their restrictions.
+fn disabled_tags(cx: &mut Context<'_>, service: &Service) -> Vec<String> {
+    let mut labels = all_traefik_labels(service);
+    labels.retain(|it| {
+        !matches!(it.subject(), ["enable" | "docker" | "swarm", ..] | [_, "services", _])
+    });
+    if !labels
+        .iter()
+        .any(|it| resembles_restriction(it.key) || it.value.as_str().contains("ClientIP"))
+    {
+        return Vec::new();
+    }
+    let tags = labels.iter().filter_map(|label| tag(cx, label, &labels));
+    tags.chain(["traefik.enable=false".to_owned()]).collect()
+}
+
+/// Returns the tags for [`OPTION_LABELS`], and for misspelled restrictions, with which the ingress
+/// refuses the routes. Other labels below `ingress` may belong to other programs.
 fn option_tags(cx: &mut Context<'_>, service: &Service) -> Vec<String> {
     let mut tags = Vec::new();
+    let hint = format!("use `{}`, or the key `{LOGIN_KEY}`", OPTION_LABELS.join("`, `"));
     for (key, text) in service.labels.iter().chain(&service.deploy.labels) {
-        if OPTION_LABELS.contains(&key.as_str()) {
+        let is_misplaced = key == "ingress" && matches!(text.as_str(), "private" | "login");
+        if is_misplaced || OPTION_LABELS.iter().any(|it| it.eq_ignore_ascii_case(key)) {
             require_plain(cx, key, text);
             let value = if text.as_str().is_empty() { "true" } else { text.as_str() };
             tags.push(format!("{key}={value}"));
+        } else if !is_traefik_label(key) && resembles_restriction(key) {
+            let message =
+                format!("unknown label `{key}` may be a restriction, so the routes stay closed");
+            cx.warn(&text.location, message, &hint);
+            tags.push(key.clone());
         } else if key.split('.').next().is_some_and(|it| it.eq_ignore_ascii_case("ingress")) {
             let message = format!("label `{key}` has no effect on routes");
-            let hint = format!("use `{}`, or the key `{LOGIN_KEY}`", OPTION_LABELS.join("`, `"));
             cx.warn(&text.location, message, &hint);
         }
     }
@@ -181,10 +218,18 @@ fn option_tags(cx: &mut Context<'_>, service: &Service) -> Vec<String> {
     tags
 }
 
-/// Returns the tag for the `x-stead-login` of a service, or else of its project.
+/// Returns the tag for the `x-stead-login` of a service, or else of its project, unless the service
+/// names policies in a label.
 fn login_tag(cx: &mut Context<'_>, service: &Service) -> Option<String> {
     let project = cx.project;
-    let key = service.extensions.get(LOGIN_KEY).or_else(|| project.extensions.get(LOGIN_KEY))?;
+    let has_label = service
+        .labels
+        .get("ingress.login")
+        .is_some_and(|it| !matches!(it.as_str(), "" | "true" | "false"));
+    let key = service
+        .extensions
+        .get(LOGIN_KEY)
+        .or_else(|| project.extensions.get(LOGIN_KEY).filter(|_| !has_label))?;
     let value = key.value.as_str().unwrap_or_default();
     let is_name = |name: &str| {
         !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_:".contains(c))
@@ -243,13 +288,14 @@ impl<'a> Targets<'a> {
 }
 
 /// Gives each router the port of its Traefik service. Middlewares go to the port of the first.
+/// Returns the ports that got labels.
 fn add_labels(
     cx: &mut Context<'_>,
     service: &Service,
     labels: &[Label<'_>],
     ports: &mut Ports,
     routes: &mut BTreeMap<u16, Route>,
-) {
+) -> BTreeSet<u16> {
     cx.need(service, "ingress { traefik_tags = true }");
     let mut targets = Targets::of(labels);
     if targets.ports.keys().all(|(protocol, _)| *protocol != "udp") {
@@ -283,6 +329,7 @@ fn add_labels(
         route.is_used |= kind == "routers" && protocol != "udp" && !is_elsewhere;
         route.tags.extend(tag(cx, label, labels).map(Value::from));
     }
+    enabled
 }
 
 fn tag(cx: &mut Context<'_>, label: &Label<'_>, all: &[Label<'_>]) -> Option<String> {

@@ -166,6 +166,41 @@ services:
 }
 
 #[test]
+fn no_restricting_label_leaves_a_domain_open() {
+    let gate = "traefik.http.routers.a.middlewares=m, \
+                traefik.http.middlewares.m.ipallowlist.sourcerange=10.0.0.0/8";
+    let elsewhere = format!("{gate}, traefik.http.services.a.loadbalancer.server.port=81");
+    for (labels, expected) in [
+        ("ingress.other=1, ingress.kubernetes.io/auth-type=basic", Some("")),
+        ("ingress.login=true", Some("login")),
+        (gate, Some("m")),
+        (&elsewhere, Some("m")),
+        (&format!("{gate}, traefik.enable=false"), Some("m")),
+        (&format!("{elsewhere}, ingress.public"), Some("")),
+        ("ingress.privat", None),
+        ("ingres.private", None),
+        ("stead.ingress.login=true", None),
+        ("ingress=private", None),
+        ("ingress.middlewares=m", None),
+        ("x-stead-login=true", None),
+        ("traefik.frontend.auth.basic=a", None),
+    ] {
+        let yaml = format!("services: {{web: {{image: web, labels: [{labels}]}}}}");
+        let job = admitted(&run(&yaml, "", &options(&["web:80=a.test"], &[])).unwrap());
+        let tags = job.task_groups[0].services[0].tags.clone();
+        let source =
+            stead_routes::routes::Source { name: "web".into(), tags, ..Default::default() };
+        let info =
+            stead_routes::routes(&stead_routes::Settings::default(), &[source], &[]).info.remove(0);
+        assert_eq!(
+            info.error.is_none().then(|| info.middlewares.concat()).as_deref(),
+            expected,
+            "{labels}"
+        );
+    }
+}
+
+#[test]
 fn host_features_are_converted_and_name_their_settings() {
     let yaml = "
 services:

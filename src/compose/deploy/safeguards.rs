@@ -5,6 +5,8 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
+use stead_routes::Settings;
+use stead_routes::routes::Source;
 
 use super::groups::list;
 use crate::catalog::{HEADER_KEY, LOGIN_KEY};
@@ -44,18 +46,42 @@ fn has_option(service: &Value, key: &str) -> bool {
     let is_off =
         |value: &str| matches!(value.trim().to_ascii_lowercase().as_str(), "false" | "f" | "0");
     let mut pairs = tags(service).filter_map(|tag| tag.split_once('='));
-    pairs.any(|(name, value)| name == key && !(key == "ingress.private" && is_off(value)))
+    pairs.any(|(name, value)| name == key && (key == "ingress.client_cert" || !is_off(value)))
 }
 
 /// Returns the services with an open route, if the service or the route had a login.
 pub(super) fn lost_logins(job: &Value, stored: &Value) -> BTreeSet<String> {
-    lost_option(job, stored, "ingress.login")
+    let has_domain = |it: &Value| tags(it).any(|tag| tag.starts_with("ingress="));
+    let mut found = lost_option(job, stored, "ingress.login");
+    found.extend(lost_by(job, stored, |it| has_domain(it) && guards_domains(it), guards_domains));
+    found
+}
+
+/// Whether a domain of the service has a login, or may get a restriction from Traefik's labels.
+fn guards_domains(service: &Value) -> bool {
+    let counts = |tag: &&str| {
+        ["traefik.", "ingress.login", "ingress.public"].iter().any(|it| tag.starts_with(it))
+    };
+    let tags =
+        tags(service).filter(counts).chain(["ingress=domain.invalid"]).map(str::to_owned).collect();
+    let routes =
+        stead_routes::routes(&Settings::default(), &[Source { tags, ..Source::default() }], &[]);
+    routes.info.iter().any(|it| it.error.is_some() || !it.middlewares.is_empty())
 }
 
 fn lost_option(job: &Value, stored: &Value, key: &str) -> BTreeSet<String> {
-    let protected: Vec<_> = services(stored).filter(|it| has_option(it.1, key)).collect();
+    lost_by(job, stored, |it| has_option(it, key), |it| has_option(it, key))
+}
+
+fn lost_by(
+    job: &Value,
+    stored: &Value,
+    had: impl Fn(&Value) -> bool,
+    has: impl Fn(&Value) -> bool,
+) -> BTreeSet<String> {
+    let protected: Vec<_> = services(stored).filter(|it| had(it.1)).collect();
     let mut lost = BTreeSet::new();
-    for (owner, service) in services(job).filter(|it| !has_option(it.1, key)) {
+    for (owner, service) in services(job).filter(|it| !has(it.1)) {
         let mut routes =
             tags(service).filter(|tag| tag.starts_with("ingress=") || tag.contains(".rule="));
         let was_protected = |route: &str| {
@@ -75,7 +101,8 @@ pub(super) fn warnings(job: &Value, stored: &Value) -> Vec<Diagnostic> {
     for service in lost_logins(job, stored) {
         let message =
             format!("`{service}` loses its login: anyone who reaches its address can open it");
-        let hint = format!("to keep the login, set `{LOGIN_KEY}` as before");
+        let hint =
+            format!("to keep the login, set `{LOGIN_KEY}` or Traefik's middlewares as before");
         found.push(Diagnostic::warning(&Location::default(), message).with_hint(hint));
     }
     for (key, restriction) in RESTRICTIONS {
@@ -116,6 +143,9 @@ mod tests {
             ("ingress.private=true", "", 1),
             ("ingress.private=true", "ingress.private=false", 1),
             ("ingress.private=false", "", 0),
+            ("traefik.http.routers.a.middlewares=auth@file", "", 1),
+            ("traefik.http.routers.a.middlewares=auth@file", "ingress.login=true", 0),
+            ("traefik.http.routers.a.rule=Host(`a.test`)", "", 0),
             ("ingress.client_cert=a", "", 1),
             ("ingress.client_cert=a", "ingress.client_cert=b", 0),
         ] {

@@ -2,11 +2,14 @@
 
 use std::path::Path;
 
+use stead_routes::spelling::resembles_restriction;
+
 use super::Step;
 use super::context::{Context, absolute, suggest};
 use super::node::{Map, Node, Tag, Value};
 use super::number::{self, Plain};
 use super::schema::{Field, Shape};
+use crate::catalog::LOGIN_KEY;
 use crate::{Diagnostic, Text};
 
 /// Normalizes the value of the key `name`. An invalid value is reported and becomes null.
@@ -137,12 +140,15 @@ fn object(
     let Value::Map(map) = &mut node.value else { return Err(node.invalid(name, "a mapping")) };
     map.retain(|key, child| {
         let Some(field) = fields.iter().find(|field| field.name == key) else {
-            let is_extension = key.starts_with("x-") && !key.starts_with("x-stead-");
+            let is_extension = key.starts_with("x-") && !is_meant_for_stead(key, child);
             if !is_extension {
                 cx.fail_with(|| unknown_key(key, child, name, fields));
             }
             return is_extension;
         };
+        if key == LOGIN_KEY && child.is_null() && child.tag == Tag::Merge {
+            cx.fail(child.invalid(key, "`true`, `false`, or names of policies"));
+        }
         normalize(cx, child, key, &field.shape);
         // `command: null` restores the image's command in an override file.
         !child.is_null()
@@ -150,6 +156,14 @@ fn object(
             || ["command", "entrypoint"].contains(&field.name)
     });
     Ok(())
+}
+
+/// Whether an unknown extension must not be ignored. A mapping is usually the target of an anchor.
+fn is_meant_for_stead(key: &str, node: &Node) -> bool {
+    key.starts_with("x-stead-")
+        || node.map().is_none() && resembles_restriction(key)
+        || key == "x-stead"
+            && node.entries().any(|(name, _)| resembles_restriction(&format!("{key}-{name}")))
 }
 
 fn unknown_key(key: &str, node: &Node, parent: &str, fields: &[Field]) -> Diagnostic {

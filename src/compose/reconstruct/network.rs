@@ -108,7 +108,8 @@ impl<'a> Service<'a, '_> {
             }
             if key == "ingress.login" {
                 self.set(crate::catalog::LOGIN_KEY, value);
-            } else if key != "ingress" {
+            } else if key != "ingress" && self.keys["labels"][key] != "true" {
+                // A port without routers has `traefik.enable=false`, which must not disable the others.
                 self.keys["labels"][key] = literal(value).into();
             }
         }

@@ -72,6 +72,22 @@ pub enum Middleware {
     WebUi,
 }
 
+impl Middleware {
+    /// Returns whether the step decides which clients are served.
+    pub fn checks_client(&self) -> bool {
+        matches!(
+            self,
+            Self::IpAllowList(_) | Self::BasicAuth(_) | Self::ForwardAuth(_) | Self::Login(_)
+        )
+    }
+
+    /// Like [`Self::checks_client`], without an allow-list of all addresses.
+    pub fn restricts(&self) -> bool {
+        let is_all = |range: &IpNet| range.prefix_len() == 0 && range.addr().is_ipv4();
+        self.checks_client() && !matches!(self, Self::IpAllowList(all) if all.iter().any(is_all))
+    }
+}
+
 /// Settings of [`Middleware::Headers`].
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

@@ -143,7 +143,7 @@ impl<'a> Candidate<'a> {
 
     fn resolve(&mut self, settings: &ExtendedSettings, all: &[Variant<'_>]) -> Result<(), String> {
         self.steps = steps::of_router(settings, all, self.variant, self.router)?;
-        self.service = service(all, self.variant, &self.router.target, &mut self.options)?;
+        self.service = service(all, self.variant, self.router, &mut self.options)?;
         if self.options.external.is_some() && self.router.kind == Kind::Udp {
             return Err("a UDP route cannot lead to a URL; hint: set a service's `address`".into());
         }
@@ -250,10 +250,10 @@ fn entry(settings: &ExtendedSettings, router: &Router, warnings: &mut Vec<String
 fn service(
     all: &[Variant<'_>],
     variant: &Variant<'_>,
-    target: &Target,
+    router: &Router,
     options: &mut RouteOptions,
 ) -> Result<Service, String> {
-    let providers = match target {
+    let providers = match &router.target {
         Target::Nothing => return Ok(Service::default()),
         Target::Own(upstream) => vec![(variant, upstream)],
         Target::Agent(name) => {
@@ -265,6 +265,13 @@ fn service(
         }
         Target::Named(key) => providers(all, variant, key)?,
     };
+    if let Some((other, _)) = providers.iter().find(|it| !router.guard.includes(&it.0.tags.guard)) {
+        return Err(format!(
+            "it would bypass the restrictions of the service {:?}; hint: copy that service's \
+             `ingress.` tags",
+            other.source.name
+        ));
+    }
     let Some(&(first, upstream)) = providers.first() else { return Ok(Service::default()) };
     options.proxy_protocol = upstream.proxy_protocol;
     let host = |of: &Upstream| of.server.as_ref().map(|server| server.host.clone());

@@ -27,12 +27,7 @@ impl ExtendedSettings {
     pub fn restricts(&self, entry_point: &str) -> bool {
         let defaults = self.extensions.entry_defaults.get(entry_point);
         let names = defaults.into_iter().flat_map(|it| &it.middlewares);
-        names.filter_map(|name| self.middlewares.get(name)).flatten().any(|step| {
-            matches!(
-                step,
-                Middleware::IpAllowList(_) | Middleware::BasicAuth(_) | Middleware::ForwardAuth(_)
-            )
-        })
+        names.filter_map(|name| self.middlewares.get(name)).flatten().any(Middleware::checks_client)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Builds the routes from the settings and the services' tags.
 //!
-//! 1. `variant` groups the sources by their tags, which the `tags` module parses.
+//! 1. `variant` groups the sources by their tags, which the `tags` module parses. `siblings`
+//!    then extends the restrictions of a route to the other routes of its service.
 //! 2. `candidate` resolves the names in each router, with `steps` and `auth_server`.
 //! 3. `claims` assigns the host names to namespaces.
 //! 4. `select` merges the definitions of each route, and orders the routes.
@@ -25,6 +26,7 @@ mod output;
 mod select;
 mod server_names;
 mod share;
+mod siblings;
 mod steps;
 #[cfg(test)]
 mod tests;
@@ -81,7 +83,9 @@ fn build(
         external_service::complete(settings, variant);
     }
     variants.sort_by_key(|variant| variant.source.is_stopped);
-    let running = &variants[..variants.partition_point(|variant| !variant.source.is_stopped)];
+    let count = variants.partition_point(|variant| !variant.source.is_stopped);
+    siblings::restrict(settings, &mut variants[..count], costs);
+    let running = &variants[..count];
     let mut candidates = Vec::new();
     for variant in &variants {
         let routers = variant.tags.routers.iter().filter(|router| {

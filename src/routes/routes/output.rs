@@ -243,6 +243,7 @@ impl<'a> Output<'a> {
             |name: &String| self.settings.entry_point(name).is_some_and(|it| it.private);
         let mut listeners = entry.secure.iter().chain(&entry.plain).peekable();
         let login = router.guard.login.as_ref().map(|_| "login".to_owned());
+        let inherited = router.inherited.iter().map(|(name, _)| name.clone());
         RouteInfo {
             name: name.to_owned(),
             namespace: route.namespace().to_owned(),
@@ -255,7 +256,11 @@ impl<'a> Output<'a> {
             private: router.guard.private
                 || route.steps.iter().any(|step| steps::admits_only_private(self.settings, step))
                 || listeners.peek().is_some() && listeners.all(is_private),
-            middlewares: login.into_iter().chain(router.middlewares.iter().cloned()).collect(),
+            middlewares: login
+                .into_iter()
+                .chain(inherited)
+                .chain(router.middlewares.iter().cloned())
+                .collect(),
             error: route.error.clone().filter(|error| !route.variant.is_unresolved(error)),
         }
     }

@@ -5,13 +5,16 @@
 use super::auth_server;
 use super::share::EXCEEDED;
 use super::variant::Variant;
-use crate::allowance::charge;
+use crate::allowance::{charge, charge_copy};
 use crate::extensions::ExtendedSettings;
 use crate::middleware::Middleware;
 use crate::middleware::login::{Access, Login};
 use crate::middleware::parse::{Definition, MAX_CHAIN_DEPTH, MAX_STEPS};
 use crate::settings::Settings;
 use crate::tags::{Kind, Router};
+
+/// The names of middlewares, each with its steps.
+pub(super) type ByName = Vec<(String, Vec<Middleware>)>;
 
 /// Returns the middlewares of `router`, which belongs to `variant`.
 pub(super) fn of_router(
@@ -24,6 +27,7 @@ pub(super) fn of_router(
     if router.guard.private {
         resolver.steps.push(Middleware::IpAllowList(settings.private_ranges.clone()));
     }
+    resolver.steps.extend(router.inherited.iter().flat_map(|(_, steps)| steps).cloned());
     for name in &router.middlewares {
         resolver.add(name, variant, 0)?;
     }
@@ -42,6 +46,22 @@ pub(super) fn of_router(
         return Err("a TCP or UDP route can have only IP allow-lists, and no login".to_owned());
     }
     Ok(steps)
+}
+
+/// Returns the steps of each middleware that `router` names.
+pub(super) fn by_name(
+    settings: &ExtendedSettings,
+    all: &[Variant<'_>],
+    variant: &Variant<'_>,
+    router: &Router,
+) -> Result<ByName, String> {
+    let mut resolver = Resolver { settings, all, kind: router.kind, steps: Vec::new(), count: 0 };
+    let resolve = |name: &String| {
+        resolver.add(name, variant, 0)?;
+        charge_copy(&resolver.steps).ok_or(EXCEEDED)?;
+        Ok((name.clone(), std::mem::take(&mut resolver.steps)))
+    };
+    router.middlewares.iter().map(resolve).collect()
 }
 
 /// Returns the steps of a middleware in the agent's configuration.

@@ -76,6 +76,16 @@ impl Rule {
         }
     }
 
+    /// Returns whether the rule depends on the client's address.
+    pub fn checks_client(&self) -> bool {
+        match self {
+            Self::ClientIp(_) => true,
+            Self::Not(rule) => rule.checks_client(),
+            Self::And(rules) | Self::Or(rules) => rules.iter().any(Self::checks_client),
+            _ => false,
+        }
+    }
+
     /// Returns the host names that the rule asks for, even if it can match other hosts too.
     pub fn named_hosts(&self) -> BTreeSet<&str> {
         match self {

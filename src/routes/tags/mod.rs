@@ -10,9 +10,10 @@ use std::collections::BTreeMap;
 
 use crate::external::Server;
 use crate::front::ProxyProtocol;
+use crate::middleware::Middleware;
 use crate::middleware::parse::Definition;
 use crate::rule::Rule;
-use crate::settings::{Settings, has_traefik_tag, ingress_value};
+use crate::settings::{Settings, Traefik, has_traefik_tag, ingress_value};
 use crate::table::Protocol;
 
 /// Maximum total length of a service's tags.
@@ -28,11 +29,16 @@ pub(crate) struct Tags {
     pub services: BTreeMap<String, Result<Upstream, String>>,
     /// Named like `services`.
     pub middlewares: BTreeMap<String, Result<Definition, String>>,
+    /// The restrictions of all routes that lead to the service.
+    pub guard: Guard,
+    /// The error about an unknown tag of Traefik that names a restriction.
+    pub unknown_restriction: Option<String>,
     pub warnings: Vec<String>,
 }
 
 /// One route as its tags describe it.
 #[derive(Debug, Clone, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent properties")]
 pub(crate) struct Router {
     pub name: String,
     pub kind: Kind,
@@ -53,9 +59,15 @@ pub(crate) struct Router {
     pub strip: Option<String>,
     pub keep_slashes: bool,
     pub guard: Guard,
+    /// Whether the route does without the restrictions of its service's other routes.
+    pub is_public: bool,
+    /// The restricting steps from another route of the service, by the name of their middleware.
+    pub inherited: Vec<(String, Vec<Middleware>)>,
     pub target: Target,
     /// The reason why the route is not served.
     pub error: Option<String>,
+    /// Whether the error has left options unread, which may be restrictions.
+    pub has_unread_options: bool,
     /// Whether the only error is in the rule or path, so that `rule` stands for entire hosts.
     is_guess: bool,
 }
@@ -100,13 +112,33 @@ pub(crate) enum Tls {
 }
 
 /// The restrictions that our own options put on a route.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Guard {
     pub private: bool,
     /// The policies, and the roles with the prefix `role:`.
     pub login: Option<Vec<String>>,
     /// The name of the TLS options that have the CAs of the clients, in lower case.
     pub client_cert: Option<String>,
+}
+
+impl Guard {
+    /// Adds the restrictions of `other`. Its names apply only where this has none.
+    pub(crate) fn add(&mut self, other: &Self) {
+        self.private |= other.private;
+        if self.client_cert.is_none() {
+            self.client_cert.clone_from(&other.client_cert);
+        }
+        if self.login.as_ref().is_none_or(Vec::is_empty) && other.login.is_some() {
+            self.login.clone_from(&other.login);
+        }
+    }
+
+    /// Whether this has every kind of restriction that `other` has.
+    pub(crate) fn includes(&self, other: &Self) -> bool {
+        let mut both = self.clone();
+        both.add(other);
+        both == *self
+    }
 }
 
 /// The destination of a route.
@@ -140,7 +172,7 @@ pub(crate) struct Upstream {
 
 impl Router {
     /// Records the first error.
-    fn refuse(&mut self, reason: impl Into<String>) {
+    pub(crate) fn refuse(&mut self, reason: impl Into<String>) {
         self.error.get_or_insert_with(|| reason.into());
         self.is_guess = false;
     }
@@ -151,11 +183,7 @@ impl Router {
     }
 
     fn is_restricted(&self) -> bool {
-        !self.middlewares.is_empty()
-            || self.guard.private
-            || self.guard.login.is_some()
-            || self.guard.client_cert.is_some()
-            || self.tls_options.is_some()
+        !self.middlewares.is_empty() || self.guard != Guard::default() || self.tls_options.is_some()
     }
 }
 
@@ -184,6 +212,13 @@ impl Tags {
             router.rule = None;
         }
         parsed
+    }
+
+    /// Parses Traefik's tags of a service for which they define no routes. Returns `None` if there
+    /// are too many.
+    pub(crate) fn unserved(service: &str, tags: &[String]) -> Option<Self> {
+        let mut parsed = Self::default();
+        traefik::add(&Traefik::default(), service, tags, &mut parsed).then_some(parsed)
     }
 
     pub(crate) fn ignored(reason: &str) -> Self {

@@ -1,13 +1,14 @@
-//! Our own tags: `ingress=HOST[,HOST…][/PATH] [OPTION…]`, `ingress.private`, `ingress.login` and
-//! `ingress.client_cert`.
+//! Our own tags: `ingress=HOST[,HOST…][/PATH] [OPTION…]`, `ingress.private`, `ingress.login`,
+//! `ingress.client_cert` and `ingress.public`.
 //!
 //! Pure: no I/O, clock or randomness.
 
-use super::{Guard, Router, Tags, Target, Upstream, default_cookie, priority_of, protocol};
+use super::{Guard, Kind, Router, Tags, Target, Upstream, default_cookie, priority_of, protocol};
 use crate::front::ProxyProtocol;
 use crate::host;
 use crate::options::flag;
 use crate::rule::Rule;
+use crate::spelling::resembles_restriction;
 
 /// Below every rule with a default priority, and above the usual catch-all with priority 1.
 const WILDCARD_PRIORITY: i64 = 2;
@@ -32,6 +33,7 @@ pub(super) fn add_routes(value: &str, tags: &mut Tags) {
     }
     for word in words {
         if let Err(reason) = option(word, path, &mut shared, &mut upstream) {
+            shared.has_unread_options = true;
             shared.refuse(reason);
         }
     }
@@ -97,6 +99,7 @@ fn option(word: &str, path: &str, to: &mut Router, upstream: &mut Upstream) -> R
     let (key, value) = word.split_once('=').map_or((word, None), |(key, value)| (key, Some(value)));
     match (key.to_ascii_lowercase().as_str(), value) {
         ("private", _) => to.guard.private |= switch(key, value)?,
+        ("public", _) => to.is_public = switch(key, value)?,
         ("login", _) => to.guard.login = login(value)?,
         ("client_cert", _) => to.guard.client_cert = Some(client_cert(value)?),
         ("strip", _) => {
@@ -117,8 +120,8 @@ fn option(word: &str, path: &str, to: &mut Router, upstream: &mut Upstream) -> R
         }
         _ => {
             return Err(format!(
-                "unknown option {word:?}: expected private, login, strip, sticky, middlewares=…, \
-                 client_cert=…, proxy_protocol, keep_slashes, entrypoints=… or scheme=…"
+                "unknown option {word:?}: expected private, login, public, strip, sticky, \
+                 middlewares=…, client_cert=…, proxy_protocol, keep_slashes, entrypoints=… or scheme=…"
             ));
         }
     }
@@ -126,7 +129,9 @@ fn option(word: &str, path: &str, to: &mut Router, upstream: &mut Upstream) -> R
 }
 
 fn switch(key: &str, value: Option<&str>) -> Result<bool, String> {
-    value.map_or(Some(true), flag).ok_or_else(|| format!("the option {key:?} takes no value"))
+    value
+        .map_or(Some(true), flag)
+        .ok_or_else(|| format!("invalid value of {key:?}: expected true or false"))
 }
 
 fn list(key: &str, text: &str) -> Result<Vec<String>, String> {
@@ -153,42 +158,57 @@ fn login(value: Option<&str>) -> Result<Option<Vec<String>>, String> {
 /// Applies the tags that start with `ingress.` to all routes of the service.
 pub(super) fn guard_all(all: &[String], tags: &mut Tags) {
     let (mut guard, mut keep_slashes, mut error) = (Guard::default(), false, None);
+    let mut is_public = false;
     for tag in all {
         let pair = tag.split_once('=').map(|(key, value)| (key, Some(value.trim())));
         let (key, value) = pair.unwrap_or((tag.as_str(), None));
         let result = match key.trim().to_ascii_lowercase().as_str() {
             "ingress.private" => switch(key, value).map(|is_on| guard.private |= is_on),
             "ingress.keep_slashes" => switch(key, value).map(|is_on| keep_slashes |= is_on),
-            "ingress.login" => login(value).map(|names| guard.login = names),
+            "ingress.public" => switch(key, value).map(|is_on| is_public |= is_on),
+            "ingress.login" => login(value).and_then(|names| {
+                let both = guard.login.as_ref().zip(names.as_ref());
+                if both.is_some_and(|(a, b)| a != b && !a.is_empty() && !b.is_empty()) {
+                    return Err("the service has two different logins; hint: remove one".to_owned());
+                }
+                guard.login = guard.login.take().max(names);
+                Ok(())
+            }),
             "ingress.client_cert" => client_cert(value).map(|name| guard.client_cert = Some(name)),
             "ingress" if matches!(value, Some("private" | "login")) => {
                 Err(format!("invalid tag {tag:?}; hint: write a dot in place of `=`"))
             }
-            other if other.starts_with("ingress.") => Err(format!(
-                "unknown tag {key:?}: expected ingress.private, ingress.login, \
-                 ingress.client_cert or ingress.keep_slashes"
+            other if other.starts_with("traefik.") => Ok(()),
+            other if other.starts_with("ingress.") || resembles_restriction(other) => Err(format!(
+                "unknown tag {key:?}: expected ingress.private, ingress.login, ingress.public, \
+                 ingress.client_cert, ingress.keep_slashes or traefik.…"
             )),
             bare @ ("private" | "login") if value.is_none() => {
                 let hint = format!("write \"ingress.{bare}\" to restrict them");
-                tags.warnings
-                    .push(format!("the tag {tag:?} has no effect on routes; hint: {hint}"));
-                Ok(())
+                let text = format!("the tag {tag:?} has no effect on routes; hint: {hint}");
+                // Traefik's constraints select services by such tags.
+                let is_open =
+                    |it: &Router| it.kind == Kind::Own && !it.is_restricted() && !it.is_public;
+                if tags.routers.iter().any(is_open)
+                    && !all.iter().any(|it| it.starts_with("ingress."))
+                {
+                    Err(text)
+                } else {
+                    tags.warnings.push(text);
+                    Ok(())
+                }
             }
             _ => Ok(()),
         };
         error = error.or_else(|| result.err());
     }
     for router in &mut tags.routers {
+        router.is_public |= is_public;
         router.keep_slashes |= keep_slashes;
-        router.guard.private |= guard.private;
-        if router.guard.client_cert.is_none() {
-            router.guard.client_cert.clone_from(&guard.client_cert);
-        }
-        if router.guard.login.as_ref().is_none_or(Vec::is_empty) && guard.login.is_some() {
-            router.guard.login.clone_from(&guard.login);
-        }
+        router.guard.add(&guard);
         if let Some(reason) = &error {
             router.refuse(reason.as_str());
         }
     }
+    tags.guard = guard;
 }

@@ -15,6 +15,7 @@ use crate::middleware::parse::{self, Definition};
 use crate::options::{OptionError, Options, Result, flag};
 use crate::rule::{self, Rule};
 use crate::settings::{Traefik, normalize};
+use crate::spelling::resembles_restriction;
 use crate::table::Protocol;
 use crate::tls_options::DEFAULT;
 
@@ -26,8 +27,8 @@ struct Sections {
     routers: Section,
     services: Section,
     middlewares: Section,
-    /// A tag that may have been meant to protect the routes.
-    unknown: Option<String>,
+    /// The tags that may have been meant to protect the routes.
+    unknown: Vec<String>,
 }
 
 /// Adds the definitions in `all` to `tags`. Returns `false` if there are too many.
@@ -63,6 +64,14 @@ pub(super) fn add(traefik: &Traefik, service: &str, all: &[String], tags: &mut T
             vec![normalize(service)]
         });
     }
+    let unknown = |key: &String| {
+        format!(
+            "unknown tag {key:?}: expected traefik.http, .tcp or .udp, followed by routers, \
+             services or middlewares, a name and an option"
+        )
+    };
+    tags.unknown_restriction =
+        found.unknown.iter().find(|it| resembles_restriction(it)).map(unknown);
     for ((kind, name), mut options) in found.routers {
         let text = options.text("rule").filter(|text| !text.is_empty());
         let default = || if kind == Kind::Http { traefik.rule_for(service) } else { String::new() };
@@ -71,12 +80,10 @@ pub(super) fn add(traefik: &Traefik, service: &str, all: &[String], tags: &mut T
         let mut router = Router { name, kind, text, priority, ..Router::default() };
         if let Err(error) = read_router(&mut router, &mut options, &own[&kind]) {
             router.refuse(error.to_string());
+            router.has_unread_options = options.paths().next().is_some();
         }
-        if let Some(key) = &found.unknown {
-            router.refuse(format!(
-                "unknown tag {key:?}: expected traefik.http, .tcp or .udp, followed by routers, \
-                 services or middlewares, a name and an option"
-            ));
+        if let Some(key) = found.unknown.last() {
+            router.refuse(unknown(key));
         }
         read_rule(&mut router);
         tags.routers.push(router);
@@ -132,7 +139,7 @@ fn sections(all: &[String], warnings: &mut Vec<String>) -> Sections {
                     "middlewares" => &mut found.middlewares,
                     "serverstransports" => continue,
                     _ => {
-                        found.unknown = Some(key.to_owned());
+                        found.unknown.push(key.to_owned());
                         continue;
                     }
                 };
@@ -141,10 +148,10 @@ fn sections(all: &[String], warnings: &mut Vec<String>) -> Sections {
             ["traefik", "enable" | "tags" | "nomad" | "consulcatalog" | "docker" | "swarm", ..] => {
             }
             ["traefik", "http" | "tcp" | "udp" | "frontend", ..] => {
-                found.unknown = Some(key.to_owned());
+                found.unknown.push(key.to_owned());
             }
-            ["traefik", _, ..] if lower.contains("middleware") || lower.contains("router") => {
-                found.unknown = Some(key.to_owned());
+            ["traefik", _, ..] if resembles_restriction(key) || lower.contains("router") => {
+                found.unknown.push(key.to_owned());
             }
             ["traefik", _, ..] => warnings.push(format!("the tag {key:?} has no effect")),
             _ => {}

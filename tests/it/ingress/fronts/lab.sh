@@ -108,7 +108,7 @@ ingress {
 END
   restart_agent TERM
   haproxy -D -f haproxy.cfg || exit
-  service app 7001 ingress=public.internal 'ingress=private.internal private' 'ingress=login.internal login' \
+  service app 7001 'ingress=public.internal public' 'ingress=private.internal private' 'ingress=login.internal login' \
     'ingress=listed.internal middlewares=friends'
   service raw 7002 traefik.enable=true ingress.private 'traefik.tcp.routers.raw.rule=HostSNI("*")' \
     traefik.tcp.routers.raw.entrypoints=raw traefik.tcp.services.raw.loadbalancer.proxyProtocol.version=1

@@ -19,7 +19,8 @@ service tags 7001 traefik.enable=true \
   "$r.g.rule=Host(\`ban.internal\`) && !ClientIP(\`$STRANGER\`)" \
   "$r.h.rule=Host(\`part.internal\`)" "$r.h.entrypoints=web" "$r.h.middlewares=https" \
   "$r.i.rule=Host(\`part.internal\`) && Path(\`/share\`)" "$r.i.entrypoints=websecure" \
-  'ingress=hsts.internal sticky middlewares=hsts' 'ingress=once.internal middlewares=once' 'ingress=sso.internal middlewares=sso'
+  'ingress=hsts.internal public sticky middlewares=hsts' 'ingress=once.internal public middlewares=once' \
+  'ingress=sso.internal middlewares=sso'
 service asks 7002 'ingress=v1.internal proxy_protocol=1' 'ingress=v2.internal proxy_protocol' \
   'ingress=h2c.internal proxy_protocol scheme=h2c'
 service asks-tls 7003 'ingress=tls.internal proxy_protocol scheme=https'

@@ -57,7 +57,7 @@ mapfile -t tags < <(
   printf 'traefik.http.middlewares.pass.passtlsclientcert.%s=true\n' pem info.{notafter,notbefore,sans,serialnumber} \
     info.subject.{commonname,country,organization,organizationalunit,domaincomponent} info.issuer.commonname
 )
-tagged "${tags[@]}" ingress=open.test ingress=mixed.test 'ingress=mixed.test/admin client_cert=family' \
+tagged "${tags[@]}" 'ingress=open.test,mixed.test public' 'ingress=mixed.test/admin client_cert=family' \
   'ingress=guests.test client_cert=guests middlewares=pass' \
   "traefik.tcp.routers.db.rule=HostSNI(\`db.test\`)" traefik.tcp.routers.db.tls.options=family@file
 echo '{"tls":{"options":{"family":{"clientAuth":{"caFiles":["family.pem"],"clientAuthType":"RequireAndVerifyClientCert"}}}}}' >file.yml

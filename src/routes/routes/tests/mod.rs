@@ -10,6 +10,8 @@ use crate::rule::Request;
 use crate::settings::{EntryKind, Traefik, UiHost};
 use crate::table::{EntryPoint, HttpRoute, TcpTls};
 
+mod restrictions;
+
 fn settings() -> Settings {
     let mut settings = Settings { traefik: Some(Traefik::default()), ..Settings::default() };
     let lan = Middleware::IpAllowList(vec!["10.0.0.0/8".parse().unwrap()]);
