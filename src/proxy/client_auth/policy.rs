@@ -88,7 +88,7 @@ impl Policy {
         Self { options: TlsOptions::default(), verifier: Err("unknown TLS options".to_owned()) }
     }
 
-    pub(super) fn asks(&self) -> bool {
+    pub(crate) fn asks(&self) -> bool {
         self.options.client_auth != ClientAuth::None
     }
 

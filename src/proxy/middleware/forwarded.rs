@@ -28,14 +28,8 @@ impl Chain {
     /// Returns this chain after the restrictions that only `plain` has, or `None` without any.
     pub(crate) fn behind(&self, plain: &Self) -> Option<Self> {
         let is_added = |step: &&Arc<Step>| {
-            let restricts = matches!(
-                step.config,
-                Middleware::IpAllowList(_)
-                    | Middleware::BasicAuth(_)
-                    | Middleware::ForwardAuth(_)
-                    | Middleware::RateLimit(_)
-                    | Middleware::Login(_)
-            );
+            let restricts =
+                step.config.checks_client() || matches!(step.config, Middleware::RateLimit(_));
             restricts && self.steps.iter().all(|own| own.config != step.config)
         };
         let mut added = plain.steps.iter().filter(is_added).peekable();

@@ -3,7 +3,8 @@
 use http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
     ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE,
-    ACCESS_CONTROL_REQUEST_METHOD, ORIGIN, STRICT_TRANSPORT_SECURITY, VARY,
+    ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, ORIGIN,
+    STRICT_TRANSPORT_SECURITY, VARY,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use stead_routes::middleware::{self as config, Cors};
@@ -83,14 +84,14 @@ impl Headers {
         })
     }
 
+    pub(super) fn has_cors(&self) -> bool {
+        self.cors.is_some()
+    }
+
     pub(super) fn run(&self, request: &mut Request, original: &Original) -> Flow<'_> {
         let headers = request.headers();
-        let is_preflight = self.cors.is_some()
-            && request.method() == Method::OPTIONS
-            && headers.contains_key(ORIGIN)
-            && headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD);
         let allowed_origin = self.cors.as_ref().and_then(|cors| allowed_origin(cors, headers));
-        if is_preflight {
+        if self.has_cors() && is_preflight(request) {
             let mut response = Response::default();
             change(response.headers_mut(), &self.preflight);
             let origin = allowed_origin.map(|origin| (ACCESS_CONTROL_ALLOW_ORIGIN, origin));
@@ -105,6 +106,25 @@ impl Headers {
         let edit = Edit { headers: self, is_https: original.is_https, allowed_origin };
         Flow::Then(super::Edit::Headers(edit))
     }
+}
+
+pub(super) fn is_preflight(request: &Request) -> bool {
+    request.method() == Method::OPTIONS
+        && request.headers().contains_key(ORIGIN)
+        && request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD)
+}
+
+/// Lets the browser send the request that a preflight announces, but not with the user's cookies.
+pub(super) fn allow_without_cookies(preflight: &HeaderMap) -> Response {
+    let mut response = Response::default();
+    for (allowed, requested) in [
+        (ACCESS_CONTROL_ALLOW_ORIGIN, ORIGIN),
+        (ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_REQUEST_METHOD),
+        (ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_REQUEST_HEADERS),
+    ] {
+        response.headers_mut().extend(preflight.get(requested).map(|it| (allowed, it.clone())));
+    }
+    response
 }
 
 fn allowed_origin(cors: &Cors, headers: &HeaderMap) -> Option<HeaderValue> {

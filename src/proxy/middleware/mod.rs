@@ -109,7 +109,12 @@ impl Chain {
         let original = request::Original::of(&request, context);
         let (mut edits, mut answer) = (Vec::new(), None);
         for step in &self.steps {
-            match step.run(&mut request, &original, context).await {
+            let flow = if matches!(step.state, State::Login(_)) && headers::is_preflight(&request) {
+                Flow::Respond(self.answer_preflight(&mut request, &original))
+            } else {
+                step.run(&mut request, &original, context).await
+            };
+            match flow {
                 Flow::Next => {}
                 Flow::Then(edit) => edits.push(edit),
                 Flow::Respond(response) => {
@@ -127,6 +132,19 @@ impl Chain {
             edit.apply(&mut response);
         }
         response
+    }
+
+    /// A CORS preflight has no credentials, so it cannot pass a login, and the proxy answers it.
+    fn answer_preflight(&self, request: &mut Request, original: &request::Original) -> Response {
+        for step in &self.steps {
+            if let State::Headers(it) = &step.state
+                && it.has_cors()
+                && let Flow::Respond(response) = it.run(request, original)
+            {
+                return response;
+            }
+        }
+        headers::allow_without_cookies(request.headers())
     }
 }
 

@@ -285,3 +285,18 @@ async fn a_login_starts_only_for_a_named_host() {
     let forged = "GET /?stead_login_code=a.b";
     assert_eq!(send(&login("k", "a.test"), forged, &browser, &["set-cookie"]).await, "403");
 }
+
+#[tokio::test]
+async fn a_preflight_is_answered_in_front_of_a_login_and_never_by_the_app() {
+    let login = json!({"Login": {"key": "k"}});
+    let cors = json!({"Headers": {"cors": {"origins": ["https://b.test"], "credentials": true}}});
+    let (alone, with_cors) = (chain(json!([login])), chain(json!([login, cors])));
+    let from = |origin| [("origin", origin), ("access-control-request-method", "PUT")];
+    let (known, other) = (from("https://b.test"), from("https://c.test"));
+    let shown = ["access-control-allow-origin", "access-control-allow-credentials", "got"];
+    assert_eq!(send(&alone, "OPTIONS /", &known, &shown).await, "200 https://b.test||");
+    assert_eq!(send(&with_cors, "OPTIONS /", &known, &shown).await, "200 https://b.test|true|");
+    assert_eq!(send(&with_cors, "OPTIONS /", &other, &shown).await, "200 |true|");
+    assert_eq!(send(&with_cors, "OPTIONS /", &[], &[]).await, "401");
+    assert_eq!(send(&with_cors, "GET /", &known, &[]).await, "401");
+}

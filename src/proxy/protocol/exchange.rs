@@ -15,7 +15,7 @@ use hyper::upgrade::OnUpgrade;
 use stead_routes::rule;
 
 use super::headers::{self, INVALID_PATH, Peer, Prepared, Rejection};
-use super::target;
+use super::{caching, target};
 use crate::activity::{Activity, Phase, Upload};
 use crate::body::{self, Body, BoxError, Request, Response};
 use crate::context::Context;
@@ -81,6 +81,8 @@ pub(super) async fn handle(
     let recorder = found.as_ref().map_or(&router.unmatched, |it| &it.route.recorder);
     let mut exchange = recorder.request(&request, &context);
     exchange.count_body(&mut request);
+    let is_restricted =
+        entry.zip(found.as_ref().ok()).is_some_and(|(at, it)| router.is_restricted(at, *it));
     let mut response = match found {
         Err(Local::Challenge(response)) => body::text(StatusCode::OK, response.to_owned()),
         Err(Local::Rejected(rejection)) => reject(rejection, &context),
@@ -100,6 +102,9 @@ pub(super) async fn handle(
         },
     };
     check_response(&mut response, valid, &activity, &context);
+    if is_restricted {
+        caching::make_private(response.headers_mut());
+    }
     advertise_http3(&mut response, entry, peer, &host);
     exchange.respond(&response, &context);
     activity.enter(Phase::Receiving);

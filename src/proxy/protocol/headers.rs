@@ -116,7 +116,7 @@ pub(crate) fn prepare<B>(
         join(headers, &COOKIE, b"; ");
     }
     set_client(headers, peer, client);
-    headers.entry(&FORWARDED_HOST).or_insert_with(|| authority.clone());
+    headers.insert(&FORWARDED_HOST, authority.clone());
     headers.entry(&FORWARDED_PORT).or_insert(port);
     if let Some(value) = credentials {
         request.extensions_mut().insert(ProxyAuthorization(value));
@@ -177,7 +177,8 @@ fn is_unwanted(name: &str, is_trusted: bool) -> bool {
         // The proxy answers `Expect` itself. CGI would turn `Proxy` into `HTTP_PROXY`.
         "expect" | "http2-settings" | "proxy" | "proxy-authorization" | "trailer" => true,
         "transfer_encoding" | "content_length" => true,
-        "forwarded" | "x-forwarded" => !is_trusted,
+        // Apps build links from the host in these, and most proxies pass on a client's value.
+        "forwarded" | "x-forwarded" | "x-forwarded-server" => true,
         _ if resembles("x-forwarded-") || name.len() == 9 && resembles("x-real-ip") => {
             !is_trusted || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
         }
@@ -249,7 +250,7 @@ fn remove_named_by_connection(headers: &mut HeaderMap) {
     headers.remove(CONNECTION);
 }
 
-fn remove_all(headers: &mut HeaderMap, is_unwanted: impl Fn(&HeaderName) -> bool) {
+pub(super) fn remove_all(headers: &mut HeaderMap, is_unwanted: impl Fn(&HeaderName) -> bool) {
     let names: Vec<_> = headers.keys().filter(|name| is_unwanted(name)).cloned().collect();
     for name in names {
         headers.remove(name);

@@ -1,6 +1,7 @@
 //! HTTP towards clients.
 
 mod batch;
+mod caching;
 mod exchange;
 pub(crate) mod headers;
 pub(crate) mod http3;

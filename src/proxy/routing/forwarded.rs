@@ -101,6 +101,18 @@ impl Router {
         Ok(secure.map(|route| Selected { route, via: own }).or_else(|| own.map(Selected::direct)))
     }
 
+    /// Whether a request that arrived at `entry` would be refused for some clients.
+    pub(crate) fn is_restricted(
+        &self,
+        entry: &Entry,
+        Selected { route, via }: Selected<'_>,
+    ) -> bool {
+        let is_closed = |it: &Entry| it.name == WEBSECURE && !self.may_cross(entry, it, UNKNOWN);
+        entry.is_private
+            || route.is_restricted
+            || via.is_some_and(|via| via.is_restricted || self.entries.iter().any(is_closed))
+    }
+
     /// Whether a client of `entry` may use the routes of `target`, which can also be private by
     /// the address that it listens on.
     fn may_cross(&self, entry: &Entry, target: &Entry, client: IpAddr) -> bool {

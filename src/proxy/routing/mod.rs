@@ -58,6 +58,8 @@ pub(crate) struct Route {
     /// Position in the table. The lowest that matches wins.
     pub(crate) rank: usize,
     rule: Rule,
+    /// Whether its rule, middlewares or TLS options select the clients.
+    is_restricted: bool,
     /// `None` if the middlewares cannot be used.
     pub(crate) chain: Option<Chain>,
     pub(crate) service: Service,
@@ -162,8 +164,13 @@ impl Router {
             let chain = Chain::new(&route, previous.and_then(|route| route.chain.as_ref()));
             next.problems.extend(chain.as_ref().err().map(|it| (route.name.clone(), it.clone())));
             let options = options(&route.name);
+            let client_check = next.client_check(&route.name, &options, &route.middlewares);
+            let policy = client_check.as_ref().and_then(ClientCheck::policy);
             let compiled = Arc::new(Route {
-                client_check: next.client_check(&route.name, &options, &route.middlewares),
+                is_restricted: route.rule.checks_client()
+                    || route.middlewares.iter().any(Middleware::restricts)
+                    || policy.is_some_and(Policy::asks),
+                client_check,
                 rank,
                 chain: chain.ok(),
                 service: registry.service(

@@ -41,12 +41,41 @@ fn only_trusted_proxies_set_forwarding_headers() {
         "{seen}"
     );
     assert!(!seen.contains("10.6.6.6"), "{seen}");
+    assert!(seen.contains("X-Forwarded-Host: a.test\r") && !seen.contains("Forwarded:"), "{seen}");
 
     proxy.table.entry_points[0].private = true;
     proxy.apply();
     assert_eq!(code(&proxy.call("GET /", FORGED)), "403");
     assert_eq!(code(&proxy.call("GET /", "X-Forwarded-For: unknown\r\n")), "403");
     assert_eq!(code(&proxy.call("GET /", "X-Forwarded-For: 10.1.1.1\r\n")), "200");
+}
+
+#[test]
+fn only_open_routes_may_be_stored_by_shared_caches() {
+    let (app, _) = instance("a", |stream| {
+        while !message(stream).is_empty() {
+            let response = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\nX-Accel-Expires: 777\r\n\
+                Cache-Control: Public, max-age=60\r\nCache-Control: s-maxage=777, private=\"a,b\"\r\n\
+                CDN-Cache-Control: max-age=777\r\nSurrogate-Control: max-age=777\r\n\r\n";
+            stream.write_all(response.as_bytes()).unwrap();
+        }
+    });
+    let list = |range: &str| vec![Middleware::IpAllowList(vec![range.parse().unwrap()])];
+    let mut proxy = Harness::new(vec![route("a", Rule::Any, &[&app])]);
+    for (rule, steps, is_private, is_shared) in [
+        (Rule::Any, vec![], false, true),
+        (Rule::Any, list("0.0.0.0/0"), false, true),
+        (Rule::Any, list("127.0.0.0/8"), false, false),
+        (Rule::Any, vec![], true, false),
+        (Rule::ClientIp("127.0.0.0/8".parse().unwrap()), vec![], false, false),
+    ] {
+        (proxy.table.http[0].rule, proxy.table.http[0].middlewares) = (rule, steps);
+        proxy.table.entry_points[0].private = is_private;
+        proxy.apply();
+        let seen = proxy.call("GET /", "").to_lowercase();
+        assert_eq!(seen.contains("777"), is_shared, "{seen}");
+        assert_eq!(seen.contains("cache-control: private, max-age=60\r"), !is_shared, "{seen}");
+    }
 }
 
 #[test]
