@@ -377,7 +377,12 @@ impl ConfigResolver<'_> {
         }
         if is_client {
             let mut client = ClientRole::resolve(self.node(config), s, o)?;
-            config.warnings.extend(ports::resolve(&mut client, s, &config.rpc_advertise)?);
+            config.warnings.extend(ports::resolve(
+                &mut client,
+                s,
+                &config.rpc_advertise,
+                self.host_facts,
+            )?);
             let environment = &self.host_facts.environment;
             config.warnings.extend(registries::ignore_proxy_variables(&mut client, environment));
             let has_known_servers = || (self.host_facts.knows_servers)(&config.data_dir);

@@ -6,8 +6,9 @@ use std::net::SocketAddr;
 
 use serde_json::Value;
 use stead_client::config::PortSettings;
-use stead_model::exposure::{DEFAULT_PUBLIC_PORTS, DefaultScope};
+use stead_model::exposure::{DEFAULT_NETWORK, DEFAULT_PUBLIC_PORTS, DefaultScope};
 
+use super::HostFacts;
 use super::client::ClientRole;
 use super::error::ConfigError;
 use super::settings::Settings;
@@ -23,13 +24,16 @@ pub(super) fn resolve(
     client: &mut ClientRole,
     s: &Settings,
     rpc_advertise: &str,
+    host: &HostFacts,
 ) -> Result<Vec<String>, ConfigError> {
     let node = &client.node;
     let has_interface = !node.network_interface.is_empty();
+    let network = node.host_networks.get(DEFAULT_NETWORK).filter(|it| it.selects_addresses());
     let default_scope = match s.flag(WILDCARD) {
         // As in Nomad, a `host_network` block turns the wildcard off.
         Some(true) if node.host_networks.is_empty() => DefaultScope::Wildcard,
         _ if has_interface => DefaultScope::Interface,
+        _ if network.is_some() => DefaultScope::Advertised,
         Some(false) => DefaultScope::Advertised,
         Some(true) | None => DefaultScope::Private,
     };
@@ -49,8 +53,10 @@ pub(super) fn resolve(
     } else if s.flag(UNDECLARED) == Some(true) && !node.safe_defaults {
         warnings.push(format!("`{UNDECLARED}` has no effect until `safe_defaults = true` is set"));
     }
-    // An operator who names the interface expects no port on any other.
-    let implied = if has_interface { Vec::new() } else { DEFAULT_PUBLIC_PORTS.to_vec() };
+    // An operator who names the interface or the network expects no port on any other.
+    let is_confined =
+        has_interface || network.is_some_and(|it| !it.has_public_address(&host.addresses));
+    let implied = if is_confined { Vec::new() } else { DEFAULT_PUBLIC_PORTS.to_vec() };
     let cluster = std::iter::once(rpc_advertise).chain(client.servers.iter().map(String::as_str));
     let cluster = cluster.filter_map(|text| text.parse::<SocketAddr>().ok()).map(|one| one.ip());
     let cluster_addresses = cluster.filter(|address| !address.is_loopback()).collect();
@@ -105,6 +111,11 @@ mod tests {
         assert_eq!(ports(&format!("{wildcard} = true")).0, DefaultScope::Wildcard);
         let with_network = format!("{wildcard} = true\nhost_network \"a\" {{ interface = \"a\" }}");
         assert_eq!(ports(&with_network), (DefaultScope::Private, web, 1));
+        let own = |body: &str| format!("host_network \"default\" {{ {body} }}\n");
+        let lan = own("cidr = \"10.0.0.0/24\"");
+        assert_eq!(ports(&lan), (DefaultScope::Advertised, vec![], 0));
+        assert_eq!(ports(&(lan + "public_ports = [80]")).1, [80]);
+        assert_eq!(ports(&own("reserved_ports = \"22\"")), ports(""));
     }
 
     #[test]

@@ -164,7 +164,7 @@ pub(crate) fn default_route() -> Option<String> {
     })
 }
 
-fn belongs(network: &HostNetwork, interface: &str, ip: IpAddr) -> bool {
+pub(super) fn belongs(network: &HostNetwork, interface: &str, ip: IpAddr) -> bool {
     let by_name = network.interface.is_empty() || network.interface == interface;
     let by_range =
         network.cidr.is_empty() || network.cidr.split(',').any(|cidr| contains(cidr.trim(), ip));

@@ -50,6 +50,10 @@ impl AddressSelection {
                 evaluate(&network.interface, &self.bridge).unwrap_or_else(|_| "/".to_owned());
             networks.insert(name.clone(), HostNetwork { interface, ..network.clone() });
         }
+        let configured = networks.get(DEFAULT_NETWORK).filter(|it| it.selects_addresses());
+        if let Some(own) = configured.filter(|_| self.prefers_private) {
+            return with_default_network(own, &networks);
+        }
         let advertised = private.filter(|_| self.prefers_private);
         let default = match advertised {
             Some(link) => link.name.clone(),
@@ -90,6 +94,34 @@ impl AddressSelection {
         };
         named.into_iter().filter_map(warning).collect()
     }
+}
+
+impl HostNetwork {
+    /// Returns whether the block has more than `reserved_ports`.
+    pub fn selects_addresses(&self) -> bool {
+        !(self.cidr.is_empty() && self.interface.is_empty())
+    }
+
+    /// Returns whether the network has a public address of this host, which has `addresses`.
+    pub fn has_public_address(&self, addresses: &[stead_template::InterfaceAddress]) -> bool {
+        let Ok(interface) = evaluate(&self.interface, "") else { return false };
+        let own = Self { interface, ..self.clone() };
+        addresses
+            .iter()
+            .any(|it| is_public(it.address) && network::belongs(&own, &it.interface, it.address))
+    }
+}
+
+/// Returns the interfaces of a host whose default network is exactly `own`, or else loopback.
+fn with_default_network(own: &HostNetwork, all: &BTreeMap<String, HostNetwork>) -> Vec<Interface> {
+    let mut found = network::addresses_by_interface().into_iter();
+    let first = found.find(|(name, ips)| ips.iter().any(|ip| network::belongs(own, name, *ip)));
+    let Some((first, _)) = first else { return network::detect("lo", all) };
+    let mut interfaces = network::detect(&first, all);
+    for Interface { name, addresses, .. } in &mut interfaces {
+        addresses.retain(|it| it.network != DEFAULT_NETWORK || network::belongs(own, name, it.ip));
+    }
+    interfaces
 }
 
 /// Returns the interface name in `text`, which may be a go-sockaddr template. A template selects

@@ -261,3 +261,16 @@ fn blocking_firewall_is_shown_until_it_accepts_the_bridge() {
     eventually("the firewall is no longer shown", || (!is_shown()).then_some(()));
     assert!(!host.doctor().contains("drops traffic"));
 }
+
+#[test]
+fn configured_default_network_is_the_only_one_that_its_ports_answer_on() {
+    let Some((internet, private, mut host)) = world() else { return };
+    let vpn = Switch::with_address("10.9.0");
+    vpn.attach(&host.namespace, "eth2", 2);
+    host.start("a", "client {\nhost_network \"default\" { cidr = \"10.9.0.0/24\" }\n}");
+    host.await_node("a");
+    host.run("web", "bridge", 80, "");
+    reaches(&vpn.namespace, "10.9.0.2:80");
+    assert!(!connects(&internet.namespace, "203.0.113.2:80"));
+    assert!(!connects(&private.namespace, "10.0.0.2:80"));
+}
