@@ -68,7 +68,7 @@ fn addresses(plan: &Plan) -> Vec<Address> {
         service: port.service.clone(),
         address: port.host.map_or_else(|| "a dynamic port".to_owned(), |it| format!("port {it}")),
         reachable_from: port.access.describe().to_owned()
-            + if port.is_for_route { ", unless the route protects it" } else { "" },
+            + if port.is_for_route { ", unless `protect_ports` closes it" } else { "" },
     });
     urls.chain(ports).collect()
 }

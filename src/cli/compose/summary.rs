@@ -35,6 +35,10 @@ pub(super) async fn print(client: &Client, job: &JobRef, plan: &Plan) -> Outcome
     for problem in status.iter().flat_map(|status| &status.problems) {
         output::note(format!("warning: service \"{}\": {}", problem.service, problem.message));
     }
+    let ready = routes.iter().filter(|route| route.is_ready());
+    for warning in ready.flat_map(|route| &route.warnings).collect::<BTreeSet<_>>() {
+        output::note(format!("warning: {warning}"));
+    }
     for route in routes.iter().filter(|route| !route.is_ready()) {
         is_broken |= route.status == IngressRoute::FAILED;
         let is_retried = route.status != IngressRoute::FAILED
@@ -161,7 +165,7 @@ async fn print_ports(client: &Client, job: &JobRef, plan: &Plan) {
             private.get_or_insert_with(|| (port.service.clone(), number));
         }
         let reach = if port.is_for_route {
-            format!("{reach}, unless the route protects it")
+            format!("{reach}, unless `protect_ports` closes it")
         } else {
             reach
         };

@@ -50,6 +50,7 @@ use self::catalog::may_route;
 pub use self::node::client_link::ClientLink;
 use self::node::controller::{self, Applied};
 pub use self::node::login::Logins;
+pub use self::protection::private_routes::PrivateRoute;
 
 /// The proxy's directory in the data directory.
 pub const DIR: &str = "ingress";

@@ -216,3 +216,34 @@ fn each_kind_of_restriction_closes_only_its_own_port() {
         }
     });
 }
+
+#[test]
+fn traefiks_labels_open_no_port_and_their_password_covers_a_domain() {
+    let file = json!({"name": "p", "services": {"web": {
+        "image": "web:1",
+        "stop_signal": "SIGKILL",
+        "entrypoint": ["/bin/busybox", "sh", "-c", "echo v1 >/index.html; httpd -f -p 80 -h /"],
+        "expose": [80],
+        "deploy": {"update_config": {"monitor": "100ms"}},
+        "labels": [
+            "traefik.http.routers.a.rule=Host(`a.internal`)",
+            "traefik.http.routers.a.middlewares=gate",
+            "traefik.http.middlewares.gate.basicauth.users=a:{SHA}qUqP5cyxm6YcTAhz05Hph5gvu9M=",
+        ],
+    }}});
+    with_agent(STEAD, "ingress { enabled = false }\n", |it| {
+        let file = it.agent.job("compose.yaml", &file.to_string());
+        it.agent.ok(&["compose", "-f", &file, "up"]);
+        let address = format!("{LAN}:{}", port_of(it, &it.started("p")));
+        await_page(&it.host, &address, "v1");
+        assert_eq!(page(&it.neighbour, &address), None);
+        it.reconfigure("ingress { enabled = false }", "");
+        await_page(&it.host, &address, "v1");
+        assert_eq!(page(&it.neighbour, &address), None);
+
+        it.agent.ok(&["compose", "-f", &file, "up", "-domain", "web=b.internal"]);
+        let client = Client { from: it.internet.clone(), address: PUBLIC };
+        client.await_page("https://a:test@b.internal", "v1");
+        assert_eq!(client.status("https://b.internal"), "401");
+    });
+}

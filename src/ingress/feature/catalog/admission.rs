@@ -39,7 +39,7 @@ pub(crate) fn excess(state: &State, settings: &ExtendedSettings, job: &Job) -> O
         ));
     }
     let query = Query { ports: Vec::new(), ..Query::of(settings) };
-    let mut others = scan::scan(state, &query, None)?.sources;
+    let mut others = scan(state, &query, None)?.sources;
     others.retain(|it| it.namespace != job.namespace || it.job != job.id);
     (building(&others, || costs(settings, &others)).total() + new.0 > MAX_TOTAL_COST).then(|| {
         format!(

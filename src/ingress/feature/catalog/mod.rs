@@ -29,7 +29,7 @@ pub(crate) use self::guards::Guards;
 pub(crate) use self::pace::Pace;
 pub(crate) use self::preview::preview;
 pub(crate) use self::query::{read, watch};
-pub(crate) use self::scan::{blocks, interpolate_for, job_ports, may_route, node_addresses};
+pub(crate) use self::scan::{blocks, interpolate_for, job_ports, may_route, node_addresses, scan};
 pub(crate) use stead_feature::Items;
 
 /// Total length of the tags up to which a table is built on the runtime's worker.

@@ -38,7 +38,7 @@ pub(crate) fn may_route(tags: &[String], traefik: bool) -> bool {
 
 /// Returns the catalog without its variables, or `None` if there can be no route. Lists the ports
 /// of `node`, or of all nodes.
-pub(super) fn scan(state: &State, query: &Query, node: Option<&NodeId>) -> Option<Catalog> {
+pub(crate) fn scan(state: &State, query: &Query, node: Option<&NodeId>) -> Option<Catalog> {
     let mut catalog = Catalog::default();
     let is_routed = |tags: &[String]| may_route(tags, query.traefik);
     add_blocks(&mut catalog, state, |service| is_routed(&service.tags));
@@ -52,7 +52,14 @@ pub(super) fn scan(state: &State, query: &Query, node: Option<&NodeId>) -> Optio
     for (_, alloc) in state.services().filter(|(_, alloc)| !alloc.is_client_terminal()) {
         add_gateways_of(&mut catalog, host_of(state, alloc), alloc);
     }
-    if catalog.sources.is_empty() && catalog.gateways.is_empty() && !query.always {
+    // A port that is closed without a route must still admit the other nodes, which may run Traefik.
+    let needs_nodes = || {
+        state.nodes().nth(1).is_some()
+            && registrations(state)
+                .any(|(alloc, _)| protection::route_ports(alloc).next().is_some())
+    };
+    if catalog.sources.is_empty() && catalog.gateways.is_empty() && !query.always && !needs_nodes()
+    {
         return None;
     }
     add_auth_servers(&mut catalog, state, query);

@@ -1,10 +1,12 @@
-//! Closes the dynamic ports behind restricted routes to hosts outside the cluster.
+//! Closes the dynamic ports behind restricted routes to hosts outside the cluster, and the ports
+//! that a project has only for its routes.
 //!
 //! The node decides from an allocation's tags and the last catalog before it sets up the network, so
 //! a start or a reboot has no open interval and needs no leader. Each table then updates the ports
 //! and the addresses of the nodes. `open_ports` reports the remaining paths.
 
 pub(super) mod open_ports;
+pub(super) mod private_routes;
 mod restricted;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +22,7 @@ use stead_routes::extensions::{ExtendedSettings, ExtendedTable};
 use stead_routes::routes::Source;
 
 use self::restricted::{dynamic_ports, of_own_tags, once_healthy, sources};
-pub(super) use self::restricted::{is_candidate, is_published, restricted};
+pub(super) use self::restricted::{is_candidate, is_published, restricted, route_ports};
 use super::Ingress;
 use super::catalog::{Catalog, node_addresses};
 use super::node::controller::stored_catalog;
@@ -28,6 +30,8 @@ use super::node::controller::stored_catalog;
 #[derive(Debug, Default)]
 pub(super) struct Protection {
     is_default: bool,
+    /// Whether the agent has a server, and so knows the other nodes without a catalog.
+    has_state: bool,
     /// Never held across an await.
     cache: Mutex<Cache>,
 }
@@ -53,7 +57,9 @@ struct Own {
 impl Own {
     fn of(settings: &ExtendedSettings, alloc: &Allocation, node: &Node) -> Self {
         let sources = sources(settings, alloc, node);
-        Self { ports: of_own_tags(settings, &sources), sources }
+        let mut ports = of_own_tags(settings, &sources);
+        ports.extend(route_ports(alloc));
+        Self { sources, ports }
     }
 }
 
@@ -68,7 +74,8 @@ pub(super) struct Status {
 
 impl Protection {
     fn is_enabled(&self, settings: &ExtendedSettings) -> bool {
-        settings.enabled && settings.extensions.protect_ports.unwrap_or(self.is_default)
+        (settings.enabled || self.has_state)
+            && settings.extensions.protect_ports.unwrap_or(self.is_default)
     }
 
     fn cache(&self) -> MutexGuard<'_, Cache> {
@@ -123,6 +130,7 @@ impl Ingress {
     #[must_use]
     pub fn protecting_ports(mut self, is_default: bool) -> Self {
         self.protection.is_default = is_default;
+        self.protection.has_state = self.server.is_some();
         self
     }
 
@@ -144,7 +152,9 @@ impl Ingress {
         );
         let ports = dynamic_ports(alloc, &ports);
         if !ports.is_empty() {
-            let nodes = self.protection.cache().nodes.clone();
+            let local = self.server.as_ref().filter(|_| !settings.enabled);
+            let cached = || self.protection.cache().nodes.clone();
+            let nodes = local.map_or_else(cached, |it| node_addresses(&it.state()));
             log_failure(client.protect_ports(alloc, ports, nodes).await);
         }
     }
@@ -153,8 +163,9 @@ impl Ingress {
     pub(super) async fn protect_all(&self, catalog: &Catalog, table: &ExtendedTable) {
         let Some(client) = &self.node else { return };
         // A leader of version 0.2.0 lists no nodes, which would lock their proxies out.
-        let local =
-            self.server.as_ref().filter(|_| catalog.nodes.is_empty() && !catalog.is_empty());
+        let local = self.server.as_ref().filter(|_| {
+            catalog.nodes.is_empty() && (!catalog.is_empty() || !self.settings().enabled)
+        });
         let nodes = local.map_or_else(|| catalog.nodes.clone(), |it| node_addresses(&it.state()));
         self.protection.cache().nodes.clone_from(&nodes);
         let settings = self.settings();

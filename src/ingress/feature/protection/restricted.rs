@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use stead_model::endpoint::IpNet;
-use stead_model::port_binding::Binding;
+use stead_model::port_binding::{Binding, is_route};
 use stead_model::project::is_project;
 use stead_model::resources::AllocatedPort;
 use stead_model::{Allocation, Node, TaskGroup};
@@ -53,9 +53,7 @@ pub(crate) fn restricted<'a>(
     };
     let of_step = |step: &Middleware| match step {
         Middleware::IpAllowList(ranges) => of_list(ranges),
-        Middleware::Login(_) | Middleware::BasicAuth(_) | Middleware::ForwardAuth(_) => {
-            Clients::Selected
-        }
+        _ if step.checks_client() => Clients::Selected,
         _ => Clients::All,
     };
     let is_private = |name: &String| {
@@ -99,12 +97,7 @@ pub(crate) fn restricted<'a>(
 }
 
 fn of_rule(rule: &Rule) -> Option<Clients> {
-    match rule {
-        Rule::ClientIp(_) => Some(Clients::Selected),
-        Rule::Not(rule) => of_rule(rule),
-        Rule::And(rules) | Rule::Or(rules) => rules.iter().find_map(of_rule),
-        _ => None,
-    }
+    rule.checks_client().then_some(Clients::Selected)
 }
 
 /// Returns whether `alloc` has ports, and tags that may define a route.
@@ -182,6 +175,13 @@ pub(super) fn once_healthy<'a>(
 fn restricted_backends(settings: &ExtendedSettings, routes: &ExtendedRoutes) -> Vec<Backend> {
     let all = restricted(settings, &routes.http, &routes.tcp, &routes.extensions);
     all.values().flat_map(|it| it.backends).filter(|it| !it.alloc.is_empty()).cloned().collect()
+}
+
+/// Returns the host ports that a project has only for its routes, and that its file did not ask for.
+pub(crate) fn route_ports(alloc: &Allocation) -> impl Iterator<Item = u16> {
+    let all = alloc.allocated_resources.shared.ports.iter();
+    all.filter(|it| is_route(&it.label) && alloc.job.as_deref().is_some_and(is_project))
+        .map(|it| it.value)
 }
 
 /// Whether `port` is an entry of `ports` in a Compose file. Like a static port, it stays open.
