@@ -54,7 +54,7 @@ pub(super) fn assemble(cx: &Arc<Context>, config: &Config, reloader: &Arc<Reload
     let updates = all.add(Updates::new(cx, &alerts, &backups));
     all.add(Moves::new(cx, &backups, &updates));
     all.add(stead_git::feature::Git::new(cx, &alerts, &engine));
-    all.add(stead_reach::feature::Reach::new(cx, config.acl.is_some()));
+    all.add(stead_reach::feature::Reach::new(cx, config.acl.is_some()).with_ingress(&ingress));
     all.add(NodeRemoval(Arc::clone(cx)));
     let limits = config.server.as_ref().map(|role| role.job_limits).unwrap_or_default();
     all.add(StartCheck(Arc::clone(cx), limits));

@@ -175,6 +175,16 @@ pub fn public_ports(
     Ok(PublicPorts { all: survey.ports, undeclared })
 }
 
+/// Returns the IDs of the jobs with a task that can open a port despite the filter. Needs root.
+pub fn bypassing_jobs(config: &ClientConfig) -> BTreeSet<String> {
+    let journal = journal::inspect(&config.state_dir.join("client.db")).unwrap_or_default();
+    let found = journal.allocs.values().filter(|(row, tasks)| {
+        !row.ended
+            && tasks.values().filter_map(|it| it.handle.as_ref()).any(port_filter::can_bypass)
+    });
+    found.map(|(row, _)| row.alloc.job_id.clone()).collect()
+}
+
 fn hint(config: &ClientConfig, port: u16, tags_packets: bool, alloc_id: &str) -> String {
     let close = match port_filter::check_support() {
         Err(cause) => format!("declare it in the job, as this host cannot filter others ({cause})"),

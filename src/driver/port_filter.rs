@@ -147,6 +147,20 @@ pub fn is_filtered(stored: &StoredHandle) -> bool {
     find(stored).and_then(|cgroup| is_attached(&cgroup.unified_dir()?)).unwrap_or(false)
 }
 
+/// Returns whether a process of a filtered task has `CAP_NET_ADMIN` or `CAP_NET_RAW`. It can then
+/// change the rules, or receive packets before they reach the filter.
+pub fn can_bypass(stored: &StoredHandle) -> bool {
+    const NET_ADMIN_OR_RAW: u64 = (1 << 12) | (1 << 13);
+    let permitted = |pid| {
+        let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+        let set = status.lines().find_map(|line| line.strip_prefix("CapPrm:"))?;
+        u64::from_str_radix(set.trim(), 16).ok()
+    };
+    let pids = find(stored).map(|cgroup| cgroup.pids()).unwrap_or_default();
+    is_filtered(stored)
+        && pids.into_iter().filter_map(permitted).any(|it| it & NET_ADMIN_OR_RAW != 0)
+}
+
 /// Returns the inode numbers of the sockets that a task's processes have open.
 pub fn sockets(stored: &StoredHandle) -> BTreeSet<u64> {
     let pids = find(stored).map(|cgroup| cgroup.pids()).unwrap_or_default();

@@ -6,6 +6,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use stead_driver::reach::Storage;
+use stead_ingress::feature::PrivateRoute;
 use stead_model::project;
 use stead_state::State;
 use stead_sys::text::escape_controls;
@@ -57,8 +58,13 @@ pub(crate) struct Scope {
     pub(crate) has_acls: bool,
 }
 
-pub(crate) fn build(state: &State, subjects: &[Subject], scope: &Scope) -> Vec<AppReach> {
-    let index = Index::new(subjects, &scope.visible);
+pub(crate) fn build(
+    state: &State,
+    subjects: &[Subject],
+    routes: &[PrivateRoute],
+    scope: &Scope,
+) -> Vec<AppReach> {
+    let index = Index::new(subjects, routes, &scope.visible);
     let mut apps: BTreeMap<&App, Vec<&Subject>> = BTreeMap::new();
     for subject in subjects.iter().filter(|it| scope.apps.contains(&it.app)) {
         apps.entry(&subject.app).or_default().push(subject);
@@ -81,8 +87,10 @@ fn of_app(
     for subject in subjects {
         let facts = &subject.facts;
         let api = own::open_api(subject, state, scope.has_acls);
-        for found in
-            own::items_of(subject, state).into_iter().chain(api).chain(index.items_of(subject))
+        for found in own::items_of(subject, state)
+            .into_iter()
+            .chain(api)
+            .chain(index.items_of(subject, state))
         {
             items.entry(found).or_default().insert(&facts.task);
         }

@@ -1,13 +1,18 @@
-//! The items that involve other apps: shared networks, volumes and paths, and missing isolation.
+//! The items that involve other apps: shared networks, volumes and paths, private routes, and
+//! missing isolation.
 //!
 //! Pure: no I/O, clock or randomness.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
 use stead_driver::reach::{Grant, Storage};
+use stead_ingress::feature::PrivateRoute;
+use stead_model::exposure::NodeExposure;
 use stead_model::isolation::Membership;
 use stead_model::task_network::TaskNetwork;
+use stead_state::State;
 use stead_view::reach::Kind;
 
 use crate::report::{Found, code, verb};
@@ -32,6 +37,7 @@ pub(crate) struct Index<'a> {
     networks: BTreeMap<String, BTreeSet<&'a App>>,
     not_isolated: BTreeSet<&'a App>,
     storage: BTreeMap<PathBuf, BTreeSet<User<'a>>>,
+    routes: Vec<(App, &'a PrivateRoute)>,
 }
 
 /// Returns `None` unless the task is on a bridge.
@@ -41,6 +47,24 @@ fn membership(subject: &Subject) -> Option<Membership> {
         && group.task_network(task) == TaskNetwork::Group
         && matches!(group.network_mode(), "" | "host" | "bridge");
     is_bridged.then(|| Membership::of(&subject.alloc).unwrap_or_default())
+}
+
+/// Returns the addresses that the ingress can see for a task. Another node sees that of its host.
+fn source_addresses(subject: &Subject, state: &State) -> Vec<IpAddr> {
+    let (member, is_on_host) = (membership(subject), subject.has(&Grant::HostNetwork));
+    if member.as_ref().is_some_and(|it| it.is_internal) {
+        return Vec::new();
+    }
+    let own = subject.alloc.network_status.iter().flat_map(|it| [&it.address, &it.address_ipv6]);
+    let mut found: Vec<IpAddr> = own.filter_map(|it| it.parse().ok()).collect();
+    // Loopback also stands for the private address that a bridged task has yet to get.
+    if is_on_host || member.is_some() && found.is_empty() {
+        found.push(Ipv4Addr::LOCALHOST.into());
+    }
+    if is_on_host || !found.is_empty() && state.nodes().nth(1).is_some() {
+        found.extend(subject.node.iter().flat_map(|node| NodeExposure::of(node).addresses("")));
+    }
+    found
 }
 
 /// Returns the storage's path, and relative paths that stand for its names.
@@ -57,9 +81,15 @@ fn user<'a>(subject: &'a Subject, storage: &Storage) -> User<'a> {
 }
 
 impl<'a> Index<'a> {
-    pub(crate) fn new(subjects: &'a [Subject], visible: &'a BTreeSet<String>) -> Self {
+    pub(crate) fn new(
+        subjects: &'a [Subject],
+        routes: &'a [PrivateRoute],
+        visible: &'a BTreeSet<String>,
+    ) -> Self {
         let (networks, storage) = (BTreeMap::new(), BTreeMap::new());
-        let mut index = Self { visible, networks, not_isolated: BTreeSet::new(), storage };
+        let owner = |it: &PrivateRoute| App { namespace: it.namespace.clone(), id: it.job.clone() };
+        let routes = routes.iter().map(|it| (owner(it), it)).collect();
+        let mut index = Self { visible, networks, not_isolated: BTreeSet::new(), storage, routes };
         for subject in subjects {
             if let Some(member) = membership(subject).filter(|_| !subject.is_stopped()) {
                 index.not_isolated.extend((!member.is_isolated).then_some(&subject.app));
@@ -76,7 +106,7 @@ impl<'a> Index<'a> {
         index
     }
 
-    pub(crate) fn items_of(&self, subject: &Subject) -> Vec<Found> {
+    pub(crate) fn items_of(&self, subject: &Subject, state: &State) -> Vec<Found> {
         let mut found = Vec::new();
         if let Some(member) = membership(subject) {
             for network in &member.networks {
@@ -91,6 +121,14 @@ impl<'a> Index<'a> {
                 let text = format!("is not isolated{}", rest.unwrap_or_default());
                 found.push(Found::new(Kind::NotIsolated, text));
             }
+        }
+        let sources = source_addresses(subject, state);
+        let admitting = self.routes.iter().filter(|it| sources.iter().any(|ip| it.1.admits(*ip)));
+        if let Some(names) = self.names(subject, &admitting.map(|it| &it.0).collect()) {
+            found.push(Found::new(
+                Kind::PrivateRoute,
+                format!("reaches the private routes of {names}"),
+            ));
         }
         let storage = subject.facts.access.storage.iter();
         found.extend(storage.filter_map(|it| self.of_storage(subject, it)));

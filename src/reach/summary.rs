@@ -13,9 +13,10 @@ pub const TIMEOUT: Duration = Duration::from_secs(15);
 const MAX_APPS: usize = 20;
 const MAX_ITEMS: usize = 4;
 /// Kinds that many apps have, and that therefore take one line for all.
-const COMMON: [(Kind, &str); 2] = [
+const COMMON: [(Kind, &str); 3] = [
     (Kind::Root, "root without a user namespace"),
     (Kind::NotIsolated, "not isolated from other apps"),
+    (Kind::PrivateRoute, "can use private routes of other apps"),
 ];
 
 /// Returns at most `limit` texts, and then the number of the others.
@@ -51,7 +52,9 @@ pub fn lines(all: &[AppReach]) -> Vec<String> {
     for (kind, label) in COMMON {
         list(label, &|app| app.items.iter().any(|item| item.kind == kind));
     }
-    list("only their own data and networks", &|app| app.items.is_empty() && app.gaps.is_empty());
+    list("only their own data and networks, the LAN, and open ports and routes", &|app| {
+        app.items.is_empty() && app.gaps.is_empty()
+    });
     list("not fully examined", &|app| !app.gaps.is_empty());
     if !lines.is_empty() {
         lines

@@ -58,8 +58,10 @@ pub enum Kind {
     App,
     /// All apps without network isolation.
     NotIsolated,
+    /// The routes of other apps that admit clients by their address.
+    PrivateRoute = 8,
     /// A kind of a newer release.
     #[default]
     #[serde(other)]
-    Other,
+    Other = 7,
 }

@@ -8,6 +8,7 @@ use stead_testkit::lab::{Agent, Lan, eventually, job, task, with_agent};
 use stead_testkit::require_root;
 
 use crate::STEAD;
+use crate::ingress::harness::app;
 
 const PERMISSIVE: &str = "plugin \"docker\" {\nconfig {\nallow_privileged = true\n\
     allow_caps = [\"all\"]\nvolumes { enabled = true }\n}\n}\n";
@@ -186,4 +187,29 @@ fn running_on_a_node_that_does_not_respond_is_reported_as_a_gap() {
     assert_has(&observed(&server, "a"), &["!runs on the host", "runs as root"]);
     node.kill();
     assert_has(&reach(&server, "a"), &["!runs on the host", "may run as root", "did not respond"]);
+}
+
+#[test]
+fn running_isolated_apps_list_the_private_routes_that_admit_them() {
+    let config = "ingress {\nmiddleware \"office\" {\nip_allow_list { source_range = [\"192.0.2.1\"] }\n}\n}\n";
+    with_agent(STEAD, config, |lab| {
+        for (id, option) in [("a", "private"), ("b", "middlewares=office"), ("c", "")] {
+            lab.service(id, &app("v1", &[&format!("ingress={id}.internal {option}")], ""));
+        }
+        for (id, is_internal) in [("shop", false), ("vault", true)] {
+            let file = format!(
+                "networks: {{default: {{internal: {is_internal}}}}}\nservices:\n  web: {{image: 'web:1', \
+                 stop_signal: SIGKILL, entrypoint: [/bin/busybox, sleep, '600']}}\n"
+            );
+            lab.agent.ok(&["compose", "-p", id, "-f", &lab.agent.job("c.yaml", &file), "up", "-d"]);
+        }
+        eventually("the route is listed", || {
+            observed(&lab.agent, "shop")
+                .contains("reaches the private routes of `a`\n")
+                .then_some(())
+        });
+        for id in ["a", "vault"] {
+            assert!(!observed(&lab.agent, id).contains("private routes"), "{id}");
+        }
+    });
 }

@@ -50,7 +50,8 @@ pub(super) async fn list(
     }
     join_all(queries).await;
     subjects.iter_mut().for_each(subject::name_csi_volumes);
-    blocking(move || Ok(report::build(&state, &subjects, &scope))).await.map_err(failed)
+    let routes = reach.ingress.as_ref().map(|it| it.private_routes(&state)).unwrap_or_default();
+    blocking(move || Ok(report::build(&state, &subjects, &routes, &scope))).await.map_err(failed)
 }
 
 fn scope(subjects: &[Subject], request: &FeatureRequest<'_>, has_acls: bool) -> Scope {

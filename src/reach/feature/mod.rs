@@ -7,6 +7,7 @@ mod routes;
 use std::sync::Arc;
 
 use stead_feature::{Context, Feature, Route};
+use stead_ingress::feature::Ingress;
 use tokio::sync::Mutex;
 
 /// The lists of what apps could reach.
@@ -14,6 +15,7 @@ use tokio::sync::Mutex;
 pub struct Reach {
     cx: Arc<Context>,
     has_acls: bool,
+    ingress: Option<Arc<Ingress>>,
     /// Held while the leader builds a response.
     listing: Mutex<()>,
     /// Held while the node reads its paths, so a hung disk blocks only one thread.
@@ -22,7 +24,19 @@ pub struct Reach {
 
 impl Reach {
     pub fn new(cx: &Arc<Context>, has_acls: bool) -> Self {
-        Self { cx: Arc::clone(cx), has_acls, listing: Mutex::default(), inspecting: Arc::default() }
+        Self {
+            cx: Arc::clone(cx),
+            has_acls,
+            ingress: None,
+            listing: Mutex::default(),
+            inspecting: Arc::default(),
+        }
+    }
+
+    /// Also lists the private routes of `ingress` that admit an app.
+    #[must_use]
+    pub fn with_ingress(self, ingress: &Arc<Ingress>) -> Self {
+        Self { ingress: Some(Arc::clone(ingress)), ..self }
     }
 }
 

@@ -58,7 +58,16 @@ pub(super) fn findings(config: &Config) -> Vec<Finding> {
             good(found)
         });
     }
-    let addresses = join(&public);
+    let mut addresses = join(&public);
+    let jobs = node.map(undeclared_ports::bypassing_jobs).unwrap_or_default();
+    if !jobs.is_empty() {
+        let jobs = Vec::from_iter(jobs).join("`, `");
+        addresses = format!(
+            "{addresses}, unless `{}` opens one with NET_ADMIN or NET_RAW in the host's network, \
+             which stead cannot filter",
+            jobs.escape_debug()
+        );
+    }
     findings.push(good(match ports.len() {
         0 => format!("no port answers on {addresses}"),
         _ => format!("no other port answers on {addresses}; a firewall may close the ports above"),

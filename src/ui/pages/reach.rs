@@ -77,7 +77,7 @@ fn app(app: &AppReach) -> Markup {
         ul.rows.reach {
             @for one in &app.items { (item(one)) }
             @if app.items.is_empty() {
-                li { span.muted { "Confined" } span { "Nothing found beyond its own data and networks" } }
+                li { span.muted { "Confined" } span { "Nothing found beyond its own data and networks, the LAN, and open ports and routes" } }
             }
             @for gap in &app.gaps {
                 li.muted { span { "Incomplete" } span { (with_code(&format::capitalize(gap))) } }
@@ -93,7 +93,7 @@ fn item(item: &Item) -> Markup {
         Kind::Privilege | Kind::Root => "Privilege",
         Kind::Network => "Network",
         Kind::Path => "Host path",
-        Kind::App | Kind::NotIsolated => "Other apps",
+        Kind::App | Kind::NotIsolated | Kind::PrivateRoute => "Other apps",
         _ => "Other",
     };
     let text = with_code(&format::capitalize(&item.text));

@@ -102,6 +102,7 @@ fn only_new_traffic_from_outside_to_a_task_is_dropped() {
     await_echo(&private.namespace, "224.0.0.251:7000");
     let doctor = host.doctor();
     assert!(doctor.contains("job `j7001`") && !doctor.contains("7000/"), "{doctor}");
+    assert!(doctor.contains("unless `j7000`, `j7001` opens one with NET_ADMIN"), "{doctor}");
 }
 
 #[test]
