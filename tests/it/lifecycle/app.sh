@@ -21,7 +21,7 @@ serve() {
   echo >&4
 }
 
-[ -z "$HAS_ROUTE" ] || httpd -p 80
+[ -z "$HAS_ROUTE" ] || httpd -p 80 -h /
 exec 4>/dev/acks
 mkfifo /dev/requests
 exec 3<>/dev/requests

@@ -134,6 +134,7 @@ pub(super) fn compose_file(app: App, registry: &str) -> Value {
         service["volumes"] = mounts.into();
         file["services"][name] = service;
     }
+    super::access::protect(app, &mut file);
     super::user_namespaces::configure(app, &mut file);
     file
 }

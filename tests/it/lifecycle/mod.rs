@@ -7,8 +7,9 @@
 //! | An action | `Action` and its weights in `sequence`, `perform`, and its rights and effect in `model` |
 //! | A command for one service | `Verb` in `containers`, and its weights in `sequence` |
 //! | A change of a project's record | `Change` in `projects`, and its weights in `sequence` |
-//! | An invariant | `Model::check`, or `containers` and `network` |
+//! | An invariant | `Model::check`, or `access`, `containers` and `network` |
 
+mod access;
 mod apps;
 mod boot;
 mod containers;

@@ -117,11 +117,12 @@ fn compose(world: &World, model: &Model, app: App, command: &str) -> Outcome {
             content["x-stead-standby-interval"] = "1s".into();
         }
         if model.sleepers.contains(&app) {
-            sleep::enable(app, &mut content);
+            sleep::enable(&mut content);
         }
         fs::write(file, content.to_string()).unwrap();
     }
-    let printed = world.cli(home, &format!("compose -f /srv/{app}/compose.yaml {command}"));
+    let flags = if command == "up" { super::access::flags(app) } else { "" };
+    let printed = world.cli(home, &format!("compose -f /srv/{app}/compose.yaml {command} {flags}"));
     printed.map(Value::from).map_err(Failure::Unknown)
 }
 

@@ -16,7 +16,7 @@ use super::records::select;
 use super::sequence::{Action, Step};
 use super::world::{World, items, until};
 use super::writers::Writers;
-use super::{git, sleep, user_namespaces};
+use super::{access, git, sleep, user_namespaces};
 use crate::alerts::receiver::Receiver;
 
 /// Interval of the search for the apps' processes while actions run.
@@ -116,6 +116,7 @@ impl Run<'_> {
         self.model.check(world, &trace);
         git::check(world, &trace, &self.writers);
         user_namespaces::check(world, &trace, &self.writers);
+        access::check(world, &self.writers, &modes);
         self.files.check(&trace, &self.writers);
         self.addresses.check(&trace, &self.writers, &self.model.seen.homes);
     }

@@ -1,8 +1,8 @@
-//! Sleeping apps. Only the apps that a sequence puts to sleep have a route and the setting.
+//! Sleeping apps. Only the apps that a sequence puts to sleep have the setting.
 
 use std::collections::BTreeSet;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::apps::{App, SERVICES, app_of};
 use super::perform::{Failure, Outcome};
@@ -12,15 +12,8 @@ use super::world::{World, items};
 pub(super) type Services = BTreeSet<&'static str>;
 
 /// Edits a Compose file. The app sleeps only on request, so that each step has a known result.
-pub(super) fn enable(app: App, file: &mut Value) {
+pub(super) fn enable(file: &mut Value) {
     file["x-stead-sleep-after"] = "24h".into();
-    let service = &mut file["services"][SERVICES.iter().find(|it| it.1 == app).unwrap().0];
-    service["environment"]["HAS_ROUTE"] = "true".into();
-    service["labels"] = json!([
-        "traefik.enable=true",
-        format!("traefik.http.routers.{app}.rule=Host(`{app}.internal`)"),
-        format!("traefik.http.services.{app}.loadbalancer.server.port=80"),
-    ]);
 }
 
 /// Runs `stead job sleep` or `stead job wake`.

@@ -11,6 +11,7 @@ use nix::sched::{CloneFlags, unshare};
 use serde_json::Value;
 use stead_testkit::lab::{Namespace, Switch, TestCa};
 
+use super::access::FRIEND;
 use super::host::{Disk, Host, STEAD, format_disk};
 use super::http::{self, Response};
 use super::images::Images;
@@ -57,6 +58,7 @@ impl World {
     pub(super) fn with(binary: &Path, test: impl FnOnce(&Self) + Send) {
         let scratch = tempfile::TempDir::with_prefix("stead-test-").unwrap();
         let (dir, switch) = (scratch.path(), Switch::with_address("10.0.0"));
+        switch.namespace.sh(&format!("ip addr add {FRIEND}/24 dev wire"));
         switch.namespace.run(|| {
             unshare(CloneFlags::CLONE_NEWNS).unwrap();
             let none = None::<&str>;
