@@ -1,19 +1,23 @@
 #!/usr/bin/env bash
-# Checks with cargo-semver-checks that the public Rust API of the last release still exists.
+# Checks with cargo-semver-checks that the public Rust API of each release since 0.2.0 still exists.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-release=1796417
-if ! git cat-file -e "$release^{commit}" 2>/dev/null; then
-  echo "skipped: the API check needs the released commit $release"
-  printf 'API check\tneeds the released commit %s\n' $release >>"${STEAD_SKIP_LOG:-/dev/null}"
-  exit 0
-fi
+releases=()
+for release in a08eabb 1796417; do
+  if git cat-file -e "$release^{commit}" 2>/dev/null; then
+    releases+=("$release")
+  else
+    echo "skipped: the API check needs the released commit $release"
+    printf 'API check\tneeds the released commit %s\n' $release >>"${STEAD_SKIP_LOG:-/dev/null}"
+  fi
+done
+[ ${#releases[@]} -gt 0 ] || exit 0
 checker=$(bash tests/programs.sh cargo-semver-checks)
 dir=$(realpath -m "${CARGO_TARGET_DIR:-target}/semver")
 
 # Describes the workspace in the current directory as one crate: document FILE.
 document() {
-  # Both trees share the dependencies. Cargo cannot tell their own crates apart, so those are always checked again.
+  # All trees share the dependencies. Cargo cannot tell their own crates apart, so those are always checked again.
   rm -rf "$dir/build/doc" "$dir"/build/debug/.fingerprint/stead*
   # The JSON output is unstable. RUSTC_BOOTSTRAP enables it on the stable compiler.
   CARGO_TARGET_DIR=$dir/build RUSTC_BOOTSTRAP=1 \
@@ -24,13 +28,18 @@ document() {
 }
 merge=$PWD/tests/semver/merge.py
 
-# The description depends on the compiler and on merge.py.
-released=$dir/$release-$({ rustc --version; cat "$merge"; } | cksum | cut -d' ' -f1).json
-if [ ! -e "$released" ]; then
-  rm -rf "$dir/source"
-  mkdir -p "$dir/source"
-  git archive $release | tar --extract --touch --directory "$dir/source"
-  (cd "$dir/source" && document "$released")
-fi
 document "$dir/current.json"
-"$checker" semver-checks --baseline-rustdoc "$released" --current-rustdoc "$dir/current.json" --release-type minor
+status=0
+for release in "${releases[@]}"; do
+  # The description depends on the compiler and on merge.py.
+  released=$dir/$release-$({ rustc --version; cat "$merge"; } | cksum | cut -d' ' -f1).json
+  if [ ! -e "$released" ]; then
+    rm -rf "$dir/source"
+    mkdir -p "$dir/source"
+    git archive "$release" | tar --extract --touch --directory "$dir/source"
+    (cd "$dir/source" && document "$released")
+  fi
+  echo "comparing with the released commit $release"
+  "$checker" semver-checks --baseline-rustdoc "$released" --current-rustdoc "$dir/current.json" --release-type minor || status=$?
+done
+exit "$status"
