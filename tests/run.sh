@@ -82,7 +82,7 @@ if [ "$1" = build ]; then exit 0; fi
 
 # Each release takes a whole build, once.
 if [[ $* == full || "$* " == 'full'*' released '* ]]; then
-  for version in 0.2.0 0.1.0; do bash tests/released.sh $version || [ $? = 69 ] || failed+=("release $version"); done
+  for version in 0.3.0 0.2.0 0.1.0; do bash tests/released.sh $version || [ $? = 69 ] || failed+=("release $version"); done
 fi
 
 # BuildKit's build would use up the timeout of the first test that needs it. Without Go, those tests are skipped.

@@ -4,11 +4,15 @@ import contextlib
 import http.client
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
 import tempfile
 import time
+import urllib.error
+import urllib.parse
+import urllib.request
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, TypeVar
@@ -80,6 +84,21 @@ class Agent:
         return done.stdout
 
 
+def can_log_in(name: str, password: str) -> bool:
+    """Submits the login form of the web UI as its script does."""
+    base = f"http://127.0.0.1:{PORT}"
+    browser = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPCookieProcessor())
+    with browser.open(f"{base}/ui/login", timeout=WAIT_SECONDS) as page:
+        token = re.findall(r'name="csrf-token" content="([^"]*)', page.read().decode())[0]
+    form = urllib.parse.urlencode({"name": name, "password": password}).encode()
+    request = urllib.request.Request(f"{base}/ui/login/password", form, {"x-stead-csrf": token, "Origin": base})
+    try:
+        with browser.open(request, timeout=WAIT_SECONDS) as response:
+            return "location" in json.load(response)
+    except urllib.error.HTTPError:
+        return False
+
+
 @contextlib.contextmanager
 def running_agent(binary: Path, top: Path, archive: Path | None = None) -> Iterator[Agent]:
     """Starts an agent in a new directory that is mounted at `top` and has the contents of `archive`."""
@@ -94,6 +113,8 @@ def running_agent(binary: Path, top: Path, archive: Path | None = None) -> Itera
         (top / "agent.hcl").write_text(config.replace("TOP", str(top)), encoding="utf-8")
         if archive:
             subprocess.run(["tar", "--xattrs", "--xattrs-include=*", "--numeric-owner", "-C", top, "-xpzf", archive], check=True)
+            # Since 0.3.0, a node records the disk of its volumes, and this copy is on another one.
+            (top / ".stead-new-disk").touch()
         undo.callback(kill_tasks)
         process = subprocess.Popen([binary, "agent", "-config", top / "agent.hcl"], stdin=subprocess.DEVNULL)
         undo.callback(stop, process)

@@ -11,6 +11,8 @@ The release wrote the files in DIRECTORY. They never change, and every secret in
     cli.txt         Every command with its flags
     apps.tar.gz     Since 0.2.0: a data directory, a backup repository and a Compose project
     apps.json       Command output for that state
+    panel.tar.gz    Since 0.3.0: a stored project with versions and a backup, a git repository, a user and a trash entry
+    panel.json      Command output for that state
 """
 
 import fcntl
@@ -26,13 +28,14 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from agent import Agent, CheckError, running_agent, until
+from agent import Agent, CheckError, can_log_in, running_agent, until
 
 # The fixtures contain these paths. Backups skip volumes below /run, so the apps are elsewhere.
 DATA_TOP = Path("/run/compat")
 APPS_TOP = Path("/media")
 
 SECRET = 'pässword "1"\nline two'
+PASSWORD = "a made-up pässword"
 PHOTO = "naïve photo.txt"
 IMAGE_JOB = """job "later" {
   type = "batch"
@@ -181,6 +184,36 @@ def check_apps(binary: Path, directory: Path, fixture: Any) -> Iterator[str]:
             yield from differences(output, json.loads(agent.cli(*words)), " ".join(words))
 
 
+def check_panel(binary: Path, directory: Path, fixture: Any) -> Iterator[str]:
+    if not (directory / "panel.json").exists() or not can_run_images(fixture):
+        return
+    panel = json.loads((directory / "panel.json").read_text(encoding="utf-8"))
+    with running_agent(binary, APPS_TOP, directory / "panel.tar.gz") as agent:
+
+        def is_running(job: str) -> bool:
+            return any(alloc["ClientStatus"] == "running" for alloc in agent.api(f"job/{job}/allocations"))
+
+        def compare_file(prefix: str) -> Iterator[str]:
+            def host_path() -> Any:
+                ids = [volume["ID"] for volume in agent.api("volumes?type=host") if volume["Name"].startswith(prefix)]
+                return agent.api(f"volume/host/{ids[0]}")["HostPath"]
+
+            file = Path(until(f"{prefix} is ready", host_path), PHOTO)
+            return differences(SECRET, file.read_text(encoding="utf-8"), f"the file in {prefix}")
+
+        until("both projects run", lambda: is_running("notes") and is_running("site"))
+        yield from compare_file("notes_files")
+        for words, output in panel["json"]:
+            yield from differences(output, json.loads(agent.cli(*words)), " ".join(words))
+        until("the route has a certificate", served_certificate)
+        yield from differences([True, False], [can_log_in("anna", text) for text in (PASSWORD, "a wrong password")], "the logins")
+
+        agent.cli("trash", "restore", "-yes", panel["trash"])
+        yield from compare_file("gone_files")
+        agent.cli("backup", "restore", "-yes", "-beside", "-volume", "notes_files")
+        yield from compare_file("notes_files-restored")
+
+
 def isolate() -> None:
     """Runs this program again in a network with only loopback, and with an empty /run."""
     if os.environ.get("STEAD_COMPAT_PID") != str(os.getpid()):
@@ -199,7 +232,7 @@ def main() -> None:
     fixture = json.loads((directory / "answers.json").read_text(encoding="utf-8"))
     isolate()
     faults = []
-    for check in (check_data, check_snapshot, check_commands, check_apps):
+    for check in (check_data, check_snapshot, check_commands, check_apps, check_panel):
         try:
             for fault in check(binary, directory, fixture):
                 faults.append(f"{check.__name__}: {fault}")

@@ -58,6 +58,11 @@ fn data_of_release_0_2_0_is_read() {
     check_release("0.2.0");
 }
 
+#[test]
+fn data_of_release_0_3_0_is_read() {
+    check_release("0.3.0");
+}
+
 fn catalog(name: &str) {
     scenario(&format!("catalog/{name}"));
 }

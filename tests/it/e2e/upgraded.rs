@@ -72,7 +72,16 @@ fn observed(agent: &Agent) -> Vec<String> {
 
 #[test]
 fn upgrade_and_downgrade_preserve_tasks_and_state() {
-    let Some(before) = crate::released::binary("0.2.0") else { return };
+    alternate_with("0.2.0");
+}
+
+#[test]
+fn upgrade_and_downgrade_preserve_tasks_and_state_of_0_3_0() {
+    alternate_with("0.3.0");
+}
+
+fn alternate_with(version: &str) {
+    let Some(before) = crate::released::binary(version) else { return };
     if !require_root() {
         return;
     }
