@@ -1,10 +1,13 @@
 //! Decides which certificates the routes need.
 //!
+//! A CA publishes every name that it certifies. A name that relies on a wildcard therefore waits
+//! for the retries of a failed order, unless it has been published before.
+//!
 //! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
-use stead_routes::acme_settings::AcmeSettings;
+use stead_routes::acme_settings::{AcmeSettings, ChallengeKind};
 use stead_routes::routes::{Claim, WantedName};
 
 use crate::names;
@@ -51,8 +54,11 @@ pub(crate) fn needs(inputs: &Inputs, now: i64) -> BTreeMap<String, Need> {
             refusal: None,
         };
         collector.add(need(&wanted.name));
-        if !collector.is_usable(&wanted.name) {
-            wanted.covers.iter().for_each(|name| collector.add(need(name)));
+        let is_ruled_out = collector.is_ruled_out(&need(&wanted.name));
+        for name in &wanted.covers {
+            if is_ruled_out || collector.keeps_single(name, &wanted.name) {
+                collector.add(need(name));
+            }
         }
     }
     collector.needs
@@ -70,9 +76,9 @@ impl Collector<'_> {
             return;
         }
         if let Some(wildcard) = self.shared_wildcard(&need) {
-            let is_usable = wildcard == need.name || self.is_usable(&wildcard);
+            let is_covered = wildcard == need.name || !self.keeps_single(&need.name, &wildcard);
             self.needs.insert(wildcard.clone(), Need { name: wildcard, ..Need::default() });
-            if is_usable {
+            if is_covered {
                 return;
             }
         }
@@ -95,16 +101,34 @@ impl Collector<'_> {
         is_shared.then(|| format!("*.{}", zone.name))
     }
 
-    /// Returns whether the names below `wildcard` can rely on it. Clients reject a wildcard such as
-    /// `*.lan`, so local names never do.
-    fn is_usable(&self, wildcard: &str) -> bool {
+    /// Returns whether `wildcard` has failed, and has no certificate that lasts another day.
+    fn is_failing(&self, wildcard: &str) -> bool {
+        let stored = &self.inputs.stored;
+        stored.progress.get(wildcard).is_some_and(|it| it.failure.is_some())
+            && stored.issued.get(wildcard).is_none_or(|it| it.not_after <= self.now + crate::DAY)
+    }
+
+    /// Returns whether a certificate that the CA has issued for `name` is still renewed.
+    fn keeps_single(&self, name: &str, wildcard: &str) -> bool {
         let Inputs { settings, stored, .. } = self.inputs;
-        if settings.is_local(wildcard) {
-            return false;
-        }
-        let has_failed = stored.progress.get(wildcard).is_some_and(|it| it.failure.is_some());
-        let issued = stored.issued.get(wildcard);
-        !has_failed || issued.is_some_and(|it| it.not_after > self.now + crate::DAY)
+        let single = stored.issued.get(name);
+        single.is_some_and(|it| Some(&it.directory) == settings.directory.as_ref())
+            && self.is_failing(wildcard)
+    }
+
+    /// Returns whether the configuration allows no order of a wildcard from `tls.domains`. Clients
+    /// reject a wildcard such as `*.lan`, so local names never rely on one.
+    fn is_ruled_out(&self, wildcard: &Need) -> bool {
+        let (Inputs { settings, stored, .. }, name) = (self.inputs, &wildcard.name);
+        // An earlier order shows that a CNAME leads to another of the zones.
+        let was_ordered = stored.issued.contains_key(name)
+            || stored.progress.get(name).is_some_and(|it| it.attempts > 0);
+        let delegated = settings.zones.iter().filter(|_| was_ordered);
+        let mut zones = settings.zone_of(name).into_iter().chain(delegated);
+        let has_provider = settings.challenges.contains(&ChallengeKind::Dns)
+            && zones.any(|zone| zone.allows(wildcard.owner()));
+        settings.is_local(name)
+            || (self.is_failing(name) && (!has_provider || self.refusal(wildcard).is_some()))
     }
 
     /// Refuses a new wildcard that is valid for a name of another namespace. An existing one is

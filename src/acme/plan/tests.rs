@@ -274,7 +274,48 @@ fn one_job_cannot_use_up_the_limits() {
 }
 
 #[test]
-fn wildcards_respect_namespaces_and_fall_back_to_single_names() {
+fn a_failed_wildcard_is_retried_and_publishes_no_name() {
+    let errors = [
+        OrderError::Invalid(Problem::default()),
+        OrderError::Rejected(Problem::default()),
+        OrderError::Unreachable(String::new()),
+        OrderError::Setup(Failure::new("the provider is down", "wait")),
+    ];
+    for error in errors {
+        for (is_shared, has_expired) in [(true, false), (true, true), (false, false), (false, true)]
+        {
+            let mut world = World::new(&[if is_shared { NAME } else { "*.example.com" }]);
+            world.inputs.wanted[0].covers.extend((!is_shared).then(|| NAME.to_owned()));
+            world.add_zone(is_shared, &[]);
+            if has_expired {
+                world.run(MINUTE);
+                world.now += 100 * DAY;
+            }
+            world.error = Some(error.clone());
+            world.run(HOUR);
+            world.error = None;
+            world.run(DAY);
+            assert!(world.attempts.iter().all(|it| it.1 == "*.example.com"), "{error:?}");
+            assert_eq!(world.inputs.stored.status(NAME, world.now).state.as_str(), "valid");
+        }
+    }
+}
+
+#[test]
+fn a_published_name_is_renewed_while_its_wildcard_fails() {
+    let mut world = World::new(&[NAME]);
+    world.run(MINUTE);
+    world.add_zone(true, &[]);
+    world.inputs.settings.challenges = vec![ChallengeKind::Http];
+    world.want("b.example.com", "default", "web");
+    world.run(MINUTE);
+    world.now += 70 * DAY;
+    world.run(MINUTE);
+    assert_eq!((world.issued(), world.attempts.len()), (vec![NAME], 2));
+}
+
+#[test]
+fn a_wildcard_that_the_configuration_rules_out_yields_to_single_names() {
     let world_with = |prepare: fn(&mut World)| {
         let mut world = World::new(&["*.example.com"]);
         world.inputs.wanted[0].covers = vec![NAME.to_owned()];
