@@ -114,6 +114,18 @@ impl Throttled {
     }
 }
 
+/// A server error without a problem document, such as a maintenance page.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Unavailable(StatusCode);
+
+/// Converts a response with a status of 500 or above, which `instant-acme` would parse as JSON.
+fn server_error(response: &http::Response<Bytes>) -> Error {
+    let problem = serde_json::from_slice::<instant_acme::Problem>(response.body()).ok();
+    let unavailable = || Error::Other(Box::new(Unavailable(response.status())));
+    problem.filter(|it| it.r#type.is_some()).map_or_else(unavailable, Error::Api)
+}
+
 struct Transport(reqwest::Client);
 
 impl instant_acme::HttpClient for Transport {
@@ -130,6 +142,7 @@ impl instant_acme::HttpClient for Transport {
             let response = send(request).await.map_err(|cause| Error::Other(cause.into()))?;
             match Throttled::of(&response, crate::now()) {
                 Some(throttled) => Err(Error::Other(Box::new(throttled))),
+                None if response.status().is_server_error() => Err(server_error(&response)),
                 None => Ok(BytesResponse::from(response.map(Full::new))),
             }
         })
@@ -154,6 +167,7 @@ impl From<Error> for OrderError {
                 Ok(throttled) => {
                     Self::Throttled { until: throttled.until, detail: throttled.detail }
                 }
+                Err(cause) if cause.is::<Unavailable>() => Self::Unavailable(cause.to_string()),
                 Err(cause) => Self::Unreachable(cause.to_string()),
             },
             Error::Json(cause) => Self::Unreachable(format!("the response is not ACME: {cause}")),
@@ -261,15 +275,14 @@ fn pick(certificate: &Certificate, start: i64, end: i64) -> Option<i64> {
 mod tests {
     use super::*;
 
-    #[tokio::test]
-    async fn a_rate_limit_reaches_the_caller_with_its_end() {
+    /// Returns the error of a registration at a CA that sends `response`.
+    async fn error_after(response: &str) -> OrderError {
         use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let directory = format!("http://{}/dir", listener.local_addr().unwrap());
         let serve = async {
             let (mut stream, _) = listener.accept().await.unwrap();
             assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
-            let response = "HTTP/1.1 429 No\r\nretry-after: 600\r\n\r\n{\"detail\": \"too many\"}";
             stream.write_all(response.as_bytes()).await.unwrap();
         };
         rustls::crypto::ring::default_provider().install_default().unwrap_or_default();
@@ -280,9 +293,25 @@ mod tests {
             terms_of_service_agreed: true,
             only_return_existing: false,
         };
-        let before = crate::now();
         let ((), result) = tokio::join!(serve, builder.create(&new, directory, None));
-        let error = OrderError::from(result.err().unwrap());
+        OrderError::from(result.err().unwrap())
+    }
+
+    #[tokio::test]
+    async fn an_error_page_is_a_fault_of_the_ca() {
+        for body in ["<h1>Maintenance</h1>", "", "{}"] {
+            let error = error_after(&format!("HTTP/1.1 503 No\r\n\r\n{body}")).await;
+            assert_eq!(error, OrderError::Unavailable("503 Service Unavailable".to_owned()));
+        }
+        let error = error_after("HTTP/1.1 500 No\r\n\r\n{\"type\": \"a:serverInternal\"}").await;
+        assert!(matches!(error, OrderError::Rejected(_)) && error.is_harmless());
+    }
+
+    #[tokio::test]
+    async fn a_rate_limit_reaches_the_caller_with_its_end() {
+        let before = crate::now();
+        let response = "HTTP/1.1 429 No\r\nretry-after: 600\r\n\r\n{\"detail\": \"too many\"}";
+        let error = error_after(response).await;
         let OrderError::Throttled { until, detail } = error else { panic!("{error:?}") };
         assert!((before + 600..=crate::now() + 600).contains(&until) && detail == "too many");
     }

@@ -22,6 +22,8 @@ pub(crate) enum OrderError {
     Throttled { until: i64, detail: String },
     /// The CA could not be reached, or its response is not ACME.
     Unreachable(String),
+    /// The CA, or a proxy in front of it, returned a server error without a problem document.
+    Unavailable(String),
     /// The challenge could not be set up, so nothing was validated.
     Setup(Failure),
 }
@@ -40,7 +42,10 @@ impl OrderError {
         match self {
             Self::Invalid(problem) => problem.kind != "caa",
             Self::Setup(_) => true,
-            Self::Rejected(_) | Self::Throttled { .. } | Self::Unreachable(_) => false,
+            Self::Rejected(_)
+            | Self::Throttled { .. }
+            | Self::Unreachable(_)
+            | Self::Unavailable(_) => false,
         }
     }
 
@@ -49,7 +54,10 @@ impl OrderError {
         match self {
             Self::Rejected(problem) => matches!(&*problem.kind, "serverInternal" | "badNonce"),
             Self::Invalid(_) => false,
-            Self::Throttled { .. } | Self::Unreachable(_) | Self::Setup(_) => true,
+            Self::Throttled { .. }
+            | Self::Unreachable(_)
+            | Self::Unavailable(_)
+            | Self::Setup(_) => true,
         }
     }
 
@@ -77,6 +85,10 @@ impl OrderError {
                 format!("failed to reach the CA: {cause}"),
                 "check the leader's connection to the CA, and `directory` and `ca_file` in \
                  `ingress.acme`",
+            ),
+            Self::Unavailable(status) => Failure::new(
+                format!("the CA has a temporary fault: it returned {status}"),
+                "wait; stead retries",
             ),
             Self::Setup(failure) => failure.clone(),
         }

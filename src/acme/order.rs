@@ -65,7 +65,11 @@ impl Order<'_> {
         if let Some(id) = self.attempt.replaces.as_ref().and_then(client::identifier) {
             // The CA may lack ARI, or already have a replacement from before a snapshot restore.
             match account.new_order(&new().replaces(id)).await.map_err(OrderError::from) {
-                Err(OrderError::Rejected(_) | OrderError::Unreachable(_)) => {}
+                Err(
+                    OrderError::Rejected(_)
+                    | OrderError::Unreachable(_)
+                    | OrderError::Unavailable(_),
+                ) => {}
                 result => return result,
             }
         }

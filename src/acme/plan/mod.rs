@@ -114,7 +114,9 @@ impl Attempt {
             last @ Some((_, OrderError::Throttled { until, .. })) => {
                 (progress.blocked_until, progress.retry_at, reported) = (*until, *until, last);
             }
-            Some((_, OrderError::Unreachable(_))) => _ = progress.orders.pop(),
+            Some((_, OrderError::Unreachable(_) | OrderError::Unavailable(_))) => {
+                _ = progress.orders.pop();
+            }
             Some(_) | None => {}
         }
         progress.failure =
