@@ -4,7 +4,7 @@
 //! path, so read it through [`Checkout`].
 
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, Read as _, Seek as _};
+use std::io::{self, Read as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,6 +18,7 @@ use stead_sys::tasks::blocking;
 use tempfile::TempDir;
 
 use crate::address::{check_branch, parse_url};
+use crate::unpack::unpack;
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(45);
 const FETCH_TIMEOUT: Duration = Duration::from_mins(10);
@@ -26,7 +27,6 @@ const MAX_ATTRIBUTES_BYTES: usize = 1 << 20;
 const MAX_HOST_KEY_BYTES: usize = 8 << 10;
 /// Size limit of the download, and of the files of a commit.
 pub(crate) const MAX_BYTES: u64 = 1 << 30;
-const MAX_FILES: usize = 100_000;
 pub(crate) const INSTALL_HINT: &str = "run `apt install git openssh-client` on each server";
 
 /// A branch, and the credentials for it.
@@ -147,7 +147,7 @@ impl Remote {
         let commit = self.complete(&dir, FETCH_TIMEOUT, fetched).await?;
         let unpacked = blocking(move || {
             let root = dir.path().join("files");
-            unpack(archive, &root).map(|()| Checkout { commit, root, _scratch: dir })
+            unpack(&archive, &root).map(|()| Checkout { commit, root, _scratch: dir })
         });
         unpacked.await.map_err(failed)
     }
@@ -218,24 +218,4 @@ fn explain(text: &str) -> String {
         (text, "check the URL")
     };
     format!("failed to read the repository: {cause}; hint: {hint}")
-}
-
-/// Unpacks files, directories and symlinks into a new directory, whose parent only root can enter.
-pub(crate) fn unpack(mut file: File, root: &Path) -> io::Result<()> {
-    file.rewind()?;
-    fs::create_dir(root)?;
-    let mut archive = tar::Archive::new(io::BufReader::new(file));
-    archive.set_mask(0o022);
-    for (count, entry) in archive.entries()?.enumerate() {
-        if count > MAX_FILES {
-            return Err(io::Error::other(format!("there are more than {MAX_FILES} files")));
-        }
-        let mut entry = entry?;
-        let kind = entry.header().entry_type();
-        let is_metadata = entry.path()?.iter().any(|part| part.eq_ignore_ascii_case(".git"));
-        if !is_metadata && (kind.is_file() || kind.is_dir() || kind.is_symlink()) {
-            entry.unpack_in(root)?;
-        }
-    }
-    Ok(())
 }

@@ -14,4 +14,5 @@ pub mod fetch;
 mod files;
 mod layout;
 mod source;
+mod unpack;
 pub mod webhook;

@@ -137,7 +137,7 @@ fn perform(volume: &Entry, action: Action, scratch: &Path) -> io::Result<Value> 
             }
             let (archive, unpacked) = (scratch.join("archive"), scratch.join("files"));
             fs::rename(upload_path(scratch, &repository), &archive)?;
-            fetch::unpack(File::open(archive)?, &unpacked)?;
+            crate::unpack::unpack(&File::open(archive)?, &unpacked)?;
             if files::Tree::read(&unpacked, &[PathBuf::new()].into())?.digest != digest {
                 return Err(io::Error::other("the upload is incomplete"));
             }
