@@ -101,3 +101,14 @@ eventually prints 'deployed|failed' field .Status
 as_anna project env site CHOSEN=1
 as_anna project delete -yes site
 refuses 'values of a deleted one' as_anna git deploy site
+
+# An Operator's refusal is no fault of the server, for a commit or for the same file.
+stead user invite -role operator
+token=$(stead acl token create -json -name anna -policy stead-viewer -policy stead-operator)
+mkdir host
+echo 'services: {x: {image: "bb:1", privileged: true}}' >host/compose.yaml
+push privileged
+refuses 'needs the role Admin' as_anna git add -poll 0 -name host -path host "$URL"
+edit=$(jq -Rs '{SetFiles: {"compose.yaml": .}}' host/compose.yaml)
+prints 'needs the role Admin.*403$' curl -sS -X PUT -d "$edit" -w '%{http_code}' \
+  -H "X-Nomad-Token: $(jq -r .SecretID <<<"$token")" http://127.0.0.1:4646/v1/project/pasted
