@@ -6,6 +6,7 @@
 //! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use serde_json::Value;
 use stead_compose::catalog::{LOGIN_KEY, LOGIN_VALUE, Risk, RiskKind as Kind};
@@ -13,7 +14,7 @@ use stead_compose::convert::{Access, Conversion, Options, anonymous_volumes};
 use stead_compose::project::{FileContent, MountKind, Service};
 use stead_compose::record::Definition;
 use stead_compose::{Diagnostic, Loaded, Project};
-use stead_model::docker_socket::is_socket_path;
+use stead_model::docker_socket::{self, is_socket_path};
 
 const MAX_RISKS: usize = 500;
 const MAX_DETAIL_BYTES: usize = 8192;
@@ -176,13 +177,8 @@ impl Findings {
             match &mount.kind {
                 // A relative path is a file of the record, or a volume.
                 MountKind::Bind { source, is_relative: false, propagation, .. } => {
-                    let is_socket = is_socket_path(source);
-                    self.writes_outside |= !mount.read_only && !is_socket;
-                    let mode = if mount.read_only || is_socket { "read-only" } else { "writable" };
-                    let modes: Vec<&str> =
-                        [mode].into_iter().chain(propagation.as_deref()).collect();
-                    let kind = if is_socket { Kind::DockerSocket } else { Kind::HostPath };
-                    self.add(kind, name, &format!("{} ({})", source.display(), modes.join(", ")));
+                    self.writes_outside |= !mount.read_only && !is_socket_path(source);
+                    self.host_path(name, source, mount.read_only, propagation.as_deref());
                 }
                 MountKind::Tmpfs { options, .. } if options.iter().any(|it| it == "dev") => {
                     self.add(Kind::Privilege, name, &format!("device files in {}", mount.target));
@@ -195,6 +191,32 @@ impl Findings {
                 self.add(Kind::Route, name, &format!("{key}={}", value.as_str()));
             }
         }
+    }
+
+    /// Lists a mounted path. A read-only mount does not restrict a socket.
+    fn host_path(
+        &mut self,
+        service: &str,
+        path: &Path,
+        read_only: bool,
+        propagation: Option<&str>,
+    ) {
+        let has_docker = docker_socket::PATHS.iter().any(|it| Path::new(it).starts_with(path));
+        if has_docker {
+            let effect = "controls the host if Docker or Podman runs there";
+            self.add(Kind::DockerSocket, service, &format!("{} ({effect})", path.display()));
+        }
+        let has_sockets = has_docker
+            || ["/run", "/var/run"].iter().any(|dir| path.starts_with(dir))
+            || path.extension().is_some_and(|it| it == "sock" || it == "socket");
+        let mode = match (read_only, has_sockets) {
+            _ if is_socket_path(path) => return,
+            (false, _) => "writable",
+            (true, true) => "readable, with full use of sockets",
+            (true, false) => "read-only",
+        };
+        let modes: Vec<&str> = [mode].into_iter().chain(propagation).collect();
+        self.add(Kind::HostPath, service, &format!("{} ({})", path.display(), modes.join(", ")));
     }
 
     fn resources(&mut self, project: &Project, document: &Value) {
@@ -229,7 +251,7 @@ impl Findings {
                 FileContent::File { path, bytes }
                     if bytes.is_none() || !path.starts_with(&project.directory) =>
                 {
-                    self.add(Kind::HostPath, "", &format!("{} (read-only)", path.display()));
+                    self.host_path("", path, true, None);
                 }
                 FileContent::External => self.add(
                     Kind::Privilege,

@@ -72,7 +72,10 @@ fn each_request_is_listed_after_interpolation() {
     for (keys, top, kind, text) in [
         ("volumes: ['${A:-/srv/x}/../y:/a']", "", HostPath, "/srv/y (writable)"),
         ("volumes: [\"/a\\u202e:/a\"]", "", HostPath, "\\u{202e}"),
-        ("volumes: ['/var/run/docker.sock:/a']", "", DockerSocket, "docker.sock"),
+        ("volumes: ['/var/run/docker.sock:/a']", "", DockerSocket, "docker.sock (controls"),
+        ("volumes: ['/var/run:/a:ro']", "", DockerSocket, "/var/run (controls"),
+        ("volumes: ['/run/dbus:/a:ro']", "", HostPath, "full use of sockets"),
+        ("volumes: ['/srv/films:/a:ro']", "", HostPath, "(read-only)"),
         ("volumes: ['v:/a']", "volumes: {v: {name: other_db}}", SharedVolume, "other_db"),
         (
             "volumes: ['v:/a']",

@@ -1,11 +1,11 @@
-//! Mounts of Docker's socket and container labels on nodes that do not serve Docker's API.
+//! Mounts of Docker's socket, and container labels on nodes that do not serve Docker's API.
 //! Pure: no I/O, clock or randomness.
 
 use stead_driver::Settings;
 use stead_http::preflight::{HostResource, Preflight};
-use stead_model::Node;
 use stead_model::bind_mount::{bind_mounts, items};
 use stead_model::docker_socket::{is_served_by, is_socket_path};
+use stead_model::{Node, project};
 
 use super::Subject;
 use super::requirements::{AgentSetting, Requirement};
@@ -13,7 +13,20 @@ use super::requirements::{AgentSetting, Requirement};
 pub(super) fn check(subject: Subject<'_>, found: &mut Preflight) {
     let task = subject.task;
     let Some(config) = task.config.as_ref().filter(|_| task.is_container()) else { return };
+    let sources = bind_mounts(config).into_iter().map(|mount| mount.source);
+    let sockets = sources.filter(|path| is_socket_path(path));
     if !subject.on_all_nodes(|node| !is_served_by(node)) {
+        for path in sockets.filter(|_| project::is_project(subject.job)) {
+            let warning = format!(
+                "task {:?}: Docker's socket is read-only at {path:?}: the service can list \
+                 containers and read their logs, but not start or stop them; hint: see \
+                 docs/reference/docker-socket.md",
+                task.name
+            );
+            found
+                .host_checks
+                .push(subject.host_check(HostResource::File(path.to_owned()), warning));
+        }
         return;
     }
     if !items(config, "labels").is_empty() {
@@ -25,10 +38,10 @@ pub(super) fn check(subject: Subject<'_>, found: &mut Preflight) {
         ));
     }
     let forbids_mounts = |node: &Node| {
-        Settings::from_attributes(&node.attributes).is_some_and(|settings| !settings.volumes)
+        !task.meta.contains_key(project::HOST_PATHS_META)
+            && Settings::from_attributes(&node.attributes).is_some_and(|settings| !settings.volumes)
     };
-    let sources = bind_mounts(config).into_iter().map(|mount| mount.source);
-    for path in sources.filter(|path| is_socket_path(path)) {
+    for path in sockets {
         let cause = format!("it mounts {path:?}");
         let warning = Requirement { setting: AgentSetting::DockerApi, cause }.warning(task);
         // A node that allows host paths may have the socket of a real Docker.

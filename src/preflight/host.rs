@@ -9,12 +9,17 @@ use std::path::Path;
 use stead_client::fingerprint;
 use stead_config::ClientRole;
 use stead_http::preflight::HostResource;
+use stead_model::docker_socket::is_socket_path;
 
 /// Returns whether the host certainly lacks `resource`. The result for a path that jobs cannot
-/// mount here does not depend on whether it exists.
+/// mount here does not depend on whether it exists, except for Docker's socket, which the node may
+/// replace.
 pub fn lacks(client: &ClientRole, resource: &HostResource) -> bool {
     match resource {
         HostResource::Path(path) => client.drivers.volumes && is_missing(path),
+        HostResource::File(path) if is_socket_path(path) => {
+            !std::fs::metadata(path).is_ok_and(|found| found.file_type().is_socket())
+        }
         HostResource::File(path) => {
             let is_empty_dir = || std::fs::read_dir(path).is_ok_and(|mut dir| dir.next().is_none());
             client.drivers.volumes && (is_missing(path) || is_empty_dir())

@@ -354,9 +354,6 @@ impl Mounts {
         };
         if is_socket_path(&source) {
             cx.need(service, "client { docker_api { enabled = true } }");
-            let message = "Docker's socket is read-only: the service can list containers and read \
-                           their logs, but not start or stop them";
-            cx.warn(&mount.location, message, "see docs/reference/docker-socket.md");
         } else {
             self.need_host(cx, service);
         }

@@ -13,7 +13,7 @@ use axum::body::{Body, Bytes};
 use axum::http::Request;
 use stead_api::admission::{self, Warnings};
 use stead_model::acl::{Capability, Permission};
-use stead_model::{ClientStatus, Job, Node, NodeId, NodeStatus, TaskGroup};
+use stead_model::{ClientStatus, Job, Node, NodeId, NodeStatus, TaskGroup, docker_socket, project};
 use stead_sys::tasks::blocking;
 use tokio::sync::Semaphore;
 
@@ -49,13 +49,15 @@ pub(crate) async fn add_warnings(
     let mut found = cx.facts.preflight(job, state.as_deref());
     drop(state);
     found.host_checks.truncate(if may_run { MAX_HOST_CHECKS } else { 0 });
-    for warning in found.warnings.into_iter().chain(failed_checks(cx, found.host_checks).await) {
+    for warning in found.warnings.into_iter().chain(host_warnings(cx, job, found.host_checks).await)
+    {
         warnings.ours.push(warning);
     }
 }
 
-/// Queries the nodes, and returns the warnings of the checks that fail on all their nodes.
-async fn failed_checks(cx: &Context, checks: Vec<HostCheck>) -> Vec<String> {
+/// Queries the nodes, and returns the warnings of the checks that fail on all their nodes. A
+/// project also gets one if a node has a real socket of Docker at a path that it mounts.
+async fn host_warnings(cx: &Context, job: &Job, checks: Vec<HostCheck>) -> Vec<String> {
     let mut queries: BTreeMap<&NodeId, (&Arc<Node>, Vec<HostResource>)> = BTreeMap::new();
     for check in &checks {
         for node in &check.nodes {
@@ -71,18 +73,34 @@ async fn failed_checks(cx: &Context, checks: Vec<HostCheck>) -> Vec<String> {
         let node = Arc::clone(node);
         responses.push(async move {
             let lacking = tokio::time::timeout(QUERY_TIMEOUT, query_node(cx, &node, resources));
-            (node.id.clone(), lacking.await.ok().flatten().unwrap_or_default())
+            Some((node.id.clone(), lacking.await.ok()??))
         });
     }
     let lacking: BTreeMap<NodeId, Vec<HostResource>> =
-        futures::future::join_all(responses).await.into_iter().collect();
-    let has_failed = |check: &HostCheck| {
-        let lacks = |node: &Arc<Node>| {
-            lacking.get(&node.id).is_some_and(|lacking| lacking.contains(&check.resource))
+        futures::future::join_all(responses).await.into_iter().flatten().collect();
+    let mut warnings = Vec::new();
+    for HostCheck { nodes, resource, warning } in checks {
+        let lacks = |node: &Node| lacking.get(&node.id).map(|all| all.contains(&resource));
+        let warning = match (nodes.iter().find(|node| lacks(node) != Some(true)), &resource) {
+            (None, _) if !nodes.is_empty() => warning,
+            (Some(node), HostResource::File(path))
+                if docker_socket::is_socket_path(path) && project::is_project(job) =>
+            {
+                let has = if lacks(node).is_some() { "has" } else { "may have" };
+                format!(
+                    "node {:?} {has} a real socket at {path:?}: a service that is allowed to mount \
+                     it controls the host, even with `:ro`; hint: remove the mount, or remove \
+                     Docker and its socket; see docs/reference/docker-socket.md",
+                    node.name
+                )
+            }
+            _ => continue,
         };
-        !check.nodes.is_empty() && check.nodes.iter().all(lacks)
-    };
-    checks.into_iter().filter(has_failed).map(|check| check.warning).collect()
+        if !warnings.contains(&warning) {
+            warnings.push(warning);
+        }
+    }
+    warnings
 }
 
 /// Returns those of `resources` that the node lacks, or `None` if that is unknown.

@@ -222,3 +222,8 @@ fn docker_cli_and_traefik_read_the_tasks_across_an_agent_restart() {
     });
     test.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
 }
+
+#[test]
+fn a_plan_describes_the_socket_that_the_service_gets() {
+    crate::scripts::scenario("it/docker_api/statement");
+}

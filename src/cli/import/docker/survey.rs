@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use stead_compose::convert::{Access, PublicPort};
 use stead_compose::{Loaded, deploy};
+use stead_model::docker_socket;
 use stead_sys::{clock, ids};
 use stead_view::Image;
 
@@ -310,6 +311,10 @@ impl Plan {
         let Some(plan) = self.try_plan(cx, &loaded, &request).await else { return };
         for found in &plan.conversion.diagnostics {
             crate::output::note(found.to_string());
+        }
+        let names_socket = |line: &&str| docker_socket::PATHS.iter().any(|it| line.contains(it));
+        for line in plan.dry_run.warnings.lines().filter(names_socket) {
+            crate::output::note(format!("warning: {}", line.trim().trim_start_matches("* ")));
         }
         let listening = host_ports::find(cx, source, self).await;
         let (mut private, mut decided) = (BTreeSet::new(), BTreeSet::new());
