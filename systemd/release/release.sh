@@ -58,6 +58,7 @@ run bash tests/packages.sh "${purposes[@]}"
 
 # The steps that need no binary come first, so that they fail before the long builds.
 site=$work/site
+step versions
 run python3 systemd/release/licenses.py "$site" "${architectures[@]}"
 if wants sources; then step lgpl-sources "$site" "${architectures[@]}"; fi
 step manual "$site" "$url"

@@ -30,6 +30,7 @@ git -c user.name=test -c user.email=test@stead.invalid -c gc.auto=0 commit --qui
 step() { bash "systemd/release/$1.sh" "${@:2}"; }
 release() { step release --url "$url" --out "$site" --skip arm64 --skip layout --skip screenshots --skip sources "$@"; }
 
+for pin in gitea: moby/buildkit:v debian-; do expect "the version of $pin is listed" 0 "$pin" step versions; done
 expect 'no key' 2 '--key KEY' release
 expect 'an unknown key' 1 'invalid key' release --key nobody@
 expect 'an ambiguous key' 1 'invalid key' release --key stead.invalid
