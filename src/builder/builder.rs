@@ -27,7 +27,7 @@ use crate::registry::{self, Registry};
 use crate::{BuildError, Event, Request, Secret, Switch, Target, registries, upload};
 
 const IMAGE_META: &str = "stead_build_image";
-const DEFAULT_IMAGE: &str = "moby/buildkit:v0.26.3";
+const DEFAULT_IMAGE: &str = "moby/buildkit:v0.35.2";
 const CACHE_META: &str = "stead_build_cache_mb";
 const DEFAULT_CACHE_MB: u32 = 5000;
 /// Maximum number of requests that run or wait.

@@ -86,7 +86,7 @@ buildkit_image() {
   type -P buildkitd buildctl runc git | xargs cp -t "$dir/usr/bin"
   type -P runc git | xargs -n1 ldd | grep -o '/[^ ]*' | sort -u | xargs cp --parents -t "$dir"
   cp --parents -t "$dir" "$(git --exec-path)"/git-{submodule,sh-setup,sh-i18n}
-  image moby/buildkit:v0.26.3 '{"Env": ["PATH=/usr/bin:/bin", "BUILDKIT_SETUP_CGROUPV2_ROOT=1"],
+  image moby/buildkit:v0.35.2 '{"Env": ["PATH=/usr/bin:/bin", "BUILDKIT_SETUP_CGROUPV2_ROOT=1"],
     "Entrypoint": ["buildkitd"], "Volumes": {"/var/lib/buildkit": {}}}' "$dir"
   rm -r "$dir"
 }

@@ -7,11 +7,12 @@ x-stead-app:
   passwords: [ADMIN_PASSWORD, SECRET_KEY]
   show: [ADMIN_PASSWORD]
   notes: Log in as "owner". Registration is closed, and git works over HTTPS.
-  update: {gitea: minor}
+  # Each feature release raises the first number.
+  update: {gitea: major}
 
 services:
   gitea:
-    image: docker.gitea.com/gitea:1.27.0-rootless
+    image: docker.gitea.com/gitea:28.3.0-rootless
     restart: unless-stopped
     # Creates an administrator if there is none.
     command:

@@ -11,11 +11,11 @@ x-stead-app:
       default: UTC
       help: Such as Europe/Berlin.
   notes: Create the owner account. Then turn off the stead login, so that webhooks arrive.
-  update: {n8n: patch}
+  update: {n8n: minor}
 
 services:
   n8n:
-    image: n8nio/n8n:2.41.3
+    image: n8nio/n8n:2.48.8
     restart: unless-stopped
     environment:
       N8N_EDITOR_BASE_URL: https://${APP_DOMAIN}/
