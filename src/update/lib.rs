@@ -3,6 +3,7 @@
 //! - [`policy`] reads a task's `meta` keys, with [`version`] for tags and [`window`] for times.
 //! - [`status`] decides from a registry check whether and when an image is replaced. `candidates`
 //!   tracks the age of new images, and `companions` keeps the images of one application together.
+//! - `range` decides whether the tags that a task follows have stopped getting images.
 //! - [`spec`] writes digests into a job, and keeps them when the job file is submitted again.
 //! - [`health`] decides whether a deployed update works.
 //! - [`record`] has the journal of the update in progress, and the history of a job.
@@ -13,6 +14,7 @@ mod candidates;
 mod companions;
 pub mod feature;
 pub mod policy;
+mod range;
 pub mod record;
 pub mod spec;
 pub mod status;

@@ -59,6 +59,8 @@ impl ImageStatus {
     pub const UNCHECKED: &str = "unchecked";
     /// There is no update.
     pub const CURRENT: &str = "current";
+    /// There is no update, because only versions beyond the task's range still get new images.
+    pub const ENDED: &str = "range-ended";
     /// An update exists, and is applied only on request.
     pub const AVAILABLE: &str = "available";
     /// An update waits for its minimum age, its window or the job.

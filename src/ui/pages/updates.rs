@@ -108,6 +108,7 @@ fn image_badge(image: &ImageStatus) -> Markup {
     match image.status.as_str() {
         ImageStatus::CURRENT if !image.newest_tag.is_empty() => badge(Tone::Info, "Newer version"),
         ImageStatus::CURRENT => badge(Tone::Good, "Up to date"),
+        ImageStatus::ENDED => badge(Tone::Warning, "No more updates"),
         ImageStatus::AVAILABLE => badge(Tone::Warning, "Available"),
         ImageStatus::SCHEDULED => badge(Tone::Info, "Scheduled"),
         ImageStatus::UPDATING => badge(Tone::Info, "Updating"),

@@ -14,12 +14,13 @@ use stead_sys::error::ErrorKind;
 
 use super::node::{Found, Query, Urgency, failed, registry_name};
 use super::tag_lists::TagLists;
+use crate::range::RangeState;
 use crate::spec::ImageName;
 use crate::version::{self, Follow};
 
 /// Time for a tag list that the task follows.
 pub(super) const LIST_TIMEOUT: Duration = Duration::from_secs(65);
-/// Time for finding the newest tag, which is only shown.
+/// Time for finding the newest tag, on which no update depends.
 const HINT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A higher tag is ignored if it was built this many seconds before a lower one. The margin covers
 /// the maintenance releases of an older series.
@@ -67,6 +68,7 @@ impl Finder<'_> {
             return Ok(Found {
                 tag: self.name.tag.to_owned(),
                 is_current: true,
+                range: Some(RangeState::Open),
                 ..Found::default()
             });
         }
@@ -93,7 +95,8 @@ impl Finder<'_> {
             found.image_id = id.map(|id| id.to_string()).unwrap_or_default();
         }
         // A mirror can prove that a newer version exists, but not that none does.
-        if let Some(error) = list_error.filter(|_| found.is_current) {
+        let has_nothing_newer = found.is_current || (running.is_none() && tag == self.name.tag);
+        if let Some(error) = list_error.filter(|_| has_nothing_newer) {
             return Err(error);
         }
         for (tag, digest) in query.known.iter().filter(|(_, it)| *it != found.digest) {
@@ -102,9 +105,10 @@ impl Finder<'_> {
                 found.withdrawn.push(digest.clone());
             }
         }
-        let newest = self.newest_tag(tag, &tags, follow, query.urgency);
-        let newest = tokio::time::timeout(HINT_TIMEOUT, newest).await;
-        found.newest_tag = newest.ok().flatten().unwrap_or_default();
+        let beyond = self.beyond_range(tag, digest, &tags, follow, query.urgency);
+        if let Ok(Ok((newest_tag, range))) = tokio::time::timeout(HINT_TIMEOUT, beyond).await {
+            (found.newest_tag, found.range) = (newest_tag, Some(range));
+        }
         Ok(found)
     }
 
@@ -136,17 +140,31 @@ impl Finder<'_> {
         self.cache.lists.above(self.store, &name, &self.request.auth, may_reuse, LIST_TIMEOUT).await
     }
 
-    /// Returns the highest tag above `tag`. Only an operator's request lists tags for this alone.
-    async fn newest_tag(
+    /// Returns the highest tag above `tag` or an empty string, and the state of the range whose last
+    /// image is `digest`. Only [`Urgency::Requested`] lists tags for this alone.
+    async fn beyond_range(
         &self,
         tag: &str,
+        digest: Digest,
         followed: &[String],
         follow: &Follow,
         urgency: Urgency,
-    ) -> Option<String> {
-        let lists = *follow == Follow::Digest && urgency == Urgency::Requested;
-        let tags = if lists { self.list(true).await.ok()? } else { followed.to_vec() };
-        self.highest(tag, &tags, &Follow::Major).await.ok()?.map(str::to_owned)
+    ) -> NodeApiResult<(String, RangeState)> {
+        let now = stead_feature::now();
+        let tags = if *follow != Follow::Digest || !version::is_version(tag) {
+            followed.to_vec()
+        } else if urgency == Urgency::Requested {
+            self.list(true).await?
+        } else {
+            let built = self.build(digest).await?.as_ref().and_then(build_time);
+            return Ok((String::new(), RangeState::unlisted(built, now)));
+        };
+        let Some(newest) = self.highest(tag, &tags, &Follow::Major).await? else {
+            return Ok((String::new(), RangeState::Open));
+        };
+        let builds = [self.build(digest).await?, self.build_of(newest).await?];
+        let [own, higher] = builds.map(|it| it.as_ref().and_then(build_time));
+        Ok((newest.to_owned(), RangeState::listed(own, higher, now)))
     }
 
     /// Returns the highest tag above `from` that has a recent image for the task's platform.

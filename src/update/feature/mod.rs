@@ -1,10 +1,11 @@
 //! Automatic image updates as a feature of the agent.
 //!
 //! `leader` schedules and performs them, `node` queries registries and pulls images, and `admission`
-//! adjusts submitted jobs.
+//! adjusts submitted jobs. `initial` resolves the ranges of an app that is being installed.
 
 mod admission;
 mod finder;
+mod initial;
 mod leader;
 mod node;
 mod routes;
@@ -26,6 +27,7 @@ use stead_model::{Job, JobKey, Timestamp};
 use stead_sys::clock;
 use tokio::sync::Notify;
 
+pub use self::initial::{InitialTags, initial_tags};
 use self::leader::check::Checks;
 pub use self::node::{pull_image, release_images};
 pub use self::stored::{ImageQuery, StoredImage, keep_images, stored_image};

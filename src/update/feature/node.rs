@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use stead_feature::calls::{json_body, read_json};
-use stead_feature::{decode, fail};
+use stead_feature::{Context, decode, fail};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_image::{Auth, Digest, ImageError, Name, Progress, Reference, Request, Store};
 use stead_model::bind_mount::items;
@@ -18,6 +18,7 @@ use stead_sys::error::{self, ErrorKind};
 
 use super::Updates;
 use super::finder::{Finder, LIST_TIMEOUT};
+use crate::range::RangeState;
 use crate::spec::{self, ImageName};
 use crate::version::Follow;
 
@@ -40,7 +41,7 @@ pub(super) struct Source {
 /// The occasion of a check, which decides whether tags are listed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Urgency {
-    /// An operator waits for the result.
+    /// An operator waits for the result, or the leader needs the tags above an idle range.
     #[default]
     Requested,
     /// The interval has passed. A long tag list may come from the cache.
@@ -78,11 +79,13 @@ pub(super) struct Found {
     pub is_current: bool,
     /// The digests of [`Query::known`] that the registry has deleted.
     pub withdrawn: Vec<String>,
+    /// `None` if a request for it has failed, and from a node that runs 0.3.0 or earlier.
+    pub range: Option<RangeState>,
 }
 
 /// Returns the newest image that a task follows.
 pub(super) async fn check(
-    cx: &Updates,
+    cx: &Context,
     node: &Arc<Node>,
     query: Query,
     follow: &Follow,
@@ -129,7 +132,7 @@ pub async fn release_images(cx: &Updates, node: &Arc<Node>) {
 }
 
 async fn call<T: DeserializeOwned>(
-    cx: &Updates,
+    cx: &Context,
     node: &Arc<Node>,
     action: &str,
     body: &(impl Serialize + Sync),

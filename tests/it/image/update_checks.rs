@@ -256,3 +256,71 @@ fn a_failing_check_holds_back_its_companion_and_raises_an_alert() {
     });
     assert_eq!(changes, 2);
 }
+
+#[test]
+fn a_range_that_has_ended_raises_an_alert_until_it_gets_an_image() {
+    let Some(site) = Site::start() else { return };
+    let receiver = Receiver::start();
+    site.agent.ok(&["alert", "add", "webhook", &receiver.url()]);
+    let old = site.push("db:16.4", &[&native("2024-01-01")]);
+    site.push("db:17.0", &[&native("2024-01-02")]);
+    site.list("db", 0, &["16.4", "17.0"]);
+    assert_eq!(site.submit(PERIODIC, "minor", "", &[&old])["Status"], "current");
+
+    site.push("db:17.1", &[&native("2024-06-01")]);
+    site.list("db", 0, &["16.4", "17.0", "17.1"]);
+    assert_eq!(site.submit(PERIODIC, "patch", "", &[&old])["Status"], "range-ended");
+    assert_eq!(receiver.wait_for("update-available", "firing")["Subject"], "images of job app");
+    site.submit(PERIODIC, "digest", "", &[&old]);
+    assert_eq!(site.check()["Status"], "range-ended");
+
+    site.push("db:16.4", &[&native("2024-06-02")]);
+    site.check();
+    receiver.wait_for("update-available", "resolved");
+}
+
+#[test]
+fn an_app_is_installed_at_the_end_of_its_ranges() {
+    let Some(site) = Site::start() else { return };
+    let (agent, host, image) = (&site.agent, &site.origin.host, busybox());
+    for (repository, tags) in [
+        ("app/web", &["1.0", "1.1", "1.2", "2.0"][..]),
+        ("app/worker", &["1.0", "1.1"]),
+        ("base/db", &["16", "17"]),
+    ] {
+        site.list(repository, 0, tags);
+        for tag in tags {
+            site.push(&format!("{repository}:{tag}"), &[&image]);
+        }
+    }
+    let entry = format!(
+        "x-stead-app: {{name: Shop, update: {{web: minor, worker: minor}}}}\nservices:\n  \
+         web: {{image: '{host}/app/web:1.0', network_mode: none}}\n  \
+         worker: {{image: '{host}/app/worker:1.0', network_mode: none}}\n  \
+         db: {{image: '{host}/base/db:16', network_mode: none}}\n"
+    );
+    site.origin.response("/index.json", Response::ok(r#"[{"id": "shop"}]"#));
+    site.origin.response("/apps/shop.yaml", Response::ok(entry));
+    agent.ok(&["app", "index", "add", "own", &format!("http://{host}")]);
+    let plan =
+        || agent.ok(&["operator", "api", "-X", "PUT", "/v1/app/plan", r#"{"App": "own/shop"}"#]);
+    let assert_has = |text: &str, parts: [&str; 3]| {
+        assert!(parts.iter().all(|part| text.contains(part)), "{parts:?}: {text}");
+    };
+
+    site.origin.response(page_path("app/worker", 0), throttled("600"));
+    assert_has(&plan(), ["web:1.0\"", "worker:1.0\"", "may start with an outdated one"]);
+    site.list("app/worker", 0, &["1.0", "1.1"]);
+    let review: Value = serde_json::from_str(&plan()).unwrap();
+    agent.ok(&[
+        "app",
+        "install",
+        "-detach",
+        "-accept",
+        review["Digest"].as_str().unwrap(),
+        "own/shop",
+    ]);
+    for text in [review, agent.api("/v1/job/shop"), agent.api("/v1/project/shop")] {
+        assert_has(&text.to_string(), ["web:1.1", "worker:1.1", "db:16"]);
+    }
+}

@@ -4,10 +4,11 @@
 use std::sync::Arc;
 
 use http::Method;
-use serde_json::json;
+use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use stead_compose::catalog::{Install, Review, RiskKind};
 use stead_compose::record::{Applied, Definition, Edit, Preview, Problem, View};
+use stead_compose::stored::retag::retag;
 use stead_feature::calls::{json_body, read_json};
 use stead_feature::{Caller, decode, fail, now};
 use stead_http::Body;
@@ -18,11 +19,12 @@ use stead_sys::error::ErrorKind;
 use stead_sys::ids::uuid;
 use stead_sys::tasks::cpu_bound;
 use stead_sys::text::excerpt;
+use stead_update::feature::initial_tags;
 
 use super::{Apps, indexes, invalid};
 use crate::entry::Entry;
 use crate::generator::Generator;
-use crate::risks::{Findings, examine};
+use crate::risks::{Findings, examine, load};
 
 const MAX_NAME_BYTES: usize = 63;
 
@@ -40,7 +42,7 @@ struct Draft<'a> {
 pub(crate) async fn plan(apps: &Arc<Apps>, request: &FeatureRequest<'_>) -> NodeApiResult<Review> {
     let draft = Draft::read(apps, request).await?;
     let seed = apps.seed.lock().await.get_or_insert_with(new_seed).clone();
-    let (edit, mut review) = cpu_bound(|| draft.prepare(&seed))?;
+    let (edit, mut review) = draft.prepare(&seed).await?;
     let body = draft.call(Method::PUT, "/plan?", json_body(&edit)).await?;
     let mut preview: Preview = read_json(body).await?;
     preview.warnings.append(&mut review.preview.warnings);
@@ -53,7 +55,7 @@ pub(crate) async fn apply(
 ) -> NodeApiResult<Applied> {
     let draft = Draft::read(apps, request).await?;
     let mut seed = apps.seed.lock().await;
-    let (edit, review) = cpu_bound(|| draft.prepare(seed.get_or_insert_with(new_seed)))?;
+    let (edit, review) = draft.prepare(seed.get_or_insert_with(new_seed)).await?;
     if !review.digest.is_empty() && draft.request.accept != review.digest {
         let text = if draft.request.accept.is_empty() {
             "the app needs a review; hint: plan the installation, and accept its digest"
@@ -162,8 +164,9 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// Adapts a new project to the data of an earlier one, or refuses it. Returns warnings.
-    fn respect_data(&self, definition: &mut Definition) -> NodeApiResult<Vec<Problem>> {
+    /// Adapts a new project to the data of an earlier one, or refuses it. Returns warnings if it
+    /// continues with that data.
+    fn respect_data(&self, definition: &mut Definition) -> NodeApiResult<Option<Vec<Problem>>> {
         let name = &self.request.name;
         if let Some(old) = self.deleted.as_ref().filter(|old| old.source == definition.source) {
             let found = self.examine(old).unwrap_or_default();
@@ -174,7 +177,7 @@ impl<'a> Draft<'a> {
                     hint: Some("for an empty app, choose another name".to_owned()),
                     ..Problem::default()
                 });
-                return Ok(warnings);
+                return Ok(Some(warnings));
             }
             // The old volumes can still return from the trash.
             let is_kept = |key: &String| {
@@ -187,7 +190,7 @@ impl<'a> Draft<'a> {
                 .extend(old.values.0.clone().into_iter().filter(|(key, _)| is_kept(key)));
         }
         match self.existing_volume(&self.examine(definition)?)? {
-            None => Ok(Vec::new()),
+            None => Ok(None),
             Some(volume) => Err(fail(
                 ErrorKind::Conflict,
                 format!(
@@ -198,13 +201,63 @@ impl<'a> Draft<'a> {
         }
     }
 
-    fn prepare(&self, seed: &str) -> NodeApiResult<(Edit, Review)> {
+    /// Moves each image to the highest tag of its range, because the entry's own may be months old.
+    /// Returns warnings, and whether the user must accept them.
+    async fn resolve_ranges(
+        &self,
+        definition: &mut Definition,
+    ) -> NodeApiResult<(Vec<Problem>, bool)> {
+        let Install { name, node, values, .. } = &self.request;
+        let project = cpu_bound(|| load(name, definition)).map_err(invalid)?.project;
+        let mut found = Box::pin(initial_tags(&self.apps.cx, &project, node.as_deref())).await?;
+        // A version that the user has entered stays.
+        let is_chosen = |key: &String, value: &String| {
+            let mut inputs = self.entry.header.inputs.iter();
+            values.0.get(key) == Some(value)
+                && !inputs.any(|it| it.name == *key && it.default.as_ref() == Some(value))
+        };
+        if let Some(mut resolved) = cpu_bound(|| retag(name, definition, &found.tags)) {
+            let old = std::mem::take(&mut definition.values.0);
+            resolved.values.0.extend(old.into_iter().filter(|(key, value)| is_chosen(key, value)));
+            *definition = resolved;
+        } else {
+            found.failures.insert(name.clone(), "its tags cannot be changed separately".to_owned());
+        }
+        let warning = |(image, cause): (String, String)| Problem {
+            message: format!(
+                "failed to select the newest version of {}, so the app may start with an outdated one: {cause}",
+                excerpt(&image)
+            ),
+            hint: Some(format!(
+                "try again, or run `stead job upgrade {name}` after the installation"
+            )),
+            ..Problem::default()
+        };
+        Ok((found.failures.into_iter().map(warning).collect(), found.would_pull_outdated))
+    }
+
+    async fn prepare(&self, seed: &str) -> NodeApiResult<(Edit, Review)> {
         let Self { entry, request, .. } = self;
         let identity = json!([self.namespace, request.name, entry.source(), entry.files]);
         let seed = Sha256::digest(json!([seed, self.caller.grant(), identity]).to_string());
-        let mut definition =
-            entry.define(request, &mut Generator::new(seed.into(), now())).map_err(invalid)?;
-        let warnings = self.respect_data(&mut definition)?;
+        let define = || entry.define(request, &mut Generator::new(seed.into(), now()));
+        let mut definition = cpu_bound(define).map_err(invalid)?;
+        let (warnings, needs_review) = match cpu_bound(|| self.respect_data(&mut definition))? {
+            // Only an update, with its snapshot, may migrate kept data.
+            Some(warnings) => (warnings, true),
+            None => self.resolve_ranges(&mut definition).await?,
+        };
+        cpu_bound(|| self.review(&identity, definition, warnings, needs_review))
+    }
+
+    fn review(
+        &self,
+        identity: &Value,
+        definition: Definition,
+        warnings: Vec<Problem>,
+        needs_review: bool,
+    ) -> NodeApiResult<(Edit, Review)> {
+        let Self { entry, request, .. } = self;
         let mut found = self.examine(&definition)?;
         self.add_shared_networks(&mut found)?;
         if entry.is_built_in() {
@@ -224,7 +277,7 @@ impl<'a> Draft<'a> {
             );
         }
         let shown = json!([identity, definition.domains, found.images, found.risks]).to_string();
-        let is_plain = entry.is_built_in() && found.risks.is_empty() && warnings.is_empty();
+        let is_plain = entry.is_built_in() && found.risks.is_empty() && !needs_review;
         let review = Review {
             digest: if is_plain { String::new() } else { format!("{:x}", Sha256::digest(shown)) },
             images: found.images.into_iter().collect(),

@@ -32,6 +32,10 @@ pub(super) fn findings(updates: &ImageUpdates, now: i64) -> Vec<Finding> {
         let found = format!("the check for newer images fails: {jobs}");
         findings.push(warning(CHECK, found, "run `stead job outdated` for the cause"));
     }
+    if let Some(jobs) = names(followed().filter(|it| it.status == ImageStatus::ENDED).map(job)) {
+        let found = format!("the update range no longer gets new images: {jobs}");
+        findings.push(warning(CHECK, found, "move to a newer tag; `stead job outdated` lists it"));
+    }
     if findings.is_empty() {
         let found = names(followed().map(job)).map_or_else(
             || "no job has automatic updates; `stead job outdated` lists newer images".to_owned(),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::StreamExt as _;
 use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
-use stead_model::{AllocId, Allocation, ClientStatus, Job, Node, NodeStatus, Timestamp};
+use stead_model::{AllocId, Allocation, ClientStatus, Job, Nanos, Node, NodeStatus, Timestamp};
 use stead_state::State;
 use stead_sys::error::ErrorKind;
 use stead_view::ImageStatus;
@@ -16,6 +16,7 @@ use crate::candidates::{Candidate, Candidates};
 use crate::feature::node::{self, Found, Query, Source, Urgency};
 use crate::feature::{Updates, corrected, now, read_record};
 use crate::policy::Mode;
+use crate::range::RangeState;
 use crate::record::Record;
 use crate::status::{self, Check, Subject};
 use crate::version::Follow;
@@ -24,6 +25,8 @@ use crate::{companions, spec};
 const MAX_CONCURRENT_CHECKS: usize = 4;
 /// Maximum length of a stored error.
 const MAX_ERROR_CHARS: usize = 500;
+/// Time between the tag listings for a task that follows the digest of an idle tag.
+const IDLE_LIST_INTERVAL: Nanos = Nanos::from_secs(86_400);
 
 /// The checks of a job's images, by [`Subject::key`].
 pub(crate) type Checks = BTreeMap<[String; 4], Tracked>;
@@ -37,11 +40,23 @@ pub(crate) struct Tracked {
     pub failures: u32,
     /// Time of the last check that could not use a cached tag list.
     pub uncached_at: Timestamp,
+    /// `None` until a check has determined it.
+    pub range: Option<RangeState>,
+    /// Whether the last check would have needed a tag list for that.
+    is_idle: bool,
 }
 
 impl Tracked {
+    /// Whether a scheduled check of a digest must also list the higher tags.
+    fn needs_listing(&self, now: Timestamp) -> bool {
+        self.is_idle && corrected(self.uncached_at).plus(IDLE_LIST_INTERVAL) <= now
+    }
+
     fn accept(&mut self, found: Found, subject: &Subject<'_>, record: &Record) {
         let Found { running, tag, digest, image_id, .. } = found;
+        // A check without a tag list does not replace the result of one with a list.
+        self.is_idle = found.range == Some(RangeState::Idle);
+        self.range = found.range.filter(|_| !self.is_idle).or(self.range);
         let check = &mut self.check;
         check.error.clear();
         // Another task may have moved the node's copy of the tag since the last check.
@@ -139,6 +154,8 @@ async fn check(cx: &Updates, store: &Store, job: &Job, subject: &Subject<'_>, ur
     let known = before.candidates.iter().map(|it| (it.tag.clone(), it.digest.clone())).collect();
     let source = sources(&store.0.state(), job, subject).into_iter().next();
     let follow = &subject.policy.follow;
+    let lists = *follow == Follow::Digest && before.needs_listing(now());
+    let urgency = if lists && urgency == Urgency::Scheduled { Urgency::Requested } else { urgency };
     let found = match source {
         Some((node, source)) => {
             node::check(cx, &node, Query { source, urgency, known }, follow).await
@@ -183,9 +200,18 @@ pub(crate) fn statuses(cx: &Updates, job: &Job, record: &Record) -> Vec<ImageSta
         record.retry_at = corrected(run.finished_at).plus(record.retry_at.since(run.finished_at));
     }
     let of = |subject: &Subject<'_>| {
-        let check = tracked(cx, job, subject).map(|it| it.into_scheduled(subject, &record));
+        let tracked = tracked(cx, job, subject);
+        let has_ended = tracked.as_ref().is_some_and(|it| it.range == Some(RangeState::Ended));
+        let check = tracked.map(|it| it.into_scheduled(subject, &record));
         let check = check.map(|it| Check { first_seen: corrected(it.first_seen), ..it });
-        status::of(job, subject, check.as_ref(), &record, now)
+        let mut status = status::of(job, subject, check.as_ref(), &record, now);
+        if has_ended && subject.policy.mode != Mode::Off && status.status == ImageStatus::CURRENT {
+            ImageStatus::ENDED.clone_into(&mut status.status);
+            "its update range no longer gets new images, but higher versions do; hint: read their \
+             release notes, and move to a newer tag"
+                .clone_into(&mut status.explanation);
+        }
+        status
     };
     let mut statuses: Vec<_> = subjects.iter().map(of).collect();
     companions::align(&subjects, &mut statuses);
@@ -213,5 +239,27 @@ pub(crate) async fn refresh(
             Err(fail(ErrorKind::Conflict, text))
         }
         None => Ok(all),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::policy::Policy;
+
+    #[test]
+    fn an_idle_tag_is_listed_daily_and_keeps_its_state_in_between() {
+        let (name, policy) = (spec::ImageName::parse("db:16").unwrap(), Policy::default());
+        let subject = Subject { group: "g", task: "t", image: "db:16", name, policy };
+        let mut tracked = Tracked::default();
+        assert!(!tracked.needs_listing(now()));
+        for range in [Some(RangeState::Ended), None, Some(RangeState::Idle)] {
+            tracked.accept(Found { range, ..Found::default() }, &subject, &Record::default());
+            assert_eq!(tracked.range, Some(RangeState::Ended));
+        }
+        assert!(tracked.needs_listing(now()));
+        tracked.uncached_at = now();
+        assert!(!tracked.needs_listing(now()));
+        assert!(tracked.needs_listing(now().plus(IDLE_LIST_INTERVAL)));
     }
 }

@@ -1,4 +1,5 @@
-//! Stores the candidates of a job for the next leader, and reports checks that keep failing.
+//! Stores the candidates of a job for the next leader, and reports checks that keep failing and
+//! ranges that have ended.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use stead_model::Job;
 use super::check;
 use crate::candidates::Candidates;
 use crate::feature::Updates;
+use crate::range::RangeState;
 use crate::status::Subject;
 
 /// The prefix of the variables with the jobs' candidates.
@@ -74,10 +76,29 @@ pub(super) async fn record(
         }
         _ => {}
     }
+    report_ranges(cx, job, subjects).await;
     if stored != read(store, job) {
         store.put(&path(job), &stored).await?;
     }
     Ok(())
+}
+
+/// Raises an alert while a range has ended. Only evidence about all ranges resolves it.
+async fn report_ranges(cx: &Updates, job: &Job, subjects: &[Subject<'_>]) {
+    let ranges: Vec<_> = subjects.iter().map(|it| check::tracked(cx, job, it)?.range).collect();
+    let (event, about) = (Event::UpdateAvailable, alert_subject(job));
+    if let Some(index) = ranges.iter().position(|it| *it == Some(RangeState::Ended)) {
+        let Subject { task, name, .. } = &subjects[index];
+        let title = format!("The update range of job {} has ended", job.id);
+        let detail = format!(
+            "Task {task} stays at {}, because only higher versions still get new images.\nRead \
+             their release notes, and move to a newer tag. `stead job outdated` lists the newest.",
+            name.with(name.tag, "")
+        );
+        cx.alerts.raise(Alert::new(event, &about, &title, &detail)).await;
+    } else if ranges.iter().all(|it| *it == Some(RangeState::Open)) {
+        cx.alerts.resolve(event, &about).await;
+    }
 }
 
 /// Deletes the candidates and ends the alerts of all jobs other than `jobs`.
