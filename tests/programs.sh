@@ -5,7 +5,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 declare -A packages=(
-  [buildctl]=buildkit=0.26.3 [buildkitd]=buildkit=0.26.3
+  [buildctl]=buildkit=0.35.0 [buildkitd]=buildkit=0.35.0
   [cargo-nextest]=cargo-nextest=0.9.132 [cargo-semver-checks]=cargo-semver-checks=0.51.0
   [caddy]=caddy=2.11.2 [consul]=consul=1.7.3 [docker]=docker-cli [docker-compose]=docker-compose=5.5.1 [nomad]=nomad=1.11.3
   [actionlint]=actionlint=1.7.12 [lychee]=lychee=0.23.0 [mdbook]=mdbook=0.5.2
