@@ -27,6 +27,7 @@ pub mod consul;
 pub mod container;
 pub mod cow_vec;
 pub mod cpuset;
+pub mod credential;
 pub mod cron;
 pub mod csi;
 pub mod deployment;
