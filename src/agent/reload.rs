@@ -184,6 +184,11 @@ impl Reloader {
         let files = stead_config::read::read(&source.options.config)?;
         let mut config = run::resolve_config_in(&files, &source.options, source.data_dir.clone())?;
         let mut extensions = stead_config::ingress_extensions(&files, &config.ingress)?;
+        stead_driver::hide_from_tasks(stead_config::private_paths(
+            &files,
+            &source.options,
+            &config,
+        ));
         let problems = run::load_tls_files(&mut extensions);
         let has_new_files = !problems.is_empty()
             || extensions.tls_options != self.ingress.borrow().extensions.tls_options;

@@ -56,6 +56,7 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
         return run(options);
     }
     logging::init(&config);
+    stead_driver::hide_from_tasks(stead_config::private_paths(&files, options, &config));
     doctor::enable(options);
     for warning in &config.warnings {
         tracing::warn!("{warning}");

@@ -113,6 +113,11 @@ impl Settings {
         })
     }
 
+    /// Returns the path and the value of every setting.
+    pub(super) fn values(&self) -> impl Iterator<Item = (&String, &Value)> {
+        self.entries.iter().map(|(name, (value, _))| (name, value))
+    }
+
     /// Returns a setting's value. Null counts as unset.
     pub(super) fn get(&self, path: &str) -> Option<&Value> {
         self.entries.get(path).map(|(value, _)| value).filter(|value| !value.is_null())

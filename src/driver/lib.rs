@@ -63,9 +63,11 @@ use stead_sys::fs::Owner;
 use self::cgroup::scope::Scope;
 pub use self::cgroup::stats::TaskStats;
 pub use self::cgroup::usage::TaskCounters;
+pub use self::container::agent_files::hide_from_tasks;
 use self::container::apparmor::{self, Profiles};
 pub use self::container::caps::DEFAULT as DEFAULT_CAPS;
 pub use self::container::compose_options::{ImageMount, Peer};
+pub use self::container::host_source::HostSource;
 use self::container::injection::RUNTIMES;
 pub use self::container::injection::{DeviceEdits, is_cdi_name};
 pub use self::container::mount_options::MountOptions;
@@ -447,6 +449,9 @@ impl Driver {
                     container::java::prepare(&mut work, &context).map_err(|reason| {
                         DriverError::Start { task: context.task.clone(), reason }
                     })?;
+                }
+                if self.isolation() == Isolation::Chroot {
+                    work.extras.agent_files = container::agent_files::configured();
                 }
                 self.check_host_access(&work, &context)?;
                 let (work, filter) = self.confine(&context.task, work).await?;

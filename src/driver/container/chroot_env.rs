@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::plan::{MissingSourcePolicy, MountPropagation};
+use super::plan::MountPropagation;
 use super::rootfs::{self, Access};
 use crate::error::failed_to;
 
@@ -35,7 +35,7 @@ pub(super) fn mount(root: &Path, paths: &BTreeMap<PathBuf, PathBuf>) -> Result<(
 }
 
 fn bind(source: &Path, mountpoint: &Path) -> io::Result<()> {
-    let source = match rootfs::open_host_source(source, MissingSourcePolicy::Fail) {
+    let source = match rootfs::open_trusted(source) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         opened => opened?,
     };

@@ -8,7 +8,6 @@ use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use super::plan::MissingSourcePolicy;
 use super::rootfs;
 use crate::error::failed_to;
 
@@ -44,7 +43,7 @@ fn clone_all<'a>(
     paths: impl Iterator<Item = &'a Path>,
 ) -> Result<Vec<(&'a Path, OwnedFd)>, String> {
     let clone = |path: &Path| -> io::Result<OwnedFd> {
-        rootfs::clone_tree(rootfs::open_host_source(path, MissingSourcePolicy::Fail)?.as_fd())
+        rootfs::clone_tree(rootfs::open_trusted(path)?.as_fd())
     };
     paths
         .map(|path| Ok((path, clone(path).map_err(failed_to(format!("keep {}", path.display())))?)))

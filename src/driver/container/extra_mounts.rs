@@ -16,7 +16,6 @@ use nix::sys::statvfs::statvfs;
 use stead_sys::fs::open_in_root;
 
 use super::extras::{Extras, Restriction, Tmpfs};
-use super::plan::MissingSourcePolicy;
 use super::rootfs::{self, Access};
 use super::spec::Bind;
 use crate::context::TaskContext;
@@ -100,7 +99,7 @@ pub(super) fn restrict(extras: &Extras, binds: &[Bind]) -> Result<(), String> {
             Restriction::Suid => libc::MOUNT_ATTR_NOSUID,
             Restriction::Dev => libc::MOUNT_ATTR_NODEV,
         });
-        rootfs::open_host_source(&bind.source, MissingSourcePolicy::Fail)
+        rootfs::open_trusted(&bind.source)
             .and_then(|staged| rootfs::set_attributes(&staged, attributes.sum(), 0))
             .map_err(failed_to(format!("set the mount options of {}", bind.target.display())))?;
     }

@@ -69,6 +69,12 @@ pub(crate) struct Extras {
     /// Host directories in which the job's containers can create symlinks. The client sets them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub writable_sources: BTreeSet<PathBuf>,
+    /// The path without symlinks of each host source, or the error. The client sets them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub real_sources: BTreeMap<PathBuf, Result<PathBuf, String>>,
+    /// The paths to hide in a root of host directories.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub agent_files: BTreeSet<PathBuf>,
 }
 
 impl Extras {

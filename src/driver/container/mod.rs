@@ -24,6 +24,7 @@
 //! cgroup v1 and by a BPF program on v2. If the kernel lacks cgroup BPF, the container loses
 //! `CAP_MKNOD` and its root is mounted `nodev`, so it can use only the nodes it was given.
 
+pub(crate) mod agent_files;
 pub(crate) mod apparmor;
 pub(crate) mod caps;
 pub(crate) mod chroot;
@@ -44,6 +45,7 @@ mod extra_mounts;
 mod extras;
 pub(crate) mod host_access;
 mod host_limits;
+pub(crate) mod host_source;
 mod image_volumes;
 mod init;
 pub(crate) mod injection;

@@ -11,13 +11,13 @@ use std::path::Path;
 use nix::sched::{CloneFlags, setns, unshare};
 
 use super::mount_mirror::{detach, open_exact};
-use super::plan::{MissingSourcePolicy, MountPropagation};
+use super::plan::MountPropagation;
 use super::rootfs::{self, Access};
 
 /// Mounts the socket `source` at `target` in the container whose main process is the pidfd `task`.
 /// Blocks.
 pub(crate) fn socket(task: BorrowedFd<'_>, source: &Path, target: &Path) -> io::Result<()> {
-    let source = rootfs::open_host_source(source, MissingSourcePolicy::Fail)?;
+    let source = rootfs::open_trusted(source)?;
     let mount = rootfs::detached_bind(&source, Access::ReadOnly, MountPropagation::Private)?;
     // The thread cannot return to the agent's mount namespace, so it is not one of a pool.
     std::thread::scope(|scope| {

@@ -200,16 +200,8 @@ pub(super) fn open_source(
     }
 }
 
-/// Opens a trusted mount source: one that the operator allowed, or that no task can replace.
-pub(super) fn open_host_source(path: &Path, missing: MissingSourcePolicy) -> io::Result<OwnedFd> {
-    if missing == MissingSourcePolicy::Create && !path.exists() {
-        if path.extension().is_some_and(|end| end == "sock") {
-            // Creating a directory here would stop the socket's server from binding later.
-            let text = "the socket does not exist; stead runs containers without a Docker daemon";
-            return Err(io::Error::new(io::ErrorKind::NotFound, text));
-        }
-        fs::create_dir_all(path)?;
-    }
+/// Opens a mount source that no task can replace.
+pub(super) fn open_trusted(path: &Path) -> io::Result<OwnedFd> {
     Ok(open(path, OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty())?)
 }
 

@@ -21,7 +21,8 @@ use super::shared_mounts::{self, SharedMount};
 use super::spec::{self, Bind, DeviceEnforcement, DeviceNode, Input};
 use super::userns::{self, Namespace};
 use super::{
-    caps, devices, etc_sources, extra_mounts, host_limits, image_volumes, runtime, volume_mount,
+    caps, devices, etc_sources, extra_mounts, host_limits, host_source, image_volumes, runtime,
+    volume_mount,
 };
 use crate::cgroup::Cgroup;
 use crate::cgroup::limits::Limits;
@@ -251,6 +252,9 @@ pub(super) fn mount_root(
                 .map_err(failed_to("mount the image"))?;
         }
     }
+    if plan.root == Root::Host {
+        super::agent_files::hide(plan, root)?;
+    }
     complete_root(plan, context, root)
 }
 
@@ -408,11 +412,7 @@ impl Stage {
                 .and_then(|fd| self.add(&fd, Path::new(target), access, MountPropagation::Private))
                 .map_err(failed_to(format!("mount {target}")))
         };
-        bind_dir(
-            rootfs::open_host_source(&dirs.shared, MissingSourcePolicy::Fail),
-            "/alloc",
-            Access::ReadWrite,
-        )?;
+        bind_dir(rootfs::open_trusted(&dirs.shared), "/alloc", Access::ReadWrite)?;
         // Read-only, or a task could plant symlinks for the agent to follow, or delete another
         // task's logs.
         let logs = rootfs::open_source(&dirs.shared, Path::new(LOGS), MissingSourcePolicy::Fail);
@@ -446,7 +446,7 @@ impl Stage {
                 continue;
             }
             etc_sources::write(plan, context, name, &text, path)
-                .and_then(|path| rootfs::open_host_source(&path, MissingSourcePolicy::Fail))
+                .and_then(|path| rootfs::open_trusted(&path))
                 .and_then(|fd| self.add(&fd, &target, Access::ReadWrite, MountPropagation::Private))
                 .map_err(failed_to(format!("mount {}", target.display())))?;
         }
@@ -456,8 +456,7 @@ impl Stage {
     fn named_volumes(&mut self, plan: &ContainerPlan, root: &Path) -> Result<(), String> {
         for (index, volume) in plan.named_volumes.iter().enumerate() {
             let mount_point = self.dir.join(format!("volume-{index}"));
-            let (source, access) =
-                volume_mount::open(volume, &mount_point, root, &plan.extras.compose)?;
+            let (source, access) = volume_mount::open(volume, &mount_point, root, plan)?;
             self.add(&source, &volume.target, access, MountPropagation::Private)
                 .map_err(failed_to(format!("mount {}", volume.target.display())))?;
         }
@@ -471,7 +470,7 @@ impl Stage {
             return Ok(());
         }
         for device in devices.iter().filter(|device| device.host_path != device.path) {
-            rootfs::open_host_source(&device.host_path, MissingSourcePolicy::Fail)
+            rootfs::open_trusted(&device.host_path)
                 .and_then(|fd| {
                     self.add(&fd, &device.path, Access::ReadWrite, MountPropagation::Private)
                 })
@@ -510,7 +509,7 @@ impl Stage {
             } else {
                 MountPropagation::Private
             };
-            rootfs::open_host_source(&mount.source, MissingSourcePolicy::Fail)
+            host_source::open(plan, &mount.source, MissingSourcePolicy::Fail)
                 .and_then(|fd| self.add(&fd, &mount.target, access, propagation))
                 .map_err(failed_to(format!("mount {}", mount.source.display())))?;
         }
@@ -525,7 +524,7 @@ impl Stage {
             let missing = if is_file { MissingSourcePolicy::Fail } else { mount.missing };
             let (opened, source) = match &mount.source {
                 Source::Tmpfs { .. } => continue,
-                Source::Host(path) => (userns::open_source(plan, path, missing), path),
+                Source::Host(path) => (host_source::open(plan, path, missing), path),
                 Source::Task(path) => {
                     (rootfs::open_source(&context.dirs.task, path, missing), path)
                 }

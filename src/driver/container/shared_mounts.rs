@@ -22,7 +22,7 @@ use stead_sys::mount_table::{self, fd_path};
 use super::plan::{
     ContainerFlag, ContainerPlan, MissingSourcePolicy, MountPropagation, PlannedMount, Source,
 };
-use super::{rootfs, userns};
+use super::{host_source, rootfs};
 use crate::context::{Mount, TaskContext};
 use crate::error::failed_to;
 use crate::plan::{Plan, PlanKind};
@@ -62,7 +62,7 @@ impl Plan {
         let PlanKind::Container(plan) = &self.work else { return Vec::new() };
         let open = |mount: &PlannedMount| {
             let Source::Host(path) = &mount.source else { return None };
-            userns::open_source(plan, path, mount.missing).ok().filter(is_dir)
+            host_source::open(plan, path, mount.missing).ok().filter(is_dir)
         };
         shared(plan).filter_map(open).collect()
     }
@@ -107,7 +107,7 @@ pub(super) fn prepare(
     let mut prepared = Vec::new();
     for mount in shared(plan) {
         let opened = match &mount.source {
-            Source::Host(path) => userns::open_source(plan, path, mount.missing),
+            Source::Host(path) => host_source::open(plan, path, mount.missing),
             Source::Task(path) => rootfs::open_source(&context.dirs.task, path, mount.missing),
             Source::Shared(path) => rootfs::open_source(&context.dirs.shared, path, mount.missing),
             Source::Tmpfs { .. } => continue,

@@ -18,11 +18,11 @@ use nix::sys::wait::{WaitStatus, waitpid};
 use nix::unistd::{ForkResult, fork};
 use stead_sys::mount_table::fd_path;
 
-use super::compose_options::ComposeOptions;
+use super::host_source;
 use super::mount_options::MountOptions;
 use super::named_volumes::NamedVolume;
 use super::peers::share_tmpfs;
-use super::plan::MissingSourcePolicy;
+use super::plan::{ContainerPlan, MissingSourcePolicy};
 use super::rootfs::{self, Access};
 use super::volume_fill::fill;
 
@@ -36,8 +36,9 @@ pub(super) fn open(
     volume: &NamedVolume,
     mount_point: &Path,
     root: &Path,
-    compose: &ComposeOptions,
+    plan: &ContainerPlan,
 ) -> Result<(OwnedFd, Access), String> {
+    let compose = &plan.extras.compose;
     let subject = match volume.name.as_str() {
         "" => format!("volume at {}", volume.target.display()),
         name => format!("volume `{name}`"),
@@ -55,8 +56,9 @@ pub(super) fn open(
         Ok(_) | Err(_) => Ok(()),
     };
     let mut is_read_only = volume.read_only;
+    let (own, own_path);
     let (dir, filled) = if let Some(options) = &volume.mount {
-        let create = || with_timeout(MOUNT_TIMEOUT, || attach(options, mount_point));
+        let create = || with_timeout(MOUNT_TIMEOUT, || attach(plan, options, mount_point));
         let is_shared = compose.is_project && !volume.name.is_empty() && !options.reaches_host();
         fs::create_dir(mount_point)
             .and_then(
@@ -68,7 +70,10 @@ pub(super) fn open(
         let fills = is_writable && !volume.no_copy;
         (mount_point, fills.then(|| with_timeout(FILL_TIMEOUT, || fill_from_image(mount_point))))
     } else {
-        (volume.dir.as_path(), (!volume.no_copy).then(|| fill_from_image(&volume.dir)))
+        own = host_source::open(plan, &volume.dir, MissingSourcePolicy::Fail)
+            .map_err(|error| format!("{subject}: {}: {error}", volume.dir.display()))?;
+        own_path = fd_path(&own);
+        (own_path.as_path(), (!volume.no_copy).then(|| fill_from_image(&own_path)))
     };
     filled.transpose().map_err(|error| {
         format!(
@@ -96,11 +101,18 @@ fn resolved_subpath(volume: &NamedVolume, root: &Path) -> Option<PathBuf> {
     Some(stead_model::image_volume::dir_name(&target.ok()?).into())
 }
 
-fn attach(options: &MountOptions, mount_point: &Path) -> io::Result<()> {
+fn attach(plan: &ContainerPlan, options: &MountOptions, mount_point: &Path) -> io::Result<()> {
     let ((flags, data), none) = (options.arguments(), None::<&str>);
-    let (device, kind) = (options.device.as_str(), options.kind.as_str());
+    let (device, kind) = (Path::new(&options.device), options.kind.as_str());
+    let bound =
+        options.is_bind().then(|| host_source::open(plan, device, MissingSourcePolicy::Fail));
+    let bound = bound.transpose().map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => io::Error::other(format!("{error}; hint: check `device`")),
+        _ => error,
+    })?;
+    let device = bound.as_ref().map_or_else(|| device.to_owned(), fd_path);
     let data = Some(data.as_str()).filter(|data| !data.is_empty());
-    mount(Some(device), mount_point, Some(kind), flags, data).map_err(|errno| {
+    mount(Some(&device), mount_point, Some(kind), flags, data).map_err(|errno| {
         let hint = match errno {
             Errno::ENODEV => "; hint: the kernel lacks this file system type or its module",
             Errno::EINVAL | Errno::EPROTONOSUPPORT | Errno::EOPNOTSUPP => {

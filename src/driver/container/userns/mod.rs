@@ -9,7 +9,6 @@
 //! An obstacle makes a container start with the host's users, unless its namespace is required.
 //! Nothing that a task can change may count as one.
 
-mod host_source;
 mod layer_owners;
 mod mounts;
 mod obstacles;
@@ -25,7 +24,6 @@ use nix::sched::{CloneFlags, setns};
 use nix::unistd::{Gid, Uid, setfsgid, setfsuid, setgid, setgroups, setuid};
 use stead_model::user_namespace::Status;
 
-pub(super) use self::host_source::open_source;
 pub(super) use self::mounts::{Staged, mount_preview};
 use super::plan::ContainerPlan;
 use super::setup;

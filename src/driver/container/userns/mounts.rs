@@ -67,8 +67,7 @@ impl Staged<'_> {
             fs::metadata(&self.context.dirs.task).map_err(failed_to("open the task directory"))?;
         let has_peer = self.plan.extras.compose.ipc_peer.is_some();
         let map = |bind: &Bind| -> io::Result<Option<OwnedFd>> {
-            let source =
-                File::from(rootfs::open_host_source(&bind.source, MissingSourcePolicy::Fail)?);
+            let source = File::from(rootfs::open_trusted(&bind.source)?);
             let meta = source.metadata()?;
             if memory.contains(&meta.dev()) || (has_peer && bind.target == Path::new("/dev/shm")) {
                 return Ok(None);
