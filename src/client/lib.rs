@@ -65,6 +65,7 @@ mod init;
 mod isolation;
 pub mod journal;
 pub mod logs;
+pub mod mask;
 pub mod metadata;
 mod networks;
 mod node;

@@ -158,8 +158,9 @@ impl MakeWriter<'_> for Tee {
 
 impl Write for Line {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        // JSON encoding leaves DEL and the C1 controls unescaped. Any ESC is one of our colors.
         let text = String::from_utf8_lossy(bytes);
+        let text = stead_client::mask::in_log(&text);
+        // JSON encoding leaves DEL and the C1 controls unescaped. Any ESC is one of our colors.
         let text = text::escape_controls(&text, &['\n', '\t', '\u{1b}']);
         if LINES.receiver_count() > 0 {
             let line = Entry::parse(self.level, &text).line();

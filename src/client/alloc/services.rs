@@ -486,6 +486,7 @@ fn run_check(
         }),
         CheckKind::Probe(_) | CheckKind::Impossible(_) => None,
     };
+    let alloc = runners.values().next().map(|runner| runner.credentials.alloc.id.clone());
     Box::pin(async move {
         let attempt = || async {
             match &definition.question {
@@ -510,7 +511,10 @@ fn run_check(
                 },
             }
         };
-        let outcome = despite_pauses(pauses, attempt).await;
+        let mut outcome = despite_pauses(pauses, attempt).await;
+        if let Some(alloc) = &alloc {
+            crate::mask::in_alloc(alloc, &mut outcome.output);
+        }
         CheckResult { check: definition.id, round, outcome }
     })
 }

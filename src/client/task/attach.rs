@@ -43,6 +43,9 @@ pub(super) async fn attach(
         let prepared = csi::plugin_task::prepare(client, task_ref, &config, plan, context, emit);
         prepared.await.map_err(|error| io_failure(task_ref.task, "csi_plugin", &error))?;
     }
+    if plan.has_shared_mounts() {
+        volume::writers::confine(client, task_ref.alloc, plan, context).await;
+    }
     let shared = propagation::acquire(client, &task_ref.alloc.id, plan).await;
     shared
         .map_err(|error| io_failure(task_ref.task, "failed to share a mount with the host", &error))

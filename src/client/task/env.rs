@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use stead_model::allocation::AllocNetworkStatus;
-use stead_model::{Allocation, Job, Node, Task, TaskGroup, connect, cpuset};
+use stead_model::{Allocation, Job, Node, Task, TaskGroup, connect, cpuset, credential};
 use stead_sys::text::excerpt;
 
 use super::interpolate::Interpolator;
@@ -88,6 +88,17 @@ pub fn is_denied(name: &str) -> bool {
         "JOURNAL_STREAM",
     ];
     NAMES.contains(&name) || name.starts_with("STEAD_")
+}
+
+/// Returns the part of the agent's environment that an isolated task inherits.
+pub(super) fn without_credentials(host: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let mut inherited = host.clone();
+    inherited.retain(|name, value| {
+        let is_key = credential::is_generated(value) && !value.starts_with(['/', '-']);
+        let is_named = credential::is_name(name) && credential::may_be_secret(name, value);
+        !is_key && !is_named && credential::passwords(value).is_empty()
+    });
+    inherited
 }
 
 /// Builds the environment.

@@ -80,6 +80,7 @@ impl PreparedTask {
         let sources = mounts.into_iter().map(|mount| mount.source).collect();
         self.permit =
             Box::pin(volume::guard::admit(client, task_ref, sources, &writable, &emit)).await;
+        volume::writers::confine(client, task_ref.alloc, &mut self.plan, &self.context).await;
     }
 }
 
@@ -501,7 +502,9 @@ fn environment(
         Isolation::None => {
             (Dirs { alloc: &shared, local: &local, secrets: &secrets }, &client.settings.host_env)
         }
-        Isolation::Chroot => (Dirs::isolated(), &client.settings.host_env),
+        Isolation::Chroot => {
+            (Dirs::isolated(), &env::without_credentials(&client.settings.host_env))
+        }
         Isolation::Image => (Dirs::isolated(), &none),
     };
     env::environment(&EnvInputs {

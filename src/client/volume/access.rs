@@ -155,6 +155,14 @@ impl ClientEndpoint {
         tasks
     }
 
+    /// Substitutes the secrets of a project's task in a command that is to run in it.
+    pub async fn fill_secrets(&self, task: &RunningTask, command: &str) -> String {
+        let credentials = (self.handles.borrow().get(&task.alloc.id))
+            .and_then(|runner| Some(Arc::clone(&runner.tasks.get(&task.name)?.credentials)));
+        let Some(credentials) = credentials else { return command.to_owned() };
+        credentials.fill(vec![command.to_owned()]).await.concat()
+    }
+
     /// Returns the dynamic volumes, and the directory in which new ones are created.
     pub async fn dynamic_volumes(&self) -> (Vec<DynamicVolume>, PathBuf) {
         host::list(&self.client).await

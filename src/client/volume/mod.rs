@@ -13,6 +13,7 @@ pub mod host;
 pub(crate) mod propagation;
 pub mod slept;
 pub(crate) mod trash;
+pub mod writers;
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};

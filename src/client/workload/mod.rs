@@ -33,6 +33,12 @@ pub struct TaskCredentials {
 }
 
 impl TaskCredentials {
+    /// Returns each token and secret with the name of its variable or item.
+    pub(crate) fn items(&self) -> impl Iterator<Item = (&str, &str)> {
+        let all = self.tokens.iter().chain(&self.secrets);
+        all.map(|(name, value)| (name.splitn(3, '.').last().unwrap_or(name), value.as_str()))
+    }
+
     /// Returns `environment` with the secret values added, for interpolation.
     pub fn among(&self, environment: &BTreeMap<String, String>) -> BTreeMap<String, String> {
         let both = environment.iter().chain(&self.secrets);

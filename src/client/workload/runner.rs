@@ -18,6 +18,7 @@ use super::socket::{self, TaskSocket};
 use super::{TaskCredentials, identity};
 use crate::alloc::dir::AllocDir;
 use crate::context::{self, ClientContext};
+use crate::mask::TaskMask;
 use crate::task::event::TaskEventKind;
 use crate::task::handle::{TaskCommand, TaskSnapshot};
 use crate::task::interpolate::Interpolator;
@@ -37,7 +38,7 @@ const WAKE_FETCH_TIMEOUT: std::time::Duration = std::time::Duration::from_millis
 #[derive(Debug)]
 pub(crate) struct CredentialsHandle {
     pub(super) client: Arc<ClientContext>,
-    pub(super) alloc: Arc<Allocation>,
+    pub(crate) alloc: Arc<Allocation>,
     pub(super) task: String,
     /// Sandbox shared by all tasks of the allocation.
     shared: watch::Receiver<Arc<TaskSandbox>>,
@@ -49,6 +50,7 @@ pub(crate) struct CredentialsHandle {
     vault: Option<Arc<TaskVault>>,
     /// Status of a task with a `vault` block, once its runner has started.
     pub(super) snapshot: OnceLock<watch::Receiver<TaskSnapshot>>,
+    mask: Arc<TaskMask>,
     stop: CancellationToken,
 }
 
@@ -75,6 +77,7 @@ impl CredentialsHandle {
             socket: Mutex::default(),
             vault,
             snapshot: OnceLock::new(),
+            mask: TaskMask::new(alloc, task, client.private_dir(&alloc.id).task(task)),
             stop: tasks.stop_token(),
         })
     }
@@ -154,6 +157,7 @@ impl CredentialsHandle {
             Box::pin(self.add_vault_credentials(vault, task_ref.task, &mut credentials, &notify))
                 .await?;
         }
+        self.mask.add(credentials.items());
         let sandbox = Arc::new(TaskSandbox {
             given: credentials,
             ..TaskSandbox::clone(&self.shared.borrow())
@@ -307,6 +311,7 @@ impl CredentialsHandle {
         identity: &WorkloadIdentity,
     ) -> Result<String, PrepareError> {
         let token = self.token(identity).await?;
+        self.mask.add(std::iter::once(("token", token.as_str())));
         if identity.file {
             let uid = self.uid(task);
             // As in Nomad, the file is world-readable if the user exists only in the image. The

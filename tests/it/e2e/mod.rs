@@ -28,6 +28,7 @@ pub(crate) mod examples;
 mod exec;
 mod first_job;
 mod handover;
+mod host_files;
 mod https;
 mod image_volumes;
 

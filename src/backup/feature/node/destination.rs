@@ -92,6 +92,7 @@ pub(super) fn find<'a>(
         };
         let place = wanted.place.as_ref().filter(|_| item.node_name == local.client.node().name);
         let recorded = place.map(|place| place.links.as_slice()).unwrap_or_default();
+        writable.extend(local.client.writers().escaped_by(&entry.path));
         let resolved = Resolved::new(&entry.path, recorded, &writable).map_err(failed(&action))?;
         let real = resolved.real.clone();
         if wanted.only_if_lost && !is_lost(&real, item) {

@@ -67,11 +67,17 @@ fn has_dump(alloc: &Allocation) -> bool {
 
 /// Like [`run`], and retries for a task that may just have woken.
 pub(super) async fn run_when_ready(
+    local: &Local<'_>,
     task: &RunningTask,
     dump: &Dump,
     path: &Path,
     on_progress: impl Fn(u64, u64) + Send + Sync,
 ) -> io::Result<()> {
+    let command =
+        tokio::time::timeout(READY_TIMEOUT, local.client.fill_secrets(task, &dump.command));
+    let command =
+        command.await.map_err(|_| io::Error::other("failed to read the task's secrets"))?;
+    let dump = &Dump { command, ..dump.clone() };
     let may_have_slept = task.alloc.job.as_deref().and_then(sleep::Settings::of).is_some();
     let (started, mut retries) = (clock::monotonic(), 0);
     loop {

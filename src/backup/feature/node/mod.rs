@@ -59,7 +59,7 @@ pub use self::remote::{
     commit, empty_trash, inventory, pending, snapshot, stage_trash, swap, swap as rollback, trash,
     undo, written_by,
 };
-pub use self::survey::{Mounted, User, active_users, running, users};
+pub use self::survey::{Mounted, User, active_users, escaped_dirs, running, users};
 pub(crate) use self::test_restore::Tested;
 pub(super) use self::trash::maintain as maintain_trash;
 pub(super) use self::upload::shared_disk;

@@ -174,6 +174,9 @@ async fn take(local: &Local<'_>, mut uses: Vec<Use>, purpose: Purpose) -> NodeAp
     for path in writable.clone() {
         writable.extend(with_timeout(move || paths::resolve(&path, &[])).await);
     }
+    let saved = volumes.iter().filter(|it| it.item.status == Status::Saved);
+    let saved: Vec<PathBuf> = saved.map(|it| it.path().to_owned()).collect();
+    writable.extend(escaped_dirs(local.client, saved).await);
     let writable = Arc::new(writable);
     let mut dumps: Vec<_> = local.client.running_tasks().iter().filter_map(dump_of).collect();
     dumps.sort_by(|(one, ..), (other, ..)| one.name.cmp(&other.name));
@@ -202,6 +205,16 @@ async fn take(local: &Local<'_>, mut uses: Vec<Use>, purpose: Purpose) -> NodeAp
         skip_unfilled(local.client, &mut survey.volumes);
     }
     Ok(survey)
+}
+
+/// Returns the directories that `paths` leave through the symlink of a task, which may be gone.
+pub async fn escaped_dirs(client: &ClientEndpoint, paths: Vec<PathBuf>) -> Vec<PathBuf> {
+    let mut dirs = Vec::new();
+    for path in paths {
+        let writers = client.writers();
+        dirs.extend(with_timeout(move || Ok(writers.escaped_by(&path))).await.ok().flatten());
+    }
+    dirs
 }
 
 /// Lets the volumes of images receive the data of stopped allocations before they are read.

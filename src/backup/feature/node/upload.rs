@@ -203,7 +203,7 @@ impl Run<'_> {
         let path = self.operation.add(local, survey, entry).await?.staged();
         for (item, task, command) in &survey.dumps {
             let on_progress = local.phase(format!("dumping {}", item.name));
-            let dumped = dump::run_when_ready(task, command, &path, on_progress).await;
+            let dumped = dump::run_when_ready(local, task, command, &path, on_progress).await;
             let source = dumped.map(|()| Source::File(path.clone())).map_err(|it| it.to_string());
             self.save(Item { method: "dump".to_owned(), ..item.clone() }, source).await?;
             journal::remove_dir(&path).await?;

@@ -139,7 +139,7 @@ impl Runner {
                 (Lifecycle::new(config, tracker), recovered)
             }
             (TaskPhase::Pending | TaskPhase::Running, Some(recovered)) => {
-                let recorded = guard::record(&client, &alloc, &task, guard::sources(&recovered));
+                let recorded = guard::record_recovered(&client, &alloc, &task, &recovered);
                 background.push(Box::pin(recorded.map(|()| Completion::Nothing)));
                 let (client, handle) = (Arc::clone(&client), recovered.clone());
                 background.push(Box::pin(wait_for_recovered_exit(client, handle, mailbox.clone())));
@@ -499,6 +499,11 @@ impl Runner {
 
     fn record(&mut self, kind: &TaskEventKind, time: Timestamp) {
         let mut event = kind.at(time);
+        for text in
+            event.details.values_mut().chain([&mut event.message, &mut event.display_message])
+        {
+            crate::mask::in_alloc(&self.alloc.id, text);
+        }
         let started = self.handle.as_ref().filter(|_| matches!(kind, TaskEventKind::Started));
         if let Some(status) = started.and_then(|handle| handle.stored().user_namespace()) {
             status.record(&mut event);

@@ -157,6 +157,21 @@ pub(crate) fn record(
     }
 }
 
+/// Like [`record`], for a task of the previous agent, whose release may have recorded nothing.
+pub(crate) fn record_recovered(
+    client: &Arc<ClientContext>,
+    alloc: &Arc<Allocation>,
+    task: &str,
+    handle: &TaskHandle,
+) -> impl Future<Output = ()> + use<> {
+    let (recorded, mounts) = (record(client, alloc, task, sources(handle)), handle.host_mounts());
+    let (client, alloc) = (Arc::clone(client), Arc::clone(alloc));
+    async move {
+        super::writers::record(&client, &alloc, mounts.unwrap_or_default()).await;
+        recorded.await;
+    }
+}
+
 /// Leaves the disks of `paths` for the first agent of a rebuilt node, which has no journal. Blocks.
 pub fn note_restored(state_dir: &Path, paths: &[PathBuf]) -> std::io::Result<()> {
     let disks = serde_json::to_vec(&disks::needed(paths, true)?)?;
@@ -175,7 +190,7 @@ pub(crate) async fn record_initial(client: &ClientContext, volumes_dir: &Path) {
     disks::record(&client.journal, vec![volumes_dir.to_owned()], false).await;
 }
 
-/// Returns the mounts of a task that still runs. The release that started it may have recorded none.
+/// Returns the mounts of a task that still runs.
 pub(crate) fn sources(handle: &TaskHandle) -> Vec<PathBuf> {
     let mounts = handle.is_alive().then(|| handle.host_mounts().unwrap_or_default());
     mounts.into_iter().flatten().map(|mount| mount.source).collect()

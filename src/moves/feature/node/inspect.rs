@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sha2::{Digest as _, Sha256};
-use stead_backup::feature::node::{active_users, users};
+use stead_backup::feature::node::{active_users, escaped_dirs, users};
 use stead_backup::local::{inventory, paths};
 use stead_client::ClientEndpoint;
 use stead_client::volume::access::{DynamicVolume, is_on_network_share};
@@ -60,6 +60,8 @@ impl Inspector {
         writable.extend(client.node().host_volumes.values().map(|it| PathBuf::from(&it.path)));
         writable.extend(items.iter().filter(|it| it.is_written).map(|it| it.path.clone()));
         writable.retain(|path| !is_system(path));
+        let paths = items.iter().map(|it| it.path.clone()).collect();
+        writable.extend(escaped_dirs(client, paths).await);
         let settings = client.settings();
         let own = [&cx.config.data_dir, &settings.state_dir, &settings.alloc_dir];
         let own = own.map(|dir| dir.canonicalize().unwrap_or_else(|_| dir.clone())).to_vec();
