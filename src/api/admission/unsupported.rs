@@ -307,7 +307,7 @@ fn unsupported_in_task(job: &Job, task: &Task) -> Vec<&'static str> {
     let services = serde_json::to_string(&task.services).unwrap_or_default();
     let has_secret = secret_references(&services).next().is_some();
     flag_if(
-        has_secret,
+        has_secret && !project::is_project(job),
         "${secret.…} in a service, where it is not interpolated; use it in env or auth",
     );
     for artifact in &task.artifacts {

@@ -26,9 +26,13 @@ pub(super) fn convert(
     for (at, (kind, reference, objects)) in secrets.chain(configs).enumerate() {
         let Some(object) = objects.get(&reference.source) else { continue };
         let Some(content) = content(cx, service, reference, object, mounts) else { continue };
+        let is_hidden = content.len() <= MAX_STORED_BYTES && values.hides_text(content);
+        // The tmpfs of `secrets` has no executable files.
+        let is_program = reference.mode.is_some_and(|mode| mode & 0o111 != 0);
         let is_secret = kind == "secret"
+            || (is_hidden && !is_program && matches!(object.content, FileContent::Text(_)))
             || matches!(&object.content, FileContent::Text(text) if text.has_variables());
-        let data = if is_secret || matches!(object.content, FileContent::File { .. }) {
+        let data = if is_secret || is_hidden || matches!(object.content, FileContent::File { .. }) {
             let key = values.store(&format!("{kind}_{}", reference.source), content);
             let path = GoString(&values.path);
             format!("{{{{ with nomadVar {path} }}}}{{{{ .{key} }}}}{{{{ end }}}}").into()

@@ -63,7 +63,7 @@ fn convert(cx: &mut Context<'_>, owner: &Service, members: &[&Service]) -> Block
         if service.name != owner.name {
             path.extend(["/", &service.name]);
         }
-        let mut values = Values::new(path);
+        let mut values = Values::new(path, (cx.hides)(&owner.name));
         let routes = routes::convert(cx, service, &mut ports);
         let blocks = services::convert(cx, service, routes, &mut values, shape);
         let mut task = task::convert(cx, service, owner, &ports, values);

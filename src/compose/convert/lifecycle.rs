@@ -74,8 +74,13 @@ fn command(hook: Key<'_>, values: &mut Values) -> Command {
     let string = |name: &str| hook.get(name).string().filter(|text| !text.is_empty());
     let (args, env) = (hook.get("command").texts(), hook.get("environment").text_map());
     Command {
-        args: args.iter().map(|text| word(text, values)).collect(),
-        env: env.iter().map(|(name, text)| (name.clone(), word(text, values))).collect(),
+        args: args.iter().map(|text| word(text, values.hides_word(text), values)).collect(),
+        env: env
+            .iter()
+            .map(|(name, text)| {
+                (name.clone(), word(text, values.hides_variable(name, text), values))
+            })
+            .collect(),
         user: string("user"),
         work_dir: string("working_dir"),
         privileged: hook.get("privileged").flag(),
@@ -83,9 +88,11 @@ fn command(hook: Key<'_>, values: &mut Values) -> Command {
     }
 }
 
-/// Keeps values from variables, and text that resembles a reference, out of the job.
-fn word(text: &Text, values: &mut Values) -> Word {
-    if text.parts().iter().all(|part| matches!(part, Part::Literal(it) if !it.contains("${"))) {
+/// Keeps values from variables, passwords, and text that resembles a reference, out of the job.
+fn word(text: &Text, is_hidden: bool, values: &mut Values) -> Word {
+    if !is_hidden
+        && text.parts().iter().all(|part| matches!(part, Part::Literal(it) if !it.contains("${")))
+    {
         return Word::Literal(text.as_str().to_owned());
     }
     values.is_referenced = true;

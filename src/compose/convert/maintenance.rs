@@ -8,11 +8,16 @@ use stead_model::{duration, sleep, standby};
 
 use super::Context;
 use super::hcl::Value;
+use super::values::Values;
 use crate::catalog::LOGIN_KEY;
 use crate::project::Service;
 
 /// Returns the `meta` entries of the service's task.
-pub(super) fn meta(cx: &mut Context<'_>, service: &Service) -> Vec<(String, Value)> {
+pub(super) fn meta(
+    cx: &mut Context<'_>,
+    service: &Service,
+    values: &mut Values,
+) -> Vec<(String, Value)> {
     let mut meta = Vec::new();
     for (name, extension) in &service.extensions {
         let Some(rest) = name.strip_prefix("x-stead-").filter(|_| name != LOGIN_KEY) else {
@@ -20,6 +25,7 @@ pub(super) fn meta(cx: &mut Context<'_>, service: &Service) -> Vec<(String, Valu
         };
         let (key, value) = (format!("stead_{}", rest.replace('-', "_")), text(&extension.value));
         match check(&key, &value) {
+            Ok(()) if key == "stead_backup_dump" => meta.push((key, values.script(&value))),
             Ok(()) => meta.push((key, value.into())),
             Err(expected) => {
                 let hint = format!("expected {expected}");

@@ -37,6 +37,7 @@ pub use output::{Access, Conversion, PublishedPort};
 pub(crate) use routes::needs_image_port;
 use stead_model::Nanos;
 use stead_model::project::PROJECT_META;
+pub(crate) use values::has_hidden_literals;
 pub use values::{DIGEST_META, SALT_ITEM, values_digest};
 
 use self::hcl::{Block, Template};
@@ -50,8 +51,18 @@ pub fn variable_prefix(project: &str) -> String {
 
 /// Converts a project. If it cannot run, fails with the errors and the warnings.
 pub fn convert(project: &Project, options: &Options) -> Result<Conversion, Vec<Diagnostic>> {
+    convert_hiding(project, options, &|_| false)
+}
+
+/// Like [`convert`]. In the groups that `hides` selects, text of the Compose file that can be a
+/// password also goes to the variables.
+pub(crate) fn convert_hiding(
+    project: &Project,
+    options: &Options,
+    hides: &dyn Fn(&str) -> bool,
+) -> Result<Conversion, Vec<Diagnostic>> {
     let out = Conversion { job_id: project.name.clone(), ..Conversion::default() };
-    let mut cx = Context { project, options, out };
+    let mut cx = Context { project, options, hides, out };
     cx.check_options();
     isolation::report(&mut cx);
     addresses::report(&mut cx);
@@ -74,6 +85,7 @@ pub fn convert(project: &Project, options: &Options) -> Result<Conversion, Vec<D
 struct Context<'a> {
     project: &'a Project,
     options: &'a Options,
+    hides: &'a dyn Fn(&str) -> bool,
     out: Conversion,
 }
 

@@ -12,7 +12,7 @@ use super::mounts::Mounts;
 use super::options::PUBLIC_META;
 use super::ports::Ports;
 use super::services::is_awaited;
-use super::values::{Field, SECRET_LABEL, Values, require_plain};
+use super::values::{MAX_PATH_BYTES, MAX_VARIABLE_BYTES, SECRET_LABEL, Values, require_plain};
 use super::{Context, duration, files, maintenance};
 use crate::project::{Condition, Project, RestartCondition, Service};
 
@@ -23,9 +23,6 @@ const MIN_MEMORY_MIB: u64 = 10;
 /// The MHz that one reserved core stands for.
 const MHZ_PER_CORE: f64 = 1000.0;
 const DEFAULT_GRACE_PERIOD: Duration = Duration::from_secs(10);
-/// Limits of a variable.
-const MAX_VARIABLE_BYTES: usize = 64 << 10;
-const MAX_PATH_BYTES: usize = 128;
 
 /// A task, whose `meta` is still open.
 #[derive(Debug)]
@@ -67,6 +64,7 @@ pub(super) fn convert(
     let reaches_host = mounts.reaches_host || container::joins_peer(cx.project, service);
     block.push(container::config(cx, service, owner, ports, &mut values, mounts));
     let lifecycle = super::lifecycle::meta(cx, service, &mut values);
+    let maintenance = maintenance::meta(cx, service, &mut values);
     if values.is_referenced {
         let mut secret = Block::labelled("secret", SECRET_LABEL);
         secret.set("provider", "nomad").set("path", values.path.as_str());
@@ -94,13 +92,13 @@ pub(super) fn convert(
     put(PUBLIC_META, Some(ports.public_options(cx, service)));
     put(super::DIGEST_META, store(cx, service, &values));
     meta.extend(lifecycle);
-    meta.extend(maintenance::meta(cx, service));
+    meta.extend(maintenance);
     Task { block, meta, log_mib }
 }
 
 fn environment(service: &Service, values: &mut Values) -> Block {
     const CAPABILITIES: &str = "NVIDIA_DRIVER_CAPABILITIES";
-    let entry = |(name, text): (&String, _)| (name.clone(), values.text(name, text, Field::Env));
+    let entry = |(name, text): (&String, _)| (name.clone(), values.variable(name, text));
     let mut entries: Vec<(String, Value)> = service.environment.iter().map(entry).collect();
     let requested = service.device_requests.iter().flat_map(|request| &request.capabilities);
     let is_driver_part =

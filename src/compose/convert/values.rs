@@ -1,12 +1,13 @@
 //! Moves the values that came from variables out of a task's text, into its stored variable.
 //!
 //! The node substitutes `${secret.env.KEY}` once and never expands the result, so a value arrives
-//! byte for byte. Text that the node would take for a reference is stored in the same way.
+//! byte for byte. Text that the node would take for a reference is stored in the same way, and
+//! so is text of the Compose file that can be a password.
 
 use std::collections::BTreeMap;
 
 use sha2::{Digest as _, Sha256};
-use stead_model::Items;
+use stead_model::{Items, credential};
 
 use super::hcl::{Template, Value};
 use super::{Context, Options};
@@ -19,6 +20,13 @@ pub(super) const SECRET_LABEL: &str = "env";
 pub const SALT_ITEM: &str = "stead_salt";
 /// Task key with the [`values_digest`] of the task's variable.
 pub const DIGEST_META: &str = "stead_values_digest";
+/// Limits of a variable.
+pub(super) const MAX_VARIABLE_BYTES: usize = 64 << 10;
+pub(super) const MAX_PATH_BYTES: usize = 128;
+/// Start of the keys of the items with text of the Compose file.
+const LITERAL_PREFIX: &str = "literal_";
+/// Name of such an item from a command. A node masks a value under this name even if it is short.
+const WORD_NAME: &str = "secret";
 /// Starts of the names that a node interpolates.
 const RUNTIME_NAMES: [&str; 7] = ["NOMAD_", "node.", "attr.", "meta.", "env.", "env[", "secret."];
 
@@ -41,6 +49,15 @@ pub(super) struct Values {
     items: BTreeMap<String, String>,
     /// Whether a `${secret.…}` refers to an item.
     pub(super) is_referenced: bool,
+    /// Whether the passwords in the Compose file are stored too.
+    hides_literals: bool,
+    /// The previous word of a command, which may be the option of a password.
+    previous: String,
+}
+
+/// Whether a stored group refers to text of its Compose file in a variable.
+pub(crate) fn has_hidden_literals(group: &serde_json::Value) -> bool {
+    group.to_string().contains(&format!("${{secret.{SECRET_LABEL}.{LITERAL_PREFIX}"))
 }
 
 /// Escapes `text` for the node's interpolation of `config`.
@@ -69,8 +86,56 @@ pub fn values_digest(items: &Items) -> String {
 }
 
 impl Values {
-    pub(super) fn new(path: String) -> Self {
-        Self { path, ..Self::default() }
+    pub(super) fn new(path: String, hides_literals: bool) -> Self {
+        let hides_literals = hides_literals && path.len() <= MAX_PATH_BYTES;
+        Self { path, hides_literals, ..Self::default() }
+    }
+
+    /// Whether to store a script or a file, because it has a password.
+    pub(super) fn hides_text(&self, text: &str) -> bool {
+        self.hides_literals
+            && (credential::is_generated(text) || !credential::passwords(text).is_empty())
+    }
+
+    /// The same for the next word of a command. Other words stay readable in listings.
+    pub(super) fn hides_word(&mut self, text: &Text) -> bool {
+        let word = text.redacted();
+        let previous = std::mem::replace(&mut self.previous, word.clone());
+        let count = |text: &str| credential::passwords(text).len();
+        self.hides_text(&word)
+            || (self.hides_literals && count(&format!("{previous} {word}")) > count(&previous))
+    }
+
+    /// The same for an environment variable, which is stored unless it is evidently no secret.
+    pub(super) fn hides_variable(&self, name: &str, text: &Text) -> bool {
+        if text.has_variables() {
+            return self.hides_text(&text.redacted());
+        }
+        // The scheduler reads the selection of GPUs.
+        self.hides_literals
+            && name != "NVIDIA_VISIBLE_DEVICES"
+            && credential::may_be_secret(name, text.as_str())
+    }
+
+    /// Returns the value of an environment variable.
+    pub(super) fn variable(&mut self, name: &str, text: &Text) -> Value {
+        let hidden_as = self.hides_variable(name, text).then_some(name);
+        self.convert(name, text, Field::Env, hidden_as)
+    }
+
+    /// Returns a script in `meta`, whose variables are already interpolated.
+    pub(super) fn script(&mut self, text: &str) -> Value {
+        let quotes = |(key, value): (&String, &String)| {
+            credential::is_name(key)
+                && credential::may_be_secret(key, value)
+                && text.contains(value)
+        };
+        if self.hides_text(text) || (self.hides_literals && self.items.iter().any(quotes)) {
+            return self
+                .refer(Template::default(), &format!("{LITERAL_PREFIX}script"), text)
+                .into();
+        }
+        text.into()
     }
 
     /// Stores `value` under a key like `name`, and returns the key.
@@ -95,6 +160,12 @@ impl Values {
 
     /// Returns a string that the task receives as `text`. `name` is the key if it is stored whole.
     pub(super) fn text(&mut self, name: &str, text: &Text, field: Field) -> Value {
+        let hidden_as = self.hides_word(text).then_some(WORD_NAME);
+        self.convert(name, text, field, hidden_as)
+    }
+
+    fn convert(&mut self, name: &str, text: &Text, field: Field, hidden_as: Option<&str>) -> Value {
+        let key = format!("{LITERAL_PREFIX}{}", hidden_as.unwrap_or_default());
         let parts = text.parts();
         let is_ambiguous = |(at, part): (usize, &Part<'_>)| match part {
             Part::Variable(..) => false,
@@ -109,6 +180,7 @@ impl Values {
             return self.refer(Template::default(), name, text.as_str()).into();
         }
         let append = |template: Template, part| match part {
+            Part::Literal(literal) if hidden_as.is_some() => self.refer(template, &key, literal),
             Part::Literal(literal) if field == Field::Config => {
                 template.text(&escape_config(literal))
             }

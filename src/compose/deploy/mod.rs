@@ -16,6 +16,7 @@ mod exposure;
 mod groups;
 mod images;
 mod isolation;
+mod literals;
 mod node;
 pub mod one_off;
 mod plan;

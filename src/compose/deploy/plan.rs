@@ -38,6 +38,8 @@ pub struct Plan {
     job: Value,
     /// Whether the job has stored groups that its text does not describe.
     is_merged: bool,
+    /// The stored groups that keep passwords in the job.
+    unencrypted: BTreeSet<String>,
     pub(super) writes: Vec<Write>,
 }
 
@@ -79,6 +81,23 @@ pub async fn plan_with<A: Api>(
     request: &Request,
     choices: &Choices,
 ) -> Result<Plan, Error> {
+    let plan = Box::pin(derive(api, loaded, request, choices, &BTreeSet::new())).await?;
+    let (mut changed, differences) = (plan.unencrypted.clone(), plan.differences());
+    changed.retain(|group| differences.iter().any(|it| it.starts_with(&format!("{group}."))));
+    if changed.is_empty() {
+        return Ok(plan);
+    }
+    Box::pin(derive(api, loaded, request, choices, &changed)).await
+}
+
+/// Plans an `up` in which the `changed` groups move their passwords out of the job.
+async fn derive<A: Api>(
+    api: &A,
+    loaded: &Loaded,
+    request: &Request,
+    choices: &Choices,
+    changed: &BTreeSet<String>,
+) -> Result<Plan, Error> {
     if loaded.has_errors() {
         return Err(Error::Invalid(loaded.diagnostics.clone()));
     }
@@ -107,6 +126,8 @@ pub async fn plan_with<A: Api>(
     user_namespace::resolve(&mut completed, &stored, support.as_ref());
     let project = &completed;
     let mut conversion = converted(loaded, project, &options)?;
+    let unencrypted =
+        super::literals::hide(&api, project, &options, &stored, changed, &mut conversion).await?;
     conversion.diagnostics.extend(notes);
     user_namespace::check_scope(project, &stored, request, choices)?;
 
@@ -147,6 +168,7 @@ pub async fn plan_with<A: Api>(
         namespace: request.namespace.clone(),
         job,
         is_merged: !untouched.is_empty(),
+        unencrypted,
         writes,
     })
 }

@@ -67,7 +67,8 @@ impl Service<'_, '_> {
         }
         for (key, value) in entries(&self.task["Meta"]) {
             if key != FROM_META && EXTENSIONS.iter().any(|start| key.starts_with(start)) {
-                self.keys[format!("x-{}", key.replace('_', "-"))] = literal(text(value)).into();
+                self.keys[format!("x-{}", key.replace('_', "-"))] =
+                    self.interpolated(text(value)).into();
             }
         }
         self.limits();

@@ -6,7 +6,7 @@ use stead_testkit::lab::{eventually, with_agent};
 use super::api::{FILE, Shop, password, text};
 use crate::STEAD;
 
-fn user<'a>(root: &Shop<'a>, name: &str, rules: &str) -> Shop<'a> {
+pub(super) fn user<'a>(root: &Shop<'a>, name: &str, rules: &str) -> Shop<'a> {
     let rules = format!("namespace \"default\" {{\n{rules}\n}}");
     root.ok("PUT", &format!("acl/policy/{name}"), &json!({ "Name": name, "Rules": rules }));
     let token =

@@ -6,3 +6,4 @@ mod edits;
 mod failover;
 mod removal;
 mod roles;
+mod secrets;
