@@ -83,7 +83,10 @@ async fn fill(cx: &Context, page: Page, allocs: &[&Allocation], scope: Scope, na
     if let Some(alloc) = allocs.first()
         && !cx.api.may(Method::GET, &format!("/v1/client/fs/logs/{}", alloc.id)).await
     {
-        let text = html! { p { "Reading logs needs the capability " code { "read-logs" } " in this namespace." } };
+        let text = html! { p {
+            "Reading logs needs the capability " code { "read-logs" } " in this namespace."
+            " Operators cannot open an app with host access."
+        } };
         return page.body(empty(Icon::LOCK, "Your token does not allow this", &text));
     }
     let mut tasks = Vec::new();

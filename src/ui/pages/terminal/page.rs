@@ -48,6 +48,7 @@ pub(super) async fn show(cx: &Context) -> Result<Page> {
                     p {
                         "It needs the capability " code { "alloc-exec" } " in this namespace, and "
                         code { "alloc-node-exec" } " for a task that is not isolated."
+                        " Operators cannot open an app with host access."
                     }
                 }))
             }
