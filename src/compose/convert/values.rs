@@ -27,6 +27,8 @@ pub(super) const MAX_PATH_BYTES: usize = 128;
 const LITERAL_PREFIX: &str = "literal_";
 /// Name of such an item from a command. A node masks a value under this name even if it is short.
 const WORD_NAME: &str = "secret";
+/// Last words of the names of common settings. A service with only such values needs no variable.
+const SETTINGS: &str = "TZ TIMEZONE LANG LANGUAGE LOCALE ALL ENV LEVEL MODE HOST HOSTNAME DOMAIN";
 /// Starts of the names that a node interpolates.
 const RUNTIME_NAMES: [&str; 7] = ["NOMAD_", "node.", "attr.", "meta.", "env.", "env[", "secret."];
 
@@ -108,13 +110,31 @@ impl Values {
 
     /// The same for an environment variable, which is stored unless it is evidently no secret.
     pub(super) fn hides_variable(&self, name: &str, text: &Text) -> bool {
-        if text.has_variables() {
+        let last_word = name.rsplit('_').next().unwrap_or(name);
+        if text.has_variables()
+            || (SETTINGS.split(' ').any(|it| it == last_word) && !credential::is_name(name))
+        {
             return self.hides_text(&text.redacted());
         }
         // The scheduler reads the selection of GPUs.
         self.hides_literals
             && name != "NVIDIA_VISIBLE_DEVICES"
             && credential::may_be_secret(name, text.as_str())
+    }
+
+    /// Appends references to `literal`. The name of a service in it stays in the job, where it keeps
+    /// that service from sleeping.
+    fn hide(&mut self, mut template: Template, key: &str, literal: &str) -> Template {
+        let is_host = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+        let Some((left, right)) = literal.split_once(".service.") else {
+            return self.refer(template, key, literal);
+        };
+        let (before, after) = (left.trim_end_matches(is_host), right.trim_start_matches(is_host));
+        if !before.is_empty() {
+            template = self.refer(template, key, before);
+        }
+        template = template.text(&literal[before.len()..literal.len() - after.len()]);
+        if after.is_empty() { template } else { self.refer(template, key, after) }
     }
 
     /// Returns the value of an environment variable.
@@ -125,12 +145,7 @@ impl Values {
 
     /// Returns a script in `meta`, whose variables are already interpolated.
     pub(super) fn script(&mut self, text: &str) -> Value {
-        let quotes = |(key, value): (&String, &String)| {
-            credential::is_name(key)
-                && credential::may_be_secret(key, value)
-                && text.contains(value)
-        };
-        if self.hides_text(text) || (self.hides_literals && self.items.iter().any(quotes)) {
+        if self.hides_literals && !text.trim().is_empty() {
             return self
                 .refer(Template::default(), &format!("{LITERAL_PREFIX}script"), text)
                 .into();
@@ -180,7 +195,7 @@ impl Values {
             return self.refer(Template::default(), name, text.as_str()).into();
         }
         let append = |template: Template, part| match part {
-            Part::Literal(literal) if hidden_as.is_some() => self.refer(template, &key, literal),
+            Part::Literal(literal) if hidden_as.is_some() => self.hide(template, &key, literal),
             Part::Literal(literal) if field == Field::Config => {
                 template.text(&escape_config(literal))
             }

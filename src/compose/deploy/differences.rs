@@ -31,6 +31,14 @@ impl Plan {
         found.extend(overwritten.map(|write| format!("the variable {}", write.path)));
         found
     }
+
+    /// Whether the plan writes new values that replace a task of `group`.
+    pub(super) fn changes_values(&self, group: &str) -> bool {
+        let key = format!("Meta[{}]", crate::convert::DIGEST_META);
+        let groups = list(&self.dry_run.diff, "TaskGroups").iter().filter(|it| name(it) == group);
+        let mut fields = groups.flat_map(|it| list(it, "Tasks")).flat_map(|it| list(it, "Fields"));
+        self.changes_variables() && fields.any(|it| name(it) == key && it["Type"] == "Edited")
+    }
 }
 
 fn collect(diff: &Value, path: &str, found: &mut BTreeSet<String>) {

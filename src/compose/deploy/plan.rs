@@ -81,9 +81,15 @@ pub async fn plan_with<A: Api>(
     request: &Request,
     choices: &Choices,
 ) -> Result<Plan, Error> {
+    if loaded.has_errors() {
+        return Err(Error::Invalid(loaded.diagnostics.clone()));
+    }
     let plan = Box::pin(derive(api, loaded, request, choices, &BTreeSet::new())).await?;
     let (mut changed, differences) = (plan.unencrypted.clone(), plan.differences());
-    changed.retain(|group| differences.iter().any(|it| it.starts_with(&format!("{group}."))));
+    changed.retain(|group| {
+        plan.changes_values(group)
+            || differences.iter().any(|it| it.starts_with(&format!("{group}.")))
+    });
     if changed.is_empty() {
         return Ok(plan);
     }
@@ -98,9 +104,6 @@ async fn derive<A: Api>(
     choices: &Choices,
     changed: &BTreeSet<String>,
 ) -> Result<Plan, Error> {
-    if loaded.has_errors() {
-        return Err(Error::Invalid(loaded.diagnostics.clone()));
-    }
     let scaled = choices.scaled(&loaded.project)?;
     let (api, project) = (Namespace { api, name: &request.namespace }, &*scaled);
     let path = format!("/v1/job/{}", project.name);
