@@ -286,7 +286,7 @@ pub(super) async fn tear_down(
     let mut failures = unmounted.unwrap_or_else(|failure| vec![failure]);
     failures.extend(unshared);
     failures.extend(crate::user_namespace::release(&client, &row.alloc).await);
-    crate::volume::writers::release(&client, &row.alloc.id).await;
+    volume::writers::release(&client, &row.alloc.id).await;
     failures.extend(not_kept);
     failures.extend(network.err().map(|error| error::chain(&error)));
     failures

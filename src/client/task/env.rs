@@ -101,6 +101,21 @@ pub(super) fn without_credentials(host: &BTreeMap<String, String>) -> BTreeMap<S
     inherited
 }
 
+/// Names the agent's variables that [`without_credentials`] has kept out of a task's `env`.
+pub(super) fn withheld(
+    host: &BTreeMap<String, String>,
+    env: &BTreeMap<String, String>,
+) -> Option<String> {
+    let inherited = without_credentials(host);
+    let is_withheld = |name: &&str| {
+        !is_denied(name) && !inherited.contains_key(*name) && !env.contains_key(*name)
+    };
+    let names = host.keys().map(String::as_str).filter(is_withheld).collect::<Vec<_>>().join(", ");
+    let hint = "hint: set them in the job, or list them in the client option `env.denylist`";
+    (!names.is_empty())
+        .then(|| format!("The agent's credentials are not inherited: {names}; {hint}"))
+}
+
 /// Builds the environment.
 pub fn environment(inputs: &EnvInputs<'_>) -> BTreeMap<String, String> {
     let mut env = BTreeMap::new();

@@ -260,6 +260,11 @@ pub(super) async fn prepare(
         // As in Nomad, variables from templates override the job's.
         environment.extend(templates.render().await.map_err(PrepareError::Template)?);
     }
+    if driver.isolation() == Isolation::Chroot
+        && let Some(note) = env::withheld(&client.settings.host_env, &environment)
+    {
+        emit(TaskEventKind::Driver(note));
+    }
     let devices = device::wait_for_assigned(client, task_ref, &mut environment, &emit).await?;
     let interpolator =
         Interpolator { node: &node, region: &client.settings.region, env: &environment };

@@ -21,6 +21,8 @@ use crate::journal::Journal;
 
 /// Kind of the journal records, whose keys are the real paths of directories.
 const KIND: &str = "path-writers";
+/// The file of [`note_restored`], in the state directory.
+const RESTORED_FILE: &str = "restored-writable.json";
 /// Beyond this number of records, the one that has been unused for longest is removed.
 const MAX_RECORDS: usize = 4096;
 /// Beyond this number of periods, the oldest two are joined.
@@ -103,15 +105,24 @@ impl Writers {
     fn escape<'a>(&self, source: &'a HostSource) -> Option<(&'a Path, String)> {
         source.exits().find_map(|(dir, link, target)| {
             let Record { job, .. } = self.read(dir).filter(|it| it.suspects(link, target))?;
+            let writer = if job.is_empty() { "a job".to_owned() } else { format!("job {job:?}") };
             let error = format!(
-                "the symlink {} leads out of {}, and appeared while job {job:?} could write there; \
-                 hint: if you created the symlink, mount {} instead; otherwise delete it",
+                "the symlink {} leads out of {}, and may have been created by {writer}; hint: if \
+                 it is yours, mount {} instead; otherwise delete it",
                 link.display(),
                 dir.display(),
                 source.real.display()
             );
             Some((dir, error))
         })
+    }
+
+    /// Records that the `real` directory receives data that tasks have written on another host.
+    pub fn import(&self, real: &Path) {
+        self.edit(real, |record| {
+            let end = if record.allocs.is_empty() { unix_nanos() } else { i64::MAX };
+            record.periods = vec![(0, end)];
+        });
     }
 
     /// Returns the real path of a mount's source. Blocks.
@@ -153,6 +164,23 @@ impl ClientEndpoint {
     }
 }
 
+/// Leaves the restored `paths` that tasks have written for the first agent of a rebuilt node. Blocks.
+pub fn note_restored(state_dir: &Path, paths: &[PathBuf]) -> std::io::Result<()> {
+    let real: Vec<_> = paths.iter().map(|path| HostSource::resolve(path).real).collect();
+    stead_sys::fs::write_atomic(&state_dir.join(RESTORED_FILE), &serde_json::to_vec(&real)?, 0o600)
+}
+
+/// Records the paths of [`note_restored`].
+pub(super) fn record_restored(client: &ClientContext) {
+    let file = client.settings.state_dir.join(RESTORED_FILE);
+    let Ok(json) = std::fs::read(&file) else { return };
+    for path in serde_json::from_slice::<Vec<PathBuf>>(&json).unwrap_or_default() {
+        Writers(client.journal.clone()).import(&path);
+    }
+    // Otherwise the next agent records them again.
+    drop(std::fs::remove_file(file));
+}
+
 fn is_system(dir: &Path) -> bool {
     SYSTEM_DIRS.iter().any(|it| dir == Path::new(it))
         || dir.starts_with("/sys")
@@ -166,20 +194,22 @@ pub(crate) async fn confine(
     plan: &mut Plan,
     context: &TaskContext,
 ) {
-    for (source, real) in record(client, alloc, plan.host_mounts(context)).await {
+    for (source, real) in record(client, alloc, plan.host_mounts(context), false).await {
         plan.set_real_source(source, real);
     }
 }
 
-/// Records that `alloc` has these mounts. Returns the real path or the error of each source.
+/// Records that `alloc` has these mounts, unless one of them keeps its task from starting.
+/// Returns the real path or the error of each source.
 pub(crate) async fn record(
     client: &ClientContext,
     alloc: &Allocation,
     mounts: Vec<HostMount>,
+    is_running: bool,
 ) -> Vec<(PathBuf, Result<PathBuf, String>)> {
-    let mut results = Vec::new();
+    let (writers, mut results, mut written) =
+        (Writers(client.journal.clone()), Vec::new(), Vec::new());
     for HostMount { source, read_only, .. } in mounts {
-        let writers = Writers(client.journal.clone());
         let (own, path) = (writers.clone(), source.clone());
         let inspect = move || {
             let real = own.accept(&path).map_err(std::io::Error::other)?;
@@ -189,12 +219,17 @@ pub(crate) async fn record(
         if let Ok((true, real)) = &found
             && !(read_only || is_system(real) || source.starts_with(&client.settings.state_dir))
         {
-            writers.edit(real, |record| {
+            written.push(real.clone());
+        }
+        results.push((source, found.map(|(_, real)| real).map_err(|error| error.to_string())));
+    }
+    if is_running || results.iter().all(|(_, real)| real.is_ok()) {
+        for dir in written {
+            writers.edit(&dir, |record| {
                 record.open(alloc.id.clone(), unix_nanos());
                 alloc.job_id.as_str().clone_into(&mut record.job);
             });
         }
-        results.push((source, found.map(|(_, real)| real).map_err(|error| error.to_string())));
     }
     results
 }

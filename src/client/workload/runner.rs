@@ -33,6 +33,8 @@ use crate::vault::task::TaskVault;
 
 /// Time for which a waking task waits for the current value of a secret.
 const WAKE_FETCH_TIMEOUT: std::time::Duration = std::time::Duration::from_millis(250);
+/// The same for a project's container that restarts.
+const RESTART_FETCH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// Manages the credentials of one task.
 #[derive(Debug)]
@@ -95,7 +97,8 @@ impl CredentialsHandle {
         self.ready_to_start(false, notify).await
     }
 
-    /// Like [`Self::ready`]. A waking task keeps its previous secrets if no leader responds.
+    /// Like [`Self::ready`]. A waking task and a project's container keep their previous secrets if
+    /// no leader provides them.
     pub(crate) async fn ready_to_start(
         &self,
         is_waking: bool,
@@ -134,9 +137,11 @@ impl CredentialsHandle {
             secret::secrets(task_ref.task, &self.alloc.namespace).map_err(PrepareError::Secret)?
         {
             let previous = Arc::clone(&self.task_sandbox.borrow());
+            let may_reuse = is_waking || stead_model::project::is_project(task_ref.job);
+            let timeout = if is_waking { WAKE_FETCH_TIMEOUT } else { RESTART_FETCH_TIMEOUT };
             let variable = tokio::select! {
                 variable = self.variable(task_ref.task, &secret, &notify) => variable?,
-                () = tokio::time::sleep(WAKE_FETCH_TIMEOUT), if is_waking && previous.is_made => {
+                () = tokio::time::sleep(timeout), if may_reuse && previous.is_made => {
                     credentials.secrets.clone_from(&previous.given.secrets);
                     break;
                 }

@@ -163,12 +163,17 @@ pub(super) fn create_excluded(plan: &Plan<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Makes the node's tasks wait if a disk with restored data is missing later.
+/// Makes the node's tasks wait if a disk with restored data is missing later, and distrust the
+/// symlinks in data that tasks have written.
 pub(super) fn record_disks(plan: &Plan<'_>) -> anyhow::Result<()> {
     let paths: Vec<PathBuf> = plan.downloads().map(|(path, _)| path.clone()).collect();
     if let Some(client) = &plan.adapted.config.client {
         guard::note_restored(&client.node.state_dir, &paths)
             .context("failed to record the disks")?;
+        let written = plan.downloads().filter(|(_, item)| item.readers.len() < item.jobs.len());
+        let written: Vec<PathBuf> = written.map(|(path, _)| path.clone()).collect();
+        stead_client::volume::writers::note_restored(&client.node.state_dir, &written)
+            .context("failed to record the restored paths")?;
     }
     Ok(())
 }

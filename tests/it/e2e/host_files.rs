@@ -53,6 +53,7 @@ fn an_exec_task_sees_the_agents_files_only_through_a_volume() {
         let output =
             eventually("the log is written", || output().filter(|it| it.contains("plain")));
         assert_eq!(output, "other\ntoken\nplain\n");
+        assert!(agent.ok(&["alloc", "status", &alloc]).contains("CF_TOKEN"));
     });
 }
 
@@ -90,7 +91,7 @@ fn only_the_operators_symlinks_lead_a_mount_out_of_a_shared_directory() {
             ("named", task("t", "docker", &bound, "", ":")),
         ] {
             let status = agent.ok(&["alloc", "status", &run(agent, name, &group, "failed")]);
-            assert!(status.contains("while job \"writer\" could write there"), "{status}");
+            assert!(status.contains("created by job \"writer\""), "{status}");
         }
         let backup =
             agent.cli(&["backup", "init", "-schedule", "off", &format!("{dir}/repository")]);

@@ -10,7 +10,7 @@ use super::api::{FILE, Shop, text};
 use crate::STEAD;
 
 /// Every password starts with `tulip`.
-const PASSWORDS: &str = r#"
+const PASSWORDS: &str = r"
 services:
   web:
     image: web:1
@@ -19,6 +19,8 @@ services:
     x-stead-backup-dump: test ${PASSWORD} = $$PASSWORD && /bin/busybox seq 500
     environment:
       PASSWORD: ${PASSWORD}
+      TZ: Europe/Berlin
+      DB: pg://app:tulip-db@wiki.service.consul/app
       ANY: tulip-literal
       URL: pg://${NAME}:tulip-url@db
     configs: [app]
@@ -29,7 +31,7 @@ services:
       interval: 1s
 configs:
   app: {content: 'password = tulip-config'}
-"#;
+";
 
 /// Searches the data directory without its tmpfs mounts, a snapshot and the log.
 fn assert_not_stored(agent: &Agent) {
@@ -48,6 +50,9 @@ fn passwords_reach_the_container_but_no_disk_and_no_check_output() {
         edit["SetValues"] = json!({ "PASSWORD": "tulip-value", "NAME": "app" });
         shop.save(&edit);
         shop.await_output("echo $ANY $URL", "tulip-literal pg://app:tulip-url@db\n");
+        shop.await_output("echo $DB", "pg://app:tulip-db@wiki.service.consul/app\n");
+        let job = shop.get("job/shop").to_string();
+        assert!(job.contains("Europe/Berlin") && job.contains("wiki.service.consul"), "{job}");
         assert!(shop.plan(&json!({})).contains("unchanged service web"));
         let path =
             format!("/v1/client/allocation/{}/checks", lab.agent.alloc_with("shop", "running"));
@@ -69,6 +74,20 @@ fn passwords_reach_the_container_but_no_disk_and_no_check_output() {
         let repository = lab.agent.dir().join("repository").display().to_string();
         lab.agent.ok(&["backup", "init", "-schedule", "off", &repository]);
         assert_not_stored(&lab.agent);
+    });
+}
+
+#[test]
+fn a_container_restarts_with_its_values_while_they_are_unavailable() {
+    with_agent(STEAD, "", |lab| {
+        let shop = Shop::create(&lab.agent, "tulip");
+        shop.ok("DELETE", super::api::VARIABLE, &json!(null));
+        lab.agent.ok(&["alloc", "restart", &lab.agent.alloc_with("shop", "running")]);
+        eventually("the task has restarted", || {
+            let state = shop.get("job/shop/allocations")[0]["TaskStates"]["web"].take();
+            (state["Restarts"] == 1 && state["State"] == "running").then_some(())
+        });
+        shop.await_output("echo $PASSWORD", "tulip\n");
     });
 }
 

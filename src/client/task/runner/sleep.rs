@@ -157,9 +157,11 @@ impl Runner {
         }
     }
 
-    fn finish_wake(&mut self, failure: Option<String>) {
+    fn finish_wake(&mut self, mut failure: Option<String>) {
         self.end_sleep();
-        if let Some(cause) = &failure {
+        if let Some(cause) = &mut failure {
+            crate::mask::in_alloc(&self.alloc.id, cause);
+            let cause = cause.as_str();
             tracing::warn!(job = %self.alloc.job_id, task = %self.task, cause, "task failed to wake");
             self.note("Wake Failure", format!("Failed to wake: {cause}"));
         }

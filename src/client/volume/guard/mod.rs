@@ -167,7 +167,7 @@ pub(crate) fn record_recovered(
     let (recorded, mounts) = (record(client, alloc, task, sources(handle)), handle.host_mounts());
     let (client, alloc) = (Arc::clone(client), Arc::clone(alloc));
     async move {
-        super::writers::record(&client, &alloc, mounts.unwrap_or_default()).await;
+        super::writers::record(&client, &alloc, mounts.unwrap_or_default(), true).await;
         recorded.await;
     }
 }
@@ -182,6 +182,7 @@ pub fn note_restored(state_dir: &Path, paths: &[PathBuf]) -> std::io::Result<()>
 /// Records the disks that can have data before a task starts: those of [`note_restored`], and that of
 /// the directory for volumes.
 pub(crate) async fn record_initial(client: &ClientContext, volumes_dir: &Path) {
+    super::writers::record_restored(client);
     let file = client.settings.state_dir.join(RESTORED_FILE);
     if let Ok(json) = std::fs::read(&file) {
         disks::add(&client.journal, serde_json::from_slice(&json).unwrap_or_default()).await;

@@ -289,6 +289,11 @@ impl Local<'_> {
             if content == Content::Trash {
                 self.vacate(inspector, items).await?;
             }
+            for item in items {
+                if item.is_written && item.has_fixed_path() {
+                    self.client.writers().import(&inspector.resolve(&item.target_path).await?);
+                }
+            }
             self.client.hold_paths(&self.hold_id(), held.clone()).await.map_err(internal)
         };
         let taken = taken.await;
