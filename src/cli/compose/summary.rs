@@ -156,6 +156,10 @@ async fn print_ports(client: &Client, job: &JobRef, plan: &Plan) {
         Some(id) => try_get(client, &format!("/v1/node/{}", escape(id)), &[]).await,
         None => None,
     };
+    let closed = match allocs.iter().find(|it| it.is_active()) {
+        Some(alloc) if ports.iter().any(|it| it.is_for_route) => closed_ports(client, alloc).await,
+        _ => None,
+    };
     let (mut rows, mut private) = (vec![row(["Service", "Port", "Reachable From"])], None);
     for port in ports {
         let (reach, is_private) = reach(port, node.as_ref());
@@ -164,13 +168,17 @@ async fn print_ports(client: &Client, job: &JobRef, plan: &Plan) {
             let number = port.host.or_else(|| Some(only.range?.0)).unwrap_or(port.target);
             private.get_or_insert_with(|| (port.service.clone(), number));
         }
-        let reach = if port.is_for_route {
-            format!("{reach}, unless `protect_ports` closes it")
-        } else {
-            reach
-        };
         let numbers =
             port.host.map_or_else(|| assigned(port, &allocs), |number| number.to_string());
+        let is_in = |closed: &BTreeSet<u16>| {
+            numbers.split(',').all(|it| it.parse().is_ok_and(|it| closed.contains(&it)))
+        };
+        let reach = match &closed {
+            _ if !port.is_for_route => reach,
+            Some(closed) if is_in(closed) => "this host and the cluster's nodes".to_owned(),
+            Some(_) => reach,
+            None => format!("{reach}, unless `protect_ports` closes it"),
+        };
         let at = only.address.map(|address| format!(" on {address}")).unwrap_or_default();
         let text =
             format!("{numbers}->{}{}{at}", port.target, if only.is_udp { "/udp" } else { "" });
@@ -183,6 +191,13 @@ async fn print_ports(client: &Client, job: &JobRef, plan: &Plan) {
              opens one to the internet"
         ));
     }
+}
+
+/// Returns the ports that the filter of an allocation's node closes. Needs a management token.
+async fn closed_ports(client: &Client, alloc: &Allocation) -> Option<BTreeSet<u16>> {
+    let query = [("node_id", alloc.node_id.as_str())];
+    let report: serde_json::Value = try_get(client, "/v1/client/ingress", &query).await?;
+    serde_json::from_value(report["Protection"]["Ports"].clone()).ok()
 }
 
 /// Describes who reaches a port, and returns whether `-public` would add the internet. The node's

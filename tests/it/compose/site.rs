@@ -51,7 +51,7 @@ fn install(lab: &Machines, pebble: &Pebble) {
     for line in printed.text.lines().filter(|line| *line != "…") {
         assert!(output.lines().any(|it| it == line), "the README shows {line:?}");
     }
-    assert!(output.contains("->8000  this host and private networks, unless"), "{output}");
+    assert!(output.contains("->8000  this host and the cluster's nodes"), "{output}");
     assert!(output.trim_end().trim_end_matches('/').ends_with(&format!("\nhttps://{NAME}")));
     let stranger = "setpriv --reuid 1501 --regid 1501 --clear-groups stead job status 2>&1 || true";
     assert!(lab.sh(HOST, stranger).contains("Permission denied"));
