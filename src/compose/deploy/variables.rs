@@ -75,8 +75,8 @@ async fn set<A: Api>(
     };
     match api.call(method, &route(path), &[("cas", &index.to_string())], &body).await {
         Ok(written) => Ok(written["ModifyIndex"].as_u64().unwrap_or(0)),
-        // The body of a conflict is the variable with its secrets.
-        Err(error) if error.status == Some(409) => Err(ApiError {
+        // The body of a conflict is the variable with its secrets, unless a lease has caused it.
+        Err(error) if error.status == Some(409) && error.message.contains('{') => Err(ApiError {
             message: "another command changed it, or the token cannot list it".to_owned(),
             hint: Some("run the command again".to_owned()),
             ..error
