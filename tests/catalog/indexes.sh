@@ -66,7 +66,8 @@ prints '^\[\]' stead project list -json
 refused ACL stead app install "${files[@]:2}" own-git/files
 accept "${files[@]}" own-git/files
 eventually prints hello web https://files.internal
-prints 'echo dumped' stead job inspect files
+prints stead_backup_dump stead job inspect files
+prints 'echo dumped' stead var get nomad/jobs/files/web
 refused 'Created the project' accept own/crash
 
 accept -login off -domain site.internal templates/site
