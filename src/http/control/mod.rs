@@ -5,13 +5,13 @@
 //! |---|---|
 //! | `host_access` | Whether a job could do more than the Operator |
 //! | this one | Which names belong to such jobs: those that they use, or used before their removal |
-//! | `routes` | Which name the path of a request refers to. Handlers check those in a body. |
+//! | `requests` | Which name the path of a request refers to. Handlers check those in a body. |
 //! | `variables` | Which jobs read a variable |
 //!
 //! Pure: no I/O, clock or randomness.
 
 mod host_access;
-pub(crate) mod routes;
+pub(crate) mod requests;
 pub(crate) mod variables;
 
 use std::collections::{BTreeMap, BTreeSet};

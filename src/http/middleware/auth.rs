@@ -239,7 +239,7 @@ async fn check_request<T: Sync>(
         };
         deny(method, path, &Denied(format!("{reason}{hint}")))
     })?;
-    control::routes::check(&acl, &watch.state(), &parts).map_err(HttpError::reserved)?;
+    control::requests::check(&acl, &watch.state(), &parts).map_err(HttpError::reserved)?;
     let token = token.unwrap_or_default().to_owned().into();
     Ok(query.with_principal(Principal { acl, row_filter, token }))
 }
