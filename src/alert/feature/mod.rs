@@ -72,7 +72,8 @@ impl Alerts {
         }
     }
 
-    /// Reports a problem. Until it is resolved, further calls with its event and subject send nothing.
+    /// Reports a problem. Until it is resolved, calls with its event and subject send only a new
+    /// title.
     pub async fn raise(&self, alert: Alert) {
         self.report(|ledger| ledger.raise(alert, now())).await;
     }

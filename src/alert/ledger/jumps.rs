@@ -17,6 +17,9 @@ impl Ledger {
             *time += secs;
         }
         for problem in &mut self.problems {
+            if problem.sent != 0 {
+                problem.sent = (problem.sent + secs).min(timeline.now() / SECOND);
+            }
             if let Status::Clearing(time) | Status::Resolved(time) = &mut problem.status {
                 *time = (*time + secs).min(timeline.now() / SECOND);
             }

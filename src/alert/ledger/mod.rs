@@ -8,6 +8,8 @@
 //!                                           clearing ─────30 min────────┘  ▼ firing, with an alert
 //! ```
 //!
+//! A firing problem is sent again when it gets a title that it has not had, and after each week.
+//!
 //! A problem that flaps therefore sends four messages, however often it returns. Alerts and notices
 //! are appended to one log, in which each channel has a position (`outbox`). The ledger always fits
 //! one variable, so a new leader continues exactly where the last write ended.
@@ -33,6 +35,10 @@ use crate::event::{Alert, Event, Severity, line};
 const FLAP_WINDOW: i64 = 3_600;
 /// Time for which a flapping problem must be absent before it is resolved.
 const FLAP_HOLD: i64 = 1_800;
+/// Time after which an open problem is sent again.
+const REMINDER_INTERVAL: i64 = 7 * 86_400;
+/// Titles of one problem that are sent. Later ones wait for its reminder.
+const MAX_CAUSES: usize = 6;
 /// Longest time for which a job is muted, and for which an ended mute is remembered.
 const MUTE_LIMIT: i64 = 86_400;
 /// Allowance for the clock of a node that reported a failure just before a mute ended.
@@ -45,7 +51,7 @@ const MAX_PROBLEM_BYTES: usize = 24 << 10;
 const CRITICAL_BYTES: usize = 4 << 10;
 const MAX_LOG_BYTES: usize = 20 << 10;
 /// Upper bound of the encoded fields around an alert.
-const OVERHEAD_BYTES: usize = 170;
+const OVERHEAD_BYTES: usize = 240;
 
 /// The role of an entry in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -118,6 +124,12 @@ struct Problem {
     status: Status,
     since: i64,
     count: u64,
+    /// Time of the last message, or 0 if that was at `since`.
+    #[serde(default)]
+    sent: i64,
+    /// The [`cause`] of each earlier title.
+    #[serde(default)]
+    causes: Vec<u16>,
 }
 
 impl Problem {
@@ -154,25 +166,51 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// Reports a problem, unless it is active. A problem that does not fit the ledger is ignored;
-    /// detection finds it again when others have ended.
+    /// Reports a problem, unless it is active with this cause. A problem that does not fit the
+    /// ledger is ignored; detection finds it again when others have ended.
     pub fn raise(&mut self, alert: Alert, now: i64) {
         let known = self.problems.iter().position(|it| it.is(alert.event, &alert.subject));
         let (since, count) = match known.map(|position| &mut self.problems[position]) {
-            Some(Problem { status: Status::Firing, .. }) => return,
-            Some(problem @ Problem { status: Status::Clearing(_), .. }) => {
+            Some(problem @ Problem { status: Status::Firing | Status::Clearing(_), .. }) => {
+                problem.count += u64::from(problem.status != Status::Firing);
                 problem.status = Status::Firing;
-                problem.count += 1;
-                return;
+                return self.change_cause(alert, now);
             }
             Some(problem) => (problem.since, problem.count + 1),
             None => (now, 1),
         };
         self.problems.retain(|it| !it.is(alert.event, &alert.subject));
         if self.make_space(&alert) {
-            let problem = Problem { alert, status: Status::Firing, since, count };
+            let problem = Problem {
+                alert,
+                status: Status::Firing,
+                since,
+                count,
+                sent: now,
+                causes: Vec::new(),
+            };
             self.append(problem.entry(Phase::Firing, now));
             self.problems.push(problem);
+        }
+    }
+
+    /// Gives an active problem the text of `alert` if its cause differs, and sends a new cause.
+    fn change_cause(&mut self, alert: Alert, now: i64) {
+        let is_it =
+            |it: &Problem| it.is(alert.event, &alert.subject) && cause(&it.alert) != cause(&alert);
+        if !self.problems.iter().any(is_it) || !self.make_space(&alert) {
+            return;
+        }
+        let Some(problem) = self.problems.iter_mut().find(|it| is_it(it)) else { return };
+        let is_new = !problem.causes.contains(&cause(&alert)) && problem.causes.len() < MAX_CAUSES;
+        let former = cause(&std::mem::replace(&mut problem.alert, alert));
+        if !problem.causes.contains(&former) && problem.causes.len() < MAX_CAUSES {
+            problem.causes.push(former);
+        }
+        if is_new {
+            problem.sent = now;
+            let entry = problem.entry(Phase::Firing, now);
+            self.append(entry);
         }
     }
 
@@ -216,18 +254,26 @@ impl Ledger {
         }
     }
 
-    /// Resolves the flapping problems that have stayed absent, and removes expired records.
+    /// Resolves the flapping problems that have stayed absent, repeats the open ones, and removes
+    /// expired records.
     pub fn advance(&mut self, now: i64) {
-        let mut ended = Vec::new();
+        let mut due = Vec::new();
         for problem in &mut self.problems {
             if let Status::Clearing(since) = problem.status
                 && (problem.count == 1 || now - since >= FLAP_HOLD)
             {
                 problem.status = Status::Resolved(now);
-                ended.push(problem.entry(Phase::Resolved, now));
+                due.push(problem.entry(Phase::Resolved, now));
+            } else if problem.status == Status::Firing
+                && now - (if problem.sent == 0 { problem.since } else { problem.sent })
+                    >= REMINDER_INTERVAL
+            {
+                problem.causes.clear();
+                problem.sent = now;
+                due.push(problem.entry(Phase::Firing, now));
             }
         }
-        for entry in ended {
+        for entry in due {
             self.append(entry);
         }
         let is_old =
@@ -326,6 +372,12 @@ impl Ledger {
             self.trimmed += 1;
         }
     }
+}
+
+/// Returns a checksum of the title without its numbers, which may count or measure.
+fn cause(alert: &Alert) -> u16 {
+    let words = alert.title.bytes().filter(|byte| !byte.is_ascii_digit());
+    words.fold(0, |sum: u16, byte| sum.wrapping_mul(31).wrapping_add(byte.into()))
 }
 
 /// Returns an upper bound of the encoded size of a problem or an entry.

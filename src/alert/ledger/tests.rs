@@ -43,6 +43,21 @@ fn reload(ledger: &Ledger) -> Ledger {
 }
 
 #[test]
+fn an_open_problem_is_sent_for_each_new_cause_and_after_each_week() {
+    let mut ledger = ledger();
+    for title in ["1 is slow", "25 is slow", "is down", "1 is slow", "is down"] {
+        ledger.raise(Alert::new(Event::CrashLoop, "a", title, ""), START);
+        ledger = reload(&ledger);
+    }
+    assert_eq!(phases(&ledger), [Phase::Firing; 2]);
+    for day in 1..21 {
+        ledger.advance(START + day * 86_400);
+    }
+    assert_eq!(phases(&ledger), [Phase::Firing; 4]);
+    assert_eq!(ledger.log[3].alert.title, "is down");
+}
+
+#[test]
 fn a_flapping_problem_sends_four_alerts() {
     let mut ledger = ledger();
     for round in 0..100 {
