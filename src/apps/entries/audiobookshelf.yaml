@@ -5,6 +5,13 @@ x-stead-app:
   tags: [media, audiobooks, podcasts]
   web: audiobookshelf:80
   login: The first visitor becomes the administrator.
+  inputs:
+    - name: BACK_UP_MEDIA
+      label: Back up the audiobooks and podcasts
+      default: "yes"
+      help: Enter yes or no. The backup target needs the space for all of it.
+  media: {audiobookshelf: "/audiobooks,/podcasts"}
+  back_up_media: ${BACK_UP_MEDIA:-yes}
   notes: >-
     Create the root user, and add libraries for /audiobooks and /podcasts. Then turn off the stead
     login, so that the phone apps can connect.

@@ -10,6 +10,12 @@ x-stead-app:
       label: Media folder
       default: /srv/media
       help: An absolute path on the server. The app can only read it.
+    - name: BACK_UP_MEDIA
+      label: Back up the media folder
+      default: "no"
+      help: Enter yes or no. The backup target needs the space for all of it.
+  media: {jellyfin: /media}
+  back_up_media: ${BACK_UP_MEDIA:-yes}
   notes: >-
     Finish the setup, and add a library for /media. Under Networking, add the address that the
     activity log shows for your login to "Known proxies", or every visitor counts as local. Then

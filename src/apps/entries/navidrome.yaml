@@ -10,6 +10,12 @@ x-stead-app:
       label: Music folder
       default: /srv/music
       help: An absolute path on the server. The app can only read it.
+    - name: BACK_UP_MEDIA
+      label: Back up the music folder
+      default: "no"
+      help: Enter yes or no. The backup target needs the space for all of it.
+  media: {navidrome: /music}
+  back_up_media: ${BACK_UP_MEDIA:-yes}
   notes: Create the administrator. Then turn off the stead login, so that music apps can connect.
   update: {navidrome: minor}
 

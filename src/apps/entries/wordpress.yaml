@@ -10,7 +10,7 @@ x-stead-app:
     Finish the installation. Then turn off the stead login, so that the site is public. Image
     updates cover PHP and Apache; WordPress updates itself from its dashboard.
   dump:
-    db: MYSQL_PWD="$$MARIADB_ROOT_PASSWORD" mariadb-dump -uroot --single-transaction wordpress
+    db: MYSQL_PWD="$$MARIADB_ROOT_PASSWORD" mariadb-dump -uroot --single-transaction --routines --events wordpress
   update: {wordpress: minor}
 
 services:

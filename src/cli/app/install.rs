@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal as _};
 
 use serde_json::json;
-use stead_compose::catalog::{Details, Install, Review};
+use stead_compose::catalog::{Details, Install, MEDIA_VALUE, Review};
 use stead_compose::record::{Applied, Problem};
 use stead_model::Items;
 
@@ -68,6 +68,7 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
         accept: args.accept.unwrap_or_default(),
     };
     check_complete(&app, &request)?;
+    choose_media(&app, &mut request)?;
     if let Some(node) = &args.node {
         request.node = Some(resolve::node(client, node).await?.id);
     }
@@ -103,6 +104,29 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
     Box::pin(wait::up(Record { client, job: &job }, &applied)).await?;
     output::line(format!("Project \"{name}\" is up"));
     Ok(0)
+}
+
+/// Asks whether backups include the app's media. Without a terminal, prints the default.
+fn choose_media(app: &Details, request: &mut Install) -> Result<(), Failure> {
+    let open = app
+        .inputs
+        .iter()
+        .find(|it| it.name == MEDIA_VALUE && !request.values.0.contains_key(MEDIA_VALUE));
+    let Some(input) = open else { return Ok(()) };
+    let (label, default) = (&input.label, input.default.as_deref().unwrap_or_default());
+    if request.accept.is_empty() && io::stdin().is_terminal() && output::is_terminal() {
+        // The empty reply keeps the default.
+        let (question, other) = if default == "yes" {
+            ("Leave the media out of backups", "no")
+        } else {
+            (label.as_str(), "yes")
+        };
+        let answer = if output::confirm(&format!("{question}? [y/N]"))? { other } else { default };
+        request.values.0.insert(MEDIA_VALUE.to_owned(), answer.to_owned());
+    } else {
+        output::line(format!("{label}: {default} (-set {MEDIA_VALUE}=yes or no decides this)"));
+    }
+    Ok(())
 }
 
 /// Names all missing flags at once.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use super::{LOGIN_KEY, LOGIN_VALUE};
+use super::{LOGIN_KEY, LOGIN_VALUE, MEDIA_VALUE};
 use crate::project::{Extension, Project};
 use crate::record::{Definition, MAIN_FILE, Source};
 use crate::{Diagnostic, LoadOptions, MemoryFiles, Step};
@@ -41,6 +41,10 @@ pub struct Header {
     /// Commands by service.
     pub dump: BTreeMap<String, String>,
     pub update: UpdateRanges,
+    /// The paths of media libraries by service, separated by commas.
+    pub media: BTreeMap<String, String>,
+    /// `yes` or `no`: whether backups include `media`.
+    pub back_up_media: String,
 }
 
 /// A field of the install form.
@@ -81,6 +85,14 @@ impl Header {
         values.map(|(name, value)| (name.as_str(), value.as_str())).collect()
     }
 
+    fn omits_media(&self) -> Result<bool, String> {
+        match self.back_up_media.to_ascii_lowercase().as_str() {
+            "" | "yes" | "true" => Ok(false),
+            "no" | "false" => Ok(true),
+            _ => Err(format!("invalid `back_up_media` or `{MEDIA_VALUE}`: expected `yes` or `no`")),
+        }
+    }
+
     fn decode(value: &Json) -> Result<Self, String> {
         Self::deserialize(value).map_err(|error| format!("invalid `{HEADER_KEY}`: {error}"))
     }
@@ -97,21 +109,40 @@ pub(crate) fn keep_login(project: &mut Project, definition: &Definition) {
     }
 }
 
-/// Gives the services the dumps and update ranges of the header, unless they set their own.
+/// Gives the services the header's exclusions, and its dumps and update ranges unless they set
+/// their own.
 pub(crate) fn apply(project: &mut Project) -> Result<(), Diagnostic> {
     let Some(Extension { location, value }) = project.extensions.get(HEADER_KEY) else {
         return Ok(());
     };
     let header = Header::decode(value).map_err(|text| Diagnostic::error(location, text))?;
-    let mut names = header.dump.keys().chain(header.update.keys().filter(|name| *name != "*"));
+    let mut names = header
+        .dump
+        .keys()
+        .chain(header.media.keys())
+        .chain(header.update.keys().filter(|name| *name != "*"));
     if let Some(name) = names
         .find(|name| project.service(name).is_none() && !project.disabled_services.contains(name))
     {
         let message = format!("`{HEADER_KEY}` names `{name}`, which is not a service");
-        let hint = "rename or remove it under `dump` and `update`";
+        let hint = "rename or remove it under `dump`, `media` and `update`";
         return Err(Diagnostic::error(location, message).with_hint(hint));
     }
+    let omits_media = header.omits_media().map_err(|text| Diagnostic::error(location, text))?;
     for service in &mut project.services {
+        if let Some(paths) = header.media.get(&service.name).filter(|_| omits_media) {
+            let empty = || Extension { location: location.clone(), value: Json::Array(Vec::new()) };
+            match &mut service
+                .extensions
+                .entry("x-stead-backup-exclude".to_owned())
+                .or_insert_with(empty)
+                .value
+            {
+                Json::Array(own) => own.extend(paths.split(',').map(|it| Json::from(it.trim()))),
+                Json::String(own) => own.extend([",", paths.as_str()]),
+                _ => {}
+            }
+        }
         let is_fixed = service.key("build").is_set() || service.image.as_str().contains('@');
         let range = header.update.get(&service.name).or_else(|| header.update.get("*"));
         let range = (!is_fixed).then(|| range.map_or("digest", String::as_str));

@@ -139,6 +139,8 @@ const APP: Shape = Object(&[
     key("show", TEXTS),
     key("notes", Text),
     key("dump", Pairs),
+    key("media", Pairs),
+    key("back_up_media", Text),
     key("update", Pairs),
 ]);
 
