@@ -69,6 +69,7 @@ impl Catalog {
             }
         }
         catalog.backups.sort_by_key(|backup| std::cmp::Reverse((backup.started, backup.index)));
+        crate::compat::restore_shrunken(&mut catalog.backups, &mut catalog.details);
         catalog.follow_repairs(&listing.snapshots);
         catalog.find_images(&listing.snapshots);
         catalog.snapshots = listing.snapshots.into_iter().map(|it| (it.id.clone(), it)).collect();

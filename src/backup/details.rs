@@ -34,12 +34,19 @@ pub struct Details {
     /// The images that were built, imported or loaded.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub local_images: Vec<LocalImage>,
+    /// The earlier copies that have much data which this backup lacks, oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) doubts: Vec<Doubt>,
 }
 
 impl Details {
     /// The details of a backup that has none.
-    pub const NONE: &Self =
-        &Self { places: Vec::new(), images: Vec::new(), local_images: Vec::new() };
+    pub const NONE: &Self = &Self {
+        places: Vec::new(),
+        images: Vec::new(),
+        local_images: Vec::new(),
+        doubts: Vec::new(),
+    };
 
     /// Returns the directories among the excluded paths of an item.
     pub fn excluded(&self, item: &Item) -> Vec<Directory> {
@@ -53,6 +60,53 @@ impl Details {
     /// Returns the place of an item of the same backup.
     pub fn place(&self, item: &Item) -> Option<&Place> {
         self.places.iter().find(|it| it.host_path == item.host_path && it.node_id == item.node_id)
+    }
+}
+
+/// The last copy of an item before it lost much of its data. Prunes keep that backup.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(crate) struct Doubt {
+    pub copy: Item,
+    #[serde(rename = "BackupID")]
+    pub backup_id: String,
+    /// [`Manifest::started`] of that backup.
+    pub started: i64,
+    /// [`Manifest::index`] of that backup.
+    pub index: u64,
+    /// Time of the backup that found the loss, in Unix seconds.
+    pub found: i64,
+    pub level: Level,
+}
+
+/// The attention that a [`Doubt`] gets, in ascending order.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Level {
+    /// The loss has a harmless explanation.
+    #[default]
+    Kept,
+    /// The plan of a restore shows both copies.
+    Shown,
+    /// The operator has also got a notice.
+    Reported,
+}
+
+impl Doubt {
+    pub(crate) fn new(backup: &Manifest, copy: &Item, found: i64, level: Level) -> Self {
+        let copy = Item { definition: serde_json::Value::Null, ..copy.clone() };
+        Self {
+            copy,
+            backup_id: backup.id.clone(),
+            started: backup.started,
+            index: backup.index,
+            found,
+            level,
+        }
+    }
+
+    /// Returns whether `item` is a later copy of the same data.
+    pub(crate) fn is_about(&self, item: &Item) -> bool {
+        item.is_same(&self.copy) || item.is_namesake(&self.copy)
     }
 }
 
@@ -79,7 +133,7 @@ pub struct Place {
     /// Describes the item's disk with its ID, if tasks have had their data on another one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub other_disk: Option<String>,
-    /// Size of the files that were excluded since the last good copy, if the item has shrunk.
+    /// Always 0.
     #[serde(skip)]
     pub newly_excluded_bytes: u64,
 }

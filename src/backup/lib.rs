@@ -2,6 +2,8 @@
 
 mod browse;
 pub mod catalog;
+mod compat;
+pub mod copies;
 pub mod damage;
 pub mod details;
 mod error;
@@ -10,6 +12,7 @@ pub mod feature;
 pub mod history;
 pub mod images;
 mod key;
+mod loader;
 pub mod local;
 pub mod manifest;
 pub mod options;

@@ -40,6 +40,9 @@ pub const NOT_COVERED: &str = "not covered";
 pub const ANONYMOUS: &str = "it ends with its allocation; hint: mount a named volume there";
 /// Start of the reason of an item that has left the inventory, and whose last copy is kept.
 pub(crate) const RETIRED: &str = "no longer backed up";
+/// The method of a dump whose task's volumes are saved too.
+pub(crate) const BESIDE_VOLUMES: &str = "dump beside the volumes";
+pub(crate) const IDLE_NODE: &str = "it is down, and has neither a job nor a volume";
 pub(crate) const TARGET: &str = "it is the backup's target";
 pub(crate) const AGENT_DIR: &str = "it is the agent's own directory";
 pub(crate) const SPECIAL_FILE: &str = "it is a socket or a device";
@@ -49,9 +52,20 @@ pub(crate) const IN_MEMORY: &str = "it is on tmpfs";
 /// Returns whether the reason of a skipped item needs no action from the operator. Manifests and the
 /// API have only its text.
 pub fn is_intended_skip(reason: &str) -> bool {
-    [SYSTEM_PATH, DUMPED, EXCLUDED_BY, TARGET, AGENT_DIR, SPECIAL_FILE, IN_MEMORY, RETIRED, LINKED]
-        .iter()
-        .any(|start| reason.starts_with(start))
+    [
+        SYSTEM_PATH,
+        DUMPED,
+        EXCLUDED_BY,
+        TARGET,
+        AGENT_DIR,
+        SPECIAL_FILE,
+        IN_MEMORY,
+        RETIRED,
+        LINKED,
+        IDLE_NODE,
+    ]
+    .iter()
+    .any(|start| reason.starts_with(start))
 }
 
 const BACKUP_TAG_PREFIX: &str = "backup:";
@@ -101,9 +115,9 @@ impl Manifest {
         self.items.iter().all(|item| item.status != Status::Failed)
     }
 
-    /// Returns whether an item failed or is not covered.
+    /// Returns whether an item failed.
     pub fn is_partial(&self) -> bool {
-        !self.is_complete() || self.items.iter().any(Item::is_uncovered)
+        !self.is_complete()
     }
 
     /// Like [`Self::saved`], with the items that have lost some files since.
@@ -134,6 +148,21 @@ impl Manifest {
     /// Returns the first saved item of a kind.
     pub fn find(&self, kind: Kind) -> Option<&Item> {
         self.saved().find(|item| item.kind == kind)
+    }
+
+    /// Returns whether the backup holds the definition of `job`.
+    pub(crate) fn defines(&self, job: &JobRef) -> bool {
+        self.find(Kind::Jobs).is_some_and(|all| all.jobs.contains(job))
+    }
+
+    /// Returns whether `item` is the source of bind mounts, all of whose jobs were removed.
+    pub(crate) fn is_orphan(&self, item: &Item) -> bool {
+        let is_bind =
+            item.kind == Kind::Volume && item.namespace.is_empty() && item.volume_key.is_empty();
+        is_bind
+            && !item.jobs.is_empty()
+            && self.find(Kind::Jobs).is_some()
+            && !item.jobs.iter().any(|job| self.defines(job))
     }
 
     /// Returns the size of the saved items.
@@ -287,12 +316,32 @@ impl Item {
         self.status == Status::Skipped && self.reason.starts_with(NOT_COVERED)
     }
 
+    /// Returns whether it is a dump whose data the backup also has in volumes.
+    pub fn is_redundant(&self) -> bool {
+        self.kind == Kind::Dump && self.method == BESIDE_VOLUMES
+    }
+
+    /// Returns whether it has failed, and the backup has its data in no other form.
+    pub fn is_lacking(&self) -> bool {
+        self.status == Status::Failed && !self.is_redundant()
+    }
+
+    /// Returns the jobs that can write it.
+    pub(crate) fn writers(&self) -> impl Iterator<Item = &JobRef> {
+        self.jobs.iter().filter(|job| !self.readers.contains(job))
+    }
+
+    /// Returns the name of its kind in messages.
+    pub fn noun(&self) -> &'static str {
+        if self.kind == Kind::Volume && self.is_file { "file" } else { self.kind.as_str() }
+    }
+
     /// Returns whether it only stands for the copy in an earlier backup.
     pub(crate) fn is_retired(&self) -> bool {
         self.status == Status::Skipped && self.reason.starts_with(RETIRED)
     }
 
-    /// Returns whether it was uploaded, but is empty, much smaller or on another disk than before.
+    /// Returns whether it was uploaded, but from another disk, with damage or not at one instant.
     pub fn is_suspect(&self) -> bool {
         self.status == Status::Failed && !self.snapshot.is_empty()
     }
@@ -309,10 +358,10 @@ impl Item {
             Kind::Jobs => "the job definitions".to_owned(),
             Kind::Node => format!("node {}", self.node_name),
             Kind::Volume | Kind::Dump if self.node_name.is_empty() => {
-                format!("{} {}", self.kind.as_str(), self.name)
+                format!("{} {}", self.noun(), self.name)
             }
             Kind::Volume | Kind::Dump => {
-                format!("{} {} on {}", self.kind.as_str(), self.name, self.node_name)
+                format!("{} {} on {}", self.noun(), self.name, self.node_name)
             }
         }
     }

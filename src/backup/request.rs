@@ -33,6 +33,9 @@ pub struct Options {
     pub target: String,
     /// Whether to write below the mount point of a disk that is not mounted.
     pub without_disk: bool,
+    /// Whether only the job's databases are restored, by loading their dumps.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub load_dump: bool,
 }
 
 impl Request {

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use jiff::civil::Date;
 use stead_view::BackupConfig;
 
-use crate::manifest::{Item, Kind, Manifest, Status};
+use crate::manifest::{IDLE_NODE, Item, Kind, Manifest, Status};
 use crate::settings;
 
 /// Maps a date to its day, week or month.
@@ -17,8 +17,8 @@ type Period = fn(Date) -> (i16, i16);
 ///
 /// Periods without a backup do not count, so nothing expires while backups fail. Whatever the
 /// settings, these are kept: the newest complete backup, the last copy of each item that the newest
-/// backup failed to save or lists as no longer backed up or whose node is gone, and
-/// the backups of other clusters.
+/// backup failed to save or lists as no longer backed up or whose node is gone, the last definition
+/// of each removed job that has left data, and the backups of other clusters.
 pub fn kept<'a>(
     backups: &'a [Manifest],
     config: &BackupConfig,
@@ -59,6 +59,7 @@ fn last_copies<'a>(backups: &[&'a Manifest]) -> Vec<&'a Manifest> {
     let Some(newest) = backups.first() else { return Vec::new() };
     let is_lacking = |item: &&Item| {
         item.status == Status::Failed
+            || item.reason == IDLE_NODE
             || item.is_absent()
             || item.is_uncovered()
             || item.is_retired()
@@ -79,6 +80,9 @@ fn last_copies<'a>(backups: &[&'a Manifest]) -> Vec<&'a Manifest> {
     };
     let mut kept: Vec<_> =
         lacking.iter().flat_map(|item| last_copy(item, newest)).flatten().collect();
+    for job in newest.saved().flat_map(|item| &item.jobs) {
+        kept.extend(backups.iter().find(|backup| backup.defines(job)));
+    }
     let mut seen = Vec::<&Item>::new();
     for backup in backups {
         for item in backup.items.iter().filter(|item| is_unreachable(item)) {

@@ -8,7 +8,8 @@ use std::path::Path;
 use stead_sys::text::excerpt;
 use stead_view::RestoreRequest;
 
-use crate::manifest::{Item, JobRef, Kind, Manifest, Status};
+use crate::copies;
+use crate::manifest::{self, EXCLUDED_BY, Item, JobRef, Kind, Manifest, Status};
 
 const LIST_HINT: &str =
     "hint: `stead backup list` shows the backups, and with an ID their contents";
@@ -33,7 +34,7 @@ pub struct Selection<'a> {
     pub items: Vec<&'a Item>,
     /// The job that the request names.
     pub job: Option<JobRef>,
-    /// Data that the restore omits, and newer backups that it passes over.
+    /// First the newest backup if the restore passes it over, and then the data that it omits.
     pub warnings: Vec<String>,
 }
 
@@ -47,42 +48,51 @@ pub fn select<'a>(
         return Err(SelectionError::Invalid("expected either a volume or a job".to_owned()));
     }
     let (job, is_chosen) = (job_of(request), !request.backup_id.is_empty());
-    let mut doubtful = None;
-    for (newer, backup) in candidates(backups, request)?.into_iter().enumerate() {
+    let (kind, name) =
+        if job.is_some() { ("job", &request.job) } else { ("volume", &request.volume) };
+    let (mut doubtful, mut newest) = (None, None);
+    for backup in candidates(backups, request)? {
         let (own, read) = named(backup, request);
         let is_held =
             |item: &&Item| item.status == Status::Saved || (is_chosen && item.is_suspect());
         let (items, omitted): (Vec<&Item>, Vec<&Item>) = own.into_iter().partition(is_held);
         let has_failed = |item: &&Item| {
             let is_needed = job.is_some() || items.iter().any(|it| it.node_name == item.node_name);
-            item.status == Status::Failed && is_needed
+            item.is_lacking() && is_needed
         };
         let is_there = match &job {
-            Some(job) => backup.find(Kind::Jobs).is_some_and(|all| all.jobs.contains(job)),
+            Some(job) => defining(backups, backup, job).is_some(),
             None => !items.is_empty(),
         };
         if !is_there || (!is_chosen && omitted.iter().any(has_failed)) {
             let is_partly_there = is_there || omitted.iter().any(|item| item.is_suspect());
             doubtful = doubtful.or_else(|| is_partly_there.then_some(&backup.id));
+            newest.get_or_insert_with(|| {
+                (backup, omitted.iter().copied().find(|it| it.status == Status::Failed))
+            });
             continue;
         }
         if job.is_none() {
             check_one_node(items.iter().chain(&omitted).copied().filter(|it| !it.is_absent()))?;
         }
         let omit = |item: &&Item| format!("the backup lacks {}: {}", item.label(), item.reason);
-        let mut warnings: Vec<String> = omitted.iter().map(omit).collect();
+        let subject = format!("{kind} {}", excerpt(name));
+        let older =
+            newest.map(|(newest, failed)| copies::older_notice(&subject, backup, newest, failed));
+        let is_data = |it: &&&Item| {
+            it.is_dumped
+                || it.reason.starts_with(EXCLUDED_BY)
+                || !manifest::is_intended_skip(&it.reason)
+        };
+        let mut warnings: Vec<String> =
+            older.into_iter().chain(omitted.iter().filter(is_data).map(omit)).collect();
         for item in items.iter().filter(|item| item.is_suspect()) {
             warnings.push(format!("{} is not a good copy: {}", item.label(), item.reason));
         }
         warnings.extend(read.into_iter().filter(|it| it.status == Status::Saved).map(only_read));
-        if newer > 0 {
-            warnings
-                .push(format!("this is not the newest backup: {newer} newer ones lack the data"));
-        }
+
         return Ok(Selection { backup, items, job, warnings });
     }
-    let (kind, name) =
-        if job.is_some() { ("job", &request.job) } else { ("volume", &request.volume) };
     let part = doubtful.map(|id| format!(" completely; `-backup {id}` restores a part"));
     Err(SelectionError::NotFound(format!(
         "no matching backup holds {kind} `{}` of namespace `{}`{}",
@@ -92,11 +102,28 @@ pub fn select<'a>(
     )))
 }
 
+/// Returns the backup with the definition for the data of `job` in `backup`. That of a removed job is
+/// in an earlier one, and fits only while all of its volumes exist.
+pub(crate) fn defining<'a>(
+    backups: &'a [Manifest],
+    backup: &Manifest,
+    job: &JobRef,
+) -> Option<&'a Manifest> {
+    let mut earlier = backups.iter().skip_while(|it| it.id != backup.id);
+    let found = earlier.find(|it| it.cluster_id == backup.cluster_id && it.defines(job))?;
+    let own = || backup.saved().filter(|it| it.jobs.contains(job));
+    let mut needed = found
+        .saved()
+        .filter(|it| it.jobs.contains(job) && it.kind != Kind::Jobs && !it.is_redundant());
+    let fits = own().next().is_some() && needed.all(|old| own().any(|it| it.is_namesake(old)));
+    fits.then_some(found)
+}
+
 fn namespace_of(request: &RestoreRequest) -> &str {
     if request.namespace.is_empty() { "default" } else { &request.namespace }
 }
 
-fn job_of(request: &RestoreRequest) -> Option<JobRef> {
+pub(crate) fn job_of(request: &RestoreRequest) -> Option<JobRef> {
     let (namespace, id) = (namespace_of(request).to_owned(), request.job.clone());
     (!id.is_empty()).then_some(JobRef { namespace, id })
 }

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use stead_backup::trashed::has_id;
 use stead_view::{TrashEntry, TrashList, trash_notice};
 
+use super::backup::list::{with_header, with_sections};
 use super::backup::{NANOS_PER_SEC, operation};
 use super::client::Client;
 use super::exit::{Failure, Outcome};
@@ -63,13 +64,34 @@ pub(super) enum Command {
 pub(super) async fn run(command: Command, client: &Client) -> Outcome {
     match command {
         Command::List { verbose, format } => {
-            let listed = list(client).await?;
+            let response: Value = get(client, PATH, &[], "Error listing the trash").await?;
+            let in_use: Vec<TrashEntry> = decode(response["InUse"].clone()).unwrap_or_default();
+            let listed: TrashList = decode(response)?;
+            let line = |it: &TrashEntry| {
+                row([
+                    &it.name,
+                    &it.node_name,
+                    &format::bytes(it.size_bytes),
+                    &it.cause,
+                    &it.location,
+                ])
+            };
+            let others =
+                with_header(&["Data", "Node", "Size", "Cause", "Path"], in_use.iter().map(line));
             for error in &listed.errors {
                 output::note(format!("warning: the list is incomplete: {error}"));
             }
-            format.print(json!(listed.entries), |all: Vec<TrashEntry>| describe(&all, verbose))
+            format.print(json!(listed.entries), |all: Vec<TrashEntry>| {
+                with_sections(describe(&all, verbose), [("Copies in Use", others.clone())])
+            })
         }
         Command::Restore { ids, yes, detach, format } => {
+            // A leader of version 0.3.0 has no plan. The restore itself reports any other error.
+            let plan =
+                get::<Vec<String>>(client, "/v1/trash/plan", &[("id", &ids.join(","))], "").await;
+            for warning in plan.unwrap_or_default() {
+                output::note(format!("warning: {warning}"));
+            }
             if !yes {
                 confirm(client, &ids, "Put this data back, and restart the jobs that use it?")
                     .await?;

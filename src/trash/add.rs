@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use stead_model::trash::{RETENTION_DAYS, TrashEntry};
-use stead_sys::{clock, ids};
+use stead_sys::{clock, ids, quota};
 
-use crate::{Claim, PRIVATE_DIR, Record, Trash, disk};
+use crate::{Claim, PRIVATE_DIR, Record, Standing, Trash, Worth, disk};
 
 const SECONDS_PER_DAY: i64 = 86_400;
 
@@ -46,7 +46,7 @@ impl Trash {
         }
         let size = disk::measure(source)?;
         self.begin(record.clone(), near)?.fill(|record| {
-            if !self.make_room(record.parent(), size)? {
+            if !self.make_room_up_to(record.parent(), size, Worth::Snapshot)? {
                 let (dir, size) = (record.parent().display(), size.div_ceil(1 << 20));
                 let text = format!("{dir} lacks the disk space for a copy of {size} MiB");
                 return Err(io::Error::new(io::ErrorKind::StorageFull, text));
@@ -105,6 +105,9 @@ impl Claim<'_> {
             return Err(error);
         }
         self.record.entry.size_bytes = disk::measure(self.record.data()).unwrap_or_default();
+        let free_bytes = quota::space(self.record.parent()).ok().map(|it| it.available);
+        let standing = Standing { free_bytes, ..Standing::default() };
+        self.trash.state().standings.insert(self.record.entry.id.clone(), standing);
         if let Err(error) = self.save() {
             tracing::warn!(%error, "failed to record the size of a trash entry");
         }

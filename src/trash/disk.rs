@@ -9,7 +9,7 @@ use stead_sys::tree::{self, Entry};
 use stead_sys::{mount_table, quota, remove_tree};
 
 /// A disk is short of space with less than this free, unless that exceeds 5% of its size.
-const RESERVE_BYTES: u64 = 1 << 30;
+const RESERVE_BYTES: u64 = 512 << 20;
 
 /// Returns the bytes to free on the file system of `dir`, so that it is not short of space after
 /// `bytes` more are written.

@@ -13,6 +13,7 @@
 
 mod add;
 pub mod disk;
+mod evict;
 mod mounted;
 mod remove;
 #[cfg(test)]
@@ -29,8 +30,12 @@ use stead_model::trash::TrashEntry;
 use stead_sys::fs::write_atomic;
 use tokio::sync::Notify;
 
+pub use self::evict::Worth;
+
 /// Name of the directory for entries and local copies on other file systems. Backups skip it.
 pub const PRIVATE_DIR: &str = ".stead-backup";
+/// Start of the ID of an operation that deletes a volume.
+pub const DELETION_PREFIX: &str = "delete-";
 
 /// The stored form of an entry.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,6 +61,11 @@ impl Record {
         Path::new(&self.entry.location)
     }
 
+    /// Returns the path of a file that describes the data at `data`, and is deleted with it.
+    pub fn attachment(data: &Path) -> PathBuf {
+        data.with_extension("attachment")
+    }
+
     fn partial(&self) -> PathBuf {
         self.data().with_extension("partial")
     }
@@ -69,8 +79,28 @@ impl Record {
     }
 }
 
+/// The part of a record's file that decides on eviction. Version 0.3.0 has none.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Standing {
+    /// Whether its worth is [`Worth::Leftover`].
+    is_leftover: bool,
+    /// The free space of the disk when the entry was added.
+    free_bytes: Option<u64>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    #[serde(flatten)]
+    record: Record,
+    #[serde(default)]
+    standing: Standing,
+}
+
 #[derive(Debug, Default)]
 struct State {
+    /// By ID.
+    standings: BTreeMap<String, Standing>,
     /// By ID.
     records: BTreeMap<String, Record>,
     /// The IDs that have a [`Claim`].
@@ -106,7 +136,9 @@ impl Claim<'_> {
     }
 
     fn save(&self) -> io::Result<()> {
-        write_atomic(&self.path(), &serde_json::to_vec_pretty(&self.record)?, 0o600)?;
+        let stored =
+            Stored { record: self.record.clone(), standing: self.trash.standing(&self.record) };
+        write_atomic(&self.path(), &serde_json::to_vec_pretty(&stored)?, 0o600)?;
         self.publish();
         Ok(())
     }
@@ -144,8 +176,12 @@ impl Trash {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        let load = || Mutex::new(State { records: load(&self.dir), ..State::default() });
+        let load = || Mutex::new(load(&self.dir));
         self.state.get_or_init(load).lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn standing(&self, record: &Record) -> Standing {
+        self.state().standings.get(&record.entry.id).copied().unwrap_or_default()
     }
 
     /// Returns the matching records, with or without data, oldest first.
@@ -216,9 +252,9 @@ fn not_found(id: &str) -> io::Error {
 }
 
 /// Reads the records. The data of a corrupt one stays on the disk.
-fn load(dir: &Path) -> BTreeMap<String, Record> {
-    let read = |path: &Path| -> io::Result<Record> {
-        let mut record: Record = serde_json::from_slice(&fs::read(path)?)?;
+fn load(dir: &Path) -> State {
+    let read = |path: &Path| -> io::Result<Stored> {
+        let Stored { mut record, standing } = serde_json::from_slice(&fs::read(path)?)?;
         let beside = path.with_extension("");
         let id = &record.entry.id;
         if id.is_empty() || !beside.ends_with(id) || !record.data().ends_with(id) {
@@ -228,18 +264,21 @@ fn load(dir: &Path) -> BTreeMap<String, Record> {
         if !record.parent().ends_with(PRIVATE_DIR) {
             record.entry.location = beside.display().to_string();
         }
-        Ok(record)
+        Ok(Stored { record, standing })
     };
-    let mut records = BTreeMap::new();
+    let mut state = State::default();
     let files = dir.canonicalize().and_then(fs::read_dir).into_iter().flatten().flatten();
     let paths = files.map(|file| file.path());
     for path in paths.filter(|path| path.extension().is_some_and(|it| it == "json")) {
         match read(&path) {
-            Ok(record) => drop(records.insert(record.entry.id.clone(), record)),
+            Ok(Stored { record, standing }) => {
+                state.standings.insert(record.entry.id.clone(), standing);
+                state.records.insert(record.entry.id.clone(), record);
+            }
             Err(error) => {
                 tracing::error!(path = %path.display(), %error, "ignoring a corrupt trash record");
             }
         }
     }
-    records
+    state
 }

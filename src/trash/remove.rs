@@ -2,14 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::path::Path;
 
 use stead_model::trash::TrashEntry;
 use stead_sys::fs::remove_with_temporaries;
 use stead_sys::quota;
 
 use crate::mounted::Mounted;
-use crate::{Claim, Record, Trash, disk};
+use crate::{Claim, Record, Trash, Worth, disk};
 
 impl Claim<'_> {
     fn delete_data(&self) -> io::Result<()> {
@@ -25,6 +24,7 @@ impl Claim<'_> {
             // A full btrfs subvolume refuses to remove files. Other failures do not matter.
             drop(quota::set_limit(&partial, 0));
         }
+        disk::remove(&Record::attachment(record.data()))?;
         disk::remove(&partial)
     }
 
@@ -34,11 +34,12 @@ impl Claim<'_> {
         }
         remove_with_temporaries(&self.path())?;
         self.trash.state().records.remove(&self.record.entry.id);
+        self.trash.state().standings.remove(&self.record.entry.id);
         Ok(())
     }
 
     /// Deletes the data first, because the record cannot be written on a full disk.
-    fn evict(mut self) -> io::Result<()> {
+    pub(crate) fn evict(mut self) -> io::Result<()> {
         self.delete_data()?;
         let TrashEntry { id, name, .. } = &self.record.entry;
         tracing::warn!(id, name, "deleted a trash entry early: its disk is nearly full");
@@ -70,9 +71,14 @@ impl Trash {
         self.select(|it| it.is_evicted).into_iter().map(|record| record.entry).collect()
     }
 
-    /// Deletes expired entries, the remains of a crash, and the oldest entries on disks that are
+    /// Deletes expired entries, the remains of a crash, and entries on disks that are
     /// short of space. `now` is in Unix seconds. Returns whether a later sweep may have work.
     pub fn sweep(&self, now: i64) -> bool {
+        self.sweep_up_to(now, Worth::Deleted)
+    }
+
+    /// Like [`Self::sweep`], and evicts no entry that is worth more than `limit`.
+    pub fn sweep_up_to(&self, now: i64, limit: Worth) -> bool {
         let is_due = |it: &Record| {
             let is_absent = it.data().try_exists().is_ok_and(|exists| !exists);
             !it.is_evicted && ((it.entry.expires <= now && it.remaining_secs == 0) || is_absent)
@@ -90,9 +96,7 @@ impl Trash {
             }
         }
         for dir in records.iter().map(Record::parent).collect::<BTreeSet<_>>() {
-            if self.can_relieve(dir).unwrap_or_default() {
-                self.evict_while(dir, || disk::shortage(dir, 0).is_ok_and(|bytes| bytes > 0));
-            }
+            self.relieve(dir, limit);
         }
         self.state().records.values().any(|it| it.entry.expires > now || it.parent().exists())
     }
@@ -109,55 +113,6 @@ impl Trash {
             if claim.save().is_err() {
                 // Entries must also expire on a full disk.
                 claim.publish();
-            }
-        }
-    }
-
-    /// Deletes the oldest entries on the file system of `dir` until `bytes` more fit there. Deletes
-    /// nothing if all of them would not be enough. Returns whether the bytes fit.
-    pub fn make_room(&self, dir: &Path, bytes: u64) -> io::Result<bool> {
-        let shortage = disk::shortage(dir, bytes)?;
-        if shortage > 0 && shortage <= self.evictable_bytes(dir) {
-            self.evict_while(dir, || disk::shortage(dir, bytes).is_ok_and(|bytes| bytes > 0));
-        }
-        Ok(disk::shortage(dir, bytes)? == 0)
-    }
-
-    /// Returns whether deleting entries would end a shortage, or at least double the free space.
-    fn can_relieve(&self, dir: &Path) -> io::Result<bool> {
-        let shortage = disk::shortage(dir, 0)?;
-        Ok(shortage > 0 && self.evictable_bytes(dir) >= shortage.min(quota::space(dir)?.available))
-    }
-
-    fn evictable_bytes(&self, dir: &Path) -> u64 {
-        // A crash or a full disk can leave a record without its size.
-        let size = |record: &Record| match record.entry.size_bytes {
-            0 => disk::measure(record.data()).unwrap_or_default(),
-            bytes => bytes,
-        };
-        self.evictable(dir).iter().map(size).fold(0, u64::saturating_add)
-    }
-
-    fn evictable(&self, dir: &Path) -> Vec<Record> {
-        let mut all = self.list();
-        all.retain(|it| it.held_by.is_empty() && disk::is_same(it.parent(), dir));
-        let mounted = Mounted::read();
-        all.retain(|it| mounted.check(it).is_ok());
-        all
-    }
-
-    pub(crate) fn evict_while(&self, dir: &Path, is_short: impl Fn() -> bool) {
-        if !is_short() {
-            return;
-        }
-        for record in self.evictable(dir).iter().take_while(|_| is_short()) {
-            match self.claim(&record.entry.id, "").map(Claim::evict) {
-                Ok(Ok(())) => {}
-                Ok(Err(error)) => {
-                    tracing::warn!(id = record.entry.id, %error, "failed to delete a trash entry");
-                }
-                // Another thread may be freeing the space, so younger entries wait for the next sweep.
-                Err(_) => return,
             }
         }
     }

@@ -87,6 +87,37 @@ fn nothing_is_evicted_for_data_that_cannot_fit() {
     assert_eq!(trash.list(), [kept]);
 }
 
+#[test]
+fn entries_give_way_by_their_worth_also_after_a_restart() {
+    let (dir, trash) = open();
+    for (operation, name) in [
+        ("delete-1", "a"),
+        ("restore", "b"),
+        ("only", "c"),
+        ("old", "d"),
+        ("new", "d"),
+        ("failed", "d"),
+    ] {
+        let (source, is_snapshot) =
+            (dir.path().join("file"), matches!(operation, "only" | "old" | "new"));
+        let entry = TrashEntry {
+            operation: operation.into(),
+            name: name.into(),
+            is_snapshot,
+            ..TrashEntry::default()
+        };
+        fs::write(&source, "rows").unwrap();
+        trash.put(&Record { entry, ..Record::default() }, &source, dir.path()).unwrap();
+    }
+    trash.mark_leftovers("failed");
+    let order = |limit| -> Vec<String> {
+        let records = Trash::new(dir.path()).evictable(dir.path(), limit);
+        records.into_iter().map(|it| it.entry.operation).collect()
+    };
+    assert_eq!(order(Worth::Deleted), ["old", "failed", "only", "new", "restore", "delete-1"]);
+    assert_eq!(order(Worth::Snapshot), ["old", "failed", "only", "new"]);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(8))]
 
@@ -106,7 +137,8 @@ proptest! {
         }
         free.sort_by_key(|entry| entry.created);
         free.truncate(needed);
-        trash.evict_while(dir.path(), || trash.evicted().len() < needed);
+        let evictable = trash.evictable(dir.path(), Worth::Deleted);
+        trash.evict_while(&evictable, || trash.evicted().len() < needed);
         let trash = Trash::new(dir.path());
         prop_assert_eq!(trash.list().len(), entries.len() - free.len());
         prop_assert_eq!(trash.evicted(), free);

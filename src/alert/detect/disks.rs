@@ -12,6 +12,8 @@ use crate::ledger::{Finding, Ledger};
 
 /// Use in percent below which an alert ends.
 const RECOVERED_PERCENT: u64 = 85;
+/// Use in percent at which an open alert is sent again.
+const EXHAUSTED_PERCENT: u64 = 99;
 const MAX_DISKS: usize = 64;
 /// Network file systems are absent, because a query of a lost server never returns.
 const LOCAL_TYPES: [&str; 8] = ["bcachefs", "btrfs", "ext2", "ext3", "ext4", "f2fs", "xfs", "zfs"];
@@ -62,7 +64,9 @@ pub fn scan(ledger: &mut Ledger, hosts: &[(String, Option<Vec<Disk>>)], now: i64
             let is_firing = ledger.ongoing(Event::DiskFilling, &subject).is_some();
             let limit = if is_firing { RECOVERED_PERCENT } else { FULL_PERCENT };
             findings.extend(shortage(disk, limit).map(|detail| {
-                let title = format!("The disk of {} on {host} is nearly full", disk.path);
+                let is_full = shortage(disk, EXHAUSTED_PERCENT).is_some();
+                let state = if is_full { "full" } else { "nearly full" };
+                let title = format!("The disk of {} on {host} is {state}", disk.path);
                 Finding::from(Alert::new(Event::DiskFilling, &subject, &title, &detail))
             }));
         }

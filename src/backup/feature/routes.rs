@@ -78,10 +78,15 @@ pub(super) const ALL: &[Route<Backups>] = routes! { |cx: Backups, r|
         node::files::ROUTE => node::files::serve(cx, r.body).await,
         _ => node::serve(cx, r),
     };
-    Get "trash", Operator(Read), Leader => respond(&trash::list(cx, &cx.store()?).await);
+    Get "trash", Operator(Read), Leader => respond(&trash::overview(cx, &cx.store()?).await);
     Delete "trash", Management, Leader => {
         let ids = (r.param("all") != "true").then(|| r.param("id"));
         respond(&trash::empty(cx, &cx.store()?, ids).await?)
+    };
+    Get "trash/plan", Management, Leader => {
+        let store = &cx.store()?;
+        let (node, entries) = trash::find(cx, store, r.param("id")).await?;
+        respond(&restore::Source::Trash(node, entries).shared(cx, store).await?)
     };
     Put "trash/restore", Management, Leader => {
         let store = &cx.store()?;

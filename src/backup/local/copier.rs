@@ -25,8 +25,6 @@ pub const VERB: &str = "__copy";
 const SHORT_PASS: Duration = Duration::from_secs(1);
 /// Bytes between checks of the free space.
 const CHECK_BYTES: u64 = 8 << 20;
-/// Space that copies leave free for the tasks, unless it exceeds 5% of the file system.
-const RESERVE_BYTES: u64 = 512 << 20;
 /// Variable with the milliseconds from `Guard` until the child thaws the tasks.
 const LIMIT_VARIABLE: &str = "STEAD_PAUSE_LIMIT_MS";
 /// Interval of the thawing after that limit. A stalled agent may still freeze a task.
@@ -272,15 +270,15 @@ pub fn is_out_of_space(failure: &str) -> bool {
 
 /// Fails if writing `needed` bytes in `dir` would leave too little space for the tasks.
 pub fn check_space(dir: &Path, needed: u64) -> io::Result<()> {
-    let space = quota::space(dir)?;
-    let needed = needed.saturating_add(RESERVE_BYTES.min(space.total / 20));
-    if space.total == 0 || space.available >= needed {
+    let shortage = stead_trash::disk::shortage(dir, needed)?;
+    if shortage == 0 {
         return Ok(());
     }
+    let space = quota::space(dir)?;
     let text = format!(
         "{NO_SPACE} for a local copy in {}: {} MiB are needed and {} MiB are free",
         dir.display(),
-        needed.div_ceil(1 << 20),
+        space.available.saturating_add(shortage).div_ceil(1 << 20),
         space.available >> 20
     );
     Err(io::Error::new(io::ErrorKind::StorageFull, text))

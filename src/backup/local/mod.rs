@@ -4,6 +4,7 @@
 //! - [`copier`] is the child process that copies it, with `mirror` and `entries`.
 //! - [`freezer`] pauses tasks, and [`fs_snapshot`] takes snapshots of file systems, with `kernel`.
 //! - [`paths`] resolves the paths of volumes, and selects the directory for their copies.
+//! - `patch` replaces only some entries of a volume.
 //! - [`vacate`] moves the content of a path to the trash.
 
 pub mod copier;
@@ -17,7 +18,11 @@ pub(crate) mod kernel;
 pub mod links;
 mod mirror;
 pub(crate) mod nested;
+pub(crate) mod patch;
 pub mod paths;
-pub mod subset;
+
+pub mod space;
 pub mod uses;
 pub mod vacate;
+
+pub use crate::compat::subset;

@@ -18,6 +18,8 @@ use crate::options::{Purpose, TaskOptions};
 /// [`Use::task`] of a project's files, and the name by which a job excludes them.
 pub(crate) const PROJECT_FILES: &str = "project-files";
 
+/// The reason with which a node of version 0.3.0 skips a sticky disk. Later ones save it.
+pub(crate) const EPHEMERAL: &str = "ephemeral disks are not backed up";
 /// Instances of a group whose volumes are attributed to it while it is stopped.
 pub(crate) const MAX_INSTANCES: u64 = 64;
 
@@ -106,6 +108,11 @@ pub(crate) fn task_key(group: &str, task: &str) -> String {
     format!("{group}/{task}")
 }
 
+/// Returns the name of a group's sticky disk.
+pub(crate) fn disk_name(job: &Job, group: &TaskGroup) -> String {
+    format!("ephemeral disk of {}.{}", owner(job).id, group.name)
+}
+
 /// Returns the group in a [`task_key`]. The name of a task has no slash.
 pub(crate) fn group_of(used: &Use) -> &str {
     used.task.rsplit_once('/').map_or("", |(group, _)| group)
@@ -155,8 +162,7 @@ fn mounts<'a>(
         mounts.push((source, mount.destination.as_str(), !mount.read_only && !request.read_only));
     }
     if group.ephemeral_disk.sticky || group.ephemeral_disk.migrate {
-        let name = format!("ephemeral disk of {}.{}", owner(job).id, group.name);
-        mounts.push((unsupported(name, "ephemeral disks are not backed up"), "", true));
+        mounts.push((unsupported(disk_name(job, group), EPHEMERAL), "", true));
     }
     let written = named_volume::of_task(task);
     if !written.is_empty() {

@@ -70,7 +70,7 @@ impl Repository {
     }
 
     /// Returns a snapshot, or the one with which a repair has replaced it.
-    fn snapshot_file(&mut self, id: Id) -> Result<SnapshotFile> {
+    pub(super) fn snapshot_file(&mut self, id: Id) -> Result<SnapshotFile> {
         if let Some(file) = self.known.get(&id) {
             return Ok(file.clone());
         }

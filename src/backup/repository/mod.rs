@@ -6,7 +6,9 @@
 
 mod attributes;
 mod cache;
+mod census;
 mod cipher;
+mod compare;
 mod content;
 mod export;
 mod index;
@@ -23,10 +25,12 @@ mod walk;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub(crate) use compare::Difference;
 pub(crate) use lookup::Roots;
 pub(crate) use meter::Meter;
 pub(crate) use pack::fuzz_header;
 pub(crate) use repair::{LOST_TAG, REPLACES_TAG};
+pub(crate) use restore::Addition;
 use rustic_core::repofile::{MasterKey, SnapshotFile, SnapshotId};
 use rustic_core::{
     ConfigOptions, Credentials, FileType, Id, KeyOptions, OpenStatus, RepositoryBackends,

@@ -1,4 +1,4 @@
-//! Restore of a snapshot into an empty directory.
+//! Restore of a snapshot into an empty directory, or of some entries into the tree of a patch.
 //!
 //! One thread walks the trees and creates the entries; others download and write the content.
 //! Snapshots are untrusted. Each name must be one path component, and is created exclusively in a
@@ -20,6 +20,7 @@ use nix::fcntl::{AtFlags, OFlag, PosixFadviseAdvice, openat, posix_fadvise};
 use nix::sys::stat::{Mode, SFlag, mkdirat, mknodat};
 use nix::unistd::{UnlinkatFlags, linkat, symlinkat, syncfs, unlinkat};
 use rustic_core::repofile::{Node, NodeType};
+use serde::{Deserialize, Serialize};
 
 use super::attributes::{self, fd_path};
 use super::content::{self, Fetcher, ranges};
@@ -29,6 +30,7 @@ use super::store::Store;
 use super::walk::{MAX_DEPTH, open_entry};
 use super::{Meter, Repository, repair};
 use crate::error::{EngineError, Failure, Result, name_files, one_line};
+use crate::local::patch::{self, Changes};
 use crate::{Restored, Salvaged};
 
 const THREADS: usize = 4;
@@ -78,7 +80,16 @@ fn tolerate<T>(
     }
 }
 
+/// The entries to add to the tree of a patch, whose parent only root can enter.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Addition {
+    pub wanted: Changes,
+    /// The part of the tree that stays as it is.
+    pub known: Changes,
+}
+
 struct Planner<'a> {
+    addition: Option<&'a Addition>,
     store: &'a Store,
     index: &'a Index,
     root: &'a File,
@@ -91,19 +102,37 @@ struct Planner<'a> {
 }
 
 impl Repository {
+    /// Adds entries to the tree at `to`, and omits the damaged ones.
+    pub(crate) fn add_to_patch(
+        &mut self,
+        snapshot: &str,
+        path: &str,
+        to: &Path,
+        addition: &Addition,
+    ) -> Result<Salvaged> {
+        let failed = |error| unwritable(to, &error);
+        fs::create_dir_all(to).map_err(failed)?;
+        let attributes = addition.known.attributes(to).map_err(failed)?;
+        let result = self.restore(snapshot, path, to, true, Some(addition));
+        patch::set_attributes(to, &attributes).map_err(failed).and(result)
+    }
+
     pub(crate) fn restore(
         &mut self,
         snapshot: &str,
         path: &str,
         to: &Path,
         omit_damaged: bool,
+        addition: Option<&Addition>,
     ) -> Result<Salvaged> {
-        self.is_index_current = false;
+        // A comparison has just loaded the index.
+        self.is_index_current &= addition.is_some();
         let Found { snapshot, node } = self.find(snapshot, path)?;
         let index = &*self.index_for_reading()?;
         let (store, meter, damage) = (&*self.store, &*self.meter, Mutex::default());
         let entries = if node.is_dir() { children(index, &node, 0)? } else { vec![node.clone()] };
-        let root = prepare(to).map_err(|error| unwritable(to, &error))?;
+        let root = if addition.is_some() { File::open(to) } else { prepare(to) };
+        let root = root.map_err(|error| unwritable(to, &error))?;
         meter.start(snapshot.summary.map_or(0, |it| it.total_bytes_processed));
         let (writers, queue) = sync_channel(THREADS);
         let queue = Mutex::new(queue);
@@ -112,6 +141,7 @@ impl Repository {
                 scope.spawn(|| write_ranges(&queue, index, meter, &damage));
             }
             let mut planner = Planner {
+                addition,
                 store,
                 index,
                 root: &root,
@@ -134,7 +164,8 @@ impl Repository {
             }
         }
         let mut salvaged = remove_damaged(&root, &entries, restored)?;
-        if let Some(cause) = first_cause.filter(|_| !omit_damaged || salvaged.restored.files == 0) {
+        let is_void = salvaged.restored.files == 0 && addition.is_none();
+        if let Some(cause) = first_cause.filter(|_| !omit_damaged || is_void) {
             let names = name_files(&salvaged.damaged, salvaged.damaged_count);
             let message = format!("failed to restore {names}: {cause}");
             return Err(EngineError { message, ..cause });
@@ -202,6 +233,14 @@ impl Planner<'_> {
             return Err(EngineError::damaged(detail));
         }
         let (name, path) = (name.as_os_str(), parent.join(&name));
+        if let Some(Addition { wanted, known }) = self.addition {
+            let is_wanted = wanted.dirs.contains(path.as_os_str()) || wanted.covers(&path);
+            if !is_wanted || known.entries.contains(path.as_os_str()) {
+                return Ok(());
+            }
+            // An interrupted addition may have left the file. After this, only a directory can exist.
+            unlinkat(dir, name, UnlinkatFlags::NoRemoveDir).unwrap_or_default();
+        }
         let children = children(self.index, &node, depth);
         let Some(children) = tolerate(self.damage, &path, None, children)? else { return Ok(()) };
         let failed = |error: io::Error| unwritable(&path, &error);
@@ -209,7 +248,10 @@ impl Planner<'_> {
         let created = match &node.node_type {
             NodeType::Socket => return Ok(()),
             NodeType::File => return self.create_file(dir, name, &path, node),
-            NodeType::Dir => mkdirat(dir, name, Mode::S_IRWXU),
+            NodeType::Dir => match mkdirat(dir, name, Mode::S_IRWXU) {
+                Err(nix::Error::EEXIST) if self.addition.is_some() => Ok(()),
+                created => created,
+            },
             NodeType::Symlink { .. } => symlinkat(node.node_type.to_link(), dir, name),
             NodeType::Dev { device } => special(SFlag::S_IFBLK, *device),
             NodeType::Chardev { device } => special(SFlag::S_IFCHR, *device),

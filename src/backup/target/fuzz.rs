@@ -2,11 +2,12 @@
 
 use super::location::Location;
 
-/// Parses `text` as a target URL, a credentials file, a path in a volume and a pack header. Panics
-/// if a URL changes its meaning when it is stored, or could pass an option to `ssh`.
+/// Parses `text` as a target URL, a credentials file, a path in a volume, a pack header and a dump
+/// command. Panics if a URL changes its meaning when it is stored, or could pass an option to `ssh`.
 pub fn check(text: &str) {
     crate::repository::fuzz_header(text.as_bytes());
     crate::browse::fuzz(text);
+    drop(crate::loader::Loader::of(text).map(|it| it.adapt(text.as_bytes())));
     drop(super::access::parse_credentials(text, "default"));
     let Ok(location) = Location::parse(text, None) else { return };
     assert_eq!(Location::parse(&location.to_string(), None).as_ref(), Ok(&location));

@@ -8,7 +8,7 @@ use stead_model::{Job, Task, TaskGroup};
 
 use super::{ACCEPTED, MISSING, Past, accept_command, basis};
 use crate::local::uses::{self, MAX_INSTANCES, Source, Use};
-use crate::manifest::{IN_MEMORY, Item, Kind, SPECIAL_FILE, SYSTEM_PATH, Status};
+use crate::manifest::{BESIDE_VOLUMES, IN_MEMORY, Item, Kind, SPECIAL_FILE, SYSTEM_PATH, Status};
 use crate::options::{self, Dump, Mode, Purpose, TaskOptions};
 
 /// Returns the item of an instance's dump, if the task has one.
@@ -27,25 +27,43 @@ pub(crate) fn declared(job: &Job, group: &TaskGroup, task: &Task, index: u64) ->
     })
 }
 
-/// Returns the dumps of `job` that did not run, unless the backup holds their tasks' volumes.
-pub(crate) fn missed(job: &Job, now: Past<'_>, history: &[Past<'_>]) -> Vec<Item> {
-    let (items, mut found) = (&now.manifest.items, Vec::new());
+/// Returns the dumps of `job`, each with whether `items` have the volumes of its task.
+fn all(job: &Job, items: &[Item]) -> Vec<(Item, bool)> {
+    let mut found = Vec::new();
     for group in &job.task_groups {
         let count = u64::try_from(group.count).unwrap_or_default().clamp(1, MAX_INSTANCES);
         for (task, index) in group.tasks.iter().flat_map(|it| std::iter::repeat(it).zip(0..count)) {
-            if let Some(dump) = declared(job, group, task, index)
-                && !items.iter().any(|item| item.is_namesake(&dump))
-                && !are_saved(&described(job, group, task, index), items)
-            {
-                found.push(judge(dump, now, history));
-            }
+            let dump = declared(job, group, task, index);
+            found
+                .extend(dump.map(|it| (it, are_saved(&described(job, group, task, index), items))));
         }
     }
     found
 }
 
+/// Returns the dumps of `job` that did not run, unless the backup holds their tasks' volumes.
+pub(crate) fn missed(job: &Job, now: Past<'_>, history: &[Past<'_>]) -> Vec<Item> {
+    let items = &now.manifest.items;
+    let needed = all(job, items)
+        .into_iter()
+        .filter_map(|(dump, has_volumes)| (!has_volumes).then_some(dump));
+    needed
+        .filter(|dump| !items.iter().any(|it| it.is_namesake(dump)))
+        .map(|it| judge(it, now, history))
+        .collect()
+}
+
+/// Marks the dumps of `job` that a restore does not need.
+pub(crate) fn mark_redundant(job: &Job, items: &mut [Item]) {
+    for (dump, has_volumes) in all(job, items) {
+        for item in items.iter_mut().filter(|it| has_volumes && it.is_namesake(&dump)) {
+            BESIDE_VOLUMES.clone_into(&mut item.method);
+        }
+    }
+}
+
 /// Returns the mounts that a dump covers, or else all that its task writes.
-fn described(job: &Job, group: &TaskGroup, task: &Task, index: u64) -> Vec<Use> {
+pub(crate) fn described(job: &Job, group: &TaskGroup, task: &Task, index: u64) -> Vec<Use> {
     let mut mounts = uses::of_instance(job, group, index, Purpose::Backup);
     mounts.retain(|used| used.writes && used.task == uses::task_key(&group.name, &task.name));
     let covers = options::dump_covers(job, task);
@@ -58,7 +76,7 @@ fn described(job: &Job, group: &TaskGroup, task: &Task, index: u64) -> Vec<Use> 
     mounts
 }
 
-fn name(used: &Use) -> &Path {
+pub(crate) fn name(used: &Use) -> &Path {
     match &used.source {
         Source::Block(name) | Source::Named(name) | Source::Unsupported { name, .. } => {
             Path::new(name)

@@ -1,4 +1,5 @@
-//! Decides whether a new backup holds the data, by comparing each item with its last good copy.
+//! Fails the items of a new backup whose path or disk is missing. Anything else that was read whole
+//! is a good copy, however much smaller it is: [`losses`] only keeps the earlier copy too.
 //!
 //! A failed item never becomes the basis of a comparison, so it fails until the data is back or the
 //! operator accepts the change. An acceptance is a small backup in the history, with only that item.
@@ -6,25 +7,22 @@
 //! Pure: no I/O, clock or randomness.
 
 pub(crate) mod dumps;
+pub(crate) mod losses;
 pub(crate) mod retired;
-
-use std::path::Path;
 
 use stead_sys::escape::ShellWord;
 
 use crate::details::{Details, Document, Place};
-use crate::local::subset::Subset;
+
 use crate::manifest::{self, ABSENT, Item, Kind, Manifest, NOT_COVERED, Status};
 use crate::options::EXCLUDE_META;
 
 /// Start of the reason of a failed item that an earlier backup holds, and the node no longer has.
 const MISSING: &str = "it is missing";
+/// Part of the reason of each item whose path or disk is missing.
+pub(crate) const DISK_HINT: &str = "hint: mount its disk";
 /// The reason of a missing item after an acceptance.
-const ACCEPTED: &str = "excluded by `stead backup accept`";
-/// Smallest size of which the loss of nine tenths is suspect.
-const MIN_BYTES_FOR_TENTH: u64 = 4 << 10;
-/// Smallest loss that is suspect if it exceeds half of the size.
-const MIN_LOSS_FOR_HALF: u64 = 1 << 20;
+pub(crate) const ACCEPTED: &str = "excluded by `stead backup accept`";
 
 /// An earlier backup, or an acceptance.
 #[derive(Debug, Clone, Copy)]
@@ -39,19 +37,28 @@ impl<'a> From<&'a Document> for Past<'a> {
     }
 }
 
-/// Fails the items that have lost data, and marks those that are not covered. `history` is sorted
+/// Fails the items whose data is missing, and marks those that are not covered. `history` is sorted
 /// newest first.
 pub(crate) fn judge(backup: &mut Document, history: &[Past<'_>]) {
     let now = Past::from(&*backup);
     let mut judged = Vec::new();
-    for item in &now.manifest.items {
+    // The data of a removed job counts only while it exists and can be saved.
+    let has_ended = |item: &Item| {
+        let place = now.details.place(item);
+        now.manifest.is_orphan(item)
+            && item.status == Status::Skipped
+            && !manifest::is_intended_skip(&item.reason)
+            && place.is_none_or(|it| it.missing_disk.is_none())
+    };
+    for item in now.manifest.items.iter().filter(|it| !has_ended(it)) {
         if !matches!(item.kind, Kind::Volume | Kind::Dump) {
             judged.push(item.clone());
         } else if item.is_absent() {
             judged.extend(judge_absent(item, now, history));
         } else if item.status == Status::Saved {
-            judged
-                .push(loss(item, now, history).map_or_else(|| item.clone(), |it| fail(item, &it)));
+            judged.push(
+                wrong_disk(item, now, history).map_or_else(|| item.clone(), |it| fail(item, &it)),
+            );
         } else if item.status == Status::Skipped
             && !item.jobs.is_empty()
             && !manifest::is_intended_skip(&item.reason)
@@ -71,36 +78,14 @@ pub(crate) fn judge(backup: &mut Document, history: &[Past<'_>]) {
     backup.manifest.items = judged;
 }
 
-/// Accepts an emptied item whose jobs have taken its data to another node, as in a failover.
-/// `is_unused` returns whether all users of an item run elsewhere.
-pub(crate) fn accept_vacated(
-    backup: &mut Document,
-    history: &[Past<'_>],
-    is_unused: impl Fn(&Item) -> bool,
-) {
-    let now = Past::from(&*backup);
-    let is_vacated = |item: &Item| {
-        let has_successor = |(_, old): (Past<'_>, &Item)| {
-            now.manifest.items.iter().any(|it| {
-                it.is_namesake(item)
-                    && it.status == Status::Saved
-                    && !is_much_smaller(old.size_bytes, it.size_bytes)
-            })
-        };
-        item.is_suspect()
-            && item.size_bytes == 0
-            && is_unused(item)
-            && basis(item, now, history).is_some_and(has_successor)
-    };
-    let vacated: Vec<bool> = now.manifest.items.iter().map(is_vacated).collect();
-    for (item, _) in backup.manifest.items.iter_mut().zip(vacated).filter(|it| it.1) {
-        (item.status, item.reason) = (Status::Saved, String::new());
-    }
-}
-
-/// Returns the record of accepting `item` of `backup` as it is, if it failed a comparison.
+/// Returns the record of accepting `item` of `backup` as it is, if that changes anything.
 pub(crate) fn acceptance(backup: Past<'_>, item: &Item) -> Option<Document> {
-    let (status, reason) = if item.is_suspect() {
+    let (status, reason) = if backup.manifest.is_orphan(item) {
+        (Status::Skipped, ACCEPTED)
+    } else if item.is_suspect()
+        || (item.status == Status::Saved
+            && backup.details.doubts.iter().any(|it| it.is_about(item)))
+    {
         (Status::Saved, "")
     } else if item.is_retired()
         || (item.status == Status::Failed && item.reason.starts_with(MISSING))
@@ -141,7 +126,11 @@ fn excerpt(backup: Past<'_>, mut items: Vec<Item>) -> Document {
 }
 
 /// Returns the last good or accepted state of `item`.
-fn basis<'a>(item: &Item, now: Past<'_>, history: &[Past<'a>]) -> Option<(Past<'a>, &'a Item)> {
+pub(crate) fn basis<'a>(
+    item: &Item,
+    now: Past<'_>,
+    history: &[Past<'a>],
+) -> Option<(Past<'a>, &'a Item)> {
     history.iter().find_map(|past| {
         let accepted =
             past.manifest.items.iter().find(|it| it.reason == ACCEPTED && it.is_same(item));
@@ -163,12 +152,16 @@ fn judge_absent(item: &Item, now: Past<'_>, history: &[Past<'_>]) -> Option<Item
                 others.any(|it| is_spare || past.manifest.copies().all(|old| !old.is_same(it)));
             (!has_moved).then(|| fail(item, &format!("{MISSING}: {ABSENT}")))
         }
-        None => others.next().is_none().then(|| uncovered(item)),
+        None if others.next().is_some() => None,
+        None => Some(
+            wrong_disk(item, now, history)
+                .map_or_else(|| uncovered(item), |it| fail(item, &format!("{MISSING}: {it}"))),
+        ),
     }
 }
 
-/// Describes the sign that a saved item has lost data, if there is one.
-fn loss(item: &Item, now: Past<'_>, history: &[Past<'_>]) -> Option<String> {
+/// Describes the evidence that a saved item was not read from its disk, if there is any.
+fn wrong_disk(item: &Item, now: Past<'_>, history: &[Past<'_>]) -> Option<String> {
     let good = basis(item, now, history).filter(|(_, old)| old.reason != ACCEPTED);
     let Some((past, old)) = good else { return now.details.place(item)?.missing_disk.clone() };
     let accepted = past.details.place(old).and_then(|it| it.other_disk.as_ref());
@@ -176,49 +169,19 @@ fn loss(item: &Item, now: Past<'_>, history: &[Past<'_>]) -> Option<String> {
     if other_disk.is_some() && other_disk != accepted {
         return other_disk.cloned();
     }
-    if let Some((before, after)) = past.details.place(old).zip(now.details.place(item))
-        && (&before.installation, &before.host_path) == (&after.installation, &after.host_path)
-        && !after.file_system.mount_point.starts_with(&before.file_system.mount_point)
-    {
-        return Some(format!("it was on {}, which is not mounted", before.file_system));
+    let after = now.details.place(item)?;
+    match past.details.place(old) {
+        Some(before)
+            if (&before.installation, &before.host_path)
+                == (&after.installation, &after.host_path) =>
+        {
+            let is_mounted =
+                after.file_system.mount_point.starts_with(&before.file_system.mount_point);
+            (!is_mounted).then(|| format!("it was on {}, which is not mounted", before.file_system))
+        }
+        // After a rebuild or a move, only the node knows its disks.
+        Some(_) | None => after.missing_disk.clone(),
     }
-    let (before, mut after) = (old.size_bytes, item.size_bytes);
-    for path in item.excluded.iter().filter(|path| !old.excluded.contains(path)) {
-        let is_there = |inner: &&Item| inner.offset_in(item) == Some(Path::new(path));
-        let mount = now.manifest.items.iter().find(is_there);
-        after = after.saturating_add(mount.map_or(0, |mount| mount.size_bytes));
-    }
-    after = after.saturating_add(now.details.place(item).map_or(0, |it| it.newly_excluded_bytes));
-    let id = &past.manifest.id;
-    // A dump without rows still has its header.
-    let is_hollow = item.kind == Kind::Dump && after < before / 10;
-    (is_hollow || is_much_smaller(before, after)).then(|| match after {
-        0 => format!("it is empty, but had {before} bytes in backup {id}"),
-        _ => format!("it has {after} bytes, but had {before} in backup {id}"),
-    })
-}
-
-/// Returns the new exclusions of an item, if their size decides whether it has lost data. They do
-/// not explain an empty item.
-pub(crate) fn new_exclusions(item: &Item, now: Past<'_>, history: &[Past<'_>]) -> Option<Subset> {
-    let (_, old) = basis(item, now, history)?;
-    let is_new = |path: &&String| {
-        !old.excluded.contains(path)
-            && now.manifest.items.iter().all(|it| it.offset_in(item) != Some(Path::new(path)))
-    };
-    let paths: Vec<String> = item.excluded.iter().filter(is_new).cloned().collect();
-    (!paths.is_empty() && item.size_bytes > 0 && is_much_smaller(old.size_bytes, item.size_bytes))
-        .then(|| Subset {
-            root: item.host_path.as_str().into(),
-            paths,
-            without: old.excluded.clone(),
-        })
-}
-
-fn is_much_smaller(before: u64, after: u64) -> bool {
-    (after == 0 && before > 0)
-        || (after < before / 10 && before >= MIN_BYTES_FOR_TENTH)
-        || (after < before / 2 && before - after >= MIN_LOSS_FOR_HALF)
 }
 
 /// Returns a failed item for each mount that earlier backups found in `outer`, and this one lacks.
@@ -258,10 +221,8 @@ fn vanished(outer: &Item, now: Past<'_>, history: &[Past<'_>]) -> Vec<Item> {
 }
 
 fn fail(item: &Item, problem: &str) -> Item {
-    let reason = format!(
-        "{problem}; hint: mount its disk or restore it; if the change is intended, run {}",
-        accept_command(item)
-    );
+    let reason =
+        format!("{problem}; {DISK_HINT}; if that is gone for good, run {}", accept_command(item));
     Item { status: Status::Failed, reason, ..item.clone() }
 }
 

@@ -1,4 +1,4 @@
-//! Finds the items that have left the inventory, as after `compose down` or the removal of a mount.
+//! Finds the items that have left the inventory, as after the deletion of a volume or of a mount.
 //!
 //! Each backup lists them until they return or the operator accepts their end, so that retention
 //! keeps their last copies. They do not make a backup partial.

@@ -12,7 +12,7 @@ use crate::{retention, settings};
 struct Runs {
     backups: Vec<Document>,
     installation: u8,
-    newly_excluded_bytes: u64,
+    missing_disk: Option<String>,
 }
 
 fn saved(node: &str, path: &str, size_bytes: u64) -> Item {
@@ -49,9 +49,9 @@ impl Runs {
                 parents: Vec::new(),
                 links: Vec::new(),
                 own: None,
-                missing_disk: None,
+                missing_disk: self.missing_disk.clone(),
                 other_disk: None,
-                newly_excluded_bytes: self.newly_excluded_bytes,
+                newly_excluded_bytes: 0,
             });
         }
         judge(&mut backup, &self.backups.iter().map(Past::from).collect::<Vec<_>>());
@@ -83,12 +83,11 @@ impl Runs {
 }
 
 #[test]
-fn each_kind_of_loss_fails_until_it_is_accepted() {
+fn a_missing_disk_or_path_fails_until_it_is_accepted() {
     let disk = || vec![(saved("a", "/d", 4 << 20), "/d")];
     let outer = Item { excluded: vec!["m".into()], ..saved("a", "/d", 9) };
     for (good, bad) in [
         (disk(), (saved("a", "/d", 4 << 20), "/")),
-        (disk(), (saved("a", "/d", 1 << 20), "/d")),
         (disk(), (absent("a", "/d"), "/")),
         (vec![(outer, "/"), (saved("a", "/d/m", 9), "/d/m")], (saved("a", "/d", 9), "/")),
     ] {
@@ -111,13 +110,19 @@ fn a_rebuild_an_exclusion_and_a_move_are_no_loss() {
     runs.installation += 1;
     assert!(runs.run(&[(saved("a", "/d", 9000), "/")]));
     let smaller = [(Item { excluded: vec!["cache".into()], ..saved("a", "/d", 1) }, "/")];
-    for (bytes, is_good) in [(10, false), (8000, true)] {
-        runs.newly_excluded_bytes = bytes;
-        assert_eq!(runs.run(&smaller), is_good);
-    }
+    assert!(runs.run(&smaller));
     for _ in 0..2 {
         assert!(runs.run(&[(absent("a", "/d"), "/"), (saved("b", "/d", 1), "/")]));
     }
+}
+
+#[test]
+fn a_disk_that_the_node_misses_fails_the_first_backup_and_that_after_a_rebuild() {
+    let mut runs = Runs::default();
+    assert!(runs.run(&[(saved("a", "/d", 9000), "/d")]));
+    (runs.installation, runs.missing_disk) = (1, Some("the disk is not mounted".into()));
+    assert!(!runs.run(&[(saved("a", "/d", 0), "/")]));
+    assert!(!runs.run(&[(absent("a", "/d/new"), "/")]));
 }
 
 #[test]
@@ -134,7 +139,7 @@ fn a_namesake_on_another_node_is_other_data() {
 #[test]
 fn a_copy_that_has_lost_some_files_is_still_the_basis() {
     let mut runs = Runs::default();
-    assert!(runs.run(&[(saved("a", "/d", 9000), "/")]));
+    assert!(runs.run(&[(saved("a", "/d", 9000), "/d")]));
     for _ in 0..3 {
         crate::catalog::mark_lost(&mut runs.backups[0].manifest.items[0], "file");
         assert!(!runs.run(&[(saved("a", "/d", 1), "/")]));
@@ -142,18 +147,33 @@ fn a_copy_that_has_lost_some_files_is_still_the_basis() {
     }
 }
 
+#[test]
+fn a_copy_that_version_0_3_failed_for_its_size_is_good_and_keeps_the_earlier_one() {
+    let backup =
+        |id: &str, item| Manifest { id: id.into(), items: vec![item], ..Manifest::default() };
+    let [small, unmounted] = ["it has 8 bytes, but had 9000 in backup b1", "it was on a disk"]
+        .map(|it| fail(&saved("a", "/d", 8), it));
+    let mut backups =
+        [backup("b3", small), backup("b2", unmounted), backup("b1", saved("a", "/d", 9000))];
+    let mut details = std::collections::BTreeMap::new();
+    crate::compat::restore_shrunken(&mut backups, &mut details);
+    assert_eq!(backups.each_ref().map(Manifest::is_complete), [true, false, true]);
+    assert_eq!(details["b3"].doubts[0].backup_id, "b1");
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(41), ..Default::default() })]
 
     #[test]
-    fn an_emptied_volume_is_never_good_and_keeps_a_copy_across_moves(
+    fn a_volume_that_cannot_be_read_keeps_a_copy_across_moves(
         steps in prop::collection::vec(("[abc]", any::<bool>()), 1..20),
     ) {
         let mut runs = Runs::default();
         runs.run(&[(saved("a", "/d", 1), "/")]);
         for (node, has_data) in steps {
             let nodes = ["a", "b", "c"].map(|it| (Item { kind: Kind::Node, ..saved(it, "", 0) }, "/"));
-            let volume = (saved(&node, "/d", has_data.into()), "/");
+            let status = if has_data { Status::Saved } else { Status::Failed };
+            let volume = (Item { status, ..saved(&node, "/d", 1) }, "/");
             prop_assert_eq!(runs.run(&[nodes.as_slice(), &[volume]].concat()), has_data);
             runs.prune();
             prop_assert!(runs.backups.iter().any(|it| it.manifest.size_bytes() == 1));

@@ -9,7 +9,9 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use super::{Label, Progress, Prune, Source};
+use crate::local::patch::Patch;
 use crate::manifest::Item;
+use crate::repository::Addition;
 use crate::target::Target;
 use crate::{EngineError, RecoveryKey};
 
@@ -57,6 +59,22 @@ pub(crate) enum Request {
         path: String,
         destination: PathBuf,
         omit_damaged: bool,
+    },
+    Compare {
+        patch: Patch,
+        volume: Option<PathBuf>,
+        keep: Vec<String>,
+    },
+    AddToPatch {
+        snapshot: String,
+        path: String,
+        tree: PathBuf,
+        addition: Addition,
+    },
+    Census {
+        after: Box<Item>,
+        before: Box<Item>,
+        earlier: Option<Box<Item>>,
     },
     ListFiles {
         snapshot: String,

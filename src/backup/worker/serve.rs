@@ -84,7 +84,16 @@ fn serve(stdin: &mut StdinLock<'_>) -> io::Result<()> {
                 respond(repository.dump(&snapshot, &path, limit, output));
             }
             Request::Restore { snapshot, path, destination, omit_damaged } => {
-                respond(repository.restore(&snapshot, &path, &destination, omit_damaged));
+                respond(repository.restore(&snapshot, &path, &destination, omit_damaged, None));
+            }
+            Request::Compare { patch, volume, keep } => {
+                respond(repository.compare(&patch, volume.as_deref(), &keep));
+            }
+            Request::AddToPatch { snapshot, path, tree, addition } => {
+                respond(repository.add_to_patch(&snapshot, &path, &tree, &addition));
+            }
+            Request::Census { after, before, earlier } => {
+                respond(repository.census(&after, &before, earlier.as_deref()));
             }
             Request::ListFiles { snapshot, path } => {
                 respond(repository.list_files(&snapshot, &path));

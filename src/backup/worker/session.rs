@@ -24,8 +24,12 @@ use super::{
 };
 use crate::RecoveryKey;
 use crate::error::{EngineError, Failure, Result};
+use crate::local::patch::{Changes, Patch};
+use crate::manifest::Item;
 use crate::repository::Roots;
+use crate::repository::{Addition, Difference};
 use crate::target::Target;
+use crate::verdict::losses::Census;
 
 /// Default limit of a worker's heap and stacks.
 pub const DEFAULT_MEMORY_LIMIT_MB: u64 = 1024;
@@ -287,6 +291,58 @@ impl Session {
         let destination = destination.to_owned();
         let request = Request::Restore { snapshot, path, destination, omit_damaged: true };
         self.call(&request, Streams { progress: Some(&mut progress), ..Streams::default() }).await
+    }
+
+    /// Returns the size of `path` in a snapshot without holes, and with hard links counted once.
+    pub async fn needed_bytes(&mut self, snapshot: &str, path: &str) -> Result<u64> {
+        let patch =
+            Patch { snapshot: snapshot.to_owned(), path: path.to_owned(), ..Patch::default() };
+        Ok(self.compare(&patch, None, &[]).await?.bytes)
+    }
+
+    /// Returns the entries that `patch` lacks to turn `volume` into its state, apart from `keep`.
+    pub(crate) async fn compare(
+        &mut self,
+        patch: &Patch,
+        volume: Option<&Path>,
+        keep: &[String],
+    ) -> Result<Difference> {
+        let (patch, volume, keep) = (patch.clone(), volume.map(Path::to_owned), keep.to_vec());
+        self.call(&Request::Compare { patch, volume, keep }, Streams::default()).await
+    }
+
+    /// Like [`Self::salvage`], for the `wanted` entries and the `tree` of a patch.
+    pub(crate) async fn add_to_patch(
+        &mut self,
+        patch: &Patch,
+        wanted: Changes,
+        tree: &Path,
+        mut progress: impl FnMut(Progress) + Send,
+    ) -> Result<Salvaged> {
+        let Patch { snapshot, path, changes: known, .. } = patch.clone();
+        let request = Request::AddToPatch {
+            snapshot,
+            path,
+            tree: tree.to_owned(),
+            addition: Addition { wanted, known },
+        };
+        self.call(&request, Streams { progress: Some(&mut progress), ..Streams::default() }).await
+    }
+
+    /// Counts the files that an item has lost since its copy `before`, which follows `earlier`.
+    pub(crate) async fn census(
+        &mut self,
+        after: &Item,
+        before: &Item,
+        earlier: Option<&Item>,
+    ) -> Result<Option<Census>> {
+        let boxed = |item: &Item| Box::new(item.clone());
+        let request = Request::Census {
+            after: boxed(after),
+            before: boxed(before),
+            earlier: earlier.map(boxed),
+        };
+        self.call(&request, Streams::default()).await
     }
 
     /// Returns the entries of the directory `path` of a snapshot, or the file `path` itself.

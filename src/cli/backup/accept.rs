@@ -9,11 +9,10 @@ use crate::output;
 use crate::output_format::OutputFormat;
 use crate::request::{decode, put};
 
-/// Accept that a volume or dump is smaller, on another disk, gone or unused
+/// Let the kept copies of data that is smaller, gone or unused expire
 ///
-/// Every backup reports such an item, and its last good copy is kept. This command accepts the
-/// state that the newest backup found. The older copies then expire as usual. Needs a management
-/// token.
+/// Also accepts that a disk is gone for good, and ends the backups of a folder whose job was
+/// removed. Needs a management token.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Volumes or dumps, as `backup status` names them

@@ -74,7 +74,10 @@ fn identity(item: &BackupItem) -> Vec<String> {
         "" | "default" => item.label().to_owned(),
         namespace => format!("{} ({namespace})", item.label()),
     };
-    row([&name, &item.kind, &or_none(&item.node_name), &or_none(&item.jobs.join(", "))])
+    // The source of a bind mount can be a file.
+    let kind =
+        if item.kind == "volume" && item.name.starts_with('/') { "path" } else { &item.kind };
+    row([&name, kind, &or_none(&item.node_name), &or_none(&item.jobs.join(", "))])
 }
 
 /// Formats a table of the saved items, followed by their warnings.
@@ -100,6 +103,15 @@ pub fn with_header(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> 
     let header = header.iter().map(|cell| (*cell).to_owned()).collect();
     let rows: Vec<Vec<String>> = std::iter::once(header).chain(rows).collect();
     if rows.len() == 1 { String::new() } else { table(&rows) }
+}
+
+/// Returns `text` below the warnings of a plan.
+pub fn after_warnings(warnings: &[String], text: &str) -> String {
+    if warnings.is_empty() {
+        text.to_owned()
+    } else {
+        format!("Warnings\n{}\n\n{text}", warnings.join("\n"))
+    }
 }
 
 /// Appends the titled sections that are not empty.

@@ -68,6 +68,10 @@ pub struct Args {
     /// Restore although the disk that held the data is not mounted, or was replaced
     #[arg(long)]
     pub without_disk: bool,
+    /// With -job: restore only its databases, by loading their dumps into emptied volumes. The job
+    /// keeps its images, so this also changes the major version of a database
+    #[arg(long, conflicts_with_all = ["volume", "all", "beside", "to"])]
+    dump: bool,
     /// Restore into new volumes next to the originals, and change no job
     #[arg(long, conflicts_with = "all")]
     beside: bool,
@@ -176,7 +180,7 @@ pub(super) async fn run(args: &Args, connection: &Connection) -> Outcome {
     (subject.volume, subject.job) = (text(&args.volume), text(&args.job));
     (subject.beside, subject.dry_run) = (args.beside, true);
     (options.path, options.to) = (text(&args.path), text(&args.to));
-    options.without_disk = args.without_disk;
+    (options.without_disk, options.load_dump) = (args.without_disk, args.dump);
     let must_confirm = !(args.yes || args.beside || args.dry_run);
     if must_confirm {
         let plan = send(&client, &request, args.no_trash).await?;
@@ -224,9 +228,9 @@ pub(crate) async fn send(
     let query = Vec::from_iter(no_trash.then_some(("no_trash", "true")));
     let plan =
         put(client, "/v1/backup/restore", &query, &json!(request), "Error restoring").await?;
-    if request.options != Options::default() && plan["Options"].is_null() {
+    if request.options != Options::default() && plan["Options"] != json!(request.options) {
         return Err(Failure::new(
-            "The leader does not support -path, -to, -target and -without-disk",
+            "The leader does not support -dump, -path, -to, -target or -without-disk",
         )
         .hint("upgrade the servers"));
     }
@@ -250,7 +254,7 @@ fn describe(plan: &RestorePlan) -> String {
     let header = ["Name", "Node", "Size", "Destination"];
     let volumes = list::with_header(&header, plan.volumes.iter().map(line));
     list::with_sections(
-        output::pairs(&rows),
-        [("Data", volumes), ("Warnings", plan.warnings.join("\n"))],
+        list::after_warnings(&plan.warnings, &output::pairs(&rows)),
+        [("Data", volumes)],
     )
 }

@@ -283,7 +283,7 @@ async fn record_files(client: &Client, job: &JobRef, project: &Project, paths: &
     });
     let (method, path) = (deploy::Method::Put, "/v1/backup/project-files");
     let error = deploy::Api::call(client, method, path, &[], &body).await.err();
-    // Without a management token there is no record, which each backup reports.
+    // Without a management token there is no record, and backups have only the stored text.
     if let Some(error) = error.filter(|error| !matches!(error.status, Some(403..=405))) {
         output::note(format!("warning: backups may lack the project's files: {}", error.message));
     }

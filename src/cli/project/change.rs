@@ -96,7 +96,12 @@ pub(super) async fn delete(record: Record<'_>, args: &Delete) -> Outcome {
     }
     let applied = record.delete(volumes).await?;
     report("warning", &applied.warnings);
-    show::print(&args.format, &json!(applied), format!("Deleted project \"{name}\""))
+    let rest = if args.volumes {
+        "; `stead trash list` shows the data of its volumes, which stays for 7 days"
+    } else {
+        ""
+    };
+    show::print(&args.format, &json!(applied), format!("Deleted project \"{name}\"{rest}"))
 }
 
 fn confirm(prompt: &str) -> Result<(), Failure> {

@@ -7,6 +7,7 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 
 use stead_driver::layer;
 use stead_image::Image;
@@ -17,6 +18,7 @@ use stead_sys::tasks::blocking;
 
 use super::prepare::{PrepareError, TaskRef};
 use crate::context::ClientContext;
+use crate::volume::local_data::{self, Part};
 
 const IMAGE_FILE: &str = "image";
 /// The addresses on which the task listened before its last sleep.
@@ -87,6 +89,18 @@ pub(super) async fn inherit(
     }
     let moved = layer::keep(&state(alloc)).and_then(|()| std::fs::rename(source, &path));
     moved.map_err(|source| PrepareError::Write { path, source })
+}
+
+/// Gives a container without changed files the layer that a restore has left for it.
+pub(super) async fn adopt_restored(
+    client: &ClientContext,
+    alloc: &Arc<Allocation>,
+    task: &str,
+) -> Result<(), PrepareError> {
+    let adopted =
+        local_data::adopt(client, alloc, |it| matches!(it, Part::Layer(own) if own == task));
+    let path = || layer::dir(&client.task_state_dir(alloc.id.as_str(), task));
+    adopted.await.map_err(|source| PrepareError::Write { path: path(), source })
 }
 
 /// Returns the image below the container's kept layer. Its tag may have moved since.

@@ -10,6 +10,7 @@ pub mod access;
 pub(crate) mod csi;
 pub mod guard;
 pub mod host;
+pub mod local_data;
 pub(crate) mod propagation;
 pub mod slept;
 pub(crate) mod trash;

@@ -111,7 +111,7 @@ async fn write_data(
             .with_context(|| format!("failed to restore {}", path.display()))?;
         surroundings::create_parents(plan, item)?;
         let download = restore.begin_download(path)?;
-        let phase = format!("Restoring {} {}", item.kind.as_str(), item.name);
+        let phase = format!("Restoring {} {}", item.noun(), item.name);
         progress.show(&phase, 0, item.size_bytes);
         let show = |now: stead_backup::Progress| progress.show(&phase, now.done, now.total);
         let salvaged = session.salvage(&item.snapshot, &item.path, &download.dir, show).await;

@@ -1,6 +1,6 @@
 //! `backup restore -all`, which rebuilds a lost server. It reads the repository itself, without an
-//! agent. `plan` selects the backup and checks the host without changing it, `execute` drives the
-//! steps of `setup::restore`, and `report` describes the plan and the result.
+//! agent. `select` chooses the copies, `plan` checks the host without changing it, `execute` drives
+//! the steps of `setup::restore`, and `report` describes the plan and the result.
 
 mod execute;
 mod plan;
@@ -15,8 +15,8 @@ use serde_json::json;
 use stead_backup::catalog::Catalog;
 use stead_backup::{EngineError, Options, RecoveryKey, Session};
 use stead_cli::backup::progress::Progress;
-use stead_cli::backup::restore::{Args, ServerFlags};
-use stead_cli::backup::secrets;
+use stead_cli::backup::restore::{Args, Selection, ServerFlags};
+use stead_cli::backup::{NANOS_PER_SEC, secrets};
 use stead_cli::exit::{Failure, Outcome};
 use stead_cli::output;
 
@@ -70,7 +70,14 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     progress.show("Reading the repository", 0, 0);
     let mut session = Session::open(&options).await.map_err(engine_failure)?;
     let catalog = Catalog::read(&mut session).await.map_err(engine_failure)?;
-    let plan = Box::pin(plan::prepare(args, &catalog, &mut session, &work.0)).await?;
+    let Selection { backup, time, node, .. } = &args.selection;
+    let wanted = select::Wanted {
+        id: backup.as_deref(),
+        time: time.map(|it| it.0 / NANOS_PER_SEC),
+        node: node.as_deref(),
+    };
+    let choice = select::choose(&catalog, wanted)?;
+    let plan = Box::pin(plan::prepare(args, &choice, &mut session, &work.0)).await?;
     drop(progress);
     if let Some(repository) = options.target.directory() {
         plan::check_repository(&plan, repository)?;

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use stead_backup::catalog::Catalog;
 use stead_backup::details::{Details, Link, TaskImage};
 use stead_backup::images::LocalImage;
 use stead_backup::local::directories::DISK_HINT;
+use stead_backup::local::space::Budget;
 use stead_backup::manifest::{Item, JobRef, Kind, Manifest, Status};
 use stead_backup::{Session, pins};
 use stead_cli::backup::NANOS_PER_SEC;
@@ -15,7 +15,7 @@ use stead_cli::exit::Failure;
 use stead_image::Reference;
 use stead_sys::clock;
 
-use super::select::{Wanted, node_names, select};
+use super::select::{Choice, node_names};
 use super::surroundings::location;
 use super::{ServerFlags, engine_failure, surroundings};
 use crate::agent::data_disks;
@@ -48,8 +48,8 @@ pub(super) enum Start {
 pub(super) struct Plan<'a> {
     pub backup: &'a Manifest,
     pub details: &'a Details,
-    /// Number of backups that are newer than the selected one.
-    pub newer: usize,
+    /// They come first in the report.
+    pub warnings: Vec<String>,
     pub staged: Staged,
     pub adapted: Adapted,
     /// The downloaded state, unless the host joins a running cluster.
@@ -117,21 +117,14 @@ impl Plan<'_> {
     }
 }
 
-/// Selects the backup, and downloads its small parts into `work`.
+/// Downloads the small parts of the backup into `work`.
 pub(super) async fn prepare<'a>(
     args: &Args,
-    catalog: &'a Catalog,
+    choice: &'a Choice,
     session: &mut Session,
     work: &Path,
 ) -> Result<Plan<'a>, Failure> {
-    let time = args.selection.time.map(|time| time.0 / NANOS_PER_SEC);
-    let wanted =
-        Wanted { id: args.selection.backup.as_deref(), time, node: args.selection.node.as_deref() };
-    let (backup, node) = select(&catalog.backups, wanted)?;
-    if let Some(fault) = catalog.fault_of(backup).filter(|_| wanted.id.is_none()) {
-        return Err(Failure::new(fault)
-            .hint("select another backup, or the rest of this one, with -backup"));
-    }
+    let (backup, node) = (&choice.backup.manifest, &choice.node);
     let dir = work.join("node");
     session.restore(&node.snapshot, &node.path, &dir, |_| ()).await.map_err(essential)?;
     let staged = Staged::open(&dir)?;
@@ -141,12 +134,12 @@ pub(super) async fn prepare<'a>(
         if restores_state { Some(download_state(backup, session, work).await?) } else { None };
     let mut plan = Plan {
         backup,
-        details: catalog.details(&backup.id),
+        details: &choice.backup.details,
         is_forced: args.force,
         missing_disks: Vec::new(),
         links: Vec::new(),
-        newer: catalog.backups.iter().take_while(|other| other.id != backup.id).count(),
-        data: destinations(backup, &staged, wanted.id.is_some())?,
+        warnings: choice.warnings.clone(),
+        data: destinations(backup, &staged, args.selection.backup.is_some())?,
         stopped_jobs: BTreeSet::new(),
         conflicts: Vec::new(),
         journal: Journal {
@@ -167,8 +160,16 @@ pub(super) async fn prepare<'a>(
     check_agent_disks(&mut plan, args)?;
     inspect_host(&mut plan, args)?;
     check_volume_disks(&mut plan, args)?;
+    if plan.start == Start::Fresh
+        && let Err(error) = check_space(&plan, session).await
+    {
+        if !args.dry_run {
+            return Err(Failure::new(error.to_string()));
+        }
+        plan.warnings.push(error.to_string());
+    }
     if restores_state {
-        plan.stopped_jobs = jobs_without_data(&plan, &args.server);
+        plan.stopped_jobs = &jobs_without_data(&plan, &args.server) | &choice.mismatched;
     } else if plan.start == Start::Fresh && !args.force && !args.dry_run {
         check_bind_mounts(&plan)?;
     }
@@ -203,6 +204,33 @@ fn check_volume_disks(plan: &mut Plan<'_>, args: &Args) -> Result<(), Failure> {
         return Err(Failure::new(missing.join("\n")).hint(DISK_HINT));
     }
     plan.missing_disks.extend(missing);
+    Ok(())
+}
+
+/// Fails if the downloads do not fit on their disks.
+async fn check_space(plan: &Plan<'_>, session: &mut Session) -> std::io::Result<()> {
+    let mut budget = Budget::default();
+    if plan
+        .downloads()
+        .all(|(path, it)| budget.take(&location(plan, path), it.size_bytes, 0).is_ok())
+    {
+        return Ok(());
+    }
+    let is_within = |path: &Path, (outer, item): &(PathBuf, &Item)| {
+        path != outer
+            && path
+                .strip_prefix(outer)
+                .is_ok_and(|rest| !item.excluded.iter().any(|it| rest.starts_with(it)))
+    };
+    // The data must fit on a disk like the one that it has filled before.
+    let mut budget = Budget::without_reserve();
+    for (path, item) in
+        plan.downloads().filter(|(path, _)| !plan.downloads().any(|it| is_within(path, it)))
+    {
+        // The download reports any damage.
+        let bytes = session.needed_bytes(&item.snapshot, &item.path).await.unwrap_or_default();
+        budget.take(&location(plan, path), bytes, 0)?;
+    }
     Ok(())
 }
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use serde::Serialize;
 use stead_backup::feature::RestoredState;
-use stead_backup::manifest::{Item, JobRef, Kind, Status};
+use stead_backup::manifest::{Item, JobRef, Kind};
 use stead_backup::{damage, pins};
 use stead_cli::backup::{list, time_and_age};
 use stead_cli::exit::{Failure, Outcome};
@@ -40,12 +40,15 @@ pub(super) struct Report {
     /// The host's own data: in a plan its current paths, in a result its new ones.
     replaced: Vec<String>,
     notes: Vec<String>,
+    warnings: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Data {
     kind: Kind,
+    #[serde(skip)]
+    noun: &'static str,
     name: String,
     path: String,
     size_bytes: u64,
@@ -55,6 +58,7 @@ impl Report {
     pub(super) fn of(plan: &Plan<'_>) -> Self {
         let data = |(path, item): &(PathBuf, &Item)| Data {
             kind: item.kind,
+            noun: item.noun(),
             name: item.name.clone(),
             path: path.display().to_string(),
             size_bytes: item.size_bytes,
@@ -71,6 +75,7 @@ impl Report {
             missing: missing(plan),
             replaced: plan.conflicts.clone(),
             notes: notes(plan),
+            warnings: plan.warnings.clone(),
         }
     }
 
@@ -124,15 +129,14 @@ impl Report {
             ("Cluster State", state),
             ("Status", if self.restored { result } else { "planned" }.to_owned()),
         ];
-        let line =
-            |it: &Data| row([it.kind.as_str(), &it.name, &format::bytes(it.size_bytes), &it.path]);
+        let line = |it: &Data| row([it.noun, &it.name, &format::bytes(it.size_bytes), &it.path]);
         let data = list::with_header(&["Kind", "Name", "Size", "Path"], self.data.iter().map(line));
         let bullets = |lines: &[String]| {
             lines.iter().map(|line| format!("- {line}")).collect::<Vec<_>>().join("\n")
         };
         let replaced = if self.restored { "Former Data of This Host" } else { "Goes to the Trash" };
         list::with_sections(
-            output::pairs(&rows),
+            list::after_warnings(&self.warnings, &output::pairs(&rows)),
             [
                 ("Data", data),
                 ("Not Restored", bullets(&self.not_restored)),
@@ -148,7 +152,7 @@ fn missing(plan: &Plan<'_>) -> Vec<String> {
         let copy = format!("; `-backup {}` restores its doubtful copy", plan.backup.id);
         format!("{}: {}{}", item.label(), item.reason, if item.is_suspect() { &copy } else { "" })
     };
-    plan.lacking().filter(|item| item.status == Status::Failed).map(describe).collect()
+    plan.lacking().filter(|item| item.is_lacking()).map(describe).collect()
 }
 
 fn stopped(JobRef { namespace, id }: &JobRef) -> String {
@@ -214,9 +218,7 @@ fn notes(plan: &Plan<'_>) -> Vec<String> {
     for (_, item) in plan.downloads().filter(|(_, item)| item.is_suspect()) {
         notes.push(format!("{} is not a good copy: {}.", item.name, item.reason));
     }
-    if plan.newer > 0 {
-        notes.push(format!("This is not the newest backup. Newer ones: {}.", plan.newer));
-    }
+
     if let Some((name, _)) = &plan.adapted.file {
         notes.push(format!("{CONFIG_DIR}/{name} adapts the configuration to this host."));
     }
@@ -228,8 +230,14 @@ fn notes(plan: &Plan<'_>) -> Vec<String> {
             host.hostname
         ));
     }
-    for (path, item) in plan.downloads().filter(|(_, item)| item.kind == Kind::Dump) {
-        notes.push(format!("Import the dump {} from {}.", item.name, path.display()));
+    for (path, item) in
+        plan.downloads().filter(|(_, item)| item.kind == Kind::Dump && !item.is_redundant())
+    {
+        notes.push(format!(
+            "Import the dump {} from {}, or with `stead backup restore -job JOB -dump`.",
+            item.name,
+            path.display()
+        ));
     }
     notes.extend(plan.stopped_jobs.iter().map(stopped));
     if host.is_server && plan.backup.servers > 1 {

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use stead_backup::manifest::{Item, Kind, Manifest, Status};
+use stead_backup::catalog::Catalog;
+use stead_backup::copies;
+use stead_backup::details::Document;
+use stead_backup::manifest::{Item, JobRef, Kind, Manifest};
 use stead_cli::exit::Failure;
 use stead_sys::text::excerpt;
 
 /// Backups that an error lists.
 const MAX_LISTED: usize = 20;
-/// Time by which a complete backup may be older than a partial one, and still be selected.
-const MAX_FALLBACK_SECS: i64 = 2 * 24 * 3600;
 
 /// The flags that select a backup.
 #[derive(Debug, Clone, Copy, Default)]
@@ -21,9 +22,52 @@ pub(super) struct Wanted<'a> {
     pub node: Option<&'a str>,
 }
 
-/// Returns a backup and its item for the node. `backups` are sorted newest first. The newest backup
-/// in which nothing of the node failed is preferred to newer ones that lack some of its data.
-pub(super) fn select<'a>(
+/// The data from which a node is rebuilt.
+pub(super) struct Choice {
+    /// The selected backup, in which some jobs may have older copies.
+    pub backup: Document,
+    pub node: Item,
+    /// The jobs whose images may not work on their older copies.
+    pub mismatched: BTreeSet<JobRef>,
+    /// Names the data that is older than the newest, and then that which is doubtful.
+    pub warnings: Vec<String>,
+}
+
+/// Selects the newest good copy of each job, unless `wanted` names a backup.
+pub(super) fn choose(catalog: &Catalog, wanted: Wanted<'_>) -> Result<Choice, Failure> {
+    let (selected, node) = select(&catalog.backups, wanted)?;
+    if let Some(fault) = catalog.fault_of(selected).filter(|_| wanted.id.is_none()) {
+        return Err(Failure::new(fault)
+            .hint("select another backup, or the rest of this one, with -backup"));
+    }
+    let (backup, mut warnings) = match wanted.id {
+        Some(_) => (copies::as_it_is(catalog, selected), Vec::new()),
+        None => copies::newest_good(catalog, selected, &node.node_name),
+    };
+    if let Some(newest) = catalog.backups.first().filter(|it| it.id != selected.id) {
+        let text = if wanted.id.is_none() && wanted.time.is_none() {
+            copies::older_notice(&node.label(), selected, newest, None)
+        } else {
+            format!("this is not the newest backup, which is {}", newest.id)
+        };
+        warnings.insert(0, text);
+    }
+    let own = selected
+        .saved()
+        .filter(|it| it.node_name == node.node_name && backup.manifest.items.contains(it));
+    warnings.extend(copies::doubtful(selected, &backup.details, own));
+    let mismatched = copies::mismatched(catalog, &backup);
+    warnings.extend(mismatched.iter().map(|JobRef { id, .. }| {
+        format!(
+            "job {id} has newer images than its data; hint: run `stead backup restore -job {id}`"
+        )
+    }));
+    Ok(Choice { backup, node: node.clone(), mismatched, warnings })
+}
+
+/// Returns the newest backup that has reached the node, and its item for the node. `backups` are
+/// sorted newest first.
+fn select<'a>(
     backups: &'a [Manifest],
     wanted: Wanted<'_>,
 ) -> Result<(&'a Manifest, &'a Item), Failure> {
@@ -54,27 +98,17 @@ pub(super) fn select<'a>(
                 .hint("select the one that this host becomes with -node"));
         }
     };
-    let with_node = found.iter().copied().filter_map(|backup| {
+    let latest = found.iter().copied().find_map(|backup| {
         let node = backup.saved().find(|item| item.kind == Kind::Node && item.node_name == name)?;
         Some((backup, node))
     });
-    let is_whole = |(backup, _): &(&Manifest, &Item)| {
-        backup.items.iter().all(|item| item.node_name != name || item.status != Status::Failed)
-    };
-    let latest =
-        with_node.clone().next().ok_or_else(|| {
-            Failure::new(format!("no matching backup holds node `{}`", excerpt(name)))
-                .hint(format!("backup {} has these nodes: {}", newest.id, list()))
-        })?;
-    let whole = with_node.clone().find(is_whole).unwrap_or(latest);
-    if latest.0.started - whole.0.started > MAX_FALLBACK_SECS {
-        let text = format!(
-            "backup {} lacks data of the node, and the last complete one, {}, is over 2 days older",
-            latest.0.id, whole.0.id
-        );
-        return Err(Failure::new(text).hint("select one with -backup; -dry-run shows its contents"));
-    }
-    Ok(whole)
+    latest.ok_or_else(|| {
+        Failure::new(format!("no matching backup holds node `{}`", excerpt(name))).hint(format!(
+            "backup {} has these nodes: {}",
+            newest.id,
+            list()
+        ))
+    })
 }
 
 /// Returns the names of a backup's nodes, saved or not.
@@ -85,10 +119,12 @@ pub(super) fn node_names(backup: &Manifest) -> BTreeSet<&str> {
 
 #[cfg(test)]
 mod tests {
+    use stead_backup::manifest::Status;
+
     use super::*;
 
     #[test]
-    fn the_newest_backup_with_all_of_the_node_is_selected() {
+    fn the_newest_backup_with_the_node_is_selected() {
         let backup = |(id, started): (&str, i64)| {
             let item = |kind, node: &str, status| Item {
                 kind,
@@ -98,8 +134,8 @@ mod tests {
             };
             let items = vec![
                 item(Kind::Node, "a", Status::Saved),
-                item(Kind::Node, "b", Status::Saved),
-                item(Kind::Volume, "b", if started == 3 { Status::Failed } else { Status::Saved }),
+                item(Kind::Volume, "a", Status::Failed),
+                item(Kind::Node, "b", if started == 3 { Status::Failed } else { Status::Saved }),
             ];
             Manifest { id: id.to_owned(), started, items, ..Manifest::default() }
         };
@@ -107,7 +143,7 @@ mod tests {
         for (id, time, node, expected) in [
             (None, None, Some("a"), "c3"),
             (None, None, Some("b"), "b2"),
-            (Some("c"), None, Some("b"), "c3"),
+            (Some("b1"), None, Some("b"), "b1"),
             (None, Some(1), Some("a"), "b1"),
             (None, None, None, "the backup has several nodes: a, b"),
             (Some("b"), None, Some("a"), "-backup matches several backups"),
@@ -116,8 +152,5 @@ mod tests {
             let found = select(&backups, Wanted { id, time, node });
             assert_eq!(found.map_or_else(|it| it.text, |(it, _)| it.id.clone()), expected);
         }
-        let far_apart = [("c3", 3), ("a0", -MAX_FALLBACK_SECS)].map(backup);
-        let error = select(&far_apart, Wanted { node: Some("b"), ..Wanted::default() });
-        assert!(error.unwrap_err().text.contains("c3 lacks data"));
     }
 }

@@ -16,8 +16,8 @@ use tokio::sync::MutexGuard;
 use super::queue::Work;
 use super::records::{self, HISTORY, ITEMS, MAIN, Settings};
 use super::repository::{self, engine_error};
-use super::runner;
 use super::targets::Results;
+use super::{alerts, runner};
 use crate::feature::Backups;
 use crate::feature::node::{self, Repository};
 use crate::history::{self, History};
@@ -182,7 +182,7 @@ pub(crate) async fn turn_off(cx: &Backups, store: &Store, name: &str) -> NodeApi
     if store.contains(records::SETTINGS) {
         return Ok(());
     }
-    runner::resolve_alerts(cx).await;
+    alerts::resolve_all(cx).await;
     store.delete(ITEMS).await
 }
 

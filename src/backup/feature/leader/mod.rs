@@ -9,10 +9,13 @@
 //! The runner executes one operation at a time, and is dropped when the term ends. The decisions
 //! are in `schedule`, `retention` and `selection`.
 
+mod alerts;
 pub(super) mod configure;
 pub(super) mod data;
 mod deployments;
+pub(super) mod former;
 mod images;
+mod losses;
 pub(super) mod project_files;
 pub(super) mod queue;
 pub(super) mod records;

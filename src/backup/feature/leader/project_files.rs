@@ -65,21 +65,14 @@ pub(crate) async fn put(store: &Store, files: ProjectFiles) -> NodeApiResult<()>
     store.put(&path, &files).await
 }
 
-/// Returns the files of `job` as read-only mounts. A pasted project has none.
+/// Returns the files of `job` as read-only mounts. Without a record, only the stored project has
+/// their text.
 pub(crate) fn uses(store: &Store, job: &Job) -> Vec<Use> {
     let Some(directory) = project::directory(job) else { return Vec::new() };
     let owner = uses::owner(job);
     let record = store.get::<ProjectFiles>(&key(&owner)).ok().flatten();
-    let sources = match record.filter(|record| record.directory == directory) {
-        Some(record) => record.paths.into_iter().map(Source::Path).collect(),
-        None => vec![Source::Unsupported {
-            name: format!("Compose files of {}", job.id),
-            reason: format!(
-                "their paths are not recorded; hint: run `stead compose up` in {directory} with a \
-                 management token"
-            ),
-        }],
-    };
+    let paths =
+        record.filter(|it| it.directory == directory).map(|it| it.paths).unwrap_or_default();
     let mut options = TaskOptions { mode: Mode::Off, excludes: Vec::new() };
     for group in &job.task_groups {
         for own in group.tasks.iter().map(|task| TaskOptions::of(job, group, task)) {
@@ -93,5 +86,5 @@ pub(crate) fn uses(store: &Store, job: &Job) -> Vec<Use> {
         let (job, target, task) = (owner.clone(), target.clone(), task.clone());
         Use { job, source, target, writes: false, options: options.clone(), task }
     };
-    sources.into_iter().map(read).collect()
+    paths.into_iter().map(Source::Path).map(read).collect()
 }

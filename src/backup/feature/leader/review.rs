@@ -12,16 +12,17 @@ use stead_sys::error::ErrorKind;
 use stead_sys::text::excerpt;
 use stead_view::BackupItem;
 
+use super::alerts::Notice;
 use super::records::{self, Settings, item_view};
-use super::repository;
+use super::{former, losses, repository};
+use crate::Session;
 use crate::catalog::Catalog;
 use crate::details::{Document, TaskImage};
-use crate::feature::{Backups, node};
+use crate::feature::Backups;
 use crate::history;
 use crate::local::uses;
 use crate::manifest::{Item, JobRef, Kind, Status};
 use crate::pins;
-use crate::placement::Users;
 use crate::verdict::{self, Past};
 
 /// The acceptances, newest first.
@@ -63,14 +64,15 @@ impl Start {
     }
 }
 
-/// Judges the items of `backup`, and completes its images.
+/// Judges the items of `backup`, and completes its images. Returns the notices for the operator.
 pub(super) async fn review(
     cx: &Backups,
     store: &Store,
+    session: &mut Session,
     catalog: &Catalog,
     start: &Start,
     backup: &mut Document,
-) -> NodeApiResult<()> {
+) -> NodeApiResult<Vec<Notice>> {
     let accepted: Vec<Document> = store.get(ACCEPTED)?.unwrap_or_default();
     let baselines: Vec<Document> = store.get(BASELINES)?.unwrap_or_default();
     let mut history: Vec<Past<'_>> = accepted.iter().map(Past::from).collect();
@@ -78,11 +80,9 @@ pub(super) async fn review(
     history.extend(baselines.iter().map(Past::from));
     // The sort is stable, so an acceptance stays ahead of its backup.
     history.sort_by_key(|past| Reverse((past.manifest.started, past.manifest.index)));
-    measure_exclusions(cx, store, backup, &history).await;
+
     verdict::judge(backup, &history);
-    verdict::accept_vacated(backup, &history, |it| {
-        Users::of(&store.0.state(), it).are_elsewhere(it)
-    });
+
     for lease in cx.engine.overtaking().await {
         reject_overtaken(&lease, &mut backup.manifest.items);
     }
@@ -95,13 +95,27 @@ pub(super) async fn review(
     for job in start.jobs.iter().filter(|job| job.parent_id.is_empty()) {
         let missed = verdict::dumps::missed(job, Past::from(&*backup), &history);
         backup.manifest.items.extend(missed);
+        verdict::dumps::mark_redundant(job, &mut backup.manifest.items);
     }
     let retired = verdict::retired::find(&start.jobs, Past::from(&*backup), &history);
     backup.manifest.items.extend(retired);
     complete_images(store, &mut backup.details.images, &history);
     let new = verdict::baselines(Past::from(&*backup), &history);
     store_baselines(store, &baselines, new).await;
-    Ok(())
+    let own = own_backups(store, catalog);
+    let previous = own.first().map_or(&[][..], |it| &it.details.doubts);
+    backup.details.doubts = verdict::losses::carry(previous, &backup.manifest, &accepted);
+    let mut notices = losses::find(cx, store, session, &own, backup).await;
+    notices.extend(backup.manifest.items.iter().filter_map(|item| newly_uncovered(item, &own)));
+    Ok(notices)
+}
+
+/// Returns the notice about an item that is not covered, unless it was so in its last backup.
+fn newly_uncovered(item: &Item, history: &[Past<'_>]) -> Option<Notice> {
+    let last = || history.iter().flat_map(|it| &it.manifest.items).find(|it| it.is_same(item));
+    let is_new = item.is_uncovered() && !last().is_some_and(Item::is_uncovered);
+    let (cause, hint) = item.reason.split_once("; hint: ").filter(|_| is_new)?;
+    Some(Notice { item: item.clone(), predicate: format!("is {cause}"), hint: hint.to_owned() })
 }
 
 /// Stores as many baselines as fit. A server with a full disk must still complete the backup.
@@ -115,29 +129,6 @@ async fn store_baselines(store: &Store, old: &[Document], mut new: Vec<Document>
         && let Err(error) = store.put(BASELINES, &new).await
     {
         tracing::warn!(%error, "failed to store the baselines of a backup");
-    }
-}
-
-/// Records the size of the new exclusions of items that have shrunk. An unknown size explains nothing.
-async fn measure_exclusions(
-    cx: &Backups,
-    store: &Store,
-    backup: &mut Document,
-    history: &[Past<'_>],
-) {
-    for item in &backup.manifest.items {
-        let Some(subset) = verdict::new_exclusions(item, Past::from(&*backup), history) else {
-            continue;
-        };
-        let found = repository::nodes(store).into_iter().find(|it| it.id.as_str() == item.node_id);
-        let Some(node) = found else { continue };
-        let request = Box::pin(node::measure(cx, &node, subset));
-        let bytes = repository::on_node(store, &node, request).await.unwrap_or_default();
-        for place in &mut backup.details.places {
-            if (&place.node_id, &place.host_path) == (&item.node_id, &item.host_path) {
-                place.newly_excluded_bytes = bytes;
-            }
-        }
     }
 }
 
@@ -206,6 +197,11 @@ pub(crate) async fn accept(
     let mut accepted = found.collect::<NodeApiResult<Vec<Document>>>()?;
     let items: Vec<_> = accepted.iter().flat_map(|it| &it.manifest.items).map(item_view).collect();
     let _configuring = cx.configuring.lock().await;
+    for Document { manifest, .. } in &accepted {
+        if let Some(ended) = manifest.items.iter().find(|it| it.reason == verdict::ACCEPTED) {
+            former::forget(store, ended.host_path.as_ref()).await?;
+        }
+    }
     accepted.extend(store.get::<Vec<Document>>(ACCEPTED)?.unwrap_or_default());
     while accepted.len() > items.len() && history::json_bytes(&accepted) > history::MAX_RECORD_BYTES
     {

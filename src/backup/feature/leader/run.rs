@@ -21,11 +21,11 @@ use super::queue::Operation;
 use super::records::{self, Settings};
 use super::repository::{self, Scratch, engine_error};
 use super::review::{Start, review};
-use super::{deployments, images};
+use super::{deployments, former, images};
 use crate::catalog::{self, Catalog};
 use crate::details::{Details, Document};
 use crate::feature::{Backups, node};
-use crate::local::uses;
+
 use crate::manifest::{self, Item, JobRef, Kind, Manifest, Status};
 use crate::{Label, Saved, Session, Source, placement};
 
@@ -64,6 +64,9 @@ pub(super) async fn back_up(
     };
     operation.phase("saving the cluster state");
     let (start, unfinished) = (Start::read(store), deployments::unfinished(cx, store));
+    for job in &start.jobs {
+        former::remember(store, job).await;
+    }
     // Each of the two derives a key.
     let open = Box::pin(repository::open(cx, settings));
     let (session, state) = tokio::join!(open, cx.save_snapshot(settings.key.expose()));
@@ -82,7 +85,7 @@ pub(super) async fn back_up(
     let (own, details) = tokio::join!(own, Box::pin(nodes.inspect(|_| uploaded.notify_one())));
     let (items, (earlier, session)) = own?;
     manifest.items.splice(..0, items);
-    manifest.items.extend(start.jobs.iter().filter_map(|job| purged(store, job)));
+
     manifest.items.extend(unfinished);
 
     operation.phase("saving the manifest");
@@ -97,8 +100,13 @@ pub(super) async fn back_up(
     };
     date_after(&mut manifest, &earlier.backups);
     let mut backup = Document { manifest, details };
-    review(cx, store, &earlier, &start, &mut backup).await?;
+    let notices = Box::pin(review(cx, store, &mut session, &earlier, &start, &mut backup)).await?;
     catalog::write(&mut session, &backup).await.map_err(engine_error)?;
+    for notice in notices {
+        notice.send(cx, operation).await;
+    }
+    // The next backup retries.
+    drop(former::expire(store, &backup.manifest).await);
     Ok(report(store, &backup.manifest, operation).await)
 }
 
@@ -111,26 +119,6 @@ fn date_after(manifest: &mut Manifest, earlier: &[Manifest]) {
     let behind = latest.map_or(0, |time| time.saturating_sub(manifest.started).max(0));
     manifest.started += behind;
     manifest.finished += behind;
-}
-
-/// Returns the item that makes the backup partial if a job with host paths was purged during it. The
-/// saved state has the job, but the nodes may not have received its paths.
-fn purged(store: &Store, job: &Job) -> Option<Item> {
-    let created = store.0.state().job(&job.key()).map(|now| now.create_index);
-    if created == Some(job.create_index) || !job.parent_id.is_empty() {
-        return None;
-    }
-    let mut mounts = job.task_groups.iter().flat_map(|group| uses::declared(job, group, 0));
-    let has_paths = stead_model::project::directory(job).is_some()
-        || mounts.any(|used| matches!(used.source, uses::Source::Path(_)));
-    has_paths.then(|| Item {
-        kind: Kind::Volume,
-        name: format!("paths of job {}", job.id),
-        jobs: vec![uses::owner(job)],
-        status: Status::Failed,
-        reason: "the job was removed during the backup; hint: run `stead backup run`".to_owned(),
-        ..Item::default()
-    })
 }
 
 /// Reads the earlier backups while the nodes upload. Returns the session too if they finish soon.
@@ -181,11 +169,10 @@ fn unchecked(items: &[Item], cause: &str) -> Option<Item> {
         name: "nested mounts".to_owned(),
         node_id: saved.node_id.clone(),
         node_name: saved.node_name.clone(),
-        status: Status::Skipped,
+        status: Status::Failed,
         reason: format!(
-            "{}: failed to check the node's disks: {cause}; hint: upgrade the node if it runs an \
-             older release",
-            manifest::NOT_COVERED
+            "failed to check the node's disks: {cause}; hint: upgrade the node if it runs an \
+             older release"
         ),
         ..Item::default()
     })
@@ -205,6 +192,7 @@ pub(crate) async fn find(
         let text = "the backup was interrupted by a restart or a change of the leader";
         return Err(fail(ErrorKind::Unavailable, text));
     };
+    operation.update(|view| view.finished = manifest.finished.min(now()));
     Ok(report(store, manifest, operation).await)
 }
 
@@ -215,21 +203,11 @@ async fn report(store: &Store, manifest: &Manifest, operation: &Operation) -> St
     }
     let describe = |item: &Item| format!("{}: {}", item.label(), item.reason);
     let failed = manifest.items.iter().filter(|item| item.status == Status::Failed);
-    let uncovered = manifest.items.iter().filter(|item| item.is_uncovered());
-    let failed: Vec<String> = failed.chain(uncovered).map(describe).collect();
+    let failed: Vec<String> = failed.map(describe).collect();
     let is_notable = |item: &&Item| item.status == Status::Saved && !item.reason.is_empty();
-    let mut retired = manifest.items.iter().filter(|item| item.is_retired());
-    let retired = retired.next().map(|first| match retired.count() {
-        0 => describe(first),
-        more => format!(
-            "{} and {more} more are no longer backed up, and their last copies are kept; hint: \
-             `stead backup status` lists them",
-            first.label()
-        ),
-    });
     operation.update(|view| {
         (view.size_bytes, view.added_bytes) = (manifest.size_bytes(), manifest.added_bytes());
-        view.warnings.extend(failed.iter().skip(1).cloned().chain(retired));
+        view.warnings.extend(failed.iter().skip(1).cloned());
         view.warnings.extend(manifest.items.iter().filter(is_notable).map(describe));
         view.error = match failed.as_slice() {
             [] => String::new(),
@@ -237,11 +215,19 @@ async fn report(store: &Store, manifest: &Manifest, operation: &Operation) -> St
             [first, rest @ ..] => format!("failed to save {} items, first {first}", rest.len() + 1),
         };
     });
-    let count = |kind| manifest.saved().filter(|item| item.kind == kind).count();
-    let mut parts =
-        vec![counted(count(Kind::Node), "node"), counted(count(Kind::Volume), "volume")];
-    parts.extend((count(Kind::Dump) > 0).then(|| counted(count(Kind::Dump), "dump")));
-    format!("Saved the cluster state, {}", parts.join(", "))
+    let counts = ["node", "volume", "file", "dump"]
+        .map(|noun| (manifest.saved().filter(|it| it.noun() == noun).count(), noun));
+    let shown =
+        counts.into_iter().filter(|(count, noun)| *count > 0 || matches!(*noun, "node" | "volume"));
+    let parts: Vec<String> = shown.map(|(count, noun)| counted(count, noun)).collect();
+    let uncovered: Vec<&str> =
+        manifest.items.iter().filter(|it| it.is_uncovered()).map(|it| it.name.as_str()).collect();
+    let rest = if uncovered.is_empty() {
+        String::new()
+    } else {
+        format!("; {}: {}", manifest::NOT_COVERED, uncovered.join(", "))
+    };
+    format!("Saved the cluster state, {}{rest}", parts.join(", "))
 }
 
 /// Returns a number with its noun, as in `2 nodes`.
@@ -321,13 +307,24 @@ async fn save_node(
             .map(|job| job.key())
             .map(|key| JobRef { namespace: key.namespace.to_string(), id: key.id.to_string() })
             .collect();
+        let is_down = state.node(&node.id).is_none_or(|it| !placement::is_alive(it));
+        let (status, reason) = if is_down && jobs.is_empty() && node.host_volumes.is_empty() {
+            (Status::Skipped, manifest::IDLE_NODE.to_owned())
+        } else if is_down {
+            (
+                Status::Failed,
+                format!("{}; hint: if it is gone for good, run `stead node remove`", error.text),
+            )
+        } else {
+            (Status::Failed, error.text)
+        };
         vec![Item {
             kind: Kind::Node,
             node_id: node.id.to_string(),
             node_name: node.name.clone(),
             jobs: jobs.into_iter().collect(),
-            status: Status::Failed,
-            reason: error.text,
+            status,
+            reason,
             ..Item::default()
         }]
     })

@@ -16,7 +16,7 @@ use stead_view::BackupOperation;
 use super::queue::{Operation, Queue, Work};
 use super::records::{self, HISTORY, SETTINGS, Settings};
 use super::upkeep::{self, Task};
-use super::{deployments, restore, targets, test_restore};
+use super::{alerts, deployments, former, restore, targets, test_restore};
 use crate::feature::Backups;
 use crate::schedule::{self, Due, Times};
 use crate::{history, settings};
@@ -25,9 +25,6 @@ use crate::{history, settings};
 const RETRY_DELAY: Duration = Duration::from_secs(15);
 /// The longest sleep while backups are set up, in seconds. The wall clock may be set meanwhile.
 const MAX_SLEEP: i64 = 3600;
-const BACKUP_SUBJECT: &str = "backup";
-const CHECK_SUBJECT: &str = "backup check";
-const PRUNE_SUBJECT: &str = "backup prune";
 
 /// Empties the queue when the term ends.
 struct Term<'a>(&'a Queue);
@@ -71,7 +68,7 @@ pub(crate) async fn lead(cx: &Arc<Backups>, store: &Store) {
             }
         }
     };
-    tokio::join!(operate, watch, restore::sweep(cx, store));
+    tokio::join!(operate, watch, restore::sweep(cx, store), former::follow(cx, store));
 }
 
 async fn sleep_until(time: Option<i64>) {
@@ -178,7 +175,10 @@ async fn resume(cx: &Backups, store: &Store, operation: &Operation) -> NodeApiRe
 
 /// Returns the final form of an operation.
 pub(super) fn finish(operation: &Operation, result: NodeApiResult<String>) -> BackupOperation {
-    let mut view = BackupOperation { finished: now(), ..operation.view() };
+    let mut view = operation.view();
+    if view.finished == 0 {
+        view.finished = now();
+    }
     let status = match result {
         Ok(summary) => {
             (view.summary, view.phase) = (summary, String::new());
@@ -210,25 +210,7 @@ async fn record(cx: &Backups, store: &Store, view: &BackupOperation) -> NodeApiR
     } else {
         tracing::warn!(%id, %kind, %status, ?error, "backup operation did not succeed");
     }
-    let subject = match kind.as_str() {
-        history::BACKUP => Some(BACKUP_SUBJECT),
-        history::CHECK | history::REPAIR => Some(CHECK_SUBJECT),
-        history::PRUNE => Some(PRUNE_SUBJECT),
-        _ => None,
-    };
-    match subject.filter(|_| status != BackupOperation::CANCELLED && store.contains(SETTINGS)) {
-        Some(_) if view.succeeded() && targets::failure(store, kind)?.is_some() => {}
-        Some(subject) if view.succeeded() => cx.alerts.resolve(Event::BackupFailed, subject).await,
-        Some(subject) => {
-            let is_partial = status == BackupOperation::PARTIAL;
-            let result = if is_partial { "is partial" } else { "failed" };
-            let title = format!("The {subject} {result}");
-            // The cause can quote the target's URL or a task's output.
-            let detail = format!("Run `stead backup status` for the cause of operation {id}.");
-            cx.alerts.raise(Alert::new(Event::BackupFailed, subject, &title, &detail)).await;
-        }
-        None => {}
-    }
+    alerts::report(cx, store, view).await?;
     let mut history = records::history(store)?;
     history.end(view.clone());
     store.put(HISTORY, &history).await
@@ -241,20 +223,12 @@ async fn report_missing(cx: &Backups, store: &Store) -> Option<i64> {
     if due.missing.is_some_and(|time| time <= now()) {
         let title = "No scheduled backup has succeeded in time";
         let detail = "Run `stead backup status` for the last backups.";
-        cx.alerts.raise(Alert::new(Event::BackupMissing, BACKUP_SUBJECT, title, detail)).await;
+        cx.alerts.raise(Alert::new(Event::BackupMissing, alerts::SUBJECT, title, detail)).await;
         return None;
     }
     // A new leader delays the alert, which is no reason to resolve it.
     if !due.is_overdue {
-        cx.alerts.resolve(Event::BackupMissing, BACKUP_SUBJECT).await;
+        cx.alerts.resolve(Event::BackupMissing, alerts::SUBJECT).await;
     }
     due.missing
-}
-
-/// Resolves all alerts about backups, after they were turned off.
-pub(super) async fn resolve_alerts(cx: &Backups) {
-    for subject in [BACKUP_SUBJECT, CHECK_SUBJECT, PRUNE_SUBJECT] {
-        cx.alerts.resolve(Event::BackupFailed, subject).await;
-    }
-    cx.alerts.resolve(Event::BackupMissing, BACKUP_SUBJECT).await;
 }

@@ -63,7 +63,7 @@ impl Results {
     }
 
     /// Returns the newest operation of a kind, if it failed.
-    fn failure(&self, kind: &str) -> Option<&BackupOperation> {
+    pub(super) fn failure(&self, kind: &str) -> Option<&BackupOperation> {
         let newest = match kind {
             history::CHECK | history::REPAIR => self.history.last_check.as_ref(),
             _ => self.history.ended.iter().find(|it| it.kind == kind),

@@ -134,6 +134,9 @@ fn check_coverage(store: &Store, backup: &Manifest) -> Result<bool, String> {
     if backup.find(Kind::Jobs).is_none_or(|all| all.jobs.is_empty()) {
         return Err("the backup has no app; hint: add one, and repeat the test".to_owned());
     }
+    if let Some(item) = backup.items.iter().find(|it| it.is_uncovered()) {
+        return Err(format!("{} is {}", item.label(), item.reason));
+    }
     let (state, mut has_volumes) = (store.0.state(), false);
     for used in state.jobs().flat_map(|job| written(job)) {
         let name = match &used.source {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use serde::Serialize;
 use stead_alert::{Alert, Event};
 use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
@@ -34,6 +35,27 @@ pub(crate) async fn list(cx: &Backups, store: &Store) -> TrashList {
     }
     all.entries.sort_by_key(|entry| entry.created);
     all
+}
+
+/// The response of `GET /v1/trash`.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct Overview {
+    #[serde(flatten)]
+    trash: TrashList,
+    /// The copies of unfinished operations, and restored dumps. They have no ID.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    in_use: Vec<TrashEntry>,
+}
+
+/// Returns all copies of data that stead keeps on the nodes.
+pub(crate) async fn overview(cx: &Backups, store: &Store) -> Overview {
+    let nodes: Vec<Arc<Node>> =
+        store.0.state().nodes().filter(|it| it.status != NodeStatus::Down).cloned().collect();
+    let requests: Vec<_> =
+        nodes.iter().map(|it| tokio::time::timeout(LIST_TIMEOUT, node::copies(cx, it))).collect();
+    let (trash, copies) = tokio::join!(list(cx, store), join_all(requests));
+    Overview { trash, in_use: copies.into_iter().flatten().flatten().flatten().collect() }
 }
 
 async fn of_node(cx: &Backups, node: &Arc<Node>) -> Result<Vec<TrashEntry>, String> {
@@ -145,7 +167,7 @@ pub(crate) async fn evicted(cx: &Backups, store: &Store, node: &NodeId, entries:
     let Some((name, last)) = name.zip(entries.last()) else { return };
     let title = format!("Trash entries on {name} were deleted early");
     let detail = format!(
-        "A disk was short of space, so its oldest entries were deleted: {}.\n\
+        "A disk was short of space, so these entries were deleted: {}.\n\
          Free some space to keep the others; `stead trash list` shows them.",
         stead_model::trash::names(&entries)
     );

@@ -11,6 +11,7 @@ use super::queue::{Operation, Work};
 use super::records::Settings;
 use super::repair::repair;
 use super::repository::{self, Scratch, engine_error};
+use super::restore::recent;
 use super::run::counted;
 use super::status::backup_view;
 use super::targets::{self, Results};
@@ -199,7 +200,7 @@ pub(crate) async fn plan_prune(
 ) -> NodeApiResult<BackupPrune> {
     let settings = Settings::of_target(store, name)?;
     let catalog = repository::read_catalog(cx, &settings).await?;
-    let (keep, remove) = divide(cx, store, &settings, &catalog);
+    let (keep, remove) = divide(cx, store, &settings, &catalog)?;
     let views = |backups: Vec<&Manifest>| backups.into_iter().map(backup_view).collect();
     Ok(BackupPrune { keep: views(keep), remove: views(remove), operation: None })
 }
@@ -227,7 +228,7 @@ async fn prune(
 
     operation.phase("removing expired backups");
     let planning = cx.planning.write().await;
-    let (mut keep, mut remove) = divide(cx, store, settings, &catalog);
+    let (mut keep, mut remove) = divide(cx, store, settings, &catalog)?;
     if Results::read(store, &settings.name)?.is_damaged {
         keep.append(&mut remove);
         operation.update(|view| view.warnings.push(targets::damage_notice(&settings.name)));
@@ -260,16 +261,23 @@ async fn prune(
     Ok(format!("Removed {removed} and kept {}; freed {freed} MiB{later}", keep.len()))
 }
 
-/// Returns the backups that the retention or a waiting restore keeps, and those to remove.
+/// Returns the backups that the retention, a loss of files or a restore keeps, and those to remove.
 fn divide<'a>(
     cx: &Backups,
     store: &Store,
     settings: &Settings,
     catalog: &'a Catalog,
-) -> (Vec<&'a Manifest>, Vec<&'a Manifest>) {
+) -> NodeApiResult<(Vec<&'a Manifest>, Vec<&'a Manifest>)> {
     let state = store.0.state();
     let cluster_id = state.cluster_id().unwrap_or_default();
     let kept = retention::kept(&catalog.backups, &settings.config, cluster_id);
-    let needed = cx.queue.needed_backups();
-    catalog.backups.iter().partition(|it| kept.contains(it.id.as_str()) || needed.contains(&it.id))
+    let mut needed = [cx.queue.needed_backups(), recent::bases(store)?].concat();
+    let newest = catalog.backups.iter().find(|it| it.cluster_id == cluster_id);
+    needed.extend(
+        newest.iter().flat_map(|it| &catalog.details(&it.id).doubts).map(|it| it.backup_id.clone()),
+    );
+    Ok(catalog
+        .backups
+        .iter()
+        .partition(|it| kept.contains(it.id.as_str()) || needed.contains(&it.id)))
 }

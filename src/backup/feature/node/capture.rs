@@ -189,11 +189,15 @@ async fn freeze_for<T>(
     let running = survey::running(local.client).await?;
     // From here on, a container that the operator has paused stays paused.
     let checks = local.client.pause_checks();
+    let mut owners = local.client.local_data();
+    owners.retain(|it| super::allocations::real(it).is_some_and(|real| paths.contains(&real)));
     let writers = running.iter().filter(|mounted| {
+        let owns_data = owners.iter().any(|it| it.alloc.id == mounted.task.alloc.id);
         let mut written = mounted.mounts.iter().filter(|mount| !mount.read_only);
-        written.any(|it| {
-            parents.contains(&it.source) || paths.iter().any(|path| it.source.starts_with(path))
-        })
+        (owns_data && mounted.task.handle.freezer().is_some())
+            || written.any(|it| {
+                parents.contains(&it.source) || paths.iter().any(|path| it.source.starts_with(path))
+            })
     });
     let (held, active): (Vec<_>, Vec<_>) = writers.partition(|it| it.task.handle.is_paused());
     if held.is_empty() && active.is_empty() {

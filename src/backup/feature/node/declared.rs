@@ -1,10 +1,11 @@
 //! The mounts in the definitions of jobs, which the leader sends with its requests to a node.
 
+use stead_http::node_api::NodeApiResult;
 use stead_model::host_image::HOST_PATHS_ATTRIBUTE;
 use stead_model::{Node, project};
 
 use crate::feature::Backups;
-use crate::feature::leader::project_files;
+use crate::feature::leader::{former, project_files};
 use crate::local::uses::{self, MAX_INSTANCES, Source, Use};
 use crate::options::Purpose;
 use crate::placement::may_have_binds;
@@ -12,6 +13,19 @@ use crate::placement::may_have_binds;
 /// Returns the mounts of all jobs that may have data on `node`, and the files of projects.
 pub(super) fn declared(cx: &Backups, node: &Node) -> Vec<Use> {
     declared_for(cx, node, Purpose::Backup)
+}
+
+/// Like [`declared`], with the mounts of removed jobs. A job that exists decides on a shared source.
+pub(super) fn with_former(cx: &Backups, node: &Node) -> NodeApiResult<Vec<Use>> {
+    let (current, mut former) = (declared(cx, node), former::uses(&cx.store()?, node)?);
+    for old in &mut former {
+        let mut users =
+            current.iter().filter(|it| it.source == old.source && (it.writes || !old.writes));
+        if let Some(Use { target, options, .. }) = users.next() {
+            (old.target, old.options) = (target.clone(), options.clone());
+        }
+    }
+    Ok([current, former].concat())
 }
 
 /// Like [`declared`], with the options that apply to `purpose`.

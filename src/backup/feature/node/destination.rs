@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use stead_client::volume::local_data::is_slot;
 use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::ErrorKind;
@@ -17,6 +18,9 @@ use crate::local::directories::DISK_HINT;
 use crate::local::links::Resolved;
 use crate::local::{inventory, paths};
 use crate::manifest::{Item, Kind};
+
+/// The parent of restored dumps, in the data directory.
+pub(super) const DUMPS_DIR: &str = "restored-dumps";
 
 /// An item that the leader wants restored.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -88,6 +92,7 @@ pub(super) fn find<'a>(
             Some(nested) => nested,
             None if item.kind == Kind::Dump => dump_file(local, id, item),
             None if beside => stage::new_volume(survey, &copy_id(&found, item, id), item)?,
+            None if is_slot(item.host_path.as_ref()) => slot(local, item),
             None => stage::in_place(survey, item)?,
         };
         let place = wanted.place.as_ref().filter(|_| item.node_name == local.client.node().name);
@@ -170,7 +175,7 @@ fn narrow(mut volume: Entry, piece: &Piece) -> io::Result<Entry> {
 }
 
 /// Returns the offsets of the paths that are below `base`.
-fn relative_to(base: &Path, paths: impl Iterator<Item = PathBuf>) -> Vec<String> {
+pub(super) fn relative_to(base: &Path, paths: impl Iterator<Item = PathBuf>) -> Vec<String> {
     let offsets =
         paths.filter_map(|path| Some(path.strip_prefix(base).ok()?.display().to_string()));
     offsets.filter(|offset| !offset.is_empty()).collect()
@@ -182,8 +187,15 @@ fn is_lost(real: &Path, item: &Item) -> bool {
     real.symlink_metadata().is_err() || (is_empty && item.size_bytes > 0)
 }
 
-fn dump_file(local: &Local<'_>, id: &str, item: &Item) -> (String, Entry) {
-    let dir = local.cx.config.data_dir.join("restored-dumps").join(id);
+pub(super) fn dump_file(local: &Local<'_>, id: &str, item: &Item) -> (String, Entry) {
+    let dir = local.cx.config.data_dir.join(DUMPS_DIR).join(id);
     let path = dir.join(format!("{}.dump", item.name.replace('/', "_")));
     (path.display().to_string(), Entry { path, is_file: true, ..Entry::default() })
+}
+
+/// Returns this node's slot for an item. It keeps no path, so that a rename can replace it.
+fn slot(local: &Local<'_>, item: &Item) -> (String, Entry) {
+    let path =
+        local.client.slots_dir().join(Path::new(&item.host_path).file_name().unwrap_or_default());
+    (path.display().to_string(), Entry { path, ..Entry::default() })
 }

@@ -9,13 +9,15 @@ use serde::{Deserialize, Serialize};
 use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::ErrorKind;
-use stead_sys::mount_table;
 use stead_sys::tasks::{blocking, cpu_bound};
+use stead_sys::{mount_table, quota};
+use stead_trash::{Worth, disk};
 
 use super::destination::{self, Destination, Wanted};
 use super::journal::{Entry, Operation};
+use super::patch::{Draft, Progress};
 use super::survey::Survey;
-use super::{Local, Repository, engine_error, failed, in_volume, spared, stage};
+use super::{Local, Repository, engine_error, failed, in_volume, space, spared, stage};
 use crate::details::Link;
 use crate::local::copier::check_space;
 use crate::local::links::{self, Resolved};
@@ -25,6 +27,15 @@ use crate::{Session, damage};
 
 /// Interval of the checks of the free space during a download.
 pub(super) const SPACE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The data that a node stages for an existing volume.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Staging {
+    /// All of it. A leader of version 0.3.0 sends no repository with a swap or an undo.
+    #[default]
+    Whole,
+    Difference,
+}
 
 /// One node's part of a restore.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -37,6 +48,9 @@ pub(crate) struct Order {
     pub beside: bool,
     /// Whether only the destinations are checked.
     pub dry_run: bool,
+    pub staging: Staging,
+    /// The [`Staged::evicting`] of the dry run.
+    pub evicting: Vec<String>,
 }
 
 /// The result of an [`Order`].
@@ -50,12 +64,18 @@ pub(crate) struct Staged {
     pub warnings: Vec<String>,
     /// The missing symlinks that lead to the items.
     pub links: Vec<Link>,
+    /// Whether an undo needs the backup.
+    pub has_patches: bool,
+    /// The items that fit only if entries of the trash are deleted.
+    pub evicting: Vec<String>,
 }
 
 struct Download<'a> {
     local: &'a Local<'a>,
     survey: &'a Survey,
     session: Session,
+    /// `None` if volumes are staged as a whole.
+    patch_source: Option<&'a Repository>,
     operation: Operation,
     result: Staged,
 }
@@ -84,13 +104,16 @@ pub(super) async fn run(
     for destination in &all {
         locations[destination.index].clone_from(&destination.location);
     }
-    let result = Staged { locations, ..Staged::default() };
+    let result = Staged { locations, evicting: order.evicting.clone(), ..Staged::default() };
     if order.dry_run {
-        return Ok(Staged { links, ..result });
+        let evicting = Box::pin(space::check(local, survey, repository, &all)).await?;
+        return Ok(Staged { links, evicting, ..result });
     }
     links.extend_from_slice(&order.links);
     let session = Session::open(&repository.options(local.cx)).await.map_err(engine_error)?;
-    let mut download = Download { local, survey, session, operation: Operation::new(id), result };
+    let patch_source = (order.staging == Staging::Difference).then_some(repository);
+    let mut download =
+        Download { local, survey, session, patch_source, operation: Operation::new(id), result };
     for destination in &all {
         if !order.beside {
             let created = cpu_bound(|| create_parents(survey, destination, &all, &links));
@@ -154,7 +177,7 @@ impl Download<'_> {
     /// Returns false if nothing of the item is readable.
     async fn stage(
         &mut self,
-        Destination { wanted, entry, .. }: &Destination<'_>,
+        destination @ Destination { wanted, entry, .. }: &Destination<'_>,
         all: &[Destination<'_>],
     ) -> NodeApiResult<bool> {
         let data = wanted.data();
@@ -162,31 +185,82 @@ impl Download<'_> {
         if let Some(outer) = outer.filter(|_| data.kind != Kind::Dump) {
             return self.stage_nested(wanted, entry.clone(), outer).await;
         }
-        let Some(entry) = self.stage_alone(wanted, entry.clone()).await? else { return Ok(false) };
+        let mut draft = match self.patch_source {
+            Some(it) => {
+                Draft::new(&mut self.session, it, destination, all, wanted.piece.is_some()).await?
+            }
+            None => None,
+        };
+        let hidden = draft.as_mut().map(|it| std::mem::take(&mut it.difference.hidden));
+        let Some(entry) = self.stage_alone(wanted, entry.clone(), draft).await? else {
+            return Ok(false);
+        };
         if data.kind == Kind::Dump {
             let (from, to) = (entry.staged(), entry.path.clone());
             let placed = blocking(move || place_dump(&from, &to)).await;
             placed.map_err(failed(format!("write {}", entry.path.display())))?;
             return self.drop_last().await.map(|()| true);
         }
-        for kept in &entry.keep {
-            let path = entry.path.join(kept);
+        for (kept, is_file) in hidden.unwrap_or_else(|| hidden_paths(&entry)) {
+            let path = entry.path.join(&kept);
             if all.iter().all(|other| other.entry.path != path) {
-                self.stage_kept(&data, &entry, kept).await?;
+                self.stage_kept(&data, &entry, &kept, is_file).await?;
             }
         }
         Ok(true)
     }
 
-    async fn stage_alone(&mut self, wanted: &Wanted, entry: Entry) -> NodeApiResult<Option<Entry>> {
+    async fn stage_alone(
+        &mut self,
+        wanted: &Wanted,
+        mut entry: Entry,
+        draft: Option<Draft>,
+    ) -> NodeApiResult<Option<Entry>> {
+        if let Some(draft) = &draft {
+            (entry.keep, entry.patch) = (draft.keep.clone(), Some(Progress::default()));
+            self.result.has_patches = true;
+        }
         let entry = self.operation.add(self.local, self.survey, entry).await?;
-        in_volume::prepare(self.local, self.survey, &mut self.operation, wanted.item.size_bytes)
-            .await?;
+        let bytes = draft.as_ref().map_or(wanted.item.size_bytes, |it| it.difference.bytes);
+        in_volume::prepare(self.local, self.survey, &mut self.operation, bytes).await?;
         let entry = self.operation.entries.last().cloned().unwrap_or(entry);
-        if self.fill(wanted, &entry).await? {
+        let is_readable = match draft {
+            Some(draft) => self.fill_patch(wanted, &entry, draft).await?,
+            None => self.fill(wanted, &entry).await?,
+        };
+        if is_readable {
             return Ok(Some(entry));
         }
         self.drop_last().await.map(|()| None)
+    }
+
+    /// Like [`Self::fill`], for a patch.
+    async fn fill_patch(
+        &mut self,
+        wanted: &Wanted,
+        entry: &Entry,
+        draft: Draft,
+    ) -> NodeApiResult<bool> {
+        let data = wanted.data();
+        if !self.fetch(&data, &entry.staged(), entry, Some(&draft)).await? {
+            return Ok(false);
+        }
+        // An excluded directory goes with its parent if the patch replaces that.
+        for excluded in &wanted.excluded {
+            let offset = excluded.path.strip_prefix(&data.host_path);
+            let root = if offset.is_ok_and(|it| draft.difference.changes.covers(it)) {
+                entry.staged()
+            } else {
+                entry.path.clone()
+            };
+            directories::create_within(
+                &root,
+                Path::new(&data.host_path),
+                std::slice::from_ref(excluded),
+            )
+            .map_err(failed(format!("restore {}", data.name)))?;
+        }
+        draft.commit(entry).map(|()| true)
     }
 
     async fn drop_last(&mut self) -> NodeApiResult<()> {
@@ -195,12 +269,14 @@ impl Download<'_> {
     }
 
     /// Handles the backup's data for a path that the swap of `outer` leaves as it is.
-    async fn stage_kept(&mut self, data: &Item, outer: &Entry, kept: &str) -> NodeApiResult<()> {
-        let (staged, path) = (outer.staged().join(kept), outer.path.join(kept));
-        let Ok(Some(meta)) = paths::inspect(&staged) else { return Ok(()) };
-        if !path.exists() || staged.read_dir().is_ok_and(|mut entries| entries.next().is_none()) {
-            return Ok(());
-        }
+    async fn stage_kept(
+        &mut self,
+        data: &Item,
+        outer: &Entry,
+        kept: &str,
+        is_file: bool,
+    ) -> NodeApiResult<()> {
+        let path = outer.path.join(kept);
         let points = mount_table::points_under(&path).map_err(failed("read the mount table"))?;
         if !points.contains(&path) {
             let text = format!("{} was not restored, because it is excluded now", path.display());
@@ -208,12 +284,12 @@ impl Download<'_> {
             return Ok(());
         }
         // A disk was mounted there since the backup.
-        let (name, is_file) = (format!("{}/{kept}", data.name), meta.is_file());
+        let name = format!("{}/{kept}", data.name);
         let item = Item { name, path: format!("{}/{kept}", data.path), is_file, ..data.clone() };
         let below = outer.keep.iter().filter_map(|it| it.strip_prefix(kept)?.strip_prefix('/'));
         let keep = below.map(str::to_owned).collect();
         let entry = Entry { path, keep, is_file, ..Entry::default() };
-        self.stage_alone(&Wanted { item, ..Wanted::default() }, entry).await.map(drop)
+        self.stage_alone(&Wanted { item, ..Wanted::default() }, entry, None).await.map(drop)
     }
 
     /// Downloads an item into the staged data of the entry at `index`, which may lack it or hold
@@ -257,7 +333,7 @@ impl Download<'_> {
             }
         } else {
             let dir = if data.is_file { entry.work_dir.join("download") } else { staged.clone() };
-            if !self.fetch(&data, &dir, entry).await? {
+            if !self.fetch(&data, &dir, entry, None).await? {
                 return Ok(false);
             }
             if data.is_file {
@@ -269,22 +345,52 @@ impl Download<'_> {
         filled.map(|()| true).map_err(failed(format!("restore {}", data.name)))
     }
 
-    async fn fetch(&mut self, item: &Item, dir: &Path, entry: &Entry) -> NodeApiResult<bool> {
+    async fn fetch(
+        &mut self,
+        item: &Item,
+        dir: &Path,
+        entry: &Entry,
+        draft: Option<&Draft>,
+    ) -> NodeApiResult<bool> {
         let work_dir = entry.staging_dir();
         let report = self.local.phase(format!("downloading {} {}", item.kind.as_str(), item.name));
-        let (near, bytes) = (work_dir.to_owned(), item.size_bytes);
-        let freed = self.local.client.trash().run(move |trash| trash.make_room(&near, bytes)).await;
+        let (near, mut bytes) =
+            (work_dir.to_owned(), draft.map_or(item.size_bytes, |it| it.difference.bytes));
+        if draft.is_none() && (bytes == 0 || disk::shortage(work_dir, bytes).is_ok_and(|it| it > 0))
+        {
+            bytes = self.session.needed_bytes(&item.snapshot, &item.path).await.unwrap_or_default();
+        }
+        let limit = if self.result.evicting.is_empty() { Worth::Snapshot } else { Worth::Deleted };
+        let freed = self
+            .local
+            .client
+            .trash()
+            .run(move |trash| trash.make_room_up_to(&near, bytes, limit))
+            .await;
         freed.map_err(failed("check the free disk space"))?;
-        let salvaged =
-            self.session.salvage(&item.snapshot, &item.path, dir, |it| report(it.done, it.total));
-        // The item's size includes the holes of sparse files, so it does not show the space needed.
-        let filled = async {
-            loop {
-                if let Err(error) = check_space(work_dir, 0) {
-                    return io::Error::other(format!("{error}; {}", in_volume::HINT));
+        let free = quota::space(work_dir).map_or(0, |it| it.available) >> 20;
+        let salvaged = async {
+            match draft {
+                Some(draft) => draft.download(&mut self.session, dir, report).await,
+                None => {
+                    self.session
+                        .salvage(&item.snapshot, &item.path, dir, |it| report(it.done, it.total))
+                        .await
                 }
+            }
+        };
+        // The tasks keep writing, and the file system may compress the data.
+        let filled = async {
+            while check_space(work_dir, 0).is_ok() {
                 tokio::time::sleep(SPACE_INTERVAL).await;
             }
+            io::Error::other(format!(
+                "not enough disk space in {}: {} MiB are needed beside a reserve, and {free} MiB \
+                 were free; {}",
+                work_dir.display(),
+                bytes.div_ceil(1 << 20),
+                in_volume::HINT
+            ))
         };
         let salvaged = tokio::select! {
             salvaged = salvaged => salvaged,
@@ -305,6 +411,17 @@ impl Download<'_> {
         self.result.warnings.extend(outcome.warnings);
         Ok(outcome.is_readable)
     }
+}
+
+/// Returns the existing kept paths at which the staged data has content, and whether that is a file.
+fn hidden_paths(entry: &Entry) -> Vec<(String, bool)> {
+    let hidden = |kept: &String| {
+        let staged = entry.staged().join(kept);
+        let meta = paths::inspect(&staged).ok()??;
+        let is_empty = staged.read_dir().is_ok_and(|mut entries| entries.next().is_none());
+        (entry.path.join(kept).exists() && !is_empty).then(|| (kept.clone(), meta.is_file()))
+    };
+    entry.keep.iter().filter_map(hidden).collect()
 }
 
 /// Makes the file in `dir` the staged data, or the only file of a new volume.

@@ -1,5 +1,6 @@
 //! The node's record of each operation that has data beside the volumes: one file for each ID.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
@@ -16,6 +17,8 @@ use super::{Local, failed};
 use crate::local::paths;
 
 const SUFFIX: &str = ".operation.json";
+/// Space for the records that a rollback writes before it can free any.
+const RESERVE_BYTES: i64 = 1 << 20;
 
 /// The last step of an operation that was begun.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,6 +67,8 @@ pub(super) struct Entry {
     pub is_new: bool,
     pub work_dir: PathBuf,
     pub step: Step,
+    /// Set if the staged data is a patch. `step` does not apply then.
+    pub patch: Option<super::patch::Progress>,
     /// The data of a trash entry, which is staged in its place for lack of disk space.
     pub lent: Option<PathBuf>,
     /// The directory of the staged data, if it is inside the volume.
@@ -95,6 +100,11 @@ impl Entry {
         self.work_dir.join("staged")
     }
 
+    /// Returns the location of the volume's former data after the swap.
+    pub(super) fn swapped_out(&self) -> PathBuf {
+        if matches!(self.step, Step::Exchange(_)) { self.staged() } else { self.replaced() }
+    }
+
     pub(super) fn replaced(&self) -> PathBuf {
         self.work_dir.join("replaced")
     }
@@ -116,6 +126,8 @@ pub(super) struct Operation {
     pub without_disk: Vec<PathBuf>,
     /// Whether tasks could start on the staged data.
     pub was_swapped: bool,
+    /// Whether the swap replaces the data of a failed update, which may have filled the disk.
+    pub ends_failed_update: bool,
     /// The cause of its trash entries.
     pub cause: String,
 }
@@ -128,11 +140,22 @@ pub(super) fn dir(client: &ClientEndpoint) -> PathBuf {
 /// Returns the IDs of all operations.
 pub(super) async fn ids(local: &Local<'_>) -> NodeApiResult<Vec<String>> {
     let dir = local.dir.clone();
-    let list = move || {
-        let names = fs::read_dir(dir)?.flatten().map(|entry| entry.file_name());
-        Ok(names.filter_map(|name| Some(name.to_str()?.strip_suffix(SUFFIX)?.to_owned())).collect())
-    };
-    blocking(list).await.map_err(failed(format!("read {}", local.dir.display())))
+    blocking(move || ids_in(&dir)).await.map_err(failed(format!("read {}", local.dir.display())))
+}
+
+/// Like [`ids`], for the result of [`dir`]. Blocks.
+fn ids_in(dir: &Path) -> io::Result<Vec<String>> {
+    let names = fs::read_dir(dir)?.flatten().map(|entry| entry.file_name());
+    Ok(names.filter_map(|name| Some(name.to_str()?.strip_suffix(SUFFIX)?.to_owned())).collect())
+}
+
+/// Returns whether an operation in the result of [`dir`] has advanced within a day. Blocks.
+pub(super) fn has_recent(dir: &Path) -> bool {
+    let is_recent = |meta: fs::Metadata| stead_feature::now() - meta.mtime() < 86_400;
+    ids_in(dir)
+        .unwrap_or_default()
+        .iter()
+        .any(|id| dir.join(format!("{id}{SUFFIX}")).metadata().is_ok_and(is_recent))
 }
 
 impl Operation {
@@ -159,6 +182,20 @@ impl Operation {
         stead_sys::tasks::cpu_bound(write).map_err(failed(format!("write {}", path.display())))
     }
 
+    /// Occupies disk space until [`Self::release_reserve`], if the file system supports that.
+    pub(super) fn reserve(&self, local: &Local<'_>) {
+        if let Ok(file) = fs::File::create(local.dir.join(format!("{}.reserve", self.id))) {
+            nix::fcntl::posix_fallocate(&file, 0, RESERVE_BYTES).unwrap_or_default();
+        }
+    }
+
+    pub(super) fn release_reserve(&self, local: &Local<'_>) {
+        if fs::remove_file(local.dir.join(format!("{}.reserve", self.id))).is_ok() {
+            // Some file systems count the space as free only after a sync.
+            drop(stead_sys::tasks::cpu_bound(|| fs::File::open(&local.dir)?.sync_all()));
+        }
+    }
+
     /// Records an entry, and creates its empty work directory.
     pub(super) async fn add(
         &mut self,
@@ -183,6 +220,7 @@ impl Operation {
 
     /// Removes the work directories and the holds, and then the record.
     pub(super) async fn remove(mut self, local: &Local<'_>) -> NodeApiResult<()> {
+        self.release_reserve(local);
         if self.phase != Phase::Disposable {
             self.phase = Phase::Disposable;
             if let Err(error) = self.save(local) {

@@ -4,7 +4,7 @@
 //! remote.rs (leader) ──▶ serve ──▶ survey.rs    the node's volumes and their users
 //!                                  upload.rs    backup: capture.rs or dump.rs, then the worker
 //!                                  stage.rs     snapshot, beside the volume
-//!                                  download.rs  the same from a backup, with destination.rs
+//!                                  download.rs  the same from a backup, with destination.rs and patch.rs
 //!                                  swap.rs      swap, undo, commit, and recovery after a crash
 //!                                  trash.rs     list, stage and delete the entries of the trash
 //! ```
@@ -12,6 +12,7 @@
 //! Each response is a stream of [`Event`]s, one JSON document per line. Closing it cancels a request,
 //! except one that changes a volume.
 
+mod allocations;
 mod capture;
 mod declared;
 mod describe;
@@ -22,8 +23,12 @@ pub(super) mod files;
 mod images;
 mod in_volume;
 mod journal;
+mod leftovers;
+mod load;
+mod patch;
 mod protocol;
 mod remote;
+mod space;
 mod spared;
 mod stage;
 mod survey;
@@ -50,14 +55,16 @@ use tokio::sync::{OwnedMutexGuard, mpsc, watch};
 
 pub use self::capture::{PauseLimit, is_being_replaced, pause_writers};
 pub(crate) use self::destination::{Piece, Wanted};
-pub(crate) use self::download::Order;
+pub(crate) use self::download::{Order, Staging};
 pub(crate) use self::images::ImageRequest;
 use self::protocol::{Event, Request};
 pub(crate) use self::protocol::{Progress, Repository};
-pub(super) use self::remote::{backup, describe, download, images, measure, probe, test_restore};
+pub(super) use self::remote::{
+    backup, copies, describe, download, images, load_dump, probe, test_restore,
+};
 pub use self::remote::{
-    commit, empty_trash, inventory, pending, snapshot, stage_trash, swap, swap as rollback, trash,
-    undo, written_by,
+    commit, empty_trash, inventory, pending, roll_back_failed_update, snapshot, stage_trash, swap,
+    swap as rollback, trash, undo, written_by,
 };
 pub use self::survey::{Mounted, User, active_users, escaped_dirs, running, users};
 pub(crate) use self::test_restore::Tested;
@@ -107,6 +114,7 @@ struct Local<'a> {
     progress: watch::Sender<Progress>,
     /// The directories of all backup targets.
     targets: Vec<PathBuf>,
+    repositories: Vec<Repository>,
     /// Whether a survey searches volumes for mounts and subvolumes, which can take minutes.
     finds_nested: bool,
 }
@@ -118,7 +126,15 @@ impl<'a> Local<'a> {
         let created =
             blocking(move || paths::create_private(&dir).and_then(|()| dir.canonicalize()));
         let dir = created.await.map_err(failed("create the directory for local copies"))?;
-        Ok(Self { cx, client, dir, progress, targets: Vec::new(), finds_nested: true })
+        Ok(Self {
+            cx,
+            client,
+            dir,
+            progress,
+            targets: Vec::new(),
+            repositories: Vec::new(),
+            finds_nested: true,
+        })
     }
 
     /// Starts a phase, and returns the function that reports its progress.
@@ -145,7 +161,11 @@ pub(crate) fn serve(
     let (owned, stop) = (Arc::clone(cx), cx.tasks.stop_token());
     cx.tasks.spawn("volume request", async move {
         let work = async {
-            let local = Local { targets, ..Local::new(&owned, progress).await? };
+            let local = Local {
+                targets,
+                repositories: call.repositories(),
+                ..Local::new(&owned, progress).await?
+            };
             Box::pin(run(&local, call, &events)).await
         };
         let reported = async {
@@ -200,7 +220,9 @@ async fn run(
 
 async fn dispatch(local: &Local<'_>, call: Request) -> NodeApiResult<Value> {
     Ok(match call {
-        Request::Inventory { uses } => json!(survey::survey(local, uses).await?.items(local)),
+        Request::Inventory { uses } => {
+            json!(survey::with_allocations(local, uses).await?.items(local))
+        }
         Request::Written { job, tasks, uses } => {
             json!(written::select(&survey::for_snapshot(local, uses).await?.volumes, &job, &tasks))
         }
@@ -208,7 +230,8 @@ async fn dispatch(local: &Local<'_>, call: Request) -> NodeApiResult<Value> {
             json!(describe::describe(local, paths, images).await?)
         }
         Request::Images(request) => Box::pin(images::serve(local, request)).await?,
-        Request::Measure { subset } => json!(survey::measure(subset).await?),
+        Request::Copies => json!(leftovers::list(local).await?),
+        Request::LoadDump { id, dump } => json!(Box::pin(load::run(local, &id, &dump)).await?),
         Request::Probe { repository } => json!(upload::probe(local, &repository).await?),
         Request::Backup { repository, backup_id, uses } => {
             json!(upload::backup(local, &repository, &backup_id, uses).await?)
@@ -219,7 +242,7 @@ async fn dispatch(local: &Local<'_>, call: Request) -> NodeApiResult<Value> {
             json!(download::run_whole(local, &survey, &repository, &id, items, beside).await?)
         }
         Request::Restore { repository, id, order, uses } => {
-            let mut survey = survey::survey(local, uses).await?;
+            let mut survey = survey::with_allocations(local, uses).await?;
             survey.exclude_target(repository.target.directory());
             json!(download::run(local, &survey, &repository, &id, &order).await?)
         }
@@ -232,8 +255,10 @@ async fn dispatch(local: &Local<'_>, call: Request) -> NodeApiResult<Value> {
             survey.exclude_target(target.as_deref());
             stage::snapshot(local, &survey, &id, &paths).await.map(|()| Value::Null)?
         }
-        Request::Swap { id } => swap::swap(local, &id).await.map(|()| Value::Null)?,
-        Request::Undo { id, cause } => {
+        Request::Swap { id, ends_failed_update, .. } => {
+            swap::swap(local, &id, ends_failed_update).await.map(|()| Value::Null)?
+        }
+        Request::Undo { id, cause, .. } => {
             swap::undo(local, &id, &cause).await?;
             json!(Some(local.client.trashed_by(&id).await).filter(|_| !cause.is_empty()))
         }
@@ -242,7 +267,7 @@ async fn dispatch(local: &Local<'_>, call: Request) -> NodeApiResult<Value> {
             json!(Some(local.client.trashed_by(&id).await).filter(|_| !cause.is_empty()))
         }
         Request::Trash => json!(trash::list(local).await?),
-        Request::StageTrash { id, entries, elsewhere, target, uses } => {
+        Request::StageTrash { id, entries, elsewhere, target, uses, .. } => {
             let mut survey = survey::survey(local, uses).await?;
             survey.exclude_target(target.as_deref());
             json!(trash::stage(local, &survey, &id, entries, &elsewhere).await?)

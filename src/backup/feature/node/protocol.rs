@@ -11,7 +11,7 @@ use stead_sys::error::ErrorKind;
 use super::BACKUP_ID;
 use crate::details::TaskImage;
 use crate::feature::Backups;
-use crate::local::subset::Subset;
+
 use crate::local::uses::Use;
 use crate::manifest::{Item, JobRef};
 use crate::target::Target;
@@ -74,9 +74,7 @@ pub(super) enum Request {
         images: Vec<TaskImage>,
     },
     Images(super::ImageRequest),
-    Measure {
-        subset: Subset,
-    },
+
     Probe {
         repository: Repository,
     },
@@ -114,9 +112,19 @@ pub(super) enum Request {
     },
     Swap {
         id: String,
+        #[serde(default)]
+        ends_failed_update: bool,
+        #[serde(default)]
+        repositories: Vec<Repository>,
+    },
+    LoadDump {
+        id: String,
+        dump: Box<Item>,
     },
     Undo {
         id: String,
+        #[serde(default)]
+        repositories: Vec<Repository>,
         /// Empty from a leader of version 0.2.0, which expects no entries in the response.
         #[serde(default)]
         cause: String,
@@ -129,8 +137,11 @@ pub(super) enum Request {
         no_trash: bool,
     },
     Trash,
+    Copies,
     StageTrash {
         id: String,
+        #[serde(default)]
+        repositories: Vec<Repository>,
         entries: Vec<String>,
         /// The keys of the dynamic volumes on other nodes.
         elsewhere: Vec<String>,
@@ -151,7 +162,8 @@ impl Request {
             Self::Written { .. } => "written",
             Self::Describe { .. } => "describe",
             Self::Images(_) => "images",
-            Self::Measure { .. } => "measure",
+            Self::LoadDump { .. } => "load-dump",
+            Self::Copies => "copies",
             Self::Probe { .. } => "probe",
             Self::Backup { .. } => "backup",
             Self::Download { .. } => "download",
@@ -173,16 +185,27 @@ impl Request {
         match self {
             Self::Inventory { .. } | Self::Probe { .. } | Self::Pending => None,
             Self::Backup { .. } => Some(BACKUP_ID),
-            Self::Written { .. } | Self::Describe { .. } | Self::Measure { .. } => None,
+            Self::Written { .. } | Self::Describe { .. } | Self::Copies => None,
             Self::Download { id, .. }
             | Self::Restore { id, .. }
             | Self::TestRestore { id, .. }
             | Self::Snapshot { id, .. }
-            | Self::Swap { id }
+            | Self::Swap { id, .. }
+            | Self::LoadDump { id, .. }
             | Self::StageTrash { id, .. }
             | Self::Undo { id, .. }
             | Self::Commit { id, .. } => Some(id),
             Self::Trash | Self::Images(_) | Self::EmptyTrash { .. } => None,
+        }
+    }
+
+    /// Returns the repositories from which patches can be completed.
+    pub(super) fn repositories(&self) -> Vec<Repository> {
+        match self {
+            Self::Swap { repositories, .. }
+            | Self::Undo { repositories, .. }
+            | Self::StageTrash { repositories, .. } => repositories.clone(),
+            _ => Vec::new(),
         }
     }
 

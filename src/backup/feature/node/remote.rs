@@ -23,13 +23,14 @@ use stead_view::TrashEntry;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _};
 use tokio_util::io::StreamReader;
 
-use super::declared::{declared, declared_for};
+use super::declared::{declared, declared_for, with_former};
 use super::download::{Order, Staged};
 use super::protocol::{Event, KINDS, Progress, Repository, Request};
 use super::written::WrittenItem;
 use crate::details::Details;
 use crate::feature::Backups;
-use crate::local::subset::Subset;
+use crate::feature::leader::records::Settings;
+
 use crate::manifest::{Item, JobRef};
 use crate::options::Purpose;
 
@@ -39,7 +40,7 @@ const MAX_EVENT_BYTES: u64 = 64 << 20;
 
 /// Returns the node's volumes and dumps. The status `Saved` means that a backup would save the item.
 pub async fn inventory(cx: &Backups, node: &Arc<Node>) -> NodeApiResult<Vec<Item>> {
-    call(cx, node, Request::Inventory { uses: declared(cx, node) }, drop).await
+    call(cx, node, Request::Inventory { uses: with_former(cx, node)? }, drop).await
 }
 
 /// Returns the local data that `tasks` can write, apart from that which they exclude from snapshots.
@@ -88,9 +89,20 @@ pub(crate) async fn images<T: DeserializeOwned>(
     })
 }
 
-/// Returns the size of a part of a volume.
-pub(crate) async fn measure(cx: &Backups, node: &Arc<Node>, subset: Subset) -> NodeApiResult<u64> {
-    call(cx, node, Request::Measure { subset }, drop).await
+/// Returns the node's copies of data that are not in its trash. Fails for a node of version 0.3.0.
+pub(crate) async fn copies(cx: &Backups, node: &Arc<Node>) -> NodeApiResult<Vec<TrashEntry>> {
+    call(cx, node, Request::Copies, drop).await
+}
+
+/// Loads a dump that the operation has downloaded. Its task must run on an emptied volume.
+pub(crate) async fn load_dump(
+    cx: &Backups,
+    node: &Arc<Node>,
+    id: &str,
+    dump: &Item,
+) -> NodeApiResult<()> {
+    call(cx, node, Request::LoadDump { id: id.to_owned(), dump: Box::new(dump.clone()) }, drop)
+        .await
 }
 
 /// Checks that the node can write to the repository, and returns warnings.
@@ -111,7 +123,7 @@ pub(crate) async fn backup(
     on_progress: impl FnMut(Progress) + Send,
 ) -> NodeApiResult<Vec<Item>> {
     let (repository, backup_id) = (repository.clone(), backup_id.to_owned());
-    let request = Request::Backup { repository, backup_id, uses: declared(cx, node) };
+    let request = Request::Backup { repository, backup_id, uses: with_former(cx, node)? };
     call(cx, node, request, on_progress).await
 }
 
@@ -164,17 +176,37 @@ pub async fn snapshot(
 /// Puts the staged data in place once no task uses its volumes. After a failure other than
 /// `Conflict`, no task can start on them until this or [`undo`] succeeds.
 pub async fn swap(cx: &Backups, node: &Arc<Node>, id: &str) -> NodeApiResult<()> {
-    call(cx, node, Request::Swap { id: id.to_owned() }, drop).await
+    let (id, repositories) = (id.to_owned(), repositories(cx)?);
+    call(cx, node, Request::Swap { id, ends_failed_update: false, repositories }, drop).await
 }
 
-/// Puts the replaced data back, ends the operation, and returns its trash entries.
+/// Like [`swap`], for the snapshot of a failed update. The update's data gives way on a full disk.
+pub async fn roll_back_failed_update(
+    cx: &Backups,
+    node: &Arc<Node>,
+    id: &str,
+) -> NodeApiResult<()> {
+    let (id, repositories) = (id.to_owned(), Vec::new());
+    call(cx, node, Request::Swap { id, ends_failed_update: true, repositories }, drop).await
+}
+
+fn repositories(cx: &Backups) -> NodeApiResult<Vec<Repository>> {
+    Ok(Settings::all(&cx.store()?)?.iter().map(Settings::repository).collect())
+}
+
+/// Puts the replaced data back, ends the operation, and returns its trash entries. A snapshot that
+/// ends this way counts as the only good copy, and not as one that the next update may evict.
 pub async fn undo(
     cx: &Backups,
     node: &Arc<Node>,
     id: &str,
     cause: &str,
 ) -> NodeApiResult<Vec<TrashEntry>> {
-    let request = Request::Undo { id: id.to_owned(), cause: cause.to_owned() };
+    let request = Request::Undo {
+        id: id.to_owned(),
+        repositories: repositories(cx)?,
+        cause: cause.to_owned(),
+    };
     call(cx, node, request, drop).await.map(Option::unwrap_or_default)
 }
 
@@ -216,7 +248,9 @@ pub async fn stage_trash(
         .collect();
     let (id, entries, uses) = (id.to_owned(), entry_ids.to_vec(), declared(cx, node));
     let target = crate::feature::target_directory(cx)?;
-    call(cx, node, Request::StageTrash { id, entries, elsewhere, target, uses }, drop).await
+    let repositories = repositories(cx)?;
+    call(cx, node, Request::StageTrash { id, repositories, entries, elsewhere, target, uses }, drop)
+        .await
 }
 
 /// Deletes entries of the trash.

@@ -80,6 +80,7 @@ pub(super) async fn snapshot(
     if !operation.entries.is_empty() {
         let pair =
             |it: &Entry| Pair { from: it.path.clone(), to: it.staged(), keep: it.keep.clone() };
+        operation.reserve(local);
         trash::make_room(local, operation.entries.iter().map(pair).collect()).await;
         let captured = capture::capture(local, survey, &operation.entries, "the volumes").await?;
         if let Some(reason) = captured.results.into_iter().find_map(Result::err) {

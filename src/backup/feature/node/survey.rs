@@ -15,7 +15,7 @@ use stead_sys::tasks::blocking;
 
 use super::{Local, dump, failed};
 use crate::local::inventory::{self, Volume};
-use crate::local::subset::Subset;
+
 use crate::local::uses::{self, Source, Use};
 use crate::local::{host_files, nested, paths};
 use crate::manifest::{ABSENT, AGENT_DIR, Item, LINKED, SPECIAL_FILE, SYSTEM_PATH, Status, TARGET};
@@ -47,7 +47,7 @@ pub struct User {
 pub(super) struct Survey {
     pub volumes: Vec<Volume>,
     pub dumps: Vec<(Item, RunningTask, Dump)>,
-    pub users: Vec<User>,
+
     /// The paths that tasks can write, apart from the operating system's.
     pub writable: Arc<Vec<PathBuf>>,
     /// The parent of new volumes.
@@ -136,6 +136,14 @@ pub(super) async fn survey(local: &Local<'_>, uses: Vec<Use>) -> NodeApiResult<S
     take(local, uses, Purpose::Backup).await
 }
 
+/// Like [`survey`], with the slots for the data of allocations.
+pub(super) async fn with_allocations(local: &Local<'_>, uses: Vec<Use>) -> NodeApiResult<Survey> {
+    let mut survey = survey(local, uses).await?;
+    let slots = super::allocations::volumes(local, |_| true).into_iter();
+    survey.volumes.extend(slots.map(|it| Volume { real: None, ..it }));
+    Ok(survey)
+}
+
 /// Like [`survey`], with the exclusions of update snapshots instead of those of backups.
 pub(super) async fn for_snapshot(local: &Local<'_>, uses: Vec<Use>) -> NodeApiResult<Survey> {
     take(local, uses, Purpose::Snapshot).await
@@ -161,6 +169,9 @@ async fn take(local: &Local<'_>, mut uses: Vec<Use>, purpose: Purpose) -> NodeAp
     }
     let users = users(local.client).await?;
     uses.extend(users.iter().flat_map(|user| live_uses(local, user, purpose)));
+    uses.retain(
+        |it| !matches!(&it.source, Source::Unsupported { reason, .. } if reason == uses::EPHEMERAL),
+    );
     inventory::assign(&mut volumes, uses);
     let is_writable = |volume: &&Volume| {
         let is_offered = !volume.item.volume_key.is_empty() && volume.item.status == Status::Saved;
@@ -183,7 +194,7 @@ async fn take(local: &Local<'_>, mut uses: Vec<Use>, purpose: Purpose) -> NodeAp
     // The volumes of a paused container are saved instead, like those of a stopped one.
     dumps.retain(|(_, task, _)| purpose == Purpose::Backup && !task.handle.is_paused());
     let mut survey =
-        Survey { volumes, dumps, users, writable, volumes_dir, targets: local.targets.clone() };
+        Survey { volumes, dumps, writable, volumes_dir, targets: local.targets.clone() };
     // Outer volumes come first, because they pass their users on to the mounts within them.
     let mut pending: Vec<usize> = (0..survey.volumes.len()).collect();
     while let Some(index) =
@@ -371,7 +382,7 @@ fn live_uses(local: &Local<'_>, user: &User, purpose: Purpose) -> Vec<Use> {
     user.mounts.iter().filter_map(of_mount).collect()
 }
 
-fn dump_of(running: &RunningTask) -> Option<(Item, RunningTask, Dump)> {
+pub(super) fn dump_of(running: &RunningTask) -> Option<(Item, RunningTask, Dump)> {
     let (job, group) = running.alloc.job.as_deref().zip(running.alloc.group())?;
     let task = group.task(&running.name)?;
     let item = dumps::declared(job, group, task, running.alloc.index().unwrap_or_default())?;
@@ -426,11 +437,6 @@ fn exclude(volume: &mut Volume, dir: &Path, reason: &str) {
     } else {
         volume.item.excluded.push(relative.display().to_string());
     }
-}
-
-/// Returns the size of a part of a volume.
-pub(super) async fn measure(subset: Subset) -> NodeApiResult<u64> {
-    within(SEARCH_TIMEOUT, move || subset.size_bytes()).await.map_err(failed("measure the files"))
 }
 
 /// Runs file system calls that block if a disk or a server hangs.

@@ -2,14 +2,15 @@
 //! performed, and a hold keeps tasks off the volumes until all are complete.
 //!
 //! Where a rename is possible, the two trees exchange their places atomically. A mount point or a
-//! directory with a quota must stay, so its data is saved and then overwritten. The data that is
-//! left over at the end goes to the trash.
+//! directory with a quota must stay, so its data is saved and then overwritten. A [`patch`]
+//! replaces single entries. The data that is left over at the end goes to the trash.
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use stead_client::volume::local_data::is_slot;
 use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_sys::clock;
@@ -17,19 +18,25 @@ use stead_sys::error::ErrorKind;
 use stead_sys::tasks::{blocking, cpu_bound};
 
 use super::journal::{self, Entry, Operation, Phase, Step};
-use super::{Local, capture, failed, in_volume, spared, survey};
-use crate::local::copier::{Copier, Pair, Request};
-use crate::local::{paths, vacate};
+use super::{Local, capture, failed, in_volume, leftovers, patch, spared, survey};
+use crate::local::copier::{self, Copier, Pair, Request};
+use crate::local::paths;
 
 /// Time for which a swap waits until no task uses its volumes.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-pub(super) async fn swap(local: &Local<'_>, id: &str) -> NodeApiResult<()> {
+pub(super) async fn swap(
+    local: &Local<'_>,
+    id: &str,
+    ends_failed_update: bool,
+) -> NodeApiResult<()> {
     let staged = Operation::load(local, id).await?.filter(|it| !has_ended(it.phase));
     let mut operation = staged.ok_or_else(|| {
         fail(ErrorKind::NotFound, format!("the node has no local copy with the ID {id}"))
     })?;
+    operation.ends_failed_update = ends_failed_update;
+    operation.release_reserve(local);
     match operation.phase {
         Phase::Undoing => return Err(fail(ErrorKind::Conflict, "the operation is being undone")),
         Phase::Swapped | Phase::Disposable | Phase::Committed | Phase::Undone => {}
@@ -43,12 +50,23 @@ pub(super) async fn swap(local: &Local<'_>, id: &str) -> NodeApiResult<()> {
             operation.save(local)?;
         }
     }
+    if ends_failed_update {
+        leftovers::relieve(local, operation).await?;
+    }
     local.client.release_paths(id).await;
     Ok(())
 }
 
 pub(super) async fn undo(local: &Local<'_>, id: &str, cause: &str) -> NodeApiResult<()> {
-    let Some(mut operation) = Operation::load(local, id).await? else { return Ok(()) };
+    let Some(operation) = Operation::load(local, id).await? else { return Ok(()) };
+    undo_operation(local, operation, cause).await
+}
+
+async fn undo_operation(
+    local: &Local<'_>,
+    mut operation: Operation,
+    cause: &str,
+) -> NodeApiResult<()> {
     if !has_ended(operation.phase) {
         cause.clone_into(&mut operation.cause);
         if operation.phase == Phase::Swapped {
@@ -57,8 +75,13 @@ pub(super) async fn undo(local: &Local<'_>, id: &str, cause: &str) -> NodeApiRes
         }
         if operation.phase != Phase::Staged {
             begin(local, &mut operation, Phase::Undoing).await?;
-            for entry in operation.entries.iter().rev() {
-                undo_entry(entry).await?;
+            for index in (0..operation.entries.len()).rev() {
+                if let Some(progress) = &mut operation.entries[index].patch {
+                    *progress = progress.reverse(operation.was_swapped);
+                    operation.save(local)?;
+                    patch::apply(local, &mut operation, index).await?;
+                }
+                undo_entry(&operation.entries[index]).await?;
             }
         }
         // A download that no task has used can be repeated.
@@ -82,17 +105,24 @@ pub(super) async fn commit(
     keep: bool,
 ) -> NodeApiResult<()> {
     let Some(mut operation) = Operation::load(local, id).await? else { return Ok(()) };
+    operation.release_reserve(local);
     match operation.phase {
         Phase::Swapping | Phase::Undoing => {
             let text =
                 format!("the data of operation {id} is partly replaced, so its copies are kept");
             return Err(fail(ErrorKind::Conflict, text));
         }
-        Phase::Staged if keep => return undo(local, id, cause).await,
+        Phase::Staged if keep => {
+            for entry in &mut operation.entries {
+                entry.subject.entry.is_snapshot = true;
+            }
+            return undo_operation(local, operation, cause).await;
+        }
         Phase::Swapped => {
-            for entry in operation.entries.iter_mut().filter(|_| keep) {
-                let is_exchanged = matches!(entry.step, Step::Exchange(_));
-                entry.leftover = Some(if is_exchanged { entry.staged() } else { entry.replaced() });
+            for entry in
+                operation.entries.iter_mut().filter(|it| keep && !(it.is_new && it.patch.is_some()))
+            {
+                entry.leftover = Some(entry.swapped_out());
             }
             (operation.phase, operation.was_swapped) = (Phase::Committed, true);
             cause.clone_into(&mut operation.cause);
@@ -107,33 +137,8 @@ pub(super) async fn commit(
 async fn end(local: &Local<'_>, operation: Operation) -> NodeApiResult<()> {
     local.client.end_disk_waiver(&operation.id, operation.phase == Phase::Committed).await;
     local.client.release_paths(&operation.id).await;
-    let ended = operation.clone();
-    let moved = local.client.trash().run(move |trash| {
-        for entry in &ended.entries {
-            let Some(leftover) = &entry.leftover else { continue };
-            let parent = entry.work_dir.parent().unwrap_or(&entry.work_dir);
-            let near = vacate::near(parent).unwrap_or(parent);
-            trash.put(&trash_record(&ended, entry, leftover), leftover, near)?;
-        }
-        if ended.phase == Phase::Committed { trash.remove_held(&ended.id) } else { Ok(()) }
-    });
-    moved.await.map_err(failed("move the replaced data to the trash"))?;
+    leftovers::put(local, operation.clone()).await?;
     operation.remove(local).await
-}
-
-fn trash_record(operation: &Operation, entry: &Entry, data: &Path) -> stead_trash::Record {
-    let mut record = entry.subject.clone();
-    let new = &mut record.entry;
-    // Version 0.2.0 records no subject, and sends no cause.
-    if new.name.is_empty() {
-        new.name = entry.path.display().to_string();
-        new.host_path.clone_from(&new.name);
-    }
-    new.cause.clone_from(if operation.cause.is_empty() { &operation.id } else { &operation.cause });
-    new.operation.clone_from(&operation.id);
-    new.excluded.clone_from(&entry.keep);
-    (new.is_file, new.is_snapshot) = (data.is_file(), !operation.was_swapped);
-    record
 }
 
 /// Removes the copies of a request that failed or was cancelled.
@@ -154,7 +159,9 @@ pub(super) async fn recover(local: &Local<'_>) -> NodeApiResult<()> {
     for id in ids.into_iter().chain(journal::ids(local).await?) {
         let _lock = local.cx.volumes.lock(&id).await;
         let recovered = match Operation::load(local, &id).await {
-            Ok(Some(it)) if it.phase == Phase::Swapping => swap(local, &id).await,
+            Ok(Some(it)) if it.phase == Phase::Swapping => {
+                swap(local, &id, it.ends_failed_update).await
+            }
             Ok(Some(it)) if it.phase == Phase::Undoing => undo(local, &id, &it.cause).await,
             Ok(Some(it)) if matches!(it.phase, Phase::Committed | Phase::Undone) => {
                 end(local, it).await
@@ -192,6 +199,12 @@ async fn begin(local: &Local<'_>, operation: &mut Operation, phase: Phase) -> No
         let held = local.client.hold_paths(&id, paths.clone()).await;
         held.map_err(|reason| fail(ErrorKind::Internal, reason))?;
         wait_until_unused(local, &paths).await?;
+        if matches!(
+            (before, phase),
+            (Phase::Staged, Phase::Swapping) | (Phase::Swapped, Phase::Undoing)
+        ) {
+            catch_up(local, operation).await?;
+        }
         operation.phase = phase;
         operation.save(local)
     };
@@ -200,6 +213,26 @@ async fn begin(local: &Local<'_>, operation: &mut Operation, phase: Phase) -> No
         local.client.release_paths(&id).await;
     }
     begun
+}
+
+/// Accounts for the work of the tasks, which have just exited.
+async fn catch_up(local: &Local<'_>, operation: &mut Operation) -> NodeApiResult<()> {
+    for entry in &mut operation.entries {
+        if is_slot(&entry.path) {
+            super::allocations::vacate(local, &entry.path)?;
+            // The allocation that took the restored data may have copied or deleted it.
+            if let Step::Exchange(restored) = &mut entry.step {
+                let now = paths::create_empty(&entry.path, false).and_then(|()| inode(&entry.path));
+                *restored =
+                    now.map_err(failed("create the directory for the data"))?.unwrap_or_default();
+            }
+        }
+        if entry.patch.is_some() {
+            let tree = if operation.was_swapped { entry.replaced() } else { entry.staged() };
+            Box::pin(patch::complete(local, entry, &tree)).await?;
+        }
+    }
+    Ok(())
 }
 
 async fn wait_until_unused(local: &Local<'_>, paths: &[PathBuf]) -> NodeApiResult<()> {
@@ -234,9 +267,10 @@ async fn swap_entry(
 ) -> NodeApiResult<()> {
     let mut entry = operation.entries[index].clone();
     let action = format!("replace {}", entry.path.display());
-    if entry.step == Step::Untouched {
+    if entry.step == Step::Untouched && entry.patch.is_none_or(|it| it.step == patch::Step::Begin) {
         spared::stage(&entry, &operation.spared).await?;
     }
+    let may_discard = operation.ends_failed_update && copier::check_space(&entry.path, 0).is_err();
     let mut record = |entry: &Entry| {
         operation.entries[index] = entry.clone();
         operation.save(local)
@@ -247,6 +281,9 @@ async fn swap_entry(
             record(&entry)?;
         }
         create(local, &entry).await?;
+        if entry.patch.is_some() {
+            return patch::apply(local, operation, index).await;
+        }
         let staged = inode(&entry.staged()).map_err(failed(&action))?;
         let is_possible = paths::can_exchange(&entry.path, &entry.staged(), &entry.keep);
         let is_possible = is_possible.map_err(failed(&action))?;
@@ -267,7 +304,13 @@ async fn swap_entry(
     }
     if !matches!(entry.step, Step::Overwrite | Step::Fill) {
         let (from, keep) = (entry.path.clone(), entry.keep.clone());
-        save(local, Pair { from, to: entry.replaced(), keep }).await?;
+        match save(local, Pair { from, to: entry.replaced(), keep }).await {
+            Err(error) if may_discard && copier::is_out_of_space(&error.text) => {
+                tracing::warn!(%error, "discarding the data of a failed update");
+                journal::remove_dir(&entry.replaced()).await?;
+            }
+            saved => saved?,
+        }
         entry.step = Step::Overwrite;
         record(&entry)?;
     }
@@ -306,7 +349,7 @@ async fn save_overwritten(local: &Local<'_>, operation: &mut Operation) -> NodeA
     begin(local, operation, Phase::Swapped).await?;
     let saved = async {
         for entry in &operation.entries {
-            if !matches!(entry.step, Step::Exchange(_)) {
+            if !matches!(entry.step, Step::Exchange(_)) && entry.patch.is_none() {
                 let (from, to) = (entry.path.clone(), entry.own_copy());
                 journal::remove_dir(&to).await?;
                 save(local, Pair { from, to, keep: entry.keep.clone() }).await?;

@@ -13,12 +13,12 @@ use stead_model::Node;
 use stead_sys::error::ErrorKind;
 use stead_sys::mount_table;
 use stead_sys::tasks::blocking;
-use stead_trash::{Record, Trash, disk};
+use stead_trash::{Record, Trash, Worth, disk};
 use stead_view::TrashEntry;
 
 use super::journal::{Entry, Operation};
 use super::survey::Survey;
-use super::{Local, failed, stage, swap};
+use super::{Local, failed, journal, leftovers, patch, stage, swap};
 use crate::feature::Backups;
 use crate::local::copier::{self, Pair};
 use crate::local::{inventory, paths};
@@ -150,11 +150,14 @@ pub(super) async fn stage(
                 format!("failed to {action}: another entry has the same data; hint: select one");
             return Err(fail(ErrorKind::Invalid, text));
         }
-        let entry = operation.add(local, survey, entry).await?;
+        let attachment = Record::attachment(record.data());
+        let patch =
+            attachment.try_exists().map_err(failed(&action))?.then(patch::Progress::default);
+        let entry = operation.add(local, survey, Entry { patch, ..entry }).await?;
         let (from, dir) = (record.data().to_owned(), entry.work_dir.clone());
         let shortage = blocking(move || disk::shortage(&dir, disk::measure(&from)?)).await;
         // With a copy, the entry stays unchanged even if a job damages the data and is undone.
-        if shortage.is_ok_and(|bytes| bytes == 0) {
+        if patch.is_some() || shortage.is_ok_and(|bytes| bytes == 0) {
             drop(local.phase(format!("copying {}", record.entry.name)));
             swap::save(
                 local,
@@ -163,6 +166,10 @@ pub(super) async fn stage(
             .await?;
         } else if let Some(added) = operation.entries.last_mut() {
             added.lent = Some(record.data().to_owned());
+        }
+        if patch.is_some() {
+            tokio::fs::copy(attachment, patch::file(&entry)).await.map_err(failed(&action))?;
+            Box::pin(patch::complete(local, &entry, &entry.staged())).await?;
         }
         operation.locations.push(location);
     }
@@ -237,7 +244,7 @@ fn check(mut entry: Entry, record: &Record, writable: &[PathBuf]) -> io::Result<
     Ok(Entry { aliases: vec![entry.path.clone()], path: real, ..entry })
 }
 
-/// Deletes the oldest entries, if only they keep these copies from fitting in their work directories.
+/// Deletes earlier snapshots, if only they keep these copies from fitting in their work directories.
 pub(super) async fn make_room(local: &Local<'_>, pairs: Vec<Pair>) {
     let made = local.client.trash().run(move |trash| {
         if trash.list().is_empty() {
@@ -249,7 +256,9 @@ pub(super) async fn make_room(local: &Local<'_>, pairs: Vec<Pair>) {
             let sum = needed.entry(work_parent).or_default();
             *sum = sum.saturating_add(copier::needed_bytes(pair));
         }
-        needed.iter().try_for_each(|(dir, bytes)| trash.make_room(dir, *bytes).map(drop))
+        needed.iter().try_for_each(|(dir, bytes)| {
+            trash.make_room_up_to(dir, *bytes, Worth::Snapshot).map(drop)
+        })
     });
     // The copy itself reports a lack of space.
     drop(made.await);
@@ -257,7 +266,8 @@ pub(super) async fn make_room(local: &Local<'_>, pairs: Vec<Pair>) {
 
 /// Sweeps the trash while it has entries, and reports those that were deleted early.
 pub(crate) async fn maintain(cx: &Backups) {
-    let Some(trash) = cx.node.as_ref().map(stead_client::ClientEndpoint::trash) else { return };
+    let Some(client) = &cx.node else { return };
+    let trash = client.trash();
     let (stop, mut has_work) = (cx.tasks.stop_token(), trash.exists());
     let mut uncounted = Duration::ZERO;
     while !stop.is_cancelled() {
@@ -267,10 +277,17 @@ pub(crate) async fn maintain(cx: &Backups) {
         tokio::time::sleep(SWEEP_INTERVAL).await;
         uncounted += SWEEP_INTERVAL;
         let elapsed = (uncounted >= AGING_INTERVAL).then(|| std::mem::take(&mut uncounted));
+        let (journals, data_dir) = (journal::dir(client), cx.config.data_dir.clone());
         let sweep = move |trash: &Trash| {
             if let Some(elapsed) = elapsed {
                 trash.age(elapsed.as_secs());
             }
+            // The copies of an operation may be the cause of a shortage, and soon give way themselves.
+            if journal::has_recent(&journals) {
+                return Ok(trash.sweep_up_to(now(), Worth::Snapshot));
+            }
+            // The next sweep retries.
+            drop(leftovers::release_dumps(trash, &data_dir));
             Ok(trash.sweep(now()))
         };
         has_work = trash.run(sweep).await.unwrap_or(true);

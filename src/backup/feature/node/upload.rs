@@ -1,19 +1,21 @@
 //! The node's part of a backup. A failure of one item does not stop the others, unless it is the
 //! repository's.
 
+use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use stead_client::volume::local_data::LocalData;
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_sys::tasks::blocking;
 
 use super::journal::{self, Entry, Operation};
-use super::survey::{self, Survey, User};
-use super::{BACKUP_ID, Local, Repository, capture, dump, engine_error, failed, swap};
+use super::survey::{self, Survey};
+use super::{BACKUP_ID, Local, Repository, allocations, capture, dump, engine_error, failed, swap};
 use crate::local::inventory::{self, Volume};
 use crate::local::uses::Use;
-use crate::manifest::{self, Item, Kind, Status};
+use crate::manifest::{self, Item, JobRef, Kind, Status};
 use crate::worker::capture::{self as worker, Captured, Method};
 use crate::{Label, Options, Saved, Session, Source};
 
@@ -67,12 +69,16 @@ pub(super) async fn backup(
     let awake = Box::pin(dump::wake_jobs(local)).await;
     let mut survey = survey::survey(local, uses).await?;
     survey.exclude_target(repository.target.directory());
+    survey.volumes.extend(allocations::volumes(local, LocalData::is_saved));
     let (operation, survey) = (Operation::new(BACKUP_ID), &survey);
     let mut run = Run { local, survey, backup_id, options, session, operation, items: Vec::new() };
+    // A row of a dump must not refer to a file that is newer than the copy of its volume.
+    run.dumps_and_host().await?;
+    drop(awake);
     let (saved, left_out): (Vec<&Volume>, Vec<&Volume>) =
         survey.volumes.iter().partition(|volume| volume.item.status == Status::Saved);
     let (live, copied): (Vec<&Volume>, Vec<&Volume>) = saved.into_iter().partition(|it| it.is_live);
-    for part in inventory::partition(copied.len(), &links(&survey.users, &copied)) {
+    for part in inventory::partition(copied.len(), &links(survey, &copied)) {
         let volumes: Vec<&Volume> = part.into_iter().map(|index| copied[index]).collect();
         run.capture(&volumes).await?;
     }
@@ -81,28 +87,29 @@ pub(super) async fn backup(
         let source = source(volume, volume.real.clone().unwrap_or_default());
         run.save(item, Ok(source)).await?;
     }
-    run.dumps_and_host().await?;
-    drop(awake);
+
     run.items.extend(left_out.into_iter().map(|volume| volume.item.clone()));
     Ok(run.items.into_iter().map(|item| survey::on_node(local, item)).collect())
 }
 
-/// Returns the indexes of the volumes that each allocation writes.
-fn links(users: &[User], volumes: &[&Volume]) -> Vec<Vec<usize>> {
-    let of_alloc = |first: &User| {
-        let tasks = users.iter().filter(|other| other.alloc.id == first.alloc.id);
-        let written = tasks.flat_map(|task| &task.mounts).filter(|mount| !mount.read_only);
+/// Returns the indexes of the volumes that each job writes.
+fn links(survey: &Survey, volumes: &[&Volume]) -> Vec<Vec<usize>> {
+    let of_job = |job: &JobRef| {
+        let own =
+            survey.volumes.iter().filter(|it| it.uses.iter().any(|it| it.writes && it.job == *job));
+        let written: Vec<_> = own
+            .map(Volume::location)
+            .filter(|it| it.is_absolute() && !inventory::is_system(it))
+            .collect();
+        // The writer of a volume within another also writes the outer one.
         let is_written = |index: &usize| {
-            let path = volumes[*index].path();
-            // The writer of a volume within another also writes the outer one.
-            written.clone().any(|it| {
-                it.source.starts_with(path)
-                    || (path.starts_with(&it.source) && !inventory::is_system(&it.source))
-            })
+            let path = volumes[*index].location();
+            written.iter().any(|it| it.starts_with(path) || path.starts_with(it))
         };
         (0..volumes.len()).filter(is_written).collect()
     };
-    users.iter().map(of_alloc).collect()
+    let jobs: BTreeSet<&JobRef> = survey.volumes.iter().flat_map(|it| &it.item.jobs).collect();
+    jobs.into_iter().map(of_job).collect()
 }
 
 /// Returns the source for the data of `volume` at `path`.
@@ -174,6 +181,10 @@ impl Run<'_> {
             let result = result.inspect(|captured| describe(&mut item, captured, pause));
             self.record(item, result.map(|captured| captured.saved));
         }
+        self.remove_work_dirs().await
+    }
+
+    async fn remove_work_dirs(&mut self) -> NodeApiResult<()> {
         for entry in std::mem::take(&mut self.operation.entries) {
             capture::remove_snapshot(&entry.work_dir).await;
             journal::remove_dir(&entry.work_dir).await?;
@@ -215,7 +226,9 @@ impl Run<'_> {
         });
         let staged = staged.await.map_err(failed("copy the node's configuration"));
         let source = staged.map_err(|error| error.text).map(|()| source(&Volume::default(), path));
-        self.save(Item { kind: Kind::Node, status: Status::Saved, ..Item::default() }, source).await
+        self.save(Item { kind: Kind::Node, status: Status::Saved, ..Item::default() }, source)
+            .await?;
+        self.remove_work_dirs().await
     }
 
     /// Uploads an item, or records why it has no source.

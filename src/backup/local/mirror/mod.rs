@@ -105,8 +105,41 @@ impl Mirror {
         entries::clear(&self.to, Path::new(""), Kept(&self.keep))
     }
 
+    /// Copies only these relative paths, whose parents the copy has. The source must not change.
+    pub(super) fn copy_entries(
+        &mut self,
+        paths: &[&Path],
+        on_bytes: OnBytes<'_>,
+    ) -> io::Result<()> {
+        self.run(true, on_bytes, |pass, from, to| {
+            paths.iter().try_for_each(|path| {
+                let (entry, (dir, name)) = (from.open(path)?, to.open_parent(path)?);
+                if entry.meta.is_dir() {
+                    pass.subdirectory(&entry, &dir, name, path)
+                } else {
+                    pass.leaf(&entry, &dir, name, path)
+                }
+            })
+        })
+    }
+
     /// Updates the copy. `is_last` omits the work that only speeds up a later pass.
     pub(super) fn pass(&mut self, is_last: bool, on_bytes: OnBytes<'_>) -> io::Result<()> {
+        self.run(is_last, on_bytes, |pass, from, to| {
+            if from.meta.is_dir() {
+                pass.directory(from, to, Path::new(""))
+            } else {
+                pass.file(from, to)
+            }
+        })
+    }
+
+    fn run(
+        &mut self,
+        is_last: bool,
+        on_bytes: OnBytes<'_>,
+        work: impl FnOnce(&mut Pass<'_>, &Entry, &Entry) -> io::Result<()>,
+    ) -> io::Result<()> {
         let now = clock::unix_nanos() / 1_000_000_000;
         self.from.meta = self.from.file.metadata()?;
         self.mounts.clear();
@@ -121,11 +154,7 @@ impl Mirror {
             syncs: 0,
             on_bytes: &mut |bytes| on_bytes(bytes),
         };
-        if self.from.meta.is_dir() {
-            pass.directory(&self.from, &self.to, Path::new(""))
-        } else {
-            pass.file(&self.from, &self.to)
-        }
+        work(&mut pass, &self.from, &self.to)
     }
 }
 

@@ -6,15 +6,12 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use serde_json::Value;
+use stead_client::volume::local_data::TRANSIENT_DIRS;
 use stead_compose::project::{Mount, MountKind, Service};
 use stead_compose::{Project, Text};
 use stead_image::Reference;
 
 use super::container::{Container, entries, environment, is_anonymous, items, text};
-
-/// Directories whose content a program can create again.
-const TRANSIENT_DIRS: [&str; 7] =
-    ["/run", "/tmp", "/var/cache", "/var/log", "/var/run", "/var/tmp", "/root/.cache"];
 
 pub(super) fn is_same_image(one: &str, other: &str) -> bool {
     one.parse::<Reference>().is_ok_and(|one| other.parse().is_ok_and(|it: Reference| it == one))

@@ -9,6 +9,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use bytes::Bytes;
+use stead_client::volume::local_data::HAS_DATA_FILE;
 use stead_driver::layer;
 use stead_image::Changes;
 use stead_model::container::Hold;
@@ -49,7 +50,7 @@ pub(super) async fn check(
     let (result, hint) = if is_kept(cx, source, container) {
         let sized = cx.docker.get(&format!("/containers/{}/json?size=1", container.id())).await?;
         plan.layer_bytes += sized["SizeRw"].as_u64().unwrap_or(0);
-        ("are copied", "move any data to a volume, because updates and backups omit these files")
+        ("are copied", "move any data to a volume, because an update discards these files")
     } else {
         ("stay in Docker", "`docker diff` lists them; `docker cp` and `stead compose cp` copy them")
     };
@@ -121,6 +122,7 @@ fn install(changes: &Changes, archive: Download, state: &Path) -> io::Result<()>
     fs::create_dir(&scratch)?;
     fs::set_permissions(&new, fs::Permissions::from_mode(0o755))?;
     changes.unpack(archive, &new, &scratch)?;
+    fs::write(dir.join(HAS_DATA_FILE), "")?;
     fs::rename(new, dir.join("upper"))?;
     stead_sys::remove_tree::remove(&scratch)?;
     Ok(nix::unistd::syncfs(File::open(dir)?)?)

@@ -19,7 +19,7 @@ use super::archive;
 use super::rename::{self, Part};
 use crate::alloc::dir::AllocDir;
 use crate::context::ClientContext;
-use crate::journal::{AllocRow, Entry};
+use crate::journal::AllocRow;
 use crate::task::event::TaskEventKind;
 use crate::task::handle::TaskCommand;
 use crate::upstream::{UpstreamError, retry_after};
@@ -74,14 +74,12 @@ struct Import<'a> {
 }
 
 /// Gives an allocation the disk of its predecessor, unless it already has it or inherits none.
-pub(crate) async fn receive(client: &ClientContext, row: &AllocRow) -> Result<(), String> {
+pub(super) async fn receive(client: &ClientContext, row: &AllocRow) -> Result<(), String> {
     let alloc = &*row.alloc;
     let Some(group) = alloc.group().filter(|_| super::is_pending(client, &alloc.id)) else {
         return Ok(());
     };
-    // Without its row, the next agent would remove the allocation's directory, and the data with it.
-    let written = client.journal.commit(vec![Entry::Alloc(row)]).await;
-    written.map_err(|error| error::chain(&error))?;
+
     let root = AllocDir::new(&client.settings.alloc_dir, &alloc.id).root().to_owned();
     let parts = Part::all(group.tasks.iter().map(|task| &task.name));
     let import = Import { client, alloc, root, parts };

@@ -15,7 +15,7 @@ mod snapshot;
 use std::sync::{Arc, OnceLock};
 
 pub(crate) use export::serve;
-pub(crate) use import::receive;
+
 use stead_model::ephemeral_disk::{DiskState, is_sticky};
 use stead_model::{AllocId, Allocation, ClientStatus};
 use stead_sys::error;
@@ -25,7 +25,9 @@ use tokio::sync::watch;
 use super::dir::AllocDir;
 use super::handle::AllocHandle;
 use crate::context::ClientContext;
+use crate::journal::{AllocRow, Entry};
 use crate::run::AllocHandles;
+use crate::volume::local_data::{self, Part};
 
 /// Kind of the journal records of allocations that wait for their disk.
 const PENDING: &str = "pending_disk";
@@ -77,7 +79,7 @@ pub(super) async fn expect(
     written.map_err(|error| error::chain(&error))
 }
 
-fn is_pending(client: &ClientContext, alloc: &AllocId) -> bool {
+pub(crate) fn is_pending(client: &ClientContext, alloc: &AllocId) -> bool {
     client.journal.record::<()>(PENDING, alloc.as_str()).is_some()
 }
 
@@ -111,4 +113,17 @@ async fn state(client: &ClientContext, source: &AllocId) -> DiskState {
         Some(handle) if handle.snapshot.borrow().ended => DiskState::Ready,
         Some(_) => DiskState::InUse,
     }
+}
+
+/// Gives an allocation the disk of its predecessor, or else a restored one.
+pub(crate) async fn receive(client: &ClientContext, row: &AllocRow) -> Result<(), String> {
+    if !row.alloc.group().is_some_and(is_sticky) {
+        return Ok(());
+    }
+    // Without its row, the next agent would remove the allocation's directory, and the data with it.
+    let written = client.journal.commit(vec![Entry::Alloc(row)]).await;
+    written.map_err(|error| error::chain(&error))?;
+    import::receive(client, row).await?;
+    let adopted = local_data::adopt(client, &row.alloc, |it| !matches!(it, Part::Layer(_))).await;
+    adopted.map_err(|error| format!("failed to take over the restored ephemeral disk: {error}"))
 }

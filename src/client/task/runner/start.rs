@@ -79,6 +79,7 @@ impl Runner {
                 if is_kept {
                     kept_layer::inherit(&client, task_ref, ready.image.as_ref()).await?;
                     kept_layer::keep(&ready.context.dirs.state, ready.image.as_ref())?;
+                    kept_layer::adopt_restored(&client, &alloc, &task).await?;
                 }
                 if is_held {
                     return Ok(ready);

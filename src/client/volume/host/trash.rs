@@ -11,7 +11,7 @@ use crate::context::ClientContext;
 
 /// Returns the ID of the operation that deletes a volume.
 pub(super) fn deletion_id(volume_id: &str) -> String {
-    format!("delete-{volume_id}")
+    format!("{}{volume_id}", stead_trash::DELETION_PREFIX)
 }
 
 /// Returns the error for a volume whose data cannot be kept.

@@ -194,8 +194,8 @@ fn describe(plan: &RestorePlan, now: i64) -> Markup {
         }
     };
     html! {
+        @if !plan.warnings.is_empty() { (notice(Tone::Warning, "Warnings", &paragraphs(&plan.warnings))) }
         (facts(&[("Backup", backup), ("Job definition", html! { (plan.job) }), ("Restarted jobs", html! { (jobs) })]))
         @if !plan.volumes.is_empty() { (table("Restored data", &head, &rows)) }
-        @if !plan.warnings.is_empty() { (notice(Tone::Warning, "Warnings", &paragraphs(&plan.warnings))) }
     }
 }

@@ -75,7 +75,7 @@ pub(super) fn missing(items: &[BackupItem], is_admin: bool) -> Markup {
 }
 
 fn accept_button(item: &BackupItem) -> Action {
-    let effect = "Do this only if the data was meant to shrink or disappear. Later backups count as \
+    let effect = "Do this only if the data or its disk is gone for good. Later backups count as \
                   good, and the earlier copies expire.";
     Action::new("Accept the change", "/ui/backups/accept")
         .field("name", &item.name)

@@ -21,7 +21,9 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(3);
 const NANOS_PER_SEC: i64 = 1_000_000_000;
 
 pub(super) async fn page(cx: &Context) -> Result<Page> {
-    let TrashList { mut entries, errors } = cx.api.get(API_PATH).await?;
+    let response: Value = cx.api.get(API_PATH).await?;
+    let in_use: Vec<TrashEntry> = api::decode(response["InUse"].clone()).unwrap_or_default();
+    let TrashList { mut entries, errors } = api::decode(response)?;
     entries.reverse();
     let is_allowed = cx.api.may(Method::DELETE, API_PATH).await;
     let (shown, pager) = paginate(cx, &entries);
@@ -36,7 +38,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
         .destructive("Empty the trash?", "All entries are deleted. This cannot be undone.")
         .allowed(is_allowed);
     let help = html! { p { "Deleted volumes appear here, and so does the data that a restore, an update or a move replaces." } };
-    let progress = progress(cx).await;
+    let progress = progress(cx).await.or(confirmation(cx).await);
     Ok(Page::new(Section::VOLUMES, "Trash")
         .subtitle(html! { span { "Replaced and deleted data stays for " (RETENTION_DAYS) " days, unless its disk runs short" } })
         .actions(html! { @if !entries.is_empty() { (delete_all) } })
@@ -46,9 +48,30 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
             @if !errors.is_empty() {
                 (notice(Tone::Warning, "The list is incomplete", &html! { @for error in &errors { p { (format::capitalize(error)) } } }))
             }
+            @if !in_use.is_empty() {
+                (notice(Tone::Neutral, "Copies in use", &html! { @for it in &in_use {
+                    p { (cluster::name(&it.name)) " on " (cluster::name(&it.node_name)) ": " (format::bytes(it.size_bytes)) ", " (it.cause) }
+                } }))
+            }
             @if entries.is_empty() { (empty(Icon::TRASH, "The trash is empty", &help)) }
             @else { (table("Trash", &head, &rows)) (pager) }
         }))
+}
+
+/// Returns the warnings about the other jobs that use the data of an entry.
+async fn shared(cx: &Context, id: &str) -> Result<Vec<String>> {
+    cx.api.get(&link::with_query("/v1/trash/plan", &[("id", id)])).await
+}
+
+/// Names the jobs of a shared entry before it is put back.
+async fn confirmation(cx: &Context) -> Option<Markup> {
+    let id = Some(cx.query.get("shared")).filter(|id| !id.is_empty())?;
+    let warnings = shared(cx, id).await.ok()?;
+    let restore = Action::new("Put back for all", format!("{URL}/restore"))
+        .field("id", id)
+        .field("confirmed", true);
+    let body = html! { @for warning in &warnings { p { (warning) } } .buttons { (restore) } };
+    Some(notice(Tone::Warning, "Several jobs use this data", &body))
 }
 
 /// Describes the operation that the page has started.
@@ -100,7 +123,12 @@ fn row(entry: &TrashEntry, is_allowed: bool, now: i64) -> Markup {
 }
 
 pub(super) async fn restore(cx: &Context) -> Result<Outcome> {
-    let path = link::with_query("/v1/trash/restore", &[("id", cx.form.get("id"))]);
+    let id = cx.form.get("id");
+    if !cx.form.flag("confirmed") && shared(cx, id).await.is_ok_and(|it| !it.is_empty()) {
+        return Ok(Outcome::done("Nothing was changed yet")
+            .then_go(link::with_query(URL, &[("shared", id)])));
+    }
+    let path = link::with_query("/v1/trash/restore", &[("id", id)]);
     let started: BackupOperation = cx.api.put(&path, &Value::Null).await?;
     let url = link::with_query(URL, &[("operation", started.id.as_str())]);
     Ok(Outcome::done("Started to put the data back").then_go(url))

@@ -21,7 +21,7 @@ use crate::record::{Journal, Record};
 use crate::spec;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// Attempts to reach a node, as after a restart. The next update on it does the rest.
+/// Attempts to reach a node, as after a restart. Later passes do the rest.
 const RETIRE_ATTEMPTS: u32 = 15;
 /// Delays before the next automatic attempt. That after a failed snapshot is long, because each
 /// attempt stops the job.
@@ -146,7 +146,7 @@ async fn dispose_shared(cx: &Updates, store: &Store, update: &mut Update) {
     let is_applied = journal.run.status == UpdateRun::APPLIED;
     // After a rollback it is the only good copy, so `no_trash` does not apply.
     let keep = if is_applied { !update.no_trash } else { !journal.failure.is_empty() };
-    let entries = retry(|| copy.retire(cx, store, keep)).await;
+    let entries = retry(store, || copy.retire(cx, store, keep, &journal.failure)).await;
     if !keep {
         return;
     }
@@ -169,10 +169,11 @@ async fn retire(
     journal: &Journal,
     keep: bool,
 ) -> Option<Vec<TrashEntry>> {
-    retry(|| snapshot::retire(cx, store, journal, keep)).await
+    retry(store, || snapshot::retire(cx, store, journal, keep)).await
 }
 
 async fn retry<F: Future<Output = NodeApiResult<Vec<TrashEntry>>>>(
+    store: &Store,
     attempt: impl Fn() -> F,
 ) -> Option<Vec<TrashEntry>> {
     for _ in 0..RETIRE_ATTEMPTS {
@@ -182,6 +183,8 @@ async fn retry<F: Future<Output = NodeApiResult<Vec<TrashEntry>>>>(
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
+    // Without the mark, the next update on that node frees the copy.
+    drop(store.put(snapshot::LEFTOVERS, &true).await);
     None
 }
 

@@ -214,7 +214,9 @@ impl Operation for Run<'_> {
             Phase::Restore => {
                 // The journal of an earlier release enters this phase while the job runs.
                 self.pause(store, changes).await?;
-                snapshot::restore(cx, store, journal).await.map(|()| Phase::Revert)?
+                snapshot::restore(cx, store, journal, self.update.is_undo)
+                    .await
+                    .map(|()| Phase::Revert)?
             }
             Phase::Revert => {
                 let reverted = jobs::edit(store, &key, None, |job, _| {

@@ -96,6 +96,9 @@ async fn pass(cx: &Updates, store: &Store) -> NodeApiResult<Wake> {
     run::perform(cx, store).await?;
     let mut wake = Wake::default();
     maintain_records(cx, store, &mut wake).await?;
+    if !Box::pin(snapshot::retire_all_leftovers(cx, store)).await {
+        wake.by(now().plus(Nanos::from_secs(300)));
+    }
     let jobs: Vec<Arc<Job>> = {
         let state = store.0.state();
         cx.checks().retain(|key, checks| {

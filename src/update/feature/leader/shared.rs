@@ -40,18 +40,23 @@ impl SharedCopy {
     }
 
     /// Moves a staged copy to the trash, or deletes it unless `keep`. Returns its entries, also those
-    /// of an earlier call.
+    /// of an earlier call. After a `failure` of the update, it is the only good copy.
     pub(super) async fn retire(
         &self,
         cx: &Updates,
         store: &Store,
         keep: bool,
+        failure: &str,
     ) -> NodeApiResult<Vec<TrashEntry>> {
         let cause = format!("shared data before image update {:.8}", self.update);
         let mut entries = Vec::new();
         for id in self.paths.keys() {
             let Ok(node) = node(store, id) else { continue };
-            entries.extend(volumes::commit(&cx.backups, &node, &self.id(), &cause, keep).await?);
+            entries.extend(if failure.is_empty() {
+                volumes::commit(&cx.backups, &node, &self.id(), &cause, keep).await?
+            } else {
+                volumes::undo(&cx.backups, &node, &self.id(), &cause).await?
+            });
         }
         Ok(entries)
     }

@@ -19,6 +19,8 @@ use crate::record::{Journal, Record};
 
 /// The prefix of the IDs of snapshots on the nodes.
 pub(super) const ID_PREFIX: &str = "update-";
+/// Exists while a node may have a copy that its update has failed to move to the trash.
+pub(super) const LEFTOVERS: &str = "updates/leftovers";
 
 fn id(journal: &Journal) -> String {
     format!("{ID_PREFIX}{}", journal.run.id)
@@ -119,6 +121,20 @@ fn used_by_one_off(volume: &str, job: &JobRef) -> NodeApiError {
     fail(ErrorKind::Conflict, text)
 }
 
+/// Applies [`retire_leftovers`] to all nodes, if one may have any. Returns whether that is done.
+pub(super) async fn retire_all_leftovers(cx: &Updates, store: &Store) -> bool {
+    if !store.contains(LEFTOVERS) {
+        return true;
+    }
+    let (nodes, mut is_done): (Vec<Arc<Node>>, _) =
+        (store.0.state().nodes().cloned().collect(), true);
+    for node in &nodes {
+        is_done &=
+            node.status == NodeStatus::Ready && retire_leftovers(cx, store, node).await.is_ok();
+    }
+    is_done && store.delete(LEFTOVERS).await.is_ok()
+}
+
 /// Moves the copies of the updates that finished while the node was unreachable to the trash.
 async fn retire_leftovers(cx: &Updates, store: &Store, node: &Arc<Node>) -> NodeApiResult<()> {
     let records = store.list::<Record>(RECORDS)?;
@@ -189,10 +205,20 @@ pub(super) async fn stage(
     Ok(())
 }
 
-/// Replaces the volumes with the snapshot. No task may use them.
-pub(super) async fn restore(cx: &Updates, store: &Store, journal: &Journal) -> NodeApiResult<()> {
+/// Replaces the volumes with the snapshot. No task may use them. `is_undo` for a manual rollback.
+pub(super) async fn restore(
+    cx: &Updates,
+    store: &Store,
+    journal: &Journal,
+    is_undo: bool,
+) -> NodeApiResult<()> {
     for node_id in journal.volumes.keys() {
-        volumes::swap(&cx.backups, &node(store, node_id)?, &id(journal)).await?;
+        let (node, id) = (node(store, node_id)?, id(journal));
+        if is_undo {
+            volumes::swap(&cx.backups, &node, &id).await?;
+        } else {
+            volumes::roll_back_failed_update(&cx.backups, &node, &id).await?;
+        }
     }
     Ok(())
 }

@@ -72,7 +72,7 @@ pub(super) async fn select<'a>(
         };
         older.find(|backup| backup.id == selected.backup.id);
         selected = selection::select(older.as_slice(), &request.subject).map_err(|_| error)?;
-        selected.warnings.push(format!("newer backups lack {}", path.display()));
+        selected.warnings.insert(0, format!("newer backups lack {}", path.display()));
     }
 }
 

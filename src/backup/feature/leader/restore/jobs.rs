@@ -17,7 +17,7 @@ use crate::feature::leader::repository::on_node;
 use crate::feature::leader::run::Definition;
 use crate::feature::{Backups, node};
 use crate::local::inventory;
-use crate::manifest::Item;
+use crate::manifest::{Item, JobRef};
 
 const START_HINT: &str =
     "hint: to keep the restored data anyway, stop the job and restore its volumes";
@@ -57,36 +57,61 @@ impl AffectedJob {
     }
 }
 
-/// Returns the running jobs that use one of the `replaced` items on its node, or a path in it,
-/// or that can write it through a parent directory.
+/// The name of a replaced item, with the jobs that use it or a path in it, or that can write it
+/// through a parent directory. They may be stopped or removed.
+pub(super) type Users = (String, BTreeSet<JobRef>);
+
+/// Returns the users of each of the `replaced` items on its node.
 pub(super) async fn users(
     cx: &Backups,
     store: &Store,
     replaced: &[(&Arc<Node>, Vec<Item>)],
-) -> NodeApiResult<Vec<AffectedJob>> {
-    let mut users = BTreeSet::new();
+) -> NodeApiResult<Vec<Users>> {
+    let mut found = Vec::new();
     for (node, items) in replaced {
-        for mut present in on_node(store, node, node::inventory(cx, node)).await? {
-            if !present.volume_key.is_empty() {
-                // The inventory matches a volume by its name, which other nodes may have too.
-                present.jobs.retain(|job| {
-                    !is_elsewhere(store, &JobKey::new(&job.namespace, job.id.as_str()), node)
-                });
-            }
-            let is_inside = |item: &Item| {
-                !item.host_path.is_empty()
-                    && Path::new(&present.host_path).starts_with(&item.host_path)
+        let mut all = on_node(store, node, node::inventory(cx, node)).await?;
+        // The inventory matches a volume by its name, which other nodes may have too.
+        for present in all.iter_mut().filter(|it| !it.volume_key.is_empty()) {
+            present.jobs.retain(|job| {
+                !is_elsewhere(store, &JobKey::new(&job.namespace, job.id.as_str()), node)
+            });
+        }
+        for item in items {
+            let is_part = |it: &&Item| {
+                item.is_same(it)
+                    || (!item.host_path.is_empty()
+                        && Path::new(&it.host_path).starts_with(&item.host_path))
             };
-            if items.iter().any(|item| item.is_same(&present) || is_inside(item)) {
-                users.extend(present.jobs);
-            } else if items.iter().any(|item| is_parent(&present, item)) {
-                users.extend(present.jobs.into_iter().filter(|job| !present.readers.contains(job)));
-            }
+            let above = all.iter().filter(|it| is_parent(it, item)).flat_map(Item::writers);
+            found.push((
+                item.name.clone(),
+                all.iter().filter(is_part).flat_map(|it| &it.jobs).chain(above).cloned().collect(),
+            ));
         }
     }
-    let state = store.0.state();
-    let users = users.iter().map(|job| JobKey::new(&job.namespace, job.id.as_str()));
-    Ok(users.map(|key| AffectedJob::new(&state, key)).filter(|job| job.was_running).collect())
+    Ok(found)
+}
+
+/// Returns those of the users that are running.
+pub(super) fn running(state: &State, all: &[Users]) -> Vec<AffectedJob> {
+    let jobs: BTreeSet<&JobRef> = all.iter().flat_map(|(_, jobs)| jobs).collect();
+    let keys = jobs.into_iter().map(|job| JobKey::new(&job.namespace, job.id.as_str()));
+    keys.map(|key| AffectedJob::new(state, key)).filter(|job| job.was_running).collect()
+}
+
+/// Names the users of each item that has several, or one other than the `restored` job.
+pub(super) fn shared(all: &[Users], restored: Option<&JobRef>) -> Vec<String> {
+    let describe = |(name, jobs): &Users| {
+        let ids: Vec<&str> =
+            jobs.iter().filter(|it| Some(*it) != restored).map(|it| it.id.as_str()).collect();
+        (ids.len() > usize::from(restored.is_none())).then(|| {
+            format!(
+                "{name} is shared, so this also replaces the data of job {}",
+                ids.join(" and job ")
+            )
+        })
+    };
+    all.iter().filter_map(describe).collect()
 }
 
 /// Returns whether a job has allocations or claims, and all are on other nodes that are up.
@@ -113,7 +138,10 @@ fn is_parent(outer: &Item, inner: &Item) -> bool {
 /// Fails if stopping the jobs would lose data.
 pub(super) fn check_stop(store: &Store, jobs: &[AffectedJob]) -> NodeApiResult<()> {
     let state = store.0.state();
-    jobs.iter().try_for_each(|job| Groups::all(&job.key).check_stop(&state, "stop the job first"))
+    jobs.iter().try_for_each(|job| {
+        Groups::all(&job.key)
+            .check_stop(&state, "stop the job first, if you want its disk from the backup")
+    })
 }
 
 /// Stops the jobs, and waits until their tasks have exited.

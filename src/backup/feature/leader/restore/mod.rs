@@ -1,12 +1,14 @@
 //! Restores volumes and jobs in a running cluster. The engine of `stead_operation` runs the phases.
 
 mod contents;
+mod dumps;
 pub(crate) mod files;
 mod images;
 mod jobs;
 mod plan;
 mod planner;
 mod prepare;
+pub(super) mod recent;
 mod run;
 mod saved;
 mod source;

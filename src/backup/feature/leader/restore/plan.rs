@@ -10,6 +10,7 @@ use stead_model::{Items, Job, Node, VariableKey};
 use stead_sys::error::ErrorKind;
 
 pub(super) use super::contents::is_copied;
+use super::dumps::Load;
 use super::images::{self, Needed, Renamed};
 use super::jobs::{self, AffectedJob};
 use super::prepare;
@@ -43,6 +44,7 @@ pub(crate) struct Plan {
     /// Whether a whole volume is missing or unreadable. A stopped job could start on an empty one.
     pub(super) lacks_volume: AtomicBool,
     pub(super) repository: node::Repository,
+    pub(super) load: Option<Load>,
 }
 
 /// The items of one node.
@@ -55,12 +57,21 @@ pub(super) struct Part {
     pub sources: Vec<(node::Wanted, Users)>,
     /// The symlinks that the node must create.
     pub links: Vec<Link>,
+    /// The items for which the plan announces the deletion of trash entries.
+    pub evicting: Vec<String>,
 }
 
 impl Part {
     pub(super) fn order(&self, beside: bool) -> node::Order {
         let wanted = self.sources.iter().map(|(wanted, _)| wanted.clone()).collect();
-        node::Order { wanted, links: self.links.clone(), beside, dry_run: false }
+        node::Order {
+            wanted,
+            links: self.links.clone(),
+            beside,
+            dry_run: false,
+            staging: node::Staging::Difference,
+            evicting: self.evicting.clone(),
+        }
     }
 }
 
@@ -71,9 +82,28 @@ pub(super) struct Downloaded {
     /// Names the data that could not be restored. It makes the restore partial.
     pub damage: Option<String>,
     pub images: Vec<Renamed>,
+    /// ID of the backup, if an undo needs it.
+    pub base: Option<String>,
 }
 
 impl Plan {
+    /// Returns a plan that restores nothing.
+    pub(super) fn new(repository: node::Repository, beside: bool) -> Self {
+        Self {
+            backup_id: String::new(),
+            parts: Vec::new(),
+            beside,
+            definition: None,
+            variables: Vec::new(),
+            record: None,
+            images: Vec::new(),
+            missing: Vec::new(),
+            lacks_volume: false.into(),
+            repository,
+            load: None,
+        }
+    }
+
     /// Stages the data on its nodes, under the ID of the operation.
     pub(super) async fn download(
         &self,
@@ -84,6 +114,7 @@ impl Plan {
         self.check_nodes(store)?;
         let (mut results, mut missing) = (Vec::new(), self.missing.clone());
         let images = images::download(cx, &self.repository, &self.images, &mut missing).await?;
+        let mut base = None;
         for part @ Part { node, sources, .. } in &self.parts {
             operation.phase(format!("{}: downloading", node.name));
             let progress = |it: node::Progress| operation.progress(it.done, it.total);
@@ -98,7 +129,8 @@ impl Plan {
                 }
                 if !place.is_empty() && !item.snapshot.is_empty() {
                     operation.update(|view| view.size_bytes += item.size_bytes);
-                    let suffix = is_copied(&item, self.beside).then(|| format!(" as {place}"));
+                    let suffix = (is_copied(&item, self.beside) && self.load.is_none())
+                        .then(|| format!(" as {place}"));
                     results.push(item.label() + &suffix.unwrap_or_default());
                 }
             }
@@ -107,18 +139,20 @@ impl Plan {
                 targets::record_damage(store, self.repository.id.as_deref(), operation).await?;
             }
             missing.extend(staged.missing);
+            base = base.or_else(|| staged.has_patches.then(|| self.backup_id.clone()));
             operation.update(|view| view.warnings.extend(staged.warnings));
         }
         self.check_nodes(store)?;
         let damage = describe_damage(&operation.id, &missing);
-        if let Some(damage) = damage.as_ref().filter(|_| results.is_empty()) {
+        if let Some(damage) = damage.as_ref().filter(|_| results.is_empty() || self.load.is_some())
+        {
             return Err(fail(ErrorKind::Internal, damage));
         }
         results.extend(
             self.definition.iter().map(|it| format!("the definition of job {}", it.job.id)),
         );
         let summary = format!("Restored from backup {}: {}", self.backup_id, results.join(", "));
-        Ok(Downloaded { summary, damage, images })
+        Ok(Downloaded { summary, damage, images, base })
     }
 
     /// Fails if data has moved since the plan was made.
@@ -153,18 +187,30 @@ impl Plan {
         prepare::write_variables(store, &job.key(), &self.variables).await
     }
 
-    /// Returns the running jobs that use the data to replace, and the job to redefine.
-    pub(super) async fn affected_jobs(
+    /// Returns the users of the data to replace.
+    pub(super) async fn users(
         &self,
         cx: &Backups,
         store: &Store,
-    ) -> NodeApiResult<Vec<AffectedJob>> {
+    ) -> NodeApiResult<Vec<jobs::Users>> {
         let mut replaced = Vec::new();
         for Part { node, items, .. } in &self.parts {
             let items = items.iter().filter(|item| !is_copied(item, self.beside));
             replaced.push((node, items.cloned().collect()));
         }
-        let mut jobs = jobs::users(cx, store, &replaced).await?;
+        jobs::users(cx, store, &replaced).await
+    }
+
+    /// Returns the running ones of the `users`, and the job to redefine or to load.
+    pub(super) fn affected_jobs(&self, store: &Store, users: &[jobs::Users]) -> Vec<AffectedJob> {
+        let mut jobs = jobs::running(&store.0.state(), users);
+        if let Some(Load { job, .. }) = &self.load {
+            jobs.retain(|other| other.key != *job);
+            jobs.push(AffectedJob {
+                will_run: true,
+                ..AffectedJob::new(&store.0.state(), job.clone())
+            });
+        }
         if let Some(Definition { job, .. }) = &self.definition {
             let mut own = AffectedJob::new(&store.0.state(), job.key());
             own.will_run |= is_started(job) && !self.lacks_volume.load(Ordering::Relaxed);
@@ -173,7 +219,7 @@ impl Plan {
             jobs.retain(|other| other.key != own.key);
             jobs.push(own);
         }
-        Ok(jobs)
+        jobs
     }
 }
 

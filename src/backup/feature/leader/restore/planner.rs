@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use stead_client::volume::local_data::is_slot;
 use stead_feature::{Store, api_error, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::project::GIT_FILES_SUFFIX;
@@ -14,17 +15,17 @@ use stead_view::{RestorePlan, RestoredVolume};
 use super::contents::{self, Located, is_copied};
 use super::plan::{Part, Plan};
 use super::saved::{self, SavedState};
-use super::{files, images, prepare};
+use super::{dumps, files, images, jobs, prepare};
 use crate::catalog::Catalog;
 use crate::feature::Backups;
 use crate::feature::leader::records::Settings;
 use crate::feature::leader::repository::{self, on_node};
 use crate::feature::leader::run::Definition;
 use crate::feature::node::{self, Order, Wanted};
-use crate::manifest::{Item, Kind, Manifest, Status};
+use crate::manifest::{Item, Kind, Manifest};
 use crate::request::Request;
 use crate::selection::{self, Selection};
-use crate::{pins, placement};
+use crate::{copies, pins, placement};
 
 /// Stands for the ID of the operation in the name of a new volume.
 pub(crate) const UNKNOWN_ID: &str = "<ID>";
@@ -44,7 +45,45 @@ pub(crate) async fn plan(
 ) -> NodeApiResult<(RestorePlan, Plan)> {
     let settings = Settings::of_target(store, &request.options.target)?;
     let catalog = repository::read_for_restore(cx, store, &settings).await?;
-    let selected = Box::pin(files::select(cx, &settings, &catalog, request)).await?;
+    let mut plan = Plan::new(settings.repository(), request.subject.beside);
+    let (mut selected, located) = if request.options.load_dump {
+        let (selected, load, located) = Box::pin(dumps::plan(cx, store, &catalog, request)).await?;
+        plan.load = Some(load);
+        (selected, located)
+    } else {
+        Box::pin(plan_files(cx, store, &settings, &catalog, request, &mut plan)).await?
+    };
+    let (backup, warnings) = (selected.backup, &mut selected.warnings);
+    (plan.backup_id, plan.parts) = (backup.id.clone(), group(&catalog, located, request));
+    warnings.extend(copies::doubtful(
+        backup,
+        catalog.details(&backup.id),
+        selected.items.iter().copied(),
+    ));
+    for part in &mut plan.parts {
+        let is_optional = is_spare(part, request);
+        match check_part(cx, store, &plan.repository, part, plan.beside).await {
+            Err(error) if is_optional && error.kind == ErrorKind::Unavailable => {
+                warnings.extend(part.sources.iter().map(|it| not_reached(&it.0.item)));
+            }
+            checked => warnings.extend(checked?),
+        }
+    }
+    plan.parts.retain(|part| !part.items.is_empty());
+    check_users(&store.0.state(), &plan)?;
+    Ok((describe(cx, store, &plan, selected).await?, plan))
+}
+
+/// Selects the backup and locates its items. Adds the requested job to `plan`.
+async fn plan_files<'a>(
+    cx: &Backups,
+    store: &Store,
+    settings: &Settings,
+    catalog: &'a Catalog,
+    request: &Request,
+    plan: &mut Plan,
+) -> NodeApiResult<(Selection<'a>, Vec<Located>)> {
+    let mut selected = Box::pin(files::select(cx, settings, catalog, request)).await?;
     let (backup, beside) = (selected.backup, request.subject.beside);
     if beside && selected.items.is_empty() {
         let text = format!("backup {} holds no volume of the job", backup.id);
@@ -54,51 +93,36 @@ pub(crate) async fn plan(
         refuse_commit_files(&selected)?;
     }
     let Source { wanted, mut definition, state } =
-        Box::pin(read(cx, store, &settings, &catalog, &selected, request)).await?;
+        Box::pin(read(cx, store, settings, catalog, &selected, request)).await?;
     let then = state.as_ref().map(|saved| &saved.state);
     let located = contents::locate(&store.0.state(), then, wanted, request)?;
-    let (mut warnings, mut variables) = (selected.warnings.clone(), Vec::new());
-    let (details, mut images) = (catalog.details(&backup.id), Vec::new());
-    let mut record = None;
+    plan.missing = missing(backup, request);
+    plan.lacks_volume = (!plan.missing.is_empty()).into();
     if let Some(Definition { job, .. }) = &mut definition {
-        record = prepare::find_record(job, state.as_ref(), &settings.key, &backup.id)?;
+        let backup = defining(catalog, &selected);
+        let (details, warnings) = (catalog.details(&backup.id), &mut selected.warnings);
+        plan.record = prepare::find_record(job, state.as_ref(), &settings.key, &backup.id)?;
         follow_data(&store.0.state(), then, job, &located);
         if pins::apply(job, &pins::of_writers(backup, details)) {
             let hint = pins::UPGRADE_HINT;
             warnings.push(format!("job {} gets the images that wrote the data; {hint}", job.id));
         }
-        images = Box::pin(images::plan(cx, job, details, &located, &mut warnings)).await?;
+        plan.images = Box::pin(images::plan(cx, job, details, &located, warnings)).await?;
         store.0.plan_job(Job { stop: true, ..job.clone() }).map_err(|it| api_error(&it))?;
-        variables =
-            prepare::find_variables(store, job, state.as_ref(), &settings.key, &mut warnings)?;
+        plan.variables =
+            prepare::find_variables(store, job, state.as_ref(), &settings.key, warnings)?;
     }
-    let (mut parts, repository) = (group(&catalog, located, request), settings.repository());
-    for part in &mut parts {
-        let is_optional = is_spare(part, request);
-        match check_part(cx, store, &repository, part, beside).await {
-            Err(error) if is_optional && error.kind == ErrorKind::Unavailable => {
-                warnings.extend(part.sources.iter().map(|it| not_reached(&it.0.item)));
-            }
-            checked => checked?,
-        }
-    }
-    parts.retain(|part| !part.items.is_empty());
-    let (backup_id, missing) = (backup.id.clone(), missing(backup, request));
-    let lacks_volume = (!missing.is_empty()).into();
-    let plan = Plan {
-        backup_id,
-        parts,
-        beside,
-        definition,
-        variables,
-        record,
-        images,
-        missing,
-        lacks_volume,
-        repository,
-    };
-    check_users(&store.0.state(), &plan)?;
-    Ok((describe(cx, store, &plan, backup, warnings).await?, plan))
+    plan.definition = definition;
+    Ok((selected, located))
+}
+
+/// Returns the backup with the definition and the state for a selection.
+fn defining<'a>(catalog: &'a Catalog, selected: &Selection<'a>) -> &'a Manifest {
+    let found = selected
+        .job
+        .as_ref()
+        .and_then(|job| selection::defining(&catalog.backups, selected.backup, job));
+    found.unwrap_or(selected.backup)
 }
 
 /// A project from git mounts the files of its current commit, which an older copy lacks.
@@ -137,7 +161,7 @@ async fn read(
     let _reading = cx.reading.lock().await;
     let mut session = repository::open(cx, settings).await?;
     if let Some(job) = job {
-        let definition = saved::definition(&mut session, selected.backup, job).await?;
+        let definition = saved::definition(&mut session, defining(catalog, selected), job).await?;
         source.wanted = contents::wanted(catalog, selected, request, Some(&definition.job));
         source.definition = Some(definition);
     } else if !path.as_os_str().is_empty() {
@@ -145,7 +169,7 @@ async fn read(
         files::narrow(&mut session, &mut source.wanted, &path).await?;
     }
     if needs_state {
-        source.state = SavedState::read(&mut session, selected.backup).await?;
+        source.state = SavedState::read(&mut session, defining(catalog, selected)).await?;
     }
     Ok(source)
 }
@@ -154,7 +178,7 @@ async fn read(
 fn missing(backup: &Manifest, request: &Request) -> Vec<String> {
     let path = Path::new(&request.subject.volume).join(request.path().unwrap_or_default());
     let mut items = selection::named(backup, &request.subject).0;
-    items.retain(|it| it.status == Status::Failed && !it.is_suspect());
+    items.retain(|it| it.is_lacking() && !it.is_suspect());
     items.retain(|item| Path::new(&item.name).starts_with(&path));
     items.iter().map(|item| format!("{}, which the backup lacks", item.label())).collect()
 }
@@ -191,6 +215,7 @@ fn group(catalog: &Catalog, located: Vec<Located>, request: &Request) -> Vec<Par
                 items: Vec::new(),
                 sources: vec![(wanted, users)],
                 links: Vec::new(),
+                evicting: Vec::new(),
             }),
         }
     }
@@ -212,19 +237,19 @@ fn not_reached(item: &Item) -> String {
     )
 }
 
-/// Has the node check the destinations, and keeps the items that it would write.
+/// Has the node check the destinations, and keeps the items that it would write. Returns warnings.
 async fn check_part(
     cx: &Backups,
     store: &Store,
     repository: &node::Repository,
     part: &mut Part,
     beside: bool,
-) -> NodeApiResult<()> {
+) -> NodeApiResult<Vec<String>> {
     let (order, node) = (Order { dry_run: true, ..part.order(beside) }, &part.node);
     let checked = node::download(cx, node, repository, "plan", order, drop);
     let checked = on_node(store, node, checked).await?;
     let locations = checked.locations;
-    part.links = checked.links;
+    (part.links, part.evicting) = (checked.links, checked.evicting);
     // A node without data to restore takes no part in the operation.
     if let Some(link) = part.links.first().filter(|_| locations.iter().all(String::is_empty)) {
         let (path, target, node) = (link.path.display(), link.target.display(), &node.name);
@@ -255,7 +280,9 @@ async fn check_part(
         });
         part.sources.push((wanted, users));
     }
-    Ok(())
+    let warning =
+        |name| format!("entries of the trash give way to {name}; hint: see `stead trash list`");
+    Ok(part.evicting.iter().map(warning).collect())
 }
 
 /// Fails if a job that is not redefined would keep waiting for the former node of its data.
@@ -286,10 +313,12 @@ async fn describe(
     cx: &Backups,
     store: &Store,
     plan: &Plan,
-    backup: &Manifest,
-    mut warnings: Vec<String>,
+    Selection { backup, job, mut warnings, .. }: Selection<'_>,
 ) -> NodeApiResult<RestorePlan> {
-    let (affected, mut volumes) = (plan.affected_jobs(cx, store).await?, Vec::new());
+    let users = plan.users(cx, store).await?;
+    let (affected, mut volumes) = (plan.affected_jobs(store, &users), Vec::new());
+    jobs::check_stop(store, &affected)?;
+    warnings.extend(jobs::shared(&users, job.as_ref()));
     if store.0.state().cluster_id().unwrap_or_default() != backup.cluster_id {
         warnings.push(format!("backup {} is from another cluster", backup.id));
     }
@@ -298,15 +327,25 @@ async fn describe(
             for copy in backup.items.iter().filter(|it| it.name == item.name) {
                 warnings.retain(|warning| *warning != selection::only_read(copy));
             }
-            if item.kind == Kind::Dump {
-                warnings
-                    .push(format!("{} is restored as a file, which you must load", item.label()));
+            if item.kind == Kind::Dump && !item.is_redundant() && plan.load.is_none() {
+                let (dump, hint) = (item.label(), "hint: `-job` with `-dump` does that");
+                warnings.push(format!("{dump} is restored as a file, which you must load; {hint}"));
+            }
+            if is_slot(item.host_path.as_ref())
+                && !plan.beside
+                && store.0.state().nodes().count() > 1
+            {
+                warnings.push(format!(
+                    "only an allocation on node {} receives the {}",
+                    node.name, item.name
+                ));
             }
             volumes.push(RestoredVolume {
                 name: wanted.data().name,
                 node_name: node.name.clone(),
                 size_bytes: item.size_bytes,
                 new_name: match item.kind {
+                    Kind::Dump if plan.load.is_some() => "a new database".to_owned(),
                     Kind::Dump => "a new file".to_owned(),
                     _ if plan.beside => format!("{}-restored-{UNKNOWN_ID}", item.name),
                     _ if item.snapshot.is_empty() => "an empty directory".to_owned(),

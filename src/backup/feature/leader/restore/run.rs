@@ -14,7 +14,7 @@ use stead_sys::error::ErrorKind;
 
 use super::images::{self, Renamed};
 use super::jobs::{self, AffectedJob};
-use super::{Source, prepare};
+use super::{Source, prepare, recent};
 use crate::feature::leader::queue::Operation;
 use crate::feature::leader::repository::on_node;
 use crate::feature::{Backups, node};
@@ -135,9 +135,13 @@ impl<'a> Run<'a> {
         }
         self.lock_jobs(store).await?;
         let downloaded = self.source()?.download(self.cx, store, self.progress).await?;
+        recent::add(store, &self.journal.id, Vec::new(), downloaded.base).await?;
         self.journal.images = downloaded.images;
         self.journal.summary = history::clip(&downloaded.summary, MAX_TEXT_BYTES);
         self.journal.damage = history::clip(&downloaded.damage.unwrap_or_default(), MAX_TEXT_BYTES);
+        // A dump may lack a part of its volume.
+        self.journal.no_trash &=
+            !matches!(self.source, Some(Source::Backup { plan, .. }) if plan.load.is_some());
         // The replaced data may have the only intact copies of the damaged files.
         self.journal.no_trash &= self.journal.damage.is_empty();
         self.journal.unchanged_index = Some(store.0.state().index());
@@ -157,6 +161,9 @@ impl<'a> Run<'a> {
         images::rename(self.cx, store, &self.journal.images).await?;
         if let Source::Backup { plan, .. } = source {
             plan.prepare_job(store).await?;
+            if let Some(load) = &plan.load {
+                Box::pin(load.run(self.cx, store, self.progress)).await?;
+            }
             if let Some(definition) = &plan.definition {
                 let key = definition.job.key();
                 let replaced = store.0.state().job(&key).cloned();
@@ -171,6 +178,9 @@ impl<'a> Run<'a> {
 
     async fn start(&self, store: &Store) -> NodeApiResult<()> {
         jobs::start(self.cx, store, &self.journal.jobs, self.journal.index).await?;
+        if !self.source.is_some_and(Source::has_pieces) {
+            recent::add(store, &self.journal.id, self.journal.volumes.clone(), None).await?;
+        }
         // `Commit` has no lease, so a save of the project could precede it and undo the restore.
         for AffectedJob { key, .. } in &self.journal.jobs {
             prepare::commit_record(self.cx, store, key).await?;

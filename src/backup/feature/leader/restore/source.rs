@@ -53,6 +53,12 @@ impl Source {
         }
     }
 
+    /// Returns whether only a path within a volume is replaced.
+    pub(super) fn has_pieces(&self) -> bool {
+        let Self::Backup { plan, .. } = self else { return false };
+        plan.parts.iter().flat_map(|it| &it.sources).any(|it| it.0.piece.is_some())
+    }
+
     pub(super) fn volumes(&self) -> Vec<LeasedVolume> {
         let volume = |Item { namespace, name, .. }| LeasedVolume { namespace, name };
         self.replaced().into_iter().map(volume).collect()
@@ -65,9 +71,25 @@ impl Source {
         store: &Store,
     ) -> NodeApiResult<Vec<AffectedJob>> {
         match self {
-            Self::Backup { plan, .. } => plan.affected_jobs(cx, store).await,
+            Self::Backup { plan, .. } => {
+                Ok(plan.affected_jobs(store, &self.users(cx, store).await?))
+            }
+            Self::Trash(..) => {
+                self.users(cx, store).await.map(|it| jobs::running(&store.0.state(), &it))
+            }
+        }
+    }
+
+    async fn users(&self, cx: &Backups, store: &Store) -> NodeApiResult<Vec<jobs::Users>> {
+        match self {
+            Self::Backup { plan, .. } => plan.users(cx, store).await,
             Self::Trash(node, _) => jobs::users(cx, store, &[(node, self.replaced())]).await,
         }
+    }
+
+    /// Returns a warning about each replaced item that several jobs use.
+    pub(crate) async fn shared(&self, cx: &Backups, store: &Store) -> NodeApiResult<Vec<String>> {
+        Ok(jobs::shared(&self.users(cx, store).await?, None))
     }
 
     /// Returns a warning for each job whose definition may not match the data from the trash.
@@ -123,6 +145,6 @@ impl Source {
         };
         let names: Vec<String> = entries.iter().zip(places).map(describe).collect();
         let summary = format!("Restored from the trash on {}: {}", node.name, names.join(", "));
-        Ok(Downloaded { summary, damage: None, images: Vec::new() })
+        Ok(Downloaded { summary, damage: None, images: Vec::new(), base: None })
     }
 }
