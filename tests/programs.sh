@@ -9,7 +9,7 @@ declare -A packages=(
   [cargo-nextest]=cargo-nextest=0.9.132 [cargo-semver-checks]=cargo-semver-checks=0.51.0
   [caddy]=caddy=2.11.2 [consul]=consul=1.7.3 [docker]=docker-cli [docker-compose]=docker-compose=5.5.1 [nomad]=nomad=1.11.3
   [actionlint]=actionlint=1.7.12 [lychee]=lychee=0.23.0 [mdbook]=mdbook=0.5.2
-  [gitea]=gitea=1.25.5 [ntfy]=ntfy=2.21.0 [syncthing]=syncthing=2.0.15
+  [gitea]=gitea=1.25.5 [postgres]=postgresql=18 [ntfy]=ntfy=2.21.0 [syncthing]=syncthing=2.0.15
   [pebble]=pebble=2.10.3 [pebble-challtestsrv]=pebble=2.10.3 [prometheus]=prometheus=2.34.0
   [python-aioquic]=aioquic=1.10.0 [rclone]=rclone [restic]=restic=0.18.1 [traefik]=traefik=3.7.1 [vault]=vault=2.0.1
 )

@@ -17,3 +17,40 @@ password_of() { stead app notes "$1" | sed -n 's/^ADMIN_PASSWORD *= //p'; }
 
 # Requests a URL through the ingress.
 web() { curl --silent --fail --insecure --connect-to ::192.168.77.2: "$@"; }
+
+# Stores a file in the registry, and prints its descriptor.
+blob() {
+  local digest
+  digest=sha256:$(sha256sum <"$1" | cut -d' ' -f1)
+  install -D "$1" "v2/app/$2/$digest"
+  echo "{\"mediaType\": \"application/vnd.oci.image.$3\", \"digest\": \"$digest\", \"size\": $(stat -c %s "$1")}"
+}
+
+# Publishes app:latest with this command, and optionally the files of a directory. Serve the working directory on port 5000.
+push() {
+  image_archive source:1 "{\"Cmd\": [\"sh\", \"-c\", \"$1\"]}" "${2:-}"
+  tar -xf "$ARCHIVE"
+  cat >latest <<END
+{"schemaVersion": 2, "mediaType": "application/vnd.oci.image.manifest.v1+json", "layers": [$(blob layer.tar blobs layer.v1.tar)],
+ "config": $(blob "$(jq -r '.[0].Config' manifest.json)" blobs config.v1+json)}
+END
+  blob latest manifests manifest.v1+json
+  cp latest v2/app/manifests
+}
+
+# Loads an image with the name and the user of the catalog's PostgreSQL, from the directory `db`.
+postgres_image() {
+  mkdir db
+  bash "$HARNESS/../postgres-image.sh" postgres.tar
+  tar -xOf postgres.tar layer.tar | tar -x -C db --exclude ./bin/sh
+  cat >db/bin/start <<'END'
+#!/bin/sh -e
+if [ ! -e "$PGDATA/PG_VERSION" ]; then
+  initdb --no-sync --auth trust --username "$POSTGRES_USER"
+  echo "create database $POSTGRES_USER" | postgres --single -F postgres
+fi
+exec postgres -c unix_socket_directories=/tmp -c jit=off
+END
+  tar -xOf postgres.tar --wildcards '[0-9a-f]*.json' | jq .config >db.json
+  image postgres:17-alpine "$(<db.json)" db
+}

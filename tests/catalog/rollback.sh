@@ -4,26 +4,6 @@
 # shellcheck source=functions.sh
 . "$HARNESS/../catalog/functions.sh"
 
-# Stores a file in the registry, and prints its descriptor.
-blob() {
-  local digest
-  digest=sha256:$(sha256sum <"$1" | cut -d' ' -f1)
-  install -D "$1" "v2/app/$2/$digest"
-  echo "{\"mediaType\": \"application/vnd.oci.image.$3\", \"digest\": \"$digest\", \"size\": $(stat -c %s "$1")}"
-}
-
-# Publishes app:latest with this command.
-push() {
-  image source:1 "{\"Cmd\": [\"sh\", \"-c\", \"$1\"]}"
-  tar -xf "$ARCHIVE"
-  cat >latest <<END
-{"schemaVersion": 2, "mediaType": "application/vnd.oci.image.manifest.v1+json", "layers": [$(blob layer.tar blobs layer.v1.tar)],
- "config": $(blob "$(jq -r '.[0].Config' manifest.json)" blobs config.v1+json)}
-END
-  blob latest manifests manifest.v1+json
-  cp latest v2/app/manifests
-}
-
 mkdir apps
 echo '[{"id": "shop"}]' >index.json
 cat >apps/shop.yaml <<'END'

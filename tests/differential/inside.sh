@@ -55,4 +55,5 @@ END
 fi
 image bb:1
 cd "$work/demo"
-timeout 420 bash -u "$2"
+seconds=$(sed -n 's/^# timeout: //p' "$2")
+timeout "${seconds:-420}" bash -u "$2"

@@ -39,6 +39,13 @@ compose exec -T --index 1 app test ! -e /srv
 same saved "$(compose exec -T saver cat /dump)"
 same off "$(compose exec -T off cat /note)"
 
+# Backups have the copied files, with the deletions.
+stead backup init "$work/backups"
+compose exec -T --index 2 app rm -r /srv/db
+stead backup restore -yes -job demo
+same "$before" "$(compose exec -T --index 2 app sh -c "$files")"
+exits 0 'container files of demo.app.1' stead backup status
+
 compose exec -T app sh -c 'echo stead >/data/file'
 compose down
 sed -i 's/off: {image: "app:1"/off: {image: "app:2"/' compose.yaml

@@ -82,9 +82,14 @@ fn catalog_entries_run_and_keep_their_data() {
 
 #[test]
 fn catalog_dumps_can_be_imported() {
-    if require_program("pg_ctlcluster") {
+    if require_program("pg_ctlcluster") && require_program("micromamba") {
         catalog("dumps");
     }
+}
+
+#[test]
+fn catalog_media_is_backed_up_only_on_request() {
+    catalog("media");
 }
 
 #[test]

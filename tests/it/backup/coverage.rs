@@ -99,7 +99,7 @@ pub(super) fn call(agent: &Agent, name: &str, arguments: &Value) -> Value {
 }
 
 #[test]
-fn missing_disks_and_emptied_volumes_fail_until_they_are_accepted() {
+fn missing_disks_fail_until_they_are_accepted() {
     with_project(&json!({}), |agent, dir| {
         // Only the file system shows the loss of this disk.
         write(dir.join("disk/file"), "old");
@@ -126,7 +126,7 @@ fn missing_disks_and_emptied_volumes_fail_until_they_are_accepted() {
         let lost = [
             ("/disk$", "failed: it was on the tmpfs file system"),
             ("/nested$", "failed: it is missing"),
-            ("/plain$", "failed: it is empty"),
+            ("/plain$", "saved"),
             ("/p/data$", "saved"),
         ];
         for _ in 0..2 {
@@ -217,8 +217,7 @@ fn data_of_an_allocation_is_reported_until_it_is_excluded_or_in_a_volume() {
         };
         let first = submit(1, "");
         agent.exec(&first, "t", "echo one >/db/file");
-        let uncovered = ["ephemeral disk", "/db of"].map(|name| (name, "skipped: not covered"));
-        back_up(agent, 2, &uncovered);
+        back_up(agent, 0, &[("ephemeral disk", "saved"), ("/db of", "skipped: not covered")]);
         assert_eq!(submit(0, ""), first);
         let second = submit(0, "meta { stead_backup_exclude = \"ephemeral disk of plain.g\" }");
         assert_ne!(second, first);

@@ -65,10 +65,13 @@ stead backup ls -target second
 refused 'restore the job shop' stead backup restore -y -volume shop_git-files
 
 stead exec shop rm /data/rows
-refused shop_files stead backup run
+volume=$(stead volume status -json shop_git-files | jq -r .HostPath)
+mv "$volume" "$volume.away"
+refused shop_git-files stead backup run
 page backups | grep -c 'Accept the change'
+mv "$volume.away" "$volume"
 post backups/accept name=shop_files namespace=default node=host
-stead backup run
+eventually stead backup run
 
 post backups/remove target=second
 post backups/remove

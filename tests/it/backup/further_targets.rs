@@ -77,20 +77,20 @@ fn each_target_has_its_own_retention_and_works_while_the_other_is_down() {
 }
 
 #[test]
-fn a_new_target_does_not_accept_a_shrunken_item() {
-    let Some((agent, data)) = require_root().then(agent_with_volume) else { return };
-    let dir = agent.dir().display();
-    let is_complete = || backups(&agent, "usb")[0]["Complete"] == true;
-    fs::write(data.join("file"), noise(1, 100_000)).unwrap();
-    expect(&agent, &format!("backup init -schedule off {dir}/first"), 0, &[]);
-    fs::write(data.join("file"), "rest").unwrap();
-    expect(&agent, &format!("backup init -name usb {dir}/second"), 2, &["but had 100000"]);
-    assert!(!is_complete());
-    fs::rename(format!("{dir}/first"), format!("{dir}/unmounted")).unwrap();
-    expect(&agent, "backup run", 2, &["target usb: failed to save"]);
-    expect(&agent, "backup accept data", 0, &[]);
-    expect(&agent, "backup run", 2, &["target main"]);
-    assert!(is_complete());
+fn each_target_has_its_own_alert() {
+    let Some((agent, _)) = require_root().then(agent_with_volume) else { return };
+    let (dir, receiver) = (agent.dir().display(), crate::alerts::receiver::Receiver::start());
+    agent.ok(&["alert", "add", "webhook", &receiver.url()]);
+    expect(&agent, &format!("backup init -no-backup -schedule off {dir}/first"), 0, &[]);
+    expect(&agent, &format!("backup init -no-backup -name usb {dir}/second"), 0, &[]);
+    for (name, code, title) in
+        [("second", 2, "The backup to usb failed"), ("first", 1, "The backup failed")]
+    {
+        fs::remove_dir_all(format!("{dir}/{name}")).unwrap();
+        expect(&agent, "backup run", code, &[]);
+        receiver
+            .wait_until(title, |all| all.iter().any(|it| it.body.contains(title)).then_some(()));
+    }
 }
 
 #[test]
@@ -123,13 +123,13 @@ fn a_change_is_accepted_whichever_targets_report_it() {
     fs::rename(&first, &aside).unwrap();
     run(2_000_000, 2, "target main");
     fs::rename(&aside, &first).unwrap();
-    run(100_000, 2, "target usb: failed to save");
+    run(100_000, 0, "succeeded");
     accept();
-    run(5000, 2, "but had 100000");
+    run(5000, 0, "succeeded");
     accept();
 
     fs::rename(&first, &aside).unwrap();
-    run(0, 2, "it is empty, but had 5000");
+    run(0, 2, "target main");
     accept();
     fs::rename(&aside, &first).unwrap();
     // The first target alone would show an outdated state.

@@ -15,6 +15,7 @@ mod lost_server;
 mod pins;
 mod restores;
 mod runs;
+mod scenarios;
 pub(crate) mod servers;
 mod setup;
 mod targets;

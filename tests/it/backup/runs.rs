@@ -205,6 +205,22 @@ fn two_nodes_are_backed_up_restored_and_pruned() {
 }
 
 #[test]
+fn a_node_that_is_down_without_data_fails_no_backup() {
+    let Some(lan) = Lan::new(STEAD) else { return };
+    let Cluster { server, client } = &mut two_nodes(&lan);
+    server.ok(&["job", "stop", "-purge", "far"]);
+    eventually("the volume is deleted", || {
+        server.cli(&["volume", "delete", "-yes", "far"]).status.success().then_some(())
+    });
+    init(server);
+    client.kill();
+    server.watch("/v1/nodes", "the node is down", |nodes| {
+        nodes.to_string().contains("\"down\"").then_some(())
+    });
+    ends(server, &put(server, "run", &json!({})), "succeeded");
+}
+
+#[test]
 fn a_killed_leader_ends_its_backup_and_undoes_or_completes_its_restore() {
     let Some(lan) = Lan::new(STEAD) else { return };
     let mut cluster = two_nodes(&lan);

@@ -66,7 +66,10 @@ fn a_new_exclusion_explains_only_the_loss_of_its_own_files() {
         back_up(agent, 0, &[("/b/cache/old$", "skipped: excluded")]);
         exclude("/a/cache, /a/absent, /b/cache, /c/large");
         std::fs::remove_file(dir.join("b/large")).unwrap();
-        back_up(agent, 2, &[("/a$", "saved"), ("/b$", "failed: it has 8 bytes"), ("/c$", "saved")]);
+        back_up(agent, 0, &[]);
+        let plan = agent.ok(&["backup", "restore", "-job", "p", "-dry-run"]);
+        let doubts: Vec<_> = plan.lines().filter(|it| it.contains("and had")).collect();
+        assert!(matches!(doubts[..], [only] if only.contains("/p/b on")), "{plan}");
     });
 }
 
@@ -145,14 +148,20 @@ fn only_the_files_of_the_system_are_skipped_without_a_report() {
 }
 
 #[test]
-fn a_small_dump_that_loses_its_rows_fails() {
+fn a_dump_that_loses_its_rows_is_shown_with_its_earlier_copy() {
     with_project(&json!({}), |agent, dir| {
         write(dir.join("db/table"), "row\n".repeat(200));
         let dump = "x-stead-backup-dump: /bin/busybox cat /db/table";
         up(agent, &format!("\n  db: {{<<: *base, volumes: ['./db:/db'], {dump}}}"));
         back_up(agent, 0, &[]);
         write(dir.join("db/table"), "-- done\n");
-        back_up(agent, 2, &[("p.db.db", "failed: it has 8 bytes")]);
+        back_up(agent, 0, &[("p.db.db", "saved")]);
+        expect(
+            agent,
+            "backup restore -dry-run -volume p.db.db",
+            0,
+            &["has 8 bytes", "had 800 bytes"],
+        );
     });
 }
 
@@ -189,10 +198,14 @@ fn the_last_copy_of_unused_data_is_kept_until_its_end_is_accepted() {
         up(agent, "\n  app: {<<: *base, volumes: ['./old one:/o', './photos:/p']}");
         back_up(agent, 0, &[]);
         up(agent, "\n  app: {<<: *base, volumes: ['./photos:/p']}");
-        expect(agent, "backup run", 0, &[&format!("`stead backup accept '{old}'`")]);
+        back_up(agent, 0, &[]);
+        expect(agent, "backup status", 0, &[&format!("`stead backup accept '{old}'`")]);
         agent.ok(&["compose", "down", "-file", "p/compose.yaml"]);
-        let unused =
-            ["/old one$", "/photos$", "/compose.yaml"].map(|it| (it, "skipped: no longer"));
+        let unused = [
+            ("/old one$", "skipped: no longer"),
+            ("/photos$", "saved"),
+            ("/compose.yaml", "saved"),
+        ];
         for _ in 0..2 {
             back_up(agent, 0, &unused);
             assert_eq!(kept(), 3);
@@ -203,6 +216,11 @@ fn the_last_copy_of_unused_data_is_kept_until_its_end_is_accepted() {
         agent.ok(&["backup", "accept", &old]);
         back_up(agent, 0, &[("/photos$", "saved")]);
         assert_eq!(kept(), 1);
+        agent.ok(&["compose", "down", "-file", "p/compose.yaml"]);
+        back_up(agent, 0, &[]);
+        agent.ok(&["backup", "accept", &photos]);
+        back_up(agent, 0, &[]);
+        assert!(!agent.api("/v1/backup/status")["Items"].to_string().contains(&photos));
     });
 }
 

@@ -7,9 +7,10 @@
 //! | An action | `Action` and its weights in `sequence`, `perform`, and its rights and effect in `model` |
 //! | A command for one service | `Verb` in `containers`, and its weights in `sequence` |
 //! | A change of a project's record | `Change` in `projects`, and its weights in `sequence` |
-//! | An invariant | `Model::check`, or `access`, `containers` and `network` |
+//! | An invariant | `Model::check`, or `access`, `alerts`, `containers` and `network` |
 
 mod access;
+mod alerts;
 mod apps;
 mod boot;
 mod containers;
@@ -289,6 +290,18 @@ fn known_toggles_of_user_namespaces_keep_every_record() {
     steps.extend([Step(vec![(photos, 0), (Kill(0), 600)]), Step(vec![(Backup, 0), (notes, 300)])]);
     steps.push(Step::of(Rebuild));
     assert_steps("namespaces", &steps);
+}
+
+#[test]
+fn known_faults_each_raise_an_alert_while_another_is_open() {
+    use sequence::Action::{Backup, BadUpdate, Break, Down, Repair, TargetDown, Up};
+    let missing = |app, disk| Break(app, disk, DiskFault::Missing);
+    let actions = [
+        &[Down("photos"), Backup, Up("photos"), BadUpdate("editor")][..],
+        &[missing("photos", Disk::Archive), Backup, missing("notes", Disk::Volumes), Backup],
+        &[TargetDown, Backup, Repair, Backup],
+    ];
+    assert_steps("alerts", &actions.concat().into_iter().map(Step::of).collect::<Vec<_>>());
 }
 
 fn assert_steps(label: &str, steps: &[Step]) {

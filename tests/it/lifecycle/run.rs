@@ -6,6 +6,7 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::alerts::Alerts;
 use super::apps::{DIRECTORY_APPS, SERVICES, SITE, STORES};
 use super::containers::{self, Files, Mode, Modes};
 use super::host::DiskFault;
@@ -34,6 +35,8 @@ pub(super) struct Violation {
 
 struct Run<'a> {
     world: &'a World,
+    receiver: &'a Receiver,
+    alerts: Alerts,
     model: Model,
     writers: Writers,
     files: Files,
@@ -46,7 +49,7 @@ pub(super) fn run(binary: &Path, label: &str, steps: &[Step]) -> Option<Violatio
     let mut violation = None;
     World::with(binary, |world| {
         // Without a channel, the server looks for no problems.
-        let _receiver = Receiver::on(TcpListener::bind("10.0.0.1:8000").unwrap());
+        let receiver = Receiver::on(TcpListener::bind("10.0.0.1:8000").unwrap());
         world.cli(0, "alert add webhook http://10.0.0.1:8000").unwrap();
         let has_site = steps.iter().flat_map(|it| &it.0).any(|it| it.0.app() == Some(SITE));
         let _daemon = has_site.then(|| git::serve(&world.dir));
@@ -54,6 +57,8 @@ pub(super) fn run(binary: &Path, label: &str, steps: &[Step]) -> Option<Violatio
         let result = catch_unwind(AssertUnwindSafe(|| {
             let mut run = Run {
                 world,
+                receiver: &receiver,
+                alerts: Alerts::default(),
                 model: Model::new(world, steps),
                 writers: Writers::default(),
                 files: Files::default(),
@@ -114,6 +119,7 @@ impl Run<'_> {
         let builds = self.writers.builds();
         let trace = Trace { outcomes, during, after, builds, had_fault, was_full };
         self.model.check(world, &trace);
+        self.alerts.check(world, self.receiver, &trace, &self.model.seen);
         git::check(world, &trace, &self.writers);
         user_namespaces::check(world, &trace, &self.writers);
         access::check(world, &self.writers, &modes);

@@ -143,6 +143,8 @@ fn an_update_names_a_container_that_keeps_exiting() {
     let file = FILE.replace("    volumes:", "    restart: on-failure:3\n    volumes:");
     site.agent.job("compose.yaml", &file.replace("HOST", &site.registry.host));
     site.agent.ok(&["compose", "up"]);
+    // A later first check would start the update by itself.
+    site.check("shop");
     site.push("db:1.1", "exit 7");
     site.agent.fails(&["job", "upgrade", "shop"], "shop-db-1 exited with 7");
 }

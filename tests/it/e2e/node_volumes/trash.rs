@@ -165,10 +165,14 @@ fn a_short_disk_loses_its_oldest_entry_with_an_alert() {
     let path = create(&agent, "db", "mkdir", "snapshot");
     fs::rename(disk.0.join("filler"), path.join("bulk")).unwrap();
     agent.ok(&["volume", "delete", "-yes", "new"]);
-    for name in ["snapshot", "commit"] {
-        call(&agent, name, &json!({"id": "update-1", "paths": [path], "uses": []}));
+    agent.ok(&["trash", "empty", "-yes", &newest(&agent)]);
+    // The disk has space for two snapshots.
+    for id in ["update-1", "update-2", "update-3"] {
+        for name in ["snapshot", "commit"] {
+            call(&agent, name, &json!({"id": id, "paths": [path], "uses": []}));
+        }
     }
-    assert_eq!(contents(&agent), ["other disk", "snapshot"]);
+    assert_eq!(contents(&agent), ["other disk", "snapshot", "snapshot"]);
 }
 
 /// Runs a project whose service has the volume `shared`, and returns the output.
