@@ -1,5 +1,6 @@
 //! Compares `stead backup run` and `stead backup restore` with restic: a first backup, a backup after
-//! a change of 1 %, and a restore into a new directory.
+//! a change of 1 %, a restore into a new directory, and a restore in place after another such change.
+//! The job is stopped before that one, and restic has `--overwrite if-changed --delete`.
 //!
 //! Run as root: `cargo bench --bench backup [-- <directory on ext4>]`.
 //!
@@ -50,13 +51,17 @@ use times::{quantile, ratio};
 use usage::{Sample, measure, megabytes};
 
 /// The steps, with their time targets relative to restic.
-const STEPS: [(&str, f64); 3] =
-    [("first backup", 1.0), ("backup after 1 %", 0.5), ("restore", 1.0)];
+const STEPS: [(&str, f64); 4] = [
+    ("first backup", 1.0),
+    ("backup after 1 %", 0.5),
+    ("restore", 1.0),
+    ("restore after 1 %", 1.0),
+];
 const WRITER: &str = "trap 'exit 0' TERM; while echo line >> /data/log; do sleep 0.1; done";
 
 struct Round {
     /// For each step, stead's sample and restic's.
-    samples: [[Sample; 2]; 3],
+    samples: [[Sample; 2]; 4],
     changed_bytes: u64,
 }
 
@@ -100,10 +105,12 @@ fn report(rounds: &[Round]) {
         compare(format!("{name}, peak MB of memory"), figures(step, |it| it.memory_mb), 1.0);
     }
     let changed = megabytes(rounds.iter().map(|it| it.changed_bytes).min().unwrap_or(0));
-    for (step, (name, _)) in STEPS.into_iter().enumerate().take(2) {
+    for (step, (name, _)) in STEPS.into_iter().enumerate().filter(|it| it.0 != 2) {
         let [own, peer] = figures(step, |it| it.disk_mb).map(|values| quantile(&values, 1.0));
         let name = format!("{name}, peak MB of extra disk");
-        row(&[name, show(own), show(peer), show(None), check_budget('≤', changed, own)]);
+        // Each staged file also takes whole blocks, and a directory in two trees.
+        let limit = if step == 3 { changed * 1.5 } else { changed };
+        row(&[name, show(own), show(peer), show(None), check_budget('≤', limit, own)]);
     }
 }
 
@@ -144,8 +151,8 @@ impl<'a> Programs<'a> {
         let mut stead = command(agent::binary());
         stead.env("NOMAD_ADDR", format!("http://{}", self.agent.address));
         let scratch = ["data/client/volume-copies", "data/backup"].map(|name| self.path(name));
-        // A restore's download is no extra space, and measuring it would slow it down.
-        let scratch = if arguments == ["run"] { scratch.as_slice() } else { &[] };
+        // The download of a new volume is no extra space, and measuring it would slow it down.
+        let scratch = if arguments.contains(&"-beside") { &[] } else { scratch.as_slice() };
         measure(stead.arg("backup").args(arguments), Some(self.agent.child.id()), scratch)
     }
 
@@ -170,7 +177,46 @@ impl<'a> Programs<'a> {
             &["restore", &format!("latest:{data}"), "--target", "restored"],
         );
         self.verify();
-        Round { samples: [first, second, restore], changed_bytes }
+        Round {
+            samples: [first, second, restore, self.restore_in_place(set, number)],
+            changed_bytes,
+        }
+    }
+
+    fn restore_in_place(&self, set: &mut DataSet, number: usize) -> [Sample; 2] {
+        self.agent.wire().send("DELETE", "/v1/job/app", "").json();
+        jobs::wait_until(&mut self.agent.wire(), "app", "complete", 1);
+        let (copy, snapshot) = (self.path("restored"), format!("latest:{}", self.data.display()));
+        set.change(self.data);
+        set.change(&copy);
+        let peer = || {
+            self.restic(&[
+                "restore",
+                &snapshot,
+                "--target",
+                "restored",
+                "--overwrite",
+                "if-changed",
+                "--delete",
+            ])
+        };
+        let early = (number % 2 == 1).then(peer);
+        let samples =
+            [self.stead(&["restore", "-volume", "data", "-yes"]), early.unwrap_or_else(peer)];
+        self.assert_equals_data(&copy);
+        samples
+    }
+
+    fn assert_equals_data(&self, restored: &Path) {
+        let mut diff = command("diff");
+        assert!(
+            diff.args(["-rq", "-x", "log"])
+                .arg(self.data)
+                .arg(restored)
+                .status()
+                .unwrap()
+                .success()
+        );
     }
 
     /// Checks that the backup paused the task, and that both programs restored the changed data.
@@ -185,9 +231,7 @@ impl<'a> Programs<'a> {
         });
         let own = get(&format!("/v1/volume/host/{id}"))["HostPath"].as_str().unwrap().into();
         for restored in [own, self.path("restored")] {
-            let mut diff = command("diff");
-            diff.args(["-rq", "-x", "log"]).arg(self.data).arg(restored);
-            assert!(diff.status().unwrap().success());
+            self.assert_equals_data(&restored);
         }
     }
 }
