@@ -58,8 +58,9 @@ async fn until_seen(dir: &Path, expected: &str) {
 }
 
 fn has(alloc: &Allocation, kind: &str, message: &str) -> bool {
-    let events = &alloc.task_states["main"].events;
-    events.iter().any(|event| event.kind == kind && event.display_message.contains(message))
+    // The task can run before its first report arrives.
+    let mut events = alloc.task_states.get("main").into_iter().flat_map(|task| &task.events);
+    events.any(|event| event.kind == kind && event.display_message.contains(message))
 }
 
 const TEXT: &str = "{{ with nomadVar \"app\" }}{{ .key }}{{ end }}";
