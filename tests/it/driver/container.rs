@@ -378,8 +378,10 @@ async fn a_container_survives_its_shim_and_its_agent() {
         async move { task.wait().await }
     });
     until("the shim to exit", || !is_running(shim)).await;
-    let mut session = within(task.exec(&request(&["touch", "/local/go"]))).await.unwrap();
+    let mut session = within(task.exec(&request(&["true"]))).await.unwrap();
     assert_eq!(collect(&mut session).await.2, 0);
+    // The task's exit kills every command in its container, so none can trigger it and succeed.
+    fs::write(fixture.path("alloc/web/local/go"), "").unwrap();
     let exit = within(waiting).await.unwrap();
     assert_eq!((exit.exit_code, exit.err), (11, None));
     assert_eq!(fixture.log("stdout"), "before\nafter\n");
