@@ -10,11 +10,11 @@
 //! (last weekday of the month), `15W` (weekday nearest to the 15th), `5L` (last Friday) and `1#2`
 //! (second Monday). If both day fields are restricted, a date matches when either does.
 //!
-//! Expressions match local wall-clock time: a time skipped by a DST change does not fire, and a
-//! repeated time fires twice.
+//! Expressions match local wall-clock time: the times that a DST change skips fire once, at the
+//! change, unless the expression matches every hour. A repeated time fires twice.
 //!
-//! Differences from Nomad: a reversed range is an error (Nomad accepts it and never launches),
-//! `1-7` includes Sunday, and day-of-week `01` is Monday (Nomad reads it as Sunday).
+//! Differences from Nomad: skipped times fire, a reversed range is an error (Nomad accepts it and
+//! never launches), `1-7` includes Sunday, and day-of-week `01` is Monday (Nomad reads it as Sunday).
 //!
 //! The `croner` crate is not used, because it rejects expressions that Nomad accepts (`january`,
 //! `1,,2`), reads others differently (`1/2` as a day of the week) and has its own error messages.
@@ -165,6 +165,13 @@ impl Cron {
         // time.
         loop {
             let offset = zone.to_offset(from);
+            let before = zone.to_offset(jiff::Timestamp::from_second(from.as_second() - 1).ok()?);
+            if before < offset
+                && self.hours.len() < 24
+                && self.next_local(before.to_datetime(from))? < offset.to_datetime(from)
+            {
+                return Some(Timestamp(from.as_second() * 1_000_000_000));
+            }
             let found = self.next_local(offset.to_datetime(from))?;
             let found = offset.to_timestamp(found).ok()?;
             match zone.following(from).next().map(|change| change.timestamp()) {
@@ -407,9 +414,13 @@ mod tests {
     }
 
     #[test]
-    fn dst_gap_skips_a_launch_and_dst_overlap_repeats_it() {
+    fn dst_gap_launches_once_and_dst_overlap_twice() {
         let at = |after| next("30 2 * * *", "Europe/Berlin", after);
-        assert_eq!(at("2026-03-28T23:30:00Z"), "2026-03-30T00:30:00Z");
+        assert_eq!(at("2026-03-28T23:30:00Z"), "2026-03-29T01:00:00Z");
+        assert_eq!(at("2026-03-29T00:59:59Z"), "2026-03-29T01:00:00Z");
+        assert_eq!(at("2026-03-29T01:00:00Z"), "2026-03-30T00:30:00Z");
+        let hourly = next("30 * * * *", "Europe/Berlin", "2026-03-29T00:30:00Z");
+        assert_eq!(hourly, "2026-03-29T01:30:00Z");
         assert_eq!(at("2026-10-24T23:30:00Z"), "2026-10-25T00:30:00Z");
         assert_eq!(at("2026-10-25T00:30:00Z"), "2026-10-25T01:30:00Z");
         assert_eq!(at("2026-10-25T01:30:00Z"), "2026-10-26T01:30:00Z");
