@@ -5,6 +5,7 @@ use std::sync::Arc;
 use stead_feature::{Context, Feature, Route};
 use stead_http::feature_api::JobOrigin;
 use stead_model::Job;
+use stead_preflight::canary;
 
 /// The check. Only new installations have it; the others only warn.
 pub(super) struct StrictCanaries(pub(super) Arc<Context>);
@@ -16,7 +17,10 @@ impl Feature for StrictCanaries {
 
     fn admit(&self, job: &mut Job, _: JobOrigin) -> Result<Vec<String>, Vec<String>> {
         let stored = self.0.server.as_ref().and_then(|it| it.state().job(&job.key()).cloned());
-        let errors = stead_preflight::canary::errors(job, stored.as_deref());
+        let mut errors = canary::errors(job, stored.as_deref());
+        errors.extend(
+            self.0.server.iter().flat_map(|it| canary::image_volume_errors(job, &it.state())),
+        );
         if errors.is_empty() { Ok(Vec::new()) } else { Err(errors) }
     }
 }

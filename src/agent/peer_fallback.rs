@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use serde_json::Value;
 use stead_client::bridge_subnet::Assignment;
+use stead_client::discovery::placed::{PlacedQuery, PlacedServices};
 use stead_client::upstream::{SelfDrain, TaskIdentity, WatchQuery, WatchResult};
 use stead_client::{DesiredAllocs, Lease, Upstream, UpstreamError};
 use stead_cluster::rpc::remote_upstream::RemoteUpstream;
@@ -17,7 +18,7 @@ use stead_cluster::rpc::server_addresses::ServerAddresses;
 use stead_model::isolation::RemoteMembers;
 use stead_model::vault::{StoreReply, StoreRequest};
 use stead_model::volume_call::ServerCall;
-use stead_model::{AllocId, Allocation, Index, Node, NodeId, Registration, consul};
+use stead_model::{Allocation, Index, Node, NodeId, consul};
 use stead_raft::RaftHandle;
 use stead_sys::error::ErrorKind;
 use tokio::sync::watch;
@@ -130,13 +131,13 @@ impl Upstream for PeerFallback {
         self.route(|to| to.network_members(node, known))
     }
 
-    fn dependent_services(
+    fn placed_services(
         &self,
         node: &NodeId,
-        alloc: AllocId,
-        known: Option<Vec<Registration>>,
-    ) -> Call<'_, Vec<Registration>> {
-        self.route(|to| to.dependent_services(node, alloc, known))
+        query: PlacedQuery,
+        known: Option<PlacedServices>,
+    ) -> Call<'_, PlacedServices> {
+        self.route(|to| to.placed_services(node, query, known))
     }
 
     fn vault_call(

@@ -8,13 +8,16 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use serde_json::Value;
 use stead_client::bridge_subnet::Assignment;
+use stead_client::discovery::placed::{PlacedQuery, PlacedServices};
 use stead_client::upstream::{TaskIdentity, WatchQuery, WatchResult};
 use stead_client::{DesiredAllocs, Lease, Upstream, UpstreamError};
 use stead_cluster::bridge_subnets;
 use stead_cluster::rpc::consul_endpoint;
 use stead_cluster::rpc::remote_upstream::RemoteUpstream;
 use stead_cluster::rpc::vault_endpoint;
-use stead_cluster::rpc::watch_endpoint::{dependent_services, network_members, peers, watch};
+use stead_cluster::rpc::watch_endpoint::{
+    dependent_services, network_members, peers, placed_services, watch,
+};
 use stead_model::isolation::RemoteMembers;
 use stead_model::vault::{StoreReply, StoreRequest};
 use stead_model::volume_call::ServerCall;
@@ -134,6 +137,16 @@ impl Upstream for LocalUpstream {
     ) -> BoxFuture<'_, Result<RemoteMembers, UpstreamError>> {
         let node = node.clone();
         async move { Ok(network_members(&self.server, &node, known.as_ref()).await) }.boxed()
+    }
+
+    fn placed_services(
+        &self,
+        node: &NodeId,
+        query: PlacedQuery,
+        known: Option<PlacedServices>,
+    ) -> BoxFuture<'_, Result<PlacedServices, UpstreamError>> {
+        let node = node.clone();
+        async move { Ok(placed_services(&self.server, &node, &query, known).await) }.boxed()
     }
 
     fn dependent_services(

@@ -21,6 +21,16 @@ const HINT: &str = "hint: to open a port to everyone, set `host_network = \"publ
 /// Formats who would reach each port of `job`, given as API JSON, on the nodes that may run it.
 /// Returns `None` if it has no ports or no such node.
 pub(super) async fn of_job(client: &Client, job: &Value) -> Option<String> {
+    Some(access_table(client, job).await?.0)
+}
+
+/// Like [`of_job`], but only for a job with a static port that is closed to the internet by default.
+pub(super) async fn if_withheld(client: &Client, job: &Value) -> Option<String> {
+    let (text, is_withheld) = access_table(client, job).await?;
+    is_withheld.then_some(text)
+}
+
+async fn access_table(client: &Client, job: &Value) -> Option<(String, bool)> {
     let job = decode_job(job)?;
     if job.task_groups.iter().all(|group| group_ports(group).is_empty()) {
         return None;
@@ -54,7 +64,7 @@ pub(super) async fn of_job(client: &Client, job: &Value) -> Option<String> {
         }
     }
     let hint = if is_withheld { format!("\n{HINT}") } else { String::new() };
-    Some(format!("Port Access:\n{}{hint}", table(&rows)))
+    Some((format!("Port Access:\n{}{hint}", table(&rows)), is_withheld))
 }
 
 /// Formats the routes of a registered `job`, given as API JSON. Returns `None` if it has none.

@@ -62,6 +62,9 @@ pub struct Report {
     pub problems: BTreeSet<String>,
     /// Conditions that only a real start can test.
     pub unverified: BTreeSet<String>,
+    /// Findings that do not prevent the start.
+    #[serde(default)]
+    pub warnings: BTreeSet<String>,
     /// The lookups without which the report is incomplete.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lookups: Vec<Lookup>,
@@ -72,6 +75,8 @@ pub(crate) struct DryRun<'a> {
     pub client: &'a ClientContext,
     pub task_ref: TaskRef<'a>,
     pub report: Report,
+    /// The ports on which the running version of the task listens.
+    pub listening: BTreeSet<u16>,
     found: &'a [(Lookup, Found)],
 }
 
@@ -156,7 +161,8 @@ impl ClientEndpoint {
         let mut report = Report::default();
         let result = TaskRef::find(&request.alloc, &request.task).and_then(|task_ref| {
             let (client, found) = (&*self.client, request.found.as_slice());
-            let mut run = DryRun { client, task_ref, report: Report::default(), found };
+            let listening = self.listening(request);
+            let mut run = DryRun { client, task_ref, listening, report: Report::default(), found };
             let result = run.run();
             report = run.report;
             result
@@ -168,10 +174,16 @@ impl ClientEndpoint {
         // The driver's messages quote the interpolated configuration.
         let secrets = template::secrets::Secrets::of_dry_run(&request.found);
         let job = serde_json::to_string(&request.alloc.job.as_deref()).unwrap_or_default();
-        for texts in [&mut report.problems, &mut report.unverified] {
+        for texts in [&mut report.problems, &mut report.unverified, &mut report.warnings] {
             *texts = texts.iter().map(|text| secrets.redact(text, &job)).collect();
         }
         report
+    }
+
+    fn listening(&self, Request { alloc, task, .. }: &Request) -> BTreeSet<u16> {
+        let all = self.running_tasks().into_iter();
+        let same = all.filter(|it| it.alloc.job_key() == alloc.job_key() && it.name == *task);
+        same.flat_map(|it| crate::closed_ports::listening(&it.handle.stored())).collect()
     }
 
     /// Reports the ports that a program on the host has bound. The scheduler knows those of allocations.

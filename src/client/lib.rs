@@ -31,6 +31,7 @@ pub mod alloc;
 pub mod artifact;
 pub mod bridge_subnet;
 pub mod checks;
+pub mod closed_ports;
 mod cni;
 pub mod config;
 pub mod connect;

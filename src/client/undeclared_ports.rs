@@ -22,7 +22,7 @@ use crate::journal::{self, Recovered};
 use crate::{ClientConfig, InitializedClient, exposure};
 
 /// Attribute of a node that filters undeclared ports.
-const ATTRIBUTE: &str = "stead.ports.undeclared";
+pub(crate) const ATTRIBUTE: &str = "stead.ports.undeclared";
 
 impl InitializedClient {
     /// Keeps the undeclared ports of tasks private, if the node does so for declared ports.
@@ -53,7 +53,7 @@ fn host_tasks(node: &Node, allocs: impl IntoIterator<Item = String>) -> Option<H
 }
 
 /// Ports 80 and 443 are listed for web servers, but many apps also serve their admin page there.
-fn open_without_declaration(listed: &[u16]) -> Vec<u16> {
+pub(crate) fn open_without_declaration(listed: &[u16]) -> Vec<u16> {
     listed.iter().copied().filter(|port| !DEFAULT_PUBLIC_PORTS.contains(port)).collect()
 }
 

@@ -21,6 +21,7 @@ use stead_model::{
 use stead_sys::error::ErrorKind;
 
 use super::bridge_subnet::Assignment;
+use crate::discovery::placed::{PlacedQuery, PlacedServices};
 
 /// Result of a registration: the node's lease, and its bridge subnet if the servers assign one.
 pub type LeaseAndSubnet = (Lease, Option<Assignment>);
@@ -76,6 +77,18 @@ pub trait Upstream: Debug + Send + Sync {
         _known: Option<RemoteMembers>,
     ) -> BoxFuture<'_, Result<RemoteMembers, UpstreamError>> {
         Box::pin(std::future::pending())
+    }
+
+    /// Returns the services of the allocations that are meant to run. Blocks for up to several
+    /// minutes until they differ from `known`. By default, the servers lack this query.
+    fn placed_services(
+        &self,
+        _node: &NodeId,
+        _query: PlacedQuery,
+        _known: Option<PlacedServices>,
+    ) -> BoxFuture<'_, Result<PlacedServices, UpstreamError>> {
+        let reason = "the query of placed services is not supported".to_owned();
+        Box::pin(std::future::ready(Err(UpstreamError { kind: ErrorKind::NotFound, reason })))
     }
 
     /// Returns the services that a restart in an allocation can interrupt. Blocks for up to several

@@ -51,3 +51,11 @@ impl Driver {
         }
     }
 }
+
+impl Plan {
+    /// Returns the warnings of a dry run, which do not prevent the start. Blocks.
+    pub fn warnings(&self, context: &TaskContext) -> Vec<String> {
+        let PlanKind::Container(plan) = &self.work else { return Vec::new() };
+        container::dry_run::unwritable_volumes(plan, context)
+    }
+}

@@ -30,6 +30,7 @@ pub mod fence;
 mod handle;
 mod host_mounts;
 mod host_program;
+pub mod image_origin;
 pub mod inspect;
 mod kind;
 pub mod layer;

@@ -114,7 +114,17 @@ impl Plan {
     ) {
         if let PlanKind::Container(plan) = &mut self.work {
             let paths: Vec<PathBuf> = paths.into_iter().map(Into::into).collect();
-            plan.image_volumes = (!paths.is_empty()).then_some(ImageVolumes { dir, paths });
+            plan.image_volumes =
+                (!paths.is_empty()).then_some(ImageVolumes { dir, paths, follows_image: false });
+        }
+    }
+
+    /// Fills those directories again from each new image, until the task changes them.
+    pub fn refill_image_volumes(&mut self) {
+        if let PlanKind::Container(plan) = &mut self.work
+            && let Some(volumes) = &mut plan.image_volumes
+        {
+            volumes.follows_image = true;
         }
     }
 }

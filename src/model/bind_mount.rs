@@ -76,6 +76,37 @@ pub fn items<'a>(config: &'a Map<String, Value>, key: &str) -> &'a [Value] {
     }
 }
 
+/// Extensions that mark a source as a file or socket.
+const FILE_EXTENSIONS: [&str; 20] = [
+    "cfg",
+    "cnf",
+    "conf",
+    "crt",
+    "env",
+    "hcl",
+    "html",
+    "ini",
+    "json",
+    "key",
+    "pem",
+    "properties",
+    "sh",
+    "sock",
+    "sql",
+    "toml",
+    "txt",
+    "xml",
+    "yaml",
+    "yml",
+];
+
+/// Whether `path` has the name of a configuration file or a socket.
+pub fn is_file_name(path: &str) -> bool {
+    let extension = std::path::Path::new(path).extension().and_then(|extension| extension.to_str());
+    extension.is_some_and(|extension| FILE_EXTENSIONS.contains(&extension))
+        || ["/Caddyfile", "/Corefile", "/.env"].iter().any(|name| path.ends_with(name))
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;

@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::allocation::Allocation;
 use super::group::TaskGroup;
-use super::host_volume::named_key;
+use super::host_volume::{HostVolume, named_key};
 use super::job::{Job, JobType};
 use super::node::Node;
 use super::project;
@@ -24,6 +24,63 @@ pub const META: &str = "stead_image_volumes";
 const INFIX: &str = ".image-";
 const HASH_DIGITS: usize = 12;
 const MAX_STEM_CHARS: usize = 100;
+
+/// Prefix of the node attributes with the [`Content`] of each volume.
+pub const ATTRIBUTE_PREFIX: &str = "unique.stead.image_volume.";
+
+/// The content of a volume, as its node has found it. A volume without one counts as data.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Content {
+    /// Only the image's files. The volume ties no job to its node, and is deleted once it is unused.
+    Unchanged,
+    /// Like `Unchanged`, while an allocation can still write. A successor on another node waits.
+    InUse,
+    /// Unchanged, with an empty path, while its task runs. Some programs save only when they stop.
+    Empty,
+    /// The task has changed this path, in which the image has files.
+    Hiding(String),
+}
+
+impl Content {
+    /// Returns the content of a volume on `node`.
+    pub fn of(node: &Node, namespace: &str, name: &str) -> Option<Self> {
+        let attribute = format!("{ATTRIBUTE_PREFIX}{}", named_key(namespace, name));
+        match node.attributes.get(&attribute)?.as_str() {
+            "unchanged" => Some(Self::Unchanged),
+            "in use" => Some(Self::InUse),
+            "empty" => Some(Self::Empty),
+            path => path.starts_with('/').then(|| Self::Hiding(path.to_owned())),
+        }
+    }
+
+    /// Returns the value of the attribute.
+    pub fn as_str(&self) -> &str {
+        match self {
+            Self::Unchanged => "unchanged",
+            Self::InUse => "in use",
+            Self::Empty => "empty",
+            Self::Hiding(path) => path,
+        }
+    }
+}
+
+/// Returns whether `node` has found only an image's files in its `volume`.
+pub fn is_unchanged(volume: &HostVolume, node: &Node) -> bool {
+    matches!(
+        Content::of(node, &volume.namespace, &volume.name),
+        Some(Content::Unchanged | Content::InUse)
+    )
+}
+
+/// Returns the hint for data that hides the files of an image.
+pub fn hiding_hint() -> String {
+    format!(
+        "hint: to start each allocation with the image's files, as Nomad does, set the meta \
+         `{META}` to `discard`; to keep the data, set it to `keep`; to start over once, purge the \
+         job and delete the volume"
+    )
+}
 
 /// Returns whether [`META`] keeps the task's data, if the key has a valid value.
 pub fn choice(job: &Job, group: &TaskGroup, task: &Task) -> Option<bool> {

@@ -63,6 +63,7 @@ pub mod named_volume;
 pub mod network;
 pub mod node;
 pub mod node_data;
+pub mod notice;
 pub mod plan;
 pub mod policy;
 pub mod port_binding;

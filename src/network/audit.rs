@@ -102,6 +102,22 @@ pub fn survey(
     Ok(Survey { ports: found, sockets, tags_packets })
 }
 
+/// Returns the ports on which the `sockets`, given by inode number, listen on all addresses or on a
+/// public one. UDP sockets in the kernel's ephemeral range are left out, because clients have them too.
+pub fn listening_ports(sockets: &BTreeSet<u64>) -> BTreeSet<u16> {
+    /// The defaults of Tailscale and WireGuard.
+    const VPN_PORTS: [u16; 2] = [41_641, 51_820];
+    let is_server = |port: u16| !(32_768..61_000).contains(&port) || VPN_PORTS.contains(&port);
+    let udp = port_owner::listeners(Protocol::Udp).into_iter().filter(|it| is_server(it.port));
+    let own = port_owner::listeners(Protocol::Tcp)
+        .into_iter()
+        .chain(udp)
+        .filter(|it| sockets.contains(&it.inode));
+    own.filter(|it| it.address.is_unspecified() || is_public(it.address))
+        .map(|it| it.port)
+        .collect()
+}
+
 /// Returns the filter tables of all iptables backends, in the format of `iptables -S`.
 pub fn iptables_listings() -> Vec<String> {
     iptables::listings(true).map(|(_, listing)| listing).collect()

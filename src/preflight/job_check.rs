@@ -24,7 +24,14 @@ impl Preflight for AgentPreflight {
     }
 
     fn warnings(&self, job: &Job) -> Vec<String> {
-        super::check(job, None).warnings
+        let mut warnings = super::check(job, None).warnings;
+        for group in &job.task_groups {
+            for task in &group.tasks {
+                let closed = stead_client::closed_ports::warning(job, group, task);
+                warnings.extend(closed.map(|text| format!("task {:?}: {text}", task.name)));
+            }
+        }
+        warnings
     }
 
     fn settings(&self, job: &Job, group: &TaskGroup, task: &Task) -> Vec<Setting> {

@@ -16,6 +16,8 @@
 //! - `docker_socket`: mounts of Docker's socket on nodes that do not serve it.
 //! - `csi`: CSI volumes that are missing or that the group cannot share.
 //! - `canary`: canaries that would write the running version's data.
+//! - `image_volumes`: data in an image's `VOLUME` that an update would not refresh, or would lack.
+//! - `differences`: uses of behavior in which a task differs from Nomad's.
 //! - `job_check`: these checks for `stead job check` and `stead import`.
 //! - `feature`: the dry run of a job's start, for the same commands.
 //! - `host`: looks up resources on this node.
@@ -27,9 +29,11 @@ mod cni;
 mod consul;
 mod csi;
 mod devices;
+mod differences;
 mod docker_socket;
 pub mod feature;
 pub mod host;
+mod image_volumes;
 pub mod job_check;
 mod mounts;
 mod placement;
@@ -98,6 +102,7 @@ pub fn check(job: &Job, state: Option<&State>) -> Preflight {
         |name: &str| state.is_none_or(|state| state.services().any(|(key, _)| &*key.name == name));
     let mut found = check_in(job, &Cluster { nodes, has_key: &has_key, has_service: &has_service });
     found.warnings.extend(canary::warnings(job));
+    found.warnings.extend(state.into_iter().flat_map(|it| image_volumes::warnings(job, it)));
     found.warnings.extend(csi::warnings(job, state));
     found.warnings.extend(stead_backup::options::check(job));
     found.warnings.dedup();
@@ -113,6 +118,7 @@ fn check_in(job: &Job, cluster: &Cluster<'_>) -> Preflight {
         for task in group.tasks.iter().filter(|task| !task.is_built_in()) {
             let subject = Subject { job, group, task, nodes };
             task::check(subject, &mut found.warnings);
+            differences::check(task, &mut found.warnings);
             task_network::check_task(subject, &mut found.warnings);
             mounts::check(subject, &mut found);
             devices::check(subject, &mut found);

@@ -9,35 +9,11 @@ use std::path::Path;
 
 use stead_driver::Settings;
 use stead_http::preflight::{HostCheck, HostResource, Preflight};
-use stead_model::bind_mount::{BindMount, bind_mounts, device_paths};
+use stead_model::bind_mount::{BindMount, bind_mounts, device_paths, is_file_name};
 use stead_model::docker_socket::is_socket_path;
 use stead_model::{Node, Task};
 
 use super::Subject;
-
-/// Extensions that mark a source as a file or socket.
-const FILE_EXTENSIONS: [&str; 20] = [
-    "cfg",
-    "cnf",
-    "conf",
-    "crt",
-    "env",
-    "hcl",
-    "html",
-    "ini",
-    "json",
-    "key",
-    "pem",
-    "properties",
-    "sh",
-    "sock",
-    "sql",
-    "toml",
-    "txt",
-    "xml",
-    "yaml",
-    "yml",
-];
 
 /// Directories whose content the host provides.
 const SYSTEM_DIRS: [&str; 3] = ["/dev", "/proc", "/sys"];
@@ -67,11 +43,6 @@ pub(super) fn check(subject: Subject<'_>, found: &mut Preflight) {
                 .push(subject.host_check(HostResource::Device(path.to_owned()), warning));
         }
     }
-}
-
-fn is_file_name(source: &str) -> bool {
-    let extension = Path::new(source).extension().and_then(|extension| extension.to_str());
-    extension.is_some_and(|extension| FILE_EXTENSIONS.contains(&extension))
 }
 
 /// Returns the start of a warning about a missing source.

@@ -7,9 +7,10 @@
 
 use std::path::Path;
 
+use stead_model::bind_mount::{is_file_name, items};
 use stead_model::csi::{self, Usage};
 use stead_model::handover::{self, OVERLAP_META};
-use stead_model::host_volume::SINGLE_WRITER;
+use stead_model::host_volume::{MULTI_WRITER, SINGLE_WRITER};
 use stead_model::named_volume::Backing;
 use stead_model::volume_use::VolumeUse;
 use stead_model::{AllocMetric, Job, Node, TaskGroup, glob, host_data};
@@ -20,6 +21,15 @@ use super::volume_claims::instance;
 
 /// Host paths that are often mounted without `:ro`, and hold no data of a job.
 const SYSTEM_PATHS: [&str; 4] = ["/etc/localtime", "/etc/timezone", "/proc", "/sys"];
+/// The data directories in the official images of databases.
+const DATABASE_DIRS: [&str; 6] = [
+    "/data/db",
+    "/var/lib/clickhouse",
+    "/var/lib/influxdb",
+    "/var/lib/influxdb2",
+    "/var/lib/mysql",
+    "/var/lib/postgresql",
+];
 /// Variables that make a path private to one allocation.
 const PRIVATE_VARIABLES: [&str; 5] = [
     "${NOMAD_ALLOC_ID}",
@@ -37,6 +47,8 @@ pub struct SharedData {
     pub name: String,
     /// The reason why the versions must not write it at once, if there is one.
     pub prohibition: Option<String>,
+    /// Whether the job shows that its program writes the data. Most mounts merely lack `:ro`.
+    pub is_certain: bool,
 }
 
 /// Data that one instance can write.
@@ -47,6 +59,7 @@ struct Written {
     /// The host path, up to its first variable.
     path: Option<String>,
     has_one_writer: bool,
+    is_certain: bool,
 }
 
 impl Written {
@@ -66,7 +79,8 @@ impl Written {
             (false, false) => Some(format!("`{OVERLAP_META}` forbids it")),
             (false, true) => None,
         };
-        SharedData { name: format!("{} `{}`", self.kind, self.name), prohibition }
+        let is_certain = self.is_certain || prohibition.is_some();
+        SharedData { name: format!("{} `{}`", self.kind, self.name), prohibition, is_certain }
     }
 }
 
@@ -79,6 +93,9 @@ fn written(job: &Job, group: &TaskGroup, index: u64, node: Option<&Node>) -> Vec
             path: node
                 .and_then(|node| Some(used.locate(node, &job.namespace)?.1.path.clone()))
                 .filter(|path| !path.is_empty()),
+            is_certain: used.request.as_ref().is_none_or(|it| {
+                it.access_mode != MULTI_WRITER && !is_configuration(group, &it.name)
+            }),
             has_one_writer: used.request.is_some_and(|it| it.access_mode == SINGLE_WRITER),
             name: used.name,
         });
@@ -86,6 +103,7 @@ fn written(job: &Job, group: &TaskGroup, index: u64, node: Option<&Node>) -> Vec
         kind: "CSI volume",
         name: csi::volume_id(request, index),
         path: None,
+        is_certain: false,
         has_one_writer: Usage::of(request).is_sole_writer(),
     });
     let binds = host_data::writable_paths(group).filter(|it| holds_data(it)).map(|path| Written {
@@ -93,14 +111,36 @@ fn written(job: &Job, group: &TaskGroup, index: u64, node: Option<&Node>) -> Vec
         name: path.to_owned(),
         path: Some(fixed_directory(path).to_owned()),
         has_one_writer: false,
+        is_certain: holds_database(group, path),
     });
     volumes.chain(csi).chain(binds).collect()
 }
 
 fn holds_data(path: &str) -> bool {
-    Path::new(path).extension().is_none_or(|extension| extension != "sock")
+    !is_file_name(path)
         && !SYSTEM_PATHS.iter().any(|system| Path::new(path).starts_with(system))
         && !PRIVATE_VARIABLES.iter().any(|variable| path.contains(variable))
+}
+
+/// Whether the group's volume `label` is mounted only as a configuration file, or below `/etc`.
+fn is_configuration(group: &TaskGroup, label: &str) -> bool {
+    let mounts = group.tasks.iter().flat_map(|task| &task.volume_mounts);
+    let mut targets = mounts.filter(|it| it.volume == label).map(|it| &it.destination);
+    targets.all(|target| is_file_name(target) || target.starts_with("/etc/"))
+}
+
+/// Whether the host path `source` is a SQLite file, or is mounted where a database stores its data.
+fn holds_database(group: &TaskGroup, source: &str) -> bool {
+    let configs = group.tasks.iter().filter_map(|task| task.config.as_ref());
+    let mounts = configs
+        .flat_map(|config| ["volumes", "mount", "mounts"].map(|key| items(config, key)))
+        .flatten();
+    let mut targets = mounts.filter_map(|mount| match mount.as_str() {
+        Some(text) => text.strip_prefix(source)?.strip_prefix(':')?.split(':').next(),
+        None => mount["target"].as_str().filter(|_| mount["source"] == source),
+    });
+    [".db", ".sqlite", ".sqlite3"].iter().any(|extension| source.ends_with(extension))
+        || targets.any(|target| DATABASE_DIRS.iter().any(|dir| Path::new(target).starts_with(dir)))
 }
 
 /// Returns the directory that contains `path` for all values of its variables.
@@ -110,9 +150,11 @@ fn fixed_directory(path: &str) -> &str {
 }
 
 /// Returns data that a canary of `group` would share with an earlier version that has the same
-/// mounts. Prefers data with a prohibition.
+/// mounts. Prefers data with a prohibition, and then data that is certainly written.
 pub fn shared_by_versions(job: &Job, group: &TaskGroup) -> Option<SharedData> {
-    let data = written(job, group, 0, None).into_iter().min_by_key(|it| !it.has_one_writer)?;
+    let data = written(job, group, 0, None)
+        .into_iter()
+        .min_by_key(|it| (!it.has_one_writer, !it.is_certain))?;
     Some(data.shared(handover::allows_overlap(job, group), data.has_one_writer))
 }
 
@@ -145,7 +187,7 @@ impl PlanBuilder<'_> {
                 let common = held.iter().filter(|it| it.overlaps(&own));
                 let one_writer = common.map(|it| it.has_one_writer || own.has_one_writer).max();
                 let shared = one_writer.map(|it| own.shared(allows_overlap, it));
-                if let Some(SharedData { name, prohibition: Some(cause) }) = shared {
+                if let Some(SharedData { name, prohibition: Some(cause), .. }) = shared {
                     let reason = format!(
                         "volume: a canary cannot write {name} beside version {}, because {cause}; \
                          set `canary = 0`",

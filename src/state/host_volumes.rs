@@ -48,6 +48,12 @@ impl State {
             .collect()
     }
 
+    /// Returns whether a volume holds only the files of an image.
+    pub fn is_unchanged_image_volume(&self, volume: &HostVolume) -> bool {
+        self.node(&volume.node_id)
+            .is_some_and(|it| stead_model::image_volume::is_unchanged(volume, it))
+    }
+
     /// Returns the allocations that use a volume and are not client-terminal.
     pub fn host_volume_users(&self, volume: &HostVolume) -> Vec<&Arc<Allocation>> {
         let is_of_image = |alloc: &Allocation| {

@@ -2,9 +2,13 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+use std::collections::BTreeSet;
+
+use stead_model::notice;
 use stead_model::reason::EventReason;
 
-use super::TaskEvent;
+use super::status::TaskStatus;
+use super::{Allocation, TaskEvent};
 
 /// Extracts the path of the variable that a task is blocked on from an event message.
 pub fn missing_variable(description: &str) -> Option<&str> {
@@ -23,4 +27,19 @@ pub fn image_error(event: &TaskEvent) -> Option<String> {
     let is_before_start = matches!(event.kind.as_str(), "Driver Failure" | "Setup Failure");
     (is_before_start && event.display_message.contains("image"))
         .then(|| event.display_message.clone())
+}
+
+/// Returns the type and the text of each distinct notice of the running tasks.
+pub fn notices(allocs: &[Allocation]) -> BTreeSet<(&'static str, String)> {
+    let live = allocs.iter().filter(|alloc| alloc.desired_status == "run");
+    let tasks = live.flat_map(|alloc| &alloc.task_states);
+    let mut found = BTreeSet::new();
+    for (name, task) in tasks.filter(|(_, task)| task.state() == TaskStatus::Running) {
+        for kind in notice::KINDS {
+            let text = notice::latest(&task.events, kind).map(|event| &event.display_message);
+            let text = text.filter(|text| *text != notice::ENDED);
+            found.extend(text.map(|text| (kind, format!("Task {name:?}: {text}"))));
+        }
+    }
+    found
 }

@@ -36,6 +36,8 @@ const OOM_WINDOW: i64 = 3_600;
 const PLACEMENT_GRACE: i64 = 20;
 /// Time for which a health check must fail.
 const UNHEALTHY_GRACE: i64 = 45;
+/// Time for which retries must run to end the alert about their failed deployment.
+const HEALED_AFTER: i64 = 60;
 /// Time for which a task must wait to start. It covers the pull of a large image.
 const WAITING_GRACE: i64 = 900;
 
@@ -201,7 +203,9 @@ impl<'a> Scan<'a, '_> {
         };
         let last = self.deployments().filter(is_finished).max_by_key(|it| it.create_index);
         match last {
-            Some(last) if last.status == DeploymentStatus::Successful => None,
+            Some(last) if last.status == DeploymentStatus::Successful || self.has_healed(last) => {
+                None
+            }
             Some(last)
                 if last.job_version == self.job.version
                     && last.reason().reverted_to().is_none()
@@ -218,8 +222,38 @@ impl<'a> Scan<'a, '_> {
             {
                 None
             }
+            // The failed deployment was garbage-collected.
+            None if self.is_sound() => None,
             Some(_) | None => self.ongoing(Event::DeploymentFailed),
         }
+    }
+
+    /// Whether retries have replaced the allocations that failed `deployment`, and keep running.
+    fn has_healed(&self, deployment: &Deployment) -> bool {
+        let is_retried = self.current().any(|it| it.create_time > deployment.modify_time);
+        // Once the alert has ended, a later fault of the job is not one of this deployment.
+        let has_ended = self.now - seconds(deployment.modify_time) > HEALED_AFTER
+            && self.ongoing(Event::DeploymentFailed).is_none();
+        deployment.job_version == self.job.version && is_retried && (has_ended || self.is_sound())
+    }
+
+    fn current(&self) -> impl Iterator<Item = &'a Allocation> + use<'a> {
+        self.allocs(self.job).filter(|it| !it.is_server_terminal() && it.next_allocation.is_empty())
+    }
+
+    /// Whether all allocations have run the job's version for a while, and are healthy.
+    fn is_sound(&self) -> bool {
+        let is_sound = |it: &Allocation| {
+            it.version() == self.job.version
+                && it.client_status == ClientStatus::Running
+                && it.deployment_status.as_ref().is_none_or(|it| it.healthy != Some(false))
+                && it.services.iter().all(|it| it.status == CheckStatus::Success)
+                && it
+                    .task_states
+                    .values()
+                    .all(|it| !self.is_within(seconds(it.started_at), HEALED_AFTER))
+        };
+        self.current().next().is_some() && self.current().all(is_sound)
     }
 
     /// Returns the new deployments that failed and were reverted, which need no recovery notice.

@@ -88,6 +88,16 @@ pub struct Warnings {
 }
 
 impl Warnings {
+    /// Removes Nomad's warnings about `shutdown_delay`. stead signals a task only after its services
+    /// have left DNS, the ingress and templates.
+    pub fn omit_needless(&mut self, job: &stead_model::Job) {
+        let needless: Vec<_> = job.task_groups.iter().flat_map(shutdown_delay_warnings).collect();
+        let all = std::mem::take(&mut self.nomad);
+        for text in all.list().iter().filter(|text| !needless.contains(text)) {
+            self.nomad.push(text.as_str());
+        }
+    }
+
     /// Formats all warnings, Nomad's first. Empty if there are none.
     pub fn text(&self) -> String {
         let mut all = self.nomad.clone();

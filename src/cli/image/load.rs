@@ -11,6 +11,7 @@ use tokio_util::io::ReaderStream;
 
 use super::progress::Display;
 use super::{follow, print_images};
+use crate::client::ClientError;
 use crate::client::{RequestBody, buffered, streamed};
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
@@ -43,6 +44,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
+    const ROUTE: &str = "/v1/client/images/load";
     let context = format!("Error loading {}", args.file.display());
     let mut display = Display::new(args.quiet);
     let mut query: Vec<(&str, &str)> = Vec::new();
@@ -67,7 +69,15 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         archive(file, Some(length), &mut display)
     };
     let client = connection.client();
-    let sent = client.exchange(Method::PUT, "/v1/client/images/load", &query, body).await;
+    let mut sent = client.exchange(Method::PUT, ROUTE, &query, body).await;
+    // An agent that refuses the caller closes the connection during the upload. An empty request gets
+    // the reason.
+    if sent.as_ref().is_err_and(|error| !matches!(error, ClientError::Status { .. }))
+        && let Err(denied @ ClientError::Status { status: 403, .. }) =
+            client.send(Method::PUT, ROUTE, &[], None).await
+    {
+        sent = Err(denied);
+    }
     let sent = sent.map_err(|error| {
         display.clear();
         failed(&context)(error)

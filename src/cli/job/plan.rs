@@ -21,6 +21,7 @@ use crate::{alloc_failures, format, monitor, output_format};
 /// Runs the scheduler without changing any state. Exits with 0 if no allocations would be created
 /// or destroyed, 1 if some would, and 255 on error.
 #[derive(Debug, clap::Args)]
+#[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(crate) struct Args {
     #[command(flatten)]
     source: SourceArgs,
@@ -30,12 +31,27 @@ pub(crate) struct Args {
     /// Include unchanged fields in the diff
     #[arg(long)]
     verbose: bool,
+    /// Keep the current task group counts instead of those in the file
+    #[arg(long)]
+    preserve_counts: bool,
+    /// Keep the current task resources instead of those in the file
+    #[arg(long)]
+    preserve_resources: bool,
     /// Print the plan as JSON
     #[arg(long)]
     json_output: bool,
     /// Format the plan with a Go template, such as `{{.JobModifyIndex}}`
     #[arg(short, value_name = "template", conflicts_with = "json_output")]
     t: Option<String>,
+}
+
+impl Args {
+    /// Returns the flags with which `job run` submits the planned job, each followed by a space.
+    fn run_flags(&self) -> String {
+        let counts = if self.preserve_counts { "-preserve-counts " } else { "" };
+        let resources = if self.preserve_resources { "-preserve-resources " } else { "" };
+        format!("{counts}{resources}{}", self.source.flags())
+    }
 }
 
 pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
@@ -46,7 +62,12 @@ async fn plan(args: &Args, connection: &Connection) -> Outcome {
     let parsed = source::read(&args.source, connection).await?;
     let client = parsed.connection(connection).await.client();
     let wants_diff = args.diff.unwrap_or(true);
-    let request = json!({ "Job": parsed.job, "Diff": wants_diff });
+    let request = json!({
+        "Job": parsed.job,
+        "Diff": wants_diff,
+        "PreserveCounts": args.preserve_counts,
+        "PreserveResources": args.preserve_resources,
+    });
     let path = format!("/v1/job/{}/plan", escape(&parsed.header.id));
     let json =
         put(&client, &path, &parsed.namespace_query(), &request, "Error during plan").await?;
@@ -92,7 +113,7 @@ async fn plan(args: &Args, connection: &Connection) -> Outcome {
          job modify index given matches the server-side version. If the index has\n\
          changed, another user has modified the job and the plan's results are\n\
          potentially invalid.",
-        args.source.flags(),
+        args.run_flags(),
         args.source.path
     ));
     Ok(exit_code(&plan))

@@ -5,11 +5,11 @@ use http::Method;
 use serde_json::{Value, json};
 use stead_model::reason::Refusal;
 use stead_sys::clock;
-use stead_view::{Job, WriteResult};
+use stead_view::{Allocation, Job, WriteResult};
 
 use super::no_change;
 use super::source::{self, SourceArgs};
-use crate::client::{ClientError, escape};
+use crate::client::{Client, ClientError, escape};
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::request::{decode, failed, try_get};
@@ -97,7 +97,8 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         crate::ui::flag::show_job(&client, namespace, &parsed.header.id).await;
     }
     if !args.detach && !eval_id.is_empty() {
-        return monitor::evaluation(&client, eval_id, args.verbose).await;
+        let job = JobRef { namespace: namespace.to_owned(), id: parsed.header.id.clone() };
+        return follow(&client, &job, eval_id, args.verbose).await;
     }
     output::line("Job registration successful");
     if !eval_id.is_empty() {
@@ -113,6 +114,20 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         }
     }
     Ok(0)
+}
+
+/// Monitors the evaluation, and then prints the notices of the job's tasks.
+async fn follow(client: &Client, job: &JobRef, eval_id: &str, verbose: bool) -> Outcome {
+    let code = monitor::evaluation(client, eval_id, verbose).await?;
+    print_notices(client, job).await;
+    Ok(code)
+}
+
+pub(super) async fn print_notices(client: &Client, job: &JobRef) {
+    let allocs: Vec<Allocation> = job.get(client, "/allocations", "").await.unwrap_or_default();
+    for (_, text) in stead_view::failures::notices(&allocs) {
+        output::note(text);
+    }
 }
 
 /// Converts a submission error, using Nomad's wording for a `-check-index` mismatch.

@@ -215,6 +215,7 @@ pub(crate) fn validate_locally(job: Value) -> Result<JobValidation, Failure> {
             &stead_api::admission::AdmissionContext::default(),
         ) {
             Ok((job, mut warnings)) => {
+                warnings.omit_needless(&job);
                 for warning in stead_preflight::check(&job, None).warnings {
                     warnings.ours.push(warning);
                 }

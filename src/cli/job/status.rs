@@ -23,6 +23,9 @@ use crate::output_format::OutputFormat;
 use crate::request::{get, try_get};
 use crate::resolve::{self, JobRef};
 
+/// Time after a failure within which the servers schedule a retry, if there is one.
+const SETTLE_NANOS: i64 = 500_000_000;
+
 /// List jobs, or show the status of one job
 #[derive(Debug, Default, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
@@ -98,9 +101,10 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
             output::note(format!("hint: {hint}"));
         }
     }
-    if let Some(text) = rescheduled(&allocs, &evals, args.verbose) {
+    if let Some(text) = rescheduled(&job, &allocs, &evals, args.verbose) {
         output::line(format!("\nFuture Rescheduling Attempts\n{text}"));
     }
+
     // The latest deployment may belong to a purged job with the same ID.
     if let Some(latest) = latest.filter(|latest| latest.job_create_index == job.create_index) {
         output::line(format!("\nLatest Deployment\n{}", deployment::latest(&latest, args.verbose)));
@@ -113,7 +117,43 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     }
     output::line(format!("\nAllocations\n{}", allocs_table(&allocs, args.verbose)));
     report_failures(&job, &allocs, args.verbose);
+    if retries_have_ended(&job, &allocs, &evals) {
+        let start = super::no_change::command("eval -force-reschedule", &target);
+        output::note(format!(
+            "Retries have ended: the failed allocations are no longer rescheduled\nhint: start them with {start}"
+        ));
+    }
+    print_notices(&client, &target, &allocs).await;
     Ok(0)
+}
+
+/// Whether the allocation has failed, and nothing has taken its place.
+fn is_down(alloc: &Allocation) -> bool {
+    alloc.client_status() == ClientStatus::Failed
+        && alloc.desired_status == "run"
+        && alloc.next_allocation.is_empty()
+}
+
+fn retries_have_ended(job: &Job, allocs: &[Allocation], evals: &[Evaluation]) -> bool {
+    let is_open =
+        |it: &Evaluation| matches!(it.status(), EvalStatus::Pending | EvalStatus::Blocked);
+    let is_recent = |it: &Allocation| clock::unix_nanos() - it.modify_time < SETTLE_NANOS;
+    matches!(job.kind.as_str(), "service" | "system")
+        && !job.stop
+        && !evals.iter().any(is_open)
+        && allocs.iter().any(|it| is_down(it) && !is_recent(it))
+}
+
+/// Prints the ports that are closed to the internet, and the other notices of running tasks.
+async fn print_notices(client: &Client, job: &JobRef, allocs: &[Allocation]) {
+    if let Ok(json) = job.get::<Value>(client, "", "").await
+        && let Some(text) = crate::port_access::if_withheld(client, &json).await
+    {
+        output::note(format!("\n{text}"));
+    }
+    for (_, text) in stead_view::failures::notices(allocs) {
+        output::note(text);
+    }
 }
 
 fn actions_table(actions: Vec<JobAction>) -> String {
@@ -147,14 +187,20 @@ fn report_failures(job: &Job, allocs: &[Allocation], verbose: bool) {
 }
 
 /// Formats the next reschedule attempt of each task group.
-fn rescheduled(allocs: &[Allocation], evals: &[Evaluation], verbose: bool) -> Option<String> {
+fn rescheduled(
+    job: &Job,
+    allocs: &[Allocation],
+    evals: &[Evaluation],
+    verbose: bool,
+) -> Option<String> {
     let now = clock::unix_nanos();
     let mut groups = BTreeMap::new();
     for alloc in allocs {
-        let eval = evals.iter().find(|eval| eval.id == alloc.followup_eval_id);
-        let at = eval.and_then(|eval| Timestamp::parse_rfc3339(&eval.wait_until));
-        if let Some(at) = at.filter(|at| at.0 > now) {
-            groups.insert(&alloc.task_group, (&alloc.followup_eval_id, at));
+        let is_retried = job.kind == "system" && !job.stop && is_down(alloc);
+        for eval in evals.iter().filter(|eval| is_retried || eval.id == alloc.followup_eval_id) {
+            if let Some(at) = Timestamp::parse_rfc3339(&eval.wait_until).filter(|at| at.0 > now) {
+                groups.insert(&alloc.task_group, (&eval.id, at));
+            }
         }
     }
     let mut rows = vec![row(["Task Group", "Eval ID", "Eval Time"])];

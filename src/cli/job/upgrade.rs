@@ -69,6 +69,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     if !args.detach {
         run = follow(&client, run, is_quiet).await?;
         crate::trash::warn_if_directory_replaced();
+        super::run::print_notices(&client, &job).await;
     }
     let wanted = if args.rollback { UpdateRun::ROLLED_BACK } else { UpdateRun::APPLIED };
     let has_succeeded = [wanted, UpdateRun::RUNNING].contains(&run.status.as_str());

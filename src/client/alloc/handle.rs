@@ -24,8 +24,8 @@ pub(crate) enum AllocCommand {
     Uninstall,
     /// Reply once the servers have the current status.
     Report(oneshot::Sender<()>),
-    /// Restart all tasks in lifecycle order.
-    RestartAll { reason: String, reply: oneshot::Sender<Result<(), ClientError>> },
+    /// Restart all tasks, or the running ones, in lifecycle order.
+    Restart { only_running: bool, reply: oneshot::Sender<Result<(), ClientError>> },
 }
 
 /// Status that an allocation runner publishes.

@@ -15,7 +15,7 @@ fn lacks_static_ports(alloc: &Allocation) -> bool {
     alloc.handover_phase() == Some(HandoverPhase::Standby) || alloc.is_taking_over()
 }
 
-fn is_canary(alloc: &Allocation) -> bool {
+pub(crate) fn is_canary(alloc: &Allocation) -> bool {
     alloc.deployment_status.as_ref().is_some_and(|status| status.canary)
 }
 
@@ -55,7 +55,7 @@ pub(super) fn is_listed(alloc: &Allocation, health: Option<&AllocDeploymentStatu
 
 /// Points checks of static ports at the allocation's own address, and registers a canary at the
 /// ports that lead to it.
-pub(super) fn redirect(services: &mut [ResolvedService], context: RegistrationContext<'_>) {
+pub(crate) fn redirect(services: &mut [ResolvedService], context: RegistrationContext<'_>) {
     let alloc = context.alloc;
     let Some(inside) = context.inside.filter(|_| lacks_static_ports(alloc)) else { return };
     let withheld = |host: &str, number: u16| {

@@ -27,7 +27,7 @@ mod container_health;
 pub mod dir;
 pub(crate) mod disk;
 pub(crate) mod handle;
-mod handover;
+pub(crate) mod handover;
 pub mod health;
 pub(crate) mod host_resolv_conf;
 pub mod lifecycle;

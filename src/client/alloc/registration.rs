@@ -45,7 +45,7 @@ pub fn resolve_services(context: RegistrationContext<'_>) -> (Vec<ResolvedServic
 
 /// Like [`resolve_services`], and adds the details for Consul's catalog to `details`, by
 /// registration ID.
-pub(super) fn resolve_with_details(
+pub(crate) fn resolve_with_details(
     context: RegistrationContext<'_>,
     details: &mut BTreeMap<String, ServiceDetails>,
 ) -> (Vec<ResolvedService>, Vec<String>) {

@@ -9,6 +9,7 @@ use tokio::sync::oneshot;
 
 use super::ClientEndpoint;
 use crate::alloc::handle::{AllocCommand as AllocOrder, AllocHandle, AllocSnapshot};
+use crate::alloc::lifecycle::stop_rank;
 use crate::error::ClientError;
 use crate::task::handle::{TaskCommand, TaskRunnerHandle, TaskSnapshot};
 use crate::task::restart::ExitReason;
@@ -65,6 +66,9 @@ impl ClientEndpoint {
         }
         if !exited.is_empty() {
             return Ok(());
+        }
+        if task.is_none() && has_stop_order(&runner) {
+            return restart_running(alloc, &runner).await;
         }
         let restart = async |runner: &TaskRunnerHandle| {
             let which = if task.is_some() { "task" } else { "running tasks" };
@@ -136,12 +140,7 @@ impl ClientEndpoint {
     /// Stops all tasks and starts them again in lifecycle order.
     pub async fn restart_all(&self, alloc: &str) -> Result<(), ClientError> {
         let _awake = self.wake_for_operator(alloc).await;
-        let runner = self.runner(alloc)?;
-        let (reply, response) = oneshot::channel();
-        let reason = "User requested all tasks to restart".to_owned();
-        let command = AllocOrder::RestartAll { reason, reply };
-        runner.commands.try_send(command).map_err(|_| ClientError::Busy(alloc.to_owned()))?;
-        response.await.unwrap_or_else(|_| Err(ClientError::Stopping(alloc.to_owned())))
+        request_restart(alloc, &self.runner(alloc)?, false).await
     }
 
     /// Removes a terminal allocation and its logs. Succeeds if removal is already in progress.
@@ -169,6 +168,38 @@ impl ClientEndpoint {
             }
         }
     }
+}
+
+/// Whether some of the running tasks must outlive others.
+fn has_stop_order(runner: &AllocHandle) -> bool {
+    let alloc = Arc::clone(&runner.snapshot.borrow().alloc);
+    let running = runner.tasks.iter().filter(|(_, task)| task.snapshot.borrow().running);
+    let ranks: Vec<u8> =
+        running.filter_map(|(name, _)| alloc.group()?.task(name)).map(stop_rank).collect();
+    !keeps_containers(&alloc) && ranks.iter().min() != ranks.iter().max()
+}
+
+async fn request_restart(
+    alloc: &str,
+    runner: &AllocHandle,
+    only_running: bool,
+) -> Result<(), ClientError> {
+    let (reply, response) = oneshot::channel();
+    let command = AllocOrder::Restart { only_running, reply };
+    runner.commands.try_send(command).map_err(|_| ClientError::Busy(alloc.to_owned()))?;
+    response.await.unwrap_or_else(|_| Err(ClientError::Stopping(alloc.to_owned())))
+}
+
+/// Restarts the running tasks in order. Returns once their processes have exited.
+async fn restart_running(alloc: &str, runner: &AllocHandle) -> Result<(), ClientError> {
+    let running = runner.tasks.values().map(|task| &task.snapshot).filter(|it| it.borrow().running);
+    let running: Vec<_> = running.map(|it| (it.clone(), it.borrow().state.started_at)).collect();
+    request_restart(alloc, runner, true).await?;
+    for (mut snapshot, started_at) in running {
+        // An error means that the agent is stopping.
+        drop(snapshot.wait_for(|it| it.has_ended(started_at)).await);
+    }
+    Ok(())
 }
 
 /// Returns the container `task`, or all of the allocation, unless one of them runs.

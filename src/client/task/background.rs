@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stead_driver::{ExitResult, StoredHandle, TaskHandle};
-use stead_model::Allocation;
+use stead_model::{Allocation, notice};
 use stead_sys::error;
 use tokio::sync::mpsc;
 
@@ -14,7 +14,7 @@ use super::lifecycle::Event;
 use super::prepare::{PreparedTask, TaskRef};
 use crate::context::ClientContext;
 use crate::journal::TaskRow;
-use crate::{halt, volume};
+use crate::{closed_ports, halt, volume};
 
 /// Delay between attempts to kill a task that does not exit.
 const KILL_RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -72,10 +72,11 @@ type Mailbox = mpsc::WeakSender<TaskCommand>;
 
 pub(super) async fn wait_for_exit(
     client: Arc<ClientContext>,
+    alloc: Arc<Allocation>,
     handle: TaskHandle,
     mailbox: Mailbox,
 ) -> Completion {
-    let exit = wait_with_events(&client, &handle, &mailbox).await;
+    let exit = wait_with_events(&client, &alloc, &handle, &mailbox).await;
     match exit.err {
         // The task is not at fault, so its restart policy does not apply.
         Some(reason) if reason == stead_driver::fence::FENCED => Completion::Lost(reason),
@@ -83,19 +84,38 @@ pub(super) async fn wait_for_exit(
     }
 }
 
-/// Waits for the exit, and turns the driver's notices and full volumes into task events.
+/// Waits for the exit, and turns notices and full volumes into task events.
 async fn wait_with_events(
     client: &ClientContext,
+    alloc: &Allocation,
     handle: &TaskHandle,
     mailbox: &Mailbox,
 ) -> ExitResult {
-    let emit = |message| {
+    let send = |event| {
         if let Some(mailbox) = mailbox.upgrade() {
             // With a full mailbox, the event is lost.
-            drop(mailbox.try_send(TaskCommand::Emit(TaskEventKind::Driver(message))));
+            drop(mailbox.try_send(TaskCommand::Emit(event)));
         }
     };
-    let exit = volume::host::watch_task(client, handle, emit, handle.wait_with_notices(emit)).await;
+    let emit = |message| send(TaskEventKind::Driver(message));
+    let report = |source| move |message| send(TaskEventKind::Source { source, message });
+    let notices = async {
+        let task = handle.stored();
+        Box::pin(volume::host::image_content::on_start(
+            client,
+            alloc,
+            &task,
+            report(notice::HIDDEN_FILES),
+        ))
+        .await;
+        Box::pin(closed_ports::watch(client, alloc, &task, report(notice::CLOSED_PORTS))).await;
+        std::future::pending().await
+    };
+    let exit = tokio::select! {
+        biased;
+        exit = volume::host::watch_task(client, handle, emit, handle.wait_with_notices(emit)) => exit,
+        never = notices => never,
+    };
     // The runner reads its mailbox first, so the last notices precede the exit event.
     tokio::task::yield_now().await;
     exit
@@ -105,10 +125,11 @@ async fn wait_with_events(
 /// not as a failure.
 pub(super) async fn wait_for_recovered_exit(
     client: Arc<ClientContext>,
+    alloc: Arc<Allocation>,
     handle: TaskHandle,
     mailbox: Mailbox,
 ) -> Completion {
-    let exit = wait_with_events(&client, &handle, &mailbox).await;
+    let exit = wait_with_events(&client, &alloc, &handle, &mailbox).await;
     if halt::was_halted(&handle) {
         return Completion::Lost("the task was stopped for a shutdown of the host".to_owned());
     }

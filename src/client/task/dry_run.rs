@@ -12,6 +12,7 @@ use stead_model::{cni, csi, host_volume};
 use super::image;
 use super::interpolate::Interpolator;
 use super::prepare::{self, PrepareError, TaskRef, TaskSandbox};
+use crate::closed_ports::{self, ClosedPorts};
 use crate::dry_run::DryRun;
 
 /// `rendered` has the host path and the mode of each template's file.
@@ -46,6 +47,10 @@ pub(crate) fn examine(
     let base = prepare::context(client, task_ref, sandbox, env, dirs);
     let mut context = TaskContext { mounts, image: stored.as_ref().map(image::root), ..base };
     super::network::leave_namespace(task_ref, &mut context);
+    run.report.warnings.extend(plan.warnings(&context));
+    if plan.is_in_host_network(&context) {
+        note_closed_ports(run, stored.as_ref());
+    }
     let TaskDirs { local, secrets, shared, logs, task: own, .. } = &context.dirs;
     let created = [
         local.clone(),
@@ -69,6 +74,22 @@ pub(crate) fn examine(
         Err(error) => run.problem(error),
     }
     Ok(())
+}
+
+/// Reports the ports of the running version, or else those of the image, that the node would close.
+fn note_closed_ports(run: &mut DryRun<'_>, image: Option<&Image>) {
+    let Some(public) = closed_ports::policy(run.client) else { return };
+    let TaskRef { alloc, job, group, task } = run.task_ref;
+    let mut ports = std::mem::take(&mut run.listening);
+    let has_evidence = !ports.is_empty();
+    if !has_evidence && alloc.allocated_resources.shared.ports.is_empty() {
+        let exposed = image.iter().flat_map(|image| &image.config.exposed_ports);
+        ports.extend(exposed.filter_map(|port| port.split('/').next()?.parse::<u16>().ok()));
+    }
+    let closed = ClosedPorts::among(ports, alloc, &public).map(|it| it.message());
+    let general =
+        || closed_ports::warning(job, group, task).filter(|_| !has_evidence).map(str::to_owned);
+    run.report.warnings.extend(closed.or_else(general));
 }
 
 /// Reports the steps that other programs or hosts perform.

@@ -101,6 +101,20 @@ pub(super) fn without_credentials(host: &BTreeMap<String, String>) -> BTreeMap<S
     inherited
 }
 
+/// Removes the inherited variables that describe the agent's user from the `env` of an `exec` or
+/// `java` task. The driver sets those of the task's user.
+pub(super) fn drop_agent_user(
+    task: &Task,
+    host: &BTreeMap<String, String>,
+    env: &mut BTreeMap<String, String>,
+) {
+    for name in ["HOME", "LOGNAME", "USER"] {
+        if task.is_chrooted() && !task.env.contains_key(name) && env.get(name) == host.get(name) {
+            env.remove(name);
+        }
+    }
+}
+
 /// Names the agent's variables that [`without_credentials`] has kept out of a task's `env`.
 pub(super) fn withheld(
     host: &BTreeMap<String, String>,

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use stead_model::notice;
 use stead_model::{Nanos, TaskEvent, Timestamp, duration};
 
 /// A task event without a timestamp. [`TaskEventKind::at`] adds one.
@@ -97,6 +98,14 @@ impl TaskEventKind {
         } else {
             Self::FailedRestore(reason)
         }
+    }
+
+    /// Whether this is a notice that adds nothing to the task's `events`.
+    pub(crate) fn repeats_notice(&self, events: &[TaskEvent]) -> bool {
+        let Self::Source { source, message } = self else { return false };
+        let current =
+            notice::latest(events, source).map_or(notice::ENDED, |it| &it.display_message);
+        notice::KINDS.contains(source) && current == message
     }
 
     /// Returns Nomad's event type.

@@ -84,6 +84,11 @@ pub(crate) struct TaskSnapshot {
 }
 
 impl TaskSnapshot {
+    /// Whether the process that started at this time has exited.
+    pub(crate) fn has_ended(&self, started_at: stead_model::Timestamp) -> bool {
+        self.report.stand != TaskStatus::Running || self.state.started_at != started_at
+    }
+
     /// Returns the status of a task whose runner has not published one yet.
     pub(super) fn waiting(state: TaskState) -> Self {
         Self {

@@ -286,6 +286,7 @@ pub(super) async fn prepare(
     let root = image.as_ref().map(image::root);
     let of_image = root.as_ref().and_then(|root| root.stop_signal.as_deref());
     let kill_signal = kill_signal(task_ref, of_image.unwrap_or_else(|| driver.stop_signal()))?;
+    env::drop_agent_user(task_ref.task, &client.settings.host_env, &mut environment);
     let base = context(client, task_ref, sandbox, environment, dirs);
     let mut context = TaskContext { mounts, image: root, ..base };
     super::network::leave_namespace(task_ref, &mut context);

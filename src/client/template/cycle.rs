@@ -1,7 +1,7 @@
 //! Finds the groups that restart each other through their templates.
 //!
 //! A restart removes a task's services from the catalog, which restarts the tasks that list them.
-//! On a cycle this never ends. The servers run the search for `held`.
+//! On a cycle this never ends. Only nodes of version 0.3.0 request this search from the servers.
 //!
 //! Pure: no I/O, clock or randomness.
 
@@ -14,7 +14,7 @@ use super::change_mode::ChangeAction;
 use crate::alloc::registration::{RegistrationContext, resolve_services};
 
 /// Returns whether a change of the template's output restarts its task.
-pub(super) fn restarts(template: &Template) -> bool {
+fn restarts(template: &Template) -> bool {
     !template.once && ChangeAction::of([template]) == ChangeAction::Restart
 }
 
@@ -30,7 +30,7 @@ fn is_interruptible(task: &Task) -> bool {
 }
 
 /// Returns the services of an allocation that such a restart can interrupt, registered or not.
-pub(super) fn declared(context: RegistrationContext<'_>) -> Vec<Registration> {
+fn declared(context: RegistrationContext<'_>) -> Vec<Registration> {
     let shared = context.alloc.group().filter(|group| group.tasks.len() > 1);
     let tasks = shared.into_iter().flat_map(|group| &group.tasks);
     let independent: Vec<&Task> =

@@ -15,8 +15,8 @@ use stead_template::{
 
 use super::config::TemplateConfig;
 use super::external_cache::ExternalCache;
-use super::held::HeldServices;
 use super::paths::ConfinedPath;
+use super::placed::PlacedCache;
 use super::{host_file, sink};
 use crate::fingerprint;
 use crate::task::interpolate::Interpolator;
@@ -56,9 +56,9 @@ impl DataCache {
         self.results.contains_key(dependency)
     }
 
-    /// Returns the dependencies that have a value.
-    pub(super) fn known(&self) -> impl Iterator<Item = (&Dependency, &WatchResult)> {
-        self.results.iter().filter_map(|(key, result)| Some((key, result.as_ref().ok()?)))
+    /// Returns the value of a dependency.
+    pub(super) fn get(&self, dependency: &Dependency) -> Option<&WatchResult> {
+        self.results.get(dependency)?.as_ref().ok()
     }
 
     /// Returns the allocations behind all cached service instances.
@@ -131,7 +131,9 @@ pub(super) fn query_for(
 pub(super) struct TaskDataSource<'a> {
     pub cache: &'a DataCache,
     /// Replaces the services in `cache`.
-    pub held: Option<&'a HeldServices>,
+    pub placed: &'a PlacedCache,
+    /// Whether the task can take up a change of the template that is being rendered.
+    pub reloads: bool,
     pub environment: &'a BTreeMap<String, String>,
     pub dirs: &'a TaskDirs,
     pub region: &'a str,
@@ -150,8 +152,8 @@ impl TaskDataSource<'_> {
         dependency: &Dependency,
         pick: impl Fn(&WatchResult) -> Option<T>,
     ) -> DataResult<T> {
-        let held = self.held.and_then(|held| pick(held.native.get(dependency)?));
-        held.map_or_else(|| self.cache.result(dependency, pick), DataResult::Known)
+        let placed = self.placed.native(dependency, self.reloads, &pick);
+        placed.unwrap_or_else(|| self.cache.result(dependency, pick))
     }
 
     fn foreign_region_error<T>(&self, region: &str) -> Option<DataResult<T>> {
@@ -234,10 +236,10 @@ impl DataSource for TaskDataSource<'_> {
 
     /// A failed query counts as pending, and `missing` reports its cause.
     fn external(&self, query: &ExternalQuery) -> DataResult<Arc<ExternalData>> {
-        let held = self.held.and_then(|held| held.external.get(query));
-        held.or_else(|| self.cache.external.data(query))
-            .cloned()
-            .map_or(DataResult::NotYet, DataResult::Known)
+        let live = || {
+            self.cache.external.data(query).cloned().map_or(DataResult::NotYet, DataResult::Known)
+        };
+        self.placed.external(query, self.reloads).unwrap_or_else(live)
     }
 }
 

@@ -4,20 +4,20 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use stead_driver::TaskDirs;
-use stead_model::TaskGroup;
 use stead_model::task::Template;
+use stead_model::{Allocation, TaskGroup};
 use stead_sys::error::ErrorKind;
 use stead_template::{Dependency, ExternalData, ExternalQuery};
 
 use super::data_cache::{self, DataCache, TaskDataSource};
 use super::external_cache::ExternalResult;
-use super::held::{HeldServices, OwnServices};
+use super::placed::{PlacedCache, Read};
 use super::render::{RenderContext, RenderPass};
 use crate::alloc::registration::RegistrationContext;
 use crate::context;
 use crate::dry_run::{DryRun, Found, Lookup};
 use crate::task::prepare::TaskRef;
-use crate::upstream::{TaskIdentity, UpstreamError};
+use crate::upstream::{TaskIdentity, UpstreamError, WatchResult};
 use crate::workload::TaskCredentials;
 
 /// The output of a missing field.
@@ -40,15 +40,14 @@ pub(crate) fn render(
     credentials: &TaskCredentials,
 ) -> Option<Rendered> {
     let (client, TaskRef { alloc, task, .. }) = (run.client, run.task_ref);
-    let (written, own) = (BTreeMap::new(), OwnServices::of(services, &task.name));
+    let (written, placed) = (BTreeMap::new(), PlacedCache::default());
     let render = |templates: &[Template], cache: &DataCache| {
-        let mut held = HeldServices { own: own.clone(), ..HeldServices::default() };
-        held.update(cache);
         let (region, node, settings) = (services.region, services.node, &client.templates);
         let context = RenderContext {
             source: TaskDataSource {
                 cache,
-                held: Some(&held),
+                placed: &placed,
+                reloads: false,
                 environment,
                 dirs,
                 region,
@@ -67,7 +66,7 @@ pub(crate) fn render(
     };
     let mut cache = DataCache::default();
     let mut pass = render(&task.templates, &cache);
-    while fill(run, &pass, &mut cache) {
+    while fill(run, services, &pass, &mut cache) {
         pass = render(&task.templates, &cache);
     }
     if !run.report.lookups.is_empty() {
@@ -107,7 +106,12 @@ pub(crate) fn render(
 }
 
 /// Adds the results of the lookups of `pass`. Returns whether any is new.
-fn fill(run: &mut DryRun<'_>, pass: &RenderPass, cache: &mut DataCache) -> bool {
+fn fill(
+    run: &mut DryRun<'_>,
+    services: RegistrationContext<'_>,
+    pass: &RenderPass,
+    cache: &mut DataCache,
+) -> bool {
     let (client, TaskRef { alloc, task, .. }, mut is_new) = (run.client, run.task_ref, false);
     for dependency in &pass.reads {
         let is_from_job = pass.embedded_reads.contains(dependency);
@@ -116,7 +120,7 @@ fn fill(run: &mut DryRun<'_>, pass: &RenderPass, cache: &mut DataCache) -> bool 
             data_cache::query_for(dependency, &by, &alloc.namespace, &client.settings.region);
         let query = query.filter(|_| !cache.contains(dependency));
         let result = match query.and_then(|query| run.look_up(Lookup::Native(query))) {
-            Some(Found::Native(result)) => Ok(*result),
+            Some(Found::Native(result)) => Ok(with_own(*result, dependency, services)),
             Some(Found::Refused(reason)) => Err(reason),
             Some(Found::Consul(_) | Found::Vault(_)) | None => continue,
         };
@@ -139,6 +143,22 @@ fn fill(run: &mut DryRun<'_>, pass: &RenderPass, cache: &mut DataCache) -> bool 
         is_new = true;
     }
     is_new
+}
+
+/// Adds the instances of the planned allocation itself, which its templates list from the start.
+fn with_own(
+    mut result: WatchResult,
+    dependency: &Dependency,
+    own: RegistrationContext<'_>,
+) -> WatchResult {
+    if let WatchResult::Service(all) = &mut result
+        && let Some(query) = Read::Native(dependency.clone()).query(&own.alloc.namespace)
+    {
+        let alloc = Allocation { network_status: own.inside.cloned(), ..own.alloc.clone() };
+        all.retain(|it| it.alloc_id != alloc.id);
+        all.extend(query.resolve(&alloc.into(), own.node).service_registrations());
+    }
+    result
 }
 
 /// Reports why `template` was not rendered in `pass`. Returns false if it was.

@@ -18,7 +18,7 @@ use crate::upstream::UpstreamError;
 const MAX_BYTES: usize = 64 << 20;
 
 /// Start of the ID of an allocation's service. The allocation ID follows.
-const SERVICE_ID_PREFIX: &str = "_nomad-task-";
+pub(super) const SERVICE_ID_PREFIX: &str = "_nomad-task-";
 const ALLOC_ID_LENGTH: usize = 36;
 
 /// A blocking query of Consul or Vault.
@@ -65,6 +65,10 @@ pub(super) struct ExternalCache(BTreeMap<ExternalQuery, Entry>);
 impl ExternalCache {
     pub(super) fn count(&self) -> usize {
         self.0.len()
+    }
+
+    pub(super) fn queries(&self) -> impl Iterator<Item = &ExternalQuery> {
+        self.0.keys()
     }
 
     pub(super) fn is_watched(&self, query: &ExternalQuery) -> bool {
@@ -152,11 +156,6 @@ impl ExternalCache {
             Some(Entry::Failed(failure)) => !failure.is_rejection && !failure.is_final,
             Some(Entry::Known(..)) | None => false,
         }
-    }
-
-    /// Returns the queries that have a result.
-    pub(super) fn known(&self) -> impl Iterator<Item = (&ExternalQuery, &Arc<ExternalData>)> {
-        self.0.keys().filter_map(|query| Some((query, self.data(query)?)))
     }
 }
 

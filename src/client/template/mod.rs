@@ -11,7 +11,7 @@
 //! The `wait` block debounces changes. `file_watch` watches the files that templates read.
 //! `alloc_refs` delays stopping an allocation until no template on this node references it.
 //! `external_cache` and `external_query` serve the functions of Consul and Vault.
-//! `held` and `cycle` keep a restart from causing another one.
+//! `placed` keeps health from restarting a task. `cycle` serves nodes of version 0.3.0.
 //! `mounted` overwrites the files that a container has mounted by themselves.
 //!
 //! The digests of the rendered files are journaled after the task has been notified. A restarted
@@ -28,12 +28,12 @@ mod external_cache;
 mod external_query;
 mod file_watch;
 pub(crate) mod handle;
-mod held;
 mod host_file;
 mod missing;
 pub(crate) mod mounted;
 mod notify;
 pub mod paths;
+mod placed;
 mod render;
 pub(crate) mod runner;
 mod script;

@@ -70,10 +70,23 @@ fn sources(
     task: &Task,
     sandbox: &TaskSandbox,
 ) -> Option<Vec<ConfinedPath>> {
-    let mounts = Some(bind_mounts(task.config.as_ref()?)).filter(|mounts| !mounts.is_empty())?;
+    let mounts = bind_mounts(task.config.as_ref()?);
+    if mounts.is_empty() && !task.is_chrooted() {
+        return None;
+    }
     let (env, dirs) = prepare::env_and_dirs(client, alloc, &task.name, sandbox).ok()?;
     let node = Arc::clone(&client.node.borrow());
     let interpolator = Interpolator { node: &node, region: &client.settings.region, env: &env };
+    if task.is_chrooted() {
+        // The driver mounts a file whose directory is one of the host's, such as `etc/app.conf`.
+        let is_mounted = |file: &ConfinedPath| {
+            let dir = Path::new("/").join(file.path.parent().unwrap_or(&file.path));
+            let is_own = ["/local", "/secrets", "/tmp"].iter().any(|own| dir.starts_with(own));
+            file.base == dirs.task && dir.parent().is_some() && !is_own && dir.is_dir()
+        };
+        let files = task.templates.iter().map(|it| interpolator.fill(&it.dest_path));
+        return Some(files.map(|it| paths::resolve(&it, &dirs)).filter(is_mounted).collect());
+    }
     let is_inside = |source: &String| {
         let path = Path::new(source);
         path.is_relative() || path.starts_with(&dirs.task) || path.starts_with(&dirs.shared)

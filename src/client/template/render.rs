@@ -153,8 +153,8 @@ impl RenderPass {
         let mut steps = 0;
         let _limits = watchdog::Guard::new(3 * watchdog::CPU_TIME, 2 * watchdog::MEMORY);
         for (number, template) in templates {
-            let held = context.source.held.filter(|_| super::cycle::restarts(template));
-            let source = TaskDataSource { held, ..context.source };
+            let source =
+                TaskDataSource { reloads: super::placed::reloads(template), ..context.source };
             pass.add(number, template, &RenderContext { source, ..*context }, &mut steps);
             let bytes: usize = pass.files.iter().map(|file| file.bytes.len()).sum();
             if bytes > MAX_PASS_BYTES || steps > MAX_PASS_STEPS {

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
+use stead_model::Allocation;
 use stead_model::allocation::TaskPhase;
-use stead_model::{AllocId, Allocation, Registration};
 use stead_sys::error::{self, ErrorKind};
 use stead_sys::ids;
 use stead_sys::tasks::{CancellationToken, TaskSet, cpu_bound};
@@ -22,13 +22,13 @@ use super::external_cache::{ExternalRequest, ExternalResult};
 use super::external_query;
 use super::file_watch::FileWatcher;
 use super::handle::{RenderResult, TemplateHandle, TemplateStatus};
-use super::held::OwnServices;
 use super::mounted::MountSources;
 use super::notify::Notifier;
+use super::placed::Read;
 use super::render::{RenderContext, RenderPass, RenderedFile};
 use super::state::{self, Action, Event, Inputs, Query, QueryResult, State, WriteResult};
-use crate::alloc::registration::RegistrationContext;
 use crate::context::{self, ClientContext};
+use crate::discovery::placed::{PlacedQuery, PlacedServices};
 use crate::task::event::TaskEventKind;
 use crate::task::handle::{TaskCommand, TaskSnapshot};
 use crate::task::prepare::{self, TaskSandbox};
@@ -58,7 +58,7 @@ struct Runner {
     references: AllocRefGuard,
     queries: FuturesUnordered<BoxFuture<'static, QueryResult>>,
     external_queries: FuturesUnordered<BoxFuture<'static, ExternalResult>>,
-    dependent_query: FuturesUnordered<BoxFuture<'static, Vec<Registration>>>,
+    placed_queries: FuturesUnordered<BoxFuture<'static, Event>>,
     deliveries: FuturesUnordered<BoxFuture<'static, ()>>,
     cancel_notifications: CancellationToken,
     stop: CancellationToken,
@@ -73,7 +73,7 @@ pub(crate) fn run(config: TemplateRunnerConfig, tasks: &TaskSet) -> Option<Templ
     let TemplateRunnerConfig { client, alloc, task, sandbox, snapshot, commands, changed, digests } =
         config;
     let name = format!("{}/{task} templates", alloc.id.short());
-    let state = State::new(state::Config {
+    let mut state = State::new(state::Config {
         alloc: Arc::clone(&alloc),
         task,
         region: client.settings.region.clone(),
@@ -81,6 +81,7 @@ pub(crate) fn run(config: TemplateRunnerConfig, tasks: &TaskSet) -> Option<Templ
         digests,
         is_recovered: snapshot.borrow().running,
     })?;
+    state.set_remote_consul(client.consul.is_remote());
     let (requests, mailbox) = mpsc::channel(1);
     let (alloc, alloc_updates) = watch::channel(alloc);
     let (status, health) = watch::channel(state.status().clone());
@@ -96,7 +97,7 @@ pub(crate) fn run(config: TemplateRunnerConfig, tasks: &TaskSet) -> Option<Templ
         references,
         queries: FuturesUnordered::new(),
         external_queries: FuturesUnordered::new(),
-        dependent_query: FuturesUnordered::new(),
+        placed_queries: FuturesUnordered::new(),
         deliveries: FuturesUnordered::new(),
         cancel_notifications: CancellationToken::new(),
         stop: tasks.stop_token(),
@@ -128,7 +129,7 @@ impl Runner {
                     let ready = std::iter::from_fn(|| self.external_queries.next().now_or_never()?);
                     Event::ExternalResults(std::iter::once(first).chain(ready).collect())
                 }
-                Some(services) = self.dependent_query.next() => Event::Dependent(services),
+                Some(event) = self.placed_queries.next() => event,
                 Ok(()) = self.sandbox.changed(), if self.state.is_recovering() => {
                     Event::SandboxReady
                 }
@@ -146,9 +147,6 @@ impl Runner {
 
     /// Applies `event`, and then the events that its actions produce immediately.
     async fn process(&mut self, event: Event) {
-        if matches!(event, Event::StartRequested | Event::SandboxReady | Event::AllocUpdated(_)) {
-            self.resolve_own_services();
-        }
         let mut events = VecDeque::from([event]);
         while let Some(event) = events.pop_front() {
             let inputs = self.inputs();
@@ -156,15 +154,6 @@ impl Runner {
                 events.extend(self.perform(action).await);
             }
         }
-    }
-
-    fn resolve_own_services(&mut self) {
-        let alloc = Arc::clone(&self.alloc_updates.borrow());
-        let node = Arc::clone(&self.client.node.borrow());
-        let sandbox = Arc::clone(&self.sandbox.borrow());
-        let (region, inside) = (self.client.settings.region.as_str(), sandbox.status.as_ref());
-        let context = RegistrationContext { alloc: &alloc, node: &node, region, inside };
-        self.state.set_own_services(OwnServices::of(context, self.state.task()));
     }
 
     fn inputs(&self) -> Inputs {
@@ -195,9 +184,8 @@ impl Runner {
                 self.queries.push(Box::pin(run_query(Arc::clone(&self.client), query)));
             }
             Action::QueryExternal(request) => self.query_external(request),
-            Action::QueryDependent(known) => {
-                let (client, alloc) = (Arc::clone(&self.client), self.state.alloc().id.clone());
-                self.dependent_query.push(Box::pin(query_dependent(client, alloc, known)));
+            Action::QueryPlaced { read, known, was_refused } => {
+                self.query_placed(read, known, was_refused)
             }
             Action::Reply(result) => {
                 // The start may have been cancelled.
@@ -244,7 +232,8 @@ impl Runner {
         let context = RenderContext {
             source: TaskDataSource {
                 cache: state.cache(),
-                held: Some(state.held()),
+                placed: state.placed(),
+                reloads: false,
                 environment: &environment,
                 dirs: &dirs,
                 region: &client.settings.region,
@@ -286,6 +275,12 @@ impl Runner {
         let task = TaskIdentity { alloc: alloc.id.clone(), task: task.to_owned(), is_from_job };
         let query = external_query::run(Arc::clone(&self.client), task, request);
         self.external_queries.push(Box::pin(query));
+    }
+
+    fn query_placed(&mut self, read: Read, known: Option<PlacedServices>, was_refused: bool) {
+        let Some(query) = read.query(&self.state.alloc().namespace) else { return };
+        let result = run_placed(Arc::clone(&self.client), query, known, was_refused);
+        self.placed_queries.push(Box::pin(result.map(|result| Event::Placed(read, result))));
     }
 
     fn mount_sources(&self) -> MountSources {
@@ -337,20 +332,28 @@ async fn run_query(client: Arc<ClientContext>, query: Query) -> QueryResult {
     }
 }
 
-/// Queries the services that a restart in `alloc` can interrupt. If the first query fails, as with
-/// servers of an earlier release, the templates follow the live catalog.
-async fn query_dependent(
+/// Runs a blocking query of placed instances. Returns `None` if the servers refuse it before any
+/// result is `known`, as those of version 0.3.0 do. Other errors are retried.
+async fn run_placed(
     client: Arc<ClientContext>,
-    alloc: AllocId,
-    known: Option<Vec<Registration>>,
-) -> Vec<Registration> {
+    query: PlacedQuery,
+    known: Option<PlacedServices>,
+    was_refused: bool,
+) -> Option<PlacedServices> {
     let node = client.node.borrow().id.clone();
-    let result = client.upstream.dependent_services(&node, alloc, known.clone()).await;
-    match (result, known) {
-        (Err(error), Some(known)) if error.kind != ErrorKind::NotFound => {
-            tokio::time::sleep(crate::upstream::retry_after(usize::MAX)).await;
-            known
+    let mut failures = if was_refused { usize::MAX } else { 0 };
+    loop {
+        if failures > 0 {
+            tokio::time::sleep(client.templates.nomad_retry.delay(failures)).await;
         }
-        (result, _) => result.unwrap_or_default(),
+        match client.upstream.placed_services(&node, query.clone(), known.clone()).await {
+            Err(error)
+                if known.is_some()
+                    || matches!(error.kind, ErrorKind::Unavailable | ErrorKind::Busy) =>
+            {
+                failures = failures.saturating_add(1);
+            }
+            result => return result.ok(),
+        }
     }
 }

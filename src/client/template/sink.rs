@@ -10,8 +10,8 @@ use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use nix::fcntl::{OFlag, RenameFlags, open, openat, renameat, renameat2};
-use nix::sys::stat::{Mode, fchmod};
+use nix::fcntl::{AtFlags, OFlag, RenameFlags, open, openat, renameat, renameat2};
+use nix::sys::stat::{Mode, fchmod, fstatat};
 use nix::unistd::{Gid, Uid, UnlinkatFlags, fchown, unlinkat};
 use stead_driver::user_namespace::file_owner;
 use stead_model::Timestamp;
@@ -21,6 +21,7 @@ use super::paths::ConfinedPath;
 
 /// Maximum size of a file that a template reads.
 const MAX_READ_BYTES: u64 = 16 * 1024 * 1024;
+const SET_ID_BITS: u32 = 0o6000;
 
 /// Mode and owner of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,7 +31,7 @@ pub(crate) struct FilePermissions {
     pub gid: Option<u32>,
 }
 
-/// Replaces the file atomically, creating missing directories.
+/// Replaces the file atomically, creating missing directories. By default, it keeps its owner.
 pub(crate) fn write(
     location: &ConfinedPath,
     bytes: &[u8],
@@ -45,6 +46,14 @@ pub(crate) fn write(
     let parent = parent.unwrap_or_else(|| Path::new("."));
     make_dirs(base.as_fd(), parent, Resolve::Beneath).map_err(explain_escape)?;
     let parent = open_beneath(&base, parent, flags, Mode::empty()).map_err(explain_escape)?;
+    // The driver gives the files of an `exec` task to its user.
+    let old = fstatat(&parent, name, AtFlags::AT_SYMLINK_NOFOLLOW).ok();
+    let old = old.filter(|_| permissions.mode & SET_ID_BITS == 0);
+    let permissions = FilePermissions {
+        uid: permissions.uid.or_else(|| old.map(|it| it.st_uid)),
+        gid: permissions.gid.or_else(|| old.map(|it| it.st_gid)),
+        ..permissions
+    };
     let mut temporary = name.to_os_string();
     // A fixed name ensures that a file left by a killed agent is removed.
     temporary.push(".stead-new");

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stead_client::bridge_subnet::Assignment;
+use stead_client::discovery::placed::{PlacedQuery, PlacedServices};
 use stead_client::upstream::WatchQuery;
 use stead_model::isolation::RemoteMembers;
 use stead_model::reason::UnknownRpc;
@@ -17,7 +18,7 @@ use stead_sys::error::{self, ErrorKind};
 use super::consul_endpoint::{self, ConsulRequest};
 use super::shared_jobs::{self, SharedJob};
 use super::vault_endpoint::{self, VaultRequest};
-use super::watch_endpoint::{dependent_services, network_members, peers, watch};
+use super::watch_endpoint::{dependent_services, network_members, peers, placed_services, watch};
 use crate::{RpcError, bridge_subnets};
 
 /// Size limit of a registration. A typical node needs a few tens of kilobytes.
@@ -128,6 +129,14 @@ pub(crate) struct DependentRequest {
     pub known: Option<Vec<Registration>>,
 }
 
+/// Blocking query for the services of the allocations that are meant to run.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct PlacedRequest {
+    pub proof: NodeCredentials,
+    pub query: PlacedQuery,
+    pub known: Option<PlacedServices>,
+}
+
 /// A call about storage.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct VolumeRequest {
@@ -171,6 +180,11 @@ async fn members(server: &Server, request: MembersRequest) -> Result<Bytes, RpcE
 async fn dependent(server: &Server, request: DependentRequest) -> Result<Bytes, RpcError> {
     authenticate(server, &request.proof)?;
     encode(&dependent_services(server, &request.proof.node, &request.alloc, request.known).await)
+}
+
+async fn placed(server: &Server, request: PlacedRequest) -> Result<Bytes, RpcError> {
+    authenticate(server, &request.proof)?;
+    encode(&placed_services(server, &request.proof.node, &request.query, request.known).await)
 }
 
 /// Handles the RPC at `/node/{method}`.
@@ -224,6 +238,7 @@ pub(crate) async fn handle(server: &Server, method: &str, body: &Bytes) -> Resul
             encode(&peers(server, &known).await)
         }
         "dependent-services" => dependent(server, decode(body)?).await,
+        "placed-services" => placed(server, decode(body)?).await,
         "network-members" => members(server, decode(body)?).await,
         "volume" => {
             let VolumeRequest { proof: credentials, call } = decode(body)?;

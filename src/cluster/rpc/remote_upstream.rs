@@ -10,6 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use stead_client::bridge_subnet::Assignment;
+use stead_client::discovery::placed::{PlacedQuery, PlacedServices};
 use stead_client::upstream::{TaskIdentity, WatchQuery, WatchResult};
 use stead_client::{DesiredAllocs, Lease, Upstream, UpstreamError};
 use stead_model::isolation::RemoteMembers;
@@ -24,8 +25,8 @@ use stead_sys::{clock, cluster_clock};
 use super::consul_endpoint::ConsulRequest;
 use super::node_endpoint::{
     DependentRequest, DrainRequest, GetAllocsRequest, GetAllocsResponse, HeartbeatResponse,
-    MembersRequest, NodeCredentials, PeersRequest, RegisterRequest, UpdateAllocsRequest,
-    VolumeRequest, WatchRequest,
+    MembersRequest, NodeCredentials, PeersRequest, PlacedRequest, RegisterRequest,
+    UpdateAllocsRequest, VolumeRequest, WatchRequest,
 };
 use super::registration_status::RegistrationStatus;
 use super::server_picker::ServerPicker;
@@ -194,6 +195,17 @@ impl Upstream for RemoteUpstream {
     ) -> BoxFuture<'_, Result<RemoteMembers, UpstreamError>> {
         let request = self.credentials(node).map(|proof| MembersRequest { proof, known });
         async move { self.call("/node/network-members", &request?, BLOCKING_QUERY_TIMEOUT).await }
+            .boxed()
+    }
+
+    fn placed_services(
+        &self,
+        node: &NodeId,
+        query: PlacedQuery,
+        known: Option<PlacedServices>,
+    ) -> BoxFuture<'_, Result<PlacedServices, UpstreamError>> {
+        let request = self.credentials(node).map(|proof| PlacedRequest { proof, query, known });
+        async move { self.call("/node/placed-services", &request?, BLOCKING_QUERY_TIMEOUT).await }
             .boxed()
     }
 

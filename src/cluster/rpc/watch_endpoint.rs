@@ -1,16 +1,22 @@
 //! Server side of the blocking queries that nodes make for their tasks: healthy service instances,
 //! variables and workload identities.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use stead_client::discovery::catalog;
+use stead_client::discovery::placed::{PlacedQuery, PlacedServices};
 use stead_client::template::cycle;
 use stead_client::upstream::{TaskIdentity, WatchQuery, WatchResult};
 use stead_model::address_scope::is_usable;
 use stead_model::exposure::peer_addresses;
 use stead_model::isolation::{RemoteMembers, is_isolated};
-use stead_model::{AllocId, ClientStatus, Index, NodeId, Registration, Variable, VariableMetadata};
+use stead_model::{
+    AllocId, Allocation, ClientStatus, Index, JobType, NodeId, Registration, Variable,
+    VariableMetadata,
+};
+use stead_scheduler::reschedule;
 use stead_server::{Server, ServerError, Workload};
 use stead_state::{RowKey, State, Table, Topic};
 
@@ -120,6 +126,72 @@ pub async fn network_members(
     };
     let topics = [Table::Allocs, Table::Nodes].map(Topic::Table);
     server.watch().block(&topics, 1, MAX_WAIT, read).await.2
+}
+
+/// Returns the placed services that `node` can reach, once they differ from `known` or after
+/// `MAX_WAIT`. Waits for the address of a new allocation if there is no other instance.
+pub async fn placed_services(
+    server: &Server,
+    node: &NodeId,
+    query: &PlacedQuery,
+    known: Option<PlacedServices>,
+) -> PlacedServices {
+    let read = |state: &State| {
+        let (mut found, mut awaits_address) = (PlacedServices::default(), false);
+        let is_wanted =
+            |it: &Allocation| state.job(&it.job_key()).is_some_and(|job| !job.is_stopped());
+        let is_placed = |it: &Allocation| {
+            query.concerns(it) && (!it.is_client_terminal() || (is_retried(it) && is_wanted(it)))
+        };
+        let mut placed: Vec<_> = state.allocs().filter(|it| is_placed(it)).collect();
+        placed.sort_by_key(|it| is_last_resort(it));
+        let mut provided = BTreeSet::new();
+        for (alloc, host) in
+            placed.into_iter().filter_map(|it| Some((it, state.node(&it.node_id)?)))
+        {
+            if query.awaits_network(alloc) {
+                awaits_address = true;
+                continue;
+            }
+            if alloc.services.iter().any(|it| query.selects(&it.name)) {
+                found.registered.insert(alloc.id.clone());
+            }
+            let mut resolved = query.resolve(alloc, host);
+            let from = state.node(node).unwrap_or(host);
+            resolved.services.retain(|it| is_usable(&it.address, alloc, host, from));
+            if is_last_resort(alloc) {
+                resolved.services.retain(|it| !provided.contains(&it.name));
+            } else {
+                provided.extend(resolved.services.iter().map(|it| it.name.clone()));
+            }
+            if query.namespace.is_some() {
+                found.native.extend(resolved.service_registrations());
+            } else {
+                found.consul.extend(stead_server::consul::entries_without_checks(&resolved, host));
+            }
+        }
+        found.native.sort_by(|a, b| a.id.cmp(&b.id));
+        found.consul.sort_by(|a, b| a.service.id.cmp(&b.service.id));
+        let is_complete = !awaits_address || !provided.is_empty();
+        (if is_complete && known.as_ref() != Some(&found) { 2 } else { 1 }, found)
+    };
+    let topics = [Table::Allocs, Table::Nodes].map(Topic::Table);
+    server.watch().block(&topics, 1, MAX_WAIT, read).await.2
+}
+
+/// Whether `alloc` has failed, and is yet to be replaced.
+fn is_retried(alloc: &Allocation) -> bool {
+    let is_system = alloc.job.as_ref().is_some_and(|job| job.kind == JobType::System);
+    alloc.client_status == ClientStatus::Failed
+        && alloc.next_allocation.is_empty()
+        && (is_system || reschedule::due(alloc).is_some())
+}
+
+/// Whether `alloc` is listed only if a service has no other instance: it has failed, or is an
+/// unproven canary.
+fn is_last_resort(alloc: &Allocation) -> bool {
+    let status = alloc.deployment_status.as_ref();
+    alloc.is_client_terminal() || status.is_some_and(|it| it.canary && it.healthy != Some(true))
 }
 
 /// Returns the services that a restart in `alloc` can interrupt, once they differ from `known` or

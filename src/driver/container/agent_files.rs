@@ -14,7 +14,7 @@ use nix::sys::stat::Mode;
 use stead_sys::fs::open_in_root;
 use stead_sys::mount_table::fd_path;
 
-use super::chroot::HOST_DIRS;
+use super::chroot::{HOST_DIRS, host_dirs};
 use super::plan::{ContainerPlan, MountPropagation};
 use super::rootfs::{self, Access};
 use crate::error::failed_to;
@@ -45,11 +45,7 @@ pub(super) fn hide(plan: &ContainerPlan, root: &Path) -> Result<(), String> {
     let mut hidden: BTreeSet<PathBuf> = all.filter_map(|path| path.canonicalize().ok()).collect();
     // With `-config /etc`, only the files that the agent reads are its own.
     hidden.retain(|path| !HOST_DIRS.iter().any(|dir| Path::new(dir).starts_with(path)));
-    let mut mounts = plan.chroot_env.clone();
-    if mounts.is_empty() {
-        mounts.extend(HOST_DIRS.map(|dir| (PathBuf::from(dir), PathBuf::from(dir))));
-    }
-    for (target, source) in mounts {
+    for (target, source) in host_dirs(plan) {
         // An entry of `chroot_env` that names one of the paths is the operator's choice.
         let source = source.canonicalize().ok().filter(|source| !hidden.contains(source));
         for rest in hidden.iter().filter_map(|path| path.strip_prefix(source.as_ref()?).ok()) {

@@ -1,7 +1,8 @@
-//! Validates the `config` block of `exec` tasks, which run a host program in a root built from
-//! read-only host directories. Pure: no I/O, clock or randomness.
+//! Validates the `config` block of `exec` tasks, which run a host program in their task
+//! directory. Pure: no I/O, clock or randomness.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 
 use serde_json::{Map, Value};
 
@@ -33,6 +34,26 @@ pub(super) const HOST_DIRS: [&str; 10] = [
     "/sbin",
     "/usr",
 ];
+
+/// The directories in the task directory that are searched for a program before `PATH`.
+pub(super) const PROGRAM_DIRS: [&str; 5] = ["local", "", "usr/local/bin", "usr/bin", "bin"];
+
+/// Returns the source of each read-only mount of the host in a task, by its target.
+pub(super) fn host_dirs(plan: &ContainerPlan) -> BTreeMap<PathBuf, PathBuf> {
+    if plan.chroot_env.is_empty() {
+        return HOST_DIRS.map(|dir| (dir.into(), dir.into())).into();
+    }
+    // A path below a bind mount could lead through one of the host's symlinks, and out of the root.
+    let is_nested =
+        |path: &Path| path.ancestors().skip(1).any(|it| plan.chroot_env.contains_key(it));
+    plan.chroot_env.clone().into_iter().filter(|(target, _)| !is_nested(target)).collect()
+}
+
+/// Whether a task that is not root can use a capability that it was granted. The other default ones
+/// would let it become root, or read the host's secrets.
+pub(super) fn is_ambient(capability: &str) -> bool {
+    capability == "CAP_NET_BIND_SERVICE" || !caps::DEFAULT.contains(&capability)
+}
 
 pub(crate) fn plan(config: &Map<String, Value>, settings: &Settings) -> Result<Plan, DriverError> {
     let keys = Keys::check(&SCHEMA, config)?;

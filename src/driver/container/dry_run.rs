@@ -1,11 +1,13 @@
 //! Looks up a container's devices, mount sources, user and program without mounting its root.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
 
 use stead_sys::user_namespace::overlay_opaque_xattr;
 
 use super::plan::{ContainerPlan, MissingSourcePolicy, Root, Source};
+use super::task_root::relative;
 use super::{chroot, devices, exec_options, rootfs, setup, spec};
 use crate::TaskContext;
 use crate::dry_run::AbsentFile;
@@ -43,6 +45,30 @@ pub(crate) fn examine(
     Ok(absent)
 }
 
+/// Describes the writable volumes of an `exec` or `java` task that its user cannot write.
+pub(crate) fn unwritable_volumes(plan: &ContainerPlan, context: &TaskContext) -> Vec<String> {
+    let user = (plan.root == Root::Host).then(|| setup::identity(plan, context, Path::new("/")));
+    let Some(user) = user.and_then(Result::ok).filter(|user| user.uid != 0) else {
+        return Vec::new();
+    };
+    let is_denied = |meta: fs::Metadata| {
+        let is_member = meta.gid() == user.gid || user.groups.contains(&meta.gid());
+        meta.uid() != user.uid && meta.mode() & (if is_member { 0o020 } else { 0o002 }) == 0
+    };
+    let writable = context.mounts.iter().filter(|it| !it.read_only);
+    let denied = writable.filter(|it| it.source.metadata().is_ok_and(is_denied));
+    let describe = |mount: &crate::Mount| {
+        format!(
+            "unlike in Nomad, file permissions apply to the task's user, who cannot write `{}`; hint: \
+         give `{}` to user {}, or set `read_only = true`",
+            mount.target.display(),
+            mount.source.display(),
+            user.uid
+        )
+    };
+    denied.map(describe).collect()
+}
+
 fn on_host(source: &Source, context: &TaskContext) -> Option<PathBuf> {
     match source {
         Source::Host(path) => Some(path.clone()),
@@ -70,9 +96,14 @@ fn program(
                 && chroot::HOST_DIRS.iter().any(|dir| path.starts_with(dir)));
         let in_root = || find(layers, &path).filter(|_| is_visible);
         candidates.extend(mounted(plan, context, &path).or_else(in_root));
+        candidates
+            .extend((plan.root == Root::Host).then(|| context.dirs.task.join(relative(&path))));
     }
-    if plan.root == Root::Host && !name.contains('/') {
-        candidates.push(context.dirs.local.join(&name));
+    if plan.root == Root::Host {
+        candidates.extend(
+            chroot::PROGRAM_DIRS
+                .map(|dir| context.dirs.task.join(dir).join(relative(Path::new(&name)))),
+        );
     }
     let error = format!("the {} has no executable `{name}`", plan.root.noun());
     let exists = candidates.iter().any(|path| is_executable(path));

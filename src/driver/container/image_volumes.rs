@@ -1,7 +1,7 @@
 //! Directories for an image's `VOLUME` paths.
 //!
 //! Each is filled from the image on the task's first start, and reused when the task restarts. The
-//! client decides whether they outlive the allocation.
+//! client decides whether they outlive the allocation, and whether they follow a new image.
 
 use std::fs;
 use std::io;
@@ -14,14 +14,19 @@ use nix::sys::stat::Mode;
 use stead_model::image_volume::dir_name;
 use stead_sys::fs::open_in_root;
 use stead_sys::remove_tree;
+use stead_sys::tree::Entry;
 
 use super::plan::{ImageVolumes, MountPropagation};
 use super::rootfs;
 use super::spec::Bind;
+use crate::context::TaskContext;
 use crate::error::failed_to;
+use crate::image_origin::{self, Origin};
 use crate::users::UserIds;
 
 const MAX_VOLUMES: usize = 256;
+/// Name of a directory that is being filled or removed.
+const UNFINISHED: &str = "unfinished";
 /// Filesystems of the runtime, which an image must not replace.
 const RESERVED: [&str; 3] = ["/proc", "/sys", "/dev"];
 
@@ -29,6 +34,7 @@ const RESERVED: [&str; 3] = ["/proc", "/sys", "/dev"];
 /// those of the task's other mounts.
 pub(super) fn prepare(
     volumes: &ImageVolumes,
+    context: &TaskContext,
     targets: &[PathBuf],
     root: &Path,
     user: &UserIds,
@@ -53,6 +59,11 @@ pub(super) fn prepare(
             continue;
         }
         let source = volumes.dir.join(dir_name(&target));
+        if volumes.follows_image {
+            let layers = context.image.as_ref().map_or(&[][..], |image| &image.layers);
+            follow_image(&volumes.dir, &root_fd, &target, Origin::new(layers, &target, &taken))
+                .map_err(failed_to(format!("update the image's volume {}", target.display())))?;
+        }
         if !source.is_dir() {
             create(&source, &root_fd, &target, user)
                 .map_err(failed_to(format!("create the image's volume {}", target.display())))?;
@@ -72,12 +83,40 @@ fn select(mut declared: Vec<PathBuf>, taken: &[PathBuf]) -> Vec<PathBuf> {
     declared
 }
 
+/// If the image is a `new` one, records its files at `target`, and removes a directory that has only
+/// those of the previous image.
+fn follow_image(volume: &Path, root: &OwnedFd, target: &Path, mut new: Origin) -> io::Result<()> {
+    let (volume, name) = (volume.canonicalize()?, dir_name(target));
+    let (mut origins, dir) = (image_origin::load(&volume), volume.join(&name));
+    let old = origins.remove(&name).unwrap_or_default();
+    if dir.is_dir() && (&old.image, &old.mount_points) == (&new.image, &new.mount_points) {
+        return Ok(());
+    }
+    match open_in_root(root, target, OFlag::O_PATH | OFlag::O_DIRECTORY, Mode::empty()) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        opened => {
+            let file = fs::File::from(opened?);
+            new.read(&Entry { meta: file.metadata()?, file })?;
+        }
+    }
+    let matches = |origin: &Origin| origin.matches(&dir, &mut |_| ());
+    if !old.image.is_empty() && matches(&old) {
+        remove_tree::remove(&volume.join(UNFINISHED))?;
+        fs::rename(&dir, volume.join(UNFINISHED))?;
+    } else {
+        new.is_hidden =
+            dir.is_dir() && (old.is_hidden || new.has_new_files(&old)) && !matches(&new);
+    }
+    origins.insert(name, new);
+    image_origin::save(&volume, &origins)
+}
+
 /// Creates `dir` atomically, because later starts trust an existing directory.
 fn create(dir: &Path, root: &OwnedFd, target: &Path, user: &UserIds) -> io::Result<()> {
     // The image's setuid files must stay out of reach of the host's users.
     let parent = dir.parent().ok_or(io::ErrorKind::InvalidInput)?;
     fs::DirBuilder::new().recursive(true).mode(0o700).create(parent)?;
-    let unfinished = parent.join("unfinished");
+    let unfinished = parent.join(UNFINISHED);
     remove_tree::remove(&unfinished)?;
     match open_in_root(root, target, OFlag::O_PATH | OFlag::O_DIRECTORY, Mode::empty()) {
         Ok(content) => {

@@ -113,11 +113,12 @@ pub(crate) fn examine(
     let path = Path::new(&spec::work_dir(&plan, None)).join(jar);
     let is_visible =
         plan.chroot_env.is_empty() && HOST_DIRS.iter().any(|dir| path.starts_with(dir));
+    let own = context.dirs.task.join(super::task_root::relative(&path));
     let on_host = dry_run::mounted(&plan, context, &path).or_else(|| is_visible.then_some(path));
     if on_host.as_ref().is_none_or(|path| !path.exists()) {
         let error = format!("the task has no file {jar:?} for `jar_path`");
         absent.push(AbsentFile {
-            candidates: on_host.into_iter().collect(),
+            candidates: on_host.into_iter().chain([own]).collect(),
             is_program: false,
             error,
         });

@@ -28,7 +28,7 @@ pub(crate) mod agent_files;
 pub(crate) mod apparmor;
 pub(crate) mod caps;
 pub(crate) mod chroot;
-mod chroot_env;
+
 mod compose_mounts;
 pub(crate) mod compose_options;
 pub(crate) mod config;
@@ -71,6 +71,7 @@ pub(crate) mod setup;
 mod shared_mounts;
 mod spec;
 mod stdio;
+pub(crate) mod task_root;
 pub(crate) mod userns;
 mod volume_fill;
 mod volume_mount;

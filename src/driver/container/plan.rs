@@ -161,6 +161,9 @@ pub(crate) struct ImageVolumes {
     /// Host directory that holds their data. Only root can access it.
     pub dir: PathBuf,
     pub paths: Vec<PathBuf>,
+    /// Whether a path that the task has not changed is filled again from each new image.
+    #[serde(default)]
+    pub follows_image: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -94,36 +94,6 @@ pub(crate) fn open_dir(path: &Path) -> io::Result<OwnedFd> {
     })
 }
 
-/// Builds a tmpfs root with read-only bind mounts of the host's `dirs`. Symlinks are copied as
-/// symlinks.
-pub(super) fn host_root(root: &Path, dirs: &[&str]) -> io::Result<()> {
-    let options = "mode=755,size=4m";
-    mount(
-        Some("tmpfs"),
-        root,
-        Some("tmpfs"),
-        MsFlags::MS_NOSUID | MsFlags::MS_NODEV,
-        Some(options),
-    )?;
-    for dir in dirs {
-        let inside = root.join(dir.trim_start_matches('/'));
-        let Ok(meta) = fs::symlink_metadata(dir) else { continue };
-        if let Some(parent) = inside.parent() {
-            fs::create_dir_all(parent)?;
-        }
-        if meta.is_symlink() {
-            std::os::unix::fs::symlink(fs::read_link(dir)?, &inside)?;
-        } else if meta.is_dir() {
-            fs::create_dir(&inside)?;
-            let tree = clone_tree(open_dir(Path::new(dir))?.as_fd())?;
-            set_attributes(&tree, libc::MOUNT_ATTR_RDONLY, libc::MS_PRIVATE)?;
-            attach(&tree, &inside)?;
-        }
-    }
-    fs::create_dir_all(root.join("tmp"))?;
-    fs::set_permissions(root.join("tmp"), std::os::unix::fs::PermissionsExt::from_mode(0o1777))
-}
-
 /// Access mode of a bind mount.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Access {
@@ -207,7 +177,7 @@ pub(super) fn open_trusted(path: &Path) -> io::Result<OwnedFd> {
 
 /// Reads up to 4 MiB of a file such as `/etc/passwd` from an untrusted root. Returns an empty
 /// string if it is missing.
-pub(super) fn read_in_root(root: &Path, path: &str) -> io::Result<String> {
+pub(crate) fn read_in_root(root: &Path, path: &str) -> io::Result<String> {
     const LIMIT: u64 = 4 << 20;
     let found = match open_in_root(open_dir(root)?, Path::new(path), OFlag::O_PATH, Mode::empty()) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(String::new()),

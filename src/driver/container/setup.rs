@@ -10,9 +10,10 @@ use nix::fcntl::{OFlag, open};
 use nix::mount::MsFlags;
 use nix::sys::stat::Mode;
 use stead_sys::fs::{Resolve, make_dirs};
+use stead_sys::tree::Entry;
 use stead_sys::user_namespace;
 
-use super::chroot::HOST_DIRS;
+use super::chroot::PROGRAM_DIRS;
 use super::dev_mount::DevMount;
 use super::mount_mirror::{self, MirroredBind};
 use super::plan::{ContainerPlan, MissingSourcePolicy, MountPropagation, Root, Source};
@@ -22,7 +23,7 @@ use super::spec::{self, Bind, DeviceEnforcement, DeviceNode, Input};
 use super::userns::{self, Namespace};
 use super::{
     caps, devices, etc_sources, extra_mounts, host_limits, host_source, image_volumes, runtime,
-    volume_mount,
+    task_root, volume_mount,
 };
 use crate::cgroup::Cgroup;
 use crate::cgroup::limits::Limits;
@@ -92,16 +93,12 @@ pub(crate) fn prepare(
         DeviceEnforcement::NoMknod => MsFlags::MS_NODEV,
     };
     let (root, mut binds) = (private_dir(state, "rootfs")?, Stage::new(state)?);
-    let files = if plan.extras.user_namespace.is_some() {
-        userns::mount_preview(context, &binds.dir)?
-    } else {
-        mount_root(plan, context, &root, root_flags)?;
-        root.clone()
-    };
+    let (files, own) = binds.root(plan, context, &root, root_flags)?;
     let identity = identity(plan, context, &files)?;
     let hostname = etc_sources::hostname(plan, context);
     binds.task_dirs(plan, context)?;
     binds.etc_files(plan, context, &files, &hostname)?;
+    binds.task_files(context, &own)?;
     binds.volumes(plan, context, &files)?;
     binds.extras(plan, context, &files)?;
     binds.named_volumes(plan, &files)?;
@@ -109,7 +106,7 @@ pub(crate) fn prepare(
     binds.check(plan, context, &files)?;
     let targets = binds.targets(plan);
     let mut image_volumes = match &plan.image_volumes {
-        Some(volumes) => image_volumes::prepare(volumes, &targets, &files, &identity)?,
+        Some(volumes) => image_volumes::prepare(volumes, context, &targets, &files, &identity)?,
         None => Vec::new(),
     };
     let mut namespace = None;
@@ -165,7 +162,8 @@ pub(super) fn stage_files(
     let mut mounts = Vec::new();
     if let Some(volumes) = &plan.image_volumes {
         let identity = identity(plan, context, &root)?;
-        let volumes = image_volumes::prepare(volumes, &binds.targets(plan), &root, &identity)?;
+        let volumes =
+            image_volumes::prepare(volumes, context, &binds.targets(plan), &root, &identity)?;
         mounts.extend(volumes.into_iter().map(|it| (it.source, it.target)));
     }
     mounts.extend(binds.binds.into_iter().map(|it| (it.source, it.target)));
@@ -202,14 +200,18 @@ pub(super) fn fit_to_host(
     Ok(plan)
 }
 
-/// As in Nomad, a bare program name is first looked up in the task's `local` directory.
+/// As in Nomad, a program is first looked up among the task's own files.
 fn resolve_local_program(plan: &ContainerPlan, context: &TaskContext) -> ContainerPlan {
-    let mut plan = plan.clone();
-    let command = plan.command.take();
-    let is_local = |name: &String| !name.contains('/') && context.dirs.local.join(name).is_file();
-    plan.command =
-        command.map(|name| if is_local(&name) { format!("/local/{name}") } else { name });
-    plan
+    let own = context.dirs.task.canonicalize().unwrap_or_else(|_| context.dirs.task.clone());
+    let locate = |name: &String| {
+        let mut paths = PROGRAM_DIRS.iter().map(|dir| Path::new(dir).join(name));
+        let is_own =
+            |path: &PathBuf| Entry::root(&own.join(path)).is_ok_and(|it| it.meta.is_file());
+        let is_local = |path: &PathBuf| path.starts_with("local") && own.join(path).is_file();
+        let found = paths.find(|path| path.is_relative() && (is_local(path) || is_own(path)));
+        found.map_or_else(|| name.clone(), |path| format!("/{}", path.display()))
+    };
+    ContainerPlan { command: plan.command.as_ref().map(locate), ..plan.clone() }
 }
 
 fn private_dir(state: &Path, name: &str) -> Result<PathBuf, String> {
@@ -238,23 +240,10 @@ pub(super) fn mount_root(
     root: &Path,
     flags: MsFlags,
 ) -> Result<(), String> {
-    match plan.root {
-        Root::Host if !plan.chroot_env.is_empty() => {
-            super::chroot_env::mount(root, &plan.chroot_env)?;
-        }
-        Root::Host => {
-            rootfs::host_root(root, &HOST_DIRS).map_err(failed_to("create the root filesystem"))?;
-        }
-        Root::Image => {
-            let image = context.image.as_ref().ok_or("no image was prepared")?;
-            let layer = writable_layer(&context.dirs.state)?;
-            rootfs::overlay(&image.layers, &layer, layer != context.dirs.state, root, flags)
-                .map_err(failed_to("mount the image"))?;
-        }
-    }
-    if plan.root == Root::Host {
-        super::agent_files::hide(plan, root)?;
-    }
+    let image = context.image.as_ref().ok_or("no image was prepared")?;
+    let layer = writable_layer(&context.dirs.state)?;
+    rootfs::overlay(&image.layers, &layer, layer != context.dirs.state, root, flags)
+        .map_err(failed_to("mount the image"))?;
     complete_root(plan, context, root)
 }
 
@@ -264,16 +253,14 @@ pub(super) fn complete_root(
     context: &TaskContext,
     root: &Path,
 ) -> Result<(), String> {
-    if plan.root == Root::Image {
-        // The root may be read-only later. The container process tries again after the mounts, and
-        // reports a failure.
-        drop(create_work_dir(root, Path::new(&spec::work_dir(plan, context.image.as_ref()))));
-        rootfs::create_marker_file(root).map_err(failed_to("create /.dockerenv"))?;
-        for name in ["hostname", "hosts", "resolv.conf"] {
-            // For example, `resolv.conf` in an image built with systemd-resolved.
-            rootfs::unlink_dangling(root, name)
-                .map_err(failed_to(format!("replace the image's /etc/{name}")))?;
-        }
+    // The root may be read-only later. The container process tries again after the mounts, and
+    // reports a failure.
+    drop(create_work_dir(root, Path::new(&spec::work_dir(plan, context.image.as_ref()))));
+    rootfs::create_marker_file(root).map_err(failed_to("create /.dockerenv"))?;
+    for name in ["hostname", "hosts", "resolv.conf"] {
+        // For example, `resolv.conf` in an image built with systemd-resolved.
+        rootfs::unlink_dangling(root, name)
+            .map_err(failed_to(format!("replace the image's /etc/{name}")))?;
     }
     super::injection::apply(plan, root)
 }
@@ -285,7 +272,7 @@ pub(super) fn identity(
     root: &Path,
 ) -> Result<UserIds, String> {
     // The users of `exec` tasks are the host's, whichever files the task sees.
-    let root = if plan.chroot_env.is_empty() { root } else { Path::new("/") };
+    let root = if plan.root == Root::Image { root } else { Path::new("/") };
     super::exec_options::identity(root, plan, requested_user(plan, context))
 }
 
@@ -343,6 +330,24 @@ impl Stage {
         Ok(())
     }
 
+    /// Mounts the root. Returns the directory with its files, and the argument of [`Self::task_files`].
+    fn root(
+        &self,
+        plan: &ContainerPlan,
+        context: &TaskContext,
+        root: &Path,
+        flags: MsFlags,
+    ) -> Result<(PathBuf, Vec<PathBuf>), String> {
+        if plan.root == Root::Host {
+            let user = identity(plan, context, root)?;
+            Ok((root.to_owned(), task_root::mount(plan, context, &user, root, &self.dir)?))
+        } else if plan.extras.user_namespace.is_some() {
+            Ok((userns::mount_preview(context, &self.dir)?, Vec::new()))
+        } else {
+            mount_root(plan, context, root, flags).map(|()| (root.to_owned(), Vec::new()))
+        }
+    }
+
     fn check(
         &self,
         plan: &ContainerPlan,
@@ -354,7 +359,10 @@ impl Stage {
             return Err(format!("only a privileged container can mount over /dev; {hint}"));
         }
         let work_dir = spec::work_dir(plan, context.image.as_ref());
-        let is_mounted = |dir: &Path| self.binds.iter().any(|bind| dir.starts_with(&bind.target));
+        let is_mounted = |dir: &Path| {
+            let targets = self.binds.iter().map(|bind| bind.target.as_path());
+            targets.chain(["/local", "/tmp"].map(Path::new)).any(|target| dir.starts_with(target))
+        };
         // In an image root, a missing working directory is created.
         let exists = || root.join(work_dir.trim_start_matches('/')).is_dir();
         if plan.root == Root::Host && !is_mounted(Path::new(&work_dir)) && !exists() {
@@ -418,15 +426,25 @@ impl Stage {
         let logs = rootfs::open_source(&dirs.shared, Path::new(LOGS), MissingSourcePolicy::Fail);
         bind_dir(logs, "/alloc/logs", Access::ReadOnly)?;
         // A previous run of the task may have replaced these with symlinks.
-        let mut own = vec![(&dirs.local, "/local"), (&dirs.secrets, "/secrets")];
-        let tmp = dirs.task.join("tmp");
-        if plan.root == Root::Host && tmp.is_dir() {
-            own.push((&tmp, "/tmp"));
-        }
-        for (source, target) in own {
+        let local = (plan.root == Root::Image).then_some((&dirs.local, "/local"));
+        for (source, target) in local.into_iter().chain([(&dirs.secrets, "/secrets")]) {
             let path = source.strip_prefix(&dirs.task).unwrap_or(source);
             let opened = rootfs::open_source(&dirs.task, path, MissingSourcePolicy::Fail);
             bind_dir(opened, target, Access::ReadWrite)?;
+        }
+        Ok(())
+    }
+
+    /// Mounts files of the task directory at the same paths in the task.
+    fn task_files(&mut self, context: &TaskContext, paths: &[PathBuf]) -> Result<(), String> {
+        for path in paths {
+            rootfs::open_source(
+                &context.dirs.task,
+                task_root::relative(path),
+                MissingSourcePolicy::Fail,
+            )
+            .and_then(|fd| self.add(&fd, path, Access::ReadWrite, MountPropagation::Private))
+            .map_err(failed_to(format!("mount {}", path.display())))?;
         }
         Ok(())
     }

@@ -229,7 +229,8 @@ async fn check_request<T: Sync>(
     let row_filter = row_filter.map_err(|Denied(reason)| {
         let hint = match token {
             None if path == permissions::BOOTSTRAP => {
-                "; run `stead acl bootstrap` as root on a server"
+                "; run `stead acl bootstrap` as root on a server, without -address, STEAD_ADDR and \
+                 NOMAD_ADDR, so that it uses the agent's admin socket"
             }
             None => {
                 "; pass a token with -token or STEAD_TOKEN, or use the agent's admin socket \

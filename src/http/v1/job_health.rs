@@ -212,7 +212,11 @@ fn suspects(state: &State, job: &Job, allocs: &[&Allocation], now: Timestamp) ->
 
 fn suspect(state: &State, job: &Job, alloc: &Allocation) -> Value {
     let failing = alloc.services.iter().filter(|service| service.status == CheckStatus::Failure);
-    let followup = state.eval(&alloc.followup_eval_id);
+    let key = job.key();
+    let is_retry =
+        |it: &&Arc<Evaluation>| job.kind == JobType::System && it.status == EvalStatus::Pending;
+    let followup =
+        state.eval(&alloc.followup_eval_id).or_else(|| state.evals_by_job(&key).find(is_retry));
     let tasks = alloc.task_states.iter().map(|(name, task)| (name.clone(), task_view(task)));
     json!({
         "Current": is_current(alloc, job),

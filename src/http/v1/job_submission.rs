@@ -110,7 +110,7 @@ fn validate(
         if let Some(ignored) = ignored {
             warnings.ours.push(ignored);
         }
-        omit_shutdown_delay_warnings(cx, &job, &mut warnings.nomad);
+        warnings.omit_needless(&job);
         let mut errors = MultiError::default();
         match pin_images(cx, query, &mut job, JobOrigin::Submitted) {
             Ok(found) => found.into_iter().for_each(|warning| warnings.ours.push(warning)),
@@ -145,16 +145,6 @@ pub(crate) fn pin_images(
     match cx.facts.features() {
         Some(maintenance) if query.can_see(&job.namespace) => maintenance.pin_images(job, origin),
         Some(_) | None => Ok(Vec::new()),
-    }
-}
-
-/// Removes Nomad's warnings about `shutdown_delay` for the groups that the ingress drains.
-fn omit_shutdown_delay_warnings(cx: &Context, job: &Job, warnings: &mut MultiError) {
-    let Some(ingress) = cx.facts.ingress() else { return };
-    let drained = job.task_groups.iter().filter(|group| ingress.drains(group));
-    let needless: Vec<_> = drained.flat_map(admission::shutdown_delay_warnings).collect();
-    for text in std::mem::take(warnings).list().iter().filter(|text| !needless.contains(text)) {
-        warnings.push(text.as_str());
     }
 }
 

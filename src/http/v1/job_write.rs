@@ -41,10 +41,15 @@ struct RegisterRequest {
 /// Body of `PUT /v1/job/<id>/plan`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent options")]
 struct PlanRequest {
     job: Option<Box<stead_api::job::Job>>,
     /// Include the job diff in the response.
     diff: bool,
+    /// Keep the counts of existing groups.
+    preserve_counts: bool,
+    /// Keep the resources of existing tasks.
+    preserve_resources: bool,
 }
 
 /// Body of `PUT /v1/job/<id>/evaluate`.
@@ -202,8 +207,13 @@ pub(crate) async fn plan(cx: &Context, query: &Query, key: &JobKey, body: &Bytes
     if job.id() != &*key.id && job.id().len() <= stead_model::job_alias::MAX_PLAIN_ID_BYTES {
         return Err(HttpError::bad_request("Job ID does not match"));
     }
-    let (job, warnings) =
+    let (mut job, warnings) =
         job_submission::admit(cx, query, job.in_namespace(query.text("namespace"))).await?;
+    if let Some(existing) = cx.state()?.job(&job.key()) {
+        let kept =
+            Preserve { counts: request.preserve_counts, resources: request.preserve_resources };
+        kept.apply(&mut job, existing);
+    }
     let outcome = cx.server()?.plan_job(job).map_err(HttpError::from_server)?;
     let diff = request
         .diff

@@ -151,9 +151,14 @@ fn blockers(state: &State, name: &str, region: &str) -> Vec<String> {
     let allocs = allocs.find(|a| a.namespace == name && !a.is_terminal());
     let csi = state.csi_volumes().find(|volume| volume.namespace == name);
     let csi = csi.map(|_| format!("namespace \"{name}\" has CSI volumes in regions: [{region}]"));
-    let host = state.host_volumes(name).next();
-    let host =
-        host.map(|_| format!("namespace \"{name}\" has host volumes in regions: [{region}]"));
+    let host = state.host_volumes(name).find(|volume| !state.is_unchanged_image_volume(volume));
+    let host = host.map(|it| {
+        format!(
+            "namespace \"{name}\" has host volumes in regions: [{region}]; hint: move `{}` to the \
+             trash with `stead volume delete`",
+            it.name
+        )
+    });
     let variables = state.variables_by_prefix(name, "").next();
     let variables =
         variables.map(|_| format!("namespace \"{name}\" has variables in regions: [{region}]"));

@@ -35,9 +35,9 @@ use futures::future::BoxFuture;
 use stead_alert::feature::Alerts;
 use stead_feature::{Context, Feature, NodeMethod, Route, StopPhase, Variables};
 use stead_http::feature_api::JobOrigin;
+use stead_model::Job;
 use stead_model::acl::INGRESS_NAMESPACE;
 use stead_model::gauge::Gauge;
-use stead_model::{Job, TaskGroup};
 use stead_proxy::Proxy;
 use stead_routes::extensions::ExtendedSettings;
 use stead_server::Server;
@@ -46,7 +46,7 @@ use stead_sys::tasks::CancellationToken;
 use tokio::sync::{Mutex, Notify, watch};
 
 use self::address::Addresses;
-use self::catalog::may_route;
+
 pub use self::node::client_link::ClientLink;
 use self::node::controller::{self, Applied};
 pub use self::node::login::Logins;
@@ -153,12 +153,6 @@ impl Feature for Ingress {
 
     fn refusal(&self, job: &Job) -> Option<String> {
         self.port_refusal(job)
-    }
-
-    fn drains(&self, group: &TaskGroup) -> bool {
-        let settings = self.settings();
-        let traefik = settings.traefik.is_some();
-        settings.enabled && group.all_services().all(|service| may_route(&service.tags, traefik))
     }
 
     fn gauges(&self) -> BoxFuture<'_, Vec<Gauge>> {

@@ -97,11 +97,16 @@ impl<'a> Cluster<'a> {
     }
 
     /// Has the cluster plan `job` and do a dry run of its start. Returns the steps for the report.
-    pub(super) async fn dry_run(&self, job: &Value) -> Result<Vec<String>, ApiError> {
+    pub(super) async fn dry_run(
+        &self,
+        job: &Value,
+        warnings: &mut Vec<String>,
+    ) -> Result<Vec<String>, ApiError> {
         let body = job.to_string().into_bytes();
         let reply = api::write(self.stead, Method::Put, "/v1/validate/start", body).await;
         let cause = match api::reached(reply.and_then(|reply| api::json(&reply)))? {
             Ok(report) if report["Problems"].is_array() => {
+                warnings.extend(api::strings(&report["Warnings"]));
                 let unverified = api::strings(&report["Unverified"]);
                 let unverified = unverified.iter().map(|text| format!("{UNVERIFIED}{text}"));
                 return Ok(api::strings(&report["Problems"])

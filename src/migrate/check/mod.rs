@@ -258,7 +258,9 @@ impl<'a> Checker<'a> {
             Some(_) if is_new => report
                 .steps
                 .push(format!("{UNVERIFIED}its start can be checked once its namespace exists")),
-            Some(cluster) => report.steps.extend(cluster.dry_run(json).await?),
+            Some(cluster) => {
+                report.steps.extend(cluster.dry_run(json, &mut report.warnings).await?)
+            }
         }
         Ok(report)
     }

@@ -70,6 +70,7 @@ pub(super) async fn check(cx: &Context, job: Job) -> NodeApiResult<Report> {
                     .extend(problems.map(|it| format!("without a dispatch's metadata, {it}")));
             }
             report.problems.extend(run.problems.into_iter().map(named));
+            report.warnings.extend(run.warnings.into_iter().map(named));
             report.unverified.extend(run.unverified.into_iter().map(named));
         }
     }

@@ -92,6 +92,15 @@ impl Placer<'_> {
             let records = &mut self.host_volumes.records;
             let records = records.get_or_insert_with(|| lookup.host_volumes(&job.namespace));
             let name = image_volume::name(job, &group.name, &task.name, index);
+            let is_data = |volume: &HostVolume| {
+                lookup
+                    .node(&volume.node_id)
+                    .is_none_or(|it| !image_volume::is_unchanged(volume, &it))
+            };
+            let has_data = records.iter().any(|volume| volume.name == name && is_data(volume));
+            if has_data || image_volume::choice(job, group, task).is_none() {
+                records.retain(|volume| volume.name != name || is_data(volume));
+            }
             if records.iter().any(|volume| volume.name == name) {
                 uses.push(VolumeUse { name, writes: true, request: None, backing: Backing::Local });
             }

@@ -65,6 +65,16 @@ impl Reconciler<'_, '_> {
         state.unhealthy_allocs > 0 || (is_failed && !self.group_is_complete(group))
     }
 
+    /// Whether a group with the allocations `all` follows its reschedule policy although its
+    /// deployment has failed. That is so unless another version still runs, or a user failed it.
+    pub(super) fn retries_failed(&self, job: &Job, all: &AllocSet) -> bool {
+        let cause = self.deployment.as_ref().and_then(|it| it.reason().cause);
+        self.failed
+            && matches!(cause, Some(DeploymentCause::ProgressDeadline | DeploymentCause::Unhealthy))
+            && !stead_model::project::is_project(job)
+            && all.iter().all(|alloc| alloc.is_terminal() || alloc.version() == job.version)
+    }
+
     /// Adds the group to the deployment, creating the deployment if necessary.
     pub(super) fn extend_deployment(
         &mut self,

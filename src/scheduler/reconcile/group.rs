@@ -86,7 +86,8 @@ impl Reconciler<'_, '_> {
         }
         let placing = place.len();
         let ready = !self.paused && !self.failed && !is_canarying;
-        self.replacements(group, place, &classified, ready, &mut update_limit);
+        let may_place = ready || (!is_canarying && self.retries_failed(job, &all));
+        self.replacements(group, place, &classified, may_place, &mut update_limit);
         let replacing = destructive.len();
         let now = if ready { update_limit.min(replacing) } else { 0 };
         self.count(&group.name, |d| {
@@ -526,7 +527,8 @@ impl Reconciler<'_, '_> {
     fn is_of_failed_deployment(&self, previous: Option<&Allocation>) -> bool {
         self.failed
             && previous.is_some_and(|alloc| {
-                self.deployment.as_ref().is_some_and(|d| d.id == alloc.deployment_id)
+                !alloc.desired_transition.should_force_reschedule()
+                    && self.deployment.as_ref().is_some_and(|d| d.id == alloc.deployment_id)
             })
     }
 

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use stead_model::consul::{
     AgentService, CatalogNode, CheckDetails, HealthCheck, HealthStatus, ServiceAddress,
-    ServiceDetails,
+    ServiceDetails, ServiceEntry,
 };
 use stead_model::service::Weights;
 use stead_model::{Allocation, CheckStatus, Node, NodeStatus, Registration};
@@ -110,6 +110,16 @@ pub(super) fn service(
     }
     service.meta.insert("external-source".to_owned(), "nomad".to_owned());
     service
+}
+
+/// Converts the registrations of an allocation on `host`.
+pub fn entries_without_checks(alloc: &Allocation, host: &Node) -> Vec<ServiceEntry> {
+    let entry = |it: &Registration| ServiceEntry {
+        node: node(host),
+        service: service(it, alloc.service_details.get(&it.id)),
+        checks: Vec::new(),
+    };
+    alloc.services.iter().map(entry).collect()
 }
 
 /// Returns the checks of a registration, without the fields that [`of_service`] sets.

@@ -23,6 +23,7 @@ use tokio::time::Instant;
 use self::catalog::Catalog;
 pub use self::external::external_nodes;
 pub(crate) use self::indexes::ResultIndexes;
+pub use self::instance::entries_without_checks;
 pub use self::kv::stored_keys;
 use crate::{Server, ServerError, cluster_now};
 

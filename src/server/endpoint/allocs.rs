@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use stead_model::Nanos;
 use stead_model::allocation::DesiredTransition;
 use stead_model::handover::HandoverPhase;
 use stead_model::{
@@ -142,18 +143,36 @@ impl Server {
 
 /// Creates one evaluation for each job that the updates affect.
 fn evals_for(state: &State, reported: &[Allocation]) -> Vec<Evaluation> {
-    let mut jobs: BTreeMap<JobKey, EvalTrigger> = BTreeMap::new();
+    let mut jobs: BTreeMap<JobKey, (EvalTrigger, &Allocation)> = BTreeMap::new();
     for reported in reported {
         let Some(current) = state.alloc(&reported.id) else { continue };
         if let Some(trigger) = eval_trigger(current, reported) {
-            jobs.insert(current.job_key(), trigger);
+            jobs.insert(current.job_key(), (trigger, current));
         }
     }
-    let eval = |(key, trigger): (&JobKey, &EvalTrigger)| {
+    let eval = |(key, (trigger, alloc)): (&JobKey, &(EvalTrigger, &Allocation))| {
         let job = state.job(key).filter(|job| !job.is_stopped())?;
-        Some(new_eval(job, *trigger, now()))
+        let mut eval = new_eval(job, *trigger, now());
+        if (job.kind, *trigger) == (JobType::System, EvalTrigger::AllocFailure) {
+            eval.wait_until = now().plus(system_retry_delay(state, alloc));
+        }
+        Some(eval)
     };
     jobs.iter().filter_map(eval).collect()
+}
+
+/// Returns the delay before a failed allocation of a system job is replaced. Such a job has no
+/// reschedule policy. The delay doubles with each predecessor that has failed within the last hours.
+fn system_retry_delay(state: &State, alloc: &Allocation) -> Nanos {
+    const FIRST_DELAY_SECS: i64 = 30;
+    const MAX_DOUBLINGS: usize = 5;
+    const WINDOW: Nanos = Nanos::from_secs(3 * 3600);
+    let first = state.alloc(&alloc.previous_allocation);
+    let earlier = std::iter::successors(first, |it| state.alloc(&it.previous_allocation));
+    let failures = earlier.take(MAX_DOUBLINGS).take_while(|it| {
+        it.client_status == ClientStatus::Failed && now().since(it.create_time) < WINDOW
+    });
+    Nanos::from_secs(FIRST_DELAY_SECS << failures.count())
 }
 
 fn eval_trigger(current: &Allocation, reported: &Allocation) -> Option<EvalTrigger> {
@@ -175,7 +194,9 @@ fn eval_trigger(current: &Allocation, reported: &Allocation) -> Option<EvalTrigg
     let failed = ended && reported.client_status == ClientStatus::Failed;
     let kind = current.job.as_ref().map_or(JobType::Service, |job| job.kind);
     match kind {
-        JobType::Service | JobType::Batch if failed => Some(EvalTrigger::AllocFailure),
+        JobType::Service | JobType::Batch | JobType::System if failed => {
+            Some(EvalTrigger::AllocFailure)
+        }
         // The allocation was stopped after the point to which a snapshot restore rewound the state.
         JobType::Service if ended => Some(EvalTrigger::AllocStop),
         JobType::Batch if ended && reported.client_status == ClientStatus::Lost => {

@@ -110,7 +110,7 @@ impl Server {
         self.check_job_lease(&job.key())?;
         let state = self.state();
         if let Some(existing) = state.job(&job.key()) {
-            preserve(&mut job, existing, request.kept);
+            request.kept.apply(&mut job, existing);
         }
         admit(&state, &job)?;
         self.check_job_gates(&state, &job)?;
@@ -382,19 +382,22 @@ fn preparation(state: &State, job: &Job, enforce_index: Option<Index>) -> Option
     matches!(reply, Reply::Job { version, .. } if version == stored.version).then_some(revival)
 }
 
-/// Copies the preserved counts and resources from the existing version.
-fn preserve(job: &mut Job, existing: &Job, kept: Preserve) {
-    for group in &mut job.task_groups {
-        let Some(current) = existing.task_groups.iter().find(|current| current.name == group.name)
-        else {
-            continue;
-        };
-        if kept.counts {
-            group.count = current.count;
-        }
-        for task in group.tasks.iter_mut().filter(|_| kept.resources) {
-            if let Some(current) = current.task(&task.name) {
-                task.resources.clone_from(&current.resources);
+impl Preserve {
+    /// Copies the preserved counts and resources from the existing version.
+    pub fn apply(self, job: &mut Job, existing: &Job) {
+        for group in &mut job.task_groups {
+            let Some(current) =
+                existing.task_groups.iter().find(|current| current.name == group.name)
+            else {
+                continue;
+            };
+            if self.counts {
+                group.count = current.count;
+            }
+            for task in group.tasks.iter_mut().filter(|_| self.resources) {
+                if let Some(current) = current.task(&task.name) {
+                    task.resources.clone_from(&current.resources);
+                }
             }
         }
     }

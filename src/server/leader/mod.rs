@@ -159,6 +159,7 @@ fn start_loops(server: &Server, term: u64, stop: &CancellationToken) -> TaskSet 
         key_rotation::runner::run(server.clone(), root_keys_in, tasks.stop_token()),
     );
     tasks.spawn("CSI volumes", volume_watcher::runner::run(server.clone(), tasks.clone()));
+    tasks.spawn("image volumes", server.clone().collect_image_volumes(tasks.stop_token()));
     tasks.spawn("rsa keys", rsa_keys::run(server.clone(), tasks.stop_token()));
     tasks.spawn("cluster", init_cluster(server.clone(), tasks.stop_token()));
     version_limit::publish(server, &tasks);

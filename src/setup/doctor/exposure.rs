@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use stead_client::{journal, undeclared_ports};
+use stead_client::{closed_ports, journal, undeclared_ports};
 use stead_config::Config;
 use stead_model::exposure::is_public;
 use stead_network::audit::{self, PublicPort};
@@ -58,6 +58,7 @@ pub(super) fn findings(config: &Config) -> Vec<Finding> {
             good(found)
         });
     }
+    findings.extend(closed(config, &jobs, &ports));
     let mut addresses = join(&public);
     let jobs = node.map(undeclared_ports::bypassing_jobs).unwrap_or_default();
     if !jobs.is_empty() {
@@ -72,6 +73,31 @@ pub(super) fn findings(config: &Config) -> Vec<Finding> {
         0 => format!("no port answers on {addresses}"),
         _ => format!("no other port answers on {addresses}; a firewall may close the ports above"),
     }));
+    findings
+}
+
+/// Describes the ports of jobs that are not `public`. Only a web server's are a warning, because
+/// most others are meant for a private network.
+fn closed(
+    config: &Config,
+    declared: &BTreeMap<u16, String>,
+    public: &BTreeMap<u16, PublicPort>,
+) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (task, ports) in config.client.iter().flat_map(|it| closed_ports::of_node(&it.node)) {
+        let found = format!("{task}: {}", ports.text);
+        findings.push(if ports.is_web_server {
+            warning(found, &ports.hint)
+        } else {
+            good(format!("{found}; {}", ports.hint))
+        });
+    }
+    let private = declared.iter().filter(|(number, _)| !public.contains_key(number));
+    let private: Vec<&str> = private.map(|(_, name)| name.as_str()).collect();
+    if !private.is_empty() {
+        let hint = "`host_network = \"public\"` in a port's block opens it";
+        findings.push(good(format!("closed to the internet: {}; {hint}", private.join(", "))));
+    }
     findings
 }
 

@@ -28,7 +28,7 @@ async fn a_host_program_runs_as_nobody_in_a_root_of_its_own() {
     assert_eq!(exit.exit_code, 0, "{text}{}", fixture.log("stderr"));
     assert!(text.starts_with("nobody\n/\n2\nt\n"), "{text}");
     assert!(
-        text.contains("\nbash\nCapEff:\t0000000000000000\nNoNewPrivs:\t1\nSeccomp:\t2\n"),
+        text.contains("\nbash\nCapEff:\t0000000000000400\nNoNewPrivs:\t1\nSeccomp:\t2\n"),
         "{text}"
     );
     assert_eq!(fs::read_to_string(fixture.path("alloc/web/local/l")).unwrap(), "l\n");

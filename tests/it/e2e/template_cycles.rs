@@ -1,4 +1,4 @@
-//! Templates that list the services that their own restart interrupts.
+//! Health and restarts never restart a task through its templates.
 
 use stead_testkit::lab::{Agent, eventually, id, job, task};
 
@@ -57,7 +57,18 @@ impl Member {
     }
 
     /// Fails the check of `other` until this task has seen it, and asserts that it has not restarted.
-    fn outlasts_failure_of(&self, other: &Self, [healthy, failed]: [&str; 2]) {
+    fn outlasts_failure_of(&self, agent: &Agent, other: &Self, [healthy, failed]: [&str; 2]) {
+        // A service that has never been healthy stays listed.
+        let alloc = other.0.iter().nth_back(2).unwrap().display();
+        eventually("the checks pass", || {
+            let checks = agent.api(&format!("/v1/client/allocation/{alloc}/checks"));
+            let task = other.0.iter().nth_back(1)?.to_str()?;
+            checks
+                .as_object()?
+                .values()
+                .any(|it| it["Service"] == task && it["Status"] == "success")
+                .then_some(())
+        });
         self.await_line("live", healthy);
         let before = [self.read("starts"), format!("SEEN={healthy}")];
         eventually("the failure is listed", || {
@@ -82,12 +93,11 @@ fn a_task_is_not_restarted_by_its_own_service() {
                 if is_of_group { own + &member("a", "", &text) } else { member("a", &own, &text) };
             submit(&agent, "j", &group);
             let task = Member::of(&agent, "j", 0, "a");
-            task.outlasts_failure_of(&task, ["n+", "n"]);
+            task.outlasts_failure_of(&agent, &task, ["n+", "n"]);
             agent.ok(&["consul", "kv", "put", "k", "new"]);
             task.await_line("starts", "n+new");
-            task.outlasts_failure_of(&task, ["n+new", "nnew"]);
-            let first = if provider == "nomad" { "n+" } else { "n" };
-            assert_eq!(task.read("starts"), format!("{first}\nn+new\n"));
+            task.outlasts_failure_of(&agent, &task, ["n+new", "nnew"]);
+            assert_eq!(task.read("starts"), "n+\nn+new\n");
         }
     }
 }
@@ -110,7 +120,7 @@ fn replicas_restart_only_when_one_is_added_or_removed() {
         first.await_line("live", "1");
         agent.ok(&["job", "scale", "-detach", "j", "2"]);
         first.await_line("starts", "2");
-        first.outlasts_failure_of(&Member::of(&agent, "j", 1, "a"), ["2", "1"]);
+        first.outlasts_failure_of(&agent, &Member::of(&agent, "j", 1, "a"), ["2", "1"]);
         agent.ok(&["job", "scale", "-detach", "j", "1"]);
         first.await_line("starts", "1");
         assert_eq!(first.read("starts").lines().count(), 3);
@@ -118,7 +128,7 @@ fn replicas_restart_only_when_one_is_added_or_removed() {
 }
 
 #[test]
-fn only_tasks_that_list_each_other_ignore_health() {
+fn health_restarts_no_task() {
     for [provider, instances, _] in PROVIDERS {
         let listing = |own: &str, other: &str| {
             member(own, &service(provider, own), &format!("{{{{ len ({instances} {other:?}) }}}}"))
@@ -133,27 +143,39 @@ fn only_tasks_that_list_each_other_ignore_health() {
             }
             let (a, b) = (Member::of(&agent, "j", 0, "a"), Member::of(&agent, job_of_b, 0, "b"));
             a.await_line("starts", "1");
-            if listed_by_b == "a" {
-                b.await_line("starts", "1");
-                a.outlasts_failure_of(&b, ["1", "0"]);
-            } else {
-                std::fs::remove_file(b.0.join("index.html")).unwrap();
-                a.await_line("starts", "0");
-            }
+            b.await_line("starts", if listed_by_b == "a" { "1" } else { "0" });
+            a.outlasts_failure_of(&agent, &b, ["1", "0"]);
         }
     }
 }
 
 #[test]
-fn a_load_balancer_drops_an_unhealthy_backend_of_its_own_group() {
+fn a_client_never_starts_without_a_database_that_is_meant_to_run() {
     for [provider, instances, _] in PROVIDERS {
         let agent = Agent::start(STEAD);
-        let text = format!(r#"{{{{ len ({instances} "b") }}}}"#);
-        let backend = member("b", &service(provider, "b"), "fixed");
-        submit(&agent, "j", &(member("a", &service(provider, "a"), &text) + &backend));
-        let (a, b) = (Member::of(&agent, "j", 0, "a"), Member::of(&agent, "j", 0, "b"));
-        a.await_line("starts", "1");
-        std::fs::remove_file(b.0.join("index.html")).unwrap();
-        a.await_line("starts", "0");
+        let database = |script: &str| {
+            let task = task("b", "raw_exec", "", &service(provider, "b"), script);
+            submit(&agent, "db", &format!("update {{ max_parallel = 0 }}\n{task}"));
+        };
+        // Its check never passes.
+        database("exec sleep 998");
+        let first = id(&agent.await_alloc("db", "running"));
+        let text = format!(r#"at{{{{ range {instances} "b" }}}}{{{{ .ID }}}}{{{{ end }}}}"#);
+        submit(&agent, "app", &member("a", "", &text));
+        let (app, line) = (Member::of(&agent, "app", 0, "a"), |alloc: &str| {
+            format!("at_nomad-task-{alloc}-b-b-b")
+        });
+        app.await_line("starts", &line(&first));
+        assert_eq!(app.read("live"), line(&first));
+
+        agent.ok(&["alloc", "restart", &first]);
+        database("exec sleep 999");
+        let second = eventually("a replacement", || {
+            agent.allocs("db").iter().map(id).find(|it| *it != first)
+        });
+        app.await_line("starts", &line(&second));
+        assert_eq!(app.read("starts").lines().count(), 2);
+        agent.ok(&["job", "stop", "-detach", "db"]);
+        app.await_line("starts", "at");
     }
 }

@@ -143,7 +143,7 @@ fn mistyped_tags_get_a_warning(host: &Isolated) {
     let output = String::from_utf8_lossy(&output.stdout);
     let is_reported = |tag: &str| output.contains(&format!("the tag {tag:?} creates no route"));
     assert!(mistyped.into_iter().all(is_reported), "{output}");
-    assert!(!others.into_iter().any(is_reported) && output.contains("shutdown_delay"), "{output}");
+    assert!(!others.into_iter().any(is_reported), "{output}");
 }
 
 fn variables_are_hidden(host: &Isolated) {

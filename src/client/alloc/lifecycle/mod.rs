@@ -16,17 +16,21 @@
 //!   Deregistering:    removes the services from the catalog and from rendered templates
 //!   Running starts:   prestart ▶ main ▶ poststart           (poststop when all others are dead)
 //!   Stopping kills:   leader ▶ other tasks ▶ sidecars, waiting for each, then starts poststop
+//!   Restarting stops the tasks in the same order
 //! ```
 //!
 //! The next tasks to start are derived from the task states alone, so nothing here is persisted.
 //!
 //! Pure: no I/O, clock or randomness.
 
+mod restart;
+
 use std::collections::BTreeMap;
 
 use stead_model::task::Task;
 use stead_model::{MonotonicTime, Nanos, TaskGroup};
 
+pub(crate) use self::restart::stop_rank;
 use crate::task::event::TaskEventKind;
 use crate::task::lifecycle::ShutdownDelay;
 
@@ -66,6 +70,15 @@ impl LifecycleHook {
         match self {
             Self::PrestartSidecar | Self::PoststartSidecar => true,
             Self::Prestart | Self::Main | Self::Poststart | Self::Poststop => false,
+        }
+    }
+
+    /// Returns the position of a task in a stop or a restart. Equal positions stop together.
+    fn stop_rank(self, is_leader: bool) -> u8 {
+        match self {
+            Self::Prestart | Self::Main | Self::Poststart => u8::from(!is_leader),
+            Self::PrestartSidecar | Self::PoststartSidecar => 2,
+            Self::Poststop => 3,
         }
     }
 }
@@ -194,9 +207,14 @@ struct Entry {
     report: TaskReport,
     released: bool,
     killed: bool,
+    restart: restart::Progress,
 }
 
 impl Entry {
+    fn rank(&self) -> u8 {
+        self.hook.stop_rank(self.leader)
+    }
+
     fn is_dead(&self) -> bool {
         matches!(self.report.stand, TaskStatus::Dead { .. })
     }
@@ -217,7 +235,6 @@ pub struct Lifecycle {
     stage: Stage,
     tasks: BTreeMap<String, Entry>,
     shutdown_delay: Nanos,
-    rounds: u64,
     ready: bool,
     /// Whether any of its services are registered.
     registered: bool,
@@ -242,6 +259,7 @@ impl Lifecycle {
                 report,
                 released: false,
                 killed: false,
+                restart: restart::Progress::None,
             };
             (task.name.clone(), entry)
         };
@@ -249,7 +267,7 @@ impl Lifecycle {
             stage: Stage::SettingUp,
             tasks: tasks.into_iter().map(entry).collect(),
             shutdown_delay: shutdown_delay.unwrap_or_default(),
-            rounds: 0,
+
             ready: false,
             registered: false,
             expired: false,
@@ -308,7 +326,7 @@ impl Lifecycle {
                 self.expired = true;
                 self.stop(delay, now, &mut actions);
             }
-            Event::StartOver { reason } => self.restart_all(&reason, &mut actions),
+            Event::StartOver { reason } => self.begin_restart(&reason, |_| true, &mut actions),
             Event::Listed => self.registered = true,
             Event::Left => {
                 self.registered = false;
@@ -398,20 +416,6 @@ impl Lifecycle {
         }
     }
 
-    fn restart_all(&mut self, reason: &str, actions: &mut Vec<Action>) {
-        if self.stage != Stage::Running {
-            return;
-        }
-        if !self.keeps_tasks {
-            self.stage = Stage::Restarting;
-        }
-        self.rounds += 1;
-        for (task, entry) in &mut self.tasks {
-            (entry.released, entry.killed) = (false, false);
-            actions.push(Action::StartOver { task: task.clone(), reason: reason.to_owned() });
-        }
-    }
-
     fn tick(&mut self, now: MonotonicTime, actions: &mut Vec<Action>) {
         if let Stage::Delaying { until } = self.stage {
             if now >= until {
@@ -432,12 +436,7 @@ impl Lifecycle {
     /// Performs every transition that the current task states allow.
     fn advance(&mut self, now: MonotonicTime, actions: &mut Vec<Action>) {
         if self.stage == Stage::Restarting {
-            let is_waiting_again = |entry: &Entry| {
-                entry.report.rounds >= self.rounds && entry.report.stand == TaskStatus::Waiting
-            };
-            if self.tasks.values().all(is_waiting_again) {
-                self.stage = Stage::Running;
-            }
+            self.restart_next(actions);
         }
         if self.stage == Stage::Running && !self.keeps_tasks {
             self.stop_if_finished(now, actions);
@@ -530,16 +529,7 @@ impl Lifecycle {
     }
 
     fn kill_next(&mut self, delay: ShutdownDelay, actions: &mut Vec<Action>) {
-        let rank = |entry: &Entry| match entry.hook {
-            LifecycleHook::Poststop => 3,
-            LifecycleHook::PrestartSidecar | LifecycleHook::PoststartSidecar => 2,
-            LifecycleHook::Prestart | LifecycleHook::Main | LifecycleHook::Poststart
-                if entry.leader =>
-            {
-                0
-            }
-            LifecycleHook::Prestart | LifecycleHook::Main | LifecycleHook::Poststart => 1,
-        };
+        let rank = Entry::rank;
         let Some(next) = self.tasks.values().filter(|e| !e.is_dead()).map(rank).min() else {
             return;
         };

@@ -20,7 +20,10 @@ fn group(tasks: &[Task]) -> Lifecycle {
 }
 
 fn report(lifecycle: &mut Lifecycle, task: &str, status: TaskStatus) -> Vec<String> {
-    let report = TaskReport { stand: status, rounds: lifecycle.rounds };
+    let entry = &lifecycle.tasks[task];
+    let rounds =
+        if let restart::Progress::Stopping(it) = entry.restart { it } else { entry.report.rounds };
+    let report = TaskReport { stand: status, rounds };
     describe(&lifecycle.step(Event::Report { task: task.to_owned(), report }, NOW))
 }
 
@@ -234,7 +237,7 @@ proptest! {
                 continue;
             };
             if lifecycle.tasks[&task].is_dead() { continue; }
-            let report = TaskReport { stand: DEAD, rounds: lifecycle.rounds };
+            let report = TaskReport { stand: DEAD, rounds: 0 };
             queue.extend(lifecycle.step(Event::Report { task, report }, NOW));
         }
         prop_assert!(lifecycle.is_done());
@@ -260,4 +263,18 @@ fn second_stop_can_skip_the_shutdown_delay() {
     assert!(lifecycle.step(Event::Stop(ShutdownDelay::Observe), NOW).is_empty());
     let hurry = Action::Kill { task: "web".to_owned(), delay: ShutdownDelay::Skip };
     assert_eq!(lifecycle.step(Event::Stop(ShutdownDelay::Skip), NOW), [hurry]);
+}
+
+#[test]
+fn running_tasks_restart_in_the_order_of_a_stop() {
+    let mut lifecycle =
+        group(&[task("init", "prestart", false), task("proxy", "prestart", true), leader("web")]);
+    lifecycle.step(Event::Ready, NOW);
+    report(&mut lifecycle, "init", DEAD);
+    report(&mut lifecycle, "proxy", TaskStatus::Running);
+    report(&mut lifecycle, "web", TaskStatus::Running);
+    assert_eq!(describe(&lifecycle.restart_running("", NOW)), ["again web"]);
+    assert_eq!(report(&mut lifecycle, "web", TaskStatus::Waiting), ["again proxy"]);
+    assert_eq!(report(&mut lifecycle, "proxy", TaskStatus::Waiting), ["open proxy"]);
+    assert_eq!(report(&mut lifecycle, "proxy", TaskStatus::Running), ["open web"]);
 }

@@ -24,7 +24,7 @@ use futures::stream::FuturesUnordered;
 use stead_model::{Allocation, MonotonicTime, TaskState};
 use stead_sys::error;
 use stead_sys::tasks::{CancellationToken, TaskSet};
-use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::sync::{Notify, mpsc, watch};
 
 use super::background::{Completion, SetupArgs, deregister, retry_set_up, set_up};
 use super::dir::AllocDir;
@@ -35,7 +35,7 @@ use super::registration::RegistrationContext;
 use super::services::{self, CheckActions, Services, TaskAvailabilities};
 use super::{network, retain};
 use crate::context::{self, ClientContext};
-use crate::error::ClientError;
+
 use crate::journal::{AllocRow, Entry, TaskRow};
 use crate::node;
 use crate::status::PendingUpdates;
@@ -43,7 +43,7 @@ use crate::task::event::TaskEventKind;
 use crate::task::handle::{TaskCommand as TaskOrder, TaskRunnerHandle, TaskSnapshot as TaskView};
 use crate::task::lifecycle::ShutdownDelay;
 use crate::task::prepare::TaskSandbox;
-use crate::task::restart::ExitReason;
+
 use crate::task::runner as task_runner;
 
 const MAILBOX_CAPACITY: usize = 16;
@@ -239,7 +239,7 @@ impl Runner {
                 }
                 result = self.services.next() => {
                     let requests = self.services.on_result(result, &self.row.alloc.name, context::monotonic_now());
-                    self.on_check_actions(requests).await;
+                    self.on_check_actions(requests);
                     Vec::new()
                 }
                 () = context::sleep_until_monotonic(self.wake) => {
@@ -257,7 +257,7 @@ impl Runner {
                 &self.task_runners,
                 context::monotonic_now(),
             );
-            self.on_check_actions(requests).await;
+            self.on_check_actions(requests);
             let mut actions = self.enforce_stop_on_client_after();
             actions.extend(self.enforce_max_run_duration());
             self.perform_all(actions).await;
@@ -295,15 +295,7 @@ impl Runner {
             AllocCommand::NodeRemoved => self.forsake("The node was removed from the cluster"),
             AllocCommand::Destroy => self.begin_removal(),
             AllocCommand::Uninstall => self.uninstall(),
-            AllocCommand::RestartAll { reason, reply } => {
-                let refused = self.lifecycle.is_stopping() || self.row.alloc.is_server_terminal();
-                // The caller may have been cancelled.
-                drop(reply.send(if refused { Err(ClientError::ShouldNotRun) } else { Ok(()) }));
-                if refused {
-                    return Vec::new();
-                }
-                self.lifecycle.step(Event::StartOver { reason }, context::monotonic_now())
-            }
+            AllocCommand::Restart { only_running, reply } => self.restart(only_running, reply),
         }
     }
 
@@ -533,24 +525,18 @@ impl Runner {
     }
 
     /// Performs the actions that the checks requested.
-    async fn on_check_actions(&mut self, requests: CheckActions) {
+    fn on_check_actions(&mut self, requests: CheckActions) {
         if let Some(time) = requests.wake {
             self.wake_at(time);
         }
         for (name, reason) in requests.restarts {
-            let is_target = |task: &String| name.is_empty() || *task == name;
-            for (_, handle) in self.task_runners.iter().filter(|(task, _)| is_target(task)) {
-                // Ignore the reply: a task that is no longer running needs no restart.
-                let (reply, _) = oneshot::channel();
-                let (reason, counted_as) = (reason.clone(), ExitReason::Unhealthy);
-                handle.send(TaskOrder::Restart { reason, counted_as, reply }).await;
-            }
+            self.restart_unhealthy(&name, reason);
         }
     }
 
-    /// Returns the availability of each task, or nothing while the allocation is stopping.
+    /// Returns the availability of each task, or nothing while the allocation stops or restarts.
     fn availabilities(&self) -> TaskAvailabilities {
-        if self.lifecycle.is_stopping() {
+        if self.lifecycle.is_stopping() || self.lifecycle.is_restarting() {
             return TaskAvailabilities::new();
         }
         services::availabilities(&self.row.alloc, &self.task_runners)

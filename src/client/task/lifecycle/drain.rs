@@ -10,7 +10,7 @@
 use stead_model::{Nanos, Task, TaskGroup};
 
 use super::{Action, Lifecycle, State, StepClock, StopReason};
-use crate::alloc::lifecycle::LifecycleHook;
+use crate::alloc::lifecycle::{LifecycleHook, stop_rank};
 use crate::task::event::TaskEventKind;
 use crate::task::restart::ExitReason;
 
@@ -35,19 +35,17 @@ pub(crate) struct RestartDrain {
 
 impl RestartDrain {
     /// Derives the steps for `task`. The group's delay does not apply to an auxiliary task without
-    /// services that restarts alone. In a group restart, sidecars wait for the slowest task.
+    /// services that restarts alone. In a group restart, it applies to the tasks that stop first.
     pub(crate) fn of(group: &TaskGroup, task: &Task) -> Self {
         let (hook, group_delay) =
             (LifecycleHook::of(task), group.shutdown_delay.unwrap_or_default());
         let is_main = hook == LifecycleHook::Main;
         let deregisters = !task.services.is_empty() || (is_main && !group.services.is_empty());
         let extra_delay = if is_main || deregisters { group_delay } else { Nanos::ZERO };
-        let longest = group.tasks.iter().map(|task| task.shutdown_delay).max();
-        let longest = longest.filter(|_| hook.is_sidecar()).unwrap_or(task.shutdown_delay);
-        let for_others = longest.0.saturating_sub(task.shutdown_delay.0);
+        let is_first = group.tasks.iter().all(|other| stop_rank(other) >= stop_rank(task));
         let with_group = Drain {
-            deregisters: group.all_services().next().is_some(),
-            extra_delay: Nanos(group_delay.0.saturating_add(for_others)),
+            deregisters: is_first && group.all_services().next().is_some(),
+            extra_delay: if is_first { group_delay } else { Nanos::ZERO },
         };
         Self { alone: Drain { deregisters, extra_delay }, with_group }
     }
@@ -212,9 +210,7 @@ mod tests {
     #[test]
     fn delays_start_after_the_deregistration() {
         let start_over = || Event::StartOver { reason: String::new() };
-        for (task, event) in
-            [("main", restart()), ("main", start_over()), ("sidecar", start_over())]
-        {
+        for (task, event) in [("main", restart()), ("main", start_over())] {
             let mut lifecycle = running(task, StopReason::None);
             assert!(!signals(&mut lifecycle, event, 0));
             assert!(lifecycle.is_deregistering() && !lifecycle.is_running());
@@ -223,6 +219,7 @@ mod tests {
             assert!(signals(&mut lifecycle, Event::Tick, 6));
         }
         assert!(signals(&mut running("sidecar", StopReason::None), restart(), 0));
+        assert!(signals(&mut running("sidecar", StopReason::None), start_over(), 0));
     }
 
     #[test]

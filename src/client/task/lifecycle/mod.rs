@@ -289,7 +289,7 @@ impl Lifecycle {
         self.state == State::Dead { failed: true }
     }
 
-    /// Returns whether the task accepts signals, restarts and exec sessions.
+    /// Returns whether the task accepts restarts and exec sessions.
     pub fn is_running(&self) -> bool {
         self.state == State::Running
     }
@@ -347,6 +347,10 @@ impl Lifecycle {
         let mut actions = vec![Action::Tell(TaskEventKind::Started)];
         if self.stop_reason != StopReason::None {
             actions.extend(self.send_signal(now));
+        }
+        // The program has done no work yet. As PID 1 without a handler, it would ignore the signal.
+        if self.stop_reason == StopReason::ForGood && !actions.contains(&Action::ForceKill) {
+            actions.push(Action::ForceKill);
         }
         actions
     }

@@ -106,7 +106,7 @@ fn a_kill_during_the_start_follows_the_start() {
     lifecycle.step(Event::Prepared, at(1));
     assert_eq!(event_types(&lifecycle.step(KILL, at(1))), ["Killing"]);
     let actions = lifecycle.step(Event::Started, at(1));
-    assert!(actions.contains(&Action::Signal));
+    assert!(actions.contains(&Action::Signal) && actions.contains(&Action::ForceKill));
     assert_eq!(event_types(&lifecycle.step(exit(0), at(1))), ["Terminated", "Killed"]);
 }
 

@@ -141,8 +141,10 @@ impl Runner {
             (TaskPhase::Pending | TaskPhase::Running, Some(recovered)) => {
                 let recorded = guard::record_recovered(&client, &alloc, &task, &recovered);
                 background.push(Box::pin(recorded.map(|()| Completion::Nothing)));
-                let (client, handle) = (Arc::clone(&client), recovered.clone());
-                background.push(Box::pin(wait_for_recovered_exit(client, handle, mailbox.clone())));
+                let (client, alloc) = (Arc::clone(&client), Arc::clone(&alloc));
+                let exit =
+                    wait_for_recovered_exit(client, alloc, recovered.clone(), mailbox.clone());
+                background.push(Box::pin(exit));
                 let signaled = context::past_to_monotonic(row.asked_at);
                 (Lifecycle::taken_over(config, tracker, row.purpose, signaled), Some(recovered))
             }
@@ -298,6 +300,9 @@ impl Runner {
             {
                 None
             }
+            TaskCommand::Emit(task_event) if task_event.repeats_notice(&self.row.state.events) => {
+                None
+            }
             TaskCommand::Emit(task_event) => {
                 self.emit(&task_event);
                 self.save();
@@ -341,7 +346,7 @@ impl Runner {
     }
 
     fn signal(&mut self, name: &str, number: i32) -> Result<(), ClientError> {
-        let handle = self.handle.as_ref().filter(|_| self.lifecycle.is_running());
+        let handle = self.handle.as_ref().filter(|_| self.lifecycle.phase() == TaskPhase::Running);
         let handle = handle.ok_or(ClientError::NotRunning)?.clone();
         self.emit(&TaskEventKind::Signaling(name.to_owned()));
         self.save();
@@ -359,7 +364,12 @@ impl Runner {
             }
             Completion::Started(handle) => {
                 let (client, mailbox) = (Arc::clone(&self.client), self.mailbox.clone());
-                self.background.push(Box::pin(wait_for_exit(client, handle.clone(), mailbox)));
+                self.background.push(Box::pin(wait_for_exit(
+                    client,
+                    Arc::clone(&self.alloc),
+                    handle.clone(),
+                    mailbox,
+                )));
                 self.handle = Some(handle);
                 let sources = self.permit.as_deref().cloned().unwrap_or_default();
                 let recorded = guard::record(&self.client, &self.alloc, &self.task, sources);

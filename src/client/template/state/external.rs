@@ -8,7 +8,6 @@ use stead_template::ExternalQuery;
 
 use super::{Action, Inputs, State};
 use crate::template::external_cache::{self, ExternalResult};
-use crate::template::held::{self, Cause};
 
 impl State {
     /// Stores the results and renews their queries. Results that arrive together cause one refresh.
@@ -30,10 +29,7 @@ impl State {
             let retry = self.settings.retry_of(query);
             let (next, is_new) =
                 self.cache.external.insert(response, |failures| retry.is_exhausted(failures));
-            let data = self.cache.external.data(&next.query);
-            if is_new && data.and_then(|data| held::listing(data)).is_none() {
-                self.restarts.cause = Cause::Other;
-            }
+
             out.push(Action::QueryExternal(next));
             has_changed |= is_new;
         }
@@ -56,7 +52,7 @@ impl State {
         let external =
             self.external_reads.keys().filter_map(|query| self.cache.external.data(query));
         all.extend(external.flat_map(|data| external_cache::instances(data)));
-        all.extend(self.held().undecided());
+        all.extend(self.placed.instances());
         all
     }
 }

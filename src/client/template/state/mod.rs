@@ -18,8 +18,8 @@
 //! Pure: no I/O, clock or randomness.
 
 mod external;
+mod placed;
 mod protocol;
-mod restarts;
 #[cfg(test)]
 mod tests;
 
@@ -38,7 +38,7 @@ use super::change_mode::{self, ChangeAction, Debounce};
 use super::config::TemplateConfig;
 use super::data_cache::{self, DataCache};
 use super::handle::{RenderResult, TemplateStatus};
-use super::held::Cause;
+use super::placed::PlacedCache;
 use super::render::{RenderPass, RenderedFile};
 use crate::alloc::health::TemplateHealth;
 use crate::upstream::TaskIdentity;
@@ -99,7 +99,9 @@ pub(super) struct State {
     mode: Mode,
 
     cache: DataCache,
-    restarts: restarts::Restarts,
+    placed: PlacedCache,
+    /// The first start of a task that ran under a previous agent, as after a reboot.
+    resumption: placed::Resumption,
     /// Dependencies with a query in flight.
     queried: BTreeSet<Dependency>,
     /// Dependencies of the last render pass.
@@ -152,7 +154,12 @@ impl State {
             is_starting: false,
             mode: if is_recovered { Mode::Recovering } else { Mode::Idle },
             cache: DataCache::default(),
-            restarts: restarts::Restarts::default(),
+            placed: PlacedCache::default(),
+            resumption: if digests.is_empty() {
+                placed::Resumption::None
+            } else {
+                placed::Resumption::Expected
+            },
             queried: BTreeSet::new(),
             reads: BTreeSet::new(),
             external_reads: BTreeMap::new(),
@@ -216,9 +223,7 @@ impl State {
     pub(super) fn step(&mut self, event: Event, inputs: &Inputs) -> Vec<Action> {
         let mut actions = Vec::new();
         let out = &mut actions;
-        if matches!(event, Event::SandboxReady | Event::AllocUpdated(_) | Event::FileChanged) {
-            self.restarts.cause = Cause::Other;
-        }
+
         match event {
             Event::StartRequested => {
                 self.is_starting = true;
@@ -236,7 +241,7 @@ impl State {
             }
             Event::QueryResults(results) => self.on_results(results, inputs, out),
             Event::ExternalResults(results) => self.on_external_results(results, inputs, out),
-            Event::Dependent(services) => self.on_dependent(services, inputs, out),
+            Event::Placed(read, result) => self.on_placed(read, result, inputs, out),
             Event::AllocUpdated(alloc) => {
                 self.update(alloc);
                 self.refresh(inputs, out);
@@ -266,7 +271,7 @@ impl State {
             self.updated_once.extend(updated.map(|template| template.dest_path.clone()));
             self.templates.clone_from(&task.templates);
         }
-        self.restarts.is_updated |= self.alloc.group() != alloc.group();
+
         self.alloc = alloc;
     }
 
@@ -286,12 +291,7 @@ impl State {
                 after,
                 was_rejected,
             }));
-            let is_listing = self.held().native.contains_key(&dependency);
-            let is_new = self.cache.insert(dependency, result);
-            if is_new && !is_listing {
-                self.restarts.cause = Cause::Other;
-            }
-            has_changed |= is_new;
+            has_changed |= self.cache.insert(dependency, result);
         }
         if has_changed {
             self.refresh(inputs, out);
@@ -321,7 +321,7 @@ impl State {
         if !self.is_starting && self.mode != Mode::Watching {
             return;
         }
-        self.update_held(out);
+        self.update_placed(inputs.now, out);
         if !self.is_starting && self.templates.iter().any(|one| one.change_script.is_some()) {
             out.push(Action::ExpectScript);
         }
@@ -391,6 +391,7 @@ impl State {
             self.queried.contains(dependency) && !self.cache.contains(dependency)
         };
         let is_waiting = pass.reads.iter().any(is_pending)
+            || self.placed.is_pending()
             || self.external_reads.keys().any(|query| self.cache.external.is_pending(query));
         if self.report_at.is_some() && is_waiting {
             // Give the servers until the error is reported before falling back to old files.
@@ -416,9 +417,7 @@ impl State {
         let Some((environment, digests)) = self.initial.take() else { return };
         if result.is_ok() {
             self.digests.extend(digests);
-            if self.error.is_none() {
-                self.restarts.cause = Cause::None;
-            }
+
             self.mode = Mode::Watching;
         }
         self.reply(result.map(|()| environment), out);
@@ -491,7 +490,7 @@ impl State {
             }
             self.digests.insert(file.destination, file.digest);
         }
-        self.skip_own_changes(&mut changed);
+
         if !changed.is_empty() {
             self.written_at = inputs.wall_clock;
             self.undelivered.retain(|old| changed.iter().all(|new| new.dest_path != old.dest_path));

@@ -5,14 +5,16 @@
 use std::sync::Arc;
 
 use stead_model::task::ChangeScript;
-use stead_model::{Allocation, Index, MonotonicTime, Nanos, Registration, Timestamp};
+use stead_model::{Allocation, Index, MonotonicTime, Nanos, Timestamp};
 use stead_template::Dependency;
 
 use super::{Digests, Environment};
+use crate::discovery::placed::PlacedServices;
 use crate::template::alloc_refs::ReferencedAllocs;
 use crate::template::change_mode::ChangeAction;
 use crate::template::external_cache::{ExternalRequest, ExternalResult};
 use crate::template::handle::{RenderResult, TemplateStatus};
+use crate::template::placed::Read;
 use crate::template::render::{RenderPass, RenderedFile};
 use crate::upstream::{WatchQuery, WatchResult};
 
@@ -39,8 +41,8 @@ pub(in crate::template) enum Event {
     QueryResults(Vec<QueryResult>),
     /// Queries of Consul and Vault that returned together.
     ExternalResults(Vec<ExternalResult>),
-    /// Result of [`Action::QueryDependent`].
-    Dependent(Vec<Registration>),
+    /// Result of [`Action::QueryPlaced`], or `None` if the servers have refused it.
+    Placed(Read, Option<PlacedServices>),
     /// The servers updated the allocation in place.
     AllocUpdated(Arc<Allocation>),
     /// The task's status changed.
@@ -79,8 +81,8 @@ pub(in crate::template) enum Action {
     Query(Query),
     /// Start a blocking query of Consul or Vault.
     QueryExternal(ExternalRequest),
-    /// Query the services that a restart can interrupt, until they differ from these.
-    QueryDependent(Option<Vec<Registration>>),
+    /// Query the placed instances until they differ from `known`. A refused query is delayed.
+    QueryPlaced { read: Read, known: Option<PlacedServices>, was_refused: bool },
     /// Let the task start, or fail its start.
     Reply(RenderResult),
     /// Warm up the driver, because a change script is likely to run soon.

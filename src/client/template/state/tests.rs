@@ -139,6 +139,9 @@ impl Harness {
                         next = Some(Event::ChangedWritten(files.into_iter().map(write).collect()));
                     }
                     Action::Query(query) => self.query = Some(query),
+                    Action::QueryPlaced { read, .. } => {
+                        self.state.placed.insert(&read, None, &self.state.templates);
+                    }
                     other => log.extend(describe(other)),
                 }
             }
@@ -377,5 +380,20 @@ proptest! {
         }
         prop_assert_eq!(&delivered, &written);
         prop_assert_eq!(&harness.state.journaled[DEST], &written);
+    }
+}
+
+#[test]
+fn health_from_before_a_reboot_does_not_end_the_wait_for_a_healthy_instance() {
+    for (journaled, secs, is_kept) in
+        [(Some("a"), 1, true), (Some("a"), 60, false), (None, 1, false)]
+    {
+        let mut harness = Harness::new(template("signal"), journaled, false);
+        harness.send(Event::StartRequested);
+        harness.instance("a");
+        harness.inputs.now = harness.inputs.now.plus(Nanos::from_secs(secs));
+        harness.state.cache.insert(service("db"), Ok(WatchResult::Service(Vec::new())));
+        harness.state.step(Event::FileChanged, &harness.inputs);
+        assert_eq!(harness.state.placed.is_pending(), is_kept);
     }
 }

@@ -185,7 +185,9 @@ async fn delete(
             format!("{} is mounted by a running task; hint: stop its job", record.subject());
         return Err(CallError::Conflict(reason));
     }
-    if !confirmed && provision::owns_data(&record) {
+    let is_disposable = !confirmed && super::image_content::is_disposable(client, &record).await;
+    let no_trash = no_trash || is_disposable;
+    if !confirmed && !is_disposable && provision::owns_data(&record) {
         // A volume that is unavailable may hold data on a disk that is not mounted.
         let unknown = VolumeUsage { partial: true, ..VolumeUsage::default() };
         let is_available = !matches!(status, Status::Unavailable(_));

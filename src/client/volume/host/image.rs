@@ -12,14 +12,14 @@ use std::{fs, io};
 
 use stead_driver::{NamedVolume, Plan, TaskContext};
 use stead_model::host_volume::named_key;
-use stead_model::{Allocation, JobType, image_volume};
+use stead_model::{Allocation, JobType, image_volume, project};
 use stead_sys::remove_tree;
 use stead_sys::tasks::blocking;
 use stead_sys::text::excerpt;
 
-use super::Stage;
 use super::mounts::{failed, provide};
 use super::record::{Phase, create_volumes_dir};
+use super::{Stage, image_content};
 use crate::ClientEndpoint;
 use crate::context::ClientContext;
 use crate::task::event::TaskEventKind;
@@ -90,7 +90,7 @@ pub(crate) async fn prepare(
         image_volume::name(job, &group.name, &task.name, alloc.index().unwrap_or_default());
     let key = named_key(&alloc.namespace, &wanted.name);
     if !image_volume::is_kept(job, group, task, client.safe_defaults) {
-        if client.host_volumes.entry(&key).is_none() {
+        if !image_content::has_data(client, &key).await {
             return Ok(());
         }
         let reason = format!(
@@ -109,6 +109,7 @@ pub(crate) async fn prepare(
         );
         return Err(failed(&task.name, reason));
     }
+    image_content::open(client, &key, &alloc.id);
     let aside = aside_dir(client, &key);
     if let Err(reason) = provide(client, alloc, &mut wanted, emit).await {
         if client.host_volumes.entry(&key).is_some() || has_data(&aside) {
@@ -123,6 +124,9 @@ pub(crate) async fn prepare(
     })?;
     report(&format!("is stored in volume {}", wanted.name));
     plan.set_image_volumes(wanted.dir, paths);
+    if !project::is_project(job) {
+        plan.refill_image_volumes();
+    }
     Ok(())
 }
 
@@ -199,8 +203,12 @@ fn unmoved(client: &ClientContext, alloc: &Allocation) -> Vec<(PathBuf, String)>
     all.filter(|(dir, _)| has_data(dir)).collect()
 }
 
-/// Records an allocation that has not ended, if it has data for a volume.
+/// Records an allocation that has not ended, if it has a volume or data for one.
 pub(crate) fn track(client: &ClientContext, alloc: &Arc<Allocation>) {
+    let names = image_volume::of_alloc(alloc, &client.node.borrow());
+    for name in names {
+        image_content::open(client, &named_key(&alloc.namespace, &name), &alloc.id);
+    }
     for (_, key) in unmoved(client, alloc) {
         client.host_volumes.state().holders.insert(key, Arc::clone(alloc));
         client.host_volumes.needs_reserve.notify_one();
@@ -245,6 +253,7 @@ pub(crate) async fn set_aside(client: &ClientContext, alloc: &Allocation) -> Vec
         );
     }
     volumes.state().holders.retain(|_, holder| holder.id != alloc.id);
+    image_content::close(client, &alloc.id);
     failures
 }
 

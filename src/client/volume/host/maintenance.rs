@@ -49,7 +49,8 @@ pub(crate) async fn start(
             load_manifests(&client).await;
             let (sync, reserve) =
                 (sync_loop(&client, registered), super::image::reserve_loop(&client));
-            tokio::join!(check_loop(&client), save_loop(&client), sync, reserve);
+            let review = super::image_content::review_loop(&client);
+            tokio::join!(check_loop(&client), save_loop(&client), sync, reserve, review);
         };
         let disks = guard::record_initial(&client, &client.host_volumes.settings.dir);
         let all = async { tokio::join!(fingerprint_loop(&client, done), volumes, disks) };

@@ -16,6 +16,7 @@
 mod calls;
 mod file_server;
 pub(crate) mod image;
+pub(crate) mod image_content;
 mod maintenance;
 mod mkdir;
 mod mounts;
@@ -42,6 +43,7 @@ use record::{Phase, Record};
 pub(crate) use restore::{list, provide};
 use stead_model::Node;
 use stead_model::host_volume::{MKDIR_PLUGIN, plugin_attribute};
+use stead_model::image_volume::ATTRIBUTE_PREFIX;
 use stead_model::volume_claim::VolumeLocality;
 use stead_sys::tasks::blocking;
 use tokio::sync::{Notify, OwnedMutexGuard, watch};
@@ -121,6 +123,7 @@ struct State {
     mounted: BTreeMap<PathBuf, usize>,
     /// The running allocations whose data has yet to enter the volume of an image, by its key.
     holders: BTreeMap<String, Arc<stead_model::Allocation>>,
+    images: image_content::Tracked,
     locks: BTreeMap<String, Weak<tokio::sync::Mutex<()>>>,
 }
 
@@ -137,6 +140,7 @@ pub(crate) struct HostVolumes {
     syncing: tokio::sync::Mutex<()>,
     needs_check: Notify,
     needs_reserve: Notify,
+    needs_review: Notify,
     needs_save: Notify,
     needs_sync: Notify,
     pub(crate) needs_fingerprint: Arc<Notify>,
@@ -152,6 +156,7 @@ impl HostVolumes {
             syncing: tokio::sync::Mutex::default(),
             needs_check: Notify::new(),
             needs_reserve: Notify::new(),
+            needs_review: Notify::new(),
             needs_save: Notify::new(),
             needs_sync: Notify::new(),
             needs_fingerprint: Arc::default(),
@@ -243,7 +248,9 @@ fn with_volumes(node: &Node, state: &State, static_names: &BTreeSet<String>) -> 
     for (key, _) in node.host_volumes.extract_if(.., |_, info| !info.id.is_empty()) {
         node.attributes.remove(&VolumeLocality::attribute(&key));
     }
-    node.attributes.retain(|name, _| !name.starts_with("plugins.host_volume."));
+    node.attributes.retain(|name, _| {
+        !name.starts_with("plugins.host_volume.") && !name.starts_with(ATTRIBUTE_PREFIX)
+    });
     let plugins = state.plugins.iter().map(|(id, version)| (id.as_str(), version.as_str()));
     for (id, version) in plugins.chain([(MKDIR_PLUGIN, MKDIR_VERSION)]) {
         node.attributes.insert(plugin_attribute(id), version.to_owned());
@@ -254,6 +261,9 @@ fn with_volumes(node: &Node, state: &State, static_names: &BTreeSet<String>) -> 
             continue;
         }
         node.host_volumes.insert(key.clone(), record.volume.node_info());
+        if let Some(content) = state.images.content(&record.volume.id) {
+            node.attributes.insert(format!("{ATTRIBUTE_PREFIX}{key}"), content.as_str().to_owned());
+        }
         if record.is_shared {
             let shared = VolumeLocality::Shared.as_str().to_owned();
             node.attributes.insert(VolumeLocality::attribute(key), shared);

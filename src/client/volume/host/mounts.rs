@@ -188,7 +188,8 @@ fn is_local(wanted: &NamedVolume) -> bool {
     wanted.mount.as_ref().is_none_or(|mount| mount.backing() == Backing::Local)
 }
 
-/// Gets the record of a volume's first use, and retries while there is no leader.
+/// Gets the record of a volume's first use, and retries while there is no leader, or while another
+/// node may have the data of an image's volume.
 async fn ask_leader(
     client: &ClientContext,
     alloc: &Allocation,
@@ -207,7 +208,11 @@ async fn ask_leader(
                 return Ok(*volume);
             }
             Ok(FirstUse::Refused(reason)) => return Err(refused(reason)),
-            Err(error) if matches!(error.kind, ErrorKind::Unavailable | ErrorKind::Busy) => {
+            Err(error)
+                if matches!(error.kind, ErrorKind::Unavailable | ErrorKind::Busy)
+                    || (error.kind == ErrorKind::Conflict
+                        && stead_model::image_volume::is_name(&wanted.name)) =>
+            {
                 failures += 1;
                 if failures == QUIET_ATTEMPTS {
                     let text = format!("Waiting to create volume `{}`: {error}", wanted.name);

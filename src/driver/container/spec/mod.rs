@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 use oci_spec::runtime::{self as oci, Capabilities, LinuxCapabilities, PosixRlimit, Process, Spec};
 
-use super::plan::{ContainerFlag, ContainerPlan, MountPropagation, Ulimit};
+use super::plan::{ContainerFlag, ContainerPlan, MountPropagation, Root, Ulimit};
 use crate::cgroup::devices::Kind;
 use crate::cgroup::limits::Version;
 use crate::context::{ImageRoot, TaskContext};
@@ -108,6 +108,13 @@ fn process(input: &Input<'_>) -> Result<Process, String> {
     let oom_score_adj = i32::try_from(oom_score_adj)
         .map_err(|_| format!("invalid oom_score_adj {oom_score_adj}: expected 0 to 1000"))?;
 
+    let mut granted = capabilities(input);
+    let mut sets = capability_sets(&granted)?;
+    if plan.root == Root::Host {
+        granted.retain(|name| super::chroot::is_ambient(name));
+        let ambient = capability_sets(&granted)?.permitted().clone();
+        sets.set_inheritable(ambient.clone()).set_ambient(ambient);
+    }
     let mut process = Process::default();
     process
         .set_terminal(Some(plan.has(ContainerFlag::Tty)))
@@ -115,7 +122,7 @@ fn process(input: &Input<'_>) -> Result<Process, String> {
         .set_args(Some(command_line(plan, image)?))
         .set_env(Some(environment(input)))
         .set_cwd(work_dir(plan, image).into())
-        .set_capabilities(Some(capability_sets(&capabilities(input))?))
+        .set_capabilities(Some(sets))
         .set_rlimits(Some(rlimits))
         .set_no_new_privileges((!plan.has(ContainerFlag::NewPrivileges)).then_some(true))
         .set_apparmor_profile(plan.apparmor.clone())
@@ -193,6 +200,11 @@ fn environment(input: &Input<'_>) -> Vec<String> {
     env.insert("PATH".into(), DEFAULT_PATH.into());
     env.insert("HOME".into(), input.identity.home.clone());
     env.insert("HOSTNAME".into(), input.hostname.into());
+    if input.plan.root == Root::Host {
+        let user = super::setup::requested_user(input.plan, input.context);
+        let name = user.split(':').next().unwrap_or(user);
+        env.extend(["LOGNAME", "USER"].map(|key| (key.into(), name.into())));
+    }
     if input.plan.has(ContainerFlag::Tty) {
         env.insert("TERM".into(), "xterm".into());
     }

@@ -2,7 +2,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::container::caps;
-use crate::container::plan::{MissingSourcePolicy, Network, PlannedMount, Root, Source};
+use crate::container::plan::{MissingSourcePolicy, Network, PlannedMount, Source};
 use crate::context::{EtcFiles, LogPolicy, Resources, TaskDirs};
 
 fn context(image: Option<ImageRoot>) -> TaskContext {

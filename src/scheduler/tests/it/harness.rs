@@ -32,6 +32,10 @@ pub(crate) struct Harness {
 }
 
 impl Lookup for Harness {
+    fn pins_image_volumes(&self) -> bool {
+        true
+    }
+
     fn node(&self, id: &NodeId) -> Option<Arc<Node>> {
         self.nodes.get(id).cloned()
     }

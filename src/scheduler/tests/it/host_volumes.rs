@@ -279,3 +279,28 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn only_a_changed_volume_of_an_image_ties_its_job() {
+    for (first, second, expected) in
+        [("unchanged", "/www", 1), ("empty", "unchanged", 0), ("unchanged", "unchanged", 2)]
+    {
+        let (mut harness, mut group) = (cluster(), group("g", 1, 100, 100));
+        group.tasks[0].driver = "docker".into();
+        let name =
+            image_volume::name(&job("web", JobType::Service, vec![]), "g", &group.tasks[0].name, 0);
+        for (id, content) in NODES.into_iter().zip([first, second]) {
+            let volume = volume(id, &name, NAMED_PLUGIN);
+            let attribute = format!("{}{}", image_volume::ATTRIBUTE_PREFIX, volume.node_key());
+            harness.change_node(id, |node| {
+                node.attributes.insert(attribute, content.into());
+                if first == second {
+                    node.attributes.remove("driver.docker");
+                }
+            });
+            add(&mut harness, volume);
+        }
+        run(&mut harness, "web", group);
+        assert_eq!(nodes(&harness, "web"), [NODES[expected].to_owned()].into());
+    }
+}

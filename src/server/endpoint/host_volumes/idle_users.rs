@@ -99,7 +99,7 @@ impl Server {
 }
 
 /// Returns the jobs with an instance for which `uses` holds.
-fn users<'a>(
+pub(super) fn users<'a>(
     state: &'a State,
     namespace: &str,
     uses: impl Fn(&Job, &TaskGroup, u64) -> bool,
@@ -123,7 +123,7 @@ fn csi_users<'a>(state: &'a State, namespace: &str, id: &str) -> Vec<&'a Job> {
     })
 }
 
-fn mounts(job: &Job, group: &TaskGroup, index: u64, volume: &HostVolume) -> bool {
+pub(super) fn mounts(job: &Job, group: &TaskGroup, index: u64, volume: &HostVolume) -> bool {
     VolumeUse::of_instance(job, group, index).iter().any(|used| used.selects(volume))
         || image_volume::of_instance(job, group, index).any(|name| name == volume.name)
 }

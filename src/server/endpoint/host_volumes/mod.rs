@@ -11,6 +11,7 @@ mod idle_users;
 mod node_calls;
 pub(crate) mod outdated;
 mod spec;
+mod unchanged;
 
 use std::time::Duration;
 

@@ -73,6 +73,7 @@ impl Server {
         if let Some(decided) = decide(&self.state(), &volume, may_copy) {
             return Ok(decided);
         }
+        self.check_left_volume(&alloc, &volume).await?;
         if self.state().host_volumes_on(node).len() >= MAX_VOLUMES_PER_NODE {
             return Ok(FirstUse::Refused(format!(
                 "the node has reached its limit of {MAX_VOLUMES_PER_NODE} volumes; hint: move \

@@ -31,7 +31,11 @@ fn figures(cx: &Context, job: &JobReport) -> Markup {
         html! { .stat.run-figure { p.label { (label) } p.value { (value) } .detail { (detail) } } }
     };
     let next = schedule::next_launch(job, cx.now);
-    let overlap = if periodic.prohibit_overlap { "Runs never overlap" } else { "Runs may overlap" };
+    let overlap = if periodic.prohibit_overlap {
+        "Runs never overlap, except with Run now"
+    } else {
+        "Runs may overlap"
+    };
     let when = |time: i64, otherwise: &str| {
         html! { @if time > 0 { (format::ago(time, cx.now)) } @else { (otherwise) } }
     };

@@ -8,12 +8,15 @@ use stead_view::status::ClientStatus;
 use stead_view::{Allocation, Job};
 
 use super::frame::{self, api_path, assessed_frame, frame};
+use super::placement::prose;
 use super::report::Assessed;
 use super::{deployments, groups, health, links, problem, runs};
 use crate::context::Context;
 use crate::error::Result;
 use crate::graph::{self, Subject};
-use crate::html::{Icon, Page, card, card_with, empty, external_link, facts, format, segments};
+use crate::html::{
+    Icon, Page, Tone, card, card_with, empty, external_link, facts, format, notice, segments,
+};
 use crate::link;
 use crate::pages::allocations::addresses::{Address, Addresses};
 use crate::pages::allocations::{self, Within};
@@ -70,6 +73,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
     let usage = usage(cx, &job, &nodes).await;
     Ok(page.body(html! {
         (problems)
+        (task_notices(&allocs))
         (deployment)
         .split.job-layout {
             .stack { (groups) (recent_allocations(cx, &allocs)) }
@@ -77,6 +81,15 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
             .stack { (usage) }
         }
     }))
+}
+
+/// Shows the notices of the running tasks, such as their closed ports.
+pub(crate) fn task_notices(allocs: &[Allocation]) -> Markup {
+    html! {
+        @for (kind, text) in stead_view::failures::notices(allocs).iter().take(MAX_PROBLEMS) {
+            (notice(Tone::Info, &format::capitalize(&kind.to_lowercase()), &html! { p { (prose(text)) } }))
+        }
+    }
 }
 
 async fn usage(cx: &Context, job: &Job, nodes: &[&str]) -> Markup {

@@ -55,6 +55,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
     Ok(page.body(html! {
         (problems)
         (notices(cx, &view))
+        (summary::task_notices(&allocs))
         (environment::missing(&view, &html! { a href=(url(cx, "/environment")) { "Open the environment" } }))
         (deployment)
         #summary.split {
