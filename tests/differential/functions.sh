@@ -46,7 +46,7 @@ image_archive() {
 
 image() {
   image_archive "$@"
-  if [ "$ENGINE" = docker ]; then docker load --input "$ARCHIVE"; else stead image load "$ARCHIVE"; fi >&2
+  if [ "$ENGINE" != stead ]; then docker load --input "$ARCHIVE"; else stead image load "$ARCHIVE"; fi >&2
 }
 
 cgroup_setting() {

@@ -16,6 +16,7 @@ mount -t tmpfs none /run
 if [[ $resolv_conf == /run/* ]]; then install -D /dev/null "$resolv_conf"; fi
 echo 'nameserver 192.168.77.1' >"$work/resolv.conf"
 mount --bind "$work/resolv.conf" "$resolv_conf"
+mkdir -m 777 /run/volume
 hostname host
 ip netns add lan
 ip link add eth0 type veth peer name eth0 netns lan
@@ -24,9 +25,13 @@ sh -ec 'ip link set lo up; ip link set eth0 up; ip address add 192.168.77.2/24 d
 ip route add default via 192.168.77.1
 
 trap '[ $? = 0 ] || tail -n 30 "$work/engine.log" >&2' EXIT
-if [ "$ENGINE" = docker ]; then
+if [ "$ENGINE" != stead ]; then
   bash "$here/dockerd.sh" "$work/docker" --cgroup-parent "/${work##*/}" >"$work/engine.log" 2>&1 &
   eventually docker version 2>/dev/null
+  if [ "$ENGINE" = nomad ]; then
+    nomad agent -config "$here/nomad.hcl" -data-dir "$work/data" >"$work/engine.log" 2>&1 &
+    eventually prints ready nomad node status 2>/dev/null
+  fi
 else
   cat >"$work/agent.hcl" <<END
 data_dir = "$work/data"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Usage: run.sh docker|BINARY SCENARIO
-# Runs a scenario, given by name or path, on a new Docker or a new stead agent in namespaces of their own. Needs root.
+# Usage: run.sh docker|nomad|BINARY SCENARIO
+# Runs a scenario, given by name or path, on a new Docker, Nomad or stead in namespaces of their own. Needs root.
 set -euo pipefail
 here=$(realpath "$(dirname "$0")")
 scenario=$2
@@ -18,6 +18,11 @@ mkdir "$work"/{bin,demo,home,tmp}
 if [ "$1" = docker ]; then
   engine=docker
   compose=$(bash "$here/../programs.sh" docker-compose)
+elif [ "$1" = nomad ]; then
+  engine=nomad
+  compose=false
+  path=$(bash "$here/../programs.sh" nomad)
+  ln -s "$path" "$work/bin"
 else
   engine=stead
   compose="stead compose"

@@ -27,6 +27,7 @@ mod git;
 mod golden;
 mod image;
 mod ingress;
+mod jobs;
 mod lifecycle;
 mod limits;
 mod mesh;

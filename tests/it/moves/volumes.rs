@@ -283,3 +283,30 @@ fn a_drained_service_waits_for_the_data_of_its_bind_mount() {
     assert_eq!(node_of(&lab, "db"), 1);
     assert_no_lost_row(&lab, &new);
 }
+
+#[test]
+fn a_job_leaves_the_files_of_its_image_but_not_what_it_saves_when_it_stops() {
+    let Some(lab) = Nodes::start(STEAD, 2, NO_MESH) else { return };
+    let settings = serde_json::json!({"Volumes": {"/bin": {}}});
+    for node in &lab.nodes {
+        node.load_image(&stead_testkit::lab::busybox_archive(&settings));
+    }
+    let saver = IDLE.replace("exit 0", "/bin/busybox sleep 2; echo saved >/bin/state; exit 0");
+    run_on(&lab, 1, &job("site", "", "", "", IDLE));
+    run_on(&lab, 1, &job("saver", "", "", "", &saver));
+    let server = lab.server();
+    let path = format!("/v1/node/{}", server.allocs("site")[0]["NodeID"].as_str().unwrap());
+    server.watch(&path, "both are unchanged", |node| {
+        (node.to_string().matches("\"in use\"").count() == 2).then_some(())
+    });
+    lab.nodes[1].ok(&["node", "drain", "-self", "-enable", "-force", "-yes", "-detach"]);
+    server.watch("/v1/job/saver/evaluations", "the job waits for its volume", |evals| {
+        evals.to_string().contains("named volume is on another node").then_some(())
+    });
+    assert_eq!(node_of(&lab, "site"), 0);
+    server.watch("/v1/volumes?type=host", "each job has one volume", |all| {
+        (all.as_array()?.len() == 2).then_some(())
+    });
+    lab.nodes[1].ok(&["node", "drain", "-self", "-disable", "-yes"]);
+    assert_eq!(node_of(&lab, "saver"), 1);
+}
