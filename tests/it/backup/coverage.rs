@@ -248,10 +248,7 @@ fn the_newest_data_of_running_allocations_enters_the_volume_after_an_upgrade() {
             (volumes[0]["State"] == "ready").then_some(())
         });
         assert_eq!(deploy(agent, 3), "2 3");
-        agent.ok(&["job", "run", "-detach", &file(agent, 4, 1)]);
-        agent.watch("/v1/job/plain/allocations", "the canary is refused", |allocs| {
-            allocs.to_string().contains("would start without").then_some(())
-        });
+        agent.fails(&["job", "run", "-detach", &file(agent, 4, 1)], "a canary would lack its data");
     });
 }
 

@@ -58,9 +58,7 @@ async fn same_job_retries_its_failed_first_deployment() {
         harness.set_job_status("web", ClientStatus::Failed);
         harness.register(web.clone()).await;
         deployment(&harness, 0, DeploymentStatus::Failed).await;
-        let is_quiet = |s: &State| {
-            s.allocs().all(|a| a.is_terminal()) && s.evals().all(|eval| eval.is_terminal())
-        };
+        let is_quiet = |s: &State| s.allocs().all(|a| a.is_terminal()) && is_evaluated(s);
         harness.until("all have failed", is_quiet).await;
         let planned = harness.server.plan_job(web.clone()).unwrap().annotations.unwrap();
         assert_eq!(planned.desired_tg_updates["app"].place, 2, "{kind:?}");
@@ -83,7 +81,7 @@ async fn same_job_retries_a_failed_update_with_and_without_canaries() {
         harness.set_version_status("web", 1, ClientStatus::Failed);
         harness.register(changed(web.clone(), "2")).await;
         deployment(&harness, 1, DeploymentStatus::Failed).await;
-        harness.until("all is evaluated", |s| s.evals().all(|eval| eval.is_terminal())).await;
+        harness.until("all is evaluated", is_evaluated).await;
         harness.set_version_status("web", 1, ClientStatus::Running);
         harness.register(changed(web, "2")).await;
         let state = deployment(&harness, 1, DeploymentStatus::Successful).await;
@@ -105,6 +103,11 @@ async fn same_job_replaces_allocations_that_are_not_rescheduled() {
     harness.register(web).await;
     harness.until("it runs", |s| running(s, "web") == 1).await;
     harness.shutdown().await;
+}
+
+/// Whether only delayed retries remain.
+fn is_evaluated(state: &State) -> bool {
+    state.evals().all(|eval| eval.is_terminal() || eval.wait_until.0 > 0)
 }
 
 async fn finished(harness: &Harness, id: &EvalId) -> Evaluation {
