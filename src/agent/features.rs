@@ -20,11 +20,11 @@ use stead_mesh::feature::Mesh;
 use stead_moves::feature::Moves;
 use stead_operation::feature::Engine;
 use stead_preflight::feature::StartCheck;
+use stead_preflight::feature::canaries::StrictCanaries;
 use stead_server::Server;
 use stead_sys::tasks::TaskSet;
 use stead_update::feature::Updates;
 
-use super::canaries::StrictCanaries;
 use super::joining::Joining;
 use super::node_removal::NodeRemoval;
 use super::recovery::AgentRecovery;
@@ -61,7 +61,7 @@ pub(super) fn assemble(cx: &Arc<Context>, config: &Config, reloader: &Arc<Reload
     all.add(RegionRenaming(Arc::clone(cx)));
     all.add(Joining::new(cx, config, reloader));
     if safe_defaults::includes_data_rules(config) {
-        all.add(StrictCanaries(Arc::clone(cx)));
+        all.add(StrictCanaries::new(cx));
     }
     let accounts = all.add(Accounts::new(cx));
     (Arc::new(all), ingress, accounts, connect)

@@ -22,7 +22,6 @@
 //! - `self_info` serves `/v1/agent/self`.
 
 pub mod build;
-mod canaries;
 mod cluster;
 mod consul_advertise;
 mod consul_api;

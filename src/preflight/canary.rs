@@ -4,8 +4,6 @@ use stead_model::handover::OVERLAP_META;
 use stead_model::{Job, JobType, TaskGroup};
 use stead_scheduler::canary_data::shared_by_versions;
 
-pub use super::image_volumes::canary_errors as image_volume_errors;
-
 /// Describes the problem of a group, and returns whether it is only a warning.
 fn problem(job: &Job, group: &TaskGroup) -> Option<(String, bool)> {
     // The canary of a system job takes the place of the old allocation.

@@ -80,7 +80,7 @@ fn left_by_canaries<'a>(job: &'a Job, state: &State) -> Vec<(&'a str, String, Op
 }
 
 /// Describes the tasks whose canaries would lack their data.
-pub fn canary_errors(job: &Job, state: &State) -> Vec<String> {
+pub(crate) fn canary_errors(job: &Job, state: &State) -> Vec<String> {
     let all = left_by_canaries(job, state).into_iter();
     let with_data = all.filter(|(.., it)| {
         !matches!(it, Some(Content::Unchanged | Content::InUse | Content::Empty))

@@ -42,7 +42,7 @@ fn every_feature_has_the_same_layout() {
     let own = [
         "src/agent/node_removal.rs",
         "src/agent/joining/mod.rs",
-        "src/agent/canaries.rs",
+        "src/preflight/feature/canaries.rs",
         "src/agent/region_name.rs",
     ];
     features.retain(|source| !own.contains(&source.path.as_str()));

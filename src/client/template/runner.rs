@@ -185,7 +185,7 @@ impl Runner {
             }
             Action::QueryExternal(request) => self.query_external(request),
             Action::QueryPlaced { read, known, was_refused } => {
-                self.query_placed(read, known, was_refused)
+                self.query_placed(read, known, was_refused);
             }
             Action::Reply(result) => {
                 // The start may have been cancelled.

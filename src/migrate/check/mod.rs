@@ -259,7 +259,7 @@ impl<'a> Checker<'a> {
                 .steps
                 .push(format!("{UNVERIFIED}its start can be checked once its namespace exists")),
             Some(cluster) => {
-                report.steps.extend(cluster.dry_run(json, &mut report.warnings).await?)
+                report.steps.extend(cluster.dry_run(json, &mut report.warnings).await?);
             }
         }
         Ok(report)

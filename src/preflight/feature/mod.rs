@@ -3,6 +3,7 @@
 //!
 //! The report depends on secrets and on the nodes' files, so it needs a management token.
 
+pub mod canaries;
 mod leader;
 mod routes;
 

@@ -5,10 +5,18 @@ use std::sync::Arc;
 use stead_feature::{Context, Feature, Route};
 use stead_http::feature_api::JobOrigin;
 use stead_model::Job;
-use stead_preflight::canary;
+
+use crate::{canary, image_volumes};
 
 /// The check. Only new installations have it; the others only warn.
-pub(super) struct StrictCanaries(pub(super) Arc<Context>);
+#[derive(Debug)]
+pub struct StrictCanaries(Arc<Context>);
+
+impl StrictCanaries {
+    pub fn new(cx: &Arc<Context>) -> Self {
+        Self(Arc::clone(cx))
+    }
+}
 
 impl Feature for StrictCanaries {
     fn routes() -> &'static [Route<Self>] {
@@ -19,7 +27,7 @@ impl Feature for StrictCanaries {
         let stored = self.0.server.as_ref().and_then(|it| it.state().job(&job.key()).cloned());
         let mut errors = canary::errors(job, stored.as_deref());
         errors.extend(
-            self.0.server.iter().flat_map(|it| canary::image_volume_errors(job, &it.state())),
+            self.0.server.iter().flat_map(|it| image_volumes::canary_errors(job, &it.state())),
         );
         if errors.is_empty() { Ok(Vec::new()) } else { Err(errors) }
     }
