@@ -8,7 +8,7 @@
 )]
 
 #[expect(dead_code, reason = "the benchmark needs only a part of the server's harness")]
-#[path = "../src/server/tests/it/harness.rs"]
+#[path = "../src/control/server/tests/it/harness.rs"]
 mod harness;
 #[path = "common/table.rs"]
 mod table;

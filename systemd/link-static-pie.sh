@@ -16,5 +16,5 @@ for argument; do
     *) arguments+=("$argument") ;;
   esac
 done
-# -L is last, because that directory also has libseccomp.so, which must not precede the archive from src/build.rs.
+# -L is last, because that directory also has libseccomp.so, which must not precede the archive from src/root/build.rs.
 exec "${cc[@]}" -static-pie "${arguments[@]}" "-L$libraries" >/dev/null

@@ -19,7 +19,7 @@ esac
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-# Each skipped test appends "test<TAB>reason" to this file: see src/testkit/skip.rs.
+# Each skipped test appends "test<TAB>reason" to this file: see src/base/testkit/skip.rs.
 export STEAD_SKIP_LOG=$work/skips
 # The seed of the property tests that set none.
 export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1}

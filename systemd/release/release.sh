@@ -6,7 +6,7 @@
 #   --unsigned         replaces --key, and leaves the last step, repository.sh, to a host that has the key
 #   --out DIRECTORY    new directory for the release; the default is target/site
 #   --tag TAG          fails unless TAG is v and the version in Cargo.toml
-#   --skip STEP        omits arm64, layout (src/hot-functions.txt), screenshots or sources; can be repeated.
+#   --skip STEP        omits arm64, layout (src/root/hot-functions.txt), screenshots or sources; can be repeated.
 #                      A release without the sources is for your own hosts only.
 #
 # docs/internals/releasing.md describes the steps, each of which also runs alone.
@@ -44,7 +44,7 @@ step() { run bash "systemd/release/$1.sh" "${@:2}"; }
 [[ -z $tag || $tag = "v$version" ]] || fail "invalid tag ${tag@Q}: expected v$version, the version in Cargo.toml"
 [ ! -e "$out" ] || fail "$out exists" "delete it, or pass another --out"
 # An earlier run may have regenerated these files.
-changes=$(git status --porcelain -- . ':!src/hot-functions.txt' ':!docs/images')
+changes=$(git status --porcelain -- . ':!src/root/hot-functions.txt' ':!docs/images')
 [ -z "$changes" ] || fail "the checkout has uncommitted changes:"$'\n'"$changes" "commit or stash them"
 [[ $(uname -m) = x86_64 && $(cat /etc/debian_version) = 12.* ]] ||
   fail "this host is not Debian 12 for x86-64" "build in a container, as .github/workflows/release.yml does"
@@ -87,4 +87,4 @@ mkdir -p "$(dirname "$out")"
 mv -T "$site" "$out"
 echo "The ${unsigned:+unsigned }release $version for $url is in $out."
 wants sources || echo "warning: do not distribute this release: it lacks the sources that the LGPL requires" >&2
-git status --short -- src/hot-functions.txt docs/images
+git status --short -- src/root/hot-functions.txt docs/images

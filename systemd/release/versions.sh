@@ -7,6 +7,6 @@
 [ $# = 0 ] || usage
 cd "$root" || exit
 {
-  grep -nE '^ *(image|update):' src/apps/entries/*.yaml
+  grep -nE '^ *(image|update):' src/projects/apps/entries/*.yaml
   grep -rnE --include='*.rs' 'const [A-Z_]*DEFAULT_IMAGE: ' src | sort
 } | sed -E 's/^([^:]+:[0-9]+): */\1\t/; s/\t.*= "(.*)";/\timage: \1/' | expand -t 44

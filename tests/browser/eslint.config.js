@@ -35,7 +35,7 @@ export default [
       ],
     },
   },
-  { files: ["src/ui/assets/js/dom.js"], rules: { "no-restricted-properties": "off" } },
+  { files: ["src/interface/ui/assets/js/dom.js"], rules: { "no-restricted-properties": "off" } },
   { files: ["tests/**/*.{js,mjs}"], languageOptions: { globals: globals.node } },
   {
     // Specs contain functions that run in the page, and a fixture's first parameter must be a pattern.

@@ -27,7 +27,7 @@
 //   bash tests/browser/run.sh target/debug/stead [specs/example.spec.js]
 //
 // Or against a cluster that stays up, from this directory. STEAD_UI_URL selects another UI server,
-// such as src/ui/examples/preview.rs, and STEAD_UI_SOURCE=1 serves the script and the style sheet
+// such as src/interface/ui/examples/preview.rs, and STEAD_UI_SOURCE=1 serves the script and the style sheet
 // from the source tree.
 //
 //   bash cluster.sh up /tmp/demo ../../target/debug/stead
@@ -89,7 +89,7 @@ async function watch(context, origin, report) {
 }
 
 function serveFromSource(route) {
-  const read = (path) => readFileSync(new URL(`../../src/ui/${path}`, import.meta.url), "utf8");
+  const read = (path) => readFileSync(new URL(`../../src/interface/ui/${path}`, import.meta.url), "utf8");
   const name = route.request().url().split("/").pop();
   if (name.endsWith(".js")) return route.fulfill({ contentType: "text/javascript", body: read(`assets/js/${name}`) });
   const sheets = read("assets.rs").match(/= style_sheet!\[([^\]]*)\]/)[1].match(/[\w-]+/g);

@@ -10,7 +10,7 @@ shift
 lab=${STEAD_BROWSER_LAB:-cluster}.sh
 cd "$(dirname "$0")"
 
-# Records the skip in the format of src/testkit/skip.rs.
+# Records the skip in the format of src/base/testkit/skip.rs.
 skip() {
   echo "skipped: browser tests: $1"
   printf 'browser tests\t%s\n' "$1" >>"${STEAD_SKIP_LOG:-/dev/null}"

@@ -9,7 +9,7 @@ set -euo pipefail
 here=$(dirname "$(realpath "$0")")
 app=$1
 program=${3:-$(bash "$here/../programs.sh" "$app")}
-name=$(sed -n 's/^    image: //p' "$here/../../src/apps/entries/$app.yaml")
+name=$(sed -n 's/^    image: //p' "$here/../../src/projects/apps/entries/$app.yaml")
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 root=$work/root

@@ -77,7 +77,7 @@ containerEdits:
 }
 
 case $target in
-  jobspec) find examples src/jobspec tests "$conformance/jobspec" -name '*.hcl' -exec cp -t "$corpus" {} + || true ;;
+  jobspec) find examples src/jobs/jobspec tests "$conformance/jobspec" -name '*.hcl' -exec cp -t "$corpus" {} + || true ;;
   api) find "$conformance/jobspec" "$conformance/plan" -name '*.json' -size -64k -exec cp --backup=numbered -t "$corpus" {} + || true ;;
   dns) questions ;;
   host_files) host_files ;;

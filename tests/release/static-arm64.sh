@@ -14,7 +14,7 @@ trap 'rm -rf "$work"' EXIT
   for n in $(seq 9000); do printf '.globl s%s\ns%s: ldr x0, [x0, :got_lo12:s%s]\n' "$n" "$n" "$n"; done
   echo '"#);'
 } >"$work/main.rs"
-# As in src/build.rs, the archive is alone in a directory that is searched first.
+# As in src/root/build.rs, the archive is alone in a directory that is searched first.
 cp /usr/lib/aarch64-linux-gnu/libseccomp.a "$work"
 rustc --edition 2024 --target "$triple" -C target-feature=+crt-static -C "linker=$PWD/systemd/link-static-pie.sh" \
   -L "$work" -o "$work/main" "$work/main.rs"

@@ -14,11 +14,11 @@ const COPIES: [(&str, &str); 6] = [
 ];
 /// The shared types, Compose's writer of jobs, the functions of Go templates, and test support.
 const WRITERS: [&str; 5] = [
-    "src/sys/escape.rs",
-    "src/compose/convert/hcl.rs",
-    "src/compose/convert/values.rs",
-    "src/template/",
-    "src/testkit/",
+    "src/base/sys/escape.rs",
+    "src/projects/compose/convert/hcl.rs",
+    "src/projects/compose/convert/values.rs",
+    "src/jobs/template/",
+    "src/base/testkit/",
 ];
 
 #[test]

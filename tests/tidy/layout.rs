@@ -40,10 +40,10 @@ fn every_feature_has_the_same_layout() {
         sources.iter().filter(|it| it.text.contains("impl Feature for ")).collect();
     // These are routes and rules of the agent itself, with no settings of their own.
     let own = [
-        "src/agent/node_removal.rs",
-        "src/agent/joining/mod.rs",
-        "src/preflight/feature/canaries.rs",
-        "src/agent/region_name.rs",
+        "src/root/agent/node_removal.rs",
+        "src/root/agent/joining/mod.rs",
+        "src/jobs/preflight/feature/canaries.rs",
+        "src/root/agent/region_name.rs",
     ];
     features.retain(|source| !own.contains(&source.path.as_str()));
     assert!(features.len() >= 8, "failed to find the features");

@@ -7,11 +7,18 @@ use crate::source::Source;
 const MARKER: &str = "Pure: no I/O, clock or randomness.";
 
 /// Folders in which every file is pure, with or without the marker.
-const PURE_DIRS: &[&str] =
-    &["src/api/", "src/jobspec/", "src/model/", "src/scheduler/", "src/state/", "src/template/"];
+const PURE_DIRS: &[&str] = &[
+    "src/jobs/api/",
+    "src/jobs/jobspec/",
+    "src/base/model/",
+    "src/jobs/scheduler/",
+    "src/control/state/",
+    "src/jobs/template/",
+];
 
 /// Files in [`PURE_DIRS`] that perform I/O or synchronize.
-const EXCEPTIONS: &[&str] = &["src/jobspec/host.rs", "src/state/disk.rs", "src/state/watch.rs"];
+const EXCEPTIONS: &[&str] =
+    &["src/jobs/jobspec/host.rs", "src/control/state/disk.rs", "src/control/state/watch.rs"];
 
 /// Text that must not occur in pure code.
 const EFFECTS: &[&str] = &[

@@ -2,14 +2,14 @@
 
 import { readdirSync, readFileSync } from "node:fs";
 
-const PAGES_DIR = new URL("../../../src/ui/pages/", import.meta.url);
+const PAGES_DIR = new URL("../../../src/interface/ui/pages/", import.meta.url);
 
 const source = readdirSync(PAGES_DIR, { recursive: true })
   .filter((name) => name.endsWith(".rs"))
   .map((name) => readFileSync(new URL(name, PAGES_DIR), "utf8"))
   .join("");
 
-/** Returns the patterns of the routes that a macro of src/ui/route.rs defines, most specific first. */
+/** Returns the patterns of the routes that a macro of src/interface/ui/route.rs defines, most specific first. */
 function patterns(macro) {
   const found = [...source.matchAll(new RegExp(`\\b${macro}!\\(\\s*"([^"]*)"`, "g"))].map((match) => match[1]);
   const wildcards = (pattern) => pattern.split("*").length;

@@ -126,7 +126,7 @@ fn every_hcl_example_is_valid() {
 #[test]
 fn every_example_of_the_job_editor_is_valid() {
     let agent = Agent::start(STEAD);
-    let files = std::fs::read_dir(root().join("src/ui/pages/editor/examples")).unwrap();
+    let files = std::fs::read_dir(root().join("src/interface/ui/pages/editor/examples")).unwrap();
     let files: Vec<_> = files.map(|entry| entry.unwrap().path()).collect();
     assert!(!files.is_empty());
     for file in files {

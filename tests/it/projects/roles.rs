@@ -1,6 +1,6 @@
 //! Every route of the API, in each role, against an Admin's app and an Operator's.
 //!
-//! The routes come from `src/agent/routes.txt`, which another test keeps equal to the route table.
+//! The routes come from `src/root/agent/routes.txt`, which another test keeps equal to the route table.
 //! A new route that is open to Operators fails here until it refuses the Admin's app, or is listed
 //! in [`NAME_NO_APP`].
 
@@ -10,7 +10,7 @@ use stead_testkit::lab::{Agent, eventually, id, job, task, with_agent};
 use super::api::{FILE, Shop, text};
 use crate::STEAD;
 
-const ROUTES: &str = include_str!("../../../src/agent/routes.txt");
+const ROUTES: &str = include_str!("../../../src/root/agent/routes.txt");
 const CONFIG: &str = "acl { enabled = true }";
 const SECRET: &str = "tulip-7-window";
 /// Starts of the routes that Operators may use and Viewers may not, and that name no existing app or

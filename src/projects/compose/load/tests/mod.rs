@@ -230,6 +230,6 @@ fn every_key_is_in_the_manual() {
         }
     }
     let path =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/compose-reference.md");
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference/compose-reference.md");
     assert_eq!(missing(&PROJECT, &std::fs::read_to_string(path).unwrap()), [""; 0]);
 }

@@ -58,7 +58,7 @@ pub fn commit() -> anyhow::Result<()> {
 
 /// Keeps `paths`, the first of which is the binary. An interrupted upgrade retains its older files.
 pub(crate) fn keep(paths: &[&str]) -> anyhow::Result<()> {
-    let script = include_bytes!("../../systemd/rollback.sh");
+    let script = include_bytes!("../../../systemd/rollback.sh");
     let created = fs::DirBuilder::new().recursive(true).mode(0o755).create(DIR);
     created
         .and_then(|()| write_atomic(Path::new(SCRIPT), script, 0o644))

@@ -194,7 +194,7 @@ fn long_help_is_not_shadowed() {
 
 #[test]
 fn the_reference_page_is_up_to_date() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/cli.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/cli.md");
     let expected = reference();
     if std::env::var_os("STEAD_UPDATE_DOCS").is_some() {
         std::fs::write(path, &expected).unwrap();

@@ -31,15 +31,15 @@ pub const DATA: &str = "/var/lib/stead";
 pub const TOKEN: &str = "/var/lib/stead/join-token";
 
 /// Content of the systemd unit.
-pub const UNIT_TEXT: &str = include_str!("../../systemd/stead.service");
+pub const UNIT_TEXT: &str = include_str!("../../../systemd/stead.service");
 /// Paths and contents of the udev rules for allocation links and of the kernel module list.
 /// Changing them needs no reload.
 pub const DROP_INS: [(&str, &str); 2] = [
-    ("/etc/udev/rules.d/99-zz-stead.rules", include_str!("../../systemd/99-zz-stead.rules")),
-    ("/etc/modules-load.d/stead.conf", include_str!("../../systemd/modules.conf")),
+    ("/etc/udev/rules.d/99-zz-stead.rules", include_str!("../../../systemd/99-zz-stead.rules")),
+    ("/etc/modules-load.d/stead.conf", include_str!("../../../systemd/modules.conf")),
 ];
 /// Content of the default configuration file.
-pub const CONFIG_TEXT: &str = include_str!("../../systemd/stead.hcl");
+pub const CONFIG_TEXT: &str = include_str!("../../../systemd/stead.hcl");
 
 /// Desired state of the host.
 #[derive(Debug, Clone, PartialEq, Eq)]

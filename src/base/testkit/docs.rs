@@ -47,7 +47,7 @@ pub struct Block {
 
 /// Returns the repository root.
 pub fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..")
 }
 
 /// Returns the README, the changelog and every page under `docs/`.

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::{env, fs, io};
 
 fn main() -> io::Result<()> {
-    println!("cargo:rerun-if-changed=src/build.rs");
+    println!("cargo:rerun-if-changed=src/root/build.rs");
     // Keeps full RELRO despite the `relro-level` in `.cargo/config.toml`.
     println!("cargo:rustc-link-arg-bins=-Wl,-z,now");
     if uses_default_linker() && glibc_version().is_some_and(|version| version >= (2, 36)) {
@@ -18,7 +18,10 @@ fn main() -> io::Result<()> {
         // The kernel maps code in blocks of 64 kB or more, so scattered functions keep most of the
         // binary resident. An outdated script only costs memory.
         let root = PathBuf::from(env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default());
-        println!("cargo:rustc-link-arg-bins=-T{}", root.join("src/hot-functions.txt").display());
+        println!(
+            "cargo:rustc-link-arg-bins=-T{}",
+            root.join("src/root/hot-functions.txt").display()
+        );
     }
     prefer_static_libseccomp()
 }

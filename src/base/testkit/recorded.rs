@@ -9,7 +9,7 @@ use crate::skip::require;
 /// Returns the directory of recorded Nomad responses. If it is missing, records a skip.
 pub fn conformance() -> Option<PathBuf> {
     let dir = std::env::var_os("STEAD_CONFORMANCE").map_or_else(
-        || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/conformance"),
+        || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../../shared/conformance"),
         PathBuf::from,
     );
     require(dir.is_dir(), "needs the recorded Nomad responses (STEAD_CONFORMANCE)").then_some(dir)

@@ -135,7 +135,7 @@ mod tests {
             ),
         );
         let matrix = route_matrix(features.routes()).unwrap();
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/agent/routes.txt");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/root/agent/routes.txt");
         stead_testkit::assert_golden(path.as_ref(), &matrix);
     }
 }

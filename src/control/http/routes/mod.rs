@@ -1,7 +1,7 @@
 //! Maps a method and a path below `/v1/` to a permission, a forwarding rule and a handler.
 //!
 //! To add a route, add one row to `table.rs`, or to the routes of a feature. `matrix` prints all of
-//! them for the golden file `src/agent/routes.txt`.
+//! them for the golden file `src/root/agent/routes.txt`.
 //!
 //! `router` calls [`Table::resolve`] and enforces the result. Nothing here authorizes or forwards.
 //!
