@@ -9,21 +9,103 @@ use bytes::Bytes;
 use http::Method;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use stead_api_client::{BoxFuture, Call, DecodeError, Transport};
 use stead_remote::RemoteError;
 use stead_remote::destination::SCHEME as SSH_SCHEME;
 use stead_sys::error::chain;
 
-use super::client::{Client, ClientError, Query};
+use super::client::{BodyStream, Client, ClientError, Query, RequestBody, Response, buffered};
 use super::compat;
 use super::exit::Failure;
+
+impl Transport for Client {
+    type Error = ClientError;
+
+    fn carry(&self, call: Call) -> BoxFuture<'_, Result<Value, ClientError>> {
+        Box::pin(async move {
+            let response = self.respond(&call).await?;
+            let is_empty = response.body.is_empty() && call.method != Method::GET;
+            if is_empty { Ok(Value::Null) } else { response.json() }
+        })
+    }
+
+    fn undecodable(&self, cause: DecodeError) -> ClientError {
+        ClientError::Read { url: self.config().address.clone(), source: cause.into() }
+    }
+}
+
+impl Client {
+    /// Sends a request and decodes the response.
+    pub(crate) async fn call<T: DeserializeOwned>(
+        &self,
+        call: Call<T>,
+        context: &str,
+    ) -> Result<T, Failure> {
+        call.send(self).await.map_err(failed(context))
+    }
+
+    /// Reads optional information: any error gives `None`.
+    pub(crate) async fn find<T: DeserializeOwned>(&self, call: Call<T>) -> Option<T> {
+        call.send(self).await.ok()
+    }
+
+    /// Reads an object to change and write back, so never with a stale read.
+    pub(crate) async fn newest<T>(&self, call: Call<T>) -> Result<Value, ClientError> {
+        self.newest_json(&call.target()).await
+    }
+
+    /// Whether the agent reports that there is no such object. Any other error gives false.
+    pub(crate) async fn lacks<T>(&self, call: Call<T>) -> bool {
+        matches!(self.respond(&call).await, Err(ClientError::Status { status: 404, .. }))
+    }
+
+    /// Sends a blocking query that returns once the result is newer than `index`, and updates `index`.
+    ///
+    /// Cancel-safe: `index` only changes when a response has arrived.
+    pub(crate) async fn watch<T: DeserializeOwned>(
+        &self,
+        call: Call<T>,
+        index: &mut u64,
+        context: &str,
+    ) -> Result<T, Failure> {
+        let call = call.with("index", &index.to_string());
+        let response = self.respond(&call).await.map_err(failed(context))?;
+        *index = response.index;
+        decode(response.json().map_err(failed(context))?)
+    }
+
+    /// Sends a request, and returns the undecoded response with its index and pagination token.
+    pub(crate) async fn respond<T>(&self, call: &Call<T>) -> Result<Response, ClientError> {
+        if call.method == Method::GET {
+            return self.get(&call.path, &call.pairs()).await;
+        }
+        self.send(call.method.clone(), &call.path, &call.pairs(), Some(call.payload().into())).await
+    }
+
+    /// Sends a request, and streams the response.
+    pub(crate) async fn open<T>(&self, call: Call<T>) -> Result<BodyStream, ClientError> {
+        self.upload(&call, buffered(call.payload().into())).await
+    }
+
+    /// Like [`Self::open`], with a body that is not JSON.
+    pub(crate) async fn upload<T>(
+        &self,
+        call: &Call<T>,
+        body: RequestBody,
+    ) -> Result<BodyStream, ClientError> {
+        self.exchange(call.method.clone(), &call.path, &call.pairs(), body).await
+    }
+}
 
 /// Decodes a response with Go's rules: `null` and missing fields are zero values, and unknown
 /// fields are ignored.
 pub(super) fn decode<T: DeserializeOwned>(json: Value) -> Result<T, Failure> {
-    stead_api::decode::from_value(json).map_err(|error| {
-        Failure::with_context("failed to decode the agent's response", &error)
-            .hint("check that the agent and this binary have compatible versions")
-    })
+    stead_api::decode::from_value(json).map_err(|error| undecodable(&error))
+}
+
+fn undecodable(cause: &(dyn std::error::Error + 'static)) -> Failure {
+    Failure::with_context("failed to decode the agent's response", cause)
+        .hint("check that the agent and this binary have compatible versions")
 }
 
 /// Decodes the jobs of a version history.
@@ -124,6 +206,7 @@ pub(super) fn failed(context: &str) -> impl Fn(ClientError) -> Failure + '_ {
             ClientError::Connect { source, url, .. } => {
                 failure.hint(connect_hint(&chain(&*source), &url))
             }
+            ClientError::Read { source, .. } if source.is::<DecodeError>() => undecodable(&*source),
             ClientError::Read { .. } => {
                 failure.hint("the agent closed the connection, or the token expired or was revoked")
             }

@@ -2,6 +2,7 @@
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use stead_api_client::{Call, Route};
 use stead_sys::escape::ShellWord;
 use stead_view::{Allocation, Deployment, JobStub, Node, PrefixMatch, WriteResult};
 
@@ -27,6 +28,11 @@ pub(super) struct JobRef {
 }
 
 impl JobRef {
+    /// Returns the request of `route` for this job.
+    pub(super) fn at<T>(&self, route: Route<T>) -> Call<T> {
+        route(&self.id).query(&self.query())
+    }
+
     /// Returns the job's API path followed by `suffix`, such as `/allocations`.
     pub(super) fn path(&self, suffix: &str) -> String {
         format!("/v1/job/{}{suffix}", escape(&self.id))

@@ -3,6 +3,8 @@
 //! [`load()`] reads the files of a project into a [`Project`]. It reaches files only through
 //! [`Files`], so the web UI can load pasted text without exposing the agent's disk.
 
+#[doc(hidden)]
+pub mod calls;
 pub mod catalog;
 pub mod convert;
 pub mod deploy;
