@@ -1,12 +1,12 @@
 //! The `agent-info` command.
 
+use stead_api_client::v1;
 use stead_view::AgentSelf;
 
 use super::connection::Connection;
 use super::exit::Outcome;
 use super::format;
 use super::output_format::OutputFormat;
-use super::request::get;
 
 /// Show status information about an agent
 #[derive(Debug, clap::Args)]
@@ -16,8 +16,7 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
-    let agent =
-        get(&connection.client(), "/v1/agent/self", &[], "Error querying agent info").await?;
+    let agent = connection.client().call(v1::agent().json(), "Error querying agent info").await?;
     args.format.print(agent, |agent: AgentSelf| {
         let mut lines = Vec::new();
         for (subsystem, values) in agent.stats {

@@ -1,5 +1,7 @@
 //! The `monitor` and `monitor export` commands, which stream an agent's logs.
 
+use stead_api_client::{Call, v1};
+
 use super::connection::Connection;
 use super::exit::Outcome;
 use super::request::failed;
@@ -63,7 +65,7 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
     let Some(Command::Export(export)) = &args.command else {
         let mut query = vec![("log_level", args.log_level.as_str())];
         query.extend(args.json.then_some(("log_json", "true")));
-        return print("/v1/agent/monitor", &query, &args.agent, connection).await;
+        return print(v1::monitor(), &query, &args.agent, connection).await;
     };
     let query = if export.on_disk {
         vec![("on_disk", "true")]
@@ -74,11 +76,11 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
             ("follow", if export.follow { "true" } else { "false" }),
         ]
     };
-    print("/v1/agent/monitor/export", &query, &export.agent, connection).await
+    print(v1::export_log(), &query, &export.agent, connection).await
 }
 
 async fn print(
-    path: &str,
+    call: Call<stead_view::StreamFrame>,
     query: &[(&str, &str)],
     agent: &AgentSelector,
     connection: &Connection,
@@ -93,7 +95,7 @@ async fn print(
     query.extend((!node.is_empty()).then_some(("node_id", node.as_str())));
     query.extend(agent.server_id.as_deref().map(|id| ("server_id", id)));
     let context = "Error starting monitor";
-    let mut chunks = client.stream(path, &query).await.map_err(failed(context))?;
+    let mut chunks = client.open(call.query(&query)).await.map_err(failed(context))?;
     while let Some(chunk) = chunks.next().await.map_err(failed(context))? {
         output::raw(&chunk);
     }

@@ -1,7 +1,8 @@
 //! The `audit` command. Nomad has no equivalent.
 
 use serde_json::json;
-use stead_model::audit::{Entry, Listing};
+use stead_api_client::v1;
+use stead_model::audit::Entry;
 use stead_sys::clock;
 
 use super::backup::NANOS_PER_SEC;
@@ -10,7 +11,6 @@ use super::exit::{Failure, Outcome};
 use super::format;
 use super::output::{self, row, table};
 use super::output_format::OutputFormat;
-use super::request::get;
 
 /// Show who changed what, newest first
 ///
@@ -50,7 +50,7 @@ pub(super) async fn run(args: Args, client: &Client) -> Outcome {
         ("since", since.as_str()),
         ("per_page", per_page.as_str()),
     ];
-    let listing: Listing = get(client, "/v1/audit", &query, "Error reading the audit log").await?;
+    let listing = client.call(v1::audit_log().query(&query), "Error reading the audit log").await?;
     let status = args.format.print(json!(listing.entries), |all: Vec<Entry>| describe(&all))?;
     if !listing.next_token.is_empty() {
         output::note(format!("For older entries, add -page-token {}", listing.next_token));

@@ -1,12 +1,12 @@
 //! The `check` command.
 
 use stead_api::duration;
+use stead_api_client::v1;
 use stead_view::AgentSelf;
 
 use super::connection::Connection;
 use super::exit::Outcome;
 use super::output;
-use super::request::get;
 
 /// The exit code for a failed check, as Nagios defines it.
 const CRITICAL: u8 = 2;
@@ -27,8 +27,7 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
-    let agent =
-        get(&connection.client(), "/v1/agent/self", &[], "unable to query agent info").await;
+    let agent = connection.client().call(v1::agent(), "unable to query agent info").await;
     let verdict = agent.map_err(|failure| failure.text).and_then(|agent| judge(&agent, &args));
     let Err(reason) = verdict else { return Ok(0) };
     // Monitoring systems read stdout.

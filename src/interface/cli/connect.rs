@@ -1,16 +1,15 @@
 //! The `connect` commands. Nomad has no equivalent; the intentions follow `consul intention`.
 
-use http::Method;
 use serde_json::{Value, json};
+use stead_api_client::v1;
 use stead_view::{ConnectIntention, ConnectNode, ConnectStatus, ConnectVerdict};
 
 use super::connection::Connection;
 use super::exit::Outcome;
 use super::output::{self, row, table};
 use super::output_format::OutputFormat;
-use super::request::{decode, get, put, send};
+use super::request::decode;
 
-const INTENTIONS_PATH: &str = "/v1/connect/intentions";
 const NO_SERVICES: &str = "No Connect services found; hint: add `connect { sidecar_service {} }` \
                            to a group's service";
 const NO_INTENTIONS: &str = "No intentions found, so all connections are allowed";
@@ -80,21 +79,21 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
             let namespace = connection.namespace();
             let query = [("namespace", namespace.as_deref().unwrap_or("*"))];
             let (client, context) = (connection.client(), "Error querying Connect");
-            let status = get(&client, "/v1/connect/status", &query, context).await?;
+            let status = client.call(v1::connect().query(&query).json(), context).await?;
             format.print(status, |status| describe(&status))
         }
     }
 }
 
 async fn intention(command: IntentionCommand, connection: &Connection) -> Outcome {
-    let (client, path) = (connection.client(), INTENTIONS_PATH);
+    let client = connection.client();
     match command {
         IntentionCommand::Check(pair) => {
             let context = "Error checking the intentions";
-            let response: Value = get(&client, path, &pair.query(), context).await?;
+            let response =
+                client.call(v1::intentions().query(&pair.query()).json(), context).await?;
             let verdict: ConnectVerdict = decode(response.clone())?;
-            let warnings = response["Warnings"].as_array().into_iter().flatten();
-            for warning in warnings.filter_map(Value::as_str) {
+            for warning in decode::<v1::Warnings>(response.clone())?.warnings {
                 output::note(format!("Warning: {warning}"));
             }
             let word = if verdict.allowed { "Allowed" } else { "Denied" };
@@ -107,7 +106,8 @@ async fn intention(command: IntentionCommand, connection: &Connection) -> Outcom
             let action = if allow || !deny { "allow" } else { "deny" };
             let body =
                 json!({ "Source": pair.source, "Destination": pair.destination, "Action": action });
-            let response = put(&client, path, &[], &body, "Error creating the intention").await?;
+            let call = v1::put_intention().body(&body).json();
+            let response = client.call(call, "Error creating the intention").await?;
             pair.format.print(response, |created: ConnectIntention| {
                 created.warnings.iter().for_each(|it| output::note(format!("Warning: {it}")));
                 format!("Created: {}", summary(&created))
@@ -115,11 +115,13 @@ async fn intention(command: IntentionCommand, connection: &Connection) -> Outcom
         }
         IntentionCommand::Delete(pair) => {
             let context = "Error deleting the intention";
-            let response = send(&client, Method::DELETE, path, &pair.query(), context).await?;
+            let response =
+                client.call(v1::delete_intention().query(&pair.query()).json(), context).await?;
             pair.format.print(response, |deleted| format!("Deleted: {}", summary(&deleted)))
         }
         IntentionCommand::List { format } => {
-            let response = get(&client, path, &[], "Error listing the intentions").await?;
+            let response =
+                client.call(v1::intentions().json(), "Error listing the intentions").await?;
             format.print(response, |list: Vec<ConnectIntention>| intentions(&list))
         }
     }

@@ -1,6 +1,5 @@
 //! Formats the devices of a node or task, with their usage.
 
-use serde::Deserialize as _;
 use serde_json::Value;
 use stead_model::device::attribute_text;
 use stead_model::node::NodeDevice;
@@ -26,11 +25,11 @@ fn section(title: &str, rows: &[(&str, String)]) -> Option<String> {
 }
 
 /// Formats a node's `Devices`, or returns `None` if it has none.
-pub(super) fn of_node(devices: &Value, stats: &Value, detailed: bool) -> Option<String> {
-    let groups = Vec::<NodeDevice>::deserialize(devices).ok().filter(|all| !all.is_empty())?;
+pub(super) fn of_node(groups: &[NodeDevice], stats: &Value, detailed: bool) -> Option<String> {
+    groups.first()?;
     let mut rows = vec![row(["Device", "ID", "Mode", "Usage", "Health"])];
     let mut sections = Vec::new();
-    for group in &groups {
+    for group in groups {
         let name = group.full_name();
         let attributes = group.attributes.iter();
         let attributes: Vec<(&str, String)> = attributes
@@ -51,11 +50,11 @@ pub(super) fn of_node(devices: &Value, stats: &Value, detailed: bool) -> Option<
 }
 
 /// Formats the `Devices` of a task's resources, or returns `None` if it has none.
-pub(super) fn of_task(devices: &Value, stats: &Value, detailed: bool) -> Option<String> {
-    let groups = Vec::<AllocatedDevice>::deserialize(devices).ok().filter(|all| !all.is_empty())?;
+pub(super) fn of_task(groups: &[AllocatedDevice], stats: &Value, detailed: bool) -> Option<String> {
+    groups.first()?;
     let mut rows = vec![row(["Device", "ID", "Usage"])];
     let mut sections = Vec::new();
-    for AllocatedDevice { vendor, kind, name, device_ids } in &groups {
+    for AllocatedDevice { vendor, kind, name, device_ids } in groups {
         for id in device_ids {
             let used = stats_of(stats, id);
             rows.push(row([&format!("{vendor}/{kind}/{name}"), id, &stat(&used["Summary"])]));

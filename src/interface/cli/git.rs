@@ -3,8 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use http::Method;
-use serde_json::{Value, json};
+use stead_api_client::{Call, Route, v1};
 use stead_model::acl::Secret;
 use stead_view::git::{Change, Deployment, Log, Repository, default_name, short_commit};
 
@@ -13,7 +12,6 @@ use super::exit::{Failure, Outcome};
 use super::format;
 use super::output::{self, pairs, row, table};
 use super::output_format::OutputFormat;
-use super::request::{decode, get, put, send, try_get};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
 const READ: &str = "Error reading the repository";
@@ -120,10 +118,8 @@ pub(super) struct Settings {
 }
 
 impl Target {
-    fn path(&self, suffix: &str) -> String {
-        let name =
-            self.name.replace(|c: char| !c.is_ascii_alphanumeric() && !"-_".contains(c), "~");
-        format!("/v1/git/repository/{name}{suffix}")
+    fn at<T>(&self, route: Route<T>) -> Call<T> {
+        route(&self.name.replace(|c: char| !c.is_ascii_alphanumeric() && !"-_".contains(c), "~"))
     }
 }
 
@@ -146,39 +142,40 @@ pub(super) async fn run(command: Command, client: &Client) -> Outcome {
                 ("commit", commit.as_deref().unwrap_or_default()),
                 ("build_on", build_on.as_deref().unwrap_or_default()),
             ];
-            let before: Repository =
-                send(client, Method::PUT, &target.path("/deploy"), &query, WRITE).await?;
+            let before = client.call(target.at(v1::deploy_repository).query(&query), WRITE).await?;
             output::line(format!("Requested a deployment of {}", before.name));
             if detach { Ok(0) } else { follow(client, &target, &before).await }
         }
         Command::List(format) => {
             let all =
-                get(client, "/v1/git/repositories", &[], "Error listing the repositories").await?;
+                client.call(v1::repositories().json(), "Error listing the repositories").await?;
             format.print(all, |all: Vec<Repository>| list(&all))
         }
         Command::Status { target, format } => format
-            .print(get(client, &target.path(""), &[], READ).await?, |it: Repository| describe(&it)),
+            .print(client.call(target.at(v1::repository).json(), READ).await?, |it: Repository| {
+                describe(&it)
+            }),
         Command::Logs { target, number } => {
             let number = number.map(|it| it.to_string()).unwrap_or_default();
             print_log(
-                &get(client, &target.path("/log"), &[("number", number.as_str())], READ).await?,
+                &client
+                    .call(target.at(v1::repository_log).with("number", number.as_str()), READ)
+                    .await?,
                 0,
             );
             Ok(0)
         }
-        Command::Pause(target) => act(client, Method::PUT, &target.path("/pause"), "Paused").await,
-        Command::Resume(target) => {
-            act(client, Method::PUT, &target.path("/resume"), "Resumed").await
-        }
+        Command::Pause(target) => act(client, target.at(v1::pause_repository), "Paused").await,
+        Command::Resume(target) => act(client, target.at(v1::resume_repository), "Resumed").await,
         Command::Remove(target) => {
-            act(client, Method::DELETE, &target.path(""), "Removed. Its apps and their data stay.")
+            act(client, target.at(v1::remove_repository), "Removed. Its apps and their data stay.")
                 .await
         }
     }
 }
 
-async fn act(client: &Client, method: Method, path: &str, done: &str) -> Outcome {
-    send::<Value>(client, method, path, &[], WRITE).await?;
+async fn act<T>(client: &Client, call: Call<T>, done: &str) -> Outcome {
+    client.call(call.json(), WRITE).await?;
     output::line(done);
     Ok(0)
 }
@@ -198,8 +195,7 @@ async fn save(client: &Client, target: &Target, change: Change, settings: Settin
         ..change
     };
     let context = if change.is_new { "Error adding the repository" } else { WRITE };
-    let saved: Repository =
-        decode(put(client, &target.path(""), &[], &json!(change), context).await?)?;
+    let saved = client.call(target.at(v1::put_repository).body(&change), context).await?;
     output::line(format!("{} {}", if change.is_new { "Added" } else { "Saved" }, saved.name));
     for warning in &saved.warnings {
         output::note(format!("warning: {warning}"));
@@ -226,17 +222,19 @@ fn print_log(log: &Log, printed: usize) -> usize {
 /// Prints the log of the first deployment after those of `before`, and returns its result.
 async fn follow(client: &Client, target: &Target, before: &Repository) -> Outcome {
     let (number, mut printed) = (before.deployments.first().map_or(1, |it| it.number + 1), 0);
-    let (path, text) = (target.path("/log"), number.to_string());
+    let text = number.to_string();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let now: Repository = get(client, &target.path(""), &[], READ).await?;
+        let now = client.call(target.at(v1::repository), READ).await?;
         let Some(own) = now.deployments.iter().find(|it| it.number == number) else {
             if [Repository::CHECKING, Deployment::DEPLOYING].contains(&now.status.as_str()) {
                 continue;
             }
             return Err(Failure::new(format!("Nothing was deployed: {}", now.problem)));
         };
-        if let Some(log) = try_get::<Log>(client, &path, &[("number", text.as_str())]).await {
+        if let Some(log) =
+            client.find(target.at(v1::repository_log).with("number", text.as_str())).await
+        {
             printed = print_log(&log, printed);
         }
         match own.status.as_str() {

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde_json::json;
+use stead_api_client::v1;
 use stead_sys::clock;
 use stead_view::{MeshNode, MeshStatus};
 
@@ -12,9 +13,7 @@ use super::exit::{Failure, Outcome};
 use super::format;
 use super::output::{self, row, table};
 use super::output_format::OutputFormat;
-use super::request::{get, put};
 
-const STATUS_PATH: &str = "/v1/mesh/status";
 const STATUS_CONTEXT: &str = "Error querying the mesh";
 /// Maximum wait until all nodes have applied a change.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(45);
@@ -55,23 +54,23 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
     match command {
         Command::Disable => {
             let body = json!({ "Enabled": false });
-            put(&client, "/v1/mesh/config", &[], &body, "Error disabling the mesh").await?;
+            client.call(v1::set_mesh().body(&body), "Error disabling the mesh").await?;
             output::line("The mesh is off");
             Ok(0)
         }
         Command::Enable { detach } => {
             let body = json!({ "Enabled": true });
-            put(&client, "/v1/mesh/config", &[], &body, "Error enabling the mesh").await?;
+            client.call(v1::set_mesh().body(&body), "Error enabling the mesh").await?;
             output::line("The mesh is on");
             if detach { Ok(0) } else { settle(&client).await }
         }
         Command::Rotate { detach } => {
-            put(&client, "/v1/mesh/rotate", &[], &json!({}), "Error rotating the keys").await?;
+            client.call(v1::rotate_mesh_keys().body(&json!({})), "Error rotating the keys").await?;
             output::line("The nodes are replacing their keys");
             if detach { Ok(0) } else { settle(&client).await }
         }
         Command::Status { format, verbose } => {
-            let status: Value = get(&client, STATUS_PATH, &[], STATUS_CONTEXT).await?;
+            let status = client.call(v1::mesh().json(), STATUS_CONTEXT).await?;
             format.print(status, |status| describe(&status, verbose))
         }
     }
@@ -81,7 +80,7 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
 async fn settle(client: &Client) -> Outcome {
     let started = clock::monotonic();
     loop {
-        let status: MeshStatus = get(client, STATUS_PATH, &[], STATUS_CONTEXT).await?;
+        let status = client.call(v1::mesh(), STATUS_CONTEXT).await?;
         let is_busy = |node: &MeshNode| {
             matches!(node.status.as_str(), MeshNode::PENDING | MeshNode::DEGRADED)
         };

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use stead_api_client::v1;
 use stead_model::AllocMetric;
 use stead_model::reason::{DeploymentCause, Exhaustion};
 use stead_sys::clock;
@@ -13,11 +14,10 @@ use stead_view::{Allocation, Deployment, Evaluation, WriteResult};
 
 use super::alloc::checks;
 use super::alloc_failures::{self, FailureReporter};
-use super::client::{Client, Query, escape};
+use super::client::{Client, Query};
 use super::deployment::status as deployment;
 use super::exit::{Failure, Outcome};
 use super::job::no_change::command;
-use super::request::{get, watch};
 use super::resolve::JobRef;
 use super::{format, output};
 
@@ -107,13 +107,13 @@ pub(super) fn is_waiting_for_port(metric: &AllocMetric) -> bool {
 async fn watch_evaluation(client: &Client, id: &str, verbose: bool) -> Result<Evaluation, Failure> {
     let short = |id: &str| format::id(id, verbose);
     output::line(format!("==> {}: Monitoring evaluation \"{}\"", now(), short(id)));
-    let path = format!("/v1/evaluation/{}", escape(id));
     let mut alloc_statuses = BTreeMap::new();
     let (mut index, mut status, mut deployment) = (0, "pending".to_owned(), String::new());
     let mut is_first = true;
     loop {
-        let eval: Evaluation =
-            watch(client, &path, ALL_NAMESPACES, &mut index, "Error reading evaluation").await?;
+        let eval = client
+            .watch(v1::eval(id).namespace("*"), &mut index, "Error reading evaluation")
+            .await?;
         if std::mem::take(&mut is_first) {
             match eval.node_id.as_str() {
                 "" => step(&format!("Evaluation triggered by job \"{}\"", eval.job_id)),
@@ -171,9 +171,8 @@ async fn report_allocations(
     statuses: &mut BTreeMap<String, String>,
     verbose: bool,
 ) -> Result<(), Failure> {
-    let path = format!("/v1/evaluation/{}/allocations", escape(&eval.id));
-    let allocs: Vec<Allocation> =
-        get(client, &path, ALL_NAMESPACES, "Error reading allocations").await?;
+    let allocs =
+        client.call(v1::eval_allocs(&eval.id).namespace("*"), "Error reading allocations").await?;
     for alloc in &allocs {
         let (id, status) = (format::id(&alloc.id, verbose), &alloc.client_status);
         match statuses.insert(alloc.id.clone(), status.clone()) {
@@ -211,12 +210,11 @@ pub(super) async fn deployment(client: &Client, id: &str, verbose: bool) -> Outc
 /// Returns the ID of the job's next deployment after `finished`. A rollback deployment is created
 /// immediately or not at all.
 async fn successor(client: &Client, finished: &Deployment) -> Result<Option<String>, Failure> {
-    let path = format!("/v1/job/{}/deployment", escape(&finished.job_id));
     let query = [("namespace", finished.namespace.as_str()), ("wait", "1s")];
     let mut index = 0;
     for _ in 0..MAX_ROLLBACK_POLLS {
-        let latest: Deployment =
-            watch(client, &path, &query, &mut index, "Error reading deployment").await?;
+        let call = v1::job_deployment(&finished.job_id).query(&query).read_as();
+        let latest: Deployment = client.watch(call, &mut index, "Error reading deployment").await?;
         if latest.create_index > finished.create_index {
             return Ok(Some(latest.id));
         }
@@ -248,13 +246,12 @@ fn promotion_hint(current: &Deployment) -> Option<String> {
 async fn watch_deployment(client: &Client, id: &str, verbose: bool) -> Result<Deployment, Failure> {
     let context = "Error reading deployment";
     output::line(format!("==> {}: Monitoring deployment \"{}\"", now(), format::id(id, verbose)));
-    let path = format!("/v1/deployment/{}", escape(id));
-    let allocs_path = format!("/v1/deployment/allocations/{}", escape(id));
     let (mut index, mut allocs_index) = (0, 0);
     let (mut printed, mut has_hinted) = (String::new(), false);
     let (mut reporter, mut awaited) = (FailureReporter::default(), Vec::<String>::new());
     loop {
-        let allocs = watch(client, &allocs_path, ALL_NAMESPACES, &mut allocs_index, context);
+        let allocs =
+            client.watch(v1::deployment_allocs(id).namespace("*"), &mut allocs_index, context);
         // The blocking query that loses the race is dropped, and reissued with the same index.
         let current: Deployment = tokio::select! {
             biased;
@@ -274,7 +271,7 @@ async fn watch_deployment(client: &Client, id: &str, verbose: bool) -> Result<De
                 }
                 continue;
             }
-            current = watch(client, &path, ALL_NAMESPACES, &mut index, context) => current?,
+            current = client.watch(v1::deployment(id).namespace("*"), &mut index, context) => current?,
         };
         let detail = deployment::detail(&current, verbose);
         if detail != printed {

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use http::Method;
 use serde_json::{Value, json};
+use stead_api_client::v1;
 use stead_sys::clock;
 use stead_view::{Move, MoveRequest};
 
@@ -16,7 +16,7 @@ use super::client::Client;
 use super::exit::{Failure, Outcome};
 use super::output::{self, row, table};
 use super::output_format::OutputFormat;
-use super::request::{decode, failed, get, put, send};
+use super::request::{decode, failed};
 use super::{format, resolve};
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -133,17 +133,17 @@ pub(super) async fn evacuate(client: &Client, from: &str, to: &str) -> Result<()
 }
 
 pub(super) async fn run(command: Command, client: &Client) -> Outcome {
-    let (path, id, context) = match &command {
+    let (call, id, context) = match &command {
         Command::List { format } => {
-            let moves: Value = get(client, "/v1/moves", &[], "Error listing moves").await?;
+            let moves = client.call(v1::moves().json(), "Error listing moves").await?;
             return format.print(moves, |moves: Vec<Move>| list(&moves));
         }
-        Command::Cancel { id } => ("/v1/moves/cancel", id, "Error cancelling the move"),
-        Command::Discard { id, .. } => ("/v1/moves/discard", id, "Error discarding the old copy"),
+        Command::Cancel { id } => (v1::cancel_move(), id, "Error cancelling the move"),
+        Command::Discard { id, .. } => (v1::discard_move(), id, "Error discarding the old copy"),
     };
     let no_trash = matches!(command, Command::Discard { no_trash: true, .. }).to_string();
     let query = [("id", id.as_str()), ("no_trash", &no_trash)];
-    let before: Move = send(client, Method::PUT, path, &query, context).await?;
+    let before = client.call(call.query(&query), context).await?;
     let ended = wait(client, id).await?;
     print_warnings(&ended, before.warnings.len());
     if matches!(command, Command::Cancel { .. }) {
@@ -160,8 +160,8 @@ async fn submit(
     no_trash: bool,
 ) -> Result<Option<Move>, Failure> {
     let query = [("no_trash", if no_trash { "true" } else { "false" })];
-    let started =
-        put(client, "/v1/moves", &query, &json!(request), "Error starting the move").await?;
+    let call = v1::start_move().query(&query).body(&request).json();
+    let started = client.call(call, "Error starting the move").await?;
     (!started.is_null()).then(|| decode(started)).transpose()
 }
 
@@ -270,7 +270,7 @@ async fn wait(client: &Client, id: &str) -> Result<Move, Failure> {
 async fn poll(client: &Client, id: &str) -> Result<Move, Failure> {
     let (mut progress, mut answered) = (Progress::new(), clock::monotonic());
     loop {
-        match client.get_json::<Value>("/v1/moves", &[("id", id)]).await {
+        match v1::moves().with("id", id).json().send(client).await {
             Ok(mut json) => {
                 let now: Move = decode(json.get_mut(0).map(Value::take).unwrap_or_default())?;
                 if now.status != Move::RUNNING {

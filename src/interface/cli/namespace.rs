@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use http::Method;
 use serde_json::{Value, json};
+use stead_api_client::v1;
 use stead_sys::error::ErrorKind;
 use stead_view::{Described, Namespace};
 
-use super::client::{Client, escape};
+use super::client::Client;
 use super::connection::Connection;
 use super::exit::{Failure, Outcome};
 use super::format::{self, or_none};
 use super::output::{self, pairs, row, table};
 use super::output_format::OutputFormat;
-use super::request::{decode, failed, get, put};
+use super::request::{decode, failed};
 use super::spec;
 
 #[derive(Debug, clap::Subcommand)]
@@ -71,9 +71,7 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
     match command {
         Command::Apply(args) => apply(&client, args).await,
         Command::Delete(args) => {
-            let path = format!("/v1/namespace/{}", escape(&args.name));
-            let deleted = client.send(Method::DELETE, &path, &[], None).await;
-            deleted.map_err(failed("Error deleting namespace"))?;
+            client.call(v1::delete_namespace(&args.name), "Error deleting namespace").await?;
             output::line(format!("Successfully deleted namespace \"{}\"!", args.name));
             Ok(0)
         }
@@ -82,7 +80,7 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
         }
         Command::List(args) => {
             let namespaces =
-                get(&client, "/v1/namespaces", &[], "Error retrieving namespaces").await?;
+                client.call(v1::namespaces().json(), "Error retrieving namespaces").await?;
             args.format.print(namespaces, descriptions_table)
         }
         Command::Status(args) => {
@@ -103,7 +101,7 @@ pub(super) fn descriptions_table(mut items: Vec<Described>) -> String {
 }
 
 async fn fetch(client: &Client, name: &str) -> Result<Value, Failure> {
-    let found = client.get_json(&format!("/v1/namespace/{}", escape(name)), &[]).await;
+    let found = v1::namespace(name).json().send(client).await;
     found.map_err(|error| match error.kind() {
         ErrorKind::NotFound => Failure::new(format!(
             "Error retrieving namespaces: Namespace \"{name}\" matched no namespaces"
@@ -118,7 +116,7 @@ async fn apply(client: &Client, args: ApplyArgs) -> Outcome {
         spec::read(&args.name, args.json, spec::namespace)?
     } else {
         // Start from the existing namespace, so that fields without a flag keep their values.
-        let existing = client.newest_json(&format!("/v1/namespace/{}", escape(&args.name))).await;
+        let existing = client.newest(v1::namespace(&args.name)).await;
         match existing {
             Err(error) if error.kind() == ErrorKind::NotFound => json!({ "Name": args.name }),
             existing => existing.map_err(failed("Error retrieving namespaces"))?,
@@ -127,7 +125,7 @@ async fn apply(client: &Client, args: ApplyArgs) -> Outcome {
     if let Some(description) = args.description {
         namespace["Description"] = description.into();
     }
-    put(client, "/v1/namespaces", &[], &namespace, "Error applying namespace").await?;
+    client.call(v1::put_namespace().body(&namespace), "Error applying namespace").await?;
     let name = decode::<Described>(namespace)?.name;
     output::line(format!("Successfully applied namespace \"{name}\"!"));
     Ok(0)

@@ -1,6 +1,7 @@
 //! The `operation` commands, for restores, image updates and moves. Nomad has no equivalent.
 
-use serde_json::{Value, json};
+use serde_json::json;
+use stead_api_client::v1;
 use stead_view::DataOperation;
 
 use super::connection::Connection;
@@ -8,7 +9,7 @@ use super::exit::Outcome;
 use super::format;
 use super::output::{self, row, table};
 use super::output_format::OutputFormat;
-use super::request::{decode, get, put};
+use super::request::decode;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
@@ -32,13 +33,13 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
     match command {
         Command::Cancel { id } => {
             let (query, context) = ([("id", id.as_str())], "Error cancelling the operation");
-            let body = put(&client, "/v1/operations/cancel", &query, &json!({}), context).await?;
+            let call = v1::cancel_operation().query(&query).body(&json!({})).json();
+            let body = client.call(call, context).await?;
             let DataOperation { id, kind, phase, .. } = decode(body)?;
             output::line(format!("Cancelled {kind} {id:.8}, which is now {phase}"));
         }
         Command::List { format } => {
-            let all: Value =
-                get(&client, "/v1/operations", &[], "Error listing operations").await?;
+            let all = client.call(v1::operations().json(), "Error listing operations").await?;
             format.print(all, |all: Vec<DataOperation>| list(&all))?;
         }
     }

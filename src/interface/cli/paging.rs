@@ -1,6 +1,7 @@
 //! The flags that filter and paginate a list.
 
 use serde::de::DeserializeOwned;
+use stead_api_client::Call;
 use stead_sys::escape::ShellWord;
 
 use super::client::Client;
@@ -26,11 +27,11 @@ pub(super) struct PagedList {
 }
 
 impl PagedList {
-    /// Prints one page of the list at `path`, and the command for the next page.
+    /// Prints one page of a list, and the command for the next page.
     pub(super) async fn print<T: DeserializeOwned>(
         &self,
         client: &Client,
-        path: &str,
+        call: Call<T>,
         context: &str,
         describe: impl FnOnce(T) -> String,
     ) -> Outcome {
@@ -41,7 +42,7 @@ impl PagedList {
         ];
         let query: Vec<(&str, &str)> =
             given.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?))).collect();
-        let response = client.get(path, &query).await.map_err(failed(context))?;
+        let response = client.respond(&call.query(&query)).await.map_err(failed(context))?;
         self.format.print(response.json().map_err(failed(context))?, describe)?;
         if !response.next_token.is_empty() {
             let text = next_page(&response.next_token);

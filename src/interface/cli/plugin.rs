@@ -1,15 +1,16 @@
 //! The `plugin status` command.
 
 use serde_json::Value;
+use stead_api_client::v1;
 use stead_model::csi::{ControllerInfo, Plugin, PluginInfo, PluginStub, Topology};
 
-use super::client::{Client, escape};
+use super::client::Client;
 use super::exit::{Failure, Outcome};
 use super::format::{self, or_none};
 use super::job::status::allocs_table;
 use super::output::{self, pairs, row, table};
 use super::output_format::OutputFormat;
-use super::request::{decode, get};
+use super::request::decode;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
@@ -44,7 +45,7 @@ impl Args {
 pub(super) async fn status(args: Args, client: &Client) -> Outcome {
     if let Some(prefix) = &args.plugin {
         let json = fetch_json(client, &resolve(client, prefix).await?).await?;
-        let allocs: Vec<_> = decode(json["Allocations"].clone())?;
+        let allocs = decode::<v1::UsedBy>(json.clone())?.allocations;
         return args.format.print(json, |plugin: Plugin| {
             let mut sections = vec![summary(&plugin)];
             if !args.short {
@@ -69,11 +70,11 @@ pub(super) async fn status(args: Args, client: &Client) -> Outcome {
 }
 
 async fn list_json(client: &Client, kind: &str) -> Result<Value, Failure> {
-    get(client, "/v1/plugins", &[("type", kind)], "Error querying CSI plugins").await
+    client.call(v1::plugins().json().with("type", kind), "Error querying CSI plugins").await
 }
 
 async fn fetch_json(client: &Client, id: &str) -> Result<Value, Failure> {
-    get(client, &format!("/v1/plugin/csi/{}", escape(id)), &[], "Error querying plugin").await
+    client.call(v1::plugin(id).json(), "Error querying plugin").await
 }
 
 /// Lists the CSI plugins.

@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
+use stead_api_client::v1;
 use stead_model::exposure::Reach;
 use stead_model::{Job, Port, TaskGroup, glob};
 use stead_routes::settings::{has_ingress_tag, has_traefik_tag};
 use stead_view::status::NodeStatus;
-use stead_view::{Allocation, IngressReport, Node, NodeStub, maps_ports, published_ports};
+use stead_view::{Allocation, Node, maps_ports, published_ports};
 
-use super::client::{Client, escape};
+use super::client::Client;
 use super::output::{row, table};
-use super::request::try_get;
 
 /// Maximum number of nodes whose settings are read for one job.
 const MAX_NODES: usize = 16;
@@ -75,7 +75,7 @@ pub(super) async fn routes_of_job(client: &Client, namespace: &str, job: &Value)
         .flat_map(TaskGroup::all_services)
         .find(|service| has_ingress_tag(&service.tags) || has_traefik_tag(&service.tags))?;
     let query = [("namespace", namespace), ("job", job.id.as_str()), ("brief", "true")];
-    let report: IngressReport = try_get(client, "/v1/ingress/status", &query).await?;
+    let report = client.find(v1::ingress().query(&query)).await?;
     let mut found = BTreeSet::new();
     for route in &report.status.routes {
         found.extend(route.urls.iter().map(|url| row([&route.service, url, &report.reach(route)])));
@@ -94,8 +94,7 @@ pub(super) async fn of_alloc(client: &Client, alloc: &Allocation, job: &Value) -
     let job = decode_job(job);
     let group = job.as_ref().and_then(|job| job.group(&alloc.task_group));
     let is_bridged = group.is_some_and(maps_ports);
-    let path = format!("/v1/node/{}", escape(&alloc.node_id));
-    let node: Option<Node> = try_get(client, &path, &[]).await;
+    let node = client.find(v1::node(&alloc.node_id)).await;
     let mode = alloc.allocated_resources.shared.networks.first().map_or("", |one| &one.mode);
     let mut rows = vec![row(["Label", "Reachable From"])];
     for (port, number) in ports {
@@ -119,7 +118,7 @@ fn decode_job(json: &Value) -> Option<Job> {
 
 /// Returns the ready nodes in the job's datacenters and pool, or `None` if they cannot be listed.
 async fn candidate_nodes(client: &Client, job: &Job) -> Option<Vec<Node>> {
-    let mut stubs: Vec<NodeStub> = try_get(client, "/v1/nodes", &[]).await?;
+    let mut stubs = client.find(v1::nodes()).await?;
     stubs.retain(|node| {
         let datacenters = &job.datacenters;
         node.status() == NodeStatus::Ready
@@ -129,8 +128,7 @@ async fn candidate_nodes(client: &Client, job: &Job) -> Option<Vec<Node>> {
     });
     let mut nodes = Vec::new();
     for stub in stubs.into_iter().take(MAX_NODES) {
-        let path = format!("/v1/node/{}", escape(&stub.id));
-        nodes.extend(try_get::<Node>(client, &path, &[]).await);
+        nodes.extend(client.find(v1::node(&stub.id)).await);
     }
     Some(nodes)
 }

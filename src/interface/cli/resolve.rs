@@ -1,21 +1,20 @@
 //! Resolves an ID prefix to a single job, allocation, evaluation, deployment or node.
 
-use serde::de::DeserializeOwned;
 use serde_json::Value;
-use stead_api_client::{Call, Route};
+use stead_api_client::{Call, Route, v1};
 use stead_sys::escape::ShellWord;
-use stead_view::{Allocation, Deployment, JobStub, Node, PrefixMatch, WriteResult};
+use stead_view::{Allocation, Deployment, Node, PrefixMatch};
 
-use super::client::{Client, escape};
+use super::client::Client;
 use super::exit::{Failure, Outcome};
 use super::format;
 use super::output::{self, row, table};
 use super::output_format::OutputFormat;
-use super::request::{decode, get, put};
+use super::request::decode;
 
-/// Prints the list at `path` in the `-json` or `-t` format.
-pub(super) async fn all(client: &Client, path: &str, format: &OutputFormat) -> Outcome {
-    let list: Value = get(client, path, &[], "Error querying the list").await?;
+/// Prints `list` in the `-json` or `-t` format.
+pub(super) async fn all(client: &Client, list: Call, format: &OutputFormat) -> Outcome {
+    let list = client.call(list, "Error querying the list").await?;
     output::line(format.render(&list)?.unwrap_or_default());
     Ok(0)
 }
@@ -33,35 +32,9 @@ impl JobRef {
         route(&self.id).query(&self.query())
     }
 
-    /// Returns the job's API path followed by `suffix`, such as `/allocations`.
-    pub(super) fn path(&self, suffix: &str) -> String {
-        format!("/v1/job/{}{suffix}", escape(&self.id))
-    }
-
     /// Returns the query parameters that select the job's namespace.
     pub(super) fn query(&self) -> [(&str, &str); 1] {
         [("namespace", &self.namespace)]
-    }
-
-    /// Reads the job's sub-resource `suffix`.
-    pub(super) async fn get<T: DeserializeOwned>(
-        &self,
-        client: &Client,
-        suffix: &str,
-        context: &str,
-    ) -> Result<T, Failure> {
-        get(client, &self.path(suffix), &self.query(), context).await
-    }
-
-    /// Writes to the job's sub-resource `suffix`.
-    pub(super) async fn put(
-        &self,
-        client: &Client,
-        suffix: &str,
-        body: &Value,
-        context: &str,
-    ) -> Result<WriteResult, Failure> {
-        decode(put(client, &self.path(suffix), &self.query(), body, context).await?)
     }
 }
 
@@ -86,8 +59,7 @@ pub(super) async fn job_of_kind(
 ) -> Result<JobRef, Failure> {
     // The whole of an overlong ID would not fit into the URL.
     let start = &prefix[..prefix.floor_char_boundary(stead_model::job_alias::MAX_PLAIN_ID_BYTES)];
-    let mut jobs: Vec<JobStub> =
-        get(client, "/v1/jobs", &[("prefix", start)], "Error querying jobs").await?;
+    let mut jobs = client.call(v1::jobs().with("prefix", start), "Error querying jobs").await?;
     jobs.retain(|job| start == prefix || job.id.starts_with(prefix));
     let kind = match kind {
         JobKind::Any => "",
@@ -121,17 +93,17 @@ pub(super) async fn alloc(client: &Client, prefix: &str) -> Result<Allocation, F
 
 /// Like [`alloc`], but returns the server's JSON unchanged.
 pub(super) async fn alloc_json(client: &Client, prefix: &str) -> Result<Value, Failure> {
-    let stub = unique_match(client, "/v1/allocations", "allocation", prefix, |alloc| {
+    let stub = unique_match(client, v1::allocs().json(), "allocation", prefix, |alloc| {
         [&alloc.job_id, &alloc.task_group, &alloc.client_status]
     })
     .await?;
-    let path = format!("/v1/allocation/{}", escape(&decode::<PrefixMatch>(stub)?.id));
-    get(client, &path, &[], "Error querying allocation").await
+    let call = v1::alloc(&decode::<PrefixMatch>(stub)?.id).json();
+    client.call(call, "Error querying allocation").await
 }
 
 /// Resolves an evaluation by ID prefix, and returns the server's JSON unchanged.
 pub(super) async fn eval_json(client: &Client, prefix: &str) -> Result<Value, Failure> {
-    unique_match(client, "/v1/evaluations", "evaluation", prefix, |eval| {
+    unique_match(client, v1::evals().json(), "evaluation", prefix, |eval| {
         [&eval.job_id, &eval.triggered_by, &eval.status]
     })
     .await
@@ -144,7 +116,7 @@ pub(super) async fn deployment(client: &Client, prefix: &str) -> Result<Deployme
 
 /// Like [`deployment`], but returns the server's JSON unchanged.
 pub(super) async fn deployment_json(client: &Client, prefix: &str) -> Result<Value, Failure> {
-    unique_match(client, "/v1/deployments", "deployment", prefix, |deployment| {
+    unique_match(client, v1::deployments().json(), "deployment", prefix, |deployment| {
         [&deployment.job_id, &deployment.status, ""]
     })
     .await
@@ -157,22 +129,21 @@ pub(super) async fn node(client: &Client, prefix: &str) -> Result<Node, Failure>
 
 /// Like [`node`], but returns the server's JSON unchanged.
 pub(super) async fn node_json(client: &Client, prefix: &str) -> Result<Value, Failure> {
-    let stub = unique_match(client, "/v1/nodes", "node", prefix, |node| {
+    let stub = unique_match(client, v1::nodes().json(), "node", prefix, |node| {
         [&node.name, &node.datacenter, &node.status]
     })
     .await?;
-    let path = format!("/v1/node/{}", escape(&decode::<PrefixMatch>(stub)?.id));
-    get(client, &path, &[], "Error querying node").await
+    client.call(v1::node(&decode::<PrefixMatch>(stub)?.id).json(), "Error querying node").await
 }
 
 /// Length of a displayed short ID. A prefix at least this long is never taken for a job name.
 const SHORT_ID_LEN: usize = 8;
 
-/// Returns the only element of the list at `path` whose ID starts with `prefix`. If there are
+/// Returns the only element of `list` whose ID starts with `prefix`. If there are
 /// several, the error lists their IDs and `columns`.
 async fn unique_match(
     client: &Client,
-    path: &str,
+    list: Call,
     noun: &str,
     prefix: &str,
     columns: fn(&PrefixMatch) -> [&str; 3],
@@ -192,7 +163,8 @@ async fn unique_match(
     if client.config().namespace.is_empty() {
         query.push(("namespace", "*"));
     }
-    let listed: Vec<Value> = get(client, path, &query, &format!("Error querying {noun}")).await?;
+    let listed: Vec<Value> =
+        client.call(list.query(&query).read_as(), &format!("Error querying {noun}")).await?;
     let mut matches = Vec::new();
     for json in listed {
         let item: PrefixMatch = decode(json.clone())?;

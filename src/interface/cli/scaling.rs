@@ -4,15 +4,13 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use serde_json::Value;
+use stead_api_client::v1;
 
-use super::client::{Client, escape};
+use super::client::Client;
 use super::exit::{Failure, Outcome};
 use super::output::{pairs, row, table};
 use super::output_format::OutputFormat;
-use super::request::get;
 use super::{format, scaling_status};
-
-const LIST_PATH: &str = "/v1/scaling/policies";
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
@@ -89,7 +87,8 @@ pub(super) async fn run(command: Command, client: &Client) -> Outcome {
     };
     let filters = [("job", &args.job), ("type", &args.kind)].into_iter();
     let query: Vec<_> = filters.filter_map(|(key, value)| Some((key, value.as_deref()?))).collect();
-    let policies = get(client, LIST_PATH, &query, "Error listing scaling policies").await?;
+    let policies =
+        client.call(v1::scaling_policies().query(&query), "Error listing scaling policies").await?;
     args.format.print(policies, |policies: Vec<Policy>| list_table(&policies, args.verbose))
 }
 
@@ -108,10 +107,10 @@ fn list_table(policies: &[Policy], verbose: bool) -> String {
 async fn info(args: &InfoArgs, client: &Client) -> Outcome {
     const CONTEXT: &str = "Error querying scaling policy";
     let prefix = &args.policy;
-    let mut policies: Vec<Policy> = get(client, LIST_PATH, &[], CONTEXT).await?;
+    let mut policies: Vec<Policy> = client.call(v1::scaling_policies().read_as(), CONTEXT).await?;
     policies.retain(|policy| policy.id.starts_with(prefix));
-    let path = match policies.as_slice() {
-        [only] => format!("/v1/scaling/policy/{}", escape(&only.id)),
+    let call = match policies.as_slice() {
+        [only] => v1::scaling_policy(&only.id),
         [] => {
             let text = format!("no scaling policies with prefix or ID \"{prefix}\" found");
             return Err(Failure::new(format!("{CONTEXT}: {text}")));
@@ -121,7 +120,7 @@ async fn info(args: &InfoArgs, client: &Client) -> Outcome {
             return Err(Failure::new(format!("Prefix matched multiple policies\n\n{policies}")));
         }
     };
-    args.format.print(get(client, &path, &[], CONTEXT).await?, |policy: Policy| {
+    args.format.print(client.call(call, CONTEXT).await?, |policy: Policy| {
         let summary = pairs(&[
             ("ID", format::id(&policy.id, args.verbose)),
             ("Enabled", policy.enabled.to_string()),

@@ -1,5 +1,6 @@
 //! The `scaling status` command.
 
+use stead_api_client::v1;
 use stead_model::Timestamp;
 use stead_sys::clock;
 use stead_view::{AutoscalerPolicy, AutoscalerStatus, format_metric};
@@ -9,7 +10,7 @@ use super::exit::{Failure, Outcome};
 use super::format;
 use super::output::{pairs, row, table};
 use super::output_format::OutputFormat;
-use super::request::{decode, get};
+use super::request::decode;
 
 const DISABLED: &str = "The autoscaler is disabled.\nhint: unless nomad-autoscaler runs, add \
     `autoscaler { enabled = true }` to the configuration of each server";
@@ -25,7 +26,7 @@ pub(super) struct Args {
 
 pub(super) async fn run(args: &Args, client: &Client) -> Outcome {
     let context = "Error querying the autoscaler";
-    let mut response: serde_json::Value = get(client, "/v1/scaling/status", &[], context).await?;
+    let mut response = client.call(v1::autoscaler().json(), context).await?;
     let Some(name) = &args.name else {
         return args.format.print(response, |status: AutoscalerStatus| overview(&status));
     };

@@ -3,20 +3,20 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use http::Method;
 use serde_json::Value;
+use stead_api_client::v1;
 use stead_model::service::ServiceRegistration;
 use stead_view::status::CheckStatus;
 use stead_view::{CheckResult, NamespaceServices};
 
 use super::alloc::checks;
-use super::client::{Client, escape};
+use super::client::Client;
 use super::connection::Connection;
 use super::exit::{Failure, Outcome};
 use super::format;
 use super::output::{self, pairs, row, table};
 use super::output_format::OutputFormat;
-use super::request::{decode, failed, get};
+use super::request::{decode, failed};
 
 /// Timeout for fetching check results from a node.
 const CHECKS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -75,9 +75,8 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
         Command::List(args) => names(&args, connection).await,
         Command::Info(args) => info(args, connection).await,
         Command::Delete(args) => {
-            let path = format!("/v1/service/{}/{}", escape(&args.name), escape(&args.id));
-            let deleted = connection.client().send(Method::DELETE, &path, &[], None).await;
-            deleted.map_err(failed("Error deleting service registration"))?;
+            let call = v1::delete_service(&args.name, &args.id);
+            connection.client().call(call, "Error deleting service registration").await?;
             output::line("Successfully deleted service registration");
             Ok(0)
         }
@@ -86,7 +85,7 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
 
 async fn names(args: &ListArgs, connection: &Connection) -> Outcome {
     let context = "Error listing service registrations";
-    let services = get(&connection.client(), "/v1/services", &[], context).await?;
+    let services = connection.client().call(v1::services().json(), context).await?;
     let all_namespaces = connection.namespace().as_deref() == Some("*");
     args.format
         .print(services, |services: Vec<NamespaceServices>| names_table(&services, all_namespaces))
@@ -124,8 +123,9 @@ async fn info(args: InfoArgs, connection: &Connection) -> Outcome {
         query.extend(value.iter().map(|value| (key, value.as_str())));
     }
     let context = "Error listing service registrations";
-    let (client, path) = (connection.client(), format!("/v1/service/{}", escape(&args.name)));
-    let response = client.get(&path, &query).await.map_err(failed(context))?;
+    let client = connection.client();
+    let response =
+        client.respond(&v1::service(&args.name).query(&query)).await.map_err(failed(context))?;
     let json: Value = response.json().map_err(failed(context))?;
     let instances: Vec<ServiceRegistration> = decode(json.clone())?;
     if instances.is_empty() {

@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 
 use serde_json::json;
+use stead_api_client::v1;
 use stead_view::SearchResult;
 
 use super::connection::Connection;
 use super::exit::{Failure, Outcome};
 use super::output_format::OutputFormat;
-use super::request::{decode, put};
+use super::request::decode;
 use super::volume::{self, Kind};
 use super::{alloc, eval, job, node, plugin};
 
@@ -34,7 +35,7 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
     };
     let body = json!({ "Prefix": id, "Context": "all" });
     let response =
-        put(&connection.client(), "/v1/search", &[], &body, "Error querying search").await?;
+        connection.client().call(v1::search().body(&body).json(), "Error querying search").await?;
     let SearchResult { matches } = decode(response)?;
     let verbose = args.verbose;
     let client = connection.client();

@@ -1,10 +1,9 @@
 //! The `system` commands: `gc` and `reconcile summaries`.
 
-use http::Method;
+use stead_api_client::v1;
 
 use super::connection::Connection;
 use super::exit::Outcome;
-use super::request::failed;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
@@ -22,12 +21,12 @@ pub(super) enum Reconcile {
 }
 
 pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
-    let (path, context) = match command {
-        Command::Gc => ("/v1/system/gc", "Error running system garbage-collection"),
+    let (call, context) = match command {
+        Command::Gc => (v1::collect_garbage(), "Error running system garbage-collection"),
         Command::Reconcile(Reconcile::Summaries) => {
-            ("/v1/system/reconcile/summaries", "Error running system summary reconciliation")
+            (v1::reconcile_summaries(), "Error running system summary reconciliation")
         }
     };
-    connection.client().send(Method::PUT, path, &[], None).await.map_err(failed(context))?;
+    connection.client().call(call, context).await?;
     Ok(0)
 }

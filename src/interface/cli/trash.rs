@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use http::Method;
 use serde_json::{Value, json};
+use stead_api_client::v1;
 use stead_backup::trashed::has_id;
 use stead_view::{TrashEntry, TrashList, trash_notice};
 
@@ -14,9 +14,8 @@ use super::exit::{Failure, Outcome};
 use super::format;
 use super::output::{self, row, table};
 use super::output_format::OutputFormat;
-use super::request::{decode, get, send};
+use super::request::decode;
 
-const PATH: &str = "/v1/trash";
 const ID_BYTES: usize = 8;
 const CD_HINT: &str = "run `cd \"$PWD\"` to enter the current one";
 
@@ -64,8 +63,8 @@ pub(super) enum Command {
 pub(super) async fn run(command: Command, client: &Client) -> Outcome {
     match command {
         Command::List { verbose, format } => {
-            let response: Value = get(client, PATH, &[], "Error listing the trash").await?;
-            let in_use: Vec<TrashEntry> = decode(response["InUse"].clone()).unwrap_or_default();
+            let response = client.call(v1::trash().json(), "Error listing the trash").await?;
+            let in_use = decode::<v1::CopiesInUse>(response.clone())?.in_use;
             let listed: TrashList = decode(response)?;
             let line = |it: &TrashEntry| {
                 row([
@@ -87,8 +86,7 @@ pub(super) async fn run(command: Command, client: &Client) -> Outcome {
         }
         Command::Restore { ids, yes, detach, format } => {
             // A leader of version 0.3.0 has no plan. The restore itself reports any other error.
-            let plan =
-                get::<Vec<String>>(client, "/v1/trash/plan", &[("id", &ids.join(","))], "").await;
+            let plan = client.call(v1::plan_trash_restore().with("id", &ids.join(",")), "").await;
             for warning in plan.unwrap_or_default() {
                 output::note(format!("warning: {warning}"));
             }
@@ -98,7 +96,7 @@ pub(super) async fn run(command: Command, client: &Client) -> Outcome {
             }
             let (ids, context) = (ids.join(","), "Error putting the data back");
             let query = [("id", ids.as_str())];
-            let started = send(client, Method::PUT, "/v1/trash/restore", &query, context).await?;
+            let started = client.call(v1::restore_trash().query(&query), context).await?;
             operation::finish(client, started, detach, &format).await
         }
         Command::Empty { ids, yes, format } => {
@@ -112,14 +110,14 @@ pub(super) async fn run(command: Command, client: &Client) -> Outcome {
 
 /// Prints the notice about the entries in the response to a volume's deletion.
 pub(crate) fn print_notice(response: &Value) {
-    let entries: Vec<TrashEntry> = decode(response["Trash"].clone()).unwrap_or_default();
-    if !entries.is_empty() {
+    let deleted: v1::Trashed = decode(response.clone()).unwrap_or_default();
+    if let Some(entries) = deleted.trash.filter(|it| !it.is_empty()) {
         output::line(trash_notice(&entries));
     }
 }
 
 async fn list(client: &Client) -> Result<TrashList, Failure> {
-    get(client, PATH, &[], "Error listing the trash").await
+    client.call(v1::trash(), "Error listing the trash").await
 }
 
 /// Shows the entries with these IDs, or all, and fails unless the user agrees.
@@ -141,7 +139,8 @@ async fn confirm(client: &Client, ids: &[String], question: &str) -> Result<(), 
 async fn empty(client: &Client, ids: &[String], format: &OutputFormat) -> Outcome {
     let (joined, context) = (ids.join(","), "Error emptying the trash");
     let query = [if ids.is_empty() { ("all", "true") } else { ("id", joined.as_str()) }];
-    let TrashList { entries, errors } = send(client, Method::DELETE, PATH, &query, context).await?;
+    let TrashList { entries, errors } =
+        client.call(v1::empty_trash().query(&query), context).await?;
     format.print(json!(entries), |all: Vec<TrashEntry>| {
         let size = format::bytes(all.iter().map(|it| it.size_bytes).fold(0, u64::saturating_add));
         let noun = if all.len() == 1 { "entry" } else { "entries" };

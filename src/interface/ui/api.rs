@@ -8,6 +8,7 @@ use axum::body::{Body, Bytes};
 use axum::http::{Extensions, HeaderValue, Method, Request, Response, StatusCode};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use stead_api_client::{BoxFuture, Call, DecodeError, Transport, v1};
 use stead_model::acl::{Acl, Secret};
 use stead_model::audit::Origin;
 use tower::ServiceExt as _;
@@ -26,7 +27,7 @@ pub(crate) struct Read {
     pub(crate) index: u64,
 }
 
-/// An API client for one caller. Paths start with `/v1/`. Cheap to clone; clones share state.
+/// An API client for one caller.  Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
 pub(crate) struct Api {
     router: Router,
@@ -82,19 +83,20 @@ impl Api {
         if response.status().is_success() { Ok(response) } else { Err(failure(response).await) }
     }
 
-    /// Sends a GET request and returns the unread response.
-    pub(crate) async fn open(&self, path: &str) -> Result<Response<Body>> {
-        self.send(self.request(Method::GET, path, Body::empty())?).await
+    /// Sends a request and returns the unread response.
+    pub(crate) async fn open<T>(&self, call: Call<T>) -> Result<Response<Body>> {
+        self.send(self.request(call.method.clone(), &call.target(), call.payload().into())?).await
     }
 
-    /// Reads a resource. If it supports blocking queries, the page updates when it changes.
-    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
-        decode(self.get_json(path).await?)
+    /// Sends a request. If it is a read that supports blocking queries, the page updates when the
+    /// result changes.
+    pub(crate) async fn call<T: DeserializeOwned>(&self, call: Call<T>) -> Result<T> {
+        call.send(self).await
     }
 
-    /// Like [`Self::get`], but returns `None` if the resource does not exist or is denied.
-    pub(crate) async fn optional<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>> {
-        match self.get_json(path).await {
+    /// Like [`Self::call`], but returns `None` if the resource does not exist or is denied.
+    pub(crate) async fn optional<T: DeserializeOwned>(&self, call: Call<T>) -> Result<Option<T>> {
+        match self.carry(call.json()).await {
             Ok(Value::Null) => Ok(None),
             Ok(json) => decode(json).map(Some),
             Err(error) if error.is_denied() || error.is_not_found() => Ok(None),
@@ -118,35 +120,21 @@ impl Api {
         json(response).await
     }
 
-    /// Sends a PUT request. `Value::Null` sends no body. Use `T = Value` to ignore the response.
-    pub(crate) async fn put<T: DeserializeOwned>(&self, path: &str, body: &Value) -> Result<T> {
-        let body = if body.is_null() { Body::empty() } else { Body::from(body.to_string()) };
-        decode(self.write(Method::PUT, path, body).await?)
-    }
-
-    pub(crate) async fn delete(&self, path: &str) -> Result<Value> {
-        self.write(Method::DELETE, path, Body::empty()).await
-    }
-
-    /// Sends a request whose response the page does not watch.
-    pub(crate) async fn write(&self, method: Method, path: &str, body: Body) -> Result<Value> {
-        json(self.send(self.request(method, path, body)?).await?).await
-    }
-
     /// Returns whether the API's permission table allows a request, without running it.
-    pub(crate) async fn may(&self, method: Method, path: &str) -> bool {
-        self.authorize(&method, path).await.is_ok()
+    pub(crate) async fn may<T>(&self, call: Call<T>) -> bool {
+        self.authorize(call.json()).await.is_ok()
     }
 
     /// Returns the caller's permissions. Fails if the token is invalid.
     pub(crate) async fn acl(&self) -> Result<Acl> {
-        let body = bytes(self.authorize(&Method::GET, "/v1/regions").await?).await?;
+        let body = bytes(self.authorize(v1::regions().json()).await?).await?;
         serde_json::from_slice(&body).map_err(|error| unexpected(&error))
     }
 
-    async fn authorize(&self, method: &Method, path: &str) -> Result<Response<Body>> {
-        let mut request = self.request(Method::GET, path, Body::empty())?;
-        let method = HeaderValue::from_str(method.as_str()).map_err(|error| unexpected(&error))?;
+    async fn authorize(&self, call: Call) -> Result<Response<Body>> {
+        let mut request = self.request(Method::GET, &call.target(), Body::empty())?;
+        let method =
+            HeaderValue::from_str(call.method.as_str()).map_err(|error| unexpected(&error))?;
         request.headers_mut().insert(AUTHZ_QUERY, method);
         self.send(request).await
     }
@@ -154,6 +142,23 @@ impl Api {
     /// Returns the watchable reads since the last call.
     pub(crate) fn take_reads(&self) -> Vec<Read> {
         std::mem::take(&mut self.reads.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+impl Transport for Api {
+    type Error = UiError;
+
+    fn carry(&self, call: Call) -> BoxFuture<'_, Result<Value>> {
+        Box::pin(async move {
+            match call.method {
+                Method::GET => self.get_json(&call.target()).await,
+                _ => json(self.open(call).await?).await,
+            }
+        })
+    }
+
+    fn undecodable(&self, cause: DecodeError) -> UiError {
+        unexpected(&cause)
     }
 }
 

@@ -9,6 +9,7 @@ use axum::extract::State;
 use axum::http::{Extensions, HeaderValue, Request, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use serde_json::json;
+use stead_api_client::v1;
 use stead_model::acl::{Acl, Capability, Permission};
 use stead_routes::login_message::{CHECK_PATH, Check, User, Verdict};
 use stead_routes::middleware::login::Access;
@@ -85,7 +86,7 @@ impl Routes {
         }
         let api = self.anonymous.with_token(secret);
         // The leader answers this, and does not find a workload identity.
-        let Some(token) = api.optional::<AclToken>("/v1/acl/token/self").await? else {
+        let Some(token) = api.optional(v1::own_token()).await? else {
             return Ok(Verdict::Invalid);
         };
         if !admits(&check.access, &api.acl().await?, &token) {

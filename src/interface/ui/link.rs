@@ -1,20 +1,9 @@
-//! URLs of pages and API routes. Every variable part is percent-encoded here.
+//! URLs of pages. Every variable part is percent-encoded here.
 //!
 //! Pure: no I/O, clock or randomness.
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use stead_model::job_alias;
-
-const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
-
-/// Encodes one path segment or query value.
-pub(crate) fn escape(text: &str) -> String {
-    match text {
-        // The API would resolve these as relative paths.
-        "." | ".." => text.replace('.', "%2E"),
-        _ => utf8_percent_encode(text, RESERVED).to_string(),
-    }
-}
+pub(crate) use stead_api_client::escape;
+use stead_api_client::job_segment;
 
 /// Appends query fields to `url`, and omits those with an empty value.
 pub(crate) fn with_query(url: &str, fields: &[(&str, &str)]) -> String {
@@ -26,25 +15,8 @@ pub(crate) fn with_query(url: &str, fields: &[(&str, &str)]) -> String {
     url
 }
 
-/// Returns the API path that reads secret values for display, which the audit log records.
-pub(crate) fn shown(path: &str) -> String {
-    with_query(path, &[("reveal", "true"), ("shown", "true")])
-}
-
-/// Encodes a job ID, or its alias if it is too long for a URL.
-fn job_segment(id: &str) -> String {
-    escape(job_alias::alias(id.as_bytes()).as_deref().unwrap_or(id))
-}
-
-/// Returns the API path of a job's resource. `suffix` is empty or like `/allocations`.
-pub(crate) fn job_api(namespace: &str, id: &str, suffix: &str) -> String {
-    with_query(&format!("/v1/job/{}{suffix}", job_segment(id)), &[("namespace", namespace)])
-}
-
-/// Returns the API path of a node's allocations, each without the other groups of its job.
-pub(crate) fn node_allocations_api(node_id: &str) -> String {
-    format!("/v1/node/{}/allocations?own_group=true", escape(node_id))
-}
+/// The query that reads secret values for display, which the audit log records.
+pub(crate) const SHOWN: &[(&str, &str)] = &[("reveal", "true"), ("shown", "true")];
 
 /// Returns the page of a job. The path is the same as in Nomad.
 pub(crate) fn job(namespace: &str, id: &str) -> String {
@@ -54,11 +26,6 @@ pub(crate) fn job(namespace: &str, id: &str) -> String {
 /// Returns the page of a project.
 pub(crate) fn project(namespace: &str, name: &str) -> String {
     format!("/ui/projects/{}@{}", escape(name), escape(namespace))
-}
-
-/// Returns the API path of a project's resource. `suffix` is empty or like `/plan`.
-pub(crate) fn project_api(namespace: &str, name: &str, suffix: &str) -> String {
-    with_query(&format!("/v1/project/{}{suffix}", escape(name)), &[("namespace", namespace)])
 }
 
 /// Splits the decoded segment `<id>@<namespace>` into namespace and ID.

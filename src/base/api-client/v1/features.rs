@@ -2,13 +2,15 @@
 
 use serde_json::Value;
 use stead_model::audit;
-use stead_model::consul::ExternalNode;
+use stead_model::consul::{ExternalNode, KvPair};
+use stead_model::vault::Grant;
 use stead_view::account::{SecondFactorKey, User, UserLink};
 use stead_view::git::{Log, Repository};
 use stead_view::reach::AppReach;
 #[expect(clippy::wildcard_imports, reason = "the table names most views")]
 use stead_view::*;
 
+use super::{DeletedKeys, LocalCa, WrittenSecret};
 use crate::{Ignored, routes};
 
 routes! {
@@ -28,10 +30,10 @@ routes! {
     dismiss_checklist() = DELETE "checklist" -> Ignored;
 
     alerts() = GET "alerts" -> AlertStatus;
-    add_channel() = PUT "alerts/channels" -> AlertChannel;
-    remove_channel() = DELETE "alerts/channels" -> AlertChannel;
-    set_heartbeat() = PUT "alerts/heartbeat" -> AlertHeartbeat;
-    remove_heartbeat() = DELETE "alerts/heartbeat" -> AlertHeartbeat;
+    add_channel() = PUT "alerts/channels" -> Ignored;
+    remove_channel() = DELETE "alerts/channels" -> Ignored;
+    set_heartbeat() = PUT "alerts/heartbeat" -> Ignored;
+    remove_heartbeat() = DELETE "alerts/heartbeat" -> Ignored;
     test_channels() = PUT "alerts/test" -> Vec<AlertTestResult>;
     node_history() = GET "client/stats/history" -> UsageHistory;
     usage_summary() = GET "client/stats/summary" -> UsageHistory;
@@ -98,7 +100,7 @@ routes! {
     addresses() = GET "ingress/addresses" -> IngressAddresses;
     add_address() = PUT "ingress/addresses" -> IngressAddress;
     remove_address() = DELETE "ingress/addresses" -> IngressAddress;
-    ingress_ca() = GET "ingress/ca" -> Value;
+    ingress_ca() = GET "ingress/ca" -> LocalCa;
     certificates() = GET "ingress/certificates" -> Value;
     add_certificate() = PUT "ingress/certificates" -> Value;
     remove_certificate() = DELETE "ingress/certificates" -> Value;
@@ -121,19 +123,19 @@ routes! {
     external_nodes() = GET "consul/external" -> Vec<ExternalNode>;
     register_external() = PUT "consul/external/register" -> Ignored;
     deregister_external() = PUT "consul/external/deregister" -> Ignored;
-    consul_key(key) = GET "consul/kv/*" -> Value;
+    consul_key(key) = GET "consul/kv/*" -> KvPair;
     put_consul_key(key) = PUT "consul/kv/*" -> Ignored;
     delete_consul_key(key) = DELETE "consul/kv/*" -> Ignored;
-    consul_tree(prefix) = GET "consul/tree/*" -> Value;
-    delete_consul_tree(prefix) = DELETE "consul/tree/*" -> Value;
+    consul_tree(prefix) = GET "consul/tree/*" -> Vec<KvPair>;
+    delete_consul_tree(prefix) = DELETE "consul/tree/*" -> DeletedKeys;
     vault_grants() = GET "vault/grants" -> Value;
-    add_vault_grant() = PUT "vault/grants" -> Value;
-    remove_vault_grant() = DELETE "vault/grants" -> Value;
+    add_vault_grant() = PUT "vault/grants" -> Vec<Grant>;
+    remove_vault_grant() = DELETE "vault/grants" -> Vec<Grant>;
     vault_mounts() = GET "vault/mounts" -> Value;
     put_vault_mount(path) = PUT "vault/mount/**" -> Ignored;
     delete_vault_mount(path) = DELETE "vault/mount/**" -> Ignored;
     secrets() = GET "vault/secrets" -> Vec<String>;
     secret(path) = GET "vault/secret/**" -> Value;
-    put_secret(path) = PUT "vault/secret/**" -> Value;
+    put_secret(path) = PUT "vault/secret/**" -> WrittenSecret;
     delete_secret(path) = DELETE "vault/secret/**" -> Ignored;
 }

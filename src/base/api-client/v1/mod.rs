@@ -5,8 +5,10 @@ mod containers;
 mod features;
 mod host;
 mod nomad;
+mod replies;
 
 pub use containers::*;
 pub use features::*;
 pub use host::*;
 pub use nomad::*;
+pub use replies::*;

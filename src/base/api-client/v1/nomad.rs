@@ -1,7 +1,7 @@
 //! Nomad's routes, and stead's additions to its objects.
 
 use serde_json::Value;
-use stead_model::Variable;
+use stead_api::variable::Variable;
 use stead_model::acl::AclRole;
 use stead_model::container::Container;
 use stead_model::csi::{ExternalVolumeList, Plugin, PluginStub, Volume, VolumeStub};
@@ -12,15 +12,8 @@ use stead_model::volume_claim::VolumeClaim;
 #[expect(clippy::wildcard_imports, reason = "the table names most views")]
 use stead_view::*;
 
+use super::{NodeRemoval, WrittenCsiVolumes, WrittenVolume};
 use crate::{Call, Ignored, routes};
-
-/// The response to a write of a host volume.
-#[derive(Debug, Default, serde::Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-#[non_exhaustive]
-pub struct WrittenVolume {
-    pub volume: HostVolume,
-}
 
 pub fn host_volumes() -> Call<Vec<HostVolumeStub>> {
     volumes().with("type", "host").read_as()
@@ -107,9 +100,9 @@ routes! {
     drain_node(id) = PUT "node/*/drain" -> Ignored;
     set_eligibility(id) = PUT "node/*/eligibility" -> Ignored;
     purge_node(id) = PUT "node/*/purge" -> Ignored;
-    remove_node(id) = PUT "node/*/remove" -> Value;
-    readmit_node(id) = DELETE "node/*/remove" -> Value;
-    node_pools() = GET "node/pools" -> Vec<NodePool>;
+    remove_node(id) = PUT "node/*/remove" -> NodeRemoval;
+    readmit_node(id) = DELETE "node/*/remove" -> NodeRemoval;
+    node_pools() = GET "node/pools" -> Vec<Described>;
     put_node_pool() = PUT "node/pools" -> Ignored;
     node_pool(name) = GET "node/pool/*" -> NodePool;
     delete_node_pool(name) = DELETE "node/pool/*" -> Ignored;
@@ -127,9 +120,9 @@ routes! {
     snapshot_volume() = PUT "volumes/snapshot" -> Value;
     delete_volume_snapshot() = DELETE "volumes/snapshot" -> Ignored;
     csi_volume(id) = GET "volume/csi/*" -> Volume;
-    register_csi_volume(id) = PUT "volume/csi/*" -> Value;
+    register_csi_volume(id) = PUT "volume/csi/*" -> WrittenCsiVolumes;
     deregister_csi_volume(id) = DELETE "volume/csi/*" -> Ignored;
-    create_csi_volume(id) = PUT "volume/csi/*/create" -> Value;
+    create_csi_volume(id) = PUT "volume/csi/*/create" -> WrittenCsiVolumes;
     delete_csi_volume(id) = DELETE "volume/csi/*/delete" -> Ignored;
     detach_csi_volume(id) = DELETE "volume/csi/*/detach" -> Ignored;
     create_host_volume() = PUT "volume/host/create" -> WrittenVolume;

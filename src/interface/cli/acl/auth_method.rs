@@ -1,20 +1,20 @@
 //! The `acl auth-method` commands: `create`, `delete`, `info`, `list` and `update`.
 
-use http::Method;
 use serde_json::{Map, Value, json};
 use stead_api::duration;
+use stead_api_client::v1;
 use stead_model::Nanos;
 use stead_view::AuthMethod;
 
 use super::auth_config;
-use crate::client::{Client, escape};
+use crate::client::Client;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::format::or_none;
 use crate::input;
 use crate::output::{self, pairs, row, table};
 use crate::output_format::OutputFormat;
-use crate::request::{failed, get, put};
+use crate::request::failed;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
@@ -98,10 +98,6 @@ pub(crate) fn parse_ttl(text: &str) -> Result<Nanos, &'static str> {
     ttl.ok_or("expected a positive duration such as 30m or 8h")
 }
 
-fn path(name: &str) -> String {
-    format!("/v1/acl/auth-method/{}", escape(name))
-}
-
 impl Fields {
     /// Returns the API's fields for the flags that were given.
     fn into_json(self) -> Result<Map<String, Value>, Failure> {
@@ -132,18 +128,18 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
         Command::Create(args) => create(args, &client).await,
         Command::Update(args) => update(args, &client).await,
         Command::Delete { name } => {
-            let deleted = client.send(Method::DELETE, &path(&name), &[], None).await;
-            deleted.map_err(failed("Error deleting ACL auth method"))?;
+            client.call(v1::delete_auth_method(&name), "Error deleting ACL auth method").await?;
             output::line(format!("ACL auth method {name} successfully deleted"));
             Ok(0)
         }
         Command::Info { name, format } => {
-            let method = get(&client, &path(&name), &[], "Error reading ACL auth method").await?;
+            let method =
+                client.call(v1::auth_method(&name).json(), "Error reading ACL auth method").await?;
             format.print(method, detail)
         }
         Command::List { format } => {
             let context = "Error listing ACL auth methods";
-            format.print(get(&client, "/v1/acl/auth-methods", &[], context).await?, list_table)
+            format.print(client.call(v1::auth_methods().json(), context).await?, list_table)
         }
     }
 }
@@ -166,20 +162,24 @@ async fn create(args: CreateArgs, client: &Client) -> Outcome {
         method[key] = value;
     }
     let context = "Error creating ACL auth method";
-    args.format.print(put(client, "/v1/acl/auth-method", &[], &method, context).await?, detail)
+    args.format
+        .print(client.call(v1::create_auth_method().body(&method).json(), context).await?, detail)
 }
 
 async fn update(args: UpdateArgs, client: &Client) -> Outcome {
-    let (path, changes) = (path(&args.name), args.fields.into_json()?);
+    let changes = args.fields.into_json()?;
     if changes.is_empty() {
         return Err(Failure::new("Please provide at least one flag to update the ACL auth method"));
     }
-    let read = client.newest_json(&path).await;
+    let read = client.newest(v1::auth_method(&args.name)).await;
     let mut method: Map<String, Value> =
         read.map_err(failed("Error when retrieving ACL auth method"))?;
     method.extend(changes);
     let context = "Error updating ACL auth method";
-    args.format.print(put(client, &path, &[], &method.into(), context).await?, detail)
+    args.format.print(
+        client.call(v1::put_auth_method(&args.name).body(&method).json(), context).await?,
+        detail,
+    )
 }
 
 fn detail(method: AuthMethod) -> String {

@@ -1,17 +1,17 @@
 //! The `acl binding-rule` commands: `create`, `delete`, `info`, `list` and `update`.
 
-use http::Method;
 use serde_json::{Map, Value};
+use stead_api_client::v1;
 use stead_view::BindingRule;
 
 use super::token::time;
-use crate::client::{Client, escape};
+use crate::client::Client;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::format::or_none;
 use crate::output::{self, pairs, row, table};
 use crate::output_format::OutputFormat;
-use crate::request::{failed, get, put};
+use crate::request::failed;
 
 const NO_BIND_TYPE: &str = "ACL binding rule bind type must be specified using the -bind-type flag";
 
@@ -84,10 +84,6 @@ pub(crate) struct UpdateArgs {
     id: String,
 }
 
-fn path(id: &str) -> String {
-    format!("/v1/acl/binding-rule/{}", escape(id))
-}
-
 impl Fields {
     /// Returns the API's fields for the flags that have a value. As in Nomad, an empty value is
     /// ignored, so an unset shell variable cannot clear a selector and admit every login.
@@ -111,18 +107,18 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
         Command::Create(args) => create(args, &client).await,
         Command::Update(args) => update(args, &client).await,
         Command::Delete { id } => {
-            let deleted = client.send(Method::DELETE, &path(&id), &[], None).await;
-            deleted.map_err(failed("Error deleting ACL binding rule"))?;
+            client.call(v1::delete_binding_rule(&id), "Error deleting ACL binding rule").await?;
             output::line(format!("ACL binding rule {id} successfully deleted"));
             Ok(0)
         }
         Command::Info { id, format } => {
-            let rule = get(&client, &path(&id), &[], "Error reading ACL binding rule").await?;
+            let rule =
+                client.call(v1::binding_rule(&id).json(), "Error reading ACL binding rule").await?;
             format.print(rule, detail)
         }
         Command::List { format } => {
             let context = "Error listing ACL binding rules";
-            format.print(get(&client, "/v1/acl/binding-rules", &[], context).await?, list_table)
+            format.print(client.call(v1::binding_rules().json(), context).await?, list_table)
         }
     }
 }
@@ -137,7 +133,7 @@ async fn create(args: CreateArgs, client: &Client) -> Outcome {
     let mut rule = args.fields.into_json();
     rule.insert("AuthMethod".to_owned(), method.into());
     let context = "Error creating ACL binding rule";
-    let created = put(client, "/v1/acl/binding-rule", &[], &rule.into(), context).await?;
+    let created = client.call(v1::create_binding_rule().body(&rule).json(), context).await?;
     args.format.print(created, detail)
 }
 
@@ -146,12 +142,12 @@ async fn update(args: UpdateArgs, client: &Client) -> Outcome {
     if args.no_merge && args.fields.bind_type.is_none() {
         return Err(Failure::new(NO_BIND_TYPE));
     }
-    let (path, changes) = (path(&args.id), args.fields.into_json());
+    let changes = args.fields.into_json();
     if changes.is_empty() {
         return Err(Failure::new("Please provide at least one update for the ACL binding rule")
             .hint("to clear a field, pass -no-merge with the fields to keep"));
     }
-    let read = client.newest_json(&path).await;
+    let read = client.newest(v1::binding_rule(&args.id)).await;
     let mut rule: Map<String, Value> =
         read.map_err(failed("Error when retrieving ACL binding rule"))?;
     if args.no_merge {
@@ -161,7 +157,10 @@ async fn update(args: UpdateArgs, client: &Client) -> Outcome {
     }
     rule.extend(changes);
     let context = "Error updating ACL binding rule";
-    args.format.print(put(client, &path, &[], &rule.into(), context).await?, detail)
+    args.format.print(
+        client.call(v1::put_binding_rule(&args.id).body(&rule).json(), context).await?,
+        detail,
+    )
 }
 
 fn detail(rule: BindingRule) -> String {

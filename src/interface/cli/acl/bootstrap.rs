@@ -1,13 +1,13 @@
 //! The `acl bootstrap` command.
 
 use serde_json::json;
+use stead_api_client::v1;
 
 use super::token;
 use crate::connection::Connection;
 use crate::exit::Outcome;
 use crate::input;
 use crate::output_format::OutputFormat;
-use crate::request::put;
 
 /// Create the initial management token
 ///
@@ -29,6 +29,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         Some(file) => json!({ "BootstrapSecret": input::text(file)?.trim() }),
         None => json!({}),
     };
-    let created = put(&connection.client(), "/v1/acl/bootstrap", &[], &request, context).await?;
+    let created =
+        connection.client().call(v1::bootstrap_acl().body(&request).json(), context).await?;
     args.format.print(created, token::detail)
 }

@@ -1,17 +1,15 @@
 //! The `acl policy` commands: `apply`, `delete`, `info`, `list` and `self`.
 
-use http::Method;
 use serde_json::{Value, json};
+use stead_api_client::v1;
 use stead_model::acl::JobAcl;
 use stead_view::{AclPolicy, Described};
 
-use crate::client::escape;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::input;
 use crate::output::{self, pairs, row, table};
 use crate::output_format::OutputFormat;
-use crate::request::{failed, get, put};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
@@ -65,18 +63,13 @@ pub(crate) struct ListArgs {
     format: OutputFormat,
 }
 
-fn path(name: &str) -> String {
-    format!("/v1/acl/policy/{}", escape(name))
-}
-
 pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
     let client = connection.client();
     match command {
         Command::Apply(args) => apply(args, connection).await,
         Command::Delete(NameArgs { name }) => {
-            let is_missing = crate::request::is_missing(&client, &path(&name)).await;
-            let deleted = client.send(Method::DELETE, &path(&name), &[], None).await;
-            deleted.map_err(failed("Error deleting ACL policy"))?;
+            let is_missing = client.lacks(v1::policy(&name)).await;
+            client.call(v1::delete_policy(&name), "Error deleting ACL policy").await?;
             output::line(format!("Successfully deleted {name} policy!"));
             if is_missing {
                 output::note("The policy did not exist");
@@ -86,18 +79,17 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
         }
         Command::Info(NameArgs { name }) => {
             let policy =
-                get(&client, &path(&name), &[], "Error fetching info on ACL policy").await?;
+                client.call(v1::policy(&name), "Error fetching info on ACL policy").await?;
             output::line(detail(policy));
             Ok(0)
         }
         Command::List(args) => {
-            let policies =
-                get(&client, "/v1/acl/policies", &[], "Error listing ACL policies").await?;
+            let policies = client.call(v1::policies().json(), "Error listing ACL policies").await?;
             args.format.print(policies, list_table)
         }
         Command::Own(args) => {
             let policies =
-                get(&client, "/v1/acl/policy/self", &[], "Error fetching WI policies").await?;
+                client.call(v1::own_policies().json(), "Error fetching WI policies").await?;
             args.format.print(policies, workload_table)
         }
     }
@@ -119,7 +111,7 @@ async fn apply(args: ApplyArgs, connection: &Connection) -> Outcome {
         "JobACL": tasks,
     });
     let context = "Error writing ACL policy";
-    put(&connection.client(), &path(&args.name), &[], &policy, context).await?;
+    connection.client().call(v1::put_policy(&args.name).body(&policy), context).await?;
     output::line(format!("Successfully wrote \"{}\" ACL policy!", args.name));
     Ok(0)
 }

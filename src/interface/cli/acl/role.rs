@@ -1,17 +1,16 @@
 //! The `acl role` commands: `create`, `delete`, `info`, `list` and `update`.
 
-use http::Method;
 use serde_json::{Value, json};
+use stead_api_client::v1;
 use stead_model::acl::AclRole;
 
 use super::policy::links;
-use crate::client::escape;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::format::or_none;
 use crate::output::{self, pairs, row, table};
 use crate::output_format::OutputFormat;
-use crate::request::{failed, get, put};
+use crate::request::failed;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
@@ -79,10 +78,6 @@ pub(crate) struct ListArgs {
     format: OutputFormat,
 }
 
-fn path(id: &str) -> String {
-    format!("/v1/acl/role/{}", escape(id))
-}
-
 pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
     let client = connection.client();
     match command {
@@ -93,24 +88,23 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
             let policies = links(&args.policy)?;
             let description = args.description.unwrap_or_default();
             let role = json!({ "Name": name, "Description": description, "Policies": policies });
-            let created =
-                put(&client, "/v1/acl/role", &[], &role, "Error creating ACL role").await?;
+            let call = v1::create_role().body(&role).json();
+            let created = client.call(call, "Error creating ACL role").await?;
             args.format.print(created, detail)
         }
         Command::Update(args) => update(args, connection).await,
         Command::Delete(IdArgs { id }) => {
-            let deleted = client.send(Method::DELETE, &path(&id), &[], None).await;
-            deleted.map_err(failed("Error deleting ACL role"))?;
+            client.call(v1::delete_role(&id), "Error deleting ACL role").await?;
             output::line(format!("ACL role {id} successfully deleted"));
             Ok(0)
         }
         Command::Info(args) => {
-            let by_name = format!("/v1/acl/role/name/{}", escape(&args.id));
-            let path = if args.by_name { by_name } else { path(&args.id) };
-            args.format.print(get(&client, &path, &[], "Error reading ACL role").await?, detail)
+            let route = if args.by_name { v1::role_by_name } else { v1::role };
+            args.format
+                .print(client.call(route(&args.id).json(), "Error reading ACL role").await?, detail)
         }
         Command::List(args) => {
-            let roles = get(&client, "/v1/acl/roles", &[], "Error listing ACL roles").await?;
+            let roles = client.call(v1::roles().json(), "Error listing ACL roles").await?;
             args.format.print(roles, |roles: Vec<AclRole>| list_table(&roles))
         }
     }
@@ -119,7 +113,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
 async fn update(args: UpdateArgs, connection: &Connection) -> Outcome {
     let client = connection.client();
     let context = "Error updating ACL role";
-    let mut role: Value = client.newest_json(&path(&args.id)).await.map_err(failed(context))?;
+    let mut role: Value = client.newest(v1::role(&args.id)).await.map_err(failed(context))?;
     let CreateArgs { name, description, policy, format } = args.to;
     if args.no_merge {
         role = json!({ "ID": args.id });
@@ -133,7 +127,7 @@ async fn update(args: UpdateArgs, connection: &Connection) -> Outcome {
     if !policy.is_empty() {
         role["Policies"] = links(&policy)?.into();
     }
-    let updated = put(&client, &path(&args.id), &[], &role, context).await?;
+    let updated = client.call(v1::put_role(&args.id).body(&role).json(), context).await?;
     format.print(updated, detail)
 }
 

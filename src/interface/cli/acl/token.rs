@@ -1,17 +1,17 @@
 //! The `acl token` commands: `create`, `delete`, `info`, `list`, `self` and `update`.
 
-use http::Method;
 use serde_json::{Value, json};
+use stead_api_client::v1;
 use stead_model::Timestamp;
 use stead_sys::clock;
-use stead_view::{AclToken, Described};
+use stead_view::AclToken;
 
-use crate::client::{Client, escape};
+use crate::client::Client;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output::{self, pairs, row, table};
 use crate::output_format::OutputFormat;
-use crate::request::{decode, failed, get, put, try_get};
+use crate::request::decode;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
@@ -99,15 +99,11 @@ pub(crate) struct ListArgs {
     format: OutputFormat,
 }
 
-fn path(accessor: &str) -> String {
-    format!("/v1/acl/token/{}", escape(accessor))
-}
-
 /// Warns about each policy of the token that does not exist. As in Nomad, this is not an error,
 /// because the policy may be created later.
 async fn warn_about_missing_policies(client: &Client, token: &Value) -> Result<(), Failure> {
     let token: AclToken = decode(token.clone())?;
-    let Some(existing) = try_get::<Vec<Described>>(client, "/v1/acl/policies", &[]).await else {
+    let Some(existing) = client.find(v1::policies()).await else {
         return Ok(());
     };
     for name in &token.policies {
@@ -128,45 +124,46 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
             let mut token = json!({ "Type": "client" });
             let format = apply(args.fields, &mut token);
             token["ExpirationTTL"] = args.ttl.unwrap_or_default().into();
-            token["AccessorID"] = args.accessor.unwrap_or_default().into();
-            let mut target = "/v1/acl/token".to_owned();
+            let accessor = args.accessor.unwrap_or_default();
+            token["AccessorID"] = accessor.as_str().into();
+            let mut call = v1::create_token();
             if let Some(file) = &args.secret_file {
                 token["SecretID"] = crate::input::text(file)?.trim().into();
-                target = path(token["AccessorID"].as_str().unwrap_or_default());
-                if try_get::<Value>(&client, &target, &[]).await.is_some() {
+                call = v1::put_token(&accessor);
+                if client.find(v1::token(&accessor)).await.is_some() {
                     let text = "Error creating token: a token with that accessor ID already exists";
                     return Err(Failure::new(text));
                 }
             }
-            let created = put(&client, &target, &[], &token, "Error creating token").await?;
+            let created = client.call(call.body(&token).json(), "Error creating token").await?;
             warn_about_missing_policies(&client, &created).await?;
             format.print(created, detail)
         }
         Command::Update(args) => {
-            let path = path(&args.accessor);
-            let mut token = get(&client, &path, &[], "Error fetching token").await?;
+            let mut token =
+                client.call(v1::token(&args.accessor).json(), "Error fetching token").await?;
             let format = apply(args.fields, &mut token);
-            let updated = put(&client, &path, &[], &token, "Error updating token").await?;
+            let call = v1::put_token(&args.accessor).body(&token).json();
+            let updated = client.call(call, "Error updating token").await?;
             warn_about_missing_policies(&client, &updated).await?;
             format.print(updated, detail)
         }
         Command::Delete(args) => {
-            let deleted = client.send(Method::DELETE, &path(&args.accessor), &[], None).await;
-            deleted.map_err(failed("Error deleting token"))?;
+            client.call(v1::delete_token(&args.accessor), "Error deleting token").await?;
             output::line(format!("Token {} successfully deleted", args.accessor));
             Ok(0)
         }
         Command::Info(args) => {
-            let token = get(&client, &path(&args.accessor), &[], "Error fetching token").await?;
+            let token =
+                client.call(v1::token(&args.accessor).json(), "Error fetching token").await?;
             args.format.print(token, detail)
         }
         Command::Own(args) => {
-            let token =
-                get(&client, "/v1/acl/token/self", &[], "Error fetching self token").await?;
+            let token = client.call(v1::own_token().json(), "Error fetching self token").await?;
             args.format.print(token, detail)
         }
         Command::List(args) => {
-            let tokens = get(&client, "/v1/acl/tokens", &[], "Error listing ACL tokens").await?;
+            let tokens = client.call(v1::tokens().json(), "Error listing ACL tokens").await?;
             args.format.print(tokens, list_table)
         }
     }

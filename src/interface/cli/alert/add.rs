@@ -1,17 +1,13 @@
 //! `alert add …` and `alert heartbeat`.
 
-use http::Method;
-use serde_json::{Value, json};
+use serde_json::Value;
 use stead_alert::config::{Channel, Heartbeat, Kind, parse_interval};
+use stead_api_client::v1;
 
-use super::CHANNELS_PATH;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output_format::OutputFormat;
-use crate::request::{put, send};
 use crate::{format, input};
-
-const HEARTBEAT_PATH: &str = "/v1/alerts/heartbeat";
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
@@ -117,8 +113,8 @@ pub(super) async fn channel(command: Command, connection: &Connection) -> Outcom
     channel.validate().map_err(|error| Failure::with_context(context, &error))?;
     connection.warn_if_unencrypted("the channel's credentials");
     let query = [("replace", boolean(common.replace)), ("test", boolean(!common.no_test))];
-    let response =
-        put(&connection.client(), CHANNELS_PATH, &query, &json!(channel), context).await?;
+    let call = v1::add_channel().query(&query).body(&channel).json();
+    let response = connection.client().call(call, context).await?;
     let tested = if common.no_test { "" } else { ", and sent a test message" };
     let text = format!("Added channel {} for {}{tested}", channel.name, channel.destination());
     common.format.print(response, |_: Value| text)
@@ -149,7 +145,7 @@ fn read_channel(command: Command) -> Result<(Channel, Common), Failure> {
 pub(super) async fn heartbeat(args: HeartbeatArgs, connection: &Connection) -> Outcome {
     let (client, context) = (connection.client(), "Error changing the heartbeat");
     let Some(url) = args.url.filter(|_| !args.disable) else {
-        let response = send(&client, Method::DELETE, HEARTBEAT_PATH, &[], context).await?;
+        let response = client.call(v1::remove_heartbeat().json(), context).await?;
         return args.format.print(response, |_: Value| "Disabled the heartbeat".to_owned());
     };
     let interval = parse_interval(&args.interval);
@@ -160,7 +156,8 @@ pub(super) async fn heartbeat(args: HeartbeatArgs, connection: &Connection) -> O
     };
     connection.warn_if_unencrypted("the heartbeat's URL");
     let query = [("test", boolean(!args.no_test))];
-    let response = put(&client, HEARTBEAT_PATH, &query, &json!(heartbeat), context).await?;
+    let response =
+        client.call(v1::set_heartbeat().query(&query).body(&heartbeat).json(), context).await?;
     let interval = format::span(heartbeat.interval_seconds.cast_signed());
     let text = format!("The leader requests {} every {interval}", heartbeat.destination());
     args.format.print(response, |_: Value| text)

@@ -3,18 +3,16 @@
 mod add;
 mod status;
 
-use http::Method;
 use serde_json::Value;
+use stead_api_client::v1;
 use stead_view::{AlertChannel, AlertTestResult};
 
 use super::connection::Connection;
 use super::exit::Outcome;
 use super::output;
 use super::output_format::OutputFormat;
-use super::request::{decode, get, send};
+use super::request::decode;
 
-const PATH: &str = "/v1/alerts";
-const CHANNELS_PATH: &str = "/v1/alerts/channels";
 const READ_CONTEXT: &str = "Error reading the alerts";
 
 #[derive(Debug, clap::Subcommand)]
@@ -59,23 +57,23 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
         Command::Add(command) => add::channel(command, connection).await,
         Command::Heartbeat(args) => add::heartbeat(args, connection).await,
         Command::List { format } => {
-            let response: Value = get(&client, PATH, &[], READ_CONTEXT).await?;
+            let response = client.call(v1::alerts().json(), READ_CONTEXT).await?;
             let describe = |list: Vec<AlertChannel>| status::channels(&list);
             format.print(response["Channels"].clone(), describe)
         }
         Command::Remove { name, format } => {
             let (query, context) = ([("name", name.as_str())], "Error removing the channel");
-            let response = send(&client, Method::DELETE, CHANNELS_PATH, &query, context).await?;
+            let response = client.call(v1::remove_channel().query(&query).json(), context).await?;
             format.print(response, |_: Value| format!("Removed channel {name}"))
         }
         Command::Status { format } => {
-            let response = get(&client, PATH, &[], READ_CONTEXT).await?;
+            let response = client.call(v1::alerts().json(), READ_CONTEXT).await?;
             format.print(response, |response| status::describe(&response))
         }
         Command::Test { name, format } => {
             let query = [("name", name.as_deref().unwrap_or_default())];
-            let (path, context) = ("/v1/alerts/test", "Error testing the channels");
-            let response: Value = send(&client, Method::PUT, path, &query, context).await?;
+            let context = "Error testing the channels";
+            let response = client.call(v1::test_channels().query(&query).json(), context).await?;
             let results: Vec<AlertTestResult> = decode(response.clone())?;
             output::line(format.render(&response)?.unwrap_or_else(|| status::results(&results)));
             Ok(u8::from(results.iter().any(|result| !result.error.is_empty())))

@@ -1,6 +1,7 @@
 //! The `job action` command, and its alias `action`.
 
-use stead_view::{Allocation, Job};
+use stead_api_client::v1;
+use stead_view::Job;
 
 use super::exec::SessionArgs;
 use crate::client::Client;
@@ -50,7 +51,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         let (_, task) = find_task(&alloc.job, Some(&alloc.task_group), &args)?;
         (alloc.id, task)
     } else {
-        let definition: Job = job.get(&client, "", "Error querying job").await?;
+        let definition = client.call(job.at(v1::job), "Error querying job").await?;
         let (group, task) = find_task(&definition, args.group.as_deref(), &args)?;
         (newest_running(&client, &job, &group, &task).await?, task)
     };
@@ -60,7 +61,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         ("task", task.as_str()),
         ("allocID", alloc.as_str()),
     ];
-    args.session.run(&client, &job.path("/action"), &query).await
+    args.session.run(&client, v1::run_action(&job.id).query(&query)).await
 }
 
 /// Returns the group and the task that have the action.
@@ -96,8 +97,7 @@ async fn newest_running(
     group: &str,
     task: &str,
 ) -> Result<String, Failure> {
-    let allocs: Vec<Allocation> =
-        job.get(client, "/allocations", "Error fetching allocations").await?;
+    let allocs = client.call(job.at(v1::job_allocs), "Error fetching allocations").await?;
     let running = allocs.into_iter().filter(|alloc| alloc.runs(group, task));
     running.max_by_key(|alloc| alloc.create_index).map(|alloc| alloc.id).ok_or_else(|| {
         Failure::new(format!(

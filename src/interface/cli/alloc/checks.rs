@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use stead_api_client::v1;
 use stead_view::{CheckResult, CheckResults};
 
-use crate::client::{Client, escape};
+use crate::client::Client;
 use crate::connection::Connection;
 use crate::exit::Outcome;
 use crate::output::{row, table};
 use crate::output_format::OutputFormat;
-use crate::request::{get, try_get};
 use crate::{format, resolve};
 
 /// Show the health check results of an allocation
@@ -27,17 +27,13 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let alloc = resolve::alloc(&client, &args.alloc).await?;
-    let checks = get(&client, &path(&alloc.id), &[], "Error querying allocation checks").await?;
+    let checks =
+        client.call(v1::alloc_checks(&alloc.id).json(), "Error querying allocation checks").await?;
     args.format.print(checks, |checks: CheckResults| {
         let mut sections = vec![format!("Status of {} Nomad Service Checks", checks.len())];
         sections.extend(checks.values().map(detail));
         sections.join("\n\n") + "\n"
     })
-}
-
-/// Returns the API path of an allocation's check results.
-pub(crate) fn path(alloc_id: &str) -> String {
-    format!("/v1/client/allocation/{}/checks", escape(alloc_id))
 }
 
 /// Fetches an allocation's check results. Returns no results on any error or after `timeout`.
@@ -46,7 +42,7 @@ pub(crate) async fn fetch_within(
     alloc_id: &str,
     timeout: Duration,
 ) -> CheckResults {
-    let checks = tokio::time::timeout(timeout, try_get(client, &path(alloc_id), &[])).await;
+    let checks = tokio::time::timeout(timeout, client.find(v1::alloc_checks(alloc_id))).await;
     checks.ok().flatten().unwrap_or_default()
 }
 
@@ -76,7 +72,8 @@ fn task(check: &CheckResult) -> &str {
 /// Formats a table of the allocation's checks for `alloc status`. Returns `None` if there are none
 /// or the request fails.
 pub(super) async fn summary(client: &Client, alloc_id: &str) -> Option<String> {
-    let checks = try_get::<Option<CheckResults>>(client, &path(alloc_id), &[]).await??;
+    let checks =
+        client.find(v1::alloc_checks(alloc_id).read_as::<Option<CheckResults>>()).await??;
     let cells = |check: &CheckResult| {
         row([&check.service, task(check), &check.check, &check.mode, &check.status])
     };

@@ -1,17 +1,14 @@
 //! The `alloc signal`, `alloc restart` and `alloc stop` commands.
 
-use bytes::Bytes;
-use http::Method;
 use serde_json::json;
+use stead_api_client::v1;
 use stead_sys::escape::ShellWord;
 use stead_view::WriteResult;
 use stead_view::status::ClientStatus;
 
 use super::select_task;
-use crate::client::escape;
 use crate::connection::Connection;
 use crate::exit::Outcome;
-use crate::request::{failed, send};
 use crate::{monitor, output, resolve};
 
 /// Send a signal to an allocation's tasks
@@ -36,10 +33,8 @@ pub(crate) async fn signal(args: SignalArgs, connection: &Connection) -> Outcome
         Some(name) => select_task(&alloc, Some(name))?,
         None => String::new(),
     };
-    let path = format!("/v1/client/allocation/{}/signal", escape(&alloc.id));
     let body = json!({ "Task": task, "Signal": args.signal });
-    let response = client.send(Method::PUT, &path, &[], Some(Bytes::from(body.to_string()))).await;
-    response.map_err(failed("Error signalling allocation"))?;
+    client.call(v1::signal_alloc(&alloc.id).body(&body), "Error signalling allocation").await?;
     Ok(0)
 }
 
@@ -65,10 +60,8 @@ pub(crate) async fn restart(args: RestartArgs, connection: &Connection) -> Outco
         Some(name) => select_task(&alloc, Some(name))?,
         None => String::new(),
     };
-    let path = format!("/v1/client/allocation/{}/restart", escape(&alloc.id));
     let body = json!({ "TaskName": task, "AllTasks": args.all_tasks });
-    let response = client.send(Method::PUT, &path, &[], Some(Bytes::from(body.to_string()))).await;
-    response.map_err(failed("Failed to restart allocation"))?;
+    client.call(v1::restart_alloc(&alloc.id).body(&body), "Failed to restart allocation").await?;
     Ok(0)
 }
 
@@ -104,11 +97,10 @@ pub(crate) async fn stop(args: StopArgs, connection: &Connection) -> Outcome {
             ShellWord(&alloc.job_id)
         ));
     }
-    let path = format!("/v1/allocation/{}/stop", escape(&alloc.id));
     let query: &[(&str, &str)] =
         if args.no_shutdown_delay { &[("no_shutdown_delay", "true")] } else { &[] };
     let WriteResult { eval_id, .. } =
-        send(&client, Method::PUT, &path, query, "Error stopping allocation").await?;
+        client.call(v1::stop_alloc(&alloc.id).query(query), "Error stopping allocation").await?;
     // A purged job gets no evaluation.
     if args.detach || eval_id.is_empty() {
         output::line(eval_id);

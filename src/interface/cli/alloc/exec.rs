@@ -1,9 +1,11 @@
 //! The `alloc exec` and `exec` commands.
 
+use stead_api_client::{Call, v1};
 use stead_sys::escape::ShellWord;
+use stead_view::ExecFrame;
 
 use super::{named, select_alloc, select_task, session};
-use crate::client::{Client, Query, escape};
+use crate::client::Client;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::request::failed;
@@ -48,7 +50,7 @@ pub(super) struct SessionArgs {
 
 impl SessionArgs {
     /// Opens the WebSocket at `path`, and returns the exit code of its command.
-    pub(super) async fn run(&self, client: &Client, path: &str, query: &Query<'_>) -> Outcome {
+    pub(super) async fn run(&self, client: &Client, call: Call<ExecFrame>) -> Outcome {
         use std::io::IsTerminal as _;
         let terminal = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
         let interactive = self.interactive.unwrap_or(true);
@@ -56,9 +58,11 @@ impl SessionArgs {
         if tty && !interactive {
             return Err(Failure::new("-i must be enabled if running with tty"));
         }
-        let query = [query, &[("tty", if tty { "true" } else { "false" })]].concat();
-        let socket =
-            client.websocket(path, &query).await.map_err(failed("failed to exec into task"))?;
+        let call = call.with("tty", &tty.to_string());
+        let socket = client
+            .websocket(&call.target(), &[])
+            .await
+            .map_err(failed("failed to exec into task"))?;
         let escape = self.escape.bytes().next().filter(|_| self.escape != "none");
         session::run(socket, session::Options { stdin: interactive, tty, escape }).await
     }
@@ -117,8 +121,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let task = select_task(&alloc, args.task.as_deref())?;
     let command = serde_json::to_string(&args.command)
         .map_err(|error| Failure::with_context("failed to exec into task", &error))?;
-    let path = format!("/v1/client/allocation/{}/exec", escape(&alloc.id));
     args.session
-        .run(&client, &path, &[("task", task.as_str()), ("command", command.as_str())])
+        .run(&client, v1::exec(&alloc.id).with("task", &task).with("command", &command))
         .await
 }

@@ -1,15 +1,15 @@
 //! The `alloc fs` command.
 
+use stead_api_client::v1;
 use stead_view::FileInfo;
 
 use super::select_alloc;
 use super::tail::{Tail, TailOffset};
-use crate::client::escape;
 use crate::connection::Connection;
 use crate::exit::Outcome;
 use crate::format;
 use crate::output::{self, row, table};
-use crate::request::{failed, get};
+use crate::request::failed;
 
 /// List or print files in an allocation's directory
 #[derive(Debug, clap::Args)]
@@ -49,10 +49,10 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let alloc = select_alloc(&client, &args.alloc, args.job, args.group.as_deref()).await?;
-    let id = escape(&alloc.id);
+    let id = &alloc.id;
     let query = [("path", args.path.as_str())];
     let context = "Error reading file";
-    let info: FileInfo = get(&client, &format!("/v1/client/fs/stat/{id}"), &query, context).await?;
+    let info = client.call(v1::stat_file(id).query(&query), context).await?;
     if args.stat {
         let mut rows = vec![row(["Mode", "Size", "Modified Time", "Content Type", "Name"])];
         let mut cells = cells(&info, args.machine);
@@ -62,8 +62,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         return Ok(0);
     }
     if info.is_dir {
-        let entries: Vec<FileInfo> =
-            get(&client, &format!("/v1/client/fs/ls/{id}"), &query, context).await?;
+        let entries = client.call(v1::list_files(id).query(&query), context).await?;
         let mut rows = vec![row(["Mode", "Size", "Modified Time", "Name"])];
         rows.extend(entries.iter().map(|info| cells(info, args.machine)));
         output::line(table(&rows));
@@ -72,12 +71,11 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     if args.follow || args.tail {
         let tail =
             Tail { begin: TailOffset::from_flags(args.lines, args.bytes), follow: args.follow };
-        let path = format!("/v1/client/fs/stream/{id}");
-        tail.show(&client, &path, &query, output::raw).await.map_err(failed(context))?;
+        let call = v1::follow_file(id).query(&query);
+        tail.show(&client, &call, output::raw).await.map_err(failed(context))?;
         return Ok(0);
     }
-    let mut chunks =
-        client.stream(&format!("/v1/client/fs/cat/{id}"), &query).await.map_err(failed(context))?;
+    let mut chunks = client.open(v1::read_file(id).query(&query)).await.map_err(failed(context))?;
     while let Some(chunk) = chunks.next().await.map_err(failed(context))? {
         output::raw(&chunk);
     }

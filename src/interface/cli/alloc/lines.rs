@@ -5,11 +5,12 @@ use std::cell::RefCell;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
+use stead_api_client::v1;
 use stead_sys::clock;
 use stead_view::FrameDecoder;
 
 use super::tail::{Tail, TailOffset};
-use crate::client::{Client, ClientError, escape};
+use crate::client::{Client, ClientError};
 use crate::exit::Failure;
 use crate::request::failed;
 
@@ -80,10 +81,6 @@ pub(crate) struct Lines<'a> {
 }
 
 impl Lines<'_> {
-    fn path(&self) -> String {
-        format!("/v1/client/fs/logs/{}", escape(self.alloc))
-    }
-
     /// Passes the output to `print`.
     pub(crate) async fn read(
         self,
@@ -99,7 +96,7 @@ impl Lines<'_> {
         ];
         let mut query = vec![("task", self.task), ("type", "merged")];
         query.extend(options.iter().filter_map(|(key, value)| Some((*key, value.as_deref()?))));
-        let mut chunks = match client.stream(&self.path(), &query).await {
+        let mut chunks = match client.open(v1::logs(self.alloc).query(&query)).await {
             // Nomad and stead 0.2.0 reject the type. Any other cause recurs.
             Err(ClientError::Status { status: 400, .. }) if self.times == Times::default() => {
                 let tail = self.tail.map(TailOffset::Lines);
@@ -132,17 +129,16 @@ impl Lines<'_> {
         tail: Option<TailOffset>,
         print: impl FnMut(Piece<'_>),
     ) -> Result<(), Failure> {
-        let (path, print) = (&self.path(), &RefCell::new(print));
+        let print = &RefCell::new(print);
         let readers = streams.iter().map(|&is_stderr| async move {
             let print = |data: &[u8]| print.borrow_mut()(Piece { is_stderr, time: 0, data });
-            let query =
-                [("task", self.task), ("type", if is_stderr { "stderr" } else { "stdout" })];
+            let stream = if is_stderr { "stderr" } else { "stdout" };
+            let call = v1::logs(self.alloc).with("task", self.task).with("type", stream);
             if let Some(begin) = tail {
-                return Tail { begin, follow: self.follow }.show(client, path, &query, print).await;
+                return Tail { begin, follow: self.follow }.show(client, &call, print).await;
             }
-            let options =
-                [("plain", "true"), ("follow", if self.follow { "true" } else { "false" })];
-            let mut chunks = client.stream(path, &[query, options].concat()).await?;
+            let call = call.with("plain", "true").with("follow", &self.follow.to_string());
+            let mut chunks = client.open(call).await?;
             while let Some(chunk) = chunks.next().await? {
                 print(&chunk);
             }

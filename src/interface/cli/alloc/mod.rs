@@ -12,6 +12,7 @@ pub(super) mod session;
 pub(super) mod status;
 pub(super) mod tail;
 
+use stead_api_client::v1;
 use stead_view::Allocation;
 
 use super::client::Client;
@@ -60,12 +61,12 @@ async fn select_alloc(
     }
     let job = resolve::job(client, name).await?;
     let context = "Error fetching allocations";
-    let mut allocs: Vec<Allocation> = job.get(client, "/allocations", context).await?;
+    let mut allocs = client.call(job.at(v1::job_allocs), context).await?;
     if allocs.is_empty()
         && let Some(launch) = super::job::launches::newest_placed(client, &job).await?
     {
         super::output::note(format!("Using launch \"{}\"", launch.id));
-        allocs = launch.get(client, "/allocations", context).await?;
+        allocs = client.call(launch.at(v1::job_allocs), context).await?;
     }
     let in_group =
         allocs.iter().filter(|alloc| group.is_none_or(|group| alloc.task_group == group));

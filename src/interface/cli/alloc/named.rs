@@ -1,6 +1,7 @@
 //! Resolves the name that `stead logs` and `stead exec` take: a job, a project or an allocation.
 
-use serde_json::Value;
+use stead_api_client::v1;
+
 use stead_model::project::PROJECT_META;
 use stead_sys::escape::ShellWord;
 
@@ -45,14 +46,14 @@ pub(super) async fn find(
         }
         _ => return Ok(None),
     };
-    let json: Value = job.get(client, "", "Error querying job").await?;
-    let name_of = |value: &Value| value["Name"].as_str().unwrap_or_default().to_owned();
+    let stored: v1::JobOutline =
+        client.call(job.at(v1::job).read_as(), "Error querying job").await?;
     let mut tasks = Vec::new();
-    for owner in json["TaskGroups"].as_array().into_iter().flatten() {
-        tasks.extend(owner["Tasks"].as_array().into_iter().flatten().map(|task| TaskName {
-            group: name_of(owner),
-            name: name_of(task),
-            is_main: task["Lifecycle"].is_null(),
+    for owner in stored.task_groups {
+        tasks.extend(owner.tasks.into_iter().map(|task| TaskName {
+            group: owner.name.clone(),
+            name: task.name,
+            is_main: task.lifecycle.is_none(),
         }));
     }
     if tasks.iter().any(|task| Some(task.group.as_str()) == group) {
@@ -63,7 +64,7 @@ pub(super) async fn find(
     }
     Ok(Some(NamedJob {
         job,
-        is_project: json["Meta"][PROJECT_META].is_string(),
+        is_project: stored.meta.contains_key(PROJECT_META),
         tasks,
         rest: rest.to_owned(),
     }))
@@ -71,11 +72,10 @@ pub(super) async fn find(
 
 /// Returns the fix if `name` is a task, a service or a container, and not its job.
 async fn service_hint(client: &Client, name: &str, command: &str, rest: &str) -> Option<String> {
-    let allocs: Vec<Value> = client.get_json("/v1/allocations", &[]).await.ok()?;
+    let allocs = client.find(v1::allocs()).await?;
     let container = name.trim_end_matches(|c: char| c.is_ascii_digit());
     allocs.iter().find_map(|alloc| {
-        let job = alloc["JobID"].as_str()?;
-        let mut tasks = alloc["TaskStates"].as_object()?.keys();
+        let (job, mut tasks) = (alloc.job_id.as_str(), alloc.task_states.keys());
         let task = tasks.find(|task| *task == name || format!("{job}-{task}-") == container)?;
         let (task, job) = (ShellWord(task), ShellWord(job));
         Some(format!("name its job or project, as in `stead {command} -task {task} {job}{rest}`"))

@@ -3,20 +3,21 @@
 use std::collections::BTreeSet;
 
 use stead_api::duration;
+use stead_api_client::v1;
 use stead_model::AllocMetric;
+use stead_model::allocation::AllocNetworkStatus;
 use stead_model::resources::AllocatedPort;
 use stead_model::task::Lifecycle;
 use stead_sys::clock;
 use stead_view::{AllocStats, Allocation, ResourceUsage, TaskState};
 
 use super::checks;
-use crate::client::escape;
 use crate::connection::Connection;
 use crate::exit::Outcome;
 use crate::format::{self, ago, or_none};
 use crate::output::{self, pairs, row, table};
 use crate::output_format::OutputFormat;
-use crate::request::{decode, try_get};
+use crate::request::decode;
 use crate::{monitor, resolve};
 
 /// Show the status of an allocation
@@ -42,7 +43,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let Some(prefix) = &args.alloc else {
-        return resolve::all(&client, "/v1/allocations", &args.format).await;
+        return resolve::all(&client, v1::allocs().json(), &args.format).await;
     };
     let json = resolve::alloc_json(&client, prefix).await?;
     if let Some(text) = args.format.render(&json)? {
@@ -50,8 +51,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         return Ok(0);
     }
     let job = json.get("Job").cloned().unwrap_or_default();
-    let assigned = json["AllocatedResources"]["Tasks"].clone();
-    let network = json["NetworkStatus"].clone();
+    let network = decode::<v1::AllocNetwork>(json.clone())?.network_status;
     let alloc: Allocation = decode(json)?;
     if args.short {
         output::line(short(&alloc));
@@ -61,7 +61,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     if let Some(text) = addresses(&alloc) {
         output::line(format!("\n{text}"));
     }
-    if let Some(text) = cni_addresses(&alloc, &network) {
+    if let Some(text) = network.and_then(|it| cni_addresses(&alloc, &it)) {
         output::line(format!("\n{text}"));
     }
     if let Some(text) = crate::port_access::of_alloc(&client, &alloc, &job).await {
@@ -71,8 +71,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     // if unavailable.
     let mut stats = AllocStats::default();
     if alloc.is_running() {
-        let path = format!("/v1/client/allocation/{}/stats", escape(&alloc.id));
-        stats = try_get(&client, &path, &[]).await.unwrap_or_default();
+        stats = client.find(v1::alloc_stats(&alloc.id)).await.unwrap_or_default();
         if let Some(checks) = checks::summary(&client, &alloc.id).await {
             output::line(format!("\n{checks}"));
         }
@@ -83,7 +82,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         for text in crate::volume::mounts::of_task(&job, &alloc, name) {
             output::line(format!("\n{text}"));
         }
-        let devices = &assigned[name]["Devices"];
+        let devices = alloc.allocated_resources.tasks.get(name).map_or(&[][..], |it| &it.devices);
         if let Some(text) = crate::devices::of_task(devices, &used.device_stats, args.stats) {
             output::line(format!("\n{text}"));
         }
@@ -174,12 +173,12 @@ fn addresses(alloc: &Allocation) -> Option<String> {
 }
 
 /// Formats the addresses that CNI plugins assigned, given the allocation's `NetworkStatus`.
-fn cni_addresses(alloc: &Allocation, status: &serde_json::Value) -> Option<String> {
+fn cni_addresses(alloc: &Allocation, status: &AllocNetworkStatus) -> Option<String> {
     let mode = &alloc.allocated_resources.shared.networks.first()?.mode;
     let network = stead_model::cni::network_name(mode)?;
-    let interface = status["InterfaceName"].as_str()?;
-    let mut addresses = vec![status["Address"].as_str()?];
-    addresses.extend(status["AddressIPv6"].as_str().filter(|address| !address.is_empty()));
+    let interface = status.interface_name.as_str();
+    let mut addresses = vec![status.address.as_str()];
+    addresses.extend(Some(status.address_ipv6.as_str()).filter(|address| !address.is_empty()));
     addresses.dedup();
     let mut rows = vec![row(["Network", "Interface", "Address"])];
     rows.extend(addresses.into_iter().map(|address| row([network, interface, address])));

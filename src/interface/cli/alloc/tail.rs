@@ -1,5 +1,8 @@
 //! Prints the end of a log or file, optionally following it as it grows.
 
+use stead_api_client::Call;
+use stead_view::StreamFrame;
+
 use crate::client::{Client, ClientError};
 use crate::frames::Frames;
 
@@ -29,21 +32,20 @@ pub(crate) struct Tail {
 }
 
 impl Tail {
-    /// Passes the tail of the framed stream at `path` to `print`.
+    /// Passes the tail of the framed stream of `call` to `print`.
     pub(crate) async fn show(
         self,
         client: &Client,
-        path: &str,
-        query: &[(&str, &str)],
+        call: &Call<StreamFrame>,
         mut print: impl FnMut(&[u8]),
     ) -> Result<(), ClientError> {
         let lines = match self.begin {
             TailOffset::Lines(lines) => lines,
             TailOffset::Bytes(bytes) => {
-                return self.stream(client, path, query, ("end", bytes), print).await;
+                return self.stream(client, call, ("end", bytes), print).await;
             }
         };
-        let (existing, window) = match read_end(client, path, query, lines).await {
+        let (existing, window) = match read_end(client, call, lines).await {
             Ok(end) => end,
             // The file may appear later.
             Err(_) if self.follow => (Vec::new(), 0),
@@ -55,7 +57,7 @@ impl Tail {
         }
         if existing.is_empty() {
             // The file was empty, so follow from the start to include anything written since.
-            return self.stream(client, path, query, ("start", 0), print).await;
+            return self.stream(client, call, ("start", 0), print).await;
         }
         // Stream the same window again and follow it. Buffer until it has arrived, to drop the
         // surplus lines.
@@ -72,7 +74,7 @@ impl Tail {
                 }
             }
         };
-        let streamed = self.stream(client, path, query, ("end", window), on_chunk).await;
+        let streamed = self.stream(client, call, ("end", window), on_chunk).await;
         // Rotation has removed a part of the window.
         if let Some(text) = pending {
             print(last_lines(&text, lines));
@@ -84,8 +86,7 @@ impl Tail {
     async fn stream(
         self,
         client: &Client,
-        path: &str,
-        query: &[(&str, &str)],
+        call: &Call<StreamFrame>,
         start: (&str, u64),
         mut print: impl FnMut(&[u8]),
     ) -> Result<(), ClientError> {
@@ -93,8 +94,7 @@ impl Tail {
         let offset = start.1.min(i64::MAX.cast_unsigned()).to_string();
         // Without `exact`, an offset of 0 from the end selects the whole newest log file.
         let position = [("origin", start.0), ("offset", offset.as_str()), ("exact", "true")];
-        let query = [query, &position, &[("follow", follow)]].concat();
-        let mut chunks = client.stream(path, &query).await?;
+        let mut chunks = client.open(call.clone().query(&position).with("follow", follow)).await?;
         let mut frames = Frames::default();
         while let Some(chunk) = chunks.next().await? {
             frames.push(&chunk).iter().for_each(|data| print(data));
@@ -107,16 +107,14 @@ impl Tail {
 /// of the window. The API counts in bytes, so the window grows until it is large enough.
 async fn read_end(
     client: &Client,
-    path: &str,
-    query: &[(&str, &str)],
+    call: &Call<StreamFrame>,
     lines: usize,
 ) -> Result<(Vec<u8>, u64), ClientError> {
     let once = Tail { begin: TailOffset::Lines(lines), follow: false };
     let mut window = (lines as u64).saturating_add(1).saturating_mul(FIRST_BYTES_PER_LINE);
     loop {
         let mut text = Vec::new();
-        once.stream(client, path, query, ("end", window), |chunk| text.extend_from_slice(chunk))
-            .await?;
+        once.stream(client, call, ("end", window), |chunk| text.extend_from_slice(chunk)).await?;
         let is_whole_file = (text.len() as u64) < window;
         if is_whole_file || last_lines(&text, lines).len() < text.len() {
             return Ok((text, window));

@@ -1,16 +1,16 @@
 //! `stead app index`.
 
-use http::Method;
-use serde_json::{Value, json};
+use serde_json::Value;
+use stead_compose::calls;
 use stead_compose::catalog::{IndexSource, IndexStatus};
 
 use crate::backup::NANOS_PER_SEC;
-use crate::client::{Client, escape};
+use crate::client::Client;
 use crate::exit::Outcome;
 use crate::format;
 use crate::output::{self, row, table};
 use crate::output_format::OutputFormat;
-use crate::request::{decode, get, put, send};
+use crate::request::decode;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
@@ -44,27 +44,24 @@ pub(crate) enum Command {
     },
 }
 
-fn path(name: &str) -> String {
-    format!("/v1/apps/index/{}", escape(name))
-}
-
 pub(super) async fn run(command: Command, client: &Client) -> Outcome {
     match command {
         Command::Add { name, url, git, branch } => {
             let source = IndexSource { url, is_git: git, branch: branch.unwrap_or_default() };
-            report(put(client, &path(&name), &[], &json!(source), "Error adding the index").await?)
+            let call = calls::add_index(&name).body(&source);
+report(client.call(call.json(), "Error adding the index")
+                    .await?,
+            )
         }
         Command::List { format } => {
-            let all = get(client, "/v1/apps/indexes", &[], "Error listing the indexes").await?;
+            let all = client.call(calls::indexes().json(), "Error listing the indexes").await?;
             format.print(all, |all: Vec<IndexStatus>| describe(&all))
         }
-        Command::Refresh { name } => {
-            let path = path(&name) + "/refresh";
-            report(send(client, Method::PUT, &path, &[], "Error refreshing the index").await?)
-        }
+        Command::Refresh { name } => report(
+            client.call(calls::refresh_index(&name).json(), "Error refreshing the index").await?,
+        ),
         Command::Remove { name } => {
-            send::<Value>(client, Method::DELETE, &path(&name), &[], "Error removing the index")
-                .await?;
+            client.call(calls::remove_index(&name), "Error removing the index").await?;
             output::line(format!("Removed the index {name}"));
             Ok(0)
         }

@@ -2,16 +2,16 @@
 
 use std::io::{self, IsTerminal as _};
 
-use serde_json::json;
+use stead_compose::calls;
 use stead_compose::catalog::{Details, Install, MEDIA_VALUE, Review};
-use stead_compose::record::{Applied, Problem};
+use stead_compose::record::Problem;
 use stead_model::Items;
 
 use crate::compose::job_of;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::project::{Record, wait};
-use crate::request::{decode, put};
+use crate::request::decode;
 use crate::{output, resolve};
 
 const CONTEXT: &str = "Error installing the app";
@@ -72,7 +72,7 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
     if let Some(node) = &args.node {
         request.node = Some(resolve::node(client, node).await?.id);
     }
-    let review: Review = decode(put(client, "/v1/app/plan", &[], &json!(request), CONTEXT).await?)?;
+    let review = client.call(calls::plan_app().body(&request), CONTEXT).await?;
     if !review.preview.errors.is_empty() {
         let errors: Vec<String> = review.preview.errors.iter().map(describe).collect();
         return Err(Failure::new(format!("{CONTEXT}: {}", errors.join("\n"))));
@@ -91,8 +91,7 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
         }
         request.accept = review.digest;
     }
-    let applied: Applied =
-        decode(put(client, "/v1/app/install", &[], &json!(request), CONTEXT).await?)?;
+    let applied = client.call(calls::install_app().body(&request), CONTEXT).await?;
     let name = &request.name;
     output::line(format!(
         "Created the project {name}. `stead app notes {name}` shows how to log in."

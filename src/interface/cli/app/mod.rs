@@ -4,16 +4,16 @@ mod index;
 mod install;
 
 use serde_json::{Value, json};
+use stead_compose::calls;
 use stead_compose::catalog::{Details, Found, Header, LOGIN_VALUE, Listing};
 use stead_compose::record::View;
 use stead_sys::text::excerpt;
 
-use crate::client::{Client, escape};
+use crate::client::Client;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output::{self, row, table};
 use crate::output_format::OutputFormat;
-use crate::request::get;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
@@ -64,12 +64,12 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
 }
 
 async fn search(client: &Client, words: &str) -> Result<Found, Failure> {
-    get(client, "/v1/apps", &[("q", words)], "Error searching the catalog").await
+    client.call(calls::apps().with("q", words), "Error searching the catalog").await
 }
 
 /// Reads an entry. The error for an unknown one names similar entries.
 async fn read(client: &Client, app: &str) -> Result<Value, Failure> {
-    let failure = match get(client, "/v1/app", &[("id", app)], "Error reading the app").await {
+    let failure = match client.call(calls::app().json().with("id", app), "Error reading the app").await {
         Ok(details) => return Ok(details),
         Err(failure) => failure,
     };
@@ -119,9 +119,8 @@ fn describe(app: &Details) -> String {
 }
 
 async fn notes(client: &Client, project: &str) -> Outcome {
-    let path = format!("/v1/project/{}", escape(project));
-    let View { definition, .. } =
-        get(client, &path, &[("reveal", "true")], "Error reading the project").await?;
+    let call = calls::project(project).with("reveal", "true");
+    let View { definition, .. } = client.call(call, "Error reading the project").await?;
     let missing = || Failure::new(format!("The project `{project}` has no notes from the catalog"));
     let header = Header::of_project(&definition).ok_or_else(missing)?;
     let hosts = definition.domains.iter().filter_map(|domain| domain.split_once('='));

@@ -1,13 +1,14 @@
 //! The `backup accept` command.
 
 use serde_json::json;
+use stead_api_client::v1;
 use stead_view::BackupItem;
 
 use crate::connection::Connection;
 use crate::exit::Outcome;
 use crate::output;
 use crate::output_format::OutputFormat;
-use crate::request::{decode, put};
+use crate::request::decode;
 
 /// Let the kept copies of data that is smaller, gone or unused expire
 ///
@@ -30,7 +31,7 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
     let node = args.node.unwrap_or_default();
     let body = json!({ "Names": args.names, "Node": node, "Namespace": namespace });
     let (client, context) = (connection.client(), "Error accepting the change");
-    let accepted = put(&client, "/v1/backup/accept", &[], &body, context).await?;
+    let accepted = client.call(v1::accept_loss().body(&body), context).await?;
     if let Some(text) = args.format.render(&accepted)? {
         output::line(text);
         return Ok(0);

@@ -1,6 +1,7 @@
 //! The `backup list` command, and the tables of backups and their items.
 
-use serde_json::{Value, json};
+use serde_json::json;
+use stead_api_client::v1;
 use stead_view::{Backup, BackupItem};
 
 use super::target::TargetFlag;
@@ -10,9 +11,7 @@ use crate::exit::{Failure, Outcome};
 use crate::format::{bytes, or_none};
 use crate::output::{pairs, row, table};
 use crate::output_format::OutputFormat;
-use crate::request::{decode, get};
-
-pub(crate) const PATH: &str = "/v1/backup/list";
+use crate::request::decode;
 
 /// List the backups, or the contents of one
 #[derive(Debug, clap::Args)]
@@ -28,7 +27,8 @@ pub struct Args {
 
 pub async fn run(args: &Args, client: &Client) -> Outcome {
     let query = args.target.query(client).await?;
-    let response: Value = get(client, PATH, &query, "Error listing the backups").await?;
+    let response =
+        client.call(v1::backups().query(&query).json(), "Error listing the backups").await?;
     let Some(prefix) = &args.backup else {
         return args.format.print(response, |all: Vec<Backup>| {
             if all.is_empty() { "No backups found".to_owned() } else { backups(&all) }

@@ -1,7 +1,7 @@
 //! The `backup ls` command.
 
 use serde::Deserialize;
-use serde_json::json;
+use stead_api_client::v1;
 use stead_backup::FileEntry;
 use stead_sys::text::escape_controls;
 
@@ -12,7 +12,6 @@ use crate::exit::Outcome;
 use crate::format::bytes;
 use crate::output::{pairs, row};
 use crate::output_format::OutputFormat;
-use crate::request::put;
 
 /// List the files of a volume in a backup
 ///
@@ -45,7 +44,7 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
     let mut request = args.selection.request(connection);
     (request.subject.volume, request.options.path) = (args.volume, args.path.unwrap_or_default());
     let (client, context) = (connection.client(), "Error listing the files");
-    let response = put(&client, "/v1/backup/files", &[], &json!(request), context).await?;
+    let response = client.call(v1::backup_files().body(&request), context).await?;
     args.format.print(response, |listing: Listing| {
         let header = ["Name", "Type", "Size", "Owner", "Mode", "Modified"];
         let files = list::with_header(&header, listing.files.iter().map(line));

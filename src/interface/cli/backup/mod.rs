@@ -17,6 +17,8 @@ mod settings;
 pub(super) mod status;
 mod target;
 
+use stead_sys::error::split_hint;
+
 use super::connection::Connection;
 use super::exit::{Failure, Outcome};
 use super::format;
@@ -75,9 +77,9 @@ pub(super) async fn run(command: Command, connection: &Connection, host: &Host) 
 
 /// Moves the hint at the end of an error from the agent to its own line.
 fn with_separate_hint(failure: Failure) -> Failure {
-    match failure.text.split_once("; hint: ").filter(|_| failure.hint.is_none()) {
-        Some((text, hint)) => Failure::new(text).hint(hint).code(failure.code),
-        None => failure,
+    match (split_hint(&failure.text), &failure.hint) {
+        ((text, Some(hint)), None) => Failure::new(text).hint(hint).code(failure.code),
+        _ => failure,
     }
 }
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use http::Method;
-use serde_json::{Value, json};
+use serde_json::json;
+use stead_api_client::v1;
 use stead_sys::backoff::Backoff;
 use stead_sys::clock;
 use stead_view::{BackupCheckRequest, BackupOperation};
@@ -14,7 +14,7 @@ use crate::client::{Client, ClientError};
 use crate::exit::{Failure, Outcome};
 use crate::output;
 use crate::output_format::OutputFormat;
-use crate::request::{decode, failed, put, send};
+use crate::request::{decode, failed};
 
 /// The polls of an operation slow down, so that they delay its result by about 4 %.
 const POLL_BACKOFF: Backoff =
@@ -61,22 +61,21 @@ pub(crate) struct CheckArgs {
 
 pub(super) async fn run(args: &RunArgs, client: &Client) -> Outcome {
     let context = "Error starting the backup";
-    let started = send(client, Method::PUT, "/v1/backup/run", &[], context).await?;
+    let started = client.call(v1::run_backup(), context).await?;
     finish(client, started, args.detach, &args.format).await
 }
 
 pub(super) async fn check(args: &CheckArgs, client: &Client) -> Outcome {
     let body = json!(BackupCheckRequest { percent: args.percent });
     let query = args.target.query(client).await?;
-    let started =
-        put(client, "/v1/backup/check", &query, &body, "Error starting the check").await?;
+    let call = v1::check_backups().query(&query).body(&body).json();
+    let started = client.call(call, "Error starting the check").await?;
     finish(client, decode(started)?, args.detach, &args.format).await
 }
 
 pub(super) async fn cancel(client: &Client) -> Outcome {
     let context = "Error cancelling the operation";
-    let running: BackupOperation =
-        send(client, Method::PUT, "/v1/backup/cancel", &[], context).await?;
+    let running = client.call(v1::cancel_backup(), context).await?;
     let ended = wait(client, &running.id).await?;
     output::line(format!("{}: {}", name(&ended), ended.status));
     Ok(0)
@@ -149,7 +148,7 @@ async fn poll(client: &Client, id: &str) -> Result<BackupOperation, Failure> {
     let (mut progress, mut answered) = (Progress::new(), clock::monotonic());
     let mut delays = POLL_BACKOFF.start();
     loop {
-        match client.get_json::<Value>("/v1/backup/operation", &[("id", id)]).await {
+        match v1::backup_operation().with("id", id).json().send(client).await {
             Ok(json) => {
                 let operation: BackupOperation = decode(json)?;
                 if !operation.is_running() {

@@ -1,6 +1,7 @@
 //! The `backup prune` command.
 
 use serde_json::json;
+use stead_api_client::v1;
 use stead_view::BackupPrune;
 
 use super::target::{self, DeleteFlags};
@@ -37,8 +38,10 @@ pub(super) async fn run(args: &Args, client: &Client) -> Outcome {
         target::list(client, "").await?;
     }
     let body = json!({"DryRun": args.dry_run, "Now": args.now});
-    let response =
-        args.target.put(client, "/v1/backup/prune", body, "Error pruning the backups").await?;
+    let response = args
+        .target
+        .put(client, v1::prune_backups().json(), body, "Error pruning the backups")
+        .await?;
     match decode::<BackupPrune>(response.clone())?.operation {
         Some(started) => operation::finish(client, started, args.detach, &args.format).await,
         None => args.format.print(response, |plan: BackupPrune| describe(&plan)),

@@ -1,6 +1,7 @@
 //! The `backup repair` command.
 
 use serde_json::json;
+use stead_api_client::v1;
 
 use super::operation;
 use super::target::DeleteFlags;
@@ -27,6 +28,6 @@ pub(crate) struct Args {
 
 pub(super) async fn run(args: &Args, client: &Client) -> Outcome {
     let context = "Error starting the repair";
-    let started = args.target.put(client, "/v1/backup/repair", json!({}), context).await?;
+    let started = args.target.put(client, v1::repair_backups().json(), json!({}), context).await?;
     operation::finish(client, decode(started)?, args.detach, &args.format).await
 }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use jiff::tz::TimeZone;
 use serde_json::json;
+use stead_api_client::v1;
 use stead_backup::request::{Options, Request};
 use stead_model::Timestamp;
 use stead_sys::clock;
@@ -18,7 +19,7 @@ use crate::exit::{Failure, Outcome};
 use crate::format;
 use crate::output::{self, row};
 use crate::output_format::OutputFormat;
-use crate::request::{decode, put};
+use crate::request::decode;
 
 /// Restore a file, a volume or a job, or rebuild a lost server
 ///
@@ -227,7 +228,7 @@ pub(crate) async fn send(
 ) -> Result<RestorePlan, Failure> {
     let query = Vec::from_iter(no_trash.then_some(("no_trash", "true")));
     let plan =
-        put(client, "/v1/backup/restore", &query, &json!(request), "Error restoring").await?;
+        client.call(v1::restore().query(&query).body(&request).json(), "Error restoring").await?;
     if request.options != Options::default() && plan["Options"] != json!(request.options) {
         return Err(Failure::new(
             "The leader does not support -dump, -path, -to, -target or -without-disk",

@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use http::Method;
-use serde_json::{Value, json};
+use serde_json::json;
+use stead_api_client::v1;
 use stead_sys::escape::ShellWord;
-use stead_view::{BackupConfig, BackupConfigRequest, BackupConfigured, BackupKey};
+use stead_view::{BackupConfig, BackupConfigRequest, BackupConfigured};
 
 use super::secrets::{self, AccessFlags};
 use super::target::{self, TargetFlag};
@@ -15,9 +15,8 @@ use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output;
 use crate::output_format::OutputFormat;
-use crate::request::{decode, failed, get, put};
+use crate::request::decode;
 
-const PATH: &str = "/v1/backup/config";
 const READ_CONTEXT: &str = "Error reading the backup settings";
 const RULE: &str = "==============================================================================";
 
@@ -162,7 +161,8 @@ pub(super) async fn init(args: InitArgs, connection: &Connection) -> Outcome {
     }
     let flag = TargetFlag { name: args.name };
     let query = flag.query(&client).await?;
-    let response = put(&client, PATH, &query, &json!(request), "Error setting up backups").await?;
+    let call = v1::set_backup_config().query(&query).body(&request).json();
+    let response = client.call(call, "Error setting up backups").await?;
     let configured: BackupConfigured = decode(response.clone())?;
     let credentials = target.directory().is_none().then(|| args.access.arguments());
     // The key comes before the wait, which may be long or interrupted.
@@ -194,12 +194,12 @@ pub(super) async fn init(args: InitArgs, connection: &Connection) -> Outcome {
 pub(super) async fn configure(args: ConfigureArgs, client: &Client) -> Outcome {
     let query = args.target.query(client).await?;
     if args.settings == Settings::default() {
-        let config: Value = get(client, PATH, &query, READ_CONTEXT).await?;
+        let config = client.call(v1::backup_config().query(&query).json(), READ_CONTEXT).await?;
         return args.format.print(config, |config: BackupConfig| output::pairs(&rows(&config)));
     }
     let request = json!(BackupConfigRequest::from(args.settings));
-    let response =
-        put(client, PATH, &query, &request, "Error changing the backup settings").await?;
+    let call = v1::set_backup_config().query(&query).body(&request).json();
+    let response = client.call(call, "Error changing the backup settings").await?;
     print_warnings(&decode(response.clone())?);
     args.format.print(response, |configured: BackupConfigured| describe(&configured))
 }
@@ -209,7 +209,7 @@ pub(super) async fn key(target: &TargetFlag, connection: &Connection) -> Outcome
     let context = "Error reading the recovery key";
     let client = connection.client();
     let query = target.query(&client).await?;
-    let key: BackupKey = get(&client, "/v1/backup/key", &query, context).await?;
+    let key = client.call(v1::backup_key().query(&query), context).await?;
     output::line(key.key);
     Ok(0)
 }
@@ -217,7 +217,7 @@ pub(super) async fn key(target: &TargetFlag, connection: &Connection) -> Outcome
 pub(super) async fn disable(args: &DisableArgs, client: &Client) -> Outcome {
     let query = args.target.query(client).await?;
     let scope = args.target.name.as_ref().map(|it| format!(" for target {it}")).unwrap_or_default();
-    let config: BackupConfig = get(client, PATH, &query, READ_CONTEXT).await?;
+    let config = client.call(v1::backup_config().query(&query), READ_CONTEXT).await?;
     let (unless, flag) = match &args.target.name {
         Some(name) => (" unless another target shares it", format!(" -target {name}")),
         None => ("", String::new()),
@@ -230,8 +230,7 @@ pub(super) async fn disable(args: &DisableArgs, client: &Client) -> Outcome {
     if !args.yes && !output::confirm(&prompt)? {
         return Err(Failure::new("Backups stay on"));
     }
-    let deleted = client.send(Method::DELETE, PATH, &query, None).await;
-    deleted.map_err(failed("Error turning backups off"))?;
+    client.call(v1::remove_backup_target().query(&query), "Error turning backups off").await?;
     output::line(format!("Turned backups off{scope}. The existing ones stay in {}", config.target));
     Ok(0)
 }

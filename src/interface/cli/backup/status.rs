@@ -1,6 +1,6 @@
 //! The `backup status` command.
 
-use serde_json::Value;
+use stead_api_client::v1;
 use stead_sys::clock;
 use stead_view::{BackupOperation, BackupOverview, BackupStatus, BackupTarget};
 
@@ -11,9 +11,8 @@ use crate::exit::Outcome;
 use crate::format;
 use crate::output::{pairs, row, table};
 use crate::output_format::OutputFormat;
-use crate::request::{decode, get};
+use crate::request::decode;
 
-pub(crate) const PATH: &str = "/v1/backup/status";
 /// Number of operations that are shown without `-verbose`.
 const RECENT_OPERATIONS: usize = 5;
 
@@ -34,7 +33,8 @@ pub(crate) struct Args {
 
 pub(super) async fn run(args: &Args, client: &Client) -> Outcome {
     let query = args.target.query(client).await?;
-    let response: Value = get(client, PATH, &query, "Error reading the backup status").await?;
+    let call = v1::backup_status().query(&query).json();
+    let response = client.call(call, "Error reading the backup status").await?;
     let (status, now): (BackupStatus, _) =
         (decode(response.clone())?, clock::unix_nanos() / NANOS_PER_SEC);
     let count = if args.verbose { usize::MAX } else { RECENT_OPERATIONS };

@@ -1,6 +1,7 @@
 //! The flag that selects one of several targets.
 
 use serde_json::{Value, json};
+use stead_api_client::{Call, v1};
 use stead_backup::target::Target;
 use stead_view::{BackupOverview, BackupTarget};
 
@@ -8,7 +9,7 @@ use super::secrets::{self, AccessFlags};
 use super::status;
 use crate::client::Client;
 use crate::exit::Failure;
-use crate::request::{decode, get, put};
+use crate::request::{decode, put};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct TargetFlag {
@@ -40,12 +41,12 @@ impl DeleteFlags {
     pub(super) async fn put(
         &self,
         client: &Client,
-        path: &str,
+        call: Call,
         mut body: Value,
         context: &str,
     ) -> Result<Value, Failure> {
         body["Target"] = json!(self.with_access(client).await?);
-        put(client, path, &self.target.query(client).await?, &body, context).await
+        client.call(call.query(&self.target.query(client).await?).body(&body), context).await
     }
 
     /// Returns the target with the credentials, if there are any.
@@ -65,7 +66,7 @@ impl DeleteFlags {
 /// would ignore a name and act on the first target.
 pub(super) async fn list(client: &Client, name: &str) -> Result<Vec<BackupTarget>, Failure> {
     let context = "Error reading the backup targets";
-    let status: Value = get(client, status::PATH, &[("target", name)], context).await?;
+    let status = client.call(v1::backup_status().with("target", name).json(), context).await?;
     if status.get("Targets").is_none() {
         return Err(
             Failure::new("the leader does not support this flag").hint("upgrade the servers")

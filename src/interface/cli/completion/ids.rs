@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use clap::{ArgMatches, Command, FromArgMatches as _};
-use stead_view::{Backup, BackupItem, BackupStatus};
+use stead_api_client::v1;
+use stead_view::{BackupItem, BackupStatus};
 
 use crate::client::Client;
 use crate::connection::Connection;
-use crate::request::try_get;
 use crate::volume::{Kind, resolve};
 use crate::{backup, format, plugin};
 
@@ -89,8 +89,7 @@ async fn list(client: &Client, subject: Subject) -> Vec<(String, String)> {
             plugins.map(|plugin| (plugin.id, "CSI plugin".to_owned())).collect()
         }
         Subject::Backups => {
-            let all: Vec<Backup> =
-                try_get(client, backup::list::PATH, &[]).await.unwrap_or_default();
+            let all = client.find(v1::backups()).await.unwrap_or_default();
             let time = |seconds: i64| format::time(seconds.saturating_mul(1_000_000_000));
             all.into_iter().map(|backup| (backup.id, time(backup.time))).collect()
         }
@@ -106,7 +105,7 @@ async fn list(client: &Client, subject: Subject) -> Vec<(String, String)> {
 
 /// Returns the volumes and dumps of the newest backup.
 async fn backed_up(client: &Client) -> Vec<BackupItem> {
-    let status: BackupStatus = try_get(client, backup::status::PATH, &[]).await.unwrap_or_default();
+    let status: BackupStatus = client.find(v1::backup_status().read_as()).await.unwrap_or_default();
     status.items.into_iter().filter(|item| item.is_data() && item.is_saved()).collect()
 }
 

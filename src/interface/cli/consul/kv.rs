@@ -1,13 +1,13 @@
 //! The `consul kv` commands. Their arguments and the export format follow Consul's CLI.
 
 use bytes::Bytes;
-use http::Method;
 use serde_json::{Value, json};
+use stead_api_client::v1;
 use stead_model::consul::{KvPair, MAX_VALUE_BYTES, check_key};
 
-use crate::client::{Client, ClientError, escape};
+use crate::client::{Client, ClientError, buffered};
 use crate::exit::{Failure, Outcome};
-use crate::request::{failed, send};
+use crate::request::failed;
 use crate::{format, input, output};
 
 #[derive(Debug, clap::Subcommand)]
@@ -98,16 +98,14 @@ pub(super) async fn run(command: Command, client: &Client) -> Outcome {
             output::line(format!("Wrote key \"{}\"", pair.key));
         }
         Command::Delete { key, recurse: true, .. } => {
-            let path = route("tree", &key);
-            let done: Value =
-                send(client, Method::DELETE, &path, &[], "Error deleting keys").await?;
-            output::line(format!("Deleted {} keys with prefix \"{key}\"", done["Deleted"]));
+            let call = v1::delete_consul_tree(key.trim_start_matches('/'));
+            let done = client.call(call, "Error deleting keys").await?;
+            output::line(format!("Deleted {} keys with prefix \"{key}\"", done.deleted));
         }
         Command::Delete { key, recurse: false, check_index } => {
             let cas = check_index.map(|index| index.to_string()).unwrap_or_default();
-            let path = route("kv", &key);
-            let deleted = client.send(Method::DELETE, &path, &[("cas", &cas)], None).await;
-            deleted.map_err(failed("Error deleting key"))?;
+            let call = v1::delete_consul_key(key.trim_start_matches('/')).with("cas", &cas);
+            client.call(call, "Error deleting key").await?;
             output::line(format!("Deleted key \"{key}\""));
         }
         Command::Export { prefix } => export(client, &prefix.unwrap_or_default()).await?,
@@ -116,27 +114,23 @@ pub(super) async fn run(command: Command, client: &Client) -> Outcome {
     Ok(0)
 }
 
-fn route(kind: &str, key: &str) -> String {
-    format!("/v1/consul/{kind}/{}", escape(key.trim_start_matches('/')))
-}
-
 async fn read(client: &Client, key: &str) -> Result<Option<KvPair>, Failure> {
-    match client.get_json(&route("kv", key), &[]).await {
+    match v1::consul_key(key.trim_start_matches('/')).send(client).await {
         Err(ClientError::Status { status: 404, .. }) => Ok(None),
         result => result.map(Some).map_err(failed("Error reading key")),
     }
 }
 
 async fn tree(client: &Client, prefix: &str, values: &str) -> Result<Vec<KvPair>, Failure> {
-    let path = route("tree", prefix);
-    client.get_json(&path, &[("values", values)]).await.map_err(failed("Error listing keys"))
+    let call = v1::consul_tree(prefix.trim_start_matches('/')).with("values", values);
+    client.call(call, "Error listing keys").await
 }
 
 async fn write(client: &Client, pair: &KvPair, check_index: Option<u64>) -> Result<(), Failure> {
     let cas = check_index.map(|index| index.to_string()).unwrap_or_default();
-    let (path, flags) = (route("kv", &pair.key), pair.flags.to_string());
-    let body = Some(Bytes::copy_from_slice(&pair.value));
-    let written = client.send(Method::PUT, &path, &[("flags", &flags), ("cas", &cas)], body).await;
+    let call = v1::put_consul_key(pair.key.trim_start_matches('/'));
+    let call = call.with("flags", &pair.flags.to_string()).with("cas", &cas);
+    let written = client.upload(&call, buffered(Bytes::copy_from_slice(&pair.value))).await;
     written.map(drop).map_err(failed("Error writing key"))
 }
 

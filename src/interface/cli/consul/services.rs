@@ -1,6 +1,7 @@
 //! The `consul services` commands: `list`, `register` and `deregister`.
 
-use serde_json::{Value, json};
+use serde_json::json;
+use stead_api_client::v1;
 use stead_model::consul::{
     AgentService, CatalogNode, ExternalDeregistration, ExternalNode, ExternalRegistration,
 };
@@ -9,7 +10,6 @@ use crate::client::Client;
 use crate::exit::{Failure, Outcome};
 use crate::output::{self, row, table};
 use crate::output_format::OutputFormat;
-use crate::request::{get, put};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
@@ -56,13 +56,13 @@ pub(super) async fn run(command: Command, client: &Client) -> Outcome {
     match command {
         Command::List { format } => {
             let context = "Error listing external services";
-            let nodes: Value = get(client, "/v1/consul/external", &[], context).await?;
+            let nodes = client.call(v1::external_nodes().json(), context).await?;
             return format.print(nodes, |nodes: Vec<ExternalNode>| list(&nodes));
         }
         Command::Register(args) => {
             let message = format!("Registered service \"{}\"", args.name);
             let (body, context) = (json!(registration(args)?), "Error registering the service");
-            put(client, "/v1/consul/external/register", &[], &body, context).await?;
+            client.call(v1::register_external().body(&body), context).await?;
             output::line(message);
         }
         Command::Deregister { node, id } => {
@@ -73,8 +73,7 @@ pub(super) async fn run(command: Command, client: &Client) -> Outcome {
             };
             let service_id = id.unwrap_or_default();
             let body = json!(ExternalDeregistration { node, service_id, check_id: String::new() });
-            put(client, "/v1/consul/external/deregister", &[], &body, "Error deregistering")
-                .await?;
+            client.call(v1::deregister_external().body(&body), "Error deregistering").await?;
             output::line(message);
         }
     }

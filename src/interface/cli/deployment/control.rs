@@ -1,14 +1,15 @@
 //! The `deployment promote`, `fail`, `pause`, `resume` and `unblock` commands.
 
 use serde_json::json;
+use stead_api_client::v1;
 use stead_view::Deployment;
 use stead_view::status::DeploymentStatus;
 
-use crate::client::{Client, escape};
+use crate::client::Client;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::monitor::MonitorArgs;
-use crate::request::{decode, put};
+use crate::request::decode;
 use crate::{output, resolve};
 
 /// Remedy for a promotion without canaries.
@@ -69,8 +70,8 @@ pub(crate) async fn promote_one(
     } else {
         json!({ "DeploymentID": id, "Groups": groups })
     };
-    let path = format!("/v1/deployment/promote/{}", escape(id));
-    let response = put(client, &path, &[], &body, "Error promoting deployment").await?;
+    let call = v1::promote_deployment(id).body(&body).json();
+    let response = client.call(call, "Error promoting deployment").await?;
     monitor.follow(client, &decode(response)?).await
 }
 
@@ -98,22 +99,27 @@ pub(crate) async fn run(action: DeploymentAction, args: Args, connection: &Conne
         }
         _ => {}
     }
-    let (verb, done, context) = match action {
-        DeploymentAction::Fail => ("fail", "failed", "Error failing deployment"),
-        DeploymentAction::Pause => ("pause", "paused", "Error pausing deployment"),
-        DeploymentAction::Resume => ("pause", "resumed", "Error resuming deployment"),
-        DeploymentAction::Unblock => ("unblock", "unblocked", "Error unblocking deployment"),
-    };
-    let path = format!("/v1/deployment/{verb}/{}", escape(id));
-    let body = json!({ "DeploymentID": id, "Pause": matches!(action, DeploymentAction::Pause) });
-    let response = put(&client, &path, &[], &body, context).await.map_err(|failure| {
-        match (action, status) {
-            (DeploymentAction::Resume, DeploymentStatus::Failed) => {
-                failure.hint("try it again by running the same file with `stead job run`")
-            }
-            _ => failure,
+    let (call, done, context) = match action {
+        DeploymentAction::Fail => (v1::fail_deployment(id), "failed", "Error failing deployment"),
+        DeploymentAction::Pause => (v1::pause_deployment(id), "paused", "Error pausing deployment"),
+        DeploymentAction::Resume => {
+            (v1::pause_deployment(id), "resumed", "Error resuming deployment")
         }
-    })?;
+        DeploymentAction::Unblock => {
+            (v1::unblock_deployment(id), "unblocked", "Error unblocking deployment")
+        }
+    };
+
+    let body = json!({ "DeploymentID": id, "Pause": matches!(action, DeploymentAction::Pause) });
+    let response =
+        client.call(call.body(&body).json(), context).await.map_err(|failure| {
+            match (action, status) {
+                (DeploymentAction::Resume, DeploymentStatus::Failed) => {
+                    failure.hint("try it again by running the same file with `stead job run`")
+                }
+                _ => failure,
+            }
+        })?;
     output::line(format!("Deployment \"{id}\" {done}"));
     args.monitor.follow(&client, &decode(response)?).await
 }

@@ -1,5 +1,6 @@
 //! The `deployment list` command.
 
+use stead_api_client::v1;
 use stead_view::Deployment;
 
 use crate::connection::Connection;
@@ -7,7 +8,6 @@ use crate::exit::Outcome;
 use crate::format;
 use crate::output::{row, table};
 use crate::output_format::OutputFormat;
-use crate::request::get;
 
 /// List deployments
 #[derive(Debug, clap::Args)]
@@ -25,9 +25,8 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let query: Vec<(&str, &str)> =
         args.filter.iter().map(|filter| ("filter", filter.as_str())).collect();
-    let deployments =
-        get(&connection.client(), "/v1/deployments", &query, "Error retrieving deployments")
-            .await?;
+    let call = v1::deployments().query(&query).json();
+    let deployments = connection.client().call(call, "Error retrieving deployments").await?;
     args.format.print(deployments, |deployments: Vec<Deployment>| {
         if deployments.is_empty() {
             return "No deployments found".to_owned();

@@ -1,5 +1,6 @@
 //! The `deployment status` command.
 
+use stead_api_client::v1;
 use stead_view::Deployment;
 
 use crate::connection::Connection;
@@ -28,7 +29,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let Some(prefix) = &args.deployment else {
-        return resolve::all(&client, "/v1/deployments", &args.format).await;
+        return resolve::all(&client, v1::deployments().json(), &args.format).await;
     };
     let json = resolve::deployment_json(&client, prefix).await?;
     if args.monitor && !args.format.is_given() {

@@ -1,13 +1,12 @@
 //! The `eval delete` command.
 
-use bytes::Bytes;
-use http::Method;
-use serde_json::{Value, json};
-use stead_view::{DeletedEvals, Evaluation, SchedulerConfigResponse};
+use serde_json::json;
+use stead_api_client::v1;
+use stead_view::{Evaluation, SchedulerConfigResponse};
 
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
-use crate::request::{decode, failed, get};
+use crate::request::decode;
 use crate::{output, resolve};
 
 /// Delete evaluations
@@ -29,9 +28,8 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
-    let path = "/v1/operator/scheduler/configuration";
     let SchedulerConfigResponse { scheduler_config } =
-        get(&client, path, &[], "Error querying scheduler configuration").await?;
+        client.call(v1::scheduler(), "Error querying scheduler configuration").await?;
     if !scheduler_config.pause_eval_broker {
         for (when, value) in [
             ("To delete evaluations you must first pause", true),
@@ -48,10 +46,8 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     for eval in &args.evals {
         ids.push(decode::<Evaluation>(resolve::eval_json(&client, eval).await?)?.id);
     }
-    let body = Bytes::from(json!({ "EvalIDs": ids, "Filter": args.filter }).to_string());
-    let deleted = client.send(Method::DELETE, "/v1/evaluations", &[], Some(body)).await;
-    let deleted = deleted.and_then(|response| response.json::<Value>());
-    let deleted: DeletedEvals = decode(deleted.map_err(failed("Error deleting evaluations"))?)?;
+    let body = json!({ "EvalIDs": ids, "Filter": args.filter });
+    let deleted = client.call(v1::delete_evals().body(&body), "Error deleting evaluations").await?;
     output::line(format!("Successfully deleted {} evaluations", deleted.count));
     Ok(0)
 }

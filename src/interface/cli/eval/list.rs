@@ -1,6 +1,7 @@
 //! The `eval list` command.
 
 use serde_json::Value;
+use stead_api_client::v1;
 use stead_view::Evaluation;
 
 use crate::connection::Connection;
@@ -48,7 +49,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     }
     let context = "Error querying evaluations";
     let response =
-        connection.client().get("/v1/evaluations", &query).await.map_err(failed(context))?;
+        connection.client().respond(&v1::evals().query(&query)).await.map_err(failed(context))?;
     let json: Value = response.json().map_err(failed(context))?;
     if let Some(text) = args.format.render(&json)? {
         output::line(text);

@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use stead_api_client::v1;
 use stead_model::plan::DesiredUpdates;
 use stead_sys::clock;
-use stead_view::{Allocation, Evaluation};
+use stead_view::Evaluation;
 
-use crate::client::escape;
 use crate::connection::Connection;
 use crate::exit::Outcome;
 use crate::format::{self, or_none};
 use crate::job::status::allocs_table;
 use crate::output::{self, pairs, row, table};
 use crate::output_format::OutputFormat;
-use crate::request::{decode, get};
+use crate::request::decode;
 use crate::{monitor, resolve};
 
 /// Show the status of an evaluation
@@ -55,9 +55,9 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
             monitor::placement_failure(group, metric, "  ")
         ));
     }
-    let path = format!("/v1/evaluation/{}/allocations", escape(&eval.id));
     let query = [("namespace", eval.namespace.as_str())];
-    let allocs: Vec<Allocation> = get(&client, &path, &query, "Error querying evaluation").await?;
+    let allocs =
+        client.call(v1::eval_allocs(&eval.id).query(&query), "Error querying evaluation").await?;
     if !allocs.is_empty() {
         output::line(format!("\nPlaced Allocations\n{}", allocs_table(&allocs, args.verbose)));
     }

@@ -1,6 +1,6 @@
 //! The `image list` command.
 
-use serde_json::Value;
+use stead_api_client::v1;
 use stead_view::Image;
 
 use super::short;
@@ -8,7 +8,7 @@ use crate::connection::Connection;
 use crate::exit::Outcome;
 use crate::format;
 use crate::output::{self, row, table};
-use crate::request::{decode, get};
+use crate::request::decode;
 
 /// List the node's images
 ///
@@ -31,8 +31,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
-    let json: Value =
-        get(&connection.client(), "/v1/client/images", &[], "Error listing images").await?;
+    let json = connection.client().call(v1::images().json(), "Error listing images").await?;
     if args.json {
         output::line(format::json(&json));
         return Ok(0);

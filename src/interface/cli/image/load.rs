@@ -6,13 +6,12 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use futures::TryStreamExt as _;
-use http::Method;
+use stead_api_client::v1;
 use tokio_util::io::ReaderStream;
 
 use super::progress::Display;
 use super::{follow, print_images};
-use crate::client::ClientError;
-use crate::client::{RequestBody, buffered, streamed};
+use crate::client::{ClientError, RequestBody, buffered, streamed};
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::request::failed;
@@ -44,7 +43,6 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
-    const ROUTE: &str = "/v1/client/images/load";
     let context = format!("Error loading {}", args.file.display());
     let mut display = Display::new(args.quiet);
     let mut query: Vec<(&str, &str)> = Vec::new();
@@ -69,12 +67,12 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         archive(file, Some(length), &mut display)
     };
     let client = connection.client();
-    let mut sent = client.exchange(Method::PUT, ROUTE, &query, body).await;
+    let mut sent = client.upload(&v1::load_image().query(&query), body).await;
     // An agent that refuses the caller closes the connection during the upload. An empty request gets
     // the reason.
     if sent.as_ref().is_err_and(|error| !matches!(error, ClientError::Status { .. }))
         && let Err(denied @ ClientError::Status { status: 403, .. }) =
-            client.send(Method::PUT, ROUTE, &[], None).await
+            client.respond(&v1::load_image()).await
     {
         sent = Err(denied);
     }

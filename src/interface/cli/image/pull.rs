@@ -1,8 +1,8 @@
 //! The `image pull` command.
 
 use bytes::Bytes;
-use http::Method;
 use serde_json::json;
+use stead_api_client::v1;
 
 use super::progress::Display;
 use super::{follow, login, print_images};
@@ -49,7 +49,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     }
     let body = buffered(Bytes::from(request.to_string()));
     let client = connection.client();
-    let pulled = client.exchange(Method::PUT, "/v1/client/images/pull", &[], body).await;
+    let pulled = client.upload(&v1::pull_image(), body).await;
     let chunks = pulled.map_err(|error| login::with_login_hint(failed(context), error))?;
     let images = follow(chunks, context, &mut Display::new(args.quiet)).await?;
     print_images(&images, args.quiet);

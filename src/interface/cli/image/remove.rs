@@ -1,6 +1,6 @@
 //! The `image remove` command.
 
-use http::Method;
+use stead_api_client::v1;
 use stead_view::RemovedImages;
 
 use super::short;
@@ -53,7 +53,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
 async fn remove(client: &Client, image: &str, platform: Option<&str>) -> Result<(), Failure> {
     let mut query = vec![("image", image)];
     query.extend(platform.map(|platform| ("platform", platform)));
-    let response = client.send(Method::DELETE, "/v1/client/images", &query, None).await;
+    let response = client.respond(&v1::remove_image().query(&query)).await;
     let json = response.and_then(|response| response.json()).map_err(|error| {
         let in_use = matches!(error, ClientError::Status { status: 409, .. });
         let failure = failed("Error removing image")(error);

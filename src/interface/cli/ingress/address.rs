@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use http::Method;
-use serde_json::{Value, json};
+use serde_json::json;
+use stead_api_client::v1;
 use stead_sys::clock;
 use stead_view::{IngressAddress, IngressAddresses, IngressRoute};
 
@@ -12,10 +12,9 @@ use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output::{self, row, table};
 use crate::output_format::OutputFormat;
-use crate::request::{decode, get, put, send};
+use crate::request::decode;
 use crate::{format, input};
 
-const PATH: &str = "/v1/ingress/addresses";
 const LIST_CONTEXT: &str = "Error listing the addresses";
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 const READY_TIMEOUT: Duration = Duration::from_mins(2);
@@ -65,12 +64,13 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
                 body["HetznerToken"] = input::text(&path)?.trim().into();
                 connection.warn_if_unencrypted("the API token");
             }
-            let added = put(&client, PATH, &[], &body, "Error adding the address").await?;
+            let call = v1::add_address().body(&body).json();
+            let added = client.call(call, "Error adding the address").await?;
             await_ready(&client, decode(added)?).await
         }
         Command::Delete { name } => {
             let (query, context) = ([("name", name.as_str())], "Error deleting the address");
-            let old: IngressAddress = send(&client, Method::DELETE, PATH, &query, context).await?;
+            let old = client.call(v1::remove_address().query(&query), context).await?;
             let effect = if old.kind == "dns" {
                 "its records stay as they are"
             } else {
@@ -80,7 +80,7 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
             Ok(0)
         }
         Command::List { format } => {
-            let list: Value = get(&client, PATH, &[], LIST_CONTEXT).await?;
+            let list = client.call(v1::addresses().json(), LIST_CONTEXT).await?;
             format.print(list, |list: IngressAddresses| describe(&list.addresses))
         }
     }
@@ -90,7 +90,7 @@ async fn await_ready(client: &Client, mut address: IngressAddress) -> Outcome {
     let (started, name) = (clock::monotonic(), address.name.clone());
     while address.status == IngressRoute::PENDING && started.elapsed() < READY_TIMEOUT {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let list: IngressAddresses = get(client, PATH, &[], LIST_CONTEXT).await?;
+        let list = client.call(v1::addresses(), LIST_CONTEXT).await?;
         let found = list.addresses.into_iter().find(|it| it.name == name);
         address = found.ok_or_else(|| Failure::new(format!("{name} was deleted")))?;
     }

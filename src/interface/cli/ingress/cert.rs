@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use http::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 use stead_acme::status::Summary;
+use stead_api_client::v1;
 use stead_sys::{clock, text};
 use stead_view::status::CertificateStatus;
 
@@ -13,10 +13,9 @@ use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output::{self, row, table};
 use crate::output_format::OutputFormat;
-use crate::request::{decode, get, put, send};
+use crate::request::decode;
 use crate::{format, input};
 
-const PATH: &str = "/v1/ingress/certificates";
 const LIST_CONTEXT: &str = "Error listing the certificates";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const RENEW_TIMEOUT: Duration = Duration::from_mins(10);
@@ -72,7 +71,8 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
             let key = key.map_or_else(|| Ok(chain.clone()), |path| read_pem(&path))?;
             let body = json!({"Chain": chain, "Key": key});
             connection.warn_if_unencrypted("the private key");
-            let added = put(&client, PATH, &[], &body, "Error adding the certificate").await?;
+            let call = v1::add_certificate().body(&body);
+            let added = client.call(call, "Error adding the certificate").await?;
             let added: Summary = decode(added)?;
             let (names, expiry) = (added.names.join(", "), time(added.not_after));
             output::line(format!("Added the certificate for {names}, valid until {expiry}"));
@@ -83,19 +83,21 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
         }
         Command::Delete { name } => {
             let (query, context) = ([("name", name.as_str())], "Error deleting the certificate");
-            let deleted: Summary = send(&client, Method::DELETE, PATH, &query, context).await?;
+            let deleted: Summary =
+                client.call(v1::remove_certificate().query(&query).read_as(), context).await?;
             output::line(format!("Deleted the certificate for {}", deleted.names.join(", ")));
             Ok(0)
         }
         Command::List { format } => {
-            let list: Value = get(&client, PATH, &[], LIST_CONTEXT).await?;
+            let list = client.call(v1::certificates(), LIST_CONTEXT).await?;
             format.print(list, |list: Vec<Summary>| describe(&list))
         }
         Command::Renew { name, if_due, detach } => {
             let query =
                 [("name", name.as_str()), ("if_due", if if_due { "true" } else { "false" })];
-            let (path, context) = (format!("{PATH}/renew"), "Error renewing the certificate");
-            let old: Summary = send(&client, Method::PUT, &path, &query, context).await?;
+            let context = "Error renewing the certificate";
+            let old: Summary =
+                client.call(v1::renew_certificate().query(&query).read_as(), context).await?;
             let subject = if if_due { "a renewal check" } else { "a new certificate" };
             output::line(format!("Requested {subject} for {}", old.name));
             if if_due || detach { Ok(0) } else { await_renewal(&client, &old).await }
@@ -106,8 +108,8 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
 /// Prints the root of the local CA.
 pub(super) async fn ca(connection: &Connection) -> Outcome {
     let context = "Error reading the local CA";
-    let ca: Value = get(&connection.client(), "/v1/ingress/ca", &[], context).await?;
-    output::line(ca["Certificate"].as_str().unwrap_or_default().trim_end());
+    let ca = connection.client().call(v1::ingress_ca(), context).await?;
+    output::line(ca.certificate.trim_end());
     Ok(0)
 }
 
@@ -121,7 +123,7 @@ fn read_pem(path: &str) -> Result<String, Failure> {
 async fn await_renewal(client: &Client, old: &Summary) -> Outcome {
     let started = clock::monotonic();
     while started.elapsed() < RENEW_TIMEOUT {
-        let list: Vec<Summary> = get(client, PATH, &[], LIST_CONTEXT).await?;
+        let list: Vec<Summary> = client.call(v1::certificates().read_as(), LIST_CONTEXT).await?;
         let new = list.into_iter().find(|it| it.name == old.name && it.source != "own");
         let Some(new) =
             new.filter(|new| CertificateStatus::of(&new.status) != CertificateStatus::Unused)

@@ -1,5 +1,6 @@
 //! `ingress logs`: the access log of one node.
 
+use stead_api_client::v1;
 use stead_routes::access_log::Entry;
 use stead_sys::text::escape_controls;
 
@@ -43,8 +44,7 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
     query.extend(args.name.as_deref().map(|name| ("name", name)));
     query.extend(node.as_deref().map(|id| ("node_id", id)));
     let context = "Error reading the access log";
-    let mut chunks =
-        client.stream("/v1/client/ingress/logs", &query).await.map_err(failed(context))?;
+    let mut chunks = client.open(v1::access_log().query(&query)).await.map_err(failed(context))?;
     let mut pending = Vec::new();
     while let Some(chunk) = chunks.next().await.map_err(failed(context))? {
         pending.extend_from_slice(&chunk);

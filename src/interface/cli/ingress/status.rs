@@ -1,6 +1,6 @@
 //! `ingress status`: the routes, their backends and certificates, and the nodes' proxies.
 
-use serde_json::Value;
+use stead_api_client::v1;
 use stead_view::{IngressCertificate, IngressNode, IngressReport, IngressRoute, IngressStatus};
 
 use crate::connection::Connection;
@@ -8,7 +8,6 @@ use crate::exit::{Failure, Outcome};
 use crate::format;
 use crate::output::{pairs, row, table};
 use crate::output_format::OutputFormat;
-use crate::request::get;
 
 const DISABLED: &str = "The ingress is disabled; hint: set `ingress { enabled = true }` in the \
                         agent's configuration";
@@ -36,12 +35,12 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
     let mut query = vec![("namespace", namespace.as_deref().unwrap_or("*"))];
     query.extend(args.name.as_deref().map(|name| ("name", name)));
     let context = "Error querying the ingress";
-    let status: Value = get(&connection.client(), "/v1/ingress/status", &query, context).await?;
-    let is_empty = |key: &str| status[key].as_array().is_none_or(Vec::is_empty);
+    let status = connection.client().call(v1::ingress().query(&query).json(), context).await?;
+    let found: IngressStatus = crate::request::decode(status.clone())?;
     if let Some(name) = &args.name
-        && status["Enabled"] == true
-        && is_empty("Routes")
-        && is_empty("Problems")
+        && found.enabled
+        && found.routes.is_empty()
+        && found.problems.is_empty()
     {
         return Err(Failure::new(format!("No route, host, job or service named {name:?} found")));
     }

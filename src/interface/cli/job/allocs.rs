@@ -1,12 +1,12 @@
 //! The `job allocs` command.
 
+use stead_api_client::v1;
 use stead_view::Allocation;
 
 use super::status::allocs_table;
 use crate::connection::Connection;
 use crate::exit::Outcome;
 use crate::output_format::OutputFormat;
-use crate::request::get;
 use crate::resolve;
 
 /// List the allocations of a job
@@ -29,7 +29,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let job = resolve::job(&client, &args.job).await?;
     let all = if args.all { "true" } else { "false" };
     let query = [("namespace", job.namespace.as_str()), ("all", all)];
-    let allocs =
-        get(&client, &job.path("/allocations"), &query, "Error retrieving allocations").await?;
+    let call = v1::job_allocs(&job.id).query(&query).json();
+    let allocs = client.call(call, "Error retrieving allocations").await?;
     args.format.print(allocs, |allocs: Vec<Allocation>| allocs_table(&allocs, args.verbose))
 }

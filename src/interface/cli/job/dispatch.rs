@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use serde_json::json;
+use stead_api_client::v1;
 use stead_view::status::{ClientStatus, JobStatus};
-use stead_view::{Allocation, Job, WriteResult};
+use stead_view::{Allocation, WriteResult};
 
 use crate::client::Client;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::monitor::{self, MonitorArgs};
 use crate::output::{self, pairs};
-use crate::request::{decode, put, watch};
+use crate::request::decode;
 use crate::resolve::{self, JobKind, JobRef};
 use crate::{format, input};
 
@@ -74,8 +75,8 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         "IdPrefixTemplate": args.id_prefix_template.unwrap_or_default(),
         "Priority": args.priority.unwrap_or_default(),
     });
-    let response =
-        put(&client, &job.path("/dispatch"), &query, &body, "Failed to dispatch job").await?;
+    let call = v1::dispatch_job(&job.id).query(&query).body(&body).json();
+    let response = client.call(call, "Failed to dispatch job").await?;
     let WriteResult { eval_id, dispatched_job_id, .. } = decode(response)?;
     let mut rows = vec![("Dispatched Job ID", dispatched_job_id.clone())];
     if !eval_id.is_empty() {
@@ -103,7 +104,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
 
 /// Handles a dispatch that created no evaluation: the job is periodic, or already existed.
 async fn without_evaluation(client: &Client, job: &JobRef, wait: bool) -> Outcome {
-    if !job.get::<Job>(client, "", "").await.is_ok_and(|job| job.periodic.is_none()) {
+    if !client.call(job.at(v1::job), "").await.is_ok_and(|job| job.periodic.is_none()) {
         return Ok(0);
     }
     output::note("Nothing was dispatched: this job has the same idempotency token");
@@ -113,16 +114,14 @@ async fn without_evaluation(client: &Client, job: &JobRef, wait: bool) -> Outcom
 
 /// Waits until the job is dead. Returns 2 if any allocation failed or was lost.
 async fn wait_until_dead(client: &Client, job: &JobRef) -> Outcome {
-    let (path, mut index) = (job.path(""), 0);
+    let mut index = 0;
     loop {
-        let current: Job =
-            watch(client, &path, &job.query(), &mut index, "Error reading job").await?;
+        let current = client.watch(job.at(v1::job), &mut index, "Error reading job").await?;
         if current.status() == JobStatus::Dead {
             break;
         }
     }
-    let allocs: Vec<Allocation> =
-        job.get(client, "/allocations", "Error reading allocations").await?;
+    let allocs = client.call(job.at(v1::job_allocs), "Error reading allocations").await?;
     let has_failed = |alloc: &&Allocation| {
         matches!(alloc.client_status(), ClientStatus::Failed | ClientStatus::Lost)
     };

@@ -1,6 +1,7 @@
 //! The `job eval` command.
 
 use serde_json::json;
+use stead_api_client::v1;
 use stead_view::WriteResult;
 
 use crate::connection::Connection;
@@ -26,7 +27,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let body =
         json!({ "JobID": job.id, "EvalOptions": { "ForceReschedule": args.force_reschedule } });
     let WriteResult { eval_id, .. } =
-        job.put(&client, "/evaluate", &body, "Error evaluating job").await?;
+        client.call(job.at(v1::evaluate_job).body(&body), "Error evaluating job").await?;
     if args.monitor.detach {
         output::line(format!(
             "Created eval ID: \"{}\"",

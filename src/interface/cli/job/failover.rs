@@ -2,15 +2,11 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use http::Method;
 use serde_json::{Value, json};
+use stead_api_client::v1;
 use stead_backup::request::{Options, Request};
-use stead_model::volume_claim::VolumeClaim;
 use stead_sys::clock;
-use stead_view::{
-    Allocation, Failover, FailoverRequest, Move, RestorePlan, RestoreRequest, Standby,
-};
+use stead_view::{Failover, FailoverRequest, Move, RestorePlan, RestoreRequest, Standby};
 
 use crate::backup::progress::Progress;
 use crate::backup::{operation, restore, time_and_age};
@@ -18,10 +14,9 @@ use crate::client::Client;
 use crate::exit::{Failure, Outcome};
 use crate::moves::{INTERRUPTED_EXIT_CODE, POLL_INTERVAL, UNHEALTHY_EXIT_CODE};
 use crate::output_format::OutputFormat;
-use crate::request::{decode, failed, get, put, try_get};
+use crate::request::{decode, failed};
 use crate::{format, output, resolve};
 
-const PATH: &str = "/v1/failovers";
 const CONTEXT: &str = "Error starting the failover";
 const CONTINUES: &str = "the failover continues; `stead operation list` shows it";
 /// Time for an election, and for the new leader to mark a node down.
@@ -90,7 +85,7 @@ pub(super) async fn run(args: Args, client: &Client) -> Outcome {
         // A node that is lost in the meantime must not change the confirmed plan.
         let (from, accept_loss) = (planned.from_id.clone(), !planned.lossless);
         let request = FailoverRequest { from, accept_loss, dry_run: false, ..request };
-        last = decode(put(client, PATH, &[], &json!(request), CONTEXT).await?)?;
+        last = client.call(v1::fail_over().body(&request), CONTEXT).await?;
     }
     if !args.dry_run && !args.detach {
         last = tokio::select! {
@@ -111,14 +106,12 @@ pub(super) async fn run(args: Args, client: &Client) -> Outcome {
 /// Returns the plan, once the job's node responds or is marked down.
 async fn plan(client: &Client, request: &FailoverRequest) -> Result<Failover, Failure> {
     let (mut progress, started) = (Progress::new(), clock::monotonic());
-    let body = Bytes::from(json!(request).to_string());
     loop {
-        let response = client.send(Method::PUT, PATH, &[], Some(body.clone())).await;
-        match response.and_then(|response| response.json()) {
+        match v1::fail_over().body(request).send(client).await {
             Err(error) if operation::is_transient(&error) && started.elapsed() < OUTAGE_TIMEOUT => {
                 progress.show("waiting until the nodes respond or are marked down", 0, 0);
             }
-            result => return decode(result.map_err(failed(CONTEXT))?),
+            result => return result.map_err(failed(CONTEXT)),
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
@@ -127,7 +120,7 @@ async fn plan(client: &Client, request: &FailoverRequest) -> Result<Failover, Fa
 async fn poll(client: &Client, id: &str) -> Result<Failover, Failure> {
     let (mut progress, mut answered) = (Progress::new(), clock::monotonic());
     loop {
-        match client.get_json::<Value>(PATH, &[("id", id)]).await {
+        match v1::failovers().with("id", id).json().send(client).await {
             Ok(mut json) => {
                 let now: Failover = decode(json.get_mut(0).map(Value::take).unwrap_or_default())?;
                 if now.status != Move::RUNNING {
@@ -170,7 +163,7 @@ pub(crate) async fn await_automatic(
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
-    let all: Vec<Failover> = try_get(client, PATH, &[]).await.unwrap_or_default();
+    let all = client.find(v1::failovers()).await.unwrap_or_default();
     let own = all.iter().rfind(|it| it.namespace == old.namespace && it.jobs.contains(&job.id));
     let Some(own) = own else { return Ok(false) };
     output::note(format!("Waiting for the failover from {} to {}", own.from, own.to));
@@ -287,9 +280,8 @@ async fn from_backup(
     if plan(client, &request).await?.status != Failover::NO_COPY {
         return Err(Failure::new("The standby copy is available again").hint("repeat the command"));
     }
-    let node = format!("/v1/node/{from_id}");
-    if !crate::request::is_missing(client, &node).await {
-        put(client, &format!("{node}/purge"), &[], &json!({}), "Error purging the node").await?;
+    if !client.lacks(v1::node(from_id)).await {
+        client.call(v1::purge_node(from_id), "Error purging the node").await?;
     }
     order.subject = RestoreRequest {
         backup_id: backup.backup_id,
@@ -311,10 +303,8 @@ async fn from_backup(
 /// Returns whether the job has data or allocations on a node other than the ID `request.from`.
 async fn uses_other_nodes(client: &Client, request: &FailoverRequest) -> Result<bool, Failure> {
     let job = resolve::JobRef { namespace: request.namespace.clone(), id: request.job.clone() };
-    let claims: Vec<VolumeClaim> =
-        get(client, &job.path("/volume-claims"), &job.query(), CONTEXT).await?;
-    let allocs: Vec<Allocation> =
-        get(client, &job.path("/allocations"), &job.query(), CONTEXT).await?;
+    let claims = client.call(job.at(v1::job_claims), CONTEXT).await?;
+    let allocs = client.call(job.at(v1::job_allocs), CONTEXT).await?;
     let claimed = claims.iter().filter(|it| !it.released).map(|it| it.node_id.as_str());
     let used = allocs.iter().filter(|it| it.is_active()).map(|it| it.node_id.as_str());
     Ok(claimed.chain(used).any(|id| !id.is_empty() && id != request.from))

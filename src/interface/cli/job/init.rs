@@ -3,14 +3,12 @@
 use std::io::Write as _;
 use std::path::PathBuf;
 
-use stead_api::variable::Variable;
+use stead_api_client::v1;
 use stead_view::VariableStub;
 
-use crate::client::escape;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output;
-use crate::request::get;
 
 /// Write an example job file
 #[derive(Debug, clap::Args)]
@@ -37,7 +35,7 @@ pub(crate) async fn run(args: &Args, connection: &Connection) -> Outcome {
     if args.list_templates {
         let context = "Error retrieving job templates from the server";
         let variables: Vec<VariableStub> =
-            get(&client, "/v1/vars", &[("prefix", TEMPLATE_PREFIX)], context).await?;
+            client.call(v1::variables().with("prefix", TEMPLATE_PREFIX).read_as(), context).await?;
         let names =
             variables.iter().map(|variable| variable.path.trim_start_matches(TEMPLATE_PREFIX));
         output::line(names.collect::<Vec<_>>().join("\n"));
@@ -46,9 +44,9 @@ pub(crate) async fn run(args: &Args, connection: &Connection) -> Outcome {
     let name = args.file.display();
     let text = match &args.template {
         Some(template) => {
-            let path = format!("/v1/var/{TEMPLATE_PREFIX}{}", escape(template));
+            let path = format!("{TEMPLATE_PREFIX}{template}");
             let context = format!("Error retrieving job template `{template}`");
-            let variable: Variable = get(&client, &path, &[], &context).await?;
+            let variable = client.call(v1::variable(&path), &context).await?;
             match variable.items.and_then(|mut items| items.0.remove("template")) {
                 Some(text) => text,
                 None => {

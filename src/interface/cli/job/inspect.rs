@@ -1,13 +1,14 @@
 //! The `job inspect` command.
 
 use serde_json::{Value, json};
+use stead_api_client::v1;
 use stead_model::job::JobSubmission;
 use stead_sys::escape::HclValue;
-use stead_view::{Job, JobVersions};
+use stead_view::Job;
 
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
-use crate::request::{decode, decode_versions, get};
+use crate::request::{decode, decode_versions};
 use crate::{format, output, output_format, resolve};
 
 /// Print a submitted job as JSON
@@ -38,9 +39,9 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let job = resolve::job(&client, &args.job).await?;
     let context = "Error inspecting job";
     let json: Value = match args.version {
-        None => job.get(&client, "", context).await?,
+        None => client.call(job.at(v1::job).json(), context).await?,
         Some(version) => {
-            let history: JobVersions = job.get(&client, "/versions", context).await?;
+            let history = client.call(job.at(v1::job_versions), context).await?;
             let position = decode_versions(&history)?.iter().position(|job| job.version == version);
             let json = position.and_then(|position| history.versions.into_iter().nth(position));
             json.ok_or_else(|| {
@@ -51,8 +52,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     if args.hcl {
         let version = decode::<Job>(json)?.version.to_string();
         let query = [("namespace", job.namespace.as_str()), ("version", version.as_str())];
-        let submission: JobSubmission =
-            get(&client, &job.path("/submission"), &query, context).await?;
+        let submission = client.call(v1::job_submission(&job.id).query(&query), context).await?;
         output::document(submission.source.trim_end());
         if args.with_vars {
             output::document(&format!("\n# Variables\n{}", variables(&submission)));

@@ -1,15 +1,15 @@
 //! The launches of periodic and parameterized jobs, and the outcome of batch runs.
 
+use stead_api_client::v1;
 use stead_model::job::GroupSummary;
+use stead_view::JobStub;
 use stead_view::status::{ClientStatus, JobStatus};
-use stead_view::{Allocation, JobStub};
 
 use super::no_change::command;
 use crate::alloc_failures::FailureReporter;
 use crate::client::Client;
 use crate::exit::Failure;
 use crate::output;
-use crate::request::get;
 use crate::resolve::JobRef;
 
 /// Maximum number of launches that a message names.
@@ -19,7 +19,7 @@ const MAX_NAMED: usize = 10;
 pub(super) async fn list(client: &Client, parent: &JobRef) -> Result<Vec<JobStub>, Failure> {
     let prefix = format!("{}/", parent.id);
     let query = [("namespace", parent.namespace.as_str()), ("prefix", &prefix)];
-    let mut jobs: Vec<JobStub> = get(client, "/v1/jobs", &query, "Error querying jobs").await?;
+    let mut jobs = client.call(v1::jobs().query(&query), "Error querying jobs").await?;
     jobs.retain(|job| job.parent_id == parent.id);
     Ok(jobs)
 }
@@ -63,7 +63,7 @@ pub(super) fn status_text(job: &JobStub) -> String {
 pub(super) async fn report_last_failure(client: &Client, launches: &[JobStub], verbose: bool) {
     let failures = launches.iter().filter(|launch| failed(launch) > 0);
     let Some(launch) = failures.max_by_key(|launch| launch.create_index) else { return };
-    let allocs = reference(launch).get::<Vec<Allocation>>(client, "/allocations", "").await;
+    let allocs = client.call(reference(launch).at(v1::job_allocs), "").await;
     let allocs = allocs.unwrap_or_default();
     let failed = allocs.iter().filter(|alloc| alloc.client_status() == ClientStatus::Failed);
     let mut reporter = FailureReporter::default();

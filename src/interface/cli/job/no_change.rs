@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
+use stead_api_client::v1;
 use stead_model::plan::DesiredUpdates;
 use stead_sys::escape::ShellWord;
 use stead_view::status::{ClientStatus, DeploymentStatus, DesiredStatus, EvalStatus};
 use stead_view::{Allocation, Deployment, Evaluation, Job};
 
-use crate::client::{Client, escape};
-use crate::request::{try_get, watch};
+use crate::client::Client;
 use crate::resolve::JobRef;
 use crate::{format, output};
 
@@ -41,9 +41,9 @@ async fn fetch_advice(client: &Client, job: &JobRef, eval_id: &str) -> Option<(S
         eval.ok().flatten().filter(is_idle)?;
     }
     let query = job.query();
-    let current: Job = try_get(client, &job.path(""), &query).await?;
-    let allocs: Vec<Allocation> = try_get(client, &job.path("/allocations"), &query).await?;
-    let latest: Option<Deployment> = try_get(client, &job.path("/deployment"), &query).await?;
+    let current = client.find(v1::job(&job.id).query(&query)).await?;
+    let allocs = client.find(v1::job_allocs(&job.id).query(&query)).await?;
+    let latest = client.find(v1::job_deployment(&job.id).query(&query)).await?;
     let deployment = latest.filter(|latest| {
         (latest.job_create_index, latest.job_version) == (current.create_index, current.version)
     });
@@ -51,9 +51,9 @@ async fn fetch_advice(client: &Client, job: &JobRef, eval_id: &str) -> Option<(S
 }
 
 async fn processed(client: &Client, job: &JobRef, id: &str) -> Option<Evaluation> {
-    let (path, mut index) = (format!("/v1/evaluation/{}", escape(id)), 0);
+    let mut index = 0;
     loop {
-        let eval: Evaluation = watch(client, &path, &job.query(), &mut index, "").await.ok()?;
+        let eval = client.watch(v1::eval(id).query(&job.query()), &mut index, "").await.ok()?;
         if eval.status() != EvalStatus::Pending {
             return Some(eval);
         }

@@ -1,13 +1,13 @@
 //! The `job outdated` command.
 
 use serde_json::{Value, json};
+use stead_api_client::v1;
 use stead_view::{ImageStatus, ImageUpdates, short_image};
 
 use crate::connection::Connection;
 use crate::exit::Outcome;
 use crate::output::{row, table};
 use crate::output_format::OutputFormat;
-use crate::request::{get, put};
 use crate::{format, resolve};
 
 /// List the tasks for which a newer image is available
@@ -39,9 +39,10 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let mut query: Vec<(&str, &str)> = job.iter().flat_map(resolve::JobRef::query).collect();
     let response: Value = if args.cached {
         query.push(("job", id));
-        get(&client, "/v1/updates", &query, CONTEXT).await?
+        client.call(v1::updates().json().query(&query), CONTEXT).await?
     } else {
-        put(&client, "/v1/updates/check", &query, &json!({ "JobID": id }), CONTEXT).await?
+        let call = v1::check_updates().json().query(&query).body(&json!({ "JobID": id }));
+        client.call(call, CONTEXT).await?
     };
     args.format.print(response, |updates: ImageUpdates| describe(&updates, args.all))
 }

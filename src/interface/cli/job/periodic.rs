@@ -1,7 +1,6 @@
 //! The `job periodic force` command.
 
-use serde_json::Value;
-use stead_view::Job;
+use stead_api_client::v1;
 use stead_view::status::JobStatus;
 
 use crate::client::Client;
@@ -32,7 +31,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
     let job = resolve::job_of_kind(&client, &args.job, JobKind::Periodic).await?;
     let context = format!("Error forcing periodic job \"{}\"", job.id);
     let overlapped = overlapped(&client, &job).await;
-    let result = job.put(&client, "/periodic/force", &Value::Null, &context).await?;
+    let result = client.call(job.at(v1::force_launch), &context).await?;
     if let Some(launch) = overlapped {
         output::note(format!(
             "warning: \"{}\" is still running, and `prohibit_overlap` does not apply to a forced \
@@ -49,7 +48,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
 
 /// Returns an unfinished launch of a job that prohibits overlaps.
 async fn overlapped(client: &Client, job: &JobRef) -> Option<JobRef> {
-    job.get::<Job>(client, "", "").await.ok()?.periodic.filter(|it| it.prohibit_overlap)?;
+    client.call(job.at(v1::job), "").await.ok()?.periodic.filter(|it| it.prohibit_overlap)?;
     let launches = super::launches::list(client, job).await.ok()?;
     let launch = launches.into_iter().find(|it| it.status() != JobStatus::Dead)?;
     Some(JobRef { namespace: job.namespace.clone(), id: launch.id })

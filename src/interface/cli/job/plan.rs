@@ -3,17 +3,17 @@
 use serde_json::json;
 use stead_api::diff::text::Color;
 use stead_api::diff::{self, JobDiff};
+use stead_api_client::v1;
 use stead_model::Timestamp;
 use stead_model::plan::DesiredUpdates;
 use stead_sys::clock;
 use stead_view::{Allocation, DiffHeader, JobPlan};
 
 use super::source::{self, SourceArgs};
-use crate::client::escape;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output::{self, row, table};
-use crate::request::{decode, put};
+use crate::request::decode;
 use crate::{alloc_failures, format, monitor, output_format};
 
 /// Preview the changes that submitting a job would make
@@ -68,9 +68,9 @@ async fn plan(args: &Args, connection: &Connection) -> Outcome {
         "PreserveCounts": args.preserve_counts,
         "PreserveResources": args.preserve_resources,
     });
-    let path = format!("/v1/job/{}/plan", escape(&parsed.header.id));
-    let json =
-        put(&client, &path, &parsed.namespace_query(), &request, "Error during plan").await?;
+    let call =
+        v1::plan_job(&parsed.header.id).query(&parsed.namespace_query()).body(&request).json();
+    let json = client.call(call, "Error during plan").await?;
     let plan: JobPlan = decode(json.clone())?;
     // A diff that cannot be decoded is omitted, because the agent may run a different version.
     let diff: JobDiff = serde_json::from_value(plan.diff.clone()).unwrap_or_default();

@@ -1,6 +1,6 @@
 //! The `job promote` command.
 
-use stead_view::Deployment;
+use stead_api_client::v1;
 
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
@@ -22,8 +22,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let job = resolve::job(&client, &args.job).await?;
-    let latest: Option<Deployment> =
-        job.get(&client, "/deployment", "Error retrieving deployment").await?;
+    let latest = client.call(job.at(v1::job_deployment), "Error retrieving deployment").await?;
     let latest = latest.ok_or_else(|| {
         Failure::new(format!("Job \"{}\" has no deployment to promote", job.id))
             .hint(deployment::control::CANARY_HINT)

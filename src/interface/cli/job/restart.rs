@@ -2,19 +2,18 @@
 
 use std::time::Duration;
 
-use http::Method;
 use serde_json::json;
 use stead_api::duration;
+use stead_api_client::v1;
 use stead_model::{Nanos, Timestamp};
 use stead_sys::clock;
 use stead_view::status::{CheckStatus, ClientStatus, DesiredStatus, TaskStatus};
-use stead_view::{Allocation, CheckResult, CheckResults, Job, TaskState};
+use stead_view::{Allocation, CheckResult, TaskState};
 
-use crate::alloc::checks;
-use crate::client::{Client, escape};
+use crate::client::Client;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
-use crate::request::{failed, get, put, watch};
+use crate::request::failed;
 use crate::{format, output, resolve};
 
 /// Maximum time for one allocation to become healthy again.
@@ -77,15 +76,14 @@ impl Args {
     async fn restart(&self, client: &Client, id: &str) -> Result<(), Failure> {
         let task = self.task.as_deref().unwrap_or_default();
         if self.reschedule {
-            let path = format!("/v1/allocation/{}/stop", escape(id));
             let delay = if self.no_shutdown_delay { "true" } else { "false" };
             let query = [("no_shutdown_delay", delay)];
-            let stopped = client.send(Method::PUT, &path, &query, None).await;
+            let stopped = client.respond(&v1::stop_alloc(id).query(&query)).await;
             return stopped.map(drop).map_err(failed("Error stopping allocation"));
         }
-        let path = format!("/v1/client/allocation/{}/restart", escape(id));
         let body = json!({ "TaskName": task, "AllTasks": self.all_tasks });
-        put(client, &path, &[], &body, "Error restarting allocation").await.map(drop)
+        let call = v1::restart_alloc(id).body(&body);
+        client.call(call, "Error restarting allocation").await.map(drop)
     }
 
     /// Waits until the allocation, or its replacement, is healthy.
@@ -105,8 +103,7 @@ impl Args {
 pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let job = resolve::job(&client, &args.job).await?;
-    let mut allocs: Vec<Allocation> =
-        job.get(&client, "/allocations", "Error retrieving allocations").await?;
+    let mut allocs = client.call(job.at(v1::job_allocs), "Error retrieving allocations").await?;
     let task = args.task.as_deref().unwrap_or_default();
     let is_running = allocs
         .iter()
@@ -170,7 +167,7 @@ async fn idle_hint(client: &Client, job: &resolve::JobRef, is_running: bool) -> 
             command("status")
         );
     }
-    let current: Job = job.get(client, "", "").await.unwrap_or_default();
+    let current = client.call(job.at(v1::job), "").await.unwrap_or_default();
     if current.stop {
         format!("the job is stopped; start it with {}", command("start"))
     } else if current.periodic.is_some() {
@@ -194,8 +191,7 @@ fn aborted(alloc_id: &str, problem: &str) -> Failure {
 
 /// Blocks until the allocation changes after `index`, and updates `index`.
 async fn watch_alloc(client: &Client, id: &str, index: &mut u64) -> Result<Allocation, Failure> {
-    let path = format!("/v1/allocation/{}", escape(id));
-    watch(client, &path, &[("namespace", "*")], index, "Error reading allocation").await
+    client.watch(v1::alloc(id).namespace("*"), index, "Error reading allocation").await
 }
 
 /// Waits for the allocation's replacement, and returns its ID.
@@ -244,8 +240,7 @@ async fn wait_until_healthy(
             && check.timestamp.saturating_add(1).saturating_mul(1_000_000_000) >= since.0
     };
     loop {
-        let results: CheckResults =
-            get(client, &checks::path(id), &[], "Error reading checks").await?;
+        let results = client.call(v1::alloc_checks(id), "Error reading checks").await?;
         if results.values().all(has_passed) {
             return Ok(());
         }

@@ -1,18 +1,17 @@
 //! The `job run` command.
 
-use bytes::Bytes;
-use http::Method;
 use serde_json::{Value, json};
+use stead_api_client::v1;
 use stead_model::reason::Refusal;
 use stead_sys::clock;
-use stead_view::{Allocation, Job, WriteResult};
+use stead_view::WriteResult;
 
 use super::no_change;
 use super::source::{self, SourceArgs};
-use crate::client::{Client, ClientError, escape};
+use crate::client::{Client, ClientError};
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
-use crate::request::{decode, failed, try_get};
+use crate::request::failed;
 use crate::resolve::JobRef;
 use crate::{format, monitor, output};
 
@@ -70,12 +69,8 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     }
     request["PreserveCounts"] = args.preserve_counts.into();
     request["PreserveResources"] = args.preserve_resources.into();
-    let body = Bytes::from(request.to_string());
-    let response = client
-        .send(Method::PUT, "/v1/jobs", &parsed.namespace_query(), Some(body))
-        .await
-        .map_err(submit_failure)?;
-    let result: WriteResult = decode(response.json().map_err(failed("Error submitting job"))?)?;
+    let call = v1::register_job().query(&parsed.namespace_query()).body(&request);
+    let result = call.send(&client).await.map_err(submit_failure)?;
     let WriteResult { eval_id, warnings, .. } = &result;
     if !warnings.is_empty() {
         output::note(format!("Job Warnings:\n{warnings}\n"));
@@ -105,8 +100,8 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         output::line(format!("Evaluation ID: {eval_id}"));
     } else if parsed.header.periodic.is_some() {
         // Read the job back to get the defaults that the server filled in.
-        let path = format!("/v1/job/{}", escape(&parsed.header.id));
-        let job: Job = try_get(&client, &path, &parsed.namespace_query()).await.unwrap_or_default();
+        let call = v1::job(&parsed.header.id).query(&parsed.namespace_query());
+        let job = client.find(call).await.unwrap_or_default();
         if let Some(next) =
             job.periodic.and_then(|periodic| format::next_launch(&periodic, clock::unix_nanos()))
         {
@@ -124,7 +119,7 @@ async fn follow(client: &Client, job: &JobRef, eval_id: &str, verbose: bool) -> 
 }
 
 pub(super) async fn print_notices(client: &Client, job: &JobRef) {
-    let allocs: Vec<Allocation> = job.get(client, "/allocations", "").await.unwrap_or_default();
+    let allocs = client.call(job.at(v1::job_allocs), "").await.unwrap_or_default();
     for (_, text) in stead_view::failures::notices(&allocs) {
         output::note(text);
     }

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use serde_json::json;
+use stead_api_client::v1;
 use stead_model::reason::Refusal;
-use stead_view::{GroupScaleStatus, Job, ScaleStatus};
+use stead_view::{GroupScaleStatus, Job};
 
 use super::no_change;
 use crate::client::Client;
@@ -13,14 +14,13 @@ use crate::exit::{Failure, Outcome};
 use crate::format;
 use crate::monitor::MonitorArgs;
 use crate::output::{self, row, table};
-use crate::request::try_get;
 use crate::resolve::{self, JobRef};
 
 async fn groups(
     client: &Client,
     job: &JobRef,
 ) -> Result<BTreeMap<String, GroupScaleStatus>, Failure> {
-    let status: ScaleStatus = job.get(client, "/scale", "Error querying job scale status").await?;
+    let status = client.call(job.at(v1::job_scale), "Error querying job scale status").await?;
     Ok(status.task_groups)
 }
 
@@ -64,20 +64,19 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         "Message": "submitted using the stead CLI",
         "JobModifyIndex": args.check_index.unwrap_or_default(),
     });
-    let result =
-        job.put(&client, "/scale", &body, "Error scaling job").await.map_err(|failure| {
-            if Refusal::of(&failure.text) != Some(Refusal::ActiveDeployment) {
-                return failure;
-            }
-            let list = no_change::command("deployments", &job);
-            failure.hint(format!(
-                "wait for it, or end it with `stead deployment fail`; {list} lists it"
-            ))
-        })?;
+    let call = job.at(v1::scale_job).body(&body);
+    let result = client.call(call, "Error scaling job").await.map_err(|failure| {
+        if Refusal::of(&failure.text) != Some(Refusal::ActiveDeployment) {
+            return failure;
+        }
+        let list = no_change::command("deployments", &job);
+        failure
+            .hint(format!("wait for it, or end it with `stead deployment fail`; {list} lists it"))
+    })?;
     if result.is_unchanged() {
         let subject = format!("Task group \"{group}\" already has the count {count}");
         no_change::report(&client, &job, &result.eval_id, &subject).await;
-    } else if try_get(&client, &job.path(""), &job.query()).await.is_some_and(|job: Job| job.stop) {
+    } else if client.find(job.at(v1::job)).await.is_some_and(|job: Job| job.stop) {
         let start = no_change::command("start", &job);
         output::note("No allocation was started: the job is stopped");
         output::note(format!(

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use serde_json::json;
+use stead_api_client::v1;
 use stead_model::container::{Container, State};
 use stead_model::sleep::AFTER_META;
-use stead_view::{Allocation, Job};
+use stead_view::Allocation;
 
 use crate::client::Client;
 use crate::exit::{Failure, Outcome};
 use crate::output;
-use crate::request::{put, watch};
 use crate::resolve::{self, JobRef};
 
 /// Time for the nodes' reports to reach the servers.
@@ -35,13 +35,13 @@ pub(super) async fn run(args: Args, goal: Goal, client: &Client) -> Outcome {
 /// Brings the job into the state `goal`, and prints that.
 pub(crate) async fn command(client: &Client, job: &JobRef, goal: Goal) -> Outcome {
     let (id, context) = (&job.id, "Error reading the job");
-    let stored: Job = job.get(client, "", context).await?;
+    let stored = client.call(job.at(v1::job), context).await?;
     if !stored.meta.contains_key(AFTER_META) {
         return Err(Failure::new(format!("Job \"{id}\" is not set up to sleep")).hint(format!(
             "set `{AFTER_META}` in the job's meta, or `x-stead-sleep-after` in the Compose file"
         )));
     }
-    let allocs: Vec<Allocation> = job.get(client, "/allocations", context).await?;
+    let allocs = client.call(job.at(v1::job_allocs), context).await?;
     let is_up =
         |it: &Allocation| it.is_active() && matches!(it.shown_status(), "running" | "sleeping");
     if stored.stop || !allocs.iter().any(is_up) {
@@ -72,15 +72,15 @@ pub(crate) fn is_sleeping(container: &Container) -> bool {
 }
 
 async fn change(client: &Client, job: &JobRef, goal: Goal) -> Result<(), Failure> {
-    let (path, context) = match goal {
-        Goal::Awake => ("/v1/ingress/wake", "Error waking the job"),
-        Goal::Asleep => ("/v1/ingress/sleep", "Error putting the job to sleep"),
+    let (call, context) = match goal {
+        Goal::Awake => (v1::wake(), "Error waking the job"),
+        Goal::Asleep => (v1::sleep(), "Error putting the job to sleep"),
     };
-    put(client, path, &[job.query()[0], ("job", job.id.as_str())], &json!({}), context).await?;
+    client.call(call.query(&job.query()).with("job", &job.id).body(&json!({})), context).await?;
     // The next command reads the servers' state. A request or the idle time may undo the change.
-    let (path, query, mut index) = (job.path("/allocations"), job.query(), 0);
+    let mut index = 0;
     let reported = async {
-        while let Ok(all) = watch::<Vec<Allocation>>(client, &path, &query, &mut index, "").await {
+        while let Ok(all) = client.watch(job.at(v1::job_allocs), &mut index, "").await {
             if all.iter().any(Allocation::is_sleeping) == (goal == Goal::Asleep) {
                 break;
             }
@@ -92,7 +92,7 @@ async fn change(client: &Client, job: &JobRef, goal: Goal) -> Result<(), Failure
 
 /// Adds `(sleeping)` to the status of a job that has a sleeping allocation.
 pub(super) async fn mark(client: &Client, job: &JobRef, status: &mut String) {
-    let allocs: Vec<Allocation> = job.get(client, "/allocations", "").await.unwrap_or_default();
+    let allocs = client.call(job.at(v1::job_allocs), "").await.unwrap_or_default();
     if allocs.iter().any(|it| it.is_active() && it.is_sleeping()) {
         status.push_str(" (sleeping)");
     }

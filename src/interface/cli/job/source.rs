@@ -3,6 +3,7 @@
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
+use stead_api_client::v1;
 use stead_sys::escape::ShellWord;
 use stead_sys::http_client::HttpClientConfig;
 use stead_sys::text;
@@ -11,7 +12,6 @@ use stead_view::JobValidation;
 use crate::connection::Connection;
 use crate::exit::Failure;
 use crate::output;
-use crate::request::try_get;
 
 /// Job file and variable flags
 #[derive(Debug, clap::Args)]
@@ -95,7 +95,7 @@ impl Parsed {
         let Some(region) = declared else { return flags.clone() };
         // The caller's token may be valid only in the job's region.
         let client = flags.in_region("").with_token(String::new()).client();
-        let known: Option<Vec<String>> = try_get(&client, "/v1/regions", &[("all", "true")]).await;
+        let known = client.find(v1::regions().with("all", "true")).await;
         if known.is_some_and(|known| known.iter().any(|name| name == region)) {
             if flags.region().is_some_and(|other| !other.is_empty() && other != region) {
                 output::note(format!("note: using region \"{region}\" from the job file"));

@@ -1,6 +1,7 @@
 //! The `job standby` command, and the standby copies in the status of a job or a project.
 
-use serde_json::{Value, json};
+use serde_json::json;
+use stead_api_client::v1;
 use stead_view::Standby;
 
 use crate::client::Client;
@@ -8,10 +9,8 @@ use crate::connection::Connection;
 use crate::exit::Outcome;
 use crate::output::{self, row, table};
 use crate::output_format::OutputFormat;
-use crate::request::{decode, get, put, try_get};
+use crate::request::decode;
 use crate::resolve::{self, JobRef};
-
-const PATH: &str = "/v1/standby";
 
 /// List the standby copies of jobs and projects, with their ages
 ///
@@ -33,16 +32,17 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     if let Some(id) = &args.discard {
         let (query, context) = ([("id", id.as_str())], "Error discarding the standby copy");
-        let copy = put(&client, "/v1/standby/discard", &query, &json!({}), context).await?;
+        let call = v1::discard_standby().query(&query).body(&json!({})).json();
+        let copy = client.call(call, context).await?;
         args.format.print(copy, |copy: Standby| discarded(&copy))?;
         return Ok(0);
     }
     let (job, context) = (args.job.as_deref().unwrap_or_default(), "Error listing standby copies");
     // A copy can outlast its job, so the exact ID is tried first.
-    let mut all: Value = get(&client, PATH, &[("job", job)], context).await?;
+    let mut all = client.call(v1::standbys().with("job", job).json(), context).await?;
     if !job.is_empty() && decode::<Vec<Standby>>(all.clone())?.is_empty() {
         let job = resolve::job(&client, job).await?;
-        all = get(&client, PATH, &query(&job), context).await?;
+        all = client.call(v1::standbys().query(&query(&job)).json(), context).await?;
     }
     args.format.print(all, |all: Vec<Standby>| list(&all))?;
     Ok(0)
@@ -62,7 +62,7 @@ fn query(job: &JobRef) -> [(&str, &str); 2] {
 
 /// Nomad's servers and earlier releases lack the route.
 pub(crate) async fn of_job(client: &Client, job: &JobRef) -> Vec<Standby> {
-    try_get(client, PATH, &query(job)).await.unwrap_or_default()
+    client.find(v1::standbys().query(&query(job))).await.unwrap_or_default()
 }
 
 /// Prints the job's copies, if it has any.
@@ -92,7 +92,7 @@ pub(crate) async fn warn_about_files(client: &Client, job: &JobRef) {
 
 /// Warns about the copies on a node that no longer accepts allocations.
 pub(crate) async fn warn_about_drain(client: &Client, node: &str) {
-    let all: Vec<Standby> = try_get(client, PATH, &[("namespace", "*")]).await.unwrap_or_default();
+    let all = client.find(v1::standbys().namespace("*")).await.unwrap_or_default();
     for copy in all.iter().filter(|it| it.node == node) {
         output::note(format!(
             "warning: {node} is the standby of job {}, which cannot fail over until another node has \

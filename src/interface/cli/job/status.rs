@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use stead_api_client::v1;
 use stead_model::Timestamp;
 use stead_model::job::{ChildrenSummary, JobSummary};
 use stead_model::policy::ParameterizedJobConfig;
 use stead_sys::clock;
 use stead_view::status::{ClientStatus, EvalStatus};
-use stead_view::{Allocation, Deployment, Evaluation, Job, JobAction, JobStub};
+use stead_view::{Allocation, Evaluation, Job, JobAction, JobStub};
 
 use super::launches;
 use crate::alloc_failures::{self, FailureReporter};
@@ -20,7 +21,6 @@ use crate::format::{self, or_none};
 use crate::monitor;
 use crate::output::{self, pairs, row, table};
 use crate::output_format::OutputFormat;
-use crate::request::{get, try_get};
 use crate::resolve::{self, JobRef};
 
 /// Time after a failure within which the servers schedule a retry, if there is one.
@@ -65,7 +65,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         output::line(args.format.render(&json)?.unwrap_or_default());
         return Ok(0);
     }
-    let job: Job = target.get(&client, "", context).await?;
+    let job = client.call(target.at(v1::job), context).await?;
     let mut status = status_text(&job.status, job.stop);
     if job.meta.contains_key(stead_model::sleep::AFTER_META) {
         super::sleep::mark(&client, &target, &mut status).await;
@@ -76,17 +76,16 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     }
     super::volumes::print_claims(&client, &target, args.verbose).await;
     super::standby::print_section(&client, &target).await;
-    let summary: JobSummary = target.get(&client, "/summary", context).await?;
+    let summary = client.call(target.at(v1::job_summary), context).await?;
     if job.periodic.is_some() || parameters(&job).is_some() {
         print_children(&client, &job, &summary.children.unwrap_or_default(), args.verbose).await?;
         return Ok(0);
     }
     let all = if args.all_allocs { "true" } else { "false" };
     let query = [("namespace", target.namespace.as_str()), ("all", all)];
-    let allocs: Vec<Allocation> =
-        get(&client, &target.path("/allocations"), &query, context).await?;
-    let evals: Vec<Evaluation> = target.get(&client, "/evaluations", context).await?;
-    let latest: Option<Deployment> = target.get(&client, "/deployment", context).await?;
+    let allocs = client.call(v1::job_allocs(&target.id).query(&query), context).await?;
+    let evals = client.call(target.at(v1::job_evals), context).await?;
+    let latest = client.call(target.at(v1::job_deployment), context).await?;
     output::line(format!("\nSummary\n{}", summary_table(&summary)));
     if args.evals || args.verbose {
         output::line(format!("\nEvaluations\n{}", evals_table(&evals, args.verbose)));
@@ -110,8 +109,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         output::line(format!("\nLatest Deployment\n{}", deployment::latest(&latest, args.verbose)));
     }
     // Older Nomad servers lack the actions endpoint.
-    let actions: Vec<JobAction> =
-        try_get(&client, &target.path("/actions"), &target.query()).await.unwrap_or_default();
+    let actions = client.find(target.at(v1::job_actions)).await.unwrap_or_default();
     if !actions.is_empty() {
         output::line(format!("\nActions\n{}", actions_table(actions)));
     }
@@ -146,7 +144,7 @@ fn retries_have_ended(job: &Job, allocs: &[Allocation], evals: &[Evaluation]) ->
 
 /// Prints the ports that are closed to the internet, and the other notices of running tasks.
 async fn print_notices(client: &Client, job: &JobRef, allocs: &[Allocation]) {
-    if let Ok(json) = job.get::<Value>(client, "", "").await
+    if let Ok(json) = client.call(job.at(v1::job).json(), "").await
         && let Some(text) = crate::port_access::if_withheld(client, &json).await
     {
         output::note(format!("\n{text}"));
@@ -213,23 +211,25 @@ fn rescheduled(
 /// Fetches the object that Nomad prints for a job with `-json` or `-t`.
 async fn status_json(client: &Client, job: &JobRef) -> Result<Value, Failure> {
     let mut status = json!({});
-    for (field, suffix) in [
-        ("Summary", "/summary"),
-        ("Allocations", "/allocations"),
-        ("LatestDeployment", "/deployment"),
-        ("Evaluations", "/evaluations"),
+    for (field, call) in [
+        ("Summary", job.at(v1::job_summary).json()),
+        ("Allocations", job.at(v1::job_allocs).json()),
+        ("LatestDeployment", job.at(v1::job_deployment).json()),
+        ("Evaluations", job.at(v1::job_evals).json()),
     ] {
-        status[field] = job.get(client, suffix, "Error querying job").await?;
+        status[field] = client.call(call, "Error querying job").await?;
     }
     Ok(status)
 }
 
 async fn list_jobs(client: &Client, args: &Args, connection: &Connection) -> Outcome {
     let listed: Vec<Value> =
-        get(client, "/v1/jobs", &[("meta", "true")], "Error querying jobs").await?;
+        client.call(v1::jobs().with("meta", "true").read_as(), "Error querying jobs").await?;
     let mut jobs = Vec::new();
     for json in listed {
-        let may_sleep = json["Meta"][stead_model::sleep::AFTER_META].is_string();
+        let may_sleep = crate::request::decode::<v1::ListedMeta>(json.clone())?
+            .meta
+            .contains_key(stead_model::sleep::AFTER_META);
         let mut job: JobStub = crate::request::decode(json)?;
         if may_sleep {
             let own = JobRef { namespace: job.job_summary.namespace.clone(), id: job.id.clone() };

@@ -1,14 +1,12 @@
 //! The `job stop` command.
 
-use http::Method;
-use stead_view::WriteResult;
+use stead_api_client::v1;
 
 use super::launches;
 use super::no_change::command;
-use crate::client::{Client, escape};
+use crate::client::Client;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
-use crate::request::send;
 use crate::resolve::{self, JobRef};
 use crate::{monitor, output};
 
@@ -87,8 +85,7 @@ async fn stop(client: &Client, args: &Args, prefix: &str) -> Outcome {
         query.push(("eval_priority", &priority));
     }
     let context = "Error deregistering job";
-    let path = format!("/v1/job/{}", escape(id));
-    let result: WriteResult = send(client, Method::DELETE, &path, &query, context).await?;
+    let result = client.call(v1::stop_job(id).query(&query), context).await?;
     if result.is_unchanged() {
         let (purge, start) = (command("stop -purge", &job), command("start", &job));
         output::note(format!("Job \"{id}\" is already stopped"));

@@ -3,18 +3,19 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use serde_json::{Value, json};
-use stead_model::container::{Container, State};
+use serde_json::json;
+use stead_api_client::v1;
+use stead_model::container::State;
 use stead_sys::clock;
 use stead_sys::escape::ShellWord;
 use stead_update::record::SHARED_OMITTED;
-use stead_view::{ImageUpdates, UpdateRun, short_image};
+use stead_view::{UpdateRun, short_image};
 
-use crate::client::{Client, escape};
+use crate::client::Client;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output_format::OutputFormat;
-use crate::request::{decode, get, put, try_get};
+use crate::request::decode;
 use crate::{output, resolve};
 
 const PARTIAL_EXIT_CODE: u8 = 2;
@@ -59,7 +60,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let query =
         [("namespace", job.namespace.as_str()), ("rollback", rollback), ("no_trash", no_trash)];
     let body = json!({ "JobID": job.id });
-    let started: Value = put(&client, "/v1/updates/apply", &query, &body, CONTEXT).await?;
+    let started = client.call(v1::apply_update().query(&query).body(&body).json(), CONTEXT).await?;
     let mut run: UpdateRun = decode(started)?;
     let is_quiet = args.format.is_given();
     for change in run.changes.iter().filter(|_| !is_quiet && !args.rollback) {
@@ -98,7 +99,7 @@ async fn follow(client: &Client, mut run: UpdateRun, is_quiet: bool) -> Result<U
         tokio::time::sleep(POLL_INTERVAL).await;
         let query = [("namespace", run.namespace.as_str()), ("job", run.job_id.as_str())];
         let context = "Error following the update";
-        match get::<ImageUpdates>(client, "/v1/updates", &query, context).await {
+        match client.call(v1::updates().query(&query), context).await {
             Ok(updates) => {
                 let found = updates.history.into_iter().find(|known| known.id == run.id);
                 run = found.ok_or_else(|| Failure::new("The update is no longer recorded"))?;
@@ -113,9 +114,9 @@ async fn follow(client: &Client, mut run: UpdateRun, is_quiet: bool) -> Result<U
 
 /// Names each restarting container once. The update waits until its deadline for it to recover.
 async fn report_restarts(client: &Client, run: &UpdateRun, reported: &mut BTreeSet<String>) {
-    let path = format!("/v1/job/{}/containers", escape(&run.job_id));
     let query = [("namespace", run.namespace.as_str())];
-    let containers: Vec<Container> = try_get(client, &path, &query).await.unwrap_or_default();
+    let containers =
+        client.find(v1::job_containers(&run.job_id).query(&query)).await.unwrap_or_default();
     for it in containers.into_iter().filter(|it| it.state == State::Restarting) {
         if reported.insert(it.id) {
             output::note(format!(

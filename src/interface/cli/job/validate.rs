@@ -1,8 +1,7 @@
 //! The `job validate` command.
 
-use bytes::Bytes;
-use http::Method;
 use serde_json::json;
+use stead_api_client::v1;
 use stead_view::JobValidation;
 
 use super::source::{self, SourceArgs};
@@ -10,7 +9,7 @@ use crate::client::ClientError;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output;
-use crate::request::{decode, failed};
+use crate::request::failed;
 
 /// Check a job file without submitting it
 ///
@@ -24,15 +23,12 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let parsed = source::read(&args.source, connection).await?;
-    let body = Bytes::from(json!({ "Job": parsed.job }).to_string());
+    let body = json!({ "Job": parsed.job });
     let (client, query) = (parsed.connection(connection).await.client(), parsed.namespace_query());
-    let response = client.send(Method::PUT, "/v1/validate/job", &query, Some(body)).await;
+    let response = v1::validate_job().query(&query).body(&body).send(&client).await;
     let JobValidation { validation_errors, error, warnings } = match response {
         Err(ClientError::Connect { .. }) => source::validate_locally(parsed.job)?,
-        response => {
-            let json = response.and_then(|response| response.json());
-            decode(json.map_err(failed("Error validating job"))?)?
-        }
+        response => response.map_err(failed("Error validating job"))?,
     };
     if !warnings.is_empty() {
         output::line(format!("Job Warnings:\n{warnings}\n"));

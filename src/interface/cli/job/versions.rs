@@ -1,22 +1,22 @@
 //! The `job history`, `job revert`, `job start` and `job tag` commands.
 
-use http::Method;
 use serde_json::{Value, json};
 use stead_api::diff::text::Color;
 use stead_api::diff::{self, JobDiff};
+use stead_api_client::v1;
 use stead_model::container::Container;
 use stead_model::reason::Refusal;
 use stead_view::{Job, JobVersions};
 
 use super::no_change::{self, command};
-use crate::client::{Client, escape};
+use crate::client::Client;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::format;
 use crate::monitor::MonitorArgs;
 use crate::output::{self, pairs};
 use crate::output_format::OutputFormat;
-use crate::request::{decode_versions, failed, get, try_get};
+use crate::request::decode_versions;
 use crate::resolve::{self, JobRef};
 
 /// The base that each job version is diffed against.
@@ -37,7 +37,7 @@ async fn versions(client: &Client, job: &JobRef, diffs: Diffs<'_>) -> Result<Job
         Diffs::To(parameter, value) => ("true", (parameter, value)),
     };
     let query = [("namespace", job.namespace.as_str()), ("diffs", diffs), base];
-    get(client, &job.path("/versions"), &query, "Error retrieving job versions").await
+    client.call(v1::job_versions(&job.id).query(&query), "Error retrieving job versions").await
 }
 
 /// List the versions of a job
@@ -161,14 +161,14 @@ async fn revert_to(
     monitor: MonitorArgs,
 ) -> Outcome {
     let body = json!({ "JobID": job.id, "JobVersion": version, "Start": start });
-    let result =
-        job.put(client, "/revert", &body, "Error reverting job").await.map_err(|failure| {
-            let refusal = Refusal::of(&failure.text);
-            if !matches!(refusal, Some(Refusal::CurrentVersion | Refusal::NotFound)) {
-                return failure;
-            }
-            failure.hint(format!("{} lists the versions", command("history", job)))
-        })?;
+    let call = job.at(v1::revert_job).body(&body);
+    let result = client.call(call, "Error reverting job").await.map_err(|failure| {
+        let refusal = Refusal::of(&failure.text);
+        if !matches!(refusal, Some(Refusal::CurrentVersion | Refusal::NotFound)) {
+            return failure;
+        }
+        failure.hint(format!("{} lists the versions", command("history", job)))
+    })?;
     if !result.warnings.is_empty() {
         output::note(format!("warning: {}", result.warnings));
     }
@@ -199,8 +199,7 @@ pub(crate) async fn start(args: StartArgs, connection: &Connection) -> Outcome {
         let job = resolve::job(&client, prefix).await?;
         let history = versions(&client, &job, Diffs::None).await?;
         let decoded = decode_versions(&history)?;
-        let containers: Vec<Container> =
-            try_get(&client, &job.path("/containers"), &job.query()).await.unwrap_or_default();
+        let containers = client.find(job.at(v1::job_containers)).await.unwrap_or_default();
         let is_held = containers.iter().any(Container::needs_start);
         let Some(current) = decoded.first().filter(|latest| latest.stop || is_held) else {
             return Err(Failure::new(format!("Job \"{}\" is not stopped", job.id)).hint(format!(
@@ -217,9 +216,9 @@ pub(crate) async fn start(args: StartArgs, connection: &Connection) -> Outcome {
         }
         let version = current.version.to_string();
         let query = [("namespace", job.namespace.as_str()), ("version", &version)];
-        let submission: Option<Value> = try_get(&client, &job.path("/submission"), &query).await;
+        let submission = client.find(v1::job_submission(&job.id).query(&query).json()).await;
         let body = history.start_request(submission.as_ref());
-        let result = job.put(&client, "", &body, "Error starting job").await?;
+        let result = client.call(job.at(v1::update_job).body(&body), "Error starting job").await?;
         if !result.warnings.is_empty() {
             output::note(format!("Job Warnings:\n{}\n", result.warnings));
         }
@@ -266,25 +265,23 @@ const TAG_ERROR: &str = "Error tagging job version";
 
 pub(crate) async fn tag(command: Tag, connection: &Connection) -> Outcome {
     let client = connection.client();
-    let suffix = |name: &str| format!("/versions/{}/tag", escape(name));
+
     match command {
         Tag::Apply(args) => {
             let job = resolve::job(&client, &args.job).await?;
             let version = match args.version {
                 Some(version) => version,
-                None => job.get::<Job>(&client, "", TAG_ERROR).await?.version,
+                None => client.call(job.at(v1::job), TAG_ERROR).await?.version,
             };
             let body = json!({ "Version": version, "Description": args.description });
-            job.put(&client, &suffix(&args.name), &body, TAG_ERROR).await?;
+            let call = v1::tag_version(&job.id, &args.name).query(&job.query());
+            client.call(call.body(&body), TAG_ERROR).await?;
             output::line(format!("Job version {version} tagged with name \"{}\"", args.name));
         }
         Tag::Unset(args) => {
             let job = resolve::job(&client, &args.job).await?;
-            let path = job.path(&suffix(&args.name));
-            client
-                .send(Method::DELETE, &path, &job.query(), None)
-                .await
-                .map_err(failed(TAG_ERROR))?;
+            let call = v1::untag_version(&job.id, &args.name).query(&job.query());
+            client.call(call, TAG_ERROR).await?;
             output::line(format!("Tag \"{}\" removed from job \"{}\"", args.name, job.id));
         }
     }

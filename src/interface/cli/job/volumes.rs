@@ -1,15 +1,14 @@
 //! The `job release-volumes` command, and the table of host volume claims.
 
-use http::Method;
+use stead_api_client::v1;
 use stead_model::volume_claim::VolumeClaim;
 use stead_sys::escape::ShellWord;
 
-use crate::client::{Client, escape};
+use crate::client::Client;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::format;
 use crate::output::{self, row, table};
-use crate::request::{send, try_get};
 use crate::resolve::JobRef;
 
 /// Allow a job to start on a node that does not have its host volume data
@@ -31,10 +30,9 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let filters = [("node", &args.node), ("volume", &args.volume)].into_iter();
     let query: Vec<_> = filters.filter_map(|(key, value)| Some((key, value.as_deref()?))).collect();
-    let path = format!("/v1/job/{}/volume-claims", escape(&args.job));
     let context = "Error releasing host volumes";
-    let released: Vec<VolumeClaim> =
-        send(&connection.client(), Method::DELETE, &path, &query, context).await?;
+    let released =
+        connection.client().call(v1::release_claims(&args.job).query(&query), context).await?;
     if released.is_empty() {
         return Err(Failure::new(format!(
             "Job \"{0}\" has no matching host volume claims, so nothing was released\n\
@@ -49,8 +47,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
 
 /// Prints the job's claims, if it has any. Nomad's servers lack the route.
 pub(super) async fn print_claims(client: &Client, job: &JobRef, verbose: bool) {
-    let claims: Vec<VolumeClaim> =
-        try_get(client, &job.path("/volume-claims"), &job.query()).await.unwrap_or_default();
+    let claims = client.find(job.at(v1::job_claims)).await.unwrap_or_default();
     if !claims.is_empty() {
         output::line(format!("\nHost Volume Claims\n{}", claims_table(&claims, verbose)));
     }

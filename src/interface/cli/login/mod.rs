@@ -3,6 +3,7 @@
 mod callback;
 
 use serde_json::{Value, json};
+use stead_api_client::v1;
 use stead_view::{AuthMethod, AuthUrl};
 
 use self::callback::Listener;
@@ -11,7 +12,6 @@ use super::connection::Connection;
 use super::desktop::Browser;
 use super::exit::{Failure, Outcome};
 use super::output_format::OutputFormat;
-use super::request::{decode, get, put};
 use super::{acl, input, output};
 
 const CONTEXT: &str = "Error performing login";
@@ -47,8 +47,7 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
     }
     // The token in the environment may be the expired one that this login replaces.
     let client = connection.with_token(String::new()).client();
-    let methods: Vec<AuthMethod> =
-        get(&client, "/v1/acl/auth-methods", &[], "Error listing ACL auth methods").await?;
+    let methods = client.call(v1::auth_methods(), "Error listing ACL auth methods").await?;
     let method = choose(&methods, args.method.as_deref())?;
     connection.warn_if_unencrypted("the login");
     let token = match (method.is_oidc(), &args.login_token) {
@@ -56,7 +55,7 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
         (false, Some(source)) => {
             let jwt = input::value(source)?;
             let request = json!({ "AuthMethodName": method.name, "LoginToken": jwt.trim() });
-            put(&client, "/v1/acl/login", &[], &request, CONTEXT).await?
+            client.call(v1::login().json().body(&request), CONTEXT).await?
         }
         (true, Some(_)) => {
             return Err(Failure::new(format!("auth method {} is not of type JWT", method.name))
@@ -100,8 +99,7 @@ async fn with_oidc(client: &Client, method: &str, address: &str) -> Result<Value
         "RedirectURI": format!("http://{address}{}", callback::PATH),
         "ClientNonce": stead_sys::ids::uuid(),
     });
-    let AuthUrl { url } =
-        decode(put(client, "/v1/acl/oidc/auth-url", &[], &request, CONTEXT).await?)?;
+    let AuthUrl { url } = client.call(v1::start_oidc().body(&request), CONTEXT).await?;
     // The URL comes from the provider's discovery document, and is passed to the desktop.
     if !url.starts_with("https://") && !url.starts_with("http://") {
         return Err(Failure::new(format!("{CONTEXT}: the provider's URL is not HTTP or HTTPS")));
@@ -130,5 +128,5 @@ async fn with_oidc(client: &Client, method: &str, address: &str) -> Result<Value
     request["State"] = state.into();
     request["Code"] = callback::field(&query, "code").into();
     request["Iss"] = callback::field(&query, "iss").into();
-    put(client, "/v1/acl/oidc/complete-auth", &[], &request, CONTEXT).await
+    client.call(v1::complete_oidc().json().body(&request), CONTEXT).await
 }

@@ -1,11 +1,10 @@
 //! Notes about the volumes on hosts that leave the cluster.
 
+use stead_api_client::v1;
 use stead_model::node_data::NodeData;
-use stead_view::RaftConfiguration;
 
 use crate::client::Client;
 use crate::output;
-use crate::request::try_get;
 
 /// The flag of the commands that remove a node or a server
 #[derive(Debug, clap::Args)]
@@ -23,7 +22,7 @@ impl LeaveVolumes {
 
 /// Returns the nodes with volumes, or none if the agent is older or denies the request.
 pub(crate) async fn list(client: &Client) -> Vec<NodeData> {
-    try_get(client, "/v1/nodes/data", &[]).await.unwrap_or_default()
+    client.find(v1::node_data()).await.unwrap_or_default()
 }
 
 /// Returns the nodes with volumes whose agents are non-voting servers.
@@ -32,8 +31,7 @@ pub(crate) async fn on_non_voters(client: &Client) -> Vec<NodeData> {
     if all.is_empty() {
         return all;
     }
-    let raft: RaftConfiguration =
-        try_get(client, "/v1/operator/raft/configuration", &[]).await.unwrap_or_default();
+    let raft = client.find(v1::raft()).await.unwrap_or_default();
     all.retain(|data| {
         let is_own = |peer: &str| peer.rsplit_once('.').is_some_and(|it| it.0 == data.node_name);
         let own: Vec<_> = raft.servers.iter().filter(|peer| is_own(&peer.node)).collect();

@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
+use stead_api_client::v1;
 use stead_sys::clock;
 use stead_view::status::{ClientStatus, Eligibility};
-use stead_view::{Allocation, JobStub, Node};
+use stead_view::{Allocation, Node};
 
 use super::Target;
-use crate::client::{Client, escape};
+use crate::client::Client;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
-use crate::request::{get, put, try_get, watch};
 use crate::{format, moves, output};
 
 /// Start or cancel migrating all allocations off a node
@@ -101,8 +101,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     if args.enable {
         crate::job::standby::warn_about_drain(&client, &node.name).await;
     }
-    let path = format!("/v1/node/{}/drain", escape(&id));
-    put(&client, &path, &[], &body, "Error updating drain specification").await?;
+    client.call(v1::drain_node(&id).body(&body), "Error updating drain specification").await?;
     if args.enable && super::is_last_eligible(&client, &id).await {
         output::note(format!(
             "warning: no other node is eligible, so the jobs that the drain stops stay down until \
@@ -152,21 +151,13 @@ fn print_event(message: &str) {
 /// Prints allocation status changes until the node's drain completes.
 async fn follow(client: &Client, id: &str) -> Outcome {
     let context = "Error monitoring node drain";
-    let node_path = format!("/v1/node/{}", escape(id));
-    let allocs_path = format!("{node_path}/allocations");
+    let call = v1::node_allocs(id).with("wait", "1s").with("own_group", "true");
     let mut statuses: BTreeMap<String, String> = BTreeMap::new();
     let (mut index, mut jobs) = (0, BTreeSet::new());
     loop {
         // The wait is short because the drain can complete without an allocation change, when
         // system jobs remain.
-        let allocs: Vec<Allocation> = watch(
-            client,
-            &allocs_path,
-            &[("wait", "1s"), ("own_group", "true")],
-            &mut index,
-            context,
-        )
-        .await?;
+        let allocs = client.watch(call.clone(), &mut index, context).await?;
         for Allocation { id, job_id, client_status: status, .. } in allocs {
             jobs.insert(job_id);
             let before = statuses.insert(id.clone(), status.clone());
@@ -174,7 +165,7 @@ async fn follow(client: &Client, id: &str) -> Outcome {
                 print_event(&format!("Alloc \"{id}\" status {before} -> {status}"));
             }
         }
-        let node: Node = get(client, &node_path, &[], context).await?;
+        let node = client.call(v1::node(id), context).await?;
         if node.drain_strategy.is_none() {
             let is_active = |status: &String| {
                 matches!(ClientStatus::of(status), ClientStatus::Running | ClientStatus::Pending)
@@ -191,8 +182,7 @@ async fn follow(client: &Client, id: &str) -> Outcome {
 
 /// Names those of the drained `jobs` that found no other node.
 async fn report_unplaced(client: &Client, node: &str, jobs: &BTreeSet<String>) {
-    let mut all: Vec<JobStub> =
-        try_get(client, "/v1/jobs", &[("namespace", "*")]).await.unwrap_or_default();
+    let mut all = client.find(v1::jobs().namespace("*")).await.unwrap_or_default();
     all.retain(|job| {
         let is_queued = job.job_summary.summary.values().any(|group| group.queued > 0);
         is_queued && !job.stop && jobs.contains(&job.id)

@@ -1,12 +1,11 @@
 //! The `node eligibility` command.
 
 use serde_json::json;
+use stead_api_client::v1;
 
 use super::Target;
-use crate::client::escape;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
-use crate::request::put;
 use crate::{format, output};
 
 /// Enable or disable scheduling on a node
@@ -32,9 +31,9 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let node = args.target.node(&client).await?;
     let (id, short_id) = (&node.id, format::id(&node.id, false));
     let eligibility = if args.enable { "eligible" } else { "ineligible" };
-    let path = format!("/v1/node/{}/eligibility", escape(id));
     let body = json!({ "NodeID": id, "Eligibility": eligibility });
-    put(&client, &path, &[], &body, "Error updating scheduling eligibility").await?;
+    let call = v1::set_eligibility(id).body(&body);
+    client.call(call, "Error updating scheduling eligibility").await?;
     output::line(format!("Node \"{id}\" scheduling eligibility set: {eligibility} for scheduling"));
     if node.scheduling_eligibility == eligibility {
         output::note(format!("The node was already {eligibility}"));

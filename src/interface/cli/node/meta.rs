@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use http::Method;
 use serde_json::json;
+use stead_api_client::v1;
 use stead_view::NodeMeta;
 
 use crate::client::Client;
@@ -11,7 +11,6 @@ use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::namespace::metadata;
 use crate::output_format::OutputFormat;
-use crate::request::{failed, get, put};
 use crate::{output, resolve};
 
 #[derive(Debug, clap::Subcommand)]
@@ -86,9 +85,9 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
             let node = full_node_id(&client, args.node_id.as_deref()).await?;
             let body = json!({ "NodeID": node, "Meta": meta });
             let query: &[(&str, &str)] = if node.is_empty() { &[] } else { &[("node_id", &node)] };
-            let before = get::<NodeMeta>(&client, "/v1/client/metadata", query, "").await;
+            let before = client.call(v1::node_meta().query(query), "").await;
             let context = "Error applying dynamic node metadata";
-            put(&client, "/v1/client/metadata", &[], &body, context).await?;
+            client.call(v1::set_node_meta().body(&body), context).await?;
             let is_unchanged = |before: NodeMeta| {
                 meta.iter().all(|(key, value)| before.meta.get(*key).map(String::as_str) == *value)
             };
@@ -102,7 +101,8 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
             let node = full_node_id(&client, args.node_id.as_deref()).await?;
             let query: &[(&str, &str)] = if node.is_empty() { &[] } else { &[("node_id", &node)] };
             let context = "Error reading dynamic node metadata";
-            args.format.print(get(&client, "/v1/client/metadata", query, context).await?, sections)
+            args.format
+                .print(client.call(v1::node_meta().query(query).json(), context).await?, sections)
         }
     }
 }
@@ -123,13 +123,12 @@ pub(crate) async fn config(args: ConfigArgs, connection: &Connection) -> Outcome
         let query: Vec<(&str, &str)> =
             args.update_servers.iter().map(|address| ("address", address.as_str())).collect();
         let client = connection.client();
-        let rendered = client.send(Method::PUT, "/v1/agent/servers", &query, None).await;
-        rendered.map_err(failed("Error updating server list"))?;
+        client.call(v1::set_servers().query(&query), "Error updating server list").await?;
         output::line("Updated server list");
         return Ok(0);
     }
     let context = "Error querying server list";
-    let servers: Vec<String> = get(&connection.client(), "/v1/agent/servers", &[], context).await?;
+    let servers = connection.client().call(v1::servers(), context).await?;
     for server in servers {
         output::line(server);
     }

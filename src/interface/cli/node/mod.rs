@@ -9,6 +9,7 @@ mod remove;
 pub(super) mod status;
 mod take_over;
 
+use stead_api_client::v1;
 use stead_view::Node;
 use stead_view::status::{Eligibility, NodeStatus};
 
@@ -77,6 +78,6 @@ async fn is_last_eligible(client: &Client, id: &str) -> bool {
             && node.status() == NodeStatus::Ready
             && node.scheduling_eligibility() == Eligibility::Eligible
     };
-    let nodes: Option<Vec<_>> = super::request::try_get(client, "/v1/nodes", &[]).await;
+    let nodes = client.find(v1::nodes()).await;
     nodes.is_some_and(|nodes| !nodes.iter().any(accepts))
 }

@@ -2,18 +2,17 @@
 
 use std::path::PathBuf;
 
-use http::Method;
 use stead_api::duration;
+use stead_api_client::v1;
 use stead_view::{Described, JobStub, NodePool, NodeStub};
 
-use crate::client::escape;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::format::{self, or_none};
 use crate::output::{self, pairs, row, table};
 use crate::output_format::OutputFormat;
 use crate::paging::PagedList;
-use crate::request::{decode, failed, put};
+use crate::request::{decode, failed};
 use crate::{job, namespace, spec};
 
 #[derive(Debug, clap::Subcommand)]
@@ -99,20 +98,19 @@ pub(crate) struct NodesArgs {
 
 pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
     let client = connection.client();
-    let path = |name: &str| format!("/v1/node/pool/{}", escape(name));
+
     let rendered = match command {
         Command::Apply(args) => {
             let pool = spec::read(&args.file, args.json, spec::node_pool)?;
-            put(&client, "/v1/node/pools", &[], &pool, "Error applying node pool").await?;
+            client.call(v1::put_node_pool().body(&pool), "Error applying node pool").await?;
             format!("Successfully applied node pool \"{}\"!", decode::<Described>(pool)?.name)
         }
         Command::Delete(args) => {
-            let deleted = client.send(Method::DELETE, &path(&args.name), &[], None).await;
-            deleted.map_err(failed("Error deleting node pool"))?;
+            client.call(v1::delete_node_pool(&args.name), "Error deleting node pool").await?;
             format!("Successfully deleted node pool \"{}\"!", args.name)
         }
         Command::Info(InfoArgs { pool, format }) => {
-            let found = client.get_json(&path(&pool.name), &[]).await;
+            let found = v1::node_pool(&pool.name).json().send(&client).await;
             let json = found.map_err(|error| match error.kind() {
                 stead_sys::error::ErrorKind::NotFound => Failure::new(format!(
                     "Error retrieving node pool: No node pool with prefix \"{}\" found",
@@ -124,11 +122,11 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
         }
         Command::Init(args) => return init(args),
         Command::Jobs(JobsArgs { pool, list }) => {
-            let path = format!("{}/jobs", path(&pool.name));
+            let call = v1::pool_jobs(&pool.name);
             let describe = |jobs: Vec<JobStub>| {
                 if jobs.is_empty() { "No jobs".to_owned() } else { job::status::list_table(&jobs) }
             };
-            return list.print(&client, &path, "Error querying jobs", describe).await;
+            return list.print(&client, call, "Error querying jobs", describe).await;
         }
         Command::List(ListArgs { list }) => {
             let describe = |pools: Vec<Described>| {
@@ -139,15 +137,15 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
                 }
             };
             return list
-                .print(&client, "/v1/node/pools", "Error querying node pools", describe)
+                .print(&client, v1::node_pools(), "Error querying node pools", describe)
                 .await;
         }
         Command::Nodes(NodesArgs { pool, list, verbose }) => {
-            let path = format!("{}/nodes", path(&pool.name));
+            let call = v1::pool_nodes(&pool.name);
             let describe = |nodes: Vec<NodeStub>| {
                 if nodes.is_empty() { "No nodes".to_owned() } else { nodes_table(&nodes, verbose) }
             };
-            return list.print(&client, &path, "Error querying nodes", describe).await;
+            return list.print(&client, call, "Error querying nodes", describe).await;
         }
     };
     output::line(rendered);

@@ -1,14 +1,13 @@
 //! The `node remove` command. Nomad has no equivalent.
 
-use http::Method;
-use serde_json::{Value, json};
+use serde_json::json;
+use stead_api_client::v1;
 use stead_view::{Node, PrefixMatch};
 
 use super::data::{self, LeaveVolumes};
-use crate::client::{Client, escape};
+use crate::client::Client;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
-use crate::request::{get, put, send};
 use crate::{output, resolve};
 
 /// Remove a node from the cluster and the mesh, and keep it out
@@ -32,11 +31,10 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
-    let path = |id: &str| format!("/v1/node/{}/remove", escape(id));
     if args.undo {
-        let (path, context) = (path(&args.node), "Error undoing the removal");
-        let undone: Value = send(&client, Method::DELETE, &path, &[], context).await?;
-        output::line(format!("Node {} may register again", undone["NodeID"]));
+        let context = "Error undoing the removal";
+        let undone = client.call(v1::readmit_node(&args.node), context).await?;
+        output::line(format!("Node {:?} may register again", undone.node_id));
         return Ok(0);
     }
     let node = find(&client, &args.node).await?;
@@ -49,10 +47,10 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         return Err(Failure::new("The node was not removed"));
     }
     let query = [args.volumes.param()];
-    let removed =
-        put(&client, &path(&node.id), &query, &json!({}), "Error removing the node").await?;
+    let call = v1::remove_node(&node.id).query(&query).body(&json!({}));
+    let removed = client.call(call, "Error removing the node").await?;
     output::line(format!("Node {:?} removed", node.id));
-    if removed["CertificateRevoked"] != true {
+    if !removed.certificate_revoked {
         output::note(
             "warning: its certificate stays valid, so its host can still join as a new node; \
              hint: block its access to the RPC port",
@@ -73,7 +71,8 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
 
 /// Resolves a name or an ID prefix, which must select one node.
 async fn find(client: &Client, word: &str) -> Result<Node, Failure> {
-    let mut nodes: Vec<PrefixMatch> = get(client, "/v1/nodes", &[], "Error querying nodes").await?;
+    let mut nodes: Vec<PrefixMatch> =
+        client.call(v1::nodes().read_as(), "Error querying nodes").await?;
     if !nodes.iter().any(|node| node.name == word) {
         return resolve::node(client, word).await;
     }

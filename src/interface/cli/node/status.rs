@@ -2,18 +2,19 @@
 
 use serde_json::{Map, Value};
 use stead_api::duration;
+use stead_api_client::v1;
 use stead_model::Nanos;
 use stead_model::csi::VolumeStub;
-use stead_view::{AgentSelf, AllocStats, Allocation, Capacity, HostStats, Node, NodeStub};
+use stead_view::{Allocation, Capacity, HostStats, Node, NodeStub};
 
-use crate::client::{Client, escape};
+use crate::client::Client;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::format::{self, or_none};
 use crate::job::status::allocs_table;
 use crate::output::{self, pairs, row, table};
 use crate::output_format::OutputFormat;
-use crate::request::{decode, failed, get, try_get};
+use crate::request::{decode, failed};
 use crate::volume::mounts;
 use crate::{namespace, resolve};
 
@@ -75,10 +76,9 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         output::line(text);
         return Ok(0);
     }
-    let devices = json["NodeResources"]["Devices"].clone();
+
     let node: Node = decode(json)?;
-    let stats: Option<HostStats> =
-        try_get(&client, "/v1/client/stats", &[("node_id", &node.id)]).await;
+    let stats = client.find(v1::host_stats().with("node_id", &node.id)).await;
     let attached = mounts::attached(&client, &node).await;
     output::line(detail(&node, stats.as_ref(), &attached, &args));
     let allocs = allocations(&client, &node.id).await?;
@@ -86,7 +86,8 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         output::line(format!("\n{}", events(&node, args.verbose)));
         output::line(format!("\nAllocated Resources\n{}", allocated(&node, &allocs)));
         let used = stats.as_ref().map_or(&Value::Null, |stats| &stats.device_stats);
-        if let Some(text) = crate::devices::of_node(&devices, used, args.verbose || args.stats) {
+        let devices = &node.node_resources.devices;
+        if let Some(text) = crate::devices::of_node(devices, used, args.verbose || args.stats) {
             output::line(format!("\n{text}"));
         }
         // An unreachable node has no usage statistics.
@@ -106,13 +107,13 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
 }
 
 async fn allocations(client: &Client, node_id: &str) -> Result<Vec<Allocation>, Failure> {
-    let path = format!("/v1/node/{}/allocations", escape(node_id));
-    get(client, &path, &[("own_group", "true")], "Error querying node allocations").await
+    let call = v1::node_allocs(node_id).with("own_group", "true");
+    client.call(call, "Error querying node allocations").await
 }
 
 /// Fetches the node of the agent that the client is connected to.
 pub(super) async fn own_node_json(client: &Client) -> Result<Value, Failure> {
-    let agent: AgentSelf = get(client, "/v1/agent/self", &[], "Error querying agent info").await?;
+    let agent = client.call(v1::agent(), "Error querying agent info").await?;
     let id = agent.node_id().ok_or_else(|| {
         Failure::new("The agent is not running as a client, so -self does not select a node")
     })?;
@@ -129,7 +130,7 @@ async fn list_nodes(client: &Client, args: &Args) -> Outcome {
         [("filter", &args.filter), ("per_page", &per_page), ("next_token", &args.page_token)];
     query.extend(given.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))));
     let context = "Error querying node status";
-    let response = client.get("/v1/nodes", &query).await.map_err(failed(context))?;
+    let response = client.respond(&v1::nodes().query(&query)).await.map_err(failed(context))?;
     if !response.next_token.is_empty() {
         output::note(format!("Next page token: {}", response.next_token));
     }
@@ -256,9 +257,8 @@ fn events(node: &Node, verbose: bool) -> String {
 async fn used_by_allocs(client: &Client, node: &Node, allocs: &[Allocation]) -> String {
     let (mut ticks, mut memory) = (0.0, 0);
     for alloc in allocs.iter().filter(|alloc| alloc.is_running()) {
-        let path = format!("/v1/client/allocation/{}/stats", escape(&alloc.id));
         // An allocation that has just stopped counts as zero.
-        let stats: AllocStats = try_get(client, &path, &[]).await.unwrap_or_default();
+        let stats = client.find(v1::alloc_stats(&alloc.id)).await.unwrap_or_default();
         ticks += stats.resource_usage.cpu_stats.total_ticks.unwrap_or(0.0);
         memory += stats.resource_usage.memory_stats.used().unwrap_or(0);
     }

@@ -1,16 +1,15 @@
 //! The `operator autopilot` commands: `get-config`, `health` and `set-config`.
 
-use bytes::Bytes;
-use http::Method;
 use serde_json::Value;
+use stead_api_client::v1;
 use stead_view::{AutopilotConfig, ClusterHealth};
 
-use crate::client::{BodyStream, Client, ClientError, buffered};
+use crate::client::{BodyStream, Client, ClientError};
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output::{self, row, table};
 use crate::output_format::OutputFormat;
-use crate::request::{decode, failed, get, put};
+use crate::request::{decode, failed};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
@@ -50,12 +49,11 @@ pub(crate) struct SetConfig {
     server_stabilization_time: Option<String>,
 }
 
-const CONFIG: &str = "/v1/operator/autopilot/configuration";
-
 pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
     let client = connection.client();
-    let config =
-        async || get::<Value>(&client, CONFIG, &[], "Error querying Autopilot configuration").await;
+    let config = async || {
+        client.call(v1::autopilot().json(), "Error querying Autopilot configuration").await
+    };
     match command {
         Command::GetConfig { format } => format.print(config().await?, |config| settings(&config)),
         Command::SetConfig(args) => set_config(&client, config().await?, args).await,
@@ -80,8 +78,8 @@ async fn set_config(client: &Client, mut config: Value, args: SetConfig) -> Outc
         }
     }
     let context = "Error setting Autopilot configuration";
-    let is_updated: bool =
-        decode(put(client, CONFIG, &[("cas", &index.to_string())], &config, context).await?)?;
+    let call = v1::set_autopilot().with("cas", &index.to_string()).body(&config);
+    let is_updated = client.call(call, context).await?;
     if !is_updated {
         return Err(Failure::new(
             "Configuration could not be atomically updated, please try again",
@@ -109,8 +107,7 @@ fn settings(config: &AutopilotConfig) -> String {
 async fn health(connection: &Connection) -> Result<Value, Failure> {
     let context = "Error querying Autopilot health";
     let client = connection.client();
-    let path = "/v1/operator/autopilot/health";
-    let response = match client.exchange(Method::GET, path, &[], buffered(Bytes::new())).await {
+    let response = match client.open(v1::cluster_health()).await {
         Err(ClientError::Status { status: 429, body, .. }) => body.into_bytes(),
         Err(error) => return Err(failed(context)(error)),
         Ok(chunks) => read_to_end(chunks).await.map_err(failed(context))?,

@@ -1,17 +1,16 @@
 //! The `operator grow` and `operator shrink` commands, which change the number of voters.
 
-use bytes::Bytes;
-use http::Method;
 use serde_json::Value;
+use stead_api_client::v1;
 use stead_model::reason::Refusal;
 use stead_sys::error::chain;
-use stead_view::{AgentSelf, RaftConfiguration, RaftPeer, ResizeEvent};
+use stead_view::{RaftConfiguration, RaftPeer, ResizeEvent};
 
-use crate::client::{Client, buffered};
+use crate::client::Client;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output;
-use crate::request::{failed, get};
+use crate::request::failed;
 
 /// Promote joined servers to voters
 ///
@@ -55,8 +54,7 @@ pub(crate) async fn grow(args: Grow, connection: &Connection) -> Outcome {
 
 pub(crate) async fn shrink(args: Shrink, connection: &Connection) -> Outcome {
     let context = "Error shrinking the cluster";
-    let raft: RaftConfiguration =
-        get(&connection.client(), "/v1/operator/raft/configuration", &[], context).await?;
+    let raft = connection.client().call(v1::raft(), context).await?;
     let voters = raft.voters();
     if u64::try_from(voters).is_ok_and(|voters| args.to > voters) {
         let text = format!(
@@ -114,18 +112,16 @@ async fn choose_leader(
     if to.is_multiple_of(2) {
         return Ok(None);
     }
-    let raft: RaftConfiguration =
-        get(client, "/v1/operator/raft/configuration", &[], context).await?;
-    let agent: AgentSelf = get(client, "/v1/agent/self", &[], context).await?;
+    let raft = client.call(v1::raft(), context).await?;
+    let agent = client.call(v1::agent(), context).await?;
     let own_id = agent.member.tags.get("id").and_then(Value::as_str);
     let kept = server_to_keep(&raft, to, keep, own_id)
         .map_err(|problem| Failure::new(format!("{context}: {problem}")))?;
     if let Some(peer) = kept.filter(|peer| !peer.leader) {
         output::note(format!("transferring leadership to {}", peer.node));
-        let path = "/v1/operator/raft/transfer-leadership";
         let query =
             [("id", peer.id.as_str()), ("replace", if peer.voter { "false" } else { "true" })];
-        client.send(Method::PUT, path, &query, None).await.map_err(failed(context))?;
+        client.call(v1::transfer_leadership().query(&query), context).await?;
     }
     Ok(kept.map(|peer| peer.id.clone()))
 }
@@ -134,8 +130,7 @@ async fn run(to: u64, keep: Option<&str>, context: &str, connection: &Connection
     let client = connection.client();
     // Verify the address and TLS settings first, so that a later connection error means that the
     // leader was lost.
-    let _leader: Value =
-        client.get_json("/v1/status/leader", &[]).await.map_err(failed(context))?;
+    client.call(v1::leader(), context).await?;
     let kept = choose_leader(&client, to, keep, context).await?;
     set_voters(&client, to, kept.as_deref(), context).await
 }
@@ -150,8 +145,7 @@ pub(super) async fn set_voters(
     let count = to.to_string();
     let mut query = vec![("count", count.as_str())];
     query.extend(kept.map(|id| ("keep", id)));
-    let path = "/v1/operator/raft/voters";
-    let result = client.exchange(Method::PUT, path, &query, buffered(Bytes::new())).await;
+    let result = client.open(v1::resize().query(&query)).await;
     let mut chunks = result.map_err(|error| {
         let (message, failure) = (chain(&error), failed(context)(error));
         let is_lost = [Refusal::ResponseLost.text(), "closed before", "reset by peer"];

@@ -3,20 +3,19 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use http::Method;
 use serde_json::json;
+use stead_api_client::v1;
 use stead_model::reason::Refusal;
 use stead_sys::clock;
-use stead_view::{JoinAddress, JoinListener, JoinToken};
+use stead_view::{JoinAddress, JoinToken};
 
 use crate::client::{Client, ClientError};
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output;
-use crate::request::{decode, failed, get, put, try_get};
+use crate::request::{decode, failed};
 
 const CONTEXT: &str = "Error creating join token";
-const LISTENER_PATH: &str = "/v1/operator/listener";
 const RESTART_TIMEOUT: Duration = Duration::from_mins(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -45,14 +44,13 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let role = if args.client { "client" } else { "server" };
     let query = [("role", role), ("ttl", args.ttl.as_str())];
     let client = connection.client();
-    let path = "/v1/operator/join-token";
     // The server checks the arguments before any port is opened.
-    let mut response = client.send(Method::PUT, path, &query, None).await;
+    let mut response = client.respond(&v1::create_join_token().query(&query)).await;
     let is_closed = matches!(&response, Err(ClientError::Status { body, .. })
         if Refusal::of(body) == Some(Refusal::RpcDisabled));
     if is_closed || (response.is_ok() && args.listen.is_some()) {
         listen(&client, args.listen).await?;
-        response = client.send(Method::PUT, path, &query, None).await;
+        response = client.respond(&v1::create_join_token().query(&query)).await;
     }
     let JoinToken { token, expires, address } =
         decode(response.and_then(|it| it.json()).map_err(failed(CONTEXT))?)?;
@@ -71,7 +69,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
 
 /// Opens the server's RPC port, and waits for its agent to restart.
 async fn listen(client: &Client, chosen: Option<IpAddr>) -> Result<(), Failure> {
-    let status: JoinListener = get(client, LISTENER_PATH, &[], CONTEXT).await?;
+    let status = client.call(v1::join_listener(), CONTEXT).await?;
     if status.address.parse().is_ok_and(|it: SocketAddr| Some(it.ip()) == chosen) {
         return Ok(());
     }
@@ -80,7 +78,7 @@ async fn listen(client: &Client, chosen: Option<IpAddr>) -> Result<(), Failure> 
         None => only_private(&status.candidates)?,
     };
     let request = json!({ "Address": address, "AllowPublic": chosen.is_some() });
-    put(client, LISTENER_PATH, &[], &request, CONTEXT).await?;
+    client.call(v1::set_join_listener().body(&request), CONTEXT).await?;
     output::note(format!(
         "Opening TCP port {} on {address}. The agent restarts, and tasks keep running.",
         status.port
@@ -88,7 +86,7 @@ async fn listen(client: &Client, chosen: Option<IpAddr>) -> Result<(), Failure> 
     let started = clock::monotonic();
     while started.elapsed() < RESTART_TIMEOUT {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let status: Option<JoinListener> = try_get(client, LISTENER_PATH, &[]).await;
+        let status = client.find(v1::join_listener()).await;
         if status.is_some_and(|it| !it.address.is_empty()) {
             return Ok(());
         }

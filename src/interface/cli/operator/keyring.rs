@@ -1,16 +1,15 @@
 //! The `operator root keyring` commands: `list`, `remove` and `rotate`.
 
-use http::Method;
 use stead_api::duration;
+use stead_api_client::v1;
 use stead_sys::clock;
-use stead_view::{RootKey, RotatedKey};
+use stead_view::RootKey;
 
-use crate::client::{Client, escape};
+use crate::client::Client;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::format::{self, time};
 use crate::output::{self, row, table};
-use crate::request::{failed, get, send};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Root {
@@ -56,16 +55,13 @@ pub(crate) struct RotateArgs {
     verbose: bool,
 }
 
-const PATH: &str = "/v1/operator/keyring";
-
 pub(crate) async fn run(Root::Keyring(command): Root, connection: &Connection) -> Outcome {
     let client = connection.client();
     match command {
         Command::List { verbose } => output::line(keys_table(&keys(&client).await?, verbose)),
         Command::Remove { id } => {
             let id = resolve(&keys(&client).await?, id)?;
-            let path = format!("{PATH}/key/{}", escape(&id));
-            client.send(Method::DELETE, &path, &[], None).await.map_err(failed("error"))?;
+            client.call(v1::delete_root_key(&id), "error").await?;
             output::line(format!("Root encryption key {id} removed"));
         }
         Command::Rotate(args) => {
@@ -77,7 +73,7 @@ pub(crate) async fn run(Root::Keyring(command): Root, connection: &Connection) -
 }
 
 async fn keys(client: &Client) -> Result<Vec<RootKey>, Failure> {
-    get(client, &format!("{PATH}/keys"), &[], "error").await
+    client.call(v1::root_keys(), "error").await
 }
 
 /// Resolves a key ID prefix. An unknown prefix is returned unchanged, for the server to reject.
@@ -116,8 +112,7 @@ async fn rotate(client: &Client, args: &RotateArgs) -> Result<RootKey, Failure> 
     if args.full {
         query.push(("full", "true"));
     }
-    let path = format!("{PATH}/rotate");
-    let rotated: RotatedKey = send(client, Method::PUT, &path, &query, "error").await?;
+    let rotated = client.call(v1::rotate_root_key().query(&query), "error").await?;
     Ok(rotated.key)
 }
 

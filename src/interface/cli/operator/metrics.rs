@@ -1,7 +1,7 @@
 //! The `operator metrics` command.
 
-use http::Method;
 use serde_json::Value;
+use stead_api_client::v1;
 
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
@@ -35,7 +35,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     if args.pretty {
         query.push(("pretty", ""));
     }
-    let response = connection.client().send(Method::GET, "/v1/metrics", &query, None).await;
+    let response = connection.client().respond(&v1::metrics().query(&query)).await;
     let response = response.map_err(failed("Error getting metrics"))?;
     let metrics = serde_json::from_slice::<Value>(&response.body).ok();
     match metrics.and_then(|metrics| args.output.render(&metrics).transpose()).transpose()? {

@@ -4,14 +4,14 @@
 use std::time::Duration;
 
 use serde_json::Value;
+use stead_api_client::v1;
 use stead_sys::clock;
-use stead_view::{AgentSelf, RaftConfiguration};
+use stead_view::RaftConfiguration;
 
 use super::grow;
 use crate::client::Client;
 use crate::exit::Failure;
 use crate::output;
-use crate::request::get;
 
 const ADMISSION_TIMEOUT: Duration = Duration::from_mins(1);
 const PROMOTION_TIMEOUT: Duration = Duration::from_mins(2);
@@ -51,9 +51,8 @@ pub(crate) async fn finish(client: &Client, grows: bool) -> Result<(), Failure> 
 
 /// Returns the leader's membership if it includes this server.
 async fn admitted(client: &Client) -> Result<RaftConfiguration, Failure> {
-    let raft: RaftConfiguration =
-        get(client, "/v1/operator/raft/configuration", &[], NOT_ADMITTED).await?;
-    let agent: AgentSelf = get(client, "/v1/agent/self", &[], NOT_ADMITTED).await?;
+    let raft = client.call(v1::raft(), NOT_ADMITTED).await?;
+    let agent = client.call(v1::agent(), NOT_ADMITTED).await?;
     let own_id = agent.member.tags.get("id").and_then(Value::as_str);
     let is_member = raft.servers.iter().any(|it| Some(it.id.as_str()) == own_id);
     if is_member { Ok(raft) } else { Err(Failure::new(NOT_ADMITTED)) }

@@ -3,16 +3,13 @@
 
 use std::time::Duration;
 
-use http::Method;
-use serde_json::Value;
-use stead_view::{AgentSelf, RaftConfiguration, RaftInfo};
+use stead_api_client::v1;
 
 use super::offline;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::node::data::{self, LeaveVolumes};
 use crate::output::{self, pairs, row, table};
-use crate::request::{failed, get, try_get};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
@@ -62,8 +59,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
     let client = connection.client();
     match command {
         Command::Info => {
-            let info: RaftInfo =
-                get(&client, "/v1/operator/raft/info", &[], "Error reading Raft log info").await?;
+            let info = client.call(v1::raft_info(), "Error reading Raft log info").await?;
             output::line(pairs(&[
                 ("path", info.path),
                 ("length", (info.last_index - info.first_index + 1).to_string()),
@@ -89,8 +85,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
             let id = peer_id.ok_or_else(|| Failure::new("Missing peer id required"))?;
             let query = [("id", id.as_str()), volumes.param()];
             let before = data::on_non_voters(&client).await;
-            let removed = client.send(Method::DELETE, "/v1/operator/raft/peer", &query, None).await;
-            removed.map_err(failed("Error removing peer"))?;
+            client.call(v1::remove_peer().query(&query), "Error removing peer").await?;
             output::line(format!("Removed peer with id \"{id}\""));
             data::warn_if_left(&client, &before).await;
             Ok(0)
@@ -102,8 +97,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
             let by_address = peer_address.as_ref().map(|address| ("address", address.as_str()));
             let to = by_id.or(by_address);
             let to = to.ok_or_else(|| Failure::new(format!("{context}: {missing}")))?;
-            let path = "/v1/operator/raft/transfer-leadership";
-            client.send(Method::PUT, path, &[to], None).await.map_err(failed(context))?;
+            client.call(v1::transfer_leadership().query(&[to]), context).await?;
             output::line("Success");
             Ok(0)
         }
@@ -115,8 +109,7 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(20);
 
 async fn recover(is_confirmed: bool, connection: &Connection) -> Outcome {
     // If this read is denied, the recovery request reports the error.
-    let agent: AgentSelf =
-        try_get(&connection.client(), "/v1/agent/self", &[]).await.unwrap_or_default();
+    let agent = connection.client().find(v1::agent()).await.unwrap_or_default();
     if agent.config.server.enabled == Some(false) {
         return Err(Failure::new(
             "the agent is not a server\nhint: run this command on a surviving server",
@@ -134,8 +127,7 @@ async fn recover(is_confirmed: bool, connection: &Connection) -> Outcome {
             .hint("to proceed, run `stead operator raft recover -yes`"));
     }
     let client = connection.client();
-    let result = client.send(Method::PUT, "/v1/operator/raft/recover", &[], None).await;
-    result.map_err(failed("Error recovering the cluster"))?;
+    client.call(v1::recover_raft(), "Error recovering the cluster").await?;
     output::note(
         "The agent is exiting and will recover on its next start. systemd restarts it \
          automatically; otherwise, start it now. Waiting...",
@@ -143,15 +135,12 @@ async fn recover(is_confirmed: bool, connection: &Connection) -> Outcome {
     let wait_for_leader = async {
         // The old process responds briefly before it exits, so only a consistent read proves that
         // there is a leader.
-        let path = "/v1/operator/scheduler/configuration";
-        while client.newest_json::<Value>(path).await.is_err() {
+        while client.newest::<_, stead_api_client::Ignored>(v1::scheduler()).await.is_err() {
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     };
     let has_leader = tokio::time::timeout(RESTART_TIMEOUT, wait_for_leader).await.is_ok();
-    let path = "/v1/operator/raft/configuration";
-    let raft: RaftConfiguration =
-        try_get(&client, path, &[("stale", "true")]).await.unwrap_or_default();
+    let raft = client.find(v1::raft().with("stale", "true")).await.unwrap_or_default();
     match raft.voters() {
         2.. => {
             let hint = "check `stead operator raft list-peers`; to recover anyway, stop the other \
@@ -172,9 +161,8 @@ async fn recover(is_confirmed: bool, connection: &Connection) -> Outcome {
 
 async fn list_peers(stale: bool, connection: &Connection) -> Outcome {
     let query: &[(&str, &str)] = if stale { &[("stale", "true")] } else { &[] };
-    let (path, context) =
-        ("/v1/operator/raft/configuration", "Failed to retrieve raft configuration");
-    let raft: RaftConfiguration = get(&connection.client(), path, query, context).await?;
+    let context = "Failed to retrieve raft configuration";
+    let raft = connection.client().call(v1::raft().query(query), context).await?;
     let mut rows = vec![row(["Node", "ID", "Address", "State", "Voter", "RaftProtocol"])];
     rows.extend(raft.servers.iter().map(|peer| {
         let state = if peer.leader { "leader" } else { "follower" };

@@ -1,15 +1,13 @@
 //! The `operator region` commands.
 
-use http::Method;
 use serde::Deserialize;
-use serde_json::Value;
+use stead_api_client::v1;
 
-use crate::client::escape;
 use crate::connection::Connection;
 use crate::exit::Outcome;
 use crate::output::{self, pairs, row, table};
 use crate::output_format::OutputFormat;
-use crate::request::{decode, failed, get};
+use crate::request::decode;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
@@ -62,14 +60,11 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
     let client = connection.client();
     match command {
         Command::Remove { name } => {
-            let path = format!("/v1/operator/region/{}", escape(&name));
-            let removed = client.send(Method::DELETE, &path, &[], None).await;
-            removed.map_err(failed("Error removing region"))?;
+            client.call(v1::remove_region(&name), "Error removing region").await?;
             output::line(format!("Removed region \"{name}\""));
         }
         Command::Status { format } => {
-            let json: Value =
-                get(&client, "/v1/operator/regions", &[], "Error querying regions").await?;
+            let json = client.call(v1::region_status(), "Error querying regions").await?;
             match format.render(&json)? {
                 Some(text) => output::line(text),
                 None => print(&decode(json)?),

@@ -1,15 +1,13 @@
 //! The `operator scheduler get-config` and `set-config` commands.
 
-use serde_json::Value;
-use stead_view::{SchedulerConfig, SchedulerConfigResponse, SchedulerConfigUpdate};
+use stead_api_client::v1;
+use stead_view::{SchedulerConfig, SchedulerConfigResponse};
 
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output::{self, pairs};
 use crate::output_format::OutputFormat;
-use crate::request::{decode, failed, put};
-
-const PATH: &str = "/v1/operator/scheduler/configuration";
+use crate::request::failed;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
@@ -65,8 +63,8 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
     let client = connection.client();
     let context = "Error querying scheduler configuration";
     let response = match &command {
-        Command::GetConfig(_) => client.get_json::<Value>(PATH, &[]).await,
-        Command::SetConfig(_) => client.newest_json(PATH).await,
+        Command::GetConfig(_) => v1::scheduler().json().send(&client).await,
+        Command::SetConfig(_) => client.newest(v1::scheduler()).await,
     };
     let response = response.map_err(failed(context))?;
     match command {
@@ -106,8 +104,8 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
             let index = args.check_index.map(|index| index.to_string());
             let query: Vec<(&str, &str)> = index.iter().map(|i| ("cas", i.as_str())).collect();
             let context = "Error setting scheduler configuration";
-            let result: SchedulerConfigUpdate =
-                decode(put(&client, PATH, &query, &config, context).await?)?;
+            let result =
+                client.call(v1::set_scheduler().query(&query).body(&config), context).await?;
             if !result.updated {
                 let text =
                     "Scheduler configuration could not be atomically updated, please try again";

@@ -1,14 +1,14 @@
 //! The `server join` and `server force-leave` commands.
 
-use http::Method;
 use serde_json::json;
-use stead_view::{JoinResult, Member, Members};
+use stead_api_client::v1;
+use stead_view::{JoinResult, Member};
 
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::node::data::{self, LeaveVolumes};
 use crate::output;
-use crate::request::{decode, failed, put, send, try_get};
+use crate::request::decode;
 
 /// Join the local server to an existing cluster, or federate with another region
 ///
@@ -43,18 +43,20 @@ pub(crate) async fn join(args: Join, connection: &Connection) -> Outcome {
         args.addresses.iter().map(|address| ("address", address.as_str())).collect();
     let mut connection = connection.clone();
     let join_token = args.join_token.or_else(|| connection.take_join_token());
-    let (client, path) = (connection.client(), "/v1/agent/join");
+    let client = connection.client();
     let response = match join_token {
         Some(token) if token.trim().is_empty() => {
             let hint = "create one with `stead operator join-token` in the other region";
             return Err(Failure::new("Error joining: the join token is empty").hint(hint));
         }
         Some(token) => {
-            put(&client, path, &query, &json!({ "JoinToken": token }), "Error joining").await?
+            let call = v1::join().json().query(&query).body(&json!({ "JoinToken": token }));
+            client.call(call, "Error joining").await?
         }
-        None => send(&client, Method::PUT, path, &query, "Error joining").await?,
+        None => client.call(v1::join().json().query(&query), "Error joining").await?,
     };
-    if let Some(warning) = response["warning"].as_str().filter(|text| !text.is_empty()) {
+    let v1::Joined { warning, .. } = decode(response.clone())?;
+    if !warning.is_empty() {
         output::note(format!("warning: {warning}"));
     }
     let JoinResult { num_joined, error } = decode(response)?;
@@ -74,15 +76,14 @@ pub(crate) async fn force_leave(args: ForceLeave, connection: &Connection) -> Ou
     let query = [("node", args.node.as_str()), ("prune", prune), args.volumes.param()];
     let client = connection.client();
     // If the member list cannot be read, skip the unknown-server warning.
-    let members: Option<Members> = try_get(&client, "/v1/agent/members", &[]).await;
+    let members = client.find(v1::members()).await;
     let is_target = |member: &Member| {
         member.name == args.node
             || member.name.rsplit_once('.').is_some_and(|(name, _region)| name == args.node)
     };
     let is_known = members.is_none_or(|list| list.members.iter().any(is_target));
     let before = data::on_non_voters(&client).await;
-    let left = client.send(Method::PUT, "/v1/agent/force-leave", &query, None).await;
-    left.map_err(failed("Error force-leaving server"))?;
+    client.call(v1::force_leave().query(&query), "Error force-leaving server").await?;
     data::warn_if_left(&client, &before).await;
     if !is_known {
         output::note(format!("warning: no server is named \"{}\"; nothing was changed", args.node));

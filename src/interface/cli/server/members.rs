@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
+use stead_api_client::v1;
 use stead_view::status::MemberStatus;
 use stead_view::{Member, Members};
 
@@ -10,7 +11,7 @@ use crate::connection::Connection;
 use crate::exit::Outcome;
 use crate::output::{self, row, table};
 use crate::output_format::OutputFormat;
-use crate::request::{decode, get, try_get};
+use crate::request::decode;
 
 /// List the servers and their status
 #[derive(Debug, clap::Args)]
@@ -30,7 +31,7 @@ async fn leaders(members: &[Member], connection: &Connection) -> BTreeMap<String
         if !leaders.contains_key(region) {
             // The route needs no token, and another region may not know the caller's.
             let client = connection.in_region(region).with_token(String::new()).client();
-            let leader = try_get(&client, "/v1/status/leader", &[]).await;
+            let leader = client.find(v1::leader()).await;
             leaders.insert(region.to_owned(), leader.unwrap_or_default());
         }
     }
@@ -39,8 +40,7 @@ async fn leaders(members: &[Member], connection: &Connection) -> BTreeMap<String
 
 pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
-    let Members::<Value> { members } =
-        get(&client, "/v1/agent/members", &[], "Error querying servers").await?;
+    let Members::<Value> { members } = client.call(v1::members().read_as(), "Error querying servers").await?;
     if let Some(text) = args.format.render(&members)? {
         output::line(text);
         return Ok(0);

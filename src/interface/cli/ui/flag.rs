@@ -3,15 +3,16 @@
 //! The link goes to stderr, so that the command's output is unchanged. It does not log in.
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
+use stead_api_client::v1;
 use stead_model::job_alias;
-use stead_view::{AgentSelf, PrefixMatch};
+use stead_view::PrefixMatch;
 
 use super::{find_page, find_route};
 use crate::client::{Client, escape};
 use crate::connection::Connection;
 use crate::desktop::Browser;
 use crate::exit::Failure;
-use crate::request::{decode, get};
+use crate::request::decode;
 use crate::{output, resolve};
 
 /// Commands whose page follows from their command line. `job run` and `job dispatch` define the flag
@@ -106,8 +107,7 @@ impl Request {
                 format!("/ui/nodes/{}", id_of(resolve::node_json(client, id).await?)?)
             }
             ("node", None) if self.is_own_node => {
-                let agent: AgentSelf =
-                    get(client, "/v1/agent/self", &[], "Error querying the agent").await?;
+                let agent = client.call(v1::agent(), "Error querying the agent").await?;
                 format!("/ui/nodes/{}", escape(agent.node_id().unwrap_or_default()))
             }
             ("node", None) => "/ui/nodes".to_owned(),

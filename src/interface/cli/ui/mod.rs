@@ -5,12 +5,12 @@
 pub(super) mod flag;
 mod route;
 
-use http::Method;
 use serde_json::json;
 use stead_api::duration;
+use stead_api_client::v1;
 use stead_model::Nanos;
 use stead_model::acl::ANONYMOUS;
-use stead_view::{AclToken, AgentSelf, CreatedOneTimeToken, PrefixMatch, SearchResult};
+use stead_view::{AclToken, AgentSelf, PrefixMatch, SearchResult};
 
 use self::route::Route;
 use super::acl::auth_method::parse_ttl;
@@ -18,7 +18,7 @@ use super::client::{Client, ClientConfig, ClientError, escape};
 use super::connection::Connection;
 use super::desktop::{self, Browser};
 use super::exit::{Failure, Outcome};
-use super::request::{decode, failed, get, put, send, try_get};
+use super::request::{decode, failed};
 use super::{format, output, resolve};
 
 /// Lifetime of the token for root, unless the cluster's maximum is shorter.
@@ -105,11 +105,11 @@ async fn find_route(client: &Client, browser: &Browser) -> Result<Route, Failure
     let address = &client.config().address;
     if let Some(host) = client.ssh_host() {
         // Without the admin socket, the relay uses the default port.
-        let agent: Option<AgentSelf> = try_get(&client.anonymous(), "/v1/agent/self", &[]).await;
+        let agent = client.anonymous().find(v1::agent()).await;
         if agent.as_ref().is_some_and(|it| !it.config.ui.enabled) {
             return Err(disabled());
         }
-        client.get("/v1/status/leader", &[]).await.map_err(failed(CONTEXT))?;
+        client.call(v1::leader(), CONTEXT).await?;
         return Ok(Route::through_ssh(&agent.unwrap_or_default().config.stead.http, &host));
     }
     if !address.starts_with("unix://") {
@@ -122,7 +122,7 @@ async fn find_route(client: &Client, browser: &Browser) -> Result<Route, Failure
     }
     // On the admin socket, a request without a token can always read it.
     let admin = Client::new(ClientConfig { token: String::new(), ..client.config().clone() });
-    let AgentSelf { config, .. } = get(&admin, "/v1/agent/self", &[], CONTEXT).await?;
+    let AgentSelf { config, .. } = admin.call(v1::agent(), CONTEXT).await?;
     let route = Route::to_listeners(&config.stead.http, browser).filter(|_| config.ui.enabled);
     let route = route.ok_or_else(disabled)?;
     if config.stead.http.verifies_clients {
@@ -137,7 +137,7 @@ async fn find_route(client: &Client, browser: &Browser) -> Result<Route, Failure
 async fn find_page(client: &Client, id: &str) -> Result<String, Failure> {
     let body = json!({ "Prefix": id, "Context": "all" });
     let SearchResult { matches } =
-        decode(put(client, "/v1/search", &[], &body, "Error querying search").await?)?;
+        client.call(v1::search().body(&body), "Error querying search").await?;
     let of_context = |context: &'static str| {
         matches.get(context).into_iter().flatten().map(move |found| (context, found.clone()))
     };
@@ -145,7 +145,7 @@ async fn find_page(client: &Client, id: &str) -> Result<String, Failure> {
     if let Some(exact) = found.iter().find(|(_, found)| found == id) {
         found = vec![exact.clone()];
     } else {
-        let nodes: Vec<PrefixMatch> = try_get(client, "/v1/nodes", &[]).await.unwrap_or_default();
+        let nodes: Vec<PrefixMatch> = client.find(v1::nodes().read_as()).await.unwrap_or_default();
         if let Some(node) = nodes.into_iter().find(|node| node.name == id) {
             found = vec![("nodes", node.id)];
         }
@@ -173,8 +173,7 @@ async fn one_time_token(
     ttl: Option<Nanos>,
 ) -> Result<Option<String>, Failure> {
     let mut client = connection.client();
-    let token: AclToken =
-        get(&client, "/v1/acl/token/self", &[], "Error fetching self token").await?;
+    let token = client.call(v1::own_token(), "Error fetching self token").await?;
     match token.accessor_id.as_str() {
         "acls-disabled" => return Ok(None),
         ANONYMOUS => {
@@ -192,20 +191,20 @@ async fn one_time_token(
         _ => {}
     }
     let context = "Error creating a one-time token";
-    let created: CreatedOneTimeToken =
-        send(&client, Method::POST, "/v1/acl/token/onetime", &[], context).await?;
+    let created = client.call(v1::create_one_time_token(), context).await?;
     Ok(Some(escape(&created.one_time_token.secret_id)))
 }
 
 /// Creates a management token that expires, and returns its secret.
 async fn create_token(client: &Client, ttl: Option<Nanos>) -> Result<String, Failure> {
-    let agent: AgentSelf = try_get(client, "/v1/agent/self", &[]).await.unwrap_or_default();
+    let agent = client.find(v1::agent()).await.unwrap_or_default();
     let max_ttl = Some(Nanos(agent.config.stead.token_max_ttl)).filter(|max| *max > Nanos::ZERO);
     let ttl = ttl.or_else(|| max_ttl.map(|max| max.min(DEFAULT_TTL))).unwrap_or(DEFAULT_TTL);
     let name = format!("Web UI login of {}@{}", desktop::user_name(), desktop::hostname());
     let request =
         json!({ "Name": name, "Type": "management", "ExpirationTTL": duration::format(ttl) });
-    let created = put(client, "/v1/acl/token", &[], &request, "Error creating a token for the UI");
+    let created =
+        client.call(v1::create_token().body(&request).json(), "Error creating a token for the UI");
     let created = created.await.map_err(|failure| match max_ttl {
         Some(max) if ttl > max => failure
             .hint("raise `acl { token_max_expiration_ttl }` on the servers to allow a longer -ttl"),

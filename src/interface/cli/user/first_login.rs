@@ -3,7 +3,8 @@
 use std::net::{IpAddr, UdpSocket};
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde_json::json;
+use stead_api_client::v1;
 use stead_sys::clock;
 use stead_view::account::UserLink;
 use stead_view::status::CertificateStatus;
@@ -12,7 +13,7 @@ use stead_view::{IngressRoute, IngressStatus};
 use crate::client::Client;
 use crate::exit::{Failure, Outcome};
 use crate::output::line;
-use crate::request::{decode, put, try_get};
+use crate::request::decode;
 
 /// Exit code if the agent runs, but the web UI is not ready at its name.
 const NOT_READY_EXIT_CODE: u8 = 2;
@@ -26,14 +27,8 @@ pub(crate) async fn run(client: &Client, host: &str) -> Outcome {
     let addresses = resolve(host).await;
     let status = wait_for_route(client, host).await?;
     let request = json!({ "Role": "admin", "FirstAdmin": true });
-    let link = put(
-        client,
-        "/v1/users/invite",
-        &[],
-        &request,
-        "stead is running, but failed to create the login link",
-    )
-    .await?;
+    let call = v1::invite_user().body(&request).json();
+    let link = client.call(call, "stead is running, but failed to create the login link").await?;
     let mut problems = route_problems(status.ui_route(), host);
     if addresses.is_empty() {
         problems.insert(
@@ -98,15 +93,14 @@ async fn wait_for_route(client: &Client, host: &str) -> Result<IngressStatus, Fa
     let deadline = clock::monotonic() + ROUTE_TIMEOUT;
     let (mut is_first, mut earlier) = (true, None);
     loop {
-        let status: Option<IngressStatus> = try_get(client, "/v1/ingress/status", &[]).await;
+        let status: Option<IngressStatus> = client.find(v1::ingress().read_as()).await;
         let route = status.as_ref().and_then(IngressStatus::ui_route);
         if let Some(route) = route
             && std::mem::take(&mut is_first)
             && has_failed_order(route)
         {
             let query = [("name", host)];
-            let renewed =
-                put(client, "/v1/ingress/certificates/renew", &query, &Value::Null, "").await;
+            let renewed = client.call(v1::renew_certificate().query(&query), "").await;
             earlier = renewed.ok().map(|_| route.certificates.clone());
         }
         let is_settled = route.is_some_and(|it| {

@@ -3,7 +3,8 @@
 
 pub(super) mod first_login;
 
-use serde_json::{Value, json};
+use serde_json::json;
+use stead_api_client::{Call, v1};
 use stead_view::IngressStatus;
 use stead_view::account::{User, UserLink};
 
@@ -12,7 +13,6 @@ use super::client::Client;
 use super::exit::{Failure, Outcome};
 use super::output::{self, row, table};
 use super::output_format::OutputFormat;
-use super::request::{decode, get, put, try_get};
 use super::{format, ui};
 
 const ROLES: [&str; 3] = ["viewer", "operator", "admin"];
@@ -66,56 +66,39 @@ pub(super) enum Command {
 pub(super) async fn run(command: Command, client: &Client) -> Outcome {
     match command {
         Command::List { format } => {
-            let users = get(client, "/v1/users", &[], "Error listing the users").await?;
+            let users = client.call(v1::users().json(), "Error listing the users").await?;
             return format.print(users, |users: Vec<User>| describe(&users));
         }
         Command::Invite { name, role } => {
             let request = json!({ "Name": name.unwrap_or_default(), "Role": role });
-            print_link(
-                client,
-                "/v1/users/invite",
-                &request,
-                &format!("creates a user with the role {role}"),
-            )
-            .await?;
+            let effect = format!("creates a user with the role {role}");
+            print_link(client, v1::invite_user().body(&request), &effect).await?;
         }
         Command::Reset { name } => {
             let effect = "sets a new password; the old one and the second factor are removed";
-            print_link(client, "/v1/users/reset", &json!({ "Name": name }), effect).await?;
+            print_link(client, v1::reset_user().body(&json!({ "Name": name })), effect).await?;
         }
         Command::Role { name, role } => {
             let request = json!({ "Name": name, "Role": role });
-            put(client, "/v1/users/role", &[], &request, "Error changing the role").await?;
+            client.call(v1::set_user_role().body(&request), "Error changing the role").await?;
             output::line(format!("{name} now has the role {role}"));
         }
         Command::Delete { name, .. } => {
-            put(
-                client,
-                "/v1/users/delete",
-                &[],
-                &json!({ "Name": name }),
-                "Error removing the user",
-            )
-            .await?;
+            let call = v1::delete_user().body(&json!({ "Name": name }));
+            client.call(call, "Error removing the user").await?;
             output::line(format!("Removed {name}"));
         }
     }
     Ok(0)
 }
 
-async fn print_link(
-    client: &Client,
-    path: &str,
-    request: &Value,
-    effect: &str,
-) -> Result<(), Failure> {
-    let ingress: IngressStatus =
-        try_get(client, "/v1/ingress/status", &[]).await.unwrap_or_default();
+async fn print_link(client: &Client, call: Call<UserLink>, effect: &str) -> Result<(), Failure> {
+    let ingress: IngressStatus = client.find(v1::ingress().read_as()).await.unwrap_or_default();
     let (origin, tunnel) = match ingress.ui_origin() {
         Some(origin) => (origin.to_owned(), None),
         None => ui::origin_and_tunnel(client).await?,
     };
-    let link: UserLink = decode(put(client, path, &[], request, "Error creating the link").await?)?;
+    let link = client.call(call, "Error creating the link").await?;
     if let Some(tunnel) = tunnel {
         output::note(format!(
             "The web UI has no host name, so the link needs a tunnel: {tunnel}\n\

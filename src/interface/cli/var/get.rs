@@ -1,9 +1,11 @@
 //! The `var get` command.
 
 use stead_api::variable::Variable;
+use stead_api_client::v1;
+use stead_model::variable::trim_path;
 use stead_sys::error::ErrorKind;
 
-use super::{route, show};
+use super::show;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output;
@@ -26,7 +28,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
-    let found = connection.client().get_json(&route(&args.path), &[]).await;
+    let found = v1::variable(trim_path(&args.path)).send(&connection.client()).await;
     let variable: Variable = found.map_err(|error| match error.kind() {
         ErrorKind::NotFound => Failure::new("Variable not found"),
         _ => failed("Error retrieving variable")(error),

@@ -1,6 +1,7 @@
 //! The `var list` command.
 
 use serde_json::Value;
+use stead_api_client::v1;
 use stead_view::VariableStub;
 
 use crate::connection::Connection;
@@ -43,7 +44,11 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let query: Vec<(&str, &str)> =
         given.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))).collect();
     let context = "Error retrieving vars";
-    let response = connection.client().get("/v1/vars", &query).await.map_err(failed(context))?;
+    let response = connection
+        .client()
+        .respond(&v1::variables().query(&query))
+        .await
+        .map_err(failed(context))?;
     let json: Value = response.json().map_err(failed(context))?;
     let default_format = if output::is_terminal() { "table" } else { "json" };
     output::line(match args.out.as_deref().unwrap_or(default_format) {

@@ -3,17 +3,16 @@
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use bytes::Bytes;
-use http::Method;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use stead_api::variable::{Lock, Variable};
+use stead_api_client::v1;
 use stead_model::Items;
+use stead_model::variable::trim_path;
 use tokio::process::Child;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::put::read_spec;
-use super::route;
 use crate::client::{Client, ClientError};
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
@@ -68,8 +67,8 @@ pub(crate) async fn run(mut args: Args, connection: &Connection) -> Outcome {
     let wanted = Lock { ttl, lock_delay, ..Lock::default() };
     let (ttl, _) =
         wanted.times().map_err(|error| Failure::with_context("Error acquiring lock", &error))?;
-    let (client, route) = (connection.client(), route(&args.path));
-    let mut holder = Holder { client, route, lock: wanted, items: spec.items };
+    let (client, path) = (connection.client(), trim_path(&args.path).to_owned());
+    let mut holder = Holder { client, path, lock: wanted, items: spec.items };
     let mut seen = "0".to_owned();
     while !holder.change("lock-acquire").await.map_err(failed("Error acquiring lock"))? {
         if args.early_return {
@@ -78,7 +77,7 @@ pub(crate) async fn run(mut args: Args, connection: &Connection) -> Outcome {
         }
         // The first query returns immediately, with the index to block on.
         let poll = [("index", seen.as_str()), ("wait", LOCK_POLL_WAIT)];
-        let poll = holder.client.get(&holder.route, &poll).await;
+        let poll = holder.client.respond(&v1::variable(&holder.path).query(&poll)).await;
         seen = poll.map_err(failed("Error waiting for the lock"))?.index.to_string();
     }
     let outcome = match start(&args) {
@@ -95,7 +94,7 @@ pub(crate) async fn run(mut args: Args, connection: &Connection) -> Outcome {
 /// State for acquiring, renewing and releasing one lock.
 struct Holder {
     client: Client,
-    route: String,
+    path: String,
     lock: Lock,
     /// Items to write when acquiring the lock. `None` leaves the variable's items unchanged.
     items: Option<Items>,
@@ -107,9 +106,9 @@ impl Holder {
         let items = self.items.clone().filter(|_| operation == "lock-acquire");
         let wanted = Variable { lock: Some(self.lock.clone()), items, ..Variable::default() };
         // Serializing a `Variable` cannot fail.
-        let body = Bytes::from(serde_json::to_vec(&wanted).unwrap_or_default());
-        let query = [(operation, "")];
-        match self.client.send(Method::PUT, &self.route, &query, Some(body)).await {
+
+        let call = v1::put_variable(&self.path).with(operation, "").body(&wanted);
+        match self.client.respond(&call).await {
             Ok(response) => {
                 self.lock = response.json::<Variable>()?.lock.unwrap_or_default();
                 Ok(true)

@@ -12,7 +12,7 @@ pub(super) use put::value_of;
 use stead_api::decode;
 use stead_api::variable::Variable;
 
-use super::client::{ClientError, escape};
+use super::client::ClientError;
 use super::connection::Connection;
 use super::exit::{Failure, Outcome};
 use super::format::time;
@@ -37,11 +37,6 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
         Command::Purge(args) => purge::run(args, connection).await,
         Command::Put(args) => put::run(args, connection).await,
     }
-}
-
-/// Returns the API path of a variable.
-fn route(path: &str) -> String {
-    format!("/v1/var/{}", escape(stead_model::variable::trim_path(path)))
 }
 
 /// Like `failed`, but explains a check-and-set or lock conflict.

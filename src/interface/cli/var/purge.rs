@@ -1,11 +1,12 @@
 //! The `var purge` command.
 
-use http::Method;
+use stead_api_client::v1;
+use stead_model::variable::trim_path;
 
-use super::{route, write_failed};
+use super::write_failed;
 use crate::connection::Connection;
 use crate::exit::Outcome;
-use crate::{output, request};
+use crate::output;
 
 /// Delete a variable
 #[derive(Debug, clap::Args)]
@@ -21,8 +22,8 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let index = args.check_index.map(|index| index.to_string());
     let query: Vec<(&str, &str)> = index.iter().map(|index| ("cas", index.as_str())).collect();
     let client = connection.client();
-    let is_missing = request::is_missing(&client, &route(&args.path)).await;
-    let purged = client.send(Method::DELETE, &route(&args.path), &query, None).await;
+    let is_missing = client.lacks(v1::variable(trim_path(&args.path))).await;
+    let purged = client.respond(&v1::delete_variable(trim_path(&args.path)).query(&query)).await;
     purged.map_err(write_failed("Error purging variable", args.check_index))?;
     output::line(format!("Successfully purged variable \"{}\"!", args.path));
     if is_missing {

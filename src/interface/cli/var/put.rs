@@ -2,14 +2,14 @@
 
 use std::borrow::Cow;
 
-use bytes::Bytes;
-use http::Method;
 use stead_api::decode;
 use stead_api::variable::Variable;
+use stead_api_client::v1;
 use stead_model::reason::Refusal;
+use stead_model::variable::trim_path;
 use stead_sys::text;
 
-use super::{route, show, write_failed};
+use super::{show, write_failed};
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::{input, output, spec};
@@ -58,11 +58,8 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         query.push(("cas", &index));
     }
     let context = "Error creating variable";
-    let body =
-        serde_json::to_vec(&variable).map_err(|error| Failure::with_context(context, &error))?;
-    let path = route(&variable.path);
-    let response =
-        connection.client().send(Method::PUT, &path, &query, Some(Bytes::from(body))).await;
+    let call = v1::put_variable(trim_path(&variable.path)).query(&query).body(&variable);
+    let response = connection.client().respond(&call).await;
     let stored: Variable = response
         .and_then(|response| response.json())
         .map_err(write_failed(context, check_index))
@@ -88,7 +85,7 @@ fn build_variable(args: &Args, connection: &Connection) -> Result<Variable, Fail
     let words: Vec<&str> =
         std::iter::once(&args.path).chain(&args.items).map(String::as_str).collect();
     let (path, words) = match words.split_first() {
-        Some((path, rest)) if !is_file(path) => (stead_model::variable::trim_path(path), rest),
+        Some((path, rest)) if !is_file(path) => (trim_path(path), rest),
         _ => ("", words.as_slice()),
     };
     let (file, items) = match words.split_first() {

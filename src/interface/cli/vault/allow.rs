@@ -1,6 +1,7 @@
 //! The `vault allow` command: writes a read policy for secrets, and grants it.
 
 use serde_json::{Value, json};
+use stead_api_client::v1;
 use stead_model::reason::Refusal;
 use stead_model::vault::{SECRET_PREFIX, acl_name, clean_path, job_acl_name, read_policy};
 use stead_sys::error::ErrorKind;
@@ -9,7 +10,7 @@ use super::{grant, note_data_segment};
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output;
-use crate::request::{failed, put};
+use crate::request::failed;
 
 /// Allow a role or policy of `vault` blocks to read secrets
 ///
@@ -35,8 +36,8 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
     let namespace = connection.namespace().unwrap_or_else(|| "default".to_owned());
     let for_job = args.job.as_ref().map(|job| job_acl_name(&args.name, &namespace, job));
     let name = for_job.unwrap_or_else(|| acl_name(&args.name));
-    let (client, route) = (connection.client(), format!("/v1/acl/policy/{name}"));
-    let current: Value = match client.get_json(&route, &[]).await {
+    let client = connection.client();
+    let current = match v1::policy(&name).json().send(&client).await {
         Err(error) if error.kind() == ErrorKind::NotFound => Value::Null,
         Err(error) if Refusal::of(&error.to_string()) == Some(Refusal::AclDisabled) => {
             output::line("ACLs are disabled, so every job with a `vault` block reads all secrets");
@@ -58,7 +59,7 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
         "Rules": read_policy(paths.iter().map(String::as_str)),
         "JobACL": current["JobACL"],
     });
-    put(&client, &route, &[], &policy, "Error writing ACL policy").await?;
+    client.call(v1::put_policy(&name).body(&policy), "Error writing ACL policy").await?;
     output::line(format!("Policy {name:?} can read {}", paths.join(", ")));
     if args.job.is_none() {
         output::note(format!("hint: grant it with `stead vault grant -job ID {name}`"));

@@ -1,6 +1,6 @@
 //! The `vault grant`, `vault revoke` and `vault grants` commands.
 
-use http::Method;
+use stead_api_client::{Call, v1};
 use stead_model::vault::Grant;
 use stead_sys::error::ErrorKind;
 
@@ -8,9 +8,7 @@ use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output::{self, row, table};
 use crate::output_format::OutputFormat;
-use crate::request::{failed, get};
-
-const ROUTE: &str = "/v1/vault/grants";
+use crate::request::failed;
 
 /// Selects a policy and a job
 #[derive(Debug, clap::Args)]
@@ -37,7 +35,7 @@ pub(crate) struct ListArgs {
 async fn change(
     args: &Args,
     connection: &Connection,
-    method: Method,
+    call: Call<Vec<Grant>>,
     hint: &str,
 ) -> Result<Vec<Grant>, Failure> {
     let query = [
@@ -45,8 +43,7 @@ async fn change(
         ("job", args.job.as_deref().unwrap_or_default()),
         ("all_jobs", if args.all_jobs { "true" } else { "false" }),
     ];
-    let response = connection.client().send(method, ROUTE, &query, None).await;
-    response.and_then(|response| response.json()).map_err(|error| {
+    call.query(&query).send(&connection.client()).await.map_err(|error| {
         let is_missing = error.kind() == ErrorKind::NotFound;
         let failure = failed("Error changing grants")(error);
         if is_missing { failure.hint(hint) } else { failure }
@@ -62,7 +59,7 @@ fn jobs(grant: &Grant) -> String {
 
 pub(super) async fn grant(args: &Args, connection: &Connection) -> Outcome {
     let hint = "`stead vault allow` creates a policy for secrets; without ACLs, none is needed";
-    for grant in change(args, connection, Method::PUT, hint).await? {
+    for grant in change(args, connection, v1::add_vault_grant(), hint).await? {
         output::line(format!("Granted policy {:?} to {}", grant.policy, jobs(&grant)));
     }
     Ok(0)
@@ -71,14 +68,14 @@ pub(super) async fn grant(args: &Args, connection: &Connection) -> Outcome {
 pub(super) async fn revoke(args: &Args, connection: &Connection) -> Outcome {
     let hint = "`stead vault grants` lists the grants; a policy that is attached to a job is \
         detached by `stead acl policy apply` without -job";
-    for grant in change(args, connection, Method::DELETE, hint).await? {
+    for grant in change(args, connection, v1::remove_vault_grant(), hint).await? {
         output::line(format!("Revoked policy {:?} from {}", grant.policy, jobs(&grant)));
     }
     Ok(0)
 }
 
 pub(super) async fn list(args: ListArgs, connection: &Connection) -> Outcome {
-    let grants = get(&connection.client(), ROUTE, &[], "Error listing grants").await?;
+    let grants = connection.client().call(v1::vault_grants(), "Error listing grants").await?;
     args.format.print(grants, |grants: Vec<Grant>| {
         if grants.is_empty() {
             return "No grants found".to_owned();

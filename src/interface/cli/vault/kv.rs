@@ -2,18 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use http::Method;
 use serde_json::{Map, Value, json};
+use stead_api_client::v1;
 use stead_model::vault::text_items;
 use stead_sys::error::ErrorKind;
 
-use super::{note_data_segment, route};
+use super::{at, note_data_segment};
 use crate::client::{Client, ClientError};
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output::{self, row, table};
 use crate::output_format::OutputFormat;
-use crate::request::{self, failed};
+use crate::request::failed;
 use crate::{input, var};
 
 #[derive(Debug, clap::Subcommand)]
@@ -88,7 +88,7 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
 
 /// Reads a secret. The keys of its values are the user's, so it is not decoded with Go's rules.
 async fn read(client: &Client, path: &str) -> Result<Value, Failure> {
-    client.get_json(&route("secret", path)?, &[]).await.map_err(|error: ClientError| {
+    at(v1::secret, path)?.send(client).await.map_err(|error: ClientError| {
         if error.kind() != ErrorKind::NotFound {
             return failed("Error reading secret")(error);
         }
@@ -117,8 +117,7 @@ async fn list(client: &Client, args: ListArgs) -> Outcome {
     let folder = args.path.as_deref().unwrap_or_default().trim_matches('/');
     let prefix = if folder.is_empty() { String::new() } else { format!("{folder}/") };
     let query = [("prefix", prefix.as_str())];
-    let paths: Vec<String> =
-        request::get(client, "/v1/vault/secrets", &query, "Error listing secrets").await?;
+    let paths = client.call(v1::secrets().query(&query), "Error listing secrets").await?;
     let names = paths.iter().filter_map(|it| it.strip_prefix(&prefix)?.split_inclusive('/').next());
     args.format.print(json!(names.collect::<BTreeSet<_>>()), |names: Vec<String>| {
         if names.is_empty() { "No secrets found".to_owned() } else { names.join("\n") }
@@ -138,9 +137,9 @@ async fn put(client: &Client, args: PutArgs) -> Outcome {
         let (name, value) = pair.ok_or_else(invalid)?;
         data.insert(name.to_owned(), var::value_of(value)?.into());
     }
-    let (route, body) = (route("secret", &path)?, json!({ "Data": data }));
-    let written = request::put(client, &route, &[], &body, "Error writing secret").await?;
-    output::line(format!("Wrote version {} of secret {path:?}", written["Version"]));
+    let call = at(v1::put_secret, &path)?.body(&json!({ "Data": data }));
+    let written = client.call(call, "Error writing secret").await?;
+    output::line(format!("Wrote version {} of secret {path:?}", written.version));
     note_data_segment(&path);
     Ok(0)
 }
@@ -157,12 +156,8 @@ fn json_object(argument: &str) -> Result<Map<String, Value>, Failure> {
 }
 
 async fn delete(client: &Client, path: &str) -> Outcome {
-    let route = route("secret", path)?;
-    let is_missing = request::is_missing(client, &route).await;
-    client
-        .send(Method::DELETE, &route, &[], None)
-        .await
-        .map_err(failed("Error deleting secret"))?;
+    let is_missing = client.lacks(at(v1::secret, path)?).await;
+    client.call(at(v1::delete_secret, path)?, "Error deleting secret").await?;
     output::line(format!("Deleted secret {path:?}"));
     if is_missing {
         output::note("The secret did not exist");

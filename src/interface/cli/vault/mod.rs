@@ -5,9 +5,9 @@ mod grant;
 mod kv;
 mod mount;
 
+use stead_api_client::{Call, Route};
 use stead_model::vault::clean_path;
 
-use super::client::escape;
 use super::connection::Connection;
 use super::exit::{Failure, Outcome};
 
@@ -42,11 +42,9 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
     }
 }
 
-/// Returns the API path of the `secret` or `mount` at `path`.
-fn route(kind: &str, path: &str) -> Result<String, Failure> {
-    let path = clean_path(path).map_err(Failure::new)?;
-    let segments: Vec<String> = path.split('/').map(escape).collect();
-    Ok(format!("/v1/vault/{kind}/{}", segments.join("/")))
+/// Returns the request of `route` for a path in the store.
+fn at<T>(route: Route<T>, path: &str) -> Result<Call<T>, Failure> {
+    Ok(route(&clean_path(path).map_err(Failure::new)?))
 }
 
 /// Prints a note if `path` was probably copied from a template.

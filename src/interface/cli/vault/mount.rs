@@ -1,15 +1,14 @@
 //! The `vault mount` and `vault mounts` commands.
 
-use http::Method;
 use serde_json::json;
+use stead_api_client::v1;
 use stead_model::vault::Mount;
 
-use super::route;
+use super::at;
 use crate::connection::Connection;
 use crate::exit::Outcome;
 use crate::output::{self, row, table};
 use crate::output_format::OutputFormat;
-use crate::request::{failed, get, put};
 
 /// Record the KV version of a mount
 ///
@@ -35,21 +34,22 @@ pub(crate) struct ListArgs {
 }
 
 pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
-    let (client, route) = (connection.client(), route("mount", &args.path)?);
+    let client = connection.client();
     if args.delete {
-        let deleted = client.send(Method::DELETE, &route, &[], None).await;
-        deleted.map_err(failed("Error deleting mount"))?;
+        client.call(at(v1::delete_vault_mount, &args.path)?, "Error deleting mount").await?;
         output::line(format!("Deleted the record of mount {:?}", args.path));
     } else {
         let body = json!({ "Type": "kv", "Version": args.version });
-        put(&client, &route, &[], &body, "Error writing mount").await?;
+        client
+            .call(at(v1::put_vault_mount, &args.path)?.body(&body), "Error writing mount")
+            .await?;
         output::line(format!("Mount {:?} is KV version {}", args.path, args.version));
     }
     Ok(0)
 }
 
 pub(super) async fn list(args: ListArgs, connection: &Connection) -> Outcome {
-    let mounts = get(&connection.client(), "/v1/vault/mounts", &[], "Error listing mounts").await?;
+    let mounts = connection.client().call(v1::vault_mounts(), "Error listing mounts").await?;
     args.format.print(mounts, |mounts: Vec<Mount>| {
         if mounts.is_empty() {
             return "No mounts found".to_owned();

@@ -1,16 +1,14 @@
 //! The `volume claim` commands.
 
-use http::Method;
+use stead_api_client::v1;
 use stead_model::host_volume::TaskGroupClaim;
 
-use crate::client::{Client, escape};
+use crate::client::Client;
 use crate::exit::{Failure, Outcome};
 use crate::format;
 use crate::output::{self, row, table};
 use crate::output_format::OutputFormat;
-use crate::request::{failed, get};
 
-const LIST_PATH: &str = "/v1/volumes/claims";
 const LIST_CONTEXT: &str = "Error listing task group host volume claims";
 
 #[derive(Debug, clap::Subcommand)]
@@ -57,7 +55,7 @@ pub(super) async fn run(command: Command, client: &Client) -> Outcome {
         [("job_id", &args.job), ("task_group", &args.group), ("volume_name", &args.volume_name)];
     let query: Vec<_> =
         filters.into_iter().filter_map(|(key, value)| Some((key, value.as_deref()?))).collect();
-    let claims = get(client, LIST_PATH, &query, LIST_CONTEXT).await?;
+    let claims = client.call(v1::volume_claims().query(&query).json(), LIST_CONTEXT).await?;
     args.format.print(claims, |claims: Vec<TaskGroupClaim>| claims_table(&claims, args.verbose))
 }
 
@@ -75,7 +73,7 @@ fn claims_table(claims: &[TaskGroupClaim], verbose: bool) -> String {
 
 async fn delete(args: &DeleteArgs, client: &Client) -> Outcome {
     let prefix = &args.claim;
-    let mut claims: Vec<TaskGroupClaim> = get(client, LIST_PATH, &[], LIST_CONTEXT).await?;
+    let mut claims = client.call(v1::volume_claims(), LIST_CONTEXT).await?;
     claims.retain(|claim| !prefix.is_empty() && claim.id.starts_with(prefix));
     let TaskGroupClaim { id, namespace, job_id, task_group_name, volume_name, .. } =
         match claims.as_slice() {
@@ -94,9 +92,8 @@ async fn delete(args: &DeleteArgs, client: &Client) -> Outcome {
         output::line("The claim was not deleted");
         return Ok(0);
     }
-    let path = format!("/v1/volumes/claim/{}", escape(id));
-    let sent = client.send(Method::DELETE, &path, &[("namespace", namespace.as_str())], None).await;
-    sent.map_err(failed("Error deleting claim"))?;
+    let call = v1::delete_volume_claim(id).namespace(namespace.as_str());
+    client.call(call, "Error deleting claim").await?;
     output::line(format!("Task group host volume claim {id} successfully deleted"));
     Ok(0)
 }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde_json::json;
+use stead_api_client::{Call, Route, v1};
 use stead_jobspec::{MISSING_VOLUME_TYPE, Source, VolumeSpec, VolumeType};
 use stead_model::csi::Volume;
 use stead_model::host_volume::{HostVolume, VolumeState};
@@ -11,10 +12,9 @@ use stead_sys::clock;
 use super::Kind;
 use super::errors::explain;
 use super::resolve::{self, Prefix, VolumeRef};
-use crate::client::{Client, escape};
+use crate::client::Client;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
-use crate::request::{decode, put, watch};
 use crate::{format, input, output};
 
 /// Time that a node has to list a volume that it has created.
@@ -60,8 +60,8 @@ pub(super) async fn create(args: CreateArgs, connection: &Connection) -> Outcome
     const CONTEXT: &str = "Error creating volume";
     let (client, spec) = prepare(&args.spec, connection).await?;
     if spec.kind == VolumeType::Csi {
-        let created = put_csi(&client, &spec, "/create", CONTEXT).await?;
-        for Volume { external_id, id, .. } in decode::<Vec<Volume>>(created["Volumes"].clone())? {
+        let created = put_csi(&client, &spec, v1::create_csi_volume, CONTEXT).await?;
+        for Volume { external_id, id, .. } in created {
             output::line(format!("Created external volume {external_id} with ID {id}"));
         }
         return Ok(0);
@@ -72,7 +72,7 @@ pub(super) async fn create(args: CreateArgs, connection: &Connection) -> Outcome
             directory with `stead volume register`",
         );
     }
-    let volume = put_host(&client, &spec, "create", CONTEXT).await?;
+    let volume = put_host(&client, &spec, v1::create_host_volume(), CONTEXT).await?;
     let created = format!("Created host volume {} with ID {}", volume.name, volume.id);
     if args.detach || volume.state == VolumeState::Ready {
         output::line(created);
@@ -97,10 +97,10 @@ pub(super) async fn register(args: RegisterArgs, connection: &Connection) -> Out
     const CONTEXT: &str = "Error registering volume";
     let (client, spec) = prepare(&args.spec, connection).await?;
     if spec.kind == VolumeType::Csi {
-        put_csi(&client, &spec, "", CONTEXT).await?;
+        put_csi(&client, &spec, v1::register_csi_volume, CONTEXT).await?;
         output::line(format!("Volume \"{}\" registered", text(&spec, "ID")));
     } else {
-        let volume = put_host(&client, &spec, "register", CONTEXT).await?;
+        let volume = put_host(&client, &spec, v1::register_host_volume(), CONTEXT).await?;
         output::line(format!("Registered host volume {} with ID {}", volume.name, volume.id));
     }
     Ok(0)
@@ -163,46 +163,41 @@ fn read(path: &str) -> Result<VolumeSpec, Failure> {
 async fn put_csi(
     client: &Client,
     spec: &VolumeSpec,
-    suffix: &str,
+    route: Route<v1::WrittenCsiVolumes>,
     context: &str,
-) -> Result<Value, Failure> {
+) -> Result<Vec<Volume>, Failure> {
     if text(spec, "ID").is_empty() {
         return Err(Failure::new(format!("{context}: `id` is empty")));
     }
-    let path = format!("/v1/volume/csi/{}{suffix}", escape(text(spec, "ID")));
-    let response = put(client, &path, &[], &json!({ "Volumes": [spec.volume] }), context)
-        .await
-        .map_err(explain)?;
-    print_warnings(&response);
-    Ok(response)
+    let call = route(text(spec, "ID")).body(&json!({ "Volumes": [spec.volume] }));
+    let response = client.call(call, context).await.map_err(explain)?;
+    print_warnings(&response.warnings);
+    Ok(response.volumes)
 }
 
 async fn put_host(
     client: &Client,
     spec: &VolumeSpec,
-    action: &str,
+    call: Call<v1::WrittenVolume>,
     context: &str,
 ) -> Result<HostVolume, Failure> {
-    let path = format!("/v1/volume/host/{action}");
-    let response = put(client, &path, &[], &json!({ "Volume": spec.volume }), context)
-        .await
-        .map_err(explain)?;
-    print_warnings(&response);
-    decode(response["Volume"].clone())
+    let call = call.body(&json!({ "Volume": spec.volume }));
+    let response = client.call(call, context).await.map_err(explain)?;
+    print_warnings(&response.warnings);
+    Ok(response.volume)
 }
 
-fn print_warnings(response: &Value) {
-    if let Some(warnings) = response["Warnings"].as_str().filter(|text| !text.is_empty()) {
+fn print_warnings(warnings: &str) {
+    if !warnings.is_empty() {
         output::note(format!("Volume Warnings:\n{warnings}\n"));
     }
 }
 
 async fn wait_until_ready(client: &Client, created: &HostVolume) -> Result<(), Failure> {
     let (volume, mut index) = (VolumeRef::from(&created.stub()), 0);
-    let (path, query) = (volume.path(""), volume.query());
     loop {
-        let current: HostVolume =
-            watch(client, &path, &query, &mut index, "Error querying volume").await?;
+        let current =
+            client.watch(volume.at(v1::host_volume), &mut index, "Error querying volume").await?;
         if current.state == VolumeState::Ready {
             return Ok(());
         }

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use stead_model::csi::{ExternalVolumeList, PluginStub, Volume, VolumeStub};
+use stead_api_client::v1;
+use stead_model::csi::{PluginStub, Volume, VolumeStub};
 use stead_model::volume::MountOptions;
 
 use crate::client::Client;
@@ -10,7 +11,6 @@ use crate::exit::{Failure, Outcome};
 use crate::format::{self, or_none};
 use crate::output::{self, pairs, row, table};
 use crate::plugin;
-use crate::request::get;
 
 /// Maximum number of pages of external volumes that are requested from one plugin.
 const MAX_PAGES: usize = 1000;
@@ -64,8 +64,7 @@ async fn print_external_of(client: &Client, plugin_id: &str) -> Result<(), Failu
     let (mut token, mut seen) = (String::new(), BTreeSet::new());
     loop {
         let query = [("plugin_id", plugin_id), ("per_page", "30"), ("next_token", token.as_str())];
-        let page: ExternalVolumeList =
-            get(client, "/v1/volumes/external", &query, &context).await?;
+        let page = client.call(v1::external_volumes().query(&query), &context).await?;
         rows.extend(page.volumes.iter().map(|one| {
             let abnormal = format!("Abnormal ({})", one.status);
             let nodes = or_none(&one.published_external_node_ids.join(","));

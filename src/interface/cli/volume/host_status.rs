@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures::StreamExt as _;
+use stead_api_client::v1;
 use stead_model::host_volume::{HostVolume, HostVolumeStub, VolumeState, VolumeUsage};
 use tokio::time::{Instant, timeout_at};
 
@@ -10,7 +11,6 @@ use super::resolve::VolumeRef;
 use crate::client::Client;
 use crate::format::{self, or_none};
 use crate::output::{self, pairs, row, table};
-use crate::request::try_get;
 
 /// Time for all measurements of one command. A volume that takes longer has an unknown usage.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,9 +32,7 @@ async fn measure_one(
     if stub.state != VolumeState::Ready || Instant::now() >= deadline {
         return None;
     }
-    let volume = VolumeRef::from(stub);
-    let (path, query) = (volume.path("/usage"), volume.query());
-    timeout_at(deadline, try_get(client, &path, &query)).await.ok()?
+    timeout_at(deadline, client.find(VolumeRef::from(stub).at(v1::volume_usage))).await.ok()?
 }
 
 /// Whether the usage is worth showing. Without data or a limit, the output is exactly Nomad's.

@@ -1,6 +1,7 @@
 //! The volume sections of `node status` and `alloc status`.
 
 use serde_json::Value;
+use stead_api_client::v1;
 use stead_model::csi::VolumeStub;
 use stead_model::host_volume::source_name;
 use stead_model::node::HostVolumeInfo;
@@ -11,12 +12,12 @@ use super::csi_status;
 use crate::client::Client;
 use crate::format::or_none;
 use crate::output::{row, table};
-use crate::request::{decode, try_get};
+use crate::request::decode;
 
 /// Lists the CSI volumes that are attached to a node, as far as the token may list them.
 pub(crate) async fn attached(client: &Client, node: &Node) -> Vec<VolumeStub> {
     let query = [("type", "csi"), ("node_id", node.id.as_str()), ("namespace", "*")];
-    try_get(client, "/v1/volumes", &query).await.unwrap_or_default()
+    client.find(v1::volumes().query(&query)).await.unwrap_or_default()
 }
 
 /// Formats the tables of `node status -verbose`, each after an empty line.

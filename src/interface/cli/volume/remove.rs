@@ -3,19 +3,20 @@
 use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
 
-use http::Method;
 use serde_json::Value;
+use stead_api_client::v1;
 use stead_model::csi::Volume;
 use stead_model::host_volume::HOLDS_DATA;
 use stead_model::trash::MOUNTED_BY;
+use stead_sys::error::split_hint;
 
 use super::resolve::{self, Prefix, VolumeRef};
 use super::{Kind, client_with_secrets};
-use crate::client::{Client, ClientError, Query};
+use crate::client::{Client, ClientError};
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output;
-use crate::request::{failed, get};
+use crate::request::failed;
 
 const DELETE_CONTEXT: &str = "Error deleting volume";
 
@@ -71,16 +72,6 @@ pub(crate) struct DetachArgs {
     node: String,
 }
 
-async fn send_delete(
-    client: &Client,
-    volume: &VolumeRef,
-    suffix: &str,
-    query: &Query<'_>,
-) -> Result<(), ClientError> {
-    let query = [query, volume.query().as_slice()].concat();
-    client.send(Method::DELETE, &volume.path(suffix), &query, None).await.map(drop)
-}
-
 fn flag(is_set: bool) -> &'static str {
     if is_set { "true" } else { "false" }
 }
@@ -123,9 +114,8 @@ async fn delete_host(
 ) -> Result<Option<Value>, Failure> {
     let options = [("force", flag(args.force)), ("no_trash", flag(args.no_trash))];
     let checks = [("if_unused", "true"), ("if_empty", flag(!args.yes))];
-    let (path, query) = (volume.path(""), [&options, volume.query().as_slice()].concat());
-    let checked = [query.as_slice(), &checks].concat();
-    let mut result = client.send(Method::DELETE, &path, &checked, None).await;
+    let call = volume.at(v1::delete_host_volume).query(&options);
+    let mut result = call.clone().query(&checks).send(client).await;
     if let Some(problem) = result.as_ref().err().and_then(objection) {
         let question = if args.no_trash { "Delete it permanently" } else { "Move it to the trash" };
         let name = &volume.name;
@@ -134,16 +124,15 @@ async fn delete_host(
         } else if !output::confirm(&format!("Volume \"{name}\" {problem}. {question}? [y/N]"))? {
             return Ok(None);
         }
-        result = client.send(Method::DELETE, &path, &query, None).await;
+        result = call.send(client).await;
     }
-    let response = result.map_err(failed(DELETE_CONTEXT)).map_err(super::errors::explain)?;
-    Ok(Some(response.json().unwrap_or_default()))
+    result.map(Some).map_err(failed(DELETE_CONTEXT)).map_err(super::errors::explain)
 }
 
 /// Returns the reason why a deletion needs a confirmation.
 fn objection(error: &ClientError) -> Option<String> {
     let ClientError::Status { status: 409, body, .. } = error else { return None };
-    let text = body.split("; hint").next()?;
+    let (text, _) = split_hint(body);
     if let Some(jobs) = text.strip_prefix(MOUNTED_BY) {
         return Some(format!("is in use by{jobs}, whose next start will lack its data"));
     }
@@ -161,13 +150,14 @@ async fn delete_csi(
     if !args.yes && std::io::stdin().is_terminal() && !output::confirm(&prompt)? {
         return Ok(false);
     }
-    let mut result = send_delete(client, volume, "/delete", &[("if_unused", "true")]).await;
+    let mut result =
+        volume.at(v1::delete_csi_volume).query(&[("if_unused", "true")]).send(client).await;
     if let Some(problem) = result.as_ref().err().and_then(objection) {
         output::note(format!("warning: volume \"{id}\" {problem}"));
         let query = args.force.then_some(("if_unused", "false"));
-        result = send_delete(client, volume, "/delete", query.as_slice()).await;
+        result = volume.at(v1::delete_csi_volume).query(query.as_slice()).send(client).await;
     }
-    result.map(|()| true).map_err(failed(DELETE_CONTEXT))
+    result.map(|_| true).map_err(failed(DELETE_CONTEXT))
 }
 
 pub(super) async fn deregister(args: DeregisterArgs, client: &Client) -> Outcome {
@@ -178,7 +168,11 @@ pub(super) async fn deregister(args: DeregisterArgs, client: &Client) -> Outcome
         output::line("Cancelling volume deregister");
         return Ok(0);
     }
-    let sent = send_delete(client, &volume, "", &[("force", flag(args.force))]).await;
+    let sent = volume
+        .at(v1::deregister_csi_volume)
+        .query(&[("force", flag(args.force))])
+        .send(client)
+        .await;
     sent.map_err(failed("Error deregistering volume"))?;
     output::line(format!("Successfully deregistered volume \"{id}\"!"));
     Ok(0)
@@ -189,7 +183,7 @@ pub(super) async fn detach(args: DetachArgs, client: &Client) -> Outcome {
     let volume = resolve::volume(client, Some(Kind::Csi), &args.volume, Prefix::Any).await?;
     // The volume's own records also name nodes that have been garbage-collected.
     let Volume { claims, attachments, .. } =
-        get(client, &volume.path(""), &volume.query(), CONTEXT).await?;
+        client.call(volume.at(v1::csi_volume), CONTEXT).await?;
     let nodes = claims.values().map(|claim| &claim.node_id).chain(attachments.keys());
     let matching: BTreeSet<_> = nodes.filter(|id| id.as_str().starts_with(&args.node)).collect();
     let node = match matching.first() {
@@ -197,7 +191,8 @@ pub(super) async fn detach(args: DetachArgs, client: &Client) -> Outcome {
         _ if uuid::Uuid::try_parse(&args.node).is_ok() => args.node,
         _ => crate::resolve::node(client, &args.node).await?.id,
     };
-    let sent = send_delete(client, &volume, "/detach", &[("node", node.as_str())]).await;
+    let sent =
+        volume.at(v1::detach_csi_volume).query(&[("node", node.as_str())]).send(client).await;
     sent.map_err(failed(CONTEXT))?;
     Ok(0)
 }

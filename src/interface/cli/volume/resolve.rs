@@ -1,14 +1,14 @@
 //! Resolves a volume by its ID, its name or a prefix of its ID.
 
+use stead_api_client::{Call, Route, v1};
 use stead_model::csi::VolumeStub;
 use stead_model::host_volume::HostVolumeStub;
 
 use super::Kind;
-use crate::client::{Client, escape};
+use crate::client::Client;
 use crate::exit::Failure;
 use crate::format;
 use crate::output::{row, table};
-use crate::request::get;
 
 /// Length of the short ID that lists show for a host volume.
 const SHORT_ID_LEN: usize = 8;
@@ -25,9 +25,9 @@ pub(crate) struct VolumeRef {
 }
 
 impl VolumeRef {
-    /// Returns the volume's API path followed by `suffix`, such as `/detach`.
-    pub(super) fn path(&self, suffix: &str) -> String {
-        format!("/v1/volume/{}/{}{suffix}", self.kind.as_str(), escape(&self.id))
+    /// Returns the request of `route` for this volume.
+    pub(super) fn at<T>(&self, route: Route<T>) -> Call<T> {
+        route(&self.id).query(&self.query())
     }
 
     /// Returns the query parameters that select the volume's namespace.
@@ -92,11 +92,12 @@ pub(crate) async fn list(client: &Client, kind: Kind) -> Result<Vec<VolumeRef>, 
     let (query, context) = ([("type", kind.as_str())], kind.list_context());
     Ok(match kind {
         Kind::Host => {
-            let stubs: Vec<HostVolumeStub> = get(client, "/v1/volumes", &query, context).await?;
+            let stubs: Vec<HostVolumeStub> =
+                client.call(v1::volumes().query(&query).read_as(), context).await?;
             stubs.iter().map(VolumeRef::from).collect()
         }
         Kind::Csi => {
-            let stubs: Vec<VolumeStub> = get(client, "/v1/volumes", &query, context).await?;
+            let stubs = client.call(v1::volumes().query(&query), context).await?;
             stubs.iter().map(VolumeRef::from).collect()
         }
     })

@@ -1,7 +1,7 @@
 //! The `volume snapshot` commands.
 
-use http::Method;
 use serde_json::json;
+use stead_api_client::v1;
 use stead_model::csi::{Snapshot, SnapshotList};
 
 use super::resolve::{self, Prefix};
@@ -10,10 +10,8 @@ use crate::connection::Connection;
 use crate::exit::Outcome;
 use crate::output::{self, row, table};
 use crate::output_format::OutputFormat;
-use crate::request::{decode, failed, get, put};
+use crate::request::decode;
 use crate::{format, plugin};
-
-const PATH: &str = "/v1/volumes/snapshot";
 
 /// Length of a provider's volume ID without `-verbose`, as in Nomad.
 const SHORT_VOLUME_ID_LEN: usize = 12;
@@ -84,8 +82,8 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
         Command::Delete(args) => {
             let client = client_with_secrets(connection, &args.secret)?;
             let query = [("plugin_id", args.plugin.as_str()), ("snapshot_id", &args.snapshot)];
-            let sent = client.send(Method::DELETE, PATH, &query, None).await;
-            sent.map_err(failed("Error deleting snapshot"))?;
+            let call = v1::delete_volume_snapshot().query(&query);
+            client.call(call, "Error deleting snapshot").await?;
             Ok(0)
         }
     }
@@ -102,7 +100,8 @@ async fn create(args: &CreateArgs, connection: &Connection) -> Outcome {
     let body = json!({ "Snapshots": [{
         "SourceVolumeID": volume.id, "Name": args.name, "Secrets": secrets, "Parameters": parameters,
     }] });
-    let created = put(&client, PATH, &volume.query(), &body, "Error snapshotting volume").await?;
+    let call = v1::snapshot_volume().query(&volume.query()).body(&body);
+    let created = client.call(call, "Error snapshotting volume").await?;
     output::line(snapshots_table(&decode::<SnapshotList>(created)?.snapshots, args.verbose));
     Ok(0)
 }
@@ -115,7 +114,7 @@ async fn list(args: &ListArgs, connection: &Connection) -> Outcome {
     let mut query = vec![("plugin_id", plugin.as_str()), ("per_page", per_page.as_str())];
     query.extend(args.page_token.as_deref().map(|token| ("next_token", token)));
     let context = format!("Error querying CSI external snapshots for plugin \"{plugin}\"");
-    let json = get(&client, PATH, &query, &context).await?;
+    let json = client.call(v1::volume_snapshots().query(&query), &context).await?;
     if let Some(text) = args.format.render(&json)? {
         output::line(text);
         return Ok(0);

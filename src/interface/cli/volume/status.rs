@@ -1,6 +1,6 @@
 //! The `volume status` command.
 
-use serde_json::Value;
+use stead_api_client::v1;
 
 use super::resolve::{self, Prefix};
 use super::{Kind, csi_status, host_status};
@@ -8,7 +8,7 @@ use crate::client::Client;
 use crate::exit::{Failure, Outcome};
 use crate::output;
 use crate::output_format::OutputFormat;
-use crate::request::{decode, get};
+use crate::request::decode;
 
 /// List volumes, or show the status of one volume
 ///
@@ -67,13 +67,16 @@ pub(crate) async fn run(args: Args, client: &Client) -> Outcome {
 
 async fn show(client: &Client, word: &str, args: &Args) -> Outcome {
     let volume = resolve::volume(client, args.kind, word, Prefix::Any).await?;
-    let json: Value =
-        get(client, &volume.path(""), &volume.query(), "Error querying volume").await?;
+    let call = match volume.kind {
+        Kind::Host => volume.at(v1::host_volume).json(),
+        Kind::Csi => volume.at(v1::csi_volume).json(),
+    };
+    let json = client.call(call, "Error querying volume").await?;
     if let Some(text) = args.format.render(&json)? {
         output::line(text);
         return Ok(0);
     }
-    let allocs: Vec<_> = decode(json["Allocations"].clone())?;
+    let allocs = decode::<v1::UsedBy>(json.clone())?.allocations;
     let (summary, sections) = match volume.kind {
         Kind::Host => host_status::detail(client, &decode(json)?).await,
         Kind::Csi => csi_status::detail(&decode(json)?, args.verbose),
@@ -96,7 +99,7 @@ async fn list(client: &Client, kind: Kind, args: &Args) -> Outcome {
     let mut query = vec![("type", kind.as_str())];
     query.extend(node.as_deref().map(|id| ("node_id", id)));
     query.extend(args.node_pool.as_deref().map(|pool| ("node_pool", pool)));
-    let json: Value = get(client, "/v1/volumes", &query, kind.list_context()).await?;
+    let json = client.call(v1::volumes().query(&query).json(), kind.list_context()).await?;
     if let Some(text) = args.format.render(&json)? {
         output::line(text);
         return Ok(0);

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use futures::StreamExt as _;
+use stead_api_client::Call;
 use stead_view::UsageHistory;
 
 use crate::api;
@@ -24,22 +25,25 @@ pub(super) enum Missing {
     Unreachable,
 }
 
-/// Requests the paths concurrently. The results are in the same order.
-pub(super) async fn all(cx: &Context, paths: Vec<String>) -> Vec<Result<UsageHistory, Missing>> {
+/// Sends the requests concurrently. The results are in the same order.
+pub(super) async fn all(
+    cx: &Context,
+    calls: Vec<Call<UsageHistory>>,
+) -> Vec<Result<UsageHistory, Missing>> {
     let deadline = tokio::time::Instant::now() + TIMEOUT;
     let mut requests = Vec::new();
-    for path in paths {
-        requests.push(Box::pin(one(cx, path, deadline)));
+    for call in calls {
+        requests.push(Box::pin(one(cx, call, deadline)));
     }
     futures::stream::iter(requests).buffered(MAX_CONCURRENT_REQUESTS).collect().await
 }
 
 async fn one(
     cx: &Context,
-    path: String,
+    call: Call<UsageHistory>,
     deadline: tokio::time::Instant,
 ) -> Result<UsageHistory, Missing> {
-    let read = async { api::bytes(cx.api.open(&path).await?).await };
+    let read = async { api::bytes(cx.api.open(call).await?).await };
     let body = match tokio::time::timeout_at(deadline, read).await {
         Ok(Ok(body)) => body,
         Ok(Err(error)) if error.is_denied() => return Err(Missing::Denied),

@@ -23,12 +23,12 @@ use fetch::Missing;
 use maud::{Markup, html};
 pub(crate) use recent::{Recent, Trend, Trends, recent};
 use scale::Unit;
+use stead_api_client::{Call, v1};
 use stead_view::Allocation;
 use stead_view::status::ClientStatus;
 
 use crate::context::Context;
 use crate::html::{Icon, empty, format, segments};
-use crate::link;
 
 const NANOS_PER_SEC: i64 = 1_000_000_000;
 /// Query field that selects one of [`RANGES`].
@@ -62,22 +62,14 @@ pub(crate) enum Subject<'a> {
 
 impl Subject<'_> {
     /// Returns the API path for each node.
-    fn paths(self) -> Vec<String> {
+    fn calls(self) -> Vec<Call<stead_view::UsageHistory>> {
         match self {
-            Self::Node(id) => {
-                vec![link::with_query("/v1/client/stats/history", &[("node_id", id)])]
-            }
-            Self::Alloc(alloc) => {
-                vec![format!("/v1/client/allocation/{}/stats/history", link::escape(&alloc.id))]
-            }
+            Self::Node(id) => vec![v1::node_history().given(&[("node_id", id)])],
+            Self::Alloc(alloc) => vec![v1::alloc_history(&alloc.id)],
             Self::Job { namespace, id, nodes } => {
-                let path = link::job_api(namespace, id, "/stats/history");
-                let path = path.replacen("/v1/", "/v1/client/", 1);
+                let call = v1::job_history(id).namespace(namespace);
                 let nodes: BTreeSet<_> = nodes.iter().filter(|node| !node.is_empty()).collect();
-                nodes
-                    .into_iter()
-                    .map(|node| link::with_query(&path, &[("node_id", node)]))
-                    .collect()
+                nodes.into_iter().map(|node| call.clone().with("node_id", node)).collect()
             }
         }
     }
@@ -94,8 +86,8 @@ pub(crate) async fn usage(cx: &Context, subject: Subject<'_>) -> Markup {
     // With one end for all nodes, their steps line up even if their clocks differ.
     let end = unix_seconds(cx).to_string();
     let window = [(RANGE_PARAM, range.value), ("end", end.as_str())];
-    let paths = subject.paths().iter().map(|path| link::with_query(path, &window)).collect();
-    let responses = fetch::all(cx, paths).await;
+    let calls = subject.calls().into_iter().map(|call| call.given(&window)).collect();
+    let responses = fetch::all(cx, calls).await;
     let nodes = responses.len();
     let missing: Vec<Missing> =
         responses.iter().filter_map(|one| one.as_ref().err().copied()).collect();

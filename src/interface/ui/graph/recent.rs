@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use stead_api_client::v1;
 use stead_view::{Points, UsageSeries};
 
 use super::chart::{add_points, sum};
 use super::fetch;
 use crate::context::Context;
-use crate::link;
 
 /// The last hour of one quantity.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -81,11 +81,8 @@ pub(crate) async fn recent(cx: &Context, nodes: &[&str]) -> Recent {
     nodes.sort_unstable();
     nodes.dedup();
     let end = super::unix_seconds(cx).to_string();
-    let path = |node: &&str| {
-        link::with_query("/v1/client/stats/summary", &[("node_id", node), ("end", &end)])
-    };
-    let paths = nodes.iter().map(path).collect();
-    let responses = fetch::all(cx, paths).await;
+    let call = |node: &&str| v1::usage_summary().given(&[("node_id", node), ("end", &end)]);
+    let responses = fetch::all(cx, nodes.iter().map(call).collect()).await;
     let mut recent = Recent::default();
     for (node, history) in nodes.iter().zip(responses) {
         for series in history.iter().flat_map(|history| &history.series) {

@@ -5,6 +5,7 @@
 use maud::{Markup, html};
 pub(crate) use stead_api::size::binary as bytes;
 use stead_model::Timestamp;
+use stead_sys::error::split_hint;
 
 const NANOS_PER_SEC: i64 = 1_000_000_000;
 
@@ -105,6 +106,12 @@ fn local_time(nanos: i64, style: &str) -> Markup {
 /// Renders the placeholder for a missing value.
 pub(crate) fn none() -> Markup {
     html! { span.muted { "–" } }
+}
+
+/// Returns the message in the text of an error, and then its hint if it has one.
+pub(crate) fn message_and_hint(text: &str) -> impl Iterator<Item = &str> {
+    let (message, hint) = split_hint(text);
+    std::iter::once(message).chain(hint)
 }
 
 #[cfg(test)]

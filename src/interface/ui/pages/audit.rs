@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use maud::{Markup, html};
+use stead_api_client::v1;
 use stead_model::audit::{Entry, Listing, Outcome};
 
 use super::cluster;
 use crate::context::Context;
 use crate::error::Result;
 use crate::html::{Page, Section, Tone, badge, format, search_box, table};
-use crate::link;
 use crate::route::{Route, page};
 
 pub(super) const ROUTES: &[Route] = &[page!("audit", show)];
@@ -30,7 +30,7 @@ async fn show(cx: &Context) -> Result<Page> {
         ("since", since.as_deref().unwrap_or_default()),
         ("next_token", cx.query.get("page")),
     ];
-    let log: Listing = cx.api.get(&link::with_query("/v1/audit", &fields)).await?;
+    let log = cx.api.call(v1::audit_log().given(&fields)).await?;
     let mut users = vec![("", "Everyone")];
     users.extend(log.users.iter().map(|name| (name.as_str(), name.as_str())));
     let head = html! { th { "Action" } th.optional { "From" } th { "Result" } };

@@ -1,6 +1,7 @@
 //! The first steps of a new installation, on the overview. Each is derived from the current state.
 
 use maud::{Markup, html};
+use stead_api_client::v1;
 use stead_model::acl::Permission;
 use stead_view::{AlertStatus, BackupOperation, Checklist};
 
@@ -12,8 +13,6 @@ use crate::response::Outcome;
 use crate::route::{Route, action};
 
 pub(super) const ROUTES: &[Route] = &[action!("checklist/dismiss", dismiss)];
-
-const API_PATH: &str = "/v1/checklist";
 
 /// Returns nothing once all steps are done or dismissed, and for a caller who is no admin.
 pub(crate) async fn card(cx: &Context, has_app: bool) -> Markup {
@@ -81,12 +80,11 @@ async fn read(cx: &Context) -> Option<(Checklist, AlertStatus)> {
     if !cx.allows(Permission::Management) {
         return None;
     }
-    let state =
-        cluster::from_node::<Checklist>(cx, API_PATH).await.ok().filter(|it| !it.is_dismissed)?;
-    Some((state, cluster::from_node(cx, "/v1/alerts").await.ok()?))
+    let state = cluster::from_node(cx, v1::checklist()).await.ok().filter(|it| !it.is_dismissed)?;
+    Some((state, cluster::from_node(cx, v1::alerts()).await.ok()?))
 }
 
 async fn dismiss(cx: &Context) -> Result<Outcome> {
-    cx.api.delete(API_PATH).await?;
+    cx.api.call(v1::dismiss_checklist()).await?;
     Ok(Outcome::done("The pages Backups and Alerts have the same steps."))
 }

@@ -2,20 +2,19 @@
 
 use std::time::Duration;
 
-use axum::body::Body;
-use axum::http::{Method, StatusCode};
+use axum::http::StatusCode;
 use axum::response::Response;
 use futures::StreamExt as _;
 use maud::{Markup, html};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use stead_view::{Described, NodeStub};
+use stead_api_client::{Call, v1};
+use stead_view::NodeStub;
 
-use crate::api;
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::{Icon, empty, format};
-use crate::{link, response};
+use crate::{api, link, response};
 
 /// Time that a page waits for a node.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -26,37 +25,35 @@ const MAX_NAME_CHARS: usize = 80;
 const MAX_JOB_LINKS: usize = 3;
 
 /// Reads a resource that a node serves.
-pub(super) async fn from_node<T: DeserializeOwned>(cx: &Context, path: &str) -> Result<T> {
+pub(super) async fn from_node<T: DeserializeOwned>(cx: &Context, call: Call<T>) -> Result<T> {
     let api = cx.api.unwatched();
-    tokio::time::timeout(NODE_TIMEOUT, api.get(path)).await.unwrap_or_else(|_| {
+    tokio::time::timeout(NODE_TIMEOUT, api.call(call)).await.unwrap_or_else(|_| {
         Err(UiError::new(StatusCode::GATEWAY_TIMEOUT, "The node did not respond in time."))
     })
 }
 
 /// Lists the nodes by name. Returns none if the token may not read them.
 pub(super) async fn nodes(cx: &Context) -> Result<Vec<NodeStub>> {
-    let mut nodes: Vec<NodeStub> = cx.api.optional("/v1/nodes").await?.unwrap_or_default();
+    let mut nodes = cx.api.optional(v1::nodes()).await?.unwrap_or_default();
     nodes.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(nodes)
 }
 
 /// Lists the namespaces that the token can see.
 pub(super) async fn namespaces(cx: &Context) -> Result<Vec<String>> {
-    let found: Vec<Described> = cx.api.optional("/v1/namespaces").await?.unwrap_or_default();
+    let found = cx.api.optional(v1::namespaces()).await?.unwrap_or_default();
     Ok(found.into_iter().map(|namespace| namespace.name).collect())
 }
 
-/// Sends a PUT request whose response is a stream of JSON lines. Passes each line to `each`, and
-/// returns its first result. A line with `Error` is an error.
-pub(super) async fn follow<T: Send>(
+/// Sends a request whose response is a stream of JSON lines. Reads them until `is_last` is
+/// true. A line with `Error` is an error.
+pub(super) async fn follow<E: DeserializeOwned>(
     cx: &Context,
-    path: &str,
-    body: &Value,
-    mut each: impl FnMut(Value) -> Option<T> + Send,
-) -> Result<T> {
+    call: Call<E>,
+    mut is_last: impl FnMut(E) -> bool + Send,
+) -> Result<()> {
     let failed = |text: &str| UiError::new(StatusCode::BAD_GATEWAY, format::capitalize(text));
-    let body = if body.is_null() { Body::empty() } else { Body::from(body.to_string()) };
-    let response = cx.api.send(cx.api.request(Method::PUT, path, body)?).await?;
+    let response = cx.api.open(call).await?;
     let (mut chunks, mut buffer) = (response.into_body().into_data_stream(), Vec::new());
     while buffer.len() <= MAX_LINE_BYTES
         && let Some(Ok(chunk)) = chunks.next().await
@@ -68,8 +65,8 @@ pub(super) async fn follow<T: Send>(
             if let Some(error) = line["Error"].as_str() {
                 return Err(failed(error));
             }
-            if let Some(result) = each(line) {
-                return Ok(result);
+            if is_last(api::decode(line)?) {
+                return Ok(());
             }
         }
     }

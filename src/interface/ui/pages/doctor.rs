@@ -1,11 +1,12 @@
 //! The findings of `stead doctor` for a node. The checks run once per visit, and on request.
 
+use axum::http::StatusCode;
 use axum::http::request::Parts;
-use axum::http::{Method, StatusCode};
 use axum::response::Response;
 use maud::{Markup, html};
+use stead_api_client::v1;
+use stead_view::Finding;
 use stead_view::status::FindingState;
-use stead_view::{AgentSelf, Finding, NodeStub};
 
 use super::cluster;
 use crate::context::Context;
@@ -17,19 +18,18 @@ use crate::route::{Route, page, raw};
 
 pub(super) const ROUTES: &[Route] = &[page!("doctor", doctor), raw!("doctor/findings", findings)];
 
-const API_PATH: &str = "/v1/agent/doctor";
 /// Maximum number of problems, and of passed checks, that are shown.
 const MAX_FINDINGS: usize = 200;
 const MAX_TEXT_CHARS: usize = 4_000;
 
 async fn doctor(cx: &Context) -> Result<Page> {
-    if !cx.api.may(Method::GET, API_PATH).await {
+    if !cx.api.may(v1::doctor()).await {
         let error = UiError::new(StatusCode::FORBIDDEN, "Permission denied");
         return Err(error.hint("The host checks need a management token."));
     }
     // The checks are most useful when the cluster has no leader, so neither read may fail the page.
-    let nodes: Vec<NodeStub> = cx.api.get("/v1/nodes?stale").await.unwrap_or_default();
-    let agent: AgentSelf = cx.api.get("/v1/agent/self").await.unwrap_or_default();
+    let nodes = cx.api.call(v1::nodes().with("stale", "true")).await.unwrap_or_default();
+    let agent = cx.api.call(v1::agent()).await.unwrap_or_default();
     let own = nodes.iter().find(|node| Some(node.id.as_str()) == agent.node_id());
     let mut options: Vec<(&str, &str)> = (nodes.iter())
         .filter(|node| Some(node.id.as_str()) != agent.node_id())
@@ -58,21 +58,22 @@ async fn doctor(cx: &Context) -> Result<Page> {
 }
 
 async fn findings(cx: Context, _: Parts) -> Result<Response> {
-    let path = link::with_query(API_PATH, &[("node_id", cx.query.get("node"))]);
-    Ok(cluster::fragment(match cx.api.get::<Vec<Finding>>(&path).await {
-        Ok(mut findings) => {
-            // These are not checks that passed, and have a page of their own.
-            findings.retain(|it| it.check != "reach" || tone(it) != Tone::Good);
-            report(&findings, cx.now)
-        }
-        Err(error) => {
-            let body = html! {
-                p { (prose(&format::capitalize(&error.message))) }
-                p { "You can also run " code { "sudo stead doctor" } " on the host." }
-            };
-            notice(Tone::Bad, "The checks did not run", &body)
-        }
-    }))
+    Ok(cluster::fragment(
+        match cx.api.call(v1::doctor().given(&[("node_id", cx.query.get("node"))])).await {
+            Ok(mut findings) => {
+                // These are not checks that passed, and have a page of their own.
+                findings.retain(|it| it.check != "reach" || tone(it) != Tone::Good);
+                report(&findings, cx.now)
+            }
+            Err(error) => {
+                let body = html! {
+                    p { (prose(&format::capitalize(&error.message))) }
+                    p { "You can also run " code { "sudo stead doctor" } " on the host." }
+                };
+                notice(Tone::Bad, "The checks did not run", &body)
+            }
+        },
+    ))
 }
 
 fn prose(text: &str) -> Markup {

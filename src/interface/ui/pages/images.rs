@@ -1,21 +1,19 @@
 //! The container images in a node's store.
 
-use axum::http::Method;
 use maud::{Markup, html};
-use serde_json::{Value, json};
+use serde_json::json;
+use stead_api_client::v1;
 use stead_view::status::NodeStatus;
 use stead_view::{Allocation, Image, NodeStub, RemovedImages};
 
 use super::cluster;
 use super::jobs::placement::prose;
-use crate::api;
 use crate::context::Context;
 use crate::error::Result;
 use crate::html::{
     Action, Icon, Page, Section, Tone, dialog, empty, field, format, link_button, notice,
     open_dialog, paginate, search_box, table,
 };
-use crate::link;
 use crate::response::Outcome;
 use crate::route::{Route, action, page};
 
@@ -25,10 +23,6 @@ pub(super) const ROUTES: &[Route] = &[
     action!("images/remove", remove),
     action!("images/gc", remove_unused),
 ];
-
-fn api_path(node_id: &str, suffix: &str) -> String {
-    link::with_query(&format!("/v1/client/images{suffix}"), &[("node_id", node_id)])
-}
 
 /// Removes the prefix of Docker Hub, which job files leave out.
 fn familiar(reference: &str) -> &str {
@@ -47,7 +41,7 @@ fn title(image: &Image) -> String {
 }
 
 async fn list(cx: &Context) -> Result<Page> {
-    let mut nodes: Vec<NodeStub> = cx.api.get("/v1/nodes").await?;
+    let mut nodes = cx.api.call(v1::nodes()).await?;
     nodes.sort_by(|a, b| {
         (a.status() != NodeStatus::Ready, &a.name).cmp(&(b.status() != NodeStatus::Ready, &b.name))
     });
@@ -62,18 +56,19 @@ async fn list(cx: &Context) -> Result<Page> {
     let toolbar = html! {
         form.toolbar data-filter { (search_box(cx, "Search images")) (cluster::node_select(&options, &node.id)) }
     };
-    let mut images: Vec<Image> = match cluster::from_node(cx, &api_path(&node.id, "")).await {
-        Ok(images) => images,
-        Err(error) => {
-            let cause = html! { p { (prose(&format::capitalize(&error.message))) } };
-            let title = format!("The images of {} cannot be listed", cluster::name(&node.name));
-            return Ok(page.body(html! { (toolbar) (notice(Tone::Warning, &title, &cause)) }));
-        }
-    };
+    let mut images: Vec<Image> =
+        match cluster::from_node(cx, v1::images().given(&[("node_id", &node.id)])).await {
+            Ok(images) => images,
+            Err(error) => {
+                let cause = html! { p { (prose(&format::capitalize(&error.message))) } };
+                let title = format!("The images of {} cannot be listed", cluster::name(&node.name));
+                return Ok(page.body(html! { (toolbar) (notice(Tone::Warning, &title, &cause)) }));
+            }
+        };
     images.sort_by_cached_key(|image| (image.references.is_empty(), title(image)));
-    let may = cx.api.may(Method::PUT, &api_path(&node.id, "/gc")).await;
-    let path = link::node_allocations_api(&node.id);
-    let allocs: Vec<Allocation> = cx.api.optional(&path).await?.unwrap_or_default();
+    let may = cx.api.may(v1::prune_images().given(&[("node_id", &node.id)])).await;
+    let call = v1::node_allocs(&node.id).with("own_group", "true");
+    let allocs = cx.api.optional(call).await?.unwrap_or_default();
     let matching: Vec<&Image> = images
         .iter()
         .filter(|it| cluster::is_match(cx, it.references.iter().chain([&it.id])))
@@ -159,20 +154,28 @@ fn row(cx: &Context, node: &NodeStub, image: &Image, allocs: &[Allocation], may:
 
 async fn pull(cx: &Context) -> Result<Outcome> {
     let reference = cx.form.required("reference")?;
-    let (path, body) =
-        (api_path(cx.form.required("node")?, "/pull"), json!({ "Reference": reference }));
-    cluster::follow(cx, &path, &body, |line| line.get("Images").map(drop)).await?;
+    let call = v1::pull_image().with("node_id", cx.form.required("node")?);
+    let call = call.body(&json!({ "Reference": reference }));
+    cluster::follow(cx, call, |event| event.images.is_some()).await?;
     Ok(Outcome::done(format!("Pulled {}.", format::truncate(reference, 120))))
 }
 
 async fn remove(cx: &Context) -> Result<Outcome> {
-    let path = api_path(cx.form.required("node")?, "");
-    let path = link::with_query(&path, &[("image", cx.form.required("image")?)]);
-    Ok(removed(&api::decode(cx.api.delete(&path).await?)?))
+    Ok(removed(
+        &cx.api
+            .call(
+                v1::remove_image()
+                    .given(&[("node_id", cx.form.required("node")?)])
+                    .given(&[("image", cx.form.required("image")?)]),
+            )
+            .await?,
+    ))
 }
 
 async fn remove_unused(cx: &Context) -> Result<Outcome> {
-    Ok(removed(&cx.api.put(&api_path(cx.form.required("node")?, "/gc"), &Value::Null).await?))
+    Ok(removed(
+        &cx.api.call(v1::prune_images().given(&[("node_id", cx.form.required("node")?)])).await?,
+    ))
 }
 
 fn removed(result: &RemovedImages) -> Outcome {

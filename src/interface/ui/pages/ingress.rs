@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use maud::{Markup, html};
+use stead_api_client::v1;
 use stead_view::status::CertificateStatus;
 use stead_view::{
-    IngressAddress, IngressAddresses, IngressCertificate, IngressNode, IngressReport, IngressRoute,
-    IngressStatus,
+    IngressAddress, IngressCertificate, IngressNode, IngressReport, IngressRoute, IngressStatus,
 };
 
 use super::cluster;
@@ -23,7 +23,6 @@ use crate::route::{Route, page};
 
 pub(super) const ROUTES: &[Route] = &[page!("ingress", show)];
 
-const API_PATH: &str = "/v1/ingress/status";
 /// The status has no blocking query, because it includes the state of the proxies.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3);
 const MAX_PROBLEMS: usize = 8;
@@ -34,7 +33,7 @@ const EXAMPLE: &str =
 /// Returns the routes for their URLs, of all jobs if `job` is empty. Returns none after a failure.
 pub(super) async fn routes(cx: &Context, namespace: &str, job: &str) -> IngressStatus {
     let fields = [("namespace", namespace), ("job", job), ("brief", "true")];
-    cx.api.unwatched().get(&link::with_query(API_PATH, &fields)).await.unwrap_or_default()
+    cx.api.unwatched().call(v1::ingress().given(&fields).read_as()).await.unwrap_or_default()
 }
 
 /// Returns the page of one route.
@@ -44,13 +43,11 @@ fn url(route: &IngressRoute) -> String {
 
 async fn show(cx: &Context) -> Result<Page> {
     let name = cx.query.get("route");
-    let path = link::with_query(API_PATH, &[("namespace", "*"), ("name", name)]);
-    let report: IngressReport = cx.api.get(&path).await?;
+    let report = cx.api.call(v1::ingress().given(&[("namespace", "*"), ("name", name)])).await?;
     let all = &report.status;
     if name.is_empty() {
         // Not every reader of routes may read these.
-        let followed: IngressAddresses =
-            cx.api.unwatched().get("/v1/ingress/addresses").await.unwrap_or_default();
+        let followed = cx.api.unwatched().call(v1::addresses()).await.unwrap_or_default();
         return Ok(list(cx, all, &followed.addresses).refresh(REFRESH_INTERVAL));
     }
     let route = all.routes.iter().find(|route| route.name == name).ok_or_else(|| {
@@ -103,7 +100,7 @@ fn title(route: &IngressRoute) -> String {
 
 /// Splits a message into its cause and its hint.
 fn sentences(text: &str) -> impl Iterator<Item = String> {
-    let parts = text.splitn(2, "; hint: ").filter(|part| !part.is_empty());
+    let parts = format::message_and_hint(text).filter(|part| !part.is_empty());
     parts.map(|part| format::truncate(&format::capitalize(part), MAX_MESSAGE_CHARS))
 }
 

@@ -4,6 +4,7 @@
 use axum::http::request::Parts;
 use axum::response::Response;
 use maud::{Markup, html};
+use stead_api_client::v1;
 use stead_view::reach::{AppReach, Item, Kind};
 
 use super::cluster;
@@ -26,9 +27,9 @@ pub(super) fn app_link(namespace: &str, id: &str) -> Markup {
     html! { a href=(url) { "If it were taken over" } }
 }
 
-fn with_selection(cx: &Context, url: &str) -> String {
+fn selection(cx: &Context) -> [(&str, &str); 2] {
     let namespace = Some(cx.query.get("namespace")).filter(|it| !it.is_empty()).unwrap_or("*");
-    link::with_query(url, &[("namespace", namespace), ("job", cx.query.get("job"))])
+    [("namespace", namespace), ("job", cx.query.get("job"))]
 }
 
 fn reach(cx: &Context) -> impl Future<Output = Result<Page>> {
@@ -39,13 +40,12 @@ fn reach(cx: &Context) -> impl Future<Output = Result<Page>> {
             @if !cx.query.get("job").is_empty() { (link_button(Icon::JOBS, "All apps", "/ui/reach")) }
             button.button type="button" data-reload="reach" { (Icon::RESTART) "Check again" }
         })
-        .body(cluster::lazy("reach", &with_selection(cx, "/ui/reach/apps"), &placeholder));
+        .body(cluster::lazy("reach", &link::with_query("/ui/reach/apps", &selection(cx)), &placeholder));
     std::future::ready(Ok(page))
 }
 
 async fn apps(cx: Context, _: Parts) -> Result<Response> {
-    let path = with_selection(&cx, "/v1/reach");
-    Ok(cluster::fragment(match cx.api.get::<Vec<AppReach>>(&path).await {
+    Ok(cluster::fragment(match cx.api.call(v1::reach().given(&selection(&cx))).await {
         Ok(all) if all.is_empty() => {
             empty(Icon::JOBS, "No apps", &html! { p { "An app is listed once it has a job." } })
         }

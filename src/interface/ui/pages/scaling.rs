@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use maud::{Markup, html};
-use stead_view::{AutoscalerPolicy, AutoscalerStatus, format_metric};
+use stead_api_client::v1;
+use stead_view::{AutoscalerPolicy, format_metric};
 
 use super::cluster;
 use super::jobs::placement::prose;
@@ -39,7 +40,7 @@ const EXAMPLE: &str = r#"scaling {
 }"#;
 
 async fn show(cx: &Context) -> Result<Page> {
-    let mut status: AutoscalerStatus = cx.api.get("/v1/scaling/status?namespace=*").await?;
+    let mut status = cx.api.call(v1::autoscaler().namespace("*")).await?;
     status.policies.sort_by_key(|policy| !policy.has_error());
     let (shown, pager) = paginate(cx, &status.policies);
     let page = Page::new(Section::SCALING, "Scaling")

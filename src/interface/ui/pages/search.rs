@@ -5,7 +5,8 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use maud::{Markup, html};
 use serde::Deserialize;
-use stead_view::{NamespaceServices, NodeStub};
+use stead_api_client::{Call, v1};
+use stead_view::NamespaceServices;
 
 use super::project;
 use crate::context::Context;
@@ -82,14 +83,15 @@ async fn search(cx: Context, _: Parts) -> Result<Response> {
 
 /// Lists the objects that the token can see. A list that fails is left out.
 async fn objects(cx: &Context, text: &str) -> Vec<Hit> {
-    let stubs = async |path: &str| cx.api.get::<Vec<Stub>>(path).await.unwrap_or_default();
+    let stubs =
+        async |list: Call<Vec<Stub>>| cx.api.call(list.namespace("*")).await.unwrap_or_default();
     let mut hits = Vec::new();
     let projects = project::all(cx).await;
     for one in &projects {
         let url = link::project(&one.namespace, &one.name);
         hits.push(Hit::new(Icon::JOBS, "Project", &one.namespace, &one.name, url));
     }
-    for job in stubs("/v1/jobs?namespace=*").await.iter().filter(|job| job.parent_id.is_empty()) {
+    for job in stubs(v1::jobs().read_as()).await.iter().filter(|job| job.parent_id.is_empty()) {
         if projects.iter().any(|one| one.name == job.id && one.namespace == job.namespace) {
             continue;
         }
@@ -101,10 +103,10 @@ async fn objects(cx: &Context, text: &str) -> Vec<Hit> {
             link::job(&job.namespace, &job.id),
         ));
     }
-    for node in cx.api.get::<Vec<NodeStub>>("/v1/nodes").await.unwrap_or_default() {
+    for node in cx.api.call(v1::nodes()).await.unwrap_or_default() {
         hits.push(Hit::new(Icon::NODES, "Node", "", &node.name, link::node(&node.id)));
     }
-    let services = cx.api.get::<Vec<NamespaceServices>>("/v1/services?namespace=*").await;
+    let services = cx.api.call(v1::services().namespace("*")).await;
     for NamespaceServices { namespace, services } in &services.unwrap_or_default() {
         for name in services.iter().map(|service| &service.service_name) {
             hits.push(Hit::new(
@@ -116,7 +118,7 @@ async fn objects(cx: &Context, text: &str) -> Vec<Hit> {
             ));
         }
     }
-    for Stub { namespace, path, .. } in &stubs("/v1/vars?namespace=*").await {
+    for Stub { namespace, path, .. } in &stubs(v1::variables().read_as()).await {
         hits.push(Hit::new(
             Icon::KEY,
             "Variable",
@@ -129,9 +131,8 @@ async fn objects(cx: &Context, text: &str) -> Vec<Hit> {
         && text.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-')
     {
         let prefix = &text[..MIN_ID_PREFIX];
-        for alloc in
-            stubs(&format!("/v1/allocations?namespace=*&task_states=false&prefix={prefix}")).await
-        {
+        let list = v1::allocs().with("task_states", "false").with("prefix", prefix);
+        for alloc in stubs(list.read_as()).await {
             let id = if text.len() > 8 { &alloc.id } else { format::short_id(&alloc.id) };
             let label = format!("{id} {}", alloc.name);
             hits.push(Hit::new(

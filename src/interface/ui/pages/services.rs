@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
+use stead_api_client::v1;
 use stead_sys::escape::GoString;
 use stead_view::status::CheckStatus;
-use stead_view::{Allocation, CheckResults, Node, ServiceInstance, host_port};
+use stead_view::{Node, ServiceInstance, host_port};
 
 use super::allocations::addresses::{self, Addresses};
 use super::cluster;
@@ -20,7 +21,6 @@ use crate::route::{Route, page};
 
 pub(super) const ROUTES: &[Route] = &[page!("services", list), page!("services/*", detail)];
 
-const API_PATH: &str = "/v1/services/instances";
 /// Maximum number of tags in a row of the list, and on a service's page.
 const MAX_TAGS: [usize; 2] = [2, 100];
 /// Maximum number of instances whose failed checks or ports are read.
@@ -64,7 +64,7 @@ fn jobs(instances: &[&ServiceInstance]) -> Markup {
 }
 
 async fn list(cx: &Context) -> Result<Page> {
-    let instances: Vec<ServiceInstance> = cx.api.get(&format!("{API_PATH}?namespace=*")).await?;
+    let instances = cx.api.call(v1::service_instances().namespace("*")).await?;
     let page = Page::new(Section::SERVICES, "Services")
         .subtitle(html! { span { "The names by which your jobs find each other" } });
     if instances.is_empty() {
@@ -120,8 +120,8 @@ fn service_row(instances: &[&ServiceInstance]) -> Markup {
 
 async fn detail(cx: &Context) -> Result<Page> {
     let (namespace, name) = cx.namespaced();
-    let path = link::with_query(API_PATH, &[("namespace", namespace), ("name", name)]);
-    let all: Vec<ServiceInstance> = cx.api.get(&path).await?;
+    let call = v1::service_instances().given(&[("namespace", namespace), ("name", name)]);
+    let all = cx.api.call(call).await?;
     let mut instances: Vec<&ServiceInstance> = all.iter().collect();
     instances.sort_by_key(|&it| (it.status() == CheckStatus::Success, &it.node_name, it.port));
     let Some(first) = instances.first() else {
@@ -137,8 +137,7 @@ async fn detail(cx: &Context) -> Result<Page> {
         html! { th { "Address" } th { "Health" } th { "Allocation" } th.optional { "Node" } };
     let rows = html! { @for instance in shown { (instance_row(instance)) } };
     let (failures, ports) = (failures(cx, &instances).await, ports(cx, first).await);
-    let node: Option<Node> =
-        cx.api.unwatched().get(&format!("/v1/node/{}", link::escape(&first.node_id))).await.ok();
+    let node = cx.api.unwatched().call(v1::node(&first.node_id)).await.ok();
     let tags = tags(&instances, MAX_TAGS[1], 300);
     Ok(Page::new(Section::SERVICES, name)
         .badges(html! { (badge(tone, &label)) (cluster::namespace_tag(namespace)) })
@@ -190,8 +189,8 @@ async fn failures(cx: &Context, instances: &[&ServiceInstance]) -> Markup {
 }
 
 async fn failed_checks(cx: &Context, instance: &ServiceInstance) -> Markup {
-    let path = format!("/v1/client/allocation/{}/checks", link::escape(&instance.alloc_id));
-    let checks: CheckResults = cluster::from_node(cx, &path).await.unwrap_or_default();
+    let checks =
+        cluster::from_node(cx, v1::alloc_checks(&instance.alloc_id)).await.unwrap_or_default();
     let failed = checks
         .values()
         .filter(|it| it.service == instance.service_name && it.status() == CheckStatus::Failure);
@@ -211,8 +210,8 @@ async fn failed_checks(cx: &Context, instance: &ServiceInstance) -> Markup {
 
 /// Returns the addresses of an instance's port, with who can reach them.
 async fn ports(cx: &Context, instance: &ServiceInstance) -> Markup {
-    let path = format!("/v1/allocation/{}", link::escape(&instance.alloc_id));
-    let Ok(alloc) = cx.api.unwatched().get::<Allocation>(&path).await else {
+    let call = v1::alloc(&instance.alloc_id);
+    let Ok(alloc) = cx.api.unwatched().call(call).await else {
         return Markup::default();
     };
     let mut found = Addresses::load(cx, &[&alloc]).await.of(&alloc);

@@ -1,7 +1,7 @@
 //! The standby copies of a job or a project, and the button that fails over to one.
 
 use maud::{Markup, html};
-use serde_json::json;
+use stead_api_client::v1;
 use stead_model::acl::Permission;
 use stead_view::{Failover, FailoverRequest, Move, Standby};
 
@@ -22,8 +22,7 @@ pub(super) const TITLE: &str = "Standby copy";
 /// Returns the copies of the requested job.
 pub(super) async fn read(cx: &Context) -> Result<Vec<Standby>> {
     let (namespace, job) = target(cx);
-    let path = link::with_query("/v1/standby", &[("namespace", namespace), ("job", job)]);
-    cx.api.unwatched().get(&path).await
+    cx.api.unwatched().call(v1::standbys().given(&[("namespace", namespace), ("job", job)])).await
 }
 
 /// Returns nothing for a job without a copy.
@@ -38,7 +37,7 @@ pub(super) async fn card(cx: &Context) -> Markup {
 
 pub(super) async fn details(cx: &Context, copies: &[Standby]) -> Markup {
     let (namespace, job) = target(cx);
-    let all: Vec<Failover> = cx.api.unwatched().get("/v1/failovers").await.unwrap_or_default();
+    let all = cx.api.unwatched().call(v1::failovers()).await.unwrap_or_default();
     let last =
         all.iter().rfind(|it| it.namespace == namespace && it.jobs.iter().any(|id| id == job));
     html! {
@@ -142,14 +141,13 @@ async fn fail_over(cx: &Context) -> Result<Outcome> {
         accept_loss: cx.form.flag("accept_loss"),
         ..FailoverRequest::default()
     };
-    let started: Failover = cx.api.put("/v1/failovers", &json!(request)).await?;
+    let started = cx.api.call(v1::fail_over().body(&request)).await?;
     Ok(Outcome::done(format!("Started the failover to {}.", cluster::name(&started.to))))
 }
 
 /// Returns the problems for the overview, each with its element ID and its subject.
 pub(super) async fn failures(cx: &Context) -> Vec<(String, Markup, Problem)> {
-    let copies: Vec<Standby> =
-        cluster::from_node(cx, "/v1/standby?namespace=*").await.unwrap_or_default();
+    let copies = cluster::from_node(cx, v1::standbys().namespace("*")).await.unwrap_or_default();
     let problem = |copy: &Standby| {
         let url = link::job(&copy.namespace, &copy.job);
         let subject = html! { "The standby copy of " a href=(url) { (cluster::name(&copy.job)) } };

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use axum::http::Method;
 use maud::{Markup, html};
-use serde_json::json;
+use stead_api_client::v1;
+use stead_compose::calls;
 use stead_compose::record::{Source, Summary};
 use stead_model::acl::{Capability, Permission};
-use stead_view::{ImageStatus, ImageUpdates, UpdateRequest, UpdateRun, short_image};
+use stead_view::{ImageStatus, UpdateRequest, UpdateRun, short_image};
 
 use super::cluster;
 use super::jobs::placement::prose;
@@ -24,20 +24,19 @@ use crate::route::{Route, action, page};
 pub(super) const ROUTES: &[Route] =
     &[page!("updates", show), action!("updates/check", check), action!("updates/apply", apply)];
 
-const CHECK_PATH: &str = "/v1/updates/check?namespace=*";
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3);
 const MAX_HISTORY: usize = 50;
 const EXAMPLE: &str = "meta {\n  stead_auto_update = \"digest\"\n}";
 
 async fn show(cx: &Context) -> Result<Page> {
-    let mut all: ImageUpdates = cx.api.get("/v1/updates?namespace=*").await?;
+    let mut all = cx.api.call(v1::updates().namespace("*")).await?;
     let page = Page::new(Section::UPDATES, "Updates")
         .subtitle(html! { span { "Newer images for your jobs" } })
         .refresh(REFRESH_INTERVAL);
     if all.images.is_empty() && all.history.is_empty() {
         return Ok(page.body(empty(Icon::UPDATES, "No job runs an image", &opt_in())));
     }
-    let may_check = cx.api.may(Method::PUT, CHECK_PATH).await;
+    let may_check = cx.api.may(v1::check_updates().namespace("*")).await;
     let check = Action::new("Check all", "/ui/updates/check").icon(Icon::RESTART);
     all.images.sort_by_key(|image| !image.has_update() && image.status != ImageStatus::UPDATING);
     let (shown, pager) = paginate(cx, &all.images);
@@ -62,11 +61,8 @@ async fn show(cx: &Context) -> Result<Page> {
 /// Checks the job in the form, or else all jobs.
 async fn check(cx: &Context) -> Result<Outcome> {
     let request = UpdateRequest { job_id: cx.form.get("job").to_owned() };
-    let path = match cx.form.get("namespace") {
-        "" => CHECK_PATH.to_owned(),
-        namespace => link::with_query("/v1/updates/check", &[("namespace", namespace)]),
-    };
-    let all: ImageUpdates = cx.api.put(&path, &json!(request)).await?;
+    let namespace = Some(cx.form.get("namespace")).filter(|it| !it.is_empty()).unwrap_or("*");
+    let all = cx.api.call(v1::check_updates().namespace(namespace).body(&request)).await?;
     let available =
         all.images.iter().filter(|it| it.has_update() || !it.newest_tag.is_empty()).count();
     let failed = all.images.iter().filter(|image| image.status == ImageStatus::ERROR).count();
@@ -80,9 +76,8 @@ async fn check(cx: &Context) -> Result<Outcome> {
 
 async fn apply(cx: &Context) -> Result<Outcome> {
     let fields = ["namespace", "image", "tag"].map(|name| (name, cx.form.get(name)));
-    let path = link::with_query("/v1/updates/apply", &fields);
     let request = UpdateRequest { job_id: cx.form.get("job").to_owned() };
-    let run: UpdateRun = cx.api.put(&path, &json!(request)).await?;
+    let run = cx.api.call(v1::apply_update().given(&fields).body(&request)).await?;
     Ok(Outcome::done(format!("Started the update of {}", cluster::name(&run.job_id))))
 }
 
@@ -141,7 +136,7 @@ async fn projects(cx: &Context, images: &[ImageStatus]) -> Vec<Summary> {
     if images.iter().all(|image| image.newest_tag.is_empty()) {
         return Vec::new();
     }
-    cx.api.get("/v1/projects?namespace=*").await.unwrap_or_default()
+    cx.api.call(calls::projects().namespace("*")).await.unwrap_or_default()
 }
 
 /// Offers the tag beyond those that the task follows, or names the place to change it.
@@ -174,8 +169,8 @@ fn newer_tag(cx: &Context, image: &ImageStatus, projects: &[Summary]) -> Markup 
 
 /// Returns the card with one job's images and their updates. It is empty if the job has none.
 pub(super) async fn card(cx: &Context, namespace: &str, id: &str) -> Markup {
-    let path = link::with_query("/v1/updates", &[("namespace", namespace), ("job", id)]);
-    let all: ImageUpdates = cx.api.get(&path).await.unwrap_or_default();
+    let call = v1::updates().given(&[("namespace", namespace), ("job", id)]);
+    let all = cx.api.call(call).await.unwrap_or_default();
     let Some(first) = all.images.first() else { return Markup::default() };
     let projects = projects(cx, &all.images).await;
     let rows = html! {

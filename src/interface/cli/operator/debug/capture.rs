@@ -5,41 +5,44 @@ use std::io::{self, Write as _};
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use stead_api_client::{Call, v1};
 use stead_sys::error;
 use stead_sys::tasks::CancellationToken;
 
 use super::bundle::Bundle;
 use super::redact::Redactor;
-use crate::client::{Client, Query};
+use crate::client::Client;
 use crate::output;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// A stream is cut after this many bytes.
 const MAX_STREAM_BYTES: usize = 256 << 20;
 
+type Endpoint = (&'static str, fn() -> Call);
+
 /// Endpoints that are read once, by file name.
-const CLUSTER: [(&str, &str); 6] = [
-    ("agent-self", "/v1/agent/self"),
-    ("leader", "/v1/status/leader"),
-    ("members", "/v1/agent/members"),
-    ("namespaces", "/v1/namespaces"),
-    ("nodes", "/v1/nodes"),
-    ("regions", "/v1/regions"),
+const CLUSTER: [Endpoint; 6] = [
+    ("agent-self", || v1::agent().json()),
+    ("leader", || v1::leader().json()),
+    ("members", || v1::members().json()),
+    ("namespaces", || v1::namespaces().json()),
+    ("nodes", || v1::nodes().json()),
+    ("regions", || v1::regions().json()),
 ];
 
 /// Endpoints that are read at every interval. The lists contain summaries, not specifications.
-const STATE: [(&str, &str); 11] = [
-    ("allocations", "/v1/allocations"),
-    ("csi-plugins", "/v1/plugins"),
-    ("csi-volumes", "/v1/volumes"),
-    ("deployments", "/v1/deployments"),
-    ("evaluations", "/v1/evaluations"),
-    ("jobs", "/v1/jobs"),
-    ("metrics", "/v1/metrics"),
-    ("nodes", "/v1/nodes"),
-    ("operator-autopilot-health", "/v1/operator/autopilot/health"),
-    ("operator-raft", "/v1/operator/raft/configuration"),
-    ("operator-scheduler", "/v1/operator/scheduler/configuration"),
+const STATE: [Endpoint; 11] = [
+    ("allocations", || v1::allocs().json()),
+    ("csi-plugins", || v1::plugins().json()),
+    ("csi-volumes", || v1::volumes().json()),
+    ("deployments", || v1::deployments().json()),
+    ("evaluations", || v1::evals().json()),
+    ("jobs", || v1::jobs().json()),
+    ("metrics", || v1::metrics().json()),
+    ("nodes", || v1::nodes().json()),
+    ("operator-autopilot-health", || v1::cluster_health().json()),
+    ("operator-raft", || v1::raft().json()),
+    ("operator-scheduler", || v1::scheduler().json()),
 ];
 
 /// A running capture. A failed request is recorded in its file, and the capture continues.
@@ -57,31 +60,31 @@ pub(super) struct Capture<'a> {
 
 impl Capture<'_> {
     pub(super) async fn cluster(&self) -> io::Result<()> {
-        for (name, path) in CLUSTER {
-            self.json(&format!("cluster/{name}.json"), path, &self.query).await?;
+        for (name, call) in CLUSTER {
+            self.json(&format!("cluster/{name}.json"), call().query(&self.query)).await?;
         }
         Ok(())
     }
 
     pub(super) async fn state(&self, number: u32) -> io::Result<()> {
-        let requests = STATE.map(|(name, path)| async move {
+        let requests = STATE.map(|(name, call)| async move {
             let mut query = self.query.clone();
             query.extend(name.starts_with("csi-").then_some(("type", "csi")));
-            self.json(&format!("interval/{number:04}/{name}.json"), path, &query).await
+            self.json(&format!("interval/{number:04}/{name}.json"), call().query(&query)).await
         });
         futures::future::try_join_all(requests).await.map(drop)
     }
 
     /// Returns the unredacted response, or a description of the failure.
-    async fn get(&self, path: &str, query: &Query<'_>) -> Result<Value, String> {
-        match tokio::time::timeout(REQUEST_TIMEOUT, self.client.get_json(path, query)).await {
+    async fn get(&self, call: Call) -> Result<Value, String> {
+        match tokio::time::timeout(REQUEST_TIMEOUT, call.send(self.client)).await {
             Ok(response) => response.map_err(|error| error::chain(&error)),
             Err(_) => Err("the request timed out".to_owned()),
         }
     }
 
-    pub(super) async fn json(&self, file: &str, path: &str, query: &Query<'_>) -> io::Result<()> {
-        let value = self.get(path, query).await.unwrap_or_else(|error| self.failure(file, &error));
+    pub(super) async fn json(&self, file: &str, call: Call) -> io::Result<()> {
+        let value = self.get(call).await.unwrap_or_else(|error| self.failure(file, &error));
         self.write_json(file, value)
     }
 
@@ -104,14 +107,13 @@ impl Capture<'_> {
     pub(super) async fn stream(
         &self,
         file: &str,
-        path: &str,
-        query: &Query<'_>,
+        call: Call,
         stop: &CancellationToken,
     ) -> io::Result<()> {
         let mut out = self.bundle.file(file)?;
         let is_json = stead_sys::text::has_extension(file, &["json"]);
         let copy = async {
-            let mut chunks = self.client.stream(path, query).await.map_err(|e| error::chain(&e))?;
+            let mut chunks = self.client.open(call).await.map_err(|e| error::chain(&e))?;
             let (mut pending, mut total) = (Vec::new(), 0);
             while let Some(chunk) = chunks.next().await.map_err(|e| error::chain(&e))? {
                 total += chunk.len();

@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use serde_json::json;
+use serde_json::{Value, json};
+use stead_api_client::{Call, v1};
 use stead_sys::clock;
 use stead_sys::tasks::CancellationToken;
 use tokio::signal::unix::{SignalKind, signal};
@@ -25,7 +26,7 @@ use crate::client::{Client, ClientError};
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output;
-use crate::request::failed;
+use crate::request::{decode, failed};
 
 const MAX_DURATION: Duration = Duration::from_hours(365 * 24);
 
@@ -119,11 +120,12 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
 
 /// Returns the selected agents. A cluster without a leader is captured as far as possible.
 async fn select(client: &Client, args: &Args) -> Result<Vec<Target>, Failure> {
-    let list = async |path: &str| match client.get_json(path, &[("stale", "true")]).await {
-        Err(ClientError::Status { status: 500.., .. }) => Ok(json!({})),
+    let list = async |call: Call| match call.with("stale", "true").send(client).await {
+        Err(ClientError::Status { status: 500.., .. }) => Ok(Value::Null),
         listed => listed.map_err(failed("Error querying the cluster")),
     };
-    let (members, nodes) = (list("/v1/agent/members?local=true").await?, list("/v1/nodes").await?);
+    let members = decode(list(v1::members().with("local", "true").json()).await?)?;
+    let nodes: Vec<_> = decode(list(v1::nodes().json()).await?)?;
     let mut selected = targets::servers(&members, &args.server_id).map_err(|name| {
         Failure::new(format!("no server is named `{name}`")).hint("see `stead server members`")
     })?;
@@ -208,7 +210,7 @@ async fn events(capture: &Capture<'_>, args: &Args, stop: &CancellationToken) ->
     let mut query = capture.query.clone();
     query.push(("index", &index));
     query.extend(topics.split(',').map(|topic| ("topic", topic.trim())));
-    capture.stream("cluster/eventstream.json", "/v1/event/stream", &query, stop).await
+    capture.stream("cluster/eventstream.json", v1::events().query(&query), stop).await
 }
 
 async fn agent(
@@ -221,10 +223,14 @@ async fn agent(
     let (dir, selector) = (&target.dir, (target.parameter, target.id.as_str()));
     let monitor = async {
         let query = [selector, ("plain", "true"), ("log_level", args.log_level.as_str())];
-        capture.stream(&format!("{dir}/monitor.log"), "/v1/agent/monitor", &query, stop).await
+        capture
+            .stream(&format!("{dir}/monitor.log"), v1::monitor().query(&query).json(), stop)
+            .await
     };
     let once = async {
-        capture.json(&format!("{dir}/agent-host.json"), "/v1/agent/host", &[selector]).await?;
+        capture
+            .json(&format!("{dir}/agent-host.json"), v1::agent_host().query(&[selector]))
+            .await?;
         let since = args.log_lookback.map(|since| format!("{}s", since.as_secs()));
         let mut query = vec![selector, ("plain", "true")];
         match &since {
@@ -235,7 +241,7 @@ async fn agent(
             None => return Ok(()),
         }
         let file = format!("{dir}/monitor_export.log");
-        capture.stream(&file, "/v1/agent/monitor/export", &query, abort).await
+        capture.stream(&file, v1::export_log().query(&query).json(), abort).await
     };
     tokio::try_join!(monitor, once).map(drop)
 }

@@ -1,6 +1,6 @@
 //! Selects the agents of a capture. Pure: no I/O, clock or randomness.
 
-use serde_json::Value;
+use stead_view::{Members, NodeStub};
 
 use super::bundle::file_name;
 
@@ -12,10 +12,6 @@ pub(super) struct Target {
     /// Query parameter that selects the agent.
     pub parameter: &'static str,
     pub id: String,
-}
-
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
 }
 
 fn names(list: &str) -> impl Iterator<Item = &str> {
@@ -35,8 +31,8 @@ fn targets(kind: &str, parameter: &'static str, ids: Vec<&str>) -> Vec<Target> {
 }
 
 /// Selects from `/v1/agent/members`. The error is a name that matches no server.
-pub(super) fn servers<'a>(members: &Value, wanted: &'a str) -> Result<Vec<Target>, &'a str> {
-    let all: Vec<&str> = items(&members["Members"]).filter_map(|it| it["Name"].as_str()).collect();
+pub(super) fn servers<'a>(members: &Members, wanted: &'a str) -> Result<Vec<Target>, &'a str> {
+    let all: Vec<&str> = members.members.iter().map(|it| it.name.as_str()).collect();
     let mut ids = Vec::new();
     for name in names(wanted) {
         let is_named = |full: &&&str| {
@@ -53,12 +49,12 @@ pub(super) fn servers<'a>(members: &Value, wanted: &'a str) -> Result<Vec<Target
 
 /// Selects from `/v1/nodes`. The error is a prefix that matches no node.
 pub(super) fn nodes<'a>(
-    nodes: &Value,
+    nodes: &[NodeStub],
     wanted: &'a str,
     class: Option<&str>,
 ) -> Result<Vec<Target>, &'a str> {
-    let in_class = items(nodes).filter(|node| class.is_none_or(|class| node["NodeClass"] == class));
-    let all: Vec<&str> = in_class.filter_map(|node| node["ID"].as_str()).collect();
+    let in_class = nodes.iter().filter(|node| class.is_none_or(|class| node.node_class == class));
+    let all: Vec<&str> = in_class.map(|node| node.id.as_str()).collect();
     let mut ids = Vec::new();
     for prefix in names(wanted) {
         let before = ids.len();
@@ -75,19 +71,22 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::request::decode;
 
     #[test]
     fn agents_are_selected_once_by_name_prefix_and_class() {
         let dirs = |found: Result<Vec<Target>, &str>| {
             found.unwrap().into_iter().map(|target| target.dir).collect::<Vec<_>>()
         };
-        let members = json!({"Members": [{"Name": "a.global"}, {"Name": "b.global"}]});
+        let members =
+            decode(json!({"Members": [{"Name": "a.global"}, {"Name": "b.global"}]})).unwrap();
         assert_eq!(
             dirs(servers(&members, "a,a.global,leader")),
             ["server/a.global", "server/leader"]
         );
         assert_eq!(servers(&members, "all,c"), Err("c"));
-        let list = json!([{"ID": "12", "NodeClass": "x"}, {"ID": "13", "NodeClass": ""}]);
+        let list: Vec<_> =
+            decode(json!([{"ID": "12", "NodeClass": "x"}, {"ID": "13", "NodeClass": ""}])).unwrap();
         assert_eq!(dirs(nodes(&list, "all,12", None)), ["client/12", "client/13"]);
         assert_eq!(dirs(nodes(&list, "1", Some("x"))), ["client/12"]);
         assert_eq!(nodes(&list, "2", None), Err("2"));

@@ -2,10 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use http::Method;
-use stead_compose::record::Summary;
+use stead_api_client::v1;
+use stead_compose::calls;
 use stead_sys::clock;
-use stead_view::account::User;
 use tokio_util::io::ReaderStream;
 
 use super::{client, open, passphrase, read_failure, save};
@@ -13,7 +12,7 @@ use crate::client::{Client, streamed};
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output;
-use crate::request::{failed, try_get};
+use crate::request::failed;
 
 /// Read buffer size for uploading the snapshot.
 const CHUNK_BYTES: usize = 256 * 1024;
@@ -51,7 +50,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let body = streamed(ReaderStream::with_capacity(file, CHUNK_BYTES));
     let context = "Error restoring snapshot";
     let restored = async {
-        let sent = client.exchange(Method::PUT, "/v1/operator/snapshot", &[], body).await;
+        let sent = client.upload(&v1::restore_snapshot(), body).await;
         let mut chunks = sent?;
         while chunks.next().await?.is_some() {}
         Ok(())
@@ -63,7 +62,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
          different cluster keep running; `stead node status -self` lists them.",
     );
     crate::node::data::note_snapshot(&connection.client()).await;
-    let users: Vec<User> = try_get(&client, "/v1/users", &[]).await.unwrap_or_default();
+    let users = client.find(v1::users()).await.unwrap_or_default();
     if !users.is_empty() {
         output::warning(
             "users, roles and passwords are as in the snapshot, so a person who was removed since \
@@ -76,8 +75,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
 /// Saves the current state if it has projects, whose volumes outlast their passwords otherwise.
 /// A state that cannot be saved must not prevent its own repair.
 async fn keep_projects(client: &Client, snapshot: &Path) {
-    let projects: Vec<Summary> =
-        try_get(client, "/v1/projects", &[("namespace", "*")]).await.unwrap_or_default();
+    let projects = client.find(calls::projects().namespace("*")).await.unwrap_or_default();
     if projects.is_empty() {
         return;
     }

@@ -4,12 +4,12 @@ use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use http::Method;
+use stead_api_client::v1;
 use stead_model::Timestamp;
 use stead_sys::clock;
 
 use super::{client, open, passphrase, read_failure, redact};
-use crate::client::{Client, buffered};
+use crate::client::Client;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output;
@@ -79,8 +79,7 @@ pub(super) async fn save(client: &Client, path: &Path, args: &Args) -> Result<()
         return Err(Failure::new(format!("{context}: {} already exists", path.display())));
     }
     let query: &[(&str, &str)] = if args.stale { &[("stale", "true")] } else { &[] };
-    let sent =
-        client.exchange(Method::GET, "/v1/operator/snapshot", query, buffered(Vec::new().into()));
+    let sent = client.open(v1::snapshot().query(query));
     let mut chunks = sent.await.map_err(failed(context))?;
     let mut name = path.as_os_str().to_owned();
     name.push(".part");

@@ -2,6 +2,7 @@
 
 use maud::{Markup, html};
 use serde_json::{Value, json};
+use stead_api_client::v1;
 use stead_model::acl::{ANONYMOUS, AclRole, JobAcl};
 use stead_view::{AclPolicy, AclToken};
 
@@ -19,10 +20,6 @@ use crate::html::{
 use crate::link;
 use crate::response::Outcome;
 
-fn api_path(name: &str) -> String {
-    format!("/v1/acl/policy/{}", link::escape(name))
-}
-
 /// The tokens and roles of the cluster.
 struct Holders {
     tokens: Vec<AclToken>,
@@ -39,8 +36,8 @@ struct Users<'a> {
 
 impl Holders {
     async fn read(cx: &Context) -> Result<Self> {
-        let tokens = cx.api.get("/v1/acl/tokens").await?;
-        Ok(Self { tokens, roles: cx.api.get("/v1/acl/roles").await? })
+        let tokens = cx.api.call(v1::tokens()).await?;
+        Ok(Self { tokens, roles: cx.api.call(v1::roles()).await? })
     }
 
     fn of<'a>(&'a self, policy: &'a AclPolicy) -> Users<'a> {
@@ -96,7 +93,7 @@ pub(super) async fn list(cx: &Context) -> Result<Page> {
     if let Some(page) = unavailable(cx) {
         return Ok(page);
     }
-    let policies: Vec<AclPolicy> = cx.api.get("/v1/acl/policies").await?;
+    let policies = cx.api.call(v1::policies()).await?;
     let holders = Holders::read(cx).await?;
     let (shown, pager) = paginate(cx, &policies);
     let head =
@@ -200,7 +197,7 @@ pub(super) async fn edit(cx: &Context) -> Result<Page> {
     if let Some(page) = unavailable(cx) {
         return Ok(page);
     }
-    let policy: AclPolicy = cx.api.get(&api_path(cx.param(0))).await?;
+    let policy = cx.api.call(v1::policy(cx.param(0))).await?;
     let holders = Holders::read(cx).await?;
     let users = holders.of(&policy);
     let fields = html! {
@@ -242,7 +239,7 @@ pub(super) async fn edit(cx: &Context) -> Result<Page> {
 pub(super) async fn create(cx: &Context) -> Result<Outcome> {
     let name = cx.form.required("name")?;
     // The API would replace it.
-    if cx.api.optional::<AclPolicy>(&api_path(name)).await?.is_some() {
+    if cx.api.optional(v1::policy(name)).await?.is_some() {
         return Err(UiError::invalid(format!("The policy “{name}” already exists."))
             .hint("Choose another name."));
     }
@@ -250,7 +247,7 @@ pub(super) async fn create(cx: &Context) -> Result<Outcome> {
 }
 
 pub(super) async fn update(cx: &Context) -> Result<Outcome> {
-    let current: AclPolicy = cx.api.get(&api_path(cx.param(0))).await?;
+    let current = cx.api.call(v1::policy(cx.param(0))).await?;
     if current.modify_index != cx.form.number::<u64>("index")? {
         return Err(UiError::invalid("The policy has changed since you opened this page.")
             .hint("Copy your text, and reload the page."));
@@ -266,7 +263,7 @@ async fn save(cx: &Context, name: &str, job_acl: &Value) -> Result<Outcome> {
         "Rules": rules,
         "JobACL": job_acl,
     });
-    match cx.api.put::<Value>(&api_path(name), &request).await {
+    match cx.api.call(v1::put_policy(name).body(&request).json()).await {
         Ok(_) => Ok(Outcome::done(format!("Saved the policy “{name}”.")).then_go(POLICIES)),
         Err(error) if error.status == 400 => {
             let found: Vec<_> =
@@ -278,6 +275,6 @@ async fn save(cx: &Context, name: &str, job_acl: &Value) -> Result<Outcome> {
 }
 
 pub(super) async fn delete(cx: &Context) -> Result<Outcome> {
-    cx.api.delete(&api_path(cx.param(0))).await?;
+    cx.api.call(v1::delete_policy(cx.param(0))).await?;
     Ok(Outcome::done(format!("Deleted the policy “{}”.", cx.param(0))).then_go(POLICIES))
 }

@@ -1,9 +1,9 @@
 //! The caller's own login or token, and its permissions.
 
 use maud::{Markup, html};
+use stead_api_client::v1;
 use stead_model::acl::{Acl, AclPolicy};
 use stead_view::AclToken;
-use stead_view::account::User;
 
 use super::abilities::abilities;
 use super::tokens::{expiry, name_of};
@@ -22,8 +22,8 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
     if let Some(page) = unavailable(cx).filter(|_| cx.is_open()) {
         return Ok(page);
     }
-    let token: AclToken = cx.api.get("/v1/acl/token/self").await?;
-    let user: Option<User> = cx.api.optional("/v1/account").await?;
+    let token = cx.api.call(v1::own_token()).await?;
+    let user = cx.api.optional(v1::account()).await?;
     let is_logged_in = cx.session.token.is_some();
     let policies: Vec<&AclPolicy> = match &cx.acl {
         Acl::Everything => Vec::new(),

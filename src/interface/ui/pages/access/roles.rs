@@ -2,6 +2,7 @@
 
 use maud::{Markup, html};
 use serde_json::{Value, json};
+use stead_api_client::v1;
 use stead_model::acl::AclRole;
 use stead_view::{AclToken, Described};
 
@@ -16,10 +17,6 @@ use crate::html::{
 };
 use crate::link;
 use crate::response::Outcome;
-
-fn api_path(id: &str) -> String {
-    format!("/v1/acl/role/{}", link::escape(id))
-}
 
 fn holders<'a>(tokens: &'a [AclToken], role: &'a AclRole) -> impl Iterator<Item = &'a AclToken> {
     tokens.iter().filter(|token| token.roles.iter().any(|link| link.id == role.id))
@@ -60,9 +57,9 @@ pub(super) async fn list(cx: &Context) -> Result<Page> {
     if let Some(page) = unavailable(cx) {
         return Ok(page);
     }
-    let mut roles: Vec<AclRole> = cx.api.get("/v1/acl/roles").await?;
-    let policies: Vec<Described> = cx.api.get("/v1/acl/policies").await?;
-    let tokens: Vec<AclToken> = cx.api.get("/v1/acl/tokens").await?;
+    let mut roles = cx.api.call(v1::roles()).await?;
+    let policies: Vec<Described> = cx.api.call(v1::policies().read_as()).await?;
+    let tokens = cx.api.call(v1::tokens()).await?;
     roles.sort_by(|a, b| a.name.cmp(&b.name));
     let (shown, pager) = paginate(cx, &roles);
     let head = html! {
@@ -99,9 +96,9 @@ pub(super) async fn edit(cx: &Context) -> Result<Page> {
     if let Some(page) = unavailable(cx) {
         return Ok(page);
     }
-    let role: AclRole = cx.api.get(&api_path(cx.param(0))).await?;
-    let policies: Vec<Described> = cx.api.get("/v1/acl/policies").await?;
-    let tokens: Vec<AclToken> = cx.api.get("/v1/acl/tokens").await?;
+    let role = cx.api.call(v1::role(cx.param(0))).await?;
+    let policies: Vec<Described> = cx.api.call(v1::policies().read_as()).await?;
+    let tokens = cx.api.call(v1::tokens()).await?;
     let count = holders(&tokens, &role).count();
     let links = holders(&tokens, &role).map(|token| {
         (tokens::name_of(token), link::with_query(TOKENS, &[("q", &token.accessor_id)]))
@@ -131,12 +128,12 @@ pub(super) async fn save(cx: &Context) -> Result<Outcome> {
     let description = cx.form.get("description").trim();
     let request =
         json!({ "ID": id, "Name": name, "Description": description, "Policies": policies });
-    let path = if id.is_empty() { "/v1/acl/role".to_owned() } else { api_path(id) };
-    cx.api.put::<Value>(&path, &request).await.map_err(readable)?;
+    let call = if id.is_empty() { v1::create_role() } else { v1::put_role(id) };
+    cx.api.call(call.body(&request)).await.map_err(readable)?;
     Ok(Outcome::done(format!("Saved the role “{name}”.")).then_go(ROLES))
 }
 
 pub(super) async fn delete(cx: &Context) -> Result<Outcome> {
-    cx.api.delete(&api_path(cx.param(0))).await?;
+    cx.api.call(v1::delete_role(cx.param(0))).await?;
     Ok(Outcome::done("Deleted the role.").then_go(ROLES))
 }

@@ -2,6 +2,7 @@
 
 use maud::{Markup, html};
 use serde_json::json;
+use stead_api_client::v1;
 use stead_view::{AuthMethod, BindingRule};
 
 use super::{frame, unavailable};
@@ -18,34 +19,26 @@ use crate::response::Outcome;
 const MAX_METHODS: usize = 32;
 const MAX_RULES: usize = 100;
 
-fn method_path(name: &str) -> String {
-    format!("/v1/acl/auth-method/{}", link::escape(name))
-}
-
-fn rule_path(id: &str) -> String {
-    format!("/v1/acl/binding-rule/{}", link::escape(id))
-}
-
 pub(super) async fn page(cx: &Context) -> Result<Page> {
     if let Some(page) = unavailable(cx) {
         return Ok(page);
     }
     let page =
         frame("Single sign-on", "Log in with an identity provider instead of a pasted token.");
-    let methods: Vec<AuthMethod> = cx.api.get("/v1/acl/auth-methods").await?;
+    let methods = cx.api.call(v1::auth_methods()).await?;
     if methods.is_empty() {
         return Ok(page.body(html! { .access-setup { (instructions(cx)) } }));
     }
-    let stubs: Vec<BindingRule> = cx.api.get("/v1/acl/binding-rules").await?;
+    let stubs = cx.api.call(v1::binding_rules()).await?;
     // A change of an object changes its list too.
     let api = cx.api.unwatched();
     let mut rules: Vec<BindingRule> = Vec::new();
     for stub in stubs.iter().take(MAX_RULES) {
-        rules.extend(api.optional(&rule_path(&stub.id)).await?);
+        rules.extend(api.optional(v1::binding_rule(&stub.id)).await?);
     }
     let mut cards = Vec::new();
     for stub in methods.iter().take(MAX_METHODS) {
-        if let Some(method) = api.optional::<AuthMethod>(&method_path(&stub.name)).await? {
+        if let Some(method) = api.optional(v1::auth_method(&stub.name)).await? {
             let count = stubs.iter().filter(|rule| rule.auth_method == method.name).count();
             cards.push(method_card(cx, &method, &rules, count));
         }
@@ -194,11 +187,11 @@ fn rule_row(rule: &BindingRule) -> Markup {
 }
 
 pub(super) async fn delete_method(cx: &Context) -> Result<Outcome> {
-    cx.api.delete(&method_path(cx.param(0))).await?;
+    cx.api.call(v1::delete_auth_method(cx.param(0))).await?;
     Ok(Outcome::done(format!("Deleted the auth method “{}”.", cx.param(0))))
 }
 
 pub(super) async fn delete_rule(cx: &Context) -> Result<Outcome> {
-    cx.api.delete(&rule_path(cx.param(0))).await?;
+    cx.api.call(v1::delete_binding_rule(cx.param(0))).await?;
     Ok(Outcome::done("Deleted the binding rule."))
 }

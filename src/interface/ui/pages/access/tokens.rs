@@ -3,10 +3,10 @@
 use maud::{Markup, html};
 use serde_json::{Value, json};
 use stead_api::acl::TokenTtlBounds;
+use stead_api_client::v1;
 use stead_model::Nanos;
-use stead_model::acl::AclRole;
 use stead_view::account::User;
-use stead_view::{AclToken, AgentSelf, Described};
+use stead_view::{AclToken, Described};
 
 use super::{
     Choice, NEW_POLICY, choices, frame, policy_url, readable, role_url, tags, unavailable,
@@ -43,13 +43,13 @@ pub(super) async fn list(cx: &Context) -> Result<Page> {
     if let Some(page) = unavailable(cx) {
         return Ok(page);
     }
-    let mut tokens: Vec<AclToken> = cx.api.get("/v1/acl/tokens").await?;
+    let mut tokens = cx.api.call(v1::tokens()).await?;
     // The tokens of users are managed on the People page.
-    let users: Vec<User> = cx.api.optional("/v1/users").await?.unwrap_or_default();
+    let users = cx.api.optional(v1::users()).await?.unwrap_or_default();
     tokens.retain(|token| {
         users.iter().all(|user| user.id != token.accessor_id || user.status == User::SUSPENDED)
     });
-    let own: AclToken = cx.api.get("/v1/acl/token/self").await?;
+    let own = cx.api.call(v1::own_token()).await?;
     let form = create_dialog(cx).await?;
     let (has_tokens, search) = (!tokens.is_empty(), cx.query.get("q").trim().to_lowercase());
     tokens.retain(|token| is_match(token, &search));
@@ -126,9 +126,9 @@ fn row(cx: &Context, token: &AclToken, is_own: bool) -> Markup {
 }
 
 async fn create_dialog(cx: &Context) -> Result<Markup> {
-    let policies: Vec<Described> = cx.api.get("/v1/acl/policies").await?;
-    let roles: Vec<AclRole> = cx.api.get("/v1/acl/roles").await?;
-    let agent: AgentSelf = cx.api.optional("/v1/agent/self").await?.unwrap_or_default();
+    let policies: Vec<Described> = cx.api.call(v1::policies().read_as()).await?;
+    let roles = cx.api.call(v1::roles()).await?;
+    let agent = cx.api.optional(v1::agent()).await?.unwrap_or_default();
     let max_ttl = match agent.config.stead.token_max_ttl {
         0 => TokenTtlBounds::default().max,
         nanos => Nanos(nanos),
@@ -192,7 +192,7 @@ pub(super) async fn create(cx: &Context) -> Result<Outcome> {
         }
         (request["Policies"], request["Roles"]) = (policies.into(), roles.into());
     }
-    let token: AclToken = cx.api.put("/v1/acl/token", &request).await.map_err(readable)?;
+    let token = cx.api.call(v1::create_token().body(&request)).await.map_err(readable)?;
     let secret = html! {
         p { "Copy the secret now. This page shows it only once." }
         (command(&token.secret_id))
@@ -202,11 +202,15 @@ pub(super) async fn create(cx: &Context) -> Result<Outcome> {
 }
 
 pub(super) async fn delete(cx: &Context) -> Result<Outcome> {
-    let path = format!("/v1/acl/token/{}", link::escape(cx.param(0)));
-    if cx.api.optional::<AclToken>(&path).await?.is_some_and(|token| token.secret_id.is_empty()) {
+    if cx
+        .api
+        .optional(v1::token(cx.param(0)))
+        .await?
+        .is_some_and(|token| token.secret_id.is_empty())
+    {
         return Err(UiError::invalid("This token belongs to a user.")
             .hint("Remove the user on the People page."));
     }
-    cx.api.delete(&path).await?;
+    cx.api.call(v1::delete_token(cx.param(0))).await?;
     Ok(Outcome::done("Deleted the token."))
 }

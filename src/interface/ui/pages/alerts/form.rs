@@ -2,6 +2,7 @@
 
 use maud::{Markup, html};
 use serde_json::{Value, json};
+use stead_api_client::v1;
 use stead_view::AlertReport;
 
 use crate::context::Context;
@@ -14,8 +15,6 @@ use crate::pages::settings_form::{
 use crate::response::Outcome;
 
 pub(super) const HEARTBEAT: &str = "heartbeat";
-const CHANNELS_PATH: &str = "/v1/alerts/channels";
-const HEARTBEAT_PATH: &str = "/v1/alerts/heartbeat";
 /// The name, tab and title of each form.
 const KINDS: [(&str, &str, &str); 4] = [
     ("ntfy", "ntfy", "Push messages to your phone"),
@@ -39,7 +38,7 @@ const FORMATS: [(&str, &str); 4] = [
 
 pub(super) async fn page(cx: &Context) -> Result<Page> {
     require_admin(cx)?;
-    let AlertReport { status, events } = cx.api.get(super::API_PATH).await?;
+    let AlertReport { status, events } = cx.api.call(v1::alerts().read_as()).await?;
     let (kind, tab, title) =
         KINDS.into_iter().find(|it| it.0 == cx.query.get("kind")).unwrap_or(KINDS[0]);
     let tabs = KINDS.map(|(kind, tab, _)| Tab::new(tab, cx.url_with(&[("kind", kind)])));
@@ -147,18 +146,18 @@ fn channel(cx: &Context) -> Value {
 }
 
 pub(super) async fn save(cx: &Context) -> Result<Outcome> {
-    let (path, body) = if cx.form.get("kind") == HEARTBEAT {
+    let (call, body) = if cx.form.get("kind") == HEARTBEAT {
         let seconds: u64 = cx.form.number("interval")?;
         let (url, ca) = (cx.form.get("url").trim(), cx.form.get("ca").trim());
-        (HEARTBEAT_PATH, json!({ "URL": url, "IntervalSeconds": seconds, "CA": ca }))
+        (v1::set_heartbeat(), json!({ "URL": url, "IntervalSeconds": seconds, "CA": ca }))
     } else {
-        (CHANNELS_PATH, channel(cx))
+        (v1::add_channel(), channel(cx))
     };
     if cx.form.flag("dry_run") {
-        cx.api.put::<Value>(&format!("{path}?dry_run=true"), &body).await.map_err(plain)?;
+        cx.api.call(call.with("dry_run", "true").body(&body)).await.map_err(plain)?;
         return Ok(Outcome::done("The test was delivered. Nothing is saved yet."));
     }
-    cx.api.put::<Value>(path, &body).await.map_err(plain)?;
+    cx.api.call(call.body(&body)).await.map_err(plain)?;
     let next =
         if cx.form.flag("next") { link::local(cx.form.get("next")) } else { Section::ALERTS.url };
     Ok(Outcome::done("Saved. The test was delivered.").then_go(next))
@@ -166,7 +165,7 @@ pub(super) async fn save(cx: &Context) -> Result<Outcome> {
 
 pub(super) async fn remove(cx: &Context) -> Result<Outcome> {
     let name = cx.form.get("channel");
-    let path = if name == HEARTBEAT { HEARTBEAT_PATH } else { CHANNELS_PATH };
-    cx.api.delete(&link::with_query(path, &[("name", name)])).await.map_err(plain)?;
+    let call = if name == HEARTBEAT { v1::remove_heartbeat() } else { v1::remove_channel() };
+    cx.api.call(call.given(&[("name", name)])).await.map_err(plain)?;
     Ok(Outcome::done(format!("Removed {name}")))
 }

@@ -4,12 +4,11 @@ mod form;
 
 use std::time::Duration;
 
-use axum::http::Method;
 use maud::{Markup, html};
-use serde_json::Value;
+use stead_api_client::v1;
 use stead_model::acl::Permission;
 use stead_view::status::Severity;
-use stead_view::{AlertChannel, AlertEntry, AlertHeartbeat, AlertStatus, AlertTestResult};
+use stead_view::{AlertChannel, AlertEntry, AlertHeartbeat, AlertStatus};
 
 use super::cluster;
 use super::jobs::placement::prose;
@@ -19,7 +18,6 @@ use crate::error::{Result, UiError};
 use crate::html::{
     Action, Icon, Page, Section, Tone, badge, card, empty, format, link_button, notice, table,
 };
-use crate::link;
 use crate::response::Outcome;
 use crate::route::{Route, action, page};
 
@@ -31,8 +29,6 @@ pub(super) const ROUTES: &[Route] = &[
     action!("alerts/remove", form::remove),
 ];
 
-const API_PATH: &str = "/v1/alerts";
-const TEST_PATH: &str = "/v1/alerts/test";
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3);
 const MAX_ENTRIES: usize = 100;
 const MAX_DETAIL_LINES: usize = 8;
@@ -41,7 +37,7 @@ const MAX_OVERVIEW_TITLES: usize = 3;
 const NANOS_PER_SEC: i64 = 1_000_000_000;
 
 async fn show(cx: &Context) -> Result<Page> {
-    let status: AlertStatus = cx.api.get(API_PATH).await?;
+    let status = cx.api.call(v1::alerts()).await?;
     let page = Page::new(Section::ALERTS, "Alerts")
         .subtitle(html! { span { "Messages about problems, by ntfy, webhook or email" } })
         .refresh(REFRESH_INTERVAL);
@@ -56,7 +52,7 @@ async fn show(cx: &Context) -> Result<Page> {
         };
         return Ok(page.body(empty(Icon::BELL, "No alert channel", &help)));
     }
-    let may_test = cx.api.may(Method::PUT, TEST_PATH).await;
+    let may_test = cx.api.may(v1::test_channels()).await;
     let test = Action::new("Send a test", "/ui/alerts/test").icon(Icon::BELL).allowed(may_test);
     Ok(page.actions(html! { (test) (add) }).body(html! {
         @if status.channels.is_empty() {
@@ -74,8 +70,8 @@ async fn show(cx: &Context) -> Result<Page> {
 }
 
 async fn send_test(cx: &Context) -> Result<Outcome> {
-    let path = link::with_query(TEST_PATH, &[("name", cx.form.get("channel"))]);
-    let results: Vec<AlertTestResult> = cx.api.put(&path, &Value::Null).await?;
+    let results =
+        cx.api.call(v1::test_channels().given(&[("name", cx.form.get("channel"))])).await?;
     let failed = results.iter().filter(|result| !result.error.is_empty());
     let errors: Vec<String> = failed.map(|it| format!("{}: {}", it.name, it.error)).collect();
     if !errors.is_empty() {
@@ -88,7 +84,7 @@ async fn send_test(cx: &Context) -> Result<Outcome> {
 /// Returns the element ID, subject and problem of the active alerts together, and of each channel
 /// that fails, for the overview.
 pub(super) async fn failures(cx: &Context) -> Vec<(String, Markup, Problem)> {
-    let status: AlertStatus = cluster::from_node(cx, API_PATH).await.unwrap_or_default();
+    let status = cluster::from_node(cx, v1::alerts()).await.unwrap_or_default();
     let url = Section::ALERTS.url;
     let open = || Remedy::link(Icon::BELL, "Open alerts", url);
     let mut found = Vec::new();

@@ -3,26 +3,25 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use stead_api_client::{Ignored, Route, v1};
 
 use super::from_node;
 use crate::context::Context;
 use crate::error::Result;
 use crate::html::format;
-use crate::link;
 use crate::response::Outcome;
 
 /// A restart responds when the old processes have exited.
 const NODE_TIMEOUT: Duration = Duration::from_mins(1);
 
-async fn control(cx: &Context, operation: &str, body: &Value) -> Result<Value> {
-    let path = format!("/v1/client/allocation/{}/{operation}", link::escape(cx.param(0)));
-    from_node(NODE_TIMEOUT, cx.api.put(&path, body)).await
+async fn control(cx: &Context, route: Route<Ignored>, body: &Value) -> Result<Ignored> {
+    from_node(NODE_TIMEOUT, cx.api.call(route(cx.param(0)).body(body))).await
 }
 
 /// Restarts the task in the field `task`, or all running tasks.
 pub(super) async fn restart(cx: &Context) -> Result<Outcome> {
     let task = cx.form.get("task");
-    control(cx, "restart", &json!({ "TaskName": task })).await?;
+    control(cx, v1::restart_alloc, &json!({ "TaskName": task })).await?;
     Ok(Outcome::done(match task {
         "" => "Restarting the allocation's tasks.".to_owned(),
         task => format!("Restarting {}.", format::truncate(task, 80)),
@@ -31,12 +30,11 @@ pub(super) async fn restart(cx: &Context) -> Result<Outcome> {
 
 pub(super) async fn signal(cx: &Context) -> Result<Outcome> {
     let (task, signal) = (cx.form.get("task"), cx.form.required("signal")?);
-    control(cx, "signal", &json!({ "Task": task, "Signal": signal })).await?;
+    control(cx, v1::signal_alloc, &json!({ "Task": task, "Signal": signal })).await?;
     Ok(Outcome::done(format!("Sent {signal} to {}.", format::truncate(task, 80))))
 }
 
 pub(super) async fn stop(cx: &Context) -> Result<Outcome> {
-    let path = format!("/v1/allocation/{}/stop", link::escape(cx.param(0)));
-    cx.api.put::<Value>(&path, &Value::Null).await?;
+    cx.api.call(v1::stop_alloc(cx.param(0))).await?;
     Ok(Outcome::done("Stopping the allocation. The scheduler places its replacement."))
 }

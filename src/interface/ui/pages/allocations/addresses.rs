@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use maud::{Markup, html};
+use stead_api_client::v1;
 use stead_model::TaskGroup;
 use stead_model::exposure::Reach;
 use stead_view::{Allocation, Node, maps_ports, published_ports};
@@ -56,7 +57,7 @@ impl Addresses {
         }
         let (api, mut nodes) = (cx.api.unwatched(), BTreeMap::new());
         for id in ids.into_iter().take(MAX_NODES) {
-            if let Ok(node) = api.get::<Node>(&format!("/v1/node/{id}")).await {
+            if let Ok(node) = api.call(v1::node(&id)).await {
                 nodes.insert(id, node);
             }
         }

@@ -8,6 +8,7 @@ use axum::body::Bytes;
 use axum::http::request::Parts;
 use axum::response::Response;
 use maud::{Markup, html};
+use stead_api_client::{Call, Ignored, Route, v1};
 use stead_model::reason::FileRefusal;
 use stead_sys::text::{escape_controls, unix_line_endings};
 use stead_view::FileInfo;
@@ -36,8 +37,8 @@ fn download_url(alloc: &str, path: &str) -> String {
     link::with_query(&format!("{}/files/download", link::alloc(alloc)), &[("path", path)])
 }
 
-fn api_path(operation: &str, alloc: &str, path: &str) -> String {
-    format!("/v1/client/fs/{operation}/{}?path=/{}", link::escape(alloc), link::escape(path))
+fn at<T>(route: Route<T>, alloc: &str, path: &str) -> Call<T> {
+    route(alloc).with("path", &format!("/{path}"))
 }
 
 /// Resolves `.` and `..`, and removes extra slashes.
@@ -85,16 +86,16 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
 
 /// Returns the controls next to the path, and the content.
 async fn view(cx: &Context, alloc: &str, path: &str) -> Result<(Markup, Markup)> {
-    let info: FileInfo = cx.api.unwatched().get(&api_path("stat", alloc, path)).await?;
+    let info = cx.api.unwatched().call(at(v1::stat_file, alloc, path)).await?;
     if info.is_dir {
         return directory(cx, alloc, path, &info).await;
     }
     let is_cut = info.size > MAX_TEXT_BYTES;
     let is_end = is_cut && cx.query.get("part") == "end";
     let offset = if is_end { info.size - MAX_TEXT_BYTES } else { 0 };
-    let range =
-        format!("{}&offset={offset}&limit={MAX_TEXT_BYTES}", api_path("readat", alloc, path));
-    let bytes = api::bytes(open(cx, &range).await?).await?;
+    let range = at(v1::read_file_at, alloc, path).with("offset", &offset.to_string());
+    let bytes =
+        api::bytes(open(cx, range.with("limit", &MAX_TEXT_BYTES.to_string())).await?).await?;
     let text = as_text(&bytes);
     let download = link_button(Icon::DOWNLOAD, "Download", &download_url(alloc, path));
     let tools = html! {
@@ -125,8 +126,8 @@ async fn view(cx: &Context, alloc: &str, path: &str) -> Result<(Markup, Markup)>
 }
 
 /// Opens a file. The API reports a failed read with status 200 and a header.
-async fn open(cx: &Context, path: &str) -> Result<Response> {
-    let response = cx.api.open(path).await?;
+async fn open(cx: &Context, call: Call<Ignored>) -> Result<Response> {
+    let response = cx.api.open(call).await?;
     if !response.headers().contains_key(stead_api::FAILED) {
         return Ok(response);
     }
@@ -135,7 +136,7 @@ async fn open(cx: &Context, path: &str) -> Result<Response> {
 
 pub(super) async fn download(cx: Context, _: Parts) -> Result<Response> {
     let path = normalize(cx.query.required("path").map(|_| cx.query.get("path"))?);
-    let file = from_node(NODE_TIMEOUT, open(&cx, &api_path("cat", cx.param(0), &path))).await?;
+    let file = from_node(NODE_TIMEOUT, open(&cx, at(v1::read_file, cx.param(0), &path))).await?;
     Ok(response::download(path.rsplit('/').next().unwrap_or_default(), file.into_body()))
 }
 
@@ -162,7 +163,7 @@ async fn directory(
             empty(Icon::FOLDER, "This directory is too large to list", &text),
         ));
     }
-    let mut files: Vec<FileInfo> = cx.api.unwatched().get(&api_path("ls", alloc, path)).await?;
+    let mut files = cx.api.unwatched().call(at(v1::list_files, alloc, path)).await?;
     if files.is_empty() {
         let content = empty(Icon::FOLDER, "This directory is empty", &Markup::default());
         return Ok((Markup::default(), content));

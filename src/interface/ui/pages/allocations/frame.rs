@@ -1,16 +1,15 @@
 //! Finds the allocation of a request, and builds the header that its pages share.
 
-use axum::http::Method;
 use maud::{Markup, html};
 use serde_json::Value;
-use stead_view::{Allocation, PrefixMatch};
+use stead_api_client::v1;
+use stead_view::Allocation;
 
 use super::health;
-use crate::api;
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::{Action, Icon, Page, Section, Tab, format};
-use crate::link;
+use crate::{api, link};
 
 const UUID_LEN: usize = 36;
 
@@ -25,7 +24,7 @@ pub(crate) async fn frame(cx: &Context, tab: &'static str) -> Result<(Allocation
 /// Reads the allocation whose ID, or a unique prefix of it, is in the first wildcard.
 pub(super) async fn read(cx: &Context) -> Result<Value> {
     let id = resolve(cx, &cx.param(0).to_ascii_lowercase()).await?;
-    let alloc = cx.api.get(&format!("/v1/allocation/{id}")).await;
+    let alloc = cx.api.call(v1::alloc(&id).json()).await;
     alloc.map_err(|error| if error.is_not_found() { not_found(&id) } else { error })
 }
 
@@ -43,8 +42,8 @@ async fn resolve(cx: &Context, prefix: &str) -> Result<String> {
     }
     // The API accepts only an even number of digits.
     let even = &prefix[..prefix.len().min(8) & !1];
-    let path = format!("/v1/allocations?namespace=*&task_states=false&prefix={even}");
-    let mut found: Vec<PrefixMatch> = cx.api.get(&path).await?;
+    let call = v1::allocs().namespace("*").with("task_states", "false").with("prefix", even);
+    let mut found = cx.api.call(call).await?;
     found.retain(|alloc| alloc.id.starts_with(prefix));
     match found.as_slice() {
         [] => Err(not_found(prefix)),
@@ -88,7 +87,7 @@ async fn actions(cx: &Context, alloc: &Allocation) -> Markup {
         return Markup::default();
     }
     let (url, name) = (link::alloc(&alloc.id), format::truncate(&alloc.name, 80));
-    let is_allowed = cx.api.may(Method::PUT, &format!("/v1/allocation/{}/stop", alloc.id)).await;
+    let is_allowed = cx.api.may(v1::stop_alloc(&alloc.id)).await;
     let restart = Action::new("Restart", format!("{url}/restart")).icon(Icon::RESTART).confirm(
         format!("Restart {name}?"),
         "Its running tasks stop and start again on the same node. Its files are kept.",

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use axum::http::Method;
 use maud::{Markup, html};
 use serde_json::Value;
+use stead_api_client::{Route, v1};
 use stead_view::status::CheckStatus;
-use stead_view::{AllocStats, Allocation, CheckResults};
+use stead_view::{Allocation, CheckResults};
 
 use super::addresses::{self, Addresses};
 use super::{events, frame, from_node, problem, tasks, volumes};
@@ -25,18 +25,18 @@ const MAX_CHECK_OUTPUT_CHARS: usize = 600;
 pub(super) async fn page(cx: &Context) -> Result<Page> {
     let json = frame::read(cx).await?;
     let job = decode_job(&json["Job"]);
-    let own_address = json["NetworkStatus"]["Address"].as_str().unwrap_or_default().to_owned();
+    let network = api::decode::<v1::AllocNetwork>(json.clone())?.network_status;
+    let own_address = network.map(|it| it.address).unwrap_or_default();
     let alloc: Allocation = api::decode(json)?;
     let group = job.as_ref().and_then(|job| job.group(&alloc.task_group));
     let (stats, checks, problem, usage) = tokio::join!(
-        measure::<AllocStats>(cx, &alloc, "stats"),
-        measure::<CheckResults>(cx, &alloc, "checks"),
+        measure(cx, &alloc, v1::alloc_stats),
+        measure(cx, &alloc, v1::alloc_checks),
         problem::notice(cx, &alloc, group),
         graph::usage(cx, Subject::Alloc(&alloc)),
     );
     let ports = Addresses::load(cx, std::slice::from_ref(&alloc)).await.of_group(&alloc, group);
-    let restart = format!("/v1/client/allocation/{}/restart", alloc.id);
-    let may_control = cx.api.may(Method::PUT, &restart).await;
+    let may_control = cx.api.may(v1::restart_alloc(&alloc.id)).await;
     let body = html! {
         (problem)
         #alloc-main.split {
@@ -63,16 +63,14 @@ fn decode_job(json: &Value) -> Option<stead_model::Job> {
 }
 
 /// Reads a resource of a running allocation from its node. Returns the default on any failure.
-async fn measure<T>(cx: &Context, alloc: &Allocation, resource: &str) -> T
+async fn measure<T>(cx: &Context, alloc: &Allocation, route: Route<T>) -> T
 where
     T: serde::de::DeserializeOwned + Default,
 {
     if !alloc.is_running() {
         return T::default();
     }
-    let (api, path) =
-        (cx.api.unwatched(), format!("/v1/client/allocation/{}/{resource}", alloc.id));
-    from_node(NODE_TIMEOUT, api.get(&path)).await.unwrap_or_default()
+    from_node(NODE_TIMEOUT, cx.api.unwatched().call(route(&alloc.id))).await.unwrap_or_default()
 }
 
 fn check_list(cx: &Context, checks: &CheckResults) -> Markup {

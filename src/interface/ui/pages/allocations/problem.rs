@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use maud::{Markup, html};
+use stead_api_client::v1;
 use stead_model::TaskGroup;
+use stead_view::Allocation;
 use stead_view::failures::{image_error, missing_variable};
 use stead_view::status::{ClientStatus, DesiredStatus, EvalStatus};
-use stead_view::{Allocation, Evaluation};
 
 use super::health::{self, Cause};
 use super::{from_node, logs_url};
@@ -84,8 +85,7 @@ async fn outlook(cx: &Context, alloc: &Allocation) -> Markup {
     if alloc.followup_eval_id.is_empty() || !alloc.next_allocation.is_empty() {
         return Markup::default();
     }
-    let path = format!("/v1/evaluation/{}", link::escape(&alloc.followup_eval_id));
-    let eval: Evaluation = cx.api.get(&path).await.unwrap_or_default();
+    let eval = cx.api.call(v1::eval(&alloc.followup_eval_id)).await.unwrap_or_default();
     let time = format::nanos(&eval.wait_until);
     html! {
         @if eval.status() == EvalStatus::Pending && time > cx.now {

@@ -7,9 +7,8 @@ mod targets;
 
 use std::time::Duration;
 
-use axum::http::Method;
 use maud::{Markup, html};
-use serde_json::Value;
+use stead_api_client::v1;
 use stead_model::acl::Permission;
 use stead_view::{BackupOperation, BackupOverview, BackupProblem, BackupStatus};
 
@@ -43,14 +42,12 @@ pub(super) const ROUTES: &[Route] = &[
     action!("backups/restore", restore::start),
 ];
 
-pub(super) const STATUS_PATH: &str = "/v1/backup/status";
-const RUN_PATH: &str = "/v1/backup/run";
 const IDLE_INTERVAL: Duration = Duration::from_secs(3);
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 const NANOS_PER_SEC: i64 = 1_000_000_000;
 
 async fn show(cx: &Context) -> Result<Page> {
-    let BackupOverview { status, targets } = cx.api.get(STATUS_PATH).await?;
+    let BackupOverview { status, targets } = cx.api.call(v1::backup_status()).await?;
     let page = Page::new(Section::BACKUPS, "Backups").refresh(IDLE_INTERVAL);
     let is_admin = cx.allows(Permission::Management);
     if !status.configured {
@@ -66,7 +63,7 @@ async fn show(cx: &Context) -> Result<Page> {
         return restore::form(cx).await;
     }
     let targets = targets::list(cx, &targets).await;
-    let may_run = cx.api.may(Method::PUT, RUN_PATH).await;
+    let may_run = cx.api.may(v1::run_backup()).await;
     let problems = status.problems(cx.now / NANOS_PER_SEC);
     let actions = html! {
         @if status.running.is_none() {
@@ -97,7 +94,7 @@ async fn show(cx: &Context) -> Result<Page> {
 }
 
 async fn run(cx: &Context) -> Result<Outcome> {
-    cx.api.put::<Value>(RUN_PATH, &Value::Null).await?;
+    cx.api.call(v1::run_backup()).await?;
     Ok(Outcome::done("Started a backup"))
 }
 
@@ -106,10 +103,7 @@ pub(super) fn test_button() -> Action {
 }
 
 async fn test_restore(cx: &Context) -> Result<Outcome> {
-    cx.api
-        .put::<Value>("/v1/backup/test-restore", &Value::Null)
-        .await
-        .map_err(settings_form::plain)?;
+    cx.api.call(v1::test_restore()).await.map_err(settings_form::plain)?;
     Ok(Outcome::done("Started a backup. The test follows it."))
 }
 
@@ -125,20 +119,20 @@ pub(super) fn problem_notice(problem: &BackupProblem) -> Markup {
 }
 
 async fn check(cx: &Context) -> Result<Outcome> {
-    cx.api.put::<Value>("/v1/backup/check", &Value::Null).await?;
+    cx.api.call(v1::check_backups()).await?;
     Ok(Outcome::done("Started a check"))
 }
 
 async fn cancel(cx: &Context) -> Result<Outcome> {
-    let path = link::with_query("/v1/backup/cancel", &[("id", cx.form.get("id"))]);
-    let operation: BackupOperation = cx.api.put(&path, &Value::Null).await?;
+    let operation = cx.api.call(v1::cancel_backup().given(&[("id", cx.form.get("id"))])).await?;
     Ok(Outcome::done(format!("Cancelling the {}", operation.kind)))
 }
 
 /// Returns the element ID, subject and problem of each fault that puts data at risk, for the
 /// overview.
 pub(super) async fn failures(cx: &Context) -> Vec<(String, Markup, Problem)> {
-    let status: BackupStatus = cluster::from_node(cx, STATUS_PATH).await.unwrap_or_default();
+    let status: BackupStatus =
+        cluster::from_node(cx, v1::backup_status().read_as()).await.unwrap_or_default();
     let url = Section::BACKUPS.url;
     let failure = |it: BackupProblem| {
         let problem =
@@ -162,8 +156,8 @@ fn tone(problem: &BackupProblem) -> Tone {
 
 /// Renders a message of the API, in which a hint may follow the cause.
 pub(super) fn sentence(text: &str) -> Markup {
-    let parts: Vec<String> =
-        settings_form::name_controls(text).splitn(2, "; hint: ").map(format::capitalize).collect();
+    let text = settings_form::name_controls(text);
+    let parts: Vec<String> = format::message_and_hint(&text).map(format::capitalize).collect();
     prose(&parts.join(". "))
 }
 

@@ -4,11 +4,11 @@
 
 use std::collections::BTreeSet;
 
-use axum::http::Method;
 use maud::{Markup, html};
 use serde_json::{Value, json};
+use stead_api_client::v1;
 use stead_model::Timestamp;
-use stead_view::{Backup, RestorePlan, RestoreRequest};
+use stead_view::{Backup, JobStub, RestorePlan, RestoreRequest};
 
 use super::{cluster, nanos, paragraphs};
 use crate::context::Context;
@@ -16,10 +16,7 @@ use crate::error::Result;
 use crate::html::{
     Action, Icon, Page, Section, Tone, card, empty, facts, field, format, notice, table,
 };
-use crate::link;
 use crate::response::Outcome;
-
-const RESTORE_PATH: &str = "/v1/backup/restore";
 
 /// A volume or a job that can be restored. The form sends it as a JSON array.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,14 +32,13 @@ struct Subject<'a> {
 pub(super) async fn form(cx: &Context) -> Result<Page> {
     let page = Page::new(Section::BACKUPS, "Restore").fixed();
     let from = cx.query.get("from");
-    let path = link::with_query("/v1/backup/list", &[("target", from)]);
-    let backups: Vec<Backup> = cx.api.get(&path).await?;
+    let backups = cx.api.call(v1::backups().given(&[("target", from)])).await?;
     if backups.is_empty() {
         let help = html! { p { "The repository has no backup yet." } };
         return Ok(page.body(empty(Icon::BACKUPS, "Nothing to restore", &help)));
     }
-    let jobs: Vec<Value> = cx.api.optional("/v1/jobs?namespace=*").await?.unwrap_or_default();
-    let may_restore = cx.api.may(Method::PUT, RESTORE_PATH).await;
+    let jobs = cx.api.optional(v1::jobs().namespace("*")).await?.unwrap_or_default();
+    let may_restore = cx.api.may(v1::restore()).await;
     let mode = html! {
         select name="beside" {
             option value="" { "In place of the current data" }
@@ -73,7 +69,7 @@ pub(super) async fn form(cx: &Context) -> Result<Page> {
 }
 
 /// Returns the data in the backups, and the jobs that exist or that the backups name.
-fn subjects<'a>(backups: &'a [Backup], jobs: &'a [Value]) -> BTreeSet<Subject<'a>> {
+fn subjects<'a>(backups: &'a [Backup], jobs: &'a [JobStub]) -> BTreeSet<Subject<'a>> {
     let job = |namespace, name| Subject { kind: "job", name, namespace, node: "" };
     let mut found = BTreeSet::new();
     let items = backups.iter().flat_map(|backup| &backup.items);
@@ -84,10 +80,8 @@ fn subjects<'a>(backups: &'a [Backup], jobs: &'a [Value]) -> BTreeSet<Subject<'a
             found.extend(item.jobs.iter().map(|id| job(namespace, id.as_str())));
         }
     }
-    for stub in jobs.iter().filter(|stub| stub["ParentID"].as_str().is_none_or(str::is_empty)) {
-        if let (Some(namespace), Some(id)) = (stub["Namespace"].as_str(), stub["ID"].as_str()) {
-            found.insert(job(namespace, id));
-        }
+    for stub in jobs.iter().filter(|stub| stub.parent_id.is_empty()) {
+        found.insert(job(&stub.job_summary.namespace, &stub.id));
     }
     found
 }
@@ -151,7 +145,7 @@ fn body(cx: &Context, request: &RestoreRequest) -> Value {
 
 pub(super) async fn plan(cx: &Context) -> Result<Outcome> {
     let request = RestoreRequest { dry_run: true, ..request(cx) };
-    let plan: RestorePlan = cx.api.put(RESTORE_PATH, &body(cx, &request)).await?;
+    let plan = cx.api.call(v1::restore().body(&body(cx, &request))).await?;
     let name = cluster::name(if request.job.is_empty() { &request.volume } else { &request.job });
     // The button names the planned backup, so a newer one cannot take its place.
     let start = Action::new(format!("Restore {name}"), "/ui/backups/restore")
@@ -172,7 +166,7 @@ pub(super) async fn plan(cx: &Context) -> Result<Outcome> {
 }
 
 pub(super) async fn start(cx: &Context) -> Result<Outcome> {
-    cx.api.put::<Value>(RESTORE_PATH, &body(cx, &request(cx))).await?;
+    cx.api.call(v1::restore().body(&body(cx, &request(cx)))).await?;
     Ok(Outcome::done("Started the restore").then_go(Section::BACKUPS.url))
 }
 

@@ -3,10 +3,10 @@
 
 use maud::{Markup, html};
 use serde_json::json;
+use stead_api_client::v1;
 use stead_sys::escape::ShellQuoted;
 use stead_view::{
-    BackupConfig, BackupConfigRequest, BackupConfigured, BackupSetup, BackupSetupRequest,
-    BackupSetupTest, BackupTargetForm,
+    BackupConfig, BackupConfigRequest, BackupSetup, BackupSetupRequest, BackupTargetForm,
 };
 
 use super::paragraphs;
@@ -18,7 +18,6 @@ use crate::pages::settings_form::{certificates, lines, more, optional, plain, re
 use crate::response::Outcome;
 
 pub(super) const URL: &str = "/ui/backups/setup";
-const API_PATH: &str = "/v1/backup/setup";
 const KINDS: [(&str, &str); 3] =
     [("sftp", "Storage Box or SFTP"), ("s3", "S3"), ("directory", "Directory")];
 const SCHEDULES: [(&str, &str); 5] = [
@@ -36,7 +35,7 @@ pub(super) fn schedule_label(cron: &str) -> &str {
 pub(super) async fn page(cx: &Context) -> Result<Page> {
     let name = cx.query.get("target");
     let BackupSetup { target, config } =
-        cx.api.get(&link::with_query(API_PATH, &[("target", name)])).await?;
+        cx.api.call(v1::backup_setup().given(&[("target", name)])).await?;
     let (exists, is_first) = (target.is_some(), matches!(name, "" | "main"));
     let stored = target.unwrap_or_default();
     let find = |kind: &str| KINDS.into_iter().find(|it| it.0 == kind);
@@ -183,13 +182,10 @@ fn request(cx: &Context) -> Result<BackupSetupRequest> {
     Ok(BackupSetupRequest { target, settings })
 }
 
-fn api_path(cx: &Context, suffix: &str) -> String {
-    link::with_query(&format!("{API_PATH}{suffix}"), &[("target", cx.form.get("target"))])
-}
-
 pub(super) async fn test(cx: &Context) -> Result<Outcome> {
     let body = json!(request(cx)?);
-    let tested: BackupSetupTest = cx.api.put(&api_path(cx, "/test"), &body).await.map_err(plain)?;
+    let call = v1::test_backup_setup().given(&[("target", cx.form.get("target"))]).body(&body);
+    let tested = cx.api.call(call).await.map_err(plain)?;
     if !tested.has_repository && given(cx, "key").is_some() {
         return Err(UiError::invalid(format!("{} holds no backups.", tested.url))
             .hint("Check the directory or bucket. To start new backups, clear the recovery key."));
@@ -246,8 +242,8 @@ pub(super) async fn save(cx: &Context) -> Result<Outcome> {
     let mut request = request(cx)?;
     request.target.host_key =
         given(cx, "host_key").or_else(|| given(cx, "new_host_key")).unwrap_or_default();
-    let saved: BackupConfigured =
-        cx.api.put(&api_path(cx, ""), &json!(request)).await.map_err(plain)?;
+    let call = v1::set_up_backups().given(&[("target", cx.form.get("target"))]).body(&request);
+    let saved = cx.api.call(call).await.map_err(plain)?;
     let warning = saved
         .warnings
         .first()
@@ -260,7 +256,7 @@ pub(super) async fn save(cx: &Context) -> Result<Outcome> {
 
 /// Removes one target, or all without a name.
 pub(super) async fn remove(cx: &Context) -> Result<Outcome> {
-    let path = link::with_query("/v1/backup/config", &[("target", cx.form.get("target"))]);
-    cx.api.delete(&path).await.map_err(plain)?;
+    let call = v1::remove_backup_target().given(&[("target", cx.form.get("target"))]);
+    cx.api.call(call).await.map_err(plain)?;
     Ok(Outcome::done("No further backups go there. The existing ones are kept."))
 }

@@ -1,7 +1,8 @@
 //! The tables of the backups page.
 
 use maud::{Markup, html};
-use serde_json::{Value, json};
+use serde_json::json;
+use stead_api_client::v1;
 use stead_view::{BackupItem, BackupOperation};
 
 use super::{cluster, nanos, sentence};
@@ -88,7 +89,7 @@ fn accept_button(item: &BackupItem) -> Action {
 pub(super) async fn accept(cx: &Context) -> Result<Outcome> {
     let [name, namespace, node] = ["name", "namespace", "node"].map(|it| cx.form.get(it));
     let body = json!({ "Names": [name], "Namespace": namespace, "Node": node });
-    cx.api.put::<Value>("/v1/backup/accept", &body).await.map_err(settings_form::plain)?;
+    cx.api.call(v1::accept_loss().body(&body)).await.map_err(settings_form::plain)?;
     Ok(Outcome::done("Accepted. It applies from the next backup."))
 }
 

@@ -1,8 +1,7 @@
 //! The targets of backups, with the remedy for one that is damaged or full.
 
-use axum::http::Method;
 use maud::{Markup, html};
-use serde_json::Value;
+use stead_api_client::{Call, v1};
 use stead_view::BackupTarget;
 
 use super::{cluster, nanos};
@@ -14,10 +13,9 @@ use crate::response::Outcome;
 
 /// Names of the targets that the UI adds.
 const FURTHER_NAMES: [&str; 3] = ["second", "third", "fourth"];
-const REPAIR_PATH: &str = "/v1/backup/repair";
 
 pub(super) async fn list(cx: &Context, targets: &[BackupTarget]) -> Markup {
-    let may_change = cx.api.may(Method::PUT, REPAIR_PATH).await;
+    let may_change = cx.api.may(v1::repair_backups()).await;
     let head = html! { th { "Target" } th { "Status" } th.optional { "Last complete backup" } th.optional { "Keeps" } th.end { span.visually-hidden { "Actions" } } };
     let rows = html! {
         @for it in targets {
@@ -93,15 +91,14 @@ fn health(target: &BackupTarget, may_change: bool) -> Markup {
 }
 
 pub(super) async fn repair(cx: &Context) -> Result<Outcome> {
-    start(cx, REPAIR_PATH, "Started a repair").await
+    start(cx, v1::repair_backups().json(), "Started a repair").await
 }
 
 pub(super) async fn prune(cx: &Context) -> Result<Outcome> {
-    start(cx, "/v1/backup/prune", "Started a prune").await
+    start(cx, v1::prune_backups().json(), "Started a prune").await
 }
 
-async fn start(cx: &Context, path: &str, message: &str) -> Result<Outcome> {
-    let path = link::with_query(path, &[("target", cx.form.get("name"))]);
-    cx.api.put::<Value>(&path, &Value::Null).await?;
+async fn start(cx: &Context, call: Call, message: &str) -> Result<Outcome> {
+    cx.api.call(call.given(&[("target", cx.form.get("name"))])).await?;
     Ok(Outcome::done(message))
 }

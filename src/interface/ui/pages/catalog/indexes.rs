@@ -1,7 +1,8 @@
 //! The added indexes of the catalog.
 
 use maud::{Markup, html};
-use serde_json::{Value, json};
+use stead_api_client::Call;
+use stead_compose::calls;
 use stead_compose::catalog::{IndexSource, IndexStatus};
 
 use crate::context::Context;
@@ -9,13 +10,12 @@ use crate::error::Result;
 use crate::html::{
     Action, Icon, Page, Section, Tone, card_with, code, dialog, field, format, notice, open_dialog,
 };
-use crate::link;
 use crate::response::Outcome;
 
 const DOKPLOY_URL: &str = "https://templates.dokploy.com";
 
 pub(super) async fn page(cx: &Context) -> Result<Page> {
-    let all: Vec<IndexStatus> = cx.api.get("/v1/apps/indexes").await?;
+    let all = cx.api.call(calls::indexes()).await?;
     let fields = html! {
         (field("Name", &html! { input name="name" required maxlength="64" autocomplete="off" autocapitalize="off"; }, ""))
         (field("URL", &html! { input type="url" name="url" required maxlength="2048" autocomplete="off"; },
@@ -67,12 +67,8 @@ fn card(cx: &Context, index: &IndexStatus) -> Markup {
     )
 }
 
-fn api_path(cx: &Context) -> Result<String> {
-    Ok(format!("/v1/apps/index/{}", link::escape(cx.form.required("name")?)))
-}
-
-async fn download(cx: &Context, path: &str, body: &Value) -> Result<Outcome> {
-    let index: IndexStatus = cx.api.put(path, body).await?;
+async fn download(cx: &Context, call: Call<IndexStatus>) -> Result<Outcome> {
+    let index = cx.api.call(call).await?;
     Ok(Outcome::done(format!("“{}” has {}.", index.name, format::count(index.apps, "app"))))
 }
 
@@ -80,14 +76,14 @@ pub(super) async fn add(cx: &Context) -> Result<Outcome> {
     let (url, branch) =
         (cx.form.required("url")?.to_owned(), cx.form.get("branch").trim().to_owned());
     let source = IndexSource { url, is_git: false, branch };
-    download(cx, &api_path(cx)?, &json!(source)).await
+    download(cx, calls::add_index(cx.form.required("name")?).body(&source)).await
 }
 
 pub(super) async fn refresh(cx: &Context) -> Result<Outcome> {
-    download(cx, &(api_path(cx)? + "/refresh"), &Value::Null).await
+    download(cx, calls::refresh_index(cx.form.required("name")?)).await
 }
 
 pub(super) async fn remove(cx: &Context) -> Result<Outcome> {
-    cx.api.delete(&api_path(cx)?).await?;
+    cx.api.call(calls::remove_index(cx.form.required("name")?)).await?;
     Ok(Outcome::done("Removed the index."))
 }

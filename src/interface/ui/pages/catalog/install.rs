@@ -2,13 +2,13 @@
 
 use maud::{Markup, html};
 use serde_json::json;
+use stead_compose::calls;
 use stead_compose::catalog::{BUILT_IN, Details, Install, Review, RiskKind};
-use stead_compose::record::Applied;
 use stead_model::Items;
 use stead_model::acl::Capability;
 use stead_view::NodeStub;
 
-use super::{index_tag, namespaces, read_path};
+use super::{index_tag, namespaces, readable};
 use crate::context::Context;
 use crate::error::Result;
 use crate::html::{Page, Section, Tone, card, code, external_link, field, format, notice};
@@ -25,8 +25,8 @@ fn reference(cx: &Context) -> String {
 }
 
 pub(super) async fn page(cx: &Context) -> Result<Page> {
-    let path = read_path(cx, "/v1/app", ("id", reference(cx).as_str())).await?;
-    let app: Details = cx.api.get(&path).await?;
+    let call = calls::app().given(&[("id", &reference(cx))]).namespace(&readable(cx).await?);
+    let app = cx.api.call(call).await?;
     let (namespaces, nodes) =
         (namespaces(cx, Capability::SubmitJob).await?, cluster::nodes(cx).await?);
     let listing = &app.listing;
@@ -127,14 +127,14 @@ pub(super) async fn submit(cx: &Context) -> Result<Outcome> {
     };
     let (namespace, body) = (form.required("namespace")?, json!(request));
     let query = [("namespace", namespace)];
-    let planned: Review = cx.api.put(&link::with_query("/v1/app/plan", &query), &body).await?;
+    let planned = cx.api.call(calls::plan_app().given(&query).body(&body)).await?;
     if !planned.preview.errors.is_empty() {
         return Ok(Outcome::show(plan::render("", &planned.preview, &Markup::default())));
     }
     if !planned.digest.is_empty() && planned.digest != request.accept {
         return Ok(Outcome::show(review(&planned, &request)));
     }
-    cx.api.put::<Applied>(&link::with_query("/v1/app/install", &query), &body).await?;
+    cx.api.call(calls::install_app().given(&query).body(&body)).await?;
     Ok(Outcome::done(format!("Starting “{}”.", request.name))
         .then_go(link::project(namespace, &request.name)))
 }

@@ -5,7 +5,8 @@ mod install;
 mod notes;
 
 use maud::{Markup, html};
-use stead_compose::catalog::{BUILT_IN, Found, Listing};
+use stead_compose::calls;
+use stead_compose::catalog::{BUILT_IN, Listing};
 use stead_model::acl::{Capability, Permission};
 
 pub(crate) use self::notes::card as notes_card;
@@ -39,15 +40,14 @@ async fn namespaces(cx: &Context, capability: Capability) -> Result<Vec<String>>
     Ok(all)
 }
 
-/// Returns an API path with one query field, and a namespace that the caller can read.
-async fn read_path(cx: &Context, path: &str, field: (&str, &str)) -> Result<String> {
-    let readable = namespaces(cx, Capability::ListJobs).await?;
-    Ok(link::with_query(path, &[field, ("namespace", readable.first().map_or("", String::as_str))]))
+/// Returns a namespace that the caller can read.
+async fn readable(cx: &Context) -> Result<String> {
+    Ok(namespaces(cx, Capability::ListJobs).await?.into_iter().next().unwrap_or_default())
 }
 
 async fn list(cx: &Context) -> Result<Page> {
-    let path = read_path(cx, "/v1/apps", ("q", cx.query.get("q"))).await?;
-    let found: Found = cx.api.unwatched().get(&path).await?;
+    let call = calls::apps().given(&[("q", cx.query.get("q"))]).namespace(&readable(cx).await?);
+    let found = cx.api.unwatched().call(call).await?;
     let (shown, pager) = paginate(cx, &found.apps);
     let indexes = html! {
         @if cx.allows(Permission::Management) { (link_button(Icon::PLUS, "More apps", "/ui/catalog/indexes")) }

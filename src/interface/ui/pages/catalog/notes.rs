@@ -1,9 +1,11 @@
 //! The card of an installed app: its notes, its first password, and the login in front of it.
 
 use maud::{Markup, html};
-use serde_json::{Value, json};
+use serde_json::Value;
+use stead_api_client::v1;
+use stead_compose::calls;
 use stead_compose::catalog::{Header, LOGIN_VALUE};
-use stead_compose::record::{Applied, Edit, View};
+use stead_compose::record::{Edit, View};
 
 use crate::context::Context;
 use crate::error::{Result, UiError};
@@ -19,7 +21,7 @@ async fn has_login(cx: &Context, namespace: &str, name: &str) -> Result<bool> {
     fn list<'a>(value: &'a Value, key: &str) -> Vec<&'a Value> {
         value[key].as_array().into_iter().flatten().collect()
     }
-    let job: Value = cx.api.get(&link::job_api(namespace, name, "")).await?;
+    let job = cx.api.call(v1::job(name).namespace(namespace).json()).await?;
     let has_tag = |service: &Value, start: &str| {
         list(service, "Tags")
             .into_iter()
@@ -76,8 +78,8 @@ pub(crate) async fn card(cx: &Context, view: &View) -> Markup {
 
 pub(super) async fn credentials(cx: &Context) -> Result<Outcome> {
     let (namespace, name) = cx.namespaced();
-    let path = link::shown(&link::project_api(namespace, name, ""));
-    let definition = cx.api.get::<View>(&path).await?.definition;
+    let call = calls::project(name).namespace(namespace).query(link::SHOWN);
+    let definition = cx.api.call(call).await?.definition;
     let header = Header::of_project(&definition).unwrap_or_default();
     Ok(Outcome::show(html! {
         @for (name, value) in header.shown(&definition) {
@@ -92,7 +94,7 @@ pub(super) async fn switch_login(cx: &Context) -> Result<Outcome> {
     let note = format!("Turned the stead login {}", if is_on { "on" } else { "off" });
     let mut edit = Edit { note: note.clone(), ..Edit::default() };
     edit.set_values.0.insert(LOGIN_VALUE.to_owned(), is_on.to_string());
-    cx.api.put::<Applied>(&link::project_api(namespace, name, ""), &json!(edit)).await?;
+    cx.api.call(calls::edit_project(name).namespace(namespace).body(&edit)).await?;
     if has_login(cx, namespace, name).await? != is_on {
         let error =
             UiError::invalid("The login has not changed, because the Compose file decides it.");

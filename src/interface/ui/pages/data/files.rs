@@ -5,6 +5,7 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use maud::{Markup, html};
 use percent_encoding::percent_decode_str;
+use stead_api_client::v1;
 use stead_model::Timestamp;
 use stead_model::acl::Permission;
 use stead_sys::text::escape_controls;
@@ -18,13 +19,13 @@ use crate::pages::backups::{self, nanos, paragraphs};
 use crate::pages::{cluster, settings_form};
 use crate::{link, response};
 
-/// Adds the query that names the volume and the backup of this page, and `path`.
-fn locate(cx: &Context, url: &str, path: &str) -> String {
+/// Returns the query that names the volume and the backup of this page, and `path`.
+fn location<'a>(cx: &'a Context, path: &'a str) -> Vec<(&'a str, &'a str)> {
     // A volume that has moved has its older backups under another node.
     let node = cx.query.required("saved_on").unwrap_or_else(|_| cx.query.get("node"));
     let fields =
         ["namespace", "volume", "key", "backup", "target"].map(|it| (it, cx.query.get(it)));
-    link::with_query(&link::with_query(url, &fields), &[("node", node), ("path", path)])
+    [&fields[..], &[("node", node), ("path", path)]].concat()
 }
 
 /// Returns the page of a copy, given that of the current files.
@@ -51,15 +52,15 @@ fn page_url(cx: &Context, path: &str) -> String {
 }
 
 fn download_url(cx: &Context, path: &str, file: &DataFile) -> String {
-    let url = locate(cx, "/ui/volumes/files/download", path);
+    let url = link::with_query("/ui/volumes/files/download", &location(cx, path));
     link::with_query(&url, &[("tar", if file.kind == "dir" { "1" } else { "" })])
 }
 
 pub(super) async fn browser(cx: &Context) -> Result<Markup> {
     let path = cx.query.get("path");
-    let api_path =
-        link::with_query(&locate(cx, "/v1/data/files", path), &[("after", cx.query.get("after"))]);
-    let listing = match cx.api.get::<DataListing>(&api_path).await.map_err(settings_form::plain) {
+    let call =
+        v1::data_files().given(&location(cx, path)).given(&[("after", cx.query.get("after"))]);
+    let listing = match cx.api.call(call).await.map_err(settings_form::plain) {
         Err(error) if error.is_denied() => return Err(error),
         listing => listing,
     };
@@ -72,7 +73,7 @@ pub(super) async fn browser(cx: &Context) -> Result<Markup> {
         ("versions", ""),
     ]);
     let versions = link::with_query(
-        &locate(cx, "/ui/volumes/files/backups", ""),
+        &link::with_query("/ui/volumes/files/backups", &location(cx, "")),
         &[("page", current.as_str())],
     );
     let is_choosing = cx.query.flag("versions");
@@ -164,7 +165,7 @@ fn row(cx: &Context, file: &DataFile) -> Markup {
 
 pub(super) async fn copies(cx: Context, _: Parts) -> Result<Response> {
     let DataCopies { copies, target_errors } =
-        cx.api.get(&locate(&cx, "/v1/data/backups", "")).await?;
+        cx.api.call(v1::data_copies().given(&location(&cx, ""))).await?;
     let head = html! { th { "Backup" } th.optional { "Node" } th.optional { "Target" } th.number { "Size" } };
     let rows = html! {
         @for copy in &copies {
@@ -193,7 +194,7 @@ pub(super) async fn copies(cx: Context, _: Parts) -> Result<Response> {
 
 pub(super) async fn download(cx: Context, _: Parts) -> Result<Response> {
     let path = cx.query.get("path");
-    let body = cx.api.open(&locate(&cx, "/v1/data/download", path)).await?.into_body();
+    let body = cx.api.open(v1::download_data().given(&location(&cx, path))).await?.into_body();
     let name = path.rsplit('/').chain(cx.query.get("volume").rsplit('/')).find(|it| !it.is_empty());
     let name = display(name.unwrap_or_default()).replace(['/', '\\'], "_");
     Ok(response::download(

@@ -7,9 +7,10 @@ use std::time::Duration;
 use axum::http::request::Parts;
 use axum::response::Response;
 use maud::{Markup, html};
+use stead_api_client::v1;
 use stead_model::acl::{Capability, Level, Permission};
 use stead_model::image_volume;
-use stead_view::{BackupStatus, DataVolume, JobData};
+use stead_view::{BackupStatus, DataVolume};
 
 use super::backups::{self, nanos, paragraphs, sentence};
 use super::{cluster, project};
@@ -57,7 +58,8 @@ async fn tab(cx: &Context) -> Result<Page> {
         return Ok(page.fixed().body(files::browser(cx).await?));
     }
     let (namespace, name) = cx.namespaced();
-    let status: Option<BackupStatus> = cluster::from_node(cx, backups::STATUS_PATH).await.ok();
+    let status: Option<BackupStatus> =
+        cluster::from_node(cx, v1::backup_status().read_as()).await.ok();
     let is_off = status.as_ref().is_some_and(|it| !it.configured);
     let status = status.unwrap_or_default();
     let (is_admin, may_run) =
@@ -93,8 +95,8 @@ async fn tab(cx: &Context) -> Result<Page> {
 
 async fn volumes(cx: Context, _: Parts) -> Result<Response> {
     let (namespace, name) = cx.namespaced();
-    let path = link::with_query("/v1/data/volumes", &[("namespace", namespace), ("job", name)]);
-    let data: JobData = cx.api.get(&path).await?;
+    let data =
+        cx.api.call(v1::job_data().given(&[("namespace", namespace), ("job", name)])).await?;
     let errors = [data.node_errors.as_slice(), data.target_errors.as_slice()].concat();
     let head = html! { th { "Name" } th.optional { "Node" } th.number { "Size" } th { "Last good backup" } };
     let rows = html! { @for volume in &data.volumes { (row(&cx, volume, data.target_errors.is_empty())) } };

@@ -1,8 +1,8 @@
 //! Registers the job that was planned.
 
 use serde_json::json;
+use stead_api_client::v1;
 use stead_model::reason::Refusal;
-use stead_view::WriteResult;
 
 use super::draft::{Draft, Rejection};
 use super::plan::rejected;
@@ -33,8 +33,8 @@ async fn register(
         "EnforceIndex": true,
         "JobModifyIndex": index,
     });
-    let path = link::with_query("/v1/jobs", &[("namespace", &parsed.namespace)]);
-    let result: WriteResult = cx.api.put(&path, &request).await.map_err(|error| {
+    let call = v1::register_job().namespace(&parsed.namespace).body(&request);
+    let result = cx.api.call(call).await.map_err(|error| {
         if error.refusal() != Some(Refusal::IndexConflict) {
             return draft.rejection(error);
         }

@@ -2,12 +2,12 @@
 
 use axum::http::StatusCode;
 use serde_json::{Value, json};
+use stead_api_client::v1;
 
 use super::diagnostics::{self, unpositioned};
 use crate::context::Context;
 use crate::error::UiError;
 use crate::html::{Problem, layout};
-use crate::link;
 
 /// Maximum size of the job file and of the variables, as in the parser.
 pub(super) const MAX_SOURCE_BYTES: usize = 4 << 20;
@@ -83,9 +83,9 @@ impl Draft {
     }
 
     async fn parse_hcl(&self, cx: &Context, source: &str) -> Result<Value, Rejection> {
-        let path = link::with_query("/v1/jobs/parse", &[("namespace", &self.namespace)]);
         let request = json!({ "JobHCL": source, "Variables": self.variables });
-        cx.api.put(&path, &request).await.map_err(|error| match error.status {
+        let call = v1::parse_job().namespace(&self.namespace).body(&request);
+        cx.api.call(call).await.map_err(|error| match error.status {
             StatusCode::BAD_REQUEST if is_compose_file(source) => Rejection::invalid(
                 "This looks like a Docker Compose file. Use the link “Paste a compose file \
                  instead” above.",

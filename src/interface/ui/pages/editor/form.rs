@@ -1,9 +1,8 @@
 //! The editor's two pages, which share one form.
 
 use maud::{Markup, html};
-use serde_json::Value;
+use stead_api_client::v1;
 use stead_model::acl::{Capability, Permission};
-use stead_view::Namespace;
 
 use super::draft::MAX_SOURCE_BYTES;
 use super::examples::EXAMPLES;
@@ -20,7 +19,7 @@ fn may_plan(cx: &Context, namespace: &str) -> bool {
 
 /// Returns the choice of a namespace, if there is one, and whether the caller may plan in any.
 pub(crate) async fn namespace_field(cx: &Context) -> Result<(Markup, bool)> {
-    let listed: Option<Vec<Namespace>> = cx.api.optional("/v1/namespaces").await?;
+    let listed = cx.api.optional(v1::namespaces()).await?;
     let mut namespaces: Vec<String> = listed.into_iter().flatten().map(|it| it.name).collect();
     namespaces.retain(|name| may_plan(cx, name));
     let is_allowed = !namespaces.is_empty() || may_plan(cx, "default");
@@ -61,16 +60,17 @@ pub(super) async fn edit(cx: &Context) -> Result<Page> {
     if project::find(cx, namespace, id).await.is_some() {
         return Box::pin(project::files::page(cx)).await;
     }
-    let job: Value = cx.api.get(&link::job_api(namespace, id, "")).await?;
+    let json = cx.api.call(v1::job(id).namespace(namespace).json()).await?;
+    let job: stead_view::Job = crate::api::decode(json.clone())?;
     // The path can have an alias of the ID.
-    let id = job["ID"].as_str().unwrap_or(id);
-    let source = source::load(cx, namespace, id, &job).await?;
+    let id = job.id.as_str();
+    let source = source::load(cx, namespace, id, &json).await?;
     let fields = html! {
         input type="hidden" name="namespace" value=(namespace);
         input type="hidden" name="edited" value=(id);
-        input type="hidden" name="opened" value=(job["JobModifyIndex"].to_string());
+        input type="hidden" name="opened" value=(job.job_modify_index);
     };
-    let parent = job["ParentID"].as_str().filter(|parent| !parent.is_empty());
+    let parent = Some(job.parent_id.as_str()).filter(|parent| !parent.is_empty());
     let placeholder = html! {
         @if let Some(parent) = parent {
             (notice(Tone::Warning, "This is a single run", &html! {
@@ -80,7 +80,7 @@ pub(super) async fn edit(cx: &Context) -> Result<Page> {
                 }
             }))
         }
-        @if job["Stop"] == true {
+        @if job.stop {
             (notice(Tone::Neutral, "This job is stopped", &html! { p { "Applying starts it again." } }))
         }
         (empty(Icon::EYE, "Plan shows what would change", &html! {
@@ -88,7 +88,7 @@ pub(super) async fn edit(cx: &Context) -> Result<Page> {
         }))
     };
     let subtitle = html! {
-        span { "Version " (job["Version"].to_string()) }
+        span { "Version " (job.version) }
         @if namespace != "default" { span { "Namespace " (namespace) } }
         span { "Nothing changes until you apply the plan" }
     };

@@ -2,6 +2,7 @@
 
 use maud::{Markup, html};
 use serde_json::json;
+use stead_api_client::v1;
 use stead_model::acl::{Capability, Permission};
 use stead_model::plan::DesiredUpdates;
 use stead_model::reason::WarningKind;
@@ -36,10 +37,9 @@ pub(super) fn rejected(rejection: Rejection) -> Result<Outcome> {
 
 async fn dry_run(cx: &Context, draft: &Draft) -> std::result::Result<Markup, Rejection> {
     let parsed = draft.parse(cx).await?;
-    let path = link::job_api(&parsed.namespace, &parsed.id, "/plan");
     let request = json!({ "Job": parsed.job, "Diff": true });
-    let plan: JobPlan =
-        cx.api.put(&path, &request).await.map_err(|error| draft.rejection(error))?;
+    let call = v1::plan_job(&parsed.id).namespace(&parsed.namespace).body(&request);
+    let plan = cx.api.call(call).await.map_err(|error| draft.rejection(error))?;
     let (fatal, warnings): (Vec<_>, Vec<_>) =
         diagnostics::from_admission(&plan.warnings, &draft.source)
             .into_iter()

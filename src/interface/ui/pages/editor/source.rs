@@ -3,16 +3,15 @@
 use maud::{Markup, html};
 use serde_json::Value;
 use stead_api::diff::{self, DiffType};
+use stead_api_client::v1;
 use stead_model::job::JobSubmission;
 use stead_model::reason::Refusal;
-use stead_view::JobVersions;
 
 use super::variables;
 use crate::api;
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::{Icon, Tone, job_diff, link_button, notice};
-use crate::link;
 
 /// Maximum number of versions that are searched for a stored source.
 const MAX_VERSIONS: usize = 20;
@@ -85,11 +84,17 @@ async fn newest_submission(
     namespace: &str,
     id: &str,
 ) -> Result<Option<(JobSubmission, Value)>> {
-    let history: JobVersions = cx.api.get(&link::job_api(namespace, id, "/versions")).await?;
+    let history = cx.api.call(v1::job_versions(id).namespace(namespace)).await?;
     for version in history.versions.into_iter().take(MAX_VERSIONS) {
-        let path = link::job_api(namespace, id, "/submission");
-        let path = link::with_query(&path, &[("version", &version["Version"].to_string())]);
-        if let Some(submission) = cx.api.optional(&path).await? {
+        if let Some(submission) = cx
+            .api
+            .optional(
+                v1::job_submission(id)
+                    .namespace(namespace)
+                    .given(&[("version", &version["Version"].to_string())]),
+            )
+            .await?
+        {
             return Ok(Some((submission, version)));
         }
     }
@@ -113,9 +118,8 @@ async fn reads_files(cx: &Context, namespace: &str, source: &str, variables: &st
     if !source.contains("file") {
         return false;
     }
-    let path = link::with_query("/v1/jobs/parse", &[("namespace", namespace)]);
     let request = serde_json::json!({ "JobHCL": source, "Variables": variables });
-    let parsed = cx.api.put::<Value>(&path, &request).await;
+    let parsed = cx.api.call(v1::parse_job().namespace(namespace).body(&request)).await;
     parsed.is_err_and(|error: UiError| error.refusal() == Some(Refusal::FilesDisabled))
 }
 

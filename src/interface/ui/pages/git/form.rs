@@ -2,10 +2,11 @@
 
 use maud::{Markup, html};
 use serde_json::json;
+use stead_api_client::v1;
 use stead_model::acl::{Capability, Permission};
 use stead_view::git::{Change, Repository, default_name};
 
-use super::{api_path, url};
+use super::{at, url};
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::{Action, Page, Section, card, dialog, field};
@@ -110,13 +111,13 @@ pub(super) async fn add(cx: &Context) -> Result<Outcome> {
     }
     let mut change = Change { is_new: true, ..change(cx)? };
     change.domains = change.domains.filter(|all| !all.is_empty());
-    let path = api_path((cx.form.get("namespace"), name.as_str()), "");
-    let added: Repository = cx.api.put(&path, &json!(change)).await?;
+    let call = v1::put_repository(&name).namespace(cx.form.get("namespace"));
+    let added = cx.api.call(call.body(&change)).await?;
     Ok(Outcome::go(url(&added)))
 }
 
 pub(super) async fn save(cx: &Context) -> Result<Outcome> {
-    let (path, body) = (api_path(cx.namespaced(), ""), json!(change(cx)?));
-    cx.api.put::<Repository>(&path, &body).await?;
+    let body = json!(change(cx)?);
+    cx.api.call(at(cx.namespaced(), v1::put_repository).body(&body)).await?;
     Ok(Outcome::done("Saved the settings"))
 }

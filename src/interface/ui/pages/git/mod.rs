@@ -7,6 +7,7 @@ pub(crate) mod webhook;
 use std::time::Duration;
 
 use maud::{Markup, html};
+use stead_api_client::{Call, v1};
 use stead_compose::record::{Source, View};
 use stead_view::git::{Deployment, Repository, short_commit};
 
@@ -35,9 +36,8 @@ fn url(repository: &Repository) -> String {
     format!("/ui/git/{}@{}", link::escape(&repository.name), link::escape(&repository.namespace))
 }
 
-fn api_path((namespace, name): (&str, &str), suffix: &str) -> String {
-    let path = format!("/v1/git/repository/{}{suffix}", link::escape(name));
-    link::with_query(&path, &[("namespace", namespace)])
+fn at<T>((namespace, name): (&str, &str), route: fn(&str) -> Call<T>) -> Call<T> {
+    route(name).namespace(namespace)
 }
 
 fn status(status: &str) -> Markup {
@@ -60,7 +60,7 @@ fn started(cx: &Context, deployment: &Deployment) -> Markup {
 }
 
 async fn list(cx: &Context) -> Result<Page> {
-    let all: Vec<Repository> = cx.api.get("/v1/git/repositories?namespace=*").await?;
+    let all = cx.api.call(v1::repositories().namespace("*")).await?;
     let add = html! { @if project::may_add(cx) { (link_button(Icon::PLUS, "Add a repository", "/ui/git/new")) } };
     let page =
         Page::new(Section::GIT, "Git").subtitle(html! { span { "Apps that follow a branch" } });
@@ -86,8 +86,8 @@ async fn list(cx: &Context) -> Result<Page> {
 /// Returns the card on the overview of a project from git.
 pub(super) async fn project_card(cx: &Context, view: &View) -> Markup {
     let Source::Git { repository, .. } = &view.summary.source else { return Markup::default() };
-    let path = api_path((view.summary.namespace.as_str(), repository.as_str()), "");
-    let Ok(Some(found)) = cx.api.optional::<Repository>(&path).await else {
+    let call = v1::repository(repository).namespace(&view.summary.namespace);
+    let Ok(Some(found)) = cx.api.optional(call).await else {
         return Markup::default();
     };
     let last =

@@ -2,11 +2,11 @@
 
 use axum::http::StatusCode;
 use maud::{Markup, html};
-use serde_json::Value;
+use stead_api_client::{Route, v1};
 use stead_model::acl::{Capability, Permission};
-use stead_view::git::{Deployment, Log, Repository, short_commit};
+use stead_view::git::{Deployment, Repository, short_commit};
 
-use super::{REFRESH_INTERVAL, api_path, commit, form, started, status, url};
+use super::{REFRESH_INTERVAL, at, commit, form, started, status, url};
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::{
@@ -25,7 +25,7 @@ fn may_deploy(cx: &Context) -> bool {
 
 fn paragraphs(text: &str) -> Markup {
     // A line can start with the name of a file or a job, which keeps its case.
-    let parts = text.lines().flat_map(|line| line.split("; hint: "));
+    let parts = text.lines().flat_map(format::message_and_hint);
     html! { @for part in parts { p { (prose(part.trim().trim_start_matches("hint: "))) } } }
 }
 
@@ -42,7 +42,7 @@ fn outcome(deployment: &Deployment, more: &Markup) -> Markup {
 }
 
 pub(super) async fn page(cx: &Context) -> Result<Page> {
-    let it: Repository = cx.api.get(&api_path(cx.namespaced(), "")).await?;
+    let it = cx.api.call(at(cx.namespaced(), v1::repository)).await?;
     let (base, is_allowed) = (url(&it), may_deploy(cx));
     let action = |label: &str, verb: &str, icon| {
         Action::new(label, format!("{base}/{verb}")).icon(icon).allowed(is_allowed)
@@ -138,11 +138,13 @@ fn deployments(cx: &Context, it: &Repository) -> Markup {
 }
 
 pub(super) async fn deployment(cx: &Context) -> Result<Page> {
-    let it: Repository = cx.api.get(&api_path(cx.namespaced(), "")).await?;
+    let it = cx.api.call(at(cx.namespaced(), v1::repository)).await?;
     let one = it.deployments.iter().find(|one| cx.param(1).parse() == Ok(one.number));
     let one = one.ok_or_else(|| UiError::not_found("This deployment is not among the last 20."))?;
-    let path = link::with_query(&api_path(cx.namespaced(), "/log"), &[("number", cx.param(1))]);
-    let log = cx.api.optional::<Log>(&path).await?;
+    let log = cx
+        .api
+        .optional(at(cx.namespaced(), v1::repository_log).given(&[("number", cx.param(1))]))
+        .await?;
     let log = html! {
         @if let Some(log) = log {
             @if log.omitted > 0 { p.muted { "Omitted: " (format::count(log.omitted, "earlier line")) } }
@@ -176,20 +178,18 @@ pub(super) async fn act(cx: &Context) -> Result<Outcome> {
     if !may_deploy(cx) {
         return Err(UiError::new(StatusCode::FORBIDDEN, "Your token does not allow this."));
     }
-    let message = match cx.param(1) {
+    let (route, message): (Route<_>, _) = match cx.param(1) {
         "remove" => {
-            cx.api.delete(&api_path(cx.namespaced(), "")).await?;
+            cx.api.call(at(cx.namespaced(), v1::remove_repository)).await?;
             return Ok(Outcome::done("Removed the repository").then_go("/ui/git"));
         }
-        "deploy" => "Requested a deployment",
-        "pause" => "Paused the deployments",
-        "resume" => "Resumed the deployments",
+        "deploy" => (v1::deploy_repository, "Requested a deployment"),
+        "pause" => (v1::pause_repository, "Paused the deployments"),
+        "resume" => (v1::resume_repository, "Resumed the deployments"),
         _ => return Err(UiError::not_found("This agent does not know the action.")),
     };
-    let (path, commit) =
-        (api_path(cx.namespaced(), &format!("/{}", cx.param(1))), cx.form.get("commit"));
-    let it: Repository =
-        cx.api.put(&link::with_query(&path, &[("commit", commit)]), &Value::Null).await?;
+    let commit = cx.form.get("commit");
+    let it = cx.api.call(at(cx.namespaced(), route).given(&[("commit", commit)])).await?;
     Ok(if commit.is_empty() {
         Outcome::done(message)
     } else {

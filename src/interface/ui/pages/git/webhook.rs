@@ -8,6 +8,7 @@ use axum::body::{Body, HttpBody as _};
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
+use stead_api_client::v1;
 
 use crate::api::Api;
 use crate::context::Ui;
@@ -38,8 +39,8 @@ pub(crate) async fn serve(ui: &Ui, request: &Parts, repository: &str, body: Body
     };
     let delivery = Body::from([proof.as_bytes(), &payload[..]].join(&b'\n'));
     let api = Api::new(ui.api.clone(), None, request.extensions.clone());
-    let path = super::api_path(link::split_namespace(repository), "/webhook");
-    match api.write(Method::PUT, &path, delivery).await {
+    let target = super::at(link::split_namespace(repository), v1::deliver_webhook).target();
+    match async { api.send(api.request(Method::PUT, &target, delivery)?).await }.await {
         Ok(_) => (StatusCode::ACCEPTED, "Accepted").into_response(),
         Err(error) => (error.status, error.message).into_response(),
     }

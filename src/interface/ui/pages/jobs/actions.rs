@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use serde_json::{Value, json};
+use stead_api_client::v1;
 use stead_model::container::Container;
+use stead_view::Job;
 use stead_view::status::JobStatus;
-use stead_view::{Allocation, Job, JobVersions};
 
-use super::frame::{api_path, target};
+use super::frame::target;
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::format;
@@ -26,17 +27,17 @@ pub(crate) fn quoted(cx: &Context) -> String {
 }
 
 pub(super) async fn stop(cx: &Context) -> Result<Outcome> {
-    cx.api.delete(&api_path(cx, "")).await?;
+    cx.api.call(cx.at(v1::stop_job)).await?;
     Ok(Outcome::done(format!("Stopping {}.", quoted(cx))))
 }
 
 pub(super) async fn purge(cx: &Context) -> Result<Outcome> {
-    let job: Job = cx.api.get(&api_path(cx, "")).await?;
+    let job = cx.api.call(cx.at(v1::job)).await?;
     if !job.stop && job.status() != JobStatus::Dead {
         let error = UiError::invalid(format!("{} has been started again.", quoted(cx)));
         return Err(error.hint("Stop it before you purge it."));
     }
-    cx.api.delete(&link::with_query(&api_path(cx, ""), &[("purge", "true")])).await?;
+    cx.api.call(cx.at(v1::stop_job).with("purge", "true")).await?;
     let next = match job.parent_id.as_str() {
         "" => "/ui/jobs".to_owned(),
         parent => link::job(&job.namespace, parent),
@@ -46,13 +47,13 @@ pub(super) async fn purge(cx: &Context) -> Result<Outcome> {
 
 /// Whether the job is a project with a container that [`start`] would start.
 pub(super) async fn has_stopped_containers(cx: &Context) -> bool {
-    let listed: Result<Vec<Container>> = cx.api.get(&api_path(cx, "/containers")).await;
+    let listed = cx.api.call(cx.at(v1::job_containers)).await;
     listed.is_ok_and(|all| all.iter().any(Container::needs_start))
 }
 
 /// Submits the newest version that was not stopped, or the imported one, as `job start` does.
 pub(super) async fn start(cx: &Context) -> Result<Outcome> {
-    let history: JobVersions = cx.api.get(&api_path(cx, "/versions")).await?;
+    let history = cx.api.call(cx.at(v1::job_versions)).await?;
     let current: Option<Job> = history.versions.first().cloned().map(api::decode).transpose()?;
     let is_held = has_stopped_containers(cx).await;
     let Some(current) = current.filter(|current| current.stop || is_held) else {
@@ -61,19 +62,19 @@ pub(super) async fn start(cx: &Context) -> Result<Outcome> {
     if let Some(version) = history.version_to_resume() {
         let body =
             json!({ "JobVersion": version, "EnforcePriorVersion": current.version, "Start": true });
-        cx.api.put::<Value>(&api_path(cx, "/revert"), &body).await?;
+        cx.api.call(cx.at(v1::revert_job).body(&body)).await?;
     } else {
-        let path = format!("{}&version={}", api_path(cx, "/submission"), current.version);
-        let submission: Option<Value> = cx.api.optional(&path).await?;
-        cx.api.put::<Value>(&api_path(cx, ""), &history.start_request(submission.as_ref())).await?;
+        let call = cx.at(v1::job_submission).with("version", &current.version.to_string());
+        let submission = cx.api.optional(call.json()).await?;
+        let call = cx.at(v1::update_job).body(&history.start_request(submission.as_ref()));
+        cx.api.call(call).await?;
     }
     Ok(Outcome::done(format!("Starting {}.", quoted(cx))))
 }
 
 /// Restarts the running tasks of all allocations in place, without waiting between them.
 pub(super) async fn restart(cx: &Context) -> Result<Outcome> {
-    let path = link::with_query(&api_path(cx, "/allocations"), &[("task_states", "false")]);
-    let mut allocs: Vec<Allocation> = cx.api.get(&path).await?;
+    let mut allocs = cx.api.call(cx.at(v1::job_allocs).with("task_states", "false")).await?;
     allocs.retain(|alloc| alloc.is_active() && alloc.is_running());
     let total = allocs.len();
     if total == 0 {
@@ -102,8 +103,9 @@ pub(super) async fn restart(cx: &Context) -> Result<Outcome> {
 }
 
 async fn restart_one(cx: &Context, id: &str) -> Result<Value> {
-    let (path, body) = (format!("/v1/client/allocation/{}/restart", link::escape(id)), json!({}));
-    let response = tokio::time::timeout(RESTART_TIMEOUT, cx.api.put(&path, &body)).await;
+    let body = json!({});
+    let response =
+        tokio::time::timeout(RESTART_TIMEOUT, cx.api.call(v1::restart_alloc(id).body(&body).json())).await;
     response.unwrap_or_else(|_| {
         let id = format::short_id(id);
         Err(UiError::internal(format!("The node of allocation {id} did not respond.")))
@@ -112,22 +114,22 @@ async fn restart_one(cx: &Context, id: &str) -> Result<Value> {
 
 /// Replaces the failed allocations now.
 pub(super) async fn retry(cx: &Context) -> Result<Outcome> {
-    let specification: Value = cx.api.get(&api_path(cx, "")).await?;
+    let specification = cx.api.call(cx.at(v1::job).json()).await?;
     let job: Job = api::decode(specification.clone())?;
     if job.kind == "batch" {
         let body = json!({ "JobID": job.id, "EvalOptions": { "ForceReschedule": true } });
-        cx.api.put::<Value>(&api_path(cx, "/evaluate"), &body).await?;
+        cx.api.call(cx.at(v1::evaluate_job).body(&body)).await?;
     } else {
         // Only a registration also replaces a failed deployment. It creates no version.
         let index = job.job_modify_index;
         let body = json!({ "Job": specification, "EnforceIndex": true, "JobModifyIndex": index });
-        cx.api.put::<Value>(&api_path(cx, ""), &body).await?;
+        cx.api.call(cx.at(v1::update_job).body(&body)).await?;
     }
     Ok(Outcome::done(format!("Trying {} again.", quoted(cx))))
 }
 
 /// Starts a run of a periodic job outside its schedule.
 pub(super) async fn launch(cx: &Context) -> Result<Outcome> {
-    cx.api.put::<Value>(&api_path(cx, "/periodic/force"), &Value::Null).await?;
+    cx.api.call(cx.at(v1::force_launch)).await?;
     Ok(Outcome::done(format!("Started a run of {}.", quoted(cx))))
 }

@@ -5,10 +5,10 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use maud::{Markup, html};
 use serde_json::{Value, json};
+use stead_api_client::v1;
 use stead_model::job::JobSubmission;
-use stead_view::JobVersions;
 
-use super::frame::{self, api_path, frame, target};
+use super::frame::{self, frame, target};
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::{
@@ -30,18 +30,16 @@ struct Definition {
 impl Definition {
     async fn read(cx: &Context) -> Result<Self> {
         let job: Value = if cx.query.get("version").is_empty() {
-            cx.api.get(&api_path(cx, "")).await?
+            cx.api.call(cx.at(v1::job).json()).await?
         } else {
             let number: i64 = cx.query.number("version")?;
-            let history: JobVersions = cx.api.get(&api_path(cx, "/versions")).await?;
+            let history = cx.api.call(cx.at(v1::job_versions)).await?;
             let found = history.versions.into_iter().find(|job| job["Version"] == number);
             found.ok_or_else(|| UiError::not_found(format!("The job has no version {number}.")))?
         };
         let version = job["Version"].as_i64().unwrap_or_default();
-        let path =
-            link::with_query(&api_path(cx, "/submission"), &[("version", &version.to_string())]);
-        let submission =
-            cx.api.optional::<JobSubmission>(&path).await?.filter(|it| !it.source.is_empty());
+        let call = cx.at(v1::job_submission).given(&[("version", &version.to_string())]);
+        let submission = cx.api.optional(call).await?.filter(|it| !it.source.is_empty());
         let wants_json = submission.is_none() || cx.query.get("format") == "json";
         let json = wants_json.then(|| format!("{:#}\n", json!({ "Job": job })));
         Ok(Self { version, submission, json })

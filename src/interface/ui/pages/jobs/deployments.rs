@@ -2,16 +2,16 @@
 
 use std::cmp::Reverse;
 
-use axum::http::Method;
 use axum::http::request::Parts;
 use axum::response::Response;
 use maud::{Markup, html};
 use serde_json::{Value, json};
+use stead_api_client::{Route, v1};
 use stead_model::deployment::DeploymentState;
 use stead_view::Deployment;
 use stead_view::status::DeploymentStatus;
 
-use super::frame::{api_path, frame};
+use super::frame::frame;
 use super::health::{can_promote, failure_text, is_active};
 use super::problem::Remedy;
 use crate::context::Context;
@@ -24,7 +24,7 @@ const MAX_GROUPS: usize = 30;
 
 pub(super) async fn page(cx: &Context) -> Result<Page> {
     let (job, page) = frame(cx, "Deployments").await?;
-    let mut all: Vec<Deployment> = cx.api.get(&api_path(cx, "/deployments")).await?;
+    let mut all = cx.api.call(cx.at(v1::job_deployments)).await?;
     all.retain(|deployment| deployment.job_create_index == job.create_index);
     all.sort_by_key(|deployment| Reverse(deployment.create_index));
     let Some((latest, earlier)) = all.split_first() else {
@@ -182,8 +182,8 @@ async fn controls(cx: &Context, deployment: &Deployment) -> Markup {
     let action = |label: &str, verb: &str| {
         Action::new(label, format!("/ui/deployments/{id}/{verb}")).small()
     };
-    let may_pause = cx.api.may(Method::PUT, &format!("/v1/deployment/pause/{id}")).await;
-    let may_fail = cx.api.may(Method::PUT, &format!("/v1/deployment/fail/{id}")).await;
+    let may_pause = cx.api.may(v1::pause_deployment(&deployment.id)).await;
+    let may_fail = cx.api.may(v1::fail_deployment(&deployment.id)).await;
     let consequence = if deployment.task_groups.values().any(|group| group.auto_revert) {
         "The rollout stops, and the job returns to its last stable version if it has one."
     } else {
@@ -203,35 +203,40 @@ async fn controls(cx: &Context, deployment: &Deployment) -> Markup {
     }
 }
 
-async fn control(cx: &Context, verb: &str, body: Value, message: &str) -> Result<Outcome> {
-    let path = format!("/v1/deployment/{verb}/{}", link::escape(cx.param(0)));
-    let result: Value = cx.api.put(&path, &body).await?;
-    Ok(Outcome::done(match result["RevertedJobVersion"].as_u64() {
+async fn control(
+    cx: &Context,
+    route: Route<stead_view::WriteResult>,
+    body: Value,
+    message: &str,
+) -> Result<Outcome> {
+    let result: v1::DeploymentUpdate =
+        cx.api.call(route(cx.param(0)).body(&body).read_as()).await?;
+    Ok(Outcome::done(match result.reverted_job_version {
         Some(version) => format!("{message} Returning to version {version}."),
         None => message.to_owned(),
     }))
 }
 
 pub(super) async fn promote(cx: &Context) -> Result<Outcome> {
-    control(cx, "promote", json!({ "All": true }), "Promoted the canaries.").await
+    control(cx, v1::promote_deployment, json!({ "All": true }), "Promoted the canaries.").await
 }
 
 pub(super) async fn fail(cx: &Context) -> Result<Outcome> {
-    control(cx, "fail", json!({}), "Marked the deployment as failed.").await
+    control(cx, v1::fail_deployment, json!({}), "Marked the deployment as failed.").await
 }
 
 pub(super) async fn pause(cx: &Context) -> Result<Outcome> {
-    control(cx, "pause", json!({ "Pause": true }), "Paused the deployment.").await
+    control(cx, v1::pause_deployment, json!({ "Pause": true }), "Paused the deployment.").await
 }
 
 pub(super) async fn resume(cx: &Context) -> Result<Outcome> {
-    control(cx, "pause", json!({ "Pause": false }), "Resumed the deployment.").await
+    control(cx, v1::pause_deployment, json!({ "Pause": false }), "Resumed the deployment.").await
 }
 
 /// Redirects `deployments/<id>` to the deployments of its job.
 pub(super) async fn locate(cx: Context, _: Parts) -> Result<Response> {
     let Deployment { id, namespace, job_id, .. } =
-        super::report::by_prefix(&cx, "deployment", cx.param(0)).await?;
+        super::report::by_prefix(&cx, v1::deployments(), "deployment", cx.param(0)).await?;
     let url = link::job(&namespace, &job_id);
     Ok(response::redirect(&format!("{url}/deployments#deployment-{}", link::escape(&id))))
 }

@@ -1,13 +1,13 @@
 //! The form that starts a run of a parameterized job.
 
-use axum::http::Method;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use maud::{Markup, html};
 use serde_json::{Map, Value, json};
-use stead_view::{Job, WriteResult};
+use stead_api_client::v1;
+use stead_view::Job;
 
-use super::frame::{self, api_path, frame, target};
+use super::frame::{self, frame, target};
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::{Icon, Page, card, field, format};
@@ -23,7 +23,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
         let error = UiError::not_found("Only a parameterized job can be dispatched.");
         return Err(error.hint("Add a “parameterized” block to a batch job."));
     };
-    let is_allowed = cx.api.may(Method::PUT, &api_path(cx, "/dispatch")).await;
+    let is_allowed = cx.api.may(cx.at(v1::dispatch_job)).await;
     let needs_payload = inputs.payload == "required";
     let payload = html! { textarea.mono name="payload" rows="6" required[needs_payload] spellcheck="false" {} };
     let help = format!(
@@ -66,7 +66,7 @@ pub(super) async fn submit(cx: &Context) -> Result<Outcome> {
         })
         .collect();
     let body = json!({ "Meta": meta, "Payload": STANDARD.encode(cx.form.get("payload")) });
-    let result: WriteResult = cx.api.put(&api_path(cx, "/dispatch"), &body).await?;
+    let result = cx.api.call(cx.at(v1::dispatch_job).body(&body)).await?;
     Ok(Outcome::done("Dispatched a run.")
         .then_go(link::job(target(cx).0, &result.dispatched_job_id)))
 }

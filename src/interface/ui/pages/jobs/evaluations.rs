@@ -3,24 +3,23 @@
 use std::cmp::Reverse;
 
 use maud::{Markup, html};
+use stead_api_client::v1;
 use stead_view::Evaluation;
 use stead_view::status::EvalStatus;
 
-use super::frame::{api_path, frame};
+use super::frame::frame;
 use super::placement::{self, prose};
 use crate::context::Context;
 use crate::error::Result;
 use crate::html::{Icon, Page, Section, Tone, badge, empty, format, paginate, status, table};
 use crate::link;
 
-/// The newest evaluations of all jobs.
-const RECENT: &str = "/v1/evaluations?namespace=*&reverse=true&per_page=200";
 const MAX_GROUPS: usize = 5;
 
 /// The tab "Evaluations".
 pub(super) async fn page(cx: &Context) -> Result<Page> {
     let (job, page) = frame(cx, "Evaluations").await?;
-    let mut evals: Vec<Evaluation> = cx.api.get(&api_path(cx, "/evaluations")).await?;
+    let mut evals = cx.api.call(cx.at(v1::job_evals)).await?;
     evals.retain(|eval| eval.modify_index >= job.create_index);
     Ok(page.body(list(cx, evals, false)))
 }
@@ -28,8 +27,11 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
 /// The evaluations of all jobs. As in Nomad, the query field `currentEval` selects one.
 pub(super) async fn recent(cx: &Context) -> Result<Page> {
     let evals = match cx.query.get("currentEval") {
-        "" => cx.api.get(RECENT).await?,
-        id => vec![super::report::by_prefix(cx, "evaluation", id).await?],
+        "" => {
+            let call = v1::evals().namespace("*").with("reverse", "true").with("per_page", "200");
+            cx.api.call(call).await?
+        }
+        id => vec![super::report::by_prefix(cx, v1::evals(), "evaluation", id).await?],
     };
     let subtitle = html! { "The scheduler evaluates a job whenever the job or its nodes change." };
     Ok(Page::new(Section::JOBS, "Evaluations").subtitle(subtitle).body(list(cx, evals, true)))

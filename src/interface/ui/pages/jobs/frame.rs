@@ -1,7 +1,7 @@
 //! The header and the tabs that all pages of a job share.
 
-use axum::http::Method;
 use maud::{Markup, html};
+use stead_api_client::{Call, v1};
 use stead_model::project::PROJECT_META;
 use stead_view::status::JobStatus;
 use stead_view::{Job, JobReport};
@@ -24,10 +24,12 @@ pub(crate) fn target(cx: &Context) -> (&str, &str) {
     }
 }
 
-/// Returns the API path of a resource of the requested job.
-pub(crate) fn api_path(cx: &Context, suffix: &str) -> String {
-    let (namespace, id) = target(cx);
-    link::job_api(namespace, id, suffix)
+impl Context {
+    /// Returns the request of `route` for the job or project of this page.
+    pub(crate) fn at<T>(&self, route: impl FnOnce(&str) -> Call<T>) -> Call<T> {
+        let (namespace, id) = target(self);
+        route(id).namespace(namespace)
+    }
 }
 
 /// Returns the URL of the requested job's page, followed by `suffix`.
@@ -56,7 +58,7 @@ pub(super) async fn assessed_frame(
     cx: &Context,
     tab: &'static str,
 ) -> Result<(Job, Assessed, Page)> {
-    let job: Job = cx.api.get(&api_path(cx, "")).await.map_err(|error| missing(cx, error))?;
+    let job = cx.api.call(cx.at(v1::job)).await.map_err(|error| missing(cx, error))?;
     let assessed = report::one(cx, &job.namespace, &job.id).await?.unwrap_or_else(|| Assessed {
         job: JobReport::default(),
         health: Health::of_status(&job.status, job.stop),
@@ -133,16 +135,15 @@ async fn actions(cx: &Context, job: &Job, report: &JobReport) -> Markup {
     let mut first = None;
     let is_idle = report.count("running") == 0 && report.count("stopped") > 0;
     if job.stop || (is_idle && super::actions::has_stopped_containers(cx).await) {
-        let is_allowed = cx.api.may(Method::PUT, &api_path(cx, "/revert")).await;
+        let is_allowed = cx.api.may(cx.at(v1::revert_job)).await;
         first = Some(action("Start", "/start", Icon::PLAY).primary().allowed(is_allowed));
     } else if job.periodic.is_some() && !is_parameterized(job) {
-        let is_allowed = cx.api.may(Method::PUT, &api_path(cx, "/periodic/force")).await;
+        let is_allowed = cx.api.may(cx.at(v1::force_launch)).await;
         first = Some(action("Run now", "/launch", Icon::PLAY).allowed(is_allowed));
     } else if let Some(alloc) = report.sample_alloc_ids.first() {
-        let path = format!("/v1/client/allocation/{}/restart", link::escape(alloc));
         let restart = action("Restart", "/restart", Icon::RESTART)
             .confirm(format!("Restart “{name}”?"), restart_text(report.count("running")));
-        first = Some(restart.allowed(cx.api.may(Method::PUT, &path).await));
+        first = Some(restart.allowed(cx.api.may(v1::restart_alloc(alloc)).await));
     }
     let last = if is_over {
         let runs = if is_parent(job) { " Its finished runs are deleted too." } else { "" };
@@ -150,14 +151,13 @@ async fn actions(cx: &Context, job: &Job, report: &JobReport) -> Markup {
             "The job and all its versions are deleted, which cannot be undone.{runs} Volumes and \
              variables are kept."
         );
-        let path = link::with_query(&api_path(cx, ""), &[("purge", "true")]);
         action("Purge", "/purge", Icon::TRASH)
             .destructive(format!("Purge “{name}”?"), text)
-            .allowed(cx.api.may(Method::DELETE, &path).await)
+            .allowed(cx.api.may(cx.at(v1::stop_job).with("purge", "true")).await)
     } else {
         action("Stop", "/stop", Icon::STOP)
             .destructive(format!("Stop “{name}”?"), stop_text(job))
-            .allowed(cx.api.may(Method::DELETE, &api_path(cx, "")).await)
+            .allowed(cx.api.may(cx.at(v1::stop_job)).await)
     };
     let wake = super::sleep::wake_button(cx, report).await;
     html! {

@@ -1,13 +1,13 @@
 //! A job's groups: their instances and tasks, and scaling.
 
-use axum::http::Method;
 use maud::{Markup, html};
 use serde_json::{Value, json};
+use stead_api_client::v1;
 use stead_model::reason::Refusal;
 use stead_view::status::DesiredStatus;
 use stead_view::{Allocation, Job, Task, TaskGroup};
 
-use super::frame::{self, api_path};
+use super::frame;
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::layout::digest;
@@ -26,7 +26,7 @@ pub(crate) fn is_current(alloc: &Allocation) -> bool {
 }
 
 pub(super) async fn card(cx: &Context, job: &Job, allocs: &[Allocation]) -> Markup {
-    let may_scale = cx.api.may(Method::PUT, &api_path(cx, "/scale")).await;
+    let may_scale = cx.api.may(cx.at(v1::scale_job)).await;
     let body = html! {
         ul.rows {
             @for group in job.task_groups.iter().take(MAX_GROUPS) { (row(cx, job, group, allocs, may_scale)) }
@@ -146,7 +146,8 @@ pub(super) async fn scale(cx: &Context) -> Result<Outcome> {
         "Message": "Scaled in the web UI",
         "JobModifyIndex": cx.form.number::<u64>("index")?,
     });
-    cx.api.put::<Value>(&api_path(cx, "/scale"), &body).await.map_err(|error| {
+    let call = cx.at(v1::scale_job).body(&body);
+    cx.api.call(call).await.map_err(|error| {
         if error.refusal() == Some(Refusal::ActiveDeployment) {
             return UiError::invalid("A job cannot be scaled during a deployment.")
                 .hint("Wait for the deployment to end, or edit the count in the job.");

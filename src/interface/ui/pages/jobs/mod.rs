@@ -20,7 +20,7 @@ pub(crate) mod summary;
 mod versions;
 
 pub(crate) use actions::quoted;
-pub(crate) use frame::{api_path, frame, target};
+pub(crate) use frame::{frame, target};
 
 use crate::link;
 use crate::route::{Route, action, page, raw, redirect};

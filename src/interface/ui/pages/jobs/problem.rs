@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use axum::http::Method;
 use maud::{Markup, Render as _, html};
+use stead_api_client::{Call, v1};
 use stead_view::status::CheckStatus;
-use stead_view::{CheckResults, Deployment, JobReport};
+use stead_view::{Deployment, JobReport, WriteResult};
 
 use super::placement::prose;
 use crate::context::Context;
@@ -91,7 +91,7 @@ pub(crate) enum Remedy {
     Post {
         label: &'static str,
         action: Box<Action>,
-        api: String,
+        api: Call<WriteResult>,
     },
 }
 
@@ -103,7 +103,7 @@ impl Remedy {
     fn post(
         label: &'static str,
         url: String,
-        api: String,
+        api: Call<WriteResult>,
         style: impl Fn(Action) -> Action,
     ) -> Self {
         Self::Post { label, action: Box::new(style(Action::new(label, url))), api }
@@ -117,14 +117,14 @@ impl Remedy {
 
     pub(crate) fn retry(job: &JobReport) -> Self {
         let url = format!("{}/retry", link::job(&job.namespace, &job.id));
-        let api =
-            link::job_api(&job.namespace, &job.id, if job.is_batch() { "/evaluate" } else { "" });
+        let route = if job.is_batch() { v1::evaluate_job } else { v1::update_job };
+        let api = route(&job.id).namespace(&job.namespace);
         Self::post("Try again", url, api, |action| action.icon(Icon::RESTART))
     }
 
     pub(crate) fn run_now(job: &JobReport) -> Self {
         let url = format!("{}/launch", link::job(&job.namespace, &job.id));
-        let api = link::job_api(&job.namespace, &job.id, "/periodic/force");
+        let api = v1::force_launch(&job.id).namespace(&job.namespace);
         Self::post("Run now", url, api, |action| action.icon(Icon::PLAY))
     }
 
@@ -133,14 +133,14 @@ impl Remedy {
         let title = format!("Promote version {} of “{name}”?", deployment.job_version);
         let text = "The allocations of the previous version are replaced.";
         let (url, api) =
-            (format!("/ui/deployments/{id}/promote"), format!("/v1/deployment/promote/{id}"));
+            (format!("/ui/deployments/{id}/promote"), v1::promote_deployment(&deployment.id));
         Self::post("Promote", url, api, |it| it.icon(Icon::CHECK).primary().confirm(&title, text))
     }
 
     pub(crate) fn resume(deployment: &Deployment) -> Self {
         let id = link::escape(&deployment.id);
         let (url, api) =
-            (format!("/ui/deployments/{id}/resume"), format!("/v1/deployment/pause/{id}"));
+            (format!("/ui/deployments/{id}/resume"), v1::pause_deployment(&deployment.id));
         Self::post("Resume", url, api, |action| action.icon(Icon::PLAY))
     }
 
@@ -160,7 +160,7 @@ impl Remedy {
                 html! { a.button.small href=(url) { (icon) (label) } }
             }
             Self::Post { action, api, .. } => {
-                let is_allowed = cx.api.may(Method::PUT, api).await;
+                let is_allowed = cx.api.may(api.clone()).await;
                 Action::clone(action).small().allowed(is_allowed).render()
             }
         }
@@ -201,9 +201,13 @@ async fn read(cx: &Context, probe: &Probe) -> Option<String> {
             for stream in ["stderr", "stdout"] {
                 let fields =
                     [("task", task.as_str()), ("type", stream), ("offset", LOG_TAIL_BYTES)];
-                let path =
-                    format!("/v1/client/fs/logs/{}?origin=end&plain=true", link::escape(alloc));
-                let response = cx.api.open(&link::with_query(&path, &fields)).await.ok()?;
+                let response = cx
+                    .api
+                    .open(
+                        v1::logs(alloc).with("origin", "end").with("plain", "true").given(&fields),
+                    )
+                    .await
+                    .ok()?;
                 let bytes = api::bytes(response).await.ok()?;
                 if let Some(lines) = last_lines(&String::from_utf8_lossy(&bytes)) {
                     return Some(lines);
@@ -212,8 +216,7 @@ async fn read(cx: &Context, probe: &Probe) -> Option<String> {
             None
         }
         Probe::Checks { alloc } => {
-            let path = format!("/v1/client/allocation/{}/checks", link::escape(alloc));
-            let checks: CheckResults = cx.api.unwatched().get(&path).await.ok()?;
+            let checks = cx.api.unwatched().call(v1::alloc_checks(alloc)).await.ok()?;
             let failing = checks.values().filter(|check| check.status() == CheckStatus::Failure);
             let lines = failing.map(|check| match check.status_code {
                 0 => {

@@ -2,6 +2,7 @@
 
 use maud::{Markup, html};
 use serde::de::DeserializeOwned;
+use stead_api_client::{Call, v1};
 use stead_compose::record::Summary;
 use stead_model::policy::PeriodicConfig;
 use stead_view::{Allocation, JobReport, JobStub};
@@ -15,8 +16,6 @@ use crate::html::{Tone, format, notice};
 use crate::link;
 use crate::pages::allocations::addresses::{Address, Addresses};
 use crate::pages::project;
-
-const PATH: &str = "/v1/jobs/health";
 
 /// A job with its verdict.
 #[derive(Debug)]
@@ -136,7 +135,7 @@ pub(crate) fn kind(
 }
 
 async fn read(cx: &Context, fields: &[(&str, &str)]) -> Result<Option<Vec<Assessed>>> {
-    let reports: Option<Vec<JobReport>> = cx.api.optional(&link::with_query(PATH, fields)).await?;
+    let reports = cx.api.optional(v1::job_reports().given(fields)).await?;
     Ok(reports.map(|jobs| jobs.into_iter().map(|job| Assessed::new(job, cx.now)).collect()))
 }
 
@@ -145,7 +144,7 @@ pub(crate) async fn all(cx: &Context) -> Result<Vec<Assessed>> {
     let mut jobs = if let Some(jobs) = read(cx, &[("namespace", "*")]).await? {
         jobs
     } else {
-        let stubs: Vec<JobStub> = cx.api.get("/v1/jobs?namespace=*").await?;
+        let stubs = cx.api.call(v1::jobs().namespace("*")).await?;
         stubs.into_iter().filter(|stub| stub.parent_id.is_empty()).map(from_stub).collect()
     };
     for project in project::all(cx).await {
@@ -181,6 +180,7 @@ pub(super) async fn runs(cx: &Context, namespace: &str, parent: &str) -> Result<
 /// Reads the deployment or evaluation whose ID starts with `prefix`. `noun` is its kind.
 pub(super) async fn by_prefix<T: DeserializeOwned>(
     cx: &Context,
+    list: Call<Vec<T>>,
     noun: &str,
     prefix: &str,
 ) -> Result<T> {
@@ -188,7 +188,8 @@ pub(super) async fn by_prefix<T: DeserializeOwned>(
     let digits = prefix.bytes().filter(u8::is_ascii_hexdigit).count();
     let mut found: Vec<T> = Vec::new();
     if is_id && digits.is_multiple_of(2) && (8..=32).contains(&digits) {
-        found = cx.api.get(&format!("/v1/{noun}s?namespace=*&per_page=1&prefix={prefix}")).await?;
+        found =
+            cx.api.call(list.namespace("*").with("per_page", "1").with("prefix", prefix)).await?;
     }
     found.pop().ok_or_else(|| {
         UiError::not_found(format!("There is no {noun} with this ID."))

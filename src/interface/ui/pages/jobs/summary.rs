@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use maud::{Markup, html};
+use stead_api_client::v1;
 use stead_view::status::ClientStatus;
 use stead_view::{Allocation, Job};
 
-use super::frame::{self, api_path, assessed_frame, frame};
+use super::frame::{self, assessed_frame, frame};
 use super::placement::prose;
 use super::report::Assessed;
 use super::{deployments, groups, health, links, problem, runs};
@@ -61,8 +62,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
             }
         }));
     }
-    let path = link::with_query(&api_path(cx, "/allocations"), &[("resources", "true")]);
-    let allocs: Vec<Allocation> = cx.api.get(&path).await?;
+    let allocs = cx.api.call(cx.at(v1::job_allocs).with("resources", "true")).await?;
     let deployment = match assessed.job.deployment.as_ref().filter(|it| health::is_active(it)) {
         Some(deployment) => deployments::card(cx, deployment).await,
         None => Markup::default(),
@@ -233,7 +233,7 @@ fn details(job: &Job) -> Markup {
 /// The tab "Allocations".
 pub(super) async fn allocations(cx: &Context) -> Result<Page> {
     let (job, page) = frame(cx, "Allocations").await?;
-    let mut allocs: Vec<Allocation> = cx.api.get(&api_path(cx, "/allocations")).await?;
+    let mut allocs = cx.api.call(cx.at(v1::job_allocs)).await?;
     if allocs.is_empty() {
         let body = html! { p { "An allocation is one instance of a group on a node. The job has none now." } };
         return Ok(page.body(empty(Icon::JOBS, "No allocations", &body)));

@@ -1,13 +1,13 @@
 //! A job's versions: their changes, their tags and reverting to one.
 
-use axum::http::Method;
 use maud::{Markup, html};
 use serde_json::{Value, json};
+use stead_api_client::v1;
 use stead_model::reason::Refusal;
-use stead_view::{Job, JobVersions, WriteResult};
+use stead_view::Job;
 
 use super::actions::quoted;
-use super::frame::{self, api_path, frame};
+use super::frame::{self, frame};
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::{
@@ -28,13 +28,12 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
     let is_against_current = cx.query.get("compare") == "current";
     let base = if is_against_current { current.version.to_string() } else { String::new() };
     let fields = [("diffs", "true"), ("diff_version", &base)];
-    let history: JobVersions =
-        cx.api.get(&link::with_query(&api_path(cx, "/versions"), &fields)).await?;
+    let history = cx.api.call(cx.at(v1::job_versions).given(&fields)).await?;
     let versions: Vec<Job> = api::decode(Value::Array(history.versions))?;
     let entries: Vec<(usize, &Job)> = versions.iter().enumerate().collect();
     let allowed = Allowed {
-        revert: cx.api.may(Method::PUT, &api_path(cx, "/revert")).await,
-        tag: cx.api.may(Method::PUT, &api_path(cx, "/versions/name/tag")).await,
+        revert: cx.api.may(cx.at(v1::revert_job)).await,
+        tag: cx.api.may(cx.at(|id| v1::tag_version(id, "name"))).await,
     };
     let (shown, pager) = paginate(cx, &entries);
     let changes = |position: usize, version: &Job| {
@@ -130,33 +129,29 @@ fn tag_control(cx: &Context, version: &Job, is_allowed: bool) -> Markup {
 pub(super) async fn revert(cx: &Context) -> Result<Outcome> {
     let (version, current) = (cx.form.number::<u64>("version")?, cx.form.number::<u64>("current")?);
     let body = json!({ "JobVersion": version, "EnforcePriorVersion": current });
-    let result =
-        cx.api.put::<WriteResult>(&api_path(cx, "/revert"), &body).await.map_err(|error| {
-            if error.refusal() != Some(Refusal::VersionConflict) {
-                return error;
-            }
-            UiError::invalid("The job has changed in the meantime, and was not reverted.")
-                .hint("Review its newest version, then revert again.")
-        })?;
+    let call = cx.at(v1::revert_job).body(&body);
+    let result = cx.api.call(call).await.map_err(|error| {
+        if error.refusal() != Some(Refusal::VersionConflict) {
+            return error;
+        }
+        UiError::invalid("The job has changed in the meantime, and was not reverted.")
+            .hint("Review its newest version, then revert again.")
+    })?;
     if result.is_unchanged() {
         return Ok(Outcome::done(format!("Version {version} is the same as the current one.")));
     }
     Ok(Outcome::done(format!("Reverted to version {version}.")).then_go(frame::url(cx, "")))
 }
 
-fn tag_path(cx: &Context, name: &str) -> String {
-    api_path(cx, &format!("/versions/{}/tag", link::escape(name)))
-}
-
 pub(super) async fn tag(cx: &Context) -> Result<Outcome> {
     let (name, version) = (cx.form.required("name")?, cx.form.number::<u64>("version")?);
     let body = json!({ "Version": version, "Description": cx.form.get("description").trim() });
-    cx.api.put::<Value>(&tag_path(cx, name), &body).await?;
+    cx.api.call(cx.at(|id| v1::tag_version(id, name)).body(&body)).await?;
     Ok(Outcome::done(format!("Tagged version {version}.")))
 }
 
 pub(super) async fn untag(cx: &Context) -> Result<Outcome> {
     cx.form.required("name")?;
-    cx.api.delete(&tag_path(cx, cx.form.get("name"))).await?;
+    cx.api.call(cx.at(|id| v1::untag_version(id, cx.form.get("name")))).await?;
     Ok(Outcome::done("Removed the tag."))
 }

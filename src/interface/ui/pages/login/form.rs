@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use maud::{Markup, html};
+use stead_api_client::v1;
 use stead_view::{AclToken, AuthMethod};
 
 use super::{READ_TIMEOUT, auth_methods, password};
@@ -94,7 +95,7 @@ pub(super) fn frame(cx: &Context, title: &str, body: &Markup) -> Page {
 /// Returns the name of the session's token, or `None` without a login.
 async fn current_login(cx: &Context) -> Option<String> {
     cx.session.token.as_ref()?;
-    let read = tokio::time::timeout(READ_TIMEOUT, cx.api.get("/v1/acl/token/self")).await;
+    let read = tokio::time::timeout(READ_TIMEOUT, cx.api.call(v1::own_token())).await;
     let token: AclToken = read.ok().and_then(Result::ok).unwrap_or_default();
     Some(if token.name.is_empty() {
         "unnamed".to_owned()

@@ -11,8 +11,9 @@ mod site;
 use std::time::Duration;
 
 use serde_json::json;
+use stead_api_client::v1;
 use stead_model::acl::Secret;
-use stead_view::{AclToken, AuthMethod, ExchangedToken};
+use stead_view::AuthMethod;
 
 pub(super) use self::oidc::{origin, redirect_uri};
 use crate::context::Context;
@@ -44,7 +45,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the auth methods with the default first, or none if they cannot be read.
 async fn auth_methods(cx: &Context) -> Vec<AuthMethod> {
-    let read = tokio::time::timeout(READ_TIMEOUT, cx.api.get("/v1/acl/auth-methods")).await;
+    let read = tokio::time::timeout(READ_TIMEOUT, cx.api.call(v1::auth_methods())).await;
     let mut methods: Vec<AuthMethod> = read.ok().and_then(Result::ok).unwrap_or_default();
     methods.sort_by_key(|method| !method.default);
     methods
@@ -89,7 +90,7 @@ async fn verify(cx: &Context, text: &str) -> Result<Secret> {
     }
     let token = Secret::from(text.to_owned());
     let api = cx.api.with_token(Some(token.clone()));
-    let found: Option<AclToken> = api.optional("/v1/acl/token/self").await?;
+    let found = api.optional(v1::own_token()).await?;
     // A user's token has no visible secret, and needs the password.
     found.filter(|found| !found.secret_id.is_empty()).map(|_| token).ok_or_else(invalid)
 }
@@ -97,14 +98,14 @@ async fn verify(cx: &Context, text: &str) -> Result<Secret> {
 async fn exchange_jwt(cx: &Context, jwt: &str) -> Result<Secret> {
     let chosen = cx.form.get("method");
     let api = cx.api.with_token(None);
-    let mut methods: Vec<AuthMethod> = api.get("/v1/acl/auth-methods").await?;
+    let mut methods = api.call(v1::auth_methods()).await?;
     methods.retain(|method| !method.is_oidc() && (chosen.is_empty() || method.name == chosen));
     let method = methods.iter().min_by_key(|method| !method.default).ok_or_else(|| {
         UiError::invalid("This is a JWT, but the cluster has no auth method for it.")
             .hint("Paste the secret ID of an ACL token instead.")
     })?;
     let request = json!({ "AuthMethodName": method.name, "LoginToken": jwt });
-    let token: AclToken = api.put("/v1/acl/login", &request).await.map_err(|it| rejected(&it))?;
+    let token = api.call(v1::login().body(&request)).await.map_err(|it| rejected(&it))?;
     Ok(token.secret_id.into())
 }
 
@@ -116,7 +117,7 @@ async fn with_link(cx: &Context) -> Result<Outcome> {
     }
     let request = json!({ "OneTimeSecretID": cx.form.required("ott")? });
     let api = cx.api.with_token(None);
-    let exchanged = api.put::<ExchangedToken>("/v1/acl/token/onetime/exchange", &request).await;
+    let exchanged = api.call(v1::exchange_one_time_token().body(&request)).await;
     let exchanged = exchanged.map_err(|error| {
         if !error.is_denied() && !error.is_not_found() && error.status != 400 {
             return rejected(&error).hint("Open the link again in a moment.");

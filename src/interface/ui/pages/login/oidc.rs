@@ -16,7 +16,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use maud::{Markup, html};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use stead_view::{AclToken, AuthUrl};
+use stead_api_client::v1;
 use url::Url;
 
 use super::form::{frame, retry_button};
@@ -101,8 +101,8 @@ pub(super) async fn start(cx: &Context) -> Result<Outcome> {
         "ClientNonce": pending.client_nonce(cx),
     });
     let api = cx.api.with_token(None);
-    let started: AuthUrl =
-        api.put("/v1/acl/oidc/auth-url", &request).await.map_err(|error| rejected(&error))?;
+    let started =
+        api.call(v1::start_oidc().body(&request)).await.map_err(|error| rejected(&error))?;
     // The URL comes from the provider's discovery document.
     let url = Url::parse(&started.url).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
     let url =
@@ -173,8 +173,8 @@ pub(super) async fn complete(cx: &Context) -> Result<Outcome> {
         "Iss": cx.form.get("iss"),
     });
     let api = cx.api.with_token(None);
-    let token: AclToken =
-        api.put("/v1/acl/oidc/complete-auth", &request).await.map_err(|error| rejected(&error))?;
+    let token =
+        api.call(v1::complete_oidc().body(&request)).await.map_err(|error| rejected(&error))?;
     let outcome = start_session(cx, &token.secret_id.into(), &pending.next).await?;
     Ok(outcome.cookie(cookie::set(cx, COOKIE, "", 0)))
 }

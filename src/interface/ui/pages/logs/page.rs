@@ -3,9 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use axum::http::Method;
 use maud::{Markup, html};
-use stead_view::{Allocation, Job, JobStub, TaskState};
+use stead_api_client::v1;
+use stead_view::{Allocation, Job, TaskState};
 
 use super::selection;
 use crate::context::Context;
@@ -48,8 +48,12 @@ pub(super) async fn of_job(cx: &Context) -> Result<Page> {
     let ids = if is_parent { latest_runs(cx, &job).await? } else { vec![job.id.clone()] };
     let mut lists: Vec<Vec<Allocation>> = Vec::new();
     for id in &ids {
-        let path = link::job_api(&job.namespace, id, "/allocations");
-        lists.push(cx.api.optional(&path).await?.unwrap_or_default());
+        lists.push(
+            cx.api
+                .optional(v1::job_allocs(id).namespace(&job.namespace))
+                .await?
+                .unwrap_or_default(),
+        );
     }
     let allocs: Vec<_> = lists.iter().flat_map(|list| selection::of_job(list, cx.now)).collect();
     Ok(fill(cx, page, &allocs, if is_parent { Scope::Runs } else { Scope::Job }, &job.id).await)
@@ -57,8 +61,7 @@ pub(super) async fn of_job(cx: &Context) -> Result<Page> {
 
 pub(super) async fn of_project(cx: &Context) -> Result<Page> {
     let (view, page) = project::frame(cx, "Logs").await?;
-    let path = jobs::api_path(cx, "/allocations");
-    let allocs: Vec<Allocation> = cx.api.optional(&path).await?.unwrap_or_default();
+    let allocs = cx.api.optional(cx.at(v1::job_allocs)).await?.unwrap_or_default();
     let mut groups: BTreeMap<String, Vec<Allocation>> = BTreeMap::new();
     for alloc in allocs {
         groups.entry(alloc.task_group.clone()).or_default().push(alloc);
@@ -71,8 +74,8 @@ pub(super) async fn of_project(cx: &Context) -> Result<Page> {
 /// Returns the IDs of the newest child jobs.
 async fn latest_runs(cx: &Context, job: &Job) -> Result<Vec<String>> {
     let prefix = format!("{}/", job.id);
-    let path = link::with_query("/v1/jobs", &[("namespace", &job.namespace), ("prefix", &prefix)]);
-    let mut runs: Vec<JobStub> = cx.api.optional(&path).await?.unwrap_or_default();
+    let call = v1::jobs().given(&[("namespace", &job.namespace), ("prefix", &prefix)]);
+    let mut runs = cx.api.optional(call).await?.unwrap_or_default();
     runs.retain(|run| run.parent_id == job.id);
     runs.sort_by_key(|run| Reverse(run.create_index));
     Ok(runs.into_iter().take(MAX_RUNS).map(|run| run.id).collect())
@@ -81,7 +84,7 @@ async fn latest_runs(cx: &Context, job: &Job) -> Result<Vec<String>> {
 /// Adds the viewer for `allocs`, which are in order of importance. `name` names the download.
 async fn fill(cx: &Context, page: Page, allocs: &[&Allocation], scope: Scope, name: &str) -> Page {
     if let Some(alloc) = allocs.first()
-        && !cx.api.may(Method::GET, &format!("/v1/client/fs/logs/{}", alloc.id)).await
+        && !cx.api.may(v1::logs(&alloc.id)).await
     {
         let text = html! { p {
             "Reading logs needs the capability " code { "read-logs" } " in this namespace."

@@ -59,9 +59,9 @@ impl Reader {
         at_end: AtEnd,
     ) -> Result<Self> {
         let (distance, follow) = (distance.min(i64::MAX.unsigned_abs()), at_end == AtEnd::Wait);
-        let path =
-            format!("{}&origin=end&exact&times&offset={distance}&follow={follow}", source.path());
-        let response = timeout(NODE_TIMEOUT, api.open(&path)).await.map_err(|_| timed_out())??;
+        let call = source.call().query(&[("origin", "end"), ("exact", ""), ("times", "")]);
+        let call = call.with("offset", &distance.to_string()).with("follow", &follow.to_string());
+        let response = timeout(NODE_TIMEOUT, api.open(call)).await.map_err(|_| timed_out())??;
         let body = Some(response.into_body().into_data_stream());
         Ok(Self { body, decoder: FrameDecoder::default(), chunks: VecDeque::new(), frames: 0 })
     }

@@ -2,11 +2,11 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+use stead_api_client::{Call, v1};
 use stead_sys::text::excerpt;
 
 use super::position::Position;
 use crate::error::{Result, UiError};
-use crate::link;
 use crate::params::Params;
 
 /// Maximum number of sources per request. `logs.js` has the same limit.
@@ -55,9 +55,8 @@ impl Source {
     }
 
     /// Returns the API path that reads the whole log.
-    pub(super) fn path(&self) -> String {
-        let path = format!("/v1/client/fs/logs/{}", link::escape(&self.alloc));
-        link::with_query(&path, &[("task", &self.task), ("type", self.stream)])
+    pub(super) fn call(&self) -> Call<stead_view::StreamFrame> {
+        v1::logs(&self.alloc).given(&[("task", &self.task), ("type", self.stream)])
     }
 }
 
@@ -73,7 +72,7 @@ mod tests {
     fn sources_are_validated_and_limited() {
         let source = all("source=a%3Fb/stderr/2.7/x/y%26z").unwrap().remove(0);
         assert_eq!(source.position, Some(Position { file: 2, offset: 7 }));
-        assert_eq!(source.path(), "/v1/client/fs/logs/a%3Fb?task=x%2Fy%26z&type=stderr");
+        assert_eq!(source.call().target(), "/v1/client/fs/logs/a%3Fb?task=x%2Fy%26z&type=stderr");
         assert!(all(&"source=a/stdout//t&".repeat(MAX_SOURCES)).is_ok());
         let too_many = "source=a/stdout//t&".repeat(MAX_SOURCES + 1);
         for query in ["", "source=a/stdin//t", "source=a/stdout/-1.0/t", "source=a", &too_many] {

@@ -1,15 +1,14 @@
 //! Drains, eligibility and the removal of a node.
 
-use axum::http::Method;
 use maud::{Markup, html};
 use serde_json::{Value, json};
+use stead_api_client::{Ignored, Route, v1};
 use stead_model::node::DrainStrategy;
-use stead_model::node_data::NodeData;
 use stead_model::{Nanos, duration};
 use stead_view::status::{Eligibility, NodeStatus};
 use stead_view::{Allocation, Node};
 
-use super::{api_path, detail};
+use super::detail;
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::{Action, Icon, Tone, dialog, field, format, notice, open_dialog};
@@ -28,7 +27,7 @@ const DEADLINES: [(&str, &str); 5] = [
 
 /// Returns the buttons in a node's header.
 pub(super) async fn buttons(cx: &Context, node: &Node) -> Result<Markup> {
-    let may = cx.api.may(Method::PUT, &api_path(&node.id, "/drain")).await;
+    let may = cx.api.may(v1::drain_node(&node.id)).await;
     let has_other_node = cluster::nodes(cx).await?.iter().any(|other| {
         other.id != node.id
             && other.status() == NodeStatus::Ready
@@ -67,7 +66,7 @@ async fn purge_effect(cx: &Context, node: &Node) -> String {
     if node.status() != NodeStatus::Down {
         return effect.to_owned();
     }
-    let all: Vec<NodeData> = cx.api.unwatched().get("/v1/nodes/data").await.unwrap_or_default();
+    let all = cx.api.unwatched().call(v1::node_data()).await.unwrap_or_default();
     match all.iter().find(|data| data.node_id.as_str() == node.id) {
         Some(data) => format!(
             "The {}. Their jobs wait until you start the host, fail them over or restore a backup. \
@@ -145,8 +144,13 @@ pub(super) fn drain_notice(cx: &Context, node: &Node, allocs: &[Allocation]) -> 
     }
 }
 
-async fn update(cx: &Context, suffix: &str, body: Value, message: &str) -> Result<Outcome> {
-    cx.api.put::<Value>(&api_path(cx.param(0), suffix), &body).await?;
+async fn update(
+    cx: &Context,
+    route: Route<Ignored>,
+    body: Value,
+    message: &str,
+) -> Result<Outcome> {
+    cx.api.call(route(cx.param(0)).body(&body)).await?;
     Ok(Outcome::done(message))
 }
 
@@ -154,18 +158,18 @@ pub(super) async fn drain(cx: &Context) -> Result<Outcome> {
     let deadline = duration::parse(cx.form.required("deadline")?)
         .map_err(|error| UiError::invalid(format!("Invalid deadline: {error}.")))?;
     let spec = json!({ "Deadline": deadline.0, "IgnoreSystemJobs": cx.form.flag("keep_system") });
-    update(cx, "/drain", json!({ "DrainSpec": spec }), "The drain has started.").await
+    update(cx, v1::drain_node, json!({ "DrainSpec": spec }), "The drain has started.").await
 }
 
 pub(super) async fn cancel_drain(cx: &Context) -> Result<Outcome> {
     let body = json!({ "DrainSpec": null, "MarkEligible": true });
-    update(cx, "/drain", body, "The drain is canceled, and the node is eligible again.").await
+    update(cx, v1::drain_node, body, "The drain is canceled, and the node is eligible again.").await
 }
 
 pub(super) async fn eligibility(cx: &Context) -> Result<Outcome> {
     let eligibility = cx.form.required("eligibility")?;
     let body = json!({ "Eligibility": eligibility });
-    update(cx, "/eligibility", body, &format!("The node is now {eligibility}.")).await
+    update(cx, v1::set_eligibility, body, &format!("The node is now {eligibility}.")).await
 }
 
 pub(super) async fn purge(cx: &Context) -> Result<Outcome> {
@@ -174,7 +178,7 @@ pub(super) async fn purge(cx: &Context) -> Result<Outcome> {
     if node.status() != NodeStatus::Down {
         return Err(UiError::invalid("The node is no longer down, so it was not removed."));
     }
-    cx.api.put::<Value>(&api_path(&node.id, "/purge"), &Value::Null).await?;
+    cx.api.call(v1::purge_node(&node.id)).await?;
     Ok(Outcome::done(format!("Removed the node {}.", cluster::name(&node.name)))
         .then_go("/ui/nodes"))
 }

@@ -2,19 +2,19 @@
 
 use maud::{Markup, html};
 use serde_json::Value;
+use stead_api_client::v1;
 use stead_model::device::{Instance, attribute_text};
 use stead_model::node::{HostVolumeInfo, NodeDevice};
 use stead_view::devices::{stat_text, stats_of};
 use stead_view::{Allocation, Node};
 
 use super::{detail, share};
-use crate::api;
 use crate::context::Context;
 use crate::error::Result;
 use crate::html::{Page, Tone, badge, card, format, meter, table};
-use crate::link;
 use crate::pages::jobs::placement::prose;
 use crate::pages::{cluster, volumes};
+use crate::{api, link};
 
 /// Maximum number of rows in each table.
 const MAX_ROWS: usize = 200;
@@ -23,7 +23,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
     let (node, page) = detail::frame(cx, "Capabilities").await?;
     let mut devices_card = Markup::default();
     if !node.node_resources.devices.is_empty() {
-        let allocs: Vec<Allocation> = cx.api.get(&link::node_allocations_api(&node.id)).await?;
+        let allocs = cx.api.call(v1::node_allocs(&node.id).with("own_group", "true")).await?;
         let stats = detail::host_stats(cx, &node).await.unwrap_or_default().device_stats;
         devices_card = devices(&node.node_resources.devices, &stats, &allocs);
     }

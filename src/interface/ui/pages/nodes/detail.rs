@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
+use stead_api_client::v1;
 use stead_model::exposure::FIREWALL_ATTRIBUTE;
 use stead_view::status::NodeStatus;
-use stead_view::{Allocation, Capacity, HostStats, Node, NodeStub};
+use stead_view::{Allocation, Capacity, HostStats, Node};
 
-use super::{actions, api_path, megahertz, share, state_badge};
+use super::{actions, megahertz, share, state_badge};
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::graph::{self, Subject, Trend, Trends};
@@ -29,7 +30,7 @@ const MAX_PAIRS: usize = 500;
 pub(super) async fn read(cx: &Context) -> Result<Node> {
     let mut id = cx.param(0).to_owned();
     if id.len() != UUID_LEN {
-        let nodes: Vec<NodeStub> = cx.api.get("/v1/nodes").await?;
+        let nodes = cx.api.call(v1::nodes()).await?;
         let mut found =
             nodes.into_iter().filter(|node| node.name == id || node.id.starts_with(&id));
         let (Some(node), None) = (found.next(), found.next()) else {
@@ -37,7 +38,7 @@ pub(super) async fn read(cx: &Context) -> Result<Node> {
         };
         id = node.id;
     }
-    cx.api.get(&api_path(&id, "")).await
+    cx.api.call(v1::node(&id)).await
 }
 
 /// Returns the node, and its page without a body.
@@ -76,13 +77,12 @@ pub(super) async fn host_stats(cx: &Context, node: &Node) -> Option<HostStats> {
     if node.status() != NodeStatus::Ready {
         return None;
     }
-    let path = link::with_query("/v1/client/stats", &[("node_id", &node.id)]);
-    cluster::from_node(cx, &path).await.ok()
+    cluster::from_node(cx, v1::host_stats().given(&[("node_id", &node.id)])).await.ok()
 }
 
 pub(super) async fn overview(cx: &Context) -> Result<Page> {
     let (node, page) = frame(cx, "Overview").await?;
-    let allocs: Vec<Allocation> = cx.api.get(&link::node_allocations_api(&node.id)).await?;
+    let allocs = cx.api.call(v1::node_allocs(&node.id).with("own_group", "true")).await?;
     let usage = async {
         if node.status() == NodeStatus::Ready {
             graph::usage(cx, Subject::Node(&node.id)).await

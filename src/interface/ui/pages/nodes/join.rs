@@ -1,8 +1,8 @@
 //! The steps to add a node, and the join tokens for new nodes and servers.
 
-use axum::http::Method;
 use maud::{Markup, html};
-use serde_json::{Value, json};
+use serde_json::json;
+use stead_api_client::v1;
 use stead_model::reason::Refusal;
 use stead_sys::escape::ShellWord;
 use stead_view::status::NodeStatus;
@@ -16,8 +16,6 @@ use crate::link;
 use crate::pages::cluster::{self, step};
 use crate::response::Outcome;
 
-const TOKEN_PATH: &str = "/v1/operator/join-token";
-const LISTENER_PATH: &str = "/v1/operator/listener";
 /// Maximum number of nodes that the last step lists.
 const MAX_LISTED_NODES: usize = 20;
 
@@ -33,7 +31,7 @@ pub(in crate::pages) struct Listener {
 impl Listener {
     /// `has_other_agents` proves that a server is reachable.
     pub(in crate::pages) async fn read(cx: &Context, has_other_agents: bool) -> Self {
-        let status: Option<JoinListener> = cx.api.unwatched().get(LISTENER_PATH).await.ok();
+        let status = cx.api.unwatched().call(v1::join_listener()).await.ok();
         let is_open = has_other_agents || status.as_ref().is_some_and(|it| !it.address.is_empty());
         Self { is_open, status }
     }
@@ -72,7 +70,7 @@ fn listen_button(candidate: &JoinAddress, port: u16) -> Action {
 pub(super) async fn listen(cx: &Context) -> Result<Outcome> {
     let (address, is_public) = (cx.form.get("address"), cx.form.get("kind") == "public");
     let request = json!({ "Address": address, "AllowPublic": is_public });
-    cx.api.put::<Value>(LISTENER_PATH, &request).await?;
+    cx.api.call(v1::set_join_listener().body(&request)).await?;
     Ok(Outcome::done("Saved. The server is restarting."))
 }
 
@@ -83,7 +81,7 @@ pub(in crate::pages) async fn token_button(cx: &Context, role: &str) -> Markup {
         .icon(Icon::KEY)
         .field("role", role)
         .target("join-command")
-        .allowed(cx.api.may(Method::PUT, TOKEN_PATH).await);
+        .allowed(cx.api.may(v1::create_join_token()).await);
     html! { .buttons { (create) } #join-command.cluster-result data-keep role="status" {} }
 }
 
@@ -129,8 +127,8 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
 
 pub(super) async fn create_token(cx: &Context) -> Result<Outcome> {
     let role = cx.form.required("role")?;
-    let path = link::with_query(TOKEN_PATH, &[("role", role)]);
-    let token: JoinToken = cx.api.put(&path, &Value::Null).await.map_err(|error| {
+    let call = v1::create_join_token().given(&[("role", role)]);
+    let token = cx.api.call(call).await.map_err(|error| {
         if error.refusal() == Some(Refusal::RpcDisabled) {
             return UiError::invalid("The server does not accept other hosts yet.")
                 .hint("Complete step 1 first.");
@@ -138,7 +136,7 @@ pub(super) async fn create_token(cx: &Context) -> Result<Outcome> {
         error
     })?;
     let is_server = role == "server";
-    let binary: JoinBinary = cx.api.put("/v1/operator/join-binary", &Value::Null).await?;
+    let binary = cx.api.call(v1::offer_binary()).await?;
     let arguments = setup_arguments(is_server, &token);
     let script = install_script(&binary, &token.address, &arguments);
     Ok(Outcome::show(html! {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
+use stead_api_client::v1;
 use stead_view::status::{Eligibility, NodeStatus};
 use stead_view::{Allocation, Capacity, NodeStub};
 
@@ -16,12 +17,11 @@ use crate::html::{
 use crate::link;
 use crate::pages::cluster;
 
-const ALLOCATIONS: &str = "/v1/allocations?namespace=*&resources=true&task_states=false";
 /// Number of nodes from which the list has a search box.
 const MIN_SEARCHED_NODES: usize = 6;
 
 pub(super) async fn page(cx: &Context) -> Result<Page> {
-    let mut nodes: Vec<NodeStub> = cx.api.get("/v1/nodes?resources=true").await?;
+    let mut nodes = cx.api.call(v1::nodes().with("resources", "true")).await?;
     nodes.sort_by(|a, b| {
         (a.status() == NodeStatus::Ready, &a.name).cmp(&(b.status() == NodeStatus::Ready, &b.name))
     });
@@ -32,7 +32,8 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
         let help = html! { p { "Jobs wait until an agent with the client role joins." } .buttons { (add) } };
         return Ok(page.body(empty(Icon::NODES, "No nodes yet", &help)));
     }
-    let allocs: Option<Vec<Allocation>> = cx.api.optional(ALLOCATIONS).await?;
+    let call = v1::allocs().namespace("*").with("resources", "true").with("task_states", "false");
+    let allocs = cx.api.optional(call).await?;
     let matching: Vec<&NodeStub> = (nodes.iter())
         .filter(|it| {
             cluster::is_match(cx, [&it.name, &it.id, address(it), &it.datacenter, &it.node_pool])

@@ -40,11 +40,6 @@ fn state_badge(node_status: &str, is_draining: bool, eligibility: &str) -> Marku
     }
 }
 
-/// Returns the API path of a node's resource. `suffix` is empty or like `/drain`.
-fn api_path(id: &str, suffix: &str) -> String {
-    format!("/v1/node/{}{suffix}", link::escape(id))
-}
-
 /// Returns `part / whole` of two amounts of a resource.
 fn share(part: i64, whole: i64) -> f64 {
     format::ratio(part.max(0).unsigned_abs(), whole.max(0).unsigned_abs())

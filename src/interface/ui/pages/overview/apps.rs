@@ -1,13 +1,13 @@
 //! The overview's cards of long-running jobs, and its table of scheduled and batch jobs.
 
 use maud::{Markup, html};
+use stead_api_client::v1;
+use stead_view::IngressStatus;
 use stead_view::status::JobStatus;
-use stead_view::{Allocation, IngressStatus};
 
 use crate::context::Context;
 use crate::graph::{self, Recent, Trend};
 use crate::html::{Tone, external_link, format, table};
-use crate::link;
 use crate::pages::allocations::addresses::{Address, Addresses};
 use crate::pages::jobs::report::Assessed;
 use crate::pages::jobs::{links, runs, schedule};
@@ -33,8 +33,7 @@ pub(super) async fn cards(
     let (api, mut allocs) = (cx.api.unwatched(), Vec::new());
     for one in &apps {
         for id in one.job.sample_alloc_ids.iter().take(MAX_GROUPS) {
-            let path = format!("/v1/allocation/{}", link::escape(id));
-            allocs.extend(api.get::<Allocation>(&path).await.ok());
+            allocs.extend(api.call(v1::alloc(id)).await.ok());
         }
     }
     let nodes = Addresses::load(cx, &allocs).await;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use maud::{Markup, html};
-use serde_json::Value;
+use stead_api_client::v1;
 use stead_model::fault;
 use stead_view::status::{Eligibility, MemberStatus, NodeStatus};
 use stead_view::{ClusterHealth, NodeStub};
@@ -41,7 +41,7 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) async fn read(cx: &Context, jobs: &[Assessed]) -> Result<Self> {
-        let nodes: Option<Vec<NodeStub>> = cx.api.optional("/v1/nodes").await?;
+        let nodes = cx.api.optional(v1::nodes()).await?;
         let ready: Vec<(usize, &NodeStub)> = (nodes.iter().flatten().enumerate())
             .filter(|(_, node)| node.status() == NodeStatus::Ready)
             .take(MAX_NODES)
@@ -167,6 +167,7 @@ fn sum<'a>(trends: impl Iterator<Item = &'a Trend>) -> Trend {
 }
 
 /// Returns a node's history, or its current usage if it records none.
+#[expect(clippy::cast_precision_loss, reason = "the figures are only displayed")]
 async fn usage(
     cx: &Context,
     recent: &Recent,
@@ -176,29 +177,29 @@ async fn usage(
     if let Some(trends) = recent.node(id).filter(|trends| trends.memory.latest.is_some()) {
         return Some((position, trends.clone()));
     }
-    let (api, path) =
-        (cx.api.unwatched(), link::with_query("/v1/client/stats", &[("node_id", id)]));
-    let stats: Value = tokio::time::timeout(STATS_TIMEOUT, api.get(&path)).await.ok()?.ok()?;
-    let node: Value = api.get(&format!("/v1/node/{}", link::escape(id))).await.ok()?;
-    let trend = |latest: &Value, limit: &Value| Trend {
-        latest: latest.as_f64(),
-        limit: limit.as_f64(),
-        points: Vec::new(),
-    };
-    let disk = &stats["AllocDirStats"];
+    let api = cx.api.unwatched();
+    let stats =
+        tokio::time::timeout(STATS_TIMEOUT, api.call(v1::host_stats().given(&[("node_id", id)])))
+            .await
+            .ok()?
+            .ok()?;
+    let node = api.call(v1::node(id)).await.ok()?;
+    let trend =
+        |latest, limit| Trend { latest: Some(latest), limit: Some(limit), points: Vec::new() };
+    let disk = &stats.alloc_dir_stats;
     // As in `df`, the space that is reserved for root does not count.
-    let usable = disk["Used"].as_f64().zip(disk["Available"].as_f64()).map(|(a, b)| a + b);
+    let usable = disk.used.saturating_add(disk.available);
     let trends = Trends {
-        cpu: trend(&stats["CPUTicksConsumed"], &node["NodeResources"]["Cpu"]["CpuShares"]),
-        memory: trend(&stats["Memory"]["Used"], &stats["Memory"]["Total"]),
-        disk: trend(&disk["Used"], &usable.into()),
+        cpu: trend(stats.cpu_ticks_consumed, node.node_resources.cpu.cpu_shares as f64),
+        memory: trend(stats.memory.used as f64, stats.memory.total as f64),
+        disk: trend(disk.used as f64, usable as f64),
     };
     Some((position, trends))
 }
 
 /// Reads the servers' health. The response for an unhealthy cluster has the status 429.
 async fn servers(cx: &Context) -> Option<ClusterHealth> {
-    match cx.api.unwatched().get("/v1/operator/autopilot/health").await {
+    match cx.api.unwatched().call(v1::cluster_health()).await {
         Ok(health) => Some(health),
         Err(error) if error.status == StatusCode::TOO_MANY_REQUESTS => {
             api::decode(serde_json::from_str(&error.message).ok()?).ok()

@@ -2,7 +2,8 @@
 
 use maud::{Markup, html};
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::json;
+use stead_api_client::{Call, v1};
 use stead_view::account::{SecondFactorKey, User};
 
 use super::qr;
@@ -59,23 +60,23 @@ pub(in crate::pages) fn login_card(user: &User) -> Markup {
     }
 }
 
-async fn change<T: DeserializeOwned>(cx: &Context, path: &str) -> Result<T> {
+async fn change<T: DeserializeOwned>(cx: &Context, call: Call<T>) -> Result<T> {
     let request = json!({
         "Password": cx.form.get("password"),
         "NewPassword": cx.form.get("new-password"),
         "Code": cx.form.get("code"),
         "Session": cx.session.key(),
     });
-    cx.api.put(path, &request).await.map_err(sentence)
+    cx.api.call(call.body(&request)).await.map_err(sentence)
 }
 
 pub(super) async fn change_password(cx: &Context) -> Result<Outcome> {
-    change::<Value>(cx, "/v1/account/password").await?;
+    change(cx, v1::set_password()).await?;
     Ok(Outcome::done("Changed your password, and ended your other sessions."))
 }
 
 pub(super) async fn start(cx: &Context) -> Result<Outcome> {
-    let SecondFactorKey { name, key } = change(cx, "/v1/account/second-factor/start").await?;
+    let SecondFactorKey { name, key } = change(cx, v1::start_second_factor()).await?;
     let host = cx.host().split(':').next().unwrap_or_default();
     let account = link::escape(&format!("{name} ({host})"));
     let url = format!("otpauth://totp/stead:{account}?secret={}&issuer=stead", key.reveal());
@@ -93,7 +94,7 @@ pub(super) async fn start(cx: &Context) -> Result<Outcome> {
 }
 
 pub(super) async fn confirm(cx: &Context) -> Result<Outcome> {
-    let codes = change::<Vec<String>>(cx, "/v1/account/second-factor/confirm").await?.join("\n");
+    let codes = change(cx, v1::confirm_second_factor()).await?.join("\n");
     let body = html! {
         p { "The second factor is on. If you lose your phone, each of these replaces a code once. They are shown only now." }
         (code(&codes))
@@ -102,6 +103,6 @@ pub(super) async fn confirm(cx: &Context) -> Result<Outcome> {
 }
 
 pub(super) async fn remove(cx: &Context) -> Result<Outcome> {
-    change::<Value>(cx, "/v1/account/second-factor/remove").await?;
+    change(cx, v1::remove_second_factor()).await?;
     Ok(Outcome::done("Turned the second factor off.").then_go("/ui/profile"))
 }

@@ -5,7 +5,8 @@ mod qr;
 
 use maud::{Markup, html};
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::json;
+use stead_api_client::{Call, v1};
 use stead_model::acl::Permission;
 use stead_view::IngressStatus;
 use stead_view::account::{MAX_NAME_CHARS, User, UserLink};
@@ -51,8 +52,8 @@ async fn list(cx: &Context) -> Result<Page> {
             html! { p { "Your own login is in your " a href="/ui/profile" { "profile" } "." } };
         return Ok(page.body(empty(Icon::LOCK, "Only an Admin can manage people", &text)));
     }
-    let users: Vec<User> = cx.api.get("/v1/users").await?;
-    let own: User = cx.api.optional("/v1/account").await?.unwrap_or_default();
+    let users = cx.api.call(v1::users()).await?;
+    let own = cx.api.optional(v1::account()).await?.unwrap_or_default();
     let is_admin = |user: &User| user.role == "admin" && user.status == User::ACTIVE;
     let has_one_admin = users.iter().filter(|user| is_admin(user)).count() == 1;
     let (shown, pager) = paginate(cx, &users);
@@ -163,24 +164,24 @@ fn row(cx: &Context, user: &User, own: &User, is_last_admin: bool) -> Markup {
     }
 }
 
-async fn change<T: DeserializeOwned>(cx: &Context, path: &str) -> Result<T> {
+async fn change<T: DeserializeOwned>(cx: &Context, call: Call<T>) -> Result<T> {
     let request = json!({ "Name": cx.form.get("name"), "Role": cx.form.get("role") });
-    cx.api.put(path, &request).await.map_err(sentence)
+    cx.api.call(call.body(&request)).await.map_err(sentence)
 }
 
 async fn invite(cx: &Context) -> Result<Outcome> {
-    show_link(cx, "/v1/users/invite", "The invitation is ready").await
+    show_link(cx, v1::invite_user(), "The invitation is ready").await
 }
 
 async fn reset(cx: &Context) -> Result<Outcome> {
-    show_link(cx, "/v1/users/reset", "The login was reset").await
+    show_link(cx, v1::reset_user(), "The login was reset").await
 }
 
-async fn show_link(cx: &Context, path: &str, title: &str) -> Result<Outcome> {
+async fn show_link(cx: &Context, call: Call<UserLink>, title: &str) -> Result<Outcome> {
     // The recipient cannot use this browser's SSH tunnel.
-    let ingress: IngressStatus = cx.api.get("/v1/ingress/status").await.unwrap_or_default();
+    let ingress: IngressStatus = cx.api.call(v1::ingress().read_as()).await.unwrap_or_default();
     let origin = ingress.ui_origin().map_or_else(|| super::login::origin(cx), str::to_owned);
-    let link: UserLink = change(cx, path).await?;
+    let link = change(cx, call).await?;
     let body = html! {
         p { "Send this link privately. It is shown only now, works once, and expires " (ago(cx, link.expires)) "." }
         (command(&format!("{origin}{}", link.path.reveal())))
@@ -189,11 +190,11 @@ async fn show_link(cx: &Context, path: &str, title: &str) -> Result<Outcome> {
 }
 
 async fn set_role(cx: &Context) -> Result<Outcome> {
-    change::<Value>(cx, "/v1/users/role").await?;
+    change(cx, v1::set_user_role()).await?;
     Ok(Outcome::done("Changed the role."))
 }
 
 async fn delete(cx: &Context) -> Result<Outcome> {
-    let user: User = change(cx, "/v1/users/delete").await?;
+    let user: User = change(cx, v1::delete_user()).await?;
     Ok(Outcome::done(format!("Removed {}.", name_of(&user))))
 }

@@ -1,25 +1,24 @@
 //! The actions on a whole project: stop, start, restart, deploy and delete.
 
-use axum::http::Method;
 use maud::{Markup, html};
-use serde_json::Value;
+use stead_api_client::{Route, v1};
+use stead_compose::calls;
 use stead_compose::record::{Applied, Edit};
 use stead_model::acl::{Capability, Permission};
 use stead_view::JobReport;
 
 use super::change::Change;
-use super::{api_path, explained, may_submit, plan, read_to_edit, url};
+use super::{explained, may_submit, plan, read_to_edit, url};
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::{Action, Icon, dialog, open_dialog};
 use crate::pages::jobs::{self, quoted, target};
 use crate::response::Outcome;
-use crate::{api, link};
 
 /// Returns the buttons for the header of the requested project.
 pub(crate) async fn buttons(cx: &Context, job: &JobReport) -> Markup {
     let (name, namespace) = (quoted(cx), target(cx).0);
-    let may_stop = cx.api.may(Method::DELETE, &jobs::api_path(cx, "")).await;
+    let may_stop = cx.api.may(cx.at(v1::stop_job)).await;
     let wake = jobs::sleep::wake_button(cx, job).await;
     let start = Action::new("Start", url(cx, "/start")).icon(Icon::PLAY).primary();
     let restart = Action::new("Restart", url(cx, "/restart"))
@@ -56,8 +55,8 @@ fn delete_dialog(cx: &Context) -> Markup {
     dialog("delete-project", &format!("Delete {}?", quoted(cx)), &fields, &action)
 }
 
-async fn control(cx: &Context, suffix: &str, verb: &str) -> Result<Outcome> {
-    cx.api.put::<Value>(&api_path(cx, suffix), &Value::Null).await.map_err(explained)?;
+async fn control(cx: &Context, route: Route<Applied>, verb: &str) -> Result<Outcome> {
+    cx.api.call(cx.at(route)).await.map_err(explained)?;
     let outcome = Outcome::done(format!("{verb} {}.", quoted(cx)));
     // The tabs with an editor have no live updates, and would keep showing the old state.
     let page = cx.header("referer").split('?').next().unwrap_or_default();
@@ -66,15 +65,15 @@ async fn control(cx: &Context, suffix: &str, verb: &str) -> Result<Outcome> {
 }
 
 pub(super) async fn stop(cx: &Context) -> Result<Outcome> {
-    control(cx, "/stop", "Stopping").await
+    control(cx, calls::stop_project, "Stopping").await
 }
 
 pub(super) async fn start(cx: &Context) -> Result<Outcome> {
-    control(cx, "/start", "Starting").await
+    control(cx, calls::start_project, "Starting").await
 }
 
 pub(super) async fn restart(cx: &Context) -> Result<Outcome> {
-    control(cx, "/restart", "Restarting").await
+    control(cx, calls::restart_project, "Restarting").await
 }
 
 /// Derives the job from the record again.
@@ -91,8 +90,8 @@ pub(super) async fn delete(cx: &Context) -> Result<Outcome> {
         "trash" => "Its volumes are in the trash.",
         _ => return Err(UiError::invalid("Choose what should happen to the volumes.")),
     };
-    let path = link::with_query(&api_path(cx, ""), &[("volumes", volumes)]);
-    let applied: Applied = api::decode(cx.api.delete(&path).await.map_err(explained)?)?;
+    let call = cx.at(calls::delete_project).given(&[("volumes", volumes)]);
+    let applied = cx.api.call(call).await.map_err(explained)?;
     let warnings: Vec<String> =
         applied.warnings.iter().map(|it| plan::problem(it, &[]).message).collect();
     let effect = if warnings.is_empty() { effect.to_owned() } else { warnings.join("\n") };

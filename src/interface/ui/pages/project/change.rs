@@ -8,7 +8,8 @@
 
 use maud::{Markup, html};
 use serde_json::json;
-use stead_compose::record::{Applied, Definition, Edit, Preview, Summary, View};
+use stead_compose::calls;
+use stead_compose::record::{Definition, Edit, Summary, View};
 
 use super::{explained, may_submit, plan, read_version};
 use crate::context::Context;
@@ -51,19 +52,13 @@ impl Change<'_> {
         let path = cx.path.trim_end_matches("/apply");
         let is_apply = path != cx.path;
         if is_apply && cx.form.get("planned") == planned {
-            let applied: Applied = cx
-                .api
-                .put(&link::project_api(namespace, name, ""), &body)
-                .await
-                .map_err(explained)?;
+            let call = calls::edit_project(name).namespace(namespace).body(&body);
+            let applied = cx.api.call(call).await.map_err(explained)?;
             let message = format!("Applied version {} of “{name}”.", applied.version);
             return Ok(Outcome::done(message).then_go(link::project(namespace, name) + self.next));
         }
-        let preview: Preview = cx
-            .api
-            .put(&link::project_api(namespace, name, "/plan"), &body)
-            .await
-            .map_err(explained)?;
+        let call = calls::plan_project(name).namespace(namespace).body(&body);
+        let preview = cx.api.call(call).await.map_err(explained)?;
         let is_allowed = may_submit(cx, namespace);
         let apply = html! {
             input type="hidden" name="planned" value=(planned);

@@ -5,9 +5,10 @@ use std::time::Duration;
 use axum::http::request::Parts;
 use axum::response::Response;
 use maud::{Markup, Render as _, html};
+use stead_api_client::v1;
 use stead_compose::convert::{Domain, PublicPort};
 use stead_compose::record::{Edit, View};
-use stead_view::{DnsCheck, DnsState, IngressRoute, IngressStatus};
+use stead_view::{DnsState, IngressRoute, IngressStatus};
 
 use super::change::{self, Change};
 use super::{frame, may_edit, read_to_edit, url};
@@ -66,8 +67,8 @@ fn invalid(message: &str) -> UiError {
 pub(super) async fn page(cx: &Context) -> Result<Page> {
     let (view, page) = frame(cx, "Domains").await?;
     let (namespace, name) = target(cx);
-    let path = link::with_query("/v1/ingress/status", &[("namespace", namespace), ("job", name)]);
-    let status: Option<IngressStatus> = cx.api.optional(&path).await?;
+    let call = v1::ingress().given(&[("namespace", namespace), ("job", name)]).read_as();
+    let status: Option<IngressStatus> = cx.api.optional(call).await?;
     let is_disabled = status.as_ref().is_some_and(|status| !status.enabled);
     let status = status.unwrap_or_default();
     let sleep = super::sleep::card(cx, &view).await?;
@@ -166,7 +167,7 @@ fn row(cx: &Context, routes: &[IngressRoute], address: &str, note: &str, end: &M
 pub(super) async fn dns(cx: Context, _: Parts) -> Result<Response> {
     let address = cx.query.get("name");
     let fields = [("namespace", target(&cx).0), ("name", host_name(address))];
-    let check: DnsCheck = cx.api.get(&link::with_query("/v1/ingress/dns", &fields)).await?;
+    let check = cx.api.call(v1::check_dns().given(&fields)).await?;
     let found = check.addresses.join(", ");
     let own = if check.expected.is_empty() {
         "the server's public address".to_owned()

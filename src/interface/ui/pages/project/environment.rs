@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use maud::{Markup, html};
 use serde_json::Value;
+use stead_compose::calls;
 use stead_compose::record::{Edit, View};
 
 use super::change::{self, Change};
@@ -107,8 +108,8 @@ fn new_row(name: &str) -> Markup {
 /// Returns one value as a JSON string, because HTML cannot hold every character.
 pub(super) async fn reveal(cx: &Context) -> Result<Outcome> {
     let version = cx.form.number::<u64>("opened")?.to_string();
-    let path = link::with_query(&super::api_path(cx, ""), &[("version", &version)]);
-    let mut view: View = cx.api.get(&link::shown(&path)).await?;
+    let call = cx.at(calls::project).with("version", &version).query(link::SHOWN);
+    let mut view = cx.api.call(call).await?;
     let value = view.definition.values.0.remove(cx.form.get("item"));
     let value = value.ok_or_else(|| UiError::not_found("The project has no such value."))?;
     Ok(Outcome::show(html! { (Value::from(value).to_string()) }))

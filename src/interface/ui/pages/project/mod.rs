@@ -18,10 +18,12 @@ mod top_level;
 mod versions;
 
 use axum::http::StatusCode;
+use stead_api_client::v1;
+use stead_compose::calls;
 use stead_compose::record::{Summary, View};
 use stead_model::acl::{Capability, Permission};
 use stead_model::project::PROJECT_META;
-use stead_view::Job;
+use stead_sys::error::split_hint;
 
 pub(crate) use self::actions::buttons;
 pub(crate) use self::add::may_add;
@@ -86,14 +88,9 @@ fn url(cx: &Context, suffix: &str) -> String {
     link::project(namespace, name) + suffix
 }
 
-fn api_path(cx: &Context, suffix: &str) -> String {
-    let (namespace, name) = target(cx);
-    link::project_api(namespace, name, suffix)
-}
-
 /// Reads the current version of the requested project, without its values.
 async fn read(cx: &Context) -> Result<View> {
-    cx.api.get(&api_path(cx, "")).await.map_err(|error| {
+    cx.api.call(cx.at(calls::project)).await.map_err(|error| {
         if !error.is_not_found() {
             return error;
         }
@@ -117,29 +114,27 @@ async fn read_to_edit(cx: &Context) -> Result<View> {
 async fn read_version(cx: &Context, number: u64, has_values: bool) -> Result<View> {
     let number = number.to_string();
     let fields = [("version", number.as_str()), ("reveal", if has_values { "true" } else { "" })];
-    cx.api.unwatched().get(&link::with_query(&api_path(cx, ""), &fields)).await
+    cx.api.unwatched().call(cx.at(calls::project).given(&fields)).await
 }
 
 /// Returns the project of a job. After a failure it returns none, so that the job is still shown.
 pub(crate) async fn find(cx: &Context, namespace: &str, name: &str) -> Option<View> {
     let api = cx.api.unwatched();
-    let view: View = api.get(&link::project_api(namespace, name, "")).await.ok()?;
+    let view = api.call(calls::project(name).namespace(namespace)).await.ok()?;
     // Another job can take the name of a project whose job was purged.
-    let job: Option<Job> = api.optional(&link::job_api(namespace, name, "")).await.ok()?;
+    let job = api.optional(v1::job(name).namespace(namespace)).await.ok()?;
     job.is_none_or(|job| job.meta.contains_key(PROJECT_META)).then_some(view)
 }
 
 /// Lists the projects of all namespaces. Returns none after a failure, like [`find`].
 pub(crate) async fn all(cx: &Context) -> Vec<Summary> {
-    cx.api.get("/v1/projects?namespace=*").await.unwrap_or_default()
+    cx.api.call(calls::projects().namespace("*")).await.unwrap_or_default()
 }
 
 /// Moves the remedy in an error of the project routes to a line of its own.
 fn explained(error: UiError) -> UiError {
-    let (message, hint) = match error.message.split_once("; hint: ") {
-        Some((message, hint)) => (message, Some(format::capitalize(hint))),
-        None => (error.message.as_str(), error.hint),
-    };
+    let (message, hint) = split_hint(&error.message);
+    let hint = hint.map(format::capitalize).or(error.hint);
     UiError { status: error.status, message: format::capitalize(message), hint }
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 use serde_json::Value;
+use stead_api_client::v1;
 use stead_compose::record::View;
 use stead_model::acl::{Capability, Permission};
 use stead_view::{Allocation, Job, TaskState};
@@ -32,9 +33,9 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
     if !assessed.health.problems.is_empty() || !repository.0.is_empty() || !standby.0.is_empty() {
         page = page.refresh(REFRESH_INTERVAL);
     }
-    let job: Option<Job> = cx.api.optional(&jobs::api_path(cx, "")).await?;
-    let path = link::with_query(&jobs::api_path(cx, "/allocations"), &[("resources", "true")]);
-    let allocs: Vec<Allocation> = cx.api.optional(&path).await?.unwrap_or_default();
+    let job = cx.api.optional(cx.at(v1::job)).await?;
+    let allocs =
+        cx.api.optional(cx.at(v1::job_allocs).with("resources", "true")).await?.unwrap_or_default();
     let (namespace, id) = jobs::target(cx);
     let nodes: Vec<&str> = allocs.iter().map(|alloc| alloc.node_id.as_str()).collect();
     // The states of the services describe a deployment that needs no decision.

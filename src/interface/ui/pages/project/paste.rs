@@ -5,7 +5,7 @@ use axum::http::StatusCode;
 use maud::{Markup, html};
 use stead_compose::convert::Domain;
 use stead_compose::record::{Edit, MAIN_FILE, Problem, Summary, View};
-use stead_compose::{Diagnostic, LoadOptions, MAX_FILE_BYTES, MemoryFiles};
+use stead_compose::{Diagnostic, LoadOptions, MAX_FILE_BYTES, MemoryFiles, calls};
 use stead_model::acl::{Capability, Permission};
 
 use super::change::Change;
@@ -13,7 +13,6 @@ use super::{domains, files, may_submit, plan};
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::{Icon, Page, Section, Tone, card, editor, empty, field, format, notice};
-use crate::link;
 use crate::pages::editor::form::{namespace_field, output, plan_button};
 use crate::response::Outcome;
 
@@ -179,7 +178,7 @@ pub(super) async fn submit(cx: &Context) -> Result<Outcome> {
         ("", Ok(outline)) => outline.name.clone(),
         (name, _) => name.to_owned(),
     };
-    let existing: Option<View> = cx.api.optional(&link::project_api(namespace, &name, "")).await?;
+    let existing = cx.api.optional(calls::project(&name).namespace(namespace)).await?;
     let services: Vec<(String, bool)> = match (outline, &existing) {
         (Ok(outline), _) => outline.services,
         // The file may need the project's stored values and files.

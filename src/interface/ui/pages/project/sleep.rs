@@ -1,9 +1,9 @@
 //! The sleep settings on the tab "Domains". They are top-level keys of the Compose file.
 
 use maud::{Markup, html};
+use stead_api_client::v1;
 use stead_compose::record::View;
 use stead_model::sleep::{AFTER_META, IGNORE_PATHS_META, parse_after, parse_paths};
-use stead_view::Job;
 
 use super::files::require_own_files;
 use super::top_level::{self, Meta};
@@ -21,10 +21,10 @@ const KEYS: [(&str, &str); 2] =
 
 /// The page must have the dialog of [`change`].
 pub(super) async fn card(cx: &Context, view: &View) -> Result<Markup> {
-    let job: Option<Job> = cx.api.optional(&jobs::api_path(cx, "")).await?;
+    let job = cx.api.optional(cx.at(v1::job)).await?;
     let meta: Meta = job.into_iter().flat_map(|job| job.meta).collect();
     let [after, paths] = KEYS.map(|(key, _)| meta.get(key).map_or("", String::as_str));
-    let now = jobs::sleep::button(cx, "Sleep now", "sleep").await;
+    let now = jobs::sleep::button(cx, "Sleep now", "sleep", v1::sleep()).await;
     let (has_files, is_allowed) = (require_own_files(view).is_ok(), may_edit(cx, view));
     let body = html! {
         @if after.is_empty() {

@@ -1,9 +1,9 @@
 //! The standby settings on the tab "Data". They are top-level keys of the Compose file.
 
 use maud::{Markup, html};
+use stead_api_client::v1;
 use stead_compose::record::View;
 use stead_model::standby::{FAILOVER_META, INTERVAL_META, KEYS, STANDBY_META, Settings};
-use stead_view::Job;
 
 use super::files::require_own_files;
 use super::top_level::{self, Meta};
@@ -11,14 +11,14 @@ use super::{change, may_edit, read_to_edit, url};
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::{Action, Icon, card_with, dialog, field, open_dialog};
-use crate::pages::{cluster, jobs, standby};
+use crate::pages::{cluster, standby};
 use crate::response::Outcome;
 
 const DIALOG: &str = "standby-settings";
 
 /// Returns nothing if the cluster has one node, and the project requests no copy.
 pub(crate) async fn card(cx: &Context, view: &View) -> Result<Markup> {
-    let job: Option<Job> = cx.api.optional(&jobs::api_path(cx, "")).await?;
+    let job = cx.api.optional(cx.at(v1::job)).await?;
     let meta: Meta = job.into_iter().flat_map(|job| job.meta).collect();
     let is_on = matches!(Settings::parse(&meta), Ok(Some(_)));
     let copies = standby::read(cx).await.unwrap_or_default();

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
+use stead_compose::calls;
 use stead_compose::record::{Definition, Edit, Effect, Line, Subject, Version, View};
 
 use super::change::{self, Change, text};
-use super::{api_path, files, frame, may_edit, nanos, plan, read_to_edit, read_version, url};
+use super::{files, frame, may_edit, nanos, plan, read_to_edit, read_version, url};
 use crate::context::Context;
 use crate::error::Result;
 use crate::html::{Action, Icon, Page, format, table};
@@ -17,7 +18,7 @@ const MAX_DIFFS: usize = 10;
 
 pub(super) async fn page(cx: &Context) -> Result<Page> {
     let (view, page) = frame(cx, "Versions").await?;
-    let versions: Vec<Version> = cx.api.get(&api_path(cx, "/versions")).await?;
+    let versions = cx.api.call(cx.at(calls::project_versions)).await?;
     let selected = cx.query.get("version").parse().unwrap_or(view.summary.version.number);
     let new = read_version(cx, selected, !view.is_redacted).await?.definition;
     let previous = versions.iter().map(|it| it.number).find(|number| *number < selected);

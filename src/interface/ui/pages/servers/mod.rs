@@ -4,11 +4,11 @@ mod quorum;
 
 use std::time::Duration;
 
-use axum::http::{Method, StatusCode};
+use axum::http::StatusCode;
 use maud::{Markup, html};
-use serde_json::Value;
+use stead_api_client::v1;
 use stead_model::Nanos;
-use stead_view::{ClusterHealth, Members};
+use stead_view::{ClusterHealth, ResizeEvent};
 
 use self::quorum::{Health, Quorum, RESILIENT_VOTERS, Role, Server};
 use super::cluster::{self, step};
@@ -30,27 +30,25 @@ pub(super) const ROUTES: &[Route] = &[
     redirect!("servers/**", |_| "/ui/servers".to_owned()),
 ];
 
-const GROW_PATH: &str = "/v1/operator/raft/voters?count=3";
 const GROW_TIMEOUT: Duration = Duration::from_secs(30);
 /// Membership and health have no blocking queries.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Lists the servers. Without a leader, only routes that any server answers are used.
 async fn read(cx: &Context) -> Result<Vec<Server>> {
-    let leader: String = cx.api.get("/v1/status/leader").await?;
-    let members =
-        cx.api.get::<Members>("/v1/agent/members?local=true").await.map(|list| list.members);
+    let leader = cx.api.call(v1::leader()).await?;
+    let members = cx.api.call(v1::members().with("local", "true")).await.map(|list| list.members);
     if !leader.is_empty()
         && let Some(report) = health(cx).await
     {
         return Ok(quorum::from_health(&report, members.as_deref().unwrap_or_default()));
     }
-    let voters: Vec<String> = cx.api.get("/v1/status/peers").await?;
+    let voters = cx.api.call(v1::peers()).await?;
     Ok(quorum::from_members(&members?, &leader, &voters))
 }
 
 async fn health(cx: &Context) -> Option<ClusterHealth> {
-    match cx.api.get("/v1/operator/autopilot/health").await {
+    match cx.api.call(v1::cluster_health()).await {
         Ok(report) => Some(report),
         // The report of an unhealthy cluster has this status.
         Err(error) if error.status == StatusCode::TOO_MANY_REQUESTS => {
@@ -185,7 +183,7 @@ async fn growth(cx: &Context, quorum: Quorum) -> Markup {
             "Grow to three voters?",
             "From then on, two of the three servers must be up for the cluster to accept changes.",
         )
-        .allowed(cx.api.may(Method::PUT, GROW_PATH).await);
+        .allowed(cx.api.may(v1::resize().with("count", "3")).await);
     let promote = html! {
         p.muted { "stead checks their versions, clocks and logs, then promotes both in one step. The cluster never rests at two voters." }
         @if current == 3 { .buttons { (promote) span.muted { "or run " code { "sudo stead operator grow -to 3" } } } }
@@ -202,15 +200,17 @@ async fn growth(cx: &Context, quorum: Quorum) -> Markup {
 
 async fn grow(cx: &Context) -> Result<Outcome> {
     let mut waiting = String::new();
-    let each = |line: Value| {
-        if let Some(text) = line["Waiting"].as_str() {
-            text.clone_into(&mut waiting);
+    let each = |event: ResizeEvent| {
+        if !event.waiting.is_empty() {
+            waiting = event.waiting;
         }
-        line.get("Done").map(drop)
+        event.done.is_some()
     };
-    let grown =
-        tokio::time::timeout(GROW_TIMEOUT, cluster::follow(cx, GROW_PATH, &Value::Null, each))
-            .await;
+    let grown = tokio::time::timeout(
+        GROW_TIMEOUT,
+        cluster::follow(cx, v1::resize().with("count", "3"), each),
+    )
+    .await;
     let Ok(result) = grown else {
         let text = format!("The servers are not ready yet: {waiting}");
         return Err(UiError::invalid(text).hint("It is safe to try again."));

@@ -2,8 +2,8 @@
 //!
 //! The page runs nothing. The script asks for confirmation, and then opens the socket.
 
-use axum::http::Method;
 use maud::{Markup, html};
+use stead_api_client::{Call, v1};
 use stead_view::{Allocation, Job, Task, TaskAction, TaskGroup};
 
 use super::page::window;
@@ -19,9 +19,9 @@ const EXAMPLE: &str =
     "action \"flush-cache\" {\n  command = \"redis-cli\"\n  args    = [\"FLUSHALL\"]\n}";
 
 /// Returns the API path that runs an action of the requested job on a terminal.
-pub(super) fn api_path(cx: &Context, alloc_id: &str, task: &str, action: &str) -> String {
+pub(super) fn call(cx: &Context, alloc_id: &str, task: &str, action: &str) -> Call {
     let fields = [("allocID", alloc_id), ("task", task), ("action", action), ("tty", "true")];
-    link::with_query(&jobs::api_path(cx, "/action"), &fields)
+    cx.at(v1::run_action).given(&fields).json()
 }
 
 /// `jobs/*/actions`.
@@ -34,7 +34,7 @@ pub(super) async fn show(cx: &Context) -> Result<Page> {
         };
         return Ok(page.body(empty(Icon::PLAY, "This job has no actions", &text)));
     }
-    let mut allocs: Vec<Allocation> = cx.api.get(&jobs::api_path(cx, "/allocations")).await?;
+    let mut allocs = cx.api.call(cx.at(v1::job_allocs)).await?;
     allocs.sort_by(|a, b| (a.name.len(), &a.name).cmp(&(b.name.len(), &b.name)));
     let actions: Vec<_> = job.actions().collect();
     let mut rows = Vec::new();
@@ -42,9 +42,7 @@ pub(super) async fn show(cx: &Context) -> Result<Page> {
         let running: Vec<&Allocation> =
             allocs.iter().filter(|alloc| alloc.runs(&group.name, &task.name)).collect();
         let is_allowed = match running.first() {
-            Some(alloc) => {
-                cx.api.may(Method::GET, &api_path(cx, &alloc.id, &task.name, &action.name)).await
-            }
+            Some(alloc) => cx.api.may(call(cx, &alloc.id, &task.name, &action.name)).await,
             None => false,
         };
         rows.push(Row { job: &job, group, task, action, running, is_allowed }.render());

@@ -11,6 +11,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use serde_json::json;
+use stead_api_client::{Call, v1};
 use tokio::io::DuplexStream;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Error;
@@ -18,7 +19,6 @@ use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tower::ServiceExt as _;
 
 use crate::api::Api;
-use crate::link;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Small, because all buffered output is shown before the effect of Ctrl-C.
@@ -27,13 +27,10 @@ const MAX_MESSAGE_BYTES: usize = 1024 * 1024;
 
 pub(super) type Connection = WebSocketStream<DuplexStream>;
 
-/// Returns the API path that runs `command` on a terminal.
-pub(super) fn path(alloc_id: &str, task: &str, command: &[String]) -> String {
-    let path = format!("/v1/client/allocation/{}/exec", link::escape(alloc_id));
-    link::with_query(
-        &path,
-        &[("task", task), ("tty", "true"), ("command", &json!(command).to_string())],
-    )
+/// Returns the request that runs `command` on a terminal.
+pub(super) fn call(alloc_id: &str, task: &str, command: &[String]) -> Call {
+    let command = json!(command).to_string();
+    v1::exec(alloc_id).given(&[("task", task), ("tty", "true"), ("command", &command)]).json()
 }
 
 /// Starts the command. The error is a message for the user.

@@ -1,9 +1,9 @@
 //! The terminal's page, which starts nothing until the user connects.
 
-use axum::http::Method;
 use axum::http::request::Parts;
 use axum::response::Response;
 use maud::{Markup, html};
+use stead_api_client::v1;
 use stead_view::Allocation;
 
 use super::exec;
@@ -37,7 +37,7 @@ pub(super) async fn show(cx: &Context) -> Result<Page> {
     let selected = selected_task(&alloc, &running, cx.query.get("task"));
     let mut is_allowed = false;
     for task in &running {
-        is_allowed = is_allowed || cx.api.may(Method::GET, &exec::path(&alloc.id, task, &[])).await;
+        is_allowed = is_allowed || cx.api.may(exec::call(&alloc.id, task, &[])).await;
     }
     let body = html! {
         @if running.is_empty() {
@@ -150,7 +150,7 @@ pub(super) async fn redirect(cx: Context, _: Parts) -> Result<Response> {
     let (namespace, id) = cx.namespaced();
     let namespace =
         Some(cx.query.get("namespace")).filter(|name| !name.is_empty()).unwrap_or(namespace);
-    let allocs: Vec<Allocation> = cx.api.get(&link::job_api(namespace, id, "/allocations")).await?;
+    let allocs = cx.api.call(v1::job_allocs(id).namespace(namespace)).await?;
     let found = allocs.iter().find(|alloc| {
         alloc.is_running()
             && alloc.id.starts_with(cx.query.get("allocation"))

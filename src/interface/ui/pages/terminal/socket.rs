@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use axum::extract::FromRequestParts as _;
 use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
-use axum::http::Method;
 use axum::http::request::Parts;
 use axum::response::Response;
 use futures::StreamExt as _;
 use serde::Deserialize;
 use serde_json::json;
+use stead_api_client::Call;
 use tokio::sync::Semaphore;
 
 use super::screen::Size;
@@ -45,28 +45,28 @@ struct Start {
     size: Size,
 }
 
-/// Returns the API path of the session that the browser requests, or a message for the user.
-type SessionPath = fn(&Context, &Start) -> std::result::Result<String, String>;
+/// Returns the API call of the session that the browser requests, or a message for the user.
+type SessionCall = fn(&Context, &Start) -> std::result::Result<Call, String>;
 
 /// `allocations/*/terminal/socket`.
 pub(super) async fn upgrade(cx: Context, request: Parts) -> Result<Response> {
-    let path: SessionPath = |cx, start| {
+    let call: SessionCall = |cx, start| {
         let command = command::split(&start.command);
         let command = command.ok_or("The command has a quote that is not closed.")?;
-        Ok(exec::path(cx.param(0), &start.task, &command))
+        Ok(exec::call(cx.param(0), &start.task, &command))
     };
-    accept(cx, request, path).await
+    accept(cx, request, call).await
 }
 
 /// `jobs/*/actions/socket`.
 pub(super) async fn upgrade_for_action(cx: Context, request: Parts) -> Result<Response> {
-    let path: SessionPath =
-        |cx, start| Ok(actions::api_path(cx, &start.allocation, &start.task, &start.action));
-    accept(cx, request, path).await
+    let call: SessionCall =
+        |cx, start| Ok(actions::call(cx, &start.allocation, &start.task, &start.action));
+    accept(cx, request, call).await
 }
 
 /// Nothing runs until the first message presents the CSRF token.
-async fn accept(cx: Context, mut request: Parts, path: SessionPath) -> Result<Response> {
+async fn accept(cx: Context, mut request: Parts, call: SessionCall) -> Result<Response> {
     // Checks only the origin, because a browser cannot add a header to this request.
     csrf::check(&cx, &csrf::token(&cx))?;
     let upgrade = WebSocketUpgrade::from_request_parts(&mut request, &()).await;
@@ -79,17 +79,17 @@ async fn accept(cx: Context, mut request: Parts, path: SessionPath) -> Result<Re
     Ok(upgrade.on_upgrade(move |browser| {
         let tasks = cx.ui.settings.tasks.clone();
         tasks.spawn("terminal", async move {
-            Box::pin(serve(&cx, browser, path)).await;
+            Box::pin(serve(&cx, browser, call)).await;
             drop(permit);
         });
         std::future::ready(())
     }))
 }
 
-async fn serve(cx: &Context, mut browser: WebSocket, path: SessionPath) {
+async fn serve(cx: &Context, mut browser: WebSocket, call: SessionCall) {
     let result = tokio::select! {
         () = cx.ui.settings.stop.cancelled() => Err("The agent is shutting down.".to_owned()),
-        result = run(cx, &mut browser, path) => result,
+        result = run(cx, &mut browser, call) => result,
     };
     let last = match result {
         Ok(code) => json!({ "exit": code }),
@@ -110,7 +110,7 @@ async fn serve(cx: &Context, mut browser: WebSocket, path: SessionPath) {
 async fn run(
     cx: &Context,
     browser: &mut WebSocket,
-    path: SessionPath,
+    call: SessionCall,
 ) -> std::result::Result<i64, String> {
     let start = match tokio::time::timeout(START_TIMEOUT, browser.recv()).await {
         Ok(Some(Ok(Message::Text(text)))) => serde_json::from_str::<Start>(&text).ok(),
@@ -119,8 +119,8 @@ async fn run(
     let start = start.ok_or("The browser did not start a session.")?;
     csrf::check(cx, &start.csrf).map_err(|error| format!("{error} Reload the page."))?;
     origin_key::check(cx, &start.key).map_err(|error| format!("{error} Log in again."))?;
-    let path = path(cx, &start)?;
-    if !cx.api.may(Method::GET, &path).await {
+    let call = call(cx, &start)?;
+    if !cx.api.may(call.clone()).await {
         return Err("Your token does not allow a terminal in this task. It needs the capability \
                     alloc-exec, and alloc-node-exec for a task that is not isolated."
             .to_owned());
@@ -128,6 +128,6 @@ async fn run(
     let _permit = SESSIONS.try_acquire().map_err(|_| {
         format!("This agent already has {MAX_SESSIONS} terminals open. Close one and try again.")
     })?;
-    let connection = exec::connect(&cx.api, &path).await?;
+    let connection = exec::connect(&cx.api, &call.target()).await?;
     relay::run(cx, browser, connection, start.size).await
 }

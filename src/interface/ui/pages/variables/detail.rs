@@ -1,12 +1,12 @@
 //! A variable's page, the disclosure of one value, and the deletion.
 
-use axum::http::Method;
 use maud::{Markup, html};
 use serde_json::Value;
 use stead_api::variable::Variable;
+use stead_api_client::v1;
 use stead_sys::escape::HclString;
 
-use super::{api_path, edit, hide_conflict, managed, readers};
+use super::{edit, hide_conflict, managed, readers};
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::{
@@ -65,12 +65,12 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
 
 /// Reads a variable. It has no items if the token may only list it.
 async fn read(cx: &Context, namespace: &str, path: &str) -> Result<Option<Variable>> {
-    match cx.api.get(&api_path(namespace, path)).await {
+    match cx.api.call(v1::variable(path).namespace(namespace)).await {
         Ok(variable) => Ok(Some(variable)),
         Err(error) if error.is_not_found() => Ok(None),
         Err(error) if error.is_denied() => {
-            let list = link::with_query("/v1/vars", &[("namespace", namespace), ("prefix", path)]);
-            let listed: Vec<Variable> = cx.api.get(&list).await?;
+            let call = v1::variables().given(&[("namespace", namespace), ("prefix", path)]);
+            let listed = cx.api.call(call).await?;
             listed.into_iter().find(|it| it.path == path).map(Some).ok_or(error)
         }
         Err(error) => Err(error),
@@ -79,8 +79,8 @@ async fn read(cx: &Context, namespace: &str, path: &str) -> Result<Option<Variab
 
 async fn buttons(cx: &Context, variable: &Variable) -> Markup {
     let Variable { namespace, path, .. } = variable;
-    let api_path = api_path(namespace, path);
-    let may_edit = variable.items.is_some() && cx.api.may(Method::PUT, &api_path).await;
+    let may_edit =
+        variable.items.is_some() && cx.api.may(v1::put_variable(path).namespace(namespace)).await;
     let delete = Action::new("Delete", "/ui/variables/delete")
         .icon(Icon::TRASH)
         .field("namespace", namespace)
@@ -90,7 +90,7 @@ async fn buttons(cx: &Context, variable: &Variable) -> Markup {
             format!("Delete the variable {path}?"),
             "Its values cannot be restored. Tasks that read it may restart, or fail to start.",
         )
-        .allowed(cx.api.may(Method::DELETE, &api_path).await);
+        .allowed(cx.api.may(v1::delete_variable(path).namespace(namespace)).await);
     html! {
         @if variable.lock.is_none() {
             @if may_edit { (link_button(Icon::EDIT, "Edit", &format!("{}/edit", link::variable(namespace, path)))) }
@@ -161,9 +161,9 @@ fn how_to_read(variable: &Variable) -> Markup {
 
 /// Returns one value as a JSON string, because HTML cannot hold every character.
 pub(super) async fn reveal(cx: &Context) -> Result<Outcome> {
-    let path = api_path(cx.form.required("namespace")?, cx.form.required("path")?);
-    let path = link::shown(&path);
-    let variable: Variable = cx.api.get(&path).await?;
+    let namespace = cx.form.required("namespace")?;
+    let call = v1::variable(cx.form.required("path")?).namespace(namespace);
+    let variable = cx.api.call(call.query(link::SHOWN)).await?;
     let is_current = variable.modify_time == cx.form.number::<i64>("version")?;
     let value = variable.items.unwrap_or_default().0.into_values().nth(cx.form.number("item")?);
     let value = value.filter(|_| is_current).ok_or_else(|| {
@@ -175,9 +175,10 @@ pub(super) async fn reveal(cx: &Context) -> Result<Outcome> {
 
 pub(super) async fn delete(cx: &Context) -> Result<Outcome> {
     let path = cx.form.required("path")?;
-    let api_path = api_path(cx.form.required("namespace")?, path);
-    let deleted =
-        cx.api.delete(&link::with_query(&api_path, &[("cas", cx.form.required("index")?)])).await;
+    let call = v1::delete_variable(path)
+        .namespace(cx.form.required("namespace")?)
+        .given(&[("cas", cx.form.required("index")?)]);
+    let deleted = cx.api.call(call).await;
     deleted.map_err(|error| {
         hide_conflict(error, "The variable was just changed or locked, so it was not deleted.")
     })?;

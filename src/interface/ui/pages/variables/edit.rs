@@ -2,15 +2,16 @@
 
 use axum::http::StatusCode;
 use maud::{Markup, html};
-use serde_json::{Value, json};
+use serde_json::json;
 use stead_api::variable::Variable;
+use stead_api_client::v1;
 use stead_model::acl::Acl;
 use stead_model::acl::rules::VariableCapability;
 use stead_model::reason::Refusal;
 
 use super::detail::{self, MAX_ITEMS};
 use super::managed::{self, SALT_ITEM};
-use super::{api_path, hide_conflict, items};
+use super::{hide_conflict, items};
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::{Icon, Page, Section, card, field, format};
@@ -65,7 +66,7 @@ pub(super) async fn new(cx: &Context) -> Result<Page> {
 }
 
 pub(super) async fn existing(cx: &Context, namespace: &str, path: &str) -> Result<Page> {
-    let variable: Variable = cx.api.get(&api_path(namespace, path)).await?;
+    let variable = cx.api.call(v1::variable(path).namespace(namespace)).await?;
     if variable.items.as_ref().is_some_and(|items| items.0.len() > MAX_ITEMS) {
         let error = UiError::invalid(format!("The variable has more than {MAX_ITEMS} items."));
         return Err(error.hint("Edit it with `stead var put`."));
@@ -133,10 +134,10 @@ pub(super) async fn save(cx: &Context) -> Result<Outcome> {
         cx.form.required("namespace")?,
         stead_model::variable::trim_path(cx.form.required("path")?),
     );
-    let (index, api_path) = (cx.form.number::<u64>("index")?, api_path(namespace, path));
+    let index = cx.form.number::<u64>("index")?;
     let stored: Variable = match index {
         0 => Variable::default(),
-        _ => cx.api.optional(&api_path).await?.unwrap_or_default(),
+        _ => cx.api.optional(v1::variable(path).namespace(namespace)).await?.unwrap_or_default(),
     };
     if stored.modify_index != index {
         return Err(UiError::invalid(CHANGED));
@@ -149,10 +150,12 @@ pub(super) async fn save(cx: &Context) -> Result<Outcome> {
         return managed::save(cx, &project, &old, &new).await;
     }
     let body = json!({ "Items": new });
-    let written = cx
-        .api
-        .put::<Value>(&link::with_query(&api_path, &[("cas", &index.to_string())]), &body)
-        .await;
+    let call = v1::put_variable(path)
+        .namespace(namespace)
+        .given(&[("cas", &index.to_string())])
+        .body(&body)
+        .json();
+    let written = cx.api.call(call).await;
     written.map_err(|error| {
         let message = error.message.trim_start_matches("RPC Error:: 400,");
         let is_invalid = error.refusal() == Some(Refusal::InvalidPath);

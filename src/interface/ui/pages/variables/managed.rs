@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
 use stead_api::variable::Variable;
+use stead_compose::calls;
 use stead_compose::record::{Edit, View};
 
 use crate::context::Context;
@@ -27,7 +27,7 @@ pub(super) async fn project(cx: &Context, variable: &Variable) -> Result<Option<
     let is_managed = variable.items.as_ref().is_some_and(|items| items.0.contains_key(SALT_ITEM));
     let rest = variable.path.strip_prefix("nomad/jobs/").filter(|_| is_managed);
     let Some((name, _)) = rest.and_then(|rest| rest.split_once('/')) else { return Ok(None) };
-    cx.api.optional(&link::project_api(&variable.namespace, name, "")).await
+    cx.api.optional(calls::project(name).namespace(&variable.namespace)).await
 }
 
 /// Returns the page on which the project's values are edited.
@@ -47,8 +47,8 @@ pub(super) async fn save(
         let message = format!("Nothing was saved, because that would start the project “{name}”.");
         return Err(UiError::invalid(message).hint("Use the project's Environment tab."));
     }
-    let path = link::project_api(&view.summary.namespace, name, "");
-    let current: View = cx.api.get(&link::with_query(&path, &[("reveal", "true")])).await?;
+    let call = calls::project(name).namespace(&view.summary.namespace).with("reveal", "true");
+    let current = cx.api.call(call).await?;
     let mut edit = Edit {
         expected_version: Some(current.summary.version.number),
         note: "Edited a variable".to_owned(),
@@ -66,7 +66,7 @@ pub(super) async fn save(
         };
         edit.set_values.0.insert(key.clone(), value.clone());
     }
-    cx.api.put::<Value>(&path, &json!(edit)).await?;
+    cx.api.call(calls::edit_project(name).namespace(&view.summary.namespace).body(&edit)).await?;
     let message = format!(
         "Saved in the project “{name}”. Running services that use a changed value restart."
     );

@@ -10,6 +10,7 @@ mod readers;
 use axum::http::StatusCode;
 use maud::{Markup, html};
 use stead_api::variable::Variable;
+use stead_api_client::v1;
 use stead_model::acl::Permission;
 
 use super::cluster;
@@ -30,17 +31,13 @@ pub(super) const ROUTES: &[Route] = &[
     redirect!("variables/path/**", |cx| link::with_query("/ui/variables", &[("q", cx.param(0))])),
 ];
 
-fn api_path(namespace: &str, path: &str) -> String {
-    link::with_query(&format!("/v1/var/{}", link::escape(path)), &[("namespace", namespace)])
-}
-
 /// Replaces the error of a failed check-and-set, whose text is the variable with its values.
 fn hide_conflict(error: UiError, message: &str) -> UiError {
     if error.status == StatusCode::CONFLICT { UiError::invalid(message) } else { error }
 }
 
 async fn list(cx: &Context) -> Result<Page> {
-    let mut variables: Vec<Variable> = cx.api.get("/v1/vars?namespace=*").await?;
+    let mut variables = cx.api.call(v1::variables().namespace("*")).await?;
     let create = html! {
         @if !edit::writable_namespaces(cx).await?.is_empty() {
             a.button.primary href="/ui/variables/new" { (Icon::PLUS) "Create a variable" }

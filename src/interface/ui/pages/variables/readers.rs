@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use maud::{Markup, html};
+use stead_api_client::v1;
 use stead_model::VariableKey;
 use stead_model::acl::rules::VariableCapability;
-use stead_model::acl::{Acl, AclPolicy, JobAcl, Permission};
-use stead_view::{Job, JobStub};
+use stead_model::acl::{Acl, JobAcl, Permission};
+use stead_view::Job;
 
 use crate::context::Context;
 use crate::error::Result;
-use crate::html;
-use crate::link;
 use crate::pages::cluster;
+use crate::{html, link};
 
 /// Maximum number of workload policies that are read.
 const MAX_POLICIES: usize = 32;
@@ -42,14 +42,14 @@ async fn implicit(cx: &Context, namespace: &str, path: &str) -> Result<Vec<JobAc
     }
     let Some(rest) = path.strip_prefix("nomad/jobs/") else { return Ok(Vec::new()) };
     let first = rest.split('/').next().unwrap_or_default();
-    let list = link::with_query("/v1/jobs", &[("namespace", namespace), ("prefix", first)]);
-    let mut jobs: Vec<JobStub> = cx.api.optional(&list).await?.unwrap_or_default();
+    let call = v1::jobs().given(&[("namespace", namespace), ("prefix", first)]);
+    let mut jobs = cx.api.optional(call).await?.unwrap_or_default();
     jobs.retain(|job| {
         job.parent_id.is_empty() && format!("{rest}/").starts_with(&format!("{}/", job.id))
     });
     let mut found = Vec::new();
     for stub in jobs {
-        if let Some(job) = cx.api.optional::<Job>(&link::job_api(namespace, &stub.id, "")).await? {
+        if let Some(job) = cx.api.optional(v1::job(&stub.id).namespace(namespace)).await? {
             found.extend(by_path(&job, path));
         }
     }
@@ -58,16 +58,15 @@ async fn implicit(cx: &Context, namespace: &str, path: &str) -> Result<Vec<JobAc
 
 /// Returns the workloads of each policy that allows reading the variable, with the policy's name.
 async fn by_policy(cx: &Context, key: &VariableKey) -> Vec<(JobAcl, String)> {
-    let mut stubs: Vec<AclPolicy> = cx.api.get("/v1/acl/policies").await.unwrap_or_default();
-    stubs.retain(|stub| stub.job_acl.as_ref().is_some_and(|it| !it.namespace.is_empty()));
+    let mut stubs = cx.api.call(v1::policies()).await.unwrap_or_default();
+    stubs.retain(|stub| !stub.job_acl.namespace.is_empty());
     stubs.truncate(MAX_POLICIES);
     let (api, mut found) = (cx.api.unwatched(), Vec::new());
     for stub in stubs {
-        let path = format!("/v1/acl/policy/{}", link::escape(&stub.name));
-        let Ok(policy) = api.get::<AclPolicy>(&path).await else { continue };
+        let Ok(policy) = api.call(v1::policy(&stub.name).read_as()).await else { continue };
         let acl = Acl::Limited { policies: vec![Arc::new(policy)], own: None };
         if acl.allows(Permission::Variable(key, VariableCapability::Read)) {
-            found.push((stub.job_acl.unwrap_or_default(), stub.name));
+            found.push((stub.job_acl, stub.name));
         }
     }
     found

@@ -3,6 +3,7 @@
 use maud::{Markup, html};
 use serde_json::{Value, json};
 use stead_api::size;
+use stead_api_client::v1;
 use stead_model::acl::{Capability, Permission};
 use stead_model::host_volume::{self, ACCESS_MODES, MKDIR_PLUGIN, NAMED_PLUGIN};
 use stead_model::reason::Refusal;
@@ -13,7 +14,6 @@ use super::host_url;
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::{Action, Icon, dialog, field, format, open_dialog};
-use crate::link;
 use crate::pages::cluster;
 use crate::params::Params;
 use crate::response::Outcome;
@@ -94,19 +94,18 @@ fn specification(form: &Params) -> Result<Value> {
 
 pub(super) async fn create(cx: &Context) -> Result<Outcome> {
     let namespace = cx.form.required("namespace")?;
-    let path = link::with_query("/v1/volume/host/create", &[("namespace", namespace)]);
     let body = json!({ "Volume": specification(&cx.form)? });
-    let created: Value = cx.api.put(&path, &body).await.map_err(|error| {
+    let call = v1::create_host_volume().namespace(namespace).body(&body);
+    let created = cx.api.call(call).await.map_err(|error| {
         if error.refusal() == Some(Refusal::VolumeNameTaken) {
             error.hint("A node can have each name only once. Choose another name.")
         } else {
             error
         }
     })?;
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let message =
-        format!("Created the volume. {}", format::capitalize(&text(&created["Warnings"])));
-    Ok(Outcome::done(message.trim()).then_go(host_url(namespace, &text(&created["Volume"]["ID"]))))
+
+    let message = format!("Created the volume. {}", format::capitalize(&created.warnings));
+    Ok(Outcome::done(message.trim()).then_go(host_url(namespace, &created.volume.id)))
 }
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
 //! The pages of CSI volumes and plugins.
 
-use axum::http::Method;
 use maud::{Markup, html};
-use stead_model::csi::{Plugin, PluginStub, Volume};
+use stead_api_client::v1;
+use stead_model::csi::PluginStub;
 
-use super::{Deletion, api_path, check_typed_name, csi_url, mount_card, plugin_url, users_card};
+use super::{Deletion, check_typed_name, csi_url, mount_card, plugin_url, users_card};
 use crate::context::Context;
 use crate::error::Result;
 use crate::html::{Page, Section, Tone, badge, card, facts, format, notice, status, table};
@@ -51,7 +51,7 @@ pub(super) fn plugins_card(plugins: &[PluginStub]) -> Markup {
 
 pub(super) async fn volume(cx: &Context) -> Result<Page> {
     let (namespace, id) = cx.namespaced();
-    let mut volume: Volume = cx.api.get(&api_path("csi", namespace, id, "")).await?;
+    let mut volume = cx.api.call(v1::csi_volume(id).namespace(namespace)).await?;
     let allocs = cluster::allocations(std::mem::take(&mut volume.allocations).into());
     let nodes = cluster::nodes(cx).await?;
     let deletion = Deletion {
@@ -60,7 +60,7 @@ pub(super) async fn volume(cx: &Context) -> Result<Page> {
         consequence: "The volume and all its data are destroyed at the storage provider. This cannot be undone.",
         options: html! { label.check { input type="checkbox" name="keep_data"; "Keep the data at the provider, and only remove the volume from the cluster" } },
         is_in_use: volume.is_in_use(),
-        is_allowed: cx.api.may(Method::DELETE, &api_path("csi", namespace, id, "/delete")).await,
+        is_allowed: cx.api.may(v1::delete_csi_volume(id).namespace(namespace)).await,
     };
     let plugin =
         html! { a href=(plugin_url(&volume.plugin_id)) { (cluster::name(&volume.plugin_id)) } };
@@ -122,15 +122,17 @@ pub(super) async fn volume(cx: &Context) -> Result<Page> {
 pub(super) async fn delete(cx: &Context) -> Result<Outcome> {
     let (namespace, id) = cx.namespaced();
     check_typed_name(cx, id)?;
-    let (suffix, verb) =
-        if cx.form.flag("keep_data") { ("", "Deregistered") } else { ("/delete", "Deleted") };
-    cx.api.delete(&api_path("csi", namespace, id, suffix)).await?;
+    let (call, verb) = if cx.form.flag("keep_data") {
+        (v1::deregister_csi_volume(id), "Deregistered")
+    } else {
+        (v1::delete_csi_volume(id), "Deleted")
+    };
+    cx.api.call(call.namespace(namespace)).await?;
     Ok(Outcome::done(format!("{verb} the volume {}.", cluster::name(id))).then_go("/ui/volumes"))
 }
 
 pub(super) async fn plugin(cx: &Context) -> Result<Page> {
-    let mut plugin: Plugin =
-        cx.api.get(&format!("/v1/plugin/csi/{}", link::escape(cx.param(0)))).await?;
+    let mut plugin = cx.api.call(v1::plugin(cx.param(0))).await?;
     let allocs = cluster::allocations(std::mem::take(&mut plugin.allocations).into());
     let nodes = cluster::nodes(cx).await?;
     let controllers = plugin.controllers.iter().map(|instance| ("Controller", instance));

@@ -2,25 +2,23 @@
 
 use std::time::Duration;
 
-use axum::http::Method;
 use axum::http::request::Parts;
 use axum::response::Response;
 use maud::{Markup, html};
 use serde_json::Value;
-use stead_model::host_volume::{
-    HostVolume, MKDIR_PLUGIN, NAMED_PLUGIN, VolumeState, VolumeUsage, WRITER,
-};
+use stead_api_client::v1;
+use stead_model::host_volume::{HostVolume, MKDIR_PLUGIN, NAMED_PLUGIN, VolumeState, WRITER};
 use stead_sys::escape::HclString;
+use stead_view::Allocation;
 use stead_view::status::NodeStatus;
-use stead_view::{Allocation, NodeStub};
 
-use super::{Deletion, api_path, check_typed_name, host_url, mount_card, users, users_card};
+use super::{Deletion, check_typed_name, host_url, mount_card, users, users_card};
+use crate::api;
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::{Page, Section, Tone, card, command, facts, format, meter, notice, stat, status};
 use crate::pages::{cluster, data};
 use crate::response::Outcome;
-use crate::{api, link};
 
 /// Time that a node has to measure a volume.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,7 +36,7 @@ pub(super) fn kind(plugin_id: &str) -> String {
 /// Returns the volume in the first wildcard, and the allocations that mount it.
 async fn read(cx: &Context) -> Result<(HostVolume, Vec<Allocation>)> {
     let (namespace, id) = cx.namespaced();
-    let mut json: Value = cx.api.get(&api_path("host", namespace, id, "")).await?;
+    let mut json = cx.api.call(v1::host_volume(id).namespace(namespace).json()).await?;
     let allocs =
         cluster::allocations(json.get_mut("Allocations").map(Value::take).unwrap_or_default());
     Ok((api::decode(json)?, allocs))
@@ -68,7 +66,7 @@ pub(super) async fn dynamic(cx: &Context) -> Result<Page> {
         is_in_use: !allocs.is_empty(),
         is_allowed: cx
             .api
-            .may(Method::DELETE, &api_path("host", &volume.namespace, &volume.id, ""))
+            .may(v1::delete_host_volume(&volume.id).namespace(&volume.namespace))
             .await,
     };
     let modes: Vec<&str> =
@@ -134,8 +132,9 @@ fn how_to_mount(volume: &HostVolume) -> Markup {
 /// Measures a volume. With `brief`, the result fits a table cell.
 pub(super) async fn usage(cx: Context, _: Parts) -> Result<Response> {
     let (namespace, id) = cx.namespaced();
-    let path = api_path("host", namespace, id, "/usage");
-    let measured = tokio::time::timeout(USAGE_TIMEOUT, cx.api.get::<VolumeUsage>(&path)).await;
+    let measured =
+        tokio::time::timeout(USAGE_TIMEOUT, cx.api.call(v1::volume_usage(id).namespace(namespace)))
+            .await;
     let is_brief = cx.query.flag("brief");
     let Ok(Ok(usage)) = measured else {
         return Ok(cluster::fragment(html! {
@@ -169,10 +168,13 @@ pub(super) async fn delete(cx: &Context) -> Result<Outcome> {
         ("no_trash", flag(cx.form.flag("no_trash"))),
         ("if_unused", flag(!cx.form.flag("even_if_used") && !cx.form.flag("force"))),
     ];
-    let path = api_path("host", &volume.namespace, &volume.id, "");
-    let deleted = cx.api.delete(&link::with_query(&path, &query)).await?;
-    let kept =
-        if deleted["Trash"].is_array() { " Its data is in the trash for 7 days." } else { "" };
+    let call = v1::delete_host_volume(&volume.id).namespace(&volume.namespace).given(&query);
+    let deleted = cx.api.call(call).await?;
+    let kept = if api::decode::<v1::Trashed>(deleted)?.trash.is_some() {
+        " Its data is in the trash for 7 days."
+    } else {
+        ""
+    };
     Ok(Outcome::done(format!("Deleted the volume {}.{kept}", cluster::name(&volume.name)))
         .then_go("/ui/volumes"))
 }
@@ -180,7 +182,7 @@ pub(super) async fn delete(cx: &Context) -> Result<Outcome> {
 /// Returns the page of a `host_volume` in an agent's configuration.
 pub(super) async fn configured(cx: &Context) -> Result<Page> {
     let (node_id, name) = (cx.param(0), cx.param(1));
-    let nodes: Vec<NodeStub> = cx.api.get("/v1/nodes").await?;
+    let nodes = cx.api.call(v1::nodes()).await?;
     let node = nodes.iter().find(|node| node.id == node_id);
     let found = node
         .and_then(|node| Some((node, node.host_volumes.get(name).filter(|it| it.id.is_empty())?)));
@@ -189,7 +191,7 @@ pub(super) async fn configured(cx: &Context) -> Result<Page> {
             .hint("A node offers a host volume only while its directory exists.")
     })?;
     let mounts = users::of_node(cx, node_id, &node.host_volumes).await.unwrap_or_default();
-    let mut allocs: Vec<Allocation> = cx.api.get(&link::node_allocations_api(node_id)).await?;
+    let mut allocs = cx.api.call(v1::node_allocs(node_id).with("own_group", "true")).await?;
     allocs.retain(|alloc| mounts.iter().any(|it| it.key == name && it.alloc_id == alloc.id));
     let node_link = cluster::node_link(&nodes, node_id);
     let details = [

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use axum::http::Method;
 use maud::{Markup, html};
+use stead_api_client::v1;
 use stead_model::acl::Acl;
-use stead_model::csi::{PluginStub, VolumeStub};
+use stead_model::csi::VolumeStub;
 use stead_model::host_volume::{HostVolumeStub, NAMED_PLUGIN, VolumeState, named_key};
 use stead_view::NodeStub;
 use stead_view::status::NodeStatus;
@@ -85,12 +85,10 @@ fn rows(nodes: &[NodeStub], dynamic: &[HostVolumeStub], external: &[VolumeStub])
 
 pub(super) async fn page(cx: &Context) -> Result<Page> {
     let nodes = cluster::nodes(cx).await?;
-    let dynamic: Vec<HostVolumeStub> =
-        cx.api.optional("/v1/volumes?type=host&namespace=*").await?.unwrap_or_default();
-    let external: Vec<VolumeStub> =
-        cx.api.optional("/v1/volumes?type=csi&namespace=*").await?.unwrap_or_default();
-    let plugins: Vec<PluginStub> =
-        cx.api.optional("/v1/plugins?type=csi").await?.unwrap_or_default();
+    let dynamic = cx.api.optional(v1::host_volumes().namespace("*")).await?.unwrap_or_default();
+    let call = v1::volumes().with("type", "csi").namespace("*");
+    let external = cx.api.optional(call).await?.unwrap_or_default();
+    let plugins = cx.api.optional(v1::plugins().with("type", "csi")).await?.unwrap_or_default();
     let mut rows = rows(&nodes, &dynamic, &external);
     let is_empty = rows.is_empty();
     rows.retain(|row| {
@@ -123,7 +121,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
             "A named volume is created when a job first mounts it." }
     };
     let create = create::button(cx, &nodes).await?;
-    let has_trash = cx.api.may(Method::GET, trash::API_PATH).await;
+    let has_trash = cx.api.may(v1::trash()).await;
     Ok(Page::new(Section::VOLUMES, "Volumes")
         .subtitle(html! { span { "Storage that outlives your jobs" } })
         .actions(html! { @if has_trash { (link_button(Icon::TRASH, "Trash", trash::URL)) } (create) })

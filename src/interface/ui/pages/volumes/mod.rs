@@ -63,12 +63,6 @@ fn plugin_url(id: &str) -> String {
     format!("/ui/volumes/plugins/{}", link::escape(id.trim_end_matches("/allocations")))
 }
 
-/// Returns the API path of a volume's resource. `kind` is `host` or `csi`.
-fn api_path(kind: &str, namespace: &str, id: &str, suffix: &str) -> String {
-    let path = format!("/v1/volume/{kind}/{}{suffix}", link::escape(id));
-    link::with_query(&path, &[("namespace", namespace)])
-}
-
 fn users_card(cx: &Context, allocs: &[Allocation]) -> Markup {
     if allocs.is_empty() {
         return card("Used by", &html! { p.muted { "No running allocation mounts this volume." } });

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use axum::http::Method;
 use maud::{Markup, html};
-use serde_json::Value;
+use stead_api_client::v1;
 use stead_model::trash::RETENTION_DAYS;
-use stead_view::{BackupOperation, TrashEntry, TrashList};
+use stead_view::{TrashEntry, TrashList};
 
 use crate::context::Context;
 use crate::error::{Result, UiError};
@@ -16,16 +15,15 @@ use crate::response::Outcome;
 use crate::{api, link};
 
 pub(super) const URL: &str = "/ui/volumes/trash";
-pub(super) const API_PATH: &str = "/v1/trash";
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3);
 const NANOS_PER_SEC: i64 = 1_000_000_000;
 
 pub(super) async fn page(cx: &Context) -> Result<Page> {
-    let response: Value = cx.api.get(API_PATH).await?;
-    let in_use: Vec<TrashEntry> = api::decode(response["InUse"].clone()).unwrap_or_default();
+    let response = cx.api.call(v1::trash().json()).await?;
+    let in_use = api::decode::<v1::CopiesInUse>(response.clone())?.in_use;
     let TrashList { mut entries, errors } = api::decode(response)?;
     entries.reverse();
-    let is_allowed = cx.api.may(Method::DELETE, API_PATH).await;
+    let is_allowed = cx.api.may(v1::empty_trash()).await;
     let (shown, pager) = paginate(cx, &entries);
     let head = html! {
         th { "Data" } th.optional { "Node" } th.optional.number { "Size" } th.optional { "Expires" }
@@ -60,7 +58,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
 
 /// Returns the warnings about the other jobs that use the data of an entry.
 async fn shared(cx: &Context, id: &str) -> Result<Vec<String>> {
-    cx.api.get(&link::with_query("/v1/trash/plan", &[("id", id)])).await
+    cx.api.call(v1::plan_trash_restore().given(&[("id", id)])).await
 }
 
 /// Names the jobs of a shared entry before it is put back.
@@ -77,8 +75,7 @@ async fn confirmation(cx: &Context) -> Option<Markup> {
 /// Describes the operation that the page has started.
 async fn progress(cx: &Context) -> Option<Markup> {
     let id = Some(cx.query.get("operation")).filter(|id| !id.is_empty())?;
-    let path = link::with_query("/v1/backup/operation", &[("id", id)]);
-    let operation: BackupOperation = cx.api.get(&path).await.ok()?;
+    let operation = cx.api.call(v1::backup_operation().given(&[("id", id)])).await.ok()?;
     let (tone, title, text) = if operation.is_running() {
         (Tone::Neutral, "Putting the data back", &operation.phase)
     } else if operation.succeeded() {
@@ -128,16 +125,14 @@ pub(super) async fn restore(cx: &Context) -> Result<Outcome> {
         return Ok(Outcome::done("Nothing was changed yet")
             .then_go(link::with_query(URL, &[("shared", id)])));
     }
-    let path = link::with_query("/v1/trash/restore", &[("id", id)]);
-    let started: BackupOperation = cx.api.put(&path, &Value::Null).await?;
+    let started = cx.api.call(v1::restore_trash().given(&[("id", id)])).await?;
     let url = link::with_query(URL, &[("operation", started.id.as_str())]);
     Ok(Outcome::done("Started to put the data back").then_go(url))
 }
 
 pub(super) async fn delete(cx: &Context) -> Result<Outcome> {
     let query = [("id", cx.form.get("id")), ("all", cx.form.get("all"))];
-    let deleted: TrashList =
-        api::decode(cx.api.delete(&link::with_query(API_PATH, &query)).await?)?;
+    let deleted = cx.api.call(v1::empty_trash().given(&query)).await?;
     if !deleted.errors.is_empty() {
         return Err(
             UiError::invalid("Some entries were not deleted.").hint(deleted.errors.join("\n"))

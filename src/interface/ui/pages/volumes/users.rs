@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
+use stead_api_client::v1;
 use stead_model::node::HostVolumeInfo;
 use stead_model::volume_use::VolumeUse;
 use stead_model::{Job, Node};
 use stead_view::status::ClientStatus;
 
 use crate::context::Context;
-use crate::link;
 
 /// The fields of an allocation that determine its volumes.
 #[derive(Debug, Default, Deserialize)]
@@ -39,7 +39,8 @@ pub(super) async fn of_node(
     node_id: &str,
     volumes: &BTreeMap<String, HostVolumeInfo>,
 ) -> Option<Vec<Mount>> {
-    let allocs: Vec<Placed> = cx.api.get(&link::node_allocations_api(node_id)).await.ok()?;
+    let allocs: Vec<Placed> =
+        cx.api.call(v1::node_allocs(node_id).with("own_group", "true").read_as()).await.ok()?;
     Some(mounts(&allocs, &Node { host_volumes: volumes.clone(), ..Node::default() }))
 }
 
