@@ -35,6 +35,7 @@ mod migrate;
 mod moves;
 mod network;
 mod operations;
+mod output;
 mod projects;
 mod reach;
 mod regions;
