@@ -11,14 +11,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::{Job, TaskGroup, isolation};
+use crate::job_meta;
+pub use crate::job_meta::{ENDPOINT_META, HOST_LINKS_META, NAMES_META};
 
-/// Group key with an [`Endpoint`].
-pub const ENDPOINT_META: &str = "stead_endpoint";
-/// Group key with [`Names`].
-pub const NAMES_META: &str = "stead_names";
-/// Group key that the servers keep only for a management token. It permits links to the host's LAN
-/// and subnets, which become routes of the host.
-pub const HOST_LINKS_META: &str = "stead_host_links";
 /// The network of `network_mode: bridge`. As under Docker, only links resolve in it.
 pub const DEFAULT_BRIDGE: &str = "bridge";
 
@@ -114,8 +109,8 @@ pub struct Names {
     pub links: BTreeMap<String, String>,
 }
 
-fn read<T: DeserializeOwned + Default>(group: &TaskGroup, key: &str) -> Result<T, String> {
-    let Some(text) = group.meta.get(key) else { return Ok(T::default()) };
+fn read<T: DeserializeOwned + Default>(entry: &job_meta::Entry<'_>) -> Result<T, String> {
+    let (key, Some(text)) = (entry.key, entry.text) else { return Ok(T::default()) };
     if text.len() > MAX_META_BYTES {
         return Err(format!("invalid meta `{key}`: expected at most {MAX_META_BYTES} bytes"));
     }
@@ -125,14 +120,14 @@ fn read<T: DeserializeOwned + Default>(group: &TaskGroup, key: &str) -> Result<T
 impl Names {
     /// Reads [`NAMES_META`].
     pub fn read(group: &TaskGroup) -> Result<Self, String> {
-        read(group, NAMES_META)
+        read(&job_meta::names(group))
     }
 }
 
 impl Endpoint {
     /// Reads [`ENDPOINT_META`].
     pub fn read(group: &TaskGroup) -> Result<Self, String> {
-        read(group, ENDPOINT_META)
+        read(&job_meta::endpoint(group))
     }
 
     /// Like [`Self::read`], and empty if the key is invalid.

@@ -19,15 +19,11 @@ use super::id::AllocId;
 use super::job::Job;
 use super::resources::AllocatedPort;
 use super::time::Nanos;
+use crate::job_meta::{self, Parsed};
+pub use crate::job_meta::{DRAIN_TIMEOUT_META, OVERLAP_META};
 
 /// Attribute of the nodes that support handovers. Older clients would start the successor at once.
 pub const NODE_ATTRIBUTE: &str = "stead.update.handover";
-
-/// Job or group `meta` key. With `"false"`, two versions never run at once.
-pub const OVERLAP_META: &str = "stead_update_overlap";
-
-/// Job or group `meta` key: the time that open connections to the old allocation get to finish.
-pub const DRAIN_TIMEOUT_META: &str = "stead_update_drain_timeout";
 
 /// Default of [`DRAIN_TIMEOUT_META`].
 pub const DEFAULT_DRAIN_TIMEOUT: Nanos = Nanos::from_secs(30);
@@ -107,41 +103,26 @@ impl Allocation {
     }
 }
 
-fn meta<'a>(job: &'a Job, group: &'a TaskGroup, key: &str) -> Option<&'a str> {
-    group.meta.get(key).or_else(|| job.meta.get(key)).map(String::as_str)
-}
-
 /// Whether the job allows two versions of the group to run at once. An invalid value forbids it.
 pub fn allows_overlap(job: &Job, group: &TaskGroup) -> bool {
-    meta(job, group, OVERLAP_META).is_none_or(|value| value == "true")
+    job_meta::overlap(job, group).text.is_none_or(|value| value == "true")
 }
 
-fn parse_drain_timeout(text: &str) -> Option<Nanos> {
-    duration::parse(text).ok().filter(|timeout| (Nanos::ZERO..=MAX_DRAIN_TIMEOUT).contains(timeout))
+pub(crate) fn parse_drain_timeout(text: &str) -> Parsed<Nanos> {
+    let is_valid = |timeout: &Nanos| (Nanos::ZERO..=MAX_DRAIN_TIMEOUT).contains(timeout);
+    duration::parse(text).ok().filter(is_valid).ok_or("a duration from 0s to 1h")
 }
 
 /// Returns the group's drain timeout.
 pub fn drain_timeout(job: &Job, group: &TaskGroup) -> Nanos {
-    meta(job, group, DRAIN_TIMEOUT_META)
-        .and_then(parse_drain_timeout)
-        .unwrap_or(DEFAULT_DRAIN_TIMEOUT)
+    job_meta::drain_timeout(job, group).value().unwrap_or(DEFAULT_DRAIN_TIMEOUT)
 }
 
 /// Returns a message for each invalid handover setting of the group.
 pub fn invalid_settings(job: &Job, group: &TaskGroup) -> Vec<String> {
-    let mut problems = Vec::new();
-    if meta(job, group, OVERLAP_META).is_some_and(|value| !matches!(value, "true" | "false")) {
-        problems.push(format!(
-            "invalid meta `{OVERLAP_META}`: expected `true` or `false`; `false` is assumed"
-        ));
-    }
-    if meta(job, group, DRAIN_TIMEOUT_META).is_some_and(|text| parse_drain_timeout(text).is_none())
-    {
-        problems.push(format!(
-            "invalid meta `{DRAIN_TIMEOUT_META}`: expected a duration from 0s to 1h; 30s is assumed"
-        ));
-    }
-    problems
+    let overlap = job_meta::overlap(job, group).error().map(|it| it + "; `false` is assumed");
+    let timeout = job_meta::drain_timeout(job, group).error().map(|it| it + "; 30s is assumed");
+    overlap.into_iter().chain(timeout).collect()
 }
 
 #[cfg(test)]

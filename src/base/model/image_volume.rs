@@ -17,9 +17,8 @@ use super::job::{Job, JobType};
 use super::node::Node;
 use super::project;
 use super::task::Task;
-
-/// Job, group or task key: `keep`, or `discard` to give each allocation the image's content.
-pub const META: &str = "stead_image_volumes";
+use crate::job_meta;
+pub use crate::job_meta::IMAGE_VOLUMES_META as META;
 
 const INFIX: &str = ".image-";
 const HASH_DIGITS: usize = 12;
@@ -84,11 +83,11 @@ pub fn hiding_hint() -> String {
 
 /// Returns whether [`META`] keeps the task's data, if the key has a valid value.
 pub fn choice(job: &Job, group: &TaskGroup, task: &Task) -> Option<bool> {
-    match [&task.meta, &group.meta, &job.meta].iter().find_map(|meta| meta.get(META))?.as_str() {
-        "keep" => Some(true),
-        "discard" => Some(false),
-        _ => None,
-    }
+    job_meta::image_volumes(job, group, task).value()
+}
+
+pub(crate) fn parse(text: &str) -> job_meta::Parsed<bool> {
+    matches!(text, "keep" | "discard").then_some(text == "keep").ok_or("`keep` or `discard`")
 }
 
 /// Returns whether the task uses the volume. Canaries and runs of a batch job would be its second

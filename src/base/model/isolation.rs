@@ -11,12 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use super::task_network::TaskNetwork;
 use super::{Allocation, Constraint, Job, Node, NodeId, TaskGroup, port_binding, project};
+use crate::job_meta;
+pub use crate::job_meta::{INTERNAL_META, ISOLATION_META};
 
-/// Key of a job or a namespace: `true`, `false`, or `namespace` for one more network that all such
-/// jobs of the namespace share.
-pub const ISOLATION_META: &str = "stead_isolation";
-/// Group key of an isolated job: `true` allows connections only within the group's networks.
-pub const INTERNAL_META: &str = "stead_internal";
 /// Attribute of the nodes that enforce isolation.
 pub const ATTRIBUTE: &str = "stead.network.isolation";
 /// The fix for a project that [`is_undecided`].
@@ -24,31 +21,29 @@ pub const CLOSE_HINT: &str = "add `x-stead-isolate: true` at the top level of th
     run `stead compose up`, which replaces the containers; projects that must reach each other \
     need a shared external network";
 
-fn isolates(value: &str) -> bool {
-    matches!(value, "true" | "namespace")
+/// Returns whether a value of [`ISOLATION_META`] isolates.
+pub(crate) fn parse(text: &str) -> job_meta::Parsed<bool> {
+    Ok(text == "namespace" || text.parse().map_err(|_| "`true`, `false` or `namespace`")?)
 }
 
 /// Checks a value of [`ISOLATION_META`].
 pub fn check(value: &str) -> Result<(), String> {
-    if isolates(value) || value == "false" {
-        return Ok(());
-    }
-    Err(format!("invalid meta `{ISOLATION_META}`: expected `true`, `false` or `namespace`"))
+    parse(value).map(drop).map_err(|expected| job_meta::invalid(ISOLATION_META, expected))
 }
 
 /// Whether the job's groups communicate only within their networks.
 pub fn is_isolated(job: &Job) -> bool {
-    job.meta.get(ISOLATION_META).is_some_and(|value| isolates(value))
+    job_meta::isolation(job).value() == Some(true)
 }
 
 /// Whether the job is a project from 0.2.0, which stays open until its owner decides.
 pub fn is_undecided(job: &Job) -> bool {
-    project::is_project(job) && !job.meta.contains_key(ISOLATION_META)
+    project::is_project(job) && !job_meta::isolation(job).is_set()
 }
 
 /// Whether the group has no way out of its networks.
 pub fn is_internal(job: &Job, group: &TaskGroup) -> bool {
-    is_isolated(job) && group.meta.get(INTERNAL_META).is_some_and(|value| value == "true")
+    is_isolated(job) && job_meta::internal(group).value() == Some(true)
 }
 
 /// Returns the constraint that keeps a job off the nodes that would ignore its isolation.
@@ -61,8 +56,8 @@ pub fn constraint() -> Constraint {
 /// warning if it lacked that.
 pub fn carry_over(current: &Job, older: &mut Job) -> Option<String> {
     let is_opened = project::is_project(older) && is_isolated(current) && !is_isolated(older);
-    let value = current.meta.get(ISOLATION_META).filter(|_| is_opened)?;
-    older.meta.insert(ISOLATION_META.to_owned(), value.clone());
+    let value = job_meta::isolation(current).text.filter(|_| is_opened)?;
+    older.meta.insert(ISOLATION_META.to_owned(), value.to_owned());
     if !older.constraints.contains(&constraint()) {
         older.constraints.push(constraint());
     }
@@ -79,8 +74,9 @@ pub fn carry_over(current: &Job, older: &mut Job) -> Option<String> {
 
 /// Applies the namespace's [`ISOLATION_META`] to a submitted job, and returns warnings.
 pub fn admit(job: &mut Job, of_namespace: Option<&str>) -> Result<Vec<String>, String> {
-    job.meta.get(ISOLATION_META).map_or(Ok(()), |value| check(value))?;
-    if let Some(value) = of_namespace.filter(|value| isolates(value) && !is_isolated(job)) {
+    job_meta::isolation(job).error().map_or(Ok(()), Err)?;
+    if let Some(value) = of_namespace.filter(|value| parse(value) == Ok(true) && !is_isolated(job))
+    {
         job.meta.insert(ISOLATION_META.to_owned(), value.to_owned());
     }
     if is_isolated(job) && !job.constraints.contains(&constraint()) {
@@ -93,7 +89,7 @@ pub fn admit(job: &mut Job, of_namespace: Option<&str>) -> Result<Vec<String>, S
         if metas.any(|meta| meta.contains_key(ISOLATION_META)) {
             return Err(format!("group \"{name}\": move `{ISOLATION_META}` to the job's `meta`"));
         }
-        let is_requested = group.meta.get(INTERNAL_META).is_some_and(|value| value != "false");
+        let is_requested = job_meta::internal(group).text.is_some_and(|value| value != "false");
         if is_requested && !is_internal(job, group) {
             return Err(format!(
                 "group \"{name}\": invalid meta `{INTERNAL_META}`: expected `true` or `false`, in \
@@ -136,7 +132,7 @@ impl Membership {
         }
         let mut networks: BTreeSet<String> =
             names.iter().map(|name| format!("{}/{name}", alloc.namespace)).collect();
-        if job.meta.get(ISOLATION_META).is_some_and(|value| value == "namespace") {
+        if job_meta::isolation(job).text == Some("namespace") {
             networks.insert(alloc.namespace.clone());
         }
         let hides = is_isolated && project::is_project(job) && group.network_mode() == "bridge";

@@ -8,9 +8,8 @@
 use std::net::IpAddr;
 
 use super::TaskGroup;
-
-/// Group key that limits each `port_N` to TCP. Without it, such a port has both protocols.
-pub const EXACT_PORTS_META: &str = "stead_exact_ports";
+use crate::job_meta;
+pub use crate::job_meta::EXACT_PORTS_META;
 
 /// The host side of a port. The default is TCP on the addresses of its host network.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -75,7 +74,7 @@ pub fn are_disjoint(one: &str, other: &str) -> bool {
 
 /// Returns the names of the protocols that a port of `group` is published for.
 pub fn protocols(group: &TaskGroup, label: &str) -> &'static [&'static str] {
-    match Binding::of(label).filter(|_| group.meta.contains_key(EXACT_PORTS_META)) {
+    match Binding::of(label).filter(|_| job_meta::exact_ports(group).is_set()) {
         Some(binding) if binding.is_udp => &["udp"],
         Some(_) => &["tcp"],
         None => &["tcp", "udp"],

@@ -10,38 +10,19 @@ use super::allocation::{Allocation, ClientStatus};
 use super::group::TaskGroup;
 use super::job::{Job, JobType};
 use super::task::Task;
+use crate::job_meta::{self, HOOKS_META, Parsed, invalid};
+pub use crate::job_meta::{
+    COMPLETION_META, CPU_LIMIT_META, DEPENDS_ON_META, EXTERNAL_VOLUMES_META, HEALTHCHECK_META,
+    HOST_PATHS_META, NETWORK_OF_META, NETWORKS_META, ONE_OFF_META, PROJECT_META, PULL_POLICY_META,
+};
 
-/// Job key with the name of the project. It makes the job's `network_aliases` private to its
-/// networks, applies `memory_max` to its containers, and allows secrets in their commands.
-pub const PROJECT_META: &str = "stead_project";
-/// Group key: the networks in which the group's `network_aliases` resolve, separated by commas.
-pub const NETWORKS_META: &str = "stead_networks";
-/// Task key: the tasks to wait for, such as `db:healthy,migrate:completed,cache:started`.
-pub const DEPENDS_ON_META: &str = "stead_depends_on";
-/// Task key: `optional` or `required`. See [`Completion`].
-pub const COMPLETION_META: &str = "stead_completion";
-/// Task key: the hard CPU limit of a container, in cores.
-pub const CPU_LIMIT_META: &str = "stead_cpu_limit";
-/// Task key: runs the image's `HEALTHCHECK`. The value is a JSON object that overrides its fields.
-pub const HEALTHCHECK_META: &str = "stead_healthcheck";
-/// Task key: with `never`, a missing image is an error instead of a pull.
-pub const PULL_POLICY_META: &str = "stead_pull_policy";
-/// Task key that only the servers set: a management token submitted the task's host paths.
-pub const HOST_PATHS_META: &str = "stead_host_paths";
-/// Group key with the external volumes that the group mounts, separated by spaces.
-pub const EXTERNAL_VOLUMES_META: &str = "stead_external_volumes";
 /// Follows a project's name in the volume with its read-only files from git.
 pub const GIT_FILES_SUFFIX: &str = "_git-files";
 /// Follows a project's name in the volume with its writable files from git.
 pub const GIT_DATA_SUFFIX: &str = "_git-data";
 
-/// Job key of a container from `compose run`: `remove` or `keep` it after its exit. The job's
-/// [`PROJECT_META`] names the project beside which it runs.
-pub const ONE_OFF_META: &str = "stead_one_off";
 /// Follows the project's name in the ID of such a job. No project has a dot in its name.
 pub const ONE_OFF_INFIX: &str = ".run-";
-/// Task key of a one-off container: the service whose network namespace it joins.
-pub const NETWORK_OF_META: &str = "stead_network_of";
 
 /// Start of the job's description, which ends with the project's directory. Unlike a change of
 /// `meta`, a change of the description replaces no task.
@@ -101,17 +82,13 @@ pub enum Completion {
     Required,
 }
 
-fn meta<'a>(group: &'a TaskGroup, task: &'a Task, key: &str) -> Option<&'a str> {
-    task.meta.get(key).or_else(|| group.meta.get(key)).map(String::as_str)
-}
-
 fn entries(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim).filter(|entry| !entry.is_empty())
 }
 
 /// Whether the job is a project.
 pub fn is_project(job: &Job) -> bool {
-    job.meta.contains_key(PROJECT_META)
+    job_meta::project(job).is_set()
 }
 
 /// Start of the paths of all stored projects, in the variables of `_maintenance`.
@@ -131,7 +108,7 @@ pub fn record_key(key: &crate::JobKey) -> crate::VariableKey {
 
 /// Whether the job is a container from `compose run`.
 pub fn is_one_off(job: &Job) -> bool {
-    job.meta.contains_key(ONE_OFF_META)
+    job_meta::one_off(job).is_set()
 }
 
 /// Returns the directory from which a project was started, as its submitter claims it.
@@ -147,7 +124,7 @@ pub fn allows_memory_max(job: &Job, group: &TaskGroup) -> bool {
 
 /// Whether the task may mount host paths on a node without `volumes { enabled = true }`.
 pub fn may_mount_host_paths(task: &Task) -> bool {
-    task.meta.contains_key(HOST_PATHS_META)
+    job_meta::host_paths(task).is_set()
 }
 
 /// Returns the name of the network that a project's groups are in by default.
@@ -157,7 +134,7 @@ pub fn default_network(job_id: &str) -> String {
 
 /// Returns the group's networks. Empty if its aliases belong to the whole namespace.
 pub fn networks(job: &Job, group: &TaskGroup) -> Vec<String> {
-    match group.meta.get(NETWORKS_META) {
+    match job_meta::networks(group).text {
         Some(list) if entries(list).next().is_some() => {
             entries(list).take(MAX_ENTRIES).map(str::to_owned).collect()
         }
@@ -171,7 +148,7 @@ pub fn dependencies<'a>(
     group: &'a TaskGroup,
     task: &'a Task,
 ) -> impl Iterator<Item = Dependency<'a>> {
-    let list = meta(group, task, DEPENDS_ON_META).unwrap_or_default();
+    let list = job_meta::depends_on(group, task).text.unwrap_or_default();
     entries(list).take(MAX_ENTRIES).filter_map(Dependency::parse)
 }
 
@@ -198,17 +175,25 @@ pub fn group_dependencies(job: &Job) -> BTreeMap<&str, BTreeSet<&str>> {
 
 /// Returns the task's [`COMPLETION_META`], if it is valid.
 pub fn completion(group: &TaskGroup, task: &Task) -> Option<Completion> {
-    match meta(group, task, COMPLETION_META)? {
-        "optional" => Some(Completion::Optional),
-        "required" => Some(Completion::Required),
-        _ => None,
+    job_meta::completion(group, task).value()
+}
+
+pub(crate) fn parse_completion(text: &str) -> Parsed<Completion> {
+    match text {
+        "optional" => Ok(Completion::Optional),
+        "required" => Ok(Completion::Required),
+        _ => Err("`optional` or `required`"),
     }
 }
 
 /// Returns the task's [`CPU_LIMIT_META`], if it is valid.
 pub fn cpu_limit(group: &TaskGroup, task: &Task) -> Option<f64> {
-    let cores: f64 = meta(group, task, CPU_LIMIT_META)?.parse().ok()?;
-    (cores.is_finite() && cores > 0.0).then_some(cores)
+    job_meta::cpu_limit(group, task).value()
+}
+
+pub(crate) fn parse_cores(text: &str) -> Parsed<f64> {
+    let cores = text.parse().ok().filter(|cores: &f64| cores.is_finite() && *cores > 0.0);
+    cores.ok_or("a number of cores, such as `1.5`")
 }
 
 /// Whether an allocation of a service job has done its work. It keeps its place in the group until
@@ -230,31 +215,19 @@ pub fn invalid_settings(job: &Job) -> Vec<String> {
     let mut waiting: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for group in &job.task_groups {
         for task in &group.tasks {
-            let mut report = |key: &str, expected: &str| {
-                let name = &task.name;
-                problems
-                    .push(format!("task \"{name}\": invalid meta `{key}`: expected {expected}"));
-            };
-            if meta(group, task, COMPLETION_META).is_some() && completion(group, task).is_none() {
-                report(COMPLETION_META, "`optional` or `required`");
-            }
-            if meta(group, task, CPU_LIMIT_META).is_some() && cpu_limit(group, task).is_none() {
-                report(CPU_LIMIT_META, "a number of cores, such as `1.5`");
-            }
+            let mut errors = Vec::from_iter(job_meta::completion(group, task).error());
+            errors.extend(job_meta::cpu_limit(group, task).error());
             if crate::container::hooks::Hooks::of(task).is_none() {
-                report(
-                    crate::container::HOOKS_META,
-                    "the JSON that `stead compose convert` writes",
-                );
+                errors.push(invalid(HOOKS_META, "the JSON that `stead compose convert` writes"));
             }
             let known = dependencies(group, task).filter(|one| owners.contains_key(one.task));
             let known: Vec<&str> = known.map(|one| one.task).collect();
-            if known.len() < meta(group, task, DEPENDS_ON_META).map_or(0, |it| entries(it).count())
-            {
+            if known.len() < entries(job_meta::depends_on(group, task).text.unwrap_or("")).count() {
                 let expected = "at most 64 entries such as `db:healthy`, with a task of the job and \
                                 `started`, `healthy` or `completed`; the others are ignored";
-                report(DEPENDS_ON_META, expected);
+                errors.push(invalid(DEPENDS_ON_META, expected));
             }
+            problems.extend(errors.iter().map(|it| format!("task \"{}\": {it}", task.name)));
             if !known.is_empty() {
                 waiting.entry(&task.name).or_default().extend(known);
             }

@@ -7,15 +7,9 @@
 
 use std::time::Duration;
 
-use crate::{Allocation, Job, JobType, Nanos, TaskState, duration};
+pub use crate::job_meta::{AFTER_META, IGNORE_PATHS_META, SLEEP_META as GROUP_META};
+use crate::{Allocation, Job, JobType, Nanos, TaskState, duration, job_meta};
 
-/// Job key: the time without requests after which the job sleeps, such as `15m`.
-pub const AFTER_META: &str = "stead_sleep_after";
-/// Job key: the paths whose requests do not count as use, separated by commas. See [`is_ignored`].
-pub const IGNORE_PATHS_META: &str = "stead_sleep_ignore_paths";
-/// Group or task key: with `false` the group stays awake, and with `true` it sleeps although
-/// clients can reach it without the ingress.
-pub const GROUP_META: &str = "stead_sleep";
 /// The job's keys, each with its name in a Compose file.
 pub const KEYS: [(&str, &str); 2] =
     [(AFTER_META, "x-stead-sleep-after"), (IGNORE_PATHS_META, "x-stead-sleep-ignore-paths")];
@@ -47,9 +41,9 @@ pub struct Settings {
 impl Settings {
     /// Returns the settings of a service job that has valid ones.
     pub fn of(job: &Job) -> Option<Self> {
-        let after = job.meta.get(AFTER_META).filter(|_| job.kind == JobType::Service)?;
-        let paths = job.meta.get(IGNORE_PATHS_META).map_or("", String::as_str);
-        Some(Self { after: parse_after(after).ok()?, ignore_paths: parse_paths(paths).ok()? })
+        let after = job_meta::sleep_after(job).value().filter(|_| job.kind == JobType::Service)?;
+        let paths = job_meta::sleep_ignore_paths(job).text.unwrap_or_default();
+        Some(Self { after, ignore_paths: parse_paths(paths).ok()? })
     }
 }
 

@@ -4,14 +4,9 @@
 
 use std::collections::BTreeMap;
 
+pub use crate::job_meta::{FAILOVER_META, STANDBY_INTERVAL_META as INTERVAL_META, STANDBY_META};
 use crate::{Job, JobType, Nanos, duration, project};
 
-/// `true`, `false`, or the name of the node that keeps the copy.
-pub const STANDBY_META: &str = "stead_standby";
-/// Time between two copies.
-pub const INTERVAL_META: &str = "stead_standby_interval";
-/// `manual` or `auto`.
-pub const FAILOVER_META: &str = "stead_failover";
 /// Each `meta` key with its top-level key in a Compose file.
 pub const KEYS: [(&str, &str); 3] = [
     (STANDBY_META, "x-stead-standby"),

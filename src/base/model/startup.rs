@@ -9,25 +9,15 @@
 use std::collections::BTreeMap;
 
 use crate::container::Hold;
-use crate::project::{DEPENDS_ON_META, HEALTHCHECK_META, PULL_POLICY_META};
-use crate::{Allocation, Job, Task, TaskState, container};
-
-/// Task key: the [`run_id`] of each container to start or restart, separated by commas.
-pub const START_META: &str = "stead_start";
-/// Task key: the dependencies whose failure ends the wait for them, separated by commas.
-pub const OPTIONAL_META: &str = "stead_optional_dependencies";
-/// Task key: the dependencies that a first or requested start does not wait for.
-pub const SKIPPED_META: &str = "stead_skipped_dependencies";
-/// Task key of release 0.2.0, which has no effect.
-const DIGEST_META: &str = "stead_dependencies_digest";
+pub use crate::job_meta::{OPTIONAL_META, SKIPPED_META, START_META};
+use crate::{Allocation, Job, Task, TaskState, container, job_meta};
 
 /// Whether a change of this `meta` key applies to a project's containers without replacing them.
 pub fn is_live_meta(key: &str) -> bool {
-    [DEPENDS_ON_META, START_META, OPTIONAL_META, SKIPPED_META, DIGEST_META].contains(&key)
-        || [HEALTHCHECK_META, PULL_POLICY_META].contains(&key)
-        || key == super::endpoint::NAMES_META
-        || key == super::sleep::GROUP_META
-        || [super::sleep::AFTER_META, super::sleep::IGNORE_PATHS_META].contains(&key)
+    [job_meta::DEPENDS_ON_META, START_META, OPTIONAL_META, SKIPPED_META].contains(&key)
+        || [job_meta::HEALTHCHECK_META, job_meta::PULL_POLICY_META].contains(&key)
+        || [job_meta::NAMES_META, job_meta::DEPENDENCIES_DIGEST_META].contains(&key)
+        || [job_meta::SLEEP_META, job_meta::AFTER_META, job_meta::IGNORE_PATHS_META].contains(&key)
         || container::LIVE_META.contains(&key)
 }
 
@@ -43,7 +33,7 @@ pub fn run_id(alloc_id: &str, state: &TaskState) -> String {
 
 /// Whether `task` requests a start of its container in this allocation and state.
 pub fn is_requested(task: &Task, alloc_id: &str, state: &TaskState) -> bool {
-    task.meta.contains_key(START_META) && lists(task, START_META, &run_id(alloc_id, state))
+    job_meta::start(task).is_set() && lists(task, START_META, &run_id(alloc_id, state))
 }
 
 /// Whether `job` requests a start of any container of `alloc`.

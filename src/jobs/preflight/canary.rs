@@ -1,7 +1,7 @@
 //! Canaries that would write the data of the running version. Pure: no I/O, clock or randomness.
 
 use stead_model::handover::OVERLAP_META;
-use stead_model::{Job, JobType, TaskGroup};
+use stead_model::{Job, JobType, TaskGroup, job_meta};
 use stead_scheduler::canary_data::shared_by_versions;
 
 /// Describes the problem of a group, and returns whether it is only a warning.
@@ -13,7 +13,7 @@ fn problem(job: &Job, group: &TaskGroup) -> Option<(String, bool)> {
         "group {:?}: a canary would write {} while the previous version does",
         group.name, shared.name
     );
-    let is_explicit = [&job.meta, &group.meta].iter().any(|meta| meta.contains_key(OVERLAP_META));
+    let is_explicit = job_meta::overlap(job, group).is_set();
     let remedy = match shared.prohibition {
         Some(cause) => format!("but {cause}, so no canary is placed; hint: set `canary = 0`"),
         None if is_explicit => return None,

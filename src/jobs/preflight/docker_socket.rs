@@ -5,7 +5,7 @@ use stead_driver::Settings;
 use stead_http::preflight::{HostResource, Preflight};
 use stead_model::bind_mount::{bind_mounts, items};
 use stead_model::docker_socket::{is_served_by, is_socket_path};
-use stead_model::{Node, project};
+use stead_model::{Node, job_meta, project};
 
 use super::Subject;
 use super::requirements::{AgentSetting, Requirement};
@@ -38,7 +38,7 @@ pub(super) fn check(subject: Subject<'_>, found: &mut Preflight) {
         ));
     }
     let forbids_mounts = |node: &Node| {
-        !task.meta.contains_key(project::HOST_PATHS_META)
+        !job_meta::host_paths(task).is_set()
             && Settings::from_attributes(&node.attributes).is_some_and(|settings| !settings.volumes)
     };
     for path in sockets {

@@ -4,11 +4,9 @@
 
 use std::fmt;
 
-use stead_model::container::HOOKS_META;
-use stead_model::endpoint::ENDPOINT_META;
 use stead_model::network::NetworkResource;
 use stead_model::user_namespace::{Decision, decide};
-use stead_model::{Job, Node, TaskGroup, isolation, port_binding, standby};
+use stead_model::{Job, Node, TaskGroup, isolation, job_meta, port_binding, standby};
 
 /// A major and a minor version. A patch release adds no feature.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,9 +45,9 @@ pub fn required_of_nodes(job: &Job, group: &TaskGroup) -> Option<(Release, &'sta
         "user namespaces"
     } else if ports.any(|port| port_binding::address(&port.label).is_some()) {
         "the `host_ip` of a port"
-    } else if group.meta.contains_key(ENDPOINT_META) {
+    } else if job_meta::endpoint(group).is_set() {
         "subnets and fixed addresses"
-    } else if group.tasks.iter().any(|task| task.meta.contains_key(HOOKS_META)) {
+    } else if group.tasks.iter().any(|task| job_meta::hooks(task).is_set()) {
         "lifecycle hooks"
     } else {
         return None;

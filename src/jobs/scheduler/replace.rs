@@ -21,7 +21,7 @@ use stead_model::volume_claim::VolumeLocality;
 use stead_model::volume_use::VolumeUse;
 use stead_model::{
     AllocMetric, Allocation, ClientStatus, Job, NetworkResource, Node, NodeStatus, Port, Task,
-    TaskGroup, host_data, host_image, project,
+    TaskGroup, host_data, host_image, job_meta, project,
 };
 
 use super::generic::PlanBuilder;
@@ -309,7 +309,7 @@ fn needs_overlap(job: &Job, group: &TaskGroup, old: &Allocation) -> bool {
         host.is_some_and(|host| host.contains(['.', '$']) || host.starts_with("localhost"))
     };
     let is_wanted = group.all_services().any(|service| service.tags.iter().any(is_route))
-        || [&job.meta, &group.meta].iter().any(|meta| meta.contains_key(OVERLAP_META));
+        || job_meta::overlap(job, group).is_set();
     let replaces_all =
         group.update.as_ref().is_some_and(|update| group.count <= update.max_parallel);
     shares_static_port(group, old) || (is_wanted && (replaces_all || project::is_project(job)))

@@ -6,13 +6,12 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::HOOKS_META;
-use crate::Task;
+use crate::{Task, job_meta};
 
 /// Maximum number of hooks of one kind.
 pub const MAX_HOOKS: usize = 64;
 
-/// The value of [`HOOKS_META`].
+/// The value of [`job_meta::hooks`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Hooks {
@@ -58,7 +57,7 @@ pub enum Word {
 impl Hooks {
     /// Reads the hooks of a task. Returns `None` if they are invalid.
     pub fn of(task: &Task) -> Option<Self> {
-        let Some(json) = task.meta.get(HOOKS_META) else { return Some(Self::default()) };
+        let Some(json) = job_meta::hooks(task).text else { return Some(Self::default()) };
         let hooks: Self = serde_json::from_str(json).ok()?;
         let longest = hooks.pre_start.len().max(hooks.post_start.len()).max(hooks.pre_stop.len());
         (longest <= MAX_HOOKS).then_some(hooks)

@@ -12,10 +12,12 @@ use super::record::CREATED;
 use super::{Hold, Hook, PAUSED, REMOVED, Record, UNPAUSED};
 use crate::allocation::TaskPhase;
 use crate::bind_mount::items;
-use crate::project::{self, PROJECT_META};
+use crate::project;
 use crate::resources::AllocatedPort;
 use crate::sleep::{SLEEPING, WAKING, is_task_sleeping};
-use crate::{Allocation, ClientStatus, Job, Task, TaskEvent, TaskGroup, TaskState, Timestamp};
+use crate::{
+    Allocation, ClientStatus, Job, Task, TaskEvent, TaskGroup, TaskState, Timestamp, job_meta,
+};
 
 /// Docker's state of a container.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -270,7 +272,7 @@ fn state(alloc: &Allocation, task: &TaskState) -> State {
 
 fn labels(job: &Job, task: &Task, replica: u64, written: &[Value]) -> BTreeMap<String, String> {
     let compose = [
-        ("project", job.meta.get(PROJECT_META).unwrap_or(&job.id).clone()),
+        ("project", job_meta::project(job).text.unwrap_or(&job.id).to_owned()),
         ("project.working_dir", project::directory(job).unwrap_or_default().to_owned()),
         ("service", task.name.clone()),
         ("container-number", replica.to_string()),

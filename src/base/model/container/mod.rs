@@ -24,22 +24,11 @@ use serde::{Deserialize, Serialize};
 pub use self::list::{Container, Event, Health, State, id, list};
 pub use self::record::{Hook, Record, push_event};
 use crate::allocation::TaskPhase;
-use crate::{Allocation, Job, JobType, Nanos, Task, TaskGroup, TaskState, project};
+pub use crate::job_meta::{
+    CREATE_META, EXPOSE_META, FILES_META, HOOKS_META, NAME_META, RESTART_META, UNDERSCORES_META,
+};
+use crate::{Allocation, Job, JobType, Nanos, Task, TaskGroup, TaskState, job_meta, project};
 
-/// Job key with a version of the job. The containers that are placed for it do not start.
-pub const CREATE_META: &str = "stead_create";
-/// Task key: the name of the container.
-pub const NAME_META: &str = "stead_container_name";
-/// Task key: with `always`, a reboot starts the container even if it was stopped.
-pub const RESTART_META: &str = "stead_restart";
-/// Task key: [`hooks::Hooks`] as JSON.
-pub const HOOKS_META: &str = "stead_hooks";
-/// Job key: the paths of the Compose files, separated by commas.
-pub const FILES_META: &str = "stead_files";
-/// Task key: the ranges of `expose`, such as `80-81/tcp`, separated by commas.
-pub const EXPOSE_META: &str = "stead_expose";
-/// Job key: `_` separates the parts of container names, as in Compose 1.
-pub const UNDERSCORES_META: &str = "stead_underscores";
 /// The keys whose change replaces no container.
 pub const LIVE_META: [&str; 6] =
     [EXPOSE_META, UNDERSCORES_META, CREATE_META, FILES_META, NAME_META, RESTART_META];
@@ -178,9 +167,9 @@ pub fn summary(tasks: &BTreeMap<String, TaskState>) -> Option<&'static str> {
 
 /// Returns Docker's name of a container. `replica` counts from 1.
 pub fn name(job: &Job, task: &Task, replica: u64) -> String {
-    let project = job.meta.get(project::PROJECT_META).unwrap_or(&job.id);
-    let separator = if job.meta.contains_key(UNDERSCORES_META) { '_' } else { '-' };
-    let named = task.meta.get(NAME_META).cloned();
+    let project = job_meta::project(job).text.unwrap_or(&job.id);
+    let separator = if job_meta::underscores(job).is_set() { '_' } else { '-' };
+    let named = job_meta::container_name(task).text.map(str::to_owned);
     named.unwrap_or_else(|| format!("{project}{separator}{}{separator}{replica}", task.name))
 }
 
@@ -197,7 +186,7 @@ pub fn initial_states<'a>(
     };
     let own = others.filter(|other| other.name == name && other.create_index >= job.create_index);
     let last = own.max_by_key(|other| (!other.is_terminal(), other.create_index));
-    let is_created = job.meta.get(CREATE_META) == Some(&job.version.to_string())
+    let is_created = job_meta::create(job).text == Some(job.version.to_string().as_str())
         && last.is_none_or(|last| last.version() != job.version);
     let state = |task: &Task| {
         let before = last.and_then(|last| last.task_states.get(&task.name));

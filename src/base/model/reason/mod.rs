@@ -13,3 +13,6 @@ pub use deployment::{DeploymentCause, DeploymentReason, Rollback};
 pub use event::{EventReason, WarningKind};
 pub use placement::{Exhausted, Exhaustion, Filter, FilterKind};
 pub use refusal::{FileRefusal, NodeRemoved, Refusal, UnknownRpc};
+
+/// Part of the explanation of an update's rollback that has not restored all volumes.
+pub const SHARED_OMITTED: &str = "but not the volumes that other jobs use";

@@ -10,20 +10,22 @@ use stead_sys::text::excerpt;
 
 use self::version::Follow;
 use self::window::Window;
+pub use crate::job_meta::UPDATE_META as KEY;
+use crate::job_meta::{self, Entry, Parsed};
 use crate::{Job, Nanos, Task, TaskGroup, duration};
 
-/// The key that opts in. The other keys start with it.
-pub const KEY: &str = "stead_auto_update";
-/// The keys that a job can set.
-pub const KEYS: [&str; 7] = [KEY, NOTIFY_ONLY, MIN_AGE, WINDOW, INTERVAL, OBSERVE, SNAPSHOT];
+/// The keys that a job can set. They all start with [`KEY`], which opts in.
+pub const KEYS: [&str; 7] = [
+    KEY,
+    job_meta::NOTIFY_ONLY_META,
+    job_meta::MIN_AGE_META,
+    job_meta::WINDOW_META,
+    job_meta::UPDATE_INTERVAL_META,
+    job_meta::OBSERVE_META,
+    job_meta::SNAPSHOT_META,
+];
 
-const NOTIFY_ONLY: &str = "stead_auto_update_notify_only";
-const MIN_AGE: &str = "stead_auto_update_min_age";
-const WINDOW: &str = "stead_auto_update_window";
-const INTERVAL: &str = "stead_auto_update_interval";
-const OBSERVE: &str = "stead_auto_update_observe";
-const SNAPSHOT: &str = "stead_auto_update_snapshot";
-/// The value of [`SNAPSHOT`] that includes the volumes of a task's dependencies.
+/// The value of [`job_meta::SNAPSHOT_META`] that includes the volumes of a task's dependencies.
 const DEPENDENCIES: &str = "dependencies";
 
 const MAX_VALUE_BYTES: usize = 256;
@@ -85,60 +87,61 @@ impl Default for Policy {
 impl Policy {
     /// Reads the settings of a task, or returns the first problem.
     pub fn of(job: &Job, group: &TaskGroup, task: &Task) -> Result<Self, String> {
-        let mut policy = Self::default();
-        for key in KEYS {
-            let value = [&task.meta, &group.meta, &job.meta].into_iter().find_map(|it| it.get(key));
-            if let Some(value) = value {
-                policy.set(key, value).map_err(|expected| invalid_value(key, value, expected))?;
-            }
-        }
-        Ok(policy)
+        let base = Self::default();
+        let update = read(&job_meta::update(job, group, task))?;
+        let (mode, follow) = update.unwrap_or((base.mode, base.follow));
+        let only_notifies = read(&job_meta::update_notify_only(job, group, task))? == Some(true);
+        Ok(Self {
+            mode: if only_notifies && mode == Mode::Auto { Mode::Notify } else { mode },
+            follow,
+            min_age: read(&job_meta::update_min_age(job, group, task))?.unwrap_or(base.min_age),
+            window: read(&job_meta::update_window(job, group, task))?.flatten(),
+            interval: read(&job_meta::update_interval(job, group, task))?.unwrap_or(base.interval),
+            observe: read(&job_meta::update_observe(job, group, task))?.unwrap_or(base.observe),
+            takes_snapshot: read(&job_meta::update_snapshot(job, group, task))? != Some(false),
+        })
     }
+}
 
-    /// Applies one key, in the order of [`KEYS`]. Fails with a description of the expected value.
-    fn set(&mut self, key: &str, value: &str) -> Result<(), &'static str> {
-        let flag = || value.parse::<bool>().map_err(|_| "`true` or `false`");
-        match key {
-            _ if value.len() > MAX_VALUE_BYTES => return Err("at most 256 bytes"),
-            KEY => {
-                (self.mode, self.follow) = match value {
-                    "off" | "false" => (Mode::Off, Follow::Digest),
-                    "true" => (Mode::Auto, Follow::Digest),
-                    "notify" => (Mode::Notify, Follow::Digest),
-                    _ => {
-                        let expected = "`digest`, `patch`, `minor`, `major`, a version range such \
-                                        as `>=1.2, <3`, `notify` or `off`";
-                        (Mode::Auto, value.parse().map_err(|_| expected)?)
-                    }
-                };
-            }
-            NOTIFY_ONLY => {
-                let is_notify_only = flag()?;
-                if is_notify_only && self.mode == Mode::Auto {
-                    self.mode = Mode::Notify;
-                }
-            }
-            MIN_AGE => {
-                let expected = "a duration of at most 365 days, such as `12h` or `3d`";
-                self.min_age = parse_duration(value, 0, 365 * DAY_SECS).ok_or(expected)?;
-            }
-            WINDOW => self.window = (!value.is_empty()).then(|| value.parse()).transpose()?,
-            INTERVAL => {
-                let expected = "a duration from `1m` to `30d`";
-                self.interval = parse_duration(value, 60, 30 * DAY_SECS).ok_or(expected)?;
-            }
-            OBSERVE => {
-                let expected = "a duration from `1s` to `1h`";
-                self.observe = parse_duration(value, 1, HOUR_SECS).ok_or(expected)?;
-            }
-            SNAPSHOT => {
-                let expected = "`true`, `false` or `dependencies`";
-                self.takes_snapshot = value == DEPENDENCIES || flag().map_err(|_| expected)?;
-            }
-            _ => {}
-        }
-        Ok(())
-    }
+fn read<T>(entry: &Entry<'_, T>) -> Result<Option<T>, String> {
+    let Some(text) = entry.text else { return Ok(None) };
+    bounded(text).and_then(entry.parse).map(Some).map_err(|it| invalid_value(entry.key, text, it))
+}
+
+fn bounded(text: &str) -> Parsed<&str> {
+    (text.len() <= MAX_VALUE_BYTES).then_some(text).ok_or("at most 256 bytes")
+}
+
+pub(crate) fn parse_mode(text: &str) -> Parsed<(Mode, Follow)> {
+    let expected = "`digest`, `patch`, `minor`, `major`, a version range such as `>=1.2, <3`, \
+                    `notify` or `off`";
+    Ok(match text {
+        "off" | "false" => (Mode::Off, Follow::Digest),
+        "true" => (Mode::Auto, Follow::Digest),
+        "notify" => (Mode::Notify, Follow::Digest),
+        _ => (Mode::Auto, text.parse().map_err(|_| expected)?),
+    })
+}
+
+pub(crate) fn parse_min_age(text: &str) -> Parsed<Nanos> {
+    parse_duration(text, 0, 365 * DAY_SECS)
+        .ok_or("a duration of at most 365 days, such as `12h` or `3d`")
+}
+
+pub(crate) fn parse_window(text: &str) -> Parsed<Option<Window>> {
+    (!text.is_empty()).then(|| text.parse()).transpose()
+}
+
+pub(crate) fn parse_interval(text: &str) -> Parsed<Nanos> {
+    parse_duration(text, 60, 30 * DAY_SECS).ok_or("a duration from `1m` to `30d`")
+}
+
+pub(crate) fn parse_observe(text: &str) -> Parsed<Nanos> {
+    parse_duration(text, 1, HOUR_SECS).ok_or("a duration from `1s` to `1h`")
+}
+
+pub(crate) fn parse_snapshot(text: &str) -> Parsed<bool> {
+    Ok(text == DEPENDENCIES || text.parse().map_err(|_| "`true`, `false` or `dependencies`")?)
 }
 
 /// Parses Go's durations, and whole days such as `3d`.
@@ -157,7 +160,8 @@ pub fn invalid_value(key: &str, value: &str, expected: &str) -> String {
 
 /// Checks the value of one of [`KEYS`]. Fails with a description of the expected value.
 pub fn check_value(key: &str, value: &str) -> Result<(), &'static str> {
-    Policy::default().set(key, value)
+    let value = bounded(value)?;
+    if KEYS.contains(&key) { job_meta::check(key, value) } else { Ok(()) }
 }
 
 /// Returns the groups and names of the tasks whose volumes belong in the snapshot of one task.
@@ -165,8 +169,7 @@ pub fn snapshot_tasks(job: &Job, group: &str, task: &str) -> Vec<(String, String
     let mut found = vec![(group.to_owned(), task.to_owned())];
     let Some(group) = job.task_groups.iter().find(|it| *it.name == *group) else { return found };
     let Some(task) = group.tasks.iter().find(|it| *it.name == *task) else { return found };
-    let value = [&task.meta, &group.meta, &job.meta].into_iter().find_map(|it| it.get(SNAPSHOT));
-    if value.is_some_and(|value| value == DEPENDENCIES) {
+    if job_meta::update_snapshot(job, group, task).text == Some(DEPENDENCIES) {
         let owners = crate::project::groups_by_task(job);
         for dependency in crate::project::dependencies(group, task) {
             let Some(owner) = owners.get(dependency.task) else { continue };

@@ -15,10 +15,9 @@ pub use self::exemption::{Exemption, exemption};
 pub use self::mode::Mode;
 pub use self::status::Status;
 pub(crate) use self::status::keep_status;
-use crate::{Job, Node, Task, TaskGroup};
+pub use crate::job_meta::USER_NAMESPACE_META as META;
+use crate::{Job, Node, Task, TaskGroup, job_meta};
 
-/// Job key: a [`Setting`].
-pub const META: &str = "stead_user_namespace";
 /// Node attribute: `true` if the node can run containers in user namespaces, otherwise `false`.
 pub const NODE_ATTRIBUTE: &str = "stead.user_namespaces";
 /// Node attribute: the reason why it cannot.
@@ -51,7 +50,7 @@ impl Setting {
 
     /// Returns the job's setting. An invalid one is off.
     pub fn of(job: &Job) -> Self {
-        job.meta.get(META).and_then(|text| Self::parse(text).ok()).unwrap_or_default()
+        job_meta::user_namespace(job).value().unwrap_or_default()
     }
 
     /// Returns the value in [`META`].

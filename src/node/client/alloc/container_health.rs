@@ -2,7 +2,7 @@
 //! by the Compose file.
 //!
 //! The node merges the two, so the check follows the image through updates and rollbacks. The
-//! file's `test` is a script check of the job, and its other fields are in [`HEALTHCHECK_META`]. A
+//! file's `test` is a script check of the job, and its other fields are in `stead_healthcheck`. A
 //! task without that key has only the job's checks.
 //!
 //! Pure: no I/O, clock or randomness.
@@ -14,8 +14,7 @@ use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use stead_image::{Details, Healthcheck, ImageConfig};
 use stead_model::bind_mount::bind_mounts;
-use stead_model::project::HEALTHCHECK_META;
-use stead_model::{CheckStatus, Nanos, Registration, Task, named_volume};
+use stead_model::{CheckStatus, Nanos, Registration, Task, job_meta, named_volume};
 
 use super::check::{CheckKind, ResolvedCheck};
 use super::registration::{RegistrationContext, ResolvedService, resolve_address};
@@ -30,10 +29,10 @@ const MIN_INTERVAL: Nanos = Nanos(100_000_000);
 const MIN_TIMEOUT: Nanos = Nanos::from_secs(1);
 const MAX_TIME: Nanos = Nanos::from_secs(24 * 60 * 60);
 
-/// The image of each task that has [`HEALTHCHECK_META`], or `None` before its start.
+/// The image of each task that has `stead_healthcheck`, or `None` before its start.
 pub(super) type Images = BTreeMap<String, Option<(Arc<ImageConfig>, Arc<Details>)>>;
 
-/// The value of [`HEALTHCHECK_META`].
+/// The value of `stead_healthcheck`.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct Overrides {
@@ -94,7 +93,7 @@ pub(super) fn apply(
     let mut timings = BTreeMap::new();
     for task in context.alloc.group().into_iter().flat_map(|group| &group.tasks) {
         let Some(Some((config, details))) = images.get(&task.name) else { continue };
-        let file = task.meta.get(HEALTHCHECK_META).map(|text| serde_json::from_str(text));
+        let file = job_meta::healthcheck(task).text.map(serde_json::from_str);
         let Some(Ok(Overrides { fields, awaited })) = file else { continue };
         let is_own = |check: &ResolvedCheck| check.task == task.name && is_of_container(check);
         let has_test = services.iter().flat_map(|service| &service.checks).any(is_own);

@@ -11,10 +11,11 @@ use futures::stream::FuturesUnordered;
 use stead_driver::{ExecEvent, ExecRequest, TaskHandle};
 use stead_image::Store;
 use stead_model::consul::ServiceDetails;
-use stead_model::project::HEALTHCHECK_META;
 use stead_model::reason::EventReason;
 use stead_model::sleep::is_task_sleeping;
-use stead_model::{AllocCheck, Allocation, CheckStatus, MonotonicTime, Nanos, Registration, Task};
+use stead_model::{
+    AllocCheck, Allocation, CheckStatus, MonotonicTime, Nanos, Registration, Task, job_meta,
+};
 use stead_sys::error;
 use tokio::sync::watch;
 
@@ -147,7 +148,7 @@ impl Services {
             stored.or_else(|| is_running.then(Default::default))
         };
         let tasks = alloc.group().into_iter().flat_map(|group| &group.tasks);
-        let tasks = tasks.filter(|task| task.meta.contains_key(HEALTHCHECK_META));
+        let tasks = tasks.filter(|task| job_meta::healthcheck(task).is_set());
         let images: Images = tasks.map(|task| (task.name.clone(), image(&task.name))).collect();
         let has_changed = images != self.images;
         self.images = images;

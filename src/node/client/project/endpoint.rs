@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{fs, io};
 
 use serde_json::Value;
-use stead_model::endpoint::{Endpoint, HOST_LINKS_META, IpNet, Membership, Names, Subnet};
-use stead_model::{Allocation, Job, TaskGroup, bind_mount, isolation, project};
+use stead_model::endpoint::{Endpoint, IpNet, Membership, Names, Subnet};
+use stead_model::{Allocation, Job, TaskGroup, bind_mount, isolation, job_meta, project};
 use stead_network::endpoint::{Assignment, EndpointRequest, RESOLVER, Replica};
 use stead_network::{Network, etc_files};
 use stead_sys::error;
@@ -61,7 +61,7 @@ impl Endpoints {
     /// Records the subnets of an allocation for the projects that join its networks.
     pub(super) fn define(&self, alloc: &Allocation, group: &TaskGroup) {
         let (namespace, endpoint) = (alloc.namespace.clone(), Endpoint::of(group));
-        if !endpoint.networks.is_empty() && group.meta.contains_key(HOST_LINKS_META) {
+        if !endpoint.networks.is_empty() && job_meta::host_links(group).is_set() {
             self.lock().defined.insert(
                 alloc.id.to_string(),
                 Definition { namespace, job_id: alloc.job_id.clone(), endpoint },
@@ -133,7 +133,7 @@ pub(crate) fn request(
     let Some((job, group)) = of_project(alloc) else { return Ok(()) };
     Names::read(group)?;
     let (mut written, mut request) = (Endpoint::read(group)?, EndpointRequest::default());
-    let is_permitted = group.meta.contains_key(HOST_LINKS_META);
+    let is_permitted = job_meta::host_links(group).is_set();
     for name in project::networks(job, group) {
         let mut network = written.networks.remove(&name).unwrap_or_default();
         let is_unlisted = network == Membership::default();

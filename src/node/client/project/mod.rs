@@ -15,7 +15,7 @@ pub(crate) use progress::{Progress, Start};
 use serde::Deserialize as _;
 use stead_model::endpoint::Names;
 use stead_model::handover::HandoverPhase;
-use stead_model::{AllocId, Allocation, DeploymentId, container, fixed_address, project};
+use stead_model::{AllocId, Allocation, DeploymentId, container, fixed_address, job_meta, project};
 use stead_network::NetworkPlan;
 use stead_network::types::Attachment;
 use tokio::sync::watch;
@@ -85,11 +85,11 @@ impl Projects {
     /// Returns the allocation that runs `task` in the project of `own`: `own` itself, or else the
     /// first replica of the newest version.
     pub(crate) fn running(&self, own: &Allocation, task: &str) -> Option<Arc<Allocation>> {
-        let name = own.job.as_ref()?.meta.get(project::PROJECT_META)?;
+        let name = job_meta::project(own.job.as_ref()?).text?;
         let local = self.local.borrow();
         let running = local.values().filter(|it| {
             it.alloc.namespace == own.namespace
-                && [name, &own.job_id].contains(&&it.alloc.job_id)
+                && [name, own.job_id.as_str()].contains(&it.alloc.job_id.as_str())
                 && it.tasks.get(task).is_some_and(|progress| progress.is_running())
         });
         let best = running.map(|it| &it.alloc).max_by_key(|alloc| {

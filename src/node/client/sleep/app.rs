@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use stead_model::allocation::TaskPhase;
 use stead_model::container::{Hook, Record};
 use stead_model::project::{self, Completion};
-use stead_model::sleep::{AFTER_META, SLEEPING, Settings, WAKING};
-use stead_model::{Allocation, CheckStatus, Job, JobKey};
+use stead_model::sleep::{SLEEPING, Settings, WAKING};
+use stead_model::{Allocation, CheckStatus, Job, JobKey, job_meta};
 use tokio::sync::{oneshot, watch};
 
 use super::{Epoch, Step, begin_wake, instances, is_asleep, sockets};
@@ -105,7 +105,7 @@ impl ClientEndpoint {
     pub fn apps(&self) -> BTreeSet<JobKey> {
         let key = |handle: &AllocHandle| {
             let snapshot = handle.snapshot.borrow();
-            let is_app = snapshot.alloc.job.as_ref()?.meta.contains_key(AFTER_META)
+            let is_app = job_meta::sleep_after(snapshot.alloc.job.as_ref()?).is_set()
                 || handle.tasks.values().any(is_asleep);
             (is_app && !snapshot.stopping).then(|| snapshot.alloc.job_key())
         };

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use stead_model::allocation::TaskState;
 use stead_model::container::Hold;
 use stead_model::sleep::{self, SLEEPING, WAKE_TIMEOUT, WAKING};
-use stead_model::{Allocation, JobKey, project};
+use stead_model::{Allocation, JobKey, job_meta, project};
 use stead_sys::error::ErrorKind;
 use stead_sys::node_api_error::NodeApiError;
 use tokio::sync::oneshot;
@@ -151,8 +151,8 @@ async fn wake(
 /// Wakes the project beside which a container of `compose run` is about to start.
 pub(crate) async fn wake_for_one_off(client: &ClientContext, alloc: &Allocation) {
     let job = alloc.job.as_deref().filter(|job| project::is_one_off(job));
-    if let Some(name) = job.and_then(|job| job.meta.get(project::PROJECT_META)) {
-        let key = JobKey::new(&alloc.namespace, name.as_str());
+    if let Some(name) = job.and_then(|job| job_meta::project(job).text) {
+        let key = JobKey::new(&alloc.namespace, name);
         let _awake = client.sleep.begin_use(&key);
         // The command may be meant to repair the service that fails.
         drop(wake(client, &key, None).await);

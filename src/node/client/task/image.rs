@@ -7,7 +7,7 @@ use stead_driver::{DriverError, ImageRequirement, ImageRoot, Plan, StoredHandle}
 use stead_image::{
     Auth, Image, ImageError, Notice, Progress, PullPolicy, Reference, Request, Store,
 };
-use stead_model::{Task, host_image, project};
+use stead_model::{Task, host_image, job_meta, project};
 use stead_sys::error::{self, ErrorKind};
 use tokio::sync::watch;
 
@@ -179,7 +179,7 @@ async fn ensure(
 /// A service's `pull_policy` does not apply to the images of its hooks and mounts.
 fn own_pull_policy<'a>(task: &'a Task, reference: &str) -> Option<&'a str> {
     let is_own = task.config.as_ref()?.get("image")? == reference;
-    task.meta.get(project::PULL_POLICY_META).map(String::as_str).filter(|_| is_own)
+    job_meta::pull_policy(task).text.filter(|_| is_own)
 }
 
 /// Fails unless the task may read the image `reference` from a path on this node.

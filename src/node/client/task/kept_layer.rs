@@ -12,7 +12,7 @@ use std::sync::Arc;
 use stead_driver::layer;
 use stead_image::Image;
 use stead_model::container::{JOB_STOPPED, keeps_containers};
-use stead_model::{Allocation, Task, sleep, startup};
+use stead_model::{Allocation, Task, job_meta, startup};
 use stead_sys::remove_tree;
 use stead_sys::tasks::blocking;
 
@@ -28,7 +28,7 @@ const LOST: &str = "alloc is lost since its node is down";
 const MIGRATED: &str = "alloc is being migrated";
 
 fn may_sleep(alloc: &Allocation) -> bool {
-    alloc.job.as_ref().is_some_and(|job| job.meta.contains_key(sleep::AFTER_META))
+    alloc.job.as_ref().is_some_and(|job| job_meta::sleep_after(job).is_set())
 }
 
 /// Whether the layers of a stopped allocation must stay for its replacement.

@@ -2,8 +2,8 @@
 
 use serde_json::{Map, Value};
 use stead_driver::TaskContext;
-use stead_model::endpoint::HOST_LINKS_META;
-use stead_model::project::{self, NETWORK_OF_META};
+use stead_model::job_meta;
+use stead_model::project;
 use stead_model::task::CONTAINERD;
 use stead_model::task_network::{self, Bridging, NetworkMode, TaskNetwork};
 
@@ -69,7 +69,7 @@ pub(super) fn join_service(
     context: &mut TaskContext,
 ) -> Result<(), PrepareError> {
     let TaskRef { alloc, job, group, task } = task_ref;
-    let name = task.meta.get(NETWORK_OF_META).filter(|_| project::is_one_off(job));
+    let name = job_meta::network_of(task).text.filter(|_| project::is_one_off(job));
     let Some(name) = name else { return Ok(()) };
     let failed = |cause: &str| {
         PrepareError::Secret(format!("failed to join the network of `{name}`: {cause}"))
@@ -78,9 +78,9 @@ pub(super) fn join_service(
     let running = running.ok_or_else(|| failed("its container is not running"))?;
     let owner = TaskRef::find(&running, name)?.group;
     // The servers keep both keys only for a management token.
-    let reaches_host = owner.meta.contains_key(HOST_LINKS_META)
+    let reaches_host = job_meta::host_links(owner).is_set()
         || owner.tasks.iter().any(project::may_mount_host_paths);
-    if reaches_host && !group.meta.contains_key(HOST_LINKS_META) {
+    if reaches_host && !job_meta::host_links(group).is_set() {
         return Err(failed("it uses the host's links or paths; hint: use a management token"));
     }
     let state = client.task_state_dir(running.id.as_str(), name);

@@ -2,6 +2,7 @@
 
 use serde_json::{Map, Value};
 use stead_driver::{DriverError, Plan};
+use stead_model::job_meta;
 use stead_model::project::{self, COMMAND_KEYS};
 use stead_model::task::secret_references;
 
@@ -56,7 +57,7 @@ pub(super) fn complete_plan(task_ref: TaskRef<'_>, plan: &mut Plan) {
         && task_ref.group.network_mode() == "bridge"
         && plan.network == stead_driver::NetworkRequirement::Own;
     // A project from 0.2.0 gains no capability.
-    if task_ref.job.meta.contains_key(stead_model::isolation::ISOLATION_META) {
+    if job_meta::isolation(task_ref.job).is_set() {
         plan.allow_raw_sockets(is_confined);
     }
 }

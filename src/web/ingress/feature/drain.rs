@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use stead_http::middleware::forward::Destination;
-use stead_model::handover::{self, DRAIN_TIMEOUT_META, MAX_DRAIN_TIMEOUT};
-use stead_model::{Allocation, NodeStatus};
+use stead_model::handover::{self, MAX_DRAIN_TIMEOUT};
+use stead_model::{Allocation, NodeStatus, job_meta};
 use stead_sys::backoff::Backoff;
 use stead_sys::clock;
 use tokio::time::timeout;
@@ -52,8 +52,7 @@ impl Ingress {
             return;
         }
         let limit = handover::drain_timeout(job, group).to_std();
-        let is_explicit =
-            [&job.meta, &group.meta].iter().any(|it| it.contains_key(DRAIN_TIMEOUT_META));
+        let is_explicit = job_meta::drain_timeout(job, group).is_set();
         let drain = Drain {
             alloc: alloc.id.clone(),
             timeout_ms: millis(limit),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use stead_model::{Allocation, ClientStatus, container, sleep};
+use stead_model::{Allocation, ClientStatus, container, job_meta};
 
 use super::{CleanupState, Runner};
 use crate::alloc::handle::AllocSnapshot;
@@ -39,7 +39,7 @@ impl Runner {
     /// Signals a new version of any allocation, and any change of an app that may sleep.
     fn notify_sleep(&self, before: &AllocSnapshot) {
         let alloc = &self.row.alloc;
-        let is_app = alloc.job.as_ref().is_some_and(|job| job.meta.contains_key(sleep::AFTER_META));
+        let is_app = alloc.job.as_ref().is_some_and(|job| job_meta::sleep_after(job).is_set());
         if !Arc::ptr_eq(&before.alloc, alloc) || (is_app && before.reported != self.last_reported) {
             self.client.sleep.notify(is_app);
         }

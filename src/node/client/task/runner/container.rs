@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use stead_driver::TaskHandle;
 use stead_model::allocation::TaskPhase;
-use stead_model::container::{self, Hold, Hook, RESTART_META, Record};
-use stead_model::{MonotonicTime, Timestamp};
+use stead_model::container::{self, Hold, Hook, Record};
+use stead_model::{MonotonicTime, Timestamp, job_meta};
 
 use super::{Completion, Event, Runner};
 use crate::task::event::TaskEventKind;
@@ -108,7 +108,7 @@ impl Runner {
     fn starts_at_boot(&self) -> bool {
         let task = TaskRef::find(&self.alloc, &self.task).ok();
         let boots = Record::of(&self.row.state).stopped_in.zip(boot_id());
-        task.and_then(|found| found.task.meta.get(RESTART_META)).is_some_and(|it| it == "always")
+        task.and_then(|found| job_meta::restart(found.task).text) == Some("always")
             && boots.is_some_and(|(then, now)| then != now)
             && !self.alloc.is_terminal()
     }

@@ -10,7 +10,7 @@ use stead_model::host_volume::{self, FirstUse, HostVolume, ServerCall, VolumeSta
 use stead_model::named_volume::Backing;
 use stead_model::node::HostVolumeInfo;
 use stead_model::volume::VolumeRequest;
-use stead_model::{Allocation, project};
+use stead_model::{Allocation, job_meta, project};
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks::blocking;
 
@@ -256,7 +256,7 @@ async fn create_granted(
 
 /// Returns whether the job states all options of a volume, as a project does for its own volumes.
 fn is_declared(alloc: &Allocation, name: &str) -> bool {
-    let external = alloc.group().and_then(|group| group.meta.get(project::EXTERNAL_VOLUMES_META));
+    let external = alloc.group().and_then(|group| job_meta::external_volumes(group).text);
     alloc.job.as_deref().is_some_and(project::is_project)
         && external.is_none_or(|names| names.split(' ').all(|it| it != name))
 }

@@ -5,10 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use stead_model::endpoint::HOST_LINKS_META;
-use stead_model::sleep::{self, AFTER_META, GROUP_META, IGNORE_PATHS_META, Settings};
+use stead_model::sleep::{AFTER_META, GROUP_META, IGNORE_PATHS_META, Settings};
 use stead_model::task_network::TaskNetwork;
-use stead_model::{Job, JobStatus, JobType, Service, TaskGroup, project};
+use stead_model::{Job, JobStatus, JobType, Service, TaskGroup, job_meta, project};
 
 use crate::feature::catalog::may_route;
 
@@ -37,17 +36,12 @@ fn choice(group: &TaskGroup) -> Option<bool> {
 
 /// Returns a message for each invalid setting.
 pub(crate) fn errors(job: &Job) -> Vec<String> {
-    let invalid = |key: &str, expected: &str| format!("invalid meta `{key}`: expected {expected}");
-    let mut found = Vec::new();
-    if let Some(after) = job.meta.get(AFTER_META) {
-        found.extend(sleep::parse_after(after).err().map(|it| invalid(AFTER_META, it)));
-        if job.kind != JobType::Service && !project::is_one_off(job) {
-            found.push(invalid(AFTER_META, "a job of type `service`"));
-        }
+    let after = job_meta::sleep_after(job);
+    let mut found = Vec::from_iter(after.error());
+    if after.is_set() && job.kind != JobType::Service && !project::is_one_off(job) {
+        found.push(job_meta::invalid(AFTER_META, "a job of type `service`"));
     }
-    if let Some(paths) = job.meta.get(IGNORE_PATHS_META) {
-        found.extend(sleep::parse_paths(paths).err().map(|it| invalid(IGNORE_PATHS_META, it)));
-    }
+    found.extend(job_meta::sleep_ignore_paths(job).error());
     if job.meta.contains_key(GROUP_META) {
         found
             .push(format!("move `{GROUP_META}` to a group's `meta`; the job needs `{AFTER_META}`"));
@@ -59,9 +53,10 @@ pub(crate) fn errors(job: &Job) -> Vec<String> {
                 found.push(format!("group {name:?}: move `{key}` to the job's `meta`"));
             }
         }
-        if values(group, GROUP_META).any(|value| value != "true" && value != "false") {
-            found.push(format!("group {name:?}: {}", invalid(GROUP_META, "`true` or `false`")));
-        }
+        let expected =
+            values(group, GROUP_META).find_map(|it| job_meta::check(GROUP_META, it).err());
+        let error = expected.map(|expected| job_meta::invalid(GROUP_META, expected));
+        found.extend(error.map(|error| format!("group {name:?}: {error}")));
     }
     found
 }
@@ -97,7 +92,7 @@ fn direct_access(job: &Job, group: &TaskGroup, traefik: bool) -> Option<String> 
     let is_on_host = group.tasks.iter().any(|task| group.task_network(task) == TaskNetwork::Host);
     if (is_project && is_on_host)
         || group.network_mode().starts_with("cni/")
-        || group.meta.contains_key(HOST_LINKS_META)
+        || job_meta::host_links(group).is_set()
     {
         return Some("is in the host's network or the LAN".to_owned());
     }
@@ -146,7 +141,7 @@ pub(super) fn plan(job: &Job, others: &[&Job], traefik: bool) -> Plan {
     others.retain(|it| it.namespace == job.namespace && it.id != job.id);
     others.retain(|it| !it.is_stopped() && it.status != JobStatus::Dead);
     let mut one_offs = others.iter().filter(|it| project::is_one_off(it));
-    if one_offs.any(|it| it.meta.get(project::PROJECT_META) == Some(&job.id)) {
+    if one_offs.any(|it| job_meta::project(it).text == Some(job.id.as_str())) {
         return Plan::default();
     }
     let (noun, setting) = if project::is_project(job) {

@@ -12,7 +12,7 @@ use stead_feature::calls::{json_body, read_json};
 use stead_feature::{NodeMethod, ServedBy, fail};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::sleep::{self, WAKE_TIMEOUT};
-use stead_model::{Job, JobKey, Node, NodeId, NodeStatus};
+use stead_model::{Job, JobKey, Node, NodeId, NodeStatus, job_meta};
 use stead_state::State;
 use stead_sys::error::ErrorKind;
 use tokio::time::timeout;
@@ -64,7 +64,7 @@ fn may_forward(call: &NodeCall, exists: impl Fn(&JobKey) -> bool) -> bool {
 /// Returns the live nodes on which `job` may sleep.
 pub(super) fn hosts(state: &State, job: &JobKey) -> Vec<Arc<Node>> {
     let allocs = state.allocs_by_job_non_terminal(job);
-    let may_sleep = |job: &Job| job.meta.contains_key(sleep::AFTER_META);
+    let may_sleep = |job: &Job| job_meta::sleep_after(job).is_set();
     let allocs =
         allocs.filter(|it| sleep::is_sleeping(it) || it.job.as_deref().is_some_and(may_sleep));
     let ids: BTreeSet<&NodeId> = allocs.map(|alloc| &alloc.node_id).collect();
