@@ -375,3 +375,26 @@ pub struct Action {
     #[serde(with = "go_json")]
     pub args: Vec<String>,
 }
+
+/// A secret that a task references.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Secret {
+    pub name: String,
+    pub provider: String,
+    pub path: String,
+    pub config: Option<Map<String, Value>>,
+    pub env: Option<BTreeMap<String, String>>,
+}
+
+impl Secret {
+    /// Reads an item of [`Task::secrets`].
+    pub fn of(block: &Value) -> Self {
+        Self::deserialize(block).unwrap_or_default()
+    }
+
+    /// Returns a string in the provider's `config`.
+    pub fn option(&self, key: &str) -> Option<&str> {
+        self.config.as_ref()?.get(key)?.as_str()
+    }
+}

@@ -13,7 +13,8 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{Upstream, list, port, text, text_or, texts};
+use super::block::{GatewayListener, GatewayService, HeaderModifiers};
+use super::{Upstream, port, text_or};
 use crate::group::TaskGroup;
 use crate::service::Service;
 
@@ -68,17 +69,17 @@ impl Gateway {
     pub fn of(group: &TaskGroup, service: &Service) -> Option<Self> {
         block(service)?;
         // The gateways of a group share its network.
-        let blocks = group.services.iter().filter_map(block);
-        let listeners = blocks.flat_map(|block| list(&block["Listeners"]));
-        let taken: BTreeSet<u16> = listeners.map(|listener| port(&listener["Port"])).collect();
+        let blocks = group.services.iter().filter_map(|it| it.gateway()?.ingress);
+        let listeners = blocks.filter_map(|block| block.listeners).flatten();
+        let taken: BTreeSet<u16> = listeners.map(|listener| port(listener.port)).collect();
         let mut free = (FIRST_UPSTREAM_PORT..=u16::MAX).filter(|port| !taken.contains(port));
         for other in &group.services {
-            let Some(block) = block(other) else { continue };
-            let tls = block["TLS"]["Enabled"] == true;
-            let listeners = list(&block["Listeners"]).iter().map(|it| listener(it, tls, &mut free));
-            let gateway = Self { listeners: listeners.collect() };
+            let Some(block) = other.gateway().and_then(|it| it.ingress) else { continue };
+            let tls = block.tls.is_some_and(|tls| tls.enabled);
+            let blocks = block.listeners.into_iter().flatten();
+            let listeners = blocks.map(|it| listener(it, tls, &mut free)).collect();
             if other == service {
-                return Some(gateway);
+                return Some(Self { listeners });
             }
         }
         None
@@ -96,26 +97,26 @@ impl Gateway {
     }
 }
 
-fn listener(block: &Value, tls: bool, free: &mut impl Iterator<Item = u16>) -> Listener {
-    let services = list(&block["Services"]);
-    let target = |(service, upstream_port): (&Value, u16)| Target {
-        name: text(&service["Name"]),
-        hosts: texts(&service["Hosts"]),
-        request_headers: headers(&service["RequestHeaders"]),
-        response_headers: headers(&service["ResponseHeaders"]),
+fn listener(block: GatewayListener, tls: bool, free: &mut impl Iterator<Item = u16>) -> Listener {
+    let services = block.services.unwrap_or_default();
+    let target = |(service, upstream_port): (GatewayService, u16)| Target {
+        name: service.name,
+        hosts: service.hosts.unwrap_or_default(),
+        request_headers: headers(service.request_headers),
+        response_headers: headers(service.response_headers),
         upstream_port,
     };
     Listener {
-        port: port(&block["Port"]),
-        protocol: text_or(&block["Protocol"], "tcp").to_ascii_lowercase(),
-        tls: tls || services.iter().any(|service| service["TLS"]["Enabled"] == true),
-        services: services.iter().filter(|it| it["Name"] != "*").zip(free).map(target).collect(),
+        port: port(block.port),
+        protocol: text_or(block.protocol, "tcp").to_ascii_lowercase(),
+        tls: tls || services.iter().any(|it| it.tls.as_ref().is_some_and(|tls| tls.enabled)),
+        services: services.into_iter().filter(|it| it.name != "*").zip(free).map(target).collect(),
     }
 }
 
-fn headers(block: &Value) -> Vec<(String, String)> {
-    let set = [&block["Add"], &block["Set"]].into_iter().filter_map(Value::as_object).flatten();
-    let set = set.map(|(name, value)| (name.to_ascii_lowercase(), text(value)));
-    let removed = texts(&block["Remove"]).into_iter();
-    set.chain(removed.map(|name| (name.to_ascii_lowercase(), String::new()))).collect()
+fn headers(block: Option<HeaderModifiers>) -> Vec<(String, String)> {
+    let HeaderModifiers { add, set, remove } = block.unwrap_or_default();
+    let removed = remove.into_iter().flatten().map(|name| (name, String::new()));
+    let changes = add.into_iter().chain(set).flatten().chain(removed);
+    changes.map(|(name, value)| (name.to_ascii_lowercase(), value)).collect()
 }

@@ -6,6 +6,7 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+pub mod block;
 pub mod gateway;
 pub mod virtual_address;
 
@@ -128,7 +129,7 @@ pub fn has_sidecar(service: &Service) -> bool {
 
 /// Returns the services of `group` whose task uses mutual TLS itself.
 pub fn native_services(group: &TaskGroup) -> impl Iterator<Item = &Service> {
-    group.services.iter().filter(|it| it.connect.as_ref().is_some_and(|it| it["Native"] == true))
+    group.services.iter().filter(|it| it.is_connect_native())
 }
 
 /// Returns whether `task` provides a Connect-native service of `group`.
@@ -138,8 +139,7 @@ pub fn is_native_task(group: &TaskGroup, task: &Task) -> bool {
 
 /// Returns the label of the port on which the sidecar of `service` accepts mutual TLS.
 pub fn inbound_label(service: &Service) -> Option<String> {
-    let sidecar = service.connect.as_ref()?.get("SidecarService").filter(|it| !it.is_null())?;
-    Some(text_or(&sidecar["Port"], &format!("connect-proxy-{}", service.name)))
+    Some(text_or(service.sidecar()?.port, &format!("connect-proxy-{}", service.name)))
 }
 
 /// Returns the port inside the group's network that a label or number stands for, or 0 if it is
@@ -168,16 +168,16 @@ impl<'a> Proxy<'a> {
             found.upstreams = gateway::Gateway::of(group, service)?.upstreams();
             return Some(found);
         }
-        let proxy = &service.connect.as_ref()?["SidecarService"]["Proxy"];
-        found.local_address = text_or(&proxy["LocalServiceAddress"], LOOPBACK);
-        found.local_port = match port(&proxy["LocalServicePort"]) {
+        let proxy = service.sidecar()?.proxy.unwrap_or_default();
+        found.local_address = text_or(proxy.local_service_address, LOOPBACK);
+        found.local_port = match port(proxy.local_service_port) {
             0 => inner_port(group, &service.port_label),
             port => port,
         };
-        found.upstreams = list(&proxy["Upstreams"]).iter().map(upstream).collect();
-        found.expose = list(&proxy["Expose"]["Paths"]).iter().map(expose_path).collect();
-        found.transparent =
-            Some(&proxy["TransparentProxy"]).filter(|it| !it.is_null()).map(transparent);
+        found.upstreams = proxy.upstreams.into_iter().flatten().map(upstream).collect();
+        let paths = proxy.expose.and_then(|expose| expose.paths);
+        found.expose = paths.into_iter().flatten().map(expose_path).collect();
+        found.transparent = proxy.transparent_proxy.map(transparent);
         Some(found)
     }
 
@@ -189,34 +189,34 @@ impl<'a> Proxy<'a> {
     }
 }
 
-fn upstream(block: &Value) -> Upstream {
+fn upstream(block: block::Upstream) -> Upstream {
     Upstream {
-        destination_name: text(&block["DestinationName"]),
-        destination_namespace: text(&block["DestinationNamespace"]),
-        local_bind_address: text_or(&block["LocalBindAddress"], LOOPBACK),
-        local_bind_port: port(&block["LocalBindPort"]),
-        local_bind_socket_path: text(&block["LocalBindSocketPath"]),
-        local_bind_socket_mode: text(&block["LocalBindSocketMode"]),
+        destination_name: block.destination_name,
+        destination_namespace: block.destination_namespace,
+        local_bind_address: text_or(block.local_bind_address, LOOPBACK),
+        local_bind_port: port(block.local_bind_port),
+        local_bind_socket_path: block.local_bind_socket_path,
+        local_bind_socket_mode: block.local_bind_socket_mode,
     }
 }
 
-fn expose_path(block: &Value) -> ExposePath {
+fn expose_path(block: block::ExposePath) -> ExposePath {
     ExposePath {
-        path: text(&block["Path"]),
-        protocol: text(&block["Protocol"]),
-        local_path_port: port(&block["LocalPathPort"]),
-        listener_port: text(&block["ListenerPort"]),
+        path: block.path,
+        protocol: block.protocol,
+        local_path_port: port(block.local_path_port),
+        listener_port: block.listener_port,
     }
 }
 
-fn transparent(block: &Value) -> TransparentProxy {
+fn transparent(block: block::TransparentProxy) -> TransparentProxy {
     TransparentProxy {
-        outbound_port: port(&block["OutboundPort"]),
-        exclude_inbound_ports: texts(&block["ExcludeInboundPorts"]),
-        exclude_outbound_ports: list(&block["ExcludeOutboundPorts"]).iter().map(port).collect(),
-        exclude_outbound_cidrs: texts(&block["ExcludeOutboundCIDRs"]),
-        exclude_uids: texts(&block["ExcludeUIDs"]),
-        no_dns: block["NoDNS"] == true,
+        outbound_port: block.outbound_port,
+        exclude_inbound_ports: block.exclude_inbound_ports.unwrap_or_default(),
+        exclude_outbound_ports: block.exclude_outbound_ports.unwrap_or_default(),
+        exclude_outbound_cidrs: block.exclude_outbound_cidrs.unwrap_or_default(),
+        exclude_uids: block.exclude_uids.unwrap_or_default(),
+        no_dns: block.no_dns,
     }
 }
 
@@ -225,19 +225,11 @@ pub fn list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-fn text(value: &Value) -> String {
-    text_or(value, "")
-}
-
-fn text_or(value: &Value, default: &str) -> String {
-    value.as_str().filter(|text| !text.is_empty()).unwrap_or(default).to_owned()
-}
-
-fn texts(value: &Value) -> Vec<String> {
-    list(value).iter().map(text).collect()
+fn text_or(text: String, default: &str) -> String {
+    if text.is_empty() { default.to_owned() } else { text }
 }
 
 /// Returns 0 for a value that is not a port number.
-fn port(value: &Value) -> u16 {
-    value.as_u64().and_then(|number| u16::try_from(number).ok()).unwrap_or(0)
+fn port(number: i64) -> u16 {
+    u16::try_from(number).unwrap_or(0)
 }

@@ -34,7 +34,8 @@ pub enum Query {
 impl Query {
     /// Returns the query of a `secret` block, if its provider is `vault`.
     pub fn of_secret_block(block: &Value) -> Option<Self> {
-        let text = block["Path"].as_str().filter(|_| block["Provider"] == "vault")?.trim();
+        let block = crate::task::Secret::of(block);
+        let text = (block.provider == "vault").then_some(block.path.trim())?;
         let (path, parameters) = text.split_once('?').unwrap_or((text, ""));
         let parameters = parameters.split('&').filter_map(|pair| pair.split_once('='));
         Some(Self::Read {

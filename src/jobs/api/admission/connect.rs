@@ -5,13 +5,12 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
-use std::collections::BTreeMap;
-
-use serde_json::{Map, Value, json};
+use serde::Deserialize as _;
+use serde_json::{Value, json};
+use stead_model::connect::block::SidecarService;
 use stead_model::connect::{INGRESS_KIND, SIDECAR_KIND, gateway, has_sidecar, inner_port};
 use stead_model::policy::RestartPolicy;
-use stead_model::task::{Lifecycle, LogConfig, WorkloadIdentity};
-use stead_model::volume::VolumeMount;
+use stead_model::task::{Lifecycle, LogConfig};
 use stead_model::{
     Constraint, Job, Nanos, NetworkResource, Port, Resources, Service, Task, TaskGroup,
 };
@@ -24,8 +23,8 @@ pub(super) fn mutate(job: &mut Job, errors: &mut MultiError) {
         expose_checks(group);
         for at in 0..group.services.len() {
             let service = group.services[at].clone();
-            let Some(connect) = &service.connect else { continue };
-            if !connect["SidecarService"].is_null() {
+            let gateway = service.gateway().unwrap_or_default();
+            if let Some(block) = service.sidecar() {
                 if !has_own_network(group) {
                     let mode = group.network_mode();
                     let mode = if mode.is_empty() { "host" } else { mode };
@@ -36,9 +35,9 @@ pub(super) fn mutate(job: &mut Job, errors: &mut MultiError) {
                     ));
                     continue;
                 }
-                sidecar(group, &service, connect);
-                transparent_proxy_ports(group, connect, errors);
-            } else if connect["Native"] == true {
+                sidecar(group, &service, &block);
+                transparent_proxy_ports(group, block, errors);
+            } else if service.is_connect_native() {
                 let kind = format!("connect-native:{}", service.name);
                 if let ([only], "") = (&group.tasks[..], service.task_name.as_str()) {
                     group.services[at].task_name.clone_from(&only.name);
@@ -47,13 +46,13 @@ pub(super) fn mutate(job: &mut Job, errors: &mut MultiError) {
                 for task in group.tasks.iter_mut().filter(|task| task.name == *name) {
                     task.kind.clone_from(&kind);
                 }
-            } else if ["Terminating", "Mesh"].iter().any(|it| !connect["Gateway"][it].is_null()) {
+            } else if gateway.terminating.is_some() || gateway.mesh.is_some() {
                 errors.push(format!(
                     "group \"{}\": service \"{}\": terminating and mesh gateways are not \
                      supported; hint: remove the gateway, and let tasks connect to the address",
                     group.name, service.name
                 ));
-            } else if gateway::block(&service).is_some() {
+            } else if gateway.ingress.is_some() {
                 ingress_gateway(group, &service, errors);
             }
         }
@@ -92,11 +91,7 @@ fn ingress_gateway(group: &mut TaskGroup, service: &Service, errors: &mut MultiE
         let task = sidecar_task(&service.name, kind, &group.restart_policy);
         let name = format!("connect-ingress-{}", service.name);
         let mut task = Task { name, lifecycle: None, ..task };
-        if let Some(overrides) =
-            service.connect.as_ref().and_then(|it| it["SidecarTask"].as_object())
-        {
-            merge(&mut task, overrides);
-        }
+        merge(&mut task, service);
         group.tasks.push(task);
     }
 }
@@ -105,20 +100,15 @@ fn has_own_network(group: &TaskGroup) -> bool {
     group.networks.first().is_some_and(|n| n.mode == "bridge" || n.mode.starts_with("cni/"))
 }
 
-fn sidecar(group: &mut TaskGroup, service: &Service, connect: &Value) {
+fn sidecar(group: &mut TaskGroup, service: &Service, block: &SidecarService) {
     let kind = format!("{SIDECAR_KIND}{}", service.name);
     if !group.tasks.iter().any(|task| task.kind == kind) {
         let mut task = sidecar_task(&service.name, kind, &group.restart_policy);
-        if let Some(overrides) = connect["SidecarTask"].as_object() {
-            merge(&mut task, overrides);
-        }
+        merge(&mut task, service);
         group.tasks.push(task);
     }
-    if connect["SidecarService"]["Port"] == "" {
-        let label = format!("connect-proxy-{}", service.name);
-        if let Some(network) = group.networks.first_mut() {
-            add_port(network, label);
-        }
+    if let Some(network) = group.networks.first_mut().filter(|_| block.port.is_empty()) {
+        add_port(network, format!("connect-proxy-{}", service.name));
     }
 }
 
@@ -170,48 +160,34 @@ fn sidecar_task(service: &str, kind: String, restart: &RestartPolicy) -> Task {
     }
 }
 
-/// Applies the job's `sidecar_task` overrides to the default sidecar task.
-fn merge(task: &mut Task, overrides: &Map<String, Value>) {
-    let text = |key: &str| overrides.get(key).and_then(Value::as_str).filter(|t| !t.is_empty());
-    if let Some(name) = text("Name") {
-        name.clone_into(&mut task.name);
-    }
-    if let Some(user) = text("User") {
-        user.clone_into(&mut task.user);
-    }
-    if let Some(signal) = text("KillSignal") {
-        signal.clone_into(&mut task.kill_signal);
-    }
-    if let Some(driver) = text("Driver").filter(|driver| *driver != task.driver) {
-        driver.clone_into(&mut task.driver);
-        task.config = None;
-    }
-    if let Some(config) = overrides.get("Config").and_then(Value::as_object) {
-        task.config.get_or_insert_default().extend(config.clone());
-    }
-    task.env.extend(read::<BTreeMap<String, String>>(overrides, "Env"));
-    task.meta.extend(read::<BTreeMap<String, String>>(overrides, "Meta"));
-    if let Some(resources) = overrides.get("Resources").filter(|value| !value.is_null()) {
-        let over: Resources = serde_json::from_value(resources.clone()).unwrap_or_default();
-        merge_resources(&mut task.resources, over);
-    }
-    if let Some(log) = overrides.get("LogConfig").filter(|value| !value.is_null()) {
-        // Nomad applies the log sizes but ignores `disabled`.
-        let over: LogConfig = serde_json::from_value(log.clone()).unwrap_or_default();
-        task.log_config = LogConfig { disabled: task.log_config.disabled, ..over };
-    }
-    let nanos = |key: &str| overrides.get(key).and_then(Value::as_i64).map(Nanos);
-    task.kill_timeout = nanos("KillTimeout").unwrap_or(task.kill_timeout);
-    task.shutdown_delay = nanos("ShutdownDelay").unwrap_or(task.shutdown_delay);
-    task.volume_mounts.extend(read::<Vec<VolumeMount>>(overrides, "VolumeMounts"));
-    task.identities.extend(read::<Vec<WorkloadIdentity>>(overrides, "Identities"));
+/// Returns the `sidecar_task` block, which is stored like a task, with its defaults filled in.
+fn overrides(service: &Service) -> Option<Task> {
+    Option::deserialize(&service.connect.as_ref()?["SidecarTask"]).ok()?
 }
 
-fn read<T: serde::de::DeserializeOwned + Default>(overrides: &Map<String, Value>, key: &str) -> T {
-    overrides
-        .get(key)
-        .and_then(|value| serde_json::from_value(value.clone()).ok())
-        .unwrap_or_default()
+/// Applies the job's `sidecar_task` overrides to the default sidecar task.
+fn merge(task: &mut Task, service: &Service) {
+    let Some(over) = overrides(service) else { return };
+    if !over.driver.is_empty() && over.driver != task.driver {
+        (task.driver, task.config) = (over.driver, None);
+    }
+    let texts = [&mut task.name, &mut task.user, &mut task.kill_signal];
+    for (text, new) in texts.into_iter().zip([over.name, over.user, over.kill_signal]) {
+        if !new.is_empty() {
+            *text = new;
+        }
+    }
+    if let Some(config) = over.config {
+        task.config.get_or_insert_default().extend(config);
+    }
+    task.env.extend(over.env);
+    task.meta.extend(over.meta);
+    merge_resources(&mut task.resources, over.resources);
+    // Nomad applies the log sizes but ignores `disabled`.
+    task.log_config = LogConfig { disabled: task.log_config.disabled, ..over.log_config };
+    (task.kill_timeout, task.shutdown_delay) = (over.kill_timeout, over.shutdown_delay);
+    task.volume_mounts.extend(over.volume_mounts);
+    task.identities.extend(over.identities);
 }
 
 fn merge_resources(base: &mut Resources, over: Resources) {
@@ -287,9 +263,9 @@ fn expose(connect: &mut Value, path: Value) {
     }
 }
 
-fn transparent_proxy_ports(group: &TaskGroup, connect: &Value, errors: &mut MultiError) {
-    let ports = connect.pointer("/SidecarService/Proxy/TransparentProxy/ExcludeInboundPorts");
-    for port in ports.and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str) {
+fn transparent_proxy_ports(group: &TaskGroup, block: SidecarService, errors: &mut MultiError) {
+    let ports = block.proxy.and_then(|proxy| proxy.transparent_proxy?.exclude_inbound_ports);
+    for port in ports.unwrap_or_default() {
         let mut reserved = group.networks.iter().flat_map(|network| &network.reserved_ports);
         let label = reserved.any(|p| p.label == port);
         if port.parse::<u16>().is_err() && !label {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use stead_model::TaskGroup;
-use stead_model::connect::gateway::{self, Gateway};
+use stead_model::connect::gateway::Gateway;
 use stead_model::connect::{self, Proxy, Upstream};
 
 use super::errors::MultiError;
@@ -20,8 +20,8 @@ const MAX_HOSTS: usize = 32;
 
 /// Records an error for each invalid setting of the group's sidecars and gateways.
 pub(super) fn validate(group: &TaskGroup, errors: &mut MultiError) {
-    let blocks = group.services.iter().filter_map(gateway::block);
-    let listeners: usize = blocks.map(|it| connect::list(&it["Listeners"]).len().max(1)).sum();
+    let blocks = group.services.iter().filter_map(|it| it.gateway()?.ingress);
+    let listeners: usize = blocks.map(|it| it.listeners.unwrap_or_default().len().max(1)).sum();
     let too_many = |what: &str, limit: usize| {
         format!("group {:?}: more than {limit} {what}; hint: split the group", group.name)
     };

@@ -21,7 +21,7 @@ const NO_LIMITS: &str = "the built-in ingress has no such limit; hint: remove it
 /// The JSON pointer of a setting, its name in a job file, and the cause with the fix.
 type Row = (&'static str, &'static str, &'static str);
 
-const OF_CONNECT: [Row; 11] = [
+const OF_CONNECT: [Row; 12] = [
     ("/SidecarTask", "`sidecar_task`", NO_ENVOY),
     ("/SidecarService/Proxy/Config", "the proxy's `config`", NO_ENVOY),
     ("/SidecarService/Tags", "`sidecar_service.tags`", NO_ENTRY),
@@ -44,6 +44,7 @@ const OF_CONNECT: [Row; 11] = [
         "a listener is published like any port; hint: set the port's `host_network`",
     ),
     ("/Gateway/Proxy/EnvoyDNSDiscoveryType", "`envoy_dns_discovery_type`", NO_ENVOY),
+    ("/Gateway/Proxy/EnvoyGatewayNoDefaultBind", "`envoy_gateway_no_default_bind`", NO_ENVOY),
     ("/Gateway/Proxy/Config", "the proxy's `config`", NO_ENVOY),
 ];
 
@@ -94,11 +95,8 @@ pub(super) fn warnings(job: &Job, group: &TaskGroup, warnings: &mut MultiError) 
 }
 
 fn ignored(job: &Job, connect: &Value) -> BTreeSet<(&'static str, &'static str)> {
-    let mut found = BTreeSet::new();
-    found.extend(used(connect, &OF_CONNECT));
-    if connect["Gateway"]["Proxy"]["EnvoyGatewayNoDefaultBind"] == true {
-        found.insert(("`envoy_gateway_no_default_bind`", NO_ENVOY));
-    }
+    let mut found = BTreeSet::from_iter(used(connect, &OF_CONNECT));
+
     for upstream in list(&connect["SidecarService"]["Proxy"]["Upstreams"]) {
         found.extend(used(upstream, &OF_UPSTREAM));
         let datacenter = &upstream["Datacenter"];

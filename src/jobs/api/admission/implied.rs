@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use stead_model::task::WorkloadIdentity;
+use stead_model::task::{Secret, WorkloadIdentity};
 use stead_model::{Constraint, Job, Service, Task, TaskGroup};
 
 /// Adds the implied constraints in Nomad's order, without duplicates.
@@ -115,11 +115,8 @@ fn cni(group: &TaskGroup) -> Vec<Constraint> {
 }
 
 fn transparent_proxy(group: &TaskGroup) -> Vec<Constraint> {
-    let used =
-        group.services.iter().filter_map(|service| service.connect.as_ref()).any(|connect| {
-            connect.pointer("/SidecarService/Proxy/TransparentProxy").is_some_and(|p| !p.is_null())
-        });
-    if !used {
+    let mut proxies = group.services.iter().filter_map(|service| service.sidecar()?.proxy);
+    if proxies.all(|proxy| proxy.transparent_proxy.is_none()) {
         return Vec::new();
     }
     vec![
@@ -129,13 +126,9 @@ fn transparent_proxy(group: &TaskGroup) -> Vec<Constraint> {
 }
 
 fn secrets(group: &TaskGroup) -> Vec<Constraint> {
-    let providers: BTreeSet<&str> = group
-        .tasks
-        .iter()
-        .flat_map(|task| &task.secrets)
-        .filter_map(|secret| secret["Provider"].as_str())
-        .filter(|provider| !provider.is_empty())
-        .collect();
+    let secrets = group.tasks.iter().flat_map(|task| &task.secrets).map(Secret::of);
+    let providers: BTreeSet<_> =
+        secrets.map(|it| it.provider).filter(|it| !it.is_empty()).collect();
     providers
         .into_iter()
         .map(|name| constraint(&format!("${{attr.plugins.secrets.{name}.version}}"), "is_set", ""))

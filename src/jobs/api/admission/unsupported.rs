@@ -12,6 +12,7 @@ use stead_model::named_volume::{mount_options, mount_options_mut};
 use stead_model::network::NetworkResource;
 use stead_model::policy::PeriodicConfig;
 use stead_model::project;
+use stead_model::task::Secret;
 use stead_model::task::secret_references;
 use stead_model::task_network::TaskNetwork;
 use stead_model::{Job, Service, Task, TaskGroup, Timestamp};
@@ -289,10 +290,8 @@ fn unsupported_in_task(job: &Job, task: &Task) -> Vec<&'static str> {
          `image_path` or `args`)",
     );
     flag_if(!task.scaling_policies.is_empty(), "scaling");
-    let is_unsupported =
-        |secret: &Value| secret["Provider"] != "nomad" && secret["Provider"] != "vault";
     flag_if(
-        task.secrets.iter().any(is_unsupported),
+        task.secrets.iter().any(|it| !matches!(&*Secret::of(it).provider, "nomad" | "vault")),
         "secret with a provider other than \"nomad\" and \"vault\"",
     );
     flag_if(

@@ -158,10 +158,7 @@ pub fn shutdown_delay_warnings(group: &TaskGroup) -> Vec<String> {
             task.name, group.name
         ));
     }
-    let sidecar = |service: &Service| {
-        service.connect.as_ref().is_some_and(|connect| !connect["SidecarService"].is_null())
-    };
-    let own = |service: &Service| service.task_name.is_empty() && !sidecar(service);
+    let own = |service: &Service| service.task_name.is_empty() && service.sidecar().is_none();
     if group.services.iter().any(own) && !group.tasks.iter().any(delayed) {
         warnings.push(format!(
             "group \"{}\" defines services, but neither the group nor any of its tasks have \

@@ -2,10 +2,11 @@
 //! Pure: no I/O, clock or randomness.
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
+pub use stead_model::task::Secret;
 use stead_model::{Nanos, task};
 
-use super::{Dict, List};
+use super::List;
 
 /// A signed token that identifies a workload.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,17 +47,6 @@ pub struct Consul {
     pub namespace: String,
     pub cluster: String,
     pub partition: String,
-}
-
-/// A secret that a task references.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub struct Secret {
-    pub name: String,
-    pub provider: String,
-    pub path: String,
-    pub config: Option<Map<String, Value>>,
-    pub env: Dict<String>,
 }
 
 impl WorkloadIdentity {
@@ -104,18 +94,5 @@ impl Consul {
     pub(super) fn canonical(self) -> task::Consul {
         let cluster = if self.cluster.is_empty() { "default".to_owned() } else { self.cluster };
         task::Consul { namespace: self.namespace, cluster, partition: self.partition }
-    }
-}
-
-impl Secret {
-    /// Converts to the JSON that the servers store.
-    pub(super) fn canonical(self) -> Value {
-        json!({
-            "Name": self.name,
-            "Provider": self.provider,
-            "Path": self.path,
-            "Config": self.config,
-            "Env": self.env,
-        })
     }
 }

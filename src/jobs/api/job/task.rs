@@ -164,7 +164,7 @@ impl Task {
             shutdown_delay: Nanos(self.shutdown_delay),
             kill_signal: self.kill_signal,
             kind: self.kind,
-            secrets: list(self.secrets, Secret::canonical),
+            secrets: list(self.secrets, |secret| serde_json::json!(secret)),
             identity: self.identity.map(WorkloadIdentity::canonical),
             identities: list(self.identities, WorkloadIdentity::canonical),
             actions: list(self.actions, |action| task::Action {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 use stead_model::named_volume::mount_options;
-use stead_model::task::secret_references;
+use stead_model::task::{self, secret_references};
 use stead_model::vault::{self, Query};
 use stead_model::{Items, Task, VariableKey};
 
@@ -40,11 +40,9 @@ impl VaultSecret {
 /// Returns the task's `secret` blocks with the provider `vault`.
 pub(super) fn vault_secrets(task: &Task) -> Vec<VaultSecret> {
     let secret = |block: &Value| {
-        Some(VaultSecret {
-            name: block["Name"].as_str()?.to_owned(),
-            query: Query::of_secret_block(block)?,
-            is_v2: block["Config"]["engine"] == "kv_v2",
-        })
+        let (query, block) = (Query::of_secret_block(block)?, task::Secret::of(block));
+        let is_v2 = block.option("engine") == Some("kv_v2");
+        Some(VaultSecret { name: block.name, query, is_v2 })
     };
     task.secrets.iter().filter_map(secret).collect()
 }
@@ -52,20 +50,18 @@ pub(super) fn vault_secrets(task: &Task) -> Vec<VaultSecret> {
 /// Parses the task's `secret` blocks, except those with the provider `vault`. Their namespace
 /// defaults to `namespace`.
 pub fn secrets(task: &Task, namespace: &str) -> Result<Vec<Secret>, String> {
-    let secret = |block: &Value| {
-        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let name = text(&block["Name"]);
-        if block["Provider"] != "nomad" {
-            let provider = text(&block["Provider"]);
+    let secret = |block: task::Secret| {
+        let (name, provider) = (block.name.clone(), &block.provider);
+        if provider != "nomad" {
             return Err(format!(
                 "secret `{name}`: unsupported provider `{provider}`: expected `nomad` or `vault`"
             ));
         }
-        let configured = text(&block["Config"]["namespace"]);
-        let namespace = if configured.is_empty() { namespace } else { &configured };
-        Ok(Secret { name, variable: VariableKey::new(namespace, text(&block["Path"])) })
+        let namespace = block.option("namespace").filter(|it| !it.is_empty()).unwrap_or(namespace);
+        Ok(Secret { name, variable: VariableKey::new(namespace, block.path.as_str()) })
     };
-    task.secrets.iter().filter(|block| block["Provider"] != "vault").map(secret).collect()
+    let blocks = task.secrets.iter().map(task::Secret::of);
+    blocks.filter(|block| block.provider != "vault").map(secret).collect()
 }
 
 /// Returns the items of a secret's variable under their reference names.

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
 use stead_model::Task;
-use stead_model::task::WorkloadIdentity;
+use stead_model::task::{Secret, WorkloadIdentity};
 
 use crate::admission::MultiError;
 
@@ -46,12 +45,11 @@ pub(super) fn one(identity: &WorkloadIdentity) -> MultiError {
 }
 
 pub(super) fn vault(task: &Task, errors: &mut MultiError) {
-    let Some(vault) = &task.vault else { return };
+    let Some(vault) = stead_model::vault::Block::of(task) else { return };
     let mut found = MultiError::default();
-    let text = |key: &str| vault[key].as_str().unwrap_or_default();
-    match text("ChangeMode") {
+    match vault.change_mode.as_str() {
         "noop" | "restart" => {}
-        "signal" => found.check(!text("ChangeSignal").is_empty(), || {
+        "signal" => found.check(!vault.change_signal.is_empty(), || {
             "Signal must be specified when using change mode \"signal\"".to_owned()
         }),
         other => found.push(format!("Unknown change mode \"{other}\"")),
@@ -61,35 +59,33 @@ pub(super) fn vault(task: &Task, errors: &mut MultiError) {
 
 pub(super) fn secrets(task: &Task, errors: &mut MultiError) {
     let mut seen = BTreeSet::new();
-    for secret in &task.secrets {
-        let text = |key: &str| secret[key].as_str().unwrap_or_default();
-        let name = text("Name");
-        errors.check(seen.insert(name), || format!("Duplicate secret \"{name}\" found"));
-        errors.check(text("Provider") != "vault" || task.vault.is_some(), || {
+    for secret in task.secrets.iter().map(Secret::of) {
+        let name = &secret.name;
+        errors.check(seen.insert(name.clone()), || format!("Duplicate secret \"{name}\" found"));
+        errors.check(secret.provider != "vault" || task.vault.is_some(), || {
             format!("Secret \"{name}\" has provider \"vault\" but no vault block")
         });
-        errors.nest(&format!("Secret \"{name}\" is invalid"), &self::secret(secret));
+        errors.nest(&format!("Secret \"{name}\" is invalid"), &self::secret(&secret));
     }
 }
 
-fn secret(secret: &Value) -> MultiError {
+fn secret(secret: &Secret) -> MultiError {
     let mut errors = MultiError::default();
-    let text = |key: &str| secret[key].as_str().unwrap_or_default();
-    let filled = |key: &str| secret[key].as_object().is_some_and(|map| !map.is_empty());
-    let name = text("Name");
+    let name = &secret.name;
     let known = |c: char| c.is_ascii_alphanumeric() || c == '_';
     errors.check((1..=128).contains(&name.len()) && name.chars().all(known), || {
         "secret name must match regex ^[a-zA-Z0-9_]{1,128}$".to_owned()
     });
-    errors.check(!text("Provider").is_empty(), || "secret provider cannot be empty".to_owned());
-    errors.check(!text("Path").is_empty(), || "secret path cannot be empty".to_owned());
-    match text("Provider") {
+    errors.check(!secret.provider.is_empty(), || "secret provider cannot be empty".to_owned());
+    errors.check(!secret.path.is_empty(), || "secret path cannot be empty".to_owned());
+    let has_env = secret.env.as_ref().is_some_and(|env| !env.is_empty());
+    let has_config = secret.config.as_ref().is_some_and(|config| !config.is_empty());
+    match secret.provider.as_str() {
         "" => {}
         provider @ ("nomad" | "vault") => {
-            errors
-                .check(!filled("Env"), || format!("{provider} provider cannot use the env block"));
+            errors.check(!has_env, || format!("{provider} provider cannot use the env block"));
         }
-        plugin => errors.check(!filled("Config"), || {
+        plugin => errors.check(!has_config, || {
             format!("custom plugin provider {plugin} cannot use the config block")
         }),
     }

@@ -234,7 +234,7 @@ fn missing_port(service: &Service, check: &ServiceCheck) -> Option<String> {
 }
 
 fn consul_service(service: &Service, errors: &mut MultiError) {
-    let sidecar = service.connect.as_ref().is_some_and(|c| !c["SidecarService"].is_null());
+    let sidecar = service.sidecar().is_some();
     for check in &service.checks {
         if let Some(text) = missing_port(service, check) {
             errors.push(text);
@@ -252,20 +252,17 @@ fn consul_service(service: &Service, errors: &mut MultiError) {
         let found = check_restart(check);
         errors.nest(&format!("Check {} invalid", check.name), &found);
     }
-    if let Some(connect) = &service.connect {
-        let set = |key: &str| usize::from(!connect[key].is_null());
-        let modes = usize::from(connect["Native"] == true) + set("SidecarService") + set("Gateway");
+    if service.connect.is_some() {
+        let (is_native, gateway) = (service.is_connect_native(), service.gateway());
+        let modes = usize::from(is_native) + usize::from(sidecar) + usize::from(gateway.is_some());
         errors.check(modes == 1, || {
             "Consul Connect must be exclusively native, make use of a sidecar, or represent a Gateway"
                 .to_owned()
         });
-        let gateway = &connect["Gateway"];
-        let kinds = ["Ingress", "Terminating", "Mesh"];
-        errors
-            .check(gateway.is_null() || kinds.iter().any(|kind| !gateway[kind].is_null()), || {
-                "One Consul Gateway Configuration must be set".to_owned()
-            });
-        errors.check(connect["Native"] != true || !service.task_name.is_empty(), || {
+        let has_kind = gateway
+            .is_none_or(|it| it.ingress.is_some() || it.terminating.is_some() || it.mesh.is_some());
+        errors.check(has_kind, || "One Consul Gateway Configuration must be set".to_owned());
+        errors.check(!is_native || !service.task_name.is_empty(), || {
             format!("Service {} is Connect Native and requires setting the task", service.name)
         });
     }

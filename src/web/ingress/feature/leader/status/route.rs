@@ -415,6 +415,6 @@ fn backend_verdict(route: &IngressRoute) -> Option<Verdict> {
         route.namespace,
         ShellWord(&route.job_id)
     );
-    let hint = if text.contains("; hint: ") { String::new() } else { hint };
+    let hint = if stead_sys::error::split_hint(&text).1.is_some() { String::new() } else { hint };
     Some(Verdict(IngressRoute::UNAVAILABLE, text, hint))
 }
