@@ -232,9 +232,10 @@ async fn open(
     plans: Vec<NetworkPlan>,
     lazy: &LazyNetwork,
 ) -> Result<Network, NetworkError> {
-    let (exposure, tasks) = (Exposure::clone(&lazy.exposure), HostTasks::clone(&lazy.host_tasks));
-    let (network, restored) =
-        Network::open_with_host_tasks(config, plans, exposure, tasks, &lazy.stop).await?;
+    let mut startup = stead_network::Startup::default();
+    (startup.plans, startup.exposure) = (plans, Exposure::clone(&lazy.exposure));
+    startup.host_tasks = HostTasks::clone(&lazy.host_tasks);
+    let (network, restored) = Network::start(config, startup, &lazy.stop).await?;
     network.report_faults(lazy.faults.clone())?;
     network.recover_members(BTreeMap::clone(&lazy.members))?;
     lazy.is_open.send_replace(true);

@@ -16,7 +16,7 @@
 //! - [`mesh`] routes traffic for other nodes into the tunnel, also beside the actor.
 //!
 //! The bridge (`stead0`) and the veth links (`vs…`) are created in the namespace that
-//! [`Network::open`] is called from. The nftables tables are `inet stead`, `inet filter-stead`
+//! [`Network::start`] is called from. The nftables tables are `inet stead`, `inet filter-stead`
 //! and, while an agent runs, `inet dns-stead` and `inet docker-dns-stead`.
 //! Namespaces are bind-mounted files under the runtime
 //! directory. Running allocations keep their network when the agent stops.
@@ -34,6 +34,7 @@ pub mod audit;
 mod bridge;
 mod bridge_lock;
 pub mod cni;
+mod compat;
 mod connections;
 mod conntrack;
 pub mod dns;
@@ -234,7 +235,7 @@ pub fn host_links() -> std::io::Result<Vec<host_links::HostLink>> {
 /// State of an allocation's network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NetworkStatus {
-    /// The applied plan. Persist it and pass it to [`Network::open`] after a restart.
+    /// The applied plan. Persist it and pass it to [`Network::start`] after a restart.
     pub plan: NetworkPlan,
     /// Interface name inside the namespace, in bridge mode.
     pub interface: Option<String>,
@@ -248,7 +249,7 @@ pub struct NetworkStatus {
     pub is_new: bool,
 }
 
-/// Result of restoring the plans passed to [`Network::open`].
+/// Result of restoring the plans passed to [`Network::start`].
 #[derive(Debug, Default)]
 pub struct Restored {
     /// Allocations whose network was recovered.
@@ -283,6 +284,18 @@ pub fn firewall_advice() -> String {
     forward_probe::advice(rules::DEFAULT_BRIDGE)
 }
 
+/// The state with which a [`Network`] starts.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Startup {
+    /// The networks to recover.
+    pub plans: Vec<NetworkPlan>,
+    /// Restricts the clients of the ports.
+    pub exposure: Exposure,
+    /// The recovered tasks for which [`Network::filter_undeclared`] continues.
+    pub host_tasks: HostTasks,
+}
+
 /// Handle to the node's network actor. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Network {
@@ -291,37 +304,17 @@ pub struct Network {
 }
 
 impl Network {
-    /// Starts the actor in the calling thread's network namespace, recovers the networks in `plans`
+    /// Starts the actor in the calling thread's network namespace, recovers the planned networks
     /// and removes orphans left by a previous agent.
     ///
     /// Nothing is created until it is needed. Published ports are served on the calling runtime
     /// until `stop` is cancelled.
-    pub async fn open(
+    pub async fn start(
         config: NetworkConfig,
-        plans: Vec<NetworkPlan>,
+        startup: Startup,
         stop: &CancellationToken,
     ) -> Result<(Self, Restored), NetworkError> {
-        Self::open_with(config, plans, Exposure::default(), stop).await
-    }
-
-    /// Like [`Self::open`], and restricts who reaches the ports.
-    pub async fn open_with(
-        config: NetworkConfig,
-        plans: Vec<NetworkPlan>,
-        exposure: Exposure,
-        stop: &CancellationToken,
-    ) -> Result<(Self, Restored), NetworkError> {
-        Self::open_with_host_tasks(config, plans, exposure, HostTasks::default(), stop).await
-    }
-
-    /// Like [`Self::open_with`], and continues [`Self::filter_undeclared`] for recovered `tasks`.
-    pub async fn open_with_host_tasks(
-        config: NetworkConfig,
-        plans: Vec<NetworkPlan>,
-        exposure: Exposure,
-        tasks: HostTasks,
-        stop: &CancellationToken,
-    ) -> Result<(Self, Restored), NetworkError> {
+        let Startup { plans, exposure, host_tasks } = startup;
         let (requests, mailbox) = sync_channel(MAILBOX_CAPACITY);
         let requests = Arc::new(requests);
         let (reach_tx, reach) = watch::channel(ForwardingMode::Forwarded);
@@ -330,8 +323,8 @@ impl Network {
         let work = move || {
             // Registering sockets and spawning tasks need a runtime context.
             let _entered = runtime.enter();
-            let opened = Actor::open(config, exposure, runtime.clone(), stop, weak, reach_tx);
-            serve(opened.map(|actor| actor.with_host_tasks(tasks)), plans, ready, &mailbox);
+            let opened = Actor::open(config, exposure, host_tasks, stop, weak, reach_tx);
+            serve(opened, plans, ready, &mailbox);
         };
         let thread = std::thread::Builder::new().name("network".to_owned()).spawn(work);
         drop(thread.map_err(|source| NetworkError::Open { action: "start a thread", source })?);

@@ -1,6 +1,6 @@
 //! The parts of the settings, the routes and the table that the released types have no field for.
 //!
-//! A proxy of an earlier release ignores them: `downgrade` must list each one that restricts access.
+//! A proxy of an earlier release ignores them: `compat` must list each one that restricts access.
 //!
 //! Pure: no I/O, clock or randomness.
 

@@ -11,7 +11,7 @@
 pub mod access_log;
 pub mod acme_settings;
 mod allowance;
-mod downgrade;
+mod compat;
 pub mod extensions;
 pub mod external;
 pub mod front;

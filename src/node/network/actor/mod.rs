@@ -175,7 +175,7 @@ impl Actor {
     pub(crate) fn open(
         mut config: NetworkConfig,
         exposure: Exposure,
-        runtime: Handle,
+        host_tasks: HostTasks,
         stop: CancellationToken,
         mailbox: Weak<SyncSender<Request>>,
         reach: watch::Sender<ForwardingMode>,
@@ -193,10 +193,10 @@ impl Actor {
         Ok(Self {
             firewall: FirewallState::new(exposure.firewall.clone()),
             exposure: ExposureState::new(exposure, &sysctls),
-            host_tasks: HostTasks::default(),
+            host_tasks,
             isolation: IsolationState::open().map_err(failed("open an nfnetlink socket"))?,
             leases: Leases::new(&config.settings),
-            runtime,
+            runtime: Handle::current(),
             stop,
             mailbox,
             links: RouteSocket::open().map_err(failed("open an rtnetlink socket"))?,

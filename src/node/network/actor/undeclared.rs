@@ -7,10 +7,6 @@ use crate::error::NetworkError;
 use crate::undeclared::HostTasks;
 
 impl Actor {
-    pub(crate) fn with_host_tasks(self, host_tasks: HostTasks) -> Self {
-        Self { host_tasks, ..self }
-    }
-
     /// See [`crate::Network::filter_undeclared`].
     pub(super) fn filter_undeclared(&mut self, mut tasks: HostTasks) -> Result<(), NetworkError> {
         tasks.allocs.extend(self.host_tasks.allocs.iter().cloned());

@@ -17,7 +17,8 @@ use http::{HeaderMap, StatusCode};
 use rustls::ProtocolVersion;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use stead_routes::extensions::RouteOptions;
-use stead_routes::middleware::{Middleware, client_cert};
+use stead_routes::middleware::Middleware;
+use stead_routes::middleware::client_cert::{Field, PassClientCert};
 use stead_routes::tls_options::ClientAuth;
 use tokio_rustls::TlsStream;
 
@@ -107,7 +108,7 @@ impl Entry {
 #[derive(Debug)]
 pub(crate) struct ClientCheck {
     policy: Option<Arc<Policy>>,
-    fields: BTreeSet<String>,
+    fields: BTreeSet<Field>,
 }
 
 impl ClientCheck {
@@ -119,7 +120,8 @@ impl ClientCheck {
     ) -> Option<Self> {
         let find =
             |name: &String| policies.get(name).cloned().unwrap_or_else(|| Policy::missing().into());
-        let (policy, fields) = (options.tls_options.as_ref().map(find), client_cert::fields(steps));
+        let policy = options.tls_options.as_ref().map(find);
+        let fields = PassClientCert::from(steps).fields;
         (policy.is_some() || !fields.is_empty()).then_some(Self { policy, fields })
     }
 

@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, HeaderValue};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use stead_routes::middleware::client_cert::NAME_ATTRIBUTES;
+use stead_routes::middleware::client_cert::{Field, NAME_ATTRIBUTES};
 use x509_parser::extensions::GeneralName;
 use x509_parser::x509::X509Name;
 
@@ -20,13 +20,13 @@ const ESCAPED: &AsciiSet =
 
 /// Describes the verified certificate. The rest of the client's chain is left out, because the
 /// client can append any certificate.
-pub(super) fn set(headers: &mut HeaderMap, fields: &BTreeSet<String>, leaf: Option<&[u8]>) {
+pub(super) fn set(headers: &mut HeaderMap, fields: &BTreeSet<Field>, leaf: Option<&[u8]>) {
     // A trusted proxy may have passed on its client's values.
     headers.remove(CERTIFICATE);
     headers.remove(INFO);
     let Some(leaf) = leaf else { return };
-    let has_info = fields.iter().any(|field| field != "pem");
-    let pem = fields.contains("pem").then(|| STANDARD.encode(leaf));
+    let has_info = fields.iter().any(|field| *field != Field::Pem);
+    let pem = fields.contains(&Field::Pem).then(|| STANDARD.encode(leaf));
     for (name, text) in [(CERTIFICATE, pem), (INFO, has_info.then(|| info(leaf, fields)).flatten())]
     {
         if let Some(Ok(value)) = text.map(HeaderValue::try_from) {
@@ -35,10 +35,9 @@ pub(super) fn set(headers: &mut HeaderMap, fields: &BTreeSet<String>, leaf: Opti
     }
 }
 
-fn info(der: &[u8], fields: &BTreeSet<String>) -> Option<String> {
+fn info(der: &[u8], fields: &BTreeSet<Field>) -> Option<String> {
     let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
-    let selected =
-        |field: &str, text: String| if fields.contains(field) { text } else { String::new() };
+    let selected = |field, text| if fields.contains(&field) { text } else { String::new() };
     let extension = certificate.subject_alternative_name().ok().flatten();
     let names = extension.iter().flat_map(|it| &it.value.general_names);
     let mut names: Vec<_> = names.filter_map(alternative_name).collect();
@@ -46,12 +45,12 @@ fn info(der: &[u8], fields: &BTreeSet<String>) -> Option<String> {
     let names: Vec<String> = names.iter().map(|(_, name)| escape(name)).collect();
     let validity = certificate.validity();
     let parts = [
-        ("Subject", distinguished_name(certificate.subject(), "subject", fields)),
-        ("Issuer", distinguished_name(certificate.issuer(), "issuer", fields)),
-        ("SerialNumber", selected("info.serialnumber", certificate.serial.to_string())),
-        ("NB", selected("info.notbefore", validity.not_before.timestamp().to_string())),
-        ("NA", selected("info.notafter", validity.not_after.timestamp().to_string())),
-        ("SAN", selected("info.sans", names.join(","))),
+        ("Subject", distinguished_name(certificate.subject(), Field::Subject, fields)),
+        ("Issuer", distinguished_name(certificate.issuer(), Field::Issuer, fields)),
+        ("SerialNumber", selected(Field::SerialNumber, certificate.serial.to_string())),
+        ("NB", selected(Field::NotBefore, validity.not_before.timestamp().to_string())),
+        ("NA", selected(Field::NotAfter, validity.not_after.timestamp().to_string())),
+        ("SAN", selected(Field::Sans, names.join(","))),
     ];
     let present = parts.iter().filter(|(_, text)| !text.is_empty());
     let present: Vec<String> = present.map(|(label, text)| format!("{label}=\"{text}\"")).collect();
@@ -63,10 +62,14 @@ fn escape(value: &str) -> String {
     value.replace('\\', "\\5C").replace('"', "\\22").replace('=', "\\3D")
 }
 
-fn distinguished_name(name: &X509Name<'_>, owner: &str, fields: &BTreeSet<String>) -> String {
+fn distinguished_name(
+    name: &X509Name<'_>,
+    owner: fn(usize) -> Field,
+    fields: &BTreeSet<Field>,
+) -> String {
     let mut parts = Vec::new();
-    for (option, label, oid) in NAME_ATTRIBUTES {
-        if fields.contains(&format!("info.{owner}.{option}")) {
+    for (at, (_, label, oid)) in NAME_ATTRIBUTES.into_iter().enumerate() {
+        if fields.contains(&owner(at)) {
             let found = name.iter_attributes().filter(|it| it.attr_type().to_id_string() == oid);
             let values = found.filter_map(|attribute| attribute.as_str().ok());
             parts.extend(values.map(|value| format!("{label}={}", escape(value))));

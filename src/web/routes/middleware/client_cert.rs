@@ -1,18 +1,11 @@
 //! The middleware `passTLSClientCert`.
 //!
-//! [`Middleware`] is a released type without a variant for it. It is therefore a `headers` step that
-//! removes one reserved header for each selected field, which has no effect in an earlier proxy.
-//!
 //! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
 
-use super::{Headers, Middleware};
+pub use crate::compat::client_cert_fields as fields;
 use crate::options::{Options, Result};
-
-const PREFIX: &str = "stead-pass-client-cert.";
-const FIELDS: [&str; 5] =
-    ["pem", "info.serialnumber", "info.notbefore", "info.notafter", "info.sans"];
 
 /// The attributes of a subject or issuer in the header's order: option, label and OID.
 pub const NAME_ATTRIBUTES: [(&str, &str, &str); 8] = [
@@ -26,23 +19,48 @@ pub const NAME_ATTRIBUTES: [(&str, &str, &str); 8] = [
     ("commonname", "CN", "2.5.4.3"),
 ];
 
-pub(super) fn parse(o: &mut Options) -> Result<Middleware> {
-    let of_name = |name| NAME_ATTRIBUTES.map(|(option, ..)| format!("info.{name}.{option}"));
-    let of_names = ["subject", "issuer"].into_iter().flat_map(of_name);
-    let mut request = Vec::new();
-    for field in of_names.chain(FIELDS.map(str::to_owned)) {
-        if o.flag(&field)? {
-            request.push((format!("{PREFIX}{field}"), String::new()));
-        }
-    }
-    Ok(Middleware::Headers(Box::new(Headers { request, ..Headers::default() })))
+/// A part of the client's certificate. The number is an index into [`NAME_ATTRIBUTES`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Field {
+    Subject(usize),
+    Issuer(usize),
+    Pem,
+    SerialNumber,
+    NotBefore,
+    NotAfter,
+    Sans,
+    /// An option of a later release.
+    Unknown,
 }
 
-/// Returns the options that `steps` enable, such as `pem` or `info.subject.commonname`.
-pub fn fields(steps: &[Middleware]) -> BTreeSet<String> {
-    let changes = steps.iter().flat_map(|step| match step {
-        Middleware::Headers(headers) => headers.request.as_slice(),
-        _ => &[],
-    });
-    changes.filter_map(|(name, _)| name.strip_prefix(PREFIX)).map(str::to_owned).collect()
+/// Returns each field with the name of its option.
+pub(crate) fn options() -> impl Iterator<Item = (Field, String)> {
+    let names = || NAME_ATTRIBUTES.iter().map(|(option, ..)| option).enumerate();
+    let subject = names().map(|(at, name)| (Field::Subject(at), format!("info.subject.{name}")));
+    let issuer = names().map(|(at, name)| (Field::Issuer(at), format!("info.issuer.{name}")));
+    let others = [
+        (Field::Pem, "pem"),
+        (Field::SerialNumber, "info.serialnumber"),
+        (Field::NotBefore, "info.notbefore"),
+        (Field::NotAfter, "info.notafter"),
+        (Field::Sans, "info.sans"),
+    ];
+    subject.chain(issuer).chain(others.map(|(field, name)| (field, name.to_owned())))
+}
+
+/// Settings of the middleware. They convert to and from [`super::Middleware`].
+#[derive(Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PassClientCert {
+    /// The fields that the instances get.
+    pub fields: BTreeSet<Field>,
+}
+
+pub(super) fn parse(o: &mut Options) -> Result<PassClientCert> {
+    let mut fields = BTreeSet::new();
+    for (field, name) in options() {
+        fields.extend(o.flag(&name)?.then_some(field));
+    }
+    Ok(PassClientCert { fields })
 }

@@ -90,7 +90,7 @@ fn of_kind(kind: &str, o: &mut Options) -> Result<Definition> {
         },
         "basicauth" => Middleware::BasicAuth(basic_auth(o)?),
         "forwardauth" => Middleware::ForwardAuth(Box::new(forward_auth(o)?)),
-        "passtlsclientcert" => super::client_cert::parse(o)?,
+        "passtlsclientcert" => super::client_cert::parse(o)?.into(),
         "compress" => Middleware::Compress(compress(o)?),
         _ => return Err(OptionError::new("", format!("unsupported type; expected {KINDS}"))),
     };

@@ -1,14 +1,48 @@
-//! The table for a proxy of a release that ignores the extensions. Such a process serves its last
-//! connections after an upgrade, or all of them if its successor fails to start.
+//! Conversions to the released types, which are also the messages to a proxy of an earlier release.
+//! Such a process ignores the extensions. It serves its last connections after an upgrade, or all
+//! of them if its successor fails to start.
 //!
 //! Pure: no I/O, clock or randomness.
+
+use std::collections::BTreeSet;
 
 use crate::extensions::{
     EntryOptions, ExtendedRoutes, ExtendedTable, RouteOptions, SettingsExtensions,
 };
-use crate::middleware::client_cert;
+use crate::middleware::client_cert::{self, Field, PassClientCert};
+use crate::middleware::{Headers, Middleware};
 use crate::routes::Routes;
 use crate::table::{Service, Table};
+
+const CLIENT_CERT_PREFIX: &str = "stead-pass-client-cert.";
+
+/// [`Middleware`] has no variant for this step. Its released form is a `headers` step that removes
+/// one reserved header for each field, which has no effect in an earlier proxy.
+impl From<PassClientCert> for Middleware {
+    fn from(pass: PassClientCert) -> Self {
+        let selected = client_cert::options().filter(|(field, _)| pass.fields.contains(field));
+        let request = selected.map(|it| (format!("{CLIENT_CERT_PREFIX}{}", it.1), String::new()));
+        Self::Headers(Box::new(Headers { request: request.collect(), ..Headers::default() }))
+    }
+}
+
+/// Combines all such steps of a route.
+impl From<&[Middleware]> for PassClientCert {
+    fn from(steps: &[Middleware]) -> Self {
+        let find = |name: String| client_cert::options().find(|it| it.1 == name);
+        let found = client_cert_fields(steps).into_iter().map(find);
+        Self { fields: found.map(|it| it.map_or(Field::Unknown, |(field, _)| field)).collect() }
+    }
+}
+
+/// Returns the options that `steps` enable, such as `pem` or `info.subject.commonname`.
+pub fn client_cert_fields(steps: &[Middleware]) -> BTreeSet<String> {
+    let changes = steps.iter().flat_map(|step| match step {
+        Middleware::Headers(headers) => headers.request.as_slice(),
+        _ => &[],
+    });
+    changes.filter_map(|it| it.0.strip_prefix(CLIENT_CERT_PREFIX)).map(str::to_owned).collect()
+}
 
 impl ExtendedTable {
     /// Returns the table with the parts that require extensions closed. A closed route keeps its
@@ -17,7 +51,7 @@ impl ExtendedTable {
         let (mut table, extensions) = (self.base.clone(), &self.extensions);
         let is_closed = |name: &str| extensions.routes.get(name).is_some_and(protects_route);
         for route in &mut table.http {
-            if is_closed(&route.name) || !client_cert::fields(&route.middlewares).is_empty() {
+            if is_closed(&route.name) || !client_cert_fields(&route.middlewares).is_empty() {
                 (route.middlewares, route.service) = (Vec::new(), Service::default());
             }
         }
@@ -80,6 +114,17 @@ mod tests {
     use crate::external::{self, Server};
     use crate::routes::{Instance, Source};
     use crate::tls_options::{ClientAuth, TlsOptions};
+
+    #[test]
+    fn a_client_certificate_step_keeps_its_released_form() {
+        let pass = || PassClientCert { fields: [Field::Pem, Field::Issuer(7)].into() };
+        let names = ["info.issuer.commonname", "pem"];
+        let request =
+            names.map(|it| (format!("stead-pass-client-cert.{it}"), String::new())).into();
+        let steps = [Middleware::Headers(Box::new(Headers { request, ..Headers::default() }))];
+        assert_eq!(Middleware::from(pass()), steps[0]);
+        assert_eq!(PassClientCert::from(&steps[..]), pass());
+    }
 
     #[test]
     fn routes_without_extensions_are_closed_too() {
