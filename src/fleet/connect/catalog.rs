@@ -63,7 +63,7 @@ pub struct SignResponse {
 
 /// A [`Catalog`] with the additions that a node of an earlier release ignores.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct FullCatalog {
+pub(crate) struct Feed {
     #[serde(flatten)]
     pub base: Catalog,
     /// The addresses of the instances without a sidecar.

@@ -43,7 +43,6 @@ mod crash;
 mod desired;
 pub mod device;
 pub mod discovery;
-pub mod dns_standby;
 mod docker_api;
 pub mod dry_run;
 pub mod endpoint;
@@ -63,6 +62,7 @@ pub mod identity;
 mod image_gc;
 pub mod ingress;
 mod init;
+pub mod interim_dns;
 mod isolation;
 pub mod journal;
 pub mod logs;
@@ -101,7 +101,7 @@ use std::time::Duration;
 
 pub use config::ClientConfig;
 use context::{ClientContext, Settings};
-use dns_standby::Standby;
+// The released path.
 pub use endpoint::ClientEndpoint;
 pub use error::ClientError;
 use halt::Stage;
@@ -109,6 +109,8 @@ use heartbeat_stop::LastContact;
 use history::History;
 use identity::{Identity, IdentityError};
 pub use init::InitializedClient;
+pub use interim_dns as dns_standby;
+use interim_dns::InterimDns;
 use journal::{AllocRow, JournalError, Recovered};
 use networks::LazyNetwork;
 use resolver::Resolver;
@@ -184,7 +186,7 @@ pub struct ClientHandle {
     release: CancellationToken,
     accepts_allocs: Arc<tokio::sync::Mutex<bool>>,
     resolver: Option<Resolver>,
-    standby: Standby,
+    interim: InterimDns,
     writer: journal::Writer,
     grace: Duration,
     sockets: Option<mpsc::Receiver<TaskSocket>>,
@@ -253,11 +255,11 @@ impl ClientHandle {
         self.shutdown().await;
     }
 
-    /// Returns the data for the DNS standby, if tasks keep running that may need it.
-    async fn dns_snapshot(&self, uses_bridge: bool) -> Option<dns_standby::Snapshot> {
+    /// Returns the data for the interim DNS server, if tasks keep running that may need it.
+    async fn dns_snapshot(&self, uses_bridge: bool) -> Option<interim_dns::Snapshot> {
         let resolver =
             self.resolver.as_ref().filter(|_| !self.client.halts.load(Ordering::Acquire))?;
-        resolver.snapshot(uses_bridge.then(|| self.networks.standby_bridge()).flatten()).await
+        resolver.snapshot(uses_bridge.then(|| self.networks.interim_bridge()).flatten()).await
     }
 
     /// Stops the background loops and flushes the journal. Tasks keep running.
@@ -286,7 +288,7 @@ impl ClientHandle {
         let has_tasks = self.allocs.borrow().values().any(|alloc| !alloc.snapshot.borrow().ended);
         let is_needed = uses_bridge || (will_restart && has_tasks);
         let snapshot = if is_needed { self.dns_snapshot(uses_bridge).await } else { None };
-        let standby = self.standby.replace(snapshot).await;
+        let interim = self.interim.replace(snapshot).await;
         if let Some(network) = network {
             if uses_bridge && will_restart && !self.client.halts.load(Ordering::Acquire) {
                 network.clone().close_with_standby().await;
@@ -294,8 +296,8 @@ impl ClientHandle {
                 network.clone().close().await;
             }
         }
-        drop(standby);
-        // Tasks now query the standby or the host's resolvers, so the DNS server can stop.
+        drop(interim);
+        // Tasks now query the interim process or the host's resolvers, so the DNS server can stop.
         if let Some(resolver) = &self.resolver {
             resolver.shutdown(self.grace).await;
         }
@@ -374,7 +376,7 @@ impl ClientEndpoint {
         spawn_maintenance(&client, allocs.clone(), config.image_delay, &tasks);
         let history = History::start(&config, client.node.clone(), allocs.clone(), &tasks);
         let running = ClientHandle {
-            standby: Standby::take_over(&config.state_dir, &tasks),
+            interim: InterimDns::take_over(&config.state_dir, &tasks),
             tasks,
             allocs: allocs.clone(),
             updates,

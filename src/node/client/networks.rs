@@ -168,9 +168,9 @@ impl LazyNetwork {
         self.config.as_ref()?.settings.subnet_v6
     }
 
-    /// Returns the bridge, for the DNS standby.
-    pub fn standby_bridge(&self) -> Option<stead_network::dns_standby::Bridge> {
-        Some(stead_network::dns_standby::Bridge::of(&self.settle(self.config.as_ref()?)))
+    /// Returns the bridge, for the interim DNS server.
+    pub fn interim_bridge(&self) -> Option<stead_network::interim_dns::Bridge> {
+        Some(stead_network::interim_dns::Bridge::of(&self.settle(self.config.as_ref()?)))
     }
 
     /// Returns `config` with the subnet that the bridge keeps from now on.

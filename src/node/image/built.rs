@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::catalog::Target;
 use super::digest::Digest;
 use super::error::ImageError;
+use super::inventory::Target;
 use super::reference::Reference;
 use super::registry::{RegistryConfig, RegistrySources};
 use super::store::{Image, Request, Store};
@@ -15,8 +15,10 @@ pub const BUILT_LABEL: &str = "stead.built";
 impl Store {
     /// Returns whether the image is the result of a build, and was not pulled.
     pub fn is_built(&self, id: &Digest) -> bool {
-        let catalog = self.inner.catalog();
-        catalog.image(id).is_some_and(|it| it.loaded && it.config.labels.contains_key(BUILT_LABEL))
+        let inventory = self.inner.inventory();
+        inventory
+            .image(id)
+            .is_some_and(|it| it.loaded && it.config.labels.contains_key(BUILT_LABEL))
     }
 
     /// Returns the built images that have a name.
@@ -28,10 +30,10 @@ impl Store {
     /// Points the name of each request at its image, all in one step.
     pub async fn set_names(&self, names: &[(Request, Image)]) -> Result<(), ImageError> {
         {
-            let mut catalog = self.inner.catalog();
+            let mut inventory = self.inner.inventory();
             for (request, image) in names {
                 let target = Target { image: image.id, manifest: None, reported: None };
-                catalog.set_name(request.name(), target);
+                inventory.set_name(request.name(), target);
             }
         }
         self.inner.save_names().await

@@ -1,9 +1,9 @@
 //! Gives a tag the image that it last had on this node, also after garbage collection. Otherwise a
 //! service that was stopped for a while would start a newer version on its data.
 
-use super::catalog::Target;
 use super::digest::Digest;
 use super::error::ImageError;
+use super::inventory::Target;
 use super::progress::Progress;
 use super::reference::Reference;
 use super::store::{Image, PullPolicy, Request, Store};
@@ -18,10 +18,10 @@ impl Store {
     /// Returns the registry's digest of the image that was last pulled for `request`, even if that
     /// image was collected. An image from a local file has none: no registry has its manifest.
     pub fn last_digest(&self, request: &Request) -> Option<Digest> {
-        let catalog = self.inner.catalog();
-        let target = catalog.last_target(&request.name())?;
+        let inventory = self.inner.inventory();
+        let target = inventory.last_target(&request.name())?;
         let is_pulled = matches!(request.reference, Reference::Registry(_))
-            && catalog.image(&target.image).is_none_or(|record| !record.loaded);
+            && inventory.image(&target.image).is_none_or(|record| !record.loaded);
         target.reported.or_else(|| target.manifest.filter(|_| is_pulled))
     }
 
@@ -34,7 +34,7 @@ impl Store {
     ) -> Result<(), ImageError> {
         if self.last_digest(request) != Some(digest) {
             let target = Target { image: id, manifest: None, reported: Some(digest) };
-            self.inner.catalog().set_collected(request.name(), target);
+            self.inner.inventory().set_collected(request.name(), target);
         }
         self.inner.save_names().await
     }
@@ -52,11 +52,11 @@ impl Store {
         let pinned = pinned.policy(PullPolicy::IfNotPresent);
         let mut image = self.ensure(&pinned, progress).await?;
         {
-            let (mut catalog, tag) = (self.inner.catalog(), request.name());
-            let pulled = catalog.name(&pinned.name()).copied();
+            let (mut inventory, tag) = (self.inner.inventory(), request.name());
+            let pulled = inventory.name(&pinned.name()).copied();
             // A concurrent pull of the tag takes precedence.
-            if let Some(target) = pulled.filter(|_| catalog.name(&tag).is_none()) {
-                catalog.set_name(tag, target);
+            if let Some(target) = pulled.filter(|_| inventory.name(&tag).is_none()) {
+                inventory.set_name(tag, target);
             }
         }
         self.inner.save_names().await?;

@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::catalog::Record;
 use super::digest::Digest;
 use super::disk::{self, Scratch};
 use super::error::ImageError;
+use super::inventory::Record;
 use super::pull::{LayerPins, write_record};
 use super::reference::Reference;
 use super::store::{Image, Store, blocking};
@@ -39,13 +39,13 @@ impl Incoming {
 impl Store {
     /// Returns whether the image was built, imported or loaded.
     pub fn is_loaded(&self, id: &Digest) -> bool {
-        self.inner.catalog().image(id).is_some_and(|record| record.loaded)
+        self.inner.inventory().image(id).is_some_and(|record| record.loaded)
     }
 
     /// Returns the store's directory, and the relative paths that a copy of `images` omits. Blocks.
     pub fn copy_source(&self, images: &[Image]) -> Result<(PathBuf, Vec<String>), ImageError> {
         let mut needed = BTreeSet::new();
-        for record in images.iter().filter_map(|it| self.inner.catalog().image(&it.id).cloned()) {
+        for record in images.iter().filter_map(|it| self.inner.inventory().image(&it.id).cloned()) {
             needed.insert(disk::record_path(&record.id));
             needed.extend(record.layers.iter().map(|layer| disk::layer_path(&layer.diff_id)));
         }
@@ -77,7 +77,7 @@ impl Store {
         let incoming = blocking(&name, publish).await?;
         write_record(&self.inner, &name, &record, incoming.config.clone()).await?;
         let now = self.inner.now_ms();
-        self.inner.catalog().add_image(Arc::clone(&record), now);
+        self.inner.inventory().add_image(Arc::clone(&record), now);
         Ok(self.image(Reference::Id(record.id), &record, lease))
     }
 }

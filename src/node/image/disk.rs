@@ -33,10 +33,10 @@ use serde::{Deserialize, Serialize};
 use stead_sys::fs::{try_lock_file, write_atomic};
 use stead_sys::remove_tree;
 
-use super::catalog::{Layer, Record, Target};
 use super::config::Config;
 use super::digest::Digest;
 use super::error::ImageError;
+use super::inventory::{Layer, Record, Target};
 use super::parents::{self, LayerDirs};
 
 const FORMAT: u32 = 1;

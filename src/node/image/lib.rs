@@ -7,7 +7,7 @@
 //!
 //! ```text
 //! Reference ─┬─ registry ─┐                              ┌─ path ─ unpack ─┐
-//!            └─ local ────┴─ pull ─ layers: verify, inflate, read tar ─────┴─ disk ─ catalog ─ Image
+//!            └─ local ────┴─ pull ─ layers: verify, inflate, read tar ─────┴─ disk ─ inventory ─ Image
 //! ```
 //!
 //! Images are untrusted input. Their size is bounded ([`UnpackLimit`]), their content is verified
@@ -20,7 +20,6 @@
 //! for `image pull|list|load|remove|gc`.
 
 mod built;
-mod catalog;
 mod changes;
 mod collected;
 mod config;
@@ -32,6 +31,7 @@ mod disk;
 mod error;
 pub mod export;
 mod go_json;
+mod inventory;
 mod layers;
 mod local;
 mod manifest;

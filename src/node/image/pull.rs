@@ -17,11 +17,11 @@ use std::sync::atomic::Ordering;
 use futures::{StreamExt as _, TryStreamExt as _};
 use tokio::sync::{OwnedMutexGuard, mpsc};
 
-use super::catalog::{Layer, Record, Target};
 use super::config::Config;
 use super::digest::Digest;
 use super::disk::Staged;
 use super::error::ImageError;
+use super::inventory::{Layer, Record, Target};
 use super::layers::{self, Expected, LayerError};
 use super::local::{ArchiveSource, FileRange, LocalError, LocalImage, MAX_JSON_BYTES};
 use super::manifest::{Descriptor, Manifest, ManifestError, Platform};
@@ -204,7 +204,7 @@ async fn from_registry(
     let to_error = |source: RegistryError| ImageError::Registry { image: image.clone(), source };
     let manifest_error = |source| ImageError::Manifest { image: image.clone(), source };
     let remote = inner.registries.remote(name, &request.auth, progress).await.map_err(to_error)?;
-    let supports_head = inner.catalog().name(&image).is_some_and(|it| it.reported.is_some());
+    let supports_head = inner.inventory().name(&image).is_some_and(|it| it.reported.is_some());
     if supports_head && let Some(current) = remote.current_digest().await.map_err(to_error)? {
         let unchanged = || find_unchanged(inner, &image, |target| target.reported == Some(current));
         if guard.is_none() && unchanged().is_none() {
@@ -226,7 +226,7 @@ async fn from_registry(
         if let Some((record, lease)) = find_unchanged(inner, &image, |it| it.manifest == manifest) {
             // The index changes whenever the image of another platform does.
             inner
-                .catalog()
+                .inventory()
                 .set_name(image.clone(), Target { image: record.id, manifest, reported });
             if let Err(error) = inner.save_names().await {
                 tracing::warn!(image, %error, "failed to store the digest of an unchanged image");
@@ -254,9 +254,9 @@ fn find_unchanged(
     image: &str,
     is_current: impl Fn(&Target) -> bool,
 ) -> Option<(Arc<Record>, Lease)> {
-    let id = inner.catalog().name(image).filter(|target| is_current(target))?.image;
+    let id = inner.inventory().name(image).filter(|target| is_current(target))?.image;
     let lease = inner.lease(id);
-    let record = inner.catalog().image(&id).map(Arc::clone)?;
+    let record = inner.inventory().image(&id).map(Arc::clone)?;
     inner.is_intact(&record).then_some((record, lease))
 }
 
@@ -279,14 +279,14 @@ pub(crate) struct LayerPins {
 
 impl LayerPins {
     pub(crate) fn new(inner: &Arc<Inner>, diff_ids: &[Digest]) -> Self {
-        inner.catalog().pin_layers(diff_ids);
+        inner.inventory().pin_layers(diff_ids);
         Self { inner: Arc::clone(inner), diff_ids: diff_ids.to_vec() }
     }
 }
 
 impl Drop for LayerPins {
     fn drop(&mut self) {
-        self.inner.catalog().unpin_layers(&self.diff_ids);
+        self.inner.inventory().unpin_layers(&self.diff_ids);
     }
 }
 
@@ -316,10 +316,10 @@ async fn install(
     write_record(inner, image, &record, text).await?;
     {
         let now = inner.now_ms();
-        let mut catalog = inner.catalog();
-        catalog.add_image(Arc::clone(&record), now);
+        let mut inventory = inner.inventory();
+        inventory.add_image(Arc::clone(&record), now);
         for name in names {
-            catalog.set_name(
+            inventory.set_name(
                 name.clone(),
                 Target { image: id, manifest: plan.manifest, reported: plan.reported },
             );
@@ -354,12 +354,12 @@ fn record(
     config: Config,
     loaded: bool,
 ) -> Result<Record, ImageError> {
-    let catalog = inner.catalog();
+    let inventory = inner.inventory();
     // A loaded image stays exempt from collection even if it is pulled later.
-    let loaded = loaded || catalog.image(&id).is_some_and(|known| known.loaded);
+    let loaded = loaded || inventory.image(&id).is_some_and(|known| known.loaded);
     let layers = config.diff_ids.iter().map(|diff_id| {
         // The layer is pinned, so it is missing only if its files were deleted externally.
-        let size = catalog
+        let size = inventory
             .layer(diff_id)
             .ok_or_else(|| ImageError::NotPresent { image: image.to_owned() })?;
         Ok(Layer { diff_id: *diff_id, size })
@@ -384,11 +384,11 @@ pub(crate) async fn write_record(
     // Pulls of two different names may resolve to this image concurrently.
     let _guard = inner.fetch_lock(format!("image {}", record.id)).await;
     let must_sync = {
-        let catalog = inner.catalog();
-        if catalog.image(&record.id).is_some_and(|known| known.loaded == record.loaded) {
+        let inventory = inner.inventory();
+        if inventory.image(&record.id).is_some_and(|known| known.loaded == record.loaded) {
             return Ok(());
         }
-        record.layers.iter().any(|layer| !catalog.is_durable(&layer.diff_id))
+        record.layers.iter().any(|layer| !inventory.is_durable(&layer.diff_id))
     };
     let (inner, record) = (Arc::clone(inner), Arc::clone(record));
     blocking(image, move || {
@@ -409,7 +409,7 @@ async fn layer(
     progress: &Progress,
 ) -> Result<(), ImageError> {
     let _guard = inner.fetch_lock(diff_id.to_string()).await;
-    if inner.catalog().layer(&diff_id).is_some() {
+    if inner.inventory().layer(&diff_id).is_some() {
         progress.emit(Event::Present(diff_id));
         return Ok(());
     }
@@ -459,7 +459,7 @@ async fn unpack<R: Read + Send + 'static>(
         let unpacked = layers::unpack(blob, &expected, root, discard, inner.config.limit).map_err(to_error)?;
         let layer = Layer { diff_id: expected.diff_id, size: unpacked.size };
         inner.disk.publish_layer(&staged, &layer, &unpacked.implicit_dirs)?;
-        inner.catalog().add_layer(layer);
+        inner.inventory().add_layer(layer);
         tracing::debug!(image = %name, layer = %layer.diff_id, size = layer.size, entries = unpacked.entries, "layer unpacked");
         reporter.emit(Event::Done(layer.diff_id));
         Ok(())

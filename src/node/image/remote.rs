@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::catalog::Target;
 use super::config::{Config, ImageConfig};
 use super::credentials::Auth;
 use super::details::Details;
 use super::digest::Digest;
 use super::error::ImageError;
+use super::inventory::Target;
 use super::local::MAX_JSON_BYTES;
 use super::manifest::{Manifest, ManifestError, Platform};
 use super::progress::Progress;
@@ -79,7 +79,7 @@ impl Store {
 
     /// Returns the configuration of the stored image `id`.
     pub fn stored_config(&self, id: &Digest) -> Option<(Arc<ImageConfig>, Arc<Details>)> {
-        let record = Arc::clone(self.inner.catalog().image(id)?);
+        let record = Arc::clone(self.inner.inventory().image(id)?);
         Some((Arc::clone(&record.config), Arc::clone(&record.details)))
     }
 
@@ -131,7 +131,7 @@ impl Store {
 
     /// Returns the ID and the registry's digest of the image that was pulled for `request`.
     pub fn stored_digest(&self, request: &Request) -> Option<(Digest, Digest)> {
-        let target = *self.inner.catalog().name(&request.name())?;
+        let target = *self.inner.inventory().name(&request.name())?;
         Some((target.image, target.reported.or(target.manifest)?))
     }
 
@@ -142,9 +142,9 @@ impl Store {
         let has_digest = |target: &Target| {
             name.digest().is_some_and(|it| [target.reported, target.manifest].contains(&Some(*it)))
         };
-        let target = self.inner.catalog().name(&tagged.name()).copied().filter(has_digest);
+        let target = self.inner.inventory().name(&tagged.name()).copied().filter(has_digest);
         let Some(target) = target else { return Ok(()) };
-        self.inner.catalog().set_name(pinned.name(), target);
+        self.inner.inventory().set_name(pinned.name(), target);
         self.inner.save_names().await
     }
 }

@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 use stead_sys::clock;
 use tokio::sync::{Notify, OwnedMutexGuard, Semaphore};
 
-use super::catalog::{Catalog, Record, Removal, RemoveError, Target};
 use super::config::ImageConfig;
 use super::credentials::Auth;
 use super::digest::Digest;
 use super::disk::Disk;
 use super::error::ImageError;
+use super::inventory::{Inventory, Record, Removal, RemoveError, Target};
 use super::manifest::Platform;
 use super::progress::Progress;
 use super::pull::LocalInput;
@@ -83,7 +83,7 @@ impl Request {
         self.platform.clone().unwrap_or_else(Platform::host)
     }
 
-    /// Returns the catalog key. It includes any non-host platform, because one reference resolves
+    /// Returns the inventory key. It includes any non-host platform, because one reference resolves
     /// to a different image on each.
     pub(crate) fn name(&self) -> String {
         match &self.platform {
@@ -110,7 +110,7 @@ pub(crate) struct Inner {
     /// Bytes of layer blobs read since the store was opened.
     pub(crate) bytes_read: AtomicU64,
     /// Never held across an await, or for I/O slower than a rename.
-    catalog: Mutex<Catalog>,
+    inventory: Mutex<Inventory>,
     /// One lock per image or layer being fetched, to deduplicate concurrent fetches.
     fetching: Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>,
     /// Last contents written to `names.json`. The lock also serializes writes to that file.
@@ -152,7 +152,7 @@ pub(crate) struct Lease {
 impl Drop for Lease {
     fn drop(&mut self) {
         let now = self.inner.now_ms();
-        self.inner.catalog().unpin(&self.id, now);
+        self.inner.inventory().unpin(&self.id, now);
         self.inner.released.notify_one();
     }
 }
@@ -178,8 +178,8 @@ pub struct Removed {
 }
 
 impl Inner {
-    pub(crate) fn catalog(&self) -> MutexGuard<'_, Catalog> {
-        self.catalog.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn inventory(&self) -> MutexGuard<'_, Inventory> {
+        self.inventory.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn now_ms(&self) -> u64 {
@@ -202,22 +202,22 @@ impl Inner {
         lock.lock_owned().await
     }
 
-    /// Pins an image. The image does not have to be in the catalog yet.
+    /// Pins an image. The image does not have to be in the inventory yet.
     pub(crate) fn lease(self: &Arc<Self>, id: Digest) -> Lease {
         let now = self.now_ms();
-        self.catalog().pin(id, now);
+        self.inventory().pin(id, now);
         Lease { inner: Arc::clone(self), id }
     }
 
     /// Whether all layers of an image are still on disk. Drops externally deleted layers from the
-    /// catalog.
+    /// inventory.
     pub(crate) fn is_intact(&self, record: &Record) -> bool {
         let diff_ids = record.layers.iter().map(|layer| layer.diff_id);
         let missing: BTreeSet<Digest> =
             diff_ids.filter(|diff_id| !self.disk.layer(diff_id).is_dir()).collect();
         if !missing.is_empty() {
             tracing::warn!(image = %record.id, ?missing, "layers are missing from the image store");
-            self.catalog().drop_missing_layers(&missing);
+            self.inventory().drop_missing_layers(&missing);
         }
         missing.is_empty()
     }
@@ -228,7 +228,7 @@ impl Inner {
         let inner = Arc::clone(self);
         let mut saved = Arc::clone(&self.saved_names).lock_owned().await;
         blocking("image names", move || {
-            let names = inner.catalog().names();
+            let names = inner.inventory().names();
             // `take` clears the cached copy, because a failed write may still have replaced the
             // file.
             if saved.take().as_ref() != Some(&names) {
@@ -271,18 +271,18 @@ impl Store {
     ) -> Result<Self, ImageError> {
         let disk = Disk::open(dir)?;
         let contents = disk.load()?;
-        let mut catalog = Catalog::default();
+        let mut inventory = Inventory::default();
         for record in contents.records {
-            catalog.add_image(record, 0);
+            inventory.add_image(record, 0);
         }
         for layer in contents.unreferenced {
-            catalog.add_layer(layer);
+            inventory.add_layer(layer);
         }
         for (name, target) in contents.names {
-            if catalog.image(&target.image).is_some() {
-                catalog.set_name(name, target);
+            if inventory.image(&target.image).is_some() {
+                inventory.set_name(name, target);
             } else {
-                catalog.set_collected(name, target);
+                inventory.set_collected(name, target);
             }
         }
         let leftovers = disk.leftovers()?;
@@ -301,7 +301,7 @@ impl Store {
                 registries,
                 slots: Semaphore::new(MAX_CONCURRENT_LAYERS),
                 bytes_read: AtomicU64::new(0),
-                catalog: Mutex::new(catalog),
+                inventory: Mutex::new(inventory),
                 fetching: Mutex::default(),
                 saved_names: Arc::default(),
                 opened: clock::monotonic(),
@@ -362,12 +362,12 @@ impl Store {
             return None;
         }
         let record = {
-            let catalog = self.inner.catalog();
+            let inventory = self.inner.inventory();
             let id = match reference {
                 Reference::Id(id) => *id,
-                _ => catalog.name(&request.name())?.image,
+                _ => inventory.name(&request.name())?.image,
             };
-            Arc::clone(catalog.image(&id)?)
+            Arc::clone(inventory.image(&id)?)
         };
         let lease = self.inner.lease(record.id);
         self.inner.is_intact(&record).then(|| self.image(reference.clone(), &record, lease))
@@ -425,21 +425,21 @@ impl Store {
 
     /// Lists all images, sorted by ID.
     pub fn list(&self) -> Vec<Summary> {
-        let catalog = self.inner.catalog();
+        let inventory = self.inner.inventory();
         let summary = |record: &Arc<Record>| Summary {
             id: record.id,
-            references: catalog.names_of(&record.id),
+            references: inventory.names_of(&record.id),
             size: record.size(),
             layers: record.layers.len(),
-            in_use: catalog.is_pinned(&record.id),
+            in_use: inventory.is_pinned(&record.id),
         };
-        catalog.images().map(summary).collect()
+        inventory.images().map(summary).collect()
     }
 
     /// Returns the registry's digest of the image `id`, if it was pulled under `name` and the name
     /// still refers to it.
     pub fn pulled_digest(&self, name: &Name, id: &Digest) -> Option<Digest> {
-        let target = *self.inner.catalog().name(&name.to_string())?;
+        let target = *self.inner.inventory().name(&name.to_string())?;
         target.reported.or(target.manifest).filter(|_| target.image == *id)
     }
 
@@ -457,17 +457,17 @@ impl Store {
     /// Like [`Store::remove`], but honours the platform of `request`.
     pub async fn remove_for(&self, request: &Request) -> Result<Removed, ImageError> {
         let name = request.name();
-        let (inner, reference, catalog_name) =
+        let (inner, reference, inventory_name) =
             (Arc::clone(&self.inner), request.reference.clone(), name.clone());
         let removed = blocking(&name, move || {
-            let mut catalog = inner.catalog();
+            let mut inventory = inner.inventory();
             let removal = match &reference {
-                Reference::Id(id) => catalog.remove_image(id),
-                _ => catalog.remove_name(&catalog_name),
+                Reference::Id(id) => inventory.remove_image(id),
+                _ => inventory.remove_name(&inventory_name),
             };
             let removal = removal.map_err(|error| match error {
-                RemoveError::Unknown => ImageError::NotPresent { image: catalog_name.clone() },
-                RemoveError::InUse => ImageError::InUse { image: catalog_name.clone() },
+                RemoveError::Unknown => ImageError::NotPresent { image: inventory_name.clone() },
+                RemoveError::InUse => ImageError::InUse { image: inventory_name.clone() },
             })?;
             apply_removal(&inner.disk, &removal)
         })
@@ -490,8 +490,8 @@ impl Store {
             let idle_ms = u64::try_from(min_idle.as_millis()).unwrap_or(u64::MAX);
             // Usage before the store was opened is unknown, so idle time counts from then.
             let since_ms = inner.now_ms().checked_sub(idle_ms).map_or(0, |since| since + 1);
-            let mut catalog = inner.catalog();
-            let removal = catalog.collect(&in_use, since_ms);
+            let mut inventory = inner.inventory();
+            let removal = inventory.collect(&in_use, since_ms);
             apply_removal(&inner.disk, &removal)
         })
         .await?;
@@ -503,7 +503,7 @@ impl Store {
 
     /// Records that a task uses the image, which makes it eligible for [`Store::collect_spent`].
     pub fn note_task(&self, image: &Image) {
-        self.inner.catalog().record_task_use(image.id);
+        self.inner.inventory().record_task_use(image.id);
     }
 
     /// Removes task images that have been unused for `delay`, except loaded ones. Also returns the
@@ -515,8 +515,8 @@ impl Store {
         let inner = Arc::clone(&self.inner);
         let (removed, next) = blocking("garbage collection", move || {
             let (now, delay) = (inner.now_ms(), delay.as_millis().try_into().unwrap_or(u64::MAX));
-            let mut catalog = inner.catalog();
-            let (removal, next) = catalog.collect_expired(now, delay);
+            let mut inventory = inner.inventory();
+            let (removal, next) = inventory.collect_expired(now, delay);
             let next = next.map(|due| Duration::from_millis(due.saturating_sub(now)));
             Ok((apply_removal(&inner.disk, &removal)?, next))
         })
@@ -561,7 +561,7 @@ fn must_check_source(request: &Request) -> bool {
     }
 }
 
-/// Deletes image records and moves layers to `tmp`. The caller holds the catalog lock, so nothing
+/// Deletes image records and moves layers to `tmp`. The caller holds the inventory lock, so nothing
 /// can start using them meanwhile.
 fn apply_removal(disk: &Disk, removal: &Removal) -> Result<(Removed, Vec<PathBuf>), ImageError> {
     let mut trash = Vec::new();

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! task ──► gateway:53 ──┬─► the agent         table `dns-…`, deleted by the kernel when the agent exits
-//!                       ├─► the standby       table `standby-dns-…`, between two agents
+//!                       ├─► an interim server table `standby-dns-…`, between two agents
 //!                       └─► a host resolver   the main table, used while neither is running
 //! ```
 //!

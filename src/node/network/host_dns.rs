@@ -1,9 +1,9 @@
 //! Leads the DNS queries of tasks in the host's network to the agent.
 //!
 //! ```text
-//! task ──► 127.53.x.y:53 ──┬─► the agent     table `dns-host-…`, deleted when the agent exits
-//!                          ├─► the standby   table `standby-dns-host-…`, between two agents
-//!                          └─► refused       the task continues with its next resolver
+//! task ──► 127.53.x.y:53 ──┬─► the agent          table `dns-host-…`, deleted when the agent exits
+//!                          ├─► an interim server  table `standby-dns-host-…`, between two agents
+//!                          └─► refused            the task continues with its next resolver
 //! ```
 //!
 //! `resolv.conf` has no port numbers. The address is redirected instead of bound, so that port 53
@@ -23,7 +23,7 @@ use super::{actor, dns};
 pub enum Server {
     /// The agent, whose redirect has priority.
     Agent,
-    /// The standby.
+    /// The interim process.
     Standby,
 }
 

@@ -38,7 +38,6 @@ mod compat;
 mod connections;
 mod conntrack;
 pub mod dns;
-pub mod dns_standby;
 pub mod docker_bridge;
 mod docker_user;
 pub mod drift;
@@ -51,6 +50,8 @@ pub mod floating;
 mod forward_probe;
 pub mod host_dns;
 pub mod host_links;
+pub mod interim_dns;
+pub mod interim_rules;
 pub mod ipam;
 mod iptables;
 pub mod isolation;
@@ -69,7 +70,6 @@ pub mod private_filter;
 pub mod protection;
 mod proxy;
 pub mod rules;
-pub mod rules_standby;
 mod sysctl;
 pub mod transparent_proxy;
 pub mod types;
@@ -88,6 +88,7 @@ use actor::{Actor, IsolationChange, Request};
 pub use error::NetworkError;
 use firewall::FirewallEffect;
 pub use plan::Settings;
+// The released paths.
 pub use rules::ForwardingMode;
 use stead_model::fixed_address::FixedAddresses;
 use stead_model::isolation::{Membership, RemoteMembers};
@@ -97,6 +98,7 @@ use tokio::sync::{oneshot, watch};
 use types::PortBindings;
 pub use types::{Mode, NetworkPlan, NetworkRequest, PortRequest, Protocols};
 use undeclared::HostTasks;
+pub use {interim_dns as dns_standby, interim_rules as rules_standby};
 
 /// Capacity of the actor's request queue. Each request takes a few milliseconds.
 const MAILBOX_CAPACITY: usize = 1024;
@@ -142,7 +144,7 @@ impl NetworkConfig {
     pub fn is_left(&self) -> bool {
         self.netns_dir().is_dir()
             || self.sysctls_file().exists()
-            || self.standby_file().exists()
+            || self.interim_file().exists()
             || self.host_tasks_file().exists()
     }
 
@@ -151,8 +153,8 @@ impl NetworkConfig {
         self.runtime_path("host-tasks")
     }
 
-    /// Path of the file whose deletion stops the process of [`rules_standby`].
-    fn standby_file(&self) -> PathBuf {
+    /// Path of the file whose deletion stops the process of [`interim_rules`].
+    fn interim_file(&self) -> PathBuf {
         self.runtime_path("standby-rules")
     }
 
@@ -499,11 +501,11 @@ impl Network {
         self.send(Request::ReportFaults(faults))
     }
 
-    /// Like [`Self::close`], and leaves the rules to a [standby process](rules_standby).
+    /// Like [`Self::close`], and leaves the rules to an [interim process](interim_rules).
     pub async fn close_with_standby(self) {
-        let standby = self.call(Request::CopyTables).await.map_err(std::io::Error::other);
+        let interim = self.call(Request::CopyTables).await.map_err(std::io::Error::other);
         self.close().await;
-        let started = async { standby?.start().await };
+        let started = async { interim?.start().await };
         if let Err(error) = started.await {
             tracing::warn!(%error, "network: failed to start the standby; do not flush nftables until an agent runs");
         }

@@ -1,7 +1,7 @@
 //! Consul Connect without Envoy, as a feature of the agent.
 //!
 //! ```text
-//! leader: jobs, services, intentions ──catalog──▶ `node`, in each client's agent ──table──▶ proxy
+//! leader: jobs, services, intentions ───feed────▶ `node`, in each client's agent ──table──▶ proxy
 //!    └── CA ◀──────── certificate requests ─────────┘
 //! ```
 //!

@@ -19,6 +19,6 @@ pub(super) const ALL: &[Route<Connect>] = routes! { |it: Connect, r|
     };
     Get "client/connect", Management, Node => respond(&it.node.status().await);
     Put "node-call/connect/catalog", Management, Leader
-        => leader::catalog(&it.cx.store()?, r).await;
+        => leader::feed(&it.cx.store()?, r).await;
     Put "node-call/connect/sign", Management, Leader => leader::sign(&it.cx.store()?, r).await;
 };

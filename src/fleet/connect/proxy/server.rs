@@ -21,7 +21,7 @@ use super::routes::Routes;
 use super::sockets::Sockets;
 use crate::intentions::Intention;
 
-/// Time for the agent to send the first catalog.
+/// Time for the agent to send the first feed.
 pub(super) const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval of the check for a deleted socket, which runs only while no agent watches.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -69,7 +69,7 @@ struct Server {
     shared: Arc<Shared>,
     build: String,
     state: Mutex<State>,
-    has_catalog: Notify,
+    has_feed: Notify,
     /// Each agent that waits for the exit holds a receiver.
     watchers: watch::Sender<()>,
     stop: Notify,
@@ -101,12 +101,12 @@ pub(super) async fn run(
         shared,
         build: started.build,
         state: Mutex::default(),
-        has_catalog: Notify::new(),
+        has_feed: Notify::new(),
         watchers: watch::Sender::new(()),
         stop: Notify::new(),
     });
     let idle = async {
-        timeout(START_TIMEOUT, server.has_catalog.notified()).await.unwrap_or_default();
+        timeout(START_TIMEOUT, server.has_feed.notified()).await.unwrap_or_default();
         server.shared.busy.closed().await;
     };
     tokio::select! {
@@ -160,7 +160,7 @@ impl Server {
                 routes.native = native;
                 self.shared.routes.send_replace(Arc::new(routes));
                 state.catalog = Some(digest);
-                self.has_catalog.notify_one();
+                self.has_feed.notify_one();
             }
             Request::Put { alloc, workload, digest } => {
                 let new = || Allocation::new(&self.shared);

@@ -12,7 +12,7 @@ use std::time::Duration;
 use stead_model::cni::{self, ATTRIBUTE_PREFIX, INVALID_FILES_ATTRIBUTE, MODE_PREFIX, NetworkInfo};
 use stead_model::node::NodeNetwork;
 use stead_model::{NetworkResource, Node};
-use stead_network::cni::{Catalog, PluginVersion, Settings};
+use stead_network::cni::{Inventory, PluginVersion, Settings};
 use stead_sys::inotify::{Wanted, Watch};
 
 use crate::config::ClientConfig;
@@ -29,12 +29,12 @@ const DEBOUNCE: Duration = Duration::from_millis(200);
 /// Adds the networks to a node that is about to register.
 pub(crate) fn describe(config: &ClientConfig, node: &mut Node) {
     if config.network.is_some() {
-        apply(node, &Catalog::scan(&config.cni), &BTreeMap::new());
+        apply(node, &Inventory::scan(&config.cni), &BTreeMap::new());
     }
 }
 
 /// Replaces the node's CNI networks and attributes.
-fn apply(node: &mut Node, catalog: &Catalog, versions: &BTreeMap<String, PluginVersion>) {
+fn apply(node: &mut Node, inventory: &Inventory, versions: &BTreeMap<String, PluginVersion>) {
     node.attributes.retain(|name, _| match name.strip_prefix(VERSION_PREFIX) {
         Some(plugin) => BUILT_IN.contains(&plugin),
         None => !name.starts_with(ATTRIBUTE_PREFIX) && name != INVALID_FILES_ATTRIBUTE,
@@ -43,14 +43,14 @@ fn apply(node: &mut Node, catalog: &Catalog, versions: &BTreeMap<String, PluginV
         let release = || version.release.clone().unwrap_or_else(|| "unknown".to_owned());
         node.attributes.entry(format!("{VERSION_PREFIX}{plugin}")).or_insert_with(release);
     }
-    if !catalog.invalid_files.is_empty() {
-        let errors: Vec<_> = catalog.invalid_files.iter().take(MAX_REPORTED).cloned().collect();
+    if !inventory.invalid_files.is_empty() {
+        let errors: Vec<_> = inventory.invalid_files.iter().take(MAX_REPORTED).cloned().collect();
         node.attributes.insert(INVALID_FILES_ATTRIBUTE.to_owned(), errors.join("; "));
     }
     let resources = &mut node.node_resources;
     resources.networks.retain(|network| cni::network_name(&network.mode).is_none());
     resources.node_networks.retain(|network| cni::network_name(&network.mode).is_none());
-    for (name, entry) in &catalog.networks {
+    for (name, entry) in &inventory.networks {
         let info = NetworkInfo { error: entry.error.clone(), ..entry.config.info() };
         node.attributes.extend(info.to_attributes(name));
         node.attributes.extend(entry.config.routing().to_attributes(name));
@@ -65,12 +65,12 @@ fn apply(node: &mut Node, catalog: &Catalog, versions: &BTreeMap<String, PluginV
 /// Keeps the node's description current. Returns only if the files cannot be watched.
 pub(super) async fn follow(client: &ClientContext, settings: &Settings) {
     let watch = Watch::new();
-    let (mut known, mut is_published) = (Catalog::default(), false);
+    let (mut known, mut is_published) = (Inventory::default(), false);
     loop {
         if let Ok(watch) = &watch {
             add_watches(watch, &known.watched_dirs(settings));
         }
-        let found = Catalog::scan(settings);
+        let found = Inventory::scan(settings);
         let is_changed = found != known;
         if is_changed || !is_published {
             (known, is_published) = (found.clone(), true);
@@ -106,19 +106,19 @@ fn add_watches(watch: &Watch, dirs: &[PathBuf]) {
     }
 }
 
-async fn publish(client: &ClientContext, mut catalog: Catalog) {
-    let versions = catalog.probe().await;
+async fn publish(client: &ClientContext, mut inventory: Inventory) {
+    let versions = inventory.probe().await;
     client.node_out.send_if_modified(|node| {
         let mut updated = Node::clone(node);
-        apply(&mut updated, &catalog, &versions);
+        apply(&mut updated, &inventory, &versions);
         let is_changed = updated.attributes != node.attributes;
         if is_changed {
             *node = Arc::new(updated);
         }
         is_changed
     });
-    let files = catalog.invalid_files.iter().map(|error| format!("Invalid CNI file {error}"));
-    let networks = catalog.networks.iter().filter_map(|(name, entry)| {
+    let files = inventory.invalid_files.iter().map(|error| format!("Invalid CNI file {error}"));
+    let networks = inventory.networks.iter().filter_map(|(name, entry)| {
         Some(format!("CNI network `{name}` is unavailable: {}", entry.error.as_ref()?))
     });
     for (number, message) in files.chain(networks).enumerate() {

@@ -1,4 +1,5 @@
-//! The part of Consul's catalog that DNS serves: a cache in the agent, and a copy for the standby.
+//! The part of Consul's catalog that DNS serves: a cache in the agent, and a copy for the
+//! interim server.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -52,7 +53,7 @@ impl Source for Consul {
     }
 }
 
-/// The results that the DNS standby serves.
+/// The results that the interim DNS server serves.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct CatalogSnapshot(Vec<(Request, Response)>);
 

@@ -4,7 +4,7 @@
 //! ```text
 //! stead.service                      stops the tasks, if it runs
 //! stead-shutdown.service             `stead __halt` stops those that still run
-//! stead-{tasks,helpers}.scope        shims, proxies and the DNS standby; also the network
+//! stead-{tasks,helpers}.scope        shims, proxies and the interim DNS server; also the network
 //! stead-shutdown-disks-<n>.service   only carries the order
 //! every mounted disk
 //! ```

@@ -83,9 +83,9 @@ impl Instance {
     /// resolves to its predecessor. A canary is not, because its promotion may need its dependents.
     fn progress(&self, task: &str) -> Progress {
         let is_canary = self.alloc.deployment_status.as_ref().is_some_and(|status| status.canary);
-        let is_standby = self.alloc.handover_phase() == Some(HandoverPhase::Standby) && !is_canary;
+        let is_waiting = self.alloc.handover_phase() == Some(HandoverPhase::Standby) && !is_canary;
         match self.tasks.get(task).copied().unwrap_or(Progress::Pending) {
-            Progress::Running | Progress::Healthy | Progress::Restarting if is_standby => {
+            Progress::Running | Progress::Healthy | Progress::Restarting if is_waiting => {
                 Progress::Pending
             }
             progress => progress,

@@ -53,13 +53,13 @@ use super::conntrack::ChangedPorts;
 use super::endpoint::{Assignment, EndpointRequest};
 use super::error::NetworkError;
 use super::forward_probe::Probe;
+use super::interim_rules::InterimRules;
 use super::link::{Link, RouteSocket};
 use super::nftables::{ExternalChange, Nftables};
 use super::plan::Leases;
 use super::protection::ProtectionChange;
 use super::proxy::Relay;
 use super::rules::{self, ForwardingMode};
-use super::rules_standby::Standby;
 use super::sysctl::{self, Sysctls};
 use super::types::{NetworkPlan, NetworkRequest, PortBindings};
 use super::undeclared::HostTasks;
@@ -105,7 +105,7 @@ pub(crate) enum Request {
     /// A link, address, route, policy rule or sysctl has changed.
     RoutesChanged,
     ReportFaults(watch::Sender<String>),
-    CopyTables(Reply<Standby>),
+    CopyTables(Reply<InterimRules>),
     /// Another program changed the filter table.
     FilterChanged,
     Changed(ExternalChange),
@@ -341,7 +341,7 @@ impl Actor {
                 self.repair.schedule();
             }
             Request::ReportFaults(faults) => self.repair.faults = Some(faults),
-            Request::CopyTables(reply) => reply.send(Ok(self.standby())).unwrap_or_default(),
+            Request::CopyTables(reply) => reply.send(Ok(self.interim())).unwrap_or_default(),
             Request::AddressesChanged => self.on_addresses_changed(),
             Request::FilterChanged => self.on_filter_changed(),
             Request::Changed(change) => self.on_external_change(change),

@@ -13,10 +13,10 @@ use crate::bridge_lock::{self, BridgeLock};
 use crate::docker_bridge::Rule;
 use crate::error::NetworkError;
 use crate::forward_probe::{Probe, ProbeResult};
+use crate::interim_rules::InterimRules;
 use crate::link::Link;
 use crate::nftables::{Copies, ExternalChange};
 use crate::rules::{self, Element, Family, Table, TableInput};
-use crate::rules_standby::Standby;
 use crate::types::{NetworkPlan, PlannedPort, Protocol};
 use crate::{dns, etc_files, netns, watcher};
 
@@ -93,7 +93,7 @@ impl Actor {
     }
 
     /// Returns copies of the installed tables.
-    pub(super) fn standby(&mut self) -> Standby {
+    pub(super) fn interim(&mut self) -> InterimRules {
         let (mut copies, bridge) = (Copies::default(), self.config.bridge.clone());
         if self.watching.is_some() {
             let (table, elements, alias) = self.desired_table(None);
@@ -103,7 +103,7 @@ impl Actor {
             copies.add_filter(&self.config.filter_table(), filter);
         }
         copies.add_mesh();
-        Standby { file: self.config.standby_file(), bridge, copies }
+        InterimRules { file: self.config.interim_file(), bridge, copies }
     }
 
     /// Returns the elements that redirect task DNS to a host resolver while no agent is running.

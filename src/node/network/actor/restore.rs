@@ -59,8 +59,8 @@ impl Actor {
             self.probe_forwarding();
             self.probe_dns();
         }
-        // Stops the standby process, if there is one.
-        std::fs::remove_file(self.config.standby_file()).unwrap_or_default();
+        // Stops the interim process, if there is one.
+        std::fs::remove_file(self.config.interim_file()).unwrap_or_default();
         Ok(restored)
     }
 

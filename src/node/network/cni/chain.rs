@@ -6,10 +6,10 @@ use std::time::Duration;
 use stead_sys::tasks::blocking;
 
 use super::attachment::Attachment;
-use super::catalog::no_dhcp_daemon;
 use super::config::{NetworkList, Plugin};
 use super::error::CniError;
 use super::exec::{self, Call};
+use super::inventory::no_dhcp_daemon;
 use super::{Runtime, result};
 use crate::actor::INTERFACE;
 use crate::netns;

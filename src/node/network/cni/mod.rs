@@ -1,9 +1,9 @@
 //! Attaches allocations to networks through CNI plugins (specification 0.1 to 1.1).
 //!
 //! ```text
-//! files ──config──► catalog ──► Attachment ──chain──► exec ──► plugins ──► result
-//!                                   ▲          │
-//!                                 ports     namespace
+//! files ──config──► inventory ──► Attachment ──chain──► exec ──► plugins ──► result
+//!                                     ▲          │
+//!                                   ports     namespace
 //! ```
 //!
 //! - [`config`], [`result`], [`ports`] and `attachment` are pure.
@@ -15,11 +15,11 @@
 //! ports in the host's network, whose filter runs before the plugins' DNAT.
 
 mod attachment;
-mod catalog;
 mod chain;
 pub mod config;
 mod error;
 mod exec;
+mod inventory;
 pub(crate) mod namespace;
 pub mod ports;
 pub mod result;
@@ -29,8 +29,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub use attachment::{Attachment, Phase, arguments};
-pub use catalog::{Catalog, Entry, PluginVersion};
 pub use error::CniError;
+pub use inventory::{Entry, Inventory, Inventory as Catalog, PluginVersion};
 pub use namespace::{AddressWatch, DnsRedirect, DnsSockets, tcp_socket};
 
 use crate::NetworkConfig;

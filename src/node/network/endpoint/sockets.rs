@@ -15,7 +15,7 @@ use crate::rules::{Family, ProbeTarget};
 pub(crate) const PORT: u16 = 4653;
 const BACKLOG: i32 = 64;
 
-/// Binds the sockets that receive the queries to [`RESOLVER`]. An agent and the standby process
+/// Binds the sockets that receive the queries to [`RESOLVER`]. An agent and the interim process
 /// can have them at once.
 pub async fn listen(netns: PathBuf) -> io::Result<(UdpSocket, TcpListener)> {
     inside(netns, || {

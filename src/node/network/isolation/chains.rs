@@ -388,7 +388,7 @@ fn to_host() -> Rules {
         vec![REPLY, ACCEPT],
         vec![is(Key::V6), ICMP_V6, SOLICITATION, ACCEPT],
         vec![is(Key::V6), ICMP_V6, ADVERTISEMENT, ACCEPT],
-        // The DNS server of the agent or its standby.
+        // The DNS server of the agent or its interim process.
         vec![is(Key::V4), Plain(E::Redirected), to_loopback, ACCEPT],
     ];
     let route = || In(vec![Field::Port], Set::Routes);

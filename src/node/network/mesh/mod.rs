@@ -35,7 +35,7 @@ pub const LINK: &str = "stead-wg";
 /// Name of the `inet` table.
 pub(crate) const TABLE: &str = "mesh-stead";
 
-/// Locks the table that this process has installed, which [`crate::rules_standby`] copies.
+/// Locks the table that this process has installed, which [`crate::interim_rules`] copies.
 pub(crate) fn installed_table() -> MutexGuard<'static, Option<table::Table>> {
     static INSTALLED: Mutex<Option<table::Table>> = Mutex::new(None);
     INSTALLED.lock().unwrap_or_else(PoisonError::into_inner)

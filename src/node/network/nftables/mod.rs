@@ -5,6 +5,7 @@
 //! chain before the commit and the deleted chain after it, match the rules of neither, and have its
 //! connection refused. Tables are therefore updated in place, and recreated only if that fails.
 
+mod copies;
 mod decode;
 mod docker_bridge;
 mod encode;
@@ -12,15 +13,14 @@ pub(crate) mod endpoint;
 mod filter;
 mod isolation;
 mod mesh;
-mod standby;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeSet;
 use std::io;
 
+pub(crate) use copies::Copies;
 use encode::TableLifetime;
-pub(crate) use standby::Copies;
 
 use super::docker_bridge::Rule;
 use super::nfnetlink::Netlink;

@@ -15,8 +15,8 @@ use stead_sys::clock;
 use tokio::time::timeout;
 
 use super::Ingress;
-use super::catalog::may_route;
-use super::catalog::rpc::{self, Drain};
+use super::feed::may_route;
+use super::feed::rpc::{self, Drain};
 use super::node::controller::Applied;
 
 /// Time for a controller to remove a deregistered allocation from its table.

@@ -1,13 +1,13 @@
 //! The ingress as a feature of the agent.
 //!
 //! ```text
-//! leader's state ──catalog──▶ controller, on each node ──table──▶ proxy process
+//! leader's state ───feed────▶ controller, on each node ──table──▶ proxy process
 //!       │ ▲                        ▲ release ports, drain
 //!       ▼ │ variables              └── client
 //!     leader: owners of names, certificates
 //! ```
 //!
-//! - `catalog` reads everything in the state that routes depend on.
+//! - `feed` reads everything in the state that routes depend on.
 //! - `leader` runs the cluster-wide work, and `node` drives the node's proxy.
 //! - `drain` makes allocations wait for the proxies, and `report` collects the nodes' state.
 //! - `protection` closes the ports through which clients would bypass a route.
@@ -18,8 +18,8 @@
 //! and nothing else runs.
 
 mod address;
-mod catalog;
 mod drain;
+mod feed;
 mod leader;
 mod node;
 mod protection;
@@ -70,7 +70,7 @@ pub struct Ingress {
     protection: protection::Protection,
     /// The result of the controller's last table.
     applied: watch::Sender<Applied>,
-    /// Makes the controller read the catalog, even if that has not changed.
+    /// Makes the controller read the feed, even if that has not changed.
     refresh: Notify,
     /// Stops the controller and the leader's work.
     stop: CancellationToken,
@@ -92,7 +92,7 @@ impl Feature for Ingress {
     }
 
     fn node_methods(self: Arc<Self>) -> Vec<NodeMethod> {
-        let mut methods = catalog::rpc::methods(&self.cx, self.settings.clone());
+        let mut methods = feed::rpc::methods(&self.cx, self.settings.clone());
         methods.push(sleep::method(&self));
         methods
     }
@@ -137,7 +137,7 @@ impl Feature for Ingress {
     fn admit(&self, job: &mut Job, origin: JobOrigin) -> Result<Vec<String>, Vec<String>> {
         let mut errors = sleep::policy::errors(job);
         if let Some(server) = self.server.as_ref().filter(|_| origin == JobOrigin::Submitted) {
-            errors.extend(catalog::excess(&server.state(), &self.settings(), job));
+            errors.extend(feed::excess(&server.state(), &self.settings(), job));
         }
         if errors.is_empty() { Ok(Vec::new()) } else { Err(errors) }
     }

@@ -14,7 +14,7 @@ use stead_network::local_peer::host_addresses;
 use tokio::time::timeout;
 
 use super::Ingress;
-use super::catalog::Guards;
+use super::feed::Guards;
 use super::node::controller::Listener;
 use super::node::controller::external::Selection;
 

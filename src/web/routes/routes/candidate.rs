@@ -27,7 +27,7 @@ pub(super) struct Candidate<'a> {
     pub rule: Option<Rule>,
     pub priority: Priority,
     /// Whether the route yields to the live routes of its service.
-    pub is_standby: bool,
+    pub is_demoted: bool,
     pub needs_certificate: bool,
     pub entry: Entry,
     /// Empty with an error, as is `service`.
@@ -60,7 +60,7 @@ impl<'a> Candidate<'a> {
             router,
             rule: router.rule.clone(),
             priority: router.priority,
-            is_standby: false,
+            is_demoted: false,
             needs_certificate: false,
             entry,
             steps: Vec::new(),

@@ -33,11 +33,11 @@ pub(super) fn select<'a>(
         of_namespace(jobs, claims, problems)
     };
     let mut routes: Vec<Candidate<'a>> = groups.into_values().filter_map(merge).collect();
-    demote_standby(&mut routes);
+    demote_unserved(&mut routes);
     // Among equals, a refusal or a restriction must not be bypassed.
     routes.sort_by_key(|it| {
         let restrictions = (it.needs_certificate, it.steps.len());
-        (Reverse(it.priority), it.is_standby, it.error.is_none(), Reverse(restrictions))
+        (Reverse(it.priority), it.is_demoted, it.error.is_none(), Reverse(restrictions))
     });
     for route in &mut routes {
         let backends = &mut route.service.backends;
@@ -123,7 +123,7 @@ fn of_namespace<'a>(
 
 /// A route whose instances are starting or gone must not hide the routes that their predecessors
 /// or successors serve.
-fn demote_standby(routes: &mut [Candidate<'_>]) {
+fn demote_unserved(routes: &mut [Candidate<'_>]) {
     let key = |it: &Candidate<'_>| {
         let source = it.variant.source;
         (source.namespace.clone(), source.job.clone(), source.name.clone())
@@ -136,7 +136,7 @@ fn demote_standby(routes: &mut [Candidate<'_>]) {
     for route in routes.iter_mut().filter(|it| !it.is_live()) {
         if let Some(priority) = lowest.get(&key(route)) {
             route.priority = route.priority.min(*priority);
-            route.is_standby = true;
+            route.is_demoted = true;
         }
     }
 }

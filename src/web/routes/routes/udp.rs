@@ -48,7 +48,7 @@ pub(super) fn entry(
 pub(super) fn divide(routes: &mut [Candidate<'_>], problems: &mut Vec<Problem>) {
     let is_valid = |it: &&mut Candidate<'_>| it.router.kind == Kind::Udp && it.error.is_none();
     let mut routes: Vec<_> = routes.iter_mut().filter(is_valid).collect();
-    routes.sort_by_key(|it| (it.is_standby, Reverse((it.name(), it.variant.newest))));
+    routes.sort_by_key(|it| (it.is_demoted, Reverse((it.name(), it.variant.newest))));
     let mut owners = BTreeMap::<String, (String, &Variant<'_>)>::new();
     for route in routes {
         let (name, mut refusal) = (route.router.name.clone(), None);

@@ -1,4 +1,4 @@
-//! The leader's responses to nodes: the catalog of Connect services, and certificates.
+//! The leader's responses to nodes: the feed of Connect services, and certificates.
 
 pub(super) mod intentions;
 mod scan;
@@ -14,7 +14,7 @@ use stead_state::Table;
 use stead_sys::error::{self, ErrorKind};
 
 use crate::catalog::{
-    Catalog, Destination, FullCatalog, FullSignResponse, Instance, SignRequest, SignResponse,
+    Catalog, Destination, Feed, FullSignResponse, Instance, SignRequest, SignResponse,
 };
 use crate::identity::{self, Authority, IdentityError, ServiceId};
 
@@ -33,7 +33,7 @@ async fn authority(store: &Store) -> NodeApiResult<Authority> {
 }
 
 /// Serves a node's blocking query.
-pub(super) async fn catalog(
+pub(super) async fn feed(
     store: &Store,
     request: FeatureRequest<'_>,
 ) -> NodeApiResult<FeatureResponse> {
@@ -53,7 +53,7 @@ pub(super) async fn catalog(
             services: destinations(services),
             intentions: intentions::stored(store)?,
         };
-        Ok(FullCatalog { base, native })
+        Ok(Feed { base, native })
     };
     authority(store).await?;
     let tables = [Table::Jobs, Table::Services, Table::Allocs, Table::Variables];

@@ -128,10 +128,10 @@ fn native_instance(alloc: &Allocation, name: &str) -> Instance {
 
 fn is_healthy(alloc: &Allocation, name: &str) -> bool {
     let is_canary = alloc.deployment_status.as_ref().is_some_and(|status| status.canary);
-    let is_standby = alloc.handover_phase() == Some(HandoverPhase::Standby) && !is_canary;
+    let is_waiting = alloc.handover_phase() == Some(HandoverPhase::Standby) && !is_canary;
     let mut own = alloc.services.iter().filter(|it| it.name == name && it.task.is_empty());
     let is_passing = own.any(|it| !it.withdrawn && it.status == CheckStatus::Success);
-    is_passing && !is_standby && alloc.client_status != ClientStatus::Unknown
+    is_passing && !is_waiting && alloc.client_status != ClientStatus::Unknown
 }
 
 fn has_native(state: &State, alloc: &Allocation, name: &str) -> bool {

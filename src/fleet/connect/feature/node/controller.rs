@@ -1,4 +1,4 @@
-//! Brings the proxy to the state that the members, the catalog and the certificates call for.
+//! Brings the proxy to the state that the members, the feed and the certificates call for.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,12 +13,12 @@ use tokio::time::sleep;
 
 use super::Node;
 use super::leaf::Leaf;
-use crate::catalog::{Catalog, FullCatalog};
+use crate::catalog::{Catalog, Feed};
 use crate::plan::Plan;
 use crate::proxy::{Applied, CONSUL_PREFIX, Desired, Sandbox, Workload};
 
 /// The causes of the waits that every start has.
-const NO_CATALOG: &str = "the leader has not sent the services yet";
+const NO_FEED: &str = "the leader has not sent the services yet";
 const NO_CERTIFICATE: &str = "the leader has not signed a certificate yet";
 
 /// The state of a member whose network is set up.
@@ -38,13 +38,13 @@ struct Controller<'a> {
 
 /// Runs the controller. Drop the future to stop it.
 pub(super) async fn run(node: &Arc<Node>, client: &ClientEndpoint) {
-    let (mut members, mut catalogs) = (client.connect_members(), node.catalog.subscribe());
+    let (mut members, mut feeds) = (client.connect_members(), node.feed.subscribe());
     let mut controller = Controller { node, entries: BTreeMap::new(), roots: Vec::new() };
     let (mut delay, mut last_retry) = (RESTART_BACKOFF.first(), clock::monotonic());
     loop {
         let current = members.borrow_and_update().clone();
-        let catalog = catalogs.borrow_and_update().clone();
-        let (applied, has_failed) = controller.apply(&current, catalog.as_deref(), client).await;
+        let feed = feeds.borrow_and_update().clone();
+        let (applied, has_failed) = controller.apply(&current, feed.as_deref(), client).await;
         let retry = async {
             if !has_failed {
                 node.proxy.exited(&applied).await;
@@ -56,7 +56,7 @@ pub(super) async fn run(node: &Arc<Node>, client: &ClientEndpoint) {
         };
         let waited = tokio::select! {
             changed = members.changed() => if changed.is_ok() { continue } else { return },
-            changed = catalogs.changed() => if changed.is_ok() { continue } else { return },
+            changed = feeds.changed() => if changed.is_ok() { continue } else { return },
             () = node.signed.notified() => continue,
             waited = retry => waited,
         };
@@ -69,19 +69,19 @@ impl Controller<'_> {
     async fn apply(
         &mut self,
         members: &Members,
-        full: Option<&FullCatalog>,
+        full: Option<&Feed>,
         client: &ClientEndpoint,
     ) -> (Applied, bool) {
-        let catalog = full.map(|full| &full.base);
+        let feed = full.map(|full| &full.base);
         let native = full.map(|full| full.native.clone()).unwrap_or_default();
         self.update_plans(members).await;
-        if let Some(catalog) = catalog {
-            self.request_certificates(catalog);
+        if let Some(feed) = feed {
+            self.request_certificates(feed);
         }
-        let mut desired = Desired { catalog, allocations: BTreeMap::new() };
+        let mut desired = Desired { catalog: feed, allocations: BTreeMap::new() };
         let mut obstacles = BTreeMap::new();
         for id in members.keys() {
-            let prepared = self.entries.get(id).map(|entry| entry.prepare(catalog)).transpose();
+            let prepared = self.entries.get(id).map(|entry| entry.prepare(feed)).transpose();
             let prepared = prepared.unwrap_or_else(|obstacle| {
                 obstacles.insert(id.clone(), obstacle);
                 None
@@ -123,9 +123,9 @@ impl Controller<'_> {
         }
     }
 
-    fn request_certificates(&mut self, catalog: &Catalog) {
-        let has_new_roots = self.roots != catalog.roots;
-        self.roots.clone_from(&catalog.roots);
+    fn request_certificates(&mut self, feed: &Catalog) {
+        let has_new_roots = self.roots != feed.roots;
+        self.roots.clone_from(&feed.roots);
         for (id, entry) in &mut self.entries {
             let services = entry.plan.as_ref().map(Plan::services).unwrap_or_default();
             entry.leaves.retain(|service, _| !has_new_roots && services.contains(service.as_str()));
@@ -150,7 +150,7 @@ impl Controller<'_> {
         }
         let before = self.node.problems.send_replace(problems.clone());
         for (id, cause) in &problems {
-            if before.get(id) != Some(cause) && ![NO_CATALOG, NO_CERTIFICATE].contains(&&**cause) {
+            if before.get(id) != Some(cause) && ![NO_FEED, NO_CERTIFICATE].contains(&&**cause) {
                 tracing::warn!(alloc = %id, %cause, "connect: failed to configure an allocation");
             }
         }
@@ -159,9 +159,9 @@ impl Controller<'_> {
 
 impl Entry {
     /// Returns the configuration for the proxy, or the obstacle to it.
-    fn prepare(&self, catalog: Option<&Catalog>) -> Result<(Sandbox, Workload), Readiness> {
+    fn prepare(&self, feed: Option<&Catalog>) -> Result<(Sandbox, Workload), Readiness> {
         let plan = self.plan.as_ref().map_err(|cause| Readiness::Failed(cause.clone()))?;
-        let catalog = catalog.ok_or_else(|| Readiness::Waiting(NO_CATALOG.to_owned()))?;
+        let feed = feed.ok_or_else(|| Readiness::Waiting(NO_FEED.to_owned()))?;
         let mut credentials = BTreeMap::new();
         for (service, leaf) in &self.leaves {
             let state = leaf.state();
@@ -176,8 +176,8 @@ impl Entry {
             namespace: alloc.namespace.clone(),
             listeners: plan.listeners.clone(),
             credentials,
-            trust_domain: catalog.trust_domain.clone(),
-            roots: catalog.roots.clone(),
+            trust_domain: feed.trust_domain.clone(),
+            roots: feed.roots.clone(),
         };
         Ok((Sandbox { netns: netns.clone(), shared_dir: shared_dir.clone() }, workload))
     }

@@ -1,9 +1,9 @@
 //! Runs the node's Connect proxy for the allocations of its client.
 //!
 //! ```text
-//! client ──members──▶ `controller` ──listeners, certificates, catalog──▶ proxy process
+//! client ──members──▶ `controller` ──listeners, certificates, feed──▶ proxy process
 //!    ▲───readiness───────┘   ▲ ▲
-//!                  catalog ──┘ └── `leaf`: one certificate per service and allocation
+//!                     feed ──┘ └── `leaf`: one certificate per service and allocation
 //! ```
 //!
 //! Without members or `native` tasks, nothing runs and the leader is not queried. While the servers
@@ -24,7 +24,7 @@ use stead_sys::tasks::TaskSet;
 use stead_view::ConnectNode;
 use tokio::sync::{Notify, watch};
 
-use crate::catalog::FullCatalog;
+use crate::catalog::Feed;
 use crate::proxy::Proxy;
 
 /// The proxy's directory in the data directory.
@@ -37,8 +37,8 @@ pub(super) struct Node {
     cx: Arc<Context>,
     proxy: Proxy,
     tasks: TaskSet,
-    /// The leader's last catalog, while the node has members or native tasks.
-    catalog: watch::Sender<Option<Arc<FullCatalog>>>,
+    /// The leader's last feed, while the node has members or native tasks.
+    feed: watch::Sender<Option<Arc<Feed>>>,
     /// Notified when a certificate request has succeeded or failed.
     signed: Notify,
     /// The causes for which members lack their current configuration.
@@ -52,7 +52,7 @@ impl Node {
             cx: Arc::clone(cx),
             proxy: Proxy::new(cx.config.data_dir.join(DIR), "/proc/self/exe"),
             tasks: TaskSet::new("connect", &cx.tasks.stop_token()),
-            catalog: watch::Sender::default(),
+            feed: watch::Sender::default(),
             signed: Notify::new(),
             problems: watch::Sender::default(),
             native_leaves: native::Leaves::default(),
@@ -66,7 +66,7 @@ impl Node {
         self.tasks.spawn("controller", async move {
             tokio::select! {
                 () = stop.cancelled() => {}
-                () = node.follow_catalog(&client) => {}
+                () = node.follow_feed(&client) => {}
                 () = Box::pin(controller::run(&node, &client)) => {}
             }
         });
@@ -99,18 +99,18 @@ impl Node {
         }
     }
 
-    async fn follow_catalog(&self, client: &ClientEndpoint) {
+    async fn follow_feed(&self, client: &ClientEndpoint) {
         let mut known: Option<String> = None;
         while self.wait_for_use(client, true).await {
             let next = tokio::select! {
-                next = self.cx.next_catalog::<FullCatalog>("connect/catalog", known.as_deref()) => {
+                next = self.cx.next_catalog::<Feed>("connect/catalog", known.as_deref()) => {
                     Some(next)
                 }
                 _ = self.wait_for_use(client, false) => None,
             };
             known = next.as_ref().map(|next| next.digest.clone());
             let next = next.map(|next| Arc::new(next.value));
-            let previous = self.catalog.send_replace(next.clone());
+            let previous = self.feed.send_replace(next.clone());
             if previous.zip(next).is_some_and(|(old, new)| old.base.roots != new.base.roots) {
                 self.native_leaves.retain(|_| false);
             }

@@ -1,4 +1,4 @@
-//! Serves native tasks from the node's catalog: their certificates, the intentions and the instances.
+//! Serves native tasks from the node's feed: their certificates, the intentions and the instances.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
@@ -15,13 +15,13 @@ use tokio::time::timeout;
 
 use super::Node;
 use super::leaf::{Leaf, State};
-use crate::catalog::{Destination, FullCatalog, Instance};
+use crate::catalog::{Destination, Feed, Instance};
 use crate::identity::{self, ServiceId};
 use crate::intentions;
 
-/// Time for which a request waits for the first catalog or certificate.
+/// Time for which a request waits for the first feed or certificate.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time after which a list of instances comes from the node's catalog instead of the leader.
+/// Time after which a list of instances comes from the node's feed instead of the leader.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The certificates that native tasks have requested, by allocation and service. The lock is never
@@ -55,11 +55,11 @@ fn index_of(value: &impl Hash) -> Index {
 }
 
 impl TaskSession {
-    async fn catalog(&self) -> Result<Arc<FullCatalog>, String> {
-        let mut catalogs = self.node.catalog.subscribe();
-        drop(timeout(START_TIMEOUT, catalogs.wait_for(Option::is_some)).await);
-        let catalog = catalogs.borrow().clone();
-        catalog.ok_or_else(|| "the leader has not sent the Connect services yet".to_owned())
+    async fn feed(&self) -> Result<Arc<Feed>, String> {
+        let mut feeds = self.node.feed.subscribe();
+        drop(timeout(START_TIMEOUT, feeds.wait_for(Option::is_some)).await);
+        let feed = feeds.borrow().clone();
+        feed.ok_or_else(|| "the leader has not sent the Connect services yet".to_owned())
     }
 
     /// Subscribes to a certificate, and requests it on first use.
@@ -79,26 +79,26 @@ impl TaskSession {
     }
 
     /// Finds a service as an upstream does: in the task's namespace, in `default`, then anywhere.
-    fn find<'a>(&self, catalog: &'a FullCatalog, name: &str) -> Option<&'a Destination> {
-        let named = catalog.base.services.iter().filter(|it| it.id.name.eq_ignore_ascii_case(name));
+    fn find<'a>(&self, feed: &'a Feed, name: &str) -> Option<&'a Destination> {
+        let named = feed.base.services.iter().filter(|it| it.id.name.eq_ignore_ascii_case(name));
         named
             .min_by_key(|it| (it.id.namespace != self.task.namespace, it.id.namespace != "default"))
     }
 
-    fn identify(&self, catalog: &FullCatalog, text: &str) -> Option<ServiceId> {
+    fn identify(&self, feed: &Feed, text: &str) -> Option<ServiceId> {
         if !identity::is_name(text) {
-            return identity::of_uri(text, &catalog.base.trust_domain);
+            return identity::of_uri(text, &feed.base.trust_domain);
         }
-        let other = self.find(catalog, text).filter(|_| !self.provides(text));
+        let other = self.find(feed, text).filter(|_| !self.provides(text));
         Some(other.map_or_else(|| self.own_id(text), |found| found.id.clone()))
     }
 
-    fn listed(&self, catalog: &FullCatalog, name: &str) -> Vec<Endpoint> {
-        let Some(service) = self.find(catalog, name) else { return Vec::new() };
+    fn listed(&self, feed: &Feed, name: &str) -> Vec<Endpoint> {
+        let Some(service) = self.find(feed, name) else { return Vec::new() };
         let endpoint = |instance: &Instance| Endpoint {
             alloc: instance.alloc_id.clone(),
             address: instance.address,
-            is_native: catalog.native.contains(&instance.address),
+            is_native: feed.native.contains(&instance.address),
             datacenter: identity::datacenter(&service.id.namespace),
         };
         service.instances.iter().map(endpoint).collect()
@@ -116,12 +116,12 @@ impl Session for TaskSession {
 
     fn roots(&self, known: Index) -> Pending<'_, (Index, Value)> {
         Box::pin(async move {
-            let mut changes = self.node.catalog.subscribe();
-            let mut catalog = self.catalog().await?;
-            while index_of(&catalog.base.roots) == known && changes.changed().await.is_ok() {
-                catalog = self.catalog().await?;
+            let mut changes = self.node.feed.subscribe();
+            let mut feed = self.feed().await?;
+            while index_of(&feed.base.roots) == known && changes.changed().await.is_ok() {
+                feed = self.feed().await?;
             }
-            let (roots, domain) = (&catalog.base.roots, &catalog.base.trust_domain);
+            let (roots, domain) = (&feed.base.roots, &feed.base.trust_domain);
             let id = |pem: &String| format!("{:012x}", index_of(pem));
             let describe = |pem: &String| {
                 let is_active = roots.first() == Some(pem);
@@ -139,7 +139,7 @@ impl Session for TaskSession {
     fn leaf<'a>(&'a self, service: &'a str, known: Index) -> Pending<'a, (Index, Value)> {
         Box::pin(async move {
             loop {
-                let (catalog, mut states) = (self.catalog().await?, self.certificate(service)?);
+                let (feed, mut states) = (self.feed().await?, self.certificate(service)?);
                 drop(timeout(START_TIMEOUT, states.wait_for(|it| it.credentials.is_some())).await);
                 let State { for_consul, not_after, error, .. } = states.borrow_and_update().clone();
                 let Some(leaf) = for_consul.filter(|_| not_after > now()) else {
@@ -148,8 +148,7 @@ impl Session for TaskSession {
                 };
                 let index = index_of(&leaf.certificate);
                 if index != known {
-                    let uri =
-                        identity::consul_uri(&catalog.base.trust_domain, &self.own_id(service));
+                    let uri = identity::consul_uri(&feed.base.trust_domain, &self.own_id(service));
                     let body = json!({
                         "CertPEM": leaf.certificate, "PrivateKeyPEM": leaf.key,
                         "Service": service, "ServiceURI": uri, "ValidAfter": "1970-01-01T00:00:00Z",
@@ -168,13 +167,13 @@ impl Session for TaskSession {
 
     fn decide<'a>(&'a self, source: &'a str, destination: &'a str) -> Pending<'a, Verdict> {
         Box::pin(async move {
-            let catalog = self.catalog().await?;
-            let ends = self.identify(&catalog, source).zip(self.identify(&catalog, destination));
+            let feed = self.feed().await?;
+            let ends = self.identify(&feed, source).zip(self.identify(&feed, destination));
             let Some((source, destination)) = ends else {
                 let reason = "the identity is not that of a service of this cluster".to_owned();
                 return Ok(Verdict { is_allowed: false, reason });
             };
-            let Some(rule) = intentions::decide(&catalog.base.intentions, &source, &destination)
+            let Some(rule) = intentions::decide(&feed.base.intentions, &source, &destination)
             else {
                 return Ok(Verdict { is_allowed: true, reason: "no intention matches".to_owned() });
             };
@@ -192,13 +191,13 @@ impl Session for TaskSession {
         expected: &'a [&'a str],
     ) -> Pending<'a, Vec<Endpoint>> {
         Box::pin(async move {
-            let catalog = self.catalog().await?;
-            let found = self.listed(&catalog, name);
+            let feed = self.feed().await?;
+            let found = self.listed(&feed, name);
             if expected.iter().all(|alloc| found.iter().any(|it| it.alloc.as_str() == *alloc)) {
                 return Ok(found);
             }
             // A client that watches the health of services would not repeat its request.
-            let next = self.node.cx.next_catalog::<FullCatalog>("connect/catalog", None);
+            let next = self.node.cx.next_catalog::<Feed>("connect/catalog", None);
             Ok(timeout(REFRESH_TIMEOUT, next)
                 .await
                 .map_or(found, |it| self.listed(&it.value, name)))

@@ -18,7 +18,7 @@ use stead_sys::tasks::TaskSet;
 use super::{Domain, Listener, Scope, ServiceLookup};
 use crate::fingerprint;
 
-/// Delay between attempts while the previous agent or its standby has the port.
+/// Delay between attempts while the previous agent or its interim process has the port.
 const TAKEOVER_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of such attempts.
 const TAKEOVER_ATTEMPTS: u32 = 60;

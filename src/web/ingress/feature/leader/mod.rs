@@ -16,7 +16,7 @@ use stead_sys::{error, ids};
 use tokio::sync::watch;
 
 use super::Ingress;
-use super::catalog::{self, CLAIMS_PREFIX, Catalog, Items, Pace, Query, encode_claims};
+use super::feed::{self, CLAIMS_PREFIX, Feed, Items, Pace, Query, encode_claims};
 use crate::feature::variables;
 
 /// Path of the variable whose item `key` signs the cookies of logins.
@@ -27,7 +27,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(super) struct Snapshot {
     pub settings: Arc<ExtendedSettings>,
-    pub catalog: Catalog,
+    pub feed: Feed,
     pub routes: ExtendedRoutes,
 }
 
@@ -51,7 +51,7 @@ async fn work(
         let (mut last, mut pace) = (first, Pace::default());
         while let Some(snapshot) = next(server, &mut settings, Some(&last)).await {
             sender.send_replace(Arc::clone(&snapshot));
-            pace.record(snapshot.catalog.sources.len());
+            pace.record(snapshot.feed.sources.len());
             pace.wait().await;
             last = snapshot;
         }
@@ -73,24 +73,24 @@ async fn next(
         // Certificates are maintained after the last route has gone.
         query.always |= last.is_some();
         query.known = match last {
-            Some(last) => (last.settings == current).then(|| last.catalog.digest.clone()),
+            Some(last) => (last.settings == current).then(|| last.feed.digest.clone()),
             None => Some(String::new()),
         };
         let read = async {
-            let catalog = catalog::watch(server, None, &query).await;
-            if let Err(error) = &catalog {
+            let feed = feed::watch(server, None, &query).await;
+            if let Err(error) = &feed {
                 tracing::warn!(error = %error::chain(error), "ingress: failed to read the routes");
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
-            catalog.ok()
+            feed.ok()
         };
-        let catalog = tokio::select! {
+        let feed = tokio::select! {
             changed = settings.changed() => changed.map(|()| None).ok()?,
-            catalog = read, if current.enabled || last.is_some() => catalog,
+            feed = read, if current.enabled || last.is_some() => feed,
         };
-        if let Some(catalog) = catalog {
-            let routes = catalog.routes(&current);
-            return Some(Arc::new(Snapshot { settings: current, catalog, routes }));
+        if let Some(feed) = feed {
+            let routes = feed.routes(&current);
+            return Some(Arc::new(Snapshot { settings: current, feed, routes }));
         }
     }
 }
@@ -120,7 +120,7 @@ async fn write_variables(server: &Server, snapshot: &Snapshot) -> Result<(), Ser
     for path in stored.keys().filter(|path| !wanted.contains_key(*path)) {
         store.delete(path).await?;
     }
-    if !snapshot.catalog.variables.contains_key(LOGIN_PATH) {
+    if !snapshot.feed.variables.contains_key(LOGIN_PATH) {
         let key = [ids::uuid(), ids::uuid()].concat();
         store.create(LOGIN_PATH, Items::from([("key".to_owned(), key)])).await?;
     }

@@ -9,7 +9,7 @@ use stead_routes::settings::WEBSECURE;
 use stead_state::State;
 
 use crate::feature::Ingress;
-use crate::feature::catalog::{self, Catalog, Query, may_route};
+use crate::feature::feed::{self, Feed, Query, may_route};
 
 /// Whether `job` can get the host port `number` by its own choice: as a static one, or from a range.
 fn requests(job: &Job, number: u16) -> bool {
@@ -26,9 +26,9 @@ fn requests(job: &Job, number: u16) -> bool {
 
 /// Returns the entry points' ports that `job` would take from `routes`. A job that has a port already
 /// takes nothing.
-fn taken_ports(job: &Job, catalog: &Catalog, routes: &ExtendedRoutes) -> BTreeSet<u16> {
+fn taken_ports(job: &Job, feed: &Feed, routes: &ExtendedRoutes) -> BTreeSet<u16> {
     let has = |port: u16| {
-        let mut uses = catalog.ports.iter().filter(|used| used.port == port);
+        let mut uses = feed.ports.iter().filter(|used| used.port == port);
         uses.any(|used| used.namespace == job.namespace && used.job == job.id)
     };
     let udp = routes.extensions.udp_entry_points.iter().map(|it| &it.base);
@@ -45,8 +45,8 @@ impl Ingress {
         if !settings.enabled || !query.ports.iter().any(|port| requests(job, *port)) {
             return None;
         }
-        let catalog = catalog::read(self.server.as_ref()?, None, &query).ok()??;
-        let port = taken_ports(job, &catalog, &catalog.routes(&settings)).pop_first()?;
+        let feed = feed::read(self.server.as_ref()?, None, &query).ok()??;
+        let port = taken_ports(job, &feed, &feed.routes(&settings)).pop_first()?;
         Some(format!(
             "static port {port} would be taken from the routes of the ingress, so the job needs a \
              management token; hint: remove `static` and add a tag such as `ingress=app.example.com`"
@@ -66,8 +66,8 @@ impl Ingress {
         let query = Query { always: true, ..Query::of(&settings) };
         let mut warnings = Vec::new();
         let server = self.server.as_ref().filter(|_| is_wanted);
-        if let Some(catalog) = server.and_then(|it| catalog::read(it, None, &query).ok()?) {
-            for port in taken_ports(job, &catalog, &catalog.routes(&settings)) {
+        if let Some(feed) = server.and_then(|it| feed::read(it, None, &query).ok()?) {
+            for port in taken_ports(job, &feed, &feed.routes(&settings)) {
                 warnings.push(format!(
                     "static port {port} is an entry point of the ingress, which stops serving its \
                      routes there on the job's nodes; hint: remove `static` and add a tag such as \
@@ -77,10 +77,10 @@ impl Ingress {
         }
         let port = settings.entry_point(WEBSECURE).map(|entry| entry.address.port());
         if let Some(port) = port.filter(|_| is_routed) {
-            let is_other = |used: &&catalog::JobPort| {
+            let is_other = |used: &&feed::JobPort| {
                 used.port == port && (&used.namespace, &used.job) != (&job.namespace, &job.id)
             };
-            let uses = catalog::job_ports(state, &[port], None);
+            let uses = feed::job_ports(state, &[port], None);
             let taken: BTreeSet<_> = uses.iter().filter(is_other).map(|it| &it.node).collect();
             let mut live = state.nodes().filter(|node| node.status != NodeStatus::Down);
             if !taken.is_empty() && live.all(|node| taken.contains(&node.id)) {

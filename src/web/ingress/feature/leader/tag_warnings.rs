@@ -7,7 +7,7 @@ use stead_routes::settings::{has_ingress_tag, has_traefik_tag};
 use stead_server::Server;
 use stead_state::State;
 
-use crate::feature::catalog::{may_route, preview};
+use crate::feature::feed::{may_route, preview};
 
 const MAX_WARNINGS: usize = 50;
 

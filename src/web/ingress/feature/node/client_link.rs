@@ -43,7 +43,7 @@ impl IngressHooks for ClientLink {
             let is_entry_point = |port: u16| settings.ports().any(|it| it == port);
             let mut ports = alloc.allocated_resources.shared.ports.iter();
             if ports.any(|port| is_entry_point(port.value)) {
-                // Every catalog from that index on lists the allocation's ports.
+                // Every feed from that index on lists the allocation's ports.
                 ingress.wait_until_applied(alloc.create_index, RELEASE_TIMEOUT).await;
             }
         }

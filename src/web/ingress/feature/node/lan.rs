@@ -12,17 +12,17 @@ use stead_proxy::FailedBackend;
 use stead_routes::table::{Backend, Table};
 use tokio::net::TcpStream;
 
-use crate::feature::catalog::{Catalog, LanLink, Placement};
+use crate::feature::feed::{Feed, LanLink, Placement};
 
 const PROBE_TIMEOUT: Duration = Duration::from_millis(400);
 const MAX_PROBES: usize = 64;
 
 /// Returns the addresses of such instances on `node`.
-pub(super) fn backends(table: &Table, catalog: &Catalog, node: &NodeId) -> BTreeSet<SocketAddr> {
+pub(super) fn backends(table: &Table, feed: &Feed, node: &NodeId) -> BTreeSet<SocketAddr> {
     let http = table.http.iter().flat_map(|route| &route.service.backends);
     let all = http.chain(table.tcp.iter().flat_map(|route| &route.backends));
     let is_on_lan = |backend: &&Backend| {
-        let at = catalog.allocs.get(&backend.alloc);
+        let at = feed.allocs.get(&backend.alloc);
         at.is_some_and(|at| at.node == *node && at.lan == Some(LanLink::Only))
     };
     all.filter(is_on_lan).map(|backend| backend.address).collect()

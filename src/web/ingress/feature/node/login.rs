@@ -18,7 +18,7 @@ use stead_ui::SiteKey;
 use tokio::net::UnixListener;
 
 use crate::feature::Ingress;
-use crate::feature::catalog::Catalog;
+use crate::feature::feed::Feed;
 use crate::feature::leader::LOGIN_PATH;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -77,11 +77,11 @@ impl Ingress {
     }
 
     /// Fills in the logins of `table`. Without ACLs they get no key, and so answer 503.
-    pub(super) fn complete_logins(&self, table: &mut Table, catalog: &Catalog) {
+    pub(super) fn complete_logins(&self, table: &mut Table, feed: &Feed) {
         if !table.http.iter().any(needs_acls) {
             return;
         }
-        let key = catalog.variables.get(LOGIN_PATH).and_then(|items| items.get("key"));
+        let key = feed.variables.get(LOGIN_PATH).and_then(|items| items.get("key"));
         let key = key.filter(|key| !key.is_empty() && self.has_acl());
         self.logins.key.set(key.cloned().map(Into::into));
         self.logins.needed.cancel();

@@ -1,6 +1,6 @@
 //! A node's part of the ingress.
 //!
-//! - `controller` follows the catalog and drives the proxy.
+//! - `controller` follows the feed and drives the proxy.
 //! - `client_link` makes allocations wait for the proxy.
 //! - `login` serves routes with a login and the web UI. `access_log` and `metrics` export traffic.
 //! - `wake` serves the proxy's calls about sleeping apps.

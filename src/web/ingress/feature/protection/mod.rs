@@ -1,7 +1,7 @@
 //! Closes the dynamic ports behind restricted routes to hosts outside the cluster, and the ports
 //! that a project has only for its routes.
 //!
-//! The node decides from an allocation's tags and the last catalog before it sets up the network, so
+//! The node decides from an allocation's tags and the last feed before it sets up the network, so
 //! a start or a reboot has no open interval and needs no leader. Each table then updates the ports
 //! and the addresses of the nodes. `open_ports` reports the remaining paths.
 
@@ -24,13 +24,13 @@ use stead_routes::routes::Source;
 use self::restricted::{dynamic_ports, of_own_tags, once_healthy, sources};
 pub(super) use self::restricted::{is_candidate, is_published, restricted, route_ports};
 use super::Ingress;
-use super::catalog::{Catalog, node_addresses};
-use super::node::controller::stored_catalog;
+use super::feed::{Feed, node_addresses};
+use super::node::controller::stored_feed;
 
 #[derive(Debug, Default)]
 pub(super) struct Protection {
     is_default: bool,
-    /// Whether the agent has a server, and so knows the other nodes without a catalog.
+    /// Whether the agent has a server, and so knows the other nodes without a feed.
     has_state: bool,
     /// Never held across an await.
     cache: Mutex<Cache>,
@@ -43,7 +43,7 @@ struct Cache {
     settings: Option<Arc<ExtendedSettings>>,
     /// By allocation ID and the modify index of its job.
     own: BTreeMap<(String, Index), Own>,
-    /// The sources of the last catalog. `None` unless ports are protected and Traefik's tags count.
+    /// The sources of the last feed. `None` unless ports are protected and Traefik's tags count.
     sources: Option<Arc<[Source]>>,
 }
 
@@ -143,7 +143,7 @@ impl Ingress {
         };
         let mut known = self.protection.cache().sources.clone();
         if known.is_none() && settings.traefik.is_some() {
-            known = Box::pin(stored_catalog(self, client)).await.map(|it| it.sources.into());
+            known = Box::pin(stored_feed(self, client)).await.map(|it| it.sources.into());
         }
         let Own { sources, mut ports } = Own::of(&settings, alloc, &client.node());
         let all = once_healthy(&settings, known.as_deref().unwrap_or_default(), sources.iter());
@@ -160,17 +160,18 @@ impl Ingress {
     }
 
     /// Updates the protection of all allocations for the node's next `table`.
-    pub(super) async fn protect_all(&self, catalog: &Catalog, table: &ExtendedTable) {
+    pub(super) async fn protect_all(&self, feed: &Feed, table: &ExtendedTable) {
         let Some(client) = &self.node else { return };
         // A leader of version 0.2.0 lists no nodes, which would lock their proxies out.
-        let local = self.server.as_ref().filter(|_| {
-            catalog.nodes.is_empty() && (!catalog.is_empty() || !self.settings().enabled)
-        });
-        let nodes = local.map_or_else(|| catalog.nodes.clone(), |it| node_addresses(&it.state()));
+        let local = self
+            .server
+            .as_ref()
+            .filter(|_| feed.nodes.is_empty() && (!feed.is_empty() || !self.settings().enabled));
+        let nodes = local.map_or_else(|| feed.nodes.clone(), |it| node_addresses(&it.state()));
         self.protection.cache().nodes.clone_from(&nodes);
         let settings = self.settings();
         let is_needed = self.protection.is_enabled(&settings) && settings.traefik.is_some();
-        self.protection.cache().sources = is_needed.then(|| catalog.sources.as_slice().into());
+        self.protection.cache().sources = is_needed.then(|| feed.sources.as_slice().into());
         let mut change = ProtectionChange::default();
         change.replaced = self.protection.ports(client, &settings, table);
         change.nodes = nodes;

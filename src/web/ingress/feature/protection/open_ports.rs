@@ -10,14 +10,14 @@ use stead_model::exposure::{NodeExposure, Reach, is_public};
 use stead_view::IngressRoute;
 
 use super::restricted::{Clients, Restricted};
-use crate::feature::catalog::{Catalog, HostPort, LanLink, Placement};
+use crate::feature::feed::{Feed, HostPort, LanLink, Placement};
 use crate::feature::report::{NodeReport, Report};
 
 /// Adds a warning to `routes` for each such path on the nodes that have sent a report.
 pub(in crate::feature) fn warn(
     routes: &mut [IngressRoute],
     restricted: &BTreeMap<&str, Restricted<'_>>,
-    catalog: &Catalog,
+    feed: &Feed,
     reports: &[NodeReport],
 ) {
     for route in routes {
@@ -26,7 +26,7 @@ pub(in crate::feature) fn warn(
         };
         let mut found = BTreeSet::new();
         for backend in *backends {
-            if let Some(at) = catalog.allocs.get(&backend.alloc)
+            if let Some(at) = feed.allocs.get(&backend.alloc)
                 && let Some(NodeReport { node, report: Ok(report) }) =
                     reports.iter().find(|it| it.node.id == at.node)
             {

@@ -10,7 +10,7 @@ use stead_routes::settings::private_ranges;
 use stead_state::State;
 
 use crate::feature::Ingress;
-use crate::feature::catalog::{Query, scan};
+use crate::feature::feed::{Query, scan};
 
 /// A route that is private or has an allow-list, and needs no credential.
 #[derive(Debug)]

@@ -17,7 +17,7 @@ use stead_routes::rule::Rule;
 use stead_routes::settings::has_traefik_tag;
 use stead_routes::table::{Backend, HttpRoute, TcpRoute};
 
-use crate::feature::catalog::{blocks, interpolate_for, may_route};
+use crate::feature::feed::{blocks, interpolate_for, may_route};
 
 /// The clients that a route serves, from the most to the fewest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

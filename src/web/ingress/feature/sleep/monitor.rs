@@ -14,7 +14,7 @@ use stead_model::{Job, JobKey, TaskGroup};
 use super::calls::{Purpose, ServerCall, Verdict, record};
 use super::policy;
 use crate::feature::Ingress;
-use crate::feature::catalog::may_route;
+use crate::feature::feed::may_route;
 
 /// Longest delay between two attempts to stop an app whose idle period has passed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);

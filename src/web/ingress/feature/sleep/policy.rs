@@ -9,7 +9,7 @@ use stead_model::sleep::{AFTER_META, GROUP_META, IGNORE_PATHS_META, Settings};
 use stead_model::task_network::TaskNetwork;
 use stead_model::{Job, JobStatus, JobType, Service, TaskGroup, job_meta, project};
 
-use crate::feature::catalog::may_route;
+use crate::feature::feed::may_route;
 
 pub(super) const NO_ROUTE: &str = "no route of the ingress could wake it; hint: it needs a domain \
                                    and a running instance; see `stead ingress status`";

@@ -17,7 +17,7 @@ use stead_view::{IngressEntryPoint, IngressNode, IngressProblem, IngressReport, 
 
 use self::route::Facts;
 use crate::feature::Ingress;
-use crate::feature::catalog::{self, Query};
+use crate::feature::feed::{self, Query};
 use crate::feature::protection::{open_ports, restricted};
 use crate::feature::report::NodeReport;
 
@@ -41,9 +41,9 @@ pub(crate) async fn read(
     if !settings.enabled {
         return Ok(IngressReport::default());
     }
-    let catalog = catalog::read(server, None, &Query::of(&settings));
-    let catalog = catalog.map_err(|error| api_error(&error))?.unwrap_or_default();
-    let routes = catalog.routes(&settings);
+    let feed = feed::read(server, None, &Query::of(&settings));
+    let feed = feed.map_err(|error| api_error(&error))?.unwrap_or_default();
+    let routes = feed.routes(&settings);
     let may_read_nodes = request.allows(Permission::Node(Level::Read));
     let (job, name) = (request.param("job"), request.param("name"));
     let is_selected = |namespace: &str, own: &str| {
@@ -74,9 +74,9 @@ pub(crate) async fn read(
         is_sleeping: &is_sleeping,
         settings: &settings,
         has_acl: ingress.has_acl(),
-        catalog: &catalog,
+        feed: &feed,
         routes: &routes,
-        stored: &catalog.stored(),
+        stored: &feed.stored(),
         reports: reports.as_deref(),
         can_see: &can_see,
         now: now(),
@@ -84,7 +84,7 @@ pub(crate) async fn read(
     status.routes = listed.iter().map(|info| facts.describe(info)).collect();
     let (all, nodes) =
         (restricted(&settings, &routes.http, &routes.tcp, &routes.extensions), reports.as_deref());
-    open_ports::warn(&mut status.routes, &all, &catalog, nodes.unwrap_or_default());
+    open_ports::warn(&mut status.routes, &all, &feed, nodes.unwrap_or_default());
     let jobs = state.jobs().filter(|it| name.is_empty() && is_selected(&it.namespace, &it.id));
     status.problems.extend(jobs.flat_map(|it| traefik_problems(&settings, it)));
     let is_unlisted = |problem: &&Problem| {

@@ -16,7 +16,7 @@ use stead_routes::udp::{HTTP3_SUFFIX, failure_key};
 use stead_sys::escape::ShellWord;
 use stead_view::{IngressBackend, IngressCertificate, IngressRoute};
 
-use crate::feature::catalog::{Catalog, LanLink, Placement};
+use crate::feature::feed::{Feed, LanLink, Placement};
 use crate::feature::node::controller::reach::Viewpoint;
 use crate::feature::node::lan;
 use crate::feature::node::login::{NEEDS_ACLS, needs_acls};
@@ -26,7 +26,7 @@ use crate::feature::report::{NodeReport, Report};
 pub(super) struct Facts<'a> {
     pub settings: &'a ExtendedSettings,
     pub has_acl: bool,
-    pub catalog: &'a Catalog,
+    pub feed: &'a Feed,
     pub routes: &'a ExtendedRoutes,
     pub stored: &'a Stored,
     /// `None` if the nodes were not queried.
@@ -79,7 +79,7 @@ pub(super) fn restrictions(routes: &ExtendedRoutes, info: &RouteInfo) -> Vec<Str
 impl Facts<'_> {
     /// Returns whether a node refuses the route because it cannot restrict it as the leader does.
     fn lacks_guard(&self, report: &Report, route: &IngressRoute) -> bool {
-        let leader = &self.catalog.guards;
+        let leader = &self.feed.guards;
         let is_weaker = match &report.guards {
             Some(own) => route.entry_points.iter().any(|name| {
                 leader.exceeds(own, name) && report.listeners.iter().any(|it| it.name == *name)
@@ -186,16 +186,16 @@ impl Facts<'_> {
         if let Some(host) = host.filter(|_| !served.is_empty()) {
             return vec![super::external::backend(&info.name, host, served, self.proxies())];
         }
-        let own = self.catalog.sources.iter().filter(|source| {
+        let own = self.feed.sources.iter().filter(|source| {
             (&source.namespace, &source.job, &source.name)
                 == (&info.namespace, &info.job, &info.service)
         });
         let is_idle = |instance: &&Instance| served.iter().all(|it| it.alloc != instance.alloc);
         let idle = own.filter_map(|source| source.instance.as_ref()).filter(is_idle);
         let idle = idle.filter_map(|instance| {
-            let at = self.catalog.allocs.get(&instance.alloc)?;
+            let at = self.feed.allocs.get(&instance.alloc)?;
             let note = match instance {
-                _ if at.is_standby => "it waits to replace the previous allocation".to_owned(),
+                _ if at.is_waiting => "it waits to replace the previous allocation".to_owned(),
                 Instance { address, .. } if address.port() == 0 => {
                     "the service has no port".to_owned()
                 }
@@ -213,7 +213,7 @@ impl Facts<'_> {
         });
         let is_udp = self.routes.extensions.udp.iter().any(|route| route.name == info.name);
         let serving = served.iter().filter_map(|backend| {
-            Some(self.serving_backend(backend, self.catalog.allocs.get(&backend.alloc)?, is_udp))
+            Some(self.serving_backend(backend, self.feed.allocs.get(&backend.alloc)?, is_udp))
         });
         serving.chain(idle).collect()
     }
@@ -226,7 +226,7 @@ impl Facts<'_> {
             Viewpoint { node, entry_points, addresses }.reach(backend, at)
         };
         let local = reach(&at.node, &[]);
-        let is_gateway = self.catalog.gateways.iter().any(|it| it.alloc == backend.alloc);
+        let is_gateway = self.feed.gateways.iter().any(|it| it.alloc == backend.alloc);
         let problem_of =
             |node: &NodeReport, report: &Report| match reach(&node.node.id, &report.addresses) {
                 Err(reason) => Some(reason.to_string()),

@@ -13,7 +13,7 @@ use super::external::Selection;
 /// The state of a node's proxy.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Applied {
-    /// Raft index of the table's catalog. 0 before the first, and the maximum if none will come.
+    /// Raft index of the table's feed. 0 before the first, and the maximum if none will come.
     pub index: Index,
     /// Names of the routes that lead to each allocation.
     routes: BTreeMap<String, BTreeSet<String>>,

@@ -14,7 +14,7 @@ use stead_routes::table::Backend;
 
 use super::names::Names;
 use super::reach::{Unreachable, Viewpoint};
-use crate::feature::catalog::{Catalog, Placement};
+use crate::feature::feed::{Feed, Placement};
 
 /// By route: the backends, or the reason why there is none.
 pub(crate) type Selection = BTreeMap<String, Result<Vec<Backend>, String>>;
@@ -26,7 +26,7 @@ pub(super) fn names(table: &ExtendedTable) -> BTreeSet<String> {
 
 /// The inputs of the selection.
 pub(super) struct Selector<'a> {
-    pub catalog: &'a Catalog,
+    pub feed: &'a Feed,
     pub from: &'a Viewpoint<'a>,
     pub node: &'a Node,
     pub names: &'a Names,
@@ -76,7 +76,7 @@ impl Selector<'_> {
             let host = Placement { node: own, uses_host_network: true, ..Placement::default() };
             return self.from.reach(backend, &host);
         }
-        let mut at = self.catalog.allocs.get(&backend.alloc).ok_or(Unreachable::Forbidden)?.clone();
+        let mut at = self.feed.allocs.get(&backend.alloc).ok_or(Unreachable::Forbidden)?.clone();
         let host = Node { id: at.node.clone(), ..Node::default() };
         if at.node_address != Some(ip)
             && !is_usable(&ip.to_string(), &Allocation::default(), &host, self.node)
@@ -109,10 +109,10 @@ mod tests {
         let mut node = Node { id: "a".into(), ..Node::default() };
         node.attributes.insert(BRIDGE_SUBNET.to_owned(), "172.26.64.0/20".to_owned());
         let at = Placement { node: "b".into(), ..Placement::default() };
-        let catalog = &Catalog { allocs: [("job".to_owned(), at)].into(), ..Catalog::default() };
+        let feed = &Feed { allocs: [("job".to_owned(), at)].into(), ..Feed::default() };
         let entry_points = &stead_routes::Settings::default().entry_points;
         let from = &Viewpoint { node: &node.id, entry_points, addresses: &[[10, 0, 0, 1].into()] };
-        let selector = Selector { catalog, from, node: &node, names: &Names::default() };
+        let selector = Selector { feed, from, node: &node, names: &Names::default() };
         // Whether a job and the agent's configuration may name the address.
         for (address, expected) in [
             ("192.168.1.5:443", [true, true]),

@@ -11,7 +11,7 @@ use stead_routes::table::Table;
 
 use super::ports::{Blocker, Listener};
 use crate::feature::Ingress;
-use crate::feature::catalog::Catalog;
+use crate::feature::feed::Feed;
 
 const BACKLOG: u32 = 4096;
 
@@ -19,14 +19,14 @@ const BACKLOG: u32 = 4096;
 /// proxy has yet to receive one of the sockets.
 pub(super) async fn bind(
     ingress: &Ingress,
-    catalog: &Catalog,
+    feed: &Feed,
     node: &NodeId,
     table: &mut Table,
     listeners: &mut Vec<Listener>,
 ) -> bool {
     let mut has_new_socket = false;
-    for source in &catalog.gateways {
-        let is_own = catalog.allocs.get(&source.alloc).is_some_and(|at| at.node == *node);
+    for source in &feed.gateways {
+        let is_own = feed.allocs.get(&source.alloc).is_some_and(|at| at.node == *node);
         let client = ingress.node.as_ref().filter(|_| is_own);
         let Some(netns) = client.and_then(|client| client.netns(&source.alloc)) else { continue };
         for entry in source.entry_points() {

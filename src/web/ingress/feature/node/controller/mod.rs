@@ -1,8 +1,8 @@
-//! Builds this node's table from the catalog, and applies it to the proxy.
+//! Builds this node's table from the feed, and applies it to the proxy.
 //!
-//! Until the leader's catalog arrives, and while the servers are unreachable, the proxy keeps the
+//! Until the leader's feed arrives, and while the servers are unreachable, the proxy keeps the
 //! table that it has, even that of an earlier agent. If there is no such proxy, as after a reboot,
-//! the table comes from the stored catalog.
+//! the table comes from the stored feed.
 
 mod applied;
 pub(crate) mod external;
@@ -31,7 +31,7 @@ pub(crate) use self::names::Names;
 pub(crate) use self::ports::Listener;
 use self::ports::Ports;
 use self::saved::Saved;
-use crate::feature::catalog::{Catalog, Pace, Query};
+use crate::feature::feed::{Feed, Pace, Query};
 use crate::feature::{DIR, Ingress};
 use stead_feature::now;
 
@@ -40,9 +40,9 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// Longest sleep until a certificate expires, which bounds the effect of a change of the clock.
 const MAX_EXPIRY_WAIT: Duration = Duration::from_hours(1);
 
-/// Wait for the leader's catalog before the stored one is used.
+/// Wait for the leader's feed before the stored one is used.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Interval at which a table from the stored catalog follows the node's allocations.
+/// Interval at which a table from the stored feed follows the node's allocations.
 const OFFLINE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs the controller. Drop the future to stop it.
@@ -57,8 +57,8 @@ pub(crate) async fn run(ingress: &Ingress, node: &ClientEndpoint) {
     }
 }
 
-/// Returns the catalog that the node has stored for its next boot.
-pub(crate) async fn stored_catalog(ingress: &Ingress, node: &ClientEndpoint) -> Option<Catalog> {
+/// Returns the feed that the node has stored for its next boot.
+pub(crate) async fn stored_feed(ingress: &Ingress, node: &ClientEndpoint) -> Option<Feed> {
     let saved = Saved::new(ingress.config.data_dir.join(DIR), &node.node());
     saved.read().await
 }
@@ -70,7 +70,7 @@ async fn follow_settings(ingress: &Ingress, node: &ClientEndpoint, saved: &Saved
         node: node.node().id.clone(),
         saved,
         offline: None,
-        catalog: None,
+        feed: None,
         table: None,
         pace: Pace::default(),
         ports: Ports::default(),
@@ -83,11 +83,11 @@ async fn follow_settings(ingress: &Ingress, node: &ClientEndpoint, saved: &Saved
         is_reload = true;
         let settings = Arc::clone(&changes.borrow_and_update());
         if !settings.enabled {
-            (controller.catalog, controller.offline, controller.table) = (None, None, None);
-            saved.put(&Catalog::default());
+            (controller.feed, controller.offline, controller.table) = (None, None, None);
+            saved.put(&Feed::default());
             ingress.names.follow(BTreeSet::new()).await;
             ingress.proxy.stop().await;
-            ingress.protect_all(&Catalog::default(), &ExtendedTable::default()).await;
+            ingress.protect_all(&Feed::default(), &ExtendedTable::default()).await;
             ingress.applied.send_replace(Applied::off());
             if changes.changed().await.is_err() {
                 return;
@@ -98,10 +98,10 @@ async fn follow_settings(ingress: &Ingress, node: &ClientEndpoint, saved: &Saved
         // A reload also retries the ports of other programs at once.
         controller.ports = Ports::default();
         let mut query = Query::of(&settings);
-        if controller.catalog.is_none() {
-            let first = controller.first_catalog(node, &settings, &mut changes);
-            let Some(catalog) = Box::pin(first).await else { continue };
-            Box::pin(controller.on_event(Event::Catalog(catalog), &settings, &mut query)).await;
+        if controller.feed.is_none() {
+            let first = controller.first_feed(node, &settings, &mut changes);
+            let Some(feed) = Box::pin(first).await else { continue };
+            Box::pin(controller.on_event(Event::Feed(feed), &settings, &mut query)).await;
         } else {
             // New settings, such as a revocation list, must take effect without a leader too.
             controller.wake = Some(tokio::time::Instant::now() + LEADER_TIMEOUT);
@@ -117,7 +117,7 @@ async fn follow_settings(ingress: &Ingress, node: &ClientEndpoint, saved: &Saved
 }
 
 enum Event {
-    Catalog(Box<Catalog>),
+    Feed(Box<Feed>),
     /// A caller needs to know that the table is current.
     Refresh,
     Timer,
@@ -127,9 +127,9 @@ struct Controller<'a> {
     ingress: &'a Ingress,
     node: NodeId,
     saved: &'a Saved,
-    /// The stored catalog, while it is served.
-    offline: Option<Catalog>,
-    catalog: Option<Catalog>,
+    /// The stored feed, while it is served.
+    offline: Option<Feed>,
+    feed: Option<Feed>,
     /// The table that the proxy has, if all of its ports were bound.
     table: Option<ExtendedTable>,
     pace: Pace,
@@ -139,21 +139,21 @@ struct Controller<'a> {
 }
 
 impl Controller<'_> {
-    /// Waits for the leader's catalog, and meanwhile serves the stored one. Returns `None` if the
+    /// Waits for the leader's feed, and meanwhile serves the stored one. Returns `None` if the
     /// settings change first.
-    async fn first_catalog(
+    async fn first_feed(
         &mut self,
         node: &ClientEndpoint,
         settings: &ExtendedSettings,
         changes: &mut watch::Receiver<Arc<ExtendedSettings>>,
-    ) -> Option<Box<Catalog>> {
+    ) -> Option<Box<Feed>> {
         let query = Query::of(settings);
         let mut first = std::pin::pin!(source::next(self.ingress, node, &query));
         let (mut delay, mut served) = (LEADER_TIMEOUT, None);
         loop {
             tokio::select! {
                 Ok(()) = changes.changed() => return None,
-                catalog = &mut first => return Some(Box::new(catalog)),
+                feed = &mut first => return Some(Box::new(feed)),
                 () = tokio::time::sleep(delay) => {}
             }
             if self.offline.is_none() && self.ingress.proxy.status().await.pid.is_none() {
@@ -167,9 +167,9 @@ impl Controller<'_> {
             let is_due = self.wake.take_if(|at| *at <= tokio::time::Instant::now()).is_some();
             let is_resolved = self.ingress.names.changed.notified().now_or_never().is_some();
             if is_due || is_resolved || served.as_ref() != Some(&allocs) {
-                let catalog = stored.with_local(&node.node(), &allocs, &query);
+                let feed = stored.with_local(&node.node(), &allocs, &query);
                 self.ports.check_programs().await;
-                self.apply(&catalog, settings).await;
+                self.apply(&feed, settings).await;
                 served = Some(allocs);
             }
         }
@@ -197,7 +197,7 @@ impl Controller<'_> {
             source::next(self.ingress, node, query).await
         };
         tokio::select! {
-            catalog = read => Event::Catalog(Box::new(catalog)),
+            feed = read => Event::Feed(Box::new(feed)),
             () = refresh => Event::Refresh,
             () = timer => Event::Timer,
             () = self.ingress.names.changed.notified() => Event::Timer,
@@ -214,38 +214,38 @@ impl Controller<'_> {
                 self.wake = None;
                 self.ports.check_programs().await;
             }
-            Event::Catalog(catalog) => {
-                query.known = Some(catalog.digest.clone());
-                self.pace.record(catalog.sources.len());
-                self.saved.put(&catalog);
-                (self.catalog, self.offline) = (Some(*catalog), None);
+            Event::Feed(feed) => {
+                query.known = Some(feed.digest.clone());
+                self.pace.record(feed.sources.len());
+                self.saved.put(&feed);
+                (self.feed, self.offline) = (Some(*feed), None);
             }
         }
-        let Some(catalog) = self.catalog.take() else { return };
-        self.apply(&catalog, settings).await;
-        self.catalog = Some(catalog);
+        let Some(feed) = self.feed.take() else { return };
+        self.apply(&feed, settings).await;
+        self.feed = Some(feed);
     }
 
-    async fn apply(&mut self, catalog: &Catalog, settings: &ExtendedSettings) {
+    async fn apply(&mut self, feed: &Feed, settings: &ExtendedSettings) {
         let (ingress, node) = (self.ingress, &self.node);
         let build = || {
-            if catalog.is_empty() {
+            if feed.is_empty() {
                 (ExtendedTable::default(), None)
             } else {
-                table::build(ingress, catalog, settings, node)
+                table::build(ingress, feed, settings, node)
             }
         };
         let (mut table, mut expiry) = build();
         if ingress.names.follow(external::names(&table)).await {
             (table, expiry) = build();
         }
-        table.extensions.reloaded_at = self.reloaded_at.filter(|_| !catalog.is_empty());
-        self.ingress.protect_all(catalog, &table).await;
-        let on_lan = super::lan::backends(&table, catalog, &self.node);
+        table.extensions.reloaded_at = self.reloaded_at.filter(|_| !feed.is_empty());
+        self.ingress.protect_all(feed, &table).await;
+        let on_lan = super::lan::backends(&table, feed, &self.node);
         self.ingress.applied.send_modify(|applied| applied.on_lan = on_lan);
-        let mut listeners = self.ports.select(&mut table, &catalog.ports);
+        let mut listeners = self.ports.select(&mut table, &feed.ports);
         let has_new_socket =
-            gateways::bind(self.ingress, catalog, &self.node, &mut table, &mut listeners).await;
+            gateways::bind(self.ingress, feed, &self.node, &mut table, &mut listeners).await;
         let mut error = None;
         if has_new_socket || self.table.as_ref() != Some(&table) {
             match self.ingress.proxy.apply_extended(&table).await {
@@ -263,7 +263,7 @@ impl Controller<'_> {
         let delay = if is_retried { Some(RETRY_INTERVAL) } else { until_expiry };
         let wake = delay.map(|delay| tokio::time::Instant::now() + delay);
         self.wake = wake.map(|at| self.wake.map_or(at, |earlier| earlier.min(at)));
-        self.publish(&table, catalog.index, listeners, error);
+        self.publish(&table, feed.index, listeners, error);
         self.table = (!is_retried).then_some(table);
     }
 

@@ -13,7 +13,7 @@ use stead_routes::table::EntryPoint;
 use stead_routes::udp::HTTP3_SUFFIX;
 use stead_sys::tasks::blocking;
 
-use crate::feature::catalog::JobPort;
+use crate::feature::feed::JobPort;
 
 /// An entry point that a route needs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

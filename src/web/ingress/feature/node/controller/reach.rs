@@ -11,7 +11,7 @@ use std::net::{IpAddr, SocketAddr};
 use stead_model::NodeId;
 use stead_routes::table::{Backend, EntryPoint};
 
-use crate::feature::catalog::{HostPort, Placement};
+use crate::feature::feed::{HostPort, Placement};
 
 /// The reason why a proxy does not dial an instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -1,4 +1,4 @@
-//! Stores the last catalog, so that a node that boots without a leader can serve its routes. The
+//! Stores the last feed, so that a node that boots without a leader can serve its routes. The
 //! file is encrypted, because it has the keys of the certificates.
 
 use std::os::unix::fs::DirBuilderExt as _;
@@ -12,7 +12,7 @@ use stead_server::secrets::NodeKey;
 use stead_sys::tasks::blocking;
 use tokio::sync::Notify;
 
-use crate::feature::catalog::Catalog;
+use crate::feature::feed::Feed;
 
 const FILE: &str = "catalog";
 
@@ -20,8 +20,8 @@ pub(super) struct Saved {
     dir: PathBuf,
     node: NodeId,
     key: NodeKey,
-    /// The catalog that is written next. Never held across an await.
-    pending: Mutex<Option<Catalog>>,
+    /// The feed that is written next. Never held across an await.
+    pending: Mutex<Option<Feed>>,
     changed: Notify,
 }
 
@@ -31,9 +31,9 @@ impl Saved {
         Self { dir, node, key, pending: Mutex::default(), changed: Notify::new() }
     }
 
-    /// Queues `catalog` for [`Self::write_changes`], so that a slow disk delays no table.
-    pub(super) fn put(&self, catalog: &Catalog) {
-        let lasting = catalog.lasting(&self.node);
+    /// Queues `feed` for [`Self::write_changes`], so that a slow disk delays no table.
+    pub(super) fn put(&self, feed: &Feed) {
+        let lasting = feed.lasting(&self.node);
         *self.pending.lock().unwrap_or_else(PoisonError::into_inner) = Some(lasting);
         self.changed.notify_one();
     }
@@ -44,13 +44,13 @@ impl Saved {
         loop {
             self.changed.notified().await;
             let pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner).take();
-            let Some(catalog) = pending else { continue };
-            let json = serde_json::to_vec(&catalog).unwrap_or_default();
+            let Some(feed) = pending else { continue };
+            let json = serde_json::to_vec(&feed).unwrap_or_default();
             let digest = Some(Sha256::digest(&json));
             if digest == written {
                 continue;
             }
-            let result = if catalog.is_empty() {
+            let result = if feed.is_empty() {
                 remove(&self.dir)
             } else {
                 let (dir, text) = (self.dir.clone(), self.key.encrypt(FILE, json));
@@ -64,16 +64,16 @@ impl Saved {
         }
     }
 
-    pub(super) async fn read(&self) -> Option<Catalog> {
+    pub(super) async fn read(&self) -> Option<Feed> {
         let path = self.dir.join(FILE);
         let text = blocking(move || fs::read_to_string(path)).await.ok()?;
         let json = self.key.decrypt(FILE, &text);
-        let catalog = json.and_then(|json| serde_json::from_slice(&json).ok());
-        if catalog.is_none() {
+        let feed = json.and_then(|json| serde_json::from_slice(&json).ok());
+        if feed.is_none() {
             tracing::warn!("ingress: the stored routes are unreadable; waiting for a leader");
-            self.put(&Catalog::default());
+            self.put(&Feed::default());
         }
-        catalog
+        feed
     }
 }
 

@@ -8,19 +8,19 @@ use stead_routes::table::Backend;
 use stead_routes::wake::Sleepers;
 
 use super::reach::Viewpoint;
-use crate::feature::catalog::Catalog;
+use crate::feature::feed::Feed;
 
 /// `table` already has the addresses that this node dials.
 pub(super) fn sleepers(
     table: &ExtendedTable,
     routes: &[RouteInfo],
-    catalog: &Catalog,
+    feed: &Feed,
     from: &Viewpoint<'_>,
 ) -> Sleepers {
     // A forward auth server may be at a port that no route has.
-    let instances = catalog.sources.iter().filter_map(|source| source.instance.as_ref());
+    let instances = feed.sources.iter().filter_map(|source| source.instance.as_ref());
     let registered = instances.filter(|it| it.healthy).filter_map(|it| {
-        let at = catalog.allocs.get(&it.alloc).filter(|at| at.sleeper.is_some())?;
+        let at = feed.allocs.get(&it.alloc).filter(|at| at.sleeper.is_some())?;
         from.reach(&Backend { address: it.address, alloc: it.alloc.clone() }, at).ok()
     });
     let registered: Vec<Backend> = registered.collect();
@@ -29,14 +29,14 @@ pub(super) fn sleepers(
     let all = registered.iter().chain(http).chain(tcp);
     let mut found = Sleepers::default();
     found.instances.extend(all.filter_map(|backend| {
-        Some((backend.address, catalog.allocs.get(&backend.alloc)?.sleeper.clone()?))
+        Some((backend.address, feed.allocs.get(&backend.alloc)?.sleeper.clone()?))
     }));
     let may_sleep = |route: &&RouteInfo| {
-        catalog.sleeping_jobs.get(&route.namespace).is_some_and(|jobs| jobs.contains(&route.job))
+        feed.sleeping_jobs.get(&route.namespace).is_some_and(|jobs| jobs.contains(&route.job))
     };
     found.routes.extend(routes.iter().filter(may_sleep).map(|route| route.name.clone()));
     let is_stopped = |route: &&RouteInfo| {
-        catalog.stopped_sleepers.get(&route.namespace).is_some_and(|jobs| jobs.contains(&route.job))
+        feed.stopped_sleepers.get(&route.namespace).is_some_and(|jobs| jobs.contains(&route.job))
     };
     found.stopped.extend(routes.iter().filter(is_stopped).map(|route| route.name.clone()));
     found

@@ -1,4 +1,4 @@
-//! Reads the catalog from the leader: from the state in this process, or by RPC. A follower's own
+//! Reads the feed from the leader: from the state in this process, or by RPC. A follower's own
 //! state is not used, because it can be far behind after a restart.
 
 use stead_client::ClientEndpoint;
@@ -8,10 +8,10 @@ use stead_model::Index;
 use stead_server::Server;
 
 use crate::feature::Ingress;
-use crate::feature::catalog::{self, Catalog, Query, rpc};
+use crate::feature::feed::{self, Feed, Query, rpc};
 
-/// Waits for a catalog that differs from the one that `query` names. Cancel-safe.
-pub(super) async fn next(ingress: &Ingress, node: &ClientEndpoint, query: &Query) -> Catalog {
+/// Waits for a feed that differs from the one that `query` names. Cancel-safe.
+pub(super) async fn next(ingress: &Ingress, node: &ClientEndpoint, query: &Query) -> Feed {
     let Some(server) = &ingress.server else { return read(ingress, node, query, None).await };
     let mut leadership = server.raft().leadership();
     loop {
@@ -19,7 +19,7 @@ pub(super) async fn next(ingress: &Ingress, node: &ClientEndpoint, query: &Query
         tokio::select! {
             biased;
             Ok(()) = leadership.changed() => {}
-            catalog = read(ingress, node, query, leader) => return catalog,
+            feed = read(ingress, node, query, leader) => return feed,
         }
     }
 }
@@ -30,15 +30,15 @@ async fn read(
     node: &ClientEndpoint,
     query: &Query,
     leader: Option<&Server>,
-) -> Catalog {
+) -> Feed {
     let id = &node.node().id.clone();
     let call = || async move {
         let Some(server) = leader else {
-            return ingress.call_rpc(rpc::CATALOG, query, QUERY_TIMEOUT).await;
+            return ingress.call_rpc(rpc::FEED, query, QUERY_TIMEOUT).await;
         };
-        catalog::watch(server, Some(id), query).await.map(Some).map_err(|it| api_error(&it))
+        feed::watch(server, Some(id), query).await.map(Some).map_err(|it| api_error(&it))
     };
     // Allocations must not wait for a table that an earlier release never sends.
     let on_unsupported = || ingress.applied.send_modify(|applied| applied.index = Index::MAX);
-    follow(rpc::CATALOG, call, on_unsupported).await
+    follow(rpc::FEED, call, on_unsupported).await
 }

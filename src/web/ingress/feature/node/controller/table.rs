@@ -13,17 +13,17 @@ use super::external::{self, Selector};
 use super::reach::Viewpoint;
 use super::sleepers::sleepers;
 use crate::feature::Ingress;
-use crate::feature::catalog::Catalog;
+use crate::feature::feed::Feed;
 
 /// Returns the table with all entry points that routes need, and the next expiry of a certificate
 /// in Unix seconds. Another certificate may then be preferred.
 pub(super) fn build(
     ingress: &Ingress,
-    catalog: &Catalog,
+    feed: &Feed,
     settings: &ExtendedSettings,
     node: &NodeId,
 ) -> (ExtendedTable, Option<i64>) {
-    let (routes, stored, now) = (catalog.routes(settings), catalog.stored(), now());
+    let (routes, stored, now) = (feed.routes(settings), feed.stored(), now());
     let (routes, extensions) = (routes.base, routes.extensions);
     let base = Table {
         entry_points: routes.entry_points,
@@ -34,16 +34,16 @@ pub(super) fn build(
         access_log: settings.access_log,
     };
     let mut table = ExtendedTable { base, extensions };
-    ingress.complete_logins(&mut table, catalog);
+    ingress.complete_logins(&mut table, feed);
     let (entry_points, addresses) = (&settings.entry_points, &host_addresses());
     let from = Viewpoint { node, entry_points, addresses };
     let own = ingress.node.as_ref().map(stead_client::ClientEndpoint::node).unwrap_or_default();
     let selection =
-        Selector { catalog, from: &from, node: &own, names: &ingress.names }.select(&table);
-    localize(&mut table, catalog, &from);
+        Selector { feed, from: &from, node: &own, names: &ingress.names }.select(&table);
+    localize(&mut table, feed, &from);
     external::install(&mut table, &selection);
     ingress.applied.send_modify(|applied| applied.external = selection);
-    table.extensions.sleepers = sleepers(&table, &routes.info, catalog, &from);
+    table.extensions.sleepers = sleepers(&table, &routes.info, feed, &from);
     if !table.extensions.sleepers.instances.is_empty() {
         ingress.has_sleepers.cancel();
     }
@@ -53,10 +53,10 @@ pub(super) fn build(
 
 /// Replaces the registered addresses with those that lead to the instances from this node, and
 /// removes the instances that it cannot reach.
-fn localize(table: &mut ExtendedTable, catalog: &Catalog, from: &Viewpoint<'_>) {
-    let reach = |backend: &Backend| from.reach(backend, catalog.allocs.get(&backend.alloc)?).ok();
+fn localize(table: &mut ExtendedTable, feed: &Feed, from: &Viewpoint<'_>) {
+    let reach = |backend: &Backend| from.reach(backend, feed.allocs.get(&backend.alloc)?).ok();
     let reach_address = |address: &SocketAddr| {
-        let instances = catalog.sources.iter().filter_map(|source| source.instance.as_ref());
+        let instances = feed.sources.iter().filter_map(|source| source.instance.as_ref());
         let mut registered = instances.filter(|instance| instance.address == *address);
         let found = registered
             .find_map(|it| reach(&Backend { address: it.address, alloc: it.alloc.clone() }));
@@ -75,7 +75,7 @@ fn localize(table: &mut ExtendedTable, catalog: &Catalog, from: &Viewpoint<'_>) 
     let udp: Vec<_> = table.extensions.udp_entry_points.iter().map(|it| it.base.clone()).collect();
     let over_udp = Viewpoint { entry_points: &udp, ..*from };
     for route in &mut table.extensions.udp {
-        let reach = |it: &Backend| over_udp.reach(it, catalog.allocs.get(&it.alloc)?).ok();
+        let reach = |it: &Backend| over_udp.reach(it, feed.allocs.get(&it.alloc)?).ok();
         route.backends = route.backends.iter().filter_map(reach).collect();
     }
     for route in &mut table.base.tcp {

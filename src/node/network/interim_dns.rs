@@ -1,7 +1,7 @@
-//! Redirects tasks' DNS queries to a standby server while no agent runs.
+//! Redirects tasks' DNS queries to an interim server while no agent runs.
 //!
-//! The standby process owns a table that ranks between the agent's and the main table (see
-//! [`dns`]), so queries pass from one agent to the standby and on to the next agent without a gap.
+//! The interim process owns a table that ranks between the agent's and the main table (see
+//! [`dns`]), so queries pass from one agent to that process and on to the next agent without a gap.
 
 use std::io;
 use std::net::{Ipv4Addr, UdpSocket};
@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 use super::nftables::Nftables;
 use super::{NetworkConfig, actor, conntrack, dns, docker_bridge, netns, rules};
 
-/// Address of the standby server. It has the agent's port, which host firewalls already allow.
+/// Address of the interim server. It has the agent's port, which host firewalls already allow.
 pub const ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 
-/// The bridge whose tasks the standby serves.
+/// The bridge whose tasks the interim process serves.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Bridge {
     name: String,

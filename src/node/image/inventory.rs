@@ -70,7 +70,7 @@ pub(crate) struct Removal {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Catalog {
+pub(crate) struct Inventory {
     images: BTreeMap<Digest, Arc<Record>>,
     names: BTreeMap<String, Target>,
     /// The tags whose image was garbage-collected. None is in `names`.
@@ -85,7 +85,7 @@ pub(crate) struct Catalog {
     task_images: BTreeSet<Digest>,
 }
 
-impl Catalog {
+impl Inventory {
     pub(crate) fn image(&self, id: &Digest) -> Option<&Arc<Record>> {
         self.images.get(id)
     }
@@ -329,73 +329,73 @@ mod tests {
 
     #[test]
     fn shared_layer_is_removed_with_its_last_image() {
-        let mut catalog = Catalog::default();
-        catalog.add_image(record("one", &["base", "a"]), 0);
-        catalog.add_image(record("two", &["base", "b"]), 0);
-        assert_eq!(sorted(catalog.remove_image(&digest("one")).unwrap().layers), [digest("a")]);
+        let mut inventory = Inventory::default();
+        inventory.add_image(record("one", &["base", "a"]), 0);
+        inventory.add_image(record("two", &["base", "b"]), 0);
+        assert_eq!(sorted(inventory.remove_image(&digest("one")).unwrap().layers), [digest("a")]);
         let mut both = vec![digest("base"), digest("b")];
         both.sort();
-        assert_eq!(sorted(catalog.remove_image(&digest("two")).unwrap().layers), both);
-        assert_eq!(catalog.remove_image(&digest("two")), Err(RemoveError::Unknown));
+        assert_eq!(sorted(inventory.remove_image(&digest("two")).unwrap().layers), both);
+        assert_eq!(inventory.remove_image(&digest("two")), Err(RemoveError::Unknown));
     }
 
     #[test]
     fn removing_an_image_in_use_fails_and_keeps_its_name() {
-        let mut catalog = Catalog::default();
-        catalog.add_image(record("one", &["a"]), 0);
-        catalog.set_name("x".into(), target("one"));
-        catalog.set_name("y".into(), target("one"));
-        catalog.pin(digest("one"), 1);
-        assert_eq!(catalog.remove_name("x").unwrap().images, []);
-        assert_eq!(catalog.remove_name("y"), Err(RemoveError::InUse));
-        assert!(catalog.name("y").is_some());
-        catalog.unpin(&digest("one"), 2);
-        assert_eq!(catalog.remove_name("y").unwrap().images, [digest("one")]);
-        assert_eq!(catalog.remove_name("y"), Err(RemoveError::Unknown));
+        let mut inventory = Inventory::default();
+        inventory.add_image(record("one", &["a"]), 0);
+        inventory.set_name("x".into(), target("one"));
+        inventory.set_name("y".into(), target("one"));
+        inventory.pin(digest("one"), 1);
+        assert_eq!(inventory.remove_name("x").unwrap().images, []);
+        assert_eq!(inventory.remove_name("y"), Err(RemoveError::InUse));
+        assert!(inventory.name("y").is_some());
+        inventory.unpin(&digest("one"), 2);
+        assert_eq!(inventory.remove_name("y").unwrap().images, [digest("one")]);
+        assert_eq!(inventory.remove_name("y"), Err(RemoveError::Unknown));
     }
 
     #[test]
     fn layer_pinned_by_a_pull_is_not_collected() {
-        let mut catalog = Catalog::default();
-        catalog.pin_layers(&[digest("a")]);
-        catalog.add_layer(Layer { diff_id: digest("a"), size: 1 });
-        catalog.add_layer(Layer { diff_id: digest("stray"), size: 1 });
-        assert_eq!(sorted(catalog.collect(&BTreeSet::new(), 9).layers), [digest("stray")]);
-        catalog.unpin_layers(&[digest("a")]);
-        assert_eq!(sorted(catalog.collect(&BTreeSet::new(), 9).layers), [digest("a")]);
+        let mut inventory = Inventory::default();
+        inventory.pin_layers(&[digest("a")]);
+        inventory.add_layer(Layer { diff_id: digest("a"), size: 1 });
+        inventory.add_layer(Layer { diff_id: digest("stray"), size: 1 });
+        assert_eq!(sorted(inventory.collect(&BTreeSet::new(), 9).layers), [digest("stray")]);
+        inventory.unpin_layers(&[digest("a")]);
+        assert_eq!(sorted(inventory.collect(&BTreeSet::new(), 9).layers), [digest("a")]);
     }
 
     #[test]
     fn recently_used_image_is_not_collected() {
-        let mut catalog = Catalog::default();
-        catalog.add_image(record("one", &["a"]), 5);
-        assert_eq!(catalog.collect(&BTreeSet::new(), 5).images, []);
-        assert_eq!(catalog.collect(&BTreeSet::from([digest("one")]), 6).images, []);
-        assert_eq!(catalog.collect(&BTreeSet::new(), 6).images, [digest("one")]);
+        let mut inventory = Inventory::default();
+        inventory.add_image(record("one", &["a"]), 5);
+        assert_eq!(inventory.collect(&BTreeSet::new(), 5).images, []);
+        assert_eq!(inventory.collect(&BTreeSet::from([digest("one")]), 6).images, []);
+        assert_eq!(inventory.collect(&BTreeSet::new(), 6).images, [digest("one")]);
     }
 
     #[test]
     fn image_is_collected_a_delay_after_its_last_task() {
-        let mut catalog = Catalog::default();
+        let mut inventory = Inventory::default();
         for id in ["one", "pulled"] {
-            catalog.add_image(record(id, &[id]), 0);
+            inventory.add_image(record(id, &[id]), 0);
         }
         let loaded = Record { loaded: true, ..Record::clone(&record("loaded", &["b"])) };
-        catalog.add_image(Arc::new(loaded), 0);
+        inventory.add_image(Arc::new(loaded), 0);
         for id in ["one", "loaded"] {
-            catalog.pin(digest(id), 1);
-            catalog.record_task_use(digest(id));
+            inventory.pin(digest(id), 1);
+            inventory.record_task_use(digest(id));
         }
-        assert_eq!(catalog.collect_expired(500, 100), (empty_removal(), None));
-        catalog.unpin(&digest("one"), 600);
-        catalog.unpin(&digest("loaded"), 600);
-        assert_eq!(catalog.collect_expired(699, 100), (empty_removal(), Some(700)));
-        let (removed, next) = catalog.collect_expired(700, 100);
+        assert_eq!(inventory.collect_expired(500, 100), (empty_removal(), None));
+        inventory.unpin(&digest("one"), 600);
+        inventory.unpin(&digest("loaded"), 600);
+        assert_eq!(inventory.collect_expired(699, 100), (empty_removal(), Some(700)));
+        let (removed, next) = inventory.collect_expired(700, 100);
         assert_eq!(
             (removed.images, sorted(removed.layers)),
             (vec![digest("one")], vec![digest("one")])
         );
-        assert_eq!((next, catalog.images().count()), (None, 2));
+        assert_eq!((next, inventory.images().count()), (None, 2));
     }
 
     fn empty_removal() -> Removal {
@@ -404,26 +404,26 @@ mod tests {
 
     proptest! {
         #[test]
-        fn an_image_in_the_catalog_always_has_its_layers(steps in proptest::collection::vec((0..6_u8, 0..4_usize), 0..40)) {
+        fn an_image_in_the_inventory_always_has_its_layers(steps in proptest::collection::vec((0..6_u8, 0..4_usize), 0..40)) {
             let images = [record("i", &["a", "b"]), record("j", &["b"]), record("k", &["c"]), record("l", &["a", "c"])];
-            let mut catalog = Catalog::default();
+            let mut inventory = Inventory::default();
             let mut pins = Vec::new();
             for (now, (step, which)) in steps.into_iter().enumerate() {
                 let record = &images[which];
                 match step {
-                    0 | 1 => catalog.add_image(Arc::clone(record), now as u64),
-                    2 if catalog.image(&record.id).is_some() => {
-                        catalog.pin(record.id, now as u64);
+                    0 | 1 => inventory.add_image(Arc::clone(record), now as u64),
+                    2 if inventory.image(&record.id).is_some() => {
+                        inventory.pin(record.id, now as u64);
                         pins.push(record.id);
                     }
-                    3 => if let Some(id) = pins.pop() { catalog.unpin(&id, now as u64) },
-                    4 => drop(catalog.remove_image(&record.id)),
-                    _ => drop(catalog.collect(&BTreeSet::new(), now as u64)),
+                    3 => if let Some(id) = pins.pop() { inventory.unpin(&id, now as u64) },
+                    4 => drop(inventory.remove_image(&record.id)),
+                    _ => drop(inventory.collect(&BTreeSet::new(), now as u64)),
                 }
-                for record in catalog.images() {
-                    prop_assert!(record.layers.iter().all(|layer| catalog.layer(&layer.diff_id).is_some()));
+                for record in inventory.images() {
+                    prop_assert!(record.layers.iter().all(|layer| inventory.layer(&layer.diff_id).is_some()));
                 }
-                prop_assert!(pins.iter().all(|id| catalog.image(id).is_some()));
+                prop_assert!(pins.iter().all(|id| inventory.image(id).is_some()));
             }
         }
     }

@@ -37,13 +37,13 @@ const TAKEOVER_DELAY: Duration = Duration::from_secs(2);
 
 /// The tables of a stopping agent.
 #[derive(Debug)]
-pub(crate) struct Standby {
+pub(crate) struct InterimRules {
     pub(crate) file: PathBuf,
     pub(crate) bridge: String,
     pub(crate) copies: Copies,
 }
 
-impl Standby {
+impl InterimRules {
     /// Starts the process, unless there is no table. The bridge must be unlocked.
     pub(crate) async fn start(self) -> io::Result<()> {
         if self.copies.0.is_empty() {
@@ -52,11 +52,11 @@ impl Standby {
         let mut child = blocking(move || {
             self.file.parent().map_or(Ok(()), std::fs::create_dir_all)?;
             stead_sys::fs::write_atomic(&self.file, &self.copies.0, 0o600)?;
-            let mut standby = command("/proc/self/exe");
-            standby.arg0("stead-rules").arg(VERB).arg(&self.file).arg(&self.bridge);
-            standby.current_dir("/").process_group(0);
-            standby.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
-            tokio::process::Command::from(standby).spawn()
+            let mut interim = command("/proc/self/exe");
+            interim.arg0("stead-rules").arg(VERB).arg(&self.file).arg(&self.bridge);
+            interim.current_dir("/").process_group(0);
+            interim.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
+            tokio::process::Command::from(interim).spawn()
         })
         .await?;
         let mut line = [0; 256];

@@ -4,7 +4,7 @@
 //! agent stops ──snapshot file──▶ `stead __dns` serves it ──next agent deletes the file──▶ exit
 //! ```
 //!
-//! The standby process exists only while no agent runs, and only if tasks keep running that may
+//! The interim process exists only while no agent runs, and only if tasks keep running that may
 //! need a name of a service or of Consul. It forwards other names as the agent does.
 
 use std::collections::BTreeMap;
@@ -22,8 +22,8 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use stead_model::consul::Request;
-use stead_network::dns_standby::{ADDRESS, Bridge, flush_flows};
 use stead_network::host_dns::Server;
+use stead_network::interim_dns::{ADDRESS, Bridge, flush_flows};
 use stead_sys::clock;
 use stead_sys::command::command;
 use stead_sys::fs::write_atomic;
@@ -45,13 +45,13 @@ pub const VERB: &str = "__dns";
 
 /// Name of the snapshot in the client's state directory.
 const FILE: &str = "dns-standby.json";
-/// Line that the standby prints once queries are redirected to it.
+/// Line that the interim process prints once queries are redirected to it.
 const READY: &str = "ready\n";
-/// Maximum time that a stopping agent waits for the standby.
+/// Maximum time that a stopping agent waits for the interim process.
 const START_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time for a new agent to redirect the queries to itself.
 const TAKEOVER_DELAY: Duration = Duration::from_secs(3);
-/// The standby exits after this time, because instances on other nodes may have moved.
+/// The interim process exits after this time, because instances on other nodes may have moved.
 const MAX_LIFETIME: Duration = Duration::from_hours(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -59,14 +59,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// return them in time.
 pub(crate) type Services = BTreeMap<String, Option<Vec<(String, u16)>>>;
 
-/// The data that the standby serves.
+/// The data that the interim process serves.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Snapshot {
     pub(crate) domain: String,
     pub(crate) port: u16,
-    /// `None` if no task on the bridge needs the standby.
+    /// `None` if no task on the bridge needs the interim process.
     pub(crate) bridge: Option<Bridge>,
-    /// Resolver address of the tasks in the host's network, if they need the standby.
+    /// Resolver address of the tasks in the host's network, if they need the interim process.
     pub(crate) host_nameserver: Option<Ipv4Addr>,
     /// Port of the listener for Consul's names only, if it is in use.
     pub(crate) consul_port: Option<u16>,
@@ -124,34 +124,34 @@ impl ServiceLookup for Snapshot {
     }
 }
 
-/// Agent side of the standby.
+/// Agent side of the interim process.
 #[derive(Debug, Clone)]
-pub(crate) struct Standby {
+pub(crate) struct InterimDns {
     file: PathBuf,
 }
 
-impl Standby {
-    /// Schedules the exit of the previous agent's standby, if there is one.
+impl InterimDns {
+    /// Schedules the exit of the previous agent's interim process, if there is one.
     pub(crate) fn take_over(state_dir: &Path, tasks: &TaskSet) -> Self {
-        let standby = Self { file: state_dir.join(FILE) };
-        if standby.file.exists() {
-            let (previous, stop) = (standby.clone(), tasks.stop_token());
+        let interim = Self { file: state_dir.join(FILE) };
+        if interim.file.exists() {
+            let (previous, stop) = (interim.clone(), tasks.stop_token());
             tasks.spawn("dns takeover", async move {
                 if stop.run_until_cancelled(tokio::time::sleep(TAKEOVER_DELAY)).await.is_some() {
                     previous.stop();
                 }
             });
         }
-        standby
+        interim
     }
 
-    /// Makes a running standby exit.
+    /// Makes a running interim process exit.
     fn stop(&self) {
         // Usually there is none.
         std::fs::remove_file(&self.file).unwrap_or_default();
     }
 
-    /// Replaces any standby with one that serves `snapshot`. Drop the returned handle after the
+    /// Replaces any process with one that serves `snapshot`. Drop the returned handle after the
     /// agent's own redirect is gone; the process keeps running.
     pub(crate) async fn replace(&self, snapshot: Option<Snapshot>) -> Option<Child> {
         let Some(snapshot) = snapshot else {
@@ -171,11 +171,11 @@ impl Standby {
         let file = self.file.clone();
         let mut child = blocking(move || {
             write_atomic(&file, &serde_json::to_vec(&snapshot)?, 0o600)?;
-            let mut standby = command("/proc/self/exe");
-            standby.arg0("stead-dns").arg(VERB).arg(std::path::absolute(file)?);
-            standby.current_dir("/").process_group(0);
-            standby.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
-            tokio::process::Command::from(standby).spawn()
+            let mut interim = command("/proc/self/exe");
+            interim.arg0("stead-dns").arg(VERB).arg(std::path::absolute(file)?);
+            interim.current_dir("/").process_group(0);
+            interim.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+            tokio::process::Command::from(interim).spawn()
         })
         .await?;
         let mut line = [0; 256];
@@ -189,7 +189,7 @@ impl Standby {
     }
 }
 
-/// Entry point of the standby process. The only argument is the path of the snapshot.
+/// Entry point of the interim process. The only argument is the path of the snapshot.
 pub fn main(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let path = PathBuf::from(arguments.next().unwrap_or_default());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -254,7 +254,7 @@ async fn serve(path: &Path) -> io::Result<()> {
     flush_flows()
 }
 
-/// Binds `address`, and waits for the previous standby to release it.
+/// Binds `address`, and waits for the previous interim process to release it.
 async fn bind(address: SocketAddr) -> io::Result<Listener> {
     let started = clock::monotonic();
     loop {

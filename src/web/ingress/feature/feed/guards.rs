@@ -87,14 +87,14 @@ impl Guards {
 mod tests {
     use stead_routes::routes::Source;
 
-    use super::super::Catalog;
+    use super::super::Feed;
     use super::*;
 
     fn is_closed(leader: &ExtendedSettings, node: &ExtendedSettings) -> bool {
         let tags = vec!["ingress=a.test".to_owned()];
         let sources = vec![Source { namespace: "default".to_owned(), tags, ..Source::default() }];
-        let catalog = Catalog { sources, guards: Guards::of(leader), ..Catalog::default() };
-        let routes = catalog.routes(node);
+        let feed = Feed { sources, guards: Guards::of(leader), ..Feed::default() };
+        let routes = feed.routes(node);
         let route = routes.http.iter().find(|route| route.tls).unwrap();
         route.middlewares.first() == Some(&Middleware::IpAllowList(Vec::new()))
     }

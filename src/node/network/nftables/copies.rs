@@ -1,4 +1,4 @@
-//! Encodes and installs the copies of tables that [`crate::rules_standby`] holds.
+//! Encodes and installs the copies of tables that [`crate::interim_rules`] holds.
 
 use std::io;
 

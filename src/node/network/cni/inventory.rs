@@ -32,7 +32,7 @@ pub struct Entry {
 
 /// The networks of a node, at one moment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Catalog {
+pub struct Inventory {
     /// Networks by name.
     pub networks: BTreeMap<String, Entry>,
     /// One error for each file that defines no network, with its path and position.
@@ -74,25 +74,25 @@ impl Settings {
     }
 }
 
-impl Catalog {
+impl Inventory {
     /// Reads the configuration directory. Runs no plugin.
     pub fn scan(settings: &Settings) -> Self {
-        let mut catalog = Self::default();
+        let mut inventory = Self::default();
         let mut paths = list(&settings.config_dir).unwrap_or_else(|error| {
-            catalog.reject(&settings.config_dir, &error.to_string());
+            inventory.reject(&settings.config_dir, &error.to_string());
             Vec::new()
         });
         if paths.len() > MAX_FILES {
             paths.truncate(MAX_FILES);
-            catalog.reject(&settings.config_dir, &format!("only {MAX_FILES} files are read"));
+            inventory.reject(&settings.config_dir, &format!("only {MAX_FILES} files are read"));
         }
         for path in paths {
             match read(&path) {
-                Ok(config) => catalog.insert(settings, path, config),
-                Err(error) => catalog.reject(&path, &error),
+                Ok(config) => inventory.insert(settings, path, config),
+                Err(error) => inventory.reject(&path, &error),
             }
         }
-        catalog
+        inventory
     }
 
     fn reject(&mut self, path: &Path, error: &str) {
@@ -123,7 +123,7 @@ impl Catalog {
         self.networks.insert(config.name.clone(), Entry { path, config, error });
     }
 
-    /// Returns the directories in which a change can alter this catalog.
+    /// Returns the directories in which a change can alter this inventory.
     pub fn watched_dirs(&self, settings: &Settings) -> Vec<PathBuf> {
         let mut dirs = vec![settings.config_dir.clone()];
         if !self.networks.is_empty() {
@@ -151,9 +151,9 @@ impl Catalog {
 impl Runtime {
     /// Reads the current configuration of network `name`. The DHCP daemon need not run yet.
     pub async fn load(&self, name: &str) -> Result<NetworkList, CniError> {
-        let mut catalog = Catalog::scan(&self.settings);
-        let Some(Entry { mut config, .. }) = catalog.networks.remove(name) else {
-            let invalid = catalog.invalid_files.first().map(|error| format!(" ({error})"));
+        let mut inventory = Inventory::scan(&self.settings);
+        let Some(Entry { mut config, .. }) = inventory.networks.remove(name) else {
+            let invalid = inventory.invalid_files.first().map(|error| format!(" ({error})"));
             return Err(CniError::Unavailable(format!(
                 "no valid file in {} defines it{}",
                 self.settings.config_dir.display(),
@@ -249,11 +249,11 @@ mod tests {
         let plugin_dirs = vec![dir.path().to_owned()];
         let settings =
             Settings { config_dir: dir.path().into(), plugin_dirs, ..Settings::default() };
-        let catalog = Catalog::scan(&settings);
-        let [syntax, duplicate] = &catalog.invalid_files[..] else { panic!("{catalog:?}") };
+        let inventory = Inventory::scan(&settings);
+        let [syntax, duplicate] = &inventory.invalid_files[..] else { panic!("{inventory:?}") };
         assert!(syntax.contains("a.conflist:2:3: "), "{syntax}");
         assert!(duplicate.contains("c.json: ignored, because"), "{duplicate}");
-        let error = catalog.networks["lan"].error.as_ref().unwrap();
+        let error = inventory.networks["lan"].error.as_ref().unwrap();
         assert!(error.starts_with("plugin `absent` is not installed"), "{error}");
     }
 }

@@ -1,4 +1,4 @@
-//! Collects the services, allocations and ports of the catalog from a state snapshot.
+//! Collects the services, allocations and ports of the feed from a state snapshot.
 //!
 //! Pure: no I/O, clock or randomness.
 
@@ -26,7 +26,7 @@ use stead_routes::wake::Sleeper;
 use stead_state::{JobClass, State};
 
 use super::blocks::Blocks;
-use super::{Catalog, HostPort, JobPort, LanLink, Placement, Query};
+use super::{Feed, HostPort, JobPort, LanLink, Placement, Query};
 use crate::feature::protection;
 
 /// Returns whether tags define a route, or may once their variables are interpolated.
@@ -36,21 +36,21 @@ pub(crate) fn may_route(tags: &[String], traefik: bool) -> bool {
         || tags.iter().any(|tag| tag.starts_with("ingress=${"))
 }
 
-/// Returns the catalog without its variables, or `None` if there can be no route. Lists the ports
+/// Returns the feed without its variables, or `None` if there can be no route. Lists the ports
 /// of `node`, or of all nodes.
-pub(crate) fn scan(state: &State, query: &Query, node: Option<&NodeId>) -> Option<Catalog> {
-    let mut catalog = Catalog::default();
+pub(crate) fn scan(state: &State, query: &Query, node: Option<&NodeId>) -> Option<Feed> {
+    let mut feed = Feed::default();
     let is_routed = |tags: &[String]| may_route(tags, query.traefik);
-    add_blocks(&mut catalog, state, |service| is_routed(&service.tags));
+    add_blocks(&mut feed, state, |service| is_routed(&service.tags));
     for (alloc, registration) in registrations(state) {
         let promoted = promoted_tags(alloc, registration, is_routed);
         let tags = promoted.as_deref().unwrap_or(&registration.tags);
         if is_routed(tags) {
-            add_instance(&mut catalog, host_of(state, alloc), alloc, registration, tags);
+            add_instance(&mut feed, host_of(state, alloc), alloc, registration, tags);
         }
     }
     for (_, alloc) in state.services().filter(|(_, alloc)| !alloc.is_client_terminal()) {
-        add_gateways_of(&mut catalog, host_of(state, alloc), alloc);
+        add_gateways_of(&mut feed, host_of(state, alloc), alloc);
     }
     // A port that is closed without a route must still admit the other nodes, which may run Traefik.
     let needs_nodes = || {
@@ -58,16 +58,15 @@ pub(crate) fn scan(state: &State, query: &Query, node: Option<&NodeId>) -> Optio
             && registrations(state)
                 .any(|(alloc, _)| protection::route_ports(alloc).next().is_some())
     };
-    if catalog.sources.is_empty() && catalog.gateways.is_empty() && !query.always && !needs_nodes()
-    {
+    if feed.sources.is_empty() && feed.gateways.is_empty() && !query.always && !needs_nodes() {
         return None;
     }
-    add_auth_servers(&mut catalog, state, query);
-    mark_unusable(&mut catalog, state, node);
-    catalog.ports = job_ports(state, &query.ports, node);
-    catalog.guards = query.guards.clone().unwrap_or_default();
-    catalog.nodes = node_addresses(state);
-    Some(catalog)
+    add_auth_servers(&mut feed, state, query);
+    mark_unusable(&mut feed, state, node);
+    feed.ports = job_ports(state, &query.ports, node);
+    feed.guards = query.guards.clone().unwrap_or_default();
+    feed.nodes = node_addresses(state);
+    Some(feed)
 }
 
 /// A node that is down keeps its private addresses, because its proxy outlives its agent.
@@ -84,7 +83,7 @@ fn host_of<'a>(state: &'a State, alloc: &Allocation) -> Option<&'a Node> {
 
 /// Adds the ingress gateways of `alloc`. Their checks do not count, because they probe the
 /// listeners.
-pub(super) fn add_gateways_of(catalog: &mut Catalog, host: Option<&Node>, alloc: &Allocation) {
+pub(super) fn add_gateways_of(feed: &mut Feed, host: Option<&Node>, alloc: &Allocation) {
     let Some(group) = alloc.group() else { return };
     for service in &group.services {
         let Some(gateway) = Gateway::of(group, service) else { continue };
@@ -92,18 +91,18 @@ pub(super) fn add_gateways_of(catalog: &mut Catalog, host: Option<&Node>, alloc:
         let Some(&address) = at.bridge.first() else { continue };
         let (namespace, job) = (alloc.namespace.clone(), alloc.job_id.clone());
         let (name, alloc) = (service.name.clone(), alloc.id.as_str().to_owned());
-        if !catalog.gateways.iter().any(|it| it.alloc == alloc && it.name == name) {
-            catalog.allocs.insert(alloc.clone(), at);
-            catalog.gateways.push(GatewaySource { namespace, job, name, alloc, address, gateway });
+        if !feed.gateways.iter().any(|it| it.alloc == alloc && it.name == name) {
+            feed.allocs.insert(alloc.clone(), at);
+            feed.gateways.push(GatewaySource { namespace, job, name, alloc, address, gateway });
         }
     }
 }
 
 /// Records the addresses that `node`, or any node, must not dial.
-fn mark_unusable(catalog: &mut Catalog, state: &State, node: Option<&NodeId>) {
+fn mark_unusable(feed: &mut Feed, state: &State, node: Option<&NodeId>) {
     let nodes: Vec<_> = state.nodes().filter(|it| node.is_none_or(|id| it.id == *id)).collect();
     for (alloc, Registration { address, .. }) in registrations(state) {
-        let at = catalog.allocs.get_mut(alloc.id.as_str());
+        let at = feed.allocs.get_mut(alloc.id.as_str());
         if let (Some(at), Some(host), Ok(ip)) =
             (at, host_of(state, alloc), address.parse::<IpAddr>())
         {
@@ -114,8 +113,8 @@ fn mark_unusable(catalog: &mut Catalog, state: &State, node: Option<&NodeId>) {
 }
 
 /// Adds the services without a route that the address of a forward auth middleware may name.
-fn add_auth_servers(catalog: &mut Catalog, state: &State, query: &Query) {
-    let tags = catalog.sources.iter().flat_map(|source| &source.tags);
+fn add_auth_servers(feed: &mut Feed, state: &State, query: &Query) {
+    let tags = feed.sources.iter().flat_map(|source| &source.tags);
     let tags = tags.map(|tag| tag.to_ascii_lowercase()).filter(|tag| tag.contains("forwardauth"));
     let configured = query.auth_addresses.iter().map(|address| address.to_ascii_lowercase());
     let host = |text: String| Some(text.split_once("//")?.1.split(['/', ':']).next()?.to_owned());
@@ -133,10 +132,10 @@ fn add_auth_servers(catalog: &mut Catalog, state: &State, query: &Query) {
         !may_route(tags, query.traefik)
             && (has_ip || name.contains("${") || labels.iter().any(|label| name.ends_with(label)))
     };
-    add_blocks(catalog, state, |service| is_server(&service.name, &service.tags));
+    add_blocks(feed, state, |service| is_server(&service.name, &service.tags));
     for (alloc, registration) in registrations(state) {
         if is_server(&registration.name, &registration.tags) {
-            add_instance(catalog, host_of(state, alloc), alloc, registration, &[]);
+            add_instance(feed, host_of(state, alloc), alloc, registration, &[]);
         }
     }
 }
@@ -146,23 +145,23 @@ fn is_batch(job: &Job) -> bool {
 }
 
 /// Adds the selected `service` blocks of all jobs. A stopped job keeps its names.
-fn add_blocks(catalog: &mut Catalog, state: &State, is_selected: impl Fn(&Service) -> bool) {
+fn add_blocks(feed: &mut Feed, state: &State, is_selected: impl Fn(&Service) -> bool) {
     for job in state.jobs_of_class(JobClass::WithServices).filter(|job| !job.is_parent()) {
         let is_stopped = job.is_stopped() || (is_batch(job) && job.status == JobStatus::Dead);
         let found = Blocks::of(job, |it| is_selected(it).then_some(&it.tags).into_iter().collect());
         // The registrations of a job beyond the limit still define its routes.
         let has_blocks = !found.is_complete || !found.sources.is_empty();
         if has_blocks && sleep::Settings::of(job).is_some() {
-            let jobs = catalog.sleeping_jobs.entry(job.namespace.clone()).or_default();
+            let jobs = feed.sleeping_jobs.entry(job.namespace.clone()).or_default();
             let key = JobKey::new(&job.namespace, job.id.as_str());
             if jobs.insert(job.id.clone())
                 && (is_stopped || crate::feature::sleep::has_stopped_service(state, &key))
             {
-                let jobs = catalog.stopped_sleepers.entry(job.namespace.clone());
+                let jobs = feed.stopped_sleepers.entry(job.namespace.clone());
                 jobs.or_default().insert(job.id.clone());
             }
         }
-        catalog.sources.extend(found.sources.into_iter().map(|it| Source { is_stopped, ..it }));
+        feed.sources.extend(found.sources.into_iter().map(|it| Source { is_stopped, ..it }));
     }
 }
 
@@ -280,7 +279,7 @@ fn promoted_tags(
 }
 
 pub(super) fn add_instance(
-    catalog: &mut Catalog,
+    feed: &mut Feed,
     host: Option<&Node>,
     alloc: &Allocation,
     registration: &Registration,
@@ -294,7 +293,7 @@ pub(super) fn add_instance(
              or remove the service's `address`",
             registration.address
         );
-        catalog.problems.push(Problem {
+        feed.problems.push(Problem {
             namespace,
             job,
             service: name,
@@ -304,14 +303,14 @@ pub(super) fn add_instance(
         return;
     };
     let id = alloc.id.as_str().to_owned();
-    let placement = catalog.allocs.entry(id.clone()).or_insert_with(|| placement(host, alloc));
+    let placement = feed.allocs.entry(id.clone()).or_insert_with(|| placement(host, alloc));
     let healthy = registration.status == CheckStatus::Success
         && alloc.client_status != ClientStatus::Unknown
-        && !placement.is_standby;
+        && !placement.is_waiting;
     let address = SocketAddr::new(ip, registration.port);
     let instance = Some(Instance { address, alloc: id, healthy });
     let (tags, index) = (tags.to_vec(), registration.create_index);
-    catalog.sources.push(Source { namespace, job, name, tags, index, is_stopped: false, instance });
+    feed.sources.push(Source { namespace, job, name, tags, index, is_stopped: false, instance });
 }
 
 fn placement(host: Option<&Node>, alloc: &Allocation) -> Placement {
@@ -356,7 +355,7 @@ fn placement(host: Option<&Node>, alloc: &Allocation) -> Placement {
             group.tasks.iter().any(|task| group.task_network(task) == TaskNetwork::Host)
         }),
         predecessor: predecessor.map(|handover| handover.from.as_str().to_owned()),
-        is_standby: phase == Some(HandoverPhase::Standby) && !is_canary(alloc),
+        is_waiting: phase == Some(HandoverPhase::Standby) && !is_canary(alloc),
         sleeper: sleeper(alloc),
     }
 }

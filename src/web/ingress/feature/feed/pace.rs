@@ -1,4 +1,4 @@
-//! Spaces out the readings of the catalog during a burst of changes.
+//! Spaces out the readings of the feed during a burst of changes.
 //!
 //! Each reading, and each table that follows from it, costs time in proportion to the number of
 //! routes. Adding many routes would take quadratic time if every change were read on its own. A
@@ -22,7 +22,7 @@ pub(crate) struct Pace {
 }
 
 impl Pace {
-    /// Records the reading of a catalog with this many `sources`.
+    /// Records the reading of a feed with this many `sources`.
     pub(crate) fn record(&mut self, sources: usize) {
         let interval = INTERVAL_PER_SOURCE.saturating_mul(sources.try_into().unwrap_or(u32::MAX));
         let now = Instant::now();
@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_a_burst_on_a_large_catalog_is_delayed() {
+    async fn only_a_burst_on_a_large_feed_is_delayed() {
         assert!(time_of(&mut Pace::default(), 100, 10).await.is_zero());
         let pace = &mut Pace::default();
         assert!(time_of(pace, 5, 5000).await.is_zero());

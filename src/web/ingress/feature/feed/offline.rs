@@ -1,4 +1,4 @@
-//! The catalog of a node that boots without a leader: the stored part, and the instances that the
+//! The feed of a node that boots without a leader: the stored part, and the instances that the
 //! node runs now. A reboot can give an allocation's address to another, so none is stored.
 //!
 //! Pure: no I/O, clock or randomness.
@@ -7,9 +7,9 @@ use stead_model::{Allocation, Node, NodeId};
 use stead_routes::routes::{Instance, Source};
 
 use super::scan::{add_gateways_of, add_instance, may_route};
-use super::{Catalog, Query};
+use super::{Feed, Query};
 
-impl Catalog {
+impl Feed {
     /// Returns the part that `node` can use after a reboot. An instance on another node stays only
     /// if it is at a dynamic port, because any other address may have passed to another job.
     pub(crate) fn lasting(&self, node: &NodeId) -> Self {
@@ -39,21 +39,21 @@ impl Catalog {
 
     /// Adds the instances of `allocs`, which run on `node`.
     pub(crate) fn with_local(&self, node: &Node, allocs: &[Allocation], query: &Query) -> Self {
-        let mut catalog = self.clone();
+        let mut feed = self.clone();
         for alloc in allocs.iter().filter(|alloc| !alloc.is_client_terminal()) {
             for registration in alloc.services.iter().filter(|it| !it.withdrawn) {
                 let is_block = |source: &Source| {
                     source.namespace == alloc.namespace && source.name == registration.name
                 };
                 if may_route(&registration.tags, query.traefik) {
-                    add_instance(&mut catalog, Some(node), alloc, registration, &registration.tags);
+                    add_instance(&mut feed, Some(node), alloc, registration, &registration.tags);
                 } else if self.sources.iter().any(is_block) {
                     // The server of a forward auth middleware.
-                    add_instance(&mut catalog, Some(node), alloc, registration, &[]);
+                    add_instance(&mut feed, Some(node), alloc, registration, &[]);
                 }
             }
-            add_gateways_of(&mut catalog, Some(node), alloc);
+            add_gateways_of(&mut feed, Some(node), alloc);
         }
-        catalog
+        feed
     }
 }

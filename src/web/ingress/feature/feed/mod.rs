@@ -44,7 +44,7 @@ fn building<T>(sources: &[Source], build: impl FnOnce() -> T) -> T {
 /// Variables by path.
 pub(crate) type Variables = BTreeMap<String, Items>;
 
-/// The parts of an agent's settings that select the contents of its catalog.
+/// The parts of an agent's settings that select the contents of its feed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Query {
@@ -58,7 +58,7 @@ pub(crate) struct Query {
     pub auth_addresses: Vec<String>,
     /// The leader replaces a node's with its own. `None` from a release that ignores them.
     pub guards: Option<Guards>,
-    /// The [`Catalog::digest`] that the caller has. `None` returns at once.
+    /// The [`Feed::digest`] that the caller has. `None` returns at once.
     pub known: Option<String>,
 }
 
@@ -85,7 +85,7 @@ impl Query {
 /// exists.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Catalog {
+pub(crate) struct Feed {
     /// Raft index of the state.
     pub index: Index,
     /// Hash of the contents, equal on all servers. Empty if there is no route.
@@ -112,14 +112,14 @@ pub(crate) struct Catalog {
     pub variables: Variables,
 }
 
-impl std::fmt::Debug for Catalog {
+impl std::fmt::Debug for Feed {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Catalog").field("index", &self.index).finish_non_exhaustive()
+        f.debug_struct("Feed").field("index", &self.index).finish_non_exhaustive()
     }
 }
 
-impl Catalog {
-    /// Returns whether the catalog can have no route.
+impl Feed {
+    /// Returns whether the feed can have no route.
     pub(crate) fn is_empty(&self) -> bool {
         self.digest.is_empty()
     }
@@ -166,7 +166,8 @@ pub(crate) struct Placement {
     /// The allocation to which the static ports still lead.
     pub predecessor: Option<String>,
     /// Whether it waits to replace another allocation, and gets no traffic until then.
-    pub is_standby: bool,
+    #[serde(rename = "is_standby")]
+    pub is_waiting: bool,
     /// Set if it may sleep, whether or not it does.
     pub sleeper: Option<Sleeper>,
 }

@@ -22,14 +22,13 @@ pub(crate) fn preview(
     let mut query = Query { always: true, ports: Vec::new(), ..Query::of(settings) };
     let tags = own.iter().flat_map(|source| &source.tags);
     query.auth_addresses.extend(tags.filter(|tag| tag.contains("://")).cloned());
-    let mut catalog = scan(state, &query, None).unwrap_or_default();
+    let mut feed = scan(state, &query, None).unwrap_or_default();
     // Without the stored owners, the older job counts as the owner of a name.
-    catalog.variables =
-        variables(server).select(state, CLAIMS_PREFIX, |_| true).unwrap_or_default();
-    catalog.problems.clear();
-    catalog.sources.retain(|it| it.namespace != job.namespace || it.job != job.id);
-    catalog.sources.extend(own.into_iter().map(|it| Source { index: u64::MAX, ..it }));
-    let mut problems = catalog.routes(settings).base.problems;
+    feed.variables = variables(server).select(state, CLAIMS_PREFIX, |_| true).unwrap_or_default();
+    feed.problems.clear();
+    feed.sources.retain(|it| it.namespace != job.namespace || it.job != job.id);
+    feed.sources.extend(own.into_iter().map(|it| Source { index: u64::MAX, ..it }));
+    let mut problems = feed.routes(settings).base.problems;
     problems.retain(|it| it.namespace == job.namespace && it.job == job.id);
     problems
 }

@@ -1,4 +1,4 @@
-//! The RPCs with which a node reads its catalog and drains an allocation.
+//! The RPCs with which a node reads its feed and drains an allocation.
 
 use std::sync::Arc;
 
@@ -12,12 +12,12 @@ use stead_server::{Server, ServerError};
 use stead_sys::error::{self, ErrorKind};
 use tokio::sync::watch;
 
-use super::{Catalog, Guards, Query};
+use super::{Feed, Guards, Query};
 
 type Settings = watch::Receiver<Arc<ExtendedSettings>>;
 
-/// The method that takes a [`Query`]. It returns the catalog, or null if that has not changed.
-pub(crate) const CATALOG: &str = "ingress";
+/// The method that takes a [`Query`]. It returns the feed, or null if that has not changed.
+pub(crate) const FEED: &str = "ingress";
 /// The method that takes a [`Drain`].
 pub(crate) const DRAIN: &str = "ingress-drain";
 
@@ -50,19 +50,19 @@ impl Drain {
 pub(crate) fn methods(cx: &Arc<Context>, settings: Settings) -> Vec<NodeMethod> {
     let cx = Arc::clone(cx);
     let serve_drain = move |server, node, request| drain(Arc::clone(&cx), server, node, request);
-    let serve_catalog = move |server, node, query| catalog(settings.clone(), server, node, query);
+    let serve_feed = move |server, node, query| feed(settings.clone(), server, node, query);
     vec![
-        NodeMethod::new(CATALOG, ServedBy::Leader, serve_catalog),
+        NodeMethod::new(FEED, ServedBy::Leader, serve_feed),
         NodeMethod::new(DRAIN, ServedBy::AnyServer, serve_drain),
     ]
 }
 
-async fn catalog(
+async fn feed(
     mut settings: Settings,
     server: Server,
     node: NodeId,
     mut query: Query,
-) -> Result<Option<Catalog>, RpcError> {
+) -> Result<Option<Feed>, RpcError> {
     let failed = |cause: ServerError| RpcError::new(cause.kind(), error::chain(&cause));
     if !server.is_followed() {
         return Err(failed(ServerError::NoLeader));
@@ -76,10 +76,10 @@ async fn catalog(
         blocked = block(&server, super::watch(&server, Some(&node), &query)) => blocked,
     };
     match blocked {
-        Blocked::Changed(Ok(catalog)) if is_unprotected => {
-            Ok(Some(Catalog { sources: Vec::new(), ..catalog }))
+        Blocked::Changed(Ok(feed)) if is_unprotected => {
+            Ok(Some(Feed { sources: Vec::new(), ..feed }))
         }
-        Blocked::Changed(catalog) => catalog.map(Some).map_err(failed),
+        Blocked::Changed(feed) => feed.map(Some).map_err(failed),
         Blocked::Unchanged | Blocked::NotLeader => Ok(None),
     }
 }
