@@ -15,6 +15,7 @@ use stead_model::volume::VolumeRequest;
 use stead_model::{AllocId, AllocMetric, Allocation, Node, NodeId, TaskGroup};
 
 use super::input::Lookup;
+use crate::volume_claims::instance;
 
 /// Failure text for a node outside the volume's topologies. Nomad's.
 const WRONG_TOPOLOGY: &str = "did not meet topology requirement";
@@ -181,11 +182,6 @@ impl<'a> CsiVolumes<'a> {
         }
         Ok(())
     }
-}
-
-fn instance(name: &str) -> u64 {
-    let index = name.rsplit_once('[').and_then(|(_, rest)| rest.strip_suffix(']')?.parse().ok());
-    index.unwrap_or_default()
 }
 
 /// Returns the node plugin that would publish `volume` on `node`.

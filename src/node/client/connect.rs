@@ -15,11 +15,10 @@ use crate::ClientEndpoint;
 use crate::alloc::dir::AllocDir;
 use crate::alloc::lifecycle::LifecycleHook;
 use crate::context::ClientContext;
-use crate::task::env::{self, Dirs, EnvInputs};
+use crate::task::env::{self, EnvInputs};
 use crate::task::event::TaskEventKind;
 use crate::task::interpolate::Interpolator;
 use crate::task::prepare::TaskSandbox;
-use crate::workload::TaskCredentials;
 
 /// A shorter wait for the proxy records no task event.
 const QUIET_WAIT: Duration = Duration::from_secs(3);
@@ -50,18 +49,8 @@ impl Member {
     ) -> Option<Self> {
         let (job, group) = (alloc.job.as_deref()?, alloc.group()?);
         let (node, region) = (Arc::clone(&client.node.borrow()), client.settings.region.clone());
-        let env = env::environment(&EnvInputs {
-            alloc: &alloc,
-            job,
-            group,
-            task: &Task::default(),
-            node: &node,
-            region: &region,
-            network: sandbox.status.as_ref(),
-            given: &TaskCredentials::default(),
-            dirs: Dirs::isolated(),
-            host: &BTreeMap::new(),
-        });
+        let inputs = EnvInputs::public(&alloc, job, group, &node, &region);
+        let env = env::environment(&EnvInputs { network: sandbox.status.as_ref(), ..inputs });
         let shared_dir = AllocDir::new(&client.settings.alloc_dir, &alloc.id).shared();
         let netns = sandbox.netns.clone();
         Some(Self { alloc, netns, shared_dir, node, region, env })

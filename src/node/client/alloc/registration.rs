@@ -11,9 +11,8 @@ use stead_model::{Allocation, Node, Registration, Service, Task};
 use super::check::{self, ResolvedCheck};
 use super::lifecycle::LifecycleHook;
 use super::service_details;
-use crate::task::env::{self, Dirs, EnvInputs};
+use crate::task::env::{self, EnvInputs};
 use crate::task::interpolate::Interpolator;
-use crate::workload::TaskCredentials;
 
 /// Inputs for resolving the services of an allocation.
 #[derive(Debug, Clone, Copy)]
@@ -53,26 +52,16 @@ pub(crate) fn resolve_with_details(
     let (Some(job), Some(group)) = (context.alloc.job.as_deref(), context.alloc.group()) else {
         return (resolve_services, errors);
     };
-    let (group_task, host) = (Task::default(), BTreeMap::new());
+    let (group_task, node, region) = (Task::default(), context.node, context.region);
     let task_services = group.tasks.iter().map(|task| (task, &task.services));
     for (task, services) in std::iter::once((&group_task, &group.services)).chain(task_services) {
         if services.is_empty() {
             continue;
         }
-        let env = env::environment(&EnvInputs {
-            alloc: context.alloc,
-            job,
-            group,
-            task,
-            node: context.node,
-            region: context.region,
-            // Registrations are public, so secrets must not be interpolated.
-            given: &TaskCredentials::default(),
-            network: context.inside,
-            dirs: Dirs::isolated(),
-            host: &host,
-        });
-        let interpolator = Interpolator { node: context.node, region: context.region, env: &env };
+        // Registrations are public, so secrets must not be interpolated.
+        let inputs = EnvInputs::public(context.alloc, job, group, node, region);
+        let env = env::environment(&EnvInputs { task, network: context.inside, ..inputs });
+        let interpolator = Interpolator { node, region, env: &env };
         let is_on_host = !task.name.is_empty()
             && group.bridging() == Bridging::Mixed
             && group.task_network(task) != TaskNetwork::Group;

@@ -8,7 +8,7 @@ use std::path::Path;
 use stead_driver::EtcFiles;
 use stead_model::allocation::AllocNetworkStatus;
 use stead_model::network::DnsConfig;
-use stead_model::{Allocation, Node, Task};
+use stead_model::{Allocation, Node};
 use stead_network::access::PortAccess;
 use stead_network::cni::config::NetworkList;
 use stead_network::cni::ports::{self, PortMapping};
@@ -24,10 +24,9 @@ use crate::checks::probe::OwnNetwork;
 use crate::context::ClientContext;
 use crate::discovery::dns::Listener;
 use crate::journal::AllocRow;
-use crate::task::env::{self, Dirs, EnvInputs};
+use crate::task::env::{self, EnvInputs};
 use crate::task::interpolate::Interpolator;
 use crate::task::prepare::TaskSandbox;
-use crate::workload::TaskCredentials;
 
 /// The group's `network` block, interpolated.
 struct Request {
@@ -99,18 +98,7 @@ async fn attach(
 
 fn request(alloc: &Allocation, node: &Node, region: &str) -> Result<Request, String> {
     let (job, group) = alloc.job.as_deref().zip(alloc.group()).ok_or("the job is missing")?;
-    let env = env::environment(&EnvInputs {
-        alloc,
-        job,
-        group,
-        task: &Task::default(),
-        node,
-        region,
-        network: None,
-        given: &TaskCredentials::default(),
-        dirs: Dirs::isolated(),
-        host: &BTreeMap::new(),
-    });
+    let env = env::environment(&EnvInputs::public(alloc, job, group, node, region));
     let interpolator = Interpolator { node, region, env: &env };
     let fill = |texts: &[String]| texts.iter().map(|text| interpolator.fill(text)).collect();
     let configs = group.networks.iter().filter_map(|network| network.cni.as_ref());

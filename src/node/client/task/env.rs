@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::LazyLock;
 
 use stead_model::allocation::AllocNetworkStatus;
 use stead_model::{Allocation, Job, Node, Task, TaskGroup, connect, cpuset, credential};
@@ -45,6 +46,22 @@ pub struct EnvInputs<'a> {
     pub dirs: Dirs<'a>,
     /// Environment of the agent, for tasks that inherit it.
     pub host: &'a BTreeMap<String, String>,
+}
+
+impl<'a> EnvInputs<'a> {
+    /// Returns the inputs of a group, without a network, tokens, secrets or the agent's environment.
+    pub fn public(
+        alloc: &'a Allocation,
+        job: &'a Job,
+        group: &'a TaskGroup,
+        node: &'a Node,
+        region: &'a str,
+    ) -> Self {
+        static EMPTY: LazyLock<(Task, TaskCredentials, BTreeMap<String, String>)> =
+            LazyLock::new(Default::default);
+        let ((task, given, host), dirs) = (&*EMPTY, Dirs::isolated());
+        Self { alloc, job, group, task, node, region, network: None, given, dirs, host }
+    }
 }
 
 /// Paths of a task's directories, as the task sees them.

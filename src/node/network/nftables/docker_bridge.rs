@@ -1,22 +1,13 @@
 //! Encodes the rules of [`crate::docker_bridge`]. Attribute numbers are from
 //! `linux/netfilter/nf_tables.h`. Pure: no I/O, clock or randomness.
 
-use super::encode::{self, APPEND, CREATE, REG_1, REG32_01, add_expression, object};
+use super::encode::{self, REG_1, REG32_01, add_expression};
 use crate::docker_bridge::{ADDRESS, Rule, Step};
 use crate::nfnetlink::wire::{Attributes, Message};
 
 /// Appends `rules` to their chains, which must exist.
 pub(super) fn add_rules(table: &str, rules: &[Rule]) -> Vec<Message> {
-    let add = |(chain, steps): &Rule| {
-        object(table, libc::NFT_MSG_NEWRULE, CREATE | APPEND, |a| {
-            a.text(2, chain).nested(4, |list| {
-                for step in steps {
-                    encode_step(list, step);
-                }
-            });
-        })
-    };
-    rules.iter().map(add).collect()
+    rules.iter().map(|(chain, steps)| encode::add_rule(table, chain, steps, encode_step)).collect()
 }
 
 fn encode_step(list: &mut Attributes, step: &Step) {

@@ -132,7 +132,7 @@ pub(super) fn fill_table(table: &str, desired: &Table) -> Vec<Message> {
     messages.extend(desired.maps.iter().zip(1..).map(|(map, id)| add_map(table, *map, id)));
     for chain in &desired.chains {
         messages.push(add_chain(table, chain));
-        messages.extend(chain.rules.iter().map(|rule| add_rule(table, chain.name, rule)));
+        messages.extend(chain.rules.iter().map(|rule| add_rule(table, chain.name, rule, encode)));
     }
     messages
 }
@@ -204,11 +204,17 @@ pub(super) fn add_chain_at(
     })
 }
 
-fn add_rule(table: &str, chain: &str, rule: &[Expression]) -> Message {
+/// Appends a rule to a chain.
+pub(super) fn add_rule<S>(
+    table: &str,
+    chain: &str,
+    rule: &[S],
+    encode: fn(&mut Attributes, &S),
+) -> Message {
     object(table, libc::NFT_MSG_NEWRULE, CREATE | APPEND, |a| {
         a.text(2, chain).nested(4, |list| {
-            for expression in rule {
-                encode(list, expression);
+            for step in rule {
+                encode(list, step);
             }
         });
     })

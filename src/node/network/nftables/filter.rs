@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 
-use super::encode::{self, APPEND, CREATE, REG_1, TableLifetime, add_expression, object};
+use super::encode::{self, CREATE, REG_1, TableLifetime, add_expression, add_rule, object};
 use super::{Nftables, decode};
 use crate::filter::{Chain, Entry, Filter, Set, SetId, Step};
 use crate::nfnetlink::wire::{Attributes, Message, attributes, text};
@@ -104,7 +104,7 @@ pub(super) fn fill(table: &str, desired: &Filter) -> Vec<Message> {
     messages.extend(change_entries(table, libc::NFT_MSG_NEWSETELEM, CREATE, &desired.entries));
     messages.extend(desired.chains.iter().map(|chain| add_chain(table, chain)));
     for chain in &desired.chains {
-        messages.extend(chain.rules.iter().map(|rule| add_rule(table, chain.name, rule)));
+        messages.extend(chain.rules.iter().map(|it| add_rule(table, chain.name, it, encode_step)));
     }
     messages
 }
@@ -130,16 +130,6 @@ fn add_chain(table: &str, chain: &Chain) -> Message {
             a.text(3, name);
         }),
     }
-}
-
-fn add_rule(table: &str, chain: &str, rule: &[Step]) -> Message {
-    object(table, libc::NFT_MSG_NEWRULE, CREATE | APPEND, |a| {
-        a.text(2, chain).nested(4, |list| {
-            for step in rule {
-                encode_step(list, step);
-            }
-        });
-    })
 }
 
 pub(super) fn encode_step(list: &mut Attributes, step: &Step) {

@@ -5,7 +5,7 @@ use std::io;
 use std::net::IpAddr;
 
 use super::Nftables;
-use super::encode::{self, APPEND, CREATE, REG_1, TableLifetime, add_expression, object};
+use super::encode::{self, CREATE, REG_1, TableLifetime, add_expression, add_rule, object};
 use super::filter::encode_step as encode_filter_step;
 use crate::filter;
 use crate::mesh::table::{BYPASS_MARK, FAMILIES, Step, Table};
@@ -60,15 +60,7 @@ pub(super) fn fill(table: &str, desired: &Table) -> Vec<Message> {
             chain.priority,
             chain.kind,
         ));
-        messages.extend(chain.rules.iter().map(|rule| {
-            object(table, libc::NFT_MSG_NEWRULE, CREATE | APPEND, |a| {
-                a.text(2, chain.name).nested(4, |list| {
-                    for step in rule {
-                        encode_step(list, step);
-                    }
-                });
-            })
-        }));
+        messages.extend(chain.rules.iter().map(|it| add_rule(table, chain.name, it, encode_step)));
     }
     messages
 }

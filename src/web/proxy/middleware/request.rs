@@ -52,10 +52,7 @@ pub(super) fn is_alias(name: &str, other: &str) -> bool {
 
 /// Removes the headers whose names satisfy `is_removed`.
 pub(super) fn remove_where(headers: &mut HeaderMap, is_removed: impl Fn(&str) -> bool) {
-    let names: Vec<_> = headers.keys().filter(|name| is_removed(name.as_str())).cloned().collect();
-    for name in names {
-        headers.remove(name);
-    }
+    crate::protocol::headers::remove_all(headers, |name| is_removed(name.as_str()));
 }
 
 /// Removes the headers that concern only one connection.

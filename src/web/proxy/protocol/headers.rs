@@ -250,7 +250,7 @@ fn remove_named_by_connection(headers: &mut HeaderMap) {
     headers.remove(CONNECTION);
 }
 
-pub(super) fn remove_all(headers: &mut HeaderMap, is_unwanted: impl Fn(&HeaderName) -> bool) {
+pub(crate) fn remove_all(headers: &mut HeaderMap, is_unwanted: impl Fn(&HeaderName) -> bool) {
     let names: Vec<_> = headers.keys().filter(|name| is_unwanted(name)).cloned().collect();
     for name in names {
         headers.remove(name);

@@ -5,9 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use stead_client::task::env::{self, Dirs, EnvInputs};
+use stead_client::task::env::{self, EnvInputs};
 use stead_client::task::interpolate::Interpolator;
-use stead_client::workload::TaskCredentials;
 use stead_model::connect::{self, Proxy};
 use stead_model::handover::HandoverPhase;
 use stead_model::{AllocId, Allocation, CheckStatus, ClientStatus, JobStatus, Task, TaskGroup};
@@ -173,17 +172,6 @@ fn interpolate(state: &State, alloc: &Allocation, text: &str) -> String {
     let parts = (alloc.job.as_deref(), alloc.group(), state.node(&alloc.node_id));
     let (Some(job), Some(group), Some(node)) = parts else { return text.to_owned() };
     let region = job.region.as_str();
-    let env = env::environment(&EnvInputs {
-        alloc,
-        job,
-        group,
-        task: &Task::default(),
-        node,
-        region,
-        network: None,
-        given: &TaskCredentials::default(),
-        dirs: Dirs::isolated(),
-        host: &BTreeMap::new(),
-    });
+    let env = env::environment(&EnvInputs::public(alloc, job, group, node, region));
     Interpolator { node, region, env: &env }.fill(text)
 }

@@ -2,13 +2,12 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use stead_client::alloc::network::host_network;
-use stead_client::task::env::{self, Dirs, EnvInputs};
+use stead_client::task::env::{self, EnvInputs};
 use stead_client::task::interpolate::Interpolator;
-use stead_client::workload::TaskCredentials;
 use stead_model::address_scope::{is_usable, own_addresses};
 use stead_model::cni::NetworkInfo;
 use stead_model::connect::gateway::Gateway;
@@ -199,7 +198,8 @@ pub(super) fn interpolate_within(
     };
     let (namespace, task_group) = (job.namespace.clone(), group.name.clone());
     let alloc = Allocation { namespace, task_group, ..Allocation::default() };
-    let env = environment(&alloc, node, job, group, task);
+    let inputs = EnvInputs::public(&alloc, job, group, node, &job.region);
+    let env = env::environment(&EnvInputs { task: task.unwrap_or(inputs.task), ..inputs });
     charge(env.iter().map(|(name, value)| 4 + (name.len() + value.len()) / 16).sum())?;
     let interpolator = Interpolator { node, region: &job.region, env: &env };
     let fill = |text: &String| {
@@ -218,31 +218,10 @@ pub(crate) fn interpolate_for(
     task: Option<&Task>,
     texts: &[String],
 ) -> Vec<String> {
-    let env = environment(alloc, node, job, group, task);
+    let inputs = EnvInputs::public(alloc, job, group, node, &job.region);
+    let env = env::environment(&EnvInputs { task: task.unwrap_or(inputs.task), ..inputs });
     let interpolator = Interpolator { node, region: &job.region, env: &env };
     texts.iter().map(|text| interpolator.fill(text)).collect()
-}
-
-fn environment(
-    alloc: &Allocation,
-    node: &Node,
-    job: &Job,
-    group: &TaskGroup,
-    task: Option<&Task>,
-) -> BTreeMap<String, String> {
-    let (no_task, region) = (Task::default(), job.region.as_str());
-    env::environment(&EnvInputs {
-        alloc,
-        job,
-        group,
-        task: task.unwrap_or(&no_task),
-        node,
-        region,
-        network: None,
-        given: &TaskCredentials::default(),
-        dirs: Dirs::isolated(),
-        host: &BTreeMap::new(),
-    })
 }
 
 fn registrations(state: &State) -> impl Iterator<Item = (&Allocation, &Registration)> {
