@@ -1,7 +1,7 @@
 //! The trait through which a feature joins the agent, and the parts that features share.
 //!
 //! ```text
-//! node ──`catalog`──▶ leader ──`calls`──▶ any node's API
+//! node ────`feed`───▶ leader ──`calls`──▶ any node's API
 //!                       └── `store`: settings and records, as encrypted variables
 //! ```
 //!
@@ -19,9 +19,9 @@
 
 mod caller;
 pub mod calls;
-pub mod catalog;
 mod context;
 mod feature;
+pub mod feed;
 mod registry;
 mod route;
 mod sleep;
@@ -43,6 +43,14 @@ pub use self::store::{Items, Store, Variables};
 pub use crate::registry::Features;
 pub use stead_cluster::RpcError;
 pub use stead_cluster::rpc::feature_endpoint::{NodeMethod, ServedBy};
+
+/// The released names of [`feed`].
+pub mod catalog {
+    pub use crate::feed::{
+        Blocked, Feed as Catalog, QUERY_TIMEOUT, block, caller, follow, is_unsupported,
+        pause_after, serve, watch,
+    };
+}
 
 /// Builds the error of a response.
 pub fn fail(kind: ErrorKind, text: impl Into<String>) -> NodeApiError {

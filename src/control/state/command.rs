@@ -206,7 +206,7 @@ pub enum Operation {
         /// Evaluations to create.
         evals: Vec<Evaluation>,
     },
-    /// Removes a service from the catalog until its allocation registers it again.
+    /// Removes a service from the registry until its allocation registers it again.
     DeleteService {
         /// The allocation that registered the service.
         alloc: AllocId,

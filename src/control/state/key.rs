@@ -31,7 +31,7 @@ pub enum Table {
     AclPolicies,
     AclRoles,
     AclTokens,
-    /// The service catalog. Registrations are stored inside allocations, so this table has no rows
+    /// The service registry. Registrations are stored inside allocations, so this table has no rows
     /// on disk.
     Services,
     /// Chunks of a snapshot that is being restored.

@@ -55,7 +55,7 @@ pub struct State {
     pub(crate) allocs_of_eval: MultiIndex<EvalId, AllocId>,
     pub(crate) allocs_of_deployment: MultiIndex<DeploymentId, AllocId>,
     pub(crate) allocs_of_node: MultiIndex<NodeId, AllocId>,
-    /// The service catalog: the allocations that register each service.
+    /// The service registry: the allocations that register each service.
     pub(crate) allocs_of_service: MultiIndex<ServiceKey, AllocId>,
     /// Non-terminal allocations only.
     pub(crate) live_of_node: MultiIndex<NodeId, AllocId>,
@@ -264,7 +264,7 @@ impl State {
     }
 }
 
-/// Returns the services that an allocation has in the catalog.
+/// Returns the services that an allocation has in the registry.
 fn services_of(alloc: &Allocation) -> impl Iterator<Item = ServiceKey> + '_ {
     let listed = alloc.services.iter().filter(|service| !service.withdrawn);
     listed.map(|service| ServiceKey::new(alloc.namespace.as_str(), service.name.as_str()))

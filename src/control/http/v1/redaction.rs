@@ -3,7 +3,7 @@
 //!
 //! Compose files often have passwords in `environment`, commands and health checks. The stored job
 //! keeps them, so that no task restarts. A caller that may submit the job gets it unchanged, and so
-//! can never write the mask back. The service catalog is masked only for Viewers, because a proxy
+//! can never write the mask back. The service registry is masked only for Viewers, because a proxy
 //! reads it with a read-only token.
 //!
 //! Pure: no I/O, clock or randomness.

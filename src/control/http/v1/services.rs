@@ -1,4 +1,4 @@
-//! `/v1/services` and `/v1/service/<name>`: the service catalog.
+//! `/v1/services` and `/v1/service/<name>`: the service registry.
 
 use std::collections::{BTreeMap, BTreeSet};
 

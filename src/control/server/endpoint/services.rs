@@ -7,7 +7,7 @@ use stead_state::Operation;
 use crate::{Server, ServerError};
 
 impl Server {
-    /// Removes an entry from the catalog until its allocation registers it again.
+    /// Removes an entry from the registry until its allocation registers it again.
     pub async fn delete_service(&self, key: &ServiceKey, id: &str) -> Result<Index, ServerError> {
         let state = self.state();
         let owner = state

@@ -140,7 +140,7 @@ fn services(
     reported.services.iter().map(with_history).collect()
 }
 
-/// Removes a service from the catalog until its allocation registers it again.
+/// Removes a service from the registry until its allocation registers it again.
 pub(super) fn withdraw(
     tx: &mut Transaction<'_>,
     id: &AllocId,

@@ -133,7 +133,7 @@ impl<'a> Transaction<'a> {
         Some(eval)
     }
 
-    /// Stores an allocation. A terminal allocation's services leave the catalog in the same
+    /// Stores an allocation. A terminal allocation's services leave the registry in the same
     /// command.
     pub(super) fn put_alloc(&mut self, mut alloc: Allocation) {
         alloc.modify_index = self.index;

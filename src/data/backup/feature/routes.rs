@@ -94,7 +94,7 @@ pub(super) const ALL: &[Route<Backups>] = routes! { |cx: Backups, r|
         respond(&cx.queue.push(store, Work::Restore(restore::Source::Trash(node, entries)), false)?)
     };
     Put "node-call/trash/evicted", Management, Leader => {
-        trash::evicted(cx, &cx.store()?, &stead_feature::catalog::caller(&r), decode(r.body)?).await;
+        trash::evicted(cx, &cx.store()?, &stead_feature::feed::caller(&r), decode(r.body)?).await;
         respond(&())
     };
 };

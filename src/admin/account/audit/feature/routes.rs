@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
-use stead_feature::{Route, catalog, decode, fail, respond, routes};
+use stead_feature::{Route, decode, fail, feed, respond, routes};
 use stead_http::feature_api::{FeatureRequest, FeatureResponse};
 use stead_http::node_api::NodeApiResult;
 use stead_model::audit::{Entry, Listing, Outcome};
@@ -54,8 +54,7 @@ async fn from_server(
 /// A node cannot report in another agent's name, or pin an entry to the top of the list.
 async fn from_node(audit: &Audit, request: &FeatureRequest<'_>) -> NodeApiResult<FeatureResponse> {
     let store = audit.cx.store()?;
-    let name =
-        store.0.state().node(&catalog::caller(request)).map(|it| format!("node {}", it.name));
+    let name = store.0.state().node(&feed::caller(request)).map(|it| format!("node {}", it.name));
     let name = name.ok_or_else(|| fail(ErrorKind::NotFound, "node not found"))?;
     let now = clock::unix_nanos();
     let (rejected, others): (Vec<_>, Vec<_>) = (batch(request)?.into_iter())

@@ -7,7 +7,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use stead_feature::Store;
-use stead_feature::catalog::pause_after;
+use stead_feature::feed::pause_after;
 use stead_http::node_api::NodeApiResult;
 use stead_model::host_image::HOST_PATHS_ATTRIBUTE;
 use stead_model::{Job, JobKey, JobType, Node, project};

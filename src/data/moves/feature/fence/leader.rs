@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use stead_client::fence::{NODE_ATTRIBUTE, needs_lease};
-use stead_feature::{Store, catalog, decode, fail};
+use stead_feature::{Store, decode, fail, feed};
 use stead_http::feature_api::FeatureRequest;
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::{Allocation, ClientStatus, JobKey, Node, NodeId, NodeStatus};
@@ -51,7 +51,7 @@ fn not_leader() -> NodeApiError {
 
 /// Serves a node's request. The order of the steps is what makes a revocation safe.
 pub(crate) async fn renew(cx: &Moves, request: FeatureRequest<'_>) -> NodeApiResult<Vec<Grant>> {
-    let (store, node) = (cx.store()?, catalog::caller(&request));
+    let (store, node) = (cx.store()?, feed::caller(&request));
     let holders: Vec<Holder> = decode(request.body)?;
     cx.grantor.with(&store, |ledger, now| ledger.record(&node, now))?;
     if !store.0.raft().is_newest().await {

@@ -38,13 +38,13 @@ const MAX_PAUSE: Duration = Duration::from_millis(100);
 /// The body of a blocking query.
 #[derive(Debug, Serialize, Deserialize)]
 struct Query {
-    /// The digest of the catalog that the node has.
+    /// The digest of the value that the node has.
     known: Option<String>,
 }
 
 /// A value that the leader computes for a node.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Catalog<T> {
+pub struct Feed<T> {
     pub digest: String,
     pub value: T,
 }
@@ -66,10 +66,10 @@ pub async fn serve<T: Serialize + Send>(
     let changed = watch(&store.0, tables, None, || {
         let value = json!(read()?);
         let digest = data_encoding::HEXLOWER.encode(&Sha256::digest(value.to_string()));
-        NodeApiResult::Ok((known.as_ref() != Some(&digest)).then_some(Catalog { digest, value }))
+        NodeApiResult::Ok((known.as_ref() != Some(&digest)).then_some(Feed { digest, value }))
     });
     match block(&store.0, changed).await {
-        Blocked::Changed(catalog) => respond(&catalog?),
+        Blocked::Changed(feed) => respond(&feed?),
         Blocked::Unchanged => respond(&Value::Null),
         Blocked::NotLeader => {
             Err(fail(ErrorKind::Unavailable, "the server is no longer the leader"))
@@ -193,12 +193,12 @@ impl Context {
             .map_err(|_| fail(ErrorKind::Internal, format!("invalid response to `{method}`")))
     }
 
-    /// Waits for a catalog whose digest is not `known`, and retries after failures. Cancel-safe.
+    /// Waits for a value whose digest is not `known`, and retries after failures. Cancel-safe.
     pub async fn next_catalog<T: DeserializeOwned>(
         &self,
         path: &str,
         known: Option<&str>,
-    ) -> Catalog<T> {
+    ) -> Feed<T> {
         let query = Query { known: known.map(str::to_owned) };
         follow(path, || self.call_leader(path, &query, QUERY_TIMEOUT), || {}).await
     }
