@@ -28,13 +28,17 @@ pub mod takeover;
 #[cfg(test)]
 mod tests;
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
 use bytes::Bytes;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Full};
 use hyper::Response;
 use serde::{Deserialize, Serialize};
 use stead_client::UpstreamError;
-use stead_sys::error::ErrorKind;
+use stead_http::node_api::NodeApiError;
+use stead_server::ServerError;
+use stead_sys::error::{Error, ErrorKind, chain};
 
 /// ALPN protocol of a connection on which the dialer sends the requests.
 const ALPN_FORWARD: &[u8] = b"h2";
@@ -85,6 +89,24 @@ impl From<RpcError> for UpstreamError {
     }
 }
 
+impl From<Error> for RpcError {
+    fn from(error: Error) -> Self {
+        Self::new(error.kind, error.to_string())
+    }
+}
+
+impl From<ServerError> for RpcError {
+    fn from(error: ServerError) -> Self {
+        Self::new(error.kind(), chain(&error))
+    }
+}
+
+impl From<RpcError> for NodeApiError {
+    fn from(error: RpcError) -> Self {
+        Self { kind: error.kind, text: error.reason }
+    }
+}
+
 /// Wire format of an `RpcError`.
 #[derive(Debug, Serialize, Deserialize)]
 struct ErrorBody {
@@ -117,4 +139,9 @@ impl From<ErrorBody> for RpcError {
         let reason = reworded.unwrap_or(body.reason);
         Self { kind: kind.map_or(ErrorKind::Internal, |(kind, _)| *kind), reason }
     }
+}
+
+/// Locks a mutex, even if a panic has poisoned it.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

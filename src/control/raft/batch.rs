@@ -1,11 +1,12 @@
 //! The commands of one log entry, with their JSON encoding.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use stead_state::{Command, State};
 
 use super::apply::Speculation;
+use crate::lock;
 
 /// Commands that form one log entry. Shared by the log cache, the log writer and the state machine.
 #[derive(Clone)]
@@ -60,7 +61,7 @@ impl Batch {
     }
 
     fn work(&self) -> MutexGuard<'_, Option<BatchWork>> {
-        self.0.work.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0.work)
     }
 
     /// Applies the commands to a copy of `base`, unless the state machine has already taken them.

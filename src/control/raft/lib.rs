@@ -57,6 +57,8 @@ mod types;
 #[cfg(test)]
 mod tests;
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
 pub use config::{Bootstrap, RaftConfig, Retention, Storage, Timing};
 pub use error::{OpenError, ProposeError, RpcError};
 pub use handle::RaftHandle;
@@ -71,3 +73,9 @@ pub use recovery::{
 pub use stats::RaftStats;
 pub use storage_check::{StorageFault, check_storage};
 pub use types::Member;
+
+/// Locks a mutex, even if a panic has poisoned it.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // Poisoning is harmless: each update completes before anything can panic.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,7 +1,7 @@
 //! Write-behind of changed rows to `state.db`. A row that changes often is written once, and
 //! commits never wait for it. The Raft log holds everything that is not written yet.
 
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 
 use super::format::{MembershipRecord, StoredLogId};
 use super::types::{LogId, StoredMembership};
+use crate::lock;
 
 /// Time changes are batched before they are written.
 const BATCH_WINDOW: Duration = Duration::from_secs(1);
@@ -64,10 +65,6 @@ struct Pending {
     /// Callers waiting for the write to be durable.
     waiting: Vec<oneshot::Sender<Result<(), String>>>,
     is_closing: bool,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl StateWriter {

@@ -3,7 +3,8 @@
 use stead_model::reason::Refusal;
 use stead_raft::{MembershipError, ProposeError};
 use stead_state::ApplyError;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{ErrorKind, chain};
+use stead_sys::node_api_error::NodeApiError;
 
 use crate::secrets::KeyringError;
 
@@ -76,5 +77,11 @@ impl From<ApplyError> for ServerError {
             ApplyError::Locked(text) => Self::Locked(text),
             ApplyError::Invalid(text) => Self::Invalid(text),
         }
+    }
+}
+
+impl From<ServerError> for NodeApiError {
+    fn from(error: ServerError) -> Self {
+        Self { kind: error.kind(), text: chain(&error) }
     }
 }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use stead_model::job::{JobSubmission, JobSummary};
 use stead_model::usage::NodeUsage;
 use stead_model::{
-    AllocId, Allocation, Deployment, DeploymentId, EvalId, Evaluation, Index, Job, JobKey, Node,
-    NodeId, ServiceKey, Timestamp,
+    AllocId, Allocation, Deployment, DeploymentId, EvalId, EvalStatus, Evaluation, Index, Job,
+    JobKey, JobType, Node, NodeId, ServiceKey, Timestamp,
 };
 
 use super::command::RowTable;
@@ -126,6 +126,25 @@ impl State {
     /// Returns all evaluations.
     pub fn evals(&self) -> impl Iterator<Item = &Arc<Evaluation>> {
         self.evals.values()
+    }
+
+    /// Returns the job's newest processed evaluation, and the one that explains why allocations are
+    /// not placed.
+    pub fn scheduling_evals(&self, job: &Job) -> (Option<&Evaluation>, Option<&Evaluation>) {
+        let key = job.key();
+        let evals = || {
+            let all = self.evals_by_job(&key).map(Arc::as_ref);
+            all.filter(|eval| eval.modify_index >= job.create_index)
+        };
+        let is_processed =
+            |eval: &&Evaluation| matches!(eval.status, EvalStatus::Complete | EvalStatus::Failed);
+        let latest = evals().filter(is_processed).max_by_key(|eval| eval.modify_index);
+        let failure = if evals().any(|eval| eval.status == EvalStatus::Blocked) {
+            evals().filter(|it| !it.failed_tg_allocs.is_empty()).max_by_key(|it| it.modify_index)
+        } else {
+            latest.filter(|_| matches!(job.kind, JobType::System | JobType::Sysbatch))
+        };
+        (latest, failure)
     }
 
     /// Returns the evaluations whose ID starts with `prefix`.

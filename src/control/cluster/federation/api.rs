@@ -9,24 +9,20 @@ use stead_gossip::directory::{Region, RegionServer};
 use stead_gossip::replication::{Key, Kind, Object};
 use stead_http::Body;
 use stead_http::middleware::forward::ForwardError;
-use stead_http::node_api::{NodeApiError, NodeApiResult};
+use stead_http::node_api::NodeApiResult;
 use stead_http::region_api::{Origin, RegionApi, Replicable};
 use stead_model::{Index, NOMAD_VERSION, Timestamp};
 use stead_state::RowTable;
 use stead_sys::clock;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_sys::text::excerpt;
 
 use super::records::Mark;
-use super::{Federation, lock, source};
-use crate::RpcError;
+use super::{Federation, source};
+use crate::{RpcError, lock};
 
 /// Time that a write waits for its copy from the authoritative region.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
-
-fn api_error(error: RpcError) -> NodeApiError {
-    NodeApiError { kind: error.kind, text: error.reason }
-}
 
 impl Federation {
     /// Returns the servers of a region by name, each with whether it is alive.
@@ -66,11 +62,8 @@ impl Federation {
     async fn remove_region(&self, name: &str) -> Result<(), RpcError> {
         let records = self.records();
         let Some(region) = records.regions().into_iter().find(|region| region.name == name) else {
-            let text = format!(
-                "no other region is named `{}`; hint: see `stead operator region status`",
-                excerpt(name)
-            );
-            return Err(RpcError::new(ErrorKind::NotFound, text));
+            let text = format!("no other region is named `{}`", excerpt(name));
+            return Err(Error::not_found(text).hint("see `stead operator region status`").into());
         };
         let removed = Region { is_removed: true, servers: Vec::new(), ..region };
         self.put_region(&records, &removed).await?;
@@ -182,15 +175,15 @@ impl RegionApi for Federation {
         address: &'a str,
         join_token: Option<&'a str>,
     ) -> BoxFuture<'a, NodeApiResult<()>> {
-        async move { self.join_region(address, join_token).await.map_err(api_error) }.boxed()
+        async move { Ok(self.join_region(address, join_token).await?) }.boxed()
     }
 
     fn force_leave<'a>(&'a self, name: &'a str) -> BoxFuture<'a, NodeApiResult<bool>> {
-        async move { self.forget_server(name).await.map_err(api_error) }.boxed()
+        async move { Ok(self.forget_server(name).await?) }.boxed()
     }
 
     fn remove<'a>(&'a self, region: &'a str) -> BoxFuture<'a, NodeApiResult<()>> {
-        async move { self.remove_region(region).await.map_err(api_error) }.boxed()
+        async move { Ok(self.remove_region(region).await?) }.boxed()
     }
 
     fn status(&self) -> Value {

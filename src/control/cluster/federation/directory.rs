@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use stead_gossip::directory::{self, Directory};
 
+use super::Federation;
 use super::listener::DIRECTORY_PATH;
 use super::transport::CALL_TIMEOUT;
-use super::{Federation, lock};
-use crate::RpcError;
+use crate::{RpcError, lock};
 
 /// Interval between updates without a change in gossip.
 const REFRESH_INTERVAL: Duration = Duration::from_mins(1);

@@ -20,14 +20,15 @@ use stead_model::acl::Secret;
 use stead_sys::clock;
 use stead_sys::error::{self, ErrorKind};
 
+use super::Federation;
 use super::listener::{JOIN_PATH, LEADER_STORE_PATH, NAME_PATH};
 use super::transport::CALL_TIMEOUT;
-use super::{Federation, encode};
 use crate::RpcError;
 use crate::pki::ca::token_ca_hash;
 use crate::pki::region_trust::{KeyPossession, PeerChain};
 use crate::pki::tls::Role;
 use crate::rpc::connection::{DIAL_TIMEOUT, RemoteEnd, RpcConnection, connect, with_timeout};
+use crate::rpc::node_endpoint::encode;
 
 /// Size limit of a response from a server that is not trusted yet.
 const MAX_RESPONSE_BYTES: usize = 96 * 1024;

@@ -14,16 +14,17 @@ use stead_gossip::swim::MAX_PACKET_BYTES;
 use stead_http::audit::{Channel, Origin};
 use stead_http::{Hop, Router};
 use stead_model::reason::UnknownRpc;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
 use super::gossip::Received;
 use super::source::POLL_TIMEOUT;
 use super::transport::{ACL_HEADER, CALL_TIMEOUT};
-use super::{Federation, decode, encode};
+use super::{Federation, decode};
 use crate::pki::region_trust::PeerChain;
 use crate::rpc::connection::{collect, with_timeout};
+use crate::rpc::node_endpoint::encode;
 use crate::rpc::server::{API_PREFIX, JOIN_TOKEN_PATH, error_response, http2_builder};
 use crate::{Body, RpcError, full_body, rpc_response};
 
@@ -99,12 +100,9 @@ impl Federation {
     fn authenticate(&self, peer: &PeerChain) -> Result<Vec<String>, RpcError> {
         let regions = self.regions_of(peer);
         if regions.is_empty() {
-            let text = format!(
-                "region {} does not trust the calling server; hint: federate the regions with \
-                 `stead server join`",
-                self.home.region
-            );
-            return Err(RpcError::new(ErrorKind::Denied, text));
+            let text = format!("region {} does not trust the calling server", self.home.region);
+            let hint = "federate the regions with `stead server join`";
+            return Err(Error::new(ErrorKind::Denied, text).hint(hint).into());
         }
         Ok(regions)
     }

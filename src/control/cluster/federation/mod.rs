@@ -29,24 +29,22 @@ mod source;
 mod transport;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
-use bytes::Bytes;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 use stead_gossip::directory::RegionServer;
 use stead_gossip::swim::Peer;
 use stead_model::acl::Secret;
-use stead_server::{Server, ServerError};
-use stead_sys::error::{self, ErrorKind};
+use stead_server::Server;
+use stead_sys::error::ErrorKind;
 use stead_sys::tasks::TaskSet;
 use tokio::sync::{mpsc, watch};
 
 pub(crate) use self::listener::LEADER_PREFIX;
-use crate::RpcError;
 use crate::pki::ca::CertificateAuthority;
 use crate::pki::tls::Tls;
 use crate::rpc::server_picker::LeaderPicker;
+use crate::{RpcError, lock};
 
 /// Number of gossip packets that may wait. Further ones are dropped.
 const INBOX_PACKETS: usize = 64;
@@ -147,24 +145,10 @@ impl Federation {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-fn encode(value: &impl Serialize) -> Result<Bytes, RpcError> {
-    let json = serde_json::to_vec(value).map(Bytes::from);
-    json.map_err(|error| RpcError::new(ErrorKind::Internal, error.to_string()))
-}
-
 /// Omits the parser's message, which can quote a secret.
 fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, RpcError> {
     serde_json::from_slice(body).map_err(|error| {
         let text = format!("invalid message from another region at column {}", error.column());
         RpcError::new(ErrorKind::Invalid, text)
     })
-}
-
-#[expect(clippy::needless_pass_by_value, reason = "passed to `map_err`")]
-fn write_error(error: ServerError) -> RpcError {
-    RpcError::new(error.kind(), error::chain(&error))
 }

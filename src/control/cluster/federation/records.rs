@@ -10,7 +10,7 @@ use stead_state::records::{RECORD_TABLE, RECORD_TOPIC, Record};
 use stead_state::watch::WatchGuard;
 use stead_sys::error::ErrorKind;
 
-use super::{Federation, write_error};
+use super::Federation;
 use crate::RpcError;
 use crate::pki::region_trust::PeerChain;
 
@@ -127,7 +127,7 @@ impl Federation {
         let (key, index) =
             (RegionRecord::row_key(&region.name), old.map_or(0, |(_, index)| *index));
         let written = self.home.server.put_row(RECORD_TABLE, &key, json!(region), Some(index));
-        written.await.map(drop).map_err(write_error)
+        Ok(written.await.map(drop)?)
     }
 
     pub(super) fn marks(&self) -> Vec<Mark> {
@@ -137,11 +137,11 @@ impl Federation {
     pub(super) async fn put_mark(&self, mark: &Mark) -> Result<(), RpcError> {
         let key = Mark::row_key(&Mark::key(&mark.object));
         let written = self.home.server.put_row(RECORD_TABLE, &key, json!(mark), None);
-        written.await.map(drop).map_err(write_error)
+        Ok(written.await.map(drop)?)
     }
 
     pub(super) async fn delete_mark(&self, object: &Key) -> Result<(), RpcError> {
         let key = Mark::row_key(&Mark::key(object));
-        self.home.server.delete_row(RECORD_TABLE, &key).await.map(drop).map_err(write_error)
+        Ok(self.home.server.delete_row(RECORD_TABLE, &key).await.map(drop)?)
     }
 }

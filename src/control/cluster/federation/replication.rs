@@ -11,10 +11,10 @@ use stead_state::{AclChange, RowTable, State};
 use stead_sys::backoff::Backoff;
 use stead_sys::clock;
 
+use super::Federation;
 use super::listener::OBJECTS_PATH;
 use super::records::Mark;
 use super::source::{self, ObjectsRequest, POLL_TIMEOUT, Snapshot};
-use super::{Federation, write_error};
 use crate::RpcError;
 
 /// Delay after a failure. It doubles with each further one.
@@ -171,7 +171,7 @@ impl Federation {
                 server.change_acl(change(Box::new(token))).await
             }
         };
-        written.map_err(write_error)?;
+        written?;
         tracing::info!(object = %key, "copied from the authoritative region");
         Ok(())
     }
@@ -185,7 +185,7 @@ impl Federation {
             Kind::Role => server.change_acl(AclChange::DeleteRole(id)).await,
             Kind::Token => server.change_acl(AclChange::DeleteTokens(vec![id])).await,
         };
-        deleted.map_err(write_error)?;
+        deleted?;
         tracing::info!(object = %key, "deleted a copy from the authoritative region");
         Ok(())
     }

@@ -11,7 +11,7 @@ use stead_state::{RowTable, State, Table, Topic};
 use stead_sys::clock;
 use stead_sys::error::ErrorKind;
 
-use super::{Federation, write_error};
+use super::Federation;
 use crate::RpcError;
 
 /// Maximum time that the query blocks.
@@ -110,7 +110,7 @@ impl Federation {
         let (server, own) = (&self.home.server, &self.home.region);
         let is_management = match token {
             Some(token) => {
-                let acl = server.access(Some(token.reveal())).await.map_err(write_error)?;
+                let acl = server.access(Some(token.reveal())).await?;
                 matches!(acl, Ok(Acl::Everything))
             }
             None => false,

@@ -13,12 +13,13 @@ use stead_http::region_api::NO_PATH;
 use stead_http::{Body, Hop};
 use stead_sys::error::{self, ErrorKind};
 
-use super::{Federation, decode, encode, lock};
+use super::{Federation, decode};
 use crate::pki::region_trust;
 use crate::rpc::connection::{CallError, RpcConnection};
 use crate::rpc::forward;
+use crate::rpc::node_endpoint::encode;
 use crate::rpc::peers::PeerPool;
-use crate::{RpcError, full_body};
+use crate::{RpcError, full_body, lock};
 
 /// Marks a request that entered through a region with ACLs.
 pub(super) const ACL_HEADER: HeaderName = HeaderName::from_static("x-stead-origin-acl");

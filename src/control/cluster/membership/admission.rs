@@ -4,7 +4,7 @@
 
 use stead_raft::{Member, MemberChange, MemberStatus};
 use stead_server::gate::check_member;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 
 use super::bootstrap_expect::{BootstrapState, PeerHello};
 use super::keys::ClusterKeys;
@@ -51,9 +51,10 @@ async fn admit(local: &LocalServer, keys: &ClusterKeys, other: &PeerHello) -> Re
             local.raft.change_members(MemberChange::TakeIn(other.id, member.clone())).await
         }
         (None, BootstrapState::Member) if is_former_member(local, other) => {
-            let text = "this server was removed from the cluster; hint: to rejoin as a new member, \
-             stop the agent, move `server` out of its data directory and start it again";
-            return Err(RpcError::new(ErrorKind::Conflict, text));
+            let text = "this server was removed from the cluster";
+            let hint = "to rejoin as a new member, stop the agent, move `server` out of its data \
+                        directory and start it again";
+            return Err(Error::conflict(text).hint(hint).into());
         }
         (None, BootstrapState::Member | BootstrapState::Ephemeral) => return Ok(()),
     };
@@ -74,12 +75,8 @@ fn check_name(local: &LocalServer, new: &Member) -> Result<(), RpcError> {
     let Some(known) = local.raft.members().iter().find(has_same_name).cloned() else {
         return Ok(());
     };
-    let text = format!(
-        "the server at {} is also named `{}`; hint: give this server a unique `name` in \
-         its configuration",
-        known.member.address, new.name
-    );
-    Err(RpcError::new(ErrorKind::Conflict, text))
+    let text = format!("the server at {} is also named `{}`", known.member.address, new.name);
+    Err(Error::conflict(text).hint("give this server a unique `name` in its configuration").into())
 }
 
 /// Rejects a server while another process with the same ID responds at the member's known
@@ -87,11 +84,12 @@ fn check_name(local: &LocalServer, new: &Member) -> Result<(), RpcError> {
 async fn reject_clone(local: &LocalServer, other: &PeerHello) -> Result<(), RpcError> {
     let Some(at) = find_clone(local, other).await else { return Ok(()) };
     let text = format!(
-        "a running server at {at} has the same ID as this server, so one machine is a \
-         clone of the other; hint: on the clone, stop the agent, move its data directory aside \
-         and join with a new token"
+        "a running server at {at} has the same ID as this server, so one machine is a clone of \
+         the other"
     );
-    Err(RpcError::new(ErrorKind::Conflict, text))
+    let hint = "on the clone, stop the agent, move its data directory aside and join with a new \
+                token";
+    Err(Error::conflict(text).hint(hint).into())
 }
 
 /// Returns the address of another process with the same server ID as `other`. A server can have

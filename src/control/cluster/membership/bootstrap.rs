@@ -6,20 +6,20 @@
 //! detects this server's removal. The agent runs it on every persistent server.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use stead_raft::{Member, MemberChange};
 use stead_sys::clock;
-use stead_sys::error::{self, ErrorKind};
+use stead_sys::error::{self, Error, ErrorKind};
 use stead_sys::tasks::CancellationToken;
 
 use super::bootstrap_expect::{BootstrapDecision, BootstrapState, PeerHello};
 use super::keys::ClusterKeys;
 use super::local_server::LocalServer;
 use super::recovery_notice;
-use crate::RpcError;
 use crate::rpc::server_addresses::ServerAddresses;
+use crate::{RpcError, lock};
 
 /// Delay between discovery rounds.
 const DISCOVERY_INTERVAL: Duration = Duration::from_millis(250);
@@ -67,13 +67,14 @@ impl Bootstrapper {
             return Err(RpcError::new(ErrorKind::Conflict, self.local.raft.quorum()));
         }
         if self.is_settled() {
-            let text = "this server already belongs to a cluster; hint: join the other server to it with \
-             `server_join` in its configuration or `stead server join`; to move this server \
-             instead, stop it, move `server` out of its data directory (that directory has its \
-             jobs and variables) and start it with `-join`";
-            return Err(RpcError::new(ErrorKind::Conflict, text));
+            let text = "this server already belongs to a cluster";
+            let hint = "join the other server to it with `server_join` in its configuration or \
+                        `stead server join`; to move this server instead, stop it, move `server` \
+                        out of its data directory (that directory has its jobs and variables) and \
+                        start it with `-join`";
+            return Err(Error::conflict(text).hint(hint).into());
         }
-        self.seeds.lock().unwrap_or_else(PoisonError::into_inner).extend(addresses);
+        lock(&self.seeds).extend(addresses);
         Ok(())
     }
 
@@ -81,7 +82,7 @@ impl Bootstrapper {
     /// record. Then monitors the membership until `stop`.
     pub(super) async fn run(self, addresses: Vec<String>, stop: CancellationToken) {
         self.warn_if_join_ignored(&addresses);
-        self.seeds.lock().unwrap_or_else(PoisonError::into_inner).extend(addresses);
+        lock(&self.seeds).extend(addresses);
         if self.local.is_known() {
             // The local membership may be stale: the server may have been removed while it was
             // down.
@@ -194,7 +195,7 @@ impl Bootstrapper {
         let own = self.local.hello();
         let known = own.known.iter().filter(|(id, _)| **id != own.id);
         let mut all: Vec<String> = known.map(|(_, member)| member.address.clone()).collect();
-        all.extend(self.seeds.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned());
+        all.extend(lock(&self.seeds).iter().cloned());
         // Include second-hand addresses, because peers may have moved while this server was down.
         all.extend(self.local.discovered().addresses());
         all.sort();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use stead_model::Timestamp;
 use stead_server::secrets::Keyring;
-use stead_sys::error::{self, ErrorKind};
+use stead_sys::error::{self, Error, ErrorKind};
 
 use super::bootstrap_expect::BootstrapState;
 use super::local_server::LocalServer;
@@ -55,10 +55,10 @@ impl ClusterKeys {
     /// Creates a join token for `role` that expires at `until`.
     pub(super) fn join_token(&self, role: Role, until: Timestamp) -> Result<String, RpcError> {
         let Some(authority) = &self.authority else {
-            let text = "this cluster uses operator-supplied certificates; hint: issue new ones \
-                with the same CA, or use the built-in CA with `tls { rpc = true }` and no \
-                certificate files";
-            return Err(RpcError::new(ErrorKind::Invalid, text));
+            let text = "this cluster uses operator-supplied certificates";
+            let hint = "issue new ones with the same CA, or use the built-in CA with `tls { rpc = \
+                        true }` and no certificate files";
+            return Err(Error::invalid(text).hint(hint).into());
         };
         Ok(authority.token(role, until)?)
     }

@@ -1,15 +1,15 @@
 //! This server's identity and its view of its peers. Every other membership module builds on it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use stead_raft::{Member, RaftHandle};
 use stead_sys::ids;
 
 use super::bootstrap_expect::{BootstrapState, DiscoveredPeers, PeerHello};
 use super::protocol::{HELLO_PATH, RPC_TIMEOUT};
-use crate::RpcError;
 use crate::rpc::peers::PeerPool;
+use crate::{RpcError, lock};
 
 /// The server in this process. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
@@ -48,7 +48,7 @@ impl LocalServer {
     }
 
     pub(super) fn discovered(&self) -> MutexGuard<'_, DiscoveredPeers> {
-        self.discovered.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.discovered)
     }
 
     pub(super) fn hello(&self) -> PeerHello {

@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use stead_sys::error::{self, ErrorKind};
+use stead_sys::error::{self, Error, ErrorKind};
 
 use super::bootstrap_expect::BootstrapState;
 use super::local_server::LocalServer;
@@ -26,9 +26,9 @@ pub(super) fn request_recovery(local: &LocalServer, directory: &Path) -> Result<
         return Err(RpcError::new(ErrorKind::Conflict, text));
     }
     if local.raft.members().is_empty() {
-        let text = "this server is not in a cluster yet, so there is nothing to recover; hint: to \
-         bootstrap a single server, start it with `bootstrap_expect = 1`";
-        return Err(RpcError::new(ErrorKind::Conflict, text));
+        let text = "this server is not in a cluster yet, so there is nothing to recover";
+        let hint = "to bootstrap a single server, start it with `bootstrap_expect = 1`";
+        return Err(Error::conflict(text).hint(hint).into());
     }
     let address = &local.member.address;
     let voters =

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -16,7 +16,7 @@ use stead_sys::{clock, cluster_clock};
 
 use super::local_server::LocalServer;
 use super::protocol::{CLOCK_PATH, HEALTH_PATH, RPC_TIMEOUT};
-use crate::RpcError;
+use crate::{RpcError, lock};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum clock difference to the leader. Certificates, node heartbeat TTLs and periodic jobs
@@ -80,7 +80,7 @@ pub(super) struct PeerHealth(Arc<Mutex<BTreeMap<u64, HealthProblem>>>);
 
 impl PeerHealth {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, HealthProblem>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// Returns `None` for a healthy server.

@@ -29,6 +29,7 @@ use tokio_rustls::TlsConnector;
 use super::ca::{self, CertificateAuthority, PemBundle};
 use super::tls::{Role, TlsFiles};
 use crate::rpc::connection::{DIAL_TIMEOUT, connect, with_timeout};
+use crate::rpc::node_endpoint::{decode, encode};
 use crate::{ALPN_FORWARD, ErrorBody, RpcError, full_body};
 
 pub(crate) const ENROLL_PATH: &str = "/join";
@@ -59,17 +60,15 @@ pub(crate) fn handle(
     authority: Option<&CertificateAuthority>,
     body: &[u8],
 ) -> Result<Vec<u8>, RpcError> {
-    let rpc_error = |kind, reason: String| RpcError::new(kind, reason);
     let authority = authority.ok_or_else(no_ca_error)?;
-    let request: EnrollRequest =
-        serde_json::from_slice(body).map_err(|e| rpc_error(ErrorKind::Invalid, e.to_string()))?;
+    let request: EnrollRequest = decode(body)?;
     let now = Timestamp(cluster_clock::now());
-    let denied = |error: ca::CaError| rpc_error(ErrorKind::Denied, error::chain(&error));
+    let denied = |error: ca::CaError| RpcError::new(ErrorKind::Denied, error::chain(&error));
     let role = authority.check(&request.token, now).map_err(denied)?;
     if request.is_server && role != Role::Server {
         let text = "the join token is for clients only; hint: create a server token with `stead operator \
          join-token`, without -client";
-        return Err(rpc_error(ErrorKind::Denied, text.to_owned()));
+        return Err(RpcError::new(ErrorKind::Denied, text));
     }
     let role = if request.is_server { Role::Server } else { Role::Client };
     let public_key = STANDARD.decode(&request.public_key).unwrap_or_default();
@@ -80,7 +79,7 @@ pub(crate) fn handle(
         certificate,
         authority_key: request.is_server.then(|| authority.key().to_owned()),
     };
-    serde_json::to_vec(&response).map_err(|e| rpc_error(ErrorKind::Internal, e.to_string()))
+    Ok(encode(&response)?.into())
 }
 
 pub(crate) fn no_ca_error() -> RpcError {

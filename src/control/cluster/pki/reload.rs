@@ -8,6 +8,7 @@ use std::time::SystemTime;
 use stead_sys::error;
 
 use super::tls::TlsError;
+use crate::lock;
 
 /// Modification time of each file.
 type ModTimes = Vec<Option<SystemTime>>;
@@ -46,12 +47,12 @@ impl<T: Clone> Reloading<T> {
     /// Switches to the files and the value of `other`.
     pub fn replace(&self, other: &Self) {
         let other = other.loaded.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        *self.loaded.lock().unwrap_or_else(PoisonError::into_inner) = other;
+        *lock(&self.loaded) = other;
     }
 
     /// Returns the current value, reloading it first if a file changed. Costs one `stat` per file.
     pub fn current(&self) -> T {
-        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut loaded = lock(&self.loaded);
         let mod_times = mod_times(&loaded.paths);
         if loaded.times != mod_times {
             match (loaded.read)() {

@@ -19,6 +19,7 @@ use x509_parser::parse_x509_certificate;
 use super::ca::{self, CaError, CertificateAuthority};
 use super::enroll;
 use super::tls::{Role, TlsFiles, certificates};
+use crate::rpc::node_endpoint::{decode, encode};
 use crate::rpc::server_picker::ServerPicker;
 use crate::{RpcError, removal};
 
@@ -50,18 +51,17 @@ pub(crate) fn handle(
     caller_key: Option<&str>,
     body: &[u8],
 ) -> Result<Vec<u8>, RpcError> {
-    let rpc_error = |kind, error: &dyn std::fmt::Display| RpcError::new(kind, error.to_string());
     let authority = authority.ok_or_else(enroll::no_ca_error)?;
-    let request: RenewRequest =
-        serde_json::from_slice(body).map_err(|e| rpc_error(ErrorKind::Invalid, &e))?;
-    let key =
-        STANDARD.decode(&request.public_key).map_err(|e| rpc_error(ErrorKind::Invalid, &e))?;
+    let request: RenewRequest = decode(body)?;
+    let key = STANDARD.decode(&request.public_key);
+    let key = key.map_err(|e| RpcError::new(ErrorKind::Invalid, e.to_string()))?;
     if caller_key.is_some_and(|own| own != removal::fingerprint(&key)) {
-        return Err(rpc_error(ErrorKind::Denied, &"a certificate is renewed only for its own key"));
+        let text = "a certificate is renewed only for its own key";
+        return Err(RpcError::new(ErrorKind::Denied, text));
     }
     let signed = authority.sign(&key, role, &request.region);
-    let signed = signed.map_err(|error| rpc_error(ErrorKind::Denied, &error::chain(&error)))?;
-    serde_json::to_vec(&signed).map_err(|e| rpc_error(ErrorKind::Internal, &e))
+    let signed = signed.map_err(|error| RpcError::new(ErrorKind::Denied, error::chain(&error)))?;
+    Ok(encode(&signed)?.into())
 }
 
 /// Issuer of the renewed certificate.

@@ -15,7 +15,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{AlertDescription, CertificateError, ClientConfig, RootCertStore, ServerConfig};
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_sys::text_file;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
@@ -383,11 +383,11 @@ impl Tls {
             return RpcError::unavailable(format!("{remote}: {text}"));
         }
         let (cert, authority) = (self.files.cert.display(), self.files.ca.display());
-        let reason = format!(
-            "{remote}: it rejected this agent's certificate, `{cert}`: {text}; hint: all \
-             agents need certificates from the same CA, and this agent's CA is `{authority}`"
+        let text = format!("{remote}: it rejected this agent's certificate, `{cert}`: {text}");
+        let hint = format!(
+            "all agents need certificates from the same CA, and this agent's CA is `{authority}`"
         );
-        RpcError::new(ErrorKind::Denied, reason)
+        Error::new(ErrorKind::Denied, text).hint(hint).into()
     }
 }
 

@@ -5,7 +5,7 @@
 //! RPC port of one.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use stead_sys::backoff::Backoff;
@@ -19,9 +19,9 @@ use super::connection::{
     DIAL_TIMEOUT, MAX_SERVER_RESPONSE_BYTES, RemoteEnd, RpcConnection, connect, with_timeout,
 };
 use super::server::RpcServer;
-use crate::RpcError;
 use crate::membership::advertised_address;
 use crate::pki::tls::Role;
+use crate::{RpcError, lock};
 
 const RECONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(4));
 
@@ -32,7 +32,7 @@ pub(crate) struct Callbacks(Arc<Mutex<HashMap<String, RpcConnection>>>);
 
 impl Callbacks {
     fn lock(&self) -> MutexGuard<'_, HashMap<String, RpcConnection>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// Returns the connection from the server at `address`, if that server responds on it.

@@ -305,5 +305,5 @@ fn as_server<T>(
 ) -> Result<T, NodeApiError> {
     let membership =
         membership.ok_or_else(|| RpcError::new(ErrorKind::Invalid, "this agent is not a server"));
-    membership.and_then(work).map_err(|error| NodeApiError { kind: error.kind, text: error.reason })
+    Ok(membership.and_then(work)?)
 }

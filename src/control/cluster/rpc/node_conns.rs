@@ -1,12 +1,13 @@
 //! Registry of the reverse connections that nodes have opened to this server.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use stead_model::Node;
 
 use super::connection::RpcConnection;
 use super::node_endpoint::{NodeCredentials, ReverseHello};
+use crate::lock;
 
 /// The newest connection for each set of credentials.
 type Connections = HashMap<NodeCredentials, Entry>;
@@ -28,7 +29,7 @@ pub struct NodeConnections {
 
 impl NodeConnections {
     fn lock(&self) -> MutexGuard<'_, Connections> {
-        self.connections.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.connections)
     }
 
     /// Registers a connection and returns its generation.

@@ -12,8 +12,8 @@ use stead_model::isolation::RemoteMembers;
 use stead_model::reason::UnknownRpc;
 use stead_model::volume_call::ServerCall;
 use stead_model::{AllocId, Allocation, Index, Node, NodeId, Registration};
-use stead_server::{AllocCursor, LeaderEpoch, NodeAllocs, NodeLease, Server, ServerError};
-use stead_sys::error::{self, ErrorKind};
+use stead_server::{AllocCursor, LeaderEpoch, NodeAllocs, NodeLease, Server};
+use stead_sys::error::{Error, ErrorKind};
 
 use super::consul_endpoint::{self, ConsulRequest};
 use super::shared_jobs::{self, SharedJob};
@@ -158,16 +158,12 @@ pub(crate) struct UpdateAllocsRequest {
     pub allocs: Vec<Allocation>,
 }
 
-fn rpc_error(error: &ServerError) -> RpcError {
-    RpcError::new(error.kind(), error::chain(error))
-}
-
-pub(super) fn decode<'a, T: Deserialize<'a>>(body: &'a Bytes) -> Result<T, RpcError> {
+pub(crate) fn decode<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, RpcError> {
     serde_json::from_slice(body)
         .map_err(|error| RpcError::new(ErrorKind::Invalid, error.to_string()))
 }
 
-pub(super) fn encode<T: Serialize>(value: &T) -> Result<Bytes, RpcError> {
+pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Bytes, RpcError> {
     let json = serde_json::to_vec(value);
     json.map(Bytes::from).map_err(|error| RpcError::new(ErrorKind::Internal, error.to_string()))
 }
@@ -206,15 +202,13 @@ pub(crate) async fn handle(server: &Server, method: &str, body: &Bytes) -> Resul
                 server,
                 &NodeCredentials { node: node.id.clone(), secret: node.secret_id.clone() },
             )?;
-            let registered = bridge_subnets::register(server, node).await;
-            let (lease, subnet) = registered.map_err(|error| rpc_error(&error))?;
+            let (lease, subnet) = bridge_subnets::register(server, node).await?;
             encode(&HeartbeatResponse { subnet, ..heartbeat_response(&lease, server) })
         }
         "heartbeat" => {
             let credentials: NodeCredentials = decode(body)?;
             authenticate(server, &credentials)?;
-            let lease =
-                server.heartbeat(&credentials.node).await.map_err(|error| rpc_error(&error))?;
+            let lease = server.heartbeat(&credentials.node).await?;
             encode(&heartbeat_response(&lease, server))
         }
         "desired" => {
@@ -229,8 +223,7 @@ pub(crate) async fn handle(server: &Server, method: &str, body: &Bytes) -> Resul
         "learn" => {
             let WatchRequest { proof: credentials, question, after } = decode(body)?;
             authenticate(server, &credentials)?;
-            let result = watch(server, &credentials.node, &question, after).await;
-            encode(&result.map_err(|error| rpc_error(&error))?)
+            encode(&watch(server, &credentials.node, &question, after).await?)
         }
         "peers" => {
             let PeersRequest { proof: credentials, known } = decode(body)?;
@@ -243,8 +236,7 @@ pub(crate) async fn handle(server: &Server, method: &str, body: &Bytes) -> Resul
         "volume" => {
             let VolumeRequest { proof: credentials, call } = decode(body)?;
             authenticate(server, &credentials)?;
-            let result = server.serve_node_call(&credentials.node, call).await;
-            encode(&result.map_err(|error| rpc_error(&error))?)
+            encode(&server.serve_node_call(&credentials.node, call).await?)
         }
         "drain" => drain(server, decode(body)?).await,
         "consul" => read_consul(server, decode(body)?).await,
@@ -256,8 +248,7 @@ pub(crate) async fn handle(server: &Server, method: &str, body: &Bytes) -> Resul
 
 async fn drain(server: &Server, request: DrainRequest) -> Result<Bytes, RpcError> {
     authenticate(server, &request.proof)?;
-    let result = crate::self_drain::apply(server, &request.proof.node, request.step).await;
-    encode(&result.map_err(|error| rpc_error(&error))?)
+    encode(&crate::self_drain::apply(server, &request.proof.node, request.step).await?)
 }
 
 async fn read_consul(server: &Server, query: ConsulRequest) -> Result<Bytes, RpcError> {
@@ -267,13 +258,12 @@ async fn read_consul(server: &Server, query: ConsulRequest) -> Result<Bytes, Rpc
     } else {
         consul_endpoint::read(server, &query.proof.node, &query.request, query.after).await
     };
-    encode(&result.map_err(|error| rpc_error(&error))?)
+    encode(&result?)
 }
 
 async fn serve_vault(server: &Server, call: VaultRequest) -> Result<Bytes, RpcError> {
     authenticate(server, &call.proof)?;
-    let result = vault_endpoint::serve(server, &call.proof.node, &call.by, &call.request).await;
-    encode(&result.map_err(|error| rpc_error(&error))?)
+    encode(&vault_endpoint::serve(server, &call.proof.node, &call.by, &call.request).await?)
 }
 
 async fn update_allocs(server: &Server, request: UpdateAllocsRequest) -> Result<Bytes, RpcError> {
@@ -287,7 +277,7 @@ async fn update_allocs(server: &Server, request: UpdateAllocsRequest) -> Result<
         let reason = format!("node {}: cannot update allocations of other nodes", credentials.node);
         return Err(RpcError::new(ErrorKind::Denied, reason));
     }
-    server.update_allocs(allocs).await.map_err(|error| rpc_error(&error))?;
+    server.update_allocs(allocs).await?;
     encode(&())
 }
 
@@ -329,12 +319,10 @@ pub(super) fn authenticate(
         return Err(RpcError::new(ErrorKind::NotFound, "node not found"));
     };
     if secret.is_empty() || authenticate.secret_id != *secret {
-        let reason = format!(
-            "node {node}: secret does not match its registration; hint: copy `secret-id` from a \
-             backup into `client.state_dir`, or move `client-id` out of it to register as a new \
-             node; volumes are kept"
-        );
-        return Err(RpcError::new(ErrorKind::Denied, reason));
+        let text = format!("node {node}: secret does not match its registration");
+        let hint = "copy `secret-id` from a backup into `client.state_dir`, or move `client-id` \
+                    out of it to register as a new node; volumes are kept";
+        return Err(Error::new(ErrorKind::Denied, text).hint(hint).into());
     }
     Ok(())
 }

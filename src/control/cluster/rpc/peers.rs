@@ -1,7 +1,7 @@
 //! Pool of connections to other servers. Implements the Raft transport.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use super::callback::Callbacks;
 use super::connection::{RpcConnection, with_timeout};
 use crate::pki::tls::Tls;
-use crate::{RpcError, full_body};
+use crate::{RpcError, full_body, lock};
 
 /// Result of a dial, or `None` while it is in progress.
 type DialResult = watch::Receiver<Option<Result<RpcConnection, RpcError>>>;
@@ -91,22 +91,20 @@ impl PeerPool {
 
     /// Records a server's self-reported address.
     pub(crate) fn record_address(&self, id: u64, address: &str) {
-        let mut reported_address =
-            self.reported_address.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported_address = lock(&self.reported_address);
         reported_address.insert(id, address.to_owned());
     }
 
     /// Drops an unreachable self-reported address. The one in the Raft membership may be newer.
     fn forget_address(&self, id: u64, address: &str) {
-        let mut reported_address =
-            self.reported_address.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported_address = lock(&self.reported_address);
         if reported_address.get(&id).is_some_and(|known| known == address) {
             reported_address.remove(&id);
         }
     }
 
     fn reported_address(&self, id: u64) -> Option<String> {
-        self.reported_address.lock().unwrap_or_else(PoisonError::into_inner).get(&id).cloned()
+        lock(&self.reported_address).get(&id).cloned()
     }
 
     /// Returns a connection to the server at `address`.
@@ -125,7 +123,7 @@ impl PeerPool {
         conn: &RpcConnection,
         responded: bool,
     ) {
-        let mut stalls = self.stalls.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut stalls = lock(&self.stalls);
         if responded {
             if let Some(stall) = stalls.get_mut(address) {
                 stall.since = None;
@@ -137,7 +135,7 @@ impl PeerPool {
     }
 
     fn is_stalled(&self, address: &str, conn: &RpcConnection) -> bool {
-        let stalls = self.stalls.lock().unwrap_or_else(PoisonError::into_inner);
+        let stalls = lock(&self.stalls);
         stalls.get(address).is_some_and(|stall| stall.is_stalled(conn.established()))
     }
 
@@ -145,7 +143,7 @@ impl PeerPool {
     /// call may time out long before a distant server connects, and cancelling the dial with it
     /// would starve all calls.
     fn dial(&self, address: &str) -> DialResult {
-        let mut connections = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut connections = lock(&self.connections);
         if let Some(dial) = connections.get(address) {
             let is_dead = match &*dial.borrow() {
                 None => dial.has_changed().is_err(),

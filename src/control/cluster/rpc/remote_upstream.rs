@@ -1,17 +1,17 @@
 //! `Upstream` over RPC, for a client that does not run in the leader's process.
 
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use futures::{FutureExt as _, TryFutureExt as _};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use stead_client::bridge_subnet::Assignment;
 use stead_client::discovery::placed::{PlacedQuery, PlacedServices};
-use stead_client::upstream::{TaskIdentity, WatchQuery, WatchResult};
+use stead_client::upstream::{SelfDrain, TaskIdentity, WatchQuery, WatchResult};
 use stead_client::{DesiredAllocs, Lease, Upstream, UpstreamError};
 use stead_model::isolation::RemoteMembers;
 use stead_model::reason::UnknownRpc;
@@ -23,6 +23,7 @@ use stead_sys::error::ErrorKind;
 use stead_sys::{clock, cluster_clock};
 
 use super::consul_endpoint::ConsulRequest;
+use super::feature_endpoint::NodeRequest;
 use super::node_endpoint::{
     DependentRequest, DrainRequest, GetAllocsRequest, GetAllocsResponse, HeartbeatResponse,
     MembersRequest, NodeCredentials, PeersRequest, PlacedRequest, RegisterRequest,
@@ -31,7 +32,7 @@ use super::node_endpoint::{
 use super::registration_status::RegistrationStatus;
 use super::server_picker::ServerPicker;
 use super::vault_endpoint::VaultRequest;
-use crate::{RpcError, takeover};
+use crate::{RpcError, lock, takeover};
 
 /// Timeout of an ordinary RPC.
 const RPC_TIMEOUT: Duration = Duration::from_secs(15);
@@ -39,6 +40,8 @@ const RPC_TIMEOUT: Duration = Duration::from_secs(15);
 const MAX_TIME_DELAY: Duration = Duration::from_secs(3);
 /// Timeout of a blocking query. It exceeds the server's maximum wait.
 const BLOCKING_QUERY_TIMEOUT: Duration = Duration::from_secs(330);
+
+type Reply<'a, T> = BoxFuture<'a, Result<T, UpstreamError>>;
 
 /// Connection from a client to remote servers.
 #[derive(Debug)]
@@ -65,7 +68,7 @@ impl RemoteUpstream {
 
     /// Stores the node's secret for later calls.
     pub fn set_secret(&self, node: &Node) {
-        self.secret.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&node.secret_id);
+        lock(&self.secret).clone_from(&node.secret_id);
     }
 
     async fn call<Q: Serialize + Sync, A: DeserializeOwned>(
@@ -84,6 +87,28 @@ impl RemoteUpstream {
             self.picker.discard(&conn).await;
         }
         Ok(response?)
+    }
+
+    /// Calls `/node/<method>` with the node's credentials.
+    fn send<Q: Serialize + Send + Sync + 'static, A: DeserializeOwned + Send>(
+        &self,
+        node: &NodeId,
+        method: &str,
+        timeout: Duration,
+        request: impl FnOnce(NodeCredentials) -> Q,
+    ) -> Reply<'_, A> {
+        let (path, request) = (format!("/node/{method}"), self.credentials(node).map(request));
+        async move { self.call(&path, &request?, timeout).await }.boxed()
+    }
+
+    /// Like [`Self::send`], for a blocking query.
+    fn query<Q: Serialize + Send + Sync + 'static, A: DeserializeOwned + Send>(
+        &self,
+        node: &NodeId,
+        method: &str,
+        request: impl FnOnce(NodeCredentials) -> Q,
+    ) -> Reply<'_, A> {
+        self.send(node, method, BLOCKING_QUERY_TIMEOUT, request)
     }
 
     /// Sends a registration or a heartbeat.
@@ -106,7 +131,7 @@ impl RemoteUpstream {
     /// Fails with a retryable error until the registration has begun. After a reboot, a task may call
     /// first, and a server's rejection of an empty secret would fail that task.
     fn credentials(&self, node: &NodeId) -> Result<NodeCredentials, UpstreamError> {
-        let secret = self.secret.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let secret = lock(&self.secret).clone();
         if secret.is_empty() {
             let reason = "the node has not registered yet".to_owned();
             return Err(UpstreamError { kind: ErrorKind::Unavailable, reason });
@@ -116,14 +141,11 @@ impl RemoteUpstream {
 }
 
 impl Upstream for RemoteUpstream {
-    fn register(&self, node: Arc<Node>) -> BoxFuture<'_, Result<Lease, UpstreamError>> {
+    fn register(&self, node: Arc<Node>) -> Reply<'_, Lease> {
         self.register_with_subnet(node).map(|result| Ok(result?.0)).boxed()
     }
 
-    fn register_with_subnet(
-        &self,
-        node: Arc<Node>,
-    ) -> BoxFuture<'_, Result<(Lease, Option<Assignment>), UpstreamError>> {
+    fn register_with_subnet(&self, node: Arc<Node>) -> Reply<'_, (Lease, Option<Assignment>)> {
         async move {
             self.set_secret(&node);
             if let Some(registration) = &self.registration
@@ -138,7 +160,7 @@ impl Upstream for RemoteUpstream {
         .boxed()
     }
 
-    fn heartbeat(&self, node: &NodeId) -> BoxFuture<'_, Result<Lease, UpstreamError>> {
+    fn heartbeat(&self, node: &NodeId) -> Reply<'_, Lease> {
         let credentials = self.credentials(node);
         async move {
             let credentials = credentials?;
@@ -148,19 +170,15 @@ impl Upstream for RemoteUpstream {
         .boxed()
     }
 
-    fn desired(
-        &self,
-        node: &NodeId,
-        after: Index,
-    ) -> BoxFuture<'_, Result<DesiredAllocs, UpstreamError>> {
+    fn desired(&self, node: &NodeId, after: Index) -> Reply<'_, DesiredAllocs> {
         let credentials = self.credentials(node);
         async move {
-            let cursor = *self.cursor.lock().unwrap_or_else(PoisonError::into_inner);
+            let cursor = *lock(&self.cursor);
             let request =
                 GetAllocsRequest { proof: credentials?, after, seen: cursor, shares_jobs: true };
             let GetAllocsResponse { index, cluster, mut allocs, shared, seen: cursor, term } =
                 self.call("/node/desired", &request, BLOCKING_QUERY_TIMEOUT).await?;
-            *self.cursor.lock().unwrap_or_else(PoisonError::into_inner) = cursor;
+            *lock(&self.cursor) = cursor;
             super::shared_jobs::restore(&mut allocs, &shared);
             let allocs = allocs.into_iter().map(Arc::new).collect();
             Ok(DesiredAllocs { index, cluster, allocs, term, epoch: 0 })
@@ -173,29 +191,20 @@ impl Upstream for RemoteUpstream {
         node: &NodeId,
         request: WatchQuery,
         after: Index,
-    ) -> BoxFuture<'_, Result<(Index, WatchResult), UpstreamError>> {
-        let request =
-            self.credentials(node).map(|proof| WatchRequest { proof, question: request, after });
-        async move { self.call("/node/learn", &request?, BLOCKING_QUERY_TIMEOUT).await }.boxed()
+    ) -> Reply<'_, (Index, WatchResult)> {
+        self.query(node, "learn", |proof| WatchRequest { proof, question: request, after })
     }
 
-    fn peers(
-        &self,
-        node: &NodeId,
-        known: Vec<IpAddr>,
-    ) -> BoxFuture<'_, Result<Vec<IpAddr>, UpstreamError>> {
-        let request = self.credentials(node).map(|proof| PeersRequest { proof, known });
-        async move { self.call("/node/peers", &request?, BLOCKING_QUERY_TIMEOUT).await }.boxed()
+    fn peers(&self, node: &NodeId, known: Vec<IpAddr>) -> Reply<'_, Vec<IpAddr>> {
+        self.query(node, "peers", |proof| PeersRequest { proof, known })
     }
 
     fn network_members(
         &self,
         node: &NodeId,
         known: Option<RemoteMembers>,
-    ) -> BoxFuture<'_, Result<RemoteMembers, UpstreamError>> {
-        let request = self.credentials(node).map(|proof| MembersRequest { proof, known });
-        async move { self.call("/node/network-members", &request?, BLOCKING_QUERY_TIMEOUT).await }
-            .boxed()
+    ) -> Reply<'_, RemoteMembers> {
+        self.query(node, "network-members", |proof| MembersRequest { proof, known })
     }
 
     fn placed_services(
@@ -203,10 +212,8 @@ impl Upstream for RemoteUpstream {
         node: &NodeId,
         query: PlacedQuery,
         known: Option<PlacedServices>,
-    ) -> BoxFuture<'_, Result<PlacedServices, UpstreamError>> {
-        let request = self.credentials(node).map(|proof| PlacedRequest { proof, query, known });
-        async move { self.call("/node/placed-services", &request?, BLOCKING_QUERY_TIMEOUT).await }
-            .boxed()
+    ) -> Reply<'_, PlacedServices> {
+        self.query(node, "placed-services", |proof| PlacedRequest { proof, query, known })
     }
 
     fn dependent_services(
@@ -214,10 +221,10 @@ impl Upstream for RemoteUpstream {
         node: &NodeId,
         alloc: AllocId,
         known: Option<Vec<Registration>>,
-    ) -> BoxFuture<'_, Result<Vec<Registration>, UpstreamError>> {
+    ) -> Reply<'_, Vec<Registration>> {
         let timeout = if known.is_some() { BLOCKING_QUERY_TIMEOUT } else { RPC_TIMEOUT };
-        let request = self.credentials(node).map(|proof| DependentRequest { proof, alloc, known });
-        async move { self.call("/node/dependent-services", &request?, timeout).await }.boxed()
+        let request = |proof| DependentRequest { proof, alloc, known };
+        self.send(node, "dependent-services", timeout, request)
     }
 
     fn vault_call(
@@ -225,28 +232,17 @@ impl Upstream for RemoteUpstream {
         node: &NodeId,
         by: TaskIdentity,
         request: StoreRequest,
-    ) -> BoxFuture<'_, Result<StoreReply, UpstreamError>> {
-        let request = self.credentials(node).map(|proof| VaultRequest { proof, by, request });
-        async move { self.call("/node/vault", &request?, BLOCKING_QUERY_TIMEOUT).await }.boxed()
+    ) -> Reply<'_, StoreReply> {
+        self.query(node, "vault", |proof| VaultRequest { proof, by, request })
     }
 
-    fn volume_call(
-        &self,
-        node: &NodeId,
-        call: ServerCall,
-    ) -> BoxFuture<'_, Result<Value, UpstreamError>> {
-        let request = self.credentials(node).map(|proof| VolumeRequest { proof, call });
+    fn volume_call(&self, node: &NodeId, call: ServerCall) -> Reply<'_, Value> {
         // A poll blocks, and other calls may wait for a storage plugin.
-        async move { self.call("/node/volume", &request?, BLOCKING_QUERY_TIMEOUT).await }.boxed()
+        self.query(node, "volume", |proof| VolumeRequest { proof, call })
     }
 
-    fn drain_self(
-        &self,
-        node: &NodeId,
-        step: stead_client::upstream::SelfDrain,
-    ) -> BoxFuture<'_, Result<bool, UpstreamError>> {
-        let request = self.credentials(node).map(|proof| DrainRequest { proof, step });
-        async move { self.call("/node/drain", &request?, RPC_TIMEOUT).await }.boxed()
+    fn drain_self(&self, node: &NodeId, step: SelfDrain) -> Reply<'_, bool> {
+        self.send(node, "drain", RPC_TIMEOUT, |proof| DrainRequest { proof, step })
     }
 
     fn consul_read(
@@ -254,13 +250,8 @@ impl Upstream for RemoteUpstream {
         node: &NodeId,
         request: stead_model::consul::Request,
         after: Index,
-    ) -> BoxFuture<'_, Result<(Index, stead_model::consul::Response), UpstreamError>> {
-        let request = self.credentials(node).map(|proof| ConsulRequest {
-            proof,
-            request,
-            after,
-            keys_only: false,
-        });
+    ) -> Reply<'_, (Index, stead_model::consul::Response)> {
+        let request = |proof| ConsulRequest { proof, request, after, keys_only: false };
         let explain = |mut error: UpstreamError| {
             if UnknownRpc::of(&error.reason).is_some() {
                 "this version has no built-in Consul catalog; hint: upgrade the servers"
@@ -268,10 +259,7 @@ impl Upstream for RemoteUpstream {
             }
             error
         };
-        async move {
-            self.call("/node/consul", &request?, BLOCKING_QUERY_TIMEOUT).await.map_err(explain)
-        }
-        .boxed()
+        self.query(node, "consul", request).map_err(explain).boxed()
     }
 
     fn consul_keys(
@@ -279,14 +267,8 @@ impl Upstream for RemoteUpstream {
         node: &NodeId,
         request: stead_model::consul::Request,
         after: Index,
-    ) -> BoxFuture<'_, Result<(Index, stead_model::consul::Response), UpstreamError>> {
-        let request = self.credentials(node).map(|proof| ConsulRequest {
-            proof,
-            request,
-            after,
-            keys_only: true,
-        });
-        async move { self.call("/node/consul", &request?, BLOCKING_QUERY_TIMEOUT).await }.boxed()
+    ) -> Reply<'_, (Index, stead_model::consul::Response)> {
+        self.query(node, "consul", |proof| ConsulRequest { proof, request, after, keys_only: true })
     }
 
     fn ingress_call(
@@ -295,28 +277,11 @@ impl Upstream for RemoteUpstream {
         method: &str,
         request: Value,
         timeout: Duration,
-    ) -> BoxFuture<'_, Result<Value, UpstreamError>> {
-        let path = format!("/node/{method}");
-        let request = self
-            .credentials(node)
-            .map(|proof| super::feature_endpoint::NodeRequest { proof, request });
-        async move { self.call(&path, &request?, timeout).await }.boxed()
+    ) -> Reply<'_, Value> {
+        self.send(node, method, timeout, |proof| NodeRequest { proof, request })
     }
 
-    fn update(
-        &self,
-        node: &NodeId,
-        allocs: Vec<Allocation>,
-    ) -> BoxFuture<'_, Result<(), UpstreamError>> {
-        let credentials = self.credentials(node);
-        async move {
-            self.call(
-                "/node/update",
-                &UpdateAllocsRequest { proof: credentials?, allocs },
-                RPC_TIMEOUT,
-            )
-            .await
-        }
-        .boxed()
+    fn update(&self, node: &NodeId, allocs: Vec<Allocation>) -> Reply<'_, ()> {
+        self.send(node, "update", RPC_TIMEOUT, |proof| UpdateAllocsRequest { proof, allocs })
     }
 }

@@ -23,7 +23,7 @@ use super::connection::{
 };
 use super::node_endpoint::{NodeCredentials, ReverseHello};
 use super::registration_status::RegistrationStatus;
-use super::server::error_response;
+use super::server::{API_PREFIX, error_response};
 use crate::pki::tls::Tls;
 use crate::{Body, ErrorBody, RpcError, full_body, rpc_response};
 
@@ -152,7 +152,7 @@ impl ReverseDialer {
                 }
                 Response::new(full_body("null"))
             }
-            path if path.starts_with("/v1/") => {
+            path if path.starts_with(API_PREFIX) => {
                 let request = request.map(stead_http::Body::new);
                 rpc_response(stead_http::answer(&self.routes, request, Hop::Node).await)
             }

@@ -1,12 +1,12 @@
 //! Tracks how long a node has been unable to reach any server. The node keeps retrying with full
 //! timeouts, but API requests can fail fast.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
 use stead_http::middleware::forward::RPC_HOLD_TIMEOUT;
 
-use crate::RpcError;
+use crate::{RpcError, lock};
 
 /// Start of the current outage. Cheap to clone; clones share state.
 #[derive(Debug, Clone, Default)]
@@ -30,6 +30,6 @@ impl UnreachableSince {
     }
 
     fn failures(&self) -> MutexGuard<'_, Option<(Instant, RpcError)>> {
-        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.failures)
     }
 }

@@ -5,7 +5,7 @@ pub(crate) mod open;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -31,6 +31,7 @@ use super::proposer::{self, Proposal};
 use super::state_writer::StateWriter;
 use super::stats::RaftStats;
 use super::types::{Member, Openraft};
+use crate::lock;
 
 /// Time the background tasks have to stop.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
@@ -75,10 +76,6 @@ struct Inner {
     disk_space: DiskSpace,
     timing: Timing,
     tasks: TaskSet,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn is_only_voter(raft: &Openraft, id: u64) -> bool {

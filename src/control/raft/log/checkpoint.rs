@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 
 use stead_sys::clock;
 
+use super::LogError;
 use super::file::LogFile;
-use super::{LogError, lock};
+use crate::lock;
 
 /// Approximate pages between checkpoints: half of the preallocated WAL (see `file.rs`).
 const CHECKPOINT_PAGES: u64 = 400;

@@ -15,7 +15,7 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds, RangeInclusive};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 pub use file::LogError;
 use file::{LogFile, Row};
@@ -30,6 +30,7 @@ use writer::{Request, Writer};
 use super::batch::Batch;
 use super::format::encode_entry;
 use super::types::{Entry, LogId, Types, Vote};
+use crate::lock;
 
 /// Maximum written entries cached for followers and the state machine.
 const MAX_CACHED_ENTRIES: usize = 1024;
@@ -73,11 +74,6 @@ struct View {
     purged: Option<LogId>,
     vote: Option<Vote>,
     committed: Option<LogId>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Poisoning is harmless: each update completes before anything can panic.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl LogStore {

@@ -15,10 +15,11 @@ use openraft::storage::IOFlushed;
 use stead_sys::clock;
 use tokio::sync::{oneshot, watch};
 
+use super::LogError;
 use super::checkpoint::Checkpointer;
 use super::file::{LogFile, Row};
-use super::{LogError, lock};
 use crate::format::{StoredLogId, StoredVote};
+use crate::lock;
 use crate::types::{LogId, Types};
 
 /// Maximum requests per transaction.

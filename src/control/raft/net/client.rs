@@ -1,7 +1,7 @@
 //! Outbound Raft RPCs: converts openraft's requests to transport calls.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -27,6 +27,7 @@ use super::wire::{
 use super::{RpcKind, Transport, TransportError, snapshot};
 use crate::fencing::{Fence, FenceReason};
 use crate::format::{DecodeError, FORMAT};
+use crate::lock;
 use crate::log::{LogStore, estimated_size};
 use crate::members::MemberStatus;
 use crate::types::{LogId, Member, Snapshot, Types, Vote};
@@ -79,11 +80,11 @@ type Sent = BTreeMap<u64, (u64, u64)>;
 
 impl SnapshotProgress {
     pub(crate) fn get(&self, target: u64) -> Option<(u64, u64)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&target).copied()
+        lock(&self.0).get(&target).copied()
     }
 
     fn record(&self, target: u64, rows: Option<(u64, u64)>) {
-        let mut snapshot_progress = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut snapshot_progress = lock(&self.0);
         match rows {
             Some(rows) => drop(snapshot_progress.insert(target, rows)),
             None => drop(snapshot_progress.remove(&target)),
@@ -159,7 +160,7 @@ impl Client {
 
     /// Records the peer's reachability and logs changes.
     fn record(&self, error: Option<&TransportError>) {
-        let mut reached = self.network.reached.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reached = lock(&self.network.reached);
         let known = reached.get(&self.target).copied();
         match error {
             Some(_) if known == Some(None) => return,

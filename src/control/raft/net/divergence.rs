@@ -6,11 +6,12 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use openraft::raft::AppendEntriesRequest;
 
 use crate::fencing::FenceReason;
+use crate::lock;
 use crate::log::LogStore;
 use crate::types::{LogId, Types, Vote};
 
@@ -24,13 +25,13 @@ type AckMap = BTreeMap<u64, (Vote, LogId)>;
 impl AckedLogIds {
     /// Returns the last entry that `server` acknowledged to the leader with `vote`.
     pub(super) fn get(&self, server: u64, vote: &Vote) -> Option<LogId> {
-        let acked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let acked = lock(&self.0);
         acked.get(&server).filter(|(get, _)| get == vote).map(|(_, last)| *last)
     }
 
     pub(super) fn record(&self, server: u64, vote: &Vote, upto: Option<LogId>) {
         let Some(upto) = upto else { return };
-        let mut acked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut acked = lock(&self.0);
         let known = acked.entry(server).or_insert((*vote, upto));
         if known.0 != *vote || known.1.index < upto.index {
             *known = (*vote, upto);

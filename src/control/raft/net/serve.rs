@@ -1,6 +1,6 @@
 //! Inbound Raft RPCs.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -22,8 +22,8 @@ use crate::error::RpcError;
 use crate::fencing::Fence;
 use crate::format::{DecodeError, StoredLogId, StoredVote};
 use crate::log::LogStore;
-use crate::members;
 use crate::types::{Openraft, Snapshot, Types, Vote};
+use crate::{lock, members};
 
 /// State needed to handle Raft RPCs.
 #[derive(Debug)]
@@ -54,11 +54,11 @@ impl RpcHandler {
 
     /// Returns the time since the last message from a leader, or since startup if there was none.
     pub(crate) fn silence(&self) -> Duration {
-        clock::monotonic() - *self.last_contact.lock().unwrap_or_else(PoisonError::into_inner)
+        clock::monotonic() - *lock(&self.last_contact)
     }
 
     fn record_contact(&self) {
-        *self.last_contact.lock().unwrap_or_else(PoisonError::into_inner) = clock::monotonic();
+        *lock(&self.last_contact) = clock::monotonic();
     }
 
     fn open<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, RpcError> {
