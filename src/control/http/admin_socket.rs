@@ -22,6 +22,7 @@ use tower::ServiceExt as _;
 
 use super::forwarder::Hop;
 use super::middleware::auth::token;
+use super::request::api_path;
 use super::router::answer;
 use super::serve::{Listener, serve};
 
@@ -102,16 +103,11 @@ const TOKEN: HeaderName = HeaderName::from_static("x-nomad-token");
 /// the API.
 fn is_local_request(uri: &Uri) -> bool {
     let targets_other_agent = uri.query().is_some_and(|query| query.contains("_id="));
-    let paths = [
-        "/v1/agent/self",
-        "/v1/agent/health",
-        "/v1/agent/host",
-        "/v1/agent/monitor",
-        "/v1/agent/reload",
-        "/v1/agent/servers",
-        "/v1/client/",
-    ];
-    !targets_other_agent && paths.iter().any(|path| uri.path().starts_with(path))
+    let path = api_path(uri.path());
+    let own = ["self", "health", "host", "monitor", "reload", "servers"];
+    let is_own = |rest: &str| own.iter().any(|name| rest.starts_with(name));
+    !targets_other_agent
+        && (path.starts_with("client/") || path.strip_prefix("agent/").is_some_and(is_own))
 }
 
 async fn handle(

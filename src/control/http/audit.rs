@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::http::{Method, Request, StatusCode};
-use serde_json::Value;
+use serde::Deserialize;
 pub use stead_model::audit::{Channel, Event, Origin, Outcome};
 
 use crate::context::Context;
@@ -182,6 +182,14 @@ async fn look_up(cx: &Context, token: &str) -> Option<(String, String)> {
     let request = request.body(Body::empty()).ok()?;
     let response = cx.forward(Destination::Servers, request).await.ok()?;
     let body = axum::body::to_bytes(response.into_body(), MAX_TOKEN_BYTES).await.ok()?;
-    let token: Value = serde_json::from_slice(&body).ok()?;
-    Some((token["Name"].as_str()?.to_owned(), token["AccessorID"].as_str()?.to_owned()))
+    let Token { name, accessor } = serde_json::from_slice(&body).ok()?;
+    Some((name, accessor))
+}
+
+#[derive(Deserialize)]
+struct Token {
+    #[serde(rename = "Name")]
+    name: String,
+    #[serde(rename = "AccessorID")]
+    accessor: String,
 }

@@ -7,6 +7,7 @@ use stead_server::ServerError;
 use stead_sys::error::{self, ErrorKind};
 
 use super::forwarder::ForwardError;
+use super::node_api::NodeApiError;
 
 /// An error response.
 #[derive(Debug)]
@@ -98,24 +99,6 @@ impl HttpError {
         Self::nomad(kind, error::chain(error))
     }
 
-    /// Maps a failed write. As in Nomad, "not found" is a 500 too.
-    #[expect(clippy::needless_pass_by_value, reason = "passed to `map_err`")]
-    pub(crate) fn from_server(error: ServerError) -> Self {
-        if let ServerError::Locked(text) = &error {
-            return Self::standard(ErrorKind::Conflict, text.clone());
-        }
-        match error.kind() {
-            ErrorKind::NotFound => Self::from_error(ErrorKind::Internal, &error),
-            kind => Self::from_error(kind, &error),
-        }
-    }
-
-    /// Maps a failure to forward the request.
-    #[expect(clippy::needless_pass_by_value, reason = "passed to `map_err`")]
-    pub(crate) fn from_forward(error: ForwardError) -> Self {
-        Self::from_error(ErrorKind::Unavailable, &error)
-    }
-
     /// Changes the status to 500.
     pub(crate) fn into_internal(self) -> Self {
         Self { status: StatusCode::INTERNAL_SERVER_ERROR, ..self }
@@ -175,6 +158,33 @@ impl HttpError {
     /// 501: this agent lacks the role or edition that the route needs.
     pub(crate) fn not_implemented(text: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_IMPLEMENTED, text)
+    }
+}
+
+/// Maps a failed write. As in Nomad, "not found" is a 500 too.
+impl From<ServerError> for HttpError {
+    fn from(error: ServerError) -> Self {
+        if let ServerError::Locked(text) = error {
+            return Self::standard(ErrorKind::Conflict, text);
+        }
+        match error.kind() {
+            ErrorKind::NotFound => Self::from_error(ErrorKind::Internal, &error),
+            kind => Self::from_error(kind, &error),
+        }
+    }
+}
+
+/// Maps a failure to forward the request.
+impl From<ForwardError> for HttpError {
+    fn from(error: ForwardError) -> Self {
+        Self::from_error(ErrorKind::Unavailable, &error)
+    }
+}
+
+/// Uses the conventional status. Nomad's routes use [`HttpError::nomad`] instead.
+impl From<NodeApiError> for HttpError {
+    fn from(error: NodeApiError) -> Self {
+        Self::standard(error.kind, error.text)
     }
 }
 

@@ -60,3 +60,8 @@ pub(crate) fn written_variable_key(query: &Query, path: &str, body: &Bytes) -> V
     }
     VariableKey { namespace: variable.namespace.into(), ..named }
 }
+
+/// Returns the part of `path` after `/v1/`, or an empty string for a path outside the API.
+pub(crate) fn api_path(path: &str) -> &str {
+    path.strip_prefix("/v1/").unwrap_or_default()
+}

@@ -28,6 +28,12 @@ pub(crate) fn plain<T: Serialize>(query: &Query, value: &T) -> HandlerResult {
     Ok(response)
 }
 
+/// Builds the response to a write: the object `fields`, followed by its `Index`.
+pub(crate) fn written(query: &Query, index: Index, mut fields: Value) -> HandlerResult {
+    fields["Index"] = index.into();
+    indexed(query, index, &fields)
+}
+
 /// Builds a JSON response with the index for the client's next blocking query. The index is at
 /// least 1, because a query with 0 does not block.
 pub(crate) fn indexed<T: Serialize>(query: &Query, index: Index, value: &T) -> HandlerResult {

@@ -262,7 +262,7 @@ impl Pipeline {
         }
         let request = Request::from_parts(parts, body);
         match destination {
-            Some(to) => cx.forward(to, request).await.map_err(HttpError::from_forward),
+            Some(to) => Ok(cx.forward(to, request).await?),
             None => handler(Upload { cx, query, request }).await,
         }
     }

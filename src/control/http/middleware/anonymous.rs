@@ -14,6 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::conn_limit::TrackedBody;
 use crate::query::Query;
+use crate::request::api_path;
 
 /// Maximum number of such requests per agent.
 const MAX_ANONYMOUS_WAITS: usize = 128;
@@ -23,10 +24,11 @@ const UPGRADE_CHARGE: Duration = Duration::from_secs(10);
 /// Whether a request can stay open for long. `path` includes `/v1/`.
 pub(crate) fn is_long_lived(path: &str, query: &Query, headers: &HeaderMap) -> bool {
     const STREAMS: [&str; 4] =
-        ["/v1/event/stream", "/v1/agent/monitor", "/v1/client/fs/logs", "/v1/client/fs/stream"];
+        ["event/stream", "agent/monitor", "client/fs/logs", "client/fs/stream"];
+    let path = api_path(path);
     query.wait().is_ok_and(|(index, _)| index > 0)
         || headers.contains_key(header::UPGRADE)
-        || path == "/v1/client/ingress/logs"
+        || path == "client/ingress/logs"
         || STREAMS.iter().any(|stream| path.starts_with(stream))
 }
 

@@ -26,6 +26,7 @@ use crate::forwarder::{Destination, Hop};
 use crate::image_api::PullRequest;
 use crate::principal::Principal;
 use crate::query::Query;
+use crate::request::api_path;
 use crate::response::{self, HandlerResult};
 
 /// Marks a request from a task, also when it is forwarded. Setting it can only reduce a caller's
@@ -114,16 +115,12 @@ pub(crate) async fn drop_invalid_login_token(cx: &Context, request: &mut Request
         "acl/oidc/complete-auth",
         "acl/token/onetime/exchange",
     ];
-    let applies = LOGIN_PATHS.contains(&api_path(request)) && token(request.headers()).is_some();
+    let applies =
+        LOGIN_PATHS.contains(&api_path(request.uri().path())) && token(request.headers()).is_some();
     if applies && !is_authenticated(cx, request).await {
         request.headers_mut().remove("x-nomad-token");
         request.headers_mut().remove(header::AUTHORIZATION);
     }
-}
-
-/// Returns the path after `/v1/`.
-fn api_path<T>(request: &Request<T>) -> &str {
-    request.uri().path().strip_prefix("/v1/").unwrap_or_default()
 }
 
 /// Returns whether the token arrives in the first WebSocket message. Browsers cannot set headers on
@@ -192,7 +189,7 @@ async fn check_request<T: Sync>(
     route: &RouteAuth,
 ) -> Result<Query, HttpError> {
     let query = Query::parse(request.uri().query().unwrap_or_default());
-    let (headers, path) = (request.headers(), api_path(request));
+    let (headers, path) = (request.headers(), api_path(request.uri().path()));
     let (token, is_task) = (token(headers), headers.contains_key(TASK_HEADER));
     if is_task && token.is_none() {
         return Err(HttpError::unauthorized());
@@ -203,7 +200,7 @@ async fn check_request<T: Sync>(
         return Ok(query.with_principal(Principal { acl, token, ..Principal::default() }));
     };
     let resolved = match &cx.server {
-        Some(server) => server.access(token).await.map_err(HttpError::from_server)?,
+        Some(server) => server.access(token).await?,
         None => watch.state().access(token, Timestamp(cluster_clock::now())),
     };
     let hop = request.extensions().get::<Hop>().copied().unwrap_or_default();
@@ -274,8 +271,7 @@ pub(super) async fn query_servers<T: Sync>(
     if let Ok(method) = HeaderValue::from_str(method.as_str()) {
         authz_request.headers_mut().insert(AUTHZ_QUERY, method);
     }
-    let response =
-        cx.forward(Destination::Servers, authz_request).await.map_err(HttpError::from_forward)?;
+    let response = cx.forward(Destination::Servers, authz_request).await?;
     let (parts, body) = response.into_parts();
     let body = axum::body::to_bytes(body, MAX_ACL_BYTES).await.unwrap_or_default();
     if parts.status == StatusCode::OK {

@@ -123,7 +123,7 @@ pub(crate) async fn forward_if_remote(
             return Err(if hop.is_some() && !is_node && !error.was_sent {
                 HttpError::misdirected(error.text, error.is_lost)
             } else {
-                HttpError::from_forward(error)
+                HttpError::from(error)
             });
         }
         tokio::time::sleep(RETRY_INTERVAL).await;

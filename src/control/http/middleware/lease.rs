@@ -27,7 +27,7 @@ pub(crate) async fn check(
         return Ok(());
     }
     if let Some(server) = &cx.server {
-        return server.check_alloc_lease(&route.id.as_str().into()).map_err(HttpError::from_server);
+        return server.check_alloc_lease(&route.id.as_str().into()).map_err(Into::into);
     }
     // A server has checked it with the token. Root on the admin socket has no token for a query.
     if cx.acl().is_some() {

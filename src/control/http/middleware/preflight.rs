@@ -12,6 +12,7 @@ use axum::response::{IntoResponse as _, Response};
 use stead_sys::escape::MarkupText;
 
 use crate::error::HttpError;
+use crate::request::api_path;
 
 /// Returns the response if the request needs no routing.
 pub(crate) fn respond(request: &Request<Body>, path: &str) -> Option<Response> {
@@ -79,7 +80,7 @@ fn cors_preflight(headers: &HeaderMap, path: &str) -> Response {
 fn methods(path: &str) -> Option<&'static [&'static str]> {
     const READ: &[&str] = &["GET", "HEAD"];
     const WRITE: &[&str] = &["HEAD", "GET", "PUT", "DELETE"];
-    let path = path.strip_prefix("/v1/")?;
+    let path = api_path(path);
     if path.starts_with("var/") {
         return Some(WRITE);
     }
@@ -94,10 +95,11 @@ fn methods(path: &str) -> Option<&'static [&'static str]> {
 
 /// Returns the redirect location for `path`, if any.
 fn redirect_target(path: &str) -> Option<String> {
-    match path {
-        "/" => return Some("/ui/".to_owned()),
-        "/v1/deployment" | "/v1/evaluation" | "/v1/client/fs" => return Some(format!("{path}/")),
-        _ => {}
+    if path == "/" {
+        return Some("/ui/".to_owned());
+    }
+    if matches!(api_path(path), "deployment" | "evaluation" | "client/fs") {
+        return Some(format!("{path}/"));
     }
     if !path.contains("//") && !path.split('/').any(|part| matches!(part, "." | "..")) {
         return None;

@@ -17,6 +17,7 @@ use crate::context::Context;
 use crate::error::HttpError;
 use crate::principal::Principal;
 use crate::query::Query;
+use crate::request::api_path;
 
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Delay before a failed check is confirmed.
@@ -166,11 +167,11 @@ pub(crate) async fn guard_followed_stream(
     route: &RouteAuth,
     response: Response<Body>,
 ) -> Result<Response<Body>, HttpError> {
-    let path = request.uri().path();
-    let is_followed = path.starts_with("/v1/client/fs/logs/")
-        || path.starts_with("/v1/client/fs/stream/")
-        || path == "/v1/client/ingress/logs"
-        || path.starts_with("/v1/agent/monitor");
+    let path = api_path(request.uri().path());
+    let is_followed = path.starts_with("client/fs/logs/")
+        || path.starts_with("client/fs/stream/")
+        || path == "client/ingress/logs"
+        || path.starts_with("agent/monitor");
     if !is_followed || cx.acl().is_none() {
         return Ok(response);
     }

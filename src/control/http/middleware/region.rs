@@ -69,7 +69,7 @@ pub(crate) async fn forward(cx: &Context, region: &str, request: &Request<Bytes>
         };
         let can_retry = !error.is_lost && (!error.was_sent || is_idempotent(request));
         if !can_retry || clock::monotonic() > deadline {
-            return Err(HttpError::from_forward(error));
+            return Err(error.into());
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
@@ -81,7 +81,7 @@ pub(crate) async fn forward_once(
     region: &str,
     request: Request<Body>,
 ) -> HandlerResult {
-    send(cx, region, request).await.map_err(HttpError::from_forward)?
+    send(cx, region, request).await?
 }
 
 /// Returns whether a request has the derived management token, which the admin socket adds.

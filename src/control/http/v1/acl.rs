@@ -27,7 +27,7 @@ use crate::{blocking_query, body};
 pub(crate) fn acl_error(error: ServerError) -> HttpError {
     match error.kind() {
         ErrorKind::Invalid => HttpError::bad_request(error.to_string()),
-        _ => HttpError::from_server(error),
+        _ => HttpError::from(error),
     }
 }
 

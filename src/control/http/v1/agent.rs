@@ -63,7 +63,7 @@ pub(crate) async fn reload(cx: &Context, query: &Query) -> HandlerResult {
 pub(crate) async fn doctor(cx: &Context, query: &Query) -> HandlerResult {
     client::check_node(cx, query)?;
     let checks = cx.facts.doctor().ok_or_else(|| HttpError::unsupported_feature("doctor"))?;
-    let findings = checks.await.map_err(|error| HttpError::standard(error.kind, error.text))?;
+    let findings = checks.await?;
     response::plain(query, &findings)
 }
 

@@ -124,7 +124,7 @@ pub(crate) async fn export(
     }
     let chunks = cx.facts.export_log(&source);
     let chunks = chunks.ok_or_else(|| HttpError::unsupported_feature("log export"))?;
-    stream(query, chunks.map_err(|error| HttpError::standard(error.kind, error.text))?)
+    stream(query, chunks?)
 }
 
 fn log_source(query: &Query) -> Result<LogSource, HttpError> {

@@ -101,7 +101,6 @@ pub(crate) async fn stop(cx: &Context, query: &Query, id: &AllocId) -> HandlerRe
     if cx.state()?.alloc(id).is_none() {
         return Err(HttpError::not_found("allocation not found"));
     }
-    let done =
-        cx.server()?.stop_alloc_with(id, transition).await.map_err(HttpError::from_server)?;
+    let done = cx.server()?.stop_alloc_with(id, transition).await?;
     response::indexed(query, done.index, &json!({ "EvalID": done.eval_id, "Index": done.index }))
 }

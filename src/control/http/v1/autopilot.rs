@@ -87,7 +87,7 @@ pub(crate) async fn set_config(cx: &Context, query: &Query, body: &Bytes) -> Han
     match put {
         Ok(_) => response::plain(query, &true),
         Err(error) if error.kind() == ErrorKind::Conflict => response::plain(query, &false),
-        Err(error) => Err(HttpError::from_server(error)),
+        Err(error) => Err(error.into()),
     }
 }
 

@@ -38,8 +38,8 @@ struct SignalRequest {
     signal: String,
 }
 
-pub(crate) fn node_error(error: &NodeApiError) -> HttpError {
-    HttpError::nomad(error.kind, error.text.clone())
+pub(crate) fn node_error(error: NodeApiError) -> HttpError {
+    HttpError::nomad(error.kind, error.text)
 }
 
 pub(crate) async fn node_stats(cx: &Context, query: &Query) -> HandlerResult {
@@ -72,7 +72,7 @@ pub(crate) async fn set_metadata(cx: &Context, query: &Query, body: &Bytes) -> H
 }
 
 async fn call_node(cx: &Context, request: NodeRequest) -> Result<Value, HttpError> {
-    cx.local()?.node(request).await.map_err(|error| node_error(&error))
+    cx.local()?.node(request).await.map_err(node_error)
 }
 
 pub(crate) async fn call_alloc(
@@ -80,7 +80,7 @@ pub(crate) async fn call_alloc(
     alloc: &AllocId,
     request: AllocRequest,
 ) -> Result<Value, HttpError> {
-    cx.local()?.alloc(alloc.clone(), request).await.map_err(|error| node_error(&error))
+    cx.local()?.alloc(alloc.clone(), request).await.map_err(node_error)
 }
 
 fn check_keys(change: &MetaChange) -> Result<(), HttpError> {
@@ -147,7 +147,7 @@ pub(crate) async fn alloc_stats(cx: &Context, query: &Query, id: &str) -> Handle
 
 pub(crate) async fn task_usage(cx: &Context, query: &Query, id: &str) -> HandlerResult {
     let usage = cx.local()?.task_usage(alloc_id(cx, id)?, query.text("task").to_owned()).await;
-    response::plain(query, &usage.map_err(|error| node_error(&error))?)
+    response::plain(query, &usage.map_err(node_error)?)
 }
 
 pub(crate) async fn restart(cx: &Context, query: &Query, id: &str, body: &Bytes) -> HandlerResult {

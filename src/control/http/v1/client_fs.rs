@@ -7,8 +7,10 @@ use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use stead_api::FAILED;
+use stead_api::decode::from_value;
 use stead_model::AllocId;
 use stead_sys::error::ErrorKind;
 
@@ -52,7 +54,7 @@ pub(crate) async fn read_at(cx: &Context, query: &Query, id: &str) -> HandlerRes
 pub(crate) fn snapshot(cx: &Context, id: &str) -> HandlerResult {
     let alloc = alloc_id(cx, id)?;
     let archive = cx.local()?.disk_archive(&alloc);
-    let archive = archive.map_err(|error| node_error(&explain_missing(cx, &alloc, error)))?;
+    let archive = archive.map_err(|error| node_error(explain_missing(cx, &alloc, error)))?;
     let headers =
         [(header::CONTENT_TYPE, "application/x-tar"), (header::X_CONTENT_TYPE_OPTIONS, "nosniff")];
     Ok((headers, Body::from_stream(archive)).into_response())
@@ -60,7 +62,7 @@ pub(crate) fn snapshot(cx: &Context, id: &str) -> HandlerResult {
 
 async fn inspect(cx: &Context, alloc: &AllocId, request: AllocRequest) -> Result<Value, HttpError> {
     let result = cx.local()?.alloc(alloc.clone(), request).await;
-    result.map_err(|error| node_error(&explain_missing(cx, alloc, error)))
+    result.map_err(|error| node_error(explain_missing(cx, alloc, error)))
 }
 
 async fn open(
@@ -158,13 +160,13 @@ pub(crate) async fn stream(cx: &Context, query: &Query, id: &str) -> HandlerResu
     let path = file_name(query).map_err(HttpError::bad_request)?;
     let follow = follow(query, true)?;
     let request = ReadRequest::Stream { path, origin: origin(query)?, follow };
-    let chunks = open(cx, &alloc, request).await?.map_err(|error| client_error(&error))?;
+    let chunks = open(cx, &alloc, request).await?.map_err(client_error)?;
     Ok(framed(frames(chunks), "text/plain; charset=utf-8"))
 }
 
-fn client_error(error: &NodeApiError) -> HttpError {
+fn client_error(error: NodeApiError) -> HttpError {
     match error.kind {
-        ErrorKind::Invalid | ErrorKind::NotFound => HttpError::bad_request(error.text.clone()),
+        ErrorKind::Invalid | ErrorKind::NotFound => HttpError::bad_request(error.text),
         ErrorKind::Conflict
         | ErrorKind::Denied
         | ErrorKind::Busy
@@ -183,7 +185,7 @@ pub(crate) async fn logs(cx: &Context, query: &Query, id: &str) -> HandlerResult
         "stderr" => true,
         "merged" => {
             let lines = cx.local()?.log_lines(&alloc, log_lines::request(query, task)?);
-            let lines = lines.map_err(|error| client_error(&explain_missing(cx, &alloc, error)))?;
+            let lines = lines.map_err(|error| client_error(explain_missing(cx, &alloc, error)))?;
             let frames = lines.map(|lines| lines.map(|lines| log_lines::encode(&lines)));
             return Ok(framed(frames.boxed(), "application/json"));
         }
@@ -197,7 +199,7 @@ pub(crate) async fn logs(cx: &Context, query: &Query, id: &str) -> HandlerResult
     };
     let request =
         ReadRequest::Log { task: task.to_owned(), stderr, origin, follow: follow(query, false)? };
-    let chunks = open(cx, &alloc, request).await?.map_err(|error| client_error(&error))?;
+    let chunks = open(cx, &alloc, request).await?.map_err(client_error)?;
     if query.flag("plain", false)? {
         let bytes = chunks.map(|chunk| chunk.map(|chunk| chunk.data));
         let kind = [(header::CONTENT_TYPE, "text/plain")];
@@ -220,12 +222,9 @@ pub(crate) async fn logs(cx: &Context, query: &Query, id: &str) -> HandlerResult
 async fn newest_log_start(cx: &Context, alloc: &AllocId, prefix: &str) -> Origin {
     // Opening the log reports any error.
     let listed = inspect(cx, alloc, AllocRequest::Ls { path: "alloc/logs".to_owned() }).await;
-    let listed = listed.unwrap_or_default();
-    let numbered = |file: &Value| {
-        let number: u64 = file["Name"].as_str()?.strip_prefix(prefix)?.parse().ok()?;
-        Some((number, file["Size"].as_u64()?))
-    };
-    let mut files: Vec<_> = listed.as_array().into_iter().flatten().filter_map(numbered).collect();
+    let listed: Vec<ListedFile> = from_value(listed.unwrap_or_default()).unwrap_or_default();
+    let numbered = |it: &ListedFile| Some((it.name.strip_prefix(prefix)?.parse().ok()?, it.size));
+    let mut files: Vec<(u64, u64)> = listed.iter().filter_map(numbered).collect();
     files.sort_unstable();
     files.pop();
     Origin::Start(files.iter().map(|(_, size)| *size).fold(0, u64::saturating_add))
@@ -282,4 +281,12 @@ fn encode_frames(file_chunk: &FileChunk, mut times: &[i64]) -> Vec<u8> {
         out.extend_from_slice(frame.to_string().as_bytes());
     }
     out
+}
+
+/// An entry of a directory listing.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct ListedFile {
+    name: String,
+    size: u64,
 }

@@ -39,6 +39,6 @@ pub(crate) async fn control(cx: &Context, query: &Query, id: &str, body: &Bytes)
     let id = alloc_id(cx, id)?;
     let request: Control = serde_json::from_slice(body)
         .map_err(|error| HttpError::bad_request(format!("invalid request: {error}")))?;
-    cx.local()?.control_container(id, request).await.map_err(|error| node_error(&error))?;
+    cx.local()?.control_container(id, request).await.map_err(node_error)?;
     response::plain(query, &json!({}))
 }

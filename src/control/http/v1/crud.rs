@@ -101,8 +101,7 @@ pub(crate) async fn get(
 /// Stores a row with its content hash.
 pub(crate) async fn put(cx: &Context, rows: RowTable, name: &str, mut row: Value) -> HandlerResult {
     row["Hash"] = hash(&row).into();
-    let stored = cx.server()?.put_row(rows, name, row, None).await;
-    Ok(response::empty(stored.map_err(HttpError::from_server)?))
+    Ok(response::empty(cx.server()?.put_row(rows, name, row, None).await?))
 }
 
 /// Returns a content hash, used only to detect changes.
@@ -121,8 +120,7 @@ pub(crate) async fn delete(
     if !blockers.is_empty() {
         return Err(HttpError::nomad(ErrorKind::Internal, error::multierror(blockers)));
     }
-    let deleted = cx.server()?.delete_row(rows, name).await;
-    Ok(response::empty(deleted.map_err(HttpError::from_server)?))
+    Ok(response::empty(cx.server()?.delete_row(rows, name).await?))
 }
 
 /// Validates a name and a description. The name may contain letters, digits and the characters in

@@ -33,14 +33,14 @@ fn page(query: &Query) -> Result<CsiPage, HttpError> {
 /// `GET /v1/volumes/external`.
 pub(crate) async fn external(cx: &Context, query: &Query) -> HandlerResult {
     let list = cx.server()?.list_external_volumes(page(query)?).await;
-    response::indexed(query, cx.state()?.index(), &list.map_err(HttpError::from_server)?)
+    response::indexed(query, cx.state()?.index(), &list?)
 }
 
 /// `GET /v1/volumes/snapshot`.
 pub(crate) async fn list(cx: &Context, query: &Query, headers: &HeaderMap) -> HandlerResult {
     let (page, secrets) = (page(query)?, header_secrets(headers)?);
     let list = cx.server()?.list_csi_snapshots(page, secrets).await;
-    response::indexed(query, cx.state()?.index(), &list.map_err(HttpError::from_server)?)
+    response::indexed(query, cx.state()?.index(), &list?)
 }
 
 /// `PUT /v1/volumes/snapshot`. Stops at the first failure.
@@ -56,8 +56,8 @@ pub(crate) async fn create(cx: &Context, query: &Query, body: &Bytes) -> Handler
         body::check_name("snapshot name", &snapshot.name)?;
         let source = &snapshot.source_volume_id;
         check_control(cx, query, |it| it.namespace == query.namespace() && it.id == *source)?;
-        let done = cx.server()?.create_csi_snapshot(query.namespace(), snapshot).await;
-        created.snapshots.push(done.map_err(HttpError::from_server)?);
+        let done = cx.server()?.create_csi_snapshot(query.namespace(), snapshot).await?;
+        created.snapshots.push(done);
     }
     response::indexed(query, cx.state()?.index(), &created)
 }
@@ -69,6 +69,6 @@ pub(crate) async fn delete(cx: &Context, query: &Query, headers: &HeaderMap) -> 
     // Only the provider knows the volume of a snapshot.
     check_control(cx, query, |it| it.plugin_id == plugin)?;
     let secrets = header_secrets(headers)?;
-    cx.server()?.delete_csi_snapshot(plugin, id, secrets).await.map_err(HttpError::from_server)?;
+    cx.server()?.delete_csi_snapshot(plugin, id, secrets).await?;
     Ok(response::empty(cx.state()?.index()))
 }

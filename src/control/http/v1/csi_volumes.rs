@@ -210,7 +210,7 @@ async fn put(
         } else {
             server.put_csi_volume(PutCsiVolume { volume, create, is_operator }).await
         };
-        written.push(result.map_err(HttpError::from_server)?);
+        written.push(result?);
     }
     Ok((server.state().records_index(), written))
 }
@@ -233,8 +233,7 @@ pub(crate) async fn write(
 /// `DELETE /v1/volume/csi/<id>`.
 pub(crate) async fn deregister(cx: &Context, query: &Query, id: &str) -> HandlerResult {
     let (id, force) = (path_id(id), query.flag("force", false)?);
-    let done = cx.server()?.deregister_csi_volume(query.namespace(), &id, force).await;
-    Ok(response::empty(done.map_err(HttpError::from_server)?))
+    Ok(response::empty(cx.server()?.deregister_csi_volume(query.namespace(), &id, force).await?))
 }
 
 /// `DELETE /v1/volume/csi/<id>/delete`.
@@ -247,10 +246,9 @@ pub(crate) async fn delete(
     query.require(Permission::Plugin(Level::Read))?;
     let (id, secrets) = (path_id(id), header_secrets(headers)?);
     let if_unused = host_volumes::if_unused(query)?;
-    let users = cx.server()?.idle_csi_users(query.namespace(), &id, if_unused);
-    host_volumes::refuse_users(&users.map_err(HttpError::from_server)?, if_unused)?;
-    let done = cx.server()?.delete_csi_volume(query.namespace(), &id, secrets).await;
-    Ok(response::empty(done.map_err(HttpError::from_server)?))
+    let users = cx.server()?.idle_csi_users(query.namespace(), &id, if_unused)?;
+    host_volumes::refuse_users(&users, if_unused)?;
+    Ok(response::empty(cx.server()?.delete_csi_volume(query.namespace(), &id, secrets).await?))
 }
 
 /// `DELETE /v1/volume/csi/<id>/detach?node=<id>`.
@@ -258,8 +256,8 @@ pub(crate) async fn detach(cx: &Context, query: &Query, id: &str) -> HandlerResu
     query.require(Permission::Plugin(Level::Read))?;
     let node = query.non_empty("node").map(NodeId::from);
     let node = node.ok_or_else(|| HttpError::bad_request("detach requires node ID"))?;
-    let done = cx.server()?.detach_csi_volume(query.namespace(), &path_id(id), &node).await;
-    Ok(response::empty(done.map_err(HttpError::from_server)?))
+    let done = cx.server()?.detach_csi_volume(query.namespace(), &path_id(id), &node).await?;
+    Ok(response::empty(done))
 }
 
 #[cfg(test)]

@@ -116,17 +116,12 @@ pub(crate) async fn control(
         // no-op.
         "unblock" => Ok(DeploymentChanged::default()),
         _ => return Err(HttpError::unknown_path()),
-    };
-    let done = done.map_err(HttpError::from_server)?;
-    response::indexed(
-        query,
-        done.index,
-        &json!({
-            "EvalID": done.eval_id,
-            "EvalCreateIndex": done.eval_create_index,
-            "DeploymentModifyIndex": done.index,
-            "RevertedJobVersion": done.reverted_to,
-            "Index": done.index,
-        }),
-    )
+    }?;
+    let fields = json!({
+        "EvalID": done.eval_id,
+        "EvalCreateIndex": done.eval_create_index,
+        "DeploymentModifyIndex": done.index,
+        "RevertedJobVersion": done.reverted_to,
+    });
+    response::written(query, done.index, fields)
 }

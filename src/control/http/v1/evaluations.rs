@@ -149,6 +149,6 @@ pub(crate) async fn delete(cx: &Context, query: &Query, body: &Bytes) -> Handler
         }
     };
     let count = ids.len();
-    let index = cx.server()?.delete_evals(ids).await.map_err(HttpError::from_server)?;
+    let index = cx.server()?.delete_evals(ids).await?;
     response::indexed(query, index, &json!({ "Count": count, "Index": index }))
 }

@@ -250,7 +250,7 @@ async fn read_operation(
     let operation: Value = serde_json::from_slice(&message.into_data())
         .map_err(|_| refused("invalid operation: expected JSON"))?;
     if let Some(server) = cx.server.as_ref().filter(|_| operation.get("Write").is_some()) {
-        server.check_alloc_lease(alloc).map_err(|it| refused(HttpError::from_server(it).text()))?;
+        server.check_alloc_lease(alloc).map_err(|it| refused(HttpError::from(it).text()))?;
     }
     Ok(operation)
 }

@@ -26,7 +26,7 @@ pub(crate) async fn serve(call: Call<'_>, route: usize) -> HandlerResult {
 }
 
 fn respond(query: &Query, result: NodeApiResult<FeatureResponse>) -> HandlerResult {
-    match result.map_err(|error| HttpError::standard(error.kind, error.text))? {
+    match result? {
         FeatureResponse::Json(value) => response::plain(query, &value),
         FeatureResponse::Stream(kind, chunks) => {
             Ok(([(header::CONTENT_TYPE, kind)], Body::from_stream(chunks)).into_response())

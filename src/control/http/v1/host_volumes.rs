@@ -150,8 +150,7 @@ async fn write(
     for affected in state.host_volume(&volume.namespace, &volume.id).iter().chain([&volume]) {
         query.require_control(&state, &volume.namespace, &Resource::of_volume(affected))?;
     }
-    let done =
-        cx.server()?.put_host_volume(action, volume).await.map_err(HttpError::from_server)?;
+    let done = cx.server()?.put_host_volume(action, volume).await?;
     let result = json!({ "Index": done.index, "Volume": done.volume, "Warnings": done.warning });
     response::indexed(query, done.index, &result)
 }
@@ -184,10 +183,9 @@ pub(crate) async fn delete(cx: &Context, query: &Query, id: &str) -> HandlerResu
     let options = DeleteHostVolume { force, if_empty };
     let (server, no_trash) = (cx.server()?, query.flag("no_trash", false)?);
     let if_unused = if_unused(query)?.or_else(|| force.then_some(false));
-    let users = server.idle_volume_users(query.namespace(), id, if_unused);
-    refuse_users(&users.map_err(HttpError::from_server)?, if_unused)?;
+    refuse_users(&server.idle_volume_users(query.namespace(), id, if_unused)?, if_unused)?;
     let result = server.trash_host_volume(query.namespace(), id, options, no_trash).await;
-    let (deleted, entries) = result.map_err(HttpError::from_server)?;
+    let (deleted, entries) = result?;
     match deleted {
         HostVolumeDeleted::At(index) => {
             let mut result = json!({ "Index": index });
@@ -229,7 +227,6 @@ pub(crate) async fn claims(cx: &Context, query: &Query) -> HandlerResult {
 
 /// `DELETE /v1/volumes/claim/<id>`.
 pub(crate) async fn delete_claim(cx: &Context, query: &Query, id: &str) -> HandlerResult {
-    let deleted = cx.server()?.delete_task_group_claim(query.namespace(), id).await;
-    let index = deleted.map_err(HttpError::from_server)?;
+    let index = cx.server()?.delete_task_group_claim(query.namespace(), id).await?;
     response::indexed(query, index, &json!({ "Index": index }))
 }

@@ -30,7 +30,6 @@ use crate::context::Context;
 use crate::error::HttpError;
 use crate::image_api::{ImageApi, ImageDetails, ImageEvents, ImageInfo, PullRequest};
 use crate::middleware::min_rate::{self, MinRateBody};
-use crate::node_api::NodeApiError;
 use crate::query::Query;
 use crate::response::{self, HandlerResult};
 
@@ -49,10 +48,6 @@ struct ListedImage {
     stored_at: Option<String>,
 }
 
-fn store_error(error: &NodeApiError) -> HttpError {
-    HttpError::standard(error.kind, error.text.clone())
-}
-
 pub(crate) fn list(cx: &Context, query: &Query) -> HandlerResult {
     let store = store(cx, query)?;
     let listed = |image: ImageInfo| ListedImage {
@@ -69,31 +64,28 @@ fn image(query: &Query) -> Result<&str, HttpError> {
 
 pub(crate) async fn inspect(cx: &Context, query: &Query) -> HandlerResult {
     let platform = query.non_empty("platform").unwrap_or_default();
-    let details = store(cx, query)?.inspect(image(query)?, platform).await;
-    response::plain(query, &details.map_err(|error| store_error(&error))?)
+    response::plain(query, &store(cx, query)?.inspect(image(query)?, platform).await?)
 }
 
 pub(crate) async fn digest(cx: &Context, query: &Query) -> HandlerResult {
-    let digest = store(cx, query)?.resolve(image(query)?).await;
-    response::plain(query, &json!({ "Digest": digest.map_err(|error| store_error(&error))? }))
+    response::plain(query, &json!({ "Digest": store(cx, query)?.resolve(image(query)?).await? }))
 }
 
 pub(crate) async fn remove(cx: &Context, query: &Query) -> HandlerResult {
     let image = image(query)?;
-    let removed = store(cx, query)?.remove(image, query.non_empty("platform")).await;
-    response::plain(query, &removed.map_err(|error| store_error(&error))?)
+    response::plain(query, &store(cx, query)?.remove(image, query.non_empty("platform")).await?)
 }
 
 pub(crate) async fn pull(cx: &Context, query: &Query, body: &Bytes) -> HandlerResult {
     let request: PullRequest = body::decode(body)?;
     let (store, is_unchanged) = (store(cx, query)?, query.non_empty("unchanged") == Some("true"));
     let events = if is_unchanged { store.pull_unchanged(request) } else { store.pull(request) };
-    let events = events.await.map_err(|error| store_error(&error))?;
+    let events = events.await?;
     Ok(event_response(events))
 }
 
 pub(crate) async fn gc(cx: &Context, query: &Query) -> HandlerResult {
-    let removed = store(cx, query)?.gc().await.map_err(|error| store_error(&error))?;
+    let removed = store(cx, query)?.gc().await?;
     response::plain(query, &removed)
 }
 
@@ -102,19 +94,14 @@ fn store<'a>(cx: &'a Context, query: &Query) -> Result<&'a dyn ImageApi, HttpErr
     check_node(cx, query)?;
     let no_node = "this agent is not a client and has no image store: select a client with `-address`, or \
                    with `node_id` in the API";
-    cx.local()
-        .map_err(|_| HttpError::not_implemented(no_node))?
-        .images()
-        .map_err(|error| store_error(&error))
+    cx.local().map_err(|_| HttpError::not_implemented(no_node))?.images().map_err(Into::into)
 }
 
 /// `PUT /v1/client/images/load`.
 pub(crate) async fn load(cx: &Context, request: Request<Body>, query: &Query) -> HandlerResult {
     let name = query.non_empty("name");
     let events = match (query.non_empty("path"), store(cx, query)) {
-        (Some(path), Ok(images)) => {
-            images.load(path, name).await.map_err(|error| store_error(&error))
-        }
+        (Some(path), Ok(images)) => Ok(images.load(path, name).await?),
         (None, Ok(images)) => receive(images, request.into_body(), name).await,
         (_, Err(error)) => {
             drain(request.into_body().into_data_stream()).await;
@@ -131,7 +118,7 @@ pub(crate) async fn build(cx: &Context, request: Request<Body>, query: &Query) -
     let body = MinRateBody::new(body, min_rate::UPLOAD);
     let upload =
         futures::stream::unfold(body, |mut body| async { Some((body.next().await?, body)) });
-    let events = cx.local()?.build(upload.boxed()).await.map_err(|error| store_error(&error))?;
+    let events = cx.local()?.build(upload.boxed()).await?;
     let events = Body::from_stream(events.map(Ok::<_, std::convert::Infallible>));
     Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], events).into_response())
 }
@@ -162,7 +149,7 @@ async fn receive(
         tracing::info!(error = %error.text, "image archive rejected");
         drop(tokio::time::timeout(DRAIN_TIMEOUT, body.for_each(|_| std::future::ready(()))).await);
     }
-    received.map_err(|error| store_error(&error))
+    Ok(received?)
 }
 
 async fn drain(body: BodyDataStream) {

@@ -81,30 +81,19 @@ async fn run_dispatch(
     body::check_name("ID prefix", &options.id_prefix)?;
     stead_model::meta::check(&options.meta).map_err(HttpError::bad_request)?;
     let options = Dispatch { idempotency_token: token, ..options };
-    let done = cx.server()?.dispatch_job(key, &options).await.map_err(HttpError::from_server)?;
-    response::indexed(
-        query,
-        done.changed.index,
-        &json!({
-            "DispatchedJobID": done.job_id,
-            "EvalID": done.changed.eval_id,
-            "EvalCreateIndex": done.changed.eval_create_index,
-            "JobCreateIndex": done.job_create_index,
-            "Index": done.changed.index,
-        }),
-    )
+    let done = cx.server()?.dispatch_job(key, &options).await?;
+    let fields = json!({
+        "DispatchedJobID": done.job_id,
+        "EvalID": done.changed.eval_id,
+        "EvalCreateIndex": done.changed.eval_create_index,
+        "JobCreateIndex": done.job_create_index,
+    });
+    response::written(query, done.changed.index, fields)
 }
 
 /// `PUT /v1/job/<id>/periodic/force`.
 pub(crate) async fn force(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
-    let done = cx.server()?.force_periodic_job(key).await.map_err(HttpError::from_server)?;
-    response::indexed(
-        query,
-        done.index,
-        &json!({
-            "EvalID": done.eval_id,
-            "EvalCreateIndex": done.eval_create_index,
-            "Index": done.index,
-        }),
-    )
+    let done = cx.server()?.force_periodic_job(key).await?;
+    let fields = json!({ "EvalID": done.eval_id, "EvalCreateIndex": done.eval_create_index });
+    response::written(query, done.index, fields)
 }

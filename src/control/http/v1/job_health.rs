@@ -271,24 +271,12 @@ fn deployment(state: &State, job: &Job) -> Value {
 
 /// Adds the reason why the job is set aside, or why its allocations wait for a node.
 fn add_scheduling(row: &mut Value, state: &State, job: &Job) {
-    let key = job.key();
-    let evals = || {
-        let all = state.evals_by_job(&key).map(Arc::as_ref);
-        all.filter(|eval| eval.modify_index >= job.create_index)
-    };
-    let is_processed =
-        |eval: &&Evaluation| matches!(eval.status, EvalStatus::Complete | EvalStatus::Failed);
-    let latest = evals().filter(is_processed).max_by_key(|eval| eval.modify_index);
+    let (latest, failure) = state.scheduling_evals(job);
     if let Some(eval) = latest.filter(|eval| eval.job_modify_index == job.job_modify_index)
         && let Some(cause) = eval.status_description.strip_prefix(SET_ASIDE_PREFIX)
     {
         row["SetAside"] = json!(shorten(cause));
     }
-    let failure = if evals().any(|eval| eval.status == EvalStatus::Blocked) {
-        evals().filter(|it| !it.failed_tg_allocs.is_empty()).max_by_key(|it| it.modify_index)
-    } else {
-        latest.filter(|_| matches!(job.kind, JobType::System | JobType::Sysbatch))
-    };
     if let Some(eval) = failure {
         let groups: BTreeMap<_, _> = eval.failed_tg_allocs.iter().take(MAX_ITEMS).collect();
         row["FailedTGAllocs"] = view::value(&groups);

@@ -122,7 +122,7 @@ pub(crate) async fn scale(
         | ErrorKind::Denied
         | ErrorKind::Busy
         | ErrorKind::Unavailable
-        | ErrorKind::Internal => HttpError::from_server(error),
+        | ErrorKind::Internal => HttpError::from(error),
     })?;
     response::indexed(
         query,

@@ -150,7 +150,7 @@ pub(crate) async fn revert(
         }
         (old, _) => cx.server()?.revert_job_as(key, version, enforce, old).await,
     };
-    job_write::write_response(query, &done.map_err(HttpError::from_server)?, &warning)
+    job_write::write_response(query, &done?, &warning)
 }
 
 /// Adds the allocations that the job's stop has ended to the start requests of their tasks. Their
@@ -181,7 +181,7 @@ async fn prepare_revert(
     let is_root = query.allows(stead_model::acl::Permission::Management);
     let author = token.as_ref().map_or(if is_root { "root" } else { "" }, |it| it.name.as_str());
     let prepared = features.prepare_revert(job, author).await;
-    prepared.map(Some).map_err(|error| HttpError::standard(error.kind, error.text))
+    Ok(prepared.map(Some)?)
 }
 
 /// `PUT /v1/job/<id>/stable`.
@@ -193,8 +193,7 @@ pub(crate) async fn stable(
 ) -> HandlerResult {
     let request: StabilityRequest = body::decode(body)?;
     check_job_id(&request.job_id, key)?;
-    let done = cx.server()?.set_job_stability(key, request.job_version, request.stable).await;
-    let index = done.map_err(HttpError::from_server)?;
+    let index = cx.server()?.set_job_stability(key, request.job_version, request.stable).await?;
     response::indexed(query, index, &json!({ "Index": index }))
 }
 
@@ -242,7 +241,7 @@ async fn set_tag(
     let (server, name) = (cx.server()?, &unescape(name));
     let given = new.map(|tag| (tag.version, tag.description));
     let version = given.as_ref().map(|(version, _)| *version);
-    let index = server.tag_job_version(key, name, given).await.map_err(HttpError::from_server)?;
+    let index = server.tag_job_version(key, name, given).await?;
     let state = cx.state()?;
     let tagged = version.and_then(|version| state.job_version(key, version)?.version_tag.clone());
     let tag = tagged.unwrap_or_default();

@@ -95,7 +95,7 @@ pub(crate) async fn register(
         eval_priority: (request.eval_priority > 0).then_some(request.eval_priority),
         kept: Preserve { counts: request.preserve_counts, resources: request.preserve_resources },
     };
-    let done = cx.server()?.register_job(registration).await.map_err(HttpError::from_server)?;
+    let done = cx.server()?.register_job(registration).await?;
     write_response(query, &done, &warnings)
 }
 
@@ -147,7 +147,7 @@ pub(crate) async fn deregister(cx: &Context, query: &Query, key: &JobKey) -> Han
         }
         Ok(()) => {}
     }
-    let done = cx.server()?.deregister_job(key, options).await.map_err(HttpError::from_server)?;
+    let done = cx.server()?.deregister_job(key, options).await?;
     response::indexed(
         query,
         done.index,
@@ -176,7 +176,7 @@ async fn record_remains(cx: &Context, query: &Query, key: &JobKey) -> Result<(),
         Some(remains) => server.put_record(&row, &remains, None).await,
         None => server.delete_record::<Remains>(&row).await,
     };
-    written.map(drop).map_err(HttpError::from_server)
+    Ok(written.map(drop)?)
 }
 
 /// `PUT /v1/job/<id>/evaluate`.
@@ -192,7 +192,7 @@ pub(crate) async fn evaluate(
     } else {
         ForceReschedule::Leave
     };
-    let done = cx.server()?.evaluate_job(key, failed).await.map_err(HttpError::from_server)?;
+    let done = cx.server()?.evaluate_job(key, failed).await?;
     write_response(query, &done, "")
 }
 
@@ -214,26 +214,22 @@ pub(crate) async fn plan(cx: &Context, query: &Query, key: &JobKey, body: &Bytes
             Preserve { counts: request.preserve_counts, resources: request.preserve_resources };
         kept.apply(&mut job, existing);
     }
-    let outcome = cx.server()?.plan_job(job).map_err(HttpError::from_server)?;
+    let outcome = cx.server()?.plan_job(job)?;
     let diff = request
         .diff
         .then(|| diff(outcome.before.as_deref(), &outcome.after, outcome.annotations.as_ref()));
     let failed = (!outcome.failed.is_empty()).then_some(&outcome.failed);
     let created = (!outcome.created_evals.is_empty()).then_some(&outcome.created_evals);
-    response::indexed(
-        query,
-        outcome.job_modify_index,
-        &json!({
-            "Annotations": outcome.annotations,
-            "FailedTGAllocs": failed,
-            "JobModifyIndex": outcome.job_modify_index,
-            "CreatedEvals": created,
-            "Diff": diff,
-            "NextPeriodicLaunch": outcome.next_launch.map(Timestamp::rfc3339),
-            "Warnings": warnings,
-            "Index": outcome.job_modify_index,
-        }),
-    )
+    let fields = json!({
+        "Annotations": outcome.annotations,
+        "FailedTGAllocs": failed,
+        "JobModifyIndex": outcome.job_modify_index,
+        "CreatedEvals": created,
+        "Diff": diff,
+        "NextPeriodicLaunch": outcome.next_launch.map(Timestamp::rfc3339),
+        "Warnings": warnings,
+    });
+    response::written(query, outcome.job_modify_index, fields)
 }
 
 /// `PUT /v1/validate/job`.

@@ -13,8 +13,7 @@ use crate::query::Query;
 use crate::response::{self, HandlerResult};
 
 pub(crate) async fn remove(cx: &Context, query: &Query, id: &str) -> HandlerResult {
-    let removed = cx.server()?.remove_root_key(&KeyId::from(id)).await;
-    let index = removed.map_err(HttpError::from_server)?;
+    let index = cx.server()?.remove_root_key(&KeyId::from(id)).await?;
     response::indexed(query, index, &json!({ "Index": index }))
 }
 
@@ -61,8 +60,7 @@ pub(crate) async fn rotate(cx: &Context, query: &Query) -> HandlerResult {
             return Err(HttpError::nomad(ErrorKind::Internal, text));
         }
     };
-    let (index, key) =
-        cx.server()?.rotate_root_key(rotation).await.map_err(HttpError::from_server)?;
+    let (index, key) = cx.server()?.rotate_root_key(rotation).await?;
     let (state, publish_time) = match rotation {
         Rotation::Prepublish(time) => (RootKeyState::Prepublished, time),
         Rotation::First | Rotation::Now | Rotation::Full => {

@@ -96,21 +96,17 @@ pub(crate) async fn allocations(cx: &Context, query: &Query, id: &NodeId) -> Han
 }
 
 pub(crate) async fn evaluate(cx: &Context, query: &Query, id: &NodeId) -> HandlerResult {
-    let done = cx.server()?.evaluate_node(id).await.map_err(HttpError::from_server)?;
-    response::indexed(
-        query,
-        done.index,
-        &json!({
-            "HeartbeatTTL": 0,
-            "EvalIDs": done.eval_ids,
-            "EvalCreateIndex": done.eval_create_index,
-            "NodeModifyIndex": done.index,
-            "LeaderRPCAddr": cx.facts.leader(),
-            "NumNodes": cx.state()?.nodes().count(),
-            "Servers": [],
-            "Index": done.index,
-        }),
-    )
+    let done = cx.server()?.evaluate_node(id).await?;
+    let fields = json!({
+        "HeartbeatTTL": 0,
+        "EvalIDs": done.eval_ids,
+        "EvalCreateIndex": done.eval_create_index,
+        "NodeModifyIndex": done.index,
+        "LeaderRPCAddr": cx.facts.leader(),
+        "NumNodes": cx.state()?.nodes().count(),
+        "Servers": [],
+    });
+    response::written(query, done.index, fields)
 }
 
 pub(crate) async fn eligibility(
@@ -130,26 +126,18 @@ pub(crate) async fn eligibility(
             ));
         }
     };
-    let done = cx
-        .server()?
-        .update_node_eligibility(id, eligibility)
-        .await
-        .map_err(HttpError::from_server)?;
+    let done = cx.server()?.update_node_eligibility(id, eligibility).await?;
     update_response(query, &done)
 }
 
 /// Builds the response to a drain or eligibility update.
 fn update_response(query: &Query, done: &NodeChanged) -> HandlerResult {
-    response::indexed(
-        query,
-        done.index,
-        &json!({
-            "NodeModifyIndex": done.index,
-            "EvalIDs": done.eval_ids,
-            "EvalCreateIndex": done.eval_create_index,
-            "Index": done.index,
-        }),
-    )
+    let fields = json!({
+        "NodeModifyIndex": done.index,
+        "EvalIDs": done.eval_ids,
+        "EvalCreateIndex": done.eval_create_index,
+    });
+    response::written(query, done.index, fields)
 }
 
 pub(crate) async fn drain(cx: &Context, query: &Query, id: &NodeId, body: &Bytes) -> HandlerResult {
@@ -161,15 +149,14 @@ pub(crate) async fn drain(cx: &Context, query: &Query, id: &NodeId, body: &Bytes
     });
     let meta = request.meta.unwrap_or_default();
     let server = cx.server()?;
-    let drained = server.update_node_drain(id, spec, request.mark_eligible, meta).await;
-    let done = drained.map_err(HttpError::from_server)?;
+    let done = server.update_node_drain(id, spec, request.mark_eligible, meta).await?;
     update_response(query, &done)
 }
 
 pub(crate) async fn purge(cx: &Context, query: &Query, id: &NodeId) -> HandlerResult {
     let server = cx.server()?;
     let data = server.node_data().into_iter().find(|data| data.node_id == *id);
-    let done = server.purge_node(id).await.map_err(HttpError::from_server)?;
+    let done = server.purge_node(id).await?;
     let mut body = json!({
         "NodeModifyIndex": done.index,
         "EvalIDs": done.eval_ids,

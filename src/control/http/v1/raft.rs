@@ -74,9 +74,7 @@ pub(crate) fn join_token(cx: &Context, query: &Query) -> HandlerResult {
     let forwarder =
         cx.others.as_ref().ok_or_else(|| HttpError::standard(ErrorKind::Invalid, RPC_DISABLED))?;
     let until = Timestamp(clock::unix_nanos()).plus(ttl);
-    let (join_token, address) = forwarder
-        .token(is_server, until)
-        .map_err(|error| HttpError::standard(error.kind, error.text))?;
+    let (join_token, address) = forwarder.token(is_server, until)?;
     response::plain(
         query,
         &json!({ "Token": join_token, "Address": address, "Expires": until.rfc3339() }),
@@ -87,7 +85,7 @@ pub(crate) fn join_token(cx: &Context, query: &Query) -> HandlerResult {
 pub(crate) fn recover(cx: &Context) -> HandlerResult {
     let forwarder =
         cx.others.as_ref().ok_or_else(|| HttpError::standard(ErrorKind::Invalid, RPC_DISABLED))?;
-    forwarder.recover().map_err(|error| HttpError::standard(error.kind, error.text))?;
+    forwarder.recover()?;
     Ok(Body::empty().into_response())
 }
 
@@ -116,7 +114,7 @@ pub(crate) fn configuration(cx: &Context, query: &Query) -> HandlerResult {
 fn membership_error(error: ServerError) -> HttpError {
     match error {
         ServerError::Conflict(text) => HttpError::standard(ErrorKind::Conflict, text),
-        error => HttpError::from_server(error),
+        error => HttpError::from(error),
     }
 }
 
@@ -226,7 +224,7 @@ pub(crate) fn set_servers(cx: &Context, query: &Query) -> HandlerResult {
     }
     let forwarder =
         cx.others.as_ref().ok_or_else(|| HttpError::standard(ErrorKind::Invalid, RPC_DISABLED))?;
-    forwarder.turn_to(addresses).map_err(|error| HttpError::standard(error.kind, error.text))?;
+    forwarder.turn_to(addresses)?;
     Ok(Body::empty().into_response())
 }
 
@@ -244,11 +242,10 @@ pub(crate) async fn force_leave(cx: &Context, query: &Query) -> HandlerResult {
     let missing = || HttpError::bad_request("missing node to force leave");
     let name = query.non_empty("node").ok_or_else(missing)?;
     let server = cx.server()?;
-    if let Some(regions) = cx.regions() {
-        let left = regions.force_leave(name).await;
-        if left.map_err(|error| HttpError::standard(error.kind, error.text))? {
-            return Ok(Body::empty().into_response());
-        }
+    if let Some(regions) = cx.regions()
+        && regions.force_leave(name).await?
+    {
+        return Ok(Body::empty().into_response());
     }
     let region = format!(".{}", cx.facts.region());
     let name = name.strip_suffix(&region).unwrap_or(name);

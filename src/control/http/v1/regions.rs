@@ -52,8 +52,7 @@ pub(crate) fn status(cx: &Context, query: &Query) -> HandlerResult {
 
 /// `DELETE /v1/operator/region/<name>` (not in Nomad).
 pub(crate) async fn remove(cx: &Context, name: &str) -> HandlerResult {
-    let removed = regions(cx)?.remove(&unescape(name)).await;
-    removed.map_err(|error| HttpError::standard(error.kind, error.text))?;
+    regions(cx)?.remove(&unescape(name)).await?;
     Ok(Body::empty().into_response())
 }
 

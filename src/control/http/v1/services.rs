@@ -42,10 +42,7 @@ pub(crate) async fn list_names(cx: &Context, query: &Query) -> HandlerResult {
         .into_iter()
         .map(|(namespace, services)| json!({ "Namespace": namespace, "Services": services }))
         .collect();
-    response::with_next_token(
-        response::indexed(query, index.max(1), &rendered),
-        page.next.as_deref(),
-    )
+    response::with_next_token(response::indexed(query, index, &rendered), page.next.as_deref())
 }
 
 /// `GET /v1/services/instances` (not in Nomad): the instances of all services, or of `?name=`, with
@@ -73,8 +70,7 @@ pub(crate) async fn list_instances(cx: &Context, query: &Query) -> HandlerResult
 /// `DELETE /v1/service/<name>/<id>`. Both values are percent-encoded.
 pub(crate) async fn delete(cx: &Context, query: &Query, name: &str, id: &str) -> HandlerResult {
     let key = ServiceKey::new(query.namespace(), unescape(name));
-    let deleted = cx.server()?.delete_service(&key, &unescape(id)).await;
-    Ok(response::empty(deleted.map_err(HttpError::from_server)?))
+    Ok(response::empty(cx.server()?.delete_service(&key, &unescape(id)).await?))
 }
 
 /// Lists the instances of the service with the percent-encoded `name`.
@@ -104,10 +100,7 @@ pub(crate) async fn instances(cx: &Context, query: &Query, name: &str) -> Handle
         Some(choice) => choice.select(page.rows),
         None => page.rows,
     };
-    response::with_next_token(
-        response::indexed(query, index.max(1), &rendered),
-        page.next.as_deref(),
-    )
+    response::with_next_token(response::indexed(query, index, &rendered), page.next.as_deref())
 }
 
 /// Returns the allocation's registrations as the caller may see them.

@@ -156,7 +156,7 @@ pub(crate) async fn restore(cx: &Context, request: Request<Body>) -> HandlerResu
     let restored = server.restore(restorable, rows).await;
     // The reader exits when the receiver is dropped.
     drop(reading.await);
-    restored.map_err(HttpError::from_server)?;
+    restored?;
     Ok(Body::empty().into_response())
 }
 

@@ -109,7 +109,7 @@ async fn history(cx: &Context, query: &Query, subject: HistorySubject) -> Handle
 }
 
 async fn call(cx: &Context, request: HistoryRequest) -> Result<Value, HttpError> {
-    cx.local()?.usage_history(request).await.map_err(|error| node_error(&error))
+    cx.local()?.usage_history(request).await.map_err(node_error)
 }
 
 fn invalid(query: &Query, key: &str, expected: &str) -> HttpError {

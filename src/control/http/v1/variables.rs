@@ -73,8 +73,7 @@ pub(crate) async fn read(cx: &Context, query: &Query, key: &VariableKey) -> Hand
     let Some(encrypted) = found else {
         return Ok(response::not_found(index, "variable not found"));
     };
-    let variable =
-        cx.server()?.open_variable(&state, &encrypted).map_err(HttpError::from_server)?;
+    let variable = cx.server()?.open_variable(&state, &encrypted)?;
     response::indexed(query, index, &Variable::whole(variable, now()))
 }
 
@@ -195,7 +194,7 @@ fn error_response(error: ServerError) -> HandlerResult {
             let text = format!("RPC Error:: 400,{text}");
             Ok(response::indexed_error(0, HttpError::bad_request(text)))
         }
-        error => Err(HttpError::from_server(error)),
+        error => Err(error.into()),
     }
 }
 

@@ -66,7 +66,7 @@ pub(crate) fn list_secrets(cx: &Context, query: &Query) -> HandlerResult {
 
 pub(crate) fn read_secret(cx: &Context, query: &Query, path: &str) -> HandlerResult {
     let key = variable_key(&authorized_path(cx, query, path, VariableCapability::Read)?);
-    let found = cx.server()?.variable(&key.namespace, &key.path).map_err(HttpError::from_server)?;
+    let found = cx.server()?.variable(&key.namespace, &key.path)?;
     let variable = found.ok_or_else(|| HttpError::not_found("secret not found"))?;
     response::indexed(query, variable.metadata.modify_index, &KvSecret::from_items(variable.items))
 }
@@ -90,7 +90,7 @@ pub(crate) async fn put_secret(
 
 pub(crate) async fn delete_secret(cx: &Context, query: &Query, path: &str) -> HandlerResult {
     let key = variable_key(&authorized_path(cx, query, path, VariableCapability::Destroy)?);
-    let deleted = cx.server()?.delete_variable(&key, None).await.map_err(HttpError::from_server)?;
+    let deleted = cx.server()?.delete_variable(&key, None).await?;
     let locked =
         |_| HttpError::standard(ErrorKind::Conflict, format!("variable `{key}` is locked"));
     deleted.map(response::empty).map_err(locked)

@@ -4,7 +4,6 @@ use stead_model::JobKey;
 use stead_model::volume_claim::VolumeClaim;
 
 use crate::context::Context;
-use crate::error::HttpError;
 use crate::query::Query;
 use crate::response::{self, HandlerResult};
 
@@ -27,7 +26,6 @@ pub(crate) async fn release(cx: &Context, query: &Query, key: &JobKey) -> Handle
         };
         volume.is_none_or(|volume| claim.volume == volume) && node.is_none_or(is_on)
     };
-    let released = server.release_volume_claims(key, is_selected).await;
-    let (released, index) = released.map_err(HttpError::from_server)?;
+    let (released, index) = server.release_volume_claims(key, is_selected).await?;
     response::indexed(query, index, &released)
 }

@@ -33,7 +33,7 @@ pub(crate) async fn route(
 }
 
 async fn keys(cx: &Context, query: &Query) -> HandlerResult {
-    let (index, keys) = cx.server()?.public_keys().await.map_err(HttpError::from_server)?;
+    let (index, keys) = cx.server()?.public_keys().await?;
     let mut response = response::indexed(query, index, &json!({ "keys": keys }))?;
     let cache_control = HeaderValue::from_str(&format!("max-age={}", JWKS_MAX_AGE.as_secs()));
     response
